@@ -97,3 +97,28 @@ test('a global job completes once on each node, including one that joins later',
   const counts = { runningTasks: 0, desiredTasks: 0, completedTasks: 3 }
   t.deepEqual(serviceCounts(swarm.store, swarm.service(id)), counts)
 })
+
+for (const mode of [{ ReplicatedJob: {} }, { GlobalJob: {} }]) {
+  const [name] = Object.keys(mode)
+  test(`a ${name} runs only once when its node returns before a successor starts`, async (t) => {
+    const swarm = await createSwarm(2)
+    const spec = job(mode)
+    const Placement = { Constraints: ['node.id==n1'] }
+    const id = swarm.createService({ ...spec, TaskTemplate: { ...spec.TaskTemplate, Placement } })
+    await swarm.settle()
+    const [first] = swarm.running(id)
+    swarm.afterEachStep.push(() => t.true(swarm.running(id).length <= 1))
+    swarm.unreachable.add('n1')
+    await swarm.settle(60_000)
+    t.is(swarm.store.get('nodes', 'n1')?.status.state, 'down')
+    swarm.unreachable.delete('n1')
+    await swarm.settle(60_000)
+    t.deepEqual(
+      swarm.running(id).map((task) => task.id),
+      [first?.id],
+    )
+    t.is(await finishRunningTasks(swarm, id, 'complete'), 1)
+    await swarm.settle(60_000)
+    t.deepEqual(swarm.running(id), [])
+  })
+}

@@ -18,7 +18,7 @@ import { TRANSACTION_ACTIONS_MAX } from '../../store/transactions/transaction.ts
 import { buildSlot, type Slot, type SlotKey } from '../indexes/slot-index.ts'
 import type { Plan } from '../plan.ts'
 import { reconcileGlobalSlot, startOnNode } from './global.ts'
-import { removeSlot } from './replicated.ts'
+import { removeSlot, trimSlot } from './replicated.ts'
 import { restartInSlot } from './restarts.ts'
 import { isGlobal, iterationOf } from './service-mode.ts'
 import type { Orchestrator, ServiceWork } from './service-work.ts'
@@ -45,6 +45,8 @@ function planSlot(work: ServiceWork, key: SlotKey): void {
     else restartInSlot(work, before)
   }
   const slot = currentSlot(work, key)
+  // A node that returns keeps its task, although the leader has already created a successor.
+  if (slot !== undefined && !isCompleted(slot)) trimSlot(plan, service, slot)
   if (slot === undefined && isGlobal(service.spec)) startOnNode(work, String(key))
   summary.occupied.set(key, slot !== undefined)
   setMember(summary.active, key, slot !== undefined && !isCompleted(slot) && slot.live.length > 0)

@@ -16,7 +16,7 @@ import { restartInSlot } from './restarts.ts'
 import type { Orchestrator, ServiceWork } from './service-work.ts'
 import { planUpdate, trackUpdate } from './rolling-update.ts'
 import { isDirty } from './outdated-tasks.ts'
-import { replicasOf } from './service-mode.ts'
+import { isJob, replicasOf } from './service-mode.ts'
 import { finishedTask, isOccupied, isLost, isServing, createReplicas, listSlots } from './slots.ts'
 import type { Slot, SlotKey } from '../indexes/slot-index.ts'
 import { hasLocalData, slotsWithData } from '../volumes/volume-records.ts'
@@ -117,17 +117,17 @@ export function removeSlot(plan: Plan, slot: Slot): void {
 }
 
 /**
- * Shuts down duplicate tasks in a slot. Outdated tasks are left to the rolling update, and tasks on
- * a lost node are not counted.
+ * Shuts down duplicate tasks in a slot. Outdated tasks are left to the rolling update, which a job
+ * does not have. Tasks on a lost node are not counted.
  */
 export function trimSlot(plan: Plan, service: Service, slot: Slot): void {
   if (slot.live.length < 2 || maybeTrimRivals(plan, slot)) return
   const present = slot.live.filter((task) => !isLost(plan, task))
-  const upToDate = present.filter((task) => !isDirty(plan, service, task))
-  if (upToDate.length < 2) return
-  const running = upToDate.filter((task) => task.status.state === 'running')
-  const kept = running.at(-1) ?? upToDate.at(-1)
-  for (const task of upToDate) {
+  const rivals = present.filter((task) => isJob(service.spec) || !isDirty(plan, service, task))
+  if (rivals.length < 2) return
+  const running = rivals.filter((task) => task.status.state === 'running')
+  const kept = running.at(-1) ?? rivals.at(-1)
+  for (const task of rivals) {
     if (task !== kept && plan.hasCapacity()) plan.setDesiredState(task, 'shutdown')
   }
 }
