@@ -118,10 +118,7 @@ export async function printTasks(
     : createNameResolver(services, nodes)
   const namedTasks = tasks
     .map((task) => ({ task, names: resolveNames(task) }))
-    .toSorted(
-      (a, b) =>
-        byName(a.names.task, b.names.task) || b.task.CreatedAt.localeCompare(a.task.CreatedAt),
-    )
+    .toSorted((a, b) => byName(a.names.task, b.names.task) || currentFirst(a.task, b.task))
   const noTrunc = args.flag('no-trunc') || (args.flag('quiet') && fullIds)
   const isIndented = !args.flag('quiet') && isTable(args)
   const rows = namedTasks.map(({ task, names }, index) =>
@@ -141,6 +138,16 @@ export async function printTasks(
     context.console.writeError(`${names.task} ${printableLine(task.SkeinVolumeMove.Message)}\n`)
   }
   return rows.length
+}
+
+/**
+ * Orders the tasks of a slot from the current one to the oldest. The current task is not always the
+ * newest, because a successor can be cancelled before it starts.
+ */
+export function currentFirst(a: TaskJson, b: TaskJson): number {
+  const rank = ({ DesiredState: desired }: TaskJson): number =>
+    Number(desired === 'shutdown' || desired === 'remove')
+  return rank(a) - rank(b) || b.CreatedAt.localeCompare(a.CreatedAt)
 }
 
 const COLUMNS = [

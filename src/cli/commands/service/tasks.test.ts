@@ -1,0 +1,13 @@
+import test from 'ava'
+import { currentFirst } from './tasks.ts'
+
+test('a running task is listed before a newer successor that was cancelled', (t) => {
+  const task = (ID: string, DesiredState: string, day: number) =>
+    ({ ID, DesiredState, CreatedAt: `2026-01-0${day}T00:00:00Z` }) as never
+  const [old, current, cancelled] = [
+    task('old', 'shutdown', 1),
+    task('current', 'running', 2),
+    task('cancelled', 'shutdown', 3),
+  ]
+  t.deepEqual([old, cancelled, current].toSorted(currentFirst), [current, cancelled, old])
+})
