@@ -23,6 +23,18 @@ export function toDockerWording(reason: string): string {
   )
 }
 
+/**
+ * Replaces the phrases that clients look for with the names of their error numbers, for a failure
+ * that has nothing to do with the container's command.
+ */
+export function withoutExitCodePhrases(reason: string): string {
+  return reason
+    .replaceAll(/no such file or directory/gi, 'ENOENT')
+    .replaceAll(/permission denied/gi, 'EACCES')
+    .replaceAll(/is a directory/gi, 'EISDIR')
+    .replaceAll(/not a directory/gi, 'ENOTDIR')
+}
+
 /** Returns Docker's error message for a program that does not exist. */
 export function notFoundText(program: string): string {
   const problem = program.includes('/')

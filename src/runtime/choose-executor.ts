@@ -45,6 +45,7 @@ export interface ChooseOptions {
   readonly swarm: SwarmSettings
   /** This node's API socket; see `shared/mounts.ts`. */
   readonly apiSocket?: MountContext['apiSocket']
+  readonly socketPath?: MountContext['socketPath']
   /** Defaults to `container`, unless this node has previously run tasks without a container. */
   readonly isolation?: IsolationLevel | undefined
   /**
@@ -74,7 +75,7 @@ export async function chooseExecutor(
   components: ExecutorComponents,
   options: ChooseOptions,
 ): Promise<Executor> {
-  const { dataDirectory, swarm, noNewPrivileges, apiSocket } = options
+  const { dataDirectory, swarm, noNewPrivileges, apiSocket, socketPath } = options
   const scopes = await probeScopes(newIdentifier(components.random))
   const hasScopes = scopes === true
   const limitations =
@@ -91,7 +92,7 @@ export async function chooseExecutor(
       })
     const found = await probeRuntimes(
       { ...components, network },
-      { dataDirectory, apiSocket, noNewPrivileges, hasScopes, limitations },
+      { dataDirectory, apiSocket, socketPath, noNewPrivileges, hasScopes, limitations },
     )
     if (found.executor !== undefined) return found.executor
     rejections.push(...found.rejections)

@@ -24,7 +24,9 @@ async function install(): Promise<DebianGuest> {
   const guest = cleanup.use(await DebianGuest.start(network, { kernel: 'built-uml', ...options }))
   // The policy does not know hostfs, to which the guest writes the results of scripts.
   await guest.run(`echo '(allow unlabeled_t self (filesystem (associate)))' >hostfs.cil
-    semodule --install hostfs.cil
+    # The package must replace an older module.
+    echo '(type skein_t) (roletype system_r skein_t)' >skein.cil
+    semodule --install hostfs.cil --install skein.cil
     restorecon -RFx /
     sed -i s/^SELINUX=.*/SELINUX=enforcing/ /etc/selinux/config`)
   await guest.reboot()
@@ -95,6 +97,61 @@ check(
   ln -s /etc /srv/link
   fails '*relabeling of /etc is not allowed*' run -v /srv/link:/data:z hello:1 true
   is "$(stat -c %C /etc)" '*:etc_t:*'`,
+)
+
+check(
+  "z and Z leave alone Skein's data, its socket and the files of the system",
+  `run -v own:/data:z hello:1 mkdir /data/inner
+  run -v /var/lib/skein/volumes/own/inner:/data:z hello:1 touch /data/file
+  run -v own:/data:Z hello:1 touch /data/inner/file
+  for path in /var/lib/skein/{volumes,swarm} /run/skein /etc/systemd/system /usr/lib/systemd; do
+    before=$(stat -c %C $path)
+    fails "*relabeling of $path is not allowed*" run -v $path:/data:ro,Z hello:1 true
+    is "$(stat -c %C $path)" "$before"
+  done
+  before=$(stat -c %C /run/skein/skein.sock)
+  for path in /var/run/docker.sock /run/skein/skein.sock; do
+    run -v $path:/mounted:z hello:1 true
+    is "$(stat -c %C /run/skein/skein.sock)" "$before"
+  done`,
+)
+
+check(
+  'running containers share the files that they create, except below a mount with Z',
+  `mkdir /srv/both /srv/mine
+  shared='--network none -v both:/volume -v /srv/both:/bind:z'
+  skein run --detach --name writer $shared -v /srv/mine:/mine:Z hello:1 sleep 600
+  skein run --detach --name reader $shared -v /srv/mine:/mine hello:1 sleep 600
+  skein exec writer sh -ec 'for top in /volume /bind /mine; do
+    mkdir $top/new; cd $top/new; echo one >file; ln -s file link; busybox mkfifo fifo; done'
+  for top in /volume /bind; do
+    is "$(skein exec reader sh -ec "cd $top/new; echo two >>link; cat file; rm fifo")" one?two
+  done
+  fails '*Permission denied*' skein exec reader cat /mine/new/file
+  # The image cannot create a socket file, so ask the kernel which label one would get.
+  exec 3<>/sys/fs/selinux/create
+  printf '%s %s %s' "$(api /containers/writer/json | jq -r .ProcessLabel)" \\
+    "$(stat -c %C /srv/both)" "$(cat /sys/fs/selinux/class/sock_file/index)" >&3
+  is "$(tr -d '\\0' <&3)" '*:container_file_t:s0'
+  skein rm --force writer reader`,
+)
+
+check(
+  'relabelling ignores files that vanish, and reports other errors as a failure to start',
+  `skein run --detach --name busy --network none -v busy:/data hello:1 sh -c \\
+    'cd /data; while :; do mkdir -p a/b; touch $(seq 100) a/b/file; rm -r *; done'
+  for _ in $(seq 8); do run -v busy:/data hello:1 true; done
+  skein rm --force busy
+  # with_chcon COMMAND: starts a container, and runs the command just before chcon labels its mount.
+  with_chcon() {
+    printf '#!/bin/bash\\n[ $1 != --no-dereference ] || %s\\nexec /usr/bin/chcon "$@"\\n' "$1" |
+      install /dev/stdin /usr/local/bin/chcon
+    directory=$(mktemp -d -p /srv) && touch $directory/gone $directory/kept
+    run -v $directory:/data:z hello:1 cat /data/kept 2>&1 && echo started || echo "status $?"
+    rm /usr/local/bin/chcon
+  }
+  is "$(with_chcon 'rm -f gone')" started
+  is "$(with_chcon 'exec /missing')" '*SELinux relabeling failed*ENOENT*status 125'`,
 )
 
 check(

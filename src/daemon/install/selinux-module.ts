@@ -13,6 +13,15 @@ const ATTRIBUTES = `domain unconfined_domain_type files_unconfined_type filesyst
   selinux_unconfined_type process_uncond_exempt can_load_kernmodule can_change_object_identity
   can_change_process_identity can_change_process_role`.split(/\s+/)
 
+/**
+ * The reference policy gives a new file its creator's categories, which hides it from the other
+ * containers that share its volume. These rules leave the categories out. `defaultrange` would keep
+ * those of a private directory, but it applies to every domain and file on the host.
+ */
+const SHARED_FILES = ['file', 'dir', 'lnk_file', 'sock_file', 'fifo_file'].map(
+  (kind) => `(rangetransition container_t container_file_t ${kind} ((s0) (s0)))`,
+)
+
 const MODULE = `(type skein_t)
 (roletype system_r skein_t)
 ${ATTRIBUTES.map((name) => `(typeattributeset ${name} (skein_t))`).join('\n')}
@@ -36,6 +45,7 @@ ${ATTRIBUTES.map((name) => `(typeattributeset ${name} (skein_t))`).join('\n')}
 (allow skein_t container_domain (process (transition)))
 (allow skein_t container_domain (process2 (nnp_transition nosuid_transition)))
 (typetransition skein_t container_file_t process spc_t)
+${SHARED_FILES.join('\n')}
 (allow container_domain skein_t (fd (use)))
 (allow container_domain skein_t (process (sigchld)))
 (allow container_domain skein_t (fifo_file (getattr setattr open read write append ioctl lock)))

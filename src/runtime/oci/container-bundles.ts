@@ -51,6 +51,7 @@ export interface BundleOptions {
   readonly volumesDirectory: string
   /** This node's API socket; see `shared/mounts.ts`. */
   readonly apiSocket?: MountContext['apiSocket']
+  readonly socketPath?: MountContext['socketPath']
   /** Default for `NoNewPrivileges`, which stops programs from gaining privileges through setuid. */
   readonly noNewPrivileges: boolean
 }
@@ -160,8 +161,7 @@ export class ContainerBundles implements SecurityCapability {
     const container = plan.task.spec.ContainerSpec
     const config = plan.image.config
     const mountContext = {
-      volumesDirectory: this.#options.volumesDirectory,
-      apiSocket: this.#options.apiSocket,
+      ...this.#options,
       queues: this.#volumes,
       taskDirectory: plan.directory,
       root: join(plan.directory, 'rootfs'),

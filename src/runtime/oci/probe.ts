@@ -57,6 +57,7 @@ export interface ProbeOptions {
   readonly dataDirectory: string
   /** See {@link BundleOptions}. */
   readonly apiSocket?: MountContext['apiSocket']
+  readonly socketPath?: MountContext['socketPath']
   /** See {@link BundleOptions}. Defaults to false. */
   readonly noNewPrivileges?: boolean | undefined
   /** See {@link OciOptions}. Defaults to false. */
@@ -174,8 +175,13 @@ export async function openBundles(
 }
 
 function bundleOptions(options: ProbeOptions): BundleOptions {
-  const { dataDirectory, apiSocket, noNewPrivileges = false } = options
-  return { volumesDirectory: join(dataDirectory, 'volumes'), apiSocket, noNewPrivileges }
+  const { dataDirectory, apiSocket, socketPath, noNewPrivileges = false } = options
+  return {
+    volumesDirectory: join(dataDirectory, 'volumes'),
+    apiSocket,
+    socketPath,
+    noNewPrivileges,
+  }
 }
 
 /**

@@ -1,5 +1,5 @@
 /** Tests the decisions that need no SELinux. */
-import { mkdir, symlink } from 'node:fs/promises'
+import { mkdir, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import test from 'ava'
 import { parseMountTable } from '../../host/mount-table.ts'
@@ -19,6 +19,24 @@ test('a system directory is not relabelled, under any of its names', async (t) =
     await t.throwsAsync(label(source, '/data/'), { code: 'INVALID_ARGUMENT', message })
     await t.notThrowsAsync(label(source, '/without-option'))
   }
+})
+
+test("nothing below a system tree or Skein's data is relabelled, but the API socket is accepted", async (t) => {
+  await using directory = await temporaryDirectory()
+  const inData = (path: string): string => join(directory.path, path)
+  const own = ['swarm', 'volumes', 'volumes/.subpaths'].map(inData)
+  for (const path of own) await mkdir(path, { recursive: true })
+  const socketPath = inData('skein.sock')
+  await writeFile(socketPath, '')
+  await symlink(socketPath, inData('docker.sock'))
+  const labels = { shared: 'invalid', private: 'invalid', modes: { '/data': 'Z' } } as const
+  const context = { labels, volumesDirectory: inData('volumes'), socketPath }
+  const label = (source: string): Promise<void> =>
+    labelMount({ Type: 'bind', Target: '/data' }, source, context)
+  for (const source of [...own, '/usr/bin/env']) {
+    await t.throwsAsync(label(source), { code: 'INVALID_ARGUMENT', message: /is not allowed/ })
+  }
+  await t.notThrowsAsync(label(inData('docker.sock')))
 })
 
 test("a volume that binds a host's directory is told apart from one with its own disk", (t) => {

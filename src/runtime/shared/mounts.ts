@@ -25,6 +25,8 @@ export interface MountContext extends VolumeContext {
    * Docker, that socket is mounted in place of Docker's.
    */
   readonly apiSocket?: (() => Promise<string>) | undefined
+  /** The path of that socket, for callers that must not wait. */
+  readonly socketPath?: string | undefined
   /** Undefined on hosts without SELinux. */
   readonly labels?: MountLabels | undefined
 }

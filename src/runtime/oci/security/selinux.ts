@@ -7,7 +7,9 @@
 import { createHash } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import type { ContainerSpec } from '../../../store/specs/spec.ts'
-import { runTool } from '../../../host/run-command.ts'
+import { runCommand, runTool } from '../../../host/run-command.ts'
+import { SwarmError } from '../../../base/errors.ts'
+import { withoutExitCodePhrases } from '../../../formats/start-failure.ts'
 import { readTextFile } from '../../../base/json-file.ts'
 
 /** Labels as `user:role:type:level`. */
@@ -23,6 +25,14 @@ type LabelOverrides = NonNullable<NonNullable<ContainerSpec['Privileges']>['SELi
 const CATEGORIES = 1024
 /** Timeout for relabelling, which visits every file in a volume. */
 const RELABEL_TIMEOUT_MS = 60 * 60_000
+/**
+ * What find and chcon print about a file that was deleted after it was listed, before they go on to
+ * the next one. `-ignore_readdir_race` does not cover `-context` or chcon.
+ */
+const VANISHED_FILE = new RegExp(
+  "^(?:find: (?:getfilecon failed: )?'/|chcon: (?:cannot access|failed to [a-z ]+ context of) )" +
+    '.*: (?:No such file or|Not a) directory$',
+)
 
 /** Whether the kernel has loaded an SELinux policy. */
 export function hasSelinux(): boolean {
@@ -60,7 +70,7 @@ export function containerLabels(
 /**
  * Applies the label to the files at or below `path` that have another type or level, except for
  * those at or below `skipped`. A running container may be changing the tree, so no link is
- * followed, and chcon runs in each file's own directory.
+ * followed, chcon runs in each file's own directory, and files that vanish are ignored.
  * @throws RUNTIME_FAILED
  */
 export async function correctLabels(
@@ -77,7 +87,7 @@ export async function correctLabels(
   const mislabelled = ['!', '-context', label.replace(/^[^:]*/, '*')]
   const change = ['-execdir', 'chcon', '--no-dereference', label, '{}', '+']
   const argv = ['find', path, '-ignore_readdir_race', ...pruned, ...mislabelled, ...change]
-  await runTool(argv, { timeoutMs: RELABEL_TIMEOUT_MS })
+  await runRelabelling(argv, VANISHED_FILE)
 }
 
 /**
@@ -85,7 +95,19 @@ export async function correctLabels(
  * @throws RUNTIME_FAILED
  */
 export async function relabel(label: string, paths: readonly string[]): Promise<void> {
-  await runTool(['chcon', '--recursive', label, ...paths], { timeoutMs: RELABEL_TIMEOUT_MS })
+  await runRelabelling(['chcon', '--recursive', label, ...paths])
+}
+
+/** Runs find or chcon. A failure does not count if every line of its errors is `harmless`. */
+async function runRelabelling(argv: readonly string[], harmless?: RegExp): Promise<void> {
+  const { code, stderr } = await runCommand(argv, { timeoutMs: RELABEL_TIMEOUT_MS })
+  if (code === 0) return
+  const lines = stderr.split('\n').filter((line) => line !== '')
+  const errors = lines.filter((line) => harmless?.test(line) !== true)
+  if (code === 1 && lines.length > 0 && errors.length === 0) return
+  const status = code === undefined ? 'was killed' : `exited with code ${code}`
+  const reason = withoutExitCodePhrases(errors.join('\n').slice(0, 2000)) || `${argv[0]} ${status}`
+  throw new SwarmError('RUNTIME_FAILED', `SELinux relabeling failed: ${reason}`)
 }
 
 /**
