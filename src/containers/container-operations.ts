@@ -104,8 +104,8 @@ export class NodeContainerOperations implements ContainerOperations {
     await runtimes.signal(directory, signal)
     this.#emit(container, 'kill', { signal: String(signal) })
     if (signal !== signalNumber('KILL')) return
-    // With cgroup v1, a frozen process dies only once it is thawed. With v2 it dies immediately, and
-    // its cgroup can disappear during the thaw.
+    // With cgroup v1, a frozen process dies only once it is thawed. With v2 it dies immediately,
+    // and its cgroup can disappear during the thaw.
     try {
       if (!(await runtimes.isFrozen(directory))) return
       await (await this.#require(container, 'pause')).setFrozen(directory, false)

@@ -25,6 +25,10 @@ export class VolumeOracle {
   readonly #homes = new Map<string, string>()
   /** Slot key → when its home node was last seen unable to run it. */
   readonly #lastIneligibleMs = new Map<string, number>()
+  /** Node ID → when it last stopped being lost or drained. A slot may have had no home then. */
+  readonly #recoveredMs = new Map<string, number>()
+  /** Slot key → its previous home, and when it left. */
+  readonly #departures = new Map<string, { readonly nodeId: string; readonly atMs: number }>()
   /** Slot key → the task that last started in the slot. */
   readonly #writers = new Map<string, string>()
   /** The slots whose home has been down without being drained, so that they may use a copy. */
@@ -42,6 +46,8 @@ export class VolumeOracle {
       this.#trackIneligibleHomes()
       for (const { table, before, after } of commit.changes) {
         if (table === 'tasks' && after !== undefined) this.#onTask(before, after)
+        if (table === 'nodes' && before !== undefined && !isUsable(before))
+          this.#recoveredMs.set(before.id, swarm.clock.monotonicMs())
       }
     })
   }
@@ -81,6 +87,8 @@ export class VolumeOracle {
   #onStart(task: Task, home: string): void {
     const key = slotKey(task)
     if (home !== task.nodeId && !this.#hasMovedAlong(task)) this.#moved.add(key)
+    if (home !== task.nodeId)
+      this.#departures.set(key, { nodeId: home, atMs: this.#swarm.clock.monotonicMs() })
     this.#checkData(task)
     this.#writers.set(key, task.id)
     this.#homes.set(key, task.nodeId)
@@ -106,9 +114,13 @@ export class VolumeOracle {
     if (service === undefined) return true
     if (isPinned(service.spec.Labels)) return false
     // The leader made its decision up to `latencyMs` before its proposal was applied.
-    return (
-      (this.#lastIneligibleMs.get(slotKey(task)) ?? -Infinity) >= clock.monotonicMs() - latencyMs
-    )
+    const key = slotKey(task)
+    const departure = this.#departures.get(key)
+    return [
+      this.#lastIneligibleMs.get(key),
+      this.#recoveredMs.get(this.#homes.get(key) ?? ''),
+      departure?.nodeId === task.nodeId ? departure.atMs : undefined,
+    ].some((atMs) => atMs !== undefined && atMs >= clock.monotonicMs() - latencyMs)
   }
 
   #trackIneligibleHomes(): void {
