@@ -309,11 +309,12 @@ export class Planner {
     if (hasNode) this.observations.delayAddressReuse(before)
   }
 
-  /** The slot's tasks may be waiting for a move or a copy. */
+  /** The slot's tasks may be waiting for a move, a copy or the data's previous node. */
   #onVolumes(before: SlotVolumes | undefined, after: SlotVolumes | undefined): void {
     if (before === undefined) return
     const { serviceId, slot, current, move, copies } = before
-    if (serviceId === '' || (move ?? copies ?? after?.move ?? after?.copies) === undefined) return
+    const isCopied = (move ?? copies ?? after?.move ?? after?.copies) !== undefined
+    if (serviceId === '' || (!isCopied && after?.current.nodeId === current.nodeId)) return
     this.#worklist.markSlot(serviceId, slot)
     this.#scheduler.queue.wake(serviceId)
     // The node's constraints were not enforced during the first copy.

@@ -101,6 +101,27 @@ const REGRESSIONS: Readonly<Record<string, Parameters<typeof converge>>> = {
     119_138,
     7,
   ],
+  'a drain while the first task on a pinned volume is starting': [
+    [
+      {
+        type: 'create',
+        replicas: 0,
+        port: 0,
+        maxPerNode: 0,
+        order: 'start-first',
+        data: 'movable',
+      },
+      { type: 'wait', durationMs: 300 },
+      { type: 'create', replicas: 1, port: 0, maxPerNode: 0, order: 'start-first', data: 'pinned' },
+      { type: 'create', replicas: 0, port: 0, maxPerNode: 0, order: 'start-first' },
+      { type: 'node', target: 0, do: 'drain' },
+      { type: 'rejectPlan' },
+      { type: 'scale', target: 0, replicas: 0 },
+    ],
+    1,
+    35,
+    LATEST_FORMAT,
+  ],
   'a drain that ends while the replacement of a starting task is being proposed': [
     [
       {

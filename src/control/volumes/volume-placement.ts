@@ -84,9 +84,11 @@ function isUp(plan: Plan, nodeId: string): boolean {
   return (plan.get('nodes', nodeId)?.status.state ?? 'down') !== 'down'
 }
 
-/** With `move`, a first task that is being evicted is awaited, because it may have written data. */
+/** With `move` or `pin`, an evicted first task is awaited, because it may have written data. */
 function firstHome(plan: Plan, service: Service, task: Task): Home | undefined {
-  const [evicted] = movesVolumes(service.spec.Labels) ? startingHomes(plan, service, task) : []
+  const { Labels: labels } = service.spec
+  const [evicted] =
+    movesVolumes(labels) || isPinned(labels) ? startingHomes(plan, service, task) : []
   return startingHome(plan, service, task) ?? (evicted && { ...evicted, reason: STILL_STOPPING })
 }
 
