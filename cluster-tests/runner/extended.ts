@@ -138,19 +138,19 @@ const ON_DEMAND_TESTS: readonly ExtendedTest[] = [
   },
   {
     name: 'debian',
-    minutes: 25,
+    minutes: 30,
     summary: 'the longer tests on Debian 13, such as three nodes with IPVS through a reboot',
     command: 'ava --config cluster-tests/platforms-on-demand.config.js',
   },
   {
     name: 'cgroup-v2',
-    minutes: 90,
+    minutes: 75,
     summary: 'the daemons suite passes on a kernel with cgroup v2, IPVS and nftables',
     command: 'node cluster-tests/platforms/daemon-tests.ts',
   },
   {
     name: 'arm64',
-    minutes: 8,
+    minutes: 5,
     summary: 'containers and a service run on an emulated arm64 board with 16 KiB pages',
     command: 'cluster-tests/platforms/arm64/run.sh',
   },

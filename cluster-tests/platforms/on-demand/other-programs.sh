@@ -37,7 +37,7 @@ skein_works() {
   is "$(journalctl -b -u skein | grep -c 'keeps undoing')" 0
 }
 
-# Whether nobody changes the rules or devices for longer than the daemon waits between repairs.
+# Whether no program changes the rules or devices for longer than the daemon waits between repairs.
 is_settled() {
   [ -z "$(timeout 3 stdbuf -oL nft monitor & timeout 3 ip monitor link address route rule; wait)" ]
 }

@@ -1,4 +1,4 @@
-/** Runs Skein with IPVS beside Debian 13's Docker, ufw, firewalld and NetworkManager. */
+/** Runs Skein with IPVS alongside Debian 13's Docker, ufw, firewalld and NetworkManager. */
 import test from 'ava'
 import { DebianGuest } from '../debian/debian-guest.ts'
 import { debianTest } from '../debian/debian-test.ts'
@@ -41,7 +41,7 @@ function scriptTest(title: string, ...steps: readonly string[]): void {
 }
 
 scriptTest(
-  'Skein works beside a Docker that started first, whose unpublished ports stay closed',
+  'Skein works alongside a Docker that started first, whose unpublished ports stay closed',
   `add_visitor
   is "$(api /info | jq -c .DriverStatus)" '*"Balancer","ipvs"*'
   is "$(iptables -S FORWARD)" '-P FORWARD DROP*'

@@ -155,7 +155,7 @@ check(
 )
 
 check(
-  'a volume is usable whoever wrote its files, and correct labels are left alone',
+  'a volume is usable with files of any label, and correct labels are left alone',
   `run -v data:/data hello:1 sh -c 'echo one >/data/old'
   files=/var/lib/skein/volumes/data
   is "$(run -v data:/data hello:1 cat /data/old)" one
