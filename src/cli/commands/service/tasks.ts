@@ -145,9 +145,11 @@ export async function printTasks(
  * newest, because a successor can be cancelled before it starts.
  */
 export function currentFirst(a: TaskJson, b: TaskJson): number {
-  const rank = ({ DesiredState: desired }: TaskJson): number =>
-    Number(desired === 'shutdown' || desired === 'remove')
-  return rank(a) - rank(b) || b.CreatedAt.localeCompare(a.CreatedAt)
+  return Number(isRetired(a)) - Number(isRetired(b)) || b.CreatedAt.localeCompare(a.CreatedAt)
+}
+
+function isRetired({ DesiredState: desired }: TaskJson): boolean {
+  return desired === 'shutdown' || desired === 'remove'
 }
 
 const COLUMNS = [
