@@ -40,12 +40,16 @@ kernelTest('changes by other programs are repaired when the kernel announces the
   t.notRegex(snapshot(hosts), /^\t(?:chain|set|map|counter) (?!sk_|routed )/m, 'no plain names')
   t.notRegex(shell(hosts, 'ip -d rule'), /proto (?!kernel)/, 'networkd would delete these')
   const repairs = (): number => swarm.node(0).log().split('kernel state repaired').length
+  // From then on, single repairs are no longer logged. The last changes can reach that point.
+  const isConflict = (): boolean => swarm.node(0).log().includes('keeps undoing repairs')
   const before = snapshot(hosts)
   for (const change of CHANGES) {
     const count = repairs()
     shell(hosts, change)
     // The periodic check would restore the state too, but without this message.
-    await until(`a repair after: ${change}`, () => Promise.resolve(repairs() > count))
+    await until(`a repair after: ${change}`, () =>
+      Promise.resolve(repairs() > count || isConflict()),
+    )
     await until(`the state to return after: ${change}`, () =>
       Promise.resolve(snapshot(hosts) === before),
     )
