@@ -126,6 +126,8 @@ const FIRST_FORMATS = {
   trust: 3,
   /** Leaders copy and move the volumes of services. Older leaders would ignore the labels. */
   volumeMoves: 3,
+  /** Nodes report the ID and generation of their volumes, and tasks wait for the right data. */
+  volumeIdentities: 4,
 } as const
 
 export type Feature = keyof typeof FIRST_FORMATS

@@ -32,6 +32,7 @@ import { services } from './tables/services.ts'
 import { slotVolumes } from './tables/slot-volumes.ts'
 import { tasks } from './tables/tasks.ts'
 import { trust } from './tables/trust.ts'
+import { volumes } from './tables/volumes.ts'
 import { webhooks } from './tables/webhooks.ts'
 
 export const TABLES = {
@@ -56,6 +57,7 @@ export const TABLES = {
   identityAuthority,
   releaseRollouts,
   bundles,
+  volumes,
 }
 
 export type TableName = keyof typeof TABLES

@@ -14,6 +14,7 @@ import {
   text,
 } from '../transactions/shape.ts'
 import type { TaskSpec } from '../specs/spec.ts'
+import type { VolumeVersion } from '../specs/volume-version.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
 import { networkAttachments } from './networks.ts'
 import type { NetworkAttachment } from './networks.ts'
@@ -83,6 +84,13 @@ export interface TaskStatus {
     /** Why the container still has the old configs. Absent if it has the new ones. */
     readonly err?: string
   }
+  /**
+   * The local volumes on which the task was started. Every status of a task that has had a
+   * container carries them. Requires the `volumeIdentities` feature.
+   */
+  readonly volumes?: readonly { readonly name: string; readonly version: VolumeVersion }[]
+  /** The volumes for which the task is waiting, because its node lacks the expected data. */
+  readonly missingVolumes?: readonly string[]
 }
 
 /** A replacement of a running task's configs. */

@@ -1,0 +1,63 @@
+/**
+ * The table of volumes: the data that each node has reported on its disk. A node writes only its
+ * own records, and only for volumes that have an identity (`specs/volume-version.ts`). A record can
+ * lag behind the disk, so whoever has the data checks it again before acting on it.
+ */
+import { identifierFrom } from '../../base/identifiers.ts'
+import { requiredFormat } from '../features.ts'
+import { volumeVersion } from '../specs/volume-version.ts'
+import type { VolumeVersion } from '../specs/volume-version.ts'
+import type { StoredObject, TableDefinition } from '../table-definition.ts'
+import { fields, identifier, maybe, natural, oneOf, textUpTo } from '../transactions/shape.ts'
+
+/**
+ * - `live`: a task has written to this branch.
+ * - `changed`: only something else has, such as a standalone container or a restore.
+ * - `copy`: unchanged since it was copied from `otherNodeId`.
+ * - `leftover`: unchanged since it was moved to `otherNodeId`.
+ * - `removed`: a user has removed it. The leader deletes the record once it has taken note. The
+ *   record of a volume that has vanished for any other reason is deleted by its node.
+ */
+const VOLUME_STATES = ['live', 'changed', 'copy', 'leftover', 'removed'] as const
+
+/** What a node knows about one of its volumes. */
+export interface VolumeReport {
+  readonly version: VolumeVersion
+  readonly state: (typeof VOLUME_STATES)[number]
+  /** Set for a copy or a leftover. */
+  readonly otherNodeId?: string
+  /** For a copy or a leftover, the wall-clock time of its snapshot. A copy of it has the same. */
+  readonly takenMs?: number
+}
+
+export interface StoredVolume extends StoredObject, VolumeReport {
+  readonly nodeId: string
+  readonly name: string
+}
+
+export const volumes: TableDefinition<StoredVolume, 'volumeId' | 'name' | 'nodeId'> = {
+  since: requiredFormat('volumeIdentities'),
+  indexes: {
+    volumeId: ({ version }) => version.volumeId,
+    name: ({ name }) => name,
+    nodeId: ({ nodeId }) => nodeId,
+  },
+  shape: fields({
+    id: identifier,
+    nodeId: identifier,
+    name: textUpTo(255),
+    version: volumeVersion,
+    state: oneOf(VOLUME_STATES),
+    otherNodeId: maybe(identifier),
+    takenMs: maybe(natural),
+  }),
+}
+
+export function storedVolumeId(nodeId: string, name: string): string {
+  return identifierFrom('volume', `${nodeId} ${name}`)
+}
+
+/** Whether nothing has written to the volume since it was copied or moved. */
+export function isUnchangedCopy({ state }: Pick<VolumeReport, 'state'>): boolean {
+  return state === 'copy' || state === 'leftover'
+}
