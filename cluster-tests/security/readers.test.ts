@@ -126,7 +126,8 @@ async function readerPaths(swarm: TestSwarm, daemon: Daemon): Promise<string[]> 
   }
   const options = 'all=1&status=1&insertDefaults=1&stdout=1&stderr=1&details=1&stream=0&one-shot=1'
   const query = `${options}&image=built:1&since=1&until=${Date.now() / 1000}`
-  return READER_ROUTES.flatMap((pattern) => {
+  return READER_ROUTES.flatMap((route) => {
+    const pattern = route.replace('{node}', daemon.options.name)
     if (pattern === '/skein/explain') {
       const subjects = [...(names['services'] ?? []), ...(names['tasks'] ?? [])]
       return subjects.map((name) => `${pattern}?name=${name}`)

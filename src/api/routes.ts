@@ -51,6 +51,18 @@ export const CONTAINER_ROUTES: readonly RouteGroup[] = [
   },
 ]
 
+/** The groups with routes for a volume on any node (`volumes/any-node.ts`). */
+export const VOLUME_ROUTES: readonly RouteGroup[] = [
+  {
+    areas: ['volumes', 'skein/nodes'],
+    load: async () => (await import('./volumes/volume-routes.ts')).volumeRoutes,
+  },
+  {
+    areas: ['skein/volumes', 'skein/nodes'],
+    load: async () => (await import('./volumes/archive-routes.ts')).volumeFileRoutes,
+  },
+]
+
 /** Every endpoint of the API. */
 export const API_ROUTES: readonly RouteGroup[] = [
   { areas: ['_ping'], load: async () => (await import('./system/ping.ts')).pingRoutes },
@@ -146,14 +158,7 @@ export const API_ROUTES: readonly RouteGroup[] = [
     areas: ['skein/stacks'],
     load: async () => (await import('./stacks/stack-routes.ts')).stackRoutes,
   },
-  {
-    areas: ['volumes'],
-    load: async () => (await import('./volumes/volume-routes.ts')).volumeRoutes,
-  },
-  {
-    areas: ['skein/volumes'],
-    load: async () => (await import('./volumes/archive-routes.ts')).volumeFileRoutes,
-  },
+  ...VOLUME_ROUTES,
   {
     areas: ['skein/volumes'],
     load: async () => (await import('./volumes/copy-routes.ts')).volumeCopyRoutes,

@@ -24,13 +24,14 @@ import type { Reply } from './http/reply.ts'
 import { drainableBody } from './http/request.ts'
 import type { ApiRequest } from './http/request.ts'
 import type { Match } from './http/router.ts'
-import { API_ROUTES, CONTAINER_ROUTES, RouteTable } from './routes.ts'
+import { API_ROUTES, CONTAINER_ROUTES, RouteTable, VOLUME_ROUTES } from './routes.ts'
 import type { RouteGroup } from './routes.ts'
 import { swarmEvent } from './system/swarm-events.ts'
 import { toHttpError } from './http/status.ts'
 import { openSocket } from './http/socket.ts'
 import type { SocketKeeper } from './http/socket.ts'
-import { auditContainerRequest } from './access/audit-event.ts'
+import { findRequestedNode, relayToNode } from './nodes/node-requests.ts'
+import { auditContainerRequest, auditVolumeRequest } from './access/audit-event.ts'
 import { API_VERSION_MAX, expectsJsonErrors, splitVersion } from './http/version.ts'
 
 /** Header with a client-chosen request ID, which makes a retried write take effect only once. */
@@ -73,13 +74,13 @@ export async function createApiServer(
   return server
 }
 
-/** Serves only this node's containers, to managers that connect through the mesh. */
+/** Serves only this node's containers and volumes, to managers that connect through the mesh. */
 export class ContainerApiServer implements AsyncDisposable {
   readonly #server: DockerApiServer
 
   constructor(components: ApiComponents) {
     const { remoteContainers: _remote, ...localComponents } = components
-    this.#server = new DockerApiServer(localComponents, CONTAINER_ROUTES, '')
+    this.#server = new DockerApiServer(localComponents, [...CONTAINER_ROUTES, ...VOLUME_ROUTES], '')
   }
 
   /**
@@ -176,14 +177,15 @@ class DockerApiServer implements ApiServer {
       reference: target.parameters['name'],
       requester,
     })
-    const relayed = this.#maybeRelay(target, {
+    const remoteRequest: RemoteRequest = {
       method,
       path: `/v${apiVersion}${target.path}?${query}`,
       headers: message.headers,
       body: message,
       caller: caller ?? { user: '', access: 'change' },
       signal,
-    })
+    }
+    const relayed = this.#maybeRelay(target, remoteRequest)
     if (relayed !== undefined) return redactRelayedReply(caller, path, await relayed)
     const request: ApiRequest = {
       method,
@@ -202,7 +204,24 @@ class DockerApiServer implements ApiServer {
       requester,
       caller,
     }
-    return redactReply(caller, await match.handler(request))
+    return redactReply(caller, await this.#handle(match, request, remoteRequest))
+  }
+
+  /** Runs the handler, on the node that the route's `{node}` parameter names if it has one. */
+  async #handle(match: Match, request: ApiRequest, remoteRequest: RemoteRequest): Promise<Reply> {
+    const components = this.#components
+    const reference = match.parameters['node']
+    // The server for relayed requests has no `remoteContainers`, and is the requested node.
+    if (reference === undefined || components.remoteContainers === undefined) {
+      return await match.handler(request)
+    }
+    const node = findRequestedNode(components, reference)
+    const reply = await (node.id === components.context()?.nodeId
+      ? match.handler(request)
+      : relayToNode(components, node, remoteRequest))
+    const hasFailed = 'status' in reply && reply.status >= 400
+    if (match.access === 'change' && !hasFailed) auditVolumeRequest(components, node.id, request)
+    return reply
   }
 
   #identify({ socket, headers }: IncomingMessage): Caller | undefined {

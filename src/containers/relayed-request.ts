@@ -44,8 +44,10 @@ export async function relayRequest(stream: MeshStream, request: RemoteRequest): 
   }
   signal.addEventListener('abort', cancel, { once: true })
   connection.once('close', () => signal.removeEventListener('abort', cancel))
+  const { nodeName } = request
+  const subject = `node ${nodeName ?? `${stream.nodeId}, which runs this container`}`
   const translateError = (error: unknown): unknown =>
-    signal.aborted ? signal.reason : toRelayError(stream.nodeId, error)
+    signal.aborted ? signal.reason : toRelayError(subject, error)
   try {
     signal.throwIfAborted()
     const { message, isUpgraded } = await exchange(connection, request)
@@ -54,7 +56,9 @@ export async function relayRequest(stream: MeshStream, request: RemoteRequest): 
     const reply = bytesReply(message)
     if (reply.status !== 404) return reply
     const body = await readBody(message)
-    if (Buffer.from(body).includes(UNKNOWN_ROUTE)) throw tooOldError(stream.nodeId)
+    if (Buffer.from(body).includes(UNKNOWN_ROUTE)) {
+      throw tooOldError(nodeName === undefined ? `${subject},` : subject)
+    }
     return { ...reply, chunks: Readable.from([body]) }
   } catch (error) {
     connection.destroy()
@@ -120,17 +124,13 @@ function bytesReply(message: IncomingMessage): Extract<Reply, { type: 'bytes' }>
   return { type: 'bytes', status, headers: Object.fromEntries(headers), chunks: message }
 }
 
-function tooOldError(nodeId: string): SwarmError {
-  const message =
-    `node ${nodeId}, which runs this container, is too old to accept this command from a ` +
-    'manager: upgrade it'
+function tooOldError(subject: string): SwarmError {
+  const message = `${subject} is too old to accept this command from a manager: upgrade it`
   return new SwarmError('UNIMPLEMENTED', message)
 }
 
-function toRelayError(nodeId: string, cause: unknown): SwarmError {
+function toRelayError(subject: string, cause: unknown): SwarmError {
   if (isSwarmError(cause) && cause.code !== 'UNAVAILABLE') return cause
-  const message =
-    `lost the connection to node ${nodeId}, which runs this container ` +
-    '(check it with `skein node ls`)'
+  const message = `lost the connection to ${subject} (check it with \`skein node ls\`)`
   return new SwarmError('UNAVAILABLE', message, { cause })
 }

@@ -55,6 +55,7 @@ test('each feature is available in its own format and all later ones, even unkno
     'tmpfsOptions',
     'trust',
     'volumeMoves',
+    'volumeIdentities',
   ])
   t.deepEqual(missingFeatures(LATEST_FORMAT), [])
   t.deepEqual(missingFeatures(LATEST_FORMAT + 1), [])

@@ -1,11 +1,16 @@
 /**
- * Records an audit event when a user operates on a task's container, alongside the events for
- * changes to the store. The manager that received the request records the event, wherever the
- * container runs. Workers cannot record events. The request does not wait for the event, so
- * containers remain accessible while the swarm has no leader.
+ * Records an audit event when a user operates on a task's container or on a named node's volume,
+ * alongside the events for changes to the store. The manager that received the request records the
+ * event, wherever the object is. Workers cannot record events. The request does not wait for the
+ * event, so containers and volumes remain accessible while the swarm has no leader.
  */
 import type { Requester } from '../../identity/requester.ts'
 import { isSwarmError } from '../../base/errors.ts'
+import { features } from '../../store/features.ts'
+import { VOLUME_NAME } from '../../store/specs/local-volume.ts'
+import type { Action } from '../../store/transactions/transaction.ts'
+import { parameter } from '../http/request.ts'
+import type { ApiRequest } from '../http/request.ts'
 import type { ApiComponents } from '../ports.ts'
 
 /** Routes that change something in a container or can reveal its secrets. */
@@ -31,24 +36,43 @@ export function auditContainerRequest(
 ): void {
   const isRead = method === 'GET' || method === 'HEAD'
   if (isRead || reference === undefined || !AUDITED_PATHS.test(path)) return
-  const { swarm, remoteContainers, log } = components
+  const { swarm, remoteContainers } = components
   const context = components.context()
   // The server for relayed requests has no `remoteContainers`. The relaying manager has already
   // recorded the event.
   if (context === undefined || remoteContainers === undefined) return
   if (!swarm.status().controlAvailable) return
   const id = findTaskId(components, reference)
-  if (id === undefined) return
+  if (id !== undefined) record(components, { type: 'useTask', id }, requester)
+}
+
+/** Records that a request has read the files of a node's volume, or changed or removed it. */
+export function auditVolumeRequest(
+  components: ApiComponents,
+  nodeId: string,
+  request: ApiRequest,
+): void {
+  const { method, requester } = request
+  const store = components.context()?.store
+  if (store === undefined || !components.swarm.status().controlAvailable) return
+  const name = parameter(request, 'name')
+  const action = method === 'DELETE' ? 'remove' : method === 'POST' ? 'update' : 'use'
+  if (!VOLUME_NAME.test(name)) return
+  if (features(store).volumeIdentities) {
+    record(components, { type: 'useVolume', nodeId, name, action }, requester)
+  } else {
+    components.log.info({ volume: name, node: nodeId, action, ...requester }, 'accessed a volume')
+  }
+}
+
+function record(components: ApiComponents, action: Action, requester: Requester): void {
+  const context = components.context()
+  if (context === undefined) return
   const origin = { ...requester, nodeId: context.nodeId }
   const signal = AbortSignal.timeout(AUDIT_TIMEOUT_MS)
-  context.proposer
-    .propose([{ type: 'useTask', id }], { origin, signal })
-    .catch((error: unknown) => {
-      log.warn(
-        { err: error, task: id, ...requester },
-        'cannot record the audit event for a container operation',
-      )
-    })
+  context.proposer.propose([action], { origin, signal }).catch((error: unknown) => {
+    components.log.warn({ err: error, action, ...requester }, 'cannot record an audit event')
+  })
 }
 
 function findTaskId(

@@ -12,6 +12,8 @@ export interface RemoteRequest {
   readonly body: Readable
   readonly caller: Caller
   readonly signal: AbortSignal
+  /** For errors. Set if the request is for the node itself, and not for one of its containers. */
+  readonly nodeName?: string
 }
 
 export interface RemoteContainers {

@@ -14,6 +14,7 @@ export const READER_ROUTES = `
   /metrics /healthz /readyz /skein/metrics/targets /skein/metrics/nodes/{id}
   /skein/stats /skein/stats/history
   /skein/mesh /skein/nodes/{id}/storage /skein/images
+  /skein/nodes/{node}/volumes/{name}
   /skein/trust /skein/trust/resolve /skein/trust/verify
   /skein/rollout /skein/bundles
   /plugins /plugins/{name*}/json

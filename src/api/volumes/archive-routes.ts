@@ -1,5 +1,6 @@
 /** `/skein/volumes/{name}/files`: saves a volume as a tar archive, or restores it from one. */
 import type { ApiComponents } from '../ports.ts'
+import { onAnyNode } from './any-node.ts'
 import { empty } from '../http/reply.ts'
 import { flag, parameter } from '../http/request.ts'
 import { route } from '../http/router.ts'
@@ -22,5 +23,5 @@ export function volumeFileRoutes({ volumeFiles }: ApiComponents): readonly Route
       await volumeFiles.replace(parameter(request, 'name'), request.body)
       return empty(204)
     }),
-  ]
+  ].flatMap(onAnyNode)
 }

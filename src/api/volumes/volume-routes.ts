@@ -7,6 +7,7 @@ import {
   volumesNeededByUpdates,
 } from '../../control/orchestrator/unfinished-updates.ts'
 import type { UnfinishedUpdate } from '../../control/orchestrator/unfinished-updates.ts'
+import { onAnyNode } from './any-node.ts'
 import { isStoredLocally, volumeJson } from './volume-json.ts'
 import { Filters } from '../http/filters.ts'
 import type { ApiComponents } from '../ports.ts'
@@ -39,13 +40,17 @@ export function volumeRoutes(components: ApiComponents): readonly Route[] {
       return json(volumeJson(await volumes.create(volumeRequest)), 201)
     }),
     route('POST', '/volumes/prune', 'change', (request) => prune(components, request)),
-    route('GET', '/volumes/{name}', 'read', async (request) => {
-      const name = parameter(request, 'name')
-      const volume = await volumes.find(name)
-      if (volume === undefined) throw new SwarmError('NOT_FOUND', `get ${name}: no such volume`)
-      return json(volumeJson(volume))
-    }),
-    route('DELETE', '/volumes/{name}', 'change', (request) => remove(components, request)),
+    ...onAnyNode(
+      route('GET', '/volumes/{name}', 'read', async (request) => {
+        const name = parameter(request, 'name')
+        const volume = await volumes.find(name)
+        if (volume === undefined) throw new SwarmError('NOT_FOUND', `get ${name}: no such volume`)
+        return json(volumeJson(volume))
+      }),
+    ),
+    ...onAnyNode(
+      route('DELETE', '/volumes/{name}', 'change', (request) => remove(components, request)),
+    ),
   ]
 }
 

@@ -2,10 +2,7 @@
 import type { Command } from '../parser/command.ts'
 import { OUTPUT_FLAG, saveArchive } from '../client/save-archive.ts'
 import { openInput } from './image/image.ts'
-
-function filesPath(volume: string | undefined): string {
-  return `/skein/volumes/${encodeURIComponent(volume ?? '')}/files`
-}
+import { NODE_FLAG, volumePath } from './volume-nodes.ts'
 
 export const backup: Command = {
   usage: '[OPTIONS] VOLUME',
@@ -14,6 +11,7 @@ export const backup: Command = {
   maximum: 1,
   flags: [
     OUTPUT_FLAG,
+    NODE_FLAG,
     {
       name: 'no-pause',
       kind: 'boolean',
@@ -22,7 +20,10 @@ export const backup: Command = {
   ],
   async run({ client, console }, args) {
     const query = args.flag('no-pause') ? {} : { pause: '1' }
-    const files = client.download(filesPath(args.positionals[0]), query)
+    const files = client.download(
+      volumePath(args.text('node'), args.positionals[0] ?? '', 'files'),
+      query,
+    )
     await saveArchive(console, args.text('output'), files)
     return 0
   },
@@ -35,12 +36,13 @@ export const restore: Command = {
   maximum: 1,
   flags: [
     { name: 'input', short: 'i', kind: 'string', help: 'Read from a file, instead of STDIN' },
+    NODE_FLAG,
   ],
   async run({ client, console }, args) {
     const [name = ''] = args.positionals
     const source = await openInput('restore', args.text('input'))
     // The response has no body.
-    await client.upload(filesPath(name), source).next()
+    await client.upload(volumePath(args.text('node'), name, 'files'), source).next()
     console.write(`${name}\n`)
     return 0
   },

@@ -9,6 +9,7 @@ import { printRows } from '../output/table.ts'
 import { runForEach } from './run-for-each.ts'
 import { INSPECT_FLAGS, inspectAll } from './inspect.ts'
 import { PRUNE_FLAGS } from './prune-flags.ts'
+import { NODE_FLAG, volumePath } from './volume-nodes.ts'
 
 export const create: Command = {
   usage: '[OPTIONS] [VOLUME]',
@@ -42,10 +43,11 @@ export const inspect: Command = {
   usage: '[OPTIONS] VOLUME [VOLUME...]',
   short: 'Display detailed information on one or more volumes',
   minimum: 1,
-  flags: INSPECT_FLAGS,
+  flags: [...INSPECT_FLAGS, NODE_FLAG],
   run: (context, args) => {
-    const api = new SwarmApi(context.client)
-    return inspectAll(context, args, { load: (name) => api.volume(name) })
+    const load = (name: string): Promise<unknown> =>
+      context.client.get(volumePath(args.text('node'), name))
+    return inspectAll(context, args, { load })
   },
 }
 
@@ -119,11 +121,12 @@ export const remove: Command = {
       kind: 'boolean',
       help: 'Do not report an error if a volume does not exist',
     },
+    NODE_FLAG,
   ],
   run: (context, args) => {
     const query = args.flag('force') ? { force: '1' } : {}
     return runForEach(context, args.positionals, async (name) => {
-      await context.client.call('DELETE', `/volumes/${encodeURIComponent(name)}`, { query })
+      await context.client.call('DELETE', volumePath(args.text('node'), name), { query })
       return name
     })
   },

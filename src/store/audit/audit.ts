@@ -18,6 +18,7 @@ import { changedRules } from './policy-changes.ts'
 import { REPORT_NAME_MAX, knownFields } from './violation-report.ts'
 import { featuresAt } from '../features.ts'
 import { isRecord } from '../plain-value.ts'
+import { storedVolumeId } from '../tables/volumes.ts'
 import type { Action, ReportViolationAction, Transaction } from '../transactions/transaction.ts'
 import type { Change, StoreView } from '../view.ts'
 
@@ -69,6 +70,7 @@ function buildChangeEvent(
   const changes = [
     ...deduplicateImages(described),
     ...entry.actions.flatMap((action) => describeTaskAccess(action, store) ?? []),
+    ...entry.actions.flatMap((action) => describeVolumeAccess(action, store) ?? []),
   ]
   if (changes.length === 0) return undefined
   const { user, nodeId, command } = origin
@@ -135,6 +137,17 @@ function describeTaskAccess(
   if (task === undefined) return undefined
   const name = `${task.serviceName}.${task.slot > 0 ? task.slot : task.nodeId}`
   return { table: 'tasks', id: task.id, name, action: 'use', members: [] }
+}
+
+function describeVolumeAccess(
+  access: Action,
+  store: Pick<StoreView, 'get'>,
+): AuditedChange | undefined {
+  if (access.type !== 'useVolume') return undefined
+  const { nodeId, name, action } = access
+  const hostname = store.get('nodes', nodeId)?.description.hostname ?? nodeId
+  const members = [`on ${hostname.slice(0, REPORT_NAME_MAX).toWellFormed()}`]
+  return { table: 'volumes', id: storedVolumeId(nodeId, name), name, action, members }
 }
 
 /** Lists an image only once, even if it is copied to many nodes. */

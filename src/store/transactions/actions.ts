@@ -27,8 +27,17 @@ import type {
   ScaleServiceAction,
 } from './transaction.ts'
 
+/** Whether the action only becomes an audit event. */
+function isOnlyAudited(
+  action: Action,
+): action is Extract<Action, { type: 'useTask' | 'useVolume' | 'reportViolation' }> {
+  const { type } = action
+  return type === 'useTask' || type === 'useVolume' || type === 'reportViolation'
+}
+
 /** Performs `action`. @throws SwarmError if a rule forbids it */
 export function performAction(staging: Staging, action: Action): void {
+  if (isOnlyAudited(action)) return
   if (isWrite(action)) {
     writeObject(staging, action)
     return
@@ -60,9 +69,6 @@ export function performAction(staging: Staging, action: Action): void {
       return
     case 'scaleService':
       scaleService(staging, action)
-      return
-    case 'useTask':
-    case 'reportViolation':
       return
     case 'raiseFormat':
       raiseFormat(staging, action)

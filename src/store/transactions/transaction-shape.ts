@@ -59,6 +59,7 @@ const ACTIONS: { readonly [T in Action['type']]: Rule } = {
   attachContainer: fields(ENDPOINT_FIELDS),
   scaleService: fields({ id: identifier, specVersion: natural, decision: scalingDecision }),
   useTask: fields({ id: identifier }),
+  useVolume: fields({ nodeId: identifier, name: text, action: oneOf(['use', 'update', 'remove']) }),
   reportViolation: fields({ nodeId: identifier, report: violationReport }),
   raiseFormat: fields({ cluster: identifier, format: natural, release: text }),
 }
@@ -74,6 +75,7 @@ const ACTION_SINCE: { readonly [T in Action['type']]?: number } = {
   recordRepositories: 3,
   reportViolation: 3,
   scaleService: 3,
+  useVolume: 4,
 }
 
 const RULES: ReadonlyMap<unknown, Rule> = new Map(Object.entries(ACTIONS))

@@ -154,6 +154,14 @@ interface UseTaskAction {
   readonly id: string
 }
 
+/** Records an audit event for access to a node's volume. It changes no object. */
+interface UseVolumeAction {
+  readonly type: 'useVolume'
+  readonly nodeId: string
+  readonly name: string
+  readonly action: 'use' | 'update' | 'remove'
+}
+
 /**
  * A node's report that a workload violated the policy. It becomes an audit event, and changes no
  * object. An entry has at most one event, so a transaction should hold no other action.
@@ -227,6 +235,7 @@ export type Action =
   | ReloadTaskAction
   | ScaleServiceAction
   | UseTaskAction
+  | UseVolumeAction
   | ReportViolationAction
   | AttachContainerAction
 

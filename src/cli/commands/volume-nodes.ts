@@ -1,0 +1,19 @@
+/** The `--node` flag of the volume commands. */
+import type { Flag } from '../parser/command.ts'
+
+export const NODE_FLAG: Flag = {
+  name: 'node',
+  kind: 'string',
+  value: 'node',
+  help: 'Use the volume on this node, instead of the local one (managers only)',
+}
+
+/**
+ * Returns the path of a volume, or of a resource below it such as `files`. Without a node, it is
+ * the local volume.
+ */
+export function volumePath(node: string | undefined, volume: string, resource?: string): string {
+  const path = `/volumes/${encodeURIComponent(volume)}${resource ? `/${resource}` : ''}`
+  if (node !== undefined) return `/skein/nodes/${encodeURIComponent(node)}${path}`
+  return resource === undefined ? path : `/skein${path}`
+}
