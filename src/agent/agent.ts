@@ -54,7 +54,8 @@ import { buildTaskFiles, buildPlan, selectExecutor, taskNetworking } from './tas
 import type { TaskContext } from './task-plan.ts'
 import { stopOptions } from './task-watch.ts'
 import { TaskRunner } from './task-runner.ts'
-import type { RunnerComponents, TaskVolumes } from './task-runner.ts'
+import type { RunnerComponents, TaskRun, TaskVolumes } from './runner-components.ts'
+import { VolumeLocks } from './volume-locks.ts'
 
 /**
  * Number of tasks that are prepared or started concurrently. More of them share each commit
@@ -163,6 +164,7 @@ export class Agent {
       store,
       balancers,
       volumes,
+      volumeLocks: new VolumeLocks(store),
       directories: this.#directories,
       slots: new Semaphore(options.startConcurrency ?? START_CONCURRENCY_DEFAULT),
       checkSlots: new Semaphore(CONCURRENT_CHECKS_MAX),
@@ -353,7 +355,7 @@ export class Agent {
     for (const listener of this.#listeners) listener()
   }
 
-  #onStatus(runner: TaskRunner): void {
+  #onStatus(runner: TaskRun): void {
     this.#notify()
     const { record } = runner
     // Skip a task that is not in the store yet. Its status is first reported together with the
@@ -370,7 +372,7 @@ export class Agent {
     this.#contracts.report(runner.record)
   }
 
-  async #onEnded(runner: TaskRunner): Promise<TaskRecord | undefined> {
+  async #onEnded(runner: TaskRun): Promise<TaskRecord | undefined> {
     this.#notify()
     const { record } = runner
     const ended = { record, task: record.task, status: record.status, ranMs: runner.ranMs() }

@@ -59,11 +59,13 @@ function formatExitError(exit: TaskExit, healthError: string | undefined): strin
 
 /**
  * Whether the store has yet to learn of `observed`. Besides reaching a later state, a successor may
- * begin to wait for a device while its restart is being reported.
+ * begin to wait for a device or a volume while its restart is being reported.
  */
 export function isAhead(observed: TaskStatus, stored: TaskStatus): boolean {
   const order = compareTaskStates(observed.state, stored.state)
-  return order > 0 || (order === 0 && observed.state === 'preparing' && observed.err !== stored.err)
+  if (order !== 0) return order > 0
+  const mayWait = observed.state === 'preparing' || observed.state === 'ready'
+  return mayWait && truncateStatus(observed).err !== stored.err
 }
 
 /** Truncates a status for reporting. A runtime's message may exceed what the cluster accepts. */

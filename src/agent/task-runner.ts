@@ -16,6 +16,9 @@
  * A task that has a partition contract stays READY until it has a lease, and ends in SHUTDOWN if
  * the lease runs out (`partition/contract-guard.ts`).
  *
+ * A task with named volumes stays READY while another task of its slot uses them, and normally does
+ * not touch them until it is about to start (`volume-locks.ts`).
+ *
  * A task stays PREPARING until its devices are plugged in, and ends in SHUTDOWN if one of them
  * changes (`devices/device-guard.ts`).
  *
@@ -28,7 +31,6 @@ import { delay } from '../base/clock.ts'
 import { rejectOnAbort } from '../base/deadline.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import { errorText, isSwarmError } from '../base/errors.ts'
-import type { Semaphore } from '../base/semaphore.ts'
 import { compareTaskStates, isTerminal } from '../store/tables/tasks.ts'
 import type { Task, TaskState, TaskStatus } from '../store/tables/tasks.ts'
 import { classifyExit, classifyUnwatchedExit } from '../runtime/task-runs.ts'
@@ -36,58 +38,15 @@ import type { LogRotation } from '../runtime/output/log-rotation.ts'
 import type { DeviceGuard, GuardedTask } from './devices/device-guard.ts'
 import { observe, observeExit } from './observations.ts'
 import type { ContractGuard } from './partition/contract-guard.ts'
-import type { PartitionContracts } from './partition/partition-contracts.ts'
 import type { TaskExit, TaskPlan } from '../runtime/executor.ts'
-import type { TaskDirectories, TaskRecord } from '../runtime/task-directory.ts'
+import type { TaskRecord } from '../runtime/task-directory.ts'
 import { planRetryDelayMs, prepareWithRetry } from './plan-retries.ts'
-import type { TaskWait } from './task-hooks.ts'
 import { watchTask } from './task-watch.ts'
-import type { TaskProcess, WatchComponents } from './task-watch.ts'
+import type { TaskProcess } from './task-watch.ts'
 import type { RunObserver } from './run-observer.ts'
+import type { RestartState, RunnerComponents } from './runner-components.ts'
 
 const NANOSECONDS_PER_MS = 1e6
-
-/** The agent's dependencies and callbacks for a runner. */
-export interface RunnerComponents extends WatchComponents {
-  readonly directories: Pick<TaskDirectories, 'path' | 'write' | 'delete'>
-  readonly slots: Semaphore
-  /** Omit this if no task has a partition contract. */
-  readonly contracts?: Pick<PartitionContracts, 'guard'>
-  /** Omit this if tasks have no volumes that need preparing. */
-  readonly volumes?: TaskVolumes | undefined
-  /** Rejects if a task's host-mode ports are unavailable. If omitted, they are not checked. */
-  readonly checkHostPorts?: ((task: Task) => Promise<void>) | undefined
-  /** Creates a task's observer. `readTask` returns the task with its current status. */
-  readonly observe?: ((readTask: () => Task) => RunObserver) | undefined
-  /** Fetches the image and expands the templates. */
-  plan(record: TaskRecord, wait: TaskWait): Promise<TaskPlan>
-  /** Resolves when the task's predecessor has freed its address. */
-  predecessorReleased(task: Task, signal: AbortSignal): Promise<void>
-  /** Called when the task should no longer be running. */
-  onStopRequested(): void
-  /** Called when the task's status changes. */
-  onStatus(runner: TaskRunner): void
-  /**
-   * Called when the task has exited by itself, to apply the restart policy. Resolves once the
-   * decision is on disk. If the result is a `RestartState`, this run is discarded and the task runs
-   * again under the same ID.
-   */
-  onEnded(runner: TaskRunner): Promise<RestartState | undefined>
-}
-
-/** Prepares and releases a task's volumes. Implemented by `volumes/volume-store.ts`. */
-export interface TaskVolumes {
-  /**
-   * Creates and mounts the task's volumes. This may wait for a slow file server.
-   * @throws INVALID_ARGUMENT, RUNTIME_FAILED
-   */
-  prepare(plan: TaskPlan): Promise<void>
-  /** Returns the names of the volumes that the task had mounted. */
-  release(taskId: string): Promise<readonly string[]>
-}
-
-/** The state with which a task starts again under the same ID. */
-type RestartState = Pick<TaskRecord, 'task' | 'status' | 'delayNs' | 'isDelayedFirst'>
 
 /** Runs one task. */
 export class TaskRunner {
@@ -111,13 +70,15 @@ export class TaskRunner {
   /** Watches the task's devices, if it has any, during the current run. */
   #devices: DeviceGuard | undefined
   #wake: (() => void) | undefined
-  readonly #onWaiting = (err: string): Promise<void> => this.#transition('preparing', { err })
+  readonly #onWaiting = (err: string): Promise<void> => this.#transition(this.status.state, { err })
 
   constructor(record: TaskRecord, components: RunnerComponents) {
     this.#record = record
     this.#components = components
     this.observer = components.observe?.(() => ({ ...this.task, status: this.status }))
     if (shouldStop(record.task)) this.#stopping.abort()
+    if (this.#wasStarted() && !isTerminal(this.status.state))
+      components.volumeLocks?.onStarted(record.task)
   }
 
   get id(): string {
@@ -164,14 +125,7 @@ export class TaskRunner {
    */
   async untilReleased(signal: AbortSignal): Promise<void> {
     signal.throwIfAborted()
-    const aborted = Promise.withResolvers<never>()
-    const onAbort = (): void => aborted.reject(signal.reason as Error)
-    signal.addEventListener('abort', onAbort, { once: true })
-    try {
-      await Promise.race([this.#released.promise, aborted.promise])
-    } finally {
-      signal.removeEventListener('abort', onAbort)
-    }
+    await rejectOnAbort(signal, this.#released.promise)
   }
 
   /**
@@ -322,18 +276,33 @@ export class TaskRunner {
     await this.#untilDevicesPlugged(combinedSignal)
     const plan = await this.#planWithRetries(combinedSignal)
     this.#recordPlan(plan)
-    const { slots, volumes } = this.#components
-    if (volumes !== undefined) await rejectOnAbort(combinedSignal, volumes.prepare(plan))
-    const planAgain = (): Promise<TaskPlan> => this.#planWithRetries(combinedSignal)
-    await prepareWithRetry(this.#components, plan, { signal: combinedSignal, planAgain })
+    const { slots, volumeLocks } = this.#components
+    const isEarly = volumeLocks?.mayPrepareEarly(this.task) ?? true
+    if (isEarly) await this.#createContainer(plan, combinedSignal)
     await this.#transition('ready')
     await this.#until(() => this.task.desiredState !== 'ready' || stopping.aborted)
     if (!isDelayedFirst) await this.#wait(delayMs, combinedSignal)
-    await this.#guard?.untilGranted((err) => this.#transition('ready', { err }), combinedSignal)
-    combinedSignal.throwIfAborted()
+    await this.#untilGranted(combinedSignal)
+    await volumeLocks?.acquire(this.task, { signal: combinedSignal, onWaiting: this.#onWaiting })
+    if (!isEarly) await this.#createContainer(plan, combinedSignal)
+    // The lease may have run out during the last two steps.
+    await this.#untilGranted(combinedSignal)
     return this.#createLogRotation().rotateWhile(async () =>
       this.#watch(await slots.run(combinedSignal, () => this.#start(plan, combinedSignal)), plan),
     )
+  }
+
+  /** This is the only step that touches the task's volumes. */
+  async #createContainer(plan: TaskPlan, signal: AbortSignal): Promise<void> {
+    const { volumes } = this.#components
+    if (volumes !== undefined) await rejectOnAbort(signal, volumes.prepare(plan))
+    const planAgain = (): Promise<TaskPlan> => this.#planWithRetries(signal)
+    await prepareWithRetry(this.#components, plan, { signal, planAgain })
+  }
+
+  async #untilGranted(signal: AbortSignal): Promise<void> {
+    await this.#guard?.untilGranted(this.#onWaiting, signal)
+    signal.throwIfAborted()
   }
 
   async #untilDevicesPlugged(signal: AbortSignal): Promise<void> {
@@ -377,6 +346,7 @@ export class TaskRunner {
   async #start(plan: TaskPlan, signal: AbortSignal): Promise<TaskProcess> {
     await this.#components.checkHostPorts?.(this.task)
     await this.#devices?.assertUnchanged()
+    this.#components.volumeLocks?.onStarted(this.task)
     await this.#transition('starting')
     const start = (): Promise<TaskProcess> => this.#components.runtimes.start(plan)
     const process = await (this.#guard?.start(start, signal) ?? start())
@@ -480,6 +450,7 @@ export class TaskRunner {
         'could not clean up a finished task',
       )
     }
+    this.#components.volumeLocks?.release(this.id)
     this.#released.resolve()
   }
 

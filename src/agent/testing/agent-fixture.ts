@@ -16,6 +16,7 @@ import type { RestartPolicy, TaskSpec } from '../../store/specs/spec.ts'
 import { Agent } from '../agent.ts'
 import type { ContractSupport } from '../partition/partition-contracts.ts'
 import type { TaskHook } from '../task-hooks.ts'
+import type { TaskVolumes } from '../runner-components.ts'
 import type { Executor } from '../../runtime/executor.ts'
 import {
   runtimesOf,
@@ -43,6 +44,8 @@ export class AgentSuite {
   readonly executors: Executor[] = []
   /** The hooks of all agents that this suite starts. */
   readonly taskHooks: TaskHook[] = []
+  /** Prepares the volumes for all agents that this suite starts. */
+  volumes: TaskVolumes | undefined
   readonly #missingPrerequisite: MissingPrerequisite | undefined = firstMissing('busybox')
   #nextHost = 10
 
@@ -121,6 +124,7 @@ export class AgentSuite {
       proposer: cluster,
       images,
       taskHooks: this.taskHooks,
+      volumes: this.volumes,
       runtimes: runtimesOf(executor, dataDirectory),
     }
     const agent = new Agent({ ...components, contracts }, { nodeId: this.nodeId, dataDirectory })

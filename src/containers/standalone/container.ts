@@ -33,7 +33,7 @@ import { toGracePeriod } from '../../runtime/shared/stop-process.ts'
 import type { TaskRecord } from '../../runtime/task-directory.ts'
 import { clearRun, readRun } from '../../runtime/task-runs.ts'
 import { TaskRunner } from '../../agent/task-runner.ts'
-import type { RunnerComponents } from '../../agent/task-runner.ts'
+import type { RunnerComponents } from '../../agent/runner-components.ts'
 import { stopOptions } from '../../agent/task-watch.ts'
 import type {
   ContainerDefinition,

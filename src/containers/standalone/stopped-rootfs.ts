@@ -9,7 +9,7 @@ import type { ReadyImage } from '../../image/ports.ts'
 import type { TaskPlan } from '../../runtime/executor.ts'
 import type { IdMapping } from '../../runtime/shared/id-mapping.ts'
 import { clearRun } from '../../runtime/task-runs.ts'
-import type { RunnerComponents } from '../../agent/task-runner.ts'
+import type { RunnerComponents } from '../../agent/runner-components.ts'
 import { containerTask } from './container-plan.ts'
 import type { ContainerDefinition } from './container-record.ts'
 

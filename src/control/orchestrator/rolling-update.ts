@@ -239,8 +239,8 @@ function canUpdateSafely(
  * - Its replacement needs its resources, and no other slot is already empty for the same reason.
  * - Its replacement is waiting for it to stop. This happens if the node restarted the old task
  *   before learning of the update.
- * - The order is `stop-first`, the old task's node has returned, and the replacement is about to
- *   use the old task's volume.
+ * - The order is `stop-first` and the replacement is about to use the old task's volume, which its
+ *   node does not allow. This happens if that node has returned, or the order has been changed.
  */
 function stopOutdated(
   plan: Plan,
@@ -263,9 +263,11 @@ function stopOutdated(
 }
 
 function blocksVolume(plan: Plan, { outdated, upToDate }: SlotProgress): boolean {
-  return outdated.some((old) => {
-    return !isLost(plan, old) && upToDate.some((task) => awaitsVolumeOf(plan, task, old))
-  })
+  const awaits = (task: Task, old: Task): boolean =>
+    isUnassigned(task)
+      ? awaitsVolumeOf(plan, task, old)
+      : task.nodeId === old.nodeId && persistentMounts(task.spec).length > 0
+  return outdated.some((old) => !isLost(plan, old) && upToDate.some((task) => awaits(task, old)))
 }
 
 function beginUpdate(plan: Plan, service: Service): void {

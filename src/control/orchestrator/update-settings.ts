@@ -1,6 +1,6 @@
 /** The settings of a rolling update or a rollback. */
 import type { UpdateConfig } from '../../store/specs/spec.ts'
-import type { Service } from '../../store/tables/services.ts'
+import { activeUpdateConfig, type Service } from '../../store/tables/services.ts'
 
 /** Default time for which a new task is monitored: 5 s. */
 const UPDATE_MONITOR_DEFAULT_MS = 5_000
@@ -18,9 +18,7 @@ export interface UpdateSettings {
 }
 
 export function updateSettings(service: Service): UpdateSettings {
-  const { UpdateConfig: update, RollbackConfig: rollback } = service.spec
-  const rollingBack = service.updateStatus?.state.startsWith('rollback') === true
-  return settingsOf(rollingBack ? rollback : update)
+  return settingsOf(activeUpdateConfig(service))
 }
 
 /** Fills in the defaults of an update or rollback configuration. */

@@ -11,7 +11,7 @@ import {
   record,
   text,
 } from '../transactions/shape.ts'
-import type { ServiceSpec } from '../specs/spec.ts'
+import type { ServiceSpec, UpdateConfig } from '../specs/spec.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
 import { networkAttachments } from './networks.ts'
 import type { NetworkAttachment, VirtualAddress } from './networks.ts'
@@ -108,6 +108,11 @@ export interface Service extends StoredObject {
     readonly completedAt?: string
     readonly message: string
   }
+}
+
+/** Returns the rollback configuration during and after a rollback, and otherwise the update's. */
+export function activeUpdateConfig({ spec, updateStatus }: Service): UpdateConfig | undefined {
+  return updateStatus?.state.startsWith('rollback') ? spec.RollbackConfig : spec.UpdateConfig
 }
 
 /** The minimum shape of a list of {@link AllocatedPort}s. */

@@ -1,0 +1,61 @@
+/** What a task runner needs from the agent, or from the owner of a standalone container. */
+import type { Semaphore } from '../base/semaphore.ts'
+import type { TaskPlan } from '../runtime/executor.ts'
+import type { TaskDirectories, TaskRecord } from '../runtime/task-directory.ts'
+import type { Task, TaskStatus } from '../store/tables/tasks.ts'
+import type { PartitionContracts } from './partition/partition-contracts.ts'
+import type { RunObserver } from './run-observer.ts'
+import type { TaskWait } from './task-hooks.ts'
+import type { WatchComponents } from './task-watch.ts'
+import type { VolumeLocks } from './volume-locks.ts'
+
+/** The agent's dependencies and callbacks for a runner. */
+export interface RunnerComponents extends WatchComponents {
+  readonly directories: Pick<TaskDirectories, 'path' | 'write' | 'delete'>
+  readonly slots: Semaphore
+  /** Omit this if no task has a partition contract. */
+  readonly contracts?: Pick<PartitionContracts, 'guard'>
+  /** Omit this if tasks have no volumes that need preparing. */
+  readonly volumes?: TaskVolumes | undefined
+  /** Omit this for standalone containers, which have no slots. */
+  readonly volumeLocks?: VolumeLocks
+  /** Rejects if a task's host-mode ports are unavailable. If omitted, they are not checked. */
+  readonly checkHostPorts?: ((task: Task) => Promise<void>) | undefined
+  /** Creates a task's observer. `readTask` returns the task with its current status. */
+  readonly observe?: ((readTask: () => Task) => RunObserver) | undefined
+  /** Fetches the image and expands the templates. */
+  plan(record: TaskRecord, wait: TaskWait): Promise<TaskPlan>
+  /** Resolves when the task's predecessor has freed its address. */
+  predecessorReleased(task: Task, signal: AbortSignal): Promise<void>
+  /** Called when the task should no longer be running. */
+  onStopRequested(): void
+  /** Called when the task's status changes. */
+  onStatus(runner: TaskRun): void
+  /**
+   * Called when the task has exited by itself, to apply the restart policy. Resolves once the
+   * decision is on disk. If the result is a `RestartState`, this run is discarded and the task runs
+   * again under the same ID.
+   */
+  onEnded(runner: TaskRun): Promise<RestartState | undefined>
+}
+
+/** The part of a runner that its callbacks see. */
+export interface TaskRun {
+  readonly record: TaskRecord
+  readonly status: TaskStatus
+  ranMs(): number | undefined
+}
+
+/** Prepares and releases a task's volumes. Implemented by `volumes/volume-store.ts`. */
+export interface TaskVolumes {
+  /**
+   * Creates and mounts the task's volumes. This may wait for a slow file server.
+   * @throws INVALID_ARGUMENT, RUNTIME_FAILED
+   */
+  prepare(plan: TaskPlan): Promise<void>
+  /** Returns the names of the volumes that the task had mounted. */
+  release(taskId: string): Promise<readonly string[]>
+}
+
+/** The state with which a task starts again under the same ID. */
+export type RestartState = Pick<TaskRecord, 'task' | 'status' | 'delayNs' | 'isDelayedFirst'>
