@@ -83,8 +83,39 @@ test('rm and prune keep the volume and the image that a rollback needs', async (
   t.deepEqual((await call('POST', prune)).json(), { VolumesDeleted: [], SpaceReclaimed: 0 })
   t.true(imagesInUse(fixture.components).has(oldImage))
   await setState('completed')
-  t.like((await call('POST', prune)).json(), { VolumesDeleted: ['data'] })
+  t.like((await call('POST', prune)).json(), { VolumesDeleted: [] })
+  t.is((await call('DELETE', '/volumes/data')).status, 204)
   t.false(imagesInUse(fixture.components).has(oldImage))
+})
+
+test('prune keeps the volumes of services that have no task, until they are removed', async (t) => {
+  const { fixture, call, create } = await start(t)
+  const { store, proposer } = fixture.swarm
+  const node = defined(store.list('nodes')[0], 'node')
+  const Placement = { Constraints: ['node.hostname==none'] }
+  const idle = (source: string, changes: Partial<ServiceSpec> = {}): ServiceSpec => {
+    const spec = withMounts(serviceSpec('idle', 0, changes), volume(source))
+    return { ...spec, TaskTemplate: { ...spec.TaskTemplate, Placement } }
+  }
+  await create(idle('db'))
+  await create(idle('{{.Service.Name}}-{{.Task.Slot}}'))
+  await create(idle('on-{{.Node.ID}}', { Mode: { Global: {} } }))
+  await create(idle('job', { Mode: { ReplicatedJob: {} }, Labels: { 'skein.schedule': 'off' } }))
+  const { id: serviceId } = defined(store.find('services', 'name', 's0')[0], 'service')
+  const here = (name: string) => ({ nodeId: node.id, hostname: 'here', volumes: [name] })
+  const left = { abandoned: [here('abandoned')], renamed: [here('db-kept-1')] }
+  const object = { id: 'record', serviceId, slot: 1, current: here('db'), ...left }
+  await proposer.propose([{ type: 'create', table: 'slotVolumes', object }])
+  const needed = ['abandoned', 'db', 'db-kept-1', 'job', `on-${node.id}`, 's1-1', 's1-27']
+  for (const Name of [...needed, 'db-kept-2', 's1-x'])
+    await call('POST', '/volumes/create', { Name })
+  const prune = `/volumes/prune?filters=${encodeURIComponent('{"all":["true"]}')}`
+  t.like((await call('POST', prune)).json(), { VolumesDeleted: ['db-kept-2', 's1-x'] })
+  // Older clients prune named volumes without asking for all.
+  const pruneAsOldClient = async () => (await call('POST', '/v1.41/volumes/prune')).json()
+  t.deepEqual(await pruneAsOldClient(), { VolumesDeleted: [], SpaceReclaimed: 0 })
+  for (const name of ['s0', 's1', 's2', 's3']) await call('DELETE', `/services/${name}`)
+  t.like(await pruneAsOldClient(), { VolumesDeleted: needed })
 })
 
 test('the reference lists exactly the labels that Skein supports', (t) => {

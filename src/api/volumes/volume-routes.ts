@@ -7,6 +7,7 @@ import {
   volumesNeededByUpdates,
 } from '../../control/orchestrator/unfinished-updates.ts'
 import type { UnfinishedUpdate } from '../../control/orchestrator/unfinished-updates.ts'
+import { neededByServices } from '../../control/volumes/needed-volumes.ts'
 import { onAnyNode } from './any-node.ts'
 import { isStoredLocally, volumeJson } from './volume-json.ts'
 import { Filters } from '../http/filters.ts'
@@ -77,6 +78,17 @@ function neededByUpdates(components: ApiComponents): ReadonlyMap<string, Unfinis
   return context === undefined ? new Map() : volumesNeededByUpdates(context.store, context.nodeId)
 }
 
+/** @throws UNAVAILABLE if this node is in a swarm, but cannot read its services */
+function serviceVolumes(components: ApiComponents): (name: string) => boolean {
+  const { store, nodeId = '' } = components.context() ?? {}
+  if (store?.get('nodes', nodeId) !== undefined) return neededByServices(store, nodeId)
+  if (components.swarm.status().state === 'inactive') return () => false
+  const message =
+    'prune: this node cannot tell which volumes its swarm’s services need; try again once it is ' +
+    'unlocked and has rejoined the swarm, or use `volume rm`'
+  throw new SwarmError('UNAVAILABLE', message)
+}
+
 async function remove(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const { volumes } = components
   const name = parameter(request, 'name')
@@ -102,10 +114,11 @@ async function prune(components: ApiComponents, request: ApiRequest): Promise<Re
   const isSelected = prunePredicate(filters, 0)
   const users = await volumes.users()
   const needed = neededByUpdates(components)
+  const isOfService = serviceVolumes(components)
   const selected = (await volumes.list()).filter((volume) => {
     const { name, labels = {}, createdAt } = volume
     // A copy is unused by design, and may be all that is left of a lost node's data.
-    if (volume.copy !== undefined) return false
+    if (volume.copy !== undefined || isOfService(name)) return false
     const isCandidate = includesNamed || labels[ANONYMOUS_LABEL] !== undefined
     const isFree = isStoredLocally(volume) && users(name).length === 0 && !needed.has(name)
     return isCandidate && isFree && isSelected({ labels, createdAt })
