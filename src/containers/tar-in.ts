@@ -1,4 +1,4 @@
-/** Extracts a tar archive into a directory of a container or a volume, for `cp` and `restore`. */
+/** Extracts a tar archive into a directory of a container or a build context. */
 import { resolveUser } from '../runtime/shared/user.ts'
 import { SwarmError } from '../base/errors.ts'
 import { hasErrno } from '../base/json-file.ts'
@@ -26,8 +26,6 @@ export interface UnpackOptions {
   readonly owner?: string | undefined
   /** Set if the root has the owners of a user namespace. */
   readonly mapping?: IdMapping | undefined
-  /** Rejects an archive that ends between two entries, as an interrupted backup can. */
-  readonly needsEndMarker?: boolean
   /** Accepts an archive whose last entry is complete but is not padded to a full block. */
   readonly mayLackPadding?: boolean
   /** Is called before an entry is written, and may throw to reject the archive. */
@@ -43,15 +41,7 @@ export function createCopyReader(): TarReader {
 export async function unpackInRoot(
   root: string,
   path: string,
-  {
-    tar,
-    noOverwriteDirNonDir,
-    owner,
-    mapping,
-    needsEndMarker = false,
-    mayLackPadding = false,
-    onEntry,
-  }: UnpackOptions,
+  { tar, noOverwriteDirNonDir, owner, mapping, mayLackPadding = false, onEntry }: UnpackOptions,
 ): Promise<void> {
   await using directory = await Directory.openRoot(root)
   const target = await resolveTarget(directory, path)
@@ -78,7 +68,7 @@ export async function unpackInRoot(
         else await writer.end()
       }
     }
-    reader.finish({ needsEndMarker, mayLackPadding })
+    reader.finish({ mayLackPadding })
     await writer.finish()
   } catch (error) {
     if (!hasErrno(error, 'EROFS')) throw error

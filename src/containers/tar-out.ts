@@ -1,4 +1,4 @@
-/** Packs files of a container or a volume into a tar archive, for `cp`, `export` and `backup`. */
+/** Packs files of a container into a tar archive, for `cp` and `export`. */
 import { basename } from 'node:path'
 import type { ContainerFile } from '../api/containers/container-ports.ts'
 import { SwarmError } from '../base/errors.ts'

@@ -17,8 +17,6 @@ import { isExternalVolume } from '../store/specs/local-volume.ts'
 import type { Volume, VolumeFiles } from '../store/specs/local-volume.ts'
 import { decompress } from '../image/archives/decompression.ts'
 import type { NodeContainerOperations } from './container-operations.ts'
-import { unpackInRoot } from './tar-in.ts'
-import { packPath } from './tar-out.ts'
 import { VolumePauses } from './volume-pauses.ts'
 import type { VolumePauseComponents } from './volume-pauses.ts'
 
@@ -51,18 +49,23 @@ export class NodeVolumeFiles implements VolumeFiles {
     if (volume === undefined) throw new SwarmError('NOT_FOUND', `get ${name}: no such volume`)
     if (isExternalVolume(volume.options)) throw mountedStorageError(name)
     const users = pause ? await this.#pauses.runningUsers([name]) : []
-    const files = packVolume(volume)
+    // Load the code before any container is paused.
+    const { packVolumeFiles } = await import('./volume-tar-out.ts')
+    const files = withCheckedEnd(volume, packVolumeFiles(volume.mountpoint))
     const { operations } = this.#components
     const paused = await Promise.all(users.map((container) => operations.isPausedByUser(container)))
     return paused.every(Boolean) ? files : await this.#copyWhilePaused(volume, { files, signal })
   }
 
-  async replace(name: string, archive: AsyncIterable<Uint8Array>): Promise<void> {
+  async replace(name: string, archive: AsyncIterable<Uint8Array>): Promise<readonly string[]> {
+    const { unpackVolumeFiles } = await import('./volume-tar-in.ts')
     const maxOutputBytes = Math.max(0, await bytesAboveReserve(this.#dataDirectory))
     const tar = decompress(archive, { subject: `volume ${name}`, maxOutputBytes })
-    await this.#components.volumes.replace(name, (directory) =>
-      unpackInRoot(directory, '/', { tar, noOverwriteDirNonDir: false, needsEndMarker: true }),
-    )
+    let warnings: readonly string[] = []
+    await this.#components.volumes.replace(name, async (directory) => {
+      warnings = await unpackVolumeFiles(directory, tar)
+    })
+    return warnings
   }
 
   async #copyWhilePaused(
@@ -92,14 +95,17 @@ export class NodeVolumeFiles implements VolumeFiles {
 }
 
 /**
- * @yields the volume's files as a tar archive
+ * @yields the volume's archive
  * @throws ABORTED if a restore or a removal deleted the files that were being read
  */
-async function* packVolume({ name, mountpoint }: Volume): AsyncGenerator<Uint8Array> {
+async function* withCheckedEnd(
+  { name, mountpoint }: Volume,
+  archive: AsyncIterable<Uint8Array>,
+): AsyncGenerator<Uint8Array> {
   const before = await inodeOf(mountpoint)
   // The last chunk is the end marker. It is held back so that a failed backup cannot be restored.
   let last: Uint8Array | undefined
-  for await (const chunk of packPath(mountpoint, '/.')) {
+  for await (const chunk of archive) {
     if (last !== undefined) yield last
     last = chunk
   }

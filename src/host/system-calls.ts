@@ -10,6 +10,7 @@ const S_IFCHR = 0o020000
 const S_IFBLK = 0o060000
 const S_IFIFO = 0o010000
 const SEEK_DATA = 3
+const SEEK_HOLE = 4
 const AT_FDCWD = -100
 const AT_SYMLINK_NOFOLLOW = 0x100
 const NANOSECONDS = 1_000_000_000n
@@ -65,7 +66,7 @@ export function makeNode(path: Uint8Array, mode: number, node: SpecialFile): voi
 }
 
 /** Sets an extended attribute without following a symbolic link. */
-export function setXattr(path: Uint8Array, name: string, value: Uint8Array): void {
+export function setXattr(path: Uint8Array, name: string | Uint8Array, value: Uint8Array): void {
   const bytes = Buffer.from(value)
   check(
     setXattrCall(cString(path), cString(Buffer.from(name)), bytes, bytes.length, 0),
@@ -80,14 +81,17 @@ export function hasXattr(path: Uint8Array, name: string): boolean {
 }
 
 /** Reads a file's extended attributes, if its file system supports them. Does not follow links. */
-export function readXattrs(path: Uint8Array): Map<string, Uint8Array> {
+export function readXattrs(
+  path: Uint8Array,
+  nameEncoding: 'utf8' | 'latin1' = 'utf8',
+): Map<string, Uint8Array> {
   const list = callWithBuffer('llistxattr', (target, size) =>
     listXattrCall(cString(path), target, size),
   )
-  const names = list.toString().split('\0').slice(0, -1)
+  const names = list.toString(nameEncoding).split('\0').slice(0, -1)
   return new Map(
     names.map((name) => {
-      const key = cString(Buffer.from(name))
+      const key = cString(Buffer.from(name, nameEncoding))
       return [
         name,
         callWithBuffer('lgetxattr', (target, size) =>
@@ -122,7 +126,16 @@ export function setModifiedTime(path: Uint8Array, timeNs: bigint): void {
 
 /** Skips a hole in a sparse file. Returns undefined if there is no data from `offset` on. */
 export function nextDataOffset(descriptor: number, offset: number): number | undefined {
-  const result = Number(seekCall(descriptor, offset, SEEK_DATA))
+  return seek(descriptor, offset, SEEK_DATA)
+}
+
+/** Finds the next hole, or the end of the file. Returns undefined if `offset` is beyond the end. */
+export function nextHoleOffset(descriptor: number, offset: number): number | undefined {
+  return seek(descriptor, offset, SEEK_HOLE)
+}
+
+function seek(descriptor: number, offset: number, whence: number): number | undefined {
+  const result = Number(seekCall(descriptor, offset, whence))
   if (result >= 0) return result
   if (koffi.errno() !== constants.errno.ENXIO) check(-1, 'lseek')
   return undefined

@@ -1,7 +1,7 @@
 /** `/skein/volumes/{name}/files`: saves a volume as a tar archive, or restores it from one. */
 import type { ApiComponents } from '../ports.ts'
 import { onAnyNode } from './any-node.ts'
-import { empty } from '../http/reply.ts'
+import { empty, json } from '../http/reply.ts'
 import { flag, parameter } from '../http/request.ts'
 import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
@@ -20,8 +20,8 @@ export function volumeFileRoutes({ volumeFiles }: ApiComponents): readonly Route
       return { type: 'stream', status: 200, contentType: 'application/x-tar', chunks }
     }),
     route('POST', path, 'change', async (request) => {
-      await volumeFiles.replace(parameter(request, 'name'), request.body)
-      return empty(204)
+      const Warnings = await volumeFiles.replace(parameter(request, 'name'), request.body)
+      return Warnings.length === 0 ? empty(204) : json({ Warnings })
     }),
   ].flatMap(onAnyNode)
 }

@@ -41,8 +41,11 @@ export const restore: Command = {
   async run({ client, console }, args) {
     const [name = ''] = args.positionals
     const source = await openInput('restore', args.text('input'))
-    // The response has no body.
-    await client.upload(volumePath(args.text('node'), name, 'files'), source).next()
+    // The response has a body only if there are warnings.
+    for await (const reply of client.upload(volumePath(args.text('node'), name, 'files'), source)) {
+      const { Warnings: warnings } = reply as { readonly Warnings: readonly string[] }
+      for (const warning of warnings) console.writeError(`warning: ${warning}\n`)
+    }
     console.write(`${name}\n`)
     return 0
   },

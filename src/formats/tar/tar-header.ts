@@ -62,7 +62,7 @@ const TYPES: Readonly<Record<string, TarEntryType>> = {
 }
 
 const MODE_MASK = 0o7777
-const XATTR_KEYWORD = 'SCHILY.xattr.'
+export const XATTR_KEYWORD = 'SCHILY.xattr.'
 const SPARSE_MAP = 'GNU.sparse.map'
 /** The first version of the sparse format repeats these keywords once per extent. */
 const SPARSE_EXTENT_KEYWORDS: ReadonlySet<string> = new Set([

@@ -44,6 +44,8 @@ type TarEvent =
 /** Limits on an archive. Exceeding one throws INVALID_ARGUMENT. */
 export interface TarLimits {
   readonly maxEntries: number
+  /** Defaults to {@link MAX_CONTENT_BYTES}. */
+  readonly maxContentBytes?: number
 }
 
 /** Maximum size of one PAX header or GNU long name. */
@@ -76,6 +78,7 @@ export class TarReader {
   #state: State = { name: 'header' }
   #entries = 0
   #contentBytes = 0
+  #records = NO_RECORDS
   /** Metadata collected for the next entry. */
   #pax = NO_RECORDS
   #longPath: string | undefined
@@ -88,6 +91,16 @@ export class TarReader {
 
   constructor(limits: TarLimits) {
     this.#limits = limits
+  }
+
+  /** The PAX records of the latest entry. Keywords are byte strings. */
+  get records(): PaxRecords {
+    return this.#records
+  }
+
+  /** Whether only padding, if anything, precedes the next header. */
+  get expectsHeader(): boolean {
+    return this.#state.name === 'header' || this.#state.name === 'padding'
   }
 
   /**
@@ -261,10 +274,12 @@ export class TarReader {
       longLink: this.#longLink,
     })
     this.#contentBytes += entry.sparse?.sizeBytes ?? entry.sizeBytes
-    if (this.#contentBytes > MAX_CONTENT_BYTES) {
-      const message = `tar: the files are larger than ${MAX_CONTENT_BYTES} bytes in total`
+    const { maxContentBytes = MAX_CONTENT_BYTES } = this.#limits
+    if (this.#contentBytes > maxContentBytes) {
+      const message = `tar: the files are larger than ${maxContentBytes} bytes in total`
       throw new SwarmError('RESOURCE_EXHAUSTED', message)
     }
+    this.#records = this.#pax
     this.#pax = NO_RECORDS
     this.#longPath = undefined
     this.#longLink = undefined

@@ -4,7 +4,8 @@
  * exports, `scripts/make-image.ts` and tests.
  */
 import { BLOCK_BYTES } from './tar-header.ts'
-import type { TarEntryType } from './tar-header.ts'
+import type { PaxRecords, TarEntryType } from './tar-header.ts'
+import type { Extent } from './tar-sparse.ts'
 
 /** An archive member. Omitted fields default to zero or empty, except for the mode and type. */
 export interface TarMember {
@@ -20,6 +21,8 @@ export interface TarMember {
   readonly major?: number
   readonly minor?: number
   readonly xattrs?: Readonly<Record<string, Uint8Array>>
+  /** Further PAX records. Keywords are byte strings. */
+  readonly records?: PaxRecords | undefined
   /** The size of the content that follows the header. */
   readonly sizeBytes?: number
 }
@@ -45,11 +48,40 @@ const DEFAULT_DIRECTORY_MODE = 0o755
 /** Builds a member's header blocks. The caller writes the content and then {@link tarPadding}. */
 export function tarHeader(member: TarMember): Uint8Array {
   const records = paxRecords(member)
+  for (const [keyword, value] of member.records ?? [])
+    records.push(paxRecord(keyword, value, 'latin1'))
   const header = headerBlock(member)
   if (records.length === 0) return header
   const body = Buffer.concat(records)
   const paxHeader = headerBlock({ path: 'PaxHeader', sizeBytes: body.length }, 'x')
   return Buffer.concat([paxHeader, body, tarPadding(body.length), header])
+}
+
+/**
+ * Builds the headers and the map of a sparse file, in version 1.0 of GNU tar's format. The caller
+ * writes the extents' data and then {@link tarPadding}.
+ */
+export function sparseHeader(member: TarMember, extents: readonly Extent[]): Uint8Array {
+  const { sizeBytes = 0, path } = member
+  // GNU tar takes the size of the file from the last extent.
+  const listed = [...extents, { offset: sizeBytes, sizeBytes: 0 }]
+  const lines = listed.map((extent) => `${extent.offset}\n${extent.sizeBytes}\n`)
+  const text = Buffer.from(`${listed.length}\n${lines.join('')}`)
+  const map = Buffer.concat([text, tarPadding(text.length)])
+  const header = tarHeader({
+    ...member,
+    // A reader that does not know the format must not take the map and the extents for the file.
+    path: path.replace(/[^/]*$/, 'GNUSparseFile.0/$&'),
+    sizeBytes: extents.reduce((sum, extent) => sum + extent.sizeBytes, map.length),
+    records: new Map([
+      ...(member.records ?? []),
+      ['GNU.sparse.major', Buffer.from('1')],
+      ['GNU.sparse.minor', Buffer.from('0')],
+      ['GNU.sparse.name', encodeNames(member).path],
+      ['GNU.sparse.realsize', Buffer.from(String(sizeBytes))],
+    ]),
+  })
+  return Buffer.concat([header, map])
 }
 
 /** Returns the zeros that pad `sizeBytes` of content to a whole block. */
@@ -94,8 +126,8 @@ function paxRecords(member: TarMember): Uint8Array[] {
 }
 
 /** Builds `length keyword=value\n`, where the length includes its own digits. */
-function paxRecord(keyword: string, value: Uint8Array): Uint8Array {
-  const rest = Buffer.concat([Buffer.from(` ${keyword}=`), value, Buffer.from('\n')])
+function paxRecord(keyword: string, value: Uint8Array, encoding?: 'latin1'): Uint8Array {
+  const rest = Buffer.concat([Buffer.from(` ${keyword}=`, encoding), value, Buffer.from('\n')])
   let length = rest.length + 1
   while (String(length).length + rest.length !== length) length++
   return Buffer.concat([Buffer.from(String(length)), rest])

@@ -20,6 +20,8 @@ export interface TreeItem {
   readonly location: FileLocation
   /** The content of a regular file: exactly `entry.sizeBytes` bytes. */
   readonly content?: AsyncIterable<Uint8Array>
+  /** The open regular file. */
+  readonly file?: FileHandle
 }
 
 /** Reads one tree, parents before their children. Sockets are skipped. */
@@ -73,7 +75,12 @@ export class TreeReader {
       await using file = await openFile(location)
       if (file === undefined) return
       const { size } = await file.stat()
-      yield { entry: { ...entry, sizeBytes: size }, location, content: readContent(file, size) }
+      yield {
+        entry: { ...entry, sizeBytes: size },
+        location,
+        file,
+        content: readContent(file, size),
+      }
     } else {
       const linkPath =
         entry.type === 'symlink' ? await readLinkTarget(location).catch(ignoreVanished) : ''
@@ -137,9 +144,14 @@ export function toTreeEntry(path: string, stats: Stats): TreeEntry | undefined {
   }
 }
 
-async function* readContent(file: FileHandle, sizeBytes: number): AsyncGenerator<Uint8Array> {
-  for (let offset = 0; offset < sizeBytes;) {
-    const buffer = Buffer.alloc(Math.min(READ_BYTES, sizeBytes - offset))
+/** @yields exactly the bytes from `start` up to `end` */
+export async function* readContent(
+  file: FileHandle,
+  end: number,
+  start = 0,
+): AsyncGenerator<Uint8Array> {
+  for (let offset = start; offset < end;) {
+    const buffer = Buffer.alloc(Math.min(READ_BYTES, end - offset))
     const { bytesRead } = await file.read(buffer, 0, buffer.length, offset)
     // If the file has shrunk, pad it with zeros.
     const chunk = bytesRead === 0 ? buffer : buffer.subarray(0, bytesRead)

@@ -85,9 +85,10 @@ export interface VolumeFiles {
   ): Promise<AsyncIterable<Uint8Array>>
   /**
    * Atomically replaces a volume's files, creating the volume if necessary.
+   * @returns warnings about attributes that could not be restored
    * @throws FAILED_PRECONDITION if a running container uses it, or its files are stored externally
    */
-  replace(name: string, tar: AsyncIterable<Uint8Array>): Promise<void>
+  replace(name: string, tar: AsyncIterable<Uint8Array>): Promise<readonly string[]>
 }
 
 /** Each option, with the other options that it requires. */
