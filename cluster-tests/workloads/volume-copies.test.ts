@@ -55,7 +55,7 @@ testRequiring('root', 'mounts')('a volume in use is copied as it was at one mome
   ])
   t.regex(
     refused.stderr,
-    /node n2: volume db exists, and is not an unchanged copy; use --overwrite/,
+    /node n2: volume db exists, and is not an unchanged copy: it has diverged .*; use --overwrite/,
   )
   t.regex(back.stderr, /node n1: volume db is in use/)
   t.regex(onWorker.stderr, /not a swarm manager/)

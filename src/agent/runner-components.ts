@@ -46,13 +46,19 @@ export interface TaskRun {
   ranMs(): number | undefined
 }
 
-/** Prepares and releases a task's volumes. Implemented by `volumes/volume-store.ts`. */
+interface VolumeWait {
+  readonly signal: AbortSignal
+  readonly onWaiting: (reason: string, missingVolumes: readonly string[]) => Promise<void>
+}
+
+/** Prepares and releases a task's volumes. Implemented in `volumes/`. */
 export interface TaskVolumes {
   /**
-   * Creates and mounts the task's volumes. This may wait for a slow file server.
+   * Creates and mounts the task's volumes. This may wait for a slow file server, or until the node
+   * has the task's data. Returns the versions of that data, if the swarm keeps track of them.
    * @throws INVALID_ARGUMENT, RUNTIME_FAILED
    */
-  prepare(plan: TaskPlan): Promise<void>
+  prepare(plan: TaskPlan, wait: VolumeWait): Promise<TaskStatus['volumes']>
   /** Returns the names of the volumes that the task had mounted. */
   release(taskId: string): Promise<readonly string[]>
 }

@@ -295,7 +295,11 @@ export class TaskRunner {
   /** This is the only step that touches the task's volumes. */
   async #createContainer(plan: TaskPlan, signal: AbortSignal): Promise<void> {
     const { volumes } = this.#components
-    if (volumes !== undefined) await rejectOnAbort(signal, volumes.prepare(plan))
+    const onWaiting = (err: string, missingVolumes: readonly string[]): Promise<void> =>
+      this.#transition(this.status.state, { err, missingVolumes })
+    const opened =
+      volumes && (await rejectOnAbort(signal, volumes.prepare(plan, { signal, onWaiting })))
+    if (opened !== undefined) await this.#transition(this.status.state, { volumes: opened })
     const planAgain = (): Promise<TaskPlan> => this.#planWithRetries(signal)
     await prepareWithRetry(this.#components, plan, { signal, planAgain })
   }
@@ -384,7 +388,7 @@ export class TaskRunner {
    */
   #exitStatus(exit: TaskExit): TaskStatus {
     this.#exit = exit
-    const ended = observeExit(this.#components.clock, exit, this.status)
+    const ended = this.#withVolumes(observeExit(this.#components.clock, exit, this.status))
     const err = this.#guard?.explain(exit)
     if (!this.#stopping.signal.aborted && err === undefined) return ended
     return this.#buildStatus('shutdown', withoutUndefined({ container: ended.container, err }))
@@ -485,7 +489,15 @@ export class TaskRunner {
   }
 
   #buildStatus(state: TaskState, details: Partial<TaskStatus> = {}): TaskStatus {
-    return observe(this.#components.clock, state, details)
+    return this.#withVolumes(observe(this.#components.clock, state, details))
+  }
+
+  /**
+   * Adds the versions on which the task was started. After a power cut, only the store has them.
+   */
+  #withVolumes(status: TaskStatus): TaskStatus {
+    const volumes = status.volumes ?? this.status.volumes ?? this.task.status.volumes
+    return volumes === undefined ? status : { ...status, volumes }
   }
 
   /** Whether the process may have run, according to this node's record or the reported status. */

@@ -262,6 +262,6 @@ export interface VolumeJson {
   readonly Scope: string
   readonly Mountpoint: string
   readonly Labels: Labels | null
-  /** Present if the volume is an unchanged copy. */
+  /** These fields are present if the volume is an unchanged copy. */
   readonly Status?: { readonly CopyOfNode?: string; readonly CopiedAt?: string }
 }

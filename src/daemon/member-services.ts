@@ -53,6 +53,7 @@ import { LazyAuthority } from './adapters/lazy-authority.ts'
 import { LazyIdentities } from './adapters/lazy-identities.ts'
 import { LazyRefusals } from './adapters/lazy-refusals.ts'
 import { LazyTracer } from './adapters/lazy-tracer.ts'
+import { createStartGate, reportVolumes } from './adapters/swarm-volumes.ts'
 import type { MemberHooks } from './member-hooks.ts'
 
 /**
@@ -98,6 +99,7 @@ export class MemberServices implements AttachedServices {
   readonly identities: LazyIdentities
   readonly refusals: LazyRefusals
   readonly #admission: AdmissionHook
+  readonly #volumeReporter: AsyncDisposable
   readonly #logServer: LogServer
   readonly #imageReplicator: ImageReplicator
   readonly #startNetwork: () => Promise<MembershipNetwork>
@@ -128,6 +130,7 @@ export class MemberServices implements AttachedServices {
       { ...shared, authority: this.authority, getAgent: () => this.agent, dataDirectory },
       member,
     )
+    this.#volumeReporter = reportVolumes({ ...shared, volumes: components.volumes }, nodeId)
     this.agent = this.#createAgent(member, dataDirectory)
     this.logs = new SwarmLogReader({ store, agent: this.agent, mesh, clock }, { nodeId })
     this.#logServer = new LogServer({ store, agent: this.agent })
@@ -171,7 +174,7 @@ export class MemberServices implements AttachedServices {
         random,
         log,
         runtimes,
-        volumes,
+        volumes: createStartGate({ clock, store, volumes }),
         images,
         balancers: this.#drainBarrier,
         contracts: { leases: member.leases, deadlines: components.deadlines },
@@ -293,6 +296,7 @@ export class MemberServices implements AttachedServices {
       await this.identities.close()
       await kernel.leaveOrWarn()
     }
+    await this.#volumeReporter[Symbol.asyncDispose]()
     this.#drainBarrier.close()
     await this.#admission.close()
     await this.refusals.close()

@@ -18,6 +18,12 @@ export const STATUS_BYTES_MAX = 16 * 1024
 /** Additional allowance for each port in a task's status. */
 export const STATUS_PORT_BYTES_MAX = 64
 
+/** Limit for the record of a volume, and additional allowance for each mount in a task's status. */
+export const VOLUME_REPORT_BYTES_MAX = 1536
+
+/** Maximum number of volumes that a node reports. The swarm does not learn of any further ones. */
+export const REPORTED_VOLUMES_MAX = 4096
+
 /** Maximum number of repositories in one report. That many fit in {@link STATUS_BYTES_MAX}. */
 export const REPORTED_REPOSITORIES_MAX = 256
 

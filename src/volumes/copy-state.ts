@@ -2,6 +2,8 @@
  * What a node remembers about copies of volumes (docs/internals/volume-copies.md):
  *
  * ```
+ *   volumes/.copies/NAME/identity    see `identity-file.ts`
+ *   volumes/.copies/NAME/kept        the name under which a restore is keeping the old files
  *   volumes/.copies/NAME/marker      the volume is an unchanged copy
  *   volumes/.copies/NAME/scan        the chunks of its files, so that they need not be read again
  *   volumes/.copies/NAME/incoming/   a copy that is being received
@@ -21,10 +23,18 @@ import { Lazy } from '../base/lazy.ts'
 import type { Logger } from '../base/log.ts'
 import { makeDirectoryDurably, removeDurably } from '../host/files/durable-directory.ts'
 import type { Volume, VolumeCopy } from '../store/specs/local-volume.ts'
+import { saveIdentities } from './identity-file.ts'
+import type { IdentityEntry } from './identity-file.ts'
 
 export interface CopyMarker extends VolumeCopy {
   /** A digest of the files' metadata. It reveals changes that were made directly on the host. */
   readonly fingerprint: string
+}
+
+/** Everything but the files of a volume that is set aside. */
+export interface KeptVolume extends Pick<Volume, 'name' | 'labels'> {
+  readonly identities?: readonly IdentityEntry[]
+  readonly marker?: CopyMarker | undefined
 }
 
 /** Creates or replaces the record of a volume whose directory exists. */
@@ -48,7 +58,7 @@ export class CopyState {
     return join(this.root, '.copies', '.journals')
   }
 
-  path(name: string, file: 'marker' | 'scan' | 'incoming'): string {
+  path(name: string, file: 'identity' | 'kept' | 'marker' | 'scan' | 'incoming'): string {
     return join(this.root, '.copies', name, file)
   }
 
@@ -62,11 +72,16 @@ export class CopyState {
     }
   }
 
-  /** Lists the volumes for which data has been received and not installed. */
-  async incomingVolumes(): Promise<readonly string[]> {
+  /** Lists the volumes about which anything is stored. */
+  async names(): Promise<readonly string[]> {
     const directory = join(this.root, '.copies')
     const names = existsSync(directory) ? await readdir(directory) : []
-    return names.filter((name) => existsSync(this.path(name, 'incoming')))
+    return names.filter((name) => !name.startsWith('.'))
+  }
+
+  /** Lists the volumes for which data has been received and not installed. */
+  async incomingVolumes(): Promise<readonly string[]> {
+    return (await this.names()).filter((name) => existsSync(this.path(name, 'incoming')))
   }
 
   /** Runs `finish`. If it fails, it runs again before each use of the volumes until it succeeds. */
@@ -109,6 +124,18 @@ export class CopyState {
   async mark(name: string, marker: CopyMarker): Promise<void> {
     await makeDirectoryDurably(join(this.root, '.copies', name), 0o700)
     await writeFileDurably(this.path(name, 'marker'), Buffer.from(JSON.stringify(marker)))
+  }
+
+  /** Removes the marker if the files, which have this fingerprint, were edited on the host. */
+  async checkMarker(name: string, fingerprint: string): Promise<void> {
+    const marker = await this.marker(name)
+    if (marker !== undefined && marker.fingerprint !== fingerprint) await this.beforeWrite(name)
+  }
+
+  /** Call before a volume's files are renamed to `kept.name`. */
+  async saveKept({ name, identities = [], marker }: KeptVolume): Promise<void> {
+    if (marker !== undefined) await this.mark(name, marker)
+    await saveIdentities(this.path(name, 'identity'), identities)
   }
 
   /** Deletes everything that is stored about a volume. */

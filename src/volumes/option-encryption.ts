@@ -3,7 +3,7 @@
  * key, which is stored outside the volumes directory and is kept when the node leaves its swarm.
  */
 import { join } from 'node:path'
-import type { OptionsCipher } from './volume-store.ts'
+import type { OptionsCipher } from './volume-directories.ts'
 import type { Random } from '../base/random.ts'
 import { newDataKey, unseal, readDataKey, seal, writeDataKey } from '../identity/sealing.ts'
 

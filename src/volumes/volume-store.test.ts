@@ -24,7 +24,7 @@ async function createFixture(t: ExecutionContext) {
   const dataDirectory = await mkdtemp(join(tmpdir(), 'skein volumes-'))
   const seal = createOptionsCipher({ random: systemRandom }, dataDirectory)
   const events = new EventLog(systemClock)
-  const components = { clock: systemClock, log: silentLogger, seal, events }
+  const components = { clock: systemClock, random: systemRandom, log: silentLogger, seal, events }
   const open = (): Promise<VolumeStore> => VolumeStore.open(components, dataDirectory)
   const volumes = await open()
   t.teardown(async () => {

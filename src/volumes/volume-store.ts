@@ -1,37 +1,16 @@
 /**
- * Stores this node's named volumes in its data directory:
+ * This node's named volumes. It serialises the changes to each volume, and tracks which containers
+ * use it. `volume-directories.ts` describes what is on the disk.
  *
- * ```
- *   volumes/NAME             the files, or the mount point of a volume with options
- *   volumes/.records/NAME    labels, encrypted options, creation time; missing if created by 0.1.0
- *   volumes/.users/TASK      the volumes that a task uses
- *   volumes/.removed/…       files that are being deleted
- *   volumes/.restored/…      files that are being restored
- *   volumes/.copies/…        see `copy-state.ts`
- * ```
- *
- * A restore moves the old files to `.removed` and then moves the new ones into place. If it is
- * interrupted in between, the daemon moves the old files back when it next starts.
- *
- * A volume exists if its directory does. A volume with options is mounted before the first
- * container that needs it starts and unmounted after the last one exits, even if the daemon dies in
- * between. This module never accesses such mount points, because a dead server would block the
- * daemon.
+ * A volume with options is mounted before the first container that needs it starts and unmounted
+ * after the last one exits, even if the daemon dies in between.
  */
 import { randomBytes } from 'node:crypto'
-import { existsSync } from 'node:fs'
-import { mkdir, readdir, realpath, rm, stat } from 'node:fs/promises'
-import { dirname, join } from 'node:path'
+import { realpath, rm } from 'node:fs/promises'
+import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import type { Clock } from '../base/clock.ts'
-import { wallTimeText } from '../base/clock.ts'
-import {
-  makeDirectoryDurably,
-  removeDurably,
-  renameDurably,
-  syncFileSystems,
-} from '../host/files/durable-directory.ts'
-import { writeFileDurably } from '../base/durable-file.ts'
+import { makeDirectoryDurably } from '../host/files/durable-directory.ts'
 import { SwarmError, errorText } from '../base/errors.ts'
 import {
   ANONYMOUS_LABEL,
@@ -46,10 +25,18 @@ import { treeSize } from '../host/files/tree-size.ts'
 import { runCommand } from '../host/run-command.ts'
 import { SerialQueues } from '../base/serial-queue.ts'
 import type { MountSpec } from '../store/specs/spec.ts'
-import { hasErrno, readJsonFile } from '../base/json-file.ts'
+import type { Random } from '../base/random.ts'
+import type { Task } from '../store/tables/tasks.ts'
+import { isUnchangedCopy } from '../store/tables/volumes.ts'
 import type { EventSink } from '../base/event-log.ts'
 import type { TaskPlan } from '../runtime/executor.ts'
 import { CopyState } from './copy-state.ts'
+import { VolumeDirectories } from './volume-directories.ts'
+import type { OptionsCipher } from './volume-directories.ts'
+import { VolumeIdentities } from './volume-identities.ts'
+import type { Writer } from './volume-identities.ts'
+import { VolumeReplacements } from './volume-replacements.ts'
+import type { ReplaceOptions } from './volume-replacements.ts'
 import { VolumeMounter, mountsIn } from './volume-mount.ts'
 import { VolumeUsers, namedVolumes } from './volume-users.ts'
 
@@ -57,27 +44,9 @@ const GENERATED_NAME_BYTES = 32
 /** Timeout for measuring a volume's size. */
 const SIZE_TIMEOUT_MS = 10 * 60_000
 
-type VolumeOptions = NonNullable<MountSpec['VolumeOptions']>
-type VolumeRecord = Pick<Volume, 'createdAt' | 'labels'> & { readonly sealedOptions?: string }
-
-/** Placeholder for options whose key is lost. The volume cannot be mounted, but can be removed. */
-const UNREADABLE_OPTIONS: NonNullable<Volume['options']> = {
-  type: 'none',
-  device: 'unreadable: its options were encrypted on another node; remove and recreate the volume',
-}
-
-/** Encrypts options on disk, because they may contain passwords. */
-export interface OptionsCipher {
-  seal(text: string): Promise<string>
-  /**
-   * Returns undefined if this node does not have the key.
-   * @throws STORAGE_CORRUPT
-   */
-  open(ciphertext: string): Promise<string | undefined>
-}
-
 interface Components {
   readonly clock: Clock
+  readonly random: Random
   readonly log: Logger
   readonly seal: OptionsCipher
   readonly mounter?: VolumeMounter
@@ -87,10 +56,11 @@ interface Components {
 
 export class VolumeStore implements NodeVolumes {
   readonly copies: CopyState
-  readonly #clock: Clock
+  readonly identities: VolumeIdentities
+  readonly replacements: VolumeReplacements
+  readonly #directories: VolumeDirectories
   readonly #log: Logger
   readonly #mounter: VolumeMounter
-  readonly #cipher: OptionsCipher
   /** The volumes directory with symbolic links resolved, to match the kernel's mount table. */
   readonly #root: string
   readonly #users: VolumeUsers
@@ -100,14 +70,22 @@ export class VolumeStore implements NodeVolumes {
 
   private constructor(components: Components, root: string, dataDirectory: string) {
     const { clock, log, mounter = new VolumeMounter(clock) } = components
-    this.#clock = clock
     this.#log = log
     this.#events = components.events
-    this.#cipher = components.seal
     this.#mounter = mounter
     this.#root = root
     this.#users = new VolumeUsers(join(root, '.users'), dataDirectory)
-    this.copies = new CopyState(root, (name, labels) => this.#createVolume(name, { labels }))
+    const onCreate = (name: string): void => this.#emit('create', name)
+    const directories = new VolumeDirectories({ ...components, onCreate }, root)
+    this.#directories = directories
+    this.copies = new CopyState(root, (name, labels) => directories.saveRecord(name, labels))
+    const parts = { ...components, directories, copies: this.copies }
+    this.identities = new VolumeIdentities(parts)
+    this.replacements = new VolumeReplacements({
+      ...parts,
+      identities: this.identities,
+      assertReplaceable: (volume) => this.assertReplaceable(volume),
+    })
   }
 
   /**
@@ -118,23 +96,22 @@ export class VolumeStore implements NodeVolumes {
     const root = join(dataDirectory, 'volumes')
     await makeDirectoryDurably(root, 0o755)
     const store = new VolumeStore(components, await realpath(root), dataDirectory)
-    for (const name of await listEntries(join(root, '.restored'))) await store.#undoRestore(name)
-    for (const name of ['.removed', '.restored']) {
-      await rm(join(root, name), { recursive: true, force: true })
-    }
+    await store.replacements.recover()
+    await rm(join(root, '.removed'), { recursive: true, force: true })
     await store.copies.recover(components.log)
     await store.unmountUnused()
     return store
   }
 
   async list(): Promise<readonly Volume[]> {
-    const names = await this.#names()
-    const volumes = await Promise.all(names.map((name) => this.#read(name)))
-    return volumes.filter((volume) => volume !== undefined)
+    const names = await this.#directories.names()
+    const volumes = await Promise.all(names.map((name) => this.#directories.read(name)))
+    return await Promise.all(volumes.flatMap((volume) => (volume ? this.#describe(volume) : [])))
   }
 
   async find(name: string): Promise<Volume | undefined> {
-    return (await this.#names()).includes(name) ? await this.#read(name) : undefined
+    const volume = await this.#directories.find(name)
+    return volume && (await this.#describe(volume))
   }
 
   async create({
@@ -162,55 +139,28 @@ export class VolumeStore implements NodeVolumes {
         throw new SwarmError('FAILED_PRECONDITION', message)
       }
       if (isExternalVolume(volume.options)) await this.#mounter.unmount(volume)
+      const identity = await this.identities.read(name)
       await this.copies.beforeWrite(name)
-      await this.#delete(volume)
+      await this.#directories.delete(volume)
       await this.copies.forget(name)
+      this.identities.onRemoved(name, identity)
     })
     this.#emit('destroy', name)
   }
 
   /**
    * Replaces a volume's files with those that `fill` writes to an empty directory, creating the
-   * volume if necessary. On failure, nothing changes.
+   * volume if necessary. On failure, nothing changes. Returns the name of the old files, if they
+   * were kept.
    * @throws FAILED_PRECONDITION if a running container uses the volume or it mounts other storage
    */
-  async replace(name: string, fill: (directory: string) => Promise<void>): Promise<void> {
+  async replace(
+    name: string,
+    fill: (directory: string) => Promise<void>,
+    options: ReplaceOptions = {},
+  ): Promise<string | undefined> {
     assertName(name)
-    await this.#queues.run(name, async () => {
-      await this.copies.beforeRead(name)
-      const existing = await this.find(name)
-      if (existing !== undefined) await this.assertReplaceable(existing)
-      // Files left by an earlier removal must not be mistaken for this volume's old files.
-      await removeDurably(this.#removedPath(name))
-      const staging = join(this.#root, '.restored', name)
-      await makeDirectoryDurably(dirname(staging), 0o700)
-      try {
-        await mkdir(staging, { mode: 0o755 })
-        await fill(staging)
-        await syncFileSystems([this.#root])
-        await this.copies.beforeWrite(name)
-        if (existing === undefined) await this.#createVolume(name, {}, staging)
-        else await this.#swap(existing, staging)
-      } finally {
-        await this.#undoRestore(name)
-        await removeDurably(staging)
-      }
-    })
-  }
-
-  async #swap(volume: Volume, staging: string): Promise<void> {
-    // A container may have started while the archive was unpacked.
-    await this.assertReplaceable(volume)
-    await this.#discardFiles(volume, () => renameDurably(staging, volume.mountpoint))
-  }
-
-  /** Moves the old files back if a restore moved them away and did not put new ones in place. */
-  async #undoRestore(name: string): Promise<void> {
-    const removed = this.#removedPath(name)
-    if (!(await listEntries(dirname(removed))).includes(name)) return
-    if ((await this.#names()).includes(name)) return
-    await renameDurably(removed, this.#path(name))
-    this.#log.warn({ volume: name }, 'a restore was interrupted; the volume keeps its old files')
+    return await this.#queues.run(name, () => this.replacements.replace(name, fill, options))
   }
 
   /** @throws FAILED_PRECONDITION if a container needs the volume, or it mounts other storage */
@@ -258,29 +208,47 @@ export class VolumeStore implements NodeVolumes {
    * not call this while blocking other work.
    * @throws INVALID_ARGUMENT, RUNTIME_FAILED
    */
-  async prepare({ task }: Pick<TaskPlan, 'task'>): Promise<void> {
+  async prepare({ task }: Pick<TaskPlan, 'task'>): Promise<undefined> {
+    await this.prepareFor(task, 'changed')
+  }
+
+  /** Like {@link prepare}, for any kind of writer. */
+  async prepareFor(task: Task, writer: Writer): Promise<void> {
     const mounts = namedVolumes(task.spec.ContainerSpec.Mounts)
     if (mounts.length === 0) return
     // Register the use first, so that the volumes cannot be removed in the meantime.
-    const names = mounts.map(({ Source: name = '' }) => name)
-    await this.#users.open(task.id, names)
-    for (const { Source: name = '', VolumeOptions: volumeOptions = {} } of mounts) {
+    await this.use(task)
+    for (const mount of mounts) {
+      const { Source: name = '' } = mount
       await this.#queues.run(name, async () => {
-        const volume = await this.#findOrCreateForTask(name, volumeOptions)
-        await this.copies.beforeWrite(name)
+        const volume = await this.findOrCreateFor(mount)
+        await this.identities.beforeWrite(name, writer)
         if (!isExternalVolume(volume.options)) return
         await this.#mounter.mount(volume, join(this.#root, '.records', `.${name}.mount`))
       })
     }
   }
 
-  async #findOrCreateForTask(name: string, volumeOptions: VolumeOptions): Promise<Volume> {
+  /** Records that a task needs its named volumes. */
+  use({ id, spec }: Task): Promise<void> {
+    const names = namedVolumes(spec.ContainerSpec.Mounts).map(({ Source: name = '' }) => name)
+    return this.#users.open(id, names)
+  }
+
+  /** Records that a task uses none of its volumes for now. */
+  useNone(taskId: string): Promise<void> {
+    return this.#users.open(taskId, [])
+  }
+
+  /** Call while holding the volume exclusively. @throws INVALID_ARGUMENT, ALREADY_EXISTS */
+  async findOrCreateFor(mount: MountSpec): Promise<Volume> {
+    const { Source: name = '', VolumeOptions: volumeOptions = {} } = mount
     const { Labels: labels, DriverConfig: { Name: driver = '', Options: options } = {} } =
       volumeOptions
     const existing = await this.find(name)
     // Release 0.1.0 ignored the options and used a plain directory. Services keep using the data in
     // that directory.
-    if (existing !== undefined && !existsSync(this.#recordPath(name))) return existing
+    if (existing !== undefined && !this.#directories.hasRecord(name)) return existing
     assertDriver(name, driver)
     return this.#findOrCreate(name, { labels, options })
   }
@@ -300,7 +268,8 @@ export class VolumeStore implements NodeVolumes {
   /** Unmounts the volumes that no container needs. */
   async unmountUnused(): Promise<void> {
     const mounted = new Set(await mountsIn(this.#root))
-    await this.#unmount((await this.#names()).filter((name) => mounted.has(this.#path(name))))
+    const names = await this.#directories.names()
+    await this.#unmount(names.filter((name) => mounted.has(this.#directories.path(name))))
   }
 
   /** `mount` and `unmount` are emitted with the events of the container. */
@@ -311,7 +280,7 @@ export class VolumeStore implements NodeVolumes {
   async #unmount(names: readonly string[]): Promise<void> {
     for (const name of names) {
       await this.#queues.run(name, async () => {
-        const volume = await this.#read(name)
+        const volume = await this.#directories.read(name)
         if (!isExternalVolume(volume?.options) || volume === undefined) return
         if ((await this.#users.activeVolumes()).has(name)) return
         try {
@@ -339,107 +308,22 @@ export class VolumeStore implements NodeVolumes {
       if (isSame || Object.keys(options).length === 0) return existing
       throw new SwarmError('ALREADY_EXISTS', conflictingOptionsMessage(name))
     }
-    return this.#createVolume(name, { labels, options })
+    const volume = await this.#directories.create(name, { labels, options })
+    // An earlier directory has vanished, and the new one must not inherit its identity.
+    if (this.identities.hasFile(name)) await this.identities.renew(name, 'changed')
+    return volume
   }
 
-  /** Creates a volume that is empty, or that takes over the directory `files`. */
-  async #createVolume(
-    name: string,
-    { labels, options = {} }: Pick<VolumeRequest, 'labels' | 'options'>,
-    files?: string,
-  ): Promise<Volume> {
-    const createdAt = wallTimeText(this.#clock.wallMs())
-    const fields = { createdAt, ...(labels === undefined ? {} : { labels }) }
-    const hasOptions = Object.keys(options).length > 0
-    const record: VolumeRecord = hasOptions
-      ? { ...fields, sealedOptions: await this.#cipher.seal(JSON.stringify(options)) }
-      : fields
-    await makeDirectoryDurably(join(this.#root, '.records'), 0o700)
-    await writeFileDurably(this.#recordPath(name), Buffer.from(JSON.stringify(record)))
-    if (files === undefined) await makeDirectoryDurably(this.#path(name), 0o755)
-    else await renameDurably(files, this.#path(name))
-    this.#emit('create', name)
-    return { name, mountpoint: this.#path(name), ...fields, ...(hasOptions ? { options } : {}) }
-  }
-
-  /**
-   * Deletes a volume atomically, even across a power cut.
-   * @throws FAILED_PRECONDITION if something is mounted inside it
-   */
-  #delete(volume: Volume): Promise<void> {
-    return this.#discardFiles(volume, () => rm(this.#recordPath(volume.name), { force: true }))
-  }
-
-  /** Moves a volume's files aside, runs `afterMove`, and then deletes the files. */
-  async #discardFiles({ name, mountpoint }: Volume, afterMove: () => Promise<void>): Promise<void> {
-    const [mounted] = await mountsIn(mountpoint)
-    if (mounted !== undefined) {
-      const message = `remove ${name}: something is mounted at ${mounted}; unmount it first`
-      throw new SwarmError('FAILED_PRECONDITION', message)
-    }
-    const removed = this.#removedPath(name)
-    await makeDirectoryDurably(dirname(removed), 0o700)
-    await renameDurably(mountpoint, removed)
-    await afterMove()
-    // Remove the marker of an unfinished copy from the image. Otherwise `runtime/shared/volumes.ts`
-    // would copy the image's files over the volume's next contents.
-    await removeDurably(join(this.#root, '.unfinished', name))
-    await rm(removed, { recursive: true, force: true })
-  }
-
-  /** Lists the volume names in order, without accessing the volumes themselves. */
-  async #names(): Promise<readonly string[]> {
-    const entries = await readdir(this.#root, { withFileTypes: true })
-    return entries
-      .filter((entry) => entry.isDirectory() || entry.isSymbolicLink())
-      .map(({ name }) => name)
-      .filter((name) => VOLUME_NAME.test(name))
-      .toSorted()
-  }
-
-  /** Returns undefined if the volume no longer exists. */
-  async #read(name: string): Promise<Volume | undefined> {
-    const mountpoint = this.#path(name)
-    const marker = await this.copies.marker(name)
+  /** Adds what is known about the volume's data. */
+  async #describe(volume: Volume): Promise<Volume> {
+    const [marker, identity] = [
+      await this.copies.marker(volume.name),
+      await this.identities.peek(volume),
+    ]
     const copy = marker && { copy: { nodeId: marker.nodeId, copiedAt: marker.copiedAt } }
-    // The cast is safe because only this module writes the file.
-    const record = (await readJsonFile(this.#recordPath(name))) as VolumeRecord | undefined
-    if (record !== undefined) {
-      const { sealedOptions: sealed, ...fields } = record
-      const options = sealed === undefined ? {} : { options: await this.#decryptOptions(sealed) }
-      return { name, mountpoint, ...fields, ...options, ...copy }
-    }
-    try {
-      const { birthtimeMs } = await stat(mountpoint)
-      return { name, mountpoint, createdAt: wallTimeText(birthtimeMs), ...copy }
-    } catch (error) {
-      if (hasErrno(error, 'ENOENT')) return undefined
-      throw error
-    }
+    if (identity === undefined) return { ...volume, ...copy }
+    return { ...volume, ...(isUnchangedCopy(identity) && copy), version: identity.version }
   }
-
-  async #decryptOptions(sealed: string): Promise<NonNullable<Volume['options']>> {
-    const text = await this.#cipher.open(sealed)
-    return text === undefined
-      ? UNREADABLE_OPTIONS
-      : (JSON.parse(text) as NonNullable<Volume['options']>)
-  }
-
-  #path(name: string): string {
-    return join(this.#root, name)
-  }
-
-  #recordPath(name: string): string {
-    return join(this.#root, '.records', name)
-  }
-
-  #removedPath(name: string): string {
-    return join(this.#root, '.removed', name)
-  }
-}
-
-async function listEntries(directory: string): Promise<readonly string[]> {
-  return existsSync(directory) ? await readdir(directory) : []
 }
 
 /** @throws NOT_FOUND, with dockerd's message, for any driver but the local one */

@@ -1,4 +1,5 @@
 /** Copying volumes between nodes. Any manager can ask for a copy between any two nodes. */
+import type { VolumeVersion } from '../../store/specs/volume-version.ts'
 
 export interface CopyRequest {
   /** All of these volumes are copied as they were at the same moment. */
@@ -6,8 +7,8 @@ export interface CopyRequest {
   readonly fromNodeId: string
   readonly toNodeId: string
   /**
-   * What to do with a volume at the destination that is not an unchanged earlier copy: fail,
-   * keep it under another name, or replace it.
+   * What to do with a volume at the destination that is not an unchanged copy of the same or an
+   * earlier version of the source: fail, keep it under another name, or replace it.
    */
   readonly existing: 'refuse' | 'keep' | 'replace'
   /** Whether to pause the containers that use the volumes, or to fail if any of them is running. */
@@ -36,6 +37,8 @@ export interface CopyResult {
   readonly skippedFiles: number
   /** The new names of the volumes that were kept at the destination. */
   readonly keptAs: readonly string[]
+  /** The version that was installed, by name, for each volume that has an identity. */
+  readonly versions?: Readonly<Record<string, VolumeVersion>>
 }
 
 export interface VolumeCopier {

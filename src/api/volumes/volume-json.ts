@@ -3,7 +3,15 @@ import { LOCAL_DRIVER } from '../../store/specs/local-volume.ts'
 import type { NodeVolumes, Volume } from '../../store/specs/local-volume.ts'
 
 export function volumeJson(volume: Volume): object {
-  const { name, createdAt, mountpoint, labels, options, copy } = volume
+  const { name, createdAt, mountpoint, labels, options, copy, version } = volume
+  const Status = {
+    ...(copy && { CopyOfNode: copy.nodeId, CopiedAt: copy.copiedAt }),
+    ...(version && {
+      ID: version.volumeId,
+      Branch: version.branch,
+      Generation: version.generation,
+    }),
+  }
   return {
     CreatedAt: createdAt.replace(/\.\d+/, ''),
     Driver: LOCAL_DRIVER,
@@ -12,7 +20,7 @@ export function volumeJson(volume: Volume): object {
     Name: name,
     Options: options ?? null,
     Scope: 'local',
-    ...(copy && { Status: { CopyOfNode: copy.nodeId, CopiedAt: copy.copiedAt } }),
+    ...((copy ?? version) && { Status }),
   }
 }
 

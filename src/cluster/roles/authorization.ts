@@ -1,9 +1,9 @@
 /**
  * Authorises proposals. A manager may propose anything, since it could write to the log anyway. A
- * worker may only report on itself, its tasks and its containers, so a compromised worker cannot
- * grant itself tasks, roles or secrets. Its reports are limited in size (`store/report-limits.ts`)
- * and rate (`report-rate.ts`). The leader checks this before a proposal enters the log, and the
- * mesh authenticates the caller's node ID.
+ * worker may only report on itself, its tasks, its containers and its volumes, so a compromised
+ * worker cannot grant itself tasks, roles or secrets. Its reports are limited in size
+ * (`store/report-limits.ts`) and rate (`report-rate.ts`). The leader checks this before a proposal
+ * enters the log, and the mesh authenticates the caller's node ID.
  */
 import { SwarmError } from '../../base/errors.ts'
 import type { Origin } from '../../store/audit/audit-event.ts'
@@ -11,10 +11,13 @@ import { packedLength } from '../../store/message-pack.ts'
 import { features } from '../../store/features.ts'
 import {
   NODE_REPORT_BYTES_MAX,
+  REPORTED_VOLUMES_MAX,
   STATUS_BYTES_MAX,
   STATUS_PORT_BYTES_MAX,
+  VOLUME_REPORT_BYTES_MAX,
 } from '../../store/report-limits.ts'
 import type { TaskStatus } from '../../store/tables/tasks.ts'
+import { storedVolumeId } from '../../store/tables/volumes.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 
@@ -43,11 +46,19 @@ export function authorize(
   }
   if (node.spec.Role === 'manager') return
   for (const action of actions) {
-    if (!isOwnReport(store, nodeId, action)) {
+    if (!isOwnReport(store, nodeId, action) && !isOwnVolume(store, nodeId, action)) {
       const problem = `node ${nodeId}: a worker may not propose ${action.type}`
       throw new SwarmError('PERMISSION_DENIED', `${problem} for other nodes`)
     }
     if (hasReportLimits(store, nodeId)) assertSize(store, action)
+  }
+  const created = actions.filter(({ type }) => type === 'create').length
+  if (
+    created > 0 &&
+    created + store.find('volumes', 'nodeId', nodeId).length > REPORTED_VOLUMES_MAX
+  ) {
+    const message = `node ${nodeId}: a worker may report at most ${REPORTED_VOLUMES_MAX} volumes`
+    throw new SwarmError('INVALID_ARGUMENT', message)
   }
 }
 
@@ -73,6 +84,9 @@ function assertSize(store: StoreView, action: Action): void {
   if (action.type === 'reportViolation') {
     assertBytes(`node ${action.nodeId}: a policy violation`, action, STATUS_BYTES_MAX)
   }
+  if (action.type === 'create' || action.type === 'update') {
+    assertBytes(`volume ${action.object.id}: its record`, action, VOLUME_REPORT_BYTES_MAX)
+  }
   if (action.type === 'observeTask') assertStatus(store, action.id, action.status)
   if (action.type !== 'restartTask') return
   assertStatus(store, action.predecessor, action.status)
@@ -80,8 +94,10 @@ function assertSize(store: StoreView, action: Action): void {
 }
 
 function assertStatus(store: StoreView, taskId: string, status: TaskStatus): void {
-  const ports = store.get('tasks', taskId)?.ports.length ?? 0
-  const maxBytes = STATUS_BYTES_MAX + ports * STATUS_PORT_BYTES_MAX
+  const task = store.get('tasks', taskId)
+  const portBytes = (task?.ports.length ?? 0) * STATUS_PORT_BYTES_MAX
+  const volumeBytes = (task?.spec.ContainerSpec.Mounts?.length ?? 0) * VOLUME_REPORT_BYTES_MAX
+  const maxBytes = STATUS_BYTES_MAX + portBytes + volumeBytes
   assertBytes(`task ${taskId}: its status`, status, maxBytes)
 }
 
@@ -112,6 +128,15 @@ function isOwnReport(store: StoreView, nodeId: string, action: Action): boolean 
       // All other actions, including future ones, are assumed to affect other nodes.
       return false
   }
+}
+
+function isOwnVolume(store: StoreView, nodeId: string, action: Action): boolean {
+  if (action.type === 'remove')
+    return action.table === 'volumes' && isOwn(store.get('volumes', action.id), nodeId)
+  if ((action.type !== 'create' && action.type !== 'update') || action.table !== 'volumes')
+    return false
+  const { object } = action
+  return object.nodeId === nodeId && object.id === storedVolumeId(nodeId, object.name)
 }
 
 /** A missing object counts as the node's own, because the state machine drops the report anyway. */

@@ -72,7 +72,7 @@ export async function openFiles(
   { runtimes, volumes, signal }: Components,
   plan: TaskPlan,
 ): Promise<string> {
-  await volumes?.prepare(plan)
+  await volumes?.prepare(plan, { signal, onWaiting: () => Promise.resolve() })
   await runtimes.prepare(plan, { signal })
   const withMounts = plan.task.spec.ContainerSpec.Mounts?.length !== 0
   if (!withMounts || (await runtimes.inspect(plan.directory)).state === 'created') {

@@ -49,6 +49,7 @@ export async function openVolumeCopies(
     return new module.MeshCopier({
       ...base,
       logIndex: () => member().store.index,
+      hasIdentities: () => volumes.identities.isEnabled,
       hostnameOf: (nodeId) => member().store.get('nodes', nodeId)?.description.hostname ?? nodeId,
       send: async (nodeId, body, options) =>
         nodeId === member().nodeId

@@ -4,6 +4,7 @@
  * Source: the behaviour of moby `volume/local/local_unix.go`.
  */
 import { parseBytes } from '../../formats/quantity.ts'
+import type { VolumeVersion } from './volume-version.ts'
 
 type StringMap = Readonly<Record<string, string>>
 
@@ -46,6 +47,8 @@ export interface Volume {
   /** The path of the volume's files on this node. */
   readonly mountpoint: string
   readonly copy?: VolumeCopy
+  /** Set if the volume has an identity. */
+  readonly version?: VolumeVersion
 }
 
 /** This node's volumes, whether or not it is in a swarm. Implemented by `volumes/`. */

@@ -14,6 +14,7 @@ import {
   text,
 } from '../transactions/shape.ts'
 import type { TaskSpec } from '../specs/spec.ts'
+import { volumeVersion } from '../specs/volume-version.ts'
 import type { VolumeVersion } from '../specs/volume-version.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
 import { networkAttachments } from './networks.ts'
@@ -195,6 +196,8 @@ export const taskStatus = fields({
   timestamp: text,
   message: text,
   err: maybe(text),
+  volumes: maybe(listOf(fields({ name: text, version: volumeVersion }))),
+  missingVolumes: maybe(listOf(text)),
 })
 
 /** The minimum shape of each field of a task. */

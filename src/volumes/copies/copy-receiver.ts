@@ -10,8 +10,9 @@ import type { IncomingLocks } from './incoming-locks.ts'
 import { IncomingVolume, assertSpace } from './incoming-volume.ts'
 import type { IncomingComponents } from './incoming-volume.ts'
 import { install } from './install-journal.ts'
+import type { Installation } from './install-journal.ts'
 import { decodeMessage } from './messages.ts'
-import type { Message, ReceiveStep, Step, StepContext } from './messages.ts'
+import type { Message, ReceiveStep, Snapshot, Step, StepContext } from './messages.ts'
 
 /** Allows the source to read a pack of small files from a slow memory card. */
 const PACK_TIMEOUT_MS = 120_000
@@ -58,7 +59,7 @@ export class CopyReceiver implements AsyncDisposable {
     if (step.type === 'fetch')
       return [await this.#fetch(step, context), step.isFinal ? 'build' : 'fetch']
     if (step.type === 'build') return [await this.#build(context), 'install']
-    return [await this.#install(context.signal)]
+    return [await this.#install(step.type === 'install' ? step.snapshots : [], context.signal)]
   }
 
   async #open(signal: AbortSignal): Promise<null> {
@@ -69,8 +70,10 @@ export class CopyReceiver implements AsyncDisposable {
       this.#sentBytes += bytes
       this.#onBytes?.(bytes)
     }
-    for (const name of names) {
-      const incoming = new IncomingVolume(this.#components, name, { ...this.#request, onBytes })
+    for (const [index, name] of names.entries()) {
+      const announced = this.#request.versions?.[index] ?? undefined
+      const options = { ...this.#request, announced, onBytes }
+      const incoming = new IncomingVolume(this.#components, name, options)
       this.#incoming.push(this.#resources.use(incoming))
       await incoming.open()
     }
@@ -92,6 +95,7 @@ export class CopyReceiver implements AsyncDisposable {
       const digest = manifests[index]
       if (digest === undefined) throw new SwarmError('INVALID_ARGUMENT', 'a volume is missing')
       await incoming.fetchManifest(digest, signal)
+      if (isFinal) incoming.checkFinalManifest()
       for (const pack of await incoming.missingPacks()) packs.push([incoming, pack])
       // A later manifest may rely on any chunk of an earlier one from the same attempt.
       if (this.#isFirstFetch) await incoming.dropUnneeded()
@@ -147,18 +151,24 @@ export class CopyReceiver implements AsyncDisposable {
     return null
   }
 
-  #install(signal: AbortSignal): Promise<Message<'installResult'>> {
+  #install(
+    snapshots: readonly (Snapshot | null)[] | undefined,
+    signal: AbortSignal,
+  ): Promise<Message<'installResult'>> {
     const { clock, volumes } = this.#components
     return volumes.exclusively(this.#request.volumes, async () => {
-      for (const incoming of this.#incoming) await incoming.assertUntouched()
+      for (const [index, incoming] of this.#incoming.entries())
+        await incoming.accept(snapshots?.[index] ?? undefined)
       signal.throwIfAborted()
       const copy = { nodeId: this.#request.fromNodeId, copiedAt: wallTimeText(clock.wallMs()) }
-      const installations = this.#incoming
-        .filter(({ isUpToDate }) => !isUpToDate)
-        .map((incoming) => incoming.installation(copy))
+      const installations: Installation[] = []
+      for (const incoming of this.#incoming)
+        if (!incoming.isUpToDate) installations.push(await incoming.installation(copy))
       if (installations.length > 0) await install(volumes.copies, installations)
       for (const incoming of this.#incoming) await incoming.finish(copy)
-      return { keptAs: installations.flatMap(({ kept }) => kept?.name ?? []) }
+      const keptAs = installations.flatMap(({ kept }) => kept?.name ?? [])
+      for (const name of keptAs) await volumes.identities.read(name)
+      return { keptAs }
     })
   }
 }

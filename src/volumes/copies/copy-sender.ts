@@ -12,6 +12,7 @@ import type { VolumeStore } from '../volume-store.ts'
 import { fingerprintOf, totalBytes } from './manifest.ts'
 import type { Message, SendStep, Step, StepContext } from './messages.ts'
 import { OutgoingVolume } from './outgoing-volume.ts'
+import { SourceVersion } from './source-version.ts'
 import { VolumeScanner } from './volume-scanner.ts'
 
 const REPLICA_TIMEOUT_MS = 30_000
@@ -61,7 +62,7 @@ export class CopySender implements AsyncDisposable {
 
   run(step: Step, context: StepContext): Promise<unknown> {
     if (step.type === 'send') return this.#open(context.signal)
-    if (step.type === 'scan') return this.#queue.run(() => this.#scan(step.isFinal, context))
+    if (step.type === 'scan') return this.#queue.run(() => this.#scan(step, context))
     if (step.type === 'confirm') return this.#confirm(step.marks)
     throw new SwarmError('INVALID_ARGUMENT', `copy: the source has no step "${step.type}"`)
   }
@@ -83,18 +84,27 @@ export class CopySender implements AsyncDisposable {
     for (const outgoing of this.#outgoing) await outgoing[Symbol.asyncDispose]()
   }
 
-  async #open(signal: AbortSignal): Promise<void> {
+  async #open(signal: AbortSignal): Promise<Message<'sendResult'>> {
     const { clock, volumes } = this.#components
+    const identifies = this.#request.identifies === true || volumes.identities.isEnabled
     for (const name of this.#request.volumes) {
       await volumes.copies.beforeRead(name)
       const volume = await volumes.find(name)
       if (volume === undefined) throw new SwarmError('NOT_FOUND', `get ${name}: no such volume`)
       if (isExternalVolume(volume.options)) throw mountedStorageError(name)
+      const version = await volumes.exclusively([name], () =>
+        SourceVersion.open(volumes, name, identifies),
+      )
       const paths = { root: volume.mountpoint, scanFile: volumes.copies.path(name, 'scan') }
       const scanner = await VolumeScanner.open(clock, paths)
-      this.#outgoing.push(new OutgoingVolume(volume, scanner, volumes.copies.root))
+      this.#outgoing.push(new OutgoingVolume(volume, { scanner, version }, volumes.copies.root))
     }
-    if (this.#request.containers === 'pause') return
+    if (this.#request.containers === 'stopped') await this.#untilStopped(signal)
+    return { versions: this.#outgoing.map(({ version }) => version.announced ?? null) }
+  }
+
+  async #untilStopped(signal: AbortSignal): Promise<void> {
+    const { clock } = this.#components
     using limit = deadline(clock, REPLICA_TIMEOUT_MS, 'catching up with the log', signal)
     await this.#components.waitForIndex(this.#request.index, limit)
     const endMs = clock.monotonicMs() + RELEASE_TIMEOUT_MS
@@ -103,7 +113,8 @@ export class CopySender implements AsyncDisposable {
     await this.#assertStopped()
   }
 
-  async #scan(isFinal: boolean, context: StepContext): Promise<Message<'scanResult'>> {
+  async #scan(step: Step & { type: 'scan' }, context: StepContext): Promise<Message<'scanResult'>> {
+    const { isFinal, takenMs = Math.floor(this.#components.clock.wallMs()) } = step
     const { signal, progress } = context
     const onRead = (bytes: number): void => void (progress.doneBytes += bytes)
     const scanAll = async (setsAside: boolean): Promise<void> => {
@@ -114,14 +125,15 @@ export class CopySender implements AsyncDisposable {
     let pausedMs = 0
     if (!isFinal) await scanAll(false)
     else if (this.#request.containers === 'pause')
-      pausedMs = await this.#whilePaused(() => scanAll(true), signal)
-    else await this.#whileStopped(() => scanAll(false))
+      pausedMs = await this.#whilePaused(() => scanAll(true), takenMs, signal)
+    else await this.#whileStopped(() => scanAll(false), takenMs)
     const manifests: ChunkSource[] = []
     for (const outgoing of this.#outgoing) manifests.push(await outgoing.publish())
     this.#manifests = manifests
     const listings = this.#outgoing.map(({ listing }) => listing)
     return {
       manifests: manifests.map(({ indexDigest }) => indexDigest),
+      snapshots: this.#outgoing.map(({ version }) => version.snapshot ?? null),
       sizeBytes: totalBytes(listings.flatMap(({ entries }) => entries)),
       skippedFiles: listings.reduce((sum, { skippedFiles }) => sum + skippedFiles, 0),
       pausedMs: Math.ceil(pausedMs),
@@ -129,14 +141,21 @@ export class CopySender implements AsyncDisposable {
   }
 
   /** Returns how long containers were paused. */
-  async #whilePaused(scan: () => Promise<void>, signal: AbortSignal): Promise<number> {
-    const { clock, pauses } = this.#components
+  async #whilePaused(
+    scan: () => Promise<void>,
+    takenMs: number,
+    signal: AbortSignal,
+  ): Promise<number> {
+    const { clock, pauses, volumes } = this.#components
     for (let attempt = 1; ; attempt++) {
       try {
         return await this.#exclusively(async () => {
+          const open = await volumes.activeVolumes()
           const startMs = clock.monotonicMs()
           const count = await pauses.whilePaused(this.#request.volumes, scan)
-          return count === 0 ? 0 : clock.monotonicMs() - startMs
+          const pausedMs = count === 0 ? 0 : clock.monotonicMs() - startMs
+          await this.#seal(takenMs, open)
+          return pausedMs
         })
       } catch (error) {
         // This node's own UNAVAILABLE means that it cannot pause, which no retry would change.
@@ -150,13 +169,22 @@ export class CopySender implements AsyncDisposable {
     }
   }
 
-  #whileStopped(scan: () => Promise<void>): Promise<void> {
+  #whileStopped(scan: () => Promise<void>, takenMs: number): Promise<void> {
     const { copies } = this.#components.volumes
     return this.#exclusively(async () => {
       await this.#assertStopped()
       await scan()
+      await this.#seal(takenMs, new Set())
       this.#wasUsed = this.#request.volumes.map((name) => copies.watch(name))
     })
+  }
+
+  /** `open` lists the volumes that containers had open when the final pass began. */
+  async #seal(takenMs: number, open: ReadonlySet<string>): Promise<void> {
+    for (const { volume, listing, version } of this.#outgoing) {
+      const fingerprint = await fingerprintOf(listing.entries)
+      await version.seal({ fingerprint, takenMs, isOpen: open.has(volume.name) })
+    }
   }
 
   /** @throws ABORTED if a volume has been used since the final pass */
@@ -170,9 +198,10 @@ export class CopySender implements AsyncDisposable {
       // A power cut could otherwise keep the marker and lose the container's last writes.
       await syncFileSystems(this.#outgoing.map(({ volume }) => volume.mountpoint))
       const copy = { nodeId: this.toNodeId, copiedAt: wallTimeText(clock.wallMs()) }
-      for (const { volume, listing } of this.#outgoing) {
+      for (const { volume, listing, version } of this.#outgoing) {
         const fingerprint = await fingerprintOf(listing.entries)
         await volumes.copies.mark(volume.name, { ...copy, fingerprint })
+        await version.leaveBehind(this.toNodeId)
       }
     })
   }

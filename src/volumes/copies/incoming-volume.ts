@@ -1,10 +1,8 @@
 /** One volume on the destination of a copy: its existing files, and the data that has arrived. */
-import { existsSync } from 'node:fs'
 import { lstat, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import { assert } from '../../base/assert.ts'
-import { wallTimeText } from '../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { sizeText } from '../../formats/size-text.ts'
 import { bytesAboveReserve } from '../../host/disk-space.ts'
@@ -13,6 +11,9 @@ import type { ExchangeComponents } from '../../image/chunks/transfer/download-pe
 import type { Digest } from '../../image/oci/digest.ts'
 import { DiskReserve } from '../../image/storage/disk-reserve.ts'
 import type { Volume, VolumeCopy } from '../../store/specs/local-volume.ts'
+import type { VolumeVersion } from '../../store/specs/volume-version.ts'
+import { saveIdentities } from '../identity-file.ts'
+import type { Identity } from '../identity-file.ts'
 import { mountsIn } from '../volume-mount.ts'
 import type { VolumeStore } from '../volume-store.ts'
 import { ChunkPlan } from './chunk-plan.ts'
@@ -23,29 +24,31 @@ import type { Installation } from './install-journal.ts'
 import { decodeManifest, encodeManifest, totalBytes } from './manifest.ts'
 import type { Entry, Manifest } from './manifest.ts'
 import { layerOfBytes } from './memory-layer.ts'
-import type { ReceiveStep, StepContext } from './messages.ts'
+import type { ReceiveStep, Snapshot, StepContext } from './messages.ts'
 import { ReceivedChunks } from './received-chunks.ts'
+import { emptySourceProblem, replacementProblem } from './replacement-rule.ts'
+import type { ReplacedVolume } from './replacement-rule.ts'
 import { SourceLink } from './source-link.ts'
 import { buildTree } from './tree-builder.ts'
 import { treeFingerprint } from './tree-listing.ts'
 import { VolumeScanner } from './volume-scanner.ts'
 
-/** Leaves room for the suffix of a kept volume's name. */
-const KEPT_PREFIX_LENGTH_MAX = 200
-
 export interface IncomingComponents extends ExchangeComponents {
   readonly volumes: VolumeStore
 }
 
-interface IncomingOptions extends Pick<ReceiveStep, 'fromNodeId' | 'existing'> {
+interface IncomingOptions extends Pick<ReceiveStep, 'fromNodeId' | 'existing' | 'identifies'> {
+  /** The source's version when the copy began. */
+  readonly announced: VolumeVersion | undefined
   readonly onBytes: (bytes: number) => void
 }
 
 /** The volume as it was when the copy began. */
-interface ExistingVolume {
+interface ExistingVolume extends ReplacedVolume {
   readonly volume: Volume
   readonly fingerprint: string
-  readonly isCopy: boolean
+  /** Whether this is only an empty directory, which has taken the place of a volume. */
+  readonly isVacant: boolean
 }
 
 export class IncomingVolume implements AsyncDisposable {
@@ -62,6 +65,9 @@ export class IncomingVolume implements AsyncDisposable {
   #received: ReceivedChunks | undefined
   #plan: ChunkPlan | undefined
   #patches: readonly FilePatch[] = []
+  /** Whether the existing volume is set aside, unless it equals the snapshot. */
+  #keeps = false
+  #identity: Identity | undefined
 
   constructor(components: IncomingComponents, name: string, options: IncomingOptions) {
     const { copies } = components.volumes
@@ -95,17 +101,13 @@ export class IncomingVolume implements AsyncDisposable {
   async open(): Promise<void> {
     const { name } = this
     const { volumes } = this.#components
-    await volumes.copies.beforeRead(name)
-    this.#wasUsed = volumes.copies.watch(name)
-    await this.#removeStaged()
-    const volume = await volumes.find(name)
-    if (volume === undefined) return
-    await this.#assertReplaceable(volume)
-    const fingerprint = await treeFingerprint(volume.mountpoint)
-    const isCopy = (await volumes.copies.marker(name))?.fingerprint === fingerprint
-    this.#existing = { volume, fingerprint, isCopy }
-    if (isCopy || this.#options.existing !== 'refuse') return
-    throw new SwarmError('ALREADY_EXISTS', `volume ${name} exists, and is not an unchanged copy`)
+    await volumes.exclusively([name], async () => {
+      await volumes.copies.beforeRead(name)
+      await this.#removeStaged()
+      this.#existing = await this.#examine()
+      this.#wasUsed = volumes.copies.watch(name)
+    })
+    this.#onProblem(this.#problemWith(this.#options.announced))
   }
 
   /** Finds the chunks that this node already has. */
@@ -126,6 +128,12 @@ export class IncomingVolume implements AsyncDisposable {
     const similar = [this.#new?.layer, this.#old?.layer].filter((layer) => layer !== undefined)
     const bytes = await this.#link.manifest(digest, similar, signal)
     this.#new = { manifest: await decodeManifest(bytes), layer: await layerOfBytes(bytes) }
+  }
+
+  /** @throws ALREADY_EXISTS */
+  checkFinalManifest(): void {
+    if (this.#old === undefined || this.#existing?.version !== undefined) return
+    this.#onProblem(emptySourceProblem(this.#old.entries, required(this.#new).manifest.entries))
   }
 
   /** Returns the chunks that the last manifest needs and this node lacks. */
@@ -163,17 +171,27 @@ export class IncomingVolume implements AsyncDisposable {
     await assertSpace(this.#paths.tree, patchBytes)
   }
 
-  /** Call while holding the volume exclusively. @throws ABORTED, FAILED_PRECONDITION */
-  async assertUntouched(): Promise<void> {
-    const volume = await this.#components.volumes.find(this.name)
-    if (volume !== undefined) await this.#assertReplaceable(volume)
-    const fingerprint = volume && (await treeFingerprint(volume.mountpoint))
-    if (!this.#wasUsed() && fingerprint === this.#existing?.fingerprint) return
-    const message = `volume ${this.name} was used or changed during the copy, so it was kept`
-    throw new SwarmError('ABORTED', message)
+  /**
+   * Checks again that the snapshot may be installed. Call while holding the volume exclusively.
+   * @throws ABORTED, FAILED_PRECONDITION
+   */
+  async accept(snapshot: Snapshot | undefined): Promise<void> {
+    const { fingerprint } = this.#existing ?? {}
+    this.#existing = await this.#examine()
+    if (this.#wasUsed() || fingerprint !== this.#existing?.fingerprint) {
+      const message = `volume ${this.name} was used or changed during the copy, so it was kept`
+      throw new SwarmError('ABORTED', message)
+    }
+    const problem = this.#problemWith(snapshot?.version)
+    if (problem !== undefined && !this.#keeps && this.#options.existing !== 'replace')
+      throw new SwarmError('ABORTED', `volume ${this.name} was kept, because it ${problem}`)
+    const hasIdentity = this.#identifies || this.#components.volumes.identities.hasFile(this.name)
+    if (snapshot !== undefined && hasIdentity)
+      this.#identity = { ...snapshot, state: 'copy', otherNodeId: this.#options.fromNodeId }
   }
 
-  installation(copy: VolumeCopy): Installation {
+  async installation(copy: VolumeCopy): Promise<Installation> {
+    const { identities, replacements } = this.#components.volumes
     const { labels } = required(this.#new).manifest
     const old = this.#existing?.volume
     const isRecorded = old !== undefined && isDeepStrictEqual(old.labels, labels)
@@ -182,18 +200,23 @@ export class IncomingVolume implements AsyncDisposable {
       copy,
       patches: this.#patches,
       record: isRecorded ? undefined : { labels },
-      kept: this.#keeps ? { name: this.#keptName(), labels: old?.labels } : undefined,
+      kept: this.#keeps ? await replacements.planKept(required(old)) : undefined,
+      identities: (await identities.planSwap(this.name, this.#paths.tree, this.#identity)).next,
     }
   }
 
   /** Call while still holding the volume, after it was installed or found to be up to date. */
   async finish(copy: VolumeCopy): Promise<void> {
-    const { copies } = this.#components.volumes
+    const { copies, identities } = this.#components.volumes
+    const { name } = this
     if (this.isUpToDate) {
-      await copies.mark(this.name, { ...copy, fingerprint: required(this.#existing).fingerprint })
-      await rm(copies.path(this.name, 'incoming'), { recursive: true, force: true })
-      return
+      await copies.mark(name, { ...copy, fingerprint: required(this.#existing).fingerprint })
+      if (this.#identity === undefined) await saveIdentities(copies.path(name, 'identity'), [])
+      else await identities.write(name, this.#identity)
+      await rm(copies.path(name, 'incoming'), { recursive: true, force: true })
     }
+    await (this.#identifies ? identities.ensure(name) : identities.read(name))
+    if (this.isUpToDate) return
     const scanner = await this.#openScanner()
     await scanner.assume(required(this.#new).manifest.entries)
     await scanner.save()
@@ -206,8 +229,8 @@ export class IncomingVolume implements AsyncDisposable {
     await this.#removeStaged()
   }
 
-  get #keeps(): boolean {
-    return this.#existing?.isCopy === false && this.#options.existing === 'keep'
+  get #identifies(): boolean {
+    return this.#options.identifies === true || this.#components.volumes.identities.isEnabled
   }
 
   get #scanFile(): string {
@@ -219,14 +242,34 @@ export class IncomingVolume implements AsyncDisposable {
     return VolumeScanner.open(this.#components.clock, paths)
   }
 
-  #keptName(): string {
-    const { clock, volumes } = this.#components
-    const time = wallTimeText(clock.wallMs()).slice(0, 19).replaceAll(/[-:]/g, '').replace('T', '-')
-    const base = `${this.name.slice(0, KEPT_PREFIX_LENGTH_MAX)}-kept-${time}`
-    let name = base
-    for (let number = 2; existsSync(join(volumes.copies.root, name)); number++)
-      name = `${base}-${number}`
-    return name
+  /** Call while holding the volume exclusively. @throws FAILED_PRECONDITION */
+  async #examine(): Promise<ExistingVolume | undefined> {
+    const { name } = this
+    const { volumes } = this.#components
+    const { identities, copies } = volumes
+    const found = await volumes.find(name)
+    if (found === undefined) return undefined
+    await this.#assertReplaceable(found)
+    const fingerprint = await treeFingerprint(found.mountpoint)
+    const identity = await (this.#identifies ? identities.ensure(name) : identities.read(name))
+    const isVacant = identity === undefined && identities.hasFile(name)
+    if (!isVacant) await copies.checkMarker(name, fingerprint)
+    const version = (await identities.read(name))?.version
+    const isCopy = !isVacant && (await volumes.find(name))?.copy !== undefined
+    return { volume: found, fingerprint, version, isCopy, isVacant }
+  }
+
+  #problemWith(source: VolumeVersion | undefined): string | undefined {
+    const existing = this.#existing
+    return existing?.isVacant === false ? replacementProblem(existing, source) : undefined
+  }
+
+  /** Applies the request's choice for other data. @throws ALREADY_EXISTS */
+  #onProblem(problem: string | undefined): void {
+    if (problem === undefined) return
+    if (this.#options.existing === 'refuse')
+      throw new SwarmError('ALREADY_EXISTS', `volume ${this.name} exists, and ${problem}`)
+    this.#keeps = this.#options.existing === 'keep'
   }
 
   /** On a small disk, the received chunks make way for the files that are built from them. */

@@ -16,12 +16,12 @@ import {
   syncFileSystems,
 } from '../../host/files/durable-directory.ts'
 import type { Volume, VolumeCopy } from '../../store/specs/local-volume.ts'
-import type { CopyState } from '../copy-state.ts'
+import type { CopyState, KeptVolume } from '../copy-state.ts'
+import { saveIdentities } from '../identity-file.ts'
+import type { IdentityEntry } from '../identity-file.ts'
 import { applyPatches } from './file-patches.ts'
 import type { FilePatch } from './file-patches.ts'
 import { treeFingerprint } from './tree-listing.ts'
-
-type VolumeRecord = Pick<Volume, 'name' | 'labels'>
 
 export interface Installation {
   readonly name: string
@@ -30,7 +30,9 @@ export interface Installation {
   /** Set if the volume is new or its labels have changed. */
   readonly record?: Pick<Volume, 'labels'> | undefined
   /** Set if the existing volume is kept under another name. */
-  readonly kept?: VolumeRecord | undefined
+  readonly kept?: KeptVolume | undefined
+  /** The new content of the identity file. */
+  readonly identities?: readonly IdentityEntry[]
 }
 
 /** Returns the paths of a volume and of the parts of its new copy. */
@@ -85,8 +87,9 @@ async function finishAll(
 }
 
 async function finish(state: CopyState, installation: Installation): Promise<void> {
-  const { name, copy, patches, record, kept } = installation
+  const { name, copy, patches, record, kept, identities = [] } = installation
   const paths = stagingPaths(state, name)
+  if (kept !== undefined) await state.saveKept(kept)
   if (existsSync(paths.tree)) {
     const aside = kept === undefined ? paths.discarded : join(state.root, kept.name)
     if (existsSync(paths.volume) && !existsSync(aside)) await renameDurably(paths.volume, aside)
@@ -101,4 +104,5 @@ async function finish(state: CopyState, installation: Installation): Promise<voi
   // Otherwise the next container would copy its image's files over the volume.
   await removeDurably(join(state.root, '.unfinished', name))
   await state.mark(name, { ...copy, fingerprint: await treeFingerprint(paths.volume) })
+  await saveIdentities(state.path(name, 'identity'), identities)
 }

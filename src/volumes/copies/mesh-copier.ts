@@ -35,6 +35,8 @@ export interface CopierComponents {
     options: RequestOptions,
   ) => Promise<unknown>
   readonly logIndex: () => number
+  /** Whether the swarm has the `volumeIdentities` feature. */
+  readonly hasIdentities: () => boolean
   readonly hostnameOf: (nodeId: string) => string
 }
 
@@ -56,17 +58,30 @@ export class MeshCopier implements VolumeCopier {
     const session = { ...options, id: newIdentifier(random) }
     await using source = new RemoteSession(this.#components, fromNodeId, session)
     await using destination = new RemoteSession(this.#components, toNodeId, session)
-    await source.run({ type: 'send', volumes, toNodeId, containers, index: logIndex() })
-    await destination.run({ type: 'receive', volumes, fromNodeId, existing })
+    const subject = { volumes, identifies: this.#components.hasIdentities() }
+    const announced = decodeMessage(
+      'sendResult',
+      await source.run({ type: 'send', ...subject, toNodeId, containers, index: logIndex() }),
+    )
+    await destination.run({ type: 'receive', ...subject, ...announced, fromNodeId, existing })
     await copyInRounds(source, destination)
     const snapshotMs = clock.monotonicMs()
-    const { manifests, ...snapshot } = await source.scan({ isFinal: true })
+    const takenMs = Math.floor(clock.wallMs())
+    const { manifests, snapshots = [], ...figures } = await source.scan({ isFinal: true, takenMs })
     const { sentBytes } = await destination.fetch({ manifests, isFinal: true })
     await destination.run({ type: 'build' }, 'install')
     if (containers === 'stopped') await source.run({ type: 'confirm', marks: false })
-    const { keptAs } = decodeMessage('installResult', await destination.run({ type: 'install' }))
+    const installed = await destination.run({ type: 'install', snapshots })
+    const { keptAs } = decodeMessage('installResult', installed)
     if (containers === 'stopped') await source.run({ type: 'confirm', marks: markSource })
-    return { ...snapshot, sentBytes, keptAs, ageMs: Math.ceil(clock.monotonicMs() - snapshotMs) }
+    const versions = Object.fromEntries(
+      volumes.flatMap((name, index) => {
+        const version = snapshots[index]?.version
+        return version === undefined ? [] : [[name, version] as const]
+      }),
+    )
+    const ageMs = Math.ceil(clock.monotonicMs() - snapshotMs)
+    return { ...figures, sentBytes, keptAs, versions, ageMs }
   }
 
   async inspect(
@@ -112,8 +127,8 @@ class RemoteSession implements AsyncDisposable {
     this.#options = options
   }
 
-  async scan({ isFinal }: { readonly isFinal: boolean }): Promise<Message<'scanResult'>> {
-    return decodeMessage('scanResult', await this.run({ type: 'scan', isFinal }, 'snapshot'))
+  async scan(step: Omit<Step & { type: 'scan' }, 'type'>): Promise<Message<'scanResult'>> {
+    return decodeMessage('scanResult', await this.run({ type: 'scan', ...step }, 'snapshot'))
   }
 
   async fetch(step: Omit<Step & { type: 'fetch' }, 'type'>): Promise<Message<'fetchResult'>> {

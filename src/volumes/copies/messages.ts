@@ -1,13 +1,15 @@
 /**
  * The messages of a copy. A manager opens a session on each of the two nodes, and starts its steps
  * one at a time. The destination asks the source for packs of chunks, and downloads them through
- * the chunk exchange.
+ * the chunk exchange. The fields about versions are optional, because release 0.3.0 lacks them.
  */
 import * as z from 'zod'
 import { isDigest } from '../../image/oci/digest.ts'
 import type { Digest } from '../../image/oci/digest.ts'
 import { bodyDecoder } from '../../image/peers/peer-body.ts'
 import { VOLUME_NAME } from '../../store/specs/local-volume.ts'
+import { ANCESTORS_MAX, volumeVersion } from '../../store/specs/volume-version.ts'
+import type { VolumeVersion } from '../../store/specs/volume-version.ts'
 
 export const VOLUMES_MAX = 64
 /** The source holds one pack in memory. These limits also bound the time to assemble it. */
@@ -20,6 +22,15 @@ const volume = z.string().regex(VOLUME_NAME)
 const volumes = z.array(volume).max(VOLUMES_MAX)
 const digest = z.custom<Digest>(isDigest)
 const manifests = z.array(digest).max(VOLUMES_MAX)
+const version = z
+  .custom<VolumeVersion>((value) => volumeVersion(value) === undefined)
+  .refine(({ ancestors }) => ancestors.length <= ANCESTORS_MAX)
+const snapshot = z.object({ version, takenMs: count })
+/** These lists have an entry for each volume, which is null if the volume has no identity. */
+const versions = z.array(version.nullable()).max(VOLUMES_MAX)
+const snapshots = z.array(snapshot.nullable()).max(VOLUMES_MAX).optional()
+/** Whether the swarm has volume identities. A node's own replica may not know that yet. */
+const identifies = z.boolean().optional()
 
 const sendStep = z.object({
   type: z.literal('send'),
@@ -28,6 +39,7 @@ const sendStep = z.object({
   containers: z.enum(['pause', 'stopped']),
   /** The manager's position in the log. A source waits for it, to know its stopped tasks. */
   index: count,
+  identifies,
 })
 
 const receiveStep = z.object({
@@ -35,18 +47,20 @@ const receiveStep = z.object({
   volumes,
   fromNodeId: id,
   existing: z.enum(['refuse', 'keep', 'replace']),
+  identifies,
+  versions: versions.optional(),
 })
 
 const step = z.discriminatedUnion('type', [
   sendStep,
-  z.object({ type: z.literal('scan'), isFinal: z.boolean() }),
+  z.object({ type: z.literal('scan'), isFinal: z.boolean(), takenMs: count.optional() }),
   /** Checks that stopped volumes are still unused, and optionally marks them as copies. */
   z.object({ type: z.literal('confirm'), marks: z.boolean() }),
   receiveStep,
   z.object({ type: z.literal('index') }),
   z.object({ type: z.literal('fetch'), manifests, isFinal: z.boolean() }),
   z.object({ type: z.literal('build') }),
-  z.object({ type: z.literal('install') }),
+  z.object({ type: z.literal('install'), snapshots }),
 ])
 
 const progress = z.object({ doneBytes: count, totalBytes: count })
@@ -64,7 +78,14 @@ const schemas = {
     }),
   ]),
   status: z.object({ isDone: z.boolean(), progress, result: z.unknown() }),
-  scanResult: z.object({ manifests, sizeBytes: count, pausedMs: count, skippedFiles: count }),
+  sendResult: z.object({ versions }).nullable(),
+  scanResult: z.object({
+    manifests,
+    snapshots,
+    sizeBytes: count,
+    pausedMs: count,
+    skippedFiles: count,
+  }),
   fetchResult: z.object({ chunkBytes: count, sentBytes: count }),
   installResult: z.object({ keptAs: volumes }),
   inspectResult: z.array(z.enum(['copy', 'other', 'missing'])).max(VOLUMES_MAX),
@@ -84,6 +105,7 @@ export type Message<Name extends keyof typeof schemas> = z.infer<(typeof schemas
 export type Step = z.infer<typeof step>
 export type SendStep = z.infer<typeof sendStep>
 export type ReceiveStep = z.infer<typeof receiveStep>
+export type Snapshot = z.infer<typeof snapshot>
 export type PackPart = Message<'packRequest'>['parts'][number]
 
 /** Passed to a step while it runs. */

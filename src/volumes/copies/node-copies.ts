@@ -16,7 +16,6 @@ import { IncomingLocks } from './incoming-locks.ts'
 import { localLayers } from './memory-layer.ts'
 import { decodeMessage } from './messages.ts'
 import type { Message, Step } from './messages.ts'
-import { treeFingerprint } from './tree-listing.ts'
 
 /** A session ends if its manager has not polled for this long. */
 const LEASE_MS = 30_000
@@ -150,13 +149,13 @@ export class NodeCopies implements AsyncDisposable {
     const { volumes } = this.#components
     const states: Message<'inspectResult'> = []
     for (const name of request.volumes) {
-      await volumes.copies.beforeRead(name)
-      const [volume, marker] = [await volumes.find(name), await volumes.copies.marker(name)]
-      const isCopy =
-        volume !== undefined &&
-        marker !== undefined &&
-        request.sourceNodeIds?.includes(marker.nodeId) !== false &&
-        marker.fingerprint === (await treeFingerprint(volume.mountpoint))
+      const volume = await volumes.exclusively([name], async () => {
+        const isVacant =
+          !(await volumes.identities.verify(name)) && volumes.identities.hasFile(name)
+        return isVacant ? undefined : await volumes.find(name)
+      })
+      const source = volume?.copy?.nodeId
+      const isCopy = source !== undefined && request.sourceNodeIds?.includes(source) !== false
       if (volume === undefined) states.push('missing')
       else states.push(isCopy ? 'copy' : 'other')
     }

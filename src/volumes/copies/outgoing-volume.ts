@@ -17,12 +17,14 @@ import { PACK_BYTES_MAX, PACK_CHUNKS_MAX } from './messages.ts'
 import type { PackPart } from './messages.ts'
 import { CHUNKS_PER_TURN, SEGMENT_BYTES, chunksOf, keyOf, readAt } from './segments.ts'
 import type { Chunk, Segment } from './segments.ts'
+import type { SourceVersion } from './source-version.ts'
 import type { Listing } from './tree-listing.ts'
 import { VolumeReader } from './volume-reader.ts'
 import type { ScanOptions, VolumeScanner } from './volume-scanner.ts'
 
 export class OutgoingVolume implements AsyncDisposable {
   readonly volume: Volume
+  readonly version: SourceVersion
   listing: Listing = { entries: [], skippedFiles: 0 }
   readonly #scanner: VolumeScanner
   readonly #spoolDirectory: string
@@ -33,7 +35,12 @@ export class OutgoingVolume implements AsyncDisposable {
   #spool: FileHandle | undefined
   #spoolBytes = 0
 
-  constructor(volume: Volume, scanner: VolumeScanner, spoolDirectory: string) {
+  constructor(
+    volume: Volume,
+    { scanner, version }: { readonly scanner: VolumeScanner; readonly version: SourceVersion },
+    spoolDirectory: string,
+  ) {
+    this.version = version
     this.volume = volume
     this.#scanner = scanner
     this.#spoolDirectory = spoolDirectory

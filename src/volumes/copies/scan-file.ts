@@ -34,14 +34,39 @@ interface StoredScan {
 
 /** Returns an empty scan if there is no valid one. */
 export async function loadScan(path: string): Promise<StoredScan> {
+  const lines = await readLines(path)
+  if (lines.next().value !== bootId()) return { key: randomBytes(KEY_BYTES), files: new Map() }
+  return await parseScan(lines)
+}
+
+/** Returns the stamp of each scanned file by its inode number, even after a reboot. */
+export async function loadScannedStamps(
+  path: string,
+): Promise<ReadonlyMap<string, string | undefined>> {
+  const lines = await readLines(path)
+  lines.next()
+  try {
+    const { files } = await parseScan(lines)
+    // A device may get another number at each boot.
+    return new Map([...files].map(([key, { stamp }]) => [key.replace(/^\d+:/, ''), stamp]))
+  } catch (error) {
+    // A power cut has damaged the file.
+    if (error instanceof SyntaxError) return new Map()
+    throw error
+  }
+}
+
+async function readLines(path: string): Promise<ReturnType<typeof linesOf>> {
   const bytes = await readFile(path).catch((error: unknown) => {
     if (hasErrno(error, 'ENOENT')) return Buffer.alloc(0)
     throw error
   })
-  const lines = linesOf(bytes)
-  const files = new Map<string, FileScan>()
-  if (lines.next().value !== bootId()) return { key: randomBytes(KEY_BYTES), files }
+  return linesOf(bytes)
+}
+
+async function parseScan(lines: ReturnType<typeof linesOf>): Promise<StoredScan> {
   const key = Buffer.from(lines.next().value ?? '', 'base64')
+  const files = new Map<string, FileScan>()
   const slices = new StepSlices(FILES_PER_TURN)
   for (const line of lines) {
     // The cast is safe because only this module writes the file.

@@ -54,6 +54,10 @@ export function inodeKey({ dev, ino }: BigIntStats): string {
   return `${dev}:${ino}`
 }
 
+export function stampOf({ ctimeNs, mtimeNs, size }: BigIntStats): string {
+  return `${ctimeNs} ${mtimeNs} ${size}`
+}
+
 class TreeWalk {
   readonly listing: Listing = { entries: [], skippedFiles: 0 }
   readonly #options: ListOptions

@@ -25,7 +25,7 @@ import type { FileScan, ScannedSegment } from './scan-file.ts'
 import { SEGMENT_BYTES, byIndex, chunksOf, readAt, segmentLength } from './segments.ts'
 import { splitIntoChunks } from './segments.ts'
 import type { Segment } from './segments.ts'
-import { inodeKey, listTree } from './tree-listing.ts'
+import { inodeKey, listTree, stampOf } from './tree-listing.ts'
 import type { FoundFile, Listing } from './tree-listing.ts'
 
 /** Longer than the coarsest timestamps, and than a write(2) takes after it has set the ctime. */
@@ -194,10 +194,6 @@ function* segmentsWithData(file: FileHandle, { size, blocks }: BigIntStats): Gen
 
 function isZero(bytes: Buffer): boolean {
   return bytes[0] === 0 && bytes.subarray(1).equals(bytes.subarray(0, -1))
-}
-
-function stampOf({ ctimeNs, mtimeNs, size }: BigIntStats): string {
-  return `${ctimeNs} ${mtimeNs} ${size}`
 }
 
 function isSameScan({ stamp, segments }: FileScan, other: FileScan | undefined): boolean {

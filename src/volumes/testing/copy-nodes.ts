@@ -28,11 +28,14 @@ export class CopyNodes implements AsyncDisposable {
     ...SYSTEM,
     hostnameOf: (nodeId) => nodeId,
     logIndex: () => 0,
+    hasIdentities: () => this.hasIdentities,
     send: async (nodeId, request) => {
       if (request.type === 'start') await this.beforeStep(request.step, request.id)
       return await this.node(nodeId).copies.onRequest(request, 'manager')
     },
   })
+  /** Whether the nodes' swarm has the `volumeIdentities` feature. */
+  hasIdentities = false
   beforeStep: (step: Step, id: string) => unknown = () => undefined
   beforePack: (request: Message<'packRequest'>) => unknown = () => undefined
   readonly #nodes = new Map<string, TestNode>()
@@ -57,6 +60,14 @@ export class CopyNodes implements AsyncDisposable {
     const directory = join(this.directory, name)
     const seal = createOptionsCipher(SYSTEM, directory)
     const volumes = await VolumeStore.open({ ...SYSTEM, seal }, directory)
+    const isEnabled = (): boolean => this.hasIdentities
+    volumes.identities.swarm = {
+      nodeId: name,
+      get hasIdentities() {
+        return isEnabled()
+      },
+      formerUse: () => undefined,
+    }
     const copies = await NodeCopies.open({
       ...SYSTEM,
       volumes,

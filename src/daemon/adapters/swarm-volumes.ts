@@ -1,0 +1,31 @@
+/**
+ * Connects this node's volumes to the swarm's rules for node-local data, which are in `control/`.
+ */
+import { checkStart } from '../../control/volumes/start-check.ts'
+import { localMounts, volumeNames } from '../../control/volumes/task-volumes.ts'
+import type { MountSpec } from '../../store/specs/spec.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import { StartGate } from '../../volumes/start-gate.ts'
+import type { GateComponents } from '../../volumes/start-gate.ts'
+import { VolumeReporter } from '../../volumes/volume-reporter.ts'
+import type { ReporterComponents } from '../../volumes/volume-reporter.ts'
+
+export function createStartGate(
+  components: Omit<GateComponents, 'checkStart' | 'dataMountsOf'>,
+): StartGate {
+  return new StartGate({ ...components, checkStart, dataMountsOf })
+}
+
+export function reportVolumes(
+  components: Omit<ReporterComponents, 'dataVolumesOf'>,
+  nodeId: string,
+): AsyncDisposable {
+  const dataVolumesOf = (task: Task): readonly string[] =>
+    volumeNames(components.store, task, dataMountsOf(task))
+  return new VolumeReporter({ ...components, dataVolumesOf }, nodeId)
+}
+
+/** In a plan, templates have been expanded, so a volume named after the task contains its ID. */
+function dataMountsOf({ id, slot, spec }: Task): readonly MountSpec[] {
+  return slot > 0 ? localMounts(spec).filter(({ Source: name = '' }) => !name.includes(id)) : []
+}

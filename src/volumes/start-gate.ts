@@ -1,0 +1,164 @@
+/**
+ * Prepares the volumes of a swarm task, once this node has the data that the swarm expects. The
+ * volumes are held exclusively from the check until the task has opened them. A task that waits
+ * creates nothing and is not a user, so an operator can restore, copy or remove its volumes.
+ */
+import { delay } from '../base/clock.ts'
+import type { Clock } from '../base/clock.ts'
+import { isSwarmError } from '../base/errors.ts'
+import type { TaskPlan } from '../runtime/executor.ts'
+import { features } from '../store/features.ts'
+import type { MountSpec } from '../store/specs/spec.ts'
+import type { Task, TaskStatus } from '../store/tables/tasks.ts'
+import { isUnchangedCopy } from '../store/tables/volumes.ts'
+import type { VolumeReport } from '../store/tables/volumes.ts'
+import type { StoreView } from '../store/view.ts'
+import { reportOf } from './volume-identities.ts'
+import type { VolumeStore } from './volume-store.ts'
+
+/** A waiting task checks this often without a cause, because a disk may have been mounted. */
+const RECHECK_MS = 3_000
+/** The minimum time between two checks, however busy the store is. */
+const RECHECK_MIN_MS = 100
+
+type Step =
+  | { readonly type: 'branch' }
+  | { readonly type: 'start-empty'; readonly volumeId: string }
+type Wait = { readonly type: 'wait'; readonly reason: string; readonly volumes: readonly string[] }
+type Verdict = Wait | { readonly type: 'start'; readonly steps: ReadonlyMap<string, Step> }
+type Found = ReadonlyMap<string, VolumeReport | undefined>
+type Opened = { readonly type: 'opened'; readonly volumes: NonNullable<TaskStatus['volumes']> }
+
+export interface GateComponents {
+  readonly clock: Clock
+  readonly store: StoreView
+  readonly volumes: VolumeStore
+  /** Returns the mounts that hold a planned task's node-local data. */
+  readonly dataMountsOf: (task: Task) => readonly MountSpec[]
+  /** Implemented by `control/volumes/start-check.ts`. */
+  readonly checkStart: (store: StoreView, task: Task, found: Found) => Verdict
+}
+
+interface GateWait {
+  readonly signal: AbortSignal
+  readonly onWaiting: (reason: string, missingVolumes: readonly string[]) => Promise<void>
+}
+
+export class StartGate {
+  readonly #components: GateComponents
+
+  constructor(components: GateComponents) {
+    this.#components = components
+  }
+
+  /** Returns the versions on which the task starts. @throws INVALID_ARGUMENT, RUNTIME_FAILED */
+  async prepare(plan: Pick<TaskPlan, 'task'>, wait: GateWait): Promise<TaskStatus['volumes']> {
+    const { store, volumes, dataMountsOf } = this.#components
+    const mounts = features(store).volumeIdentities ? dataMountsOf(plan.task) : []
+    const opened =
+      mounts.length === 0 ? undefined : await this.#untilOpened(plan.task, mounts, wait)
+    await volumes.prepareFor(plan.task, 'live')
+    return opened?.volumes
+  }
+
+  release(taskId: string): Promise<readonly string[]> {
+    return this.#components.volumes.release(taskId)
+  }
+
+  async #untilOpened(task: Task, mounts: readonly MountSpec[], wait: GateWait): Promise<Opened> {
+    const { clock, volumes } = this.#components
+    const byName = new Map(mounts.map((mount) => [mount.Source ?? '', mount]))
+    let reason: string | undefined
+    for (;;) {
+      using change = this.#watch(wait.signal)
+      const result = await volumes.exclusively([...byName.keys()], () => {
+        wait.signal.throwIfAborted()
+        return this.#tryToOpen(task, byName)
+      })
+      if (result.type === 'opened') return result
+      wait.signal.throwIfAborted()
+      if (reason === undefined) await volumes.useNone(task.id)
+      if (reason !== result.reason) await wait.onWaiting(result.reason, result.volumes)
+      reason = result.reason
+      await change.happened
+      await delay(clock, RECHECK_MIN_MS, wait.signal)
+    }
+  }
+
+  async #tryToOpen(task: Task, mounts: ReadonlyMap<string, MountSpec>): Promise<Opened | Wait> {
+    const { volumes } = this.#components
+    const { identities } = volumes
+    const verdict = await this.#check(task, [...mounts.keys()])
+    if (verdict.type === 'wait') return verdict
+    for (const [name, mount] of mounts) {
+      const step = verdict.steps.get(name)
+      if (step?.type !== 'start-empty') continue
+      const refusal = await this.#startEmpty(mount, step.volumeId)
+      if (refusal !== undefined) return { type: 'wait', reason: refusal, volumes: [name] }
+    }
+    await volumes.use(task)
+    const opened = []
+    for (const [name, mount] of mounts) {
+      await volumes.findOrCreateFor(mount)
+      if (verdict.steps.get(name)?.type === 'branch') await identities.branch(name, 'live')
+      if (!identities.hasFile(name)) await identities.renew(name, 'live')
+      await identities.beforeWrite(name, 'live')
+      const version = identities.reports.get(name)?.version
+      if (version !== undefined) opened.push({ name, version })
+    }
+    return { type: 'opened', volumes: opened }
+  }
+
+  /** Listing the files of a copy is slow, so it is left until nothing else stands in the way. */
+  async #check(task: Task, names: readonly string[]): Promise<Verdict> {
+    const { store, volumes, checkStart } = this.#components
+    const { identities } = volumes
+    const found = new Map<string, VolumeReport | undefined>()
+    for (const name of names) {
+      const identity = await identities.ensure(name)
+      found.set(name, identity && reportOf(identity))
+    }
+    const verdict = checkStart(store, task, found)
+    const copies = [...found].filter(([, report]) => report && isUnchangedCopy(report))
+    if (verdict.type === 'wait' || copies.length === 0) return verdict
+    for (const [name] of copies) {
+      const identity = await identities.verify(name)
+      found.set(name, identity && reportOf(identity))
+    }
+    return checkStart(store, task, found)
+  }
+
+  /** Returns the reason if the existing volume cannot be set aside now. */
+  async #startEmpty(mount: MountSpec, volumeId: string): Promise<string | undefined> {
+    const { volumes } = this.#components
+    const { Source: name = '' } = mount
+    if (volumes.identities.reports.get(name)?.version.volumeId === volumeId) return undefined
+    try {
+      await volumes.replacements.setAside(name)
+    } catch (error) {
+      if (isSwarmError(error, 'FAILED_PRECONDITION')) return `cannot start empty: ${error.message}`
+      throw error
+    }
+    await volumes.findOrCreateFor(mount)
+    await volumes.identities.renew(name, 'live', volumeId)
+    return undefined
+  }
+
+  /** `happened` resolves when another check may give another result, or `signal` aborts. */
+  #watch(signal: AbortSignal): Disposable & { readonly happened: Promise<void> } {
+    const { clock, store, volumes } = this.#components
+    const { promise, resolve } = Promise.withResolvers<void>()
+    const wake = (): void => resolve()
+    const timer = clock.after(RECHECK_MS, wake)
+    const subscriptions = [store.onCommit(wake), volumes.identities.onChange(wake)]
+    signal.addEventListener('abort', wake)
+    return {
+      happened: promise,
+      [Symbol.dispose]: () => {
+        timer.cancel()
+        for (const unsubscribe of subscriptions) unsubscribe()
+        signal.removeEventListener('abort', wake)
+      },
+    }
+  }
+}

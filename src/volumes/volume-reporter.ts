@@ -1,0 +1,174 @@
+/**
+ * Keeps this node's records in the `volumes` table equal to its disk, while the swarm has the
+ * `volumeIdentities` feature. It compares the two whenever either changes, and has no timer while
+ * they agree. It also gives identities to the volumes that the swarm used before it had the
+ * feature.
+ */
+import { isDeepStrictEqual } from 'node:util'
+import type { Clock } from '../base/clock.ts'
+import { errorText } from '../base/errors.ts'
+import type { Logger } from '../base/log.ts'
+import type { Random } from '../base/random.ts'
+import { RetryLoop } from '../base/retry-loop.ts'
+import { features } from '../store/features.ts'
+import { REPORTED_VOLUMES_MAX } from '../store/report-limits.ts'
+import type { Task } from '../store/tables/tasks.ts'
+import { storedVolumeId } from '../store/tables/volumes.ts'
+import type { VolumeReport } from '../store/tables/volumes.ts'
+import { TRANSACTION_ACTIONS_MAX } from '../store/transactions/transaction.ts'
+import type { Action, Proposer } from '../store/transactions/transaction.ts'
+import type { Commit, StoreView } from '../store/view.ts'
+import { reportOf } from './volume-identities.ts'
+import type { FormerUse, IdentitySwarm } from './volume-identities.ts'
+import type { VolumeStore } from './volume-store.ts'
+
+/** How long a report waits so that other reports can be batched with it. */
+const COALESCE_MS = 5
+const RETRY_BACKOFF = { backoffMinMs: 100, backoffMaxMs: 5_000 }
+
+export interface ReporterComponents {
+  readonly clock: Clock
+  readonly random: Random
+  readonly log: Logger
+  readonly store: StoreView
+  readonly proposer: Proposer
+  readonly volumes: VolumeStore
+  /** Returns the names of the volumes that hold a stored task's node-local data. */
+  readonly dataVolumesOf: (task: Task) => readonly string[]
+}
+
+export class VolumeReporter implements IdentitySwarm, AsyncDisposable {
+  readonly nodeId: string
+  readonly #components: ReporterComponents
+  readonly #loop: RetryLoop
+  readonly #stopping = new AbortController()
+  readonly #unsubscribe: readonly (() => void)[]
+  /** Removals that have yet to be reported. */
+  readonly #removed = new Map<string, VolumeReport>()
+  /** Nothing is reported until the whole disk has been read. */
+  #hasReadDisk = false
+  #formerUses: ReadonlyMap<string, FormerUse> | undefined
+
+  constructor(components: ReporterComponents, nodeId: string) {
+    const { store, volumes } = components
+    this.nodeId = nodeId
+    this.#components = components
+    this.#loop = new RetryLoop(components, RETRY_BACKOFF, {
+      isNeeded: () => this.hasIdentities && (!this.#hasReadDisk || this.#actions().length > 0),
+      attempt: (failures) => this.#attempt(failures),
+    })
+    volumes.identities.swarm = this
+    this.#unsubscribe = [
+      store.onCommit((commit) => this.#onCommit(commit)),
+      volumes.identities.onChange((name, report) => {
+        if (report?.state === 'removed' && this.hasIdentities) this.#removed.set(name, report)
+        this.#loop.restart(COALESCE_MS)
+      }),
+    ]
+    this.#loop.restart(0)
+  }
+
+  get hasIdentities(): boolean {
+    return features(this.#components.store).volumeIdentities
+  }
+
+  formerUse(name: string): FormerUse | undefined {
+    return this.#hasReadDisk ? undefined : this.#findFormerUses().get(name)
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    this.#components.volumes.identities.swarm = undefined
+    for (const unsubscribe of this.#unsubscribe) unsubscribe()
+    this.#loop.stop()
+    this.#stopping.abort()
+    await this.#loop.settled()
+  }
+
+  #onCommit(commit: Commit): void {
+    const isRelevant =
+      commit.type === 'restored' ||
+      commit.changes.some((change) => {
+        if (change.table !== 'volumes') return change.table === 'cluster'
+        return (change.after ?? change.before)?.nodeId === this.nodeId
+      })
+    if (isRelevant) this.#loop.restart(COALESCE_MS)
+  }
+
+  async #attempt(failures: number): Promise<void> {
+    const { proposer, log } = this.#components
+    const { signal } = this.#stopping
+    try {
+      if (!this.#hasReadDisk) await this.#readDisk()
+      const removed = [...this.#removed].slice(0, TRANSACTION_ACTIONS_MAX)
+      const actions = this.#actions().slice(0, TRANSACTION_ACTIONS_MAX)
+      if (actions.length > 0) await proposer.propose(actions, { signal })
+      for (const [name, report] of removed)
+        if (this.#removed.get(name) === report) this.#removed.delete(name)
+    } catch (error) {
+      if (signal.aborted) return
+      log[failures === 0 ? 'warn' : 'debug']({ err: error }, 'cannot report volumes; retrying')
+    }
+  }
+
+  async #readDisk(): Promise<void> {
+    const { volumes, log } = this.#components
+    const { identities, copies } = volumes
+    const formerUses = this.#findFormerUses()
+    for (const name of new Set([...(await copies.names()), ...formerUses.keys()])) {
+      this.#stopping.signal.throwIfAborted()
+      try {
+        await volumes.exclusively([name], async () => {
+          const needsOne = formerUses.has(name) || (await copies.marker(name)) !== undefined
+          await (needsOne ? identities.ensure(name) : identities.read(name))
+        })
+      } catch (error) {
+        log.error({ volume: name, err: errorText(error) }, 'cannot read the identity of a volume')
+      }
+    }
+    this.#hasReadDisk = true
+    this.#formerUses = undefined
+  }
+
+  /** A node that has reported any volume has finished its migration. */
+  #findFormerUses(): ReadonlyMap<string, FormerUse> {
+    if (this.#formerUses !== undefined) return this.#formerUses
+    const { store, dataVolumesOf } = this.#components
+    const uses = new Map<string, FormerUse>()
+    this.#formerUses = uses
+    if (store.find('volumes', 'nodeId', this.nodeId).length > 0) return uses
+    const live = store.find('tasks', 'nodeId', this.nodeId).flatMap((task) => dataVolumesOf(task))
+    for (const { current, abandoned, renamed = [], copies = [] } of store.list('slotVolumes')) {
+      for (const { nodeId, volumes } of [current, ...abandoned, ...renamed])
+        if (nodeId === this.nodeId) live.push(...volumes)
+      for (const { nodeId, volume, takenMs, isLeftover } of copies)
+        if (nodeId === this.nodeId)
+          uses.set(volume, { state: isLeftover ? 'leftover' : 'copy', takenMs })
+    }
+    for (const name of live) if (!uses.has(name)) uses.set(name, { state: 'live' })
+    return uses
+  }
+
+  /** Returns the changes that the table needs. A removal precedes a new volume of the same name. */
+  #actions(): readonly Action[] {
+    const { store, volumes } = this.#components
+    const { nodeId } = this
+    const wanted = new Map(this.#removed)
+    for (const [name, report] of volumes.identities.reports)
+      if (!wanted.has(name)) wanted.set(name, report)
+    const rows = store.find('volumes', 'nodeId', nodeId)
+    let room = REPORTED_VOLUMES_MAX - rows.length
+    const actions: Action[] = []
+    for (const [name, report] of wanted) {
+      const object = { id: storedVolumeId(nodeId, name), nodeId, name, ...report }
+      const row = store.get('volumes', object.id)
+      if (row === undefined) {
+        if (room-- > 0) actions.push({ type: 'create', table: 'volumes', object })
+      } else if (this.#removed.has(name) || !isDeepStrictEqual(reportOf(row), report))
+        actions.push({ type: 'update', table: 'volumes', object, version: row.meta.version })
+    }
+    for (const { id, name, state } of rows)
+      if (!wanted.has(name) && state !== 'removed')
+        actions.push({ type: 'remove', table: 'volumes', id })
+    return actions
+  }
+}
