@@ -1,11 +1,14 @@
 /** The volume commands, run on a manager (n1) and a worker (n2) for each other's volumes. */
-import { readFileSync, writeFileSync } from 'node:fs'
+import { spawn } from 'node:child_process'
+import { once } from 'node:events'
+import { existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { buffer } from 'node:stream/consumers'
 import test from 'ava'
 import { firstMissing, testRequiring } from '../../src/base/testing/needs.ts'
-import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
+import { SKEIN, run, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
-import { TestSwarm } from '../harness/swarm.ts'
+import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
 const NEEDS = ['root', 'mounts', 'busybox'] as const
 const volumeTest = testRequiring(...NEEDS).serial
@@ -18,6 +21,20 @@ const archive = join(swarm.directory, 'volume.tar')
 /** Returns the path of the file `f` in a node's volume. */
 async function fileIn(node: Daemon, volume: string): Promise<string> {
   return join(await skeinOk(node, 'volume', 'inspect', '--format', '{{.Mountpoint}}', volume), 'f')
+}
+
+/** Backs up `data`. Returns the command's result, and the content of `f` if it saved anything. */
+async function backUp(node: Daemon, ...flags: string[]) {
+  rmSync(archive, { force: true })
+  const result = await skein(node, 'volume', 'backup', ...flags, '-o', archive, 'data')
+  const saved = existsSync(archive) && (await run('tar', ['-xOf', archive, './f'])).stdout
+  return { ...result, saved }
+}
+
+async function list(...flags: string[]): Promise<string[]> {
+  const format = '{{.Name}}|{{.Node}}|{{.Role}}|{{.Presence}}|{{.Users}}|{{.Size}}|{{.Copies}}'
+  const text = await skeinOk(manager, 'volume', 'ls', '--all-nodes', '--format', format, ...flags)
+  return text.replaceAll(/\(.* ago\)/g, '(AGE)').split('\n')
 }
 
 test.before(async () => {
@@ -61,4 +78,68 @@ volumeTest('a worker can name only itself with --node', async (t) => {
   t.regex(stderr, /only a manager .* on a manager or on n1/)
   t.like(await skein(worker, 'volume', 'inspect', '--node', 'n2', 'notes'), { code: 0 })
   await skeinOk(manager, 'volume', 'rm', '--node', 'n1', 'private')
+})
+
+volumeTest('a worker that has only a copy refuses a backup, unless it is named', async (t) => {
+  await swarm.loadImage()
+  const flags = ['--name', 'db', '--constraint', 'node.hostname==n1', '--stop-grace-period', '0s']
+  const volume = ['--label', 'skein.volumes=move', '--mount', 'src=data,dst=/data']
+  await skeinOk(manager, 'service', 'create', '--detach', ...flags, ...volume, IMAGE)
+  await swarm.untilRunning(manager, 1)
+  writeFileSync(await fileIn(manager, 'data'), 'old')
+  await skeinOk(manager, 'volume', 'copy', '--from', 'n1', '--to', 'n2', 'data')
+  t.like(await backUp(manager), { saved: 'old', stderr: 'Backing up volume data from node n1\n' })
+  const refused = await backUp(worker)
+  t.like(refused, { code: 1, saved: false })
+  t.regex(
+    refused.stderr,
+    /live volume is on node n1.*\nTo save a copy made .* ago on n2.*--node n2/,
+  )
+  const chosen = await backUp(worker, '--node', 'n2')
+  t.like(chosen, { code: 0, saved: 'old' })
+  t.regex(chosen.stderr, /warning: this is a copy made .* ago; the live volume is on node n1/)
+})
+
+volumeTest('after a move, backup follows the volume and restore stays local', async (t) => {
+  const move = ['--constraint-rm', 'node.hostname==n1', '--constraint-add', 'node.hostname==n2']
+  await skeinOk(manager, 'service', 'update', '--detach', ...move, 'db')
+  await until('the move', async () => (await list('-f', 'service=db')).join().startsWith('data|n2'))
+  await swarm.untilRunning(manager, 1)
+  writeFileSync(await fileIn(worker, 'data'), 'newer')
+  t.like(await backUp(manager), { saved: 'newer', stderr: 'Backing up volume data from node n2\n' })
+  t.deepEqual(await list('-f', 'node=n2'), [
+    'data|n2|live|present|db|5B|n1 (AGE)',
+    'notes|n2|standalone|present||4B|',
+  ])
+  t.is(await skeinOk(manager, 'volume', 'ls', '--all-nodes', '-q'), 'data\nnotes')
+  t.regex((await list('-f', 'role=leftover')).join(), /^data\|n1\|leftover\|present\|\w*\|3B\|$/)
+
+  const { stdout, stderr } = await skein(manager, 'volume', 'restore', '-i', archive, 'data')
+  t.is(stdout, 'data\n')
+  t.true(stderr.includes(`skein volume restore --node n2 -i '${archive}' data\n`))
+  t.is(readFileSync(await fileIn(manager, 'data'), 'utf8'), 'newer')
+  writeFileSync(await fileIn(worker, 'data'), 'newest')
+  const afterDrill = await backUp(manager)
+  t.is(afterDrill.saved, 'newest')
+  t.regex(afterDrill.stderr, /this node has another volume data/)
+  await skeinOk(manager, 'volume', 'copy', '--overwrite', '--from', 'n2', '--to', 'n1', 'data')
+})
+
+volumeTest('when the live node fails, a backup fails and the list names the node', async (t) => {
+  writeFileSync(`${await fileIn(worker, 'data')}-large`, Buffer.alloc(64 << 20, 1))
+  const command = ['--host', `unix://${manager.socket}`, 'volume', 'backup', '--no-pause', 'data']
+  const child = spawn(SKEIN, command, { stdio: ['ignore', 'pipe', 'ignore'] })
+  const exit = once(child, 'exit')
+  await once(child.stdout, 'readable')
+  await worker.kill()
+  writeFileSync(archive, await buffer(child.stdout))
+  t.deepEqual(await exit, [1, null])
+  t.like(await run('tar', ['-tf', archive]), { code: 2 })
+
+  const failed = await backUp(manager)
+  t.like(failed, { code: 1, saved: false })
+  t.regex(failed.stderr, /on node n2.*\nTo save a copy made .* ago on n1, run: skein volume backup/)
+  const { stdout, stderr } = await skein(manager, 'volume', 'ls', '--all-nodes')
+  t.regex(stdout, /^data +n2 +live \(last known; .*\) +db +N\/A +n1 \(.* ago\)$/m)
+  t.regex(stderr, /^warning: node n2 did not list its volumes: /)
 })

@@ -61,6 +61,10 @@ export const VOLUME_ROUTES: readonly RouteGroup[] = [
     areas: ['skein/volumes', 'skein/nodes'],
     load: async () => (await import('./volumes/archive-routes.ts')).volumeFileRoutes,
   },
+  {
+    areas: ['skein/volumes', 'skein/nodes'],
+    load: async () => (await import('./volumes/location-routes.ts')).volumeLocationRoutes,
+  },
 ]
 
 /** Every endpoint of the API. */

@@ -191,8 +191,8 @@ export class VolumeStore implements NodeVolumes {
     return this.#users.buildLookup()
   }
 
-  sizeOf({ mountpoint }: Volume): Promise<number> {
-    return treeSize(mountpoint)
+  sizeOf({ mountpoint }: Volume, signal?: AbortSignal): Promise<number> {
+    return treeSize(mountpoint, signal)
   }
 
   /** Returns the disk space that a volume occupies in bytes, or -1 if it is unknown. */

@@ -14,7 +14,8 @@ export const READER_ROUTES = `
   /metrics /healthz /readyz /skein/metrics/targets /skein/metrics/nodes/{id}
   /skein/stats /skein/stats/history
   /skein/mesh /skein/nodes/{id}/storage /skein/images
-  /skein/nodes/{node}/volumes/{name}
+  /skein/volumes /skein/volumes/{name}/locations /skein/nodes/{node}/volumes
+  /skein/nodes/{node}/volumes/{name} /skein/nodes/{node}/volumes/{name}/locations
   /skein/trust /skein/trust/resolve /skein/trust/verify
   /skein/rollout /skein/bundles
   /plugins /plugins/{name*}/json

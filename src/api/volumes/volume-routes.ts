@@ -150,7 +150,7 @@ async function removeUnused(volumes: NodeVolumes, volume: Volume): Promise<numbe
 }
 
 /** Parses a boolean filter, if it is set. @throws INVALID_ARGUMENT with Docker's message */
-function booleanFilter(filters: Filters, key: string): boolean | undefined {
+export function booleanFilter(filters: Filters, key: string): boolean | undefined {
   const values = filters.values(key)
   const [value] = values
   if (value === undefined) return undefined
@@ -160,6 +160,6 @@ function booleanFilter(filters: Filters, key: string): boolean | undefined {
 }
 
 /** Matches a substring of the name. As in Docker, `^` and `$` anchor it. */
-function matchesName(name: string, pattern: string): boolean {
+export function matchesName(name: string, pattern: string): boolean {
   return `^${name}$`.includes(pattern)
 }

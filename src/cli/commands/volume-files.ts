@@ -1,33 +1,8 @@
-/** `skein volume backup` and `restore` */
+/** `skein volume restore` */
 import type { Command } from '../parser/command.ts'
-import { OUTPUT_FLAG, saveArchive } from '../client/save-archive.ts'
 import { openInput } from './image/image.ts'
+import { commandBuilder, warnIfLiveElsewhere } from './volume-locations.ts'
 import { NODE_FLAG, volumePath } from './volume-nodes.ts'
-
-export const backup: Command = {
-  usage: '[OPTIONS] VOLUME',
-  short: 'Back up a volume to a tar archive (streamed to STDOUT by default)',
-  minimum: 1,
-  maximum: 1,
-  flags: [
-    OUTPUT_FLAG,
-    NODE_FLAG,
-    {
-      name: 'no-pause',
-      kind: 'boolean',
-      help: 'Do not pause containers during the backup (the files may be inconsistent)',
-    },
-  ],
-  async run({ client, console }, args) {
-    const query = args.flag('no-pause') ? {} : { pause: '1' }
-    const files = client.download(
-      volumePath(args.text('node'), args.positionals[0] ?? '', 'files'),
-      query,
-    )
-    await saveArchive(console, args.text('output'), files)
-    return 0
-  },
-}
 
 export const restore: Command = {
   usage: '[OPTIONS] VOLUME',
@@ -38,11 +13,15 @@ export const restore: Command = {
     { name: 'input', short: 'i', kind: 'string', help: 'Read from a file, instead of STDIN' },
     NODE_FLAG,
   ],
-  async run({ client, console }, args) {
+  async run(context, args) {
+    const { client, console } = context
     const [name = ''] = args.positionals
-    const source = await openInput('restore', args.text('input'))
+    const [node, input] = [args.text('node'), args.text('input')]
+    const source = await openInput('restore', input)
+    const commandFor = commandBuilder('restore', [...(input ? ['-i', input] : []), name])
+    await warnIfLiveElsewhere(context, { node, name }, commandFor)
     // The response has a body only if there are warnings.
-    for await (const reply of client.upload(volumePath(args.text('node'), name, 'files'), source)) {
+    for await (const reply of client.upload(volumePath(node, name, 'files'), source)) {
       const { Warnings: warnings } = reply as { readonly Warnings: readonly string[] }
       for (const warning of warnings) console.writeError(`warning: ${warning}\n`)
     }

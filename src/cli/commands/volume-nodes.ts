@@ -5,7 +5,7 @@ export const NODE_FLAG: Flag = {
   name: 'node',
   kind: 'string',
   value: 'node',
-  help: 'Use the volume on this node, instead of the local one (managers only)',
+  help: 'Node that has the volume (default: the local node)',
 }
 
 /**

@@ -9,6 +9,7 @@ import { printRows } from '../output/table.ts'
 import { runForEach } from './run-for-each.ts'
 import { INSPECT_FLAGS, inspectAll } from './inspect.ts'
 import { PRUNE_FLAGS } from './prune-flags.ts'
+import { listOnAllNodes } from './volume-list-all.ts'
 import { NODE_FLAG, volumePath } from './volume-nodes.ts'
 
 export const create: Command = {
@@ -53,11 +54,21 @@ export const inspect: Command = {
 
 export const list: Command = {
   usage: '[OPTIONS]',
-  short: 'List volumes on this node',
+  short: 'List volumes on this node or on all nodes',
   minimum: 0,
   maximum: 0,
-  flags: [FILTER_FLAG, FORMAT_FLAG, { ...QUIET_FLAG, help: 'Only display volume names' }],
+  flags: [
+    {
+      name: 'all-nodes',
+      kind: 'boolean',
+      help: 'List the volumes of all nodes, with their users, sizes and copies (managers only)',
+    },
+    FILTER_FLAG,
+    FORMAT_FLAG,
+    { ...QUIET_FLAG, help: 'Only display volume names' },
+  ],
   async run(context, args) {
+    if (args.flag('all-nodes')) return await listOnAllNodes(context, args)
     const volumes = await new SwarmApi(context.client).volumes(filterQuery(parseFilters(args)))
     const rows = volumes
       .toSorted((a, b) => byName(a.Name, b.Name))

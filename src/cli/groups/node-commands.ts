@@ -104,11 +104,11 @@ export const network: Group = {
 }
 
 export const volume: Group = {
-  short: 'Manage volumes on this node',
+  short: 'Manage volumes',
   entries: {
     backup: {
       short: 'Back up a volume to a tar archive',
-      load: async () => (await import('../commands/volume-files.ts')).backup,
+      load: async () => (await import('../commands/volume-backup.ts')).backup,
     },
     copy: {
       short: 'Copy a volume to another node',
@@ -124,7 +124,7 @@ export const volume: Group = {
       load: async () => (await import('../commands/volume.ts')).inspect,
     },
     ls: {
-      short: 'List volumes on this node',
+      short: 'List volumes on this node or on all nodes',
       aliases: ['list'],
       load: async () => (await import('../commands/volume.ts')).list,
     },

@@ -69,7 +69,7 @@ export interface NodeVolumes {
    */
   users(): Promise<(name: string) => readonly string[]>
   /** Returns the total size of the volume's files in bytes. */
-  sizeOf(volume: Volume): Promise<number>
+  sizeOf(volume: Volume, signal?: AbortSignal): Promise<number>
 }
 
 /**
