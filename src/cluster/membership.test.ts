@@ -25,8 +25,11 @@ import { authorize } from './roles/authorization.ts'
 import { KnownAddresses } from './discovery/known-addresses.ts'
 import { LatestTask } from '../base/latest-task.ts'
 import { addressesIn, applyOptions } from './join/start.ts'
+import { systemRandom } from '../base/random.ts'
 import { LATEST_FORMAT } from '../store/format.ts'
-import { truncateReportText } from '../store/report-limits.ts'
+import { REPORTED_VOLUMES_MAX, truncateReportText } from '../store/report-limits.ts'
+import { firstVersion, newBranch } from '../store/specs/volume-version.ts'
+import { storedVolumeId } from '../store/tables/volumes.ts'
 import { readMembership, writeMembership, type MembershipRecord } from './membership-file.ts'
 import { clearFailedAttempt, removeSwarmDirectory } from './swarm-directory.ts'
 
@@ -377,6 +380,33 @@ test('a worker may not propose anything else, even together with allowed actions
     t.throws(() => authorize(store, 'own', actions), { code: 'PERMISSION_DENIED' }, action.type)
     t.notThrows(() => authorize(store, 'boss', actions))
   }
+})
+
+test('a worker may write only the records of its own volumes, within limits', (t) => {
+  const store = storeWithNodes()
+  const write = (nodeId: string, name: string, fields = {}): Action => {
+    const report = { version: firstVersion('volume'), state: 'live' } as const
+    const object = { id: storedVolumeId(nodeId, name), nodeId, name, ...report, ...fields }
+    return { type: 'create', table: 'volumes', object }
+  }
+  const remove = (nodeId: string): Action => {
+    return { type: 'remove', table: 'volumes', id: storedVolumeId(nodeId, 'db') }
+  }
+  const cluster = clusterDraft({ format: LATEST_FORMAT })
+  writeTo(store, { type: 'create', table: 'cluster', object: cluster })
+  writeTo(store, write('own', 'db'), write('boss', 'db'))
+  let version = firstVersion('v'.repeat(25))
+  for (let count = 0; count < 20; count++)
+    version = newBranch({ ...version, generation: 2 ** 40 }, systemRandom)
+  const largest = { version, otherNodeId: 'n'.repeat(25), takenMs: 2 ** 42 }
+  t.notThrows(() =>
+    authorize(store, 'own', [write('own', 'x'.repeat(255), largest), remove('own')]),
+  )
+  for (const action of [write('boss', 'x'), write('boss', 'x', { nodeId: 'own' }), remove('boss')])
+    t.throws(() => authorize(store, 'own', [action]), { code: 'PERMISSION_DENIED' })
+  const many = Array.from({ length: REPORTED_VOLUMES_MAX }, (_, index) => write('own', `v${index}`))
+  for (const actions of [[write('own', 'x', { padding: 'x'.repeat(2_000) })], many])
+    t.throws(() => authorize(store, 'own', actions), { code: 'INVALID_ARGUMENT' })
 })
 
 test('worker reports are size-limited once all nodes support the limits', (t) => {

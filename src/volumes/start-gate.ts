@@ -93,8 +93,8 @@ export class StartGate {
     for (const [name, mount] of mounts) {
       const step = verdict.steps.get(name)
       if (step?.type !== 'start-empty') continue
-      const refusal = await this.#startEmpty(mount, step.volumeId)
-      if (refusal !== undefined) return { type: 'wait', reason: refusal, volumes: [name] }
+      const reason = await this.#startEmpty(mount, step.volumeId)
+      if (reason !== undefined) return { type: 'wait', reason, volumes: [name] }
     }
     await volumes.use(task)
     const opened = []
@@ -109,7 +109,7 @@ export class StartGate {
     return { type: 'opened', volumes: opened }
   }
 
-  /** Listing the files of a copy is slow, so it is left until nothing else stands in the way. */
+  /** Listing the files of a copy is slow, so it is done only if the task could start. */
   async #check(task: Task, names: readonly string[]): Promise<Verdict> {
     const { store, volumes, checkStart } = this.#components
     const { identities } = volumes

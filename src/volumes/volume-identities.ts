@@ -23,7 +23,7 @@ export interface IdentitySwarm {
   readonly nodeId: string
   /** Whether the swarm has the `volumeIdentities` feature. */
   readonly hasIdentities: boolean
-  /** What the swarm knew about a volume before it had the feature. */
+  /** Returns the role that a volume had before the swarm had the feature. */
   formerUse(name: string): FormerUse | undefined
 }
 
@@ -199,7 +199,7 @@ export class VolumeIdentities {
   }
 }
 
-/** Returns only the fields that the swarm is told. */
+/** Returns only the fields that are reported to the swarm. */
 export function reportOf({ version, state, otherNodeId, takenMs }: VolumeReport): VolumeReport {
   return {
     version,

@@ -20,8 +20,11 @@ export function reportVolumes(
   components: Omit<ReporterComponents, 'dataVolumesOf'>,
   nodeId: string,
 ): AsyncDisposable {
-  const dataVolumesOf = (task: Task): readonly string[] =>
-    volumeNames(components.store, task, dataMountsOf(task))
+  const dataVolumesOf = (task: Task): readonly string[] => {
+    // Encrypted options may describe a network share. The slot's record lists the local volumes.
+    if (task.spec.ContainerSpec.SealedOptions !== undefined) return []
+    return volumeNames(components.store, task, dataMountsOf(task))
+  }
   return new VolumeReporter({ ...components, dataVolumesOf }, nodeId)
 }
 

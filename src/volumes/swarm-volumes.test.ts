@@ -1,0 +1,208 @@
+/** Tests what a node reports about its volumes, and the gate that its tasks pass. */
+import * as fs from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { setTimeout } from 'node:timers/promises'
+import test from 'ava'
+import type { ExecutionContext } from 'ava'
+import { systemClock } from '../base/clock.ts'
+import { SwarmError } from '../base/errors.ts'
+import { silentLogger } from '../base/log.ts'
+import { systemRandom } from '../base/random.ts'
+import { testPlan } from '../runtime/testing/test-plans.ts'
+import { requiredFormat } from '../store/features.ts'
+import { Store } from '../store/store.ts'
+import type { StoredVolume } from '../store/tables/volumes.ts'
+import { clusterDraft, writeTo } from '../store/testing/fixtures.ts'
+import type { Action } from '../store/transactions/transaction.ts'
+import { createOptionsCipher } from './option-encryption.ts'
+import { StartGate } from './start-gate.ts'
+import type { GateComponents } from './start-gate.ts'
+import { VolumeReporter } from './volume-reporter.ts'
+import { VolumeStore } from './volume-store.ts'
+
+const SYSTEM = { clock: systemClock, log: silentLogger, random: systemRandom }
+const FORMAT = requiredFormat('volumeIdentities')
+const START = { type: 'start', steps: new Map() } as const
+
+class TestNode {
+  readonly directory = fs.mkdtempSync(join(tmpdir(), 'skein-identities-'))
+  readonly store = new Store()
+  readonly reasons: string[] = []
+  readonly stopping = new AbortController()
+  volumes!: VolumeStore
+  checkStart: GateComponents['checkStart'] = () => START
+  hasLeader = true
+  proposals = 0
+  #reporter: VolumeReporter | undefined
+
+  static async start(t: ExecutionContext, format = FORMAT): Promise<TestNode> {
+    const node = new TestNode()
+    writeTo(node.store, { type: 'create', table: 'cluster', object: clusterDraft({ format }) })
+    await node.restart()
+    t.teardown(async () => {
+      node.stopping.abort()
+      await node.#reporter?.[Symbol.asyncDispose]()
+      fs.rmSync(node.directory, { recursive: true })
+    })
+    return node
+  }
+
+  async restart(): Promise<void> {
+    await this.#reporter?.[Symbol.asyncDispose]()
+    const seal = createOptionsCipher(SYSTEM, this.directory)
+    this.volumes = await VolumeStore.open({ ...SYSTEM, seal }, this.directory)
+    const propose = (actions: readonly Action[]): Promise<{ index: number }> => {
+      this.proposals += 1
+      if (!this.hasLeader) return Promise.reject(new SwarmError('NO_LEADER', 'no leader'))
+      writeTo(this.store, ...actions)
+      return Promise.resolve(this.store)
+    }
+    const { store, volumes } = this
+    const components = { ...SYSTEM, store, volumes, proposer: { propose }, dataVolumesOf: () => [] }
+    this.#reporter = new VolumeReporter(components, 'node')
+  }
+
+  path(file: string): string {
+    return join(this.directory, 'volumes', file)
+  }
+
+  /** Prepares a task that mounts `db`. */
+  async prepare() {
+    const Mounts = [{ Type: 'volume' as const, Source: 'db', Target: '/data' }]
+    const fixture = { dataDirectory: this.directory, rootfs: '/none' }
+    const plan = await testPlan(fixture, { container: { Mounts } })
+    const record = { version: 1, task: plan.task, status: {}, seenIndex: 1 }
+    fs.writeFileSync(join(plan.directory, 'task.json'), JSON.stringify(record))
+    const gate = new StartGate({
+      ...SYSTEM,
+      store: this.store,
+      volumes: this.volumes,
+      dataMountsOf: () => Mounts,
+      checkStart: (...inputs) => this.checkStart(...inputs),
+    })
+    const onWaiting = (reason: string) => Promise.resolve(void this.reasons.push(reason))
+    const opened = await gate.prepare(plan, { signal: this.stopping.signal, onWaiting })
+    return {
+      version: opened?.[0]?.version,
+      end: () => fs.rmSync(plan.directory, { recursive: true }),
+    }
+  }
+
+  /** Runs a task that writes a file, and returns the version on which it started. */
+  async run(content = 'rows') {
+    const { version, end } = await this.prepare()
+    fs.writeFileSync(this.path('db/file'), content)
+    end()
+    return version
+  }
+
+  row(name = 'db'): StoredVolume | undefined {
+    return this.store.find('volumes', 'name', name)[0]
+  }
+}
+
+async function until(condition: () => unknown): Promise<void> {
+  while (!condition()) await setTimeout(2)
+}
+
+test('a task’s new volume is reported, and a restart writes and reports nothing', async (t) => {
+  const node = await TestNode.start(t)
+  await node.volumes.create({ name: 'unrelated' })
+  const version = await node.run()
+  await until(() => node.row())
+  t.like(node.row(), { nodeId: 'node', state: 'live', version })
+  const { ino } = fs.statSync(node.path('.copies/db/identity'))
+  await node.restart()
+  t.deepEqual(await node.run(), version)
+  t.is(fs.statSync(node.path('.copies/db/identity')).ino, ino)
+  t.is(node.proposals, 1)
+  t.deepEqual(fs.readdirSync(node.path('.copies')), ['db'])
+})
+
+test('records follow the disk, after an outage and after a change to the table', async (t) => {
+  const node = await TestNode.start(t)
+  node.hasLeader = false
+  const version = await node.run()
+  await until(() => node.proposals > 0)
+  node.hasLeader = true
+  await until(() => node.row())
+  writeTo(node.store, { type: 'remove', table: 'volumes', id: node.row()?.id ?? '' })
+  await until(() => node.row())
+  await node.volumes.remove('db')
+  await until(() => node.row()?.state === 'removed')
+  t.deepEqual(node.row()?.version, version)
+
+  await node.run()
+  await until(() => node.row()?.state === 'live')
+  t.not(node.row()?.version.volumeId, version?.volumeId)
+  fs.rmSync(node.path('db'), { recursive: true })
+  await node.restart()
+  await until(() => node.row() === undefined)
+})
+
+test('nothing is stored before the switch, which migrates the swarm’s volumes', async (t) => {
+  const node = await TestNode.start(t, FORMAT - 1)
+  t.is(await node.run(), undefined)
+  for (const name of ['moved', 'unrelated']) await node.volumes.create({ name })
+  t.false(fs.existsSync(node.path('.copies')))
+  const current = { nodeId: 'node', hostname: 'node', volumes: ['db', 'gone'] }
+  const abandoned = [{ ...current, volumes: ['moved'] }]
+  const object = { id: 'slot', serviceId: 'service', slot: 1, current, abandoned }
+  writeTo(node.store, { type: 'create', table: 'slotVolumes', object })
+  const version = node.store.cluster()?.meta.version ?? 0
+  writeTo(node.store, {
+    type: 'update',
+    table: 'cluster',
+    object: clusterDraft({ format: FORMAT }),
+    version,
+  })
+  await until(() => node.row())
+  t.deepEqual(
+    node.store
+      .list('volumes')
+      .map(({ name, state }) => `${name} ${state}`)
+      .toSorted(),
+    ['db live', 'moved live'],
+  )
+})
+
+test('a waiting task creates nothing, and starts on a volume that is restored', async (t) => {
+  const node = await TestNode.start(t)
+  node.checkStart = (_store, _task, found) =>
+    found.get('db') ? START : { type: 'wait', reason: 'no data', volumes: ['db'] }
+  const prepared = node.prepare()
+  await until(() => node.reasons.length > 0)
+  t.deepEqual(await node.volumes.list(), [])
+  t.deepEqual((await node.volumes.users())('db'), [])
+  await node.volumes.replace('db', (directory) => fs.promises.writeFile(`${directory}/file`, ''))
+  const { version } = await prepared
+  t.deepEqual(node.volumes.identities.reports.get('db'), { version, state: 'live' })
+  t.deepEqual(node.reasons, ['no data'])
+  t.true((await node.volumes.activeVolumes()).has('db'))
+})
+
+test('the gate can start a new branch, or an empty volume once the old one is unused', async (t) => {
+  const node = await TestNode.start(t)
+  const first = await node.run()
+  node.checkStart = () => ({ type: 'start', steps: new Map([['db', { type: 'branch' }]]) })
+  const user = await node.prepare()
+  t.deepEqual(user.version?.ancestors, [{ branch: first?.branch ?? '', generation: 1 }])
+
+  const step = { type: 'start-empty', volumeId: 'empty' } as const
+  node.checkStart = () => ({ type: 'start', steps: new Map([['db', step]]) })
+  const prepared = node.prepare()
+  await until(() => node.reasons.length > 0)
+  t.regex(node.reasons.join(), /^cannot start empty: volume db is in use/)
+  user.end()
+  writeTo(node.store, { type: 'remove', table: 'volumes', id: node.row()?.id ?? '' })
+  const { version, end } = await prepared
+  t.is(version?.volumeId, 'empty')
+  t.deepEqual(fs.readdirSync(node.path('db')), [])
+  end()
+  await node.run('new rows')
+  await node.run('more rows')
+  const [, kept, ...others] = await node.volumes.list()
+  t.deepEqual([kept?.version, others], [user.version, []])
+  t.is(fs.readFileSync(`${kept?.mountpoint}/file`, 'utf8'), 'rows')
+})
