@@ -14,6 +14,8 @@ const NEEDS = ['root', 'mounts', 'busybox'] as const
 const volumeTest = testRequiring(...NEEDS).serial
 const hasPrerequisites = firstMissing(...NEEDS) === undefined
 
+const MOVE = ['--constraint-rm', 'node.hostname==n1', '--constraint-add', 'node.hostname==n2']
+
 const swarm = new TestSwarm(2, 176)
 const [manager, worker] = [swarm.node(0), swarm.node(1)]
 const archive = join(swarm.directory, 'volume.tar')
@@ -101,8 +103,7 @@ volumeTest('a worker that has only a copy refuses a backup, unless it is named',
 })
 
 volumeTest('after a move, backup follows the volume and restore stays local', async (t) => {
-  const move = ['--constraint-rm', 'node.hostname==n1', '--constraint-add', 'node.hostname==n2']
-  await skeinOk(manager, 'service', 'update', '--detach', ...move, 'db')
+  await skeinOk(manager, 'service', 'update', '--detach', ...MOVE, 'db')
   await until('the move', async () => (await list('-f', 'service=db')).join().startsWith('data|n2'))
   await swarm.untilRunning(manager, 1)
   writeFileSync(await fileIn(worker, 'data'), 'newer')
@@ -123,6 +124,27 @@ volumeTest('after a move, backup follows the volume and restore stays local', as
   t.is(afterDrill.saved, 'newest')
   t.regex(afterDrill.stderr, /this node has another volume data/)
   await skeinOk(manager, 'volume', 'copy', '--overwrite', '--from', 'n2', '--to', 'n1', 'data')
+})
+
+volumeTest('a backup warns about abandoned data, whichever volume it saves', async (t) => {
+  const flags = ['--name', 'web', '--constraint', 'node.hostname==n1', '--stop-grace-period', '0s']
+  await skeinOk(
+    manager,
+    'service',
+    'create',
+    '-d',
+    ...flags,
+    '--mount',
+    'src=site,dst=/data',
+    IMAGE,
+  )
+  await swarm.untilRunning(manager, 2)
+  await skeinOk(manager, 'service', 'update', '--detach', ...MOVE, 'web')
+  await until('the move', async () => (await list('-f', 'role=abandoned')).join() !== '')
+  const live = await skein(manager, 'volume', 'backup', '-o', archive, 'site')
+  t.regex(live.stderr, /from node n2\nwarning: .* without its earlier data on node n1/)
+  const old = await skein(manager, 'volume', 'backup', '--node', 'n1', '-o', archive, 'site')
+  t.regex(old.stderr, /this is abandoned data.*\nwarning: the saved data last changed .* ago/)
 })
 
 volumeTest('when the live node fails, a backup fails and the list names the node', async (t) => {

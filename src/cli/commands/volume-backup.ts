@@ -91,7 +91,7 @@ function repeatedArguments(args: Arguments): string[] {
 /** Says which volume is saved, and which are not. A plain local volume needs no explanation. */
 function announce(
   context: CommandContext,
-  { own, live, IsCurrent }: Locations,
+  { own, live, IsCurrent, Locations: all }: Locations,
   source: VolumeLocationJson,
 ): void {
   const { console } = context
@@ -111,9 +111,21 @@ function announce(
   } else if (others.length > 0) {
     warn(`this backup leaves out the live volume of the same name on ${nodeNames(others)}`)
   }
-  if (own?.Role === 'unused' && own !== source) {
-    warn(`this node has another volume ${Name}; to save that one, add --node ${own.Node}`)
-  }
+  if (Role === 'live') for (const text of omissions(all, own)) warn(text)
+}
+
+/** Names other data that the user may expect in a backup of the live volume. */
+function omissions(all: readonly VolumeLocationJson[], own: Locations['own']): string[] {
+  return all.flatMap((location) => {
+    const { Name, Node, Role } = location
+    const advice = `to save that, add --node ${Node}`
+    if (Role === 'abandoned') {
+      return `the service continued without its earlier data on node ${Node}; ${advice}`
+    }
+    return Role === 'unused' && location === own
+      ? `this node has another volume ${Name}; ${advice}`
+      : []
+  })
 }
 
 function remoteError(error: ApiError, { Node }: VolumeLocationJson, choices: string): CommandError {
