@@ -62,6 +62,7 @@ if [ "${1:-}" = --integration ] || [ "${1:-}" = --bench ]; then
   recommend ipvsadm ipvsadm
   recommend iptables-legacy iptables
   recommend modprobe kmod
+  recommend restic restic
 fi
 if [ "${1:-}" = --bench ]; then
   require wrk wrk
@@ -72,6 +73,7 @@ if [ "${1:-}" = --extended ] || [ "${1:-}" = --proofs ]; then
   require debootstrap debootstrap
   require mkfs.ext4 e2fsprogs
   recommend skopeo skopeo
+  recommend restic restic
 fi
 
 install_packages() { # install_packages PACKAGE...

@@ -18,6 +18,7 @@ const LOADED_ON_DEMAND = [
   'src/agent/devices/',
   'src/api/admission/',
   'src/api/alerts/',
+  'src/api/backups/',
   'src/api/build/',
   'src/api/bundles/',
   'src/api/changes/',
@@ -50,6 +51,7 @@ const LOADED_ON_DEMAND = [
   'src/release/trial-monitor.ts',
   'src/api/volumes/',
   'src/volumes/copies/',
+  'src/backups/',
   'src/builder/node-builder.ts',
   // The CLI's entry point, which also starts the daemon, always loads `client/connection.ts`.
   'src/client/node-changes.ts',

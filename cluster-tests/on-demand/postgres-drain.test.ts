@@ -1,98 +1,22 @@
 /**
  * Moves PostgreSQL with drains while a client inserts rows, and checks that every acknowledged row
- * arrives. The leader is killed during the second drain. The container runs this machine's
- * PostgreSQL, with the entrypoint of the example image.
+ * arrives. The leader is killed during the second drain.
  */
-import { spawn } from 'node:child_process'
-import { globSync } from 'node:fs'
-import { join } from 'node:path'
-import { createInterface } from 'node:readline'
-import { setTimeout as sleep } from 'node:timers/promises'
 import { firstMissing, testUnless } from '../../src/base/testing/needs.ts'
-import { ROOT, run, skeinOk, until } from '../../scripts/daemon-process.ts'
+import { skeinOk, until } from '../../scripts/daemon-process.ts'
+import {
+  Client,
+  SUBNET,
+  TIMEOUT_MS,
+  missingPostgres,
+  serviceFlags,
+  sql,
+} from '../harness/postgres.ts'
 import { runningTasks } from '../harness/running-tasks.ts'
-import { IMAGE, TestSwarm } from '../harness/swarm.ts'
+import { TestSwarm } from '../harness/swarm.ts'
 import { nodeIdOf } from '../harness/web.ts'
 
-const [PSQL = ''] = globSync('/usr/lib/postgresql/*/bin/psql')
-const hasServer = globSync('/usr/lib/postgresql/*/bin/initdb').length > 0
-const missing = hasServer ? undefined : { need: 'PostgreSQL', reason: 'apt install postgresql' }
-const postgresTest = testUnless(missing ?? firstMissing('root', 'mounts')).serial
-
-const SUBNET = 199
-const PORT = 15_432
-const TIMEOUT_MS = 90_000
-const RECONNECT_MS = 50
-/** The client connects through the third node, which is never drained. */
-const SERVER = `postgresql://postgres:secret@127.${SUBNET}.0.3:${PORT}?connect_timeout=2`
-const PSQL_FLAGS = ['-qAtX', '-v', 'ON_ERROR_STOP=1', SERVER]
-
-async function sql(statement: string): Promise<string> {
-  const { code, stdout, stderr } = await run(PSQL, [...PSQL_FLAGS, '-c', statement])
-  if (code !== 0) throw new Error(stderr)
-  return stdout
-}
-
-/** Inserts one new number after another, each in its own transaction. */
-class Client implements AsyncDisposable {
-  readonly acknowledged: number[] = []
-  /** The longest time between two acknowledgements. */
-  longestGapMs = 0
-  #lastMs = performance.now()
-  #next = 1
-  #isStopped = false
-  readonly #done = this.#reconnect()
-
-  async untilMoreRows(): Promise<void> {
-    const count = this.acknowledged.length + 200
-    await until('more rows', () => Promise.resolve(this.acknowledged.length > count), TIMEOUT_MS)
-  }
-
-  async [Symbol.asyncDispose](): Promise<void> {
-    this.#isStopped = true
-    await this.#done
-  }
-
-  async #reconnect(): Promise<void> {
-    while (!this.#isStopped) {
-      await this.#insertUntilDisconnected()
-      await sleep(RECONNECT_MS)
-    }
-  }
-
-  async #insertUntilDisconnected(): Promise<void> {
-    const psql = spawn(PSQL, PSQL_FLAGS, { stdio: ['pipe', 'pipe', 'ignore'] })
-    // The pipe breaks when psql loses its connection and exits, which also ends its output.
-    psql.stdin.on('error', () => psql.kill())
-    const insert = (): unknown =>
-      psql.stdin.write(`insert into numbers values (${this.#next++}) returning n;\n`)
-    insert()
-    for await (const line of createInterface({ input: psql.stdout })) {
-      this.acknowledged.push(Number(line))
-      this.longestGapMs = Math.max(this.longestGapMs, performance.now() - this.#lastMs)
-      this.#lastMs = performance.now()
-      if (this.#isStopped) psql.stdin.end()
-      else insert()
-    }
-  }
-}
-
-function serviceFlags(): string[] {
-  const entrypoint = join(ROOT, 'examples/debian-images/postgres/docker-entrypoint.sh')
-  const hostFiles = ['/usr', '/lib', ...globSync('/lib64'), '/etc/passwd', '/etc/group']
-  const binds = [
-    ...hostFiles.map((path) => `src=${path},dst=${path}`),
-    `src=${entrypoint},dst=/start`,
-  ]
-  return [
-    ...['--name', 'db', '--label', 'skein.volumes=move', '--mount', 'src=db,dst=/data'],
-    ...binds.flatMap((bind) => ['--mount', `type=bind,readonly,${bind}`]),
-    ...['--env', 'PGDATA=/data/pgdata', '--env', 'POSTGRES_PASSWORD=secret'],
-    ...['--publish', `${PORT}:5432`, '--stop-signal', 'SIGINT', '--stop-grace-period', '60s'],
-    ...['--constraint', 'node.hostname!=n3', IMAGE, '/usr/bin/dash', '/start', 'postgres'],
-    ...['-c', 'unix_socket_directories='],
-  ]
-}
+const postgresTest = testUnless(missingPostgres ?? firstMissing('root', 'mounts')).serial
 
 postgresTest('PostgreSQL follows a drain with every acknowledged row', async (t) => {
   await using swarm = new TestSwarm(3, SUBNET)

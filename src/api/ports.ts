@@ -24,6 +24,7 @@ import type { Proposer } from '../store/transactions/transaction.ts'
 import type { Commit, StoreView } from '../store/view.ts'
 import type { ExecutableUploads } from './executables/ports.ts'
 import type { Alerts } from './alerts/ports.ts'
+import type { Snapshots } from './backups/ports.ts'
 import type { Rollouts } from './rollout/ports.ts'
 import type { Dashboard } from './dashboard/ports.ts'
 import type { Metrics } from './metrics/ports.ts'
@@ -308,6 +309,8 @@ export interface ApiComponents {
   readonly metrics?: Metrics
   /** If omitted, there are no dashboard tokens. */
   readonly dashboard?: Dashboard
+  /** If omitted, the snapshots of scheduled backups cannot be listed or restored. */
+  readonly snapshots?: () => Promise<Snapshots>
   /** If omitted, alerts cannot be tested. */
   readonly alerts?: Alerts
   /** If omitted, releases cannot be rolled out. */

@@ -65,6 +65,10 @@ export const VOLUME_ROUTES: readonly RouteGroup[] = [
     areas: ['skein/volumes', 'skein/nodes'],
     load: async () => (await import('./volumes/location-routes.ts')).volumeLocationRoutes,
   },
+  {
+    areas: ['skein/snapshots'],
+    load: async () => (await import('./backups/snapshot-routes.ts')).snapshotRoutes,
+  },
 ]
 
 /** Every endpoint of the API. */

@@ -8,6 +8,7 @@ import type {
   TemplatingSpec,
 } from '../store/specs/spec.ts'
 import type { RebalanceJson } from './rebalance-json.ts'
+import type { BackupJson } from '../api/backups/backup-json.ts'
 import type { ScheduleJson } from '../api/services/schedule-json.ts'
 
 /** Fields common to all swarm objects. */
@@ -75,6 +76,7 @@ export interface ServiceJson extends ObjectJson {
   readonly SkeinHold?: { readonly Reason: string; readonly Advice: string }
   /** Present if a rebalance has been requested, or one has run since the last update. */
   readonly SkeinRebalance?: RebalanceJson
+  readonly SkeinBackups?: readonly BackupJson[]
   readonly SkeinSchedule?: ScheduleJson
   readonly SkeinSpiffeID?: string
 }

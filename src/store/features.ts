@@ -128,6 +128,8 @@ const FIRST_FORMATS = {
   volumeMoves: 3,
   /** Nodes report the ID and generation of their volumes, and tasks wait for the right data. */
   volumeIdentities: 4,
+  /** Nodes back up volumes and the swarm's state on a schedule. Older ones ignore the labels. */
+  scheduledBackups: 4,
 } as const
 
 export type Feature = keyof typeof FIRST_FORMATS

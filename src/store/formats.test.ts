@@ -56,6 +56,7 @@ test('each feature is available in its own format and all later ones, even unkno
     'trust',
     'volumeMoves',
     'volumeIdentities',
+    'scheduledBackups',
   ])
   t.deepEqual(missingFeatures(LATEST_FORMAT), [])
   t.deepEqual(missingFeatures(LATEST_FORMAT + 1), [])

@@ -14,6 +14,7 @@
 import type { TableDefinition } from './table-definition.ts'
 import { alerts } from './tables/alerts.ts'
 import { attachments } from './tables/attachments.ts'
+import { backups } from './tables/backups.ts'
 import { bundles } from './tables/bundles.ts'
 import { cluster } from './tables/cluster.ts'
 import { configs } from './tables/configs.ts'
@@ -58,6 +59,7 @@ export const TABLES = {
   releaseRollouts,
   bundles,
   volumes,
+  backups,
 }
 
 export type TableName = keyof typeof TABLES

@@ -1,5 +1,6 @@
 /** Derives the problems from this node's replica and its own state, without the data key. */
 import type { StoreView } from '../../store/view.ts'
+import { backupProblems } from './backup-problems.ts'
 import { imageProblems } from './image-problems.ts'
 import { limitationProblems } from './limitation-problems.ts'
 import { loadPolicyChecks, policyProblems } from './policy-problems.ts'
@@ -68,6 +69,7 @@ function swarmFacts(components: ProblemSources, store: StoreView): SwarmFacts {
       ...trustProblems(store, clock.wallMs()),
       ...upgradeProblems(store, clock.wallMs()),
     ],
+    backupProblems: backupProblems(store, clock.wallMs()),
     policyProblems: policyProblems(store, services),
   }
 }

@@ -19,6 +19,8 @@ export const PROBLEM_KINDS = [
   'volume-moved',
   'volume-move-stuck',
   'volume-copy-failing',
+  'backup-failing',
+  'backup-overdue',
   'service-held',
   'rollout-failed',
   'job-failed',

@@ -50,6 +50,7 @@ export interface SwarmFacts {
   readonly services: readonly ServiceHealth[]
   readonly limitationProblems?: readonly Problem[]
   readonly imageProblems: readonly Problem[]
+  readonly backupProblems?: readonly Problem[]
   readonly policyProblems?: readonly Problem[]
 }
 
@@ -108,6 +109,7 @@ function replicaReport(facts: SwarmFacts, context: ReportContext): StatusReport 
       ...imageProblems.toSorted(bySubject),
       ...serviceProblems.filter(({ Kind }) => Kind === 'volume-moved'),
       ...serviceProblems.filter(({ Kind }) => Kind !== 'volume-moved'),
+      ...(facts.backupProblems ?? []).toSorted(bySubject),
       ...(facts.policyProblems ?? []).toSorted(bySubject),
     ],
   }

@@ -15,9 +15,11 @@ import type { FileName, RotationTarget } from '../../control/commands/file-rotat
 import { hasContent, nounOf, updateFile } from '../../control/commands/secret-commands.ts'
 import type { FileSpec, FileTable, StoredFile } from '../../control/commands/secret-commands.ts'
 import { requiredFormat } from '../../store/features.ts'
+import { CONTENT } from '../../store/tables/secrets.ts'
 import type { StoreView } from '../../store/view.ts'
 import { requireManager, requireWriter } from '../access/manager.ts'
 import { serviceAdmission } from '../admission/gates.ts'
+import { checkRotatedSecret } from '../backups/backup-checks.ts'
 import type { ApiRequest } from '../http/request.ts'
 import type { ApiComponents } from '../ports.ts'
 
@@ -44,6 +46,8 @@ export async function rotate(
   const minimumFormat = requiredFormat('rotation')
   const { store, change } = requireWriter(components, request, { minimumFormat })
   const before = currentVersion(store, file)
+  if ('content' in target && !('data' in before))
+    checkRotatedSecret(store, { ...before, [CONTENT]: target.content })
   const Warnings = await admitUsers(components, request, { file, target })
   await change(() => switchVersion(store, file, target))
   const updated = new Set<string>()

@@ -17,6 +17,7 @@ import { versionOfSpec } from '../../store/specs/spec-version.ts'
 import { spiffeId } from '../../store/specs/spiffe-id.ts'
 import { identitySettings } from '../../store/spiffe-authority.ts'
 import type { StoreView } from '../../store/view.ts'
+import { backupsJson } from '../backups/backup-json.ts'
 import { rebalanceJson } from './rebalance-routes.ts'
 import { scheduleJson } from './schedule-json.ts'
 import { specJson } from './service-spec-json.ts'
@@ -50,6 +51,7 @@ export function serviceJson(
     SkeinHold: holdJson(service),
     SkeinRebalance: rebalanceJson(service),
     SkeinSchedule: scheduleJson(service),
+    SkeinBackups: backupsJson(store, service.id),
     SkeinSpiffeID: path && spiffeId(identitySettings(store).trustDomain, path),
   }
 }

@@ -21,6 +21,7 @@ import { removeService, serviceCounts, updateService } from '../../control/comma
 import { isAutoscaled } from '../../control/orchestrator/autoscaled-count.ts'
 import { replicasOf, serviceMode } from '../../control/orchestrator/service-mode.ts'
 import { serviceAdmission } from '../admission/gates.ts'
+import { checkServiceBackups } from '../backups/backup-checks.ts'
 import { assertValidSpecStrings, createServiceActions } from '../actions.ts'
 import { toStoredForm, withSwapSettings } from './service-spec-json.ts'
 import { serviceJson } from './service-json.ts'
@@ -123,6 +124,7 @@ async function create(components: ApiComponents, request: ApiRequest): Promise<R
     ...limitationWarnings(store, spec),
     ...portAddressWarnings(store, spec),
     ...pinAdvice(store, spec),
+    ...(await checkServiceBackups(store, spec)),
     ...autoscaleWarnings(store, { next: spec }),
     ...scheduleWarnings(spec, request),
   ]
@@ -171,6 +173,7 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
     ...admitted.warnings,
     ...specWarnings(store, spec),
     ...droppedOptionWarnings(service.spec, spec),
+    ...(await checkServiceBackups(store, resulting, service.spec)),
     ...limitationWarnings(store, resulting),
     ...portAddressWarnings(store, resulting, service.spec),
     ...(rollback ? [] : autoscaleWarnings(store, specs)),

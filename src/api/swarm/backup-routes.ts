@@ -25,6 +25,7 @@ import { TRUST_REPOSITORY_ID } from '../../store/tables/trust.ts'
 import type { RepositoryFiles } from '../../store/tables/trust.ts'
 import { isOutOfSequence } from '../../store/transactions/contended-proposal.ts'
 import { serviceAdmission } from '../admission/gates.ts'
+import { scheduleNotes } from '../backups/backup-checks.ts'
 import { findNode, findService } from '../lookup.ts'
 import { requireManager, requireWriter } from '../access/manager.ts'
 import type { Writer } from '../access/manager.ts'
@@ -101,8 +102,16 @@ async function restore(components: ApiComponents, request: ApiRequest): Promise<
   const key = body.subarray(0, end).toString()
   const { management } = components.swarm
   const content = await management.openBackup(key, body.subarray(end + 1))
-  const { objects, repositories, trust, webhooks, identity, policy, bundles } =
-    parseDefinitions(content)
+  const {
+    objects,
+    repositories,
+    trust,
+    webhooks,
+    identity,
+    policy,
+    bundles,
+    labels: swarmLabels,
+  } = parseDefinitions(content)
   // A policy that comes from the backup does not refuse the services that ran under it.
   const admission = await serviceAdmission(components, request)
   const records = restoreRepositories(store, repositories)
@@ -145,6 +154,7 @@ async function restore(components: ApiComponents, request: ApiRequest): Promise<
     })
   }
   if (result.Restored.includes('policy')) result.Notes.push(...(await violationNotes(store)))
+  result.Notes.push(...scheduleNotes(store, swarmLabels))
   return json(result)
 }
 

@@ -6,6 +6,7 @@ import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { assertSpecSize } from '../../control/commands/entry-size.ts'
 import { assertValidPools } from '../../control/allocator/network-range.ts'
 import { features, requiredFormat } from '../../store/features.ts'
+import { changesBackups } from '../../store/specs/backup-labels.ts'
 import { DATA_PATH_PORT, swarmJson, withDefaults } from './swarm-json.ts'
 import { requireManager, requireWriter } from '../access/manager.ts'
 import type { ApiComponents, InitRequest } from '../ports.ts'
@@ -177,6 +178,12 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
     // This proposal is rejected with an error that names the nodes to upgrade.
     const minimumFormat = requiredFormat('offlineSetting')
     await requireWriter(components, request, { minimumFormat }).propose([])
+  }
+  if (changesBackups(spec.Labels, cluster.spec.Labels)) {
+    const minimumFormat = requiredFormat('scheduledBackups')
+    if (!features(store).scheduledBackups)
+      await requireWriter(components, request, { minimumFormat }).propose([])
+    await (await import('../backups/backup-checks.ts')).checkStateBackups(store, spec.Labels)
   }
   await components.swarm.management.update({ spec, version }, request.requester)
   if (forceRotateCounter(spec) > forceRotateCounter(cluster.spec)) {

@@ -41,6 +41,7 @@ const PROBES = {
   conmon: () => commandError('conmon', '--version'),
   runc: () => commandError('runc', '--version'),
   runsc: () => commandError('runsc', '--version'),
+  restic: () => commandError('restic', 'version'),
   skopeo: () => commandError('skopeo', '--version'),
   openssl: () => commandError('openssl', 'version'),
   pebble: () => commandError('sh', '-c', 'command -v pebble && command -v pebble-challtestsrv'),

@@ -3,23 +3,32 @@ import type { Command } from '../parser/command.ts'
 import { openInput } from './image/image.ts'
 import { commandBuilder, warnIfLiveElsewhere } from './volume-locations.ts'
 import { NODE_FLAG, volumePath } from './volume-nodes.ts'
+import { SNAPSHOT_FLAGS, fetchSnapshot, snapshotOptions, usesSnapshot } from './volume-snapshots.ts'
 
 export const restore: Command = {
   usage: '[OPTIONS] VOLUME',
-  short: 'Replace the contents of a volume with a tar archive, which may be compressed',
+  short:
+    'Replace the contents of a volume with a snapshot, or a tar archive that may be compressed',
   minimum: 1,
   maximum: 1,
   flags: [
     { name: 'input', short: 'i', kind: 'string', help: 'Read from a file, instead of STDIN' },
     NODE_FLAG,
+    ...SNAPSHOT_FLAGS,
   ],
   async run(context, args) {
     const { client, console } = context
     const [name = ''] = args.positionals
     const [node, input] = [args.text('node'), args.text('input')]
-    const source = await openInput('restore', input)
-    const commandFor = commandBuilder('restore', [...(input ? ['-i', input] : []), name])
+    const source = usesSnapshot(args, input) ? undefined : await openInput('restore', input)
+    const options = source ? (input ? ['-i', input] : []) : snapshotOptions(args)
+    const commandFor = commandBuilder('restore', [...options, name])
     await warnIfLiveElsewhere(context, { node, name }, commandFor)
+    if (source === undefined) {
+      await fetchSnapshot(context, args, name)
+      console.write(`${name}\n`)
+      return 0
+    }
     // The response has a body only if there are warnings.
     for await (const reply of client.upload(volumePath(node, name, 'files'), source)) {
       const { Warnings: warnings } = reply as { readonly Warnings: readonly string[] }

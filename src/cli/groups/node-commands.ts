@@ -133,13 +133,17 @@ export const volume: Group = {
       load: async () => (await import('../commands/volume.ts')).prune,
     },
     restore: {
-      short: 'Replace the contents of a volume with a tar archive',
+      short: 'Replace the contents of a volume with a snapshot or a tar archive',
       load: async () => (await import('../commands/volume-files.ts')).restore,
     },
     rm: {
       short: 'Remove one or more volumes and their contents',
       aliases: ['remove'],
       load: async () => (await import('../commands/volume.ts')).remove,
+    },
+    snapshots: {
+      short: 'List the snapshots of scheduled backups',
+      load: async () => (await import('../commands/volume-snapshots.ts')).snapshots,
     },
   },
 }

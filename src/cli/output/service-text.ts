@@ -1,4 +1,5 @@
 /** The output of `service inspect --pretty`. It has Docker's sections, and the run options. */
+import type { BackupJson } from '../../api/backups/backup-json.ts'
 import type { ServiceJson } from '../../client/swarm-json.ts'
 import { formatGoDuration } from '../../formats/quantity.ts'
 import { parseRunOptions } from '../../store/specs/run-options.ts'
@@ -19,6 +20,7 @@ export function serviceText(service: ServiceJson): string {
     ...labelLines('Labels', spec.Labels ?? {}),
     ...fieldLines(modeFields(spec)),
     ...section('Schedule', scheduleFields(service)),
+    ...backupLines(service),
     ...section('UpdateStatus', { State: update?.State, Message: update?.Message }),
     ...section('Placement', {
       Constraint: placement?.Constraints,
@@ -61,6 +63,20 @@ function scheduleFields({ SkeinSchedule: schedule }: ServiceJson): Fields {
     'Next Run': schedule?.NextRun && localTime(schedule.NextRun, schedule.Timezone),
     Blocked: schedule?.Obstacle,
     'Last Run': schedule && runLines(schedule)[0]?.trim(),
+  }
+}
+
+function backupLines({ SkeinBackups: backups = [] }: ServiceJson): string[] {
+  return backups.flatMap((backup) => section('Backup', backupFields(backup)))
+}
+
+function backupFields(backup: BackupJson): Fields {
+  const { LastSnapshot: id, LastTime: time } = backup
+  return {
+    Volumes: `${backup.Volumes.join(', ')} on ${backup.Node}`,
+    'Last Snapshot': time === undefined ? 'none' : `${id}, ${localTime(time, 'UTC')}`,
+    'Next Backup': localTime(backup.NextTime, 'UTC'),
+    Error: backup.Error,
   }
 }
 

@@ -324,7 +324,7 @@ export class SealedSpecs {
     const grants = SEALED_PARTS.flatMap(({ sealed, taskKey }) => {
       const box = task.spec.ContainerSpec[sealed]
       if (box === undefined || task[taskKey] !== undefined) return []
-      const grant = this.#grant(keyIdOf(box), task.nodeId)
+      const grant = this.grant(keyIdOf(box), task.nodeId)
       return grant === undefined ? [] : [[taskKey, grant] as const]
     })
     const secretKeys = this.#missingSecretKeys(task)
@@ -342,12 +342,13 @@ export class SealedSpecs {
   #missingSecretKeys(task: Draft<Task>): readonly (readonly [string, string])[] {
     return secretsWithoutKeys(task).flatMap((id) => {
       const secret = this.#components.store.get('secrets', id)
-      const grant = secret === undefined ? undefined : this.#grant(secret.keyId, task.nodeId)
+      const grant = secret === undefined ? undefined : this.grant(secret.keyId, task.nodeId)
       return grant === undefined ? [] : [[id, grant] as const]
     })
   }
 
-  #grant(keyId: string, nodeId: string): string | undefined {
+  /** Encrypts a key for a node. Returns undefined if the key or the node is unknown. */
+  grant(keyId: string, nodeId: string): string | undefined {
     const name = `${keyId} ${nodeId}`
     const existing = this.#grants.get(name)
     if (existing !== undefined) return existing

@@ -75,6 +75,9 @@ function assertSize(store: StoreView, action: Action): void {
   if (action.type === 'observeCopy') {
     assertBytes(`image copy ${action.id}: its report`, action, STATUS_BYTES_MAX)
   }
+  if (action.type === 'observeBackup') {
+    assertBytes(`backup ${action.id}: its report`, action, STATUS_BYTES_MAX)
+  }
   if (action.type === 'attachContainer') {
     assertBytes(`node ${action.nodeId}: a container's attachment`, action, STATUS_BYTES_MAX)
   }
@@ -119,6 +122,7 @@ function isOwnReport(store: StoreView, nodeId: string, action: Action): boolean 
     case 'observeCopy':
       return action.nodeId === nodeId && isOwn(store.get('imageCopies', action.id), nodeId)
     case 'attachContainer':
+    case 'observeBackup':
     case 'reportViolation':
       return action.nodeId === nodeId
     case 'recordRepositories':

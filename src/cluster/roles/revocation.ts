@@ -117,6 +117,7 @@ function imageNameRemovals(store: StoreView, node: string): readonly Action[] {
 function exposedSecrets(store: StoreView, nodeId: string, isManager: boolean): readonly string[] {
   const tasks = store.find('tasks', 'nodeId', nodeId)
   const granted = new Set(tasks.flatMap(({ secretKeys = {} }) => Object.keys(secretKeys)))
+  for (const { secretId } of store.find('backups', 'nodeId', nodeId)) granted.add(secretId)
   const exposed = store.list('secrets').filter(({ id }) => isManager || granted.has(id))
   return exposed.map(({ spec }) => spec.Name).toSorted()
 }

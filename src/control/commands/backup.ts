@@ -15,7 +15,7 @@ import { pack, unpack } from '../../store/message-pack.ts'
 import { features } from '../../store/features.ts'
 import { isRecord } from '../../store/plain-value.ts'
 import { REGISTRY_CREDENTIALS } from '../../store/specs/sealed-parts.ts'
-import type { NetworkSpec, ServiceSpec } from '../../store/specs/spec.ts'
+import type { Labels, NetworkSpec, ServiceSpec } from '../../store/specs/spec.ts'
 import { readAuthority } from '../../store/spiffe-authority.ts'
 import type { IdentitySettings } from '../../store/tables/identity-authority.ts'
 import { POLICY_ID } from '../../store/tables/policy.ts'
@@ -82,6 +82,8 @@ interface Definitions {
   readonly identity: IdentitySettings | undefined
   readonly policy: PolicySpec | undefined
   readonly bundles: readonly BundleRecord[]
+  /** The swarm's labels, which include the schedule of these backups. They are not restored. */
+  readonly labels: Labels
 }
 
 /**
@@ -113,7 +115,8 @@ export function saveDefinitions(store: StoreView): Uint8Array {
     .list('bundles')
     .map(({ name, version, digest, images }) => ({ name, version, digest, images }))
   const version = policy === null ? VERSION : POLICY_VERSION
-  return pack({ version, objects, repositories, trust, webhooks, identity, policy, bundles })
+  const settings = { identity, policy, labels: store.cluster()?.spec.Labels ?? {} }
+  return pack({ version, objects, repositories, trust, webhooks, bundles, ...settings })
 }
 
 function saveService(store: StoreView, service: Service): object {
@@ -149,6 +152,7 @@ export function parseDefinitions(bytes: Uint8Array): Definitions {
       identity,
       policy: (value['policy'] ?? undefined) as PolicySpec | undefined,
       bundles: (value['bundles'] ?? []) as readonly BundleRecord[],
+      labels: (value['labels'] ?? {}) as Labels,
     }
   }
   throw new SwarmError(

@@ -6,6 +6,7 @@
  */
 import { SwarmError } from '../../base/errors.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
+import { isUsedForBackups } from '../../store/backup-secrets.ts'
 import { fileReferences } from '../../store/specs/file-references.ts'
 import type { ConfigSpec, SecretSpec, TaskSpec } from '../../store/specs/spec.ts'
 import type { Config } from '../../store/tables/configs.ts'
@@ -133,13 +134,17 @@ export function removeFile(store: StoreView, table: FileTable, file: StoredFile)
     fileReferences(ContainerSpec).some(({ id }) => id === file.id)
   const users = store
     .list('services')
-    .filter(({ spec }) => uses(spec.TaskTemplate))
+    .filter(({ spec }) => uses(spec.TaskTemplate) || isUsedForBackups(store, file.id, spec.Labels))
     .map(({ spec }) => spec.Name)
     .toSorted()
   if (users.length > 0) {
     const services = users.length === 1 ? 'service' : 'services'
     const usage = `is in use by the following ${services}: ${users.join(', ')}`
     throw new SwarmError('INVALID_ARGUMENT', `${nounOf(table)} '${file.spec.Name}' ${usage}`)
+  }
+  if (isUsedForBackups(store, file.id, store.cluster()?.spec.Labels)) {
+    const message = `secret '${file.spec.Name}' is in use by the backups of the swarm's state`
+    throw new SwarmError('INVALID_ARGUMENT', message)
   }
   const update = unfinishedUpdates(store).find(({ templates }) => templates.some(uses))
   if (update !== undefined) {

@@ -6,6 +6,7 @@
 import { errorText } from '../../base/errors.ts'
 import type { Clock } from '../../base/clock.ts'
 import { systemClock } from '../../base/clock.ts'
+import { backupCheck } from './backup-check.ts'
 import { buildCheck } from './build-check.ts'
 import type { Check, Finding } from './finding.ts'
 import { fail, warn, worstLevel } from './finding.ts'
@@ -44,6 +45,7 @@ export async function runDoctorChecks(
     keeperCheck(options.dataDirectory),
     upgradeCheck(options.dataDirectory),
     buildCheck,
+    backupCheck,
     traceCheck(clock),
     tpmCheck(clock, options),
   ]

@@ -21,6 +21,7 @@ import type { DaemonOptions } from '../options.ts'
 import { DOCKER_SOCKET, linkDockerSocket } from '../system/docker-socket.ts'
 import { openAlerts } from './alerts.ts'
 import { openAutoscaling } from './autoscaling.ts'
+import { openBackups } from './backups.ts'
 import { NodeDashboard } from './dashboard.ts'
 import { openMetrics } from './metrics.ts'
 import type { NodeComponents } from './node.ts'
@@ -43,7 +44,8 @@ export async function openApi(startup: Startup, node: NodeComponents): Promise<v
   const callers = createCallerIdentifier(host.native, options.socketPath)
   const api = buildApiComponents(startup, node)
   const volumeCopier = await openVolumeCopies(startup, node, api)
-  const shared = { ...api, volumeCopier, callers, keeper: host.keeperStatus }
+  const snapshots = openBackups(startup, node, api)
+  const shared = { ...api, snapshots, volumeCopier, callers, keeper: host.keeperStatus }
 
   const registryEndpoint = await openRegistry(shared, options, node)
   if (registryEndpoint !== undefined) started.use(registryEndpoint)

@@ -299,7 +299,10 @@ function badEntry(reason: string): SwarmError {
  * Finds the parts of `bytes`, to be written at `position`, that are not pages of zeros.
  * @yields the start and end of each part
  */
-function* nonZeroRanges(bytes: Uint8Array, position: number): Generator<readonly [number, number]> {
+export function* nonZeroRanges(
+  bytes: Uint8Array,
+  position: number,
+): Generator<readonly [number, number]> {
   let start = 0
   for (let page = 0; page < bytes.length;) {
     const end = Math.min(bytes.length, page + PAGE_BYTES - ((position + page) % PAGE_BYTES))

@@ -162,6 +162,21 @@ export const PROGRAMS = {
     packages: everywhere('buildah'),
     minimum: '1.28',
   },
+  restic: {
+    name: 'restic',
+    purpose: 'scheduled backups',
+    need: 'optional',
+    files: ['restic'],
+    packages: everywhere('restic'),
+    minimum: '0.14',
+  },
+  ssh: {
+    name: 'ssh',
+    purpose: 'scheduled backups over SFTP',
+    need: 'optional',
+    files: ['ssh'],
+    packages: { ...everywhere('openssh-clients'), apt: 'openssh-client' },
+  },
   qemu: {
     name: 'QEMU',
     purpose: 'build steps for other architectures',

@@ -87,7 +87,7 @@ function scheduleLabel(label: string, test: (value: string) => boolean, expected
 }
 
 /** In a stack file, `- skein.schedule="0 3 * * *"` makes the quotes part of the value. */
-function unquoted(value: string): string {
+export function unquoted(value: string): string {
   return value
     .trim()
     .replace(/^(["'])(.*)\1$/s, '$2')

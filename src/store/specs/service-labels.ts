@@ -3,6 +3,7 @@ import { isSignal } from '../../formats/signals.ts'
 import { requiredFormat } from '../features.ts'
 import { FIRST_FORMAT } from '../format.ts'
 import { AUTOSCALE_LABEL, parseAutoscalePolicy } from './autoscale-policy.ts'
+import { BACKUP_LABELS } from './backup-labels.ts'
 import {
   DEVICES_LABEL,
   DEVICE_RULES_LABEL,
@@ -105,6 +106,9 @@ function oneOf(values: readonly string[]): LabelRule {
 export const SERVICE_LABELS: ReadonlyMap<string, LabelRule> = new Map([
   [AFFINITY_LABEL, oneOf(['client-ip'])],
   [AUTOSCALE_LABEL, { ...parsedBy(parseAutoscalePolicy), since: requiredFormat('autoscaling') }],
+  ...BACKUP_LABELS.map(({ label, accepts, expected }): [string, LabelRule] => {
+    return [label, { ...accepting(accepts, expected), since: requiredFormat('scheduledBackups') }]
+  }),
   [
     CONFIG_UPDATE_LABEL,
     accepting(

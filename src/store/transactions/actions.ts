@@ -17,6 +17,7 @@ import type { Staging } from './staging.ts'
 import type {
   Action,
   DesireTaskAction,
+  ObserveBackupAction,
   ObserveCopyAction,
   ObserveNodeAction,
   ObserveTaskAction,
@@ -60,6 +61,9 @@ export function performAction(staging: Staging, action: Action): void {
       return
     case 'observeCopy':
       observeCopy(staging, action)
+      return
+    case 'observeBackup':
+      observeBackup(staging, action)
       return
     case 'recordRepositories':
       recordRepositories(staging, action)
@@ -151,6 +155,12 @@ function observeCopy(staging: Staging, { id, nodeId, state, message }: ObserveCo
     throw new SwarmError('PERMISSION_DENIED', `image copy ${id}: is not that of node ${nodeId}`)
   }
   staging.write('imageCopies', { ...copy, state, message }, copy.meta)
+}
+
+function observeBackup(staging: Staging, { id, nodeId, status }: ObserveBackupAction): void {
+  const backup = staging.get('backups', id)
+  if (backup?.nodeId !== nodeId || isDeepStrictEqual(backup.status, status)) return
+  staging.write('backups', { ...backup, status }, backup.meta)
 }
 
 function recordRepositories(staging: Staging, { ids }: RecordRepositoriesAction): void {

@@ -11,6 +11,7 @@ import type { Rule } from './shape.ts'
 import { TABLES, definitionOf } from '../tables.ts'
 import type { TableDefinitions, TableName } from '../tables.ts'
 import { ENDPOINT_FIELDS } from '../tables/attachments.ts'
+import { backupStatus } from '../tables/backups.ts'
 import { COPY_STATES } from '../tables/image-copies.ts'
 import { nodeDescription } from '../tables/nodes.ts'
 import { TASK_STATES, taskStatus } from '../tables/tasks.ts'
@@ -37,6 +38,7 @@ const ACTIONS: { readonly [T in Action['type']]: Rule } = {
     state: oneOf(COPY_STATES),
     message: text,
   }),
+  observeBackup: fields({ id: identifier, nodeId: identifier, status: backupStatus }),
   recordRepositories: fields({ ids: listOf(identifier) }),
   restartTask: fields({
     predecessor: identifier,
@@ -75,6 +77,7 @@ const ACTION_SINCE: { readonly [T in Action['type']]?: number } = {
   recordRepositories: 3,
   reportViolation: 3,
   scaleService: 3,
+  observeBackup: 4,
   useVolume: 4,
 }
 

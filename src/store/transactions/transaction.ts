@@ -17,6 +17,7 @@ import type { SealedPart } from '../specs/sealed-parts.ts'
 import type { ConfigReference } from '../specs/spec.ts'
 import type { TableName, Tables } from '../tables.ts'
 import type { ContainerEndpoint } from '../tables/attachments.ts'
+import type { BackupStatus } from '../tables/backups.ts'
 import type { CopyState } from '../tables/image-copies.ts'
 import type { NodeDescription } from '../tables/nodes.ts'
 import type { TaskReload, TaskState, TaskStatus } from '../tables/tasks.ts'
@@ -82,6 +83,17 @@ export interface ObserveCopyAction {
   readonly nodeId: string
   readonly state: CopyState
   readonly message: string
+}
+
+/**
+ * A node's report on a scheduled backup. It only changes `status`, and does nothing unless the
+ * backup is assigned to that node.
+ */
+export interface ObserveBackupAction {
+  readonly type: 'observeBackup'
+  readonly id: string
+  readonly nodeId: string
+  readonly status: BackupStatus
 }
 
 /**
@@ -229,6 +241,7 @@ export type Action =
   | RestartTaskAction
   | ObserveNodeAction
   | ObserveCopyAction
+  | ObserveBackupAction
   | RecordRepositoriesAction
   | RaiseFormatAction
   | SealAction

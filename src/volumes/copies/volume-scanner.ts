@@ -41,7 +41,12 @@ export interface ScanOptions {
   readonly isUrgent?: boolean
   readonly onRead?: (bytes: number) => void
   /** Receives each segment that changed. The bytes are valid until the result settles. */
-  readonly onChange?: (bytes: Buffer, segment: Segment, before?: Segment) => Promise<void>
+  readonly onChange?: (
+    bytes: Buffer,
+    segment: Segment,
+    before: Segment | undefined,
+    inode: string,
+  ) => Promise<void>
 }
 
 interface Pass extends ScanOptions {
@@ -166,7 +171,7 @@ export class VolumeScanner {
       const old = earlier.get(index)
       const segment =
         old?.checksum === checksum ? old : { index, keys: await splitIntoChunks(bytes), checksum }
-      if (segment !== old) await pass.onChange?.(bytes, segment, old)
+      if (segment !== old) await pass.onChange?.(bytes, segment, old, inodeKey(stats))
       segments.push(segment)
     }
     return isSettled ? { stamp, segments } : { segments }

@@ -2,7 +2,9 @@
 import { readFile, stat } from 'node:fs/promises'
 import { Readable } from 'node:stream'
 import { CommandError } from '../../parser/command.ts'
-import type { Command } from '../../parser/command.ts'
+import type { Command, CommandContext } from '../../parser/command.ts'
+import type { Arguments } from '../../parser/arguments.ts'
+import { SNAPSHOT_FLAGS, fetchSnapshot, usesSnapshot } from '../volume-snapshots.ts'
 import { TIMEOUT_FLAG } from '../../progress-timeout.ts'
 import { waitForService } from '../../progress.ts'
 import { SwarmApi } from '../../../client/swarm-api.ts'
@@ -66,17 +68,14 @@ export const backup: Command = {
 }
 
 export const restore: Command = {
-  usage: 'FILE',
-  short: 'Restore missing objects from a backup',
-  minimum: 1,
+  usage: '[OPTIONS] [FILE]',
+  short: 'Restore missing objects from a backup file, or from a snapshot',
+  minimum: 0,
   maximum: 1,
-  flags: [],
+  flags: SNAPSHOT_FLAGS,
   async run(context, args) {
     const { client, console } = context
-    const [path = ''] = args.positionals
-    const data = await readFile(path).catch((error: Error) => {
-      throw new CommandError(openErrorText(path, error))
-    })
+    const data = await readBackup(context, args)
     const key = await readKey(context, 'Please enter the backup key: ')
     const body = Readable.from([Buffer.from(`${key}\n`), data])
     for await (const result of client.upload('/skein/backup', body)) {
@@ -93,6 +92,16 @@ export const restore: Command = {
     }
     return 0
   },
+}
+
+async function readBackup(context: CommandContext, args: Arguments): Promise<Buffer> {
+  const [path] = args.positionals
+  if (usesSnapshot(args, path))
+    return Buffer.from((await fetchSnapshot(context, args)).Data ?? '', 'base64')
+  if (path === undefined) throw new CommandError('specify a backup file, or --snapshot')
+  return await readFile(path).catch((error: Error) => {
+    throw new CommandError(openErrorText(path, error))
+  })
 }
 
 export const resume: Command = {

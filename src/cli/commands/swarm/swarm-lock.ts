@@ -4,6 +4,7 @@ import type { Command, CommandContext } from '../../parser/command.ts'
 import type { ClusterSpec } from '../../../store/specs/spec.ts'
 import { readKey } from '../../client/prompt.ts'
 import { SwarmApi } from '../../../client/swarm-api.ts'
+import { BACKUP_FLAGS, applyBackupFlags } from './backup-flags.ts'
 import { SETTING_FLAGS, applySettingFlags } from './swarm-settings.ts'
 
 export const update: Command = {
@@ -17,6 +18,7 @@ export const update: Command = {
       kind: 'boolean',
       help: 'Change manager autolocking (an unlock key is required to restart a manager)',
     },
+    ...BACKUP_FLAGS,
     ...SETTING_FLAGS,
   ],
   async run(context, args) {
@@ -25,6 +27,7 @@ export const update: Command = {
     const { Spec: spec, Version: version } = await api.swarm()
     const changes: Partial<ClusterSpec> = {
       ...applySettingFlags(args, spec),
+      ...applyBackupFlags(args, spec),
       ...(autolock === undefined ? {} : { EncryptionConfig: { AutoLockManagers: autolock } }),
     }
     if (Object.keys(changes).length === 0)

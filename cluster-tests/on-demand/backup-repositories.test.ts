@@ -1,0 +1,134 @@
+/** Tests scheduled backups against real SFTP and S3 servers, and after an upload has been killed. */
+import { randomBytes } from 'node:crypto'
+import { existsSync, readFileSync, readdirSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import type { ExecutionContext } from 'ava'
+import { firstMissing, testUnless } from '../../src/base/testing/needs.ts'
+import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
+import type { Daemon } from '../../scripts/daemon-process.ts'
+import { BackupServer, S3_SECRET, missingServer } from '../harness/backup-servers.ts'
+import * as backups from '../harness/backups.ts'
+import { IMAGE, TestSwarm } from '../harness/swarm.ts'
+
+const SUBNET = 158
+const missing = firstMissing('root', 'mounts', 'namespaces', 'restic')
+
+/** Starts the service `db`, whose volume has one file with `content`. Returns that file's path. */
+async function startService(swarm: TestSwarm, content: Buffer): Promise<string> {
+  const node = swarm.node(0)
+  await swarm.start()
+  await swarm.form(1)
+  await swarm.loadImage()
+  await skeinOk(node, 'service', 'create', '-d', '--name', 'db', '--mount', 'src=db,dst=/db', IMAGE)
+  await swarm.untilRunning(node, 1)
+  const path = join(node.dataDirectory, 'volumes/db/file')
+  writeFileSync(path, content)
+  return path
+}
+
+function schedule(node: Daemon, expression: string, ...more: readonly string[]): Promise<string> {
+  const labels = [...backups.backupLabels(expression), ...more]
+  const flags = labels.map((word) => (word === '--label' ? '--label-add' : word))
+  return skeinOk(node, 'service', 'update', '--detach', ...flags, 'db')
+}
+
+/** Each mistake replaces a part of the settings, and has a cause that the error must name. */
+async function roundTrip(
+  t: ExecutionContext,
+  start: (server: BackupServer) => Promise<string>,
+  mistakes: readonly (readonly [RegExp | string, string, RegExp])[],
+): Promise<void> {
+  await using swarm = new TestSwarm(1, SUBNET)
+  await using server = new BackupServer(swarm.directory)
+  const [node, content, file] = [swarm.node(0), randomBytes(1 << 20), join(swarm.directory, 'env')]
+  const [path, settings] = await Promise.all([startService(swarm, content), start(server)])
+  writeFileSync(file, settings)
+  await skeinOk(node, 'secret', 'create', 'repository', file)
+  await schedule(node, '@yearly')
+  const id = await backups.untilSnapshot(node, 'db')
+  for (const [part, replacement, cause] of mistakes) {
+    writeFileSync(file, settings.replace(part, replacement))
+    const { stderr } = await skein(node, 'volume', 'snapshots', '--repository-file', file)
+    t.regex(stderr, cause)
+  }
+  writeFileSync(file, settings.replace(backups.PASSWORD, 'another'))
+  await skeinOk(node, 'secret', 'rotate', 'repository', file)
+  await backups.untilBackupProblem(node, /RESTIC_PASSWORD does not open/)
+  writeFileSync(file, settings)
+  const rotatedMs = Date.now()
+  await skeinOk(node, 'secret', 'rotate', 'repository', file)
+  t.not(await backups.untilSnapshot(node, 'db', rotatedMs), id)
+  t.deepEqual(await backups.backupProblems(node), [])
+  await skeinOk(node, 'service', 'scale', 'db=0')
+  writeFileSync(path, 'damaged')
+  await until('a restore', () => skeinOk(node, 'volume', 'restore', '--snapshot', id, 'db'))
+  t.true(readFileSync(path).equals(content))
+  t.false([backups.PASSWORD, S3_SECRET, 'PRIVATE KEY'].some((text) => swarm.logs().includes(text)))
+}
+
+testUnless(missing ?? missingServer('sshd')).serial('a repository on an SFTP server', (t) =>
+  roundTrip(t, (server) => server.startSftp(), [
+    [/^10\.\S+/gm, 'other', /host key is not among the known hosts/],
+    ['root@', 'sshd@', /does not accept the user or the private key/],
+    [/root@([\d.]+):/, '//root@$1:23/', /Connection refused/],
+    ['/repository', '/elsewhere', /there is no repository/],
+  ]),
+)
+
+testUnless(missing ?? missingServer('minio')).serial('a repository on an S3 server', (t) =>
+  roundTrip(t, (server) => server.startS3(), [
+    [S3_SECRET, 'wrong-secret', /rejects AWS_SECRET_ACCESS_KEY/],
+    ['=backups', '=nobody', /does not know AWS_ACCESS_KEY_ID/],
+    [/-----BEGIN[^]*/, '', /certificate is not trusted/],
+    ['/shop', '/elsewhere', /there is no repository/],
+  ]),
+)
+
+/** Returns the PID of the daemon's child that is uploading. */
+function uploader({ pid }: Daemon): number | undefined {
+  const children = readFileSync(`/proc/${pid}/task/${pid}/children`, 'utf8').trim().split(' ')
+  const found = children.find((child) => {
+    return readFileSync(`/proc/${child}/cmdline`, 'utf8').includes('restic\0backup')
+  })
+  return found === undefined ? undefined : Number(found)
+}
+
+testUnless(missing).serial(
+  'neither a killed upload nor its lock stops later backups',
+  async (t) => {
+    await using swarm = new TestSwarm(1, SUBNET)
+    const node = swarm.node(0)
+    const repository = new backups.DirectoryRepository(swarm.directory)
+    const content = randomBytes(150 << 20)
+    const [path] = await Promise.all([startService(swarm, content), repository.restic('init')])
+    const locks = (): number => readdirSync(join(repository.path, 'locks')).length
+    const untilUploading = (lockCount: number): Promise<number> =>
+      until('an upload', () => Promise.resolve(locks() >= lockCount && uploader(node)), 60_000)
+    await skeinOk(node, 'secret', 'create', 'repository', repository.file)
+    await schedule(node, '@yearly', '--label', 'skein.backup.keep=1')
+
+    process.kill(await untilUploading(1), 'SIGKILL')
+    await backups.untilBackupProblem(node, /killed by SIGKILL/)
+    const orphan = await untilUploading(2)
+    await node.kill('SIGKILL')
+    await until('restic to end', () => Promise.resolve(!existsSync(`/proc/${orphan}/cwd`)))
+    t.deepEqual(JSON.parse(await repository.restic('snapshots', '--json', '--no-lock')), [])
+    await node.start()
+    const first = await backups.untilSnapshot(node, 'db')
+    await repository.restic('restore', first, '--target', join(swarm.directory, 'out'))
+    t.true(readFileSync(join(swarm.directory, 'out/db/file')).equals(content))
+    t.true(locks() > 0, 'the killed upload has left its lock')
+
+    writeFileSync(path, 'small')
+    const changedMs = Date.now()
+    await schedule(node, '*/10 * * * * *')
+    await backups.untilSnapshot(node, 'db', changedMs)
+    await schedule(node, 'off')
+    await until('the locks to go', () => Promise.resolve(locks() === 0))
+    const remaining = await backups.listSnapshots(node, 'db')
+    t.false(remaining.some(({ ID }) => ID.startsWith(first)))
+    t.deepEqual(await backups.backupProblems(node), [])
+    t.regex(await repository.restic('check', '--read-data'), /no errors were found/)
+    t.false(existsSync(join(node.dataDirectory, 'volumes/.backups/staging')))
+  },
+)

@@ -1,0 +1,37 @@
+/** Checks that a volume on this node holds its service's current data. The store may lag behind. */
+import { SwarmError } from '../base/errors.ts'
+import { shouldRun } from '../control/task-state.ts'
+import { isExternalVolume } from '../store/specs/local-volume.ts'
+import type { Volume } from '../store/specs/local-volume.ts'
+import type { Backup } from '../store/tables/backups.ts'
+import type { Task } from '../store/tables/tasks.ts'
+import { isUnchangedCopy } from '../store/tables/volumes.ts'
+import type { StoreView } from '../store/view.ts'
+import { mountedStorageError } from '../volumes/volume-store.ts'
+import type { VolumeStore } from '../volumes/volume-store.ts'
+
+interface Sources {
+  readonly store: StoreView
+  readonly volumes: VolumeStore
+  readonly localTasks: () => readonly Task[]
+}
+
+/** Returns the volume and its ID. Hold it exclusively. @throws ABORTED, FAILED_PRECONDITION */
+export async function findLiveVolume(
+  { store, volumes, localTasks }: Sources,
+  { nodeId }: Backup,
+  name: string,
+): Promise<{ readonly volume: Volume; readonly id: string }> {
+  const notLive = (reason: string): SwarmError =>
+    new SwarmError('ABORTED', `volume ${name} ${reason}`)
+  const isAwaited = [...localTasks(), ...store.find('tasks', 'nodeId', nodeId)].some((task) => {
+    return shouldRun(task) && task.status.missingVolumes?.includes(name) === true
+  })
+  if (isAwaited) throw notLive('lacks the data that its task is waiting for')
+  const identity = await volumes.identities.ensure(name)
+  const volume = await volumes.find(name)
+  if (volume !== undefined && isExternalVolume(volume.options)) throw mountedStorageError(name)
+  if (volume === undefined || identity === undefined) throw notLive('is missing')
+  if (isUnchangedCopy(identity)) throw notLive('is only a copy')
+  return { volume, id: identity.version.volumeId }
+}
