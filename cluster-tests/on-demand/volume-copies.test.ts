@@ -153,3 +153,17 @@ hostTest(
     t.deepEqual(await nodes.inspect('b', 'db'), ['copy'])
   },
 )
+
+hostTest('a volume can be copied off a full disk, and still gets a new generation', async (t) => {
+  using disk = new SmallDisk(16)
+  await using nodes = await CopyNodes.start({ a: disk.path })
+  nodes.hasIdentities = true
+  nodes.write('a/db/table', 'rows')
+  await nodes.node('a').volumes.identities.ensure('db')
+  await using user = await nodes.use('a')
+  t.truthy(user)
+  disk.fill()
+  t.like(await nodes.copy(), { versions: { db: { generation: 1 } } })
+  t.like(await nodes.node('a').volumes.find('db'), { version: { generation: 2 } })
+  disk.free()
+})

@@ -5,9 +5,10 @@
  * directory with rsync. Entries of earlier directories are kept, in case their disk comes back.
  */
 import { existsSync } from 'node:fs'
-import { opendir, stat } from 'node:fs/promises'
+import { open, opendir, stat } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { writeFileDurably } from '../base/durable-file.ts'
+import { isSwarmError } from '../base/errors.ts'
 import { hasErrno, readJsonFile } from '../base/json-file.ts'
 import { makeDirectoryDurably, removeDurably } from '../host/files/durable-directory.ts'
 import { isExternalVolume } from '../store/specs/local-volume.ts'
@@ -16,6 +17,8 @@ import type { VolumeReport } from '../store/tables/volumes.ts'
 
 /** The number of directories that are remembered for one name. The oldest is dropped. */
 const ENTRIES_MAX = 4
+/** The unit of `st_blocks`. */
+const STAT_BLOCK_BYTES = 512
 
 export interface Identity extends VolumeReport {
   /** The fingerprint of a snapshot that has this version. The next write needs a new generation. */
@@ -56,7 +59,29 @@ export async function saveIdentities(
 ): Promise<void> {
   if (entries.length === 0) return existsSync(path) ? await removeDurably(path) : undefined
   await makeDirectoryDurably(dirname(path), 0o700)
-  await writeFileDurably(path, Buffer.from(JSON.stringify(entries.slice(0, ENTRIES_MAX))))
+  const content = Buffer.from(JSON.stringify(entries.slice(0, ENTRIES_MAX)))
+  try {
+    await writeFileDurably(path, content)
+  } catch (error) {
+    const isFull = isSwarmError(error, 'STORAGE_FULL') && existsSync(path)
+    if (!isFull || !(await maybeOverwrite(path, content))) throw error
+  }
+}
+
+/**
+ * Reuses the file's blocks, so that a volume can be copied off a full disk. If a power cut tears
+ * the write, the volume gets a new ID, which loses no data. Returns false if the content does not
+ * fit.
+ */
+async function maybeOverwrite(path: string, content: Buffer): Promise<boolean> {
+  await using file = await open(path, 'r+')
+  const { size, blocks } = await file.stat()
+  if (content.length > blocks * STAT_BLOCK_BYTES) return false
+  await file.writeFile(
+    Buffer.concat([content, Buffer.alloc(Math.max(0, size - content.length), ' ')]),
+  )
+  await file.sync()
+  return true
 }
 
 /** Identifies a directory across renames and reboots. Mounted storage is never accessed. */

@@ -55,10 +55,15 @@ export class StartGate {
   async prepare(plan: Pick<TaskPlan, 'task'>, wait: GateWait): Promise<TaskStatus['volumes']> {
     const { store, volumes, dataMountsOf } = this.#components
     const mounts = features(store).volumeIdentities ? dataMountsOf(plan.task) : []
-    const opened =
-      mounts.length === 0 ? undefined : await this.#untilOpened(plan.task, mounts, wait)
-    await volumes.prepareFor(plan.task, 'live')
-    return opened?.volumes
+    try {
+      const opened =
+        mounts.length === 0 ? undefined : await this.#untilOpened(plan.task, mounts, wait)
+      await volumes.prepareFor(plan.task, 'live')
+      return opened?.volumes
+    } finally {
+      // The runner does not wait for a stopped task, and may have released its volumes too early.
+      if (wait.signal.aborted) await volumes.release(plan.task.id)
+    }
   }
 
   release(taskId: string): Promise<readonly string[]> {
@@ -71,13 +76,12 @@ export class StartGate {
     let reason: string | undefined
     for (;;) {
       using change = this.#watch(wait.signal)
-      const result = await volumes.exclusively([...byName.keys()], () => {
-        wait.signal.throwIfAborted()
-        return this.#tryToOpen(task, byName)
-      })
+      const result = await volumes.exclusively([...byName.keys()], () =>
+        this.#tryToOpen(task, byName, wait.signal),
+      )
       if (result.type === 'opened') return result
-      wait.signal.throwIfAborted()
       if (reason === undefined) await volumes.useNone(task.id)
+      wait.signal.throwIfAborted()
       if (reason !== result.reason) await wait.onWaiting(result.reason, result.volumes)
       reason = result.reason
       await change.happened
@@ -85,10 +89,15 @@ export class StartGate {
     }
   }
 
-  async #tryToOpen(task: Task, mounts: ReadonlyMap<string, MountSpec>): Promise<Opened | Wait> {
+  async #tryToOpen(
+    task: Task,
+    mounts: ReadonlyMap<string, MountSpec>,
+    signal: AbortSignal,
+  ): Promise<Opened | Wait> {
     const { volumes } = this.#components
     const { identities } = volumes
     const verdict = await this.#check(task, [...mounts.keys()])
+    signal.throwIfAborted()
     if (verdict.type === 'wait') return verdict
     for (const [name, mount] of mounts) {
       const step = verdict.steps.get(name)

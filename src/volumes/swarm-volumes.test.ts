@@ -206,3 +206,11 @@ test('the gate can start a new branch, or an empty volume once the old one is un
   t.deepEqual([kept?.version, others], [user.version, []])
   t.is(fs.readFileSync(`${kept?.mountpoint}/file`, 'utf8'), 'rows')
 })
+
+test('a task that is stopped while it opens its volume does not remain a user', async (t) => {
+  const node = await TestNode.start(t)
+  node.volumes.identities.onChange(() => node.stopping.abort())
+  await node.prepare()
+  t.true(node.stopping.signal.aborted)
+  t.is((await node.volumes.activeVolumes()).size, 0)
+})

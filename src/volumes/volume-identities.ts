@@ -82,7 +82,11 @@ export class VolumeIdentities {
   async read(name: string): Promise<Identity | undefined> {
     const { copies, random } = this.#components
     await copies.beforeRead(name)
-    const found = this.hasFile(name) ? (await this.#match(name)).current?.identity : undefined
+    const match = this.hasFile(name) ? await this.#match(name) : undefined
+    const found = match?.current?.identity
+    // The file is damaged. Without an identity, the volume's data would count as missing.
+    if (match?.directory !== undefined && found === undefined && match.others.length === 0)
+      return await this.renew(name, 'changed')
     // A copy loses its marker when its files are edited, or are used by release 0.3.0.
     if (found !== undefined && isUnchangedCopy(found) && !existsSync(copies.path(name, 'marker')))
       return await this.write(name, { version: newBranch(found.version, random), state: 'changed' })
@@ -131,9 +135,9 @@ export class VolumeIdentities {
   }
 
   /** Declares that the volume's directory holds a new volume. */
-  async renew(name: string, state: Writer, volumeId?: string): Promise<void> {
+  async renew(name: string, state: Writer, volumeId?: string): Promise<Identity | undefined> {
     const version = firstVersion(volumeId ?? newIdentifier(this.#components.random))
-    await this.write(name, { version, state })
+    return await this.write(name, { version, state })
   }
 
   /** Sets the identity of the volume's directory. Returns undefined if there is no directory. */

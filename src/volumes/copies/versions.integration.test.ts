@@ -139,6 +139,12 @@ test('a copy that was edited on the host starts a new branch', async (t) => {
   })
 })
 
+test('a volume whose identity is damaged becomes a different volume', async (t) => {
+  await using nodes = await startWithCopy()
+  nodes.write('b/.copies/db/identity', '[{"dir')
+  await t.throwsAsync(nodes.copy(), { code: 'ALREADY_EXISTS', message: /a different volume/ })
+})
+
 test('a restore starts a new branch, and can keep the old files', async (t) => {
   await using nodes = await startWithCopy()
   const { volumes } = nodes.node('b')
