@@ -66,6 +66,7 @@ const LOADED_ON_DEMAND = [
   'src/control/schedules/',
   'src/control/volumes/transfers/',
   'src/daemon/adapters/admission/task-checks.ts',
+  'src/daemon/adapters/node-checks/',
   'src/daemon/doctor/',
   'src/daemon/install/',
   'src/release/installation/',

@@ -98,8 +98,8 @@ export class MemberServices implements AttachedServices {
   readonly authority: LazyAuthority
   readonly identities: LazyIdentities
   readonly refusals: LazyRefusals
-  readonly #admission: AdmissionHook
   readonly #volumeReporter: AsyncDisposable
+  readonly admission: AdmissionHook
   readonly #logServer: LogServer
   readonly #imageReplicator: ImageReplicator
   readonly #startNetwork: () => Promise<MembershipNetwork>
@@ -125,7 +125,7 @@ export class MemberServices implements AttachedServices {
     this.authority = new LazyAuthority({ clock, random, log }, member)
     const credentialsOf = (task: Task) => decodeRegistryAuth(member.credentialsOf(task) ?? '')
     const checks = { ...components, store, refusals: this.refusals, credentialsOf }
-    this.#admission = new AdmissionHook(checks, dataDirectory)
+    this.admission = new AdmissionHook(checks, dataDirectory)
     this.identities = new LazyIdentities(
       { ...shared, authority: this.authority, getAgent: () => this.agent, dataDirectory },
       member,
@@ -180,7 +180,7 @@ export class MemberServices implements AttachedServices {
         contracts: { leases: member.leases, deadlines: components.deadlines },
         openPorts,
         taskHooks: [
-          this.#admission,
+          this.admission,
           networkPolicyHook({
             ...components,
             store,
@@ -190,7 +190,7 @@ export class MemberServices implements AttachedServices {
           this.identities,
         ],
         observe: (readTask) => observeTask({ ...components, store }, readTask),
-        checkHostPorts: async (task) => await this.#network?.checkHostPorts(task),
+        checkHostPorts: (task) => this.checkHostPorts(task),
         decryptTaskEnvironment: (task) => member.decryptTaskEnvironment(task),
         mountsOf: (task) => member.mountsOf(task),
         decryptTaskSecret: (task, secret) => member.decryptTaskSecret(task, secret),
@@ -255,6 +255,11 @@ export class MemberServices implements AttachedServices {
     }
   }
 
+  /** @throws RUNTIME_FAILED if another program has one of the task's host-mode ports */
+  async checkHostPorts(task: Task): Promise<void> {
+    await this.#network?.checkHostPorts(task)
+  }
+
   /** Returns human-readable descriptions of this node's network problems. */
   networkProblems(): readonly string[] {
     return this.#network?.problems() ?? []
@@ -298,7 +303,7 @@ export class MemberServices implements AttachedServices {
     }
     await this.#volumeReporter[Symbol.asyncDispose]()
     this.#drainBarrier.close()
-    await this.#admission.close()
+    await this.admission.close()
     await this.refusals.close()
     await this.#imageReplicator.stop()
     imagePeers.detach()

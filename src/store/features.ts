@@ -126,6 +126,8 @@ const FIRST_FORMATS = {
   trust: 3,
   /** Leaders copy and move the volumes of services. Older leaders would ignore the labels. */
   volumeMoves: 3,
+  /** A manager can ask a node whether it could run a task. This depends only on that node. */
+  nodeChecks: 4,
   /** Nodes report the ID and generation of their volumes, and tasks wait for the right data. */
   volumeIdentities: 4,
   /** Nodes back up volumes and the swarm's state on a schedule. Older ones ignore the labels. */

@@ -55,6 +55,7 @@ test('each feature is available in its own format and all later ones, even unkno
     'tmpfsOptions',
     'trust',
     'volumeMoves',
+    'nodeChecks',
     'volumeIdentities',
     'scheduledBackups',
   ])

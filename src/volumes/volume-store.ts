@@ -187,6 +187,10 @@ export class VolumeStore implements NodeVolumes {
     return this.#users.activeVolumes()
   }
 
+  activeUsers(names: readonly string[]): Promise<readonly string[]> {
+    return this.#users.activeUsers(names)
+  }
+
   users(): Promise<(name: string) => readonly string[]> {
     return this.#users.buildLookup()
   }

@@ -64,6 +64,16 @@ export class VolumeUsers {
     return new Set(uses.flatMap((usage) => (usage?.isOpen === true ? usage.names : [])))
   }
 
+  /** Returns the IDs of the containers that currently need any of the volumes. */
+  async activeUsers(names: readonly string[]): Promise<readonly string[]> {
+    const ids = await this.#taskIds()
+    const uses = await Promise.all(ids.map((id) => this.#read(id)))
+    return ids.filter((_, position) => {
+      const usage = uses[position]
+      return usage?.isOpen === true && usage.names.some((name) => names.includes(name))
+    })
+  }
+
   /** Returns a function that lists the IDs of the tasks that use a volume. */
   async buildLookup(): Promise<(name: string) => readonly string[]> {
     const matchers = new Map<string, (name: string) => boolean>()

@@ -4,6 +4,7 @@
  */
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { PREDICTION_LIMIT_MS, Prediction } from '../../control/prediction/prediction.ts'
+import { foreseenRefusal } from '../../policy/admission/foreseen-refusal.ts'
 import { requireManager } from '../access/manager.ts'
 import { json } from '../http/reply.ts'
 import type { Reply } from '../http/reply.ts'
@@ -36,7 +37,9 @@ export async function dryRun(components: ApiComponents, request: ApiRequest): Pr
   if (components.swarm.leaderId() === undefined) throw new SwarmError('NO_LEADER', 'no leader')
   const { signal } = request
   const failures = leaderFailures === undefined ? [] : await leaderFailures.fetch(signal)
-  const prediction = await Prediction.start(store, components, { failures: failures ?? [], signal })
+  const { clock, random } = components
+  const sources = { clock, random, rejection: foreseenRefusal }
+  const prediction = await Prediction.start(store, sources, { failures: failures ?? [], signal })
   const swarm = new ScratchSwarm(components, prediction.store)
   const runner = new StepRunner(swarm, request)
   const warnings: string[] = []

@@ -10,7 +10,7 @@ import type { StoreImage } from '../../store/store.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { FailureCounts } from '../observations.ts'
 import { ForkedStore, imageOf } from './forked-store.ts'
-import { Simulation } from './simulation.ts'
+import { Simulation, type RejectionOracle } from './simulation.ts'
 import { compareService } from './task-changes.ts'
 import type { ServiceChanges } from './task-changes.ts'
 
@@ -20,6 +20,7 @@ export const PREDICTION_LIMIT_MS = 20_000
 interface Components {
   readonly clock: Pick<Clock, 'monotonicMs' | 'wallMs'>
   readonly random: Random
+  readonly rejection?: RejectionOracle
 }
 
 interface Options {
@@ -102,8 +103,7 @@ export class Prediction {
   }
 
   #simulate(store: ForkedStore): Simulation {
-    const { clock, random } = this.#components
-    return new Simulation({ store, clock, random }, this.#options.failures)
+    return new Simulation({ ...this.#components, store }, this.#options.failures)
   }
 
   /** Calls `step` until it returns false. Resolves to false if the time ran out first. */

@@ -1,29 +1,37 @@
 /**
  * Runs the real planner on a copy of the store, with a virtual clock and ideal nodes: a node that
  * is ready starts and stops its tasks without any delay, and any other node stays silent. Every
- * copy of a volume succeeds, and every recorded copy is intact.
+ * copy of a volume succeeds, unless its destination would reject the task, and every recorded copy
+ * is intact.
  * Time passes only when nothing else can happen, so delays and monitoring periods cost nothing.
  */
 import type { Clock } from '../../base/clock.ts'
 import type { Random } from '../../base/random.ts'
+import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import { compareTaskStates, isTerminal } from '../../store/tables/tasks.ts'
 import type { Task, TaskState, TaskStatus } from '../../store/tables/tasks.ts'
 import { TRANSACTION_ACTIONS_MAX } from '../../store/transactions/transaction.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
-import type { Change } from '../../store/view.ts'
+import type { Change, StoreView } from '../../store/view.ts'
+import type { TaskQuery } from '../node-checks.ts'
 import type { FailureCounts } from '../observations.ts'
 import { isReloading } from '../orchestrator/config-reload.ts'
 import { isJob, iterationOf } from '../orchestrator/service-mode.ts'
 import { isUnassigned, shouldRun } from '../task-state.ts'
 import { Planner } from '../planner.ts'
 import { writeRecords } from '../volumes/copy-records.ts'
-import { readySteps, recordsAfterStep } from '../volumes/move-steps.ts'
+import { moveAfterFailure, rejectedTask } from '../volumes/failed-moves.ts'
+import { readySteps, recordsAfterStep, type MoveStep } from '../volumes/move-steps.ts'
 import type { ForkedStore } from './forked-store.ts'
+
+/** Returns the reason why a node would reject a task, as far as the store tells. */
+export type RejectionOracle = (store: StoreView, query: TaskQuery) => string | undefined
 
 interface Components {
   readonly store: ForkedStore
   readonly clock: Pick<Clock, 'monotonicMs' | 'wallMs'>
   readonly random: Random
+  readonly rejection?: RejectionOracle
 }
 
 export class Simulation {
@@ -38,10 +46,12 @@ export class Simulation {
    * because nothing says when a task that is already running will end.
    */
   readonly #startedJobs = new Set<string>()
+  readonly #rejection: RejectionOracle | undefined
   readonly #wallMs: number
   #nowMs: number
 
-  constructor({ store, clock, random }: Components, failures: FailureCounts) {
+  constructor({ store, clock, random, rejection }: Components, failures: FailureCounts) {
+    this.#rejection = rejection
     this.store = store
     this.#nowMs = clock.monotonicMs()
     this.#wallMs = clock.wallMs()
@@ -95,11 +105,27 @@ export class Simulation {
 
   #maybeCopyVolumes(): boolean {
     const { store } = this
-    const [step] = this.#planner.movingNodeIds.values().flatMap((id) => readySteps(store, id))
-    if (step === undefined) return false
-    const records = recordsAfterStep(store, step, { takenMs: this.#wallMs, keptAs: [] })
-    store.write(writeRecords(store, records))
-    return true
+    const [actions] = this.#planner.movingNodeIds
+      .values()
+      .flatMap((id) => readySteps(store, id))
+      .map((step) => writeRecords(store, this.#recordsAfter(step)))
+      .filter(({ length }) => length > 0)
+    if (actions !== undefined) store.write(actions)
+    return actions !== undefined
+  }
+
+  #recordsAfter(step: MoveStep): SlotVolumes[] {
+    const { store } = this
+    const { records, toNodeId: nodeId } = step
+    const [reason] = records.flatMap(({ serviceId, slot }) => {
+      return this.#rejection?.(store, { nodeId, serviceId, slot }) ?? []
+    })
+    if (reason === undefined || step.phase === 'checking')
+      return recordsAfterStep(store, step, { takenMs: this.#wallMs, keptAs: [] })
+    const cause = rejectedTask(store, nodeId, reason)
+    return records.map((record) => {
+      return { ...record, move: moveAfterFailure(record.move ?? step, cause) }
+    })
   }
 
   /** Returns the status that the task's node reports next, if any. */

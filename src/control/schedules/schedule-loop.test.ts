@@ -128,6 +128,24 @@ test('a job runs at its times, and not when it is created, updated or unschedule
   t.is(world.swarm.tasks(world.id).length, 2)
 })
 
+test('a run keeps its task if the node returns before the replacement has started', async (t) => {
+  const { TaskTemplate } = serviceSpec('job')
+  const Placement = { Constraints: ['node.id==n1'] }
+  const world = await World.create(t, NIGHTLY, { TaskTemplate: { ...TaskTemplate, Placement } })
+  const { swarm, id } = world
+  world.tasksWill('run')
+  world.runNow()
+  await world.pass(0.5)
+  const [first] = swarm.running(id)
+  swarm.unreachable.add('n1')
+  await world.pass(1)
+  t.is(swarm.tasks(id).length, 2)
+  swarm.unreachable.delete('n1')
+  await world.pass(1)
+  const live = swarm.tasks(id).filter(({ desiredState }) => desiredState === 'running')
+  t.deepEqual([live.map((task) => task.id), world.states], [[first?.id], ['running']])
+})
+
 test('the policy for missed runs decides whether one late run makes up for them', async (t) => {
   for (const [missed, expected] of [
     ['run', 'completed'],

@@ -16,6 +16,7 @@ import type {
   TransferResult,
   VolumeTransfers,
 } from '../volumes/transfers/ports.ts'
+import { FakeNodeChecks } from './fake-node-checks.ts'
 import type { FakeSwarm } from './fake-swarm.ts'
 
 // Loaded in advance, so that the loop starts at the same virtual time in every run.
@@ -34,6 +35,7 @@ export class FakeDisks implements VolumeTransfers {
   /** Task ID → the number of writes that it has made. */
   readonly writes = new Map<string, number>()
   readonly requests: TransferRequest[] = []
+  readonly checks = new FakeNodeChecks()
   durationMs = 50
   /** While set, every copy fails with this message. */
   failure: string | undefined

@@ -26,6 +26,7 @@ import type { NodeUsage } from '../scheduler/node-usage.ts'
 import { isPending, isUnassigned, shouldRun } from '../task-state.ts'
 import { changedRecords, withFields } from './copy-records.ts'
 import { Destinations } from './destinations.ts'
+import { FAILED_NODES_MAX } from './failed-moves.ts'
 import { isMovable } from './move-steps.ts'
 import { overlaps, sharingGroups, usersOf } from './shared-volumes.ts'
 import { formatVolumes } from './task-volumes.ts'
@@ -168,17 +169,23 @@ class MovePass {
       return blocked(`service ${outsider.serviceName} also uses ${formatVolumes(volumes)}`)
     }
     const earlier = group.filter(isCopying).flatMap(({ move }) => move ?? [])
-    const toNodeId = this.#claimNode(destinations, earlier[0]?.toNodeId)
+    const { toNodeId: earlierId, failedNodeIds } = earlier[0] ?? {}
+    const toNodeId = this.#claimNode(destinations, earlierId, failedNodeIds)
     if (toNodeId === undefined) return blocked(destinations.obstacle(plan.allocations.usages()))
     const same = earlier.filter((move) => move.toNodeId === toNodeId)
     const final = same.find(({ phase }) => phase === 'final-copy')
     if (final !== undefined) return final
-    if (!users.some(isMember)) return { phase: 'final-copy', toNodeId }
-    return same[0] ?? { phase: 'first-copy', toNodeId }
+    const next = { toNodeId, ...(failedNodeIds && { failedNodeIds }) }
+    if (!users.some(isMember)) return { phase: 'final-copy', ...next }
+    return same[0] ?? { phase: 'first-copy', ...next }
   }
 
-  /** Keeps the earlier destination unless it no longer qualifies, or has refused the volumes. */
-  #claimNode(destinations: Destinations, earlierId: string | undefined): string | undefined {
+  /** Keeps the earlier destination unless it no longer qualifies, has refused or has failed. */
+  #claimNode(
+    destinations: Destinations,
+    earlierId: string | undefined,
+    failedIds: readonly string[] = [],
+  ): string | undefined {
     const { allocations } = this.#plan
     const available = (usage: NodeUsage | undefined): NodeUsage | undefined => {
       const claim = usage && this.#claims.get(usage.node.id)
@@ -190,9 +197,12 @@ class MovePass {
       return usage && destinations.loadWithGroup(usage)
     }
     let usage = loadOf(earlierId)
-    if (usage === undefined || destinations.hasRefused(usage.node.id)) {
-      const bestId = destinations.forMove(allocations.usages().flatMap((u) => available(u) ?? []))
-      if (usage === undefined || !destinations.hasRefused(bestId ?? '')) usage = loadOf(bestId)
+    const isBad = (id = ''): boolean => destinations.hasRefused(id) || failedIds.includes(id)
+    if (usage === undefined || (isBad(earlierId) && failedIds.length < FAILED_NODES_MAX)) {
+      const all = allocations.usages().flatMap((u) => available(u) ?? [])
+      const untried = all.filter(({ node }) => !failedIds.includes(node.id))
+      const bestId = destinations.forMove(untried) ?? destinations.forMove(all)
+      if (usage === undefined || !isBad(bestId)) usage = loadOf(bestId)
     }
     if (usage === undefined) return undefined
     const { id } = usage.node

@@ -43,5 +43,6 @@ export function moveText(store: StoreView, { current, move }: SlotData): string 
   const route = `${subject} to ${hostnameOf(store, move.toNodeId)}`
   const step = move.phase === 'first-copy' ? 'first copy' : 'final copy'
   if (move.error === undefined) return `moving ${route} (${step})`
+  if (move.isCheckError === true) return `cannot move ${route}: ${move.error}`
   return `cannot move ${route}: the ${step} failed: ${move.error}`
 }

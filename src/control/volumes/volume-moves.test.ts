@@ -193,6 +193,64 @@ for (const [title, [interrupt, nodeId]] of Object.entries(INTERRUPTIONS)) {
   }
 }
 
+test('a move passes over a node that would reject the task, without copying to it', async (t) => {
+  const f = await Fixture.start([database(MOVE)])
+  f.disks.checks.rejections.set('n0', 'no such image')
+  f.swarm.setAvailability('n1', 'drain')
+  await f.wait(1_000)
+  t.deepEqual([f.nodes, f.hasEveryWrite, f.trouble], [['n2'], true, undefined])
+  t.true(f.disks.requests.every(({ toNodeId }) => toNodeId === 'n2'))
+})
+
+test('the task keeps running while all nodes would reject it, and each is asked again', async (t) => {
+  const f = await Fixture.start([database(MOVE)])
+  const { rejections } = f.disks.checks
+  for (const nodeId of ['n0', 'n2']) rejections.set(nodeId, 'refused by policy:\n  no limit')
+  f.swarm.setAvailability('n1', 'drain')
+  await f.wait(5_000)
+  t.is(f.task.id, f.firstId)
+  t.regex(f.trouble ?? '', /to host-n2: node host-n2 cannot run the task: .* policy: no limit$/)
+  rejections.delete('n0')
+  await f.wait(120_000)
+  t.deepEqual([f.nodes, f.hasEveryWrite], [['n0'], true])
+})
+
+test('the task keeps running if a check fails only after the first copy', async (t) => {
+  const containers = [{ id: 'standalone', name: 'shell' }]
+  for (const [nodeId, use, trouble] of [
+    ['n1', { containers }, /container shell on node host-n1 is using volume db; stop it$/],
+    ['n0', { containers }, /container shell on node host-n0 is using volume db; stop it$/],
+    ['n0', { freeBytes: 1_000 }, /node host-n0 lacks disk space for the final copy/],
+  ] as const) {
+    const f = await Fixture.start([database(MOVE)], 2)
+    await f.drainUntil('first-copy')
+    f.disks.checks.uses.set(nodeId, use)
+    await f.wait(0)
+    t.is(f.task.id, f.firstId)
+    t.regex(f.trouble ?? '', trouble)
+    f.disks.checks.uses.clear()
+    await f.wait(5_000)
+    t.deepEqual([f.nodes, f.hasEveryWrite], [['n0'], true])
+  }
+})
+
+test('the data of a job or an idle slot does not go to a node that rejects the task', async (t) => {
+  for (const isJob of [true, false]) {
+    const spec = { ...database(MOVE), ...(isJob && { Mode: { ReplicatedJob: {} } }) }
+    const f = await Fixture.start([spec], 2)
+    if (!isJob) f.scale(0)
+    await f.wait(1_000)
+    f.disks.checks.rejections.set('n0', 'no such image')
+    f.swarm.setAvailability('n1', 'drain')
+    await f.wait(5_000)
+    t.deepEqual([f.record.current.nodeId, f.disks.requests], ['n1', []])
+    t.regex(f.trouble ?? '', /node host-n0 cannot run the task: no such image$/)
+    f.swarm.addNode('n2')
+    await f.wait(5_000)
+    t.is(f.record.current.nodeId, 'n2')
+  }
+})
+
 test('the task keeps running while the first copy fails, also through a crash and an update', async (t) => {
   const f = await Fixture.start([database(MOVE)])
   f.disks.failure = 'the disk is full'
@@ -205,12 +263,12 @@ test('the task keeps running while the first copy fails, also through a crash an
   t.deepEqual(f.nodes, ['n1'])
   t.is(
     f.trouble,
-    'cannot move volume db from host-n1 to host-n0: the first copy failed: the disk is full',
+    'cannot move volume db from host-n1 to host-n2: the first copy failed: the disk is full',
   )
-  t.is(f.disks.requests.length, 5, 'the delay doubles')
+  t.is(f.disks.requests.length, 6, 'the other node is tried once, and then the delay doubles')
   f.disks.failure = undefined
   await f.wait(20_000)
-  t.deepEqual([f.nodes, f.hasEveryWrite, f.task.spec.ContainerSpec.Image], [['n0'], true, 'db:2'])
+  t.deepEqual([f.nodes, f.hasEveryWrite, f.task.spec.ContainerSpec.Image], [['n2'], true, 'db:2'])
 })
 
 test('a single task keeps its lease during the first copy, and hands it over afterwards', async (t) => {

@@ -9,6 +9,7 @@ import { VolumePauses } from '../../containers/volume-pauses.ts'
 import { lazyChannel } from '../../image/peers/channel.ts'
 import type { NodeCopies } from '../../volumes/copies/node-copies.ts'
 import { COPY_METHODS } from '../../volumes/copy-methods.ts'
+import { serveNodeChecks } from './node-checks.ts'
 import type { NodeComponents } from './node.ts'
 import type { Startup } from './startup.ts'
 
@@ -17,10 +18,12 @@ type ContainerComponents = Pick<ApiComponents, 'containers'> & {
 }
 
 export async function openVolumeCopies(
-  { base, started }: Startup,
-  { engine, swarm, hooks }: NodeComponents,
+  startup: Startup,
+  node: NodeComponents,
   containers: ContainerComponents,
 ): Promise<VolumeCopier> {
+  const { base, started } = startup
+  const { engine, swarm, hooks } = node
   const { volumes, imagePeers } = engine
   const member = (): SwarmMember => {
     if (swarm.member !== undefined) return swarm.member
@@ -62,7 +65,8 @@ export async function openVolumeCopies(
     inspect: async (...request) => await (await copier.get()).inspect(...request),
   }
   hooks.add((current) => {
-    current.copyVolumesWith(lazy)
+    const checks = serveNodeChecks(startup, node, { ...containers, member: current })
+    current.copyVolumesWith({ ...lazy, checks })
     return undefined
   })
   return lazy

@@ -47,6 +47,10 @@ export interface VolumeMove {
   readonly toNodeId: string
   /** Why the move is blocked, or why the last attempt failed. */
   readonly error?: string
+  /** Set if the error comes from a check, and not from a copy. */
+  readonly isCheckError?: true
+  /** The destinations that have failed so far (`control/volumes/failed-moves.ts`). */
+  readonly failedNodeIds?: readonly string[]
 }
 
 /** The location of one slot's data. */

@@ -1,6 +1,5 @@
 /** Carries out one job of the volume loop, and records its result or the reason why it failed. */
-import { SwarmError, errorText, isSwarmError } from '../../../base/errors.ts'
-import { truncate } from '../../../base/wording.ts'
+import { SwarmError, isSwarmError } from '../../../base/errors.ts'
 import type { SlotVolumes } from '../../../store/tables/slot-volumes.ts'
 import { slotKey } from '../../../store/tables/tasks.ts'
 import { proposeContended } from '../../../store/transactions/contended-proposal.ts'
@@ -14,19 +13,18 @@ import {
   writeRecords,
 } from '../copy-records.ts'
 import type { FinishedCopy } from '../copy-records.ts'
+import { moveAfterFailure, storableError } from '../failed-moves.ts'
 import { readySteps, recordsAfterStep, releasesSource, type MoveStep } from '../move-steps.ts'
 import { hostnameOf } from '../move-text.ts'
 import { overlaps, tasksMounting } from '../shared-volumes.ts'
 import { formatVolumes } from '../task-volumes.ts'
 import { stepKey, type Job } from './job-finder.ts'
+import { MoveChecks } from './move-checks.ts'
 import type { TransferComponents, VolumeTransfers } from './ports.ts'
 
 /** A first copy that took longer is repeated, because it leaves many changes to the final one. */
 const QUICK_COPY_MS = 30_000
 const FIRST_COPIES_MAX = 3
-
-/** An error can come from a worker, and is stored in the log. */
-const ERROR_LENGTH_MAX = 300
 
 type Snapshot = Pick<FinishedCopy, 'takenMs' | 'keptAs'>
 
@@ -49,7 +47,7 @@ export class JobRunner {
       case 'scheduled':
         return await this.#recordCopy(await this.#copy(), { isLeftover: false })
       case 'first-copy':
-        return await this.#finishStep(job, await this.#copyUntilQuick())
+        return await this.#finishStep(job, await this.#copyUntilQuick(job))
       case 'final-copy':
         return await this.#copyFinally(job)
       case 'checking':
@@ -64,7 +62,7 @@ export class JobRunner {
   }
 
   /** Records why the job is not making progress. @throws the errors of a proposal */
-  async report(cause: unknown): Promise<void> {
+  async report(cause: unknown, attempts = 1): Promise<void> {
     const { phase, toNodeId, volumes } = this.#job
     if (phase === 'verifying') return
     const { store } = this.#components
@@ -73,20 +71,20 @@ export class JobRunner {
     const isOccupied = isSwarmError(cause, 'ALREADY_EXISTS')
     const error = isOccupied
       ? `node ${hostnameOf(store, toNodeId)} has other data in ${formatVolumes(volumes)}`
-      : truncate(errorText(cause), ERROR_LENGTH_MAX)
+      : storableError(cause)
     await this.#changeRecords((record) => {
       const { move, occupiedNodeIds: occupied = [] } = record
       const isNew = isOccupied && !occupied.includes(toNodeId)
       const isCurrent = move?.phase === phase && move.toNodeId === toNodeId
       return withFields(record, {
         ...(isNew && { occupiedNodeIds: [...occupied, toNodeId].slice(-LOCATIONS_MAX) }),
-        ...(isCurrent && { move: { ...move, error } }),
+        ...(isCurrent && { move: { ...moveAfterFailure(move, cause, attempts), error } }),
         ...(phase === 'scheduled' && { copyError: error }),
       })
     })
   }
 
-  async #copy({ markSource = false } = {}): Promise<Snapshot> {
+  async #copy({ markSource = false } = {}): Promise<Snapshot & { sentBytes: number }> {
     const { clock, log } = this.#components
     const { phase, volumes, fromNodeId, toNodeId } = this.#job
     const route = { volumes, fromNodeId, toNodeId }
@@ -97,7 +95,7 @@ export class JobRunner {
       { signal: this.#signal },
     )
     log.info({ ...route, phase, sentBytes, keptAs }, 'copied volumes')
-    return { takenMs: snapshotTimeMs(clock, ageMs), keptAs }
+    return { takenMs: snapshotTimeMs(clock, ageMs), keptAs, sentBytes }
   }
 
   /** Only data that the slots themselves have left on the destination may be set aside. */
@@ -111,19 +109,33 @@ export class JobRunner {
     })
   }
 
-  async #copyUntilQuick(): Promise<Snapshot> {
+  /** The tasks are stopped once this has succeeded, so it ends with all the checks. */
+  async #copyUntilQuick(step: MoveStep): Promise<Snapshot> {
     const { clock } = this.#components
+    const checks = this.#checks(step)
+    await checks.assertPossible()
     for (let count = 1; ; count += 1) {
       const startMs = clock.monotonicMs()
       const snapshot = await this.#copy()
-      if (clock.monotonicMs() - startMs <= QUICK_COPY_MS || count === FIRST_COPIES_MAX)
-        return snapshot
       await this.#recordCopy(snapshot, { isLeftover: true })
+      if (clock.monotonicMs() - startMs > QUICK_COPY_MS && count < FIRST_COPIES_MAX) continue
+      await checks.assertPossible()
+      const shortage = await checks.spaceShortage(snapshot.sentBytes)
+      if (shortage === undefined) return { ...snapshot, keptAs: [] }
+      // Only a further copy shows how much is changing.
+      if (count > 1) throw shortage
     }
+  }
+
+  #checks(step: MoveStep): MoveChecks {
+    const { store } = this.#components
+    return new MoveChecks({ store, nodes: this.#transfers().checks }, step, this.#signal)
   }
 
   async #copyFinally(step: MoveStep): Promise<void> {
     const { store } = this.#components
+    // A slot without a running task has no first copy.
+    await this.#checks(step).assertPossible()
     const startIndex = store.index
     const snapshot = await this.#copy({ markSource: releasesSource(store, step) })
     await this.#finishStep(step, snapshot, () => {

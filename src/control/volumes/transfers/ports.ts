@@ -3,6 +3,7 @@ import type { Clock } from '../../../base/clock.ts'
 import type { Logger } from '../../../base/log.ts'
 import type { Proposer } from '../../../store/transactions/transaction.ts'
 import type { StoreView } from '../../../store/view.ts'
+import type { NodeChecks } from '../../node-checks.ts'
 import type { Plan } from '../../plan.ts'
 import type { Route } from '../copy-records.ts'
 
@@ -19,6 +20,7 @@ export interface TransferResult {
 }
 
 export interface VolumeTransfers {
+  readonly checks: NodeChecks
   copy(request: TransferRequest, options: { readonly signal: AbortSignal }): Promise<TransferResult>
   inspect(
     nodeId: string,

@@ -234,7 +234,7 @@ export class VolumeLoop {
       entry.failures += 1
       const fields = { phase, fromNodeId, toNodeId, volumes, failures: entry.failures }
       log.warn({ ...fields, err: errorText(error) }, 'could not copy volumes; retrying')
-      await runner.report(error)
+      await runner.report(error, entry.failures)
     }
   }
 

@@ -74,7 +74,7 @@ export class TaskChecks {
    */
   async checkPlan(
     rules: AdmissionRules,
-    { task, image }: TaskPlan,
+    { task, image }: Pick<TaskPlan, 'task' | 'image'>,
     { earlier, ...wait }: TaskWait & { readonly earlier: Admission | undefined },
   ): Promise<Admission['allowedPaths']> {
     const { store, volumes, runtimes, log } = this.#components
