@@ -69,7 +69,7 @@ upgradeTest('a 0.1.0 swarm is upgraded node by node', async (t) => {
   const premature = await skein(third, 'swarm', 'upgrade')
   t.regex(
     premature.stderr,
-    /not every node runs Skein 0\.3\.0 or later: n1 \(runs Skein 0\.1\.0\), n2/,
+    /not every node runs Skein 0\.4\.0 or later: n1 \(runs Skein 0\.1\.0\), n2/,
   )
   const forced = await skein(third, 'swarm', 'upgrade', '--force')
   t.regex(forced.stderr, /runs an older release; upgrade that node first|a majority is required/)
@@ -154,7 +154,7 @@ upgradeTest('a forced upgrade excludes an offline node until that node is upgrad
   await second.kill()
   await first.upgrade()
   const rejected = await skein(first, 'swarm', 'upgrade')
-  t.regex(rejected.stderr, /not every node runs Skein 0\.3\.0 or later: n2 \(is offline\)/)
+  t.regex(rejected.stderr, /not every node runs Skein 0\.4\.0 or later: n2 \(is offline\)/)
   const forced = await skeinOk(first, 'swarm', 'upgrade', '--force')
   t.regex(forced, /These nodes are excluded until they are upgraded: n2 \(is offline\)/)
 

@@ -58,9 +58,10 @@ const FIELDS_BY_READER: Readonly<Record<string, readonly string[]>> = {
   ].map((field) => `service.EndpointSpec.Ports[].${field}`),
   'control/allocator/ingress.ts': ['network.Ingress'],
   'store/tables/networks.ts': ['network.Attachable'],
-  'control/orchestrator/jobs.ts': ['service.Mode.ReplicatedJob'],
   'control/orchestrator/service-mode.ts': [
-    ...['Replicated.Replicas', 'Global', 'GlobalJob'].map((field) => `service.Mode.${field}`),
+    ...['Replicated.Replicas', 'Global', 'GlobalJob', 'ReplicatedJob'].map(
+      (field) => `service.Mode.${field}`,
+    ),
   ],
   'control/orchestrator/update-settings.ts': ['UpdateConfig', 'RollbackConfig'].map(
     (field) => `service.${field}`,

@@ -376,7 +376,7 @@ test('info and version describe the client and the daemon', async (t) => {
   const version = await skein(fixture, 'version')
   t.regex(
     version.out,
-    /^Client:\n Version: +0\.3\.0\n[\s\S]*\nServer: Skein\n Engine:\n {2}Version: +0\.1\.0\n/,
+    /^Client:\n Version: +0\.4\.0\n[\s\S]*\nServer: Skein\n Engine:\n {2}Version: +0\.1\.0\n/,
   )
   t.regex(
     version.out,

@@ -1,12 +1,7 @@
 /** The API's responses. The types list only the fields that the CLI reads. */
 import type { TpmJson } from '../api/system/tpm-json.ts'
-import type {
-  ClusterSpec,
-  Labels,
-  NodeSpec,
-  ServiceSpec,
-  TemplatingSpec,
-} from '../store/specs/spec.ts'
+import type { ClusterSpec } from '../store/specs/cluster-spec.ts'
+import type { Labels, NodeSpec, ServiceSpec, TemplatingSpec } from '../store/specs/spec.ts'
 import type { RebalanceJson } from './rebalance-json.ts'
 import type { BackupJson } from '../api/backups/backup-json.ts'
 import type { ScheduleJson } from '../api/services/schedule-json.ts'

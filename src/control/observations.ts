@@ -30,7 +30,7 @@ export class Observations {
   readonly #endedAtMs = new Map<string, number>()
   /** Task ID → when the task was first seen running. Reset when its configs are reloaded. */
   readonly #runningSinceMs = new Map<string, number>()
-  /** Task ID → when the task was first seen, if it was waiting for a node or a predecessor. */
+  /** Task ID → since when the task is waiting for a node, a predecessor or its data. */
   readonly #firstSeenAtMs = new Map<string, number>()
   /** Tasks that had finished before this leader started. */
   readonly #inherited = new Set<string>()
@@ -73,6 +73,7 @@ export class Observations {
     const { id } = after
     const isWaiting = after.desiredState === 'ready' || isUnassigned(after)
     if (isWaiting && !this.#firstSeenAtMs.has(id)) this.#firstSeenAtMs.set(id, nowMs)
+    if (after.status.missingVolumes && !before?.status.missingVolumes) this.restartWait(id, nowMs)
     if (after.status.state === 'running') {
       const isNew = !this.#runningSinceMs.has(id) || hasReloadChanged(before, after)
       if (isNew) this.#runningSinceMs.set(id, nowMs)

@@ -35,6 +35,8 @@ interface PlanContext {
   /** By default, as many actions as fit in a transaction. */
   readonly actionsMax?: number
   readonly leases?: LeaseDeadlines | undefined
+  /** Only the leader has these. */
+  readonly observations?: { firstSeenMs(taskId: string): number }
 }
 
 /** The leases that nodes may be holding (`leases/lease-granter.ts`). */
@@ -227,8 +229,9 @@ export class Plan {
    */
   finalStatus(task: Task, state: 'rejected' | 'orphaned', message: string): TaskStatus {
     const status = this.status(state, message, state === 'rejected' ? message : undefined)
-    const { container } = task.status
-    return container === undefined ? status : { ...status, container: { ...container, pid: 0 } }
+    const { container, volumes } = task.status
+    if (container === undefined) return status
+    return { ...status, container: { ...container, pid: 0 }, ...withoutUndefined({ volumes }) }
   }
 
   /**

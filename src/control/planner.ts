@@ -1,8 +1,8 @@
 /**
  * The planner follows a store, tracks what each commit affects, and plans one pass at a time. A
- * pass handles, in order: nodes, networks, constraints, volume moves, the changed slots of each
- * service, and pending tasks. It does a bounded amount of work, so that it never blocks the event
- * loop for long, and leaves the rest to the next pass.
+ * pass handles, in order: nodes, networks, constraints, reported volumes, volume moves, the changed
+ * slots of each service, and pending tasks. It does a bounded amount of work, so that it never
+ * blocks the event loop for long, and leaves the rest to the next pass.
  *
  * The planner is synchronous and starts no timers, so it can run against the real store
  * (`control-loop.ts`) or against a copy with a virtual clock.
@@ -10,8 +10,10 @@
 import { isDeepStrictEqual } from 'node:util'
 import { wallTimeText, type Clock } from '../base/clock.ts'
 import type { Random } from '../base/random.ts'
+import type { Service } from '../store/tables/services.ts'
 import type { SlotVolumes } from '../store/tables/slot-volumes.ts'
 import type { Task } from '../store/tables/tasks.ts'
+import type { StoredVolume } from '../store/tables/volumes.ts'
 import { TRANSACTION_ACTIONS_MAX, type Action } from '../store/transactions/transaction.ts'
 import type { Change, Commit, StoreView } from '../store/view.ts'
 import { allocateNetworks } from './allocator/networks.ts'
@@ -27,6 +29,8 @@ import { Scheduler } from './scheduler/scheduler.ts'
 import { planRemovedService, planService, type ServiceResult } from './service-planner.ts'
 import { isPlaced, isReleased } from './task-state.ts'
 import { MovePlanner } from './volumes/move-planner.ts'
+import { hasOneSlot, plainVolumeNames } from './volumes/partners.ts'
+import { ReportPlanner } from './volumes/report-planner.ts'
 import { Worklist } from './worklist.ts'
 
 /** The most actions that one pass writes, and the most changed objects that it handles. */
@@ -89,6 +93,7 @@ export class Planner {
   readonly #limits: PassLimits
   readonly #nodes: NodePlanner
   readonly #moves: MovePlanner
+  readonly #reports: ReportPlanner
   readonly #scheduler: Scheduler
   readonly #unsubscribe: () => void
   readonly #worklist = new Worklist()
@@ -109,6 +114,7 @@ export class Planner {
     this.observations = new Observations(components.clock.monotonicMs())
     this.#nodes = new NodePlanner(components.reachability, { selfId: options.nodeId })
     this.#moves = new MovePlanner(components.store)
+    this.#reports = new ReportPlanner(components.store)
     this.#scheduler = new Scheduler(this.observations, this.#limits)
     this.#unsubscribe = components.store.onCommit((commit) => this.#onCommit(commit))
     this.#indexes = new Indexes(components.store)
@@ -127,7 +133,7 @@ export class Planner {
   /** Whether another pass is needed right away. */
   get hasWork(): boolean {
     const { queue } = this.#scheduler
-    const parts = [this.#worklist, queue, this.#nodes, this.#moves]
+    const parts = [this.#worklist, queue, this.#nodes, this.#reports, this.#moves]
     return this.#isDirty || parts.some((part) => part.hasWork)
   }
 
@@ -147,7 +153,7 @@ export class Planner {
     const context = { nowMs: clock.monotonicMs(), at: wallTimeText(clock.wallMs()), random, leases }
     return new Plan(
       store,
-      { ...context, actionsMax: this.#limits.actions },
+      { ...context, actionsMax: this.#limits.actions, observations: this.observations },
       sealedSpecs,
       this.#indexes,
     )
@@ -158,7 +164,9 @@ export class Planner {
     const worklist = this.#worklist
     worklist.markExpiredTimers(plan.context.nowMs)
     const taken = { nodeIds: this.#planNodes(plan), slots: new Map() }
-    const sourceIds = this.#moves.plan(plan)
+    const volumeNames = this.#reports.plan(plan)
+    // Moves are planned from the stored records.
+    const sourceIds = plan.hasChanged('slotVolumes') ? [] : this.#moves.plan(plan)
     const blocked = this.#planServices(plan, taken)
     const isBetweenRounds = this.#scheduler.round.size === 0
     const scheduledIds = this.#scheduler.plan(plan, {
@@ -176,6 +184,7 @@ export class Planner {
     this.#isDirty = plan.truncated
     const reject = (): void => {
       this.#restore(plan, taken)
+      this.#reports.mark(volumeNames)
       this.#moves.mark(sourceIds)
       this.#scheduler.onRejected(scheduledIds)
     }
@@ -253,6 +262,7 @@ export class Planner {
       return
     }
     this.#indexes.apply(commit.changes)
+    this.#reports.onChanges(commit.changes)
     this.#moves.onChanges(commit.changes)
     const nowMs = this.#components.clock.monotonicMs()
     for (const change of commit.changes) this.#onChange(change, nowMs)
@@ -264,8 +274,7 @@ export class Planner {
         this.#onTask(before, after, nowMs)
         return
       case 'services':
-        this.#markService(id)
-        if (!isDeepStrictEqual(before?.endpoint, after?.endpoint)) this.#markUnallocated()
+        this.#onService(id, before, after)
         return
       case 'nodes':
         this.observations.nodeStability.onNode(before, after, nowMs)
@@ -286,6 +295,9 @@ export class Planner {
       case 'slotVolumes':
         this.#onVolumes(before, after)
         return
+      case 'volumes':
+        this.#onReport(before, after)
+        return
       case 'attachments':
         for (const attachment of [before, after]) {
           if (attachment !== undefined) this.#scheduler.onAttachment(attachment.nodeId)
@@ -294,6 +306,17 @@ export class Planner {
       default:
       // No planner follows the other tables.
     }
+  }
+
+  #onService(id: string, before: Service | undefined, after: Service | undefined): void {
+    this.#markService(id)
+    for (const each of [before, after]) this.#markMounting(each ? plainVolumeNames(each.spec) : [])
+    if (!isDeepStrictEqual(before?.endpoint, after?.endpoint)) this.#markUnallocated()
+  }
+
+  /** A waiting task without a record may find its data in a volume that a node has reported. */
+  #onReport(before: StoredVolume | undefined, after: StoredVolume | undefined): void {
+    if (after !== undefined && before?.state !== after.state) this.#markMounting([after.name])
   }
 
   #onTask(before: Task | undefined, after: Task | undefined, nowMs: number): void {
@@ -311,14 +334,29 @@ export class Planner {
 
   /** The slot's tasks may be waiting for a move, a copy or the data's previous node. */
   #onVolumes(before: SlotVolumes | undefined, after: SlotVolumes | undefined): void {
-    if (before === undefined) return
-    const { serviceId, slot, current, move, copies } = before
-    const isCopied = (move ?? copies ?? after?.move ?? after?.copies) !== undefined
-    if (serviceId === '' || (!isCopied && after?.current.nodeId === current.nodeId)) return
-    this.#worklist.markSlot(serviceId, slot)
-    this.#scheduler.queue.wake(serviceId)
+    for (const record of [before, after]) this.#markMounting(record?.current.volumes ?? [])
+    if (before === undefined || before.serviceId === '') return
+    const { serviceId, slot, current, move } = before
+    this.#markSlot(serviceId, slot)
     // The node's constraints were not enforced during the first copy.
     if (move?.phase === 'first-copy') this.#worklist.nodes.add(current.nodeId)
+  }
+
+  /** Marks the services that may be partners through the volumes (`volumes/partners.ts`). */
+  #markMounting(names: readonly string[]): void {
+    const { store } = this.#components
+    for (const name of names) {
+      // A slot keeps its partners until it has started on the volumes of its new spec.
+      const records = store.find('slotVolumes', 'name', name).filter(({ slot }) => slot === 1)
+      const former = records.flatMap(({ serviceId }) => store.get('services', serviceId) ?? [])
+      for (const { id, spec } of [...store.find('services', 'volume', name), ...former])
+        if (hasOneSlot(spec)) this.#markSlot(id, 1)
+    }
+  }
+
+  #markSlot(serviceId: string, slot: number): void {
+    this.#worklist.markSlot(serviceId, slot)
+    this.#scheduler.queue.wake(serviceId)
   }
 
   #forgetNode(nodeId: string): void {
@@ -333,6 +371,9 @@ export class Planner {
     this.#scheduler.onNode(nodeId)
     for (const task of this.#components.store.find('tasks', 'nodeId', nodeId)) {
       worklist.markSlot(task.serviceId, slotKeyOf(task))
+    }
+    for (const record of this.#components.store.find('slotVolumes', 'copyNodeId', nodeId)) {
+      if (record.serviceId !== '') worklist.markSlot(record.serviceId, record.slot)
     }
     for (const serviceId of this.#indexes.globalServices) worklist.markSlot(serviceId, nodeId)
     this.#notify(this.#nodeWatchers)
@@ -370,6 +411,7 @@ export class Planner {
     for (const serviceId of this.#indexes.slots.serviceIds()) this.#markService(serviceId)
     const records = store.list('slotVolumes')
     for (const { serviceId } of records) if (serviceId !== '') this.#worklist.mark(serviceId)
+    this.#reports.markAll()
     this.#moves.mark(new Set(records.map(({ current }) => current.nodeId)))
     for (const { id } of store.list('nodes')) this.#worklist.nodes.add(id)
     this.#nodes.requestSweep()

@@ -14,7 +14,7 @@ import { changedSlots, type Orchestrator, type ServiceWork } from './orchestrato
 import { isLost } from './orchestrator/slots.ts'
 import { reapOrphans, reapTasks } from './orchestrator/task-reaper.ts'
 import type { Plan } from './plan.ts'
-import { recordVolumes, releaseVolumes } from './volumes/volume-records.ts'
+import { recordVolumes, releaseVolumes } from './volumes/record-starts.ts'
 
 export interface ServiceResult {
   /** The part of the work that did not fit in the plan, if any. */

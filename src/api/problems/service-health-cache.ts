@@ -4,6 +4,7 @@
  */
 import type { Clock } from '../../base/clock.ts'
 import { isGlobal } from '../../control/orchestrator/service-mode.ts'
+import { plainVolumeNames } from '../../control/volumes/partners.ts'
 import { imageStatusOf } from '../../store/image-holders.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
@@ -15,7 +16,7 @@ import { serviceFacts, suspectTaskFacts } from './store-facts.ts'
 import { volumeProblems } from './volume-problems.ts'
 
 /** The tables that decide which tasks are desired, or have left data behind. */
-const SHARED_INPUTS: ReadonlySet<Change['table']> = new Set(['cluster', 'slotVolumes'])
+const SHARED_INPUTS: ReadonlySet<Change['table']> = new Set(['cluster', 'slotVolumes', 'volumes'])
 
 type CachedService = ServiceHealth & ImageUse
 
@@ -60,7 +61,10 @@ export class ServiceHealthCache {
       if (status === 'present') holders.add(task.nodeId)
       else if (status === 'former' && task.status.container) formerHolders.add(task.nodeId)
     }
-    const problems = [...health.problems, ...volumeProblems(store, service)]
+    const ofVolumes = volumeProblems(store, service).filter(({ Kind }) => {
+      return !health.problems.some((problem) => problem.Kind === Kind)
+    })
+    const problems = [...health.problems, ...ofVolumes]
     return { ...health, problems, service, holders, formerHolders }
   }
 
@@ -85,10 +89,20 @@ export class ServiceHealthCache {
   }
 
   #onChange(change: Change): void {
-    if (change.table === 'services') this.#results.delete(change.id)
+    if (change.table === 'services') this.#onServiceChange(change)
     else if (change.table === 'tasks') this.#onTaskChange(change)
     else if (change.table === 'nodes') this.#onNodeChange(change)
     else if (SHARED_INPUTS.has(change.table)) this.#results.clear()
+  }
+
+  /** Services that mount the same volume affect each other's problems. */
+  #onServiceChange({ id, before, after }: Extract<Change, { table: 'services' }>): void {
+    this.#results.delete(id)
+    const names = [before, after].flatMap((each) => (each ? plainVolumeNames(each.spec) : []))
+    for (const name of names) {
+      for (const other of this.#store.find('services', 'volume', name))
+        this.#results.delete(other.id)
+    }
   }
 
   /**
@@ -99,6 +113,8 @@ export class ServiceHealthCache {
     if (before?.description.hostname !== after?.description.hostname) this.#results.clear()
     if (this.#results.size === 0) return
     for (const task of this.#store.find('tasks', 'nodeId', id)) this.#results.delete(task.serviceId)
+    for (const { serviceId } of this.#store.find('slotVolumes', 'nodeId', id))
+      this.#results.delete(serviceId)
     for (const { service } of this.#results.values()) {
       if (isGlobal(service.spec)) this.#results.delete(service.id)
     }

@@ -107,12 +107,16 @@ function replicaReport(facts: SwarmFacts, context: ReportContext): StatusReport 
       ...nodes.flatMap((node) => nodeProblems(node, context)).toSorted(bySubject),
       ...(facts.limitationProblems ?? []).toSorted(bySubject),
       ...imageProblems.toSorted(bySubject),
-      ...serviceProblems.filter(({ Kind }) => Kind === 'volume-moved'),
-      ...serviceProblems.filter(({ Kind }) => Kind !== 'volume-moved'),
+      ...serviceProblems.filter(concernsData),
+      ...serviceProblems.filter((problem) => !concernsData(problem)),
       ...(facts.backupProblems ?? []).toSorted(bySubject),
       ...(facts.policyProblems ?? []).toSorted(bySubject),
     ],
   }
+}
+
+function concernsData({ Kind }: Problem): boolean {
+  return Kind === 'volume-missing' || Kind === 'volume-moved'
 }
 
 interface SwarmObjects {

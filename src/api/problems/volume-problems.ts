@@ -1,12 +1,21 @@
-/** Finds the copies and moves of a service's volumes that are not making progress. */
+/** Finds a service's missing or conflicting data, and copies and moves that make no progress. */
+import {
+  divergedTrouble,
+  missingTrouble,
+  splitTrouble,
+} from '../../control/volumes/data-conflicts.ts'
 import { isMovable } from '../../control/volumes/move-steps.ts'
-import { copyTrouble, moveTrouble } from '../../control/volumes/volume-status.ts'
+import { copyTrouble, idleNotice, moveTrouble } from '../../control/volumes/volume-status.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { Problem } from './problem.ts'
 
 const CHECKS = [
+  { Kind: 'volume-missing', State: 'waiting', check: missingTrouble },
+  { Kind: 'volume-moved', State: 'idle', check: idleNotice },
+  { Kind: 'volume-diverged', State: 'at risk', check: divergedTrouble },
+  { Kind: 'volume-split', State: 'at risk', check: splitTrouble },
   { Kind: 'volume-move-stuck', State: 'moving', check: moveTrouble },
   { Kind: 'volume-copy-failing', State: 'at risk', check: copyTrouble },
 ] as const

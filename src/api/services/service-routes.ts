@@ -1,5 +1,5 @@
 /** The `/services*` routes, except for logs. */
-import { features, requiredFormat } from '../../store/features.ts'
+import { features } from '../../store/features.ts'
 import { versionOfSpec } from '../../store/specs/spec-version.ts'
 import { withRunOptions } from '../../store/specs/run-options.ts'
 import { formatForLabels } from '../../store/specs/service-labels.ts'
@@ -11,7 +11,6 @@ import { assertCountApplies, autoscaleWarnings } from '../../control/commands/au
 import { scheduleWarnings } from '../../control/commands/job-commands.ts'
 import { droppedOptionWarnings } from '../../control/commands/mounts.ts'
 import { pinAdvice, volumeLabelWarnings } from '../../control/volumes/volume-labels.ts'
-import { acceptMoves } from '../../control/volumes/volume-notices.ts'
 import { limitationWarnings } from '../../control/commands/limitations.ts'
 import { networkWarnings } from '../../control/commands/network-warnings.ts'
 import { portAddressWarnings } from '../../control/commands/port-addresses.ts'
@@ -30,6 +29,7 @@ import { withImageLookup } from './image-lookup.ts'
 import { pinImage } from './image-pin.ts'
 import type { PinnedSpec } from './image-pin.ts'
 import { assertValidCron, runRoute } from './job-routes.ts'
+import { volumeChoiceRoutes } from './volume-choice-routes.ts'
 import { findService } from '../lookup.ts'
 import { requireManager, requireWriter } from '../access/manager.ts'
 import type { ApiComponents } from '../ports.ts'
@@ -65,9 +65,7 @@ export function serviceRoutes(components: ApiComponents): readonly Route[] {
     }),
     route('POST', '/services/{id}/update', 'change', (request) => update(components, request)),
     route('DELETE', '/services/{id}', 'change', (request) => remove(components, request)),
-    route('POST', '/skein/services/{id}/accept-volumes', 'change', (request) =>
-      acceptVolumes(components, request),
-    ),
+    ...volumeChoiceRoutes(components),
     ...rebalanceRoutes(components),
     runRoute(components),
   ]
@@ -233,18 +231,4 @@ async function remove(components: ApiComponents, request: ApiRequest): Promise<R
   const actions = removeService(store, service.id)
   await propose(actions)
   return empty()
-}
-
-/** Clears the notices that the service's tasks started on different volumes. */
-async function acceptVolumes(components: ApiComponents, request: ApiRequest): Promise<Reply> {
-  const { store, propose } = requireWriter(components, request, {
-    minimumFormat: requiredFormat('slotVolumes'),
-  })
-  const { id } = findService(store, parameter(request, 'id'))
-  // Make the first proposal even if it is empty, so that a swarm on an older format rejects the
-  // request.
-  let part = 0
-  do await propose(acceptMoves(store, id), part++)
-  while (acceptMoves(store, id).length > 0)
-  return empty(204)
 }

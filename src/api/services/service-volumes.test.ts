@@ -35,8 +35,10 @@ test('the pin label is suggested only for a new single replica with local data i
   await fixture.swarm.addNode({ role: 'worker', host: '127.0.0.2' })
   t.regex(await create(DATABASE), /keeps volume data on one node.* label skein\.volumes=pin /)
   t.is(await create({ ...DATABASE, Labels: PIN }), '')
-  t.is(await create({ ...DATABASE, Mode: { Replicated: { Replicas: 2 } } }), '')
-  t.is(await create({ ...DATABASE, Mode: { Global: {} } }), '')
+  t.is(await create(DATABASE), '', 'the label of a service that shares the volume applies')
+  const replicas = { Mode: { Replicated: { Replicas: 2 } } }
+  t.is(await create({ ...withMounts(DATABASE, volume('each')), ...replicas }), '')
+  t.is(await create({ ...withMounts(DATABASE, volume('all')), Mode: { Global: {} } }), '')
   t.is(await create(withMounts(DATABASE, volume('nas', { type: 'nfs', device: ':/nas' }))), '')
 })
 

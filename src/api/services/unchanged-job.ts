@@ -4,8 +4,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { withNetworkIds } from '../../control/allocator/networks.ts'
-import { jobSize } from '../../control/orchestrator/jobs.ts'
-import { isJob, iterationOf } from '../../control/orchestrator/service-mode.ts'
+import { isJob, iterationOf, jobSize } from '../../control/orchestrator/service-mode.ts'
 import { hasSchedule } from '../../store/specs/job-schedule.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'

@@ -1,7 +1,7 @@
 /** Formats the cluster for `GET /swarm` and `GET /info`, and applies Docker's spec defaults. */
 import { versionOfSpec } from '../../store/specs/spec-version.ts'
 import type { Cluster } from '../../store/tables/cluster.ts'
-import type { ClusterSpec } from '../../store/specs/spec.ts'
+import type { ClusterSpec } from '../../store/specs/cluster-spec.ts'
 import { tlsInfoJson } from '../nodes/node-json.ts'
 
 /** Docker's default VXLAN port for overlay networks. */

@@ -24,7 +24,7 @@ import {
   decodeUnlock,
 } from './swarm-schema.ts'
 import type { InitBody } from './swarm-schema.ts'
-import type { ClusterSpec } from '../../store/specs/spec.ts'
+import type { ClusterSpec } from '../../store/specs/cluster-spec.ts'
 
 /**
  * The docker CLI sends this if the user gives no listen address. The CLI cannot omit the field, so
@@ -73,13 +73,23 @@ async function inspect(components: ApiComponents): Promise<Reply> {
   return json(swarmJson(cluster, await components.swarm.management.joinTokens()))
 }
 
+/** Docker's clients do not know these settings and leave them out, which must not reset them. */
+const SKEIN_SETTINGS = [
+  { name: 'Offline', flag: '--offline', feature: 'offlineSetting' },
+  { name: 'WaitForVolumes', flag: '--wait-for-volumes', feature: 'volumeIdentities' },
+] as const
+
 async function init(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const body = decodeInit(await jsonBody(request))
   assertDataPath(body)
   assertBuiltInCa(body.Spec ?? {}, {})
-  if (body.ForceNewCluster && body.Spec?.Offline !== undefined) {
+  const setting = SKEIN_SETTINGS.find(({ name }) => body.Spec?.[name] !== undefined)
+  if (body.ForceNewCluster && setting !== undefined) {
     const problem = '--force-new-cluster keeps the settings of the swarm'
-    throw new SwarmError('INVALID_ARGUMENT', `${problem}; run skein swarm update --offline later`)
+    throw new SwarmError(
+      'INVALID_ARGUMENT',
+      `${problem}; run skein swarm update ${setting.flag} later`,
+    )
   }
   const options = initRequest(body)
   assertValidPools(options.addressPools, options.subnetSize)
@@ -169,14 +179,15 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
   const cluster = store.cluster()
   if (cluster === undefined)
     throw new SwarmError('NO_LEADER', 'cluster: this manager is still catching up; try again')
-  // Docker's clients do not know the `Offline` field and leave it out, which must not reset it.
-  const { Offline: isOffline = cluster.spec.Offline, ...dockerSettings } = requested
-  const spec = { ...dockerSettings, ...(isOffline === true && { Offline: true }) }
+  const spec = { ...requested }
+  const enabled = SKEIN_SETTINGS.filter(({ name }) => requested[name] ?? cluster.spec[name])
+  for (const { name } of SKEIN_SETTINGS) delete spec[name]
+  for (const { name } of enabled) spec[name] = true
   assertSpecSize('swarm', spec, cluster.spec)
   assertBuiltInCa(spec, cluster.spec)
-  if (isOffline === true && !features(store).offlineSetting) {
+  for (const { feature } of enabled.filter((setting) => !features(store)[setting.feature])) {
     // This proposal is rejected with an error that names the nodes to upgrade.
-    const minimumFormat = requiredFormat('offlineSetting')
+    const minimumFormat = requiredFormat(feature)
     await requireWriter(components, request, { minimumFormat }).propose([])
   }
   if (changesBackups(spec.Labels, cluster.spec.Labels)) {

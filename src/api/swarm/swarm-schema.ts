@@ -3,7 +3,8 @@
  * `/skein/swarm/join-tokens`. Source: Docker Engine API 1.50.
  */
 import * as z from 'zod'
-import type { ClusterSpec, NodeSpec } from '../../store/specs/spec.ts'
+import type { ClusterSpec } from '../../store/specs/cluster-spec.ts'
+import type { NodeSpec } from '../../store/specs/spec.ts'
 import { decode } from '../http/decode.ts'
 import {
   anyCase,
@@ -53,6 +54,7 @@ export const clusterSpec = z
     TaskDefaults: z.looseObject({ LogDriver: driver }).exactPartial(),
     EncryptionConfig: z.looseObject({ AutoLockManagers: z.boolean() }).exactPartial(),
     Offline: z.boolean(),
+    WaitForVolumes: z.boolean(),
   })
   .exactPartial()
 

@@ -6,7 +6,7 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { release } from 'node:os'
 import { wallTimeText } from '../../base/clock.ts'
-import type { ClusterSpec } from '../../store/specs/spec.ts'
+import type { ClusterSpec } from '../../store/specs/cluster-spec.ts'
 import { limitationsOf } from '../../store/tables/node-limitations.ts'
 import type { NodeDescription } from '../../store/tables/nodes.ts'
 import { logWarnings } from '../../control/commands/task-warnings.ts'
@@ -52,6 +52,7 @@ export function infoJson(
       ...dashboardStatus(components),
       ...imageRates(components),
       ...offlineStatus(components),
+      ...volumeStatus(components),
       ...(tpm === undefined ? [] : [['TPM Unlock', tpm.Summary]]),
       ...(components.callers === undefined ? [['Socket', NO_ACCESS_CONTROL_TEXT]] : []),
     ],
@@ -130,6 +131,11 @@ function dashboardStatus({ dashboard }: ApiComponents): readonly string[][] {
 
 function imageRates({ imageRates: rates = [] }: ApiComponents): readonly string[][] {
   return rates.length === 0 ? [] : [['Image Rate', rates.join(', ')]]
+}
+
+function volumeStatus(components: ApiComponents): readonly string[][] {
+  const waits = components.context()?.store.cluster()?.spec.WaitForVolumes === true
+  return waits ? [['Wait for Volumes', 'true']] : []
 }
 
 function offlineStatus(components: ApiComponents): readonly string[][] {

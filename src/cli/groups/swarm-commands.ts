@@ -99,8 +99,8 @@ export const service: Group = {
   short: 'Manage Swarm services',
   entries: {
     'accept-volumes': {
-      short: 'Dismiss the notice that tasks started on different volumes',
-      load: async () => (await import('../commands/service/service-change.ts')).acceptVolumes,
+      short: 'Dismiss notices about volumes, or choose the data that a service continues with',
+      load: async () => (await import('../commands/service/accept-volumes.ts')).acceptVolumes,
     },
     create: {
       short: 'Create a new service',

@@ -6,6 +6,7 @@
  */
 import type { NodeRevocation } from '../../api/ports.ts'
 import { SwarmError } from '../../base/errors.ts'
+import { distrustVolumes } from '../../control/volumes/volume-choices.ts'
 import { features } from '../../store/features.ts'
 import { readAuthority, retireRoots, waitForUrgentRotation } from '../../store/spiffe-authority.ts'
 import { withoutPasswords } from '../../store/specs/local-volume.ts'
@@ -85,6 +86,10 @@ export async function expel(
   const { store, keys, nodeId } = member
   const proposer = onBehalfOf(member.proposer, requester, nodeId)
   const removal: Action = { type: 'remove', table: 'nodes', id }
+  // This comes first, because a member could take over the volumes as soon as the node is gone.
+  while (distrustVolumes(store, id).length > 0) {
+    await proposeContended(proposer, () => distrustVolumes(store, id))
+  }
   if (features(store).managerKeys) {
     const rotation = { without: [id], tokens: true }
     const buildActions = (): readonly Action[] => [

@@ -9,18 +9,20 @@ import { isTerminal } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { allocateEndpoint } from '../allocator/endpoints.ts'
 import type { Observations } from '../observations.ts'
-import { completedCount, jobSize } from '../orchestrator/jobs.ts'
+import { completedCount } from '../orchestrator/jobs.ts'
 import {
   isGlobal,
   isJob,
   iterationOf,
+  jobSize,
   replicasOf,
   serviceMode,
 } from '../orchestrator/service-mode.ts'
 import { finishedTask, hasStopped, isServing, listSlots } from '../orchestrator/slots.ts'
 import type { Plan } from '../plan.ts'
 import { isPending, isUnassigned, shouldRun } from '../task-state.ts'
-import { findHome, runsDuringMove, waitingReason } from '../volumes/volume-placement.ts'
+import { waitingReason } from '../volumes/home.ts'
+import { findHome, runsDuringMove } from '../volumes/volume-placement.ts'
 import { advise, type Advice } from './advice.ts'
 import { countAddresses, groupTasks, nextTask } from './demands.ts'
 import type { TaskGroup } from './demands.ts'

@@ -9,7 +9,8 @@ import type { Plan } from '../plan.ts'
 import { isPending, isUnassigned } from '../task-state.ts'
 import { buildRequirements } from '../scheduler/filters.ts'
 import { NodeUsage } from '../scheduler/node-usage.ts'
-import { findHome, reservedNodeId } from '../volumes/volume-placement.ts'
+import { reservedNodeId } from '../volumes/home.ts'
+import { findHome } from '../volumes/volume-placement.ts'
 
 export interface NodeLoad {
   readonly node: Node

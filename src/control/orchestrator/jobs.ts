@@ -10,17 +10,17 @@
  * The behaviour follows SwarmKit's `manager/orchestrator/jobs`.
  */
 import { setMember } from '../../base/set-member.ts'
-import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import { TRANSACTION_ACTIONS_MAX } from '../../store/transactions/transaction.ts'
 import { buildSlot, type Slot, type SlotKey } from '../indexes/slot-index.ts'
 import type { Plan } from '../plan.ts'
+import { shouldRun } from '../task-state.ts'
 import { reconcileGlobalSlot, startOnNode } from './global.ts'
 import { removeSlot, trimSlot } from './replicated.ts'
 import { restartInSlot } from './restarts.ts'
-import { isGlobal, iterationOf } from './service-mode.ts'
+import { isGlobal, iterationOf, jobSize } from './service-mode.ts'
 import type { Orchestrator, ServiceWork } from './service-work.ts'
 import { createReplicas } from './slots.ts'
 import { isBetweenRuns } from '../../store/tables/schedule-status.ts'
@@ -60,15 +60,6 @@ function stopSlot({ plan, service }: ServiceWork, key: SlotKey): void {
   else stopDuplicates(plan, slot)
 }
 
-/** Returns a replicated job's concurrency and total number of completions. */
-export function jobSize({ Mode: mode }: ServiceSpec): {
-  readonly concurrent: number
-  readonly completions: number
-} {
-  const { MaxConcurrent: concurrent = 1, TotalCompletions: total = 0 } = mode?.ReplicatedJob ?? {}
-  return { concurrent, completions: total === 0 ? concurrent : total }
-}
-
 /** Counts the slots that have completed in the current iteration. */
 export function completedCount(service: Service, tasks: readonly Task[]): number {
   const restored = service.jobStatus?.restored
@@ -89,8 +80,10 @@ function currentSlot({ plan, service }: ServiceWork, key: SlotKey): Slot | undef
 
 function stopPreviousIterations({ plan, service }: ServiceWork, key: SlotKey): void {
   for (const task of plan.slots.get(service.id, key)?.tasks ?? []) {
-    if (task.jobIteration === iterationOf(service) || isTerminal(task.status.state)) continue
-    if (plan.hasCapacity()) plan.setDesiredState(task, 'remove')
+    if (task.jobIteration === iterationOf(service)) continue
+    // A task that ended just as the next run began would otherwise hold its volumes for good.
+    if (isTerminal(task.status.state)) stopDuplicates(plan, { live: shouldRun(task) ? [task] : [] })
+    else if (plan.hasCapacity()) plan.setDesiredState(task, 'remove')
   }
 }
 
@@ -107,7 +100,7 @@ function isCompleted({ tasks }: Slot): boolean {
 }
 
 /** Keeps the completed task of a slot and shuts down any other. */
-function stopDuplicates(plan: Plan, { live }: Slot): void {
+function stopDuplicates(plan: Plan, { live }: Pick<Slot, 'live'>): void {
   for (const task of live) {
     const isDone = task.status.state === 'complete'
     if (plan.hasCapacity()) plan.setDesiredState(task, isDone ? 'complete' : 'shutdown')

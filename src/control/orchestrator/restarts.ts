@@ -5,6 +5,7 @@
  * - If the node rejected the task, a new one is created on any node, subject to the restart policy.
  * - If a healthy node has not created the successor within a grace period, the leader creates it.
  * - If the task waits for a device that another node has, it is replaced (`device-waits.ts`).
+ * - So is a task that waits for data that another node has (`data-waits.ts`).
  *
  * This module also starts a replacement once its predecessor has stopped. A task on a down node
  * keeps its desired state until its successor runs or its lease runs out, because the node may
@@ -22,6 +23,7 @@ import {
 } from '../../store/specs/restart-policy.ts'
 import { hasLeaseExpired } from '../leases/handover.ts'
 import { runsDuringMove } from '../volumes/volume-placement.ts'
+import { maybeGiveUpOnNode } from './data-waits.ts'
 import { shouldFollowDevice } from './device-waits.ts'
 import type { ServiceContext } from './service-work.ts'
 import { hasStopped, isLost, isServing, maySurviveOutage, maybeCreateTask } from './slots.ts'
@@ -40,7 +42,9 @@ export function restartInSlot(context: ServiceContext, slot: Slot): void {
   for (const task of slot.live) {
     if (isLost(context.plan, task)) onLost(context, slot, task)
     else if (isTerminal(task.status.state)) onEnded(context, slot, task)
-    else if (task.desiredState === 'ready') maybeStart(context, slot, task)
+    else if (isNewestLive(slot, task) && maybeGiveUpOnNode(context, task)) {
+      replace(context, slot, task, task.attempt)
+    } else if (task.desiredState === 'ready') maybeStart(context, slot, task)
     else if (isNewestLive(slot, task) && shouldFollowDevice(context, task)) {
       replace(context, slot, task, task.attempt)
     }

@@ -40,3 +40,12 @@ function isSet(value: unknown): boolean {
 export function replicasOf(spec: ServiceSpec): number {
   return spec.Mode?.Replicated?.Replicas ?? 1
 }
+
+/** Returns a replicated job's concurrency and total number of completions. */
+export function jobSize({ Mode: mode }: ServiceSpec): {
+  readonly concurrent: number
+  readonly completions: number
+} {
+  const { MaxConcurrent: concurrent = 1, TotalCompletions: total = 0 } = mode?.ReplicatedJob ?? {}
+  return { concurrent, completions: total === 0 ? concurrent : total }
+}

@@ -3,7 +3,6 @@
  * *baseline*) and the future with it. The request causes a change where the two futures differ, and
  * the change is described relative to the present.
  */
-import { movesVolumes } from '../../store/specs/service-labels.ts'
 import type { VolumeLocation } from '../../store/tables/slot-volumes.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
@@ -11,6 +10,7 @@ import type { StoreView } from '../../store/view.ts'
 import { isDirty } from '../orchestrator/outdated-tasks.ts'
 import { isLost } from '../orchestrator/slots.ts'
 import { byAge, isUnassigned, shouldRun } from '../task-state.ts'
+import { policyOf } from '../volumes/volume-policy.ts'
 import { findSlotData, volumeView } from '../volumes/volume-records.ts'
 
 export interface Timelines {
@@ -138,10 +138,12 @@ function describeVolumes(
 ): Pick<TaskChange, 'leftBehind' | 'copyTakenMs' | 'takenAlong'> {
   const before = findSlotData(volumeView(present), task)?.current
   if (before === undefined || before.nodeId === task.nodeId) return {}
-  const { current, abandoned = [], usedCopy } = findSlotData(volumeView(predicted), task) ?? {}
+  const after = findSlotData(volumeView(predicted), task)
+  const { current, abandoned = [], usedCopy } = after ?? {}
   const isLeft =
     current?.nodeId !== task.nodeId || abandoned.some(({ nodeId }) => nodeId === before.nodeId)
-  if (!isLeft && movesVolumes(predicted.get('services', task.serviceId)?.spec.Labels))
+  const service = predicted.get('services', task.serviceId)
+  if (!isLeft && service && policyOf(volumeView(predicted), service, after).mode === 'move')
     return { takenAlong: before.volumes }
   return { leftBehind: before, ...(usedCopy && { copyTakenMs: usedCopy.takenMs }) }
 }

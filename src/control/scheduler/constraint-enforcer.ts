@@ -7,7 +7,6 @@
  * `manager/orchestrator/constraintenforcer/constraint_enforcer.go`.
  */
 import { FreeResources } from '../../store/specs/generic-resources.ts'
-import { movesVolumes } from '../../store/specs/service-labels.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
@@ -15,6 +14,7 @@ import { isSingle } from '../leases/lease-granter.ts'
 import { meetsConstraintExpressions } from './constraints.ts'
 import type { Plan } from '../plan.ts'
 import { isUnassigned, shouldRun } from '../task-state.ts'
+import { policyOf } from '../volumes/volume-policy.ts'
 import { findSlotData } from '../volumes/volume-records.ts'
 
 /** Rejects the tasks that no longer fit on `node`. */
@@ -65,8 +65,9 @@ function constraintsOf(plan: Plan, task: Task): readonly string[] | undefined {
  * move has already begun, it is left to stop the task.
  */
 function reject(plan: Plan, task: Task, reason: string): void {
-  const isMovable = movesVolumes(plan.get('services', task.serviceId)?.spec.Labels)
-  if (isMovable && findSlotData(plan, task)?.move?.phase === 'first-copy') return
+  const [service, data] = [plan.get('services', task.serviceId), findSlotData(plan, task)]
+  const isMovable = service !== undefined && policyOf(plan, service, data).mode === 'move'
+  if (isMovable && data?.move?.phase === 'first-copy') return
   const status =
     isTerminal(task.status.state) || isSingle(task) || isMovable
       ? task.status

@@ -27,6 +27,8 @@ export interface Wait {
   release: boolean
   /** A task to stop on the node with their data. Every pass must reserve capacity for them. */
   handover: boolean
+  /** A monotonic time, because they wait for the node with their data only until then. */
+  untilMs?: number
 }
 
 /** The services that one pass looks at. */
@@ -70,6 +72,7 @@ export class PendingQueue {
 
   wait(serviceId: string, wait: Wait): void {
     this.#waiting.set(serviceId, wait)
+    this.refreshBy(wait.untilMs ?? Infinity)
     if (wait.handover) this.#handovers.set(serviceId, wait)
     else this.#handovers.delete(serviceId)
   }

@@ -6,14 +6,12 @@ import type { Task } from '../../store/tables/tasks.ts'
 import { usesHostOrNone, withTaskAddresses } from '../allocator/networks.ts'
 import type { Observations } from '../observations.ts'
 import type { Plan, Writable } from '../plan.ts'
+import { isHomeReady, reservedNodeId, waitingReason } from '../volumes/home.ts'
 import { hostnameOf } from '../volumes/move-text.ts'
 import { nodesOfOtherReplicas } from '../volumes/other-replicas.ts'
-import {
-  findHome,
-  isHomeReady,
-  reservedNodeId,
-  waitingReason,
-} from '../volumes/volume-placement.ts'
+import { hasOneSlot, nodesWithoutPartners } from '../volumes/partners.ts'
+import { maybeRecordFound } from '../volumes/record-starts.ts'
+import { findHome } from '../volumes/volume-placement.ts'
 import { findSlotData, hasLocalData } from '../volumes/volume-records.ts'
 import {
   LOAD_FILTERS,
@@ -72,6 +70,8 @@ export class Placement {
       this.#reserve({ service, requirements }, task, reservedNodeId(plan, task, home))
       wait.release = true
       wait.handover ||= home.obstacle === undefined || home.nextNodeId !== undefined
+      if (home.retryAtMs !== undefined)
+        wait.untilMs = Math.min(wait.untilMs ?? Infinity, home.retryAtMs)
       if (!this.#markPending(task, waitingReason(home))) break
     }
     return others
@@ -97,10 +97,14 @@ export class Placement {
   /** Assigns each task to the best node that has capacity for it. */
   placeOnBest(group: Group, ranking: Ranking): void {
     const { allocations } = this.plan
-    const { requirements, tasks } = group
+    const { service, requirements, wait } = group
+    // A partner that was placed earlier in this pass may have given the task a home.
+    const tasks = hasOneSlot(service.spec)
+      ? this.placeAtHome(service, group.tasks, wait)
+      : group.tasks
     for (const task of tasks) {
       const taken = nodesOfOtherReplicas(this.plan, task)
-      const usage = this.#choose(task, ranking, [...taken.keys()])
+      const usage = this.#choose(service, task, ranking, [...taken.keys()])
       const passedOver = usage === undefined ? ranking.best()?.node.id : undefined
       if (passedOver !== undefined) {
         const obstacle = `node ${hostnameOf(this.plan, passedOver)} ${taken.get(passedOver)}`
@@ -141,15 +145,22 @@ export class Placement {
   }
 
   /**
-   * Avoids the nodes on which the slot has abandoned data, and the node that is restarting for a
-   * rollout, unless no other node has capacity.
+   * Avoids the nodes on which the slot has abandoned data, those that its partners may not use, and
+   * the node that is restarting for a rollout, unless no other node has capacity.
    */
-  #choose(task: Task, ranking: Ranking, takenIds: readonly string[]): NodeUsage | undefined {
+  #choose(
+    service: Service,
+    task: Task,
+    ranking: Ranking,
+    takenIds: readonly string[],
+  ): NodeUsage | undefined {
     const abandoned = findSlotData(this.plan, task)?.abandoned.map(({ nodeId }) => nodeId)
     const turn = this.plan.store.get('releaseRollouts', ROLLOUT_ID)?.turn
     const bestExcept = (nodeIds: readonly string[]): NodeUsage | undefined =>
       ranking.bestExcept([...new Set([...nodeIds, ...takenIds])])
+    const apart = hasLocalData(this.plan, task) ? nodesWithoutPartners(this.plan, service) : NONE
     return (
+      (apart.length > 0 ? bestExcept(apart) : undefined) ??
       (turn && bestExcept([turn.nodeId, ...(abandoned ?? [])])) ??
       (abandoned && bestExcept(abandoned)) ??
       (takenIds.length === 0 ? ranking.best() : ranking.bestExcept(takenIds))
@@ -182,7 +193,7 @@ export class Placement {
     if (networks.length > 0) assigned.networks = networks
     if (resources.length > 0) assigned.genericResources = usage.free.grant(resources) ?? []
     if (address !== undefined) assigned.address = formatIpv4(address)
-    if (!plan.maybePut('tasks', assigned)) return false
+    if (!maybeRecordFound(plan, task) || !plan.maybePut('tasks', assigned)) return false
     if (address !== undefined) this.#observations.recordAddress(nodeId, address)
     return true
   }

@@ -5,12 +5,12 @@
 import { delay } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { silentLogger } from '../../base/log.ts'
+import { includes } from '../../store/specs/volume-version.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { LazyVolumeLoop } from '../lazy-volume-loop.ts'
 import type { Planner } from '../planner.ts'
 import { tasksMounting } from '../volumes/shared-volumes.ts'
-import { persistentMounts, volumeNames } from '../volumes/task-volumes.ts'
 import type {
   TransferRequest,
   TransferResult,
@@ -18,43 +18,51 @@ import type {
 } from '../volumes/transfers/ports.ts'
 import { FakeNodeChecks } from './fake-node-checks.ts'
 import type { FakeSwarm } from './fake-swarm.ts'
+import { FakeVolumes, type FakeVolume } from './fake-volumes.ts'
 
 // Loaded in advance, so that the loop starts at the same virtual time in every run.
 await import('../volumes/transfers/volume-loop.ts')
 
-interface Volume {
-  /** Task ID → the number of its writes that the volume holds. */
-  readonly writes: Map<string, number>
-  /** Set for an unchanged copy: the node that it came from, or that its data was moved to. */
-  copyOf?: string
-}
-
 export class FakeDisks implements VolumeTransfers {
-  /** By `node/name`. */
-  readonly volumes = new Map<string, Volume>()
-  /** Task ID → the number of writes that it has made. */
-  readonly writes = new Map<string, number>()
+  readonly contents: FakeVolumes
   readonly requests: TransferRequest[] = []
   readonly checks = new FakeNodeChecks()
   durationMs = 50
   /** While set, every copy fails with this message. */
   failure: string | undefined
   runningCopies = 0
+  /** The contents that are, or have been, a copy. */
+  readonly received = new Set<FakeVolume['writes'] | undefined>()
+  /** Describes each copy that has replaced a write. */
+  readonly overwrites: string[] = []
   readonly #swarm: FakeSwarm
   #leader: { readonly planner: Planner; readonly loop: LazyVolumeLoop } | undefined
   readonly #stopping: Promise<void>[] = []
 
   constructor(swarm: FakeSwarm) {
     this.#swarm = swarm
+    this.contents = new FakeVolumes(swarm)
+  }
+
+  /** By `node/name`. */
+  get volumes(): Map<string, FakeVolume> {
+    return this.contents.all
+  }
+
+  /** Task ID → the number of writes that it has made. */
+  get writes(): ReadonlyMap<string, number> {
+    return this.contents.writes
   }
 
   /** Until this is called, nothing is written or copied, and a step costs nothing. */
   start(): void {
     const swarm = this.#swarm
+    swarm.admit = (task) => this.contents.admit(task)
     swarm.afterEachStep.push(() => {
       this.#followLeader()
+      this.contents.report()
       for (const task of swarm.store.list('tasks')) {
-        if (task.status.state === 'running') this.#write(task)
+        if (swarm.isRunning(task)) this.contents.write(task)
       }
     })
   }
@@ -67,7 +75,8 @@ export class FakeDisks implements VolumeTransfers {
 
   /** Whether the volumes that `task` mounts hold everything that another task has written. */
   hasWritesOf(task: Task, writerId: string): boolean {
-    return this.#pathsOf(task).every((path) => {
+    return this.contents.namesOf(task).every((name) => {
+      const path = `${task.nodeId}/${name}`
       return this.volumes.get(path)?.writes.get(writerId) === this.writes.get(writerId)
     })
   }
@@ -87,21 +96,23 @@ export class FakeDisks implements VolumeTransfers {
     const { fromNodeId: from, toNodeId: to, volumes: names } = request
     this.requests.push(request)
     this.#assertPossible(request)
-    const snapshots = names.map((name) => {
-      const source = this.volumes.get(`${from}/${name}`)
-      if (source === undefined) throw new SwarmError('NOT_FOUND', `no such volume: ${name}`)
-      return { name, source, writes: new Map(source.writes) }
-    })
+    const snapshots = names.map((name) => this.#snapshot(from, name))
     this.runningCopies += 1
     await delay(this.#swarm.clock, this.durationMs, signal).finally(() => (this.runningCopies -= 1))
     this.#assertPossible(request)
-    const keptAs = snapshots.flatMap(({ name, source, writes }) => {
-      const old = this.volumes.get(`${to}/${name}`)
-      this.volumes.set(`${to}/${name}`, { writes, copyOf: from })
-      if (request.markSource) source.copyOf = to
-      if (old === undefined || old.copyOf !== undefined) return []
-      const kept = `${name}-kept-${this.requests.length}`
-      this.volumes.set(`${to}/${kept}`, old)
+    const keptAs = snapshots.flatMap(({ name, source, copy }) => {
+      const path = `${to}/${name}`
+      const old = this.volumes.get(path)
+      const kept = old && !isReplaceable(old, copy) ? this.contents.setAside(path) : []
+      const isLost = ([id, count]: [string, number]): boolean => (copy.writes.get(id) ?? 0) < count
+      if (kept.length === 0 && old?.writes.entries().some(isLost)) this.overwrites.push(path)
+      this.volumes.set(path, copy)
+      this.received.add(copy.writes)
+      if (request.markSource && source.report?.version === copy.report?.version) {
+        source.copyOf = to
+        this.received.add(source.writes)
+        source.report = copy.report && { ...copy.report, state: 'leftover', otherNodeId: to }
+      }
       return kept
     })
     return { ageMs: this.durationMs, sentBytes: 0, keptAs }
@@ -130,8 +141,8 @@ export class FakeDisks implements VolumeTransfers {
     if (users.some(({ status }) => !isTerminal(status.state)))
       throw new SwarmError('FAILED_PRECONDITION', 'the volume is in use')
     const hasData = volumes.some((name) => {
-      const volume = this.volumes.get(`${toNodeId}/${name}`)
-      return volume !== undefined && volume.copyOf === undefined
+      const [source, old] = [fromNodeId, toNodeId].map((id) => this.volumes.get(`${id}/${name}`))
+      return source !== undefined && old !== undefined && !isReplaceable(old, source)
     })
     if (hasData && existing === 'refuse')
       throw new SwarmError('ALREADY_EXISTS', 'the volume exists')
@@ -141,19 +152,14 @@ export class FakeDisks implements VolumeTransfers {
     if (this.#swarm.unreachable.has(nodeId)) throw new SwarmError('UNAVAILABLE', 'no link')
   }
 
-  #write(task: Task): void {
-    for (const path of this.#pathsOf(task)) {
-      const { writes = new Map<string, number>() } = this.volumes.get(path) ?? {}
-      writes.set(task.id, (writes.get(task.id) ?? 0) + 1)
-      this.volumes.set(path, { writes })
-      this.writes.set(task.id, writes.get(task.id) ?? 0)
-    }
-  }
-
-  #pathsOf(task: Task): string[] {
-    if (task.spec.ContainerSpec.Mounts === undefined) return []
-    const names = volumeNames(this.#swarm.store, task, persistentMounts(task.spec))
-    return names.map((name) => `${task.nodeId}/${name}`)
+  #snapshot(nodeId: string, name: string): { name: string; source: FakeVolume; copy: FakeVolume } {
+    const source = this.volumes.get(`${nodeId}/${name}`)
+    if (source === undefined) throw new SwarmError('NOT_FOUND', `no such volume: ${name}`)
+    const { version, takenMs = this.#swarm.clock.wallMs() } =
+      this.contents.identify(`${nodeId}/${name}`) ?? {}
+    const report = version && ({ version, state: 'copy', otherNodeId: nodeId, takenMs } as const)
+    source.isSealed = version !== undefined
+    return { name, source, copy: { writes: new Map(source.writes), copyOf: nodeId, report } }
   }
 
   /** A deposed leader's loop runs for up to one more step, as it might in a real swarm. */
@@ -175,4 +181,9 @@ export class FakeDisks implements VolumeTransfers {
     this.#leader = { planner, loop }
     loop.start()
   }
+}
+
+function isReplaceable(old: FakeVolume, { report }: FakeVolume): boolean {
+  if (old.copyOf === undefined) return false
+  return old.report === undefined || (!!report && includes(report.version, old.report.version))
 }

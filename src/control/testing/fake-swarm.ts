@@ -9,6 +9,7 @@ import { silentLogger } from '../../base/log.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
 import { parseIpv4, parseIpv4Range } from '../../base/ipv4.ts'
 import { seededRandom, type Random } from '../../base/random.ts'
+import { withoutUndefined } from '../../base/without-undefined.ts'
 import { encodeTransaction } from '../../store/codec.ts'
 import { formatOf } from '../../store/format.ts'
 import type { LeaseRequest } from '../../store/leases.ts'
@@ -52,6 +53,8 @@ export class FakeSwarm implements Proposer {
   readonly holders: LeaseHolders
   /** Nodes whose links are cut. They send no reports or heartbeats and receive no assignments. */
   readonly unreachable = new Set<string>()
+  /** The unreachable nodes on which nothing is running any more. */
+  readonly poweredOff = new Set<string>()
   /** The outage reasons that nodes reported before they became unreachable. */
   readonly outages = new Map<string, string>()
   /** Nodes whose daemon announced that it is stopping. */
@@ -67,6 +70,8 @@ export class FakeSwarm implements Proposer {
   readonly badConfigs = new Map<string, 'rejected' | 'fatal'>()
   /** Errors with which the control plane's next proposals fail, without taking effect. */
   readonly rejections: SwarmError[] = []
+  /** The node's check before a task starts. It returns fields for the task's status. */
+  admit: ((task: Task) => Pick<TaskStatus, 'volumes' | 'missingVolumes' | 'err'>) | undefined
   /** Latency of the control plane's proposals. Other writes can be applied in the meantime. */
   latencyMs = 0
   /**
@@ -173,6 +178,12 @@ export class FakeSwarm implements Proposer {
     )
   }
 
+  /** Whether the task's process exists, whatever the leader believes about its node. */
+  isRunning(task: Task): boolean {
+    if (task.status.state !== 'running' || this.holders.wasStopped(task)) return false
+    return this.store.get('nodes', task.nodeId) !== undefined && !this.poweredOff.has(task.nodeId)
+  }
+
   /**
    * Applies actions as a user's transaction.
    * @throws Error if the transaction is rejected
@@ -184,7 +195,13 @@ export class FakeSwarm implements Proposer {
 
   /** Reports that a running task has ended, as its node would. */
   endTask(task: Task, state: 'failed' | 'complete'): void {
-    const status = { state, timestamp: '', message: state, container: { id: task.id, pid: 0 } }
+    const status = {
+      state,
+      timestamp: '',
+      message: state,
+      container: { id: task.id, pid: 0 },
+      ...withoutUndefined({ volumes: task.status.volumes }),
+    }
     this.holders.release(task)
     this.write([{ type: 'observeTask', id: task.id, nodeId: task.nodeId, status }])
   }
@@ -212,9 +229,8 @@ export class FakeSwarm implements Proposer {
     await stopped
   }
 
-  /** Runs the leader and the agents for `durationMs`. */
-  async settle(durationMs = 100): Promise<void> {
-    const stepMs = 10
+  /** Runs the leader and the agents for `durationMs`. A task changes its state once per step. */
+  async settle(durationMs = 100, stepMs = 10): Promise<void> {
     for (let elapsedMs = 0; elapsedMs < durationMs; elapsedMs += stepMs) {
       this.holders.step()
       for (const node of this.store.list('nodes')) this.#stepAgent(node.id)
@@ -299,7 +315,10 @@ export class FakeSwarm implements Proposer {
     const { state } = task.status
     if (state === 'ready' && task.desiredState === 'ready') return
     if (state === 'ready' && !this.holders.maybeStart(task)) return
-    this.#advance(task, this.#behaviour(task))
+    const checked = state === 'ready' ? this.admit?.(task) : undefined
+    if (checked === undefined) this.#advance(task, this.#behaviour(task))
+    else if (checked.missingVolumes === undefined) this.#report(task, 'starting', checked)
+    else if (checked.err !== task.status.err) this.#report(task, 'ready', checked)
   }
 
   #advance(task: Task, behaviour: Behaviour): void {
@@ -335,7 +354,8 @@ export class FakeSwarm implements Proposer {
     if (isTerminal(state)) this.holders.release(task)
     const hasContainer = state === 'running' || task.status.container !== undefined
     const container = hasContainer ? { container: { id: task.id, pid: 1 } } : {}
-    const status = { state, timestamp: '', message: state, ...container, ...fields }
+    const volumes = withoutUndefined({ volumes: task.status.volumes })
+    const status = { state, timestamp: '', message: state, ...container, ...volumes, ...fields }
     this.#apply(
       [{ type: 'observeTask', id: task.id, nodeId: task.nodeId, status }],
       newIdentifier(this.random),

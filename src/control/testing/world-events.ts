@@ -14,7 +14,7 @@ import { withImage, withMounts, volume } from './specs.ts'
 const EVERY_TEN_SECONDS = { 'skein.volumes.copy': '*/10 * * * * *' }
 
 /** The labels for each way of treating a service's volume. */
-const DATA_LABELS = {
+export const DATA_LABELS = {
   movable: {},
   pinned: { 'skein.volumes': 'pin' },
   moved: { 'skein.volumes': 'move' },

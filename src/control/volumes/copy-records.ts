@@ -1,6 +1,7 @@
 /** Keeps track of the copies of each slot's volumes (`store/tables/slot-volumes.ts`). */
 import { isDeepStrictEqual } from 'node:util'
 import type { Clock } from '../../base/clock.ts'
+import { features } from '../../store/features.ts'
 import { copySchedule } from '../../store/specs/service-labels.ts'
 import type { SlotVolumes, VolumeCopy } from '../../store/tables/slot-volumes.ts'
 import { proposeContended } from '../../store/transactions/contended-proposal.ts'
@@ -157,9 +158,16 @@ function withCopy(
     const volumes = location.volumes.filter((name) => !copy.volumes.includes(name))
     return volumes.length === 0 ? [] : { ...location, volumes }
   })
+  // If there was nothing to rename, the abandoned data is gone, which must not end the notice.
+  const isLost =
+    features(store).volumeIdentities &&
+    keptAs.length === 0 &&
+    record.usedCopy === undefined &&
+    record.abandoned.some((location) => location.nodeId === nodeId)
   return withFields(
     { ...record, abandoned },
     {
+      ...(isLost && { replaced: [...new Set([...(record.replaced ?? []), ...own])] }),
       copies: all.filter((other) => nodeIds.indexOf(other.nodeId) < COPY_NODES_MAX),
       renamed: [...(record.renamed ?? []), ...renamed].slice(-LOCATIONS_MAX),
       occupiedNodeIds: record.occupiedNodeIds?.filter((id) => id !== nodeId),

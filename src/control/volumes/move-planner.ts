@@ -91,7 +91,12 @@ export class MovePlanner {
 
   #affectedRecords(change: Change): readonly SlotVolumes[] {
     if (change.table === 'nodes') return this.#store.find('slotVolumes', 'nodeId', change.id)
-    return [...changedRecords(this.#store, change), ...this.#recordOfTask(change)]
+    if (change.table === 'tasks') return this.#recordOfTask(change)
+    // A slot's policy also depends on its partners.
+    const before = change.table === 'slotVolumes' ? (change.before ?? []) : []
+    return [changedRecords(this.#store, change), before].flat().flatMap(({ current }) => {
+      return this.#store.find('slotVolumes', 'nodeId', current.nodeId)
+    })
   }
 
   #recordOfTask({ table, before, after }: Change): readonly SlotVolumes[] {
@@ -114,7 +119,7 @@ class MovePass {
 
   /** Takes the records of one node, and returns whether any of them is moving or waiting. */
   addNode(records: readonly SlotVolumes[]): boolean {
-    const movable = records.filter((record) => isMovable(this.#plan, record))
+    const movable = records.filter((record) => isMovable(this.#plan.store, record))
     const leaving = sharingGroups(movable).filter((group) => this.#mustLeave(group))
     const isLeaving = new Set(leaving.flat())
     this.#leaving.push(...leaving)

@@ -3,24 +3,26 @@
  * the records. The leader's volume loop does the work, and a dry run assumes that it succeeds.
  */
 import { at } from '../../base/assert.ts'
-import { movesVolumes } from '../../store/specs/service-labels.ts'
 import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import type { StoreView } from '../../store/view.ts'
 import { recordsAfterCopy, withFields, withoutCopies } from './copy-records.ts'
 import type { FinishedCopy, Route } from './copy-records.ts'
 import { ownersOf, sharingGroups, usersOf, volumesOf } from './shared-volumes.ts'
 import { persistentMounts } from './task-volumes.ts'
+import { policyOf } from './volume-policy.ts'
+import { volumeView } from './volume-records.ts'
 
 export interface MoveStep extends Route {
   readonly phase: 'first-copy' | 'final-copy' | 'checking'
   readonly records: readonly SlotVolumes[]
 }
 
-/** Whether the slot's service asks for its volumes to be taken along. */
-export function isMovable(store: Pick<StoreView, 'get'>, { serviceId }: SlotVolumes): boolean {
-  const spec = store.get('services', serviceId)?.spec
-  if (spec === undefined || !movesVolumes(spec.Labels)) return false
-  return persistentMounts(spec.TaskTemplate).length > 0
+/** Whether the slot's service, or a partner, asks for its volumes to be taken along. */
+export function isMovable(store: StoreView, record: SlotVolumes): boolean {
+  const service = store.get('services', record.serviceId)
+  if (service === undefined || record.isMissing === true) return false
+  if (persistentMounts(service.spec.TaskTemplate).length === 0) return false
+  return policyOf(volumeView(store), service, record).mode === 'move'
 }
 
 /** Returns the steps that can be taken now for the slots whose data is on the node. */

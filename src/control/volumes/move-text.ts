@@ -1,10 +1,10 @@
 /** Describes copies and moves of volumes to users. */
 import { formatGoDuration } from '../../formats/quantity.ts'
 import { features, requiredRelease } from '../../store/features.ts'
+import type { SlotData } from '../../store/tables/slot-volumes.ts'
 import type { StoreView } from '../../store/view.ts'
 import { completeCopies } from './copy-records.ts'
 import { formatVolumes } from './task-volumes.ts'
-import type { SlotData } from './volume-records.ts'
 
 type Nodes = Pick<StoreView, 'get'>
 

@@ -5,16 +5,21 @@
  * locations are saved by hostname.
  */
 import { isDeepStrictEqual } from 'node:util'
+import { defined } from '../../base/assert.ts'
 import { SwarmError } from '../../base/errors.ts'
+import { features } from '../../store/features.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
+import { includes } from '../../store/specs/volume-version.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { SavedVolumes, Service } from '../../store/tables/services.ts'
 import { slotVolumesId } from '../../store/tables/slot-volumes.ts'
+import { isUnchangedCopy } from '../../store/tables/volumes.ts'
 import { TRANSACTION_ACTIONS_MAX } from '../../store/transactions/transaction.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isEligible } from '../orchestrator/global.ts'
 import { replicasOf, serviceMode } from '../orchestrator/service-mode.ts'
+import { reportOf, reportsNamed } from './claims.ts'
 import { localMounts, formatVolumes } from './task-volumes.ts'
 import { findSlotData, volumeView } from './volume-records.ts'
 
@@ -103,10 +108,13 @@ export function resumeService(store: StoreView, service: Service, chosen: Chosen
   const records = awaited.flatMap((saved): Action[] => {
     const { slot, volumes } = saved
     const choice = chosen.bySlot.get(slot) ?? chosen.others
-    const node = pickHome(store, choice ? [choice] : byHostname.get(saved.hostname), service, saved)
+    const candidates = choice ? [choice] : withLatestData(store, service, saved, byHostname)
+    const node = pickHome(store, candidates, service, saved)
     const id = slotVolumesId(service.spec.Name, slot)
     const current = { nodeId: node.id, hostname: node.description.hostname, volumes }
-    const object = { id, serviceId: service.id, slot, current, abandoned: [] }
+    const claims = volumes.map((name) => ({ name, choice: 'existing' as const }))
+    const chosenData = choice && features(store).volumeIdentities && { claims }
+    const object = { id, serviceId: service.id, slot, current, abandoned: [], ...chosenData }
     const stored = store.get('slotVolumes', id)
     if (stored === undefined) return [{ type: 'create', table: 'slotVolumes', object }]
     if (stored.serviceId === service.id && stored.current.nodeId === node.id) return []
@@ -119,6 +127,41 @@ export function resumeService(store: StoreView, service: Service, chosen: Chosen
     version: meta.version,
   }
   return [...records, endHold].slice(0, TRANSACTION_ACTIONS_MAX)
+}
+
+/**
+ * Returns the nodes with the saved hostname, unless the volumes have moved on since the backup.
+ * @throws FAILED_PRECONDITION if that node has only a copy, and no member has the original
+ */
+function withLatestData(
+  store: StoreView,
+  service: Service,
+  saved: SavedVolumes,
+  byHostname: ReadonlyMap<string, readonly Node[]>,
+): readonly Node[] | undefined {
+  const nodes = byHostname.get(saved.hostname)
+  const copy = (nodes ?? [])
+    .flatMap(({ id }) => saved.volumes.flatMap((name) => reportOf(store, id, name) ?? []))
+    .find(isUnchangedCopy)
+  if (copy === undefined) return nodes
+  const others = reportsNamed(store, copy.name).filter(({ id, version, state }) => {
+    return id !== copy.id && state !== 'changed' && includes(version, copy.version)
+  })
+  const [original, rival] = others.filter(({ state }) => state === 'live')
+  if (original !== undefined && rival === undefined)
+    return [defined(store.get('nodes', original.nodeId), 'a member')]
+  const problem = `node ${saved.hostname} has only a copy, so newer data may be on another node`
+  throw resumeError(service, saved, `${problem}; join that node, or`)
+}
+
+function resumeError(
+  { spec }: Service,
+  { slot, volumes }: SavedVolumes,
+  problem: string,
+): SwarmError {
+  const subject = `service "${spec.Name}": ${formatVolumes(volumes)} of slot ${slot}`
+  const advice = `name the node that has the data with --node ${slot}=NODE`
+  return new SwarmError('FAILED_PRECONDITION', `${subject}: ${problem} ${advice}`)
 }
 
 function assertSlotsExist(
@@ -141,26 +184,23 @@ function pickHome(
   store: StoreView,
   candidates: readonly Node[] = [],
   service: Service,
-  { slot, hostname, volumes }: SavedVolumes,
+  saved: SavedVolumes,
 ): Node {
-  const resumeError = (problem: string): SwarmError => {
-    const subject = `service "${service.spec.Name}": ${formatVolumes(volumes)} of slot ${slot}`
-    const advice = `name the node that has the data with --node ${slot}=NODE`
-    return new SwarmError('FAILED_PRECONDITION', `${subject}: ${problem} ${advice}`)
-  }
+  const { hostname } = saved
+  const refusal = (problem: string): SwarmError => resumeError(service, saved, problem)
   const name = candidates[0]?.description.hostname
   if (name === undefined) {
-    if (hostname === '') throw resumeError('the backup does not record a node;')
-    throw resumeError(`node ${hostname} is not in this swarm; join it, or`)
+    if (hostname === '') throw refusal('the backup does not record a node;')
+    throw refusal(`node ${hostname} is not in this swarm; join it, or`)
   }
   const [home, duplicate] = candidates.filter((node) => {
     return node.status.state === 'ready' && isEligible(store, service, node)
   })
-  if (duplicate !== undefined) throw resumeError(`several nodes are named ${name};`)
+  if (duplicate !== undefined) throw refusal(`several nodes are named ${name};`)
   if (home !== undefined) return home
   const update = `skein service update --detach --constraint-rm CONSTRAINT ${service.spec.Name}`
   const problem = `node ${name} is down, drained or excluded by a constraint`
-  throw resumeError(`${problem}; make it available, remove the constraint (${update}), or`)
+  throw refusal(`${problem}; make it available, remove the constraint (${update}), or`)
 }
 
 function constraintsOf({ TaskTemplate }: ServiceSpec): readonly string[] {

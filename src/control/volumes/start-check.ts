@@ -1,7 +1,27 @@
-/** Decides, on a task's node, whether the task may start on the volumes that are on the disk. */
+/**
+ * Decides, on a task's node, whether the task may start on the volumes that are on the disk. It
+ * reads only the node's replica, so it also guards the restarts of a node that is cut off.
+ */
+import { features } from '../../store/features.ts'
+import { slotVolumesId } from '../../store/tables/slot-volumes.ts'
+import type { SlotData, VolumeClaim } from '../../store/tables/slot-volumes.ts'
 import type { Task } from '../../store/tables/tasks.ts'
+import { isUnchangedCopy } from '../../store/tables/volumes.ts'
 import type { VolumeReport } from '../../store/tables/volumes.ts'
 import type { StoreView } from '../../store/view.ts'
+import {
+  claimsOf,
+  findMismatch,
+  isNewer,
+  mismatchText,
+  reportsNamed,
+  substituteVolumeId,
+  type Mismatch,
+} from './claims.ts'
+import { hostnameOf } from './move-text.ts'
+import { driverOptions, formatVolumes, localMounts, volumeNames } from './task-volumes.ts'
+import { policyOf } from './volume-policy.ts'
+import { findSlotData, volumeView } from './volume-records.ts'
 
 /** The volumes that a task mounts as local data, by name. Undefined if there is none on disk. */
 export type FoundVolumes = ReadonlyMap<string, VolumeReport | undefined>
@@ -18,7 +38,88 @@ export type StartVerdict =
   /** A volume without a step is used as it is, or created if it is missing. */
   | { readonly type: 'start'; readonly steps: ReadonlyMap<string, VolumeStep> }
 
+interface Situation {
+  readonly store: StoreView
+  readonly task: Task
+  readonly data: SlotData
+  /** Whether the task must not start without its data. */
+  readonly isStrict: boolean
+}
+
 /** `task` must have its volume options decrypted. */
-export function checkStart(_store: StoreView, _task: Task, _found: FoundVolumes): StartVerdict {
-  return { type: 'start', steps: new Map() }
+export function checkStart(store: StoreView, task: Task, found: FoundVolumes): StartVerdict {
+  const view = volumeView(store)
+  const service = store.get('services', task.serviceId)
+  const data = features(store).volumeIdentities ? findSlotData(view, task) : undefined
+  if (service === undefined || data === undefined) return { type: 'start', steps: new Map() }
+  const isStrict = policyOf(view, service, data).waitsBecause !== undefined
+  const situation = { store, task, data, isStrict }
+  // The identity of a volume with options is not stored on the device that has its files.
+  const plain = localMounts(task.spec).filter((m) => Object.keys(driverOptions(m)).length === 0)
+  const names = volumeNames(store, task, plain)
+  const claims = claimsOf(data).filter(({ name }) => names.includes(name))
+  const held = claims.flatMap((claim) => {
+    const cause = obstacle(situation, claim, found.get(claim.name))
+    return cause === undefined ? [] : { name: claim.name, cause }
+  })
+  if (held.length > 0) {
+    const volumes = held.map(({ name }) => name)
+    const causes = held.map(({ cause }) => cause).join(' and ')
+    const reason = `waiting for its data: node ${hostnameOf(store, task.nodeId)} ${causes}`
+    return { type: 'wait', reason, volumes }
+  }
+  const steps = claims.flatMap((claim) => {
+    const step = stepFor(situation, claim, found.get(claim.name))
+    return step === undefined ? [] : [[claim.name, step] as const]
+  })
+  return { type: 'start', steps: new Map(steps) }
+}
+
+/** Completes the sentence "node NAME …" if the task must wait for the volume. */
+function obstacle(
+  situation: Situation,
+  claim: VolumeClaim,
+  found: VolumeReport | undefined,
+): string | undefined {
+  const { store, task, data, isStrict } = situation
+  const { name, version, choice } = claim
+  if (task.nodeId === data.current.nodeId) {
+    const mismatch = findMismatch(store, data, claim, found)
+    const waits = mismatch && (choice !== undefined || mustWait(situation, mismatch))
+    return waits ? mismatchText(store, name, mismatch) : undefined
+  }
+  // The leader has placed the task away from its data on purpose.
+  if (!isStrict || choice === 'empty') return undefined
+  const isFailover = data.move?.phase === 'checked' && data.move.toNodeId === task.nodeId
+  if (!isFailover) return `is not node ${data.current.hostname}, which has ${formatVolumes([name])}`
+  if (found === undefined) return mismatchText(store, name, { type: 'missing' })
+  const isSameVolume = (version ?? found.version).volumeId === found.version.volumeId
+  return isSameVolume ? undefined : mismatchText(store, name, { type: 'different' })
+}
+
+/** Even a task that may start empty does not do so while better data is known to exist. */
+function mustWait({ store, data, isStrict }: Situation, { type }: Mismatch): boolean {
+  if (isStrict || type === 'superseded' || type === 'moved') return true
+  return (data.copies ?? []).some(({ nodeId }) => store.get('nodes', nodeId) !== undefined)
+}
+
+function stepFor(
+  { store, task, data }: Situation,
+  { name, version: claimed, choice }: VolumeClaim,
+  found: VolumeReport | undefined,
+): VolumeStep | undefined {
+  if (choice === 'empty' && claimed !== undefined) {
+    const { volumeId } = claimed
+    return found?.version.volumeId === volumeId ? undefined : { type: 'start-empty', volumeId }
+  }
+  if (found === undefined) {
+    if (claimed !== undefined || task.nodeId !== data.current.nodeId) return undefined
+    const recordId = slotVolumesId(task.serviceName, task.slot)
+    return { type: 'start-empty', volumeId: substituteVolumeId(store, recordId, name) }
+  }
+  // A copy starts a new branch anyway when it is written.
+  if (isUnchangedCopy(found)) return undefined
+  const known = [...reportsNamed(store, name).map(({ version }) => version), claimed ?? []].flat()
+  const isBehind = known.some((version) => isNewer(version, found.version))
+  return isBehind ? { type: 'branch' } : undefined
 }

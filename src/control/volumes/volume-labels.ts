@@ -9,9 +9,13 @@ import {
   movesVolumes,
 } from '../../store/specs/service-labels.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
+import { COPY_AGE_LABEL, FAILOVER_DELAY_LABEL } from '../../store/specs/volume-failover.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isGlobal, replicasOf, serviceMode } from '../orchestrator/service-mode.ts'
+import { partnersOf } from './partners.ts'
+import { sharingWarnings } from './sharing-warnings.ts'
 import { driverOptions, formatVolumes, localMounts } from './task-volumes.ts'
+import { volumeView } from './volume-records.ts'
 
 /** Matches a template that gives a volume a different name on each node. */
 const PER_NODE = /\{\{[^}]*\.Node\b/
@@ -25,7 +29,8 @@ function copyingLabels({ Labels: labels }: ServiceSpec): string[] {
 }
 
 function activeLabels(spec: ServiceSpec): string[] {
-  return [...(isPinned(spec.Labels) ? [VOLUMES_LABEL] : []), ...copyingLabels(spec)]
+  const limits = [FAILOVER_DELAY_LABEL, COPY_AGE_LABEL].filter((label) => spec.Labels?.[label])
+  return [...(isPinned(spec.Labels) ? [VOLUMES_LABEL] : []), ...copyingLabels(spec), ...limits]
 }
 
 function localNames({ TaskTemplate }: ServiceSpec): string[] {
@@ -62,27 +67,16 @@ export function volumeLabelWarnings(store: StoreView, spec: ServiceSpec): readon
     ...(isAlone ? copyingLabels(spec) : []).map((label) => {
       return `label ${label} has no effect until the swarm has a second node`
     }),
-    ...sharingWarnings(
-      store,
-      spec,
-      names.filter((name) => !name.includes('{{')),
-    ),
+    ...unusedLimitWarnings(spec),
+    ...sharingWarnings(store, spec),
   ]
 }
 
-/** A service without the label does not follow a volume that another service takes along. */
-function sharingWarnings(store: StoreView, spec: ServiceSpec, names: readonly string[]): string[] {
-  const isMoving = movesVolumes(spec.Labels)
-  return store.list('services').flatMap(({ spec: other }) => {
-    if (other.Name === spec.Name || movesVolumes(other.Labels) === isMoving) return []
-    const shared = localNames(other).filter((name) => names.includes(name))
-    if (shared.length === 0) return []
-    const [moving, staying] = isMoving ? [spec.Name, other.Name] : [other.Name, spec.Name]
-    return (
-      `service ${staying} would not follow ${formatVolumes(shared)} when service ${moving} moves; ` +
-      `give both the label ${VOLUMES_LABEL}=${MOVE}`
-    )
-  })
+function unusedLimitWarnings({ Labels: labels = {} }: ServiceSpec): string[] {
+  const limits = isPinned(labels) ? [FAILOVER_DELAY_LABEL, COPY_AGE_LABEL] : []
+  return limits
+    .filter((label) => labels[label] !== undefined)
+    .map((label) => `label ${label} has no effect, because a pinned service never fails over`)
 }
 
 /** Suggests pinning a new single-replica service that has local data. */
@@ -90,7 +84,9 @@ export function pinAdvice(store: StoreView, spec: ServiceSpec): readonly string[
   const names = localNames(spec)
   const isSingle = serviceMode(spec) === 'replicated' && replicasOf(spec) === 1
   if (names.length === 0 || !isSingle || activeLabels(spec).length > 0) return []
-  if (store.list('nodes').length < 2) return []
+  if (store.list('nodes').length < 2 || store.cluster()?.spec.WaitForVolumes === true) return []
+  const partners = partnersOf(volumeView(store), spec, names)
+  if (partners.some(({ service }) => activeLabels(service.spec).length > 0)) return []
   return [
     `service ${spec.Name} keeps ${formatVolumes(names)} on one node. If that node is ` +
       'lost or drained, the service starts on another node without its data. To make it wait ' +

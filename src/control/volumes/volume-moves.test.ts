@@ -2,127 +2,17 @@
 import test from 'ava'
 import { defined } from '../../base/assert.ts'
 import { LATEST_FORMAT } from '../../store/format.ts'
-import type { Labels, ServiceSpec } from '../../store/specs/spec.ts'
-import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
-import type { Task } from '../../store/tables/tasks.ts'
-import { serviceSpec } from '../../store/testing/fixtures.ts'
+import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { removeService, updateNode } from '../commands/commands.ts'
 import { versionOfSpec } from '../../store/specs/spec-version.ts'
-import { isPending } from '../task-state.ts'
-import { FakeDisks } from '../testing/fake-disks.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
 import { predict } from '../testing/predict.ts'
 import { volume, withImage, withMounts, withTemplate } from '../testing/specs.ts'
+import { Fixture, HOURLY, MOVE, database } from '../testing/volume-fixture.ts'
 import { recordCopy } from './copy-records.ts'
 import { VERIFY_INTERVAL_MS } from './transfers/volume-loop.ts'
 import { volumeLabelProblem, volumeLabelWarnings } from './volume-labels.ts'
-import { acceptMoves, moveNotice } from './volume-notices.ts'
-import { copyTrouble, moveTrouble } from './volume-status.ts'
-
-const MOVE = { 'skein.volumes': 'move' }
-const HOURLY = { 'skein.volumes.copy': '0 * * * *' }
-const DOWN_MS = 11_000
-
-function database(Labels: Labels, { name = 'db', replicas = 1, source = 'db' } = {}): ServiceSpec {
-  return withMounts(serviceSpec(name, replicas, { Labels }), volume(source))
-}
-
-/** Services that start on `n1`. */
-class Fixture {
-  readonly swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
-  readonly disks = new FakeDisks(this.swarm)
-  ids: string[] = []
-  /** The first task of the first service. */
-  firstId = ''
-
-  static async start(specs: readonly ServiceSpec[], nodes = 3): Promise<Fixture> {
-    const fixture = new Fixture()
-    const { swarm } = fixture
-    fixture.disks.start()
-    await swarm.start(nodes)
-    const others = swarm.store.list('nodes').filter(({ id }) => id !== 'n1')
-    for (const { id } of others) swarm.setAvailability(id, 'pause')
-    fixture.ids = specs.map((spec) => swarm.createService(spec))
-    await swarm.settle(100)
-    for (const { id } of others) swarm.setAvailability(id, 'active')
-    fixture.firstId = fixture.task.id
-    return fixture
-  }
-
-  get id(): string {
-    return defined(this.ids[0], 'a service')
-  }
-
-  get task(): Task {
-    return defined(this.swarm.running(this.id)[0], 'a running task')
-  }
-
-  get nodes(): string[] {
-    return this.ids.flatMap((id) => this.swarm.running(id)).map(({ nodeId }) => nodeId)
-  }
-
-  get record(): SlotVolumes {
-    return defined(this.swarm.store.find('slotVolumes', 'serviceId', this.id)[0], 'a record')
-  }
-
-  get copies(): string[] {
-    return (this.record.copies ?? []).map(({ nodeId }) => nodeId)
-  }
-
-  get waiting(): string | undefined {
-    return this.swarm.tasks(this.id).find(isPending)?.status.err
-  }
-
-  get notice(): string | undefined {
-    return moveNotice(this.swarm.store, this.task)?.message
-  }
-
-  get trouble(): string | undefined {
-    const args = [this.swarm.store, this.swarm.service(this.id), this.record] as const
-    return (moveTrouble(...args) ?? copyTrouble(...args))?.reason
-  }
-
-  get hasEveryWrite(): boolean {
-    return this.disks.hasWritesOf(this.task, this.firstId)
-  }
-
-  /** Lets time pass in which no task changes its state, and then lets the tasks catch up. */
-  async wait(durationMs: number): Promise<void> {
-    await this.swarm.settle(10)
-    await this.swarm.clock.advance(durationMs)
-    await this.swarm.settle(300)
-  }
-
-  async drainUntil(phase: string): Promise<void> {
-    this.swarm.setAvailability('n1', 'drain')
-    const isReached = (): boolean =>
-      this.record.move?.phase === phase && this.disks.runningCopies > 0
-    for (let step = 0; step < 100 && !isReached(); step += 1) await this.swarm.settle(10)
-    if (!isReached()) throw new Error(`the move did not reach the phase ${phase}`)
-  }
-
-  async lose(...nodeIds: string[]): Promise<void> {
-    for (const nodeId of nodeIds) this.swarm.unreachable.add(nodeId)
-    await this.wait(DOWN_MS)
-  }
-
-  async reconnect(nodeId: string): Promise<void> {
-    this.swarm.unreachable.delete(nodeId)
-    await this.wait(1_000)
-  }
-
-  label(nodeId: string, Labels: Labels): void {
-    this.swarm.updateNode(nodeId, ({ spec }) => ({ spec: { ...spec, Labels } }))
-  }
-
-  scale(Replicas: number): void {
-    this.swarm.updateService(this.id, (spec) => ({ ...spec, Mode: { Replicated: { Replicas } } }))
-  }
-
-  putOtherData(nodeId: string): void {
-    this.disks.volumes.set(`${nodeId}/db`, { writes: new Map([['other', 1]]) })
-  }
-}
+import { acceptMoves } from './volume-choices.ts'
 
 test('a drain copies while the task runs, and starts the next task on the final copy', async (t) => {
   const f = await Fixture.start([database(MOVE)])
@@ -342,13 +232,13 @@ test('services that share a volume move together, and other slots on their own',
   t.is(f.disks.requests.length, 8)
 })
 
-test('a new constraint moves the volume, unless a service without the label is using it', async (t) => {
-  const f = await Fixture.start([database(MOVE), database({}, { name: 'backup' })])
+test('a new constraint moves the volume, unless replicas without the label are using it', async (t) => {
+  const f = await Fixture.start([database(MOVE), database({}, { name: 'backup', replicas: 2 })])
   f.swarm.updateService(f.id, (spec) =>
     withTemplate(spec, { Placement: { Constraints: ['node.id==n2'] } }),
   )
   await f.wait(0)
-  t.deepEqual(f.nodes, ['n1', 'n1'])
+  t.deepEqual(f.nodes, ['n1', 'n1', 'n1'])
   t.is(f.waiting, 'cannot move volume db from host-n1: service backup also uses volume db')
   f.swarm.write(removeService(f.swarm.store, defined(f.ids.pop(), 'backup')))
   await f.wait(0)
@@ -560,8 +450,8 @@ test('labels that cannot work are refused, and those without effect cause a warn
   const { store } = (await Fixture.start([database({})], 2)).swarm
   t.regex(volumeLabelWarnings(store, withMounts(database(HOURLY))).join(), /no named local volume/)
   t.regex(
-    volumeLabelWarnings(store, database(MOVE, { name: 'app' })).join(),
-    /^service db would not follow/,
+    volumeLabelWarnings(store, database(MOVE, { name: 'app', replicas: 2 })).join(),
+    /service db would not follow/,
   )
   const alone = new FakeSwarm(1, 24, LATEST_FORMAT)
   await alone.start(1)

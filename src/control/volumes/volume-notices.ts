@@ -2,12 +2,10 @@
  * Notices about services with node-local data. When a slot moves to another node and
  * leaves its data behind, a notice is shown until the user accepts the move.
  */
-import type { AbandonedLocation } from '../../store/tables/slot-volumes.ts'
-import { compareTaskStates } from '../../store/tables/tasks.ts'
+import type { AbandonedLocation, SlotData } from '../../store/tables/slot-volumes.ts'
+import { compareTaskStates, isTerminal } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import { TRANSACTION_ACTIONS_MAX, type Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
-import { withFields } from './copy-records.ts'
 import { ageText, timeText } from './move-text.ts'
 import { hasStarted, formatVolumes } from './task-volumes.ts'
 import { findSlotData, volumeView } from './volume-records.ts'
@@ -23,22 +21,34 @@ interface MoveNotice {
 export function moveNotice(store: StoreView, task: Task): MoveNotice | undefined {
   if (!hasStarted(task) || compareTaskStates(task.desiredState, 'complete') > 0) return undefined
   const data = findSlotData(volumeView(store), task)
-  if (data === undefined) return undefined
+  // A job's earlier run may have ended before the slot moved.
+  if (isTerminal(task.status.state) && task.nodeId !== data?.current.nodeId) return undefined
+  return data && dataNotice(store, data, task.nodeId)
+}
+
+/** Returns the notice for a task on the given node. */
+export function dataNotice(
+  store: StoreView,
+  data: SlotData,
+  homeId: string,
+): MoveNotice | undefined {
   // A task that is still running on a lost node gets no notice: its successor moved, but the task
   // itself still has its data.
-  const isOnAbandonedNode = data.abandoned.some(({ nodeId }) => nodeId === task.nodeId)
-  const others = [...data.abandoned, data.current].filter(({ nodeId }) => nodeId !== task.nodeId)
-  const { usedCopy, renamed = [] } = data
-  if (isOnAbandonedNode || (others.length + renamed.length === 0 && usedCopy === undefined))
-    return undefined
+  const isOnAbandonedNode = data.abandoned.some(({ nodeId }) => nodeId === homeId)
+  const others = [...data.abandoned, data.current].filter(({ nodeId }) => nodeId !== homeId)
+  const { usedCopy, renamed = [], replaced = [] } = data
+  const isUnchanged = others.length + renamed.length + replaced.length === 0 && !usedCopy
+  if (isOnAbandonedNode || isUnchanged) return undefined
   const where = (locations: readonly AbandonedLocation[]): string =>
     locations.map((location) => formatLocation(store, location)).join(' and ')
   const start = usedCopy
     ? `started on a copy from ${timeText(usedCopy.takenMs)}, ` +
       `which was ${ageText(usedCopy.ageMs)} old`
-    : others.length > 0 && 'started on a different volume'
+    : others.length > 0 && replaced.length === 0 && 'started on a different volume'
   const parts = [
     start,
+    replaced.length > 0 &&
+      `started on empty or older data after the loss of ${formatVolumes(replaced)}`,
     others.length > 0 && `the ${usedCopy ? 'original' : 'old'} data is on ${where(others)}`,
     renamed.length > 0 && `earlier data was set aside on ${where(renamed)}`,
   ]
@@ -49,20 +59,4 @@ function formatLocation(store: StoreView, location: AbandonedLocation): string {
   const { nodeId, hostname, volumes, isCopy } = location
   const node = store.get('nodes', nodeId) === undefined ? 'removed node' : 'node'
   return `${node} ${hostname} (${isCopy ? 'a copy of ' : ''}${formatVolumes(volumes)})`
-}
-
-/**
- * Returns the next batch of actions that clear a service's move notices. The result is empty when
- * no notices are left.
- */
-export function acceptMoves(store: StoreView, serviceId: string): Action[] {
-  return store
-    .find('slotVolumes', 'serviceId', serviceId)
-    .filter(({ abandoned, renamed, usedCopy }) => abandoned.length > 0 || renamed || usedCopy)
-    .slice(0, TRANSACTION_ACTIONS_MAX)
-    .map(({ meta, ...record }) => {
-      const cleared = { renamed: undefined, usedCopy: undefined }
-      const object = withFields({ ...record, abandoned: [] }, cleared)
-      return { type: 'update', table: 'slotVolumes', object, version: meta.version }
-    })
 }

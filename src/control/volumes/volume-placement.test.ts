@@ -9,8 +9,9 @@ import { removeService, updateCluster } from '../commands/commands.ts'
 import { versionOfSpec } from '../../store/specs/spec-version.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
 import { SECOND_NS, withImage, withMounts, volume, withTemplate } from '../testing/specs.ts'
-import { acceptMoves, moveNotice } from './volume-notices.ts'
-import { RELEASED_RECORDS_MAX } from './volume-records.ts'
+import { acceptMoves } from './volume-choices.ts'
+import { moveNotice } from './volume-notices.ts'
+import { RELEASED_RECORDS_MAX } from './record-starts.ts'
 
 const PINNED = { Labels: { 'skein.volumes': 'pin' } }
 const START_FIRST = { UpdateConfig: { Parallelism: 1, Order: 'start-first' } } as const

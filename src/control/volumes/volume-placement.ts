@@ -7,48 +7,47 @@
  *
  * With `skein.volumes=move`, the task waits until its volumes have a new home (`move-planner.ts`).
  * Any other task that has to leave its home goes to the node with the newest copy, if there is one.
+ * Services that share a volume have one policy (`volume-policy.ts`) and one home.
  */
-import {
-  MOVE,
-  PIN,
-  VOLUMES_LABEL,
-  copySchedule,
-  isPinned,
-  movesVolumes,
-} from '../../store/specs/service-labels.ts'
-import type { Node } from '../../store/tables/nodes.ts'
+import { isPinned, movesVolumes } from '../../store/specs/service-labels.ts'
+import { COPY_AGE_LABEL, FAILOVER_DELAY_LABEL } from '../../store/specs/volume-failover.ts'
 import type { Service } from '../../store/tables/services.ts'
-import type { VolumeLocation } from '../../store/tables/slot-volumes.ts'
+import type { SlotData } from '../../store/tables/slot-volumes.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import { devices } from '../scheduler/device-filters.ts'
-import { buildRequirements, rejectingFilters, rejectionReason } from '../scheduler/filters.ts'
-import { measureNode } from '../scheduler/measure-node.ts'
-import type { Plan } from '../plan.ts'
-import { isUnassigned, shouldRun } from '../task-state.ts'
 import { isJob } from '../orchestrator/service-mode.ts'
-import { hasStopped } from '../orchestrator/slots.ts'
+import { hasStopped, isLost } from '../orchestrator/slots.ts'
+import type { Plan } from '../plan.ts'
+import { isPending, isUnassigned } from '../task-state.ts'
+import { startsAfresh } from './claims.ts'
 import { completeCopies } from './copy-records.ts'
-import { copyText, moveText } from './move-text.ts'
+import { STILL_STOPPING, homeAt, waitingFor, type Home } from './home.ts'
+import { ageText, copyText, hostnameOf, moveText } from './move-text.ts'
+import { allowsNode, partnersOf, plainVolumeNames, sharersOf, type Partner } from './partners.ts'
 import { ownersOf } from './shared-volumes.ts'
-import { hasStarted, formatVolumes } from './task-volumes.ts'
-import { findSlotData, hasLocalData, locationOf, type SlotData } from './volume-records.ts'
+import { formatVolumes, hasStarted } from './task-volumes.ts'
+import { policyOf, type VolumePolicy } from './volume-policy.ts'
+import { findSlotData, hasLocalData, locationOf } from './volume-records.ts'
 
-const STILL_STOPPING = 'a previous task is still stopping'
+/** A task whose slot has data. */
+interface Claimant {
+  readonly plan: Plan
+  readonly service: Service
+  readonly task: Task
+  readonly data: SlotData
+  readonly policy: VolumePolicy
+  /** The node that has the data. */
+  readonly home: Home
+}
 
-/** The node that a task must be assigned to. */
-interface Home extends VolumeLocation {
-  /**
-   * Why the node cannot run the task. This is set only if the task must wait nevertheless, because
-   * it would otherwise be placed elsewhere.
-   */
-  readonly obstacle: string | undefined
-  /** Whether a missing device is the only obstacle. */
-  readonly awaitsDevice?: boolean
-  /** Replaces the usual explanation of why the task waits. */
-  readonly reason?: string
-  /** The node that the volumes are moving to, where the task needs capacity. */
-  readonly nextNodeId?: string
+function claimant(plan: Plan, task: Task, data = findSlotData(plan, task)): Claimant | undefined {
+  const service = plan.get('services', task.serviceId)
+  return service && data && claimantOf(plan, service, task, data)
+}
+
+function claimantOf(plan: Plan, service: Service, task: Task, data: SlotData): Claimant {
+  const home = homeAt(plan, service, task, data.current)
+  return { plan, service, task, data, home, policy: policyOf(plan, service, data) }
 }
 
 /** Returns the task's home, or undefined if the task may be assigned to any node. */
@@ -56,28 +55,68 @@ export function findHome(plan: Plan, service: Service, task: Task): Home | undef
   if (!hasLocalData(plan, task)) return undefined
   const data = findSlotData(plan, task)
   if (data === undefined) return firstHome(plan, service, task)
-  const home = homeAt(plan, service, task, data.current)
+  const slot = claimantOf(plan, service, task, data)
+  return movingHome(slot) ?? (mayLeave(slot) ? nextHome(slot) : stayingHome(slot))
+}
+
+function movingHome({ plan, data, home }: Claimant): Home | undefined {
   const { phase, toNodeId = '' } = data.move ?? {}
-  if (phase === 'blocked' || phase === 'first-copy' || phase === 'final-copy') {
-    const reason = moveText(plan.store, data)
-    return { ...home, obstacle: reason, reason, ...(toNodeId !== '' && { nextNodeId: toNodeId }) }
+  if (phase !== 'blocked' && phase !== 'first-copy' && phase !== 'final-copy') return undefined
+  const reason = moveText(plan.store, data)
+  return { ...home, obstacle: reason, reason, ...(toNodeId !== '' && { nextNodeId: toNodeId }) }
+}
+
+/** Returns where a task continues that cannot use its home, or undefined to start it empty. */
+function nextHome(slot: Claimant): Home | undefined {
+  const { plan, service, task, home, policy } = slot
+  const other = followPartner(slot) ?? startingHome(plan, service, task) ?? copyHome(slot)
+  if (other === undefined && home.obstacle === undefined) return home
+  if (other === undefined && policy.waitsBecause !== undefined) return awaitedHome(slot)
+  return delayedHome(slot) ?? other
+}
+
+function mayLeave({ plan, service, data, home, policy }: Claimant): boolean {
+  if (policy.mode === 'pin' || home.awaitsDevice === true) return false
+  if (home.obstacle === undefined) return data.isMissing === true
+  // Without its volumes, a partner that leaves a full node would work on other files.
+  const isTied = policy.mode !== 'move' && sharersOf(plan, service.spec, data.current).length > 0
+  return !(isTied && home.lacksCapacity === true)
+}
+
+function stayingHome({ home, policy }: Claimant): Home {
+  if (home.obstacle === undefined || home.awaitsDevice === true || policy.mode !== 'pin')
+    return home
+  return { ...home, reason: `${waitingFor(home)} (${policy.waitsBecause}): ${home.obstacle}` }
+}
+
+/** Returns the home of a task that can neither run there nor start without its data. */
+function awaitedHome(slot: Claimant): Home {
+  const { plan, data, home, policy } = slot
+  if (policy.mode === 'move' && isUp(plan, home.nodeId))
+    return { ...home, reason: moveText(plan.store, data) }
+  const isTooOld = newestUsableCopy({ ...slot, policy: { ...policy, maxCopyAgeMs: Infinity } })
+  const limit = `${COPY_AGE_LABEL}=${ageText(policy.maxCopyAgeMs)}`
+  const note = isTooOld ? `, and ${copyText(plan, data, isTooOld.nodeId)} exceeds ${limit}` : ''
+  return {
+    ...home,
+    reason: `${waitingFor(home)} (${policy.waitsBecause}): ${home.obstacle}${note}`,
   }
-  if (!mayLeave(service, home)) return home
-  const other = startingHome(plan, service, task) ?? copyHome(plan, service, task, data)
-  if (other !== undefined || !movesVolumes(service.spec.Labels)) return other
-  const reason = isUp(plan, home.nodeId)
-    ? moveText(plan.store, data)
-    : `${waitingFor(home)} (${VOLUMES_LABEL}=${MOVE}): ${home.obstacle}`
-  return { ...home, reason }
 }
 
-function homeAt(plan: Plan, service: Service, task: Task, location: VolumeLocation): Home {
-  const node = plan.get('nodes', location.nodeId)
-  return { ...location, ...findObstacle(plan, service, task, node) }
-}
-
-function mayLeave({ spec }: Service, { obstacle, awaitsDevice }: Home): boolean {
-  return obstacle !== undefined && awaitsDevice !== true && !isPinned(spec.Labels)
+/** Returns the home while its node is down, until the task has waited for the failover delay. */
+function delayedHome({ plan, task, home, policy }: Claimant): Home | undefined {
+  const { failoverDelayMs: delayMs } = policy
+  if (delayMs === 0 || plan.get('nodes', home.nodeId)?.status.state !== 'down') return undefined
+  const { nowMs, at, observations } = plan.context
+  const waitedMs = observations
+    ? nowMs - observations.firstSeenMs(task.id)
+    : Date.parse(at) - Date.parse(task.meta.createdAt)
+  // The leader has not observed a task that this plan has created.
+  const leftMs = plan.store.get('tasks', task.id) ? delayMs - waitedMs : delayMs
+  if (leftMs <= 0) return undefined
+  const label = `${FAILOVER_DELAY_LABEL}=${ageText(delayMs)}`
+  const reason = `${waitingFor(home)} (${label}): ${home.obstacle}`
+  return { ...home, reason, retryAtMs: nowMs + leftMs }
 }
 
 function isUp(plan: Plan, nodeId: string): boolean {
@@ -87,9 +126,13 @@ function isUp(plan: Plan, nodeId: string): boolean {
 /** With `move` or `pin`, an evicted first task is awaited, because it may have written data. */
 function firstHome(plan: Plan, service: Service, task: Task): Home | undefined {
   const { Labels: labels } = service.spec
-  const [evicted] =
-    movesVolumes(labels) || isPinned(labels) ? startingHomes(plan, service, task) : []
-  return startingHome(plan, service, task) ?? (evicted && { ...evicted, reason: STILL_STOPPING })
+  const isStrict = movesVolumes(labels) || isPinned(labels)
+  const [evicted] = isStrict ? startingHomes(plan, service, task) : []
+  return (
+    startingHome(plan, service, task) ??
+    (evicted && { ...evicted, reason: STILL_STOPPING }) ??
+    partnerHome(plan, service, task)
+  )
 }
 
 function startingHome(plan: Plan, service: Service, task: Task): Home | undefined {
@@ -101,12 +144,49 @@ function startingHomes(plan: Plan, service: Service, task: Task): Home[] {
   return plan
     .tasksOfSlot(task)
     .filter((other) => !hasStarted(other) && !hasStopped(plan, other) && hasLocalData(plan, other))
+    .filter(({ status }) => status.missingVolumes === undefined)
     .map((other) => homeAt(plan, service, task, locationOf(plan, other)))
 }
 
+/** Returns the node on which a partner is about to create the volume. */
+function partnerHome(plan: Plan, service: Service, task: Task): Home | undefined {
+  const partners = partnersOf(plan, service.spec, plainVolumeNames(service.spec))
+  return partners
+    .flatMap((partner) => placedTasks(plan, partner))
+    .map(({ nodeId }) => homeAt(plan, service, task, locationOf(plan, { ...task, nodeId })))
+    .find(({ obstacle, lacksCapacity }) => obstacle === undefined || lacksCapacity === true)
+}
+
+function placedTasks(plan: Plan, { service }: Partner): Task[] {
+  const live = plan.slots.get(service.id, 1)?.live ?? []
+  return live.filter((task) => !isUnassigned(task) && !isLost(plan, task))
+}
+
+/**
+ * Makes the task wait while a partner is finding their next node. Once that partner has started,
+ * the slot's record follows it (`record-starts.ts`).
+ */
+function followPartner(slot: Claimant): Home | undefined {
+  const { plan, service, data, home } = slot
+  const hasCopy = newestUsableCopy(slot) !== undefined
+  for (const sharer of sharersOf(plan, service.spec, data.current)) {
+    const placed = placedTasks(plan, sharer).find(({ nodeId }) => nodeId !== home.nodeId)
+    const pending = plan.slots.get(sharer.service.id, 1)?.live.findLast(isPending)
+    const copy = hasCopy ? undefined : pending && findFailover(plan, pending)
+    const nextNodeId = placed?.nodeId ?? copy?.nodeId
+    if (nextNodeId === undefined || !allowsNode(plan, service, nextNodeId)) continue
+    const reason =
+      `waiting for service ${sharer.service.spec.Name}, which shares ` +
+      `${formatVolumes(data.current.volumes)}, to start on node ${hostnameOf(plan, nextNodeId)}`
+    return { ...home, obstacle: reason, reason, nextNodeId }
+  }
+  return undefined
+}
+
 /** The task waits until the node has confirmed that its copy is still there, and unchanged. */
-function copyHome(plan: Plan, service: Service, task: Task, data: SlotData): Home | undefined {
-  const home = newestUsableCopy(plan, service, task, data)
+function copyHome(slot: Claimant): Home | undefined {
+  const { plan, data } = slot
+  const home = newestUsableCopy(slot)
   if (home === undefined) return undefined
   const { phase, error } = data.move?.toNodeId === home.nodeId ? data.move : {}
   if (phase === 'checked') return home
@@ -115,44 +195,44 @@ function copyHome(plan: Plan, service: Service, task: Task, data: SlotData): Hom
   return { ...home, obstacle: reason, reason, nextNodeId: home.nodeId }
 }
 
-function newestUsableCopy(
-  plan: Plan,
-  service: Service,
-  task: Task,
-  data: SlotData,
-): Home | undefined {
-  const { Labels: labels } = service.spec
+/** Prefers the copy that has been checked, and then those on nodes that suit the partners too. */
+function newestUsableCopy({ plan, service, task, data, policy }: Claimant): Home | undefined {
   const { nodeId: fromNodeId, volumes } = data.current
   // A drain promises that no write is lost, even if the node goes down before it has finished.
   const isDrained = plan.get('nodes', fromNodeId)?.spec.Availability === 'drain'
-  if (movesVolumes(labels) && (isDrained || isUp(plan, fromNodeId))) return undefined
-  const acceptsLeftovers = !movesVolumes(labels) || copySchedule(labels) !== undefined
+  const canMove = data.isMissing !== true && (isDrained || isUp(plan, fromNodeId))
+  if ((policy.mode === 'move' && canMove) || startsAfresh(data)) return undefined
   const checkedId = data.move?.phase === 'checked' ? data.move.toNodeId : undefined
+  const oldestMs = Date.parse(plan.context.at) - policy.maxCopyAgeMs
+  const sharers = sharersOf(plan, service.spec, data.current)
+  const rank = ({ nodeId }: { readonly nodeId: string }): number => {
+    if (nodeId === checkedId) return 0
+    return sharers.every((sharer) => allowsNode(plan, sharer.service, nodeId)) ? 1 : 2
+  }
   return completeCopies(data)
-    .filter(({ isLeftover }) => acceptsLeftovers || isLeftover !== true)
-    .toSorted((a, b) => Number(b.nodeId === checkedId) - Number(a.nodeId === checkedId))
-    .filter(
-      ({ nodeId }) => nodeId === checkedId || ownersOf(plan.store, nodeId, volumes).length === 0,
-    )
+    .filter(({ nodeId, takenMs, isLeftover }) => {
+      if (isLeftover === true && !policy.acceptsLeftovers) return false
+      if (nodeId === checkedId) return true
+      return takenMs >= oldestMs && ownersOf(plan.store, nodeId, volumes).length === 0
+    })
+    .toSorted((a, b) => rank(a) - rank(b))
     .map(({ nodeId }) => homeAt(plan, service, task, locationOf(plan, { ...task, nodeId })))
     .find(({ obstacle }) => obstacle === undefined)
 }
 
 /** Returns the node with the copy that the task should continue with, if it needs one. */
-export function findFailover(plan: Plan, task: Task): VolumeLocation | undefined {
-  const [service, data] = [plan.get('services', task.serviceId), findSlotData(plan, task)]
-  if (service === undefined || data === undefined) return undefined
-  if (!mayLeave(service, homeAt(plan, service, task, data.current))) return undefined
-  return newestUsableCopy(plan, service, task, data)
+export function findFailover(plan: Plan, task: Task, data?: SlotData): Home | undefined {
+  const slot = claimant(plan, task, data)
+  return slot && mayLeave(slot) ? newestUsableCopy(slot) : undefined
 }
 
 /** Whether the task cannot run on the node with its volumes, and takes them along from there. */
 export function mustMove(plan: Plan, task: Task): boolean {
-  const service = plan.get('services', task.serviceId)
-  if (service === undefined || !movesVolumes(service.spec.Labels)) return false
-  const current = findSlotData(plan, task)?.current
-  if (current === undefined || !isUp(plan, current.nodeId)) return false
-  return mayLeave(service, homeAt(plan, service, task, current))
+  const [service, data] = [plan.get('services', task.serviceId), findSlotData(plan, task)]
+  if (service === undefined || data === undefined || data.isMissing === true) return false
+  if (policyOf(plan, service, data).mode !== 'move' || !isUp(plan, data.current.nodeId))
+    return false
+  return mayLeave(claimantOf(plan, service, task, data))
 }
 
 /**
@@ -160,73 +240,13 @@ export function mustMove(plan: Plan, task: Task): boolean {
  * job's task does not, because its successor starts the work again anyway.
  */
 export function runsDuringMove(plan: Plan, service: Service, task: Task): boolean {
-  if (!movesVolumes(service.spec.Labels) || isJob(service.spec)) return false
-  if (task.desiredState !== 'running' || isTerminal(task.status.state)) return false
+  if (isJob(service.spec) || task.desiredState !== 'running' || isTerminal(task.status.state))
+    return false
   const data = findSlotData(plan, task)
   if (data?.current.nodeId !== task.nodeId || data.move?.phase === 'final-copy') return false
   const { specVersion, spec } = service
-  return mustMove(plan, { ...task, specVersion, spec: spec.TaskTemplate })
-}
-
-function findObstacle(
-  plan: Plan,
-  service: Service,
-  task: Task,
-  node: Node | undefined,
-): Pick<Home, 'obstacle' | 'awaitsDevice'> {
-  if (node === undefined) return { obstacle: 'the node has been removed' }
-  if (node.status.state === 'down') return { obstacle: 'the node is down' }
-  if (node.spec.Availability === 'drain') return { obstacle: 'the node is drained' }
-  const isStaying = (other: Task): boolean => shouldRun(other) && !isSameSlot(task, other)
-  const requirements = buildRequirements(task, service, plan.store)
-  const usage = measureNode(plan, node, isStaying)
-  const obstacle = rejectionReason(requirements, usage)
-  if (obstacle === undefined) return { obstacle }
-  const awaitsDevice = rejectingFilters(requirements, usage).every(
-    (filter) => filter === devices || filter.name === 'availability',
-  )
-  return { obstacle, awaitsDevice }
-}
-
-/**
- * Whether the task may start on its home node as soon as there is capacity. The previous task must
- * have released the volume first, unless the new task's desired state is READY, which already makes
- * it wait. A node that has just returned may still be running the previous task, so in that case
- * the decision is deferred to a later pass.
- */
-export function isHomeReady(plan: Plan, task: Task, { nodeId, obstacle }: Home): boolean {
-  if (obstacle !== undefined) return false
-  if (plan.store.get('nodes', nodeId)?.status.state !== 'ready') return false
-  if (task.desiredState === 'ready') return true
-  return plan.tasksOfNode(nodeId).every((other) => {
-    return !isSameSlot(task, other) || shouldRun(other) || hasStopped(plan, other)
-  })
-}
-
-/**
- * Returns the node on which capacity must be reserved for a waiting task, unless a live task of the
- * same slot is holding that capacity.
- */
-export function reservedNodeId(plan: Plan, task: Task, home: Home): string | undefined {
-  const nodeId = home.obstacle === undefined ? home.nodeId : home.nextNodeId
-  if (nodeId === undefined) return undefined
-  const isHeld = plan
-    .tasksOfNode(nodeId)
-    .some((other) => isSameSlot(task, other) && shouldRun(other))
-  return isHeld ? undefined : nodeId
-}
-
-/** Explains, for `service ps`, why a task is waiting for its home. */
-export function waitingReason(home: Home): string {
-  const { obstacle, awaitsDevice, reason } = home
-  if (reason !== undefined) return reason
-  if (obstacle === undefined) return `${waitingFor(home)}: ${STILL_STOPPING}`
-  if (awaitsDevice === true) return `${waitingFor(home)}: ${obstacle}`
-  return `${waitingFor(home)} (${VOLUMES_LABEL}=${PIN}): ${obstacle}`
-}
-
-function waitingFor({ hostname, volumes }: VolumeLocation): string {
-  return `waiting for node ${hostname}, which has ${formatVolumes(volumes)}`
+  const next = { ...task, specVersion, spec: spec.TaskTemplate }
+  return findSlotData(plan, next)?.current.nodeId === task.nodeId && mustMove(plan, next)
 }
 
 /**
@@ -235,12 +255,4 @@ function waitingFor({ hostname, volumes }: VolumeLocation): string {
 export function awaitsVolumeOf(plan: Plan, next: Task, previous: Task): boolean {
   if (!isUnassigned(next) || mustMove(plan, next)) return false
   return findSlotData(plan, next)?.current.nodeId === previous.nodeId
-}
-
-/**
- * Whether two tasks belong to the same slot. Services are compared by name, because the tasks of a
- * removed service of that name may still be using the volume.
- */
-function isSameSlot(task: Task, other: Task): boolean {
-  return task.serviceName === other.serviceName && task.slot === other.slot
 }

@@ -1,46 +1,47 @@
 /**
- * Tracks which node holds the data of each slot (`store/tables/slot-volumes.ts`). The data is on
- * the node where a task of the slot last had a container. A task that was only assigned, or was
- * rejected, does not change the location. A slot has no record before or just after the swarm is
- * upgraded to a format with `slotVolumes`. In that case the location is derived from the slot's
- * task history.
+ * Finds the data of a slot (`store/tables/slot-volumes.ts`). It is on the node where a task of the
+ * slot last had a container. A task that was only assigned, or was rejected, does not change the
+ * location. A slot has no record before or just after the swarm is upgraded to a format with
+ * `slotVolumes`. In that case the location is derived from the slot's task history.
  */
-import { isDeepStrictEqual } from 'node:util'
+import { withoutUndefined } from '../../base/without-undefined.ts'
 import { features } from '../../store/features.ts'
-import { movesVolumes } from '../../store/specs/service-labels.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { slotVolumesId } from '../../store/tables/slot-volumes.ts'
-import type { SlotVolumes, VolumeLocation } from '../../store/tables/slot-volumes.ts'
+import type {
+  EarlierVolume,
+  SlotData,
+  SlotVolumes,
+  VolumeClaim,
+  VolumeLocation,
+} from '../../store/tables/slot-volumes.ts'
 import { slotKey } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
-import type { SlotKey } from '../indexes/slot-index.ts'
-import type { Plan } from '../plan.ts'
 import { isLost } from '../orchestrator/slots.ts'
-import { byAge, shouldRun } from '../task-state.ts'
-import { completeCopies, withFields } from './copy-records.ts'
+import type { Plan } from '../plan.ts'
+import { byAge, isUnassigned, shouldRun } from '../task-state.ts'
+import { claimsOf } from './claims.ts'
+import { withFields } from './copy-records.ts'
+import { hasOneSlot, partnersOf, type RecordView } from './partners.ts'
+import { findUnclaimed, onRejoinedNode, withReportedCopies } from './reported-volumes.ts'
+import { overlaps } from './shared-volumes.ts'
 import { hasStarted, persistentMounts, localMounts, volumeNames } from './task-volumes.ts'
 
 /**
  * Maximum number of abandoned locations per slot. Once the list is full, each new location replaces
  * the last entry.
  */
-const ABANDONED_MAX = 8
+export const ABANDONED_MAX = 8
 
-/**
- * Maximum number of records (about 300 bytes each) kept for removed services. The oldest are
- * dropped first.
- */
-export const RELEASED_RECORDS_MAX = 1_000
-
-/** The current location of a slot's data, its copies, and the locations that it has abandoned. */
-export type SlotData = Omit<SlotVolumes, 'id' | 'meta' | 'serviceId' | 'slot'>
+/** Maximum number of earlier volumes per slot. The oldest is forgotten first. */
+const EARLIER_MAX = 8
 
 /**
  * Read access to tasks and their volume options. It is backed either by a plan or by the API's
  * store, in which volume options are already decrypted.
  */
-interface VolumeView extends Pick<StoreView, 'get'> {
+interface VolumeView extends RecordView {
   tasksOfSlot(task: Task): readonly Task[]
   decrypted(task: Task): Task
 }
@@ -48,6 +49,7 @@ interface VolumeView extends Pick<StoreView, 'get'> {
 /** Wraps the store that the API reads in a {@link VolumeView}. */
 export function volumeView(store: StoreView): VolumeView {
   return {
+    store,
     get: (table, id) => store.get(table, id),
     tasksOfSlot: (task) => store.find('tasks', 'slot', slotKey(task)),
     decrypted: (task) => task,
@@ -65,21 +67,128 @@ export function hasLocalData(view: Pick<VolumeView, 'decrypted'>, task: Task): b
 }
 
 /**
- * Returns the slot's data locations, or undefined if the task needs no data or none has been
- * written.
+ * Returns the data that the task should start on, or undefined if it needs none or none has been
+ * written. This differs from the slot's record if the task mounts other volumes than the last one.
  */
 export function findSlotData(view: VolumeView, task: Task): SlotData | undefined {
   if (!hasLocalData(view, task)) return undefined
+  const own = ownData(view, task)
+  if (!features(view.store).volumeIdentities) return own
+  const names = namesOn(view, task, own?.current.nodeId ?? task.nodeId)
+  const isSame = own !== undefined && overlaps(names, own.current.volumes)
+  const found = isSame ? undefined : otherData(view, task, names, own)
+  const data = found === undefined ? own : switchTo(found, own)
+  return data && withKnownClaims(view, task, data, names)
+}
+
+function ownData(view: VolumeView, task: Task): SlotData | undefined {
   const record = view.get('slotVolumes', slotVolumesId(task.serviceName, task.slot))
-  const isValid = record && (record.serviceId === task.serviceId || isInherited(view, task, record))
-  return isValid ? record : dataFromHistory(view, task)
+  if (record?.serviceId === task.serviceId) return record
+  if (record === undefined || !isInherited(view, task, record)) return dataFromHistory(view, task)
+  return withReportedCopies(view.store, record)
 }
 
 /** Whether a removed service of the same name left a volume that this task mounts. */
-function isInherited(view: VolumeView, task: Task, { current }: SlotVolumes): boolean {
-  if (view.get('nodes', current.nodeId) === undefined) return false
-  const { volumes } = locationOf(view, { ...task, nodeId: current.nodeId })
-  return volumes.some((name) => current.volumes.includes(name))
+function isInherited(view: VolumeView, task: Task, record: SlotVolumes): boolean {
+  const { current, earlier = [] } = record
+  // Without identities, a node that has been removed can never be recognised again.
+  const isFindable = features(view.store).volumeIdentities || view.get('nodes', current.nodeId)
+  const names = [...current.volumes, ...earlier.map(({ name }) => name)]
+  return Boolean(isFindable) && overlaps(namesOn(view, task, current.nodeId), names)
+}
+
+function namesOn(view: VolumeView, task: Task, nodeId: string): readonly string[] {
+  return locationOf(view, { ...task, nodeId }).volumes
+}
+
+/** Looks for a partner's volumes, the slot's own earlier ones, or those that no service uses. */
+function otherData(
+  view: VolumeView,
+  task: Task,
+  names: readonly string[],
+  own: SlotData | undefined,
+): SlotData | undefined {
+  const { store } = view
+  const service = view.get('services', task.serviceId)
+  if (service === undefined) return undefined
+  const [shared] = partnerRecords(view, task, names)
+  if (shared !== undefined) {
+    const copies = shared.copies?.filter(({ volume }) => names.includes(volume))
+    const data = { current: { ...shared.current, volumes: names }, abandoned: [], claims: [] }
+    return withFields<SlotData>(data, { copies, isNodeRevoked: shared.isNodeRevoked })
+  }
+  const earlier = own?.earlier?.findLast(({ name }) => names.includes(name))
+  if (earlier !== undefined) {
+    const { nodeId, hostname, isNodeRevoked, ...claim } = earlier
+    const data = { current: { nodeId, hostname, volumes: names }, abandoned: [], claims: [claim] }
+    const marked = withFields<SlotData>(data, { isNodeRevoked })
+    return withReportedCopies(store, onRejoinedNode(store, marked))
+  }
+  // The task is about to create its volumes, or has a record from its assignment.
+  if (own === undefined && !isUnassigned(task)) return undefined
+  // Replicas that all use one name have no way to tell which of its volumes is whose.
+  const mounts = localMounts(view.decrypted(task).spec).filter(({ Source: source = '' }) => {
+    return !source.includes('.Node') && (hasOneSlot(service.spec) || source.includes('.Task.Slot'))
+  })
+  return findUnclaimed(store, service, { all: names, exclusive: volumeNames(view, task, mounts) })
+}
+
+/** Returns the records of the task's partners that use any of the names. */
+function partnerRecords(view: VolumeView, task: Task, names: readonly string[]): SlotVolumes[] {
+  const spec = view.get('services', task.serviceId)?.spec
+  if (spec === undefined || task.slot !== 1) return []
+  return partnersOf(view, spec, names)
+    .flatMap(({ record }) => record ?? [])
+    .filter(({ current }) => overlaps(current.volumes, names))
+}
+
+/** Returns `data`, with what the slot must remember about the volumes that it used before. */
+function switchTo(data: SlotData, before: SlotData | undefined): SlotData {
+  if (before === undefined) return data
+  return withFields(
+    { ...data, abandoned: [...before.abandoned, ...data.abandoned].slice(0, ABANDONED_MAX) },
+    {
+      earlier: earlierVolumes(before, data.current.volumes),
+      renamed: before.renamed,
+      dismissedBranches: before.dismissedBranches,
+    },
+  )
+}
+
+/** Returns the volumes that the slot has used, apart from those that it mounts from now on. */
+export function earlierVolumes(before: SlotData, names: readonly string[]): EarlierVolume[] {
+  const { current, isNodeRevoked } = before
+  const place = { nodeId: current.nodeId, hostname: current.hostname }
+  const given = claimsOf(before)
+    .filter(({ name, choice }) => current.volumes.includes(name) && choice !== 'empty')
+    .map(({ name, version }) => ({
+      name,
+      ...place,
+      ...withoutUndefined({ version, isNodeRevoked }),
+    }))
+  return [...(before.earlier ?? []), ...given]
+    .filter(({ name }) => !names.includes(name))
+    .slice(-EARLIER_MAX)
+}
+
+/** Adds claims for the names that are new to the slot, if a partner or the slot has used them. */
+function withKnownClaims(
+  view: VolumeView,
+  task: Task,
+  data: SlotData,
+  names: readonly string[],
+): SlotData {
+  const claims = claimsOf(data)
+  const added = names
+    .filter((name) => !claims.some((claim) => claim.name === name))
+    .flatMap((name): VolumeClaim[] => {
+      const shared = partnerRecords(view, task, [name]).flatMap(claimsOf)
+      const known = shared.find((claim) => claim.name === name)
+      const earlier = data.earlier?.find((volume) => volume.name === name)
+      if (known !== undefined) return [known]
+      return earlier ? [{ name, ...withoutUndefined({ version: earlier.version }) }] : []
+    })
+  return added.length === 0 ? data : { ...data, claims: [...claims, ...added] }
 }
 
 function dataFromHistory(view: VolumeView, task: Task): SlotData | undefined {
@@ -101,7 +210,7 @@ function dataFromHistory(view: VolumeView, task: Task): SlotData | undefined {
  * Returns the task that currently uses the slot's data. A task on an unreachable node is a
  * fallback, because that node may still return.
  */
-function activeTask(view: VolumeView, tasks: readonly Task[]): Task | undefined {
+export function activeTask(view: VolumeView, tasks: readonly Task[]): Task | undefined {
   const live = tasks.filter((task) => shouldRun(task) && hasStarted(task))
   const running = live.filter(({ status }) => status.state === 'running')
   return running.findLast((task) => !isLost(view, task)) ?? running.at(-1) ?? live.at(-1)
@@ -115,89 +224,14 @@ export function locationOf(view: VolumeView, task: Task): VolumeLocation {
   return { nodeId, hostname, volumes }
 }
 
-function withCurrentLocation(before: SlotData | undefined, current: VolumeLocation): SlotData {
+export function withCurrentLocation(
+  before: SlotData | undefined,
+  current: VolumeLocation,
+): SlotData {
   if (before === undefined) return { current, abandoned: [] }
   const others = before.abandoned.filter(({ nodeId }) => nodeId !== current.nodeId)
   if (before.current.nodeId === current.nodeId) return { ...before, current, abandoned: others }
   return { ...before, current, abandoned: [...others.slice(0, ABANDONED_MAX - 1), before.current] }
-}
-
-/**
- * Returns the data of a slot whose task has started on `current`. After a change of nodes, the
- * copies that are newer than the data there are abandoned too, so that no later copy replaces them.
- */
-function afterStart(plan: Plan, before: SlotData | undefined, current: VolumeLocation): SlotData {
-  const data = withCurrentLocation(before, current)
-  if (before === undefined || before.current.nodeId === current.nodeId) return data
-  const copies = completeCopies(before)
-  const used = copies.find(({ nodeId }) => nodeId === current.nodeId)
-  const newer = copies
-    .filter(({ index }) => index > (used?.index ?? -1))
-    .flatMap(({ nodeId }) => {
-      const hostname = plan.get('nodes', nodeId)?.description.hostname
-      const { volumes } = before.current
-      return hostname === undefined ? [] : { nodeId, hostname, volumes, isCopy: true as const }
-    })
-  const older = copies.filter(({ index }) => index < (used?.index ?? -1))
-  const ageMs = Math.max(0, Date.parse(plan.context.at) - (used?.takenMs ?? 0))
-  return withFields(
-    { ...data, abandoned: [...data.abandoned, ...newer].slice(0, ABANDONED_MAX) },
-    {
-      usedCopy: used && { takenMs: used.takenMs, ageMs },
-      copies: before.copies?.filter((copy) => older.some(({ nodeId }) => nodeId === copy.nodeId)),
-      copyError: undefined,
-      move: undefined,
-    },
-  )
-}
-
-/** Updates the records of the given slots. Returns false if they did not all fit in the plan. */
-export function recordVolumes(
-  plan: Plan,
-  service: Service,
-  slotKeys: ReadonlySet<SlotKey>,
-): boolean {
-  if (!features(plan.store).slotVolumes) return true
-  return slotKeys.values().every((key) => {
-    // Read the stored tasks, because this plan may have evicted a task that has just started.
-    const tasks = plan.indexes.slots
-      .get(service.id, key)
-      ?.all.filter((task) => hasLocalData(plan, task))
-    return tasks === undefined || tasks.length === 0 || maybeRecord(plan, service, tasks)
-  })
-}
-
-function maybeRecord(plan: Plan, service: Service, tasks: readonly Task[]): boolean {
-  const active = activeTask(plan, tasks)
-  // A recreated service may have to move its inherited volumes before any of its tasks can start.
-  const heir = movesVolumes(service.spec.Labels) ? tasks.at(-1) : undefined
-  const task = active ?? tasks.findLast(hasStarted) ?? heir
-  if (task === undefined) return true
-  const existing = findSlotData(plan, task)
-  const data =
-    active === undefined ? existing : afterStart(plan, existing, locationOf(plan, active))
-  if (data === undefined) return true
-  const { serviceId, slot } = task
-  const id = slotVolumesId(task.serviceName, slot)
-  const stored = plan.get('slotVolumes', id)
-  const record = { ...data, id, serviceId, slot, meta: stored?.meta ?? plan.newMeta() }
-  return isDeepStrictEqual(record, stored) || plan.maybePut('slotVolumes', record)
-}
-
-/** Keeps the records of a removed service for a later service of the same name. */
-export function releaseVolumes(plan: Plan, serviceId: string): void {
-  const records = plan.store.find('slotVolumes', 'serviceId', serviceId)
-  if (records.length === 0) return
-  const released = plan.store.find('slotVolumes', 'serviceId', '')
-  const oldestFirst = [...released.toSorted((a, b) => a.meta.version - b.meta.version), ...records]
-  const surplus = new Set(oldestFirst.slice(0, -RELEASED_RECORDS_MAX))
-  for (const record of surplus) if (plan.hasCapacity()) plan.remove('slotVolumes', record.id)
-  for (const record of records) {
-    if (surplus.has(record)) continue
-    const { id, slot, current, meta } = record
-    const kept = { id, serviceId: '', slot, current, abandoned: [], meta }
-    if (!plan.maybePut('slotVolumes', kept)) return
-  }
 }
 
 /**

@@ -9,9 +9,12 @@ import type { Service } from '../../store/tables/services.ts'
 import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import { slotKey } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
+import { isJob } from '../orchestrator/service-mode.ts'
+import { shouldRun } from '../task-state.ts'
 import { completeCopies } from './copy-records.ts'
 import { copyText, hostnameOf, moveText } from './move-text.ts'
 import { formatVolumes } from './task-volumes.ts'
+import { dataNotice } from './volume-notices.ts'
 
 export interface VolumeTrouble {
   readonly reason: string
@@ -37,6 +40,17 @@ export function moveTrouble(
   return { reason: moveText(store, record), advice }
 }
 
+/** A job has no task to carry its notice between two runs. */
+export function idleNotice(
+  store: StoreView,
+  { spec }: Service,
+  record: SlotVolumes,
+): VolumeTrouble | undefined {
+  const notice = isJob(spec) ? dataNotice(store, record, record.current.nodeId) : undefined
+  const advice = `to accept: skein service accept-volumes ${spec.Name}`
+  return notice && { reason: notice.message, advice }
+}
+
 export function copyTrouble(
   store: StoreView,
   { spec }: Service,
@@ -44,7 +58,10 @@ export function copyTrouble(
 ): VolumeTrouble | undefined {
   const { copyError, current, occupiedNodeIds = [] } = record
   if (copyError === undefined || copySchedule(spec.Labels) === undefined) return undefined
-  if (store.find('tasks', 'slot', slotKey(record)).length === 0) return undefined
+  const tasks = store.find('tasks', 'slot', slotKey(record))
+  // If the volume is missing, that is reported as the problem.
+  if (tasks.length === 0 || tasks.some((task) => shouldRun(task) && task.status.missingVolumes))
+    return undefined
   const [newest] = completeCopies(record)
   const fallback = newest
     ? `the newest is ${copyText(store, record, newest.nodeId)}`
@@ -61,6 +78,10 @@ export function copyTrouble(
 
 function occupiedAdvice(store: StoreView, record: SlotVolumes, nodeId = ''): string | undefined {
   if (record.occupiedNodeIds?.includes(nodeId) !== true) return undefined
+  if (record.copies?.some((copy) => copy.nodeId === nodeId) === true) {
+    const { hostname } = record.current
+    return `compare the copy with the data on ${hostname}, which may have been lost, before you remove either`
+  }
   const command = `skein volume rm ${record.current.volumes.join(' ')}`
   return `if ${hostnameOf(store, nodeId)} does not need its data, run there: ${command}`
 }

@@ -19,6 +19,12 @@ import { RELABEL_LABEL, relabelWarnings } from './relabel-options.ts'
 import { IDENTITY_LABEL, RUNTIME_LABEL, RUNTIME_NAME_FORM, isRuntimeName } from './run-options.ts'
 import type { Labels, ServiceSpec } from './spec.ts'
 import { USERNS_LABEL, USERNS_MODES } from './user-namespace.ts'
+import {
+  COPY_AGE_LABEL,
+  FAILOVER_DELAY_LABEL,
+  FAILOVER_VALUES,
+  parseFailoverMs,
+} from './volume-failover.ts'
 
 /**
  * With the value `client-ip`, a client is always sent to the same replica, whichever node it
@@ -151,6 +157,10 @@ export const SERVICE_LABELS: ReadonlyMap<string, LabelRule> = new Map([
   [VOLUMES_LABEL, { ...oneOf([PIN, MOVE]), since: requiredFormat('slotVolumes') }],
   ...[cronLabel(VOLUME_COPY_LABEL)].map(({ label, accepts, expected }): [string, LabelRule] => {
     return [label, { ...accepting(accepts, expected), since: requiredFormat('volumeMoves') }]
+  }),
+  ...[FAILOVER_DELAY_LABEL, COPY_AGE_LABEL].map((label): [string, LabelRule] => {
+    const rule = accepting((value) => parseFailoverMs(value) !== undefined, FAILOVER_VALUES)
+    return [label, { ...rule, since: requiredFormat('volumeIdentities') }]
   }),
 ])
 

@@ -366,33 +366,3 @@ export interface NetworkSpec {
     readonly Config?: readonly IpamConfig[] | null
   }
 }
-
-/** Cluster-wide settings, Docker's `Spec` of `GET /swarm`. */
-export interface ClusterSpec {
-  readonly Name: string
-  readonly Labels?: Labels
-  readonly Orchestration?: { readonly TaskHistoryRetentionLimit?: number }
-  readonly Raft?: {
-    readonly SnapshotInterval?: number
-    readonly KeepOldSnapshots?: number
-    readonly LogEntriesForSlowFollowers?: number
-    readonly ElectionTick?: number
-    readonly HeartbeatTick?: number
-  }
-  readonly Dispatcher?: { readonly HeartbeatPeriod?: number }
-  readonly CAConfig?: {
-    readonly NodeCertExpiry?: number
-    readonly ExternalCAs?: readonly object[]
-    readonly SigningCACert?: string
-    readonly SigningCAKey?: string
-    /** A counter. Incrementing it requests a new root key. */
-    readonly ForceRotate?: number
-  }
-  readonly TaskDefaults?: { readonly LogDriver?: TaskSpec['LogDriver'] }
-  readonly EncryptionConfig?: { readonly AutoLockManagers?: boolean }
-  /**
-   * A Skein extension that stops every node from asking registries on its own. Requires the
-   * `offlineSetting` feature.
-   */
-  readonly Offline?: boolean
-}

@@ -10,7 +10,7 @@ import {
   text,
 } from '../transactions/shape.ts'
 import { FIRST_FORMAT } from '../format.ts'
-import type { ClusterSpec } from '../specs/spec.ts'
+import type { ClusterSpec } from '../specs/cluster-spec.ts'
 import { withSpecVersion } from '../specs/spec-version.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
 

@@ -11,7 +11,7 @@ import {
   record,
   text,
 } from '../transactions/shape.ts'
-import type { ServiceSpec, UpdateConfig } from '../specs/spec.ts'
+import type { MountSpec, ServiceSpec, UpdateConfig } from '../specs/spec.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
 import { networkAttachments } from './networks.ts'
 import type { NetworkAttachment, VirtualAddress } from './networks.ts'
@@ -132,8 +132,17 @@ export const taskTemplate = fields({
   Placement: maybe(fields({ Constraints: maybe(listOf(text)) })),
 })
 
-export const services: TableDefinition<Service, 'name' | 'port'> = {
-  indexes: { name: (service) => service.spec.Name, port: portKeys },
+/** The sources of the service's volume mounts, with their templates unexpanded. */
+function volumeKeys({ spec }: Service): readonly string[] {
+  const { Mounts: mounts } = spec.TaskTemplate.ContainerSpec
+  // The shape of a stored service does not cover its mounts.
+  if (!Array.isArray(mounts)) return []
+  const volumes = (mounts as readonly (MountSpec | null)[]).filter((m) => m?.Type === 'volume')
+  return [...new Set(volumes.flatMap((mount) => mount?.Source || []))]
+}
+
+export const services: TableDefinition<Service, 'name' | 'port' | 'volume'> = {
+  indexes: { name: (service) => service.spec.Name, port: portKeys, volume: volumeKeys },
   unique: {
     index: 'name',
     conflictMessage: (service) => `service "${service.spec.Name}": name is taken`,

@@ -1,13 +1,16 @@
 /**
- * The table of slot volumes: which node holds the node-local volumes of each slot of a replicated
- * service. The leader writes a record when a task with such a volume starts
- * (`control/volumes/volume-records.ts`). Like the volumes, a record outlives its tasks, its slot
- * and its service. It also lists the copies of the volumes on other nodes, and the state of a move.
+ * The table of slot volumes: which node-local volumes each slot of a replicated service claims, and
+ * on which node. What the nodes really have is in `volumes.ts`. The leader writes a record when a
+ * task with such a volume starts (`control/volumes/record-starts.ts`). Like the volumes, a record
+ * outlives its tasks, its slot and its service. It also lists the copies that a failover may use,
+ * and the state of a move.
  */
 import { identifierFrom } from '../../base/identifiers.ts'
 import { fields, identifier, listOf, maybe, natural, oneOf, text } from '../transactions/shape.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
 import { requiredFormat } from '../features.ts'
+import { volumeVersion } from '../specs/volume-version.ts'
+import type { VolumeVersion } from '../specs/volume-version.ts'
 
 /** Volumes on one node. */
 export interface VolumeLocation {
@@ -36,6 +39,25 @@ export interface VolumeCopy {
   readonly index: number
   /** Set if a move left the copy, as opposed to a user or a schedule asking for it. */
   readonly isLeftover?: true
+}
+
+/** The data that a slot expects under a name. */
+export interface VolumeClaim {
+  readonly name: string
+  /** The volume must be this version or descend from it. If absent, it only has to exist. */
+  readonly version?: VolumeVersion
+  /**
+   * An operator's decision, until a task has started: to use whatever the node has, or to create an
+   * empty volume with the ID in `version`.
+   */
+  readonly choice?: 'existing' | 'empty'
+}
+
+/** A volume that the slot no longer mounts, and that a rollback would need. */
+export interface EarlierVolume extends Omit<VolumeClaim, 'choice'> {
+  readonly nodeId: string
+  readonly hostname: string
+  readonly isNodeRevoked?: true
 }
 
 const MOVE_PHASES = ['blocked', 'first-copy', 'final-copy', 'checking', 'checked'] as const
@@ -73,7 +95,25 @@ export interface SlotVolumes extends StoredObject {
   /** Nodes that refused a copy because they have other data under the same name, oldest first. */
   readonly occupiedNodeIds?: readonly string[]
   readonly move?: VolumeMove
+  // The remaining fields require the `volumeIdentities` feature.
+  /** Read it with `claimsOf`. A name without a claim may be created. */
+  readonly claims?: readonly VolumeClaim[]
+  /** Oldest first. */
+  readonly earlier?: readonly EarlierVolume[]
+  /** The names under which a task has found other data, until a user accepts that. */
+  readonly replaced?: readonly string[]
+  /** Branches on other nodes whose writes a user has given up. */
+  readonly dismissedBranches?: readonly string[]
+  /** Set once the current node has lacked the data for long enough to fail over. */
+  readonly isMissing?: true
+  /** Set if the current node was revoked, so that no member is trusted to have its data. */
+  readonly isNodeRevoked?: true
+  /** The names that a user has accepted to be other volumes than those of the slot's partners. */
+  readonly separate?: readonly string[]
 }
+
+/** A record without the slot that it belongs to. */
+export type SlotData = Omit<SlotVolumes, 'id' | 'meta' | 'serviceId' | 'slot'>
 
 const location = fields({ nodeId: identifier, hostname: text, volumes: listOf(text) })
 
@@ -85,11 +125,18 @@ const copy = fields({
   index: natural,
 })
 
-export const slotVolumes: TableDefinition<SlotVolumes, 'serviceId' | 'nodeId' | 'copyNodeId'> = {
+const claim = { name: text, version: maybe(volumeVersion) }
+
+type Index = 'serviceId' | 'nodeId' | 'copyNodeId' | 'name'
+
+export const slotVolumes: TableDefinition<SlotVolumes, Index> = {
   since: requiredFormat('slotVolumes'),
   indexes: {
     serviceId: (record) => record.serviceId,
     nodeId: (record) => record.current.nodeId,
+    name: ({ current, earlier = [] }) => [
+      ...new Set([...current.volumes, ...earlier.map(({ name }) => name)]),
+    ],
     copyNodeId({ copies = [], abandoned }) {
       const all = [...copies, ...abandoned.filter(({ isCopy }) => isCopy)]
       return [...new Set(all.map(({ nodeId }) => nodeId))]
@@ -107,6 +154,11 @@ export const slotVolumes: TableDefinition<SlotVolumes, 'serviceId' | 'nodeId' | 
     copyError: maybe(text),
     occupiedNodeIds: maybe(listOf(identifier)),
     move: maybe(fields({ phase: oneOf(MOVE_PHASES), toNodeId: text, error: maybe(text) })),
+    claims: maybe(listOf(fields(claim))),
+    earlier: maybe(listOf(fields({ ...claim, nodeId: identifier, hostname: text }))),
+    replaced: maybe(listOf(text)),
+    dismissedBranches: maybe(listOf(text)),
+    separate: maybe(listOf(text)),
   }),
 }
 

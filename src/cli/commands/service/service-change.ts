@@ -1,4 +1,4 @@
-/** `skein service scale`, `skein service rm` and `skein service accept-volumes` */
+/** `skein service scale` and `skein service rm` */
 import { CommandError } from '../../parser/command.ts'
 import type { Command } from '../../parser/command.ts'
 import { ApiError } from '../../../client/connection.ts'
@@ -20,19 +20,6 @@ export const remove: Command = {
   run: (context, args) =>
     runForEach(context, args.positionals, async (reference) => {
       await context.client.call('DELETE', `/services/${encodeURIComponent(reference)}`)
-      return reference
-    }),
-}
-
-export const acceptVolumes: Command = {
-  usage: 'SERVICE [SERVICE...]',
-  short: 'Dismiss the notice that tasks started on different volumes',
-  minimum: 1,
-  flags: [],
-  run: (context, args) =>
-    runForEach(context, args.positionals, async (reference) => {
-      const path = `/skein/services/${encodeURIComponent(reference)}/accept-volumes`
-      await context.client.call('POST', path)
       return reference
     }),
 }

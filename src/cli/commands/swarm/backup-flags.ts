@@ -1,6 +1,6 @@
 /** The flags of `swarm update` that schedule backups of the swarm's state. They set its labels. */
 import { STATE_BACKUP_FLAGS } from '../../../store/specs/backup-labels.ts'
-import type { ClusterSpec } from '../../../store/specs/spec.ts'
+import type { ClusterSpec } from '../../../store/specs/cluster-spec.ts'
 import type { Arguments } from '../../parser/arguments.ts'
 import type { Flag } from '../../parser/command.ts'
 

@@ -1,7 +1,7 @@
 /** `skein swarm update | unlock | unlock-key` */
 import { CommandError } from '../../parser/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
-import type { ClusterSpec } from '../../../store/specs/spec.ts'
+import type { ClusterSpec } from '../../../store/specs/cluster-spec.ts'
 import { readKey } from '../../client/prompt.ts'
 import { SwarmApi } from '../../../client/swarm-api.ts'
 import { BACKUP_FLAGS, applyBackupFlags } from './backup-flags.ts'

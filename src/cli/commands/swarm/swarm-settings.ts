@@ -1,6 +1,6 @@
 /** The flags for swarm-wide settings, shared by `swarm init` and `swarm update`. */
 import { withoutUndefined } from '../../../base/without-undefined.ts'
-import type { ClusterSpec } from '../../../store/specs/spec.ts'
+import type { ClusterSpec } from '../../../store/specs/cluster-spec.ts'
 import type { Arguments } from '../../parser/arguments.ts'
 import { CommandError } from '../../parser/command.ts'
 import type { Flag } from '../../parser/command.ts'
@@ -25,6 +25,11 @@ export const SETTING_FLAGS: readonly Flag[] = [
     name: 'offline',
     kind: 'boolean',
     help: 'Stop all nodes from asking registries and mirrors for images automatically',
+  },
+  {
+    name: 'wait-for-volumes',
+    kind: 'boolean',
+    help: 'Make every service wait for its data instead of starting on an empty volume',
   },
   {
     name: 'max-snapshots',
@@ -69,6 +74,7 @@ export function applySettingFlags(
     }),
     CAConfig: mergeSection(current.CAConfig, { NodeCertExpiry: number('cert-expiry', 'duration') }),
     Offline: args.has('offline') ? args.flag('offline') : undefined,
+    WaitForVolumes: args.has('wait-for-volumes') ? args.flag('wait-for-volumes') : undefined,
   })
 }
 

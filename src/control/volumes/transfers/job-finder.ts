@@ -8,6 +8,7 @@ import { isUsable } from '../../orchestrator/slots.ts'
 import { meetsConstraintExpressions } from '../../scheduler/constraints.ts'
 import { parseCron, type NextTime } from '../../schedules/cron.ts'
 import { isUnassigned, shouldRun } from '../../task-state.ts'
+import { claimsOf } from '../claims.ts'
 import { completeCopies, watchedCopies } from '../copy-records.ts'
 import type { Route } from '../copy-records.ts'
 import { readySteps, type MoveStep } from '../move-steps.ts'
@@ -70,7 +71,7 @@ function scheduledJobs(store: StoreView, all: readonly SlotVolumes[], wallMs: nu
   return { jobs, nextMs }
 }
 
-/** Whether the slot has a schedule, is in use, and is not about to run on another node. */
+/** Whether the slot has a schedule, is in use, has its data, and is not about to run elsewhere. */
 function wantsCopies(store: StoreView, record: SlotVolumes): boolean {
   const spec = store.get('services', record.serviceId)?.spec
   if (spec === undefined || copySchedule(spec.Labels) === undefined) return false
@@ -78,7 +79,11 @@ function wantsCopies(store: StoreView, record: SlotVolumes): boolean {
   if (node === undefined || !isUsable(node)) return false
   const tasks = store.find('tasks', 'slot', slotKey(record))
   if (tasks.length === 0 || persistentMounts(spec.TaskTemplate).length === 0) return false
-  return tasks.every((task) => !shouldRun(task) || isUnassigned(task) || task.nodeId === node.id)
+  if (record.isMissing === true || claimsOf(record).some(({ choice }) => choice)) return false
+  return tasks.filter(shouldRun).every((task) => {
+    if (task.status.missingVolumes !== undefined) return false
+    return isUnassigned(task) || task.nodeId === node.id
+  })
 }
 
 /**

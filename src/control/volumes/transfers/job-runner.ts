@@ -2,6 +2,7 @@
 import { SwarmError, isSwarmError } from '../../../base/errors.ts'
 import type { SlotVolumes } from '../../../store/tables/slot-volumes.ts'
 import { slotKey } from '../../../store/tables/tasks.ts'
+import { isUnchangedCopy, type StoredVolume } from '../../../store/tables/volumes.ts'
 import { proposeContended } from '../../../store/transactions/contended-proposal.ts'
 import type { Proposer } from '../../../store/transactions/transaction.ts'
 import {
@@ -12,12 +13,13 @@ import {
   withoutCopies,
   writeRecords,
 } from '../copy-records.ts'
+import { claimsOf, findMismatch, mismatchText, reportOf } from '../claims.ts'
 import type { FinishedCopy } from '../copy-records.ts'
 import { moveAfterFailure, storableError } from '../failed-moves.ts'
 import { readySteps, recordsAfterStep, releasesSource, type MoveStep } from '../move-steps.ts'
 import { hostnameOf } from '../move-text.ts'
 import { overlaps, tasksMounting } from '../shared-volumes.ts'
-import { formatVolumes } from '../task-volumes.ts'
+import { formatVolumes, hasStarted } from '../task-volumes.ts'
 import { stepKey, type Job } from './job-finder.ts'
 import { MoveChecks } from './move-checks.ts'
 import type { TransferComponents, VolumeTransfers } from './ports.ts'
@@ -88,7 +90,8 @@ export class JobRunner {
     const { clock, log } = this.#components
     const { phase, volumes, fromNodeId, toNodeId } = this.#job
     const route = { volumes, fromNodeId, toNodeId }
-    const existing = this.#hasOwnDataThere() ? 'keep' : 'refuse'
+    this.#assertSourceIsClaimed()
+    const existing = this.#maySetAside() ? 'keep' : 'refuse'
     const containers = phase === 'final-copy' ? 'stopped' : 'pause'
     const { ageMs, keptAs, sentBytes } = await this.#transfers().copy(
       { ...route, existing, containers, markSource },
@@ -98,13 +101,36 @@ export class JobRunner {
     return { takenMs: snapshotTimeMs(clock, ageMs), keptAs, sentBytes }
   }
 
-  /** Only data that the slots themselves have left on the destination may be set aside. */
-  #hasOwnDataThere(): boolean {
+  /** A copy of other data would take the place of the good one. @throws FAILED_PRECONDITION */
+  #assertSourceIsClaimed(): void {
+    const { store } = this.#components
+    for (const record of this.#job.records) {
+      for (const claim of claimsOf(record)) {
+        // The source itself reports a volume that is missing.
+        const report = reportOf(store, record.current.nodeId, claim.name)
+        const mismatch = report && findMismatch(store, record, claim, report)
+        if (mismatch === undefined) continue
+        const cause = mismatchText(store, claim.name, mismatch)
+        throw new SwarmError('FAILED_PRECONDITION', `node ${record.current.hostname} ${cause}`)
+      }
+    }
+  }
+
+  /**
+   * The destination never replaces other data. It may rename an unchanged copy of anything, or data
+   * that the slots themselves have left there, but not a volume that someone else may need.
+   */
+  #maySetAside(): boolean {
     const { store } = this.#components
     const { records, toNodeId, volumes } = this.#job
+    const reports = volumes.flatMap((name) => reportOf(store, toNodeId, name) ?? [])
+    const ownIds = new Set(records.flatMap(claimsOf).map(({ version }) => version?.volumeId))
+    const isSpare = ({ state, version }: StoredVolume): boolean =>
+      isUnchangedCopy({ state }) || (state === 'live' && ownIds.has(version.volumeId))
+    if (reports.length > 0 && reports.every(isSpare)) return true
     return records.some((record) => {
       const left = record.abandoned.filter((location) => overlaps(location.volumes, volumes))
-      const tasks = store.find('tasks', 'slot', slotKey(record))
+      const tasks = store.find('tasks', 'slot', slotKey(record)).filter(hasStarted)
       return [...left, ...tasks].some(({ nodeId }) => nodeId === toNodeId)
     })
   }

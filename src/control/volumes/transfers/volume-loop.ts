@@ -96,6 +96,7 @@ export class VolumeLoop {
     const { table, id, before, after } = change
     for (const { current } of changedRecords(this.#components.store, change))
       this.#mark(current.nodeId)
+    this.#onReport(change)
     if (table === 'tasks') this.#onTask(before, after)
     else if (table === 'nodes') this.#onNode(id, before, after)
     else if (table === 'slotVolumes' && before !== undefined) this.#mark(before.current.nodeId)
@@ -107,6 +108,16 @@ export class VolumeLoop {
     this.#mark(task.nodeId)
     // A node that has returned can receive copies once its old task has ended.
     if (isReleased(before, after)) this.#retry(({ isBlocked }) => isBlocked)
+  }
+
+  /** A copy that has changed is verified at once, and a copy that has failed may now succeed. */
+  #onReport({ table, before, after }: Change): void {
+    if (table !== 'volumes' || before === undefined || before.state === after?.state) return
+    this.#retry(({ job, failures }) => {
+      if (!job.volumes.includes(before.name)) return false
+      return failures > 0 || (job.phase === 'verifying' && job.toNodeId === before.nodeId)
+    })
+    this.#passes.request()
   }
 
   #retry(isAffected: (entry: Entry) => boolean): void {

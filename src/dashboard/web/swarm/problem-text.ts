@@ -21,6 +21,9 @@ const HEADLINES: Readonly<Record<ProblemKind, (subject: string, state: string) =
   'trust-expiry': (_subject, state) =>
     `The trust repository ${state === 'expired' ? 'has expired' : 'expires soon'}`,
   'upgrade-stopped': (upgrade) => `The ${upgrade} has stopped`,
+  'volume-missing': (service) => `The data of ${service} is missing`,
+  'volume-diverged': (service) => `Another node has writes that ${service} lacks`,
+  'volume-split': (service) => `Service ${service} does not see the files of a shared volume`,
   'volume-moved': (service) => `Service ${service} has moved without its latest data`,
   'volume-move-stuck': (service) => `The volumes of ${service} cannot be moved`,
   'volume-copy-failing': (service) => `The volumes of ${service} are not being copied`,

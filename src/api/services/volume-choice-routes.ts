@@ -1,0 +1,69 @@
+/** The routes with which an operator decides what data a service continues with. */
+import * as z from 'zod'
+import { SwarmError } from '../../base/errors.ts'
+import { identifierFrom } from '../../base/identifiers.ts'
+import { acceptMoves, chooseVolumes } from '../../control/volumes/volume-choices.ts'
+import { requiredFormat } from '../../store/features.ts'
+import { requireWriter } from '../access/manager.ts'
+import { decode } from '../http/decode.ts'
+import { empty } from '../http/reply.ts'
+import type { Reply } from '../http/reply.ts'
+import { jsonBody, parameter } from '../http/request.ts'
+import type { ApiRequest } from '../http/request.ts'
+import { route } from '../http/router.ts'
+import type { Route } from '../http/router.ts'
+import { findNode, findService } from '../lookup.ts'
+import type { ApiComponents } from '../ports.ts'
+
+const choiceBody = z.object({
+  Node: z.string().min(1).optional(),
+  StartEmpty: z.boolean().optional(),
+  Slots: z.array(z.int().min(1)).optional(),
+})
+
+export function volumeChoiceRoutes(components: ApiComponents): readonly Route[] {
+  return [
+    route('POST', '/skein/services/{id}/accept-volumes', 'change', (request) =>
+      accept(components, request),
+    ),
+    route('POST', '/skein/services/{id}/choose-volumes', 'change', (request) =>
+      choose(components, request),
+    ),
+  ]
+}
+
+/** Clears the notices that the service's tasks started on different volumes. */
+async function accept(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const { store, propose } = requireWriter(components, request, {
+    minimumFormat: requiredFormat('slotVolumes'),
+  })
+  const { id } = findService(store, parameter(request, 'id'))
+  // Make the first proposal even if it is empty, so that a swarm on an older format rejects the
+  // request.
+  let part = 0
+  do await propose(acceptMoves(store, id), part++)
+  while (acceptMoves(store, id).length > 0)
+  return empty(204)
+}
+
+/** Makes slots use the volumes of a node, or start empty. */
+async function choose(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const { store, change } = requireWriter(components, request, {
+    minimumFormat: requiredFormat('volumeIdentities'),
+  })
+  const {
+    Node: reference,
+    StartEmpty,
+    Slots: slots = [],
+  } = decode(choiceBody, await jsonBody(request))
+  if ((reference === undefined) !== (StartEmpty === true))
+    throw new SwarmError('INVALID_ARGUMENT', 'choose-volumes: give either Node or StartEmpty')
+  const choice = {
+    slots,
+    node: reference === undefined ? undefined : findNode(store, reference),
+    newVolumeId: (key: string) => identifierFrom('empty volume', `${request.requestId} ${key}`),
+  }
+  const { id } = findService(store, parameter(request, 'id'))
+  await change(() => chooseVolumes(store, findService(store, id), choice))
+  return empty(204)
+}

@@ -1,0 +1,148 @@
+/** Finds data that a slot should be using and is not, and says what the user can do about it. */
+import { includes } from '../../store/specs/volume-version.ts'
+import type { Service } from '../../store/tables/services.ts'
+import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
+import { slotKey } from '../../store/tables/tasks.ts'
+import { isUnchangedCopy } from '../../store/tables/volumes.ts'
+import type { StoredVolume } from '../../store/tables/volumes.ts'
+import type { StoreView } from '../../store/view.ts'
+import { hasStopped } from '../orchestrator/slots.ts'
+import { isPending, shouldRun } from '../task-state.ts'
+import { claimsOf, otherHolders, reportOf, reportsNamed, startsAfresh } from './claims.ts'
+import { hostnameOf, timeText } from './move-text.ts'
+import { hasOneSlot, partnersOf, plainVolumeNames, type Sharer } from './partners.ts'
+import { isGone } from './reported-volumes.ts'
+import { formatVolumes } from './task-volumes.ts'
+import { policyOf } from './volume-policy.ts'
+import { volumeView } from './volume-records.ts'
+import type { VolumeTrouble } from './volume-status.ts'
+
+/** Returns the volumes on other nodes to which a task has written what the slot's volume lacks. */
+export function divergedVolumes(store: StoreView, record: SlotVolumes): StoredVolume[] {
+  return claimsOf(record).flatMap(({ name, version: claimed }) => {
+    const own = reportOf(store, record.current.nodeId, name)
+    // Until the node has reported the volume as written, the others may simply be ahead of it.
+    if (own?.state !== 'live' || claimed === undefined || record.move !== undefined) return []
+    return otherHolders(store, record, name).filter(({ state, version }) => {
+      const isSameVolume = version.volumeId === claimed.volumeId
+      return state === 'live' && isSameVolume && !includes(own.version, version)
+    })
+  })
+}
+
+/** Returns the partners that have their own volumes of the slot's names, on another node. */
+export function splitPartners(
+  store: StoreView,
+  record: SlotVolumes,
+): (Sharer & { readonly names: readonly string[] })[] {
+  const { current, separate = [] } = record
+  const spec = store.get('services', record.serviceId)?.spec
+  if (spec === undefined || record.slot !== 1) return []
+  const mounted = plainVolumeNames(spec).filter((name) => current.volumes.includes(name))
+  return partnersOf(volumeView(store), spec, mounted).flatMap(({ service, record: other }) => {
+    if (other === undefined || other.current.nodeId === current.nodeId) return []
+    const accepted = [...separate, ...(other.separate ?? [])]
+    const names = mounted.filter((n) => other.current.volumes.includes(n) && !accepted.includes(n))
+    return names.length === 0 ? [] : { service, record: other, names }
+  })
+}
+
+/** Reports a task that waits for data which its node has lost, or whose node is gone for good. */
+export function missingTrouble(
+  store: StoreView,
+  service: Service,
+  record: SlotVolumes,
+): VolumeTrouble | undefined {
+  const { current, move } = record
+  const tasks = store.find('tasks', 'slot', slotKey(record)).filter(shouldRun)
+  const held = tasks.find((task) => task.status.missingVolumes && !hasStopped(store, task))
+  const names = held?.status.missingVolumes ?? current.volumes
+  let reason = held?.status.err
+  if (reason === undefined) {
+    if (!isGone(store, current.nodeId) || !tasks.some(isPending) || move !== undefined)
+      return undefined
+    if (startsAfresh(record) || !policyOf(volumeView(store), service, record).waitsBecause)
+      return undefined
+    const fate = record.isNodeRevoked ? 'was revoked' : 'has left the swarm'
+    const home = `node ${current.hostname}, which has ${formatVolumes(names)}`
+    reason = `waiting for its data: ${home}, ${fate}`
+  }
+  const holders = holdersOf(store, record, names)
+  const command = acceptCommand(service, record)
+  const node = holders[0] ? hostnameOf(store, holders[0].nodeId) : 'NODE'
+  const use = holders[0] ? `to continue with the data on ${node}` : 'or restore it and run'
+  return {
+    reason: [reason, ...holders.map((holder) => holderText(store, holder))].join('; '),
+    advice:
+      `bring back the disk or the node${holders[0] ? ';' : ','} ${use}: ${command(`--node ${node}`)}; ` +
+      `to start empty: ${command('--start-empty')}`,
+  }
+}
+
+/** Returns the other nodes' versions of the claimed volumes, one for each node, newest first. */
+function holdersOf(
+  store: StoreView,
+  record: SlotVolumes,
+  names: readonly string[],
+): StoredVolume[] {
+  const holders = claimsOf(record)
+    .filter(({ name }) => names.includes(name))
+    .flatMap(({ name, version: claimed }) => {
+      return reportsNamed(store, name).filter(({ nodeId, version }) => {
+        if (nodeId === record.current.nodeId || isGone(store, nodeId)) return false
+        return (claimed ?? version).volumeId === version.volumeId
+      })
+    })
+    .toSorted((a, b) => b.version.generation - a.version.generation)
+  return holders.filter((holder) => holder === holders.find((h) => h.nodeId === holder.nodeId))
+}
+
+function holderText(store: StoreView, holder: StoredVolume): string {
+  const { nodeId, name, takenMs } = holder
+  const time = takenMs === undefined ? '' : ` from ${timeText(takenMs)}`
+  const data = isUnchangedCopy(holder) ? `a copy${time}` : `a version of volume ${name}`
+  return `node ${hostnameOf(store, nodeId)} has ${data}`
+}
+
+export function divergedTrouble(
+  store: StoreView,
+  service: Service,
+  record: SlotVolumes,
+): VolumeTrouble | undefined {
+  const [other] = divergedVolumes(store, record)
+  if (other === undefined) return undefined
+  const [here, there] = [record.current.hostname, hostnameOf(store, other.nodeId)]
+  return {
+    reason: `volume ${other.name} on node ${here} lacks writes that were made on node ${there}`,
+    advice:
+      `to keep the data on ${here}: skein service accept-volumes ${service.spec.Name}; to switch, ` +
+      `scale to 0 and run: ${acceptCommand(service, record)(`--node ${there}`)}`,
+  }
+}
+
+/** Only the younger of two partners is reported. */
+export function splitTrouble(
+  store: StoreView,
+  service: Service,
+  record: SlotVolumes,
+): VolumeTrouble | undefined {
+  const split = splitPartners(store, record).find((other) => {
+    return other.service.meta.createdVersion < service.meta.createdVersion
+  })
+  if (split === undefined) return undefined
+  const [name, otherName] = [service.spec.Name, split.service.spec.Name]
+  const there = split.record.current.hostname
+  return {
+    reason:
+      `its ${formatVolumes(split.names)} is on node ${record.current.hostname}, but service ` +
+      `${otherName} has other files under that name on node ${there}`,
+    advice:
+      `if that is intended: skein service accept-volumes ${name}; to use the files of ` +
+      `${otherName}, stop ${name} and run: skein service accept-volumes --node ${there} ${name}`,
+  }
+}
+
+function acceptCommand({ spec }: Service, { slot }: SlotVolumes): (flags: string) => string {
+  const slotFlag = hasOneSlot(spec) ? '' : ` --slot ${slot}`
+  return (flags) => `skein service accept-volumes ${flags}${slotFlag} ${spec.Name}`
+}

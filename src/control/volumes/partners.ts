@@ -1,0 +1,106 @@
+/**
+ * Partners are services and jobs with a single task that mount the same named volume. They expect
+ * the same files, so they run on one node, and move and fail over together.
+ */
+import { features } from '../../store/features.ts'
+import type { ServiceSpec } from '../../store/specs/spec.ts'
+import type { Service } from '../../store/tables/services.ts'
+import { slotVolumesId } from '../../store/tables/slot-volumes.ts'
+import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
+import type { StoreView } from '../../store/view.ts'
+import { isGlobal, isJob, jobSize, replicasOf } from '../orchestrator/service-mode.ts'
+import { meetsConstraintExpressions } from '../scheduler/constraints.ts'
+import { localMounts } from './task-volumes.ts'
+
+/** A plan, or a store on its own. */
+export interface RecordView extends Pick<StoreView, 'get'> {
+  readonly store: StoreView
+}
+
+export interface Partner {
+  readonly service: Service
+  /** Undefined until the partner has had a task with data. */
+  readonly record: SlotVolumes | undefined
+}
+
+/** Whether the service never has more than one slot. */
+export function hasOneSlot(spec: ServiceSpec): boolean {
+  if (isGlobal(spec)) return false
+  return (isJob(spec) ? jobSize(spec).completions : replicasOf(spec)) <= 1
+}
+
+/** Returns the names of the local volumes that mean the same in every task. */
+export function plainVolumeNames({ TaskTemplate }: ServiceSpec): string[] {
+  const names = localMounts(TaskTemplate).map(({ Source: source = '' }) => source)
+  return [...new Set(names.filter((name) => !name.includes('{{')))]
+}
+
+/** Returns the other services that mount the volume, whatever their replicas, oldest first. */
+export function othersMounting(store: StoreView, spec: ServiceSpec, name: string): Service[] {
+  return store
+    .find('services', 'volume', name)
+    .filter((other) => other.spec.Name !== spec.Name && plainVolumeNames(other.spec).includes(name))
+    .toSorted((a, b) => a.meta.createdVersion - b.meta.createdVersion)
+}
+
+/** Returns the partners that mount any of `names`, wherever their data is. */
+export function partnersOf(
+  view: RecordView,
+  spec: ServiceSpec,
+  names: readonly string[],
+): Partner[] {
+  if (!features(view.store).volumeIdentities || !hasOneSlot(spec)) return []
+  const services = new Set(names.flatMap((name) => othersMounting(view.store, spec, name)))
+  return [...services]
+    .filter((service) => hasOneSlot(service.spec))
+    .map((service) => {
+      const record = view.get('slotVolumes', slotVolumesId(service.spec.Name, 1))
+      return { service, record: record?.serviceId === service.id ? record : undefined }
+    })
+}
+
+/** A partner whose data is on the same node. */
+export interface Sharer extends Partner {
+  readonly record: SlotVolumes
+}
+
+/** Returns the partners that share volumes at the location, directly or through each other. */
+export function sharersOf(
+  view: RecordView,
+  spec: ServiceSpec,
+  location: Pick<SlotVolumes['current'], 'nodeId' | 'volumes'>,
+): Sharer[] {
+  const sharers = new Map<string, Sharer>()
+  // Names that are added during the loop are visited too.
+  const names = new Set(location.volumes)
+  for (const name of names) {
+    for (const { service, record } of partnersOf(view, spec, [name])) {
+      const { nodeId, volumes = [] } = record?.current ?? {}
+      if (record === undefined || nodeId !== location.nodeId || !volumes.includes(name)) continue
+      sharers.set(service.id, { service, record })
+      for (const other of volumes) names.add(other)
+    }
+  }
+  return [...sharers.values()]
+}
+
+/** Whether the node exists and meets the service's constraints. */
+export function allowsNode(
+  view: Pick<StoreView, 'get'>,
+  { spec }: Pick<Service, 'spec'>,
+  nodeId: string,
+): boolean {
+  const node = view.get('nodes', nodeId)
+  const constraints = spec.TaskTemplate.Placement?.Constraints
+  return node !== undefined && meetsConstraintExpressions(constraints, node)
+}
+
+/** Returns the nodes that the constraints of the service's partners exclude. */
+export function nodesWithoutPartners(view: RecordView, { spec }: Service): string[] {
+  const constrained = partnersOf(view, spec, plainVolumeNames(spec)).filter(({ service }) => {
+    return (service.spec.TaskTemplate.Placement?.Constraints ?? []).length > 0
+  })
+  if (constrained.length === 0) return []
+  const nodeIds = view.store.list('nodes').map(({ id }) => id)
+  return nodeIds.filter((id) => constrained.some(({ service }) => !allowsNode(view, service, id)))
+}

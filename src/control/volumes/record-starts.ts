@@ -1,0 +1,238 @@
+/** Records the nodes and the volumes on which the slots' tasks have started. */
+import { isDeepStrictEqual } from 'node:util'
+import { withoutUndefined } from '../../base/without-undefined.ts'
+import { features } from '../../store/features.ts'
+import { movesVolumes } from '../../store/specs/service-labels.ts'
+import { includes } from '../../store/specs/volume-version.ts'
+import type { Service } from '../../store/tables/services.ts'
+import { slotVolumesId } from '../../store/tables/slot-volumes.ts'
+import type {
+  SlotData,
+  SlotVolumes,
+  VolumeClaim,
+  VolumeLocation,
+} from '../../store/tables/slot-volumes.ts'
+import type { Task, TaskStatus } from '../../store/tables/tasks.ts'
+import type { SlotKey } from '../indexes/slot-index.ts'
+import { isJob } from '../orchestrator/service-mode.ts'
+import { isUsable } from '../orchestrator/slots.ts'
+import type { Plan } from '../plan.ts'
+import { isUnassigned, shouldRun } from '../task-state.ts'
+import { claimsOf, startsAfresh, substituteVolumeId } from './claims.ts'
+import { completeCopies, withFields } from './copy-records.ts'
+import { allowsNode, sharersOf } from './partners.ts'
+import { isGone, locationOn } from './reported-volumes.ts'
+import { hasStarted } from './task-volumes.ts'
+import {
+  ABANDONED_MAX,
+  activeTask,
+  earlierVolumes,
+  findSlotData,
+  hasLocalData,
+  locationOf,
+  withCurrentLocation,
+} from './volume-records.ts'
+
+/**
+ * Maximum number of records (about 500 bytes each) kept for removed services. The oldest are
+ * dropped first.
+ */
+export const RELEASED_RECORDS_MAX = 1_000
+
+/** Where a slot runs now, and the versions that its node has reported. */
+interface Start {
+  readonly recordId: string
+  readonly location: VolumeLocation
+  readonly volumes: TaskStatus['volumes']
+}
+
+/** Updates the records of the given slots. Returns false if they did not all fit in the plan. */
+export function recordVolumes(
+  plan: Plan,
+  service: Service,
+  slotKeys: ReadonlySet<SlotKey>,
+): boolean {
+  if (!features(plan.store).slotVolumes) return true
+  return slotKeys.values().every((key) => {
+    // Read the stored tasks, because this plan may have evicted a task that has just started.
+    const tasks = plan.indexes.slots
+      .get(service.id, key)
+      ?.all.filter((task) => hasLocalData(plan, task))
+    return tasks === undefined || tasks.length === 0 || maybeRecord(plan, service, tasks)
+  })
+}
+
+function maybeRecord(plan: Plan, service: Service, tasks: readonly Task[]): boolean {
+  const active = activeTask(plan, tasks)
+  const task = active ?? nextTask(plan, service, tasks)
+  if (task === undefined) return true
+  const { serviceId, slot } = task
+  const id = slotVolumesId(task.serviceName, slot)
+  const stored = plan.get('slotVolumes', id)
+  // If this plan has relocated the slot, its stored tasks describe the old location.
+  if (stored?.current.nodeId !== plan.store.get('slotVolumes', id)?.current.nodeId) return true
+  const before = findSlotData(plan, task)
+  let data = before
+  if (active !== undefined) {
+    const location = locationOf(plan, active)
+    const start = { recordId: id, location, volumes: active.status.volumes }
+    data = afterStart(plan, before, start)
+    if (before !== undefined && !leadSharers(plan, service, before, start)) return false
+  }
+  if (data === undefined) return true
+  const record = { ...data, id, serviceId, slot, meta: stored?.meta ?? plan.newMeta() }
+  return isDeepStrictEqual(record, stored) || plan.maybePut('slotVolumes', record)
+}
+
+/**
+ * Gives a slot that has found existing data its first record, before its task is assigned. Returns
+ * false if the plan is full.
+ */
+export function maybeRecordFound(plan: Plan, task: Task): boolean {
+  const data = features(plan.store).volumeIdentities ? findSlotData(plan, task) : undefined
+  if (data === undefined) return true
+  const { serviceId, slot } = task
+  const id = slotVolumesId(task.serviceName, slot)
+  const stored = plan.get('slotVolumes', id)
+  if (stored?.serviceId === serviceId) return true
+  const meta = stored?.meta ?? plan.newMeta()
+  return plan.maybePut('slotVolumes', { ...data, id, serviceId, slot, meta })
+}
+
+/** A slot may have to move the volumes that it has found before any of its tasks can start. */
+function nextTask(plan: Plan, service: Service, tasks: readonly Task[]): Task | undefined {
+  const last = tasks.findLast(hasStarted)
+  if (features(plan.store).volumeIdentities) return tasks.findLast(shouldRun) ?? last
+  return last ?? (movesVolumes(service.spec.Labels) ? tasks.at(-1) : undefined)
+}
+
+function afterStart(plan: Plan, before: SlotData | undefined, start: Start): SlotData {
+  const { location } = start
+  let data = withCurrentLocation(before, location)
+  if (before !== undefined && before.current.nodeId !== location.nodeId) {
+    const isSilent = startsAfresh(before) || isSameDisk(plan, before, start)
+    data = isSilent ? { ...data, abandoned: before.abandoned } : leaveCopies(plan, before, data)
+    data = withFields(data, { copyError: undefined, move: undefined, isNodeRevoked: undefined })
+  } else if (before !== undefined) {
+    const replaced = replacedVolumes(plan, before, start)
+    if (replaced.length > 0) {
+      const names = [...new Set([...(before.replaced ?? []), ...replaced])]
+      data = withFields(leaveCopies(plan, before, data), { replaced: names })
+    }
+  }
+  if (!features(plan.store).volumeIdentities) return data
+  const earlier = before && earlierVolumes(before, location.volumes)
+  const claims = location.volumes.map((name) => nextClaim(before, start, name))
+  return withFields({ ...data, claims }, { earlier, isMissing: undefined })
+}
+
+function nextClaim(before: SlotData | undefined, start: Start, name: string): VolumeClaim {
+  const isSameNode = before?.current.nodeId === start.location.nodeId
+  const old = isSameNode ? claimsOf(before).find((claim) => claim.name === name) : undefined
+  const version = start.volumes?.find((volume) => volume.name === name)?.version
+  if (version === undefined) return old ?? { name }
+  const isAhead = old?.version && old.choice === undefined && includes(old.version, version)
+  return isAhead ? old : { name, version }
+}
+
+/** Returns the names under which the task has found other data than the slot claims. */
+function replacedVolumes(plan: Plan, before: SlotData, start: Start): string[] {
+  return claimsOf(before)
+    .filter(({ name, version: claimed, choice }) => {
+      const version = start.volumes?.find((volume) => volume.name === name)?.version
+      if (version === undefined || choice !== undefined) return false
+      if (claimed !== undefined) return !includes(version, claimed) && !includes(claimed, version)
+      return version.volumeId === substituteVolumeId(plan.store, start.recordId, name)
+    })
+    .map(({ name }) => name)
+}
+
+/** Whether the task has found the slot's own volumes on a node that has just joined again. */
+function isSameDisk(plan: Plan, before: SlotData, { volumes = [] }: Start): boolean {
+  const claims = claimsOf(before)
+  const isFound = ({ name, version: claimed }: VolumeClaim): boolean => {
+    const version = volumes.find((volume) => volume.name === name)?.version
+    return claimed !== undefined && version?.branch === claimed.branch && includes(version, claimed)
+  }
+  return claims.length > 0 && isGone(plan.store, before.current.nodeId) && claims.every(isFound)
+}
+
+/**
+ * Returns the data of a slot that has started without its latest writes. The copies that are newer
+ * than what it has started on are abandoned too, so that no later copy goes to their nodes.
+ */
+function leaveCopies(plan: Plan, before: SlotData, data: SlotData): SlotData {
+  const copies = completeCopies(before)
+  const used = copies.find(({ nodeId }) => nodeId === data.current.nodeId)
+  const newer = copies
+    .filter(({ nodeId, index }) => index > (used?.index ?? -1) && plan.get('nodes', nodeId))
+    .map(({ nodeId }) => locationOn(plan.store, nodeId, before.current.volumes))
+    .map((location) => ({ ...location, isCopy: true as const }))
+  const older = copies.filter(({ index }) => index < (used?.index ?? -1))
+  const ageMs = Math.max(0, Date.parse(plan.context.at) - (used?.takenMs ?? 0))
+  return withFields(
+    { ...data, abandoned: [...data.abandoned, ...newer].slice(0, ABANDONED_MAX) },
+    {
+      usedCopy: used && { takenMs: used.takenMs, ageMs },
+      copies: before.copies?.filter((copy) => older.some(({ nodeId }) => nodeId === copy.nodeId)),
+    },
+  )
+}
+
+/** Takes the slot's partners along to its new node. Returns false if the plan is full. */
+function leadSharers(plan: Plan, leader: Service, before: SlotData, start: Start): boolean {
+  const { nodeId } = start.location
+  if (before.current.nodeId === nodeId) return true
+  const home = plan.get('nodes', before.current.nodeId)
+  const isHomeFine = home !== undefined && isUsable(home) && before.isMissing !== true
+  // If only its own constraints made the slot leave, the others stay with the data. A job exists to
+  // work on a service's files, so it follows even then.
+  const isAlone = isHomeFine && !allowsNode(plan, leader, home.id)
+  return sharersOf(plan, leader.spec, before.current).every(({ service, record }) => {
+    if (isAlone && (!isJob(service.spec) || isJob(leader.spec))) return true
+    return !allowsNode(plan, service, nodeId) || maybeFollow(plan, record, start)
+  })
+}
+
+function maybeFollow(plan: Plan, record: SlotVolumes, start: Start): boolean {
+  const location = { ...start.location, volumes: record.current.volumes }
+  const data = afterStart(plan, record, { ...start, recordId: record.id, location })
+  const { id, serviceId, slot, meta } = record
+  return maybeRelocate(plan, { ...data, id, serviceId, slot, meta })
+}
+
+/**
+ * Writes a record that names another node, and stops the tasks that would otherwise bring it back.
+ * Returns false if the plan is full.
+ */
+export function maybeRelocate(plan: Plan, record: SlotVolumes): boolean {
+  const tasks = strayTasks(plan.slots.get(record.serviceId, record.slot)?.live ?? [], record)
+  if (!plan.maybePut('slotVolumes', record, tasks.length)) return false
+  for (const task of tasks) plan.setDesiredState(task, 'shutdown')
+  return true
+}
+
+/** Returns those of the slot's tasks that are assigned to another node than the record names. */
+export function strayTasks(tasks: readonly Task[], { current }: SlotData): Task[] {
+  return tasks.filter((task) => {
+    return shouldRun(task) && !isUnassigned(task) && task.nodeId !== current.nodeId
+  })
+}
+
+/** Keeps the records of a removed service for a later service of the same name. */
+export function releaseVolumes(plan: Plan, serviceId: string): void {
+  const records = plan.store.find('slotVolumes', 'serviceId', serviceId)
+  if (records.length === 0) return
+  const released = plan.store.find('slotVolumes', 'serviceId', '')
+  const oldestFirst = [...released.toSorted((a, b) => a.meta.version - b.meta.version), ...records]
+  const surplus = new Set(oldestFirst.slice(0, -RELEASED_RECORDS_MAX))
+  for (const record of surplus) if (plan.hasCapacity()) plan.remove('slotVolumes', record.id)
+  for (const { id } of records.filter((record) => !surplus.has(record))) {
+    const record = plan.get('slotVolumes', id)
+    if (record === undefined) continue
+    const { slot, current, meta, claims, earlier, dismissedBranches, isNodeRevoked } = record
+    const kept = { id, serviceId: '', slot, current, abandoned: [], meta }
+    const known = withoutUndefined({ claims, earlier, dismissedBranches, isNodeRevoked })
+    if (!plan.maybePut('slotVolumes', { ...kept, ...known })) return
+  }
+}

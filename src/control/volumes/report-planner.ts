@@ -1,0 +1,168 @@
+/** Brings the slots' records into line with the volumes that nodes report. */
+import { isDeepStrictEqual } from 'node:util'
+import { features } from '../../store/features.ts'
+import { includes } from '../../store/specs/volume-version.ts'
+import type { SlotVolumes, VolumeClaim } from '../../store/tables/slot-volumes.ts'
+import { isUnchangedCopy } from '../../store/tables/volumes.ts'
+import type { StoredVolume } from '../../store/tables/volumes.ts'
+import type { Change, StoreView } from '../../store/view.ts'
+import type { Plan } from '../plan.ts'
+import { claimsOf, reportOf, reportsNamed, substituteVolumeId } from './claims.ts'
+import { withFields, withoutCopies } from './copy-records.ts'
+import { maybeRelocate, strayTasks } from './record-starts.ts'
+import { isGone, onRejoinedNode } from './reported-volumes.ts'
+import { ownersOf } from './shared-volumes.ts'
+import { hasStarted } from './task-volumes.ts'
+
+/** Maximum number of volume names that one pass examines. */
+const NAMES_PER_PASS = 200
+
+/** Examines only the volume names that a commit has affected. */
+export class ReportPlanner {
+  readonly #store: StoreView
+  readonly #marked = new Set<string>()
+
+  constructor(store: StoreView) {
+    this.#store = store
+  }
+
+  get hasWork(): boolean {
+    return this.#marked.size > 0
+  }
+
+  mark(names: Iterable<string>): void {
+    for (const name of names) this.#marked.add(name)
+  }
+
+  markAll(): void {
+    this.mark(this.#store.list('volumes').map(({ name }) => name))
+  }
+
+  onChanges(changes: readonly Change[]): void {
+    const store = this.#store
+    if (!features(store).volumeIdentities) return
+    for (const { table, id, before, after } of changes) {
+      if (table === 'volumes') this.#marked.add((after ?? before)?.name ?? '')
+      if (table === 'slotVolumes') this.mark(after?.current.volumes ?? [])
+      if (table !== 'nodes' || !isGone(store, id)) continue
+      this.mark(store.find('volumes', 'nodeId', id).map(({ name }) => name))
+      for (const { current } of store.find('slotVolumes', 'nodeId', id)) this.mark(current.volumes)
+    }
+  }
+
+  /** Returns the names that it has examined. */
+  plan(plan: Plan): readonly string[] {
+    const names = this.#marked.values().take(NAMES_PER_PASS).toArray()
+    for (const name of names)
+      if (plan.fitsAll(() => planName(plan, name))) this.#marked.delete(name)
+    return names
+  }
+}
+
+function planName(plan: Plan, name: string): void {
+  const { store } = plan
+  const reports = store.find('volumes', 'name', name)
+  const removed = reports.filter(({ state }) => state === 'removed')
+  for (const { id } of reports.length === 0 ? [] : store.find('slotVolumes', 'name', name)) {
+    const record = plan.get('slotVolumes', id)
+    if (record !== undefined && !maybeUpdate(plan, record, removed)) return
+  }
+  for (const { id, nodeId, state } of reports) {
+    const isObsolete = state === 'removed' || store.get('nodes', nodeId) === undefined
+    if (isObsolete && plan.hasCapacity()) plan.remove('volumes', id)
+  }
+}
+
+/** Returns false if the plan is full. */
+function maybeUpdate(plan: Plan, before: SlotVolumes, removed: readonly StoredVolume[]): boolean {
+  const { store } = plan
+  // A slot that has just started elsewhere stays there, and gets a notice.
+  const live = plan.slots.get(before.serviceId, before.slot)?.live ?? []
+  let record = strayTasks(live, before).some(hasStarted) ? before : onRejoinedNode(store, before)
+  for (const report of removed) record = afterRemoval(store, record, report)
+  const claims = claimsOf(record).map((claim) => advanced(store, record, claim))
+  if (!isDeepStrictEqual(claims, claimsOf(record))) record = { ...record, claims }
+  record = withRejoinedLocations(store, withoutForeignCopies(store, record))
+  if (isDeepStrictEqual(record, before)) return true
+  if (record.serviceId === '' && record.claims?.length === 0 && record.earlier === undefined) {
+    if (!plan.hasCapacity()) return false
+    plan.remove('slotVolumes', record.id)
+    return true
+  }
+  const isRelocated = record.current.nodeId !== before.current.nodeId
+  return isRelocated ? maybeRelocate(plan, record) : plan.maybePut('slotVolumes', record)
+}
+
+/** A user who removes the last holder of a volume has given it up, so no task waits for it. */
+function afterRemoval(store: StoreView, record: SlotVolumes, removed: StoredVolume): SlotVolumes {
+  const { nodeId, name, version } = removed
+  const rest = withoutCopies(record, nodeId, [name])
+  const isSame = (other: Pick<VolumeClaim, 'name' | 'version'>): boolean =>
+    other.name === name && (other.version ?? version).volumeId === version.volumeId
+  if (reportsNamed(store, name).some(isSame)) return rest
+  const isGivenUp = (claim: VolumeClaim, homeId: string): boolean =>
+    isSame(claim) && (homeId === nodeId || !isGone(store, homeId)) && claim.choice === undefined
+  const earlier = rest.earlier?.filter((volume) => !isGivenUp(volume, volume.nodeId))
+  const claims = claimsOf(rest).filter((claim) => !isGivenUp(claim, rest.current.nodeId))
+  return withFields({ ...rest, claims }, { earlier })
+}
+
+/**
+ * Learns the version of a volume that is older than its identity, and follows the branches that
+ * other tasks start on the slot's node, because a volume remembers only a few.
+ */
+function advanced(store: StoreView, record: SlotVolumes, claim: VolumeClaim): VolumeClaim {
+  const { name, version: claimed, choice } = claim
+  const report = reportOf(store, record.current.nodeId, name)
+  if (report === undefined || isUnchangedCopy(report)) return claim
+  const { version } = report
+  if (choice !== undefined)
+    return isCarriedOut(store, record, claim, report) ? { name, version } : claim
+  const isKnown =
+    claimed === undefined
+      ? version.volumeId !== substituteVolumeId(store, record.id, name)
+      : version.branch !== claimed.branch && includes(version, claimed)
+  return isKnown ? { name, version } : claim
+}
+
+/** Whether a partner has started on the volume that an operator chose for both. */
+function isCarriedOut(
+  store: StoreView,
+  { current }: SlotVolumes,
+  claim: VolumeClaim,
+  { version }: StoredVolume,
+): boolean {
+  if (claim.choice === 'empty' && claim.version?.volumeId !== version.volumeId) return false
+  return ownersOf(store, current.nodeId, [claim.name])
+    .flatMap(claimsOf)
+    .some(
+      (other) => other.choice === undefined && other.version && includes(version, other.version),
+    )
+}
+
+/** Forgets the copies from before format 4 that cannot be traced to the slot's volumes. */
+function withoutForeignCopies(store: StoreView, record: SlotVolumes): SlotVolumes {
+  if (record.move !== undefined) return record
+  const copies = record.copies?.filter(({ nodeId, volume }) => {
+    const claimed = claimsOf(record).find(({ name }) => name === volume)?.version
+    const reported = reportOf(store, nodeId, volume)?.version
+    return claimed === undefined || (reported ?? claimed).volumeId === claimed.volumeId
+  })
+  return withFields(record, { copies })
+}
+
+/** Follows abandoned data to the new ID of a node that has joined again. */
+function withRejoinedLocations(store: StoreView, record: SlotVolumes): SlotVolumes {
+  const abandoned = record.abandoned.map((location) => {
+    if (!isGone(store, location.nodeId)) return location
+    const holder = location.volumes
+      .flatMap((name) => reportsNamed(store, name))
+      .find(({ nodeId, state }) => {
+        if (state !== 'live' || isGone(store, nodeId) || nodeId === record.current.nodeId)
+          return false
+        return store.get('nodes', nodeId)?.description.hostname === location.hostname
+      })
+    return holder === undefined ? location : { ...location, nodeId: holder.nodeId }
+  })
+  return { ...record, abandoned }
+}

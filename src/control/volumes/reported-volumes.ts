@@ -1,0 +1,134 @@
+/** Finds a slot's data among the volumes that nodes have reported (`store/tables/volumes.ts`). */
+import { includes } from '../../store/specs/volume-version.ts'
+import { LEFT_MESSAGE } from '../../store/tables/nodes.ts'
+import type { Service } from '../../store/tables/services.ts'
+import type {
+  SlotData,
+  VolumeClaim,
+  VolumeCopy,
+  VolumeLocation,
+} from '../../store/tables/slot-volumes.ts'
+import { isUnchangedCopy } from '../../store/tables/volumes.ts'
+import type { StoredVolume } from '../../store/tables/volumes.ts'
+import type { StoreView } from '../../store/view.ts'
+import { shouldRun } from '../task-state.ts'
+import { claimsOf, isNewer, reportOf, reportsNamed } from './claims.ts'
+import { withFields } from './copy-records.ts'
+import { allowsNode } from './partners.ts'
+import { ownersOf, usersOf } from './shared-volumes.ts'
+
+export function locationOn(
+  store: StoreView,
+  nodeId: string,
+  volumes: readonly string[],
+): VolumeLocation {
+  return { nodeId, hostname: store.get('nodes', nodeId)?.description.hostname ?? nodeId, volumes }
+}
+
+/** Whether the node's ID will never be used again. */
+export function isGone(store: StoreView, nodeId: string): boolean {
+  const node = store.get('nodes', nodeId)
+  return node === undefined || node.status.message === LEFT_MESSAGE
+}
+
+/**
+ * Returns the data with the copies that nodes have reported of its volumes. Nothing says that they
+ * were made on request, so they count as leftovers.
+ */
+export function withReportedCopies<T extends SlotData>(store: StoreView, data: T): T {
+  const copies = claimsOf(data).flatMap(({ name, version: claimed }) => {
+    const version = reportOf(store, data.current.nodeId, name)?.version ?? claimed
+    if (version === undefined || (claimed && claimed.volumeId !== version.volumeId)) return []
+    return reportsNamed(store, name)
+      .filter((report) => report.nodeId !== data.current.nodeId && isUnchangedCopy(report))
+      .filter((copy) => includes(version, copy.version) || includes(copy.version, version))
+      .toSorted((a, b) => a.version.generation - b.version.generation)
+      .map(({ nodeId, otherNodeId = nodeId, takenMs = 0 }, index): VolumeCopy => {
+        return { nodeId, volume: name, sourceNodeId: otherNodeId, takenMs, index, isLeftover: true }
+      })
+  })
+  return withFields(data, { copies })
+}
+
+/**
+ * Returns the data on the member that has it now, if its node has left and joined again, or its
+ * disk is in another machine. If that node was revoked, or several members have the data, it is
+ * returned unchanged, and an operator has to choose.
+ */
+export function onRejoinedNode<T extends SlotData>(store: StoreView, data: T): T {
+  const { current, copies = [], isNodeRevoked } = data
+  if (isNodeRevoked === true || !isGone(store, current.nodeId)) return data
+  const claims = claimsOf(data)
+  const [nodeId, rivalId] = new Set(claims.flatMap((claim) => claimants(store, claim)))
+  if (nodeId === undefined || rivalId !== undefined) return data
+  if (copies.some((copy) => copy.nodeId === nodeId)) return data
+  // Another branch stems from a failover that the record has missed, so it lacks the last writes.
+  const isSame = claims.every(({ name, version }) => {
+    const { branch } = reportOf(store, nodeId, name)?.version ?? version ?? {}
+    return version === undefined || branch === version.branch
+  })
+  const abandoned = isSame ? data.abandoned : [...data.abandoned, current]
+  const moved = { ...data, abandoned, current: locationOn(store, nodeId, current.volumes) }
+  return withFields(moved, { move: undefined, isMissing: undefined })
+}
+
+/** Returns the members on which the claimed volume is live, and is not another slot's. */
+export function claimants(store: StoreView, { name, version: claimed }: VolumeClaim): string[] {
+  if (claimed === undefined) return []
+  return reportsNamed(store, name)
+    .filter(({ nodeId, version, state }) => {
+      if (isGone(store, nodeId) || !includes(version, claimed)) return false
+      if (version.branch === claimed.branch) return !isUnchangedCopy({ state })
+      return state === 'live' && ownersOf(store, nodeId, [name]).length === 0
+    })
+    .map(({ nodeId }) => nodeId)
+}
+
+/**
+ * Returns the data that nodes have under the given names and that no service uses, such as the
+ * volumes of a removed service or of an earlier swarm. If there are several unrelated volumes, the
+ * others count as abandoned, so that the choice is reported.
+ */
+export function findUnclaimed(
+  store: StoreView,
+  service: Service,
+  names: { readonly all: readonly string[]; readonly exclusive: readonly string[] },
+): SlotData | undefined {
+  const reports = names.exclusive.flatMap((name) => newestUnclaimed(store, service.id, name))
+  const eligible = reports.filter(({ nodeId }) => allowsNode(store, service, nodeId))
+  const best = eligible.find((report) => !isUnchangedCopy(report)) ?? eligible[0]
+  if (best === undefined) return undefined
+  // A copy is treated like one of a volume whose node is lost, so the rules for a failover apply.
+  const isCopy = isUnchangedCopy(best)
+  const homeId = isCopy ? (best.otherNodeId ?? best.nodeId) : best.nodeId
+  const claims = reports
+    .filter(({ nodeId }) => nodeId === best.nodeId)
+    .map(({ name, version }) => ({ name, version }))
+  const others = reports.filter((report) => report.nodeId !== homeId && !isUnchangedCopy(report))
+  const abandoned = [...Map.groupBy(others, ({ nodeId }) => nodeId)].map(([nodeId, onNode]) => {
+    const volumes = onNode.map(({ name }) => name)
+    return locationOn(store, nodeId, volumes)
+  })
+  const current = locationOn(store, homeId, names.all)
+  return withReportedCopies(store, { current, abandoned, claims })
+}
+
+/** The most recently reported volume comes first. */
+function newestUnclaimed(store: StoreView, serviceId: string, name: string): StoredVolume[] {
+  const records = store.find('slotVolumes', 'name', name).filter((record) => record.serviceId)
+  const usedIds = new Set(records.flatMap(claimsOf).map(({ version }) => version?.volumeId))
+  const reports = reportsNamed(store, name).filter(({ nodeId, version }) => {
+    if (usedIds.has(version.volumeId) || isGone(store, nodeId)) return false
+    const strangers = usersOf(store, nodeId, [name]).filter((user) => user.serviceId !== serviceId)
+    return ownersOf(store, nodeId, [name]).length === 0 && !strangers.some(shouldRun)
+  })
+  const isOutdated = ({ version }: StoredVolume): boolean =>
+    reports.some((other) => other.state !== 'changed' && isNewer(other.version, version))
+  return reports
+    .filter((report) => !isOutdated(report))
+    .toSorted((a, b) => rank(a) - rank(b) || b.meta.version - a.meta.version)
+}
+
+function rank({ state }: StoredVolume): number {
+  return ['live', 'changed', 'leftover', 'copy'].indexOf(state)
+}

@@ -1,0 +1,105 @@
+/** Warns about services that mount the same named volume and may not see the same files. */
+import { features, requiredRelease } from '../../store/features.ts'
+import {
+  MOVE,
+  PIN,
+  VOLUMES_LABEL,
+  isPinned,
+  movesVolumes,
+} from '../../store/specs/service-labels.ts'
+import type { ServiceSpec } from '../../store/specs/spec.ts'
+import { slotVolumesId } from '../../store/tables/slot-volumes.ts'
+import type { StoreView } from '../../store/view.ts'
+import { isGlobal } from '../orchestrator/service-mode.ts'
+import { overlaps } from './shared-volumes.ts'
+import { allowsNode, hasOneSlot, othersMounting, plainVolumeNames } from './partners.ts'
+import { formatVolumes } from './task-volumes.ts'
+
+/** Two services, and the names that both mount. */
+interface Pair {
+  readonly spec: ServiceSpec
+  readonly other: ServiceSpec
+  readonly names: readonly string[]
+}
+
+export function sharingWarnings(store: StoreView, spec: ServiceSpec): string[] {
+  const names = plainVolumeNames(spec)
+  const others = new Set(names.flatMap((name) => othersMounting(store, spec, name)))
+  return [...others].flatMap(({ spec: other }) => {
+    const pair = { spec, other, names: plainVolumeNames(other).filter((n) => names.includes(n)) }
+    const arePartners = features(store).volumeIdentities && hasOneSlot(spec) && hasOneSlot(other)
+    const cause = arePartners ? constraintCause(store, pair) : placementCause(store, pair)
+    const split =
+      `services ${spec.Name} and ${other.Name} both mount ${formatVolumes(pair.names)}, but may ` +
+      `see different files, because each node has its own and ${cause}`
+    return [cause && split, arePartners ? pinWarning(pair) : followWarning(pair)].flatMap(
+      (w) => w ?? [],
+    )
+  })
+}
+
+/** Says why the scheduler does not keep services together that are not partners. */
+function placementCause(store: StoreView, { spec, other }: Pair): string | undefined {
+  const nodesOf = (each: ServiceSpec): string[] =>
+    store.list('nodes').flatMap(({ id }) => (allowsNode(store, { spec: each }, id) ? id : []))
+  const [own, others] = [nodesOf(spec), nodesOf(other)]
+  if (new Set([...own, ...others]).size < 2) return undefined
+  // Global services are expected to work on the volume of each node.
+  if (isGlobal(spec) && isGlobal(other)) return undefined
+  const several = [spec, other].find((each) => !hasOneSlot(each))
+  if (several !== undefined) return `${several.Name} can have several tasks`
+  const release = requiredRelease('volumeIdentities')
+  return `they are kept together only once all nodes have Skein ${release} or later`
+}
+
+function constraintCause(store: StoreView, { spec, other, names }: Pair): string | undefined {
+  const [ownHome, otherHome] = [spec, other].map(({ Name: name }) => {
+    const record = store.get('slotVolumes', slotVolumesId(name, 1))
+    return record?.serviceId && overlaps(record.current.volumes, names) ? record : undefined
+  })
+  if (names.every((name) => ownHome?.separate?.includes(name))) return undefined
+  const nodes = store.list('nodes').filter(({ id }) => allowsNode(store, { spec }, id))
+  if (nodes.length > 0 && !nodes.some(({ id }) => allowsNode(store, { spec: other }, id)))
+    return 'no node meets the constraints of both'
+  const { current } = otherHome ?? {}
+  if (ownHome !== undefined && current !== undefined && ownHome.current.nodeId !== current.nodeId)
+    return `their data is already on nodes ${ownHome.current.hostname} and ${current.hostname}`
+  return exclusionCause(store, { spec, other, names }, current?.nodeId)
+}
+
+/** The other service has no home until its first task has started. */
+function exclusionCause(
+  store: StoreView,
+  { spec, other }: Pair,
+  homeId: string | undefined,
+): string | undefined {
+  const [service] = store.find('services', 'name', other.Name)
+  const task = store.find('tasks', 'serviceId', service?.id ?? '').at(-1)
+  const node = store.get('nodes', homeId ?? task?.nodeId ?? '')
+  const labels = [spec.Labels, other.Labels]
+  const canMove = labels.some(movesVolumes) && !labels.some(isPinned)
+  if (node === undefined || canMove || allowsNode(store, { spec }, node.id)) return undefined
+  const { hostname } = node.description
+  return `the constraints of ${spec.Name} exclude node ${hostname}, where ${other.Name} is`
+}
+
+function pinWarning({ spec, other, names }: Pair): string | undefined {
+  const pinned = [spec, other].find(({ Labels }) => isPinned(Labels))
+  const moving = [spec, other].find(({ Labels }) => movesVolumes(Labels))
+  if (pinned === undefined || moving === undefined) return undefined
+  return (
+    `service ${moving.Name} will not move, because it shares ${formatVolumes(names)} with ` +
+    `service ${pinned.Name}, which has the label ${VOLUMES_LABEL}=${PIN}`
+  )
+}
+
+/** A service that is not a partner does not follow a volume that another service takes along. */
+function followWarning({ spec, other, names }: Pair): string | undefined {
+  const isMoving = movesVolumes(spec.Labels)
+  if (movesVolumes(other.Labels) === isMoving) return undefined
+  const [moving, staying] = isMoving ? [spec.Name, other.Name] : [other.Name, spec.Name]
+  return (
+    `service ${staying} would not follow ${formatVolumes(names)} when service ${moving} moves; ` +
+    `give both the label ${VOLUMES_LABEL}=${MOVE}`
+  )
+}

@@ -1,0 +1,200 @@
+/** An operator's decisions about the data of a service (`skein service accept-volumes`). */
+import { SwarmError } from '../../base/errors.ts'
+import { features } from '../../store/features.ts'
+import { firstVersion } from '../../store/specs/volume-version.ts'
+import type { Node } from '../../store/tables/nodes.ts'
+import type { Service } from '../../store/tables/services.ts'
+import type { SlotVolumes, VolumeClaim } from '../../store/tables/slot-volumes.ts'
+import { isTerminal, slotKey } from '../../store/tables/tasks.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import { TRANSACTION_ACTIONS_MAX, type Action } from '../../store/transactions/transaction.ts'
+import type { StoreView } from '../../store/view.ts'
+import { hasStopped, isUsable } from '../orchestrator/slots.ts'
+import { isPending, isUnassigned, shouldRun } from '../task-state.ts'
+import { claimsOf, reportsNamed } from './claims.ts'
+import { withFields, writeRecords } from './copy-records.ts'
+import { divergedVolumes, splitPartners } from './data-conflicts.ts'
+import { allowsNode, sharersOf } from './partners.ts'
+import { locationOn } from './reported-volumes.ts'
+import { hasStarted } from './task-volumes.ts'
+import { volumeView } from './volume-records.ts'
+
+/** Maximum number of dismissed branches per slot. The oldest is forgotten first. */
+const DISMISSED_MAX = 32
+
+export interface VolumeChoice {
+  /** The slots that the choice applies to. If empty, those that are waiting for their data. */
+  readonly slots: readonly number[]
+  /** The node whose volumes the slots use from now on. If undefined, they start empty. */
+  readonly node: Node | undefined
+  /** Returns a new volume's ID. It must be the same for all partners, and for a retry. */
+  readonly newVolumeId: (key: string) => string
+}
+
+/**
+ * Returns the next batch of actions that clear the notices of a service and its partners. The
+ * result is empty when no notices are left.
+ */
+export function acceptMoves(store: StoreView, serviceId: string): Action[] {
+  const service = store.get('services', serviceId)
+  if (service === undefined) return []
+  const records = store
+    .find('slotVolumes', 'serviceId', serviceId)
+    .flatMap((record) => withSharers(store, service, record))
+    .map((record) => withoutNotices(store, record))
+  return writeRecords(store, records).slice(0, TRANSACTION_ACTIONS_MAX)
+}
+
+function withSharers(store: StoreView, { spec }: Service, record: SlotVolumes): SlotVolumes[] {
+  const sharers = record.slot === 1 ? sharersOf(volumeView(store), spec, record.current) : []
+  return [record, ...sharers.map((sharer) => sharer.record)]
+}
+
+function withoutNotices(store: StoreView, record: SlotVolumes): SlotVolumes {
+  const cleared = { renamed: undefined, usedCopy: undefined, replaced: undefined }
+  const rest = withFields<SlotVolumes>({ ...record, abandoned: [] }, cleared)
+  if (!features(store).volumeIdentities) return rest
+  const { dismissedBranches = [], separate = [] } = record
+  const branches = divergedVolumes(store, rest).map(({ version }) => version.branch)
+  const names = splitPartners(store, record).flatMap((split) => split.names)
+  return withFields(rest, {
+    dismissedBranches: [...new Set([...dismissedBranches, ...branches])].slice(-DISMISSED_MAX),
+    separate: [...new Set([...separate, ...names])],
+  })
+}
+
+/**
+ * Returns the actions that make slots, and their partners, continue with other data.
+ * @throws NOT_FOUND, INVALID_ARGUMENT, FAILED_PRECONDITION
+ */
+export function chooseVolumes(store: StoreView, service: Service, choice: VolumeChoice): Action[] {
+  const { node } = choice
+  const actions = chosenRecords(store, service, choice).flatMap((own) => {
+    const group = withSharers(store, service, own)
+    const missing = group.flatMap((record) => missingVolumes(store, record))
+    return group.flatMap((record) => {
+      assertCanChoose(store, record, node)
+      const next = node ? onNode(store, record, node) : emptied(record, missing, choice)
+      // A task on a lost node would otherwise bring the old data back when that node returns.
+      const stops = liveTasks(store, record)
+        .filter(hasStarted)
+        .map(({ id }): Action => ({ type: 'desireTask', id, desiredState: 'shutdown' }))
+      return [...writeRecords(store, [next]), ...stops]
+    })
+  })
+  if (actions.length <= TRANSACTION_ACTIONS_MAX) return actions
+  throw refusal(service, 'too many slots are waiting; choose some of them with --slot')
+}
+
+function chosenRecords(store: StoreView, service: Service, choice: VolumeChoice): SlotVolumes[] {
+  const records = store.find('slotVolumes', 'serviceId', service.id)
+  if (records.length === 0) throw refusal(service, 'it has no data on any node yet')
+  const named = [...new Set(choice.slots)].map((slot) => {
+    const record = records.find((candidate) => candidate.slot === slot)
+    if (record === undefined) throw refusal(service, `slot ${slot} has no data on any node`)
+    return record
+  })
+  if (named.length > 0) return named
+  if (records.length === 1) return records
+  const waiting = records.filter((record) => isWaitingForData(store, record))
+  if (waiting.length === 1 || (waiting.length > 0 && choice.node === undefined)) return waiting
+  const count = waiting.length === 0 ? 'no slot is' : 'several slots are'
+  throw refusal(service, `${count} waiting for data; choose one with --slot`)
+}
+
+function isWaitingForData(store: StoreView, record: SlotVolumes): boolean {
+  if (missingVolumes(store, record).length > 0) return true
+  const home = store.get('nodes', record.current.nodeId)
+  return liveTasks(store, record).some(isPending) && (home === undefined || !isUsable(home))
+}
+
+function liveTasks(store: StoreView, record: SlotVolumes): Task[] {
+  return store.find('tasks', 'slot', slotKey(record)).filter(shouldRun)
+}
+
+function missingVolumes(store: StoreView, record: SlotVolumes): string[] {
+  return liveTasks(store, record)
+    .filter((task) => !hasStopped(store, task))
+    .flatMap(({ status }) => status.missingVolumes ?? [])
+}
+
+function assertCanChoose(store: StoreView, record: SlotVolumes, node: Node | undefined): void {
+  const service = store.get('services', record.serviceId)
+  if (service === undefined) return
+  const isRunning = store.find('tasks', 'slot', slotKey(record)).some((task) => {
+    if (isUnassigned(task) || isTerminal(task.status.state) || hasStopped(store, task)) return false
+    return task.status.missingVolumes === undefined
+  })
+  if (isRunning) {
+    const problem = `slot ${record.slot} is using its volumes on node ${record.current.hostname}`
+    throw refusal(service, `${problem}; scale the service to 0 and let its task stop first`)
+  }
+  if (node === undefined) return
+  const { hostname } = node.description
+  if (!isUsable(node)) throw refusal(service, `node ${hostname} is down or drained`)
+  if (!allowsNode(store, service, node.id))
+    throw refusal(service, `its constraints exclude node ${hostname}; update them first`)
+}
+
+function onNode(store: StoreView, record: SlotVolumes, { id }: Node): SlotVolumes {
+  const { volumes } = record.current
+  const claims = volumes.map((name): VolumeClaim => ({ name, choice: 'existing' }))
+  return { ...forgetting(store, record, id), current: locationOn(store, id, volumes), claims }
+}
+
+/** If the slot's node lacks only some of its volumes, the others keep their data. */
+function emptied(
+  record: SlotVolumes,
+  missing: readonly string[],
+  choice: VolumeChoice,
+): SlotVolumes {
+  const { nodeId, volumes } = record.current
+  const claims = volumes.flatMap((name): VolumeClaim[] => {
+    if (missing.length > 0 && !missing.includes(name))
+      return claimsOf(record).filter((claim) => claim.name === name)
+    const version = firstVersion(choice.newVolumeId(`${nodeId} ${name}`))
+    return [{ name, version, choice: 'empty' }]
+  })
+  return { ...withFields({ ...record, abandoned: [] }, RESET), claims }
+}
+
+const RESET = {
+  move: undefined,
+  copies: undefined,
+  copyError: undefined,
+  isMissing: undefined,
+  isNodeRevoked: undefined,
+  usedCopy: undefined,
+  replaced: undefined,
+}
+
+/** The operator has chosen among the branches that exist now, so none of them is reported again. */
+function forgetting(store: StoreView, record: SlotVolumes, chosenId: string): SlotVolumes {
+  const branches = record.current.volumes
+    .flatMap((name) => reportsNamed(store, name))
+    .filter(({ nodeId, state }) => nodeId !== chosenId && state === 'live')
+    .map(({ version }) => version.branch)
+  const dismissed = new Set([...(record.dismissedBranches ?? []), ...branches])
+  const dismissedBranches = [...dismissed].slice(-DISMISSED_MAX)
+  return withFields<SlotVolumes>({ ...record, abandoned: [] }, { ...RESET, dismissedBranches })
+}
+
+function refusal({ spec }: Service, problem: string): SwarmError {
+  return new SwarmError('FAILED_PRECONDITION', `service "${spec.Name}": ${problem}`)
+}
+
+/** Returns the actions that keep any member from taking the place of a revoked node's volumes. */
+export function distrustVolumes(store: StoreView, nodeId: string): Action[] {
+  if (!features(store).volumeIdentities) return []
+  const isNodeRevoked = true as const
+  const records = store.list('slotVolumes').map((record) => {
+    const earlier = record.earlier?.map((volume) => {
+      return volume.nodeId === nodeId ? { ...volume, isNodeRevoked } : volume
+    })
+    return withFields(record, {
+      earlier,
+      ...(record.current.nodeId === nodeId && { isNodeRevoked }),
+    })
+  })
+  return writeRecords(store, records).slice(0, TRANSACTION_ACTIONS_MAX)
+}

@@ -1,0 +1,416 @@
+/* Tests that a task starts only on the data that its slot claims, and that partners stay together. */
+import test from 'ava'
+import { defined } from '../../base/assert.ts'
+import { newIdentifier } from '../../base/identifiers.ts'
+import { requiredFormat } from '../../store/features.ts'
+import type { ServiceSpec } from '../../store/specs/spec.ts'
+import { LEFT_MESSAGE } from '../../store/tables/nodes.ts'
+import { removeService } from '../commands/commands.ts'
+import { runJob } from '../commands/job-commands.ts'
+import { MISSING_DATA_GRACE_MS } from '../orchestrator/data-waits.ts'
+import { shouldRun } from '../task-state.ts'
+import { volume, withMounts, withTemplate } from '../testing/specs.ts'
+import { Fixture, HOURLY, MOVE, PIN, database } from '../testing/volume-fixture.ts'
+import { divergedTrouble, missingTrouble, splitTrouble } from './data-conflicts.ts'
+import { resumeService } from './restored-volumes.ts'
+import { sharingWarnings } from './sharing-warnings.ts'
+import { acceptMoves, chooseVolumes, distrustVolumes } from './volume-choices.ts'
+import { idleNotice } from './volume-status.ts'
+
+const JOB: ServiceSpec = { ...database({}, { name: 'dump' }), Mode: { ReplicatedJob: {} } }
+
+function on(spec: ServiceSpec, constraint: string): ServiceSpec {
+  return withTemplate(spec, { Placement: { Constraints: [constraint] } })
+}
+
+function trouble(f: Fixture, check: typeof missingTrouble, id = f.id) {
+  const [record] = f.swarm.store.find('slotVolumes', 'serviceId', id)
+  return record && check(f.swarm.store, f.swarm.service(id), record)
+}
+
+/** Returns why the service's task is not running. */
+function reason(f: Fixture, id = f.id): string {
+  return f.swarm.tasks(id).findLast(shouldRun)?.status.err ?? ''
+}
+
+async function replaceDisk(f: Fixture, nodeId: string): Promise<void> {
+  f.disks.contents.swapDisk(nodeId)
+  const tasks = f.ids.flatMap((id) => f.swarm.running(id))
+  for (const task of tasks) if (task.nodeId === nodeId) f.swarm.endTask(task, 'failed')
+  await f.wait(0)
+}
+
+async function choose(f: Fixture, nodeId = '', id = f.id): Promise<void> {
+  const { store, random } = f.swarm
+  const volumeId = newIdentifier(random)
+  const choice = { slots: [], node: store.get('nodes', nodeId), newVolumeId: () => volumeId }
+  f.swarm.write(chooseVolumes(store, f.swarm.service(id), choice))
+  await f.wait(0)
+}
+
+async function recreate(f: Fixture, spec: ServiceSpec, between = async () => {}): Promise<void> {
+  f.swarm.write(removeService(f.swarm.store, f.id))
+  await f.wait(0)
+  await between()
+  f.ids[0] = f.swarm.createService(spec)
+  await f.wait(0)
+}
+
+/** Removes `n1`, and adds a node with its disk. */
+async function rejoin(f: Fixture): Promise<void> {
+  f.swarm.write([{ type: 'remove', table: 'nodes', id: 'n1' }])
+  await f.wait(0)
+  f.swarm.addNode('n7')
+  f.disks.contents.swapDisk('n1', 'n7')
+  await f.wait(0)
+}
+
+function finishJob(f: Fixture, id: string): Promise<void> {
+  for (const task of f.swarm.running(id)) f.swarm.endTask(task, 'complete')
+  return f.wait(0)
+}
+
+function rerun(f: Fixture, id: string): Promise<void> {
+  f.swarm.write(runJob(f.swarm.store, f.swarm.service(id), { nowMs: 0, replace: false }))
+  return f.wait(0)
+}
+
+function copyNodeOf(f: Fixture): string {
+  return defined(f.copies[0], 'a copy')
+}
+
+test('a pinned task waits after its disk was replaced, until the operator chooses the copy', async (t) => {
+  const f = await Fixture.start([database({ ...PIN, ...HOURLY })])
+  await f.wait(1_000)
+  const copyId = copyNodeOf(f)
+  await replaceDisk(f, 'n1')
+  await f.wait(3_600_000)
+  t.deepEqual([f.nodes, f.copies], [[], [copyId]])
+  t.is(reason(f), 'waiting for its data: node host-n1 does not have volume db')
+  const { reason: text = '', advice = '' } = trouble(f, missingTrouble) ?? {}
+  t.regex(text, new RegExp(`; node host-${copyId} has a copy from 2026`))
+  t.regex(advice, new RegExp(`accept-volumes --node host-${copyId} db; .* --start-empty db$`))
+  await choose(f, copyId)
+  t.deepEqual([f.nodes, f.notice, trouble(f, missingTrouble)], [[copyId], undefined, undefined])
+  t.true(f.disks.volumes.get(`${copyId}/db`)?.writes.has(f.firstId))
+})
+
+test('a waiting task starts by itself when its disk comes back', async (t) => {
+  const f = await Fixture.start([database({ ...MOVE, ...HOURLY })])
+  await f.wait(1_000)
+  f.disks.contents.swapDisk('n1', 'shelf')
+  await replaceDisk(f, 'n1')
+  await f.wait(MISSING_DATA_GRACE_MS / 2)
+  t.deepEqual(f.nodes, [])
+  f.disks.contents.swapDisk('shelf', 'n1')
+  await f.wait(0)
+  t.deepEqual([f.nodes, f.notice, f.hasEveryWrite], [['n1'], undefined, true])
+})
+
+for (const [title, labels] of Object.entries({ move: MOVE, 'no label': {} })) {
+  test(`with ${title}, a task whose disk was replaced fails over to its copy`, async (t) => {
+    const f = await Fixture.start([database({ ...labels, ...HOURLY })])
+    await f.wait(1_000)
+    const copyId = copyNodeOf(f)
+    await replaceDisk(f, 'n1')
+    await f.wait(MISSING_DATA_GRACE_MS)
+    t.deepEqual(f.nodes, [copyId])
+    t.regex(f.notice ?? '', /^started on a copy from /)
+  })
+}
+
+test('without a label or a copy, a task starts on the new disk and the loss is reported', async (t) => {
+  const f = await Fixture.start([database({})])
+  await replaceDisk(f, 'n1')
+  t.is(f.notice, 'started on empty or older data after the loss of volume db')
+  f.swarm.write(acceptMoves(f.swarm.store, f.id))
+  await f.wait(0)
+  t.is(f.notice, undefined)
+})
+
+test('a task does not start on an old image of its disk while a newer copy exists', async (t) => {
+  const f = await Fixture.start([database({ ...PIN, ...HOURLY })])
+  await f.wait(1_000)
+  const old = structuredClone(defined(f.disks.volumes.get('n1/db'), 'the volume'))
+  for (let hour = 0; hour < 2; hour += 1) await f.wait(3_600_000)
+  const requests = f.disks.requests.length
+  f.swarm.endTask(f.task, 'failed')
+  f.disks.volumes.set('n1/db', old)
+  await f.wait(3_600_000)
+  t.regex(reason(f), /node host-n1 has an older version of volume db than node host-n[02]$/)
+  t.is(f.disks.requests.length, requests)
+})
+
+test('starting empty keeps the old data, and works while the node is down', async (t) => {
+  const f = await Fixture.start([database(PIN)])
+  await t.throwsAsync(choose(f), { message: /slot 1 is using its volumes on node host-n1/ })
+  await f.lose('n1')
+  await choose(f)
+  t.deepEqual([f.nodes.length, f.notice], [1, undefined])
+  await f.reconnect('n1')
+  t.notDeepEqual(f.nodes, ['n1'])
+  f.scale(0)
+  await f.wait(0)
+  await choose(f)
+  f.scale(1)
+  await f.wait(0)
+  t.is(f.disks.volumes.get(`${f.task.nodeId}/db`)?.writes.size, 1)
+  t.deepEqual([f.disks.contents.keptCount, f.disks.lostWriters()], [1, []])
+})
+
+test('a recreated service waits for lost data, but not for a volume that a user removed', async (t) => {
+  const f = await Fixture.start([database(PIN)])
+  await recreate(f, database(PIN), () => replaceDisk(f, 'n1'))
+  t.regex(reason(f), /does not have volume db$/)
+  await choose(f)
+  await recreate(f, database(PIN), () => {
+    f.disks.contents.remove('n1/db')
+    return f.wait(0)
+  })
+  t.deepEqual([f.nodes.length, f.notice], [1, undefined])
+})
+
+test('a recreated service waits for a removed node, or fails over to the copy that it had', async (t) => {
+  const f = await Fixture.start([database({ ...MOVE, ...HOURLY })])
+  await f.wait(1_000)
+  const copyId = copyNodeOf(f)
+  await recreate(f, database(PIN), async () => {
+    f.swarm.write([{ type: 'remove', table: 'nodes', id: 'n1' }])
+  })
+  t.regex(trouble(f, missingTrouble)?.reason ?? '', /which has volume db, has left the swarm; /)
+  await recreate(f, database({ ...MOVE, ...HOURLY }))
+  t.deepEqual(f.nodes, [copyId])
+  t.regex(f.notice ?? '', /^started on a copy from /)
+})
+
+test('a service with a new name starts on the volume that a removed service has left', async (t) => {
+  const f = await Fixture.start([database({})])
+  await recreate(f, database({}, { name: 'renamed' }))
+  t.deepEqual([f.nodes, f.hasEveryWrite, f.notice], [['n1'], true, undefined])
+})
+
+test('a rollback to an earlier volume returns to the node that has it', async (t) => {
+  const f = await Fixture.start([database(MOVE)])
+  f.swarm.updateService(f.id, (spec) => withMounts(spec, volume('next')))
+  await f.wait(10_000)
+  f.swarm.setAvailability('n1', 'drain')
+  await f.wait(1_000)
+  f.swarm.setAvailability('n1', 'active')
+  t.notDeepEqual(f.nodes, ['n1'])
+  f.swarm.updateService(f.id, (spec) => spec, true)
+  await f.wait(10_000)
+  t.deepEqual([f.nodes, f.hasEveryWrite, f.notice], [['n1'], true, undefined])
+})
+
+test('a node that joins again is recognised by its volumes, even before it is removed', async (t) => {
+  const f = await Fixture.start([database(PIN)])
+  await f.lose('n1')
+  f.swarm.poweredOff.add('n1')
+  f.swarm.addNode('n7')
+  f.disks.contents.swapDisk('n1', 'n7')
+  await f.wait(0)
+  t.deepEqual(f.nodes, [], 'a node that is only down still claims the volume')
+  f.swarm.updateNode('n1', () => ({ status: { state: 'down', message: LEFT_MESSAGE } }))
+  await f.wait(0)
+  t.deepEqual([f.nodes, f.hasEveryWrite, f.notice], [['n7'], true, undefined])
+})
+
+test('the operator decides if the node was revoked', async (t) => {
+  const f = await Fixture.start([database(PIN)])
+  f.swarm.write(distrustVolumes(f.swarm.store, 'n1'))
+  await rejoin(f)
+  t.deepEqual(f.nodes, [])
+  t.regex(trouble(f, missingTrouble)?.reason ?? '', /was revoked; node host-n7 has a version of/)
+  await choose(f, 'n7')
+  t.deepEqual([f.nodes, f.hasEveryWrite], [['n7'], true])
+})
+
+test('the operator decides if two members have the volume', async (t) => {
+  const f = await Fixture.start([database(PIN)])
+  f.disks.volumes.set('n2/db', structuredClone(defined(f.disks.volumes.get('n1/db'), 'db')))
+  f.swarm.addNode('n7')
+  f.disks.contents.swapDisk('n1', 'n7')
+  f.swarm.poweredOff.add('n1')
+  await f.wait(0)
+  f.swarm.write([{ type: 'remove', table: 'nodes', id: 'n1' }])
+  await f.wait(0)
+  t.deepEqual(f.nodes, [])
+  t.regex(trouble(f, missingTrouble)?.reason ?? '', /host-n[27] has a .*; node host-n[27] has a /)
+})
+
+test('a record from before a move, as after a forced new cluster, does not start on the leftover', async (t) => {
+  const f = await Fixture.start([database(MOVE)])
+  const { meta: _meta, ...stale } = f.record
+  f.swarm.setAvailability('n1', 'drain')
+  await f.wait(1_000)
+  const { nodeId } = f.task
+  f.swarm.setAvailability('n1', 'active')
+  f.scale(0)
+  await f.wait(0)
+  f.swarm.write([
+    { type: 'remove', table: 'nodes', id: nodeId },
+    { type: 'update', table: 'slotVolumes', object: stale, version: f.record.meta.version },
+  ])
+  f.scale(1)
+  await f.wait(0)
+  t.regex(reason(f), /has only the copy that volume db left when it moved to a node that is not/)
+})
+
+test('writes that a forgotten failover has made on another node are reported', async (t) => {
+  const f = await Fixture.start([database(HOURLY)])
+  await f.wait(1_000)
+  const { meta: _meta, copies: _copies, ...stale } = f.record
+  await f.lose('n1')
+  const { nodeId } = f.task
+  f.scale(0)
+  await f.reconnect('n1')
+  const { version } = f.record.meta
+  f.swarm.write([{ type: 'update', table: 'slotVolumes', object: stale, version }])
+  const expected = `volume db on node host-n1 lacks writes that were made on node host-${nodeId}`
+  t.is(trouble(f, divergedTrouble)?.reason, expected)
+  f.swarm.write(acceptMoves(f.swarm.store, f.id))
+  t.is(trouble(f, divergedTrouble), undefined)
+})
+
+test('a restored service resumes where its volume has moved to, and never on the leftover', async (t) => {
+  const f = await Fixture.start([database(MOVE)])
+  f.swarm.setAvailability('n1', 'drain')
+  await f.wait(1_000)
+  f.swarm.setAvailability('n1', 'active')
+  const { nodeId } = f.task
+  const awaitedVolumes = [{ slot: 1, hostname: 'host-n1', volumes: ['db'] }]
+  const restored = { ...f.swarm.service(f.id), id: 'restored', awaitedVolumes }
+  const resume = () =>
+    resumeService(f.swarm.store, restored, { bySlot: new Map(), others: undefined })
+  t.like(resume()[0], { object: { current: { nodeId } } })
+  f.swarm.write([{ type: 'remove', table: 'nodes', id: nodeId }])
+  t.throws(resume, { message: /node host-n1 has only a copy, .* --node 1=NODE$/ })
+})
+
+test('a failover waits for its delay, and not at all if the node returns', async (t) => {
+  const f = await Fixture.start([database({ ...HOURLY, 'skein.volumes.failover-delay': '10m' })])
+  await f.wait(1_000)
+  const copyId = copyNodeOf(f)
+  await f.lose('n1')
+  await f.wait(540_000)
+  t.regex(f.waiting ?? '', /\(skein.volumes.failover-delay=10m0s\): the node is down$/)
+  await f.reconnect('n1')
+  t.is(f.task.id, f.firstId)
+  await f.lose('n1')
+  await f.wait(540_000)
+  t.deepEqual(f.nodes, [])
+  await f.wait(61_000)
+  t.deepEqual(f.nodes, [copyId])
+})
+
+test('a copy that is too old is not used, and the task does not start empty either', async (t) => {
+  const limit = { 'skein.volumes.max-copy-age': '30m', 'skein.volumes.failover-delay': '20m' }
+  const outcomeAfter = async (ageMs: number) => {
+    const f = await Fixture.start([database({ ...HOURLY, ...limit })])
+    await f.wait(1_000)
+    await f.wait(ageMs)
+    await f.lose('n1')
+    await f.wait(1_300_000)
+    return f.waiting ?? f.notice ?? ''
+  }
+  t.regex(await outcomeAfter(1_500_000), /^started on a copy/, 'the delay does not count')
+  t.regex(await outcomeAfter(1_900_000), /down, and the copy .* exceeds .*max-copy-age=30m0s$/)
+})
+
+test('with the swarm setting, a task without a label waits instead of starting empty', async (t) => {
+  const f = await Fixture.start([database({})])
+  const { meta, ...cluster } = defined(f.swarm.store.cluster(), 'the cluster')
+  const object = { ...cluster, spec: { ...cluster.spec, WaitForVolumes: true } }
+  f.swarm.write([{ type: 'update', table: 'cluster', object, version: meta.version }])
+  await f.lose('n1')
+  t.regex(f.waiting ?? '', /\(--wait-for-volumes\): the node is down$/)
+  await f.reconnect('n1')
+  await replaceDisk(f, 'n1')
+  t.regex(reason(f), /does not have volume db$/)
+})
+
+test('partners that are created together or later start on one node', async (t) => {
+  const f = await Fixture.start([database({}, { name: 'other', source: 'other' })])
+  const specs = [database({}), on(database({}, { name: 'app' }), 'node.id!=n0')]
+  f.ids = specs.map((spec) => f.swarm.createService(spec))
+  await f.wait(0)
+  f.ids.push(f.swarm.createService(JOB))
+  await f.wait(0)
+  t.deepEqual(f.nodes, ['n2', 'n2', 'n2'])
+})
+
+test('partners move together if one has the label, also an idle job', async (t) => {
+  const f = await Fixture.start([database(MOVE), database({}, { name: 'app' }), JOB])
+  const jobId = defined(f.ids[2], 'the job')
+  await finishJob(f, jobId)
+  f.swarm.setAvailability('n1', 'drain')
+  await f.wait(1_000)
+  await rerun(f, jobId)
+  t.deepEqual([f.nodes.length, new Set(f.nodes).size, f.hasEveryWrite], [3, 1, true])
+  t.deepEqual([f.notice, trouble(f, idleNotice, jobId)], [undefined, undefined])
+})
+
+for (const [title, labels] of Object.entries({ 'a copy': HOURLY, 'an empty volume': {} })) {
+  test(`partners fail over to ${title} together, and one command accepts that`, async (t) => {
+    const f = await Fixture.start([database(labels), database({}, { name: 'app' }), JOB], 4)
+    const jobId = defined(f.ids[2], 'the job')
+    await finishJob(f, jobId)
+    await f.lose('n1')
+    await f.reconnect('n1')
+    await rerun(f, jobId)
+    t.deepEqual([f.nodes.length, new Set(f.nodes).size, f.nodes.includes('n1')], [3, 1, false])
+    t.regex(trouble(f, idleNotice, jobId)?.reason ?? '', /^started on a /)
+    f.swarm.write(acceptMoves(f.swarm.store, f.id))
+    t.is(trouble(f, idleNotice, jobId), undefined)
+  })
+}
+
+test('a job waits with its pinned partner instead of running on an empty volume', async (t) => {
+  const f = await Fixture.start([database(PIN)])
+  await f.lose('n1')
+  const jobId = f.swarm.createService(JOB)
+  await f.wait(0)
+  t.regex(reason(f, jobId), /\(skein.volumes=pin on service db\): the node is down$/)
+})
+
+test('constraints and replicas that keep services apart cause a warning and a problem', async (t) => {
+  const f = await Fixture.start([database({})])
+  const warnings = (spec: ServiceSpec) => sharingWarnings(f.swarm.store, spec).join()
+  t.is(warnings(JOB), '')
+  t.regex(warnings(database({}, { name: 'web', replicas: 2 })), /web can have several tasks$/)
+  const apart = on(database({}, { name: 'app' }), 'node.id==n2')
+  t.regex(warnings(apart), /the constraints of app exclude node host-n1, where db is$/)
+  const appId = f.swarm.createService(apart)
+  await f.wait(0)
+  t.regex(trouble(f, splitTrouble, appId)?.reason ?? '', /service db has other files .* host-n1$/)
+  f.swarm.write(acceptMoves(f.swarm.store, appId))
+  t.deepEqual([trouble(f, splitTrouble, appId), warnings(apart)], [undefined, ''])
+})
+
+test('services that were split before the upgrade stay where they are, and are reported', async (t) => {
+  const format = requiredFormat('volumeIdentities')
+  const f = await Fixture.start([database({})], 3, format - 1)
+  const appId = f.swarm.createService(database({}, { name: 'app' }))
+  f.ids.push(appId)
+  await f.wait(0)
+  const { nodes } = f
+  t.is(new Set(nodes).size, 2)
+  f.swarm.write([{ type: 'raiseFormat', cluster: 'cluster', format, release: '0.4.0' }])
+  for (const id of f.ids) f.swarm.endTask(defined(f.swarm.running(id)[0], 'a task'), 'failed')
+  await f.wait(0)
+  t.deepEqual([f.nodes, f.notice], [nodes, undefined])
+  t.truthy(trouble(f, splitTrouble, appId))
+})
+
+test('before the switch to identities, a drain and a failover work as they did', async (t) => {
+  const format = requiredFormat('volumeIdentities') - 1
+  const f = await Fixture.start([database({ ...MOVE, ...HOURLY })], 4, format)
+  f.swarm.setAvailability('n0', 'pause')
+  f.swarm.setAvailability('n1', 'drain')
+  await f.wait(1_000)
+  t.true(f.hasEveryWrite)
+  await f.wait(1_000)
+  await f.lose(f.task.nodeId)
+  t.regex(f.notice ?? '', /^started on a copy/)
+  t.deepEqual([f.record.claims, f.swarm.store.list('volumes')], [undefined, []])
+})
