@@ -1,5 +1,5 @@
 /**
- * The questions that a manager can ask any node before it takes a step that cannot be undone.
+ * The checks that a manager can request from any node before a step that cannot be undone.
  * Implemented by `daemon/adapters/node-checks/`.
  */
 

@@ -120,6 +120,17 @@ test('prune keeps the volumes of services that have no task, until they are remo
   t.like(await pruneAsOldClient(), { VolumesDeleted: needed })
 })
 
+test('a member that cannot read its swarm refuses to prune volumes', async (t) => {
+  const { fixture, call } = await start(t)
+  await call('POST', '/volumes/create', { Name: 'data' })
+  const status = fixture.swarm.status()
+  fixture.swarm.status = () => ({ ...status, state: 'locked' })
+  const response = await call('POST', '/v1.41/volumes/prune')
+  t.is(response.status, 503)
+  t.regex(response.text, /cannot tell which volumes/)
+  t.is((await call('GET', '/volumes/data')).status, 200)
+})
+
 test('the reference lists exactly the labels that Skein supports', (t) => {
   const page = readFileSync(new URL('../../../docs/reference/labels.md', import.meta.url), 'utf8')
   t.deepEqual(page.match(/(?<=^\| `)skein\.[^`]+/gm), [...SERVICE_LABELS.keys()].toSorted())

@@ -3,7 +3,14 @@ import test from 'ava'
 import type { Labels, ServiceSpec } from '../../store/specs/spec.ts'
 import { serviceSpec } from '../../store/testing/fixtures.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
-import { SECOND_NS, withImage, perNode, withTemplate } from '../testing/specs.ts'
+import {
+  SECOND_NS,
+  withImage,
+  perNode,
+  volume,
+  withMounts,
+  withTemplate,
+} from '../testing/specs.ts'
 
 test('an update replaces a few slots at a time and then completes', async (t) => {
   const swarm = new FakeSwarm()
@@ -45,6 +52,21 @@ test('start-first never runs fewer tasks than replicas', async (t) => {
   }
   t.true(swarm.running(id).every((task) => task.spec.ContainerSpec.Image === 'web:2'))
   t.is(swarm.running(id).length, 3)
+})
+
+test('with stop-first, an old task is stopped if its replacement waits for its volume', async (t) => {
+  const swarm = new FakeSwarm()
+  await swarm.start(1)
+  swarm.behaviours.set('db:2', 'wait')
+  const UpdateConfig = { Order: 'start-first' } as const
+  const id = swarm.createService(withMounts(serviceSpec('db', 1, { UpdateConfig }), volume('db')))
+  await swarm.settle()
+  swarm.updateService(id, (spec) => withImage(spec, 'db:2'))
+  await swarm.settle()
+  t.deepEqual([swarm.tasks(id).length, swarm.running(id).length], [2, 1])
+  swarm.updateService(id, (spec) => ({ ...spec, UpdateConfig: { Order: 'stop-first' } }))
+  await swarm.settle()
+  t.deepEqual(swarm.running(id), [])
 })
 
 test('a failing update pauses, and a new spec resumes it', async (t) => {

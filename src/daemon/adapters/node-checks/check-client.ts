@@ -65,7 +65,7 @@ export class CheckClient implements NodeChecks {
     return decodeMessage('volumeUse', answer)
   }
 
-  /** A missing handler is no proof of an older release, because the node may still be starting. */
+  /** A missing handler does not prove an older release, because the node may still be starting. */
   #isTooOld(nodeId: string): boolean {
     const format = this.#components.member.mesh.peer(nodeId)?.format
     return format !== undefined && !featuresAt(format).nodeChecks

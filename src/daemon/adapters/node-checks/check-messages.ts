@@ -1,4 +1,4 @@
-/** The messages with which a manager asks a node the questions of `control/node-checks.ts`. */
+/** The requests and answers of the checks in `control/node-checks.ts`. */
 import * as z from 'zod'
 import type { TaskQuery } from '../../../control/node-checks.ts'
 import { bodyDecoder } from '../../../image/peers/peer-body.ts'
