@@ -101,7 +101,8 @@ testUnless(missing).serial(
     const repository = new backups.DirectoryRepository(swarm.directory)
     const content = randomBytes(150 << 20)
     const [path] = await Promise.all([startService(swarm, content), repository.restic('init')])
-    const locks = (): number => readdirSync(join(repository.path, 'locks')).length
+    const locks = (): number =>
+      readdirSync(join(repository.path, 'locks')).filter((name) => !name.includes('tmp')).length
     const untilUploading = (lockCount: number): Promise<number> =>
       until('an upload', () => Promise.resolve(locks() >= lockCount && uploader(node)), 60_000)
     await skeinOk(node, 'secret', 'create', 'repository', repository.file)
@@ -123,7 +124,7 @@ testUnless(missing).serial(
     const changedMs = Date.now()
     await schedule(node, '*/10 * * * * *')
     await backups.untilSnapshot(node, 'db', changedMs)
-    await schedule(node, 'off')
+    await schedule(node, '@yearly')
     await until('the locks to go', () => Promise.resolve(locks() === 0))
     const remaining = await backups.listSnapshots(node, 'db')
     t.false(remaining.some(({ ID }) => ID.startsWith(first)))

@@ -19,7 +19,7 @@ import type { StoreView } from '../store/view.ts'
 import { GRACE_MS_MIN, deadlines } from './deadlines.ts'
 
 export interface AssignmentContext {
-  /** With its specs decrypted. */
+  /** The store with its specs decrypted. */
   readonly store: StoreView
   readonly leaderId: string
   readonly nowMs: number

@@ -148,7 +148,7 @@ test('a backup follows the live volume and the current version of its secret', a
   )
   world.assign()
   await world.runNode(MINUTE_MS)
-  t.is(world.runs, 2, 'a new secret is tried at once')
+  t.is(world.runs, 2, 'a new secret is tried immediately')
   const moved = { ...record, current: { ...record.current, nodeId: 'n2' } }
   const version = store.get('slotVolumes', 'r')?.meta.version ?? 0
   write({ type: 'update', table: 'slotVolumes', object: moved, version })

@@ -117,7 +117,7 @@ export class BackupSchedule implements AsyncDisposable {
     const { clock } = this.#components
     const retry = this.#retries.get(assignmentOf(backup))
     if (retry !== undefined) return retry.atMs - clock.monotonicMs()
-    // A new assignment has no outcome and runs at once, which shows whether a new secret works.
+    // A new assignment has no outcome and runs immediately, which tests a new secret.
     const outcome = this.#outcomeOf(backup)
     const nowMs = clock.wallMs()
     return deadlines(backup.schedule, { lastMs: outcome?.last?.takenMs, nowMs }).dueMs - nowMs

@@ -27,8 +27,7 @@ const LOCK_EXPIRY_SECONDS = 30 * 60
 const NANOSECONDS_PER_SECOND = 1e9
 
 const LOCKED = /repository is already locked/
-const ABSENT =
-  /unable to open config file.*(?:no such file|does not exist)|repository does not exist/i
+const ABSENT = /open config file.*(?:no such file|(?:file|specified (?:key|bucket)) does not exist)/
 
 export interface RepositoryComponents {
   readonly clock: Clock
@@ -64,7 +63,7 @@ export class Repository {
     return new Repository(components, version)
   }
 
-  /** Returns undefined if the repository does not exist. Reading needs no lock or write access. */
+  /** Returns undefined if the repository does not exist. Read access is enough. */
   async snapshots(): Promise<Snapshot[] | undefined> {
     const result = await this.#run(['snapshots', '--json', '--no-lock'], QUERY_TIMEOUT_MS)
     if (!result.isOk && ABSENT.test(result.errors)) return undefined

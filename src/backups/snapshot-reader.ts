@@ -1,4 +1,4 @@
-/** Lists and restores snapshots. It needs no swarm, only the repository's settings. */
+/** Lists and restores snapshots. It needs only the repository's settings, and not a swarm. */
 import { lstat, mkdtemp, readFile, rename, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { STATE_NAME } from '../api/backups/ports.ts'

@@ -77,7 +77,7 @@ export async function checkStateBackups(store: StoreView, labels: Labels = {}): 
 }
 
 /**
- * A restored swarm does not back up its state until it is told to, because the snapshots of a drill
+ * A restored swarm does not back up its state automatically, because the snapshots of a drill
  * would become the latest ones. Returns the command that schedules the backups as in `saved`.
  */
 export function scheduleNotes(store: StoreView, saved: Labels): string[] {

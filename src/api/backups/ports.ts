@@ -8,10 +8,10 @@ export const STATE_NAME = '(swarm state)'
 /** One volume, or the swarm's state, in one snapshot. */
 export interface SnapshotJson {
   readonly ID: string
-  /** By the clock of the node that made it. */
+  /** The time of the upload, by the clock of its node. */
   readonly Time: string
   readonly Volume: string
-  /** For the swarm's state, the ID of the swarm. */
+  /** The volume's ID, or the swarm's ID for its state. */
   readonly VolumeID: string
   readonly Size: number
   readonly Service: string
