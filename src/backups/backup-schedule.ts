@@ -54,6 +54,7 @@ export class BackupSchedule implements AsyncDisposable {
   readonly #unsubscribe: () => void
   #running: { readonly backup: Backup; readonly stop: AbortController } | undefined
   #timer: Timer | undefined
+  #lastRunId = ''
 
   private constructor(components: ScheduleComponents, path: string, saved: [string, Outcome][]) {
     this.#components = components
@@ -125,13 +126,16 @@ export class BackupSchedule implements AsyncDisposable {
 
   async #runNext(): Promise<void> {
     this.#timer?.cancel()
-    const [next] = this.#assigned()
-      .map((backup) => ({ backup, waitMs: this.#waitMs(backup) }))
-      .toSorted((a, b) => a.waitMs - b.waitMs)
-    if (next === undefined || this.#stop.signal.aborted) return
-    const waitMs = Math.min(next.waitMs, CLOCK_CHECK_MS)
+    const backups = this.#assigned().toSorted((a, b) => (a.id < b.id ? -1 : 1))
+    if (backups.length === 0 || this.#stop.signal.aborted) return
+    const waitMs = Math.min(CLOCK_CHECK_MS, ...backups.map((backup) => this.#waitMs(backup)))
     this.#timer = this.#components.clock.after(Math.max(0, waitMs), () => this.#runs.request())
-    if (waitMs <= 0) await this.#run(next.backup)
+    // Backups take turns, so that one that is always due cannot keep the others from running.
+    const due = backups.filter((backup) => this.#waitMs(backup) <= 0)
+    const next = due.find(({ id }) => id > this.#lastRunId) ?? due[0]
+    if (next === undefined) return
+    this.#lastRunId = next.id
+    await this.#run(next)
   }
 
   async #run(backup: Backup): Promise<void> {

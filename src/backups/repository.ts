@@ -10,13 +10,15 @@ import { parseDuration } from '../formats/quantity.ts'
 import type { ResticSettings } from '../formats/restic-settings.ts'
 import { isOlder } from '../host/requirements/installed.ts'
 import { failureText, resticVersion, runRestic } from './restic.ts'
-import type { ResticResult } from './restic.ts'
+import type { ResticOptions, ResticResult } from './restic.ts'
 import { SHORT_ID_LENGTH, parseSnapshots } from './snapshots.ts'
 import type { Snapshot } from './snapshots.ts'
 
 /** Limits for a restic that hangs. The next attempt reuses most of an interrupted upload. */
 const QUERY_TIMEOUT_MS = 10 * 60_000
 const TRANSFER_TIMEOUT_MS = 48 * 3_600_000
+/** The list of snapshots is the first request, so it should reveal a wrong setting quickly. */
+const LIST_RETRIES_MAX = 3
 
 /** restic does not wait for a lock, so a command is repeated at random intervals. */
 const LOCK_RETRY_MS_MAX = 20_000
@@ -27,7 +29,7 @@ const LOCK_EXPIRY_SECONDS = 30 * 60
 const NANOSECONDS_PER_SECOND = 1e9
 
 const LOCKED = /repository is already locked/
-const ABSENT = /open config file.*(?:no such file|(?:file|specified (?:key|bucket)) does not exist)/
+const ABSENT = /config.*(?:no such file|(?:file|specified (?:key|bucket)) does not exist)/
 
 export interface RepositoryComponents {
   readonly clock: Clock
@@ -65,7 +67,8 @@ export class Repository {
 
   /** Returns undefined if the repository does not exist. Read access is enough. */
   async snapshots(): Promise<Snapshot[] | undefined> {
-    const result = await this.#run(['snapshots', '--json', '--no-lock'], QUERY_TIMEOUT_MS)
+    const args = ['snapshots', '--json', '--no-lock']
+    const result = await this.#run(args, QUERY_TIMEOUT_MS, { retriesMax: LIST_RETRIES_MAX })
     if (!result.isOk && ABSENT.test(result.errors)) return undefined
     return parseSnapshots(this.#output(result))
   }
@@ -105,11 +108,11 @@ export class Repository {
   async #runWithLock(
     args: readonly string[],
     attempts: number,
-    directory?: string,
+    directory = '/',
   ): Promise<ResticResult> {
     const { clock, random, signal } = this.#components
     for (let attempt = 1; ; attempt++) {
-      const result = await this.#run(args, TRANSFER_TIMEOUT_MS, directory)
+      const result = await this.#run(args, TRANSFER_TIMEOUT_MS, { directory })
       if (result.isOk || !LOCKED.test(result.errors) || attempt === attempts) return result
       if (attempt > 1) await delay(clock, random.integer(LOCK_RETRY_MS_MAX), signal)
       // This removes only locks that have expired, or whose process on this host has ended.
@@ -118,10 +121,14 @@ export class Repository {
     }
   }
 
-  async #run(args: readonly string[], timeoutMs: number, directory = '/'): Promise<ResticResult> {
+  async #run(
+    args: readonly string[],
+    timeoutMs: number,
+    more: Partial<ResticOptions> = {},
+  ): Promise<ResticResult> {
     const { clock, cacheDirectory, signal } = this.#components
     using limit = deadline(clock, timeoutMs, `restic ${args[0]}`, signal)
-    const options = { signal: limit.signal, directory, cacheDirectory }
+    const options = { signal: limit.signal, directory: '/', cacheDirectory, ...more }
     return await runRestic(this.#components, args, options)
   }
 

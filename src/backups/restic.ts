@@ -3,6 +3,7 @@
  * of them appears in an argument or on a disk, and they are removed from its error messages.
  */
 import { spawn } from 'node:child_process'
+import { readFile } from 'node:fs/promises'
 import { text } from 'node:stream/consumers'
 import { SwarmError } from '../base/errors.ts'
 import { truncate } from '../base/wording.ts'
@@ -35,6 +36,8 @@ export interface ResticOptions {
   /** The working directory. */
   readonly directory: string
   readonly cacheDirectory: string
+  /** Stops restic after this many of its own retries. From 0.17 on, they last for 15 minutes. */
+  readonly retriesMax?: number
 }
 
 /** @throws FAILED_PRECONDITION if restic is missing or too old */
@@ -50,14 +53,17 @@ export async function resticVersion(): Promise<string> {
 export async function runRestic(
   { clock, settings }: { readonly clock: Clock; readonly settings: ResticSettings },
   args: readonly string[],
-  { signal, directory, cacheDirectory }: ResticOptions,
+  { signal, directory, cacheDirectory, retriesMax = Infinity }: ResticOptions,
 ): Promise<ResticResult> {
   await using files = new AsyncDisposableStack()
-  const options = await connectionOptions(settings.location, async (content) => {
+  const store = async (content: string): Promise<string> => {
     const file = files.use(await openUnlinkedFile(MEMORY_DIRECTORY))
     await file.writeFile(content)
     return `/proc/${process.pid}/fd/${file.fd}`
-  })
+  }
+  // restic can exit before it has passed on the messages of ssh.
+  const sshLog = settings.location.type === 'sftp' ? await store('') : ''
+  const options = await connectionOptions(settings.location, store, sshLog)
   // A restic that outlived the daemon would read a staging copy that the next daemon deletes.
   const guard = findTool('setpriv') === undefined ? [] : ['setpriv', '--pdeathsig', 'INT']
   const [file = '', ...rest] = [...guard, requireProgram(PROGRAMS.restic), ...options, ...args]
@@ -75,12 +81,21 @@ export async function runRestic(
   let errors = ''
   child.stderr.setEncoding('utf8').on('data', (chunk: string) => {
     errors = `${errors}${chunk}`.slice(-ERRORS_LENGTH_MAX)
+    if (!child.killed && errors.split(', retrying after ').length > retriesMax) stop()
   })
   const exit = new Promise((resolve, reject) => child.once('close', resolve).once('error', reject))
   const [output, code] = await Promise.all([text(child.stdout), exit])
   signal.throwIfAborted()
-  if (child.signalCode !== null) errors = `it was killed by ${child.signalCode}`
-  return { isOk: code === 0, output, errors }
+  if (child.signalCode !== null && !child.killed) errors = `it was killed by ${child.signalCode}`
+  const sshErrors = sshLog === '' ? '' : await readFile(sshLog, 'utf8')
+  return { isOk: code === 0, output, errors: `${sshErrors}${withoutJson(errors)}` }
+}
+
+/** With `--json`, newer releases print their errors as objects. */
+function withoutJson(errors: string): string {
+  return errors.replaceAll(/^\{.*"message":"((?:[^"\\]|\\.)*)".*$/gm, (_line, message: string) => {
+    return String(JSON.parse(`"${message}"`))
+  })
 }
 
 /** Failures that restic or ssh word obscurely, with their causes. */
@@ -123,7 +138,8 @@ export function failureText(errors: string, { variables, location }: ResticSetti
   const lines = hidden
     .split('\n')
     .filter((line) => !/^(?:\s|$|Is there a repo|<RESTIC_REPO|[\w./-]+\.[\w(]\S*$)/.test(line))
-    .map((line) => line.replace(/^(?:Fatal: |subprocess ssh: )+/, '').trim())
+    .map((line) => line.replace(/^(?:Fatal|subprocess \S+): /, '').trim())
+    .filter((line) => !/signal interrupt received|context canceled/.test(line))
     .map((line) => line.replace(/, retrying after \S+:/, ':'))
   const message = [...new Set(lines)].slice(-3).join('; ') || 'it gave no reason'
   return `restic failed: ${truncate(message, MESSAGE_LENGTH_MAX)}`
@@ -133,6 +149,7 @@ export function failureText(errors: string, { variables, location }: ResticSetti
 async function connectionOptions(
   location: RepositoryLocation,
   store: (content: string) => Promise<string>,
+  sshLog: string,
 ): Promise<string[]> {
   if (location.type === 'directory') return []
   if (location.type === 's3')
@@ -154,7 +171,8 @@ async function connectionOptions(
     'ServerAliveCountMax 10',
   ]
   const file = await store(`${configuration.join('\n')}\n`)
-  return ['-o', `sftp.command=${requireProgram(PROGRAMS.ssh)} -F ${file} repository -s sftp`]
+  const command = `${requireProgram(PROGRAMS.ssh)} -F ${file} -E ${sshLog} repository -s sftp`
+  return ['-o', `sftp.command=${command}`]
 }
 
 function requireProgram(program: HostProgram): string {

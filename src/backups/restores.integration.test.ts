@@ -101,6 +101,7 @@ testRequiring('root', 'restic')('a snapshot comes back with all its metadata', a
 
   const { KeptAs = '' } = await reader.restore(request, 'db', id)
   t.deepEqual(await describe(volume.mountpoint), expected)
+  t.is(fs.statSync(join(volume.mountpoint, 'sparse')).blocks < 10_000, repository.restoresHoles)
   t.is(fs.readFileSync(join(volume.mountpoint, '..', KeptAs, 'replaced'), 'utf8'), 'later\n')
 
   for (const pack of fs.globSync(`${directory}/repository/data/*/*`))
