@@ -2,6 +2,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { identifierFrom } from '../base/identifiers.ts'
 import { isGlobal } from '../control/orchestrator/service-mode.ts'
+import { claimsOf } from '../control/volumes/claims.ts'
 import {
   driverOptions,
   hasStarted,
@@ -99,7 +100,11 @@ function liveLocations(
 ): { readonly nodeId: string; readonly slot: number; readonly used: readonly string[] }[] {
   if (!isGlobal(spec)) {
     const records = store.find('slotVolumes', 'serviceId', id).toSorted((a, b) => a.slot - b.slot)
-    return records.map(({ slot, current }) => ({ ...current, slot, used: current.volumes }))
+    return records.map((record) => {
+      // A volume that a user has removed or given up is no longer the slot's data.
+      const used = claimsOf(record).flatMap(({ name, choice }) => (choice === 'empty' ? [] : name))
+      return { nodeId: record.current.nodeId, slot: record.slot, used }
+    })
   }
   // A global service has no records, and its finished tasks may have been deleted.
   const tasks = store.find('tasks', 'serviceId', id).filter(hasStarted)

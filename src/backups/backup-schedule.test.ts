@@ -10,13 +10,19 @@ import { silentLogger } from '../base/log.ts'
 import { seededRandom } from '../base/random.ts'
 import { ManualClock } from '../control/testing/manual-clock.ts'
 import { LATEST_FORMAT } from '../store/format.ts'
+import { firstVersion } from '../store/specs/volume-version.ts'
 import { Store } from '../store/store.ts'
 import { SWARM_STATE } from '../store/tables/backups.ts'
 import type { Node } from '../store/tables/nodes.ts'
+import type { SlotVolumes } from '../store/tables/slot-volumes.ts'
+import type { Task } from '../store/tables/tasks.ts'
 import * as fixtures from '../store/testing/fixtures.ts'
 import type { Action } from '../store/transactions/transaction.ts'
+import { createOptionsCipher } from '../volumes/option-encryption.ts'
+import { VolumeStore } from '../volumes/volume-store.ts'
 import { assignBackups } from './assignments.ts'
 import { BackupSchedule } from './backup-schedule.ts'
+import { findLiveVolume } from './live-volume.ts'
 
 const MINUTE_MS = 60_000
 const HOUR_MS = 60 * MINUTE_MS
@@ -48,7 +54,7 @@ async function startWorld(t: ExecutionContext) {
     { type: 'create', table: 'slotVolumes', object: record },
   )
   const world = {
-    ...{ store, clock, write, record, secret },
+    ...{ store, clock, write, record, secret, directory },
     runs: 0,
     hasLeader: true,
     failure: undefined as SwarmError | undefined,
@@ -172,4 +178,37 @@ test("the state's backup changes its manager only when that one is down", async 
   t.deepEqual([nodeAfter('n1'), nodeAfter('n2')], ['n1', 'n1'])
   world.setState('n1', 'down')
   t.is(nodeAfter('n2'), 'n2')
+})
+
+test('only the volume that the slot claims is backed up, and not while a task waits', async (t) => {
+  const world = await startWorld(t)
+  const { store, clock, write, record, directory } = world
+  const base = { clock, random: seededRandom(2), log: silentLogger }
+  const seal = createOptionsCipher(base, directory)
+  const volumes = await VolumeStore.open({ ...base, seal }, directory)
+  const claim = (...claims: NonNullable<SlotVolumes['claims']>): void => {
+    const version = store.get('slotVolumes', 'r')?.meta.version ?? 0
+    write({ type: 'update', table: 'slotVolumes', object: { ...record, claims }, version })
+    world.assign()
+  }
+  const find = (...tasks: readonly Task[]) => {
+    const backup = store.list('backups')[0] ?? t.fail('no backup')
+    return findLiveVolume({ store, volumes, localTasks: () => tasks }, backup, 'db1')
+  }
+  const version = firstVersion('original')
+  claim({ name: 'db1', version })
+  await t.throwsAsync(find(), { message: /is missing/ })
+  await volumes.create({ name: 'db1' })
+  await t.throwsAsync(find(), { message: /has a different volume named db1/ })
+  await volumes.identities.write('db1', { version, state: 'live' })
+  t.like(await find(), { id: 'original' })
+  const { status, ...task } = fixtures.taskDraft('t')
+  const { meta } = store.cluster() ?? t.fail('no swarm')
+  const waiting = { ...task, meta, status: { ...status, missingVolumes: ['db1'] } }
+  await t.throwsAsync(find(waiting), { message: /task is waiting for/ })
+  await volumes.copies.mark('db1', { nodeId: 'n2', copiedAt: '', fingerprint: '' })
+  await volumes.identities.write('db1', { version, state: 'copy', otherNodeId: 'n2' })
+  await t.throwsAsync(find(), { message: /only a copy/ })
+  claim()
+  t.deepEqual(store.list('backups'), [], 'a volume that a user has removed needs no backup')
 })

@@ -1,6 +1,7 @@
 /** Checks that a volume on this node holds its service's current data. The store may lag behind. */
 import { SwarmError } from '../base/errors.ts'
 import { shouldRun } from '../control/task-state.ts'
+import { claimsOf, findMismatch, mismatchText } from '../control/volumes/claims.ts'
 import { isExternalVolume } from '../store/specs/local-volume.ts'
 import type { Volume } from '../store/specs/local-volume.ts'
 import type { Backup } from '../store/tables/backups.ts'
@@ -19,7 +20,7 @@ interface Sources {
 /** Returns the volume and its ID. Hold it exclusively. @throws ABORTED, FAILED_PRECONDITION */
 export async function findLiveVolume(
   { store, volumes, localTasks }: Sources,
-  { nodeId }: Backup,
+  { nodeId, serviceId, slot }: Backup,
   name: string,
 ): Promise<{ readonly volume: Volume; readonly id: string }> {
   const notLive = (reason: string): SwarmError =>
@@ -33,5 +34,13 @@ export async function findLiveVolume(
   if (volume !== undefined && isExternalVolume(volume.options)) throw mountedStorageError(name)
   if (volume === undefined || identity === undefined) throw notLive('is missing')
   if (isUnchangedCopy(identity)) throw notLive('is only a copy')
+  // An idle job or a service that is scaled down has no task that would wait for its data.
+  const record = store.find('slotVolumes', 'serviceId', serviceId).find((one) => one.slot === slot)
+  if (record !== undefined) {
+    if (record.current.nodeId !== nodeId) throw notLive('has moved to another node')
+    const claim = claimsOf(record).find((one) => one.name === name)
+    const mismatch = claim && findMismatch(store, record, claim, identity)
+    if (mismatch) throw new SwarmError('ABORTED', `the node ${mismatchText(store, name, mismatch)}`)
+  }
   return { volume, id: identity.version.volumeId }
 }
