@@ -7,8 +7,8 @@ export const GRACE_MS_MIN = 10 * 60_000
 const GRACE_MS_MAX = 6 * 3_600_000
 
 /**
- * Returns the deadlines of the backup after the one at `lastMs`. The first backup is due immediately,
- * and so is one whose predecessor seems to be in the future, because a clock was wrong.
+ * Returns the deadlines of the backup after the one at `lastMs`. The first backup is due
+ * immediately, and so is one whose predecessor seems to be in the future because a clock was wrong.
  */
 export function deadlines(
   expression: string,
