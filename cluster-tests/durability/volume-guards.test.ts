@@ -1,65 +1,15 @@
 /** Checks with real daemons that outages, pruning and impossible moves do a volume no harm. */
-import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { testRequiring, testUnless } from '../../src/base/testing/needs.ts'
 import { api, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
-import type { DaemonSettings } from '../../scripts/daemon-process.ts'
 import { earlierRelease } from '../harness/releases.ts'
-import { IMAGE, TestSwarm } from '../harness/swarm.ts'
+import { IMAGE } from '../harness/swarm.ts'
+import { VolumeSwarm } from '../harness/volume-swarm.ts'
 
 const dataTest = testRequiring('root', 'mounts').serial
 
-const SCRIPT = `trap exit TERM; echo start >>/data/log; sleep 1000 & wait`
-
-/** A swarm of the manager `n1` and workers. */
-class Fixture extends TestSwarm {
-  constructor(settings: readonly DaemonSettings[] = [], size = 2) {
-    super(size, 229, settings)
-  }
-
-  async prepare(): Promise<void> {
-    await this.start()
-    await this.form(1)
-    await this.loadImage()
-  }
-
-  ok(...args: readonly string[]): Promise<string> {
-    return skeinOk(this.node(0), ...args)
-  }
-
-  async untilOutput(pattern: RegExp, ...args: readonly string[]): Promise<void> {
-    await until(`${args.join(' ')} to show ${pattern}`, async () => {
-      return pattern.test((await skein(this.node(0), ...args)).stdout)
-    })
-  }
-
-  /** Creates a service that mounts the volume of its own name, while `otherNode` is paused. */
-  async createService(name: string, otherNode: string, ...flags: string[]): Promise<void> {
-    await this.setAvailability(otherNode, 'pause')
-    const options = ['-d', '--name', name, '--mount', `src=${name},dst=/data`, ...flags]
-    await this.ok('service', 'create', ...options, IMAGE, 'sh', '-c', SCRIPT)
-    await this.untilOutput(/^start\n$/, 'exec', `${name}.1`, 'cat', '/data/log')
-    await this.setAvailability(otherNode, 'active')
-  }
-
-  setAvailability(node: string, value: string): Promise<string> {
-    return this.ok('node', 'update', '--availability', value, node)
-  }
-
-  async applyPolicy(mode: 'enforce' | 'warn', rule = 'limits'): Promise<void> {
-    const file = join(this.directory, 'policy.yml')
-    writeFileSync(file, `admission:\n  ${rule}: ${mode}\n`)
-    await this.ok('policy', 'apply', file)
-  }
-
-  async runningIds(): Promise<string[]> {
-    const tasks = await this.tasks(this.node(0))
-    return tasks.flatMap(({ ID, Status }) => (Status.State === 'running' ? ID : [])).toSorted()
-  }
-}
-
 dataTest('an outage spoils no copy and starts no job twice, and prune keeps both', async (t) => {
-  await using swarm = new Fixture()
+  await using swarm = new VolumeSwarm(229)
   await swarm.prepare()
   const [manager, worker] = [swarm.node(0), swarm.node(1)]
   const labels = ['skein.partition=single:5m', 'skein.volumes=move', 'skein.volumes.copy=@yearly']
@@ -94,7 +44,7 @@ dataTest('an outage spoils no copy and starts no job twice, and prune keeps both
 })
 
 dataTest('a drain keeps the task running until every check has passed', async (t) => {
-  await using swarm = new Fixture()
+  await using swarm = new VolumeSwarm(229)
   await swarm.prepare()
   const directory = join(swarm.directory, 'bound')
   await swarm.createService('db', 'n2', '--label', 'skein.volumes=move')
@@ -126,7 +76,7 @@ dataTest('a drain keeps the task running until every check has passed', async (t
 dataTest(
   'a worker fetches the image, and judges it, while the task is still running',
   async (t) => {
-    await using swarm = new Fixture([], 4)
+    await using swarm = new VolumeSwarm(229, [], 4)
     await swarm.start()
     await swarm.ok('swarm', 'init')
     for (const index of [1, 2]) await swarm.join(swarm.node(index), 'worker')
@@ -155,7 +105,8 @@ const earlier = earlierRelease('0.3.0')
 testUnless('need' in earlier ? earlier : undefined).serial(
   'the leader applies the policy for a destination that runs 0.3.0',
   async (t) => {
-    await using swarm = new Fixture(
+    await using swarm = new VolumeSwarm(
+      229,
       'need' in earlier ? [] : [{ program: earlier }, { program: earlier }],
     )
     await swarm.prepare()

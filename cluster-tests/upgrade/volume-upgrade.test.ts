@@ -28,9 +28,8 @@ function untilContent(daemon: Daemon, volume: string, content: string): Promise<
 }
 
 async function statusOf(daemon: Daemon, volume: string): Promise<VolumeStatus> {
-  return (
-    (await api<{ Status?: VolumeStatus }>(daemon.socket, 'GET', `/volumes/${volume}`)).Status ?? {}
-  )
+  const json = await api(daemon.socket, 'GET', `/volumes/${volume}`)
+  return (json as { Status?: VolumeStatus }).Status ?? {}
 }
 
 upgradeTest('volumes and their copies survive an upgrade from 0.3.0', async (t) => {

@@ -295,8 +295,11 @@ export class TaskRunner {
   /** This is the only step that touches the task's volumes. */
   async #createContainer(plan: TaskPlan, signal: AbortSignal): Promise<void> {
     const { volumes } = this.#components
-    const onWaiting = (err: string, missingVolumes: readonly string[]): Promise<void> =>
-      this.#transition(this.status.state, { err, missingVolumes })
+    const onWaiting = (err: string, missingVolumes: readonly string[]): Promise<void> => {
+      // Without a leader, the log is the only place where an operator can see this.
+      this.#components.log.warn({ task: this.id, err }, 'a task is waiting for its data')
+      return this.#transition(this.status.state, { err, missingVolumes })
+    }
     const opened =
       volumes && (await rejectOnAbort(signal, volumes.prepare(plan, { signal, onWaiting })))
     if (opened !== undefined) await this.#transition(this.status.state, { volumes: opened })

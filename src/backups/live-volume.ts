@@ -5,6 +5,7 @@ import { claimsOf, findMismatch, mismatchText } from '../control/volumes/claims.
 import { isExternalVolume } from '../store/specs/local-volume.ts'
 import type { Volume } from '../store/specs/local-volume.ts'
 import type { Backup } from '../store/tables/backups.ts'
+import { missingVolumesOf } from '../store/tables/tasks.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import { isUnchangedCopy } from '../store/tables/volumes.ts'
 import type { StoreView } from '../store/view.ts'
@@ -26,7 +27,7 @@ export async function findLiveVolume(
   const notLive = (reason: string): SwarmError =>
     new SwarmError('ABORTED', `volume ${name} ${reason}`)
   const isAwaited = [...localTasks(), ...store.find('tasks', 'nodeId', nodeId)].some((task) => {
-    return shouldRun(task) && task.status.missingVolumes?.includes(name) === true
+    return shouldRun(task) && missingVolumesOf(task).includes(name)
   })
   if (isAwaited) throw notLive('lacks the data that its task is waiting for')
   const identity = await volumes.identities.ensure(name)

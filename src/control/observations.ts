@@ -5,7 +5,7 @@
  * task or node, and failures are deleted when they expire.
  */
 import { parseIpv4 } from '../base/ipv4.ts'
-import { isTerminal } from '../store/tables/tasks.ts'
+import { isTerminal, lacksData } from '../store/tables/tasks.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import type { StoreView } from '../store/view.ts'
 import { isUnassigned } from './task-state.ts'
@@ -73,7 +73,7 @@ export class Observations {
     const { id } = after
     const isWaiting = after.desiredState === 'ready' || isUnassigned(after)
     if (isWaiting && !this.#firstSeenAtMs.has(id)) this.#firstSeenAtMs.set(id, nowMs)
-    if (after.status.missingVolumes && !before?.status.missingVolumes) this.restartWait(id, nowMs)
+    if (lacksData(after) && !(before && lacksData(before))) this.restartWait(id, nowMs)
     if (after.status.state === 'running') {
       const isNew = !this.#runningSinceMs.has(id) || hasReloadChanged(before, after)
       if (isNew) this.#runningSinceMs.set(id, nowMs)

@@ -326,7 +326,11 @@ export async function startFixture(extra: Partial<ApiComponents> = {}): Promise<
     onCommit: (listener) => swarm.store.onCommit(listener),
     images,
     volumes: await VolumeStore.open(
-      { ...base, seal: createOptionsCipher({ random: seededRandom(12) }, directory) },
+      {
+        ...base,
+        random: seededRandom(13),
+        seal: createOptionsCipher({ random: seededRandom(12) }, directory),
+      },
       directory,
     ),
     describe: () => DESCRIPTION,

@@ -1,5 +1,6 @@
 /** Replaces a task that its node holds back for lack of data, if it can do better elsewhere. */
 import { slotVolumesId } from '../../store/tables/slot-volumes.ts'
+import { lacksData } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { withFields, withoutCopies } from '../volumes/copy-records.ts'
 import { findFailover } from '../volumes/volume-placement.ts'
@@ -12,7 +13,7 @@ export const MISSING_DATA_GRACE_MS = 60_000
 /** Returns whether the task should be replaced, and if so records why. */
 export function maybeGiveUpOnNode(context: ServiceContext, task: Task): boolean {
   const { plan, service, observations } = context
-  if (task.status.missingVolumes === undefined) return false
+  if (!lacksData(task)) return false
   const record = plan.get('slotVolumes', slotVolumesId(task.serviceName, task.slot))
   if (record === undefined) return false
   const { current, move } = record

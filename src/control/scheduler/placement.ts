@@ -12,7 +12,7 @@ import { nodesOfOtherReplicas } from '../volumes/other-replicas.ts'
 import { hasOneSlot, nodesWithoutPartners } from '../volumes/partners.ts'
 import { maybeRecordFound } from '../volumes/record-starts.ts'
 import { findHome } from '../volumes/volume-placement.ts'
-import { findSlotData, hasLocalData } from '../volumes/volume-records.ts'
+import { findSlotData, hasLocalData, locationOf } from '../volumes/volume-records.ts'
 import {
   LOAD_FILTERS,
   buildRequirements,
@@ -158,7 +158,8 @@ export class Placement {
     const turn = this.plan.store.get('releaseRollouts', ROLLOUT_ID)?.turn
     const bestExcept = (nodeIds: readonly string[]): NodeUsage | undefined =>
       ranking.bestExcept([...new Set([...nodeIds, ...takenIds])])
-    const apart = hasLocalData(this.plan, task) ? nodesWithoutPartners(this.plan, service) : NONE
+    const names = hasLocalData(this.plan, task) ? locationOf(this.plan, task).volumes : undefined
+    const apart = names ? nodesWithoutPartners(this.plan, service, names) : NONE
     return (
       (apart.length > 0 ? bestExcept(apart) : undefined) ??
       (turn && bestExcept([turn.nodeId, ...(abandoned ?? [])])) ??

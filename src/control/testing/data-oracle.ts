@@ -37,6 +37,8 @@ export class DataOracle {
   readonly #newWriters = new Map<string, number>()
   /** The tasks that have started without their slot's last writes → when they began to run. */
   readonly #unreported = new Map<string, number | undefined>()
+  /** All tasks that have run, in order. */
+  readonly #history: Task[] = []
   readonly #violations: string[] = []
   #hasHadOutage = false
 
@@ -61,12 +63,12 @@ export class DataOracle {
     this.#unreported.clear()
   }
 
-  /** Call when an operator has chosen data. The slots concerned then owe nothing to their past. */
+  /** Call when an operator has chosen data. The earlier writes to those names no longer count. */
   onChoice(): void {
-    for (const [key, writer] of this.#writers) {
-      const record = this.#recordOf(writer)
-      if (record && claimsOf(record).some(({ choice }) => choice)) this.#writers.delete(key)
-    }
+    const claims = this.#swarm.store.list('slotVolumes').flatMap(claimsOf)
+    const endings = claims.flatMap(({ name, choice }) => (choice === undefined ? [] : ` ${name}`))
+    for (const key of this.#writers.keys())
+      if (endings.some((ending) => key.endsWith(ending))) this.#writers.delete(key)
     this.#unreported.clear()
   }
 
@@ -94,21 +96,41 @@ export class DataOracle {
       const volume = this.#disks.volumes.get(`${task.nodeId}/${name}`)
       const count = writer && this.#disks.writes.get(writer.id)
       if (writer === undefined || volume?.writes.get(writer.id) === count) continue
+      if (this.#continuesPartner(task, writer, volume?.writes)) continue
       this.lossyStarts += 1
       this.#unreported.set(task.id, undefined)
       // The slot may have followed a partner before it had its present labels.
       if (this.#isReported(task)) continue
-      const isFailover =
-        (this.#hasHadOutage || this.hasLostDisk) && this.#disks.received.has(volume?.writes)
-      if (isPinned(labels) || (movesVolumes(labels) && !isFailover))
+      if (isPinned(labels) || (movesVolumes(labels) && !this.#isFailover(volume?.writes)))
         this.#violations.push(`${keyOf(task, name)} has started on ${task.nodeId} without its data`)
     }
+  }
+
+  #isFailover(writes: Map<string, number> | undefined): boolean {
+    return (this.#hasHadOutage || this.hasLostDisk) && this.#disks.received.has(writes)
+  }
+
+  /** Whether another service has run on the volume since `writer`. That start was judged too. */
+  #continuesPartner(
+    task: Task,
+    writer: Task,
+    writes: ReadonlyMap<string, number> | undefined,
+  ): boolean {
+    const later = this.#history.slice(this.#history.findIndex(({ id }) => id === writer.id) + 1)
+    return later.some(({ id, serviceName }) => {
+      return (
+        serviceName !== task.serviceName &&
+        writes?.has(id) === true &&
+        writes.get(id) === this.#disks.writes.get(id)
+      )
+    })
   }
 
   #onRunning(task: Task): void {
     if (!shouldRun(task)) return
     if (this.#unreported.has(task.id))
       this.#unreported.set(task.id, this.#swarm.clock.monotonicMs())
+    this.#history.push(task)
     this.#newWriters.set(task.id, this.#swarm.clock.monotonicMs())
   }
 

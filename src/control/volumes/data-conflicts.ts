@@ -2,7 +2,7 @@
 import { includes } from '../../store/specs/volume-version.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
-import { slotKey } from '../../store/tables/tasks.ts'
+import { lacksData, missingVolumesOf, slotKey } from '../../store/tables/tasks.ts'
 import { isUnchangedCopy } from '../../store/tables/volumes.ts'
 import type { StoredVolume } from '../../store/tables/volumes.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -55,8 +55,8 @@ export function missingTrouble(
 ): VolumeTrouble | undefined {
   const { current, move } = record
   const tasks = store.find('tasks', 'slot', slotKey(record)).filter(shouldRun)
-  const held = tasks.find((task) => task.status.missingVolumes && !hasStopped(store, task))
-  const names = held?.status.missingVolumes ?? current.volumes
+  const held = tasks.find((task) => lacksData(task) && !hasStopped(store, task))
+  const names = held ? missingVolumesOf(held) : current.volumes
   let reason = held?.status.err
   if (reason === undefined) {
     if (!isGone(store, current.nodeId) || !tasks.some(isPending) || move !== undefined)

@@ -19,11 +19,12 @@ export function neededByServices(store: StoreView, nodeId: string): (name: strin
   return (name) => matchers.some((matches) => matches(name))
 }
 
-/** The slot's data, its copies, and what it has left behind in a move that is not accepted yet. */
+/** The slot's data, its copies, its earlier volumes, and what an unaccepted move has left. */
 function recordedNames(record: SlotVolumes, nodeId: string): readonly string[] {
-  const { current, abandoned, renamed = [], copies = [] } = record
+  const { current, abandoned, renamed = [], copies = [], earlier = [] } = record
   const copied = copies.map((copy) => ({ nodeId: copy.nodeId, volumes: [copy.volume] }))
-  return [current, ...abandoned, ...renamed, ...copied]
+  const given = earlier.map((volume) => ({ nodeId: volume.nodeId, volumes: [volume.name] }))
+  return [current, ...abandoned, ...renamed, ...copied, ...given]
     .filter((location) => location.nodeId === nodeId)
     .flatMap(({ volumes }) => volumes)
 }

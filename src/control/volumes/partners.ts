@@ -96,8 +96,12 @@ export function allowsNode(
 }
 
 /** Returns the nodes that the constraints of the service's partners exclude. */
-export function nodesWithoutPartners(view: RecordView, { spec }: Service): string[] {
-  const constrained = partnersOf(view, spec, plainVolumeNames(spec)).filter(({ service }) => {
+export function nodesWithoutPartners(
+  view: RecordView,
+  { spec }: Service,
+  names: readonly string[],
+): string[] {
+  const constrained = partnersOf(view, spec, names).filter(({ service }) => {
     return (service.spec.TaskTemplate.Placement?.Constraints ?? []).length > 0
   })
   if (constrained.length === 0) return []

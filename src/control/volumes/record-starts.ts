@@ -1,6 +1,5 @@
 /** Records the nodes and the volumes on which the slots' tasks have started. */
 import { isDeepStrictEqual } from 'node:util'
-import { withoutUndefined } from '../../base/without-undefined.ts'
 import { features } from '../../store/features.ts'
 import { movesVolumes } from '../../store/specs/service-labels.ts'
 import { includes } from '../../store/specs/volume-version.ts'
@@ -12,6 +11,7 @@ import type {
   VolumeClaim,
   VolumeLocation,
 } from '../../store/tables/slot-volumes.ts'
+import { startedVolumesOf } from '../../store/tables/tasks.ts'
 import type { Task, TaskStatus } from '../../store/tables/tasks.ts'
 import type { SlotKey } from '../indexes/slot-index.ts'
 import { isJob } from '../orchestrator/service-mode.ts'
@@ -38,6 +38,15 @@ import {
  * dropped first.
  */
 export const RELEASED_RECORDS_MAX = 1_000
+
+/** The fields that end with a service. */
+const WORK_IN_PROGRESS = {
+  copies: undefined,
+  copyError: undefined,
+  occupiedNodeIds: undefined,
+  move: undefined,
+  isMissing: undefined,
+}
 
 /** Where a slot runs now, and the versions that its node has reported. */
 interface Start {
@@ -75,13 +84,20 @@ function maybeRecord(plan: Plan, service: Service, tasks: readonly Task[]): bool
   let data = before
   if (active !== undefined) {
     const location = locationOf(plan, active)
-    const start = { recordId: id, location, volumes: active.status.volumes }
+    const start = { recordId: id, location, volumes: startedVolumesOf(active) }
     data = afterStart(plan, before, start)
     if (before !== undefined && !leadSharers(plan, service, before, start)) return false
   }
   if (data === undefined) return true
-  const record = { ...data, id, serviceId, slot, meta: stored?.meta ?? plan.newMeta() }
+  const meta = stored?.meta ?? plan.newMeta()
+  const record = { ...withReleased(data, stored), id, serviceId, slot, meta }
   return isDeepStrictEqual(record, stored) || plan.maybePut('slotVolumes', record)
+}
+
+/** A service that was created again with other volumes may still return to the old ones. */
+function withReleased(data: SlotData, stored: SlotVolumes | undefined): SlotData {
+  if (stored?.serviceId !== '' || data.claims === undefined) return data
+  return withFields(data, { earlier: earlierVolumes(stored, data.current.volumes) })
 }
 
 /**
@@ -96,7 +112,7 @@ export function maybeRecordFound(plan: Plan, task: Task): boolean {
   const stored = plan.get('slotVolumes', id)
   if (stored?.serviceId === serviceId) return true
   const meta = stored?.meta ?? plan.newMeta()
-  return plan.maybePut('slotVolumes', { ...data, id, serviceId, slot, meta })
+  return plan.maybePut('slotVolumes', { ...withReleased(data, stored), id, serviceId, slot, meta })
 }
 
 /** A slot may have to move the volumes that it has found before any of its tasks can start. */
@@ -131,8 +147,8 @@ function nextClaim(before: SlotData | undefined, start: Start, name: string): Vo
   const old = isSameNode ? claimsOf(before).find((claim) => claim.name === name) : undefined
   const version = start.volumes?.find((volume) => volume.name === name)?.version
   if (version === undefined) return old ?? { name }
-  const isAhead = old?.version && old.choice === undefined && includes(old.version, version)
-  return isAhead ? old : { name, version }
+  const claimed = old?.choice === undefined ? old?.version : undefined
+  return { name, version: claimed && includes(claimed, version) ? claimed : version }
 }
 
 /** Returns the names under which the task has found other data than the slot claims. */
@@ -185,11 +201,11 @@ function leadSharers(plan: Plan, leader: Service, before: SlotData, start: Start
   if (before.current.nodeId === nodeId) return true
   const home = plan.get('nodes', before.current.nodeId)
   const isHomeFine = home !== undefined && isUsable(home) && before.isMissing !== true
-  // If only its own constraints made the slot leave, the others stay with the data. A job exists to
-  // work on a service's files, so it follows even then.
-  const isAlone = isHomeFine && !allowsNode(plan, leader, home.id)
-  return sharersOf(plan, leader.spec, before.current).every(({ service, record }) => {
-    if (isAlone && (!isJob(service.spec) || isJob(leader.spec))) return true
+  const sharers = sharersOf(plan, leader.spec, before.current)
+  // Nothing is taken from a node that still works, except for the jobs of its last service.
+  const isLast = !isJob(leader.spec) && sharers.every(({ service }) => isJob(service.spec))
+  if (isHomeFine && !isLast) return true
+  return sharers.every(({ service, record }) => {
     return !allowsNode(plan, service, nodeId) || maybeFollow(plan, record, start)
   })
 }
@@ -230,9 +246,11 @@ export function releaseVolumes(plan: Plan, serviceId: string): void {
   for (const { id } of records.filter((record) => !surplus.has(record))) {
     const record = plan.get('slotVolumes', id)
     if (record === undefined) continue
-    const { slot, current, meta, claims, earlier, dismissedBranches, isNodeRevoked } = record
-    const kept = { id, serviceId: '', slot, current, abandoned: [], meta }
-    const known = withoutUndefined({ claims, earlier, dismissedBranches, isNodeRevoked })
-    if (!plan.maybePut('slotVolumes', { ...kept, ...known })) return
+    const { slot, current, meta } = record
+    // With identities, a service that is created again finds its copies, and keeps its notices.
+    const kept = features(plan.store).volumeIdentities
+      ? withFields(record, WORK_IN_PROGRESS)
+      : { id, slot, current, abandoned: [], meta }
+    if (!plan.maybePut('slotVolumes', { ...kept, serviceId: '' })) return
   }
 }

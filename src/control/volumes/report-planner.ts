@@ -93,18 +93,22 @@ function maybeUpdate(plan: Plan, before: SlotVolumes, removed: readonly StoredVo
   return isRelocated ? maybeRelocate(plan, record) : plan.maybePut('slotVolumes', record)
 }
 
-/** A user who removes the last holder of a volume has given it up, so no task waits for it. */
+/**
+ * A user who removes a volume and all of its copies has given it up, so no task waits for it. That
+ * does not hold if the volume itself has merely vanished, because its disk may come back.
+ */
 function afterRemoval(store: StoreView, record: SlotVolumes, removed: StoredVolume): SlotVolumes {
   const { nodeId, name, version } = removed
-  const rest = withoutCopies(record, nodeId, [name])
   const isSame = (other: Pick<VolumeClaim, 'name' | 'version'>): boolean =>
     other.name === name && (other.version ?? version).volumeId === version.volumeId
-  if (reportsNamed(store, name).some(isSame)) return rest
-  const isGivenUp = (claim: VolumeClaim, homeId: string): boolean =>
-    isSame(claim) && (homeId === nodeId || !isGone(store, homeId)) && claim.choice === undefined
-  const earlier = rest.earlier?.filter((volume) => !isGivenUp(volume, volume.nodeId))
-  const claims = claimsOf(rest).filter((claim) => !isGivenUp(claim, rest.current.nodeId))
-  return withFields({ ...rest, claims }, { earlier })
+  const isLast = !reportsNamed(store, name).some(isSame)
+  const earlier = record.earlier?.filter((volume) => !isSame(volume) || volume.nodeId !== nodeId)
+  const claims = claimsOf(record).flatMap((claim): VolumeClaim[] => {
+    const isRemoved = claim.isRemoved === true || nodeId === record.current.nodeId
+    if (!isSame(claim) || !isRemoved || claim.choice !== undefined) return [claim]
+    return isLast ? [] : [{ ...claim, isRemoved }]
+  })
+  return withFields({ ...withoutCopies(record, nodeId, [name]), claims }, { earlier })
 }
 
 /**

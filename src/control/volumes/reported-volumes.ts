@@ -8,6 +8,7 @@ import type {
   VolumeCopy,
   VolumeLocation,
 } from '../../store/tables/slot-volumes.ts'
+import type { Task } from '../../store/tables/tasks.ts'
 import { isUnchangedCopy } from '../../store/tables/volumes.ts'
 import type { StoredVolume } from '../../store/tables/volumes.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -96,7 +97,8 @@ export function findUnclaimed(
 ): SlotData | undefined {
   const reports = names.exclusive.flatMap((name) => newestUnclaimed(store, service.id, name))
   const eligible = reports.filter(({ nodeId }) => allowsNode(store, service, nodeId))
-  const best = eligible.find((report) => !isUnchangedCopy(report)) ?? eligible[0]
+  const candidates = eligible.length > 0 ? eligible : reports
+  const best = candidates.find((report) => !isUnchangedCopy(report)) ?? candidates[0]
   if (best === undefined) return undefined
   // A copy is treated like one of a volume whose node is lost, so the rules for a failover apply.
   const isCopy = isUnchangedCopy(best)
@@ -111,6 +113,18 @@ export function findUnclaimed(
   })
   const current = locationOn(store, homeId, names.all)
   return withReportedCopies(store, { current, abandoned, claims })
+}
+
+/** Claims a volume that no service uses, for a slot that already has a node. */
+export function claimUnclaimed(
+  store: StoreView,
+  { serviceId }: Task,
+  name: string,
+  nodeId: string,
+): VolumeClaim[] {
+  const reports = newestUnclaimed(store, serviceId, name)
+  const best = reports.find((report) => report.nodeId === nodeId) ?? reports[0]
+  return best === undefined ? [] : [{ name, version: best.version }]
 }
 
 /** The most recently reported volume comes first. */

@@ -44,6 +44,7 @@ interface Situation {
   readonly data: SlotData
   /** Whether the task must not start without its data. */
   readonly isStrict: boolean
+  readonly isPinned: boolean
 }
 
 /** `task` must have its volume options decrypted. */
@@ -52,8 +53,8 @@ export function checkStart(store: StoreView, task: Task, found: FoundVolumes): S
   const service = store.get('services', task.serviceId)
   const data = features(store).volumeIdentities ? findSlotData(view, task) : undefined
   if (service === undefined || data === undefined) return { type: 'start', steps: new Map() }
-  const isStrict = policyOf(view, service, data).waitsBecause !== undefined
-  const situation = { store, task, data, isStrict }
+  const { mode, waitsBecause } = policyOf(view, service, data)
+  const situation = { store, task, data, isStrict: !!waitsBecause, isPinned: mode === 'pin' }
   // The identity of a volume with options is not stored on the device that has its files.
   const plain = localMounts(task.spec).filter((m) => Object.keys(driverOptions(m)).length === 0)
   const names = volumeNames(store, task, plain)
@@ -90,11 +91,15 @@ function obstacle(
   }
   // The leader has placed the task away from its data on purpose.
   if (!isStrict || choice === 'empty') return undefined
-  const isFailover = data.move?.phase === 'checked' && data.move.toNodeId === task.nodeId
-  if (!isFailover) return `is not node ${data.current.hostname}, which has ${formatVolumes([name])}`
+  if (!isFailover(situation))
+    return `is not node ${data.current.hostname}, which has ${formatVolumes([name])}`
   if (found === undefined) return mismatchText(store, name, { type: 'missing' })
   const isSameVolume = (version ?? found.version).volumeId === found.version.volumeId
   return isSameVolume ? undefined : mismatchText(store, name, { type: 'different' })
+}
+
+function isFailover({ task, data: { move }, isPinned }: Situation): boolean {
+  return !isPinned && move?.phase === 'checked' && move.toNodeId === task.nodeId
 }
 
 /** Even a task that may start empty does not do so while better data is known to exist. */

@@ -5,7 +5,7 @@ import { firstVersion } from '../../store/specs/volume-version.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { SlotVolumes, VolumeClaim } from '../../store/tables/slot-volumes.ts'
-import { isTerminal, slotKey } from '../../store/tables/tasks.ts'
+import { isTerminal, lacksData, missingVolumesOf, slotKey } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { TRANSACTION_ACTIONS_MAX, type Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -71,10 +71,13 @@ export function chooseVolumes(store: StoreView, service: Service, choice: Volume
   const { node } = choice
   const actions = chosenRecords(store, service, choice).flatMap((own) => {
     const group = withSharers(store, service, own)
+    // If the node lacks only some of the volumes, the others keep their data when starting empty.
     const missing = group.flatMap((record) => missingVolumes(store, record))
+    const lacking = node ? [] : own.current.volumes.filter((name) => missing.includes(name))
+    const names = lacking.length > 0 ? lacking : own.current.volumes
     return group.flatMap((record) => {
       assertCanChoose(store, record, node)
-      const next = node ? onNode(store, record, node) : emptied(record, missing, choice)
+      const next = withChoice(store, record, names, choice)
       // A task on a lost node would otherwise bring the old data back when that node returns.
       const stops = liveTasks(store, record)
         .filter(hasStarted)
@@ -115,7 +118,7 @@ function liveTasks(store: StoreView, record: SlotVolumes): Task[] {
 function missingVolumes(store: StoreView, record: SlotVolumes): string[] {
   return liveTasks(store, record)
     .filter((task) => !hasStopped(store, task))
-    .flatMap(({ status }) => status.missingVolumes ?? [])
+    .flatMap(missingVolumesOf)
 }
 
 function assertCanChoose(store: StoreView, record: SlotVolumes, node: Node | undefined): void {
@@ -123,7 +126,7 @@ function assertCanChoose(store: StoreView, record: SlotVolumes, node: Node | und
   if (service === undefined) return
   const isRunning = store.find('tasks', 'slot', slotKey(record)).some((task) => {
     if (isUnassigned(task) || isTerminal(task.status.state) || hasStopped(store, task)) return false
-    return task.status.missingVolumes === undefined
+    return !lacksData(task)
   })
   if (isRunning) {
     const problem = `slot ${record.slot} is using its volumes on node ${record.current.hostname}`
@@ -136,26 +139,22 @@ function assertCanChoose(store: StoreView, record: SlotVolumes, node: Node | und
     throw refusal(service, `its constraints exclude node ${hostname}; update them first`)
 }
 
-function onNode(store: StoreView, record: SlotVolumes, { id }: Node): SlotVolumes {
-  const { volumes } = record.current
-  const claims = volumes.map((name): VolumeClaim => ({ name, choice: 'existing' }))
-  return { ...forgetting(store, record, id), current: locationOn(store, id, volumes), claims }
-}
-
-/** If the slot's node lacks only some of its volumes, the others keep their data. */
-function emptied(
+/** The choice covers only `names`, so a partner keeps its claim to the volumes that are its own. */
+function withChoice(
+  store: StoreView,
   record: SlotVolumes,
-  missing: readonly string[],
-  choice: VolumeChoice,
+  names: readonly string[],
+  { node, newVolumeId }: VolumeChoice,
 ): SlotVolumes {
   const { nodeId, volumes } = record.current
   const claims = volumes.flatMap((name): VolumeClaim[] => {
-    if (missing.length > 0 && !missing.includes(name))
-      return claimsOf(record).filter((claim) => claim.name === name)
-    const version = firstVersion(choice.newVolumeId(`${nodeId} ${name}`))
-    return [{ name, version, choice: 'empty' }]
+    if (!names.includes(name)) return claimsOf(record).filter((claim) => claim.name === name)
+    if (node !== undefined) return [{ name, choice: 'existing' }]
+    return [{ name, version: firstVersion(newVolumeId(`${nodeId} ${name}`)), choice: 'empty' }]
   })
-  return { ...withFields({ ...record, abandoned: [] }, RESET), claims }
+  if (node === undefined) return { ...withFields({ ...record, abandoned: [] }, RESET), claims }
+  const current = locationOn(store, node.id, volumes)
+  return { ...forgetting(store, record, node.id), current, claims }
 }
 
 const RESET = {

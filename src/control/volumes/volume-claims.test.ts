@@ -414,3 +414,108 @@ test('before the switch to identities, a drain and a failover work as they did',
   t.regex(f.notice ?? '', /^started on a copy/)
   t.deepEqual([f.record.claims, f.swarm.store.list('volumes')], [undefined, []])
 })
+
+test('a task that cannot run on the node takes no running partner away from its data', async (t) => {
+  const f = await Fixture.start([database({}), JOB])
+  const jobId = defined(f.ids[1], 'the job')
+  await finishJob(f, jobId)
+  const Platforms = [{ OS: 'linux', Architecture: 'riscv64' }]
+  f.swarm.updateNode('n2', ({ description }) => ({
+    description: { ...description, platform: { os: 'linux', architecture: 'riscv64' } },
+  }))
+  const web = withTemplate(database({}, { name: 'web' }), { Placement: { Platforms } })
+  f.ids.push(f.swarm.createService(web))
+  await f.wait(0)
+  await rerun(f, jobId)
+  t.deepEqual([f.nodes, f.task.id], [['n1', 'n1', 'n2'], f.firstId])
+})
+
+test('a job that is created again goes to its service, which has moved in the meantime', async (t) => {
+  const f = await Fixture.start([database(MOVE), JOB])
+  f.swarm.write(removeService(f.swarm.store, defined(f.ids.pop(), 'the job')))
+  await f.wait(0)
+  f.swarm.setAvailability('n1', 'drain')
+  await f.wait(1_000)
+  f.ids.push(f.swarm.createService(JOB))
+  await f.wait(0)
+  t.deepEqual(f.nodes, [f.task.nodeId, f.task.nodeId])
+})
+
+test('the volume that a rejected first task has created does not tie the slot to its node', async (t) => {
+  const f = await Fixture.start([database({}, { name: 'other', source: 'other' })])
+  const admit = defined(f.swarm.admit, 'the check')
+  const rejectedOn = new Set<string>()
+  f.swarm.admit = (task) => {
+    if (rejectedOn.size === 0) rejectedOn.add(task.nodeId)
+    return admit(task)
+  }
+  f.swarm.afterEachStep.push(() => {
+    for (const { id, nodeId, status } of f.swarm.store.list('tasks')) {
+      if (status.state !== 'starting' || !rejectedOn.has(nodeId)) continue
+      f.swarm.write([{ type: 'observeTask', id, nodeId, status: { ...status, state: 'rejected' } }])
+    }
+  })
+  f.ids = [f.swarm.createService(database({}))]
+  for (let attempt = 0; attempt < 10 && f.nodes.length === 0; attempt += 1) await f.wait(6_000)
+  t.false(rejectedOn.has(f.task.nodeId))
+})
+
+test('removing the copy of a volume whose disk is missing does not end the wait', async (t) => {
+  const f = await Fixture.start([database({ ...PIN, ...HOURLY })])
+  await f.wait(1_000)
+  const copyId = copyNodeOf(f)
+  await replaceDisk(f, 'n1')
+  f.disks.contents.remove(`${copyId}/db`)
+  await f.wait(0)
+  t.regex(reason(f), /does not have volume db$/)
+})
+
+test('starting empty leaves the volumes that only a partner mounts alone', async (t) => {
+  const both = withMounts(database({}), volume('db'), volume('shared'))
+  const f = await Fixture.start([both, database({}, { name: 'web', source: 'shared' })])
+  const scale = (Replicas: number): Promise<void> => {
+    for (const id of f.ids)
+      f.swarm.updateService(id, (spec) => ({ ...spec, Mode: { Replicated: { Replicas } } }))
+    return f.wait(0)
+  }
+  await scale(0)
+  await choose(f, '', defined(f.ids[1], 'web'))
+  await scale(1)
+  const hasOldWrites = (name: string) => f.disks.volumes.get(`n1/${name}`)?.writes.has(f.firstId)
+  t.deepEqual([f.nodes, hasOldWrites('db'), hasOldWrites('shared')], [['n1', 'n1'], true, false])
+})
+
+test('creating a service again does not dismiss the notice of its failover', async (t) => {
+  const f = await Fixture.start([database({})])
+  await f.lose('n1')
+  await recreate(f, database({}))
+  t.regex(f.notice ?? '', /the old data is on node host-n1/)
+})
+
+test('a pinned service waits for an unused volume that is on a node it cannot use', async (t) => {
+  const f = await Fixture.start([database({})])
+  await recreate(f, on(database(PIN, { name: 'renamed' }), 'node.id==n2'))
+  t.regex(reason(f), /^waiting for node host-n1, which has volume db/)
+  await recreate(f, on(database(PIN, { name: 'app', source: 'app' }), 'node.id==n2'))
+  f.swarm.updateService(f.id, (spec) => withMounts(spec, volume('app'), volume('db')))
+  await f.wait(0)
+  t.regex(reason(f), /node host-n2 does not have volume db$/)
+})
+
+test('malformed reports about volumes are refused or ignored', async (t) => {
+  const f = await Fixture.start([database({})])
+  const { meta, ...report } = defined(f.swarm.store.list('volumes')[0], 'a report')
+  for (const field of [{ takenMs: 9e15 }, { takenMs: null }, { otherNodeId: null }]) {
+    const object = { ...report, ...field } as typeof report
+    t.throws(() =>
+      f.swarm.write([{ type: 'update', table: 'volumes', object, version: meta.version }]),
+    )
+  }
+  const { id, nodeId, status } = f.task
+  for (const value of [null, 5, [null]]) {
+    const junk = { ...status, volumes: value, missingVolumes: value } as never
+    f.swarm.write([{ type: 'observeTask', id, nodeId, status: junk }])
+    await f.wait(0)
+  }
+  t.deepEqual([f.task.id, f.notice, f.swarm.warnings], [id, undefined, []])
+})

@@ -13,7 +13,7 @@ import { isPinned, movesVolumes } from '../../store/specs/service-labels.ts'
 import { COPY_AGE_LABEL, FAILOVER_DELAY_LABEL } from '../../store/specs/volume-failover.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { SlotData } from '../../store/tables/slot-volumes.ts'
-import { isTerminal } from '../../store/tables/tasks.ts'
+import { isTerminal, lacksData } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { isJob } from '../orchestrator/service-mode.ts'
 import { hasStopped, isLost } from '../orchestrator/slots.ts'
@@ -23,7 +23,7 @@ import { startsAfresh } from './claims.ts'
 import { completeCopies } from './copy-records.ts'
 import { STILL_STOPPING, homeAt, waitingFor, type Home } from './home.ts'
 import { ageText, copyText, hostnameOf, moveText } from './move-text.ts'
-import { allowsNode, partnersOf, plainVolumeNames, sharersOf, type Partner } from './partners.ts'
+import { allowsNode, partnersOf, sharersOf, type Partner } from './partners.ts'
 import { ownersOf } from './shared-volumes.ts'
 import { formatVolumes, hasStarted } from './task-volumes.ts'
 import { policyOf, type VolumePolicy } from './volume-policy.ts'
@@ -144,13 +144,13 @@ function startingHomes(plan: Plan, service: Service, task: Task): Home[] {
   return plan
     .tasksOfSlot(task)
     .filter((other) => !hasStarted(other) && !hasStopped(plan, other) && hasLocalData(plan, other))
-    .filter(({ status }) => status.missingVolumes === undefined)
+    .filter((other) => !lacksData(other))
     .map((other) => homeAt(plan, service, task, locationOf(plan, other)))
 }
 
 /** Returns the node on which a partner is about to create the volume. */
 function partnerHome(plan: Plan, service: Service, task: Task): Home | undefined {
-  const partners = partnersOf(plan, service.spec, plainVolumeNames(service.spec))
+  const partners = partnersOf(plan, service.spec, locationOf(plan, task).volumes)
   return partners
     .flatMap((partner) => placedTasks(plan, partner))
     .map(({ nodeId }) => homeAt(plan, service, task, locationOf(plan, { ...task, nodeId })))
@@ -172,7 +172,8 @@ function followPartner(slot: Claimant): Home | undefined {
   for (const sharer of sharersOf(plan, service.spec, data.current)) {
     const placed = placedTasks(plan, sharer).find(({ nodeId }) => nodeId !== home.nodeId)
     const pending = plan.slots.get(sharer.service.id, 1)?.live.findLast(isPending)
-    const copy = hasCopy ? undefined : pending && findFailover(plan, pending)
+    const copy =
+      hasCopy || !sharer.record.copies ? undefined : pending && findFailover(plan, pending)
     const nextNodeId = placed?.nodeId ?? copy?.nodeId
     if (nextNodeId === undefined || !allowsNode(plan, service, nextNodeId)) continue
     const reason =

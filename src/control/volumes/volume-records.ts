@@ -6,6 +6,7 @@
  */
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import { features } from '../../store/features.ts'
+import { includes } from '../../store/specs/volume-version.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { slotVolumesId } from '../../store/tables/slot-volumes.ts'
 import type {
@@ -15,16 +16,22 @@ import type {
   VolumeClaim,
   VolumeLocation,
 } from '../../store/tables/slot-volumes.ts'
-import { slotKey } from '../../store/tables/tasks.ts'
+import { slotKey, startedVolumesOf } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
+import { isJob } from '../orchestrator/service-mode.ts'
 import { isLost } from '../orchestrator/slots.ts'
 import type { Plan } from '../plan.ts'
 import { byAge, isUnassigned, shouldRun } from '../task-state.ts'
 import { claimsOf } from './claims.ts'
 import { withFields } from './copy-records.ts'
 import { hasOneSlot, partnersOf, type RecordView } from './partners.ts'
-import { findUnclaimed, onRejoinedNode, withReportedCopies } from './reported-volumes.ts'
+import {
+  claimUnclaimed,
+  findUnclaimed,
+  onRejoinedNode,
+  withReportedCopies,
+} from './reported-volumes.ts'
 import { overlaps } from './shared-volumes.ts'
 import { hasStarted, persistentMounts, localMounts, volumeNames } from './task-volumes.ts'
 
@@ -85,7 +92,25 @@ function ownData(view: VolumeView, task: Task): SlotData | undefined {
   const record = view.get('slotVolumes', slotVolumesId(task.serviceName, task.slot))
   if (record?.serviceId === task.serviceId) return record
   if (record === undefined || !isInherited(view, task, record)) return dataFromHistory(view, task)
-  return withReportedCopies(view.store, record)
+  return isOvertaken(view, task, record) ? undefined : withReportedCopies(view.store, record)
+}
+
+/** Whether a partner has taken a removed service's volume elsewhere in the meantime. */
+function isOvertaken(view: VolumeView, task: Task, record: SlotVolumes): boolean {
+  const { current, separate = [] } = record
+  const names = current.volumes.filter((name) => !separate.includes(name))
+  const isJobOf = (serviceId: string): boolean => {
+    const spec = view.get('services', serviceId)?.spec
+    return spec !== undefined && isJob(spec)
+  }
+  return partnerRecords(view, task, names).some((other) => {
+    if (other.current.nodeId === current.nodeId) return false
+    // A job exists to work on the files of its service.
+    if (isJobOf(task.serviceId) && !isJobOf(other.serviceId)) return true
+    return claimsOf(record).every(({ version: own }) => {
+      return claimsOf(other).some(({ version }) => version && own && includes(version, own))
+    })
+  })
 }
 
 /** Whether a removed service of the same name left a volume that this task mounts. */
@@ -126,11 +151,19 @@ function otherData(
   }
   // The task is about to create its volumes, or has a record from its assignment.
   if (own === undefined && !isUnassigned(task)) return undefined
-  // Replicas that all use one name have no way to tell which of its volumes is whose.
+  // An earlier task that was rejected has found nothing, and may have left an empty volume.
+  if (own === undefined && view.tasksOfSlot(task).some(startedVolumesOf)) return undefined
+  return findUnclaimed(store, service, { all: names, exclusive: exclusiveNames(view, task) })
+}
+
+/** Replicas that all use one name have no way to tell which of its volumes is whose. */
+function exclusiveNames(view: VolumeView, task: Task): readonly string[] {
+  const spec = view.get('services', task.serviceId)?.spec
+  const isAlone = spec !== undefined && hasOneSlot(spec)
   const mounts = localMounts(view.decrypted(task).spec).filter(({ Source: source = '' }) => {
-    return !source.includes('.Node') && (hasOneSlot(service.spec) || source.includes('.Task.Slot'))
+    return !source.includes('.Node') && (isAlone || source.includes('.Task.Slot'))
   })
-  return findUnclaimed(store, service, { all: names, exclusive: volumeNames(view, task, mounts) })
+  return volumeNames(view, task, mounts)
 }
 
 /** Returns the records of the task's partners that use any of the names. */
@@ -171,7 +204,7 @@ export function earlierVolumes(before: SlotData, names: readonly string[]): Earl
     .slice(-EARLIER_MAX)
 }
 
-/** Adds claims for the names that are new to the slot, if a partner or the slot has used them. */
+/** Adds claims for the names that are new to the slot, if their volumes exist somewhere. */
 function withKnownClaims(
   view: VolumeView,
   task: Task,
@@ -186,7 +219,10 @@ function withKnownClaims(
       const known = shared.find((claim) => claim.name === name)
       const earlier = data.earlier?.find((volume) => volume.name === name)
       if (known !== undefined) return [known]
-      return earlier ? [{ name, ...withoutUndefined({ version: earlier.version }) }] : []
+      if (earlier) return [{ name, ...withoutUndefined({ version: earlier.version }) }]
+      const isNew =
+        !data.current.volumes.includes(name) && exclusiveNames(view, task).includes(name)
+      return isNew ? claimUnclaimed(view.store, task, name, data.current.nodeId) : []
     })
   return added.length === 0 ? data : { ...data, claims: [...claims, ...added] }
 }

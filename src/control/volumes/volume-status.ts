@@ -7,7 +7,7 @@ import {
 } from '../../store/specs/service-labels.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
-import { slotKey } from '../../store/tables/tasks.ts'
+import { lacksData, slotKey } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isJob } from '../orchestrator/service-mode.ts'
 import { shouldRun } from '../task-state.ts'
@@ -60,7 +60,7 @@ export function copyTrouble(
   if (copyError === undefined || copySchedule(spec.Labels) === undefined) return undefined
   const tasks = store.find('tasks', 'slot', slotKey(record))
   // If the volume is missing, that is reported as the problem.
-  if (tasks.length === 0 || tasks.some((task) => shouldRun(task) && task.status.missingVolumes))
+  if (tasks.length === 0 || tasks.some((task) => shouldRun(task) && lacksData(task)))
     return undefined
   const [newest] = completeCopies(record)
   const fallback = newest

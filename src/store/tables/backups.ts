@@ -12,14 +12,11 @@ import {
   natural,
   text,
   textUpTo,
+  time,
 } from '../transactions/shape.ts'
-import type { Rule } from '../transactions/shape.ts'
 
 /** The `serviceId` of the backup of the swarm's own state. */
 export const SWARM_STATE = 'swarm'
-
-/** The latest time that a `Date` can hold. */
-const TIME_MS_MAX = 8.64e15
 
 /** All times are wall-clock times. They let any replica tell that a silent node is late. */
 export interface BackupStatus {
@@ -50,9 +47,6 @@ export interface Backup extends StoredObject {
   readonly assignedIndex: number
   readonly status: BackupStatus
 }
-
-const time: Rule = (value) =>
-  natural(value) ?? (Number(value) > TIME_MS_MAX ? 'is not a time' : undefined)
 
 /** The minimum shape of a {@link BackupStatus}. */
 export const backupStatus = fields({

@@ -51,10 +51,12 @@ export interface VolumeClaim {
    * empty volume with the ID in `version`.
    */
   readonly choice?: 'existing' | 'empty'
+  /** Set if a user has removed the volume from the slot's node, and only other holders are left. */
+  readonly isRemoved?: true
 }
 
 /** A volume that the slot no longer mounts, and that a rollback would need. */
-export interface EarlierVolume extends Omit<VolumeClaim, 'choice'> {
+export interface EarlierVolume extends Pick<VolumeClaim, 'name' | 'version'> {
   readonly nodeId: string
   readonly hostname: string
   readonly isNodeRevoked?: true

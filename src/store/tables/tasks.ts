@@ -196,9 +196,24 @@ export const taskStatus = fields({
   timestamp: text,
   message: text,
   err: maybe(text),
-  volumes: maybe(listOf(fields({ name: text, version: volumeVersion }))),
-  missingVolumes: maybe(listOf(text)),
 })
+
+// Formats 1 to 3 accept any value in these fields, so they are checked when they are read.
+const startedShape = listOf(fields({ name: text, version: volumeVersion }))
+const missingShape = listOf(text)
+
+export function startedVolumesOf({ status: { volumes } }: Task): TaskStatus['volumes'] {
+  return volumes === undefined || startedShape(volumes) !== undefined ? undefined : volumes
+}
+
+/** Returns an empty list unless the task is waiting for its data. */
+export function missingVolumesOf({ status: { missingVolumes: names } }: Task): readonly string[] {
+  return names === undefined || missingShape(names) !== undefined ? [] : names
+}
+
+export function lacksData(task: Task): boolean {
+  return missingVolumesOf(task).length > 0
+}
 
 /** The minimum shape of each field of a task. */
 export const TASK_FIELDS = {

@@ -8,7 +8,7 @@ import { requiredFormat } from '../features.ts'
 import { volumeVersion } from '../specs/volume-version.ts'
 import type { VolumeVersion } from '../specs/volume-version.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
-import { fields, identifier, maybe, natural, oneOf, textUpTo } from '../transactions/shape.ts'
+import { fields, identifier, oneOf, optional, textUpTo, time } from '../transactions/shape.ts'
 
 /**
  * - `live`: a task has written to this branch.
@@ -48,8 +48,8 @@ export const volumes: TableDefinition<StoredVolume, 'volumeId' | 'name' | 'nodeI
     name: textUpTo(255),
     version: volumeVersion,
     state: oneOf(VOLUME_STATES),
-    otherNodeId: maybe(identifier),
-    takenMs: maybe(natural),
+    otherNodeId: optional(identifier),
+    takenMs: optional(time),
   }),
 }
 

@@ -64,3 +64,15 @@ export function fields(rules: Readonly<Record<string, Rule>>): Rule {
     return undefined
   }
 }
+
+/** The latest time that a `Date` can hold. */
+const TIME_MS_MAX = 8.64e15
+
+/** Wall-clock milliseconds that can be shown as a date. */
+export const time: Rule = (value) =>
+  natural(value) ?? (Number(value) > TIME_MS_MAX ? 'is not a time' : undefined)
+
+/** Like {@link maybe}, for a field that may be absent but not null. */
+export function optional(rule: Rule): Rule {
+  return (value) => (value === undefined ? undefined : rule(value))
+}

@@ -2,7 +2,7 @@
 import { at } from '../../../base/assert.ts'
 import { copySchedule } from '../../../store/specs/service-labels.ts'
 import type { SlotVolumes } from '../../../store/tables/slot-volumes.ts'
-import { slotKey } from '../../../store/tables/tasks.ts'
+import { lacksData, slotKey } from '../../../store/tables/tasks.ts'
 import type { StoreView } from '../../../store/view.ts'
 import { isUsable } from '../../orchestrator/slots.ts'
 import { meetsConstraintExpressions } from '../../scheduler/constraints.ts'
@@ -81,7 +81,7 @@ function wantsCopies(store: StoreView, record: SlotVolumes): boolean {
   if (tasks.length === 0 || persistentMounts(spec.TaskTemplate).length === 0) return false
   if (record.isMissing === true || claimsOf(record).some(({ choice }) => choice)) return false
   return tasks.filter(shouldRun).every((task) => {
-    if (task.status.missingVolumes !== undefined) return false
+    if (lacksData(task)) return false
     return isUnassigned(task) || task.nodeId === node.id
   })
 }
