@@ -11,6 +11,7 @@ guideTest('the commands of the volume guide work as typed', async (t) => {
   await using cluster = new GuideCluster(hosts)
   await cluster.follow('first-swarm.md')
 
+  await cluster.follow(GUIDE, 'Never start empty')
   await cluster.follow(GUIDE, 'Keep a copy')
   await cluster.follow(GUIDE, 'Drain a node')
   t.regex(cluster.outputs('--dry-run')[0] ?? '', /journal\.1 from node\d to node\d, with volume/)

@@ -11,6 +11,7 @@ import { isUnchangedCopy } from '../store/tables/volumes.ts'
 import type { StoreView } from '../store/view.ts'
 import { mountedStorageError } from '../volumes/volume-store.ts'
 import type { VolumeStore } from '../volumes/volume-store.ts'
+import type { SavedVolume } from './snapshots.ts'
 
 interface Sources {
   readonly store: StoreView
@@ -18,12 +19,16 @@ interface Sources {
   readonly localTasks: () => readonly Task[]
 }
 
-/** Returns the volume and its ID. Hold it exclusively. @throws ABORTED, FAILED_PRECONDITION */
+export interface LiveVolume extends Pick<SavedVolume, 'id' | 'branches'> {
+  readonly volume: Volume
+}
+
+/** Hold the volume exclusively. @throws ABORTED, FAILED_PRECONDITION */
 export async function findLiveVolume(
   { store, volumes, localTasks }: Sources,
   { nodeId, serviceId, slot }: Backup,
   name: string,
-): Promise<{ readonly volume: Volume; readonly id: string }> {
+): Promise<LiveVolume> {
   const notLive = (reason: string): SwarmError =>
     new SwarmError('ABORTED', `volume ${name} ${reason}`)
   const isAwaited = [...localTasks(), ...store.find('tasks', 'nodeId', nodeId)].some((task) => {
@@ -43,5 +48,6 @@ export async function findLiveVolume(
     const mismatch = claim && findMismatch(store, record, claim, identity)
     if (mismatch) throw new SwarmError('ABORTED', `the node ${mismatchText(store, name, mismatch)}`)
   }
-  return { volume, id: identity.version.volumeId }
+  const { volumeId: id, ancestors, branch } = identity.version
+  return { volume, id, branches: [...ancestors.map((ancestor) => ancestor.branch), branch] }
 }

@@ -87,3 +87,20 @@ test("restic's errors lose the repository's settings", (t) => {
     'restic failed: Get "https://<HOST>/<PATH>/config": refused <RESTIC_PASSWORD>',
   )
 })
+
+test('a node that is cut off neither pushes out nor hides the snapshots after a failover', (t) => {
+  const on = (...branches: string[]): SnapshotContent => {
+    const { volumes, ...owner } = content({ db: 'same' })
+    return { ...owner, volumes: volumes.map((volume) => ({ ...volume, branches })) }
+  }
+  const [old, next] = [on('a'), on('a', 'b')]
+  const snapshots = repository(old, next, old, next, old)
+  const expired = (saved: SnapshotContent) =>
+    expiredSnapshots(snapshots, saved, 2).map(({ id }) => id)
+  t.deepEqual(expired(old), ['a2', 'a0'])
+  t.deepEqual(expired(next), ['a1', 'a0'])
+  t.throws(() => chooseSnapshot(snapshots, 'db', 'latest'), {
+    message: /a3 from n3 or a4 from n4$/,
+  })
+  t.is(chooseSnapshot(snapshots.slice(0, -1), 'db', 'latest').Snapshot.ID, 'a3')
+})

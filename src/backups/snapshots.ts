@@ -8,6 +8,7 @@ import { STATE_NAME } from '../api/backups/ports.ts'
 import type { SnapshotJson } from '../api/backups/ports.ts'
 import { SwarmError } from '../base/errors.ts'
 import { sizeText } from '../formats/size-text.ts'
+import { ANCESTORS_MAX } from '../store/specs/volume-version.ts'
 
 export const SHORT_ID_LENGTH = 8
 /** The only file in a snapshot of the swarm's state. It has the format of `swarm backup`. */
@@ -18,6 +19,8 @@ export interface SavedVolume {
   readonly name: string
   readonly id: string
   readonly sizeBytes: number
+  /** The volume's branch, after those that led to it (`store/specs/volume-version.ts`). */
+  readonly branches?: readonly string[] | undefined
 }
 
 /** `service` and `replica` are empty for the swarm's state. */
@@ -49,9 +52,9 @@ export function tagsOf({ service, replica, volumes }: SnapshotContent, sequence:
   return [
     `sequence=${sequence}`,
     ...(service === '' ? [] : [`service=${service}`, `replica=${encodeURIComponent(replica)}`]),
-    ...volumes.flatMap(({ name, id, sizeBytes }) => {
+    ...volumes.flatMap(({ name, id, sizeBytes, branches = [] }) => {
       if (name === STATE_NAME) return ['swarm-state', `skein=:${id}:${sizeBytes}`]
-      return [`volume=${name}`, `skein=${name}:${id}:${sizeBytes}`]
+      return [`volume=${name}`, [`skein=${name}`, id, sizeBytes, ...branches].join(':')]
     }),
   ]
 }
@@ -61,8 +64,10 @@ export function parseSnapshots(output: string): Snapshot[] {
   const snapshots = (listSchema.parse(JSON.parse(output)) ?? []).map(({ tags, ...snapshot }) => {
     const valueOf = (key: string): string => new URLSearchParams(tags.join('&')).get(key) ?? ''
     const volumes = tags.flatMap((tag) => {
-      const [, name, id, size] = /^skein=([\w.-]*):(\w+):(\d+)$/.exec(tag) ?? []
-      return id === undefined ? [] : { name: name || STATE_NAME, id, sizeBytes: Number(size) }
+      const [, name, id, size, rest] = /^skein=([\w.-]*):(\w+):(\d+)((?::\w+)*)$/.exec(tag) ?? []
+      if (id === undefined) return []
+      const branches = rest?.split(':').slice(1)
+      return { name: name || STATE_NAME, id, sizeBytes: Number(size), branches }
     })
     const sequence = /^\d{1,15}$/.test(valueOf('sequence')) ? Number(valueOf('sequence')) : 0
     const owner = { service: valueOf('service'), replica: valueOf('replica') }
@@ -82,13 +87,66 @@ export function expiredSnapshots(
   content: SnapshotContent,
   keep: number,
 ): Snapshot[] {
-  const own = earlier.filter(({ service }) => service === content.service)
+  const own = earlier.filter((snapshot, position) => {
+    return (
+      snapshot.service === content.service && leadsTo(content, snapshot, earlier.slice(0, position))
+    )
+  })
   const counts = new Map(content.volumes.map(({ id }) => [id, 1]))
   return own.toReversed().filter(({ volumes }) => {
     for (const { id } of volumes) counts.set(id, (counts.get(id) ?? 0) + 1)
     const isRelated = volumes.some(({ id }) => content.volumes.some((other) => other.id === id))
     return isRelated && volumes.every(({ id }) => (counts.get(id) ?? 0) > keep)
   })
+}
+
+/**
+ * Whether the snapshot belongs to the history of `content`. A node that is cut off still backs up
+ * its branch after a failover has started another, and neither may push out the other's snapshots.
+ */
+function leadsTo(
+  content: SnapshotContent,
+  snapshot: Snapshot,
+  before: readonly Snapshot[],
+): boolean {
+  return snapshot.volumes.every((saved) => {
+    const { branches = [] } = content.volumes.find(({ id }) => id === saved.id) ?? {}
+    const branch = saved.branches?.at(-1)
+    if (branch === undefined || branches.length === 0 || branch === branches.at(-1)) return true
+    // A branch that is too old to be remembered can only be an ancestor.
+    const isAncestor =
+      branches.includes(branch) ||
+      (branches.length > ANCESTORS_MAX && !continues(saved, branches.at(-1)))
+    return isAncestor && successorOf(saved, before) === undefined
+  })
+}
+
+/** Whether the volume's branch has been started from `branch`, directly or not. */
+function continues({ branches = [] }: SavedVolume, branch: string | undefined): boolean {
+  return branch !== undefined && branches.slice(0, -1).includes(branch)
+}
+
+/** Returns the last of the snapshots whose volume has branched off from that of `saved`. */
+function successorOf(saved: SavedVolume, snapshots: readonly Snapshot[]): Snapshot | undefined {
+  return snapshots.findLast(({ volumes }) => {
+    return volumes.some(
+      (other) => other.id === saved.id && continues(other, saved.branches?.at(-1)),
+    )
+  })
+}
+
+/** @throws INVALID_ARGUMENT if two nodes have backed up the volume side by side */
+function assertOneBranch(snapshots: readonly Snapshot[], chosen: SnapshotJson): void {
+  const saved = snapshots
+    .find(({ id }) => id === chosen.ID)
+    ?.volumes.find(({ name }) => name === chosen.Volume)
+  const other = saved && successorOf(saved, snapshots)
+  if (other === undefined) return
+  const message =
+    `volume ${chosen.Volume} was still backed up on ${chosen.Node} after it had failed over to ` +
+    `${other.hostname}; choose a snapshot by its ID, such as ${other.id.slice(0, SHORT_ID_LENGTH)} ` +
+    `from ${other.hostname} or ${shortId(chosen)} from ${chosen.Node}`
+  throw new SwarmError('INVALID_ARGUMENT', message)
 }
 
 export function snapshotRows(snapshots: readonly Snapshot[]): SnapshotJson[] {
@@ -119,6 +177,7 @@ export function chooseSnapshot(
     if (matches.length === 1) return { Snapshot: chosen, Warnings: [] }
     throw new SwarmError('INVALID_ARGUMENT', `several snapshots begin with "${reference}"`)
   }
+  assertOneBranch(snapshots, chosen)
   // Replicas can have different volumes of the same name, and no clock says which one is meant.
   const others = rows.filter(({ VolumeID }) => VolumeID !== chosen.VolumeID)
   const sibling = others.findLast((row) => {

@@ -6,9 +6,9 @@ import { SwarmError, isSwarmError } from '../base/errors.ts'
 import { sizeText } from '../formats/size-text.ts'
 import { bytesAboveReserve } from '../host/disk-space.ts'
 import { DiskReserve } from '../image/storage/disk-reserve.ts'
-import type { Volume } from '../store/specs/local-volume.ts'
 import type { SenderComponents } from '../volumes/copies/copy-sender.ts'
 import { totalBytes } from '../volumes/copies/manifest.ts'
+import type { LiveVolume } from './live-volume.ts'
 import type { SavedVolume } from './snapshots.ts'
 import { StagedVolume } from './staged-volume.ts'
 
@@ -25,7 +25,7 @@ interface StagingRequest {
   /** An empty directory. */
   readonly directory: string
   /** Returns a volume and its ID, or throws if the volume must not be backed up. */
-  readonly findLive: (name: string) => Promise<{ readonly volume: Volume; readonly id: string }>
+  readonly findLive: (name: string) => Promise<LiveVolume>
   readonly signal: AbortSignal
 }
 
@@ -53,9 +53,9 @@ export async function stageVolumes(
       throw isSwarmError(error, 'STORAGE_FULL') ? noSpaceError(neededBytes) : error
     })
   const copies = await Promise.all(
-    live.map(async ({ volume: { name, mountpoint: source }, id }) => {
+    live.map(async ({ volume: { name, mountpoint: source }, id, branches }) => {
       const options = { source, pool: join(directory, 'pools', name), claimSpace }
-      return { name, id, staged: await StagedVolume.open(clock, options) }
+      return { name, id, branches, staged: await StagedVolume.open(clock, options) }
     }),
   )
   const passAll = async (isUrgent: boolean): Promise<number> => {
@@ -78,8 +78,8 @@ export async function stageVolumes(
   const trees = join(directory, 'volumes')
   await mkdir(trees)
   for (const { name, staged } of copies) await staged.buildTree(join(trees, name), signal)
-  const saved = copies.map(({ name, id, staged }) => {
-    return { name, id, sizeBytes: totalBytes(staged.entries) }
+  const saved = copies.map(({ name, id, branches, staged }) => {
+    return { name, id, branches, sizeBytes: totalBytes(staged.entries) }
   })
   return { directory: trees, volumes: saved, pausedMs }
 }
