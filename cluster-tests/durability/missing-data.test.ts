@@ -5,7 +5,7 @@ import { testRequiring } from '../../src/base/testing/needs.ts'
 import { api, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { IMAGE } from '../harness/swarm.ts'
-import { VolumeSwarm } from '../harness/volume-swarm.ts'
+import { SCRIPT, VolumeSwarm } from '../harness/volume-swarm.ts'
 
 const dataTest = testRequiring('root', 'mounts').serial
 
@@ -94,6 +94,21 @@ dataTest('a job runs with its service, and a node that joins again is recognised
   await swarm.untilOutput(/was revoked; node n2 has a version of volume db/, 'status')
   await swarm.ok('service', 'accept-volumes', '--node', 'n2', 'db')
   await untilStarts(swarm, 3)
+})
+
+dataTest('a global task waits for a lost volume too', async (t) => {
+  await using swarm = new VolumeSwarm(242, [], 1)
+  await swarm.prepare()
+  const node = swarm.node(0)
+  const options = ['--name', 'db', '--mode', 'global', '--mount', 'src=db,dst=/data', ...PIN]
+  await swarm.ok('service', 'create', '-d', ...options, IMAGE, 'sh', '-c', SCRIPT)
+  await swarm.untilRunning(node, 1)
+  rmSync(volumePath(node), { recursive: true })
+  await killContainer(node)
+  await swarm.untilOutput(/db waiting: .* does not have volume db/, 'status')
+  await swarm.ok('service', 'accept-volumes', '--start-empty', 'db')
+  await swarm.untilRunning(node, 1)
+  t.notRegex((await skein(node, 'status')).stdout, /^db (waiting|at risk)/m)
 })
 
 dataTest('a forced new cluster that missed a move does not start on the leftover', async (t) => {

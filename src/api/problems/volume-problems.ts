@@ -1,11 +1,15 @@
 /** Finds a service's missing or conflicting data, and copies and moves that make no progress. */
+import { isGlobal } from '../../control/orchestrator/service-mode.ts'
 import {
   divergedTrouble,
   missingTrouble,
   splitTrouble,
 } from '../../control/volumes/data-conflicts.ts'
+import { globalLosses, globalWaits } from '../../control/volumes/global-volumes.ts'
 import { isMovable } from '../../control/volumes/move-steps.ts'
+import { persistentMounts } from '../../control/volumes/task-volumes.ts'
 import { copyTrouble, idleNotice, moveTrouble } from '../../control/volumes/volume-status.ts'
+import type { VolumeTrouble } from '../../control/volumes/volume-status.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -20,17 +24,34 @@ const CHECKS = [
   { Kind: 'volume-copy-failing', State: 'at risk', check: copyTrouble },
 ] as const
 
+const GLOBAL_CHECKS = [
+  { Kind: 'volume-missing', State: 'waiting', check: globalWaits },
+  { Kind: 'volume-moved', State: 'at risk', check: globalLosses },
+] as const
+
 /** Reports the lowest affected slot for each kind of problem, and counts the others. */
 export function volumeProblems(store: StoreView, service: Service): Problem[] {
-  const records = store
-    .find('slotVolumes', 'serviceId', service.id)
-    .toSorted((a, b) => a.slot - b.slot)
-  return CHECKS.flatMap(({ Kind, State, check }) => {
-    const [first, ...others] = records.flatMap((record) => check(store, service, record) ?? [])
+  return troubles(store, service).flatMap(({ Kind, State, found: [first, ...others] }) => {
     if (first === undefined) return []
     const more = others.length === 0 ? '' : ` (and ${others.length} more)`
     const subject = { SubjectID: service.id, Subject: service.spec.Name }
     return { Kind, ...subject, State, Reason: `${first.reason}${more}`, Advice: first.advice }
+  })
+}
+
+function troubles(
+  store: StoreView,
+  service: Service,
+): (Pick<Problem, 'Kind' | 'State'> & { readonly found: readonly VolumeTrouble[] })[] {
+  if (isGlobal(service.spec)) {
+    const checks = persistentMounts(service.spec.TaskTemplate).length > 0 ? GLOBAL_CHECKS : []
+    return checks.map(({ check, ...kind }) => ({ ...kind, found: check(store, service) }))
+  }
+  const records = store
+    .find('slotVolumes', 'serviceId', service.id)
+    .toSorted((a, b) => a.slot - b.slot)
+  return CHECKS.map(({ check, ...kind }) => {
+    return { ...kind, found: records.flatMap((record) => check(store, service, record) ?? []) }
   })
 }
 

@@ -51,7 +51,7 @@ export class FakeVolumes {
   admit(task: Task): Pick<TaskStatus, 'volumes' | 'missingVolumes' | 'err'> {
     const { store } = this.#swarm
     const names = this.namesOf(task)
-    if (names.length === 0 || task.slot === 0 || !features(store).volumeIdentities) return {}
+    if (names.length === 0 || !features(store).volumeIdentities) return {}
     const found = new Map(names.map((name) => [name, this.identify(`${task.nodeId}/${name}`)]))
     const verdict = checkStart(store, task, found)
     if (verdict.type === 'wait') return { missingVolumes: verdict.volumes, err: verdict.reason }

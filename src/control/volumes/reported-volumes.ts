@@ -12,6 +12,7 @@ import type { Task } from '../../store/tables/tasks.ts'
 import { isUnchangedCopy } from '../../store/tables/volumes.ts'
 import type { StoredVolume } from '../../store/tables/volumes.ts'
 import type { StoreView } from '../../store/view.ts'
+import { isGlobal } from '../orchestrator/service-mode.ts'
 import { shouldRun } from '../task-state.ts'
 import { claimsOf, isNewer, reportOf, reportsNamed } from './claims.ts'
 import { withFields } from './copy-records.ts'
@@ -129,6 +130,8 @@ export function claimUnclaimed(
 
 /** The most recently reported volume comes first. */
 function newestUnclaimed(store: StoreView, serviceId: string, name: string): StoredVolume[] {
+  // A global service has no records, and uses the volume of every node.
+  if (store.find('services', 'volume', name).some(({ spec }) => isGlobal(spec))) return []
   const records = store.find('slotVolumes', 'name', name).filter((record) => record.serviceId)
   const usedIds = new Set(records.flatMap(claimsOf).map(({ version }) => version?.volumeId))
   const reports = reportsNamed(store, name).filter(({ nodeId, version }) => {

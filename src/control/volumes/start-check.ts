@@ -18,6 +18,7 @@ import {
   substituteVolumeId,
   type Mismatch,
 } from './claims.ts'
+import { globalMismatch } from './global-volumes.ts'
 import { hostnameOf } from './move-text.ts'
 import { driverOptions, formatVolumes, localMounts, volumeNames } from './task-volumes.ts'
 import { policyOf } from './volume-policy.ts'
@@ -38,6 +39,8 @@ export type StartVerdict =
   /** A volume without a step is used as it is, or created if it is missing. */
   | { readonly type: 'start'; readonly steps: ReadonlyMap<string, VolumeStep> }
 
+const START: StartVerdict = { type: 'start', steps: new Map() }
+
 interface Situation {
   readonly store: StoreView
   readonly task: Task
@@ -51,29 +54,50 @@ interface Situation {
 export function checkStart(store: StoreView, task: Task, found: FoundVolumes): StartVerdict {
   const view = volumeView(store)
   const service = store.get('services', task.serviceId)
-  const data = features(store).volumeIdentities ? findSlotData(view, task) : undefined
-  if (service === undefined || data === undefined) return { type: 'start', steps: new Map() }
-  const { mode, waitsBecause } = policyOf(view, service, data)
-  const situation = { store, task, data, isStrict: !!waitsBecause, isPinned: mode === 'pin' }
+  if (service === undefined || !features(store).volumeIdentities) return START
   // The identity of a volume with options is not stored on the device that has its files.
   const plain = localMounts(task.spec).filter((m) => Object.keys(driverOptions(m)).length === 0)
   const names = volumeNames(store, task, plain)
-  const claims = claimsOf(data).filter(({ name }) => names.includes(name))
-  const held = claims.flatMap((claim) => {
-    const cause = obstacle(situation, claim, found.get(claim.name))
-    return cause === undefined ? [] : { name: claim.name, cause }
-  })
-  if (held.length > 0) {
-    const volumes = held.map(({ name }) => name)
-    const causes = held.map(({ cause }) => cause).join(' and ')
-    const reason = `waiting for its data: node ${hostnameOf(store, task.nodeId)} ${causes}`
-    return { type: 'wait', reason, volumes }
+  if (task.slot === 0) {
+    const causeOf = (name: string): string | undefined => {
+      const mismatch = globalMismatch(store, task, name, found.get(name))
+      return mismatch && mismatchText(store, name, mismatch)
+    }
+    return (
+      maybeWait(
+        store,
+        task,
+        names.map((name) => [name, causeOf(name)]),
+      ) ?? START
+    )
   }
+  const data = findSlotData(view, task)
+  if (data === undefined) return START
+  const { mode, waitsBecause } = policyOf(view, service, data)
+  const situation = { store, task, data, isStrict: !!waitsBecause, isPinned: mode === 'pin' }
+  const claims = claimsOf(data).filter(({ name }) => names.includes(name))
+  const causes = claims.map(
+    (claim) => [claim.name, obstacle(situation, claim, found.get(claim.name))] as const,
+  )
+  const wait = maybeWait(store, task, causes)
+  if (wait !== undefined) return wait
   const steps = claims.flatMap((claim) => {
     const step = stepFor(situation, claim, found.get(claim.name))
     return step === undefined ? [] : [[claim.name, step] as const]
   })
   return { type: 'start', steps: new Map(steps) }
+}
+
+function maybeWait(
+  store: StoreView,
+  { nodeId }: Task,
+  causes: readonly (readonly [name: string, cause: string | undefined])[],
+): StartVerdict | undefined {
+  const held = causes.filter(([, cause]) => cause !== undefined)
+  if (held.length === 0) return undefined
+  const text = held.map(([, cause]) => cause).join(' and ')
+  const reason = `waiting for its data: node ${hostnameOf(store, nodeId)} ${text}`
+  return { type: 'wait', reason, volumes: held.map(([name]) => name) }
 }
 
 /** Completes the sentence "node NAME …" if the task must wait for the volume. */

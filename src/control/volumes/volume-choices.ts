@@ -9,11 +9,13 @@ import { isTerminal, lacksData, missingVolumesOf, slotKey } from '../../store/ta
 import type { Task } from '../../store/tables/tasks.ts'
 import { TRANSACTION_ACTIONS_MAX, type Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
+import { isGlobal } from '../orchestrator/service-mode.ts'
 import { hasStopped, isUsable } from '../orchestrator/slots.ts'
 import { isPending, isUnassigned, shouldRun } from '../task-state.ts'
 import { claimsOf, reportsNamed } from './claims.ts'
 import { withFields, writeRecords } from './copy-records.ts'
 import { divergedVolumes, splitPartners } from './data-conflicts.ts'
+import { acceptGlobalLosses, releaseGlobalTasks } from './global-volumes.ts'
 import { allowsNode, sharersOf } from './partners.ts'
 import { locationOn } from './reported-volumes.ts'
 import { hasStarted } from './task-volumes.ts'
@@ -38,6 +40,7 @@ export interface VolumeChoice {
 export function acceptMoves(store: StoreView, serviceId: string): Action[] {
   const service = store.get('services', serviceId)
   if (service === undefined) return []
+  if (isGlobal(service.spec)) return acceptGlobalLosses(store, service)
   const records = store
     .find('slotVolumes', 'serviceId', serviceId)
     .flatMap((record) => withSharers(store, service, record))
@@ -69,6 +72,10 @@ function withoutNotices(store: StoreView, record: SlotVolumes): SlotVolumes {
  */
 export function chooseVolumes(store: StoreView, service: Service, choice: VolumeChoice): Action[] {
   const { node } = choice
+  if (isGlobal(service.spec)) {
+    if (choice.slots.length > 0) throw refusal(service, 'a global service has no slots; use --node')
+    return releaseGlobalTasks(store, service, node?.id)
+  }
   const actions = chosenRecords(store, service, choice).flatMap((own) => {
     const group = withSharers(store, service, own)
     // If the node lacks only some of the volumes, the others keep their data when starting empty.

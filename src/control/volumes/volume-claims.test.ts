@@ -12,6 +12,7 @@ import { shouldRun } from '../task-state.ts'
 import { volume, withMounts, withTemplate } from '../testing/specs.ts'
 import { Fixture, HOURLY, MOVE, PIN, database } from '../testing/volume-fixture.ts'
 import { divergedTrouble, missingTrouble, splitTrouble } from './data-conflicts.ts'
+import { globalLosses, globalWaits } from './global-volumes.ts'
 import { resumeService } from './restored-volumes.ts'
 import { sharingWarnings } from './sharing-warnings.ts'
 import { acceptMoves, chooseVolumes, distrustVolumes } from './volume-choices.ts'
@@ -518,4 +519,21 @@ test('malformed reports about volumes are refused or ignored', async (t) => {
     await f.wait(0)
   }
   t.deepEqual([f.task.id, f.notice, f.swarm.warnings], [id, undefined, []])
+})
+
+test('a global task waits for its data if it is pinned, and otherwise the loss is reported', async (t) => {
+  const global = (spec: ServiceSpec): ServiceSpec => ({ ...spec, Mode: { Global: {} } })
+  const specs = [database(PIN), database({}, { name: 'cache', source: 'cache' })].map(global)
+  const f = await Fixture.start(specs)
+  await f.wait(0)
+  await replaceDisk(f, 'n1')
+  const { store } = f.swarm
+  const [db, cache] = [f.swarm.service(f.id), f.swarm.service(defined(f.ids[1], 'cache'))]
+  t.is(f.nodes.length, 5)
+  t.regex(globalWaits(store, db)[0]?.reason ?? '', /node host-n1 does not have volume db$/)
+  t.regex(globalLosses(store, cache)[0]?.reason ?? '', /loss of volume cache on node host-n1$/)
+  await t.throwsAsync(choose(f, 'n2'), { message: /no task on that node is waiting/ })
+  await choose(f)
+  f.swarm.write(acceptMoves(store, cache.id))
+  t.deepEqual([f.nodes.length, globalLosses(store, db), globalLosses(store, cache)], [6, [], []])
 })

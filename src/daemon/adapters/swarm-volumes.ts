@@ -29,6 +29,6 @@ export function reportVolumes(
 }
 
 /** In a plan, templates have been expanded, so a volume named after the task contains its ID. */
-function dataMountsOf({ id, slot, spec }: Task): readonly MountSpec[] {
-  return slot > 0 ? localMounts(spec).filter(({ Source: name = '' }) => !name.includes(id)) : []
+function dataMountsOf({ id, spec }: Task): readonly MountSpec[] {
+  return localMounts(spec).filter(({ Source: name = '' }) => !name.includes(id))
 }

@@ -1,0 +1,130 @@
+/**
+ * Checks the data of global services. Their tasks never change nodes, so they need no records: a
+ * task expects the volumes on which the node's earlier tasks have started. An operator accepts
+ * other data by erasing those versions from the task history.
+ */
+import { SwarmError } from '../../base/errors.ts'
+import { isPinned } from '../../store/specs/service-labels.ts'
+import { includes } from '../../store/specs/volume-version.ts'
+import type { Service } from '../../store/tables/services.ts'
+import {
+  isTerminal,
+  lacksData,
+  missingVolumesOf,
+  startedVolumesOf,
+} from '../../store/tables/tasks.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import type { VolumeReport } from '../../store/tables/volumes.ts'
+import { TRANSACTION_ACTIONS_MAX, type Action } from '../../store/transactions/transaction.ts'
+import type { StoreView } from '../../store/view.ts'
+import { hasStopped } from '../orchestrator/slots.ts'
+import { byAge, shouldRun } from '../task-state.ts'
+import { reportOf, type Mismatch } from './claims.ts'
+import { hostnameOf } from './move-text.ts'
+import { formatVolumes } from './task-volumes.ts'
+import type { VolumeTrouble } from './volume-status.ts'
+
+/** Returns how `found` falls short of the task's data, if the task must wait for that. */
+export function globalMismatch(
+  store: StoreView,
+  task: Task,
+  name: string,
+  found: VolumeReport | undefined,
+): Mismatch | undefined {
+  const labels = store.get('services', task.serviceId)?.spec.Labels
+  if (!isPinned(labels) && store.cluster()?.spec.WaitForVolumes !== true) return undefined
+  const expected = store
+    .find('tasks', 'nodeId', task.nodeId)
+    .filter(({ serviceId }) => serviceId === task.serviceId)
+    .toSorted(byAge)
+    .flatMap((other) => startedVolumesOf(other) ?? [])
+    .findLast((volume) => volume.name === name)?.version
+  if (expected === undefined || (found && includes(found.version, expected))) return undefined
+  if (found === undefined) return { type: 'missing' }
+  return { type: found.version.volumeId === expected.volumeId ? 'older' : 'different' }
+}
+
+/** Returns the service's tasks on each node, oldest first. */
+function histories(store: StoreView, { id }: Service): Task[][] {
+  const tasks = store.find('tasks', 'serviceId', id).filter(({ slot }) => slot === 0)
+  return [...Map.groupBy(tasks.toSorted(byAge), ({ nodeId }) => nodeId).values()]
+}
+
+function heldTask(store: StoreView, history: readonly Task[]): Task | undefined {
+  return history.find((task) => shouldRun(task) && lacksData(task) && !hasStopped(store, task))
+}
+
+/** Returns the names under which the node's last task has found other data than an earlier one. */
+function lostVolumes(history: readonly Task[]): string[] {
+  const all = history.flatMap((task) => startedVolumesOf(task) ?? [])
+  return [...Map.groupBy(all, ({ name }) => name)].flatMap(([name, uses]) => {
+    const last = uses.at(-1)?.version
+    return last && uses.some(({ version }) => !includes(last, version)) ? name : []
+  })
+}
+
+export function globalWaits(store: StoreView, service: Service): VolumeTrouble[] {
+  return histories(store, service).flatMap((history) => {
+    const held = heldTask(store, history)
+    if (held === undefined) return []
+    const command = `skein service accept-volumes --node ${hostnameOf(store, held.nodeId)}`
+    const advice =
+      'bring back the disk or restore the volume; to continue with what the node has, even if ' +
+      `that is nothing: ${command} ${service.spec.Name}`
+    return { reason: held.status.err ?? 'waiting for its data', advice }
+  })
+}
+
+export function globalLosses(store: StoreView, service: Service): VolumeTrouble[] {
+  return histories(store, service).flatMap((history) => {
+    const names = lostVolumes(history)
+    if (names.length === 0) return []
+    const node = `node ${hostnameOf(store, history[0]?.nodeId ?? '')}`
+    return {
+      reason: `started on empty or older data after the loss of ${formatVolumes(names)} on ${node}`,
+      advice: `to accept: skein service accept-volumes ${service.spec.Name}`,
+    }
+  })
+}
+
+/** Returns the next batch of actions that clear the notices of {@link globalLosses}. */
+export function acceptGlobalLosses(store: StoreView, service: Service): Action[] {
+  return histories(store, service)
+    .filter((history) => lostVolumes(history).length > 0)
+    .flatMap((history) => forget(history.filter(startedVolumesOf).slice(0, -1)))
+    .slice(0, TRANSACTION_ACTIONS_MAX)
+}
+
+/**
+ * Returns the actions that let the waiting task on a node start on what is there, or let all
+ * waiting tasks start empty.
+ * @throws FAILED_PRECONDITION
+ */
+export function releaseGlobalTasks(
+  store: StoreView,
+  service: Service,
+  nodeId: string | undefined,
+): Action[] {
+  const refusal = (problem: string): SwarmError =>
+    new SwarmError('FAILED_PRECONDITION', `service "${service.spec.Name}": ${problem}`)
+  const actions = histories(store, service).flatMap((history) => {
+    const held = heldTask(store, history)
+    if (held === undefined || (nodeId ?? held.nodeId) !== held.nodeId) return []
+    const other = missingVolumesOf(held).find((name) => reportOf(store, held.nodeId, name))
+    if (nodeId !== undefined || other === undefined) return forget(history)
+    const problem = `node ${hostnameOf(store, held.nodeId)} has other data in volume ${other}`
+    throw refusal(`${problem}; remove that volume, or continue with it by using --node`)
+  })
+  if (actions.length === 0)
+    throw refusal(`no task ${nodeId ? 'on that node ' : ''}is waiting for data`)
+  if (actions.length <= TRANSACTION_ACTIONS_MAX) return actions
+  throw refusal('too many tasks are waiting; choose their nodes one by one with --node')
+}
+
+function forget(tasks: readonly Task[]): Action[] {
+  return tasks
+    .filter((task) => isTerminal(task.status.state) && startedVolumesOf(task))
+    .map(({ meta, status: { volumes: _volumes, ...status }, ...task }) => {
+      return { type: 'update', table: 'tasks', object: { ...task, status }, version: meta.version }
+    })
+}
