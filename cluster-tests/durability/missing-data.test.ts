@@ -49,6 +49,8 @@ dataTest('a task waits for a lost volume, until it returns or the operator choos
   rmSync(volumePath(worker), { recursive: true })
   await killContainer(worker)
   await swarm.untilOutput(/accept-volumes --node n1 db/, 'status')
+  const wrong = await skein(manager, 'service', 'accept-volumes', '--node', 'n2', 'db')
+  t.regex(wrong.stderr, /node n2 does not have volume db; restore it there first/)
   await swarm.ok('service', 'accept-volumes', '--node', 'n1', 'db')
   await swarm.untilOutput(
     /^n1\n$/,
@@ -63,10 +65,10 @@ dataTest('a task waits for a lost volume, until it returns or the operator choos
   await untilStarts(swarm, 2)
 
   await swarm.ok('service', 'scale', 'db=0')
-  await until('the task to stop', async () => (await swarm.runningIds()).length === 0)
   await swarm.ok('service', 'accept-volumes', '--start-empty', 'db')
   await swarm.ok('service', 'scale', '-d', 'db=1')
   await untilStarts(swarm, 1)
+  await swarm.ok('volume', 'prune', '--all', '--force')
   const kept = /db-kept-\S+/.exec(await swarm.ok('volume', 'ls', '-q'))?.[0]
   t.is(readFileSync(join(volumePath(manager, kept), 'log'), 'utf8'), 'start\nstart\n')
 })

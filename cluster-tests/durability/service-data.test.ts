@@ -96,11 +96,10 @@ dataTest(
     t.notRegex(status, /s_scratch/)
 
     await setAvailability(worker.options.name, 'active')
-    await update(
-      ...(/to move back: skein service update (.*) s_db/.exec(status)?.[1] ?? '').split(' '),
-    )
+    await ok('service', 'scale', '-d', 's_db=0')
+    await ok(...(/to move back, scale to 0 and run: skein (.*)/.exec(status)?.[1] ?? '').split(' '))
+    await ok('service', 'scale', '-d', 's_db=1')
     await untilStarts(3)
-    await ok('service', 'accept-volumes', 's_db')
     await untilTask(/^n2 Running [^"]*$/)
     t.notRegex(await ok('status'), /moved/)
   },

@@ -10,7 +10,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { wallTimeText, type Clock } from '../base/clock.ts'
 import type { Random } from '../base/random.ts'
-import type { Service } from '../store/tables/services.ts'
+import { TEMPLATED_VOLUME, type Service } from '../store/tables/services.ts'
 import type { SlotVolumes } from '../store/tables/slot-volumes.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import type { StoredVolume } from '../store/tables/volumes.ts'
@@ -342,7 +342,7 @@ export class Planner {
     if (move?.phase === 'first-copy') this.#worklist.nodes.add(current.nodeId)
   }
 
-  /** Marks the services that may be partners through the volumes (`volumes/partners.ts`). */
+  /** Marks the slots that may mount the volumes, such as partners (`volumes/partners.ts`). */
   #markMounting(names: readonly string[]): void {
     const { store } = this.#components
     for (const name of names) {
@@ -351,6 +351,11 @@ export class Planner {
       const former = records.flatMap(({ serviceId }) => store.get('services', serviceId) ?? [])
       for (const { id, spec } of [...store.find('services', 'volume', name), ...former])
         if (hasOneSlot(spec)) this.#markSlot(id, 1)
+      // Any number in the name may be that of a slot.
+      const slots = (name.match(/\d+/g) ?? []).map(Number)
+      for (const { id } of store.find('services', 'volume', TEMPLATED_VOLUME)) {
+        for (const slot of slots) if (this.#indexes.slots.get(id, slot)) this.#markSlot(id, slot)
+      }
     }
   }
 

@@ -20,6 +20,7 @@ import { differences, networkChanges } from './network-changes.ts'
 import { SECRET_AND_CONFIG_KINDS, fetchStackObjects } from './objects.ts'
 import { conflictsWith, portsOf, withoutPorts } from './port-moves.ts'
 import { runOptionNotices } from './run-option-notices.ts'
+import { ownersFirst } from './volume-order.ts'
 
 type FileKind = (typeof SECRET_AND_CONFIG_KINDS)[number]
 
@@ -224,13 +225,15 @@ export class StackPlan {
   #planServices(existing: readonly ServiceJson[]): void {
     const { stack } = this.#loaded
     const context = { ...this.ids, stack, name: this.#name }
-    const order = this.#attempt(() => startOrder(stack.services).flat())
-    const steps = (order ?? Object.keys(stack.services)).flatMap((name): ServiceStep[] => {
+    const order = this.#attempt(() => startOrder(stack.services))
+    const stepsOf = (name: string): ServiceStep[] => {
       const spec = this.#attempt(() => buildServiceSpec(name, context))
       if (spec === undefined) return []
       const current = existing.find(({ Spec }) => Spec.Name === spec.Name)
       return [{ type: 'service', path: ['services', name], name, spec, current }]
-    })
+    }
+    const stages = (order ?? [Object.keys(stack.services)]).map((names) => names.flatMap(stepsOf))
+    const steps = stages.flatMap(ownersFirst)
     for (const [index, step] of steps.entries()) {
       for (const holder of steps.slice(index + 1)) this.#planRelease(holder, step)
       this.steps.push(step)

@@ -138,6 +138,8 @@ function quorumAtRisk(
 interface NodeContext {
   readonly hasQuorum: boolean
   readonly nowMs: number
+  /** Set if another node has the same hostname, so that commands need the ID. */
+  readonly hasNamesake?: boolean
 }
 
 export function nodeProblems(node: NodeFacts, context: NodeContext): Problem[] {
@@ -154,9 +156,10 @@ export function nodeProblems(node: NodeFacts, context: NodeContext): Problem[] {
 }
 
 function stateProblem(
-  { Description: { Hostname: name }, Status, Spec, isMovingVolumes }: NodeFacts,
-  { hasQuorum }: NodeContext,
+  { ID, Description: { Hostname }, Status, Spec, isMovingVolumes }: NodeFacts,
+  { hasQuorum, hasNamesake }: NodeContext,
 ): Omit<Problem, 'SubjectID' | 'Subject'> | undefined {
+  const name = hasNamesake === true ? ID : Hostname
   const { State, Message = '', Refuses } = Status
   if (State !== 'ready') {
     const remedy = FULL_DISK.test(Message) ? 'free disk space on the node' : 'start the node'

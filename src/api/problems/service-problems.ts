@@ -203,18 +203,14 @@ function rolledBack(service: ServiceFacts, { nowMs }: ServiceState): Finding | u
 function volumeMove({ Spec }: ServiceFacts, { tasks }: ServiceState): Finding | undefined {
   const move = tasks.find((task) => task.SkeinVolumeMove !== undefined)?.SkeinVolumeMove
   if (move === undefined) return undefined
-  const { Name: name, Mode: mode, Labels: labels } = Spec
-  // Moving back also requires removing the label, because a task would otherwise wait for the node
-  // that it moved to, or bring its new data along.
-  const unpin = labels?.['skein.volumes'] !== undefined ? ' --label-rm skein.volumes' : ''
-  const moveBackFlags = `--constraint-add node.id==${move.NodeID}${unpin}`
-  // Suggest moving back only if there is one replica, because the constraint would apply to every
-  // replica.
+  const { Name: name, Mode: mode } = Spec
+  const command = 'skein service accept-volumes'
+  // With several replicas, the user has to find out which of them have moved.
   const alternative =
     (mode?.Replicated?.Replicas ?? 1) === 1 && move.NodeID !== ''
-      ? `to move back: skein service update ${moveBackFlags} ${name}`
+      ? `to move back, scale to 0 and run: ${command} --node ${move.NodeID} ${name}`
       : `to see all tasks: skein service ps ${name}`
-  const Advice = `to accept: skein service accept-volumes ${name}; ${alternative}`
+  const Advice = `to accept: ${command} ${name}; ${alternative}`
   return { Kind: 'volume-moved', Reason: move.Message, Advice }
 }
 

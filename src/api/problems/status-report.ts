@@ -97,6 +97,11 @@ function replicaReport(facts: SwarmFacts, context: ReportContext): StatusReport 
   // Without a quorum, this node's copy of the swarm's state receives no updates.
   const describeCount = (count: string): string =>
     hasQuorum ? count : `unknown (${count} at last contact)`
+  const byHostname = Map.groupBy(nodes, ({ Description }) => Description.Hostname)
+  const problemsOf = (node: NodeFacts): Problem[] => {
+    const hasNamesake = byHostname.get(node.Description.Hostname)?.length !== 1
+    return nodeProblems(node, { ...context, hasNamesake })
+  }
   const noLeader = hasQuorum ? 'none (the swarm cannot be changed)' : 'unknown'
   return {
     Swarm: `${pluralise(nodes.length, 'node')}, ${pluralise(quorum.managers.length, 'manager')}`,
@@ -104,7 +109,7 @@ function replicaReport(facts: SwarmFacts, context: ReportContext): StatusReport 
     Nodes: describeCount(`${ready.length}/${nodes.length} ready`),
     Services: describeCount(`${converged.length}/${services.length} converged`),
     Problems: [
-      ...nodes.flatMap((node) => nodeProblems(node, context)).toSorted(bySubject),
+      ...nodes.flatMap(problemsOf).toSorted(bySubject),
       ...(facts.limitationProblems ?? []).toSorted(bySubject),
       ...imageProblems.toSorted(bySubject),
       ...serviceProblems.filter(concernsData),

@@ -1,9 +1,17 @@
 /** The routes with which an operator decides what data a service continues with. */
 import * as z from 'zod'
+import { delay } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { identifierFrom } from '../../base/identifiers.ts'
-import { acceptMoves, chooseVolumes } from '../../control/volumes/volume-choices.ts'
+import { formatVolumes } from '../../control/volumes/task-volumes.ts'
+import {
+  acceptMoves,
+  chooseVolumes,
+  hasStoppingTasks,
+} from '../../control/volumes/volume-choices.ts'
 import { requiredFormat } from '../../store/features.ts'
+import type { Node } from '../../store/tables/nodes.ts'
+import type { Action } from '../../store/transactions/transaction.ts'
 import { requireWriter } from '../access/manager.ts'
 import { decode } from '../http/decode.ts'
 import { empty } from '../http/reply.ts'
@@ -14,6 +22,10 @@ import { route } from '../http/router.ts'
 import type { Route } from '../http/router.ts'
 import { findNode, findService } from '../lookup.ts'
 import type { ApiComponents } from '../ports.ts'
+
+/** Allows for a task's default grace period of 10 s, and for a slow link. */
+const STOP_TIMEOUT_MS = 30_000
+const POLL_MS = 100
 
 const choiceBody = z.object({
   Node: z.string().min(1).optional(),
@@ -64,6 +76,34 @@ async function choose(components: ApiComponents, request: ApiRequest): Promise<R
     newVolumeId: (key: string) => identifierFrom('empty volume', `${request.requestId} ${key}`),
   }
   const { id } = findService(store, parameter(request, 'id'))
-  await change(() => chooseVolumes(store, findService(store, id), choice))
+  const derive = (): Action[] => chooseVolumes(store, findService(store, id), choice)
+  // `service scale` returns before the tasks have stopped.
+  const { clock } = components
+  const endMs = clock.monotonicMs() + STOP_TIMEOUT_MS
+  while (hasStoppingTasks(store, findService(store, id)) && clock.monotonicMs() < endMs)
+    await delay(clock, POLL_MS, request.signal)
+  if (choice.node !== undefined) await assertOnNode(components, derive(), choice.node, request)
+  await change(derive)
   return empty(204)
+}
+
+/** Asks the node, because it reports only volumes that have an identity. */
+async function assertOnNode(
+  { volumeCopier }: ApiComponents,
+  actions: readonly Action[],
+  node: Node,
+  { signal }: ApiRequest,
+): Promise<void> {
+  const claims = actions.flatMap((action) => {
+    return action.type === 'update' && action.table === 'slotVolumes'
+      ? (action.object.claims ?? [])
+      : []
+  })
+  const names = [...new Set(claims.flatMap(({ name, choice }) => (choice ? name : [])))]
+  const states = (await volumeCopier?.inspect(node.id, names, { signal })) ?? []
+  const missing = names.filter((_, position) => states[position] === 'missing')
+  if (missing.length === 0) return
+  const advice = 'restore it there first, or see: skein volume ls --all-nodes'
+  const problem = `node ${node.description.hostname} does not have ${formatVolumes(missing)}`
+  throw new SwarmError('FAILED_PRECONDITION', `${problem}; ${advice}`)
 }

@@ -1,5 +1,6 @@
 /** Collects what the store knows about the volumes of all nodes. */
 import { hasStarted, localMounts, volumeNames } from '../../control/volumes/task-volumes.ts'
+import { nameBeforeKept } from '../../store/specs/local-volume.ts'
 import type { SlotVolumes, VolumeLocation } from '../../store/tables/slot-volumes.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoredVolume } from '../../store/tables/volumes.ts'
@@ -53,6 +54,7 @@ export function volumeFacts(store: StoreView): ReadonlyMap<string, readonly Volu
 function reportFacts(store: StoreView, volume: StoredVolume): VolumeFact[] {
   const { name, nodeId, state, takenMs, version, otherNodeId } = volume
   if (state === 'removed') return []
+  if (nameBeforeKept(name) !== undefined) return [{ name, nodeId, type: 'abandoned' }]
   if (state === 'changed') return [{ name, nodeId, type: 'exists' }]
   if (state === 'live') return [{ name, nodeId, type: 'used', rank: RANKS.written }]
   const [original] = store

@@ -1,4 +1,5 @@
 /** The `--node` flag of the volume commands. */
+import { CommandError } from '../parser/command.ts'
 import type { Flag } from '../parser/command.ts'
 
 export const NODE_FLAG: Flag = {
@@ -14,6 +15,7 @@ export const NODE_FLAG: Flag = {
  */
 export function volumePath(node: string | undefined, volume: string, resource?: string): string {
   const path = `/volumes/${encodeURIComponent(volume)}${resource ? `/${resource}` : ''}`
+  if (node === '') throw new CommandError('--node needs the name or ID of a node')
   if (node !== undefined) return `/skein/nodes/${encodeURIComponent(node)}${path}`
   return resource === undefined ? path : `/skein${path}`
 }

@@ -8,7 +8,15 @@ import { setImmediate as nextTurn } from 'node:timers/promises'
 import { at } from '../../base/assert.ts'
 import { buildRequirements } from '../scheduler/filters.ts'
 import { isDirty } from '../orchestrator/outdated-tasks.ts'
-import { changeText, changedLoad, isNodeChange, isServiceChange, type Change } from './changes.ts'
+import { policyOf } from '../volumes/volume-policy.ts'
+import {
+  changeText,
+  changedLoad,
+  changedSpec,
+  isNodeChange,
+  isServiceChange,
+  type Change,
+} from './changes.ts'
 import { asSeenBy, type Demand } from './demands.ts'
 import type { NodeLoad } from './node-load.ts'
 import { EFFORT, findObstacles, type Remedy } from './obstacles.ts'
@@ -131,11 +139,17 @@ function newNodes(situation: Situation): Candidate[] {
 }
 
 /** Returns the option of leaving the data behind, if pinned tasks are waiting for their node. */
-function escapes({ service, demands }: Situation): Candidate[] {
+function escapes({ plan, service, demands }: Situation): Candidate[] {
   const { Labels: labels } = service.spec
   const isWaiting =
     (isPinned(labels) || movesVolumes(labels)) && demands.some(({ isHome }) => isHome)
-  return isWaiting ? [[{ change: { type: 'unpin' }, effort: EFFORT.dataLoss }]] : []
+  // A partner's label, a failover limit or the swarm's setting would keep them waiting.
+  const unpinned = { ...service, spec: changedSpec(service.spec, { type: 'unpin' }) }
+  const isFreed = plan.store.find('slotVolumes', 'serviceId', service.id).every((record) => {
+    const { waitsBecause, failoverDelayMs } = policyOf(plan, unpinned, record)
+    return waitsBecause === undefined && failoverDelayMs === 0
+  })
+  return isWaiting && isFreed ? [[{ change: { type: 'unpin' }, effort: EFFORT.dataLoss }]] : []
 }
 
 /**

@@ -3,6 +3,7 @@ import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { Plan } from '../plan.ts'
 import { completeCopies } from '../volumes/copy-records.ts'
+import { missingTrouble, waitingNote } from '../volumes/data-conflicts.ts'
 import { ageText, copyText } from '../volumes/move-text.ts'
 import { moveNotice } from '../volumes/volume-notices.ts'
 import { copyTrouble, moveTrouble } from '../volumes/volume-status.ts'
@@ -28,7 +29,7 @@ export function volumeNotes(plan: Plan, service: Service, tasks: readonly Task[]
         const age = ageText(Date.parse(plan.context.at) - takenMs)
         return { reason: `${copyText(store, record, nodeId)} is ${age} old` }
       })
-      const troubles = [moveTrouble, copyTrouble].flatMap(
+      const troubles = [missingTrouble, waitingNote, moveTrouble, copyTrouble].flatMap(
         (find) => find(store, service, record) ?? [],
       )
       const notes = [...(origin ? [{ reason: origin.message }] : []), ...troubles, ...copies]

@@ -12,7 +12,7 @@ import type { DataOracle } from './data-oracle.ts'
 import type { FakeDisks } from './fake-disks.ts'
 import type { FakeSwarm } from './fake-swarm.ts'
 import { withContract } from './partition-events.ts'
-import { volume, withImage, withMounts } from './specs.ts'
+import { volume, withImage, withMounts, withTemplate } from './specs.ts'
 import { DATA_LABELS, applyEvent } from './world-events.ts'
 
 export interface DataWorld {
@@ -31,6 +31,8 @@ export interface Deployment {
   readonly data: keyof typeof DATA_LABELS
   readonly replicas: number
   readonly isSingle: boolean
+  /** A node that a new service's constraint excludes. */
+  readonly avoids?: string
 }
 
 export type DataEvent =
@@ -108,6 +110,7 @@ export const anyDeployment: fc.Arbitrary<Deployment> = fc.record({
   data: fc.constantFrom(...keysOf(DATA_LABELS), 'moved and copied'),
   replicas: fc.constantFrom(1, 1, 1, 1, 0, 2),
   isSingle: fc.constantFrom(false, false, true),
+  avoids: fc.constantFrom('', '', '', 'n1', 'n2'),
 })
 
 const anyWait = fc.record({
@@ -160,15 +163,19 @@ function pickWorker({ store }: FakeSwarm, target: number): string {
   return nodeIds[target % nodeIds.length] ?? ''
 }
 
-function deploy(swarm: FakeSwarm, { name, source, data, replicas, isSingle }: Deployment): void {
+function deploy(swarm: FakeSwarm, deployment: Deployment): void {
+  const { name, source, data, replicas, isSingle, avoids } = deployment
   const mode = name === 'dump' && {
     Mode: { ReplicatedJob: { MaxConcurrent: 1, TotalCompletions: 1 } },
   }
   const UpdateConfig = { Parallelism: 1, Monitor: 100e6, FailureAction: 'continue' } as const
   const fields = { Labels: DATA_LABELS[data], ...(mode || { UpdateConfig }) }
-  const plain: ServiceSpec = withMounts(serviceSpec(name, replicas, fields), volume(source))
-  const spec = isSingle && !mode ? withContract(plain, 'single:15s') : plain
   const [service] = swarm.store.find('services', 'name', name)
+  const { Placement = { Constraints: avoids ? [`node.id!=${avoids}`] : [] } } =
+    service?.spec.TaskTemplate ?? {}
+  const placed = withTemplate(serviceSpec(name, replicas, fields), { Placement })
+  const plain: ServiceSpec = withMounts(placed, volume(source))
+  const spec = isSingle && !mode ? withContract(plain, 'single:15s') : plain
   if (service === undefined) swarm.createService(spec)
   else swarm.updateService(service.id, () => spec)
 }

@@ -10,6 +10,7 @@ import { DataOracle } from './data-oracle.ts'
 import { FakeDisks } from './fake-disks.ts'
 import { FakeSwarm } from './fake-swarm.ts'
 import { watchPlanner } from './planner-oracle.ts'
+import { withTemplate } from './specs.ts'
 
 /** What a world has exercised. */
 export interface DataOutcome {
@@ -22,8 +23,8 @@ export interface DataOutcome {
 }
 
 /**
- * Applies `events`, and then heals all nodes. Every service must then run, if necessary after an
- * operator has followed the advice of each problem.
+ * Applies `events`, and then heals all nodes and drops all constraints. Every service must then
+ * run, if necessary after an operator has followed the advice of each problem.
  */
 export async function convergeWithData(
   events: readonly DataEvent[],
@@ -42,6 +43,11 @@ export async function convergeWithData(
   for (const event of [...events, { type: 'heal', target: 0 } as const]) {
     await applyDataEvent(world, event)
     await swarm.settle(20)
+  }
+  await wait(swarm, 20_000)
+  for (const { id, spec } of swarm.store.list('services')) {
+    if (spec.TaskTemplate.Placement?.Constraints?.length)
+      swarm.updateService(id, (current) => withTemplate(current, { Placement: {} }))
   }
   await wait(swarm, 100_000)
   let choices = 0

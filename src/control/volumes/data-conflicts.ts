@@ -1,4 +1,5 @@
 /** Finds data that a slot should be using and is not, and says what the user can do about it. */
+import { features } from '../../store/features.ts'
 import { includes } from '../../store/specs/volume-version.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
@@ -9,8 +10,8 @@ import type { StoreView } from '../../store/view.ts'
 import { hasStopped } from '../orchestrator/slots.ts'
 import { isPending, shouldRun } from '../task-state.ts'
 import { claimsOf, otherHolders, reportOf, reportsNamed, startsAfresh } from './claims.ts'
-import { hostnameOf, timeText } from './move-text.ts'
-import { hasOneSlot, partnersOf, plainVolumeNames, type Sharer } from './partners.ts'
+import { hostnameOf, nodeReference, timeText } from './move-text.ts'
+import { allowsNode, hasOneSlot, partnersOf, plainVolumeNames, type Sharer } from './partners.ts'
 import { isGone } from './reported-volumes.ts'
 import { formatVolumes } from './task-volumes.ts'
 import { policyOf } from './volume-policy.ts'
@@ -67,15 +68,44 @@ export function missingTrouble(
     const home = `node ${current.hostname}, which has ${formatVolumes(names)}`
     reason = `waiting for its data: ${home}, ${fate}`
   }
+  return choiceTrouble(store, service, record, { reason, names })
+}
+
+/** Says what a task that waits for a node that is down could start on instead. */
+export function waitingNote(
+  store: StoreView,
+  service: Service,
+  record: SlotVolumes,
+): VolumeTrouble | undefined {
+  const { current, move } = record
+  if (!features(store).volumeIdentities || move !== undefined || startsAfresh(record))
+    return undefined
+  const isDown = store.get('nodes', current.nodeId)?.status.state === 'down'
+  if (!isDown || !store.find('tasks', 'slot', slotKey(record)).some(isPending)) return undefined
+  const reason = `the latest data is on node ${current.hostname}`
+  return choiceTrouble(store, service, record, { reason, names: current.volumes })
+}
+
+function choiceTrouble(
+  store: StoreView,
+  service: Service,
+  record: SlotVolumes,
+  { reason, names }: { readonly reason: string; readonly names: readonly string[] },
+): VolumeTrouble {
+  const { nodeId: homeId } = record.current
   const holders = holdersOf(store, record, names)
   const command = acceptCommand(service, record)
-  const node = holders[0] ? hostnameOf(store, holders[0].nodeId) : 'NODE'
-  const use = holders[0] ? `to continue with the data on ${node}` : 'or restore it and run'
+  // A volume that has been restored on the slot's own node has a new ID.
+  const isRestored = names.every((name) => reportOf(store, homeId, name)?.state === 'changed')
+  const nodeIds = [...(isRestored ? [homeId] : []), ...holders.map(({ nodeId }) => nodeId)]
+  const nodeId = nodeIds.find((id) => allowsNode(store, service, id))
+  const use = (id: string): string =>
+    `; to continue with the data on ${hostnameOf(store, id)}: ` +
+    command(`--node ${nodeReference(store, id)}`)
+  const option = nodeId ? use(nodeId) : `, or restore it and run: ${command('--node NODE')}`
   return {
     reason: [reason, ...holders.map((holder) => holderText(store, holder))].join('; '),
-    advice:
-      `bring back the disk or the node${holders[0] ? ';' : ','} ${use}: ${command(`--node ${node}`)}; ` +
-      `to start empty: ${command('--start-empty')}`,
+    advice: `bring back the disk or the node${option}; to start empty: ${command('--start-empty')}`,
   }
 }
 
@@ -90,7 +120,8 @@ function holdersOf(
     .flatMap(({ name, version: claimed }) => {
       return reportsNamed(store, name).filter(({ nodeId, version }) => {
         if (nodeId === record.current.nodeId || isGone(store, nodeId)) return false
-        return (claimed ?? version).volumeId === version.volumeId
+        const isAbandoned = record.abandoned.some((location) => location.nodeId === nodeId)
+        return isAbandoned || (claimed ?? version).volumeId === version.volumeId
       })
     })
     .toSorted((a, b) => b.version.generation - a.version.generation)
@@ -116,7 +147,7 @@ export function divergedTrouble(
     reason: `volume ${other.name} on node ${here} lacks writes that were made on node ${there}`,
     advice:
       `to keep the data on ${here}: skein service accept-volumes ${service.spec.Name}; to switch, ` +
-      `scale to 0 and run: ${acceptCommand(service, record)(`--node ${there}`)}`,
+      `scale to 0 and run: ${acceptCommand(service, record)(`--node ${nodeReference(store, other.nodeId)}`)}`,
   }
 }
 
@@ -131,14 +162,21 @@ export function splitTrouble(
   })
   if (split === undefined) return undefined
   const [name, otherName] = [service.spec.Name, split.service.spec.Name]
-  const there = split.record.current.hostname
+  const { nodeId, hostname: there } = split.record.current
+  const join = (mover: string, owner: string, id: string): string =>
+    `to use the files of ${owner}, stop ${mover} and run: ` +
+    `skein service accept-volumes --node ${nodeReference(store, id)} ${mover}`
+  const options = [
+    `if that is intended: skein service accept-volumes ${name}`,
+    allowsNode(store, service, nodeId) && join(name, otherName, nodeId),
+    allowsNode(store, split.service, record.current.nodeId) &&
+      join(otherName, name, record.current.nodeId),
+  ]
   return {
     reason:
       `its ${formatVolumes(split.names)} is on node ${record.current.hostname}, but service ` +
       `${otherName} has other files under that name on node ${there}`,
-    advice:
-      `if that is intended: skein service accept-volumes ${name}; to use the files of ` +
-      `${otherName}, stop ${name} and run: skein service accept-volumes --node ${there} ${name}`,
+    advice: options.filter(Boolean).join('; '),
   }
 }
 

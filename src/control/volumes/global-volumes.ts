@@ -20,7 +20,7 @@ import type { StoreView } from '../../store/view.ts'
 import { hasStopped } from '../orchestrator/slots.ts'
 import { byAge, shouldRun } from '../task-state.ts'
 import { reportOf, type Mismatch } from './claims.ts'
-import { hostnameOf } from './move-text.ts'
+import { hostnameOf, nodeReference } from './move-text.ts'
 import { formatVolumes } from './task-volumes.ts'
 import type { VolumeTrouble } from './volume-status.ts'
 
@@ -67,7 +67,7 @@ export function globalWaits(store: StoreView, service: Service): VolumeTrouble[]
   return histories(store, service).flatMap((history) => {
     const held = heldTask(store, history)
     if (held === undefined) return []
-    const command = `skein service accept-volumes --node ${hostnameOf(store, held.nodeId)}`
+    const command = `skein service accept-volumes --node ${nodeReference(store, held.nodeId)}`
     const advice =
       'bring back the disk or restore the volume; to continue with what the node has, even if ' +
       `that is nothing: ${command} ${service.spec.Name}`

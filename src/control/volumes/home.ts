@@ -77,7 +77,10 @@ export function isHomeReady(plan: Plan, task: Task, { nodeId, obstacle }: Home):
   if (plan.store.get('nodes', nodeId)?.status.state !== 'ready') return false
   if (task.desiredState === 'ready') return true
   return plan.tasksOfNode(nodeId).every((other) => {
-    return !isSameSlot(task, other) || shouldRun(other) || hasStopped(plan, other)
+    if (!isSameSlot(task, other) || hasStopped(plan, other)) return true
+    // A task that has survived an outage makes its successor unnecessary.
+    const isSurvivor = other.status.state === 'running' && other.specVersion === task.specVersion
+    return shouldRun(other) && !isSurvivor
   })
 }
 

@@ -85,7 +85,8 @@ export class MovePlanner {
 
   #isRelevant(record: SlotVolumes): boolean {
     return (
-      record.move !== undefined || record.copies !== undefined || isMovable(this.#store, record)
+      (record.move ?? record.copies ?? record.isNewcomer) !== undefined ||
+      isMovable(this.#store, record)
     )
   }
 

@@ -12,6 +12,12 @@ export function hostnameOf(store: Nodes, nodeId: string): string {
   return store.get('nodes', nodeId)?.description.hostname ?? nodeId
 }
 
+/** Returns what names the node in a command. A node that has joined again has a namesake. */
+export function nodeReference(store: StoreView, nodeId: string): string {
+  const hostname = hostnameOf(store, nodeId)
+  return store.find('nodes', 'name', hostname).length > 1 ? nodeId : hostname
+}
+
 /** Formats a wall-clock time as `2026-01-31 14:00:05 UTC`. */
 export function timeText(wallMs: number): string {
   return `${new Date(wallMs).toISOString().slice(0, 19).replace('T', ' ')} UTC`

@@ -2,6 +2,7 @@
  * Works out which of a node's volumes belong to existing services, so that `prune` keeps them. A
  * name counts on every node, wherever the records place the data, because the replica can be stale.
  */
+import { nameBeforeKept } from '../../store/specs/local-volume.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -14,7 +15,8 @@ export function neededByServices(store: StoreView, nodeId: string): (name: strin
     const records = store.find('slotVolumes', 'serviceId', service.id)
     const recorded = new Set(records.flatMap((record) => recordedNames(record, nodeId)))
     const isMounted = mountMatcher(store, service, nodeId)
-    return (name: string) => recorded.has(name) || isMounted(name)
+    return (name: string) =>
+      recorded.has(name) || isMounted(name) || isMounted(nameBeforeKept(name) ?? name)
   })
   return (name) => matchers.some((matches) => matches(name))
 }

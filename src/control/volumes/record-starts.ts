@@ -53,6 +53,8 @@ interface Start {
   readonly recordId: string
   readonly location: VolumeLocation
   readonly volumes: TaskStatus['volumes']
+  /** For a partner that follows: the copy on which the slot has started. */
+  readonly usedCopy?: SlotData['usedCopy']
 }
 
 /** Updates the records of the given slots. Returns false if they did not all fit in the plan. */
@@ -86,7 +88,8 @@ function maybeRecord(plan: Plan, service: Service, tasks: readonly Task[]): bool
     const location = locationOf(plan, active)
     const start = { recordId: id, location, volumes: startedVolumesOf(active) }
     data = afterStart(plan, before, start)
-    if (before !== undefined && !leadSharers(plan, service, before, start)) return false
+    const led = { ...start, usedCopy: data.usedCopy }
+    if (before !== undefined && !leadSharers(plan, service, before, led)) return false
   }
   if (data === undefined) return true
   const meta = stored?.meta ?? plan.newMeta()
@@ -139,7 +142,7 @@ function afterStart(plan: Plan, before: SlotData | undefined, start: Start): Slo
   if (!features(plan.store).volumeIdentities) return data
   const earlier = before && earlierVolumes(before, location.volumes)
   const claims = location.volumes.map((name) => nextClaim(before, start, name))
-  return withFields({ ...data, claims }, { earlier, isMissing: undefined })
+  return withFields({ ...data, claims }, { earlier, isMissing: undefined, isNewcomer: undefined })
 }
 
 function nextClaim(before: SlotData | undefined, start: Start, name: string): VolumeClaim {
@@ -212,7 +215,8 @@ function leadSharers(plan: Plan, leader: Service, before: SlotData, start: Start
 
 function maybeFollow(plan: Plan, record: SlotVolumes, start: Start): boolean {
   const location = { ...start.location, volumes: record.current.volumes }
-  const data = afterStart(plan, record, { ...start, recordId: record.id, location })
+  const started = afterStart(plan, record, { ...start, recordId: record.id, location })
+  const data = withFields(started, { usedCopy: start.usedCopy ?? started.usedCopy })
   const { id, serviceId, slot, meta } = record
   return maybeRelocate(plan, { ...data, id, serviceId, slot, meta })
 }

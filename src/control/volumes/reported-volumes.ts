@@ -64,10 +64,14 @@ export function onRejoinedNode<T extends SlotData>(store: StoreView, data: T): T
   const [nodeId, rivalId] = new Set(claims.flatMap((claim) => claimants(store, claim)))
   if (nodeId === undefined || rivalId !== undefined) return data
   if (copies.some((copy) => copy.nodeId === nodeId)) return data
-  // Another branch stems from a failover that the record has missed, so it lacks the last writes.
+  // Another branch stems from a move or a failover that the record has missed. Only a move, which
+  // has a leftover, has taken all writes along.
   const isSame = claims.every(({ name, version }) => {
-    const { branch } = reportOf(store, nodeId, name)?.version ?? version ?? {}
-    return version === undefined || branch === version.branch
+    const found = reportOf(store, nodeId, name)?.version
+    if (version === undefined || found === undefined || found.branch === version.branch) return true
+    return reportsNamed(store, name).some(({ state, version: left }) => {
+      return state === 'leftover' && left.branch === version.branch && includes(found, left)
+    })
   })
   const abandoned = isSame ? data.abandoned : [...data.abandoned, current]
   const moved = { ...data, abandoned, current: locationOn(store, nodeId, current.volumes) }

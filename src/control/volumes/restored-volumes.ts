@@ -79,7 +79,9 @@ export function holdReason({
 
 /** Tells the user how to resume a service that is on hold. */
 export function holdAdvice(name: string): string {
-  return `put the data in place (skein volume restore), then run: skein service resume ${name}`
+  const restore =
+    'restore the volumes that are not in `skein volume ls --all-nodes` (skein volume restore)'
+  return `${restore}, then run: skein service resume ${name}`
 }
 
 /**

@@ -14,6 +14,7 @@ import { isGlobal } from '../orchestrator/service-mode.ts'
 import { overlaps } from './shared-volumes.ts'
 import { allowsNode, hasOneSlot, othersMounting, plainVolumeNames } from './partners.ts'
 import { formatVolumes } from './task-volumes.ts'
+import { canGather } from './volume-policy.ts'
 
 /** Two services, and the names that both mount. */
 interface Pair {
@@ -67,18 +68,18 @@ function constraintCause(store: StoreView, { spec, other, names }: Pair): string
   return exclusionCause(store, { spec, other, names }, current?.nodeId)
 }
 
-/** The other service has no home until its first task has started. */
 function exclusionCause(
   store: StoreView,
   { spec, other }: Pair,
   homeId: string | undefined,
 ): string | undefined {
-  const [service] = store.find('services', 'name', other.Name)
-  const task = store.find('tasks', 'serviceId', service?.id ?? '').at(-1)
-  const node = store.get('nodes', homeId ?? task?.nodeId ?? '')
-  const labels = [spec.Labels, other.Labels]
-  const canMove = labels.some(movesVolumes) && !labels.some(isPinned)
-  if (node === undefined || canMove || allowsNode(store, { spec }, node.id)) return undefined
+  const isNew = !store.get('slotVolumes', slotVolumesId(spec.Name, 1))?.serviceId
+  const node = store.get('nodes', homeId ?? firstNodeId(store, other))
+  if (node === undefined || allowsNode(store, { spec }, node.id)) return undefined
+  const canMove = isNew
+    ? canGather(store, [spec, other])
+    : [spec.Labels, other.Labels].some(movesVolumes) && !isPinned(spec.Labels)
+  if (canMove && !isPinned(other.Labels)) return undefined
   const { hostname } = node.description
   return `the constraints of ${spec.Name} exclude node ${hostname}, where ${other.Name} is`
 }
@@ -102,4 +103,10 @@ function followWarning({ spec, other, names }: Pair): string | undefined {
     `service ${staying} would not follow ${formatVolumes(names)} when service ${moving} moves; ` +
     `give both the label ${VOLUMES_LABEL}=${MOVE}`
   )
+}
+
+/** Returns the node of a service whose first task has not started yet, or an empty string. */
+function firstNodeId(store: StoreView, { Name: name }: ServiceSpec): string {
+  const [service] = store.find('services', 'name', name)
+  return store.find('tasks', 'serviceId', service?.id ?? '').at(-1)?.nodeId ?? ''
 }

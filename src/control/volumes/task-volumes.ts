@@ -17,6 +17,9 @@ const NOT_ON_DISK = /^(?:nfs4?|cifs|smb3|smbfs|ceph|(?:fuse\.)?glusterfs|lustre|
  */
 const PER_TASK = /\{\{[^}]*\.Task\.(?:ID|Name)\b/
 
+/** Matches a template that gives a volume a different name on each node. */
+export const PER_NODE = /\{\{[^}]*\.Node\b/
+
 /** Returns the mounts of named volumes that later tasks will also mount. */
 export function persistentMounts({ ContainerSpec: { Mounts } }: TaskSpec): readonly MountSpec[] {
   return (Mounts ?? []).filter(({ Type: type, Source: source }) => {
@@ -29,6 +32,14 @@ export function localMounts(spec: TaskSpec): readonly MountSpec[] {
   return persistentMounts(spec).filter(
     (mount) => !NOT_ON_DISK.test(driverOptions(mount)['type'] ?? ''),
   )
+}
+
+/** Whether all local volumes can be copied. Sealed options count as tying a volume to its node. */
+export function isCopyable(spec: TaskSpec): boolean {
+  if (spec.ContainerSpec.SealedOptions !== undefined) return false
+  return localMounts(spec).every((mount) => {
+    return Object.keys(driverOptions(mount)).length === 0 && !PER_NODE.test(mount.Source ?? '')
+  })
 }
 
 /** The `driver_opts` of a volume. */

@@ -9,13 +9,14 @@ import { isTerminal, lacksData, missingVolumesOf, slotKey } from '../../store/ta
 import type { Task } from '../../store/tables/tasks.ts'
 import { TRANSACTION_ACTIONS_MAX, type Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
-import { isGlobal } from '../orchestrator/service-mode.ts'
+import { isGlobal, replicasOf, serviceMode } from '../orchestrator/service-mode.ts'
 import { hasStopped, isUsable } from '../orchestrator/slots.ts'
 import { isPending, isUnassigned, shouldRun } from '../task-state.ts'
-import { claimsOf, reportsNamed } from './claims.ts'
+import { claimsOf, reportOf, reportsNamed } from './claims.ts'
 import { withFields, writeRecords } from './copy-records.ts'
 import { divergedVolumes, splitPartners } from './data-conflicts.ts'
 import { acceptGlobalLosses, releaseGlobalTasks } from './global-volumes.ts'
+import { nodeReference } from './move-text.ts'
 import { allowsNode, sharersOf } from './partners.ts'
 import { locationOn } from './reported-volumes.ts'
 import { hasStarted } from './task-volumes.ts'
@@ -141,9 +142,40 @@ function assertCanChoose(store: StoreView, record: SlotVolumes, node: Node | und
   }
   if (node === undefined) return
   const { hostname } = node.description
+  assertNotRenamed(store, service, record, node)
   if (!isUsable(node)) throw refusal(service, `node ${hostname} is down or drained`)
   if (!allowsNode(store, service, node.id))
     throw refusal(service, `its constraints exclude node ${hostname}; update them first`)
+}
+
+/** The user is after the node's old data, which a copy of the current data has displaced. */
+function assertNotRenamed(
+  store: StoreView,
+  service: Service,
+  record: SlotVolumes,
+  { id }: Node,
+): void {
+  const { current, renamed = [], copies = [] } = record
+  const kept = renamed.findLast(({ nodeId }) => nodeId === id)?.volumes[0]
+  const name = current.volumes.find((volume) => kept?.startsWith(`${volume}-kept-`))
+  if (name === undefined || !copies.some(({ nodeId }) => nodeId === id)) return
+  if (reportOf(store, id, name)?.state !== 'copy' || !reportOf(store, current.nodeId, name)) return
+  const home = store.get('nodes', current.nodeId)
+  if (home === undefined || !isUsable(home)) return
+  const node = nodeReference(store, id)
+  const problem =
+    `volume ${name} on node ${node} is a copy of the current data, and the old data is in ${kept}; ` +
+    `to return to it, first run: skein volume backup --node ${node} ${kept} | ` +
+    `skein volume restore --node ${node} ${name}`
+  throw refusal(service, problem)
+}
+
+/** Whether a task that has been told to stop may still be using the service's volumes. */
+export function hasStoppingTasks(store: StoreView, { id, spec }: Service): boolean {
+  const isScaledToZero = serviceMode(spec) === 'replicated' && replicasOf(spec) === 0
+  return store.find('tasks', 'serviceId', id).some((task) => {
+    return (isScaledToZero || !shouldRun(task)) && !hasStopped(store, task)
+  })
 }
 
 /** The choice covers only `names`, so a partner keeps its claim to the volumes that are its own. */

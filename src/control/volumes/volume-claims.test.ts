@@ -16,6 +16,7 @@ import { globalLosses, globalWaits } from './global-volumes.ts'
 import { resumeService } from './restored-volumes.ts'
 import { sharingWarnings } from './sharing-warnings.ts'
 import { acceptMoves, chooseVolumes, distrustVolumes } from './volume-choices.ts'
+import { moveNotice } from './volume-notices.ts'
 import { idleNotice } from './volume-status.ts'
 
 const JOB: ServiceSpec = { ...database({}, { name: 'dump' }), Mode: { ReplicatedJob: {} } }
@@ -360,9 +361,14 @@ for (const [title, labels] of Object.entries({ 'a copy': HOURLY, 'an empty volum
     await f.reconnect('n1')
     await rerun(f, jobId)
     t.deepEqual([f.nodes.length, new Set(f.nodes).size, f.nodes.includes('n1')], [3, 1, false])
-    t.regex(trouble(f, idleNotice, jobId)?.reason ?? '', /^started on a /)
+    const notices = () =>
+      f.ids.map(
+        (id) =>
+          moveNotice(f.swarm.store, defined(f.swarm.running(id)[0], id))?.message.split(';')[0],
+      )
+    t.deepEqual(new Set(notices()), new Set([defined(f.notice, 'a notice').split(';')[0]]))
     f.swarm.write(acceptMoves(f.swarm.store, f.id))
-    t.is(trouble(f, idleNotice, jobId), undefined)
+    t.deepEqual(new Set(notices()), new Set([undefined]))
   })
 }
 
@@ -375,12 +381,12 @@ test('a job waits with its pinned partner instead of running on an empty volume'
 })
 
 test('constraints and replicas that keep services apart cause a warning and a problem', async (t) => {
-  const f = await Fixture.start([database({})])
+  const f = await Fixture.start([on(database({}), 'node.id==n1')])
   const warnings = (spec: ServiceSpec) => sharingWarnings(f.swarm.store, spec).join()
   t.is(warnings(JOB), '')
   t.regex(warnings(database({}, { name: 'web', replicas: 2 })), /web can have several tasks$/)
   const apart = on(database({}, { name: 'app' }), 'node.id==n2')
-  t.regex(warnings(apart), /the constraints of app exclude node host-n1, where db is$/)
+  t.regex(warnings(apart), /no node meets the constraints of both$/)
   const appId = f.swarm.createService(apart)
   await f.wait(0)
   t.regex(trouble(f, splitTrouble, appId)?.reason ?? '', /service db has other files .* host-n1$/)
@@ -536,4 +542,57 @@ test('a global task waits for its data if it is pinned, and otherwise the loss i
   await choose(f)
   f.swarm.write(acceptMoves(store, cache.id))
   t.deepEqual([f.nodes.length, globalLosses(store, db), globalLosses(store, cache)], [6, [], []])
+})
+
+for (const delayMs of [10, 1_000]) {
+  test(`a volume moves to a node that suits a partner created ${delayMs} ms later`, async (t) => {
+    const f = await Fixture.start([database({}, { name: 'other', source: 'other' })])
+    f.ids = [f.swarm.createService(database({}, { name: 'app' }))]
+    await f.swarm.settle(delayMs)
+    const { id: firstId, nodeId: firstNodeId } = defined(f.swarm.tasks(f.id)[0], 'a task')
+    const nodeId = firstNodeId === 'n2' ? 'n0' : 'n2'
+    const db = on(database(PIN), `node.id==${nodeId}`)
+    t.deepEqual(sharingWarnings(f.swarm.store, db), [])
+    f.ids.push(f.swarm.createService(db))
+    await f.wait(1_000)
+    await f.wait(1_000)
+    t.deepEqual([f.nodes, f.notice], [[nodeId, nodeId], undefined])
+    t.true(f.disks.hasWritesOf(f.task, firstId))
+  })
+}
+
+test('a pinned volume does not move for a new partner, which waits', async (t) => {
+  const f = await Fixture.start([database(PIN)])
+  const job = on(JOB, 'node.id==n2')
+  t.regex(sharingWarnings(f.swarm.store, job).join(), /constraints of dump exclude node host-n1/)
+  const jobId = f.swarm.createService(job)
+  await f.wait(1_000)
+  t.deepEqual([f.task.id, f.swarm.running(jobId)], [f.firstId, []])
+})
+
+test('a job has a notice between its runs', async (t) => {
+  const f = await Fixture.start([JOB])
+  await f.lose('n1')
+  await finishJob(f, f.id)
+  t.regex(trouble(f, idleNotice)?.reason ?? '', /the old data is on node host-n1/)
+})
+
+test('the label of a restored partner applies before that partner is resumed', async (t) => {
+  const f = await Fixture.start([database({}, { name: 'app' })])
+  const awaitedVolumes = [{ slot: 1, hostname: 'host-n1', volumes: ['db'] }]
+  const object = { id: 'restored', spec: database(MOVE), specVersion: 0, awaitedVolumes }
+  f.swarm.write([{ type: 'create', table: 'services', object }])
+  await replaceDisk(f, 'n1')
+  t.regex(reason(f), /does not have volume db$/)
+})
+
+test('choosing a node whose old data has been set aside says how to get it back', async (t) => {
+  const f = await Fixture.start([database(HOURLY)], 2)
+  await f.wait(1_000)
+  await f.lose('n1')
+  await f.reconnect('n1')
+  await f.wait(1_000)
+  f.scale(0)
+  await f.wait(0)
+  await t.throwsAsync(choose(f, 'n1'), { message: /the old data is in db-kept-1; to return to it/ })
 })

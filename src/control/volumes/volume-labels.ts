@@ -14,11 +14,8 @@ import type { StoreView } from '../../store/view.ts'
 import { isGlobal, replicasOf, serviceMode } from '../orchestrator/service-mode.ts'
 import { partnersOf } from './partners.ts'
 import { sharingWarnings } from './sharing-warnings.ts'
-import { driverOptions, formatVolumes, localMounts } from './task-volumes.ts'
+import { PER_NODE, driverOptions, formatVolumes, localMounts } from './task-volumes.ts'
 import { volumeView } from './volume-records.ts'
-
-/** Matches a template that gives a volume a different name on each node. */
-const PER_NODE = /\{\{[^}]*\.Node\b/
 
 /** Returns the labels that make the swarm copy the service's volumes. */
 function copyingLabels({ Labels: labels }: ServiceSpec): string[] {

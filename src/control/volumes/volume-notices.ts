@@ -7,6 +7,7 @@ import { compareTaskStates, isTerminal } from '../../store/tables/tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { ageText, timeText } from './move-text.ts'
+import { isGone } from './reported-volumes.ts'
 import { hasStarted, formatVolumes } from './task-volumes.ts'
 import { findSlotData, volumeView } from './volume-records.ts'
 
@@ -52,7 +53,8 @@ export function dataNotice(
     others.length > 0 && `the ${usedCopy ? 'original' : 'old'} data is on ${where(others)}`,
     renamed.length > 0 && `earlier data was set aside on ${where(renamed)}`,
   ]
-  return { message: parts.filter(Boolean).join('; '), nodeId: others[0]?.nodeId ?? '' }
+  const { nodeId = '' } = others.find((other) => !isGone(store, other.nodeId)) ?? {}
+  return { message: parts.filter(Boolean).join('; '), nodeId }
 }
 
 function formatLocation(store: StoreView, location: AbandonedLocation): string {

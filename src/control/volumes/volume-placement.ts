@@ -26,7 +26,7 @@ import { ageText, copyText, hostnameOf, moveText } from './move-text.ts'
 import { allowsNode, partnersOf, sharersOf, type Partner } from './partners.ts'
 import { ownersOf } from './shared-volumes.ts'
 import { formatVolumes, hasStarted } from './task-volumes.ts'
-import { policyOf, type VolumePolicy } from './volume-policy.ts'
+import { canGather, policyOf, type VolumePolicy } from './volume-policy.ts'
 import { findSlotData, hasLocalData, locationOf } from './volume-records.ts'
 
 /** A task whose slot has data. */
@@ -151,10 +151,20 @@ function startingHomes(plan: Plan, service: Service, task: Task): Home[] {
 /** Returns the node on which a partner is about to create the volume. */
 function partnerHome(plan: Plan, service: Service, task: Task): Home | undefined {
   const partners = partnersOf(plan, service.spec, locationOf(plan, task).volumes)
-  return partners
+  const homes = partners
     .flatMap((partner) => placedTasks(plan, partner))
     .map(({ nodeId }) => homeAt(plan, service, task, locationOf(plan, { ...task, nodeId })))
-    .find(({ obstacle, lacksCapacity }) => obstacle === undefined || lacksCapacity === true)
+  const home = homes.find(({ obstacle, lacksCapacity }) => !obstacle || lacksCapacity === true)
+  const [first] = homes
+  if (home !== undefined || first === undefined) return home
+  // Once the partner has a record, its volumes can move to a node that suits both.
+  const specs = [service, ...partners.map((partner) => partner.service)].map(({ spec }) => spec)
+  if (allowsNode(plan, service, first.nodeId) || !canGather(plan.store, specs)) return undefined
+  const volumes = formatVolumes(first.volumes)
+  return {
+    ...first,
+    reason: `waiting for another service to create ${volumes} on ${first.hostname}`,
+  }
 }
 
 function placedTasks(plan: Plan, { service }: Partner): Task[] {

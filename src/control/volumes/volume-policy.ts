@@ -11,10 +11,14 @@ import {
   movesVolumes,
 } from '../../store/specs/service-labels.ts'
 import { COPY_AGE_LABEL, failoverDelayMs, maxCopyAgeMs } from '../../store/specs/volume-failover.ts'
+import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { SlotData } from '../../store/tables/slot-volumes.ts'
+import type { StoreView } from '../../store/view.ts'
+import { isUsable } from '../orchestrator/slots.ts'
 import { startsAfresh } from './claims.ts'
-import { sharersOf, type RecordView } from './partners.ts'
+import { allowsNode, partnersOf, sharersOf, type RecordView } from './partners.ts'
+import { isCopyable } from './task-volumes.ts'
 
 export interface VolumePolicy {
   readonly mode: 'pin' | 'move' | 'default'
@@ -40,24 +44,71 @@ export function policyOf(
   data: SlotData | undefined,
 ): VolumePolicy {
   if (data !== undefined && startsAfresh(data)) return UNBOUND
-  const sharers = data === undefined ? [] : sharersOf(view, service.spec, data.current)
-  const specs = [service, ...sharers.map((sharer) => sharer.service)].map(({ spec }) => spec)
+  const { nodeId = '', volumes = [] } = data?.current ?? {}
+  const members = [{ service, record: data }, ...sharersOf(view, service.spec, { nodeId, volumes })]
+  // A restored partner has no record until it is resumed.
+  const held = partnersOf(view, service.spec, volumes).filter((partner) => {
+    return partner.service.awaitedVolumes !== undefined
+  })
+  const specs = [...members, ...held].map((member) => member.service.spec)
   const labels = specs.map(({ Labels }) => Labels)
-  const cause = (label: string, has: typeof isPinned): string | undefined => {
-    const name = specs.find(({ Labels }) => has(Labels))?.Name
-    if (name === undefined) return undefined
-    return name === service.spec.Name ? label : `${label} on service ${name}`
-  }
+  const cause = (label: string, has: typeof isPinned): string | undefined =>
+    nameCause(specs, label, has)
   const pin = cause(`${VOLUMES_LABEL}=${PIN}`, isPinned)
   const move = cause(`${VOLUMES_LABEL}=${MOVE}`, movesVolumes)
   const age = cause(COPY_AGE_LABEL, (each) => maxCopyAgeMs(each) < Infinity)
   const swarm = view.store.cluster()?.spec.WaitForVolumes ? '--wait-for-volumes' : undefined
-  const unpinnedMode = move === undefined ? 'default' : 'move'
   return {
-    mode: pin === undefined ? unpinnedMode : 'pin',
+    mode: mustGather(view, nodeId, members) ? 'move' : labelledMode(specs),
     waitsBecause: pin ?? move ?? age ?? swarm,
     acceptsLeftovers: move === undefined || labels.some((each) => copySchedule(each) !== undefined),
     failoverDelayMs: Math.max(...labels.map(failoverDelayMs)),
     maxCopyAgeMs: Math.min(...labels.map(maxCopyAgeMs)),
   }
+}
+
+function labelledMode(specs: readonly ServiceSpec[]): VolumePolicy['mode'] {
+  if (specs.some(({ Labels }) => isPinned(Labels))) return 'pin'
+  return specs.some(({ Labels }) => movesVolumes(Labels)) ? 'move' : 'default'
+}
+
+/** Names the label if any of the services has it. The first is the one that asks. */
+function nameCause(
+  specs: readonly ServiceSpec[],
+  label: string,
+  has: typeof isPinned,
+): string | undefined {
+  const spec = specs.find(({ Labels }) => has(Labels))
+  if (spec === undefined) return undefined
+  return spec === specs[0] ? label : `${label} on service ${spec.Name}`
+}
+
+/**
+ * Whether the volumes move, without any label, because a new partner cannot run on their node and
+ * another node suits all. The order in which a stack's services are created then does not matter.
+ */
+function mustGather(
+  view: RecordView,
+  nodeId: string,
+  members: readonly { readonly service: Service; readonly record: SlotData | undefined }[],
+): boolean {
+  const newcomers = members.filter(({ record }) => record?.isNewcomer)
+  const others = members.filter((member) => !newcomers.includes(member))
+  if (!newcomers.some(({ service }) => !allowsNode(view, service, nodeId))) return false
+  if (others.length === 0 || others.some(({ service }) => isPinned(service.spec.Labels)))
+    return false
+  const home = view.get('nodes', nodeId)
+  if (home === undefined || !isUsable(home)) return false
+  return canGather(
+    view.store,
+    members.map(({ service }) => service.spec),
+  )
+}
+
+/** Whether the services' volumes can be moved to a node that meets the constraints of all. */
+export function canGather(store: StoreView, specs: readonly ServiceSpec[]): boolean {
+  if (!specs.every(({ TaskTemplate }) => isCopyable(TaskTemplate))) return false
+  return store.list('nodes').some((node) => {
+    return isUsable(node) && specs.every((spec) => allowsNode(store, { spec }, node.id))
+  })
 }

@@ -33,7 +33,7 @@ import {
   withReportedCopies,
 } from './reported-volumes.ts'
 import { overlaps } from './shared-volumes.ts'
-import { hasStarted, persistentMounts, localMounts, volumeNames } from './task-volumes.ts'
+import { PER_NODE, hasStarted, persistentMounts, localMounts, volumeNames } from './task-volumes.ts'
 
 /**
  * Maximum number of abandoned locations per slot. Once the list is full, each new location replaces
@@ -105,10 +105,15 @@ function isOvertaken(view: VolumeView, task: Task, record: SlotVolumes): boolean
   }
   return partnerRecords(view, task, names).some((other) => {
     if (other.current.nodeId === current.nodeId) return false
-    // A job exists to work on the files of its service.
-    if (isJobOf(task.serviceId) && !isJobOf(other.serviceId)) return true
+    // A job exists to work on the files of its service, even after that has lost some writes.
+    const isJobOfService = isJobOf(task.serviceId) && !isJobOf(other.serviceId)
+    if (isJobOfService && other.abandoned.some(({ nodeId }) => nodeId === current.nodeId))
+      return true
     return claimsOf(record).every(({ version: own }) => {
-      return claimsOf(other).some(({ version }) => version && own && includes(version, own))
+      return claimsOf(other).some(({ version }) => {
+        if (version === undefined || version.volumeId !== own?.volumeId) return false
+        return isJobOfService || includes(version, own)
+      })
     })
   })
 }
@@ -140,7 +145,11 @@ function otherData(
   if (shared !== undefined) {
     const copies = shared.copies?.filter(({ volume }) => names.includes(volume))
     const data = { current: { ...shared.current, volumes: names }, abandoned: [], claims: [] }
-    return withFields<SlotData>(data, { copies, isNodeRevoked: shared.isNodeRevoked })
+    return withFields<SlotData>(data, {
+      copies,
+      isNodeRevoked: shared.isNodeRevoked,
+      isNewcomer: true,
+    })
   }
   const earlier = own?.earlier?.findLast(({ name }) => names.includes(name))
   if (earlier !== undefined) {
@@ -161,7 +170,7 @@ function exclusiveNames(view: VolumeView, task: Task): readonly string[] {
   const spec = view.get('services', task.serviceId)?.spec
   const isAlone = spec !== undefined && hasOneSlot(spec)
   const mounts = localMounts(view.decrypted(task).spec).filter(({ Source: source = '' }) => {
-    return !source.includes('.Node') && (isAlone || source.includes('.Task.Slot'))
+    return !PER_NODE.test(source) && (isAlone || source.includes('.Task.Slot'))
   })
   return volumeNames(view, task, mounts)
 }

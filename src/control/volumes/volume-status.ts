@@ -4,17 +4,20 @@ import {
   VOLUMES_LABEL,
   VOLUME_COPY_LABEL,
   copySchedule,
+  movesVolumes,
 } from '../../store/specs/service-labels.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import { lacksData, slotKey } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
-import { isJob } from '../orchestrator/service-mode.ts'
+import { isJob, replicasOf, serviceMode } from '../orchestrator/service-mode.ts'
 import { shouldRun } from '../task-state.ts'
 import { completeCopies } from './copy-records.ts'
 import { copyText, hostnameOf, moveText } from './move-text.ts'
+import { sharersOf } from './partners.ts'
 import { formatVolumes } from './task-volumes.ts'
 import { dataNotice } from './volume-notices.ts'
+import { volumeView } from './volume-records.ts'
 
 export interface VolumeTrouble {
   readonly reason: string
@@ -23,7 +26,7 @@ export interface VolumeTrouble {
 
 export function moveTrouble(
   store: StoreView,
-  { spec: { Name: name } }: Service,
+  { spec: { Name: name, Labels: labels } }: Service,
   record: SlotVolumes,
 ): VolumeTrouble | undefined {
   const { move, current } = record
@@ -34,19 +37,30 @@ export function moveTrouble(
     : `skein service rollback ${name}`
   const fix =
     occupiedAdvice(store, record, move.toNodeId) ?? 'the move continues once the cause is fixed'
-  const advice =
-    `${fix}; to cancel it: ${cancel}; to give up ${VOLUMES_LABEL}=${MOVE} and the newest data: ` +
+  const giveUp =
+    `; to give up ${VOLUMES_LABEL}=${MOVE} and the newest data: ` +
     `skein service update --label-rm ${VOLUMES_LABEL} ${name}`
+  // Without the label, the volumes move for the sake of a partner, which has its own problem.
+  const advice = movesVolumes(labels) ? `${fix}; to cancel it: ${cancel}${giveUp}` : fix
   return { reason: moveText(store, record), advice }
 }
 
-/** A job has no task to carry its notice between two runs. */
+/** A job has no task to carry its notice between two runs, unless a partner's task does. */
 export function idleNotice(
   store: StoreView,
   { spec }: Service,
   record: SlotVolumes,
 ): VolumeTrouble | undefined {
-  const notice = isJob(spec) ? dataNotice(store, record, record.current.nodeId) : undefined
+  if (!isJob(spec)) return undefined
+  const noticeOf = (data: SlotVolumes) => dataNotice(store, data, data.current.nodeId)
+  const isReported = sharersOf(volumeView(store), spec, record.current).some((sharer) => {
+    return (
+      serviceMode(sharer.service.spec) === 'replicated' &&
+      replicasOf(sharer.service.spec) > 0 &&
+      noticeOf(sharer.record)
+    )
+  })
+  const notice = isReported ? undefined : noticeOf(record)
   const advice = `to accept: skein service accept-volumes ${spec.Name}`
   return notice && { reason: notice.message, advice }
 }

@@ -147,3 +147,8 @@ export function withoutPasswords(text: string): string {
     .replaceAll(PASSWORD_OPTION, '$1********')
     .replace(/(\/\/[^/:%@]*[:%])[^]*@/, '$1********@')
 }
+
+/** Returns the former name of a volume that has been set aside, or undefined for any other. */
+export function nameBeforeKept(name: string): string | undefined {
+  return /^(.+)-kept-\d{8}-\d{6}(?:-\d+)?$/.exec(name)?.[1]
+}

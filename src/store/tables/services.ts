@@ -132,13 +132,19 @@ export const taskTemplate = fields({
   Placement: maybe(fields({ Constraints: maybe(listOf(text)) })),
 })
 
-/** The sources of the service's volume mounts, with their templates unexpanded. */
+/** The key in the `volume` index that stands for all names with a template. */
+export const TEMPLATED_VOLUME = '{{'
+
+/** The sources of the service's volume mounts. */
 function volumeKeys({ spec }: Service): readonly string[] {
   const { Mounts: mounts } = spec.TaskTemplate.ContainerSpec
   // The shape of a stored service does not cover its mounts.
   if (!Array.isArray(mounts)) return []
   const volumes = (mounts as readonly (MountSpec | null)[]).filter((m) => m?.Type === 'volume')
-  return [...new Set(volumes.flatMap((mount) => mount?.Source || []))]
+  const names = volumes.flatMap((mount) => (typeof mount?.Source === 'string' ? mount.Source : []))
+  return [
+    ...new Set(names.map((name) => (name.includes(TEMPLATED_VOLUME) ? TEMPLATED_VOLUME : name))),
+  ]
 }
 
 export const services: TableDefinition<Service, 'name' | 'port' | 'volume'> = {

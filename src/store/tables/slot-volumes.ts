@@ -108,6 +108,8 @@ export interface SlotVolumes extends StoredObject {
   readonly dismissedBranches?: readonly string[]
   /** Set once the current node has lacked the data for long enough to fail over. */
   readonly isMissing?: true
+  /** Set from when the slot has found a partner's volumes until one of its tasks has started. */
+  readonly isNewcomer?: true
   /** Set if the current node was revoked, so that no member is trusted to have its data. */
   readonly isNodeRevoked?: true
   /** The names that a user has accepted to be other volumes than those of the slot's partners. */
