@@ -6,8 +6,7 @@
  */
 import { killIfRunning } from '../cluster-tests/harness/peers/daemon.ts'
 import { Results, parseComparisonOptions } from './comparison.ts'
-import { poll } from '../cluster-tests/harness/peers/engine-client.ts'
-import type { EngineTask } from '../cluster-tests/harness/peers/engine-client.ts'
+import { poll, type EngineTask } from '../cluster-tests/harness/peers/engine-client.ts'
 import { BENCH_IMAGE } from './image.ts'
 import type { Peer, PeerName } from './peer.ts'
 import { isAlive } from '../cluster-tests/harness/peers/process-table.ts'

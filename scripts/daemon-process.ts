@@ -2,8 +2,7 @@
  * Runs real daemons for tests, benchmarks and the quickstart. Each is a separate `./skein daemon`
  * process with its own data directory, address and socket.
  */
-import { spawn } from 'node:child_process'
-import type { ChildProcess } from 'node:child_process'
+import { spawn, type ChildProcess } from 'node:child_process'
 import { errorText } from '../src/base/errors.ts'
 import { closeSync, mkdirSync, openSync, readFileSync } from 'node:fs'
 import { request } from 'node:http'

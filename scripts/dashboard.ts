@@ -6,10 +6,8 @@ import { createHash } from 'node:crypto'
 import { mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
 import { gzipSync } from 'node:zlib'
-import { build } from 'esbuild'
-import type { BuildOptions, Metafile } from 'esbuild'
-import { ARCHIVE_PATH, PAGE_NAME } from '../src/dashboard/server/assets.ts'
-import type { Archive } from '../src/dashboard/server/assets.ts'
+import { build, type BuildOptions, type Metafile } from 'esbuild'
+import { ARCHIVE_PATH, PAGE_NAME, type Archive } from '../src/dashboard/server/assets.ts'
 import { HELP, exitWithError, parseCommandLine } from './usage.ts'
 
 const ROOT = join(import.meta.dirname, '..')

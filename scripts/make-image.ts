@@ -16,14 +16,11 @@ import { dirname, resolve } from 'node:path'
 import { promisify } from 'node:util'
 import { SwarmError, errorText } from '../src/base/errors.ts'
 import { archiveDocuments, blobPath } from '../src/image/archives/archive-writer.ts'
-import { sha256 } from '../src/image/oci/digest.ts'
-import type { Digest } from '../src/image/oci/digest.ts'
+import { sha256, type Digest } from '../src/image/oci/digest.ts'
 import { MEDIA_TYPES } from '../src/image/oci/oci-document.ts'
-import { hostPlatform, normalisePlatform } from '../src/image/oci/platform.ts'
-import type { Platform } from '../src/image/oci/platform.ts'
+import { hostPlatform, normalisePlatform, type Platform } from '../src/image/oci/platform.ts'
 import { canonicalTag, familiarName, parseReference } from '../src/image/oci/reference.ts'
-import { tarEnd, tarMember } from '../src/formats/tar/tar-writer.ts'
-import type { TarMember } from '../src/formats/tar/tar-writer.ts'
+import { tarEnd, tarMember, type TarMember } from '../src/formats/tar/tar-writer.ts'
 
 interface DemoImage {
   /** Absolute path of the tar. */

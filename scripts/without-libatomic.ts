@@ -3,8 +3,7 @@
  * only one libatomic function, `__atomic_compare_exchange`, and always on 8-byte values. This
  * module patches an implementation into the unused end of the binary's last code page.
  */
-import { DYNAMIC, LOAD, readSegments, readU64 } from './elf-segments.ts'
-import type { Segment } from './elf-segments.ts'
+import { DYNAMIC, LOAD, readSegments, readU64, type Segment } from './elf-segments.ts'
 
 const EXECUTABLE = 1
 /** Tags of entries in the dynamic section. */

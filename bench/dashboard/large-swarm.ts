@@ -2,11 +2,9 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { Page } from 'playwright-core'
 import { DashboardProcess, TestBrowser } from '../../cluster-tests/harness/browser.ts'
-import { startFixture } from '../../src/api/testing/fixture.ts'
-import type { LocalSwarm } from '../../src/api/testing/fixture.ts'
+import { startFixture, type LocalSwarm } from '../../src/api/testing/fixture.ts'
 import { summarise } from '../statistics.ts'
-import { HISTORY, NODES, RUNNING_TASKS, RecordedSwarm } from './recorded-swarm.ts'
-import type { Change } from './recorded-swarm.ts'
+import { HISTORY, NODES, RUNNING_TASKS, RecordedSwarm, type Change } from './recorded-swarm.ts'
 
 /** The pause that keeps one measurement's work out of the next. */
 const PAUSE_MS = 300

@@ -1,14 +1,12 @@
 /** Measures the bytes that the overview exchanges with real daemons, through `skein ui`. */
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { DashboardProcess, TestBrowser } from '../../cluster-tests/harness/browser.ts'
-import type { Tab } from '../../cluster-tests/harness/browser.ts'
+import { DashboardProcess, TestBrowser, type Tab } from '../../cluster-tests/harness/browser.ts'
 import { IMAGE, TestSwarm } from '../../cluster-tests/harness/swarm.ts'
 import { api, skeinOk } from '../../scripts/daemon-process.ts'
 import { pluralise } from '../../src/base/wording.ts'
 import { progress } from '../session.ts'
-import { CountingProxy } from './counting-proxy.ts'
-import type { ByteCounts } from './counting-proxy.ts'
+import { CountingProxy, type ByteCounts } from './counting-proxy.ts'
 import { buildBundle, isTerminal } from './bundle.ts'
 
 const SUBNET = 108

@@ -11,8 +11,7 @@ import { archiveDocuments, blobPath } from '../../src/image/archives/archive-wri
 import { sha256 } from '../../src/image/oci/digest.ts'
 import { MEDIA_TYPES } from '../../src/image/oci/oci-document.ts'
 import { canonicalTag, parseReference } from '../../src/image/oci/reference.ts'
-import { buildConfig } from '../../src/image/testing/image-fixtures.ts'
-import type { Blob } from '../../src/image/testing/image-fixtures.ts'
+import { buildConfig, type Blob } from '../../src/image/testing/image-fixtures.ts'
 import { tarEnd, tarMember } from '../../src/formats/tar/tar-writer.ts'
 
 /** The layers that `layers.sh` builds. */

@@ -1,6 +1,5 @@
 /** Times the work that a commit triggers, by observing the reconcilers' calls from outside. */
-import { systemClock } from '../../src/base/clock.ts'
-import type { Clock } from '../../src/base/clock.ts'
+import { systemClock, type Clock } from '../../src/base/clock.ts'
 import { COALESCE_MS } from '../../src/network/store-follower.ts'
 import type { DataPlane } from '../../src/network/plane/plane.ts'
 import type { LoadBalancer } from '../../src/network/ports.ts'

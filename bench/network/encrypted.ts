@@ -6,8 +6,7 @@
  * `node bench/network/encrypted.ts [--rounds 5] [--qemu]`. The QEMU kernel has WireGuard, so that
  * run prints one table for WireGuard and another for the mesh.
  */
-import { execFile, spawn } from 'node:child_process'
-import type { ChildProcess } from 'node:child_process'
+import { execFile, spawn, type ChildProcess } from 'node:child_process'
 import { parseArgs, promisify } from 'node:util'
 import { at } from '../../src/base/assert.ts'
 import { api, skeinOk, until } from '../../scripts/daemon-process.ts'

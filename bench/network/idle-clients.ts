@@ -4,8 +4,7 @@
  * response and how many were reset. Each message from the parent triggers another request on every
  * connection and another report.
  */
-import { connect } from 'node:net'
-import type { Socket } from 'node:net'
+import { connect, type Socket } from 'node:net'
 
 /** The report sent to the parent. */
 export interface ClientReport {

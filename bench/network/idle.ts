@@ -11,8 +11,7 @@ import { parseArgs } from 'node:util'
 import { NODE_ADDRESS } from '../../src/network/testing/kernel-topology.ts'
 import { markdownTable } from '../statistics.ts'
 import type { ClientReport } from './idle-clients.ts'
-import { Proxy, createTestbed, publishedPort, startIn, stop } from './testbed.ts'
-import type { Testbed } from './testbed.ts'
+import { Proxy, createTestbed, publishedPort, startIn, stop, type Testbed } from './testbed.ts'
 
 const PORT = 7_001
 /** Number of clients in excess of the limit. */

@@ -21,8 +21,7 @@ import {
 } from '../../src/store/testing/fixtures.ts'
 import type { Action } from '../../src/store/transactions/transaction.ts'
 import { markdownTable, formatRange, summarise } from '../statistics.ts'
-import { LoopMonitor } from './loop-monitor.ts'
-import type { LoopStats } from './loop-monitor.ts'
+import { LoopMonitor, type LoopStats } from './loop-monitor.ts'
 
 const REPLICAS = 10
 const NODES = 10

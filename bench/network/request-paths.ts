@@ -13,8 +13,7 @@ import type { VirtualServer } from '../../src/network/ports.ts'
 import { NODE_ADDRESS } from '../../src/network/testing/kernel-topology.ts'
 import { IptablesMarks } from '../../cluster-tests/ipvs/iptables-marks.ts'
 import { readCpuMs } from './other-load.ts'
-import { Proxy, TARGET_PORT, publishedPort } from './testbed.ts'
-import type { Testbed } from './testbed.ts'
+import { Proxy, TARGET_PORT, publishedPort, type Testbed } from './testbed.ts'
 
 export type PathName = 'direct' | 'ipvs' | 'nftables' | 'userspace'
 

@@ -4,15 +4,13 @@
  * range is widened and TIME_WAIT is shortened, because otherwise every run with new connections
  * after the first would measure the kernel's search for a free port.
  */
-import { execFileSync, spawn } from 'node:child_process'
-import type { ChildProcess } from 'node:child_process'
+import { execFileSync, spawn, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { createInterface } from 'node:readline'
-import { loadNative } from '../../src/host/addon.ts'
-import type { Native } from '../../src/host/addon.ts'
+import { loadNative, type Native } from '../../src/host/addon.ts'
 import type { VirtualServer } from '../../src/network/ports.ts'
 import { makeKernelTopology } from '../../src/network/testing/kernel-topology.ts'
 import type { KernelTopology } from '../../src/network/testing/kernel-topology.ts'

@@ -11,12 +11,9 @@ import { guestUnavailableReason, runInGuest } from '../../cluster-tests/guest/ru
 import { markdownTable, formatRange, summarise } from '../statistics.ts'
 import { otherLoadCores, readOtherLoad } from './other-load.ts'
 import { GUEST_TIMEOUT_MS } from './guest-timeout.ts'
-import { sendLoad } from './load.ts'
-import type { LoadKind, LoadResult } from './load.ts'
-import { createTestbed } from './testbed.ts'
-import type { Testbed } from './testbed.ts'
-import { PATHS, RequestPaths } from './request-paths.ts'
-import type { Kernel, PathName } from './request-paths.ts'
+import { sendLoad, type LoadKind, type LoadResult } from './load.ts'
+import { createTestbed, type Testbed } from './testbed.ts'
+import { PATHS, RequestPaths, type Kernel, type PathName } from './request-paths.ts'
 
 const IN_GUEST_VARIABLE = 'SKEIN_BENCH_INSIDE'
 /** The host and QEMU together cover all drivers. `uml` runs only on request. */

@@ -8,8 +8,7 @@ import {
   writeFileSync,
 } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { api, run, skeinOk } from '../../scripts/daemon-process.ts'
-import type { CommandResult, Daemon } from '../../scripts/daemon-process.ts'
+import { api, run, skeinOk, type CommandResult, type Daemon } from '../../scripts/daemon-process.ts'
 import { buildCgroup } from '../../src/builder/buildah/cgroup.ts'
 import { buildTar, dockerArchive } from '../../src/image/testing/image-fixtures.ts'
 

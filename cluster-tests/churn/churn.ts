@@ -6,13 +6,11 @@
 import { mkdirSync } from 'node:fs'
 import { errorText } from '../../src/base/errors.ts'
 import { seededRandom } from '../../src/base/random.ts'
-import { skeinOk } from '../../scripts/daemon-process.ts'
-import type { Daemon } from '../../scripts/daemon-process.ts'
+import { skeinOk, type Daemon } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { IMAGE } from '../harness/swarm.ts'
 import { probeEnvironment, takeSnapshot, tempDirectory } from './measurements.ts'
-import { findGrowth } from './growth.ts'
-import type { Growth, Snapshot } from './growth.ts'
+import { findGrowth, type Growth, type Snapshot } from './growth.ts'
 import { User } from './user.ts'
 
 const NODES = ['n1', 'n2', 'n3']

@@ -1,6 +1,5 @@
 import test from 'ava'
-import { ROUNDS_MIN, findGrowth } from './growth.ts'
-import type { Measurements } from './growth.ts'
+import { ROUNDS_MIN, findGrowth, type Measurements } from './growth.ts'
 
 const MIB = 2 ** 20
 

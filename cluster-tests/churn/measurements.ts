@@ -6,10 +6,8 @@ import { existsSync, lstatSync, readFileSync, readdirSync, rmSync } from 'node:f
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { hasErrno } from '../../src/base/json-file.ts'
-import { api, until } from '../../scripts/daemon-process.ts'
-import type { Daemon } from '../../scripts/daemon-process.ts'
-import { runInside } from '../harness/hosts.ts'
-import type { HostSwarm, TestHosts } from '../harness/hosts.ts'
+import { api, until, type Daemon } from '../../scripts/daemon-process.ts'
+import { runInside, type HostSwarm, type TestHosts } from '../harness/hosts.ts'
 import type { Measurements, Snapshot } from './growth.ts'
 import type { MemoryReport } from './probe.ts'
 

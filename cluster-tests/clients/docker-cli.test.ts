@@ -4,8 +4,7 @@
  */
 import type { ExecutionContext } from 'ava'
 import { testRequiring } from '../../src/base/testing/needs.ts'
-import { until } from '../../scripts/daemon-process.ts'
-import type { Daemon } from '../../scripts/daemon-process.ts'
+import { until, type Daemon } from '../../scripts/daemon-process.ts'
 import { docker } from '../harness/docker.ts'
 import { IMAGE, TestSwarm, demoImage } from '../harness/swarm.ts'
 

@@ -2,8 +2,7 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'ava'
-import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
-import type { CommandResult } from '../../scripts/daemon-process.ts'
+import { skein, skeinOk, until, type CommandResult } from '../../scripts/daemon-process.ts'
 import { firstMissing, testRequiring } from '../../src/base/testing/needs.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 

@@ -3,8 +3,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { skeinOk } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
-import { IMAGE } from '../harness/swarm.ts'
-import type { TestSwarm } from '../harness/swarm.ts'
+import { IMAGE, type TestSwarm } from '../harness/swarm.ts'
 
 const NODES = ['gateway', 'office', 'storeroom', 'till-1', 'till-2']
 const IMAGES = [

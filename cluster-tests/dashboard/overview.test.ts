@@ -9,8 +9,8 @@ import {
   HOSTILE_TEXT_SHOWN,
   PHONE,
   TestBrowser,
+  type Tab,
 } from '../harness/browser.ts'
-import type { Tab } from '../harness/browser.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
 const test = testRequiring('chromium', 'namespaces').serial

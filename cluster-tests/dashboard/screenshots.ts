@@ -4,8 +4,7 @@ import { join } from 'node:path'
 import { stringify } from 'yaml'
 import { ROOT } from '../../scripts/daemon-process.ts'
 import { HELP, parseCommandLine } from '../../scripts/usage.ts'
-import { DashboardProcess, PHONE, TestBrowser } from '../harness/browser.ts'
-import type { Tab } from '../harness/browser.ts'
+import { DashboardProcess, PHONE, TestBrowser, type Tab } from '../harness/browser.ts'
 import { addStuckService, createDemoSwarm, populate } from './demo-swarm.ts'
 
 const USAGE = `Usage: npm run screenshots [-- --output DIRECTORY]

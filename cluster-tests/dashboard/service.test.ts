@@ -1,8 +1,7 @@
 /** Uses the service and task views in Chromium, on a manager (n1) and a worker (n2). */
 import test from 'ava'
 import type { Locator } from 'playwright-core'
-import { api, skeinOk, until } from '../../scripts/daemon-process.ts'
-import type { Daemon } from '../../scripts/daemon-process.ts'
+import { api, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import {
   DashboardProcess,
@@ -10,8 +9,8 @@ import {
   HOSTILE_TEXT_SHOWN,
   PHONE,
   TestBrowser,
+  type Tab,
 } from '../harness/browser.ts'
-import type { Tab } from '../harness/browser.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
 const browserTest = testRequiring('chromium')

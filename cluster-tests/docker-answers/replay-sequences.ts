@@ -3,8 +3,7 @@ import { createService } from './client.ts'
 import { SETUP_STEPS } from './setup-steps.ts'
 import type { ReplayCluster } from './replay-cluster.ts'
 import { readRecordings } from './recordings.ts'
-import { replay } from './replay.ts'
-import type { Outcome } from './replay.ts'
+import { replay, type Outcome } from './replay.ts'
 import { SEQUENCES, isInSequence, recordingNumber } from './sequences.ts'
 
 /** The recorded `swarm update` whose settings all later recordings rely on. */

@@ -1,9 +1,7 @@
 /** Replays recordings against the daemons under test and reports where the responses differ. */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { sendRequest } from './client.ts'
-import type { ApiResponse } from './client.ts'
-import { ABSENT, compare } from './compare.ts'
-import type { Comparison } from './compare.ts'
+import { sendRequest, type ApiResponse } from './client.ts'
+import { ABSENT, compare, type Comparison } from './compare.ts'
 import { INTENTIONAL_DIFFERENCES } from './differences.ts'
 import { masked } from './masks.ts'
 import type { Exchange, Recording } from './recordings.ts'

@@ -9,8 +9,7 @@ import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import type { Engine, EngineName, Results } from './engine.ts'
-import { startEngine } from './engines.ts'
-import type { EngineOptions } from './engines.ts'
+import { startEngine, type EngineOptions } from './engines.ts'
 
 /** A result that is known to differ from dockerd's. */
 export interface Difference {

@@ -1,7 +1,6 @@
 /** The interface through which a scenario drives Skein or dockerd and records what it observes. */
 import { join } from 'node:path'
-import { run, until } from '../../scripts/daemon-process.ts'
-import type { CommandResult } from '../../scripts/daemon-process.ts'
+import { run, until, type CommandResult } from '../../scripts/daemon-process.ts'
 import { send } from '../../src/api/testing/client.ts'
 import { SYSTEM_PATH } from '../../src/base/testing/system-path.ts'
 import type { Machine } from './machine.ts'

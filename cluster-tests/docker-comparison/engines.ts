@@ -7,8 +7,7 @@ import { findTool } from '../../src/host/find-tool.ts'
 import { runTool } from '../../src/host/run-command.ts'
 import { privateDockerd } from '../harness/peers/dockerd.ts'
 import { TestSwarm, demoImage } from '../harness/swarm.ts'
-import { Engine } from './engine.ts'
-import type { EngineName } from './engine.ts'
+import { Engine, type EngineName } from './engine.ts'
 import { HOST_ADDRESS, HOST_NAME, Machine } from './machine.ts'
 
 export interface EngineOptions {

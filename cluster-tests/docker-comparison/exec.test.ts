@@ -1,10 +1,8 @@
 /** Compares `exec`: its options, streams, exit codes and errors. */
 import { until } from '../../scripts/daemon-process.ts'
-import { comparison } from './comparison.ts'
-import type { Difference } from './comparison.ts'
+import { comparison, type Difference } from './comparison.ts'
 import type { Engine } from './engine.ts'
-import { openSession, readSession, runScript, untilLogged } from './sessions.ts'
-import type { Session } from './sessions.ts'
+import { openSession, readSession, runScript, untilLogged, type Session } from './sessions.ts'
 
 const compare = comparison('exec')
 

@@ -2,8 +2,7 @@
  * The machine that an engine under comparison runs on: private network, mount and UTS namespaces
  * that look the same for both engines and on every computer. It has no route to the outside.
  */
-import { spawn } from 'node:child_process'
-import type { ChildProcess } from 'node:child_process'
+import { spawn, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { text } from 'node:stream/consumers'
 import { SYSTEM_PATH } from '../../src/base/testing/system-path.ts'

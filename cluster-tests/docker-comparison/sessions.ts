@@ -1,7 +1,6 @@
 /** Drives `exec` and `attach` through the API, and runs the containers that they need. */
 import { request } from 'node:http'
-import { Readable } from 'node:stream'
-import type { Duplex } from 'node:stream'
+import { Readable, type Duplex } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import { until } from '../../scripts/daemon-process.ts'
 import { readFrames } from '../../src/formats/log-stream.ts'

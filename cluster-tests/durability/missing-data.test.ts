@@ -2,8 +2,7 @@
 import { readFileSync, renameSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { testRequiring } from '../../src/base/testing/needs.ts'
-import { api, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
-import type { Daemon } from '../../scripts/daemon-process.ts'
+import { api, skein, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
 import { IMAGE } from '../harness/swarm.ts'
 import { SCRIPT, VolumeSwarm } from '../harness/volume-swarm.ts'
 

@@ -4,10 +4,8 @@
  */
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
-import type { Daemon } from '../../scripts/daemon-process.ts'
-import { until } from '../../scripts/daemon-process.ts'
-import { Load, describeFailure } from '../harness/load.ts'
-import type { LoadReport } from '../harness/load.ts'
+import { until, type Daemon } from '../../scripts/daemon-process.ts'
+import { Load, describeFailure, type LoadReport } from '../harness/load.ts'
 import { TestSwarm } from '../harness/swarm.ts'
 import { createWeb, nodeIdOf, pids } from '../harness/web.ts'
 

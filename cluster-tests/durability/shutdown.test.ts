@@ -1,8 +1,7 @@
 /** Checks `skein daemon --stop-tasks`, which systemd runs when the machine shuts down. */
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { SKEIN, api, run, skeinOk, until } from '../../scripts/daemon-process.ts'
-import type { Daemon } from '../../scripts/daemon-process.ts'
+import { SKEIN, api, run, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
 import { firstMissing, testRequiring, testUnless } from '../../src/base/testing/needs.ts'
 import { RUNSC } from '../../src/runtime/testing/gvisor.ts'
 import { PrivateContainerd } from '../../src/runtime/testing/private-containerd.ts'

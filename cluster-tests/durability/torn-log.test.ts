@@ -5,8 +5,7 @@
  */
 import { appendFileSync } from 'node:fs'
 import test from 'ava'
-import type { Daemon } from '../../scripts/daemon-process.ts'
-import { SKEIN, run, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
+import { SKEIN, run, skein, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
 import { fetchText } from '../harness/http.ts'
 import { corruptBytes, newestLogFile, truncateWithin } from '../harness/raft-log-files.ts'
 import { TestSwarm } from '../harness/swarm.ts'

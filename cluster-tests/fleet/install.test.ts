@@ -8,8 +8,7 @@ import { defined } from '../../src/base/assert.ts'
 import { firstMissing, testUnless } from '../../src/base/testing/needs.ts'
 import { demoImage } from '../harness/swarm.ts'
 import { testBuild } from '../harness/test-builds.ts'
-import { Fleet } from './machines.ts'
-import type { Machine } from './machines.ts'
+import { Fleet, type Machine } from './machines.ts'
 import { uploadNpmPackage } from './operator.ts'
 
 const missing = firstMissing('root', 'mounts', 'namespaces', 'busybox')

@@ -3,8 +3,7 @@
  * their own. The laptop's SSH configuration knows them as `m1`, `m2` and so on.
  * It can log in as `root`, or as `admin`, who may use sudo.
  */
-import { execFile, spawn } from 'node:child_process'
-import type { ChildProcess } from 'node:child_process'
+import { execFile, spawn, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { closeSync, mkdirSync, mkdtempSync, openSync, readFileSync, rmSync } from 'node:fs'
 import { writeFileSync } from 'node:fs'
@@ -15,8 +14,7 @@ import { promisify } from 'node:util'
 import { SYSTEM_PATH } from '../../src/base/testing/system-path.ts'
 import { until } from '../../src/base/testing/until.ts'
 import { TestHosts } from '../harness/hosts.ts'
-import { SYSTEM, container, guest } from './hardware.ts'
-import type { Hardware, MachineSpec } from './hardware.ts'
+import { SYSTEM, container, guest, type Hardware, type MachineSpec } from './hardware.ts'
 
 const SSH_POLL_MS = 300
 

@@ -4,8 +4,7 @@ import { symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { ROOT } from '../../scripts/daemon-process.ts'
 import { testBuild } from '../harness/test-builds.ts'
-import { Fleet } from './machines.ts'
-import type { Machine } from './machines.ts'
+import { Fleet, type Machine } from './machines.ts'
 
 interface Operator {
   /** Returns a command's output. @throws if it fails */

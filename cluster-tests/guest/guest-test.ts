@@ -1,6 +1,5 @@
 /** Declares tests that boot guests. */
-import { testUnless } from '../../src/base/testing/needs.ts'
-import type { ConditionalTest } from '../../src/base/testing/needs.ts'
+import { testUnless, type ConditionalTest } from '../../src/base/testing/needs.ts'
 import type { GuestKind } from './guest-run.ts'
 import { guestUnavailableReason } from './run-in-guest.ts'
 

@@ -3,8 +3,7 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'nod
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { ExecutionContext } from 'ava'
-import type { GuestResult, GuestRun, GuestKind } from './guest-run.ts'
-import { GuestError } from './guest-run.ts'
+import { GuestError, type GuestResult, type GuestRun, type GuestKind } from './guest-run.ts'
 import { guestTest } from './guest-test.ts'
 import { runInGuest } from './run-in-guest.ts'
 

@@ -3,8 +3,7 @@
  * this process exits. It runs in a PID namespace with a shell as init. User Mode Linux cannot be
  * the init process itself, because it ends a panic by aborting and PID 1 ignores that signal.
  */
-import { spawn, spawnSync } from 'node:child_process'
-import type { ChildProcess, StdioOptions } from 'node:child_process'
+import { spawn, spawnSync, type ChildProcess, type StdioOptions } from 'node:child_process'
 import type { Readable } from 'node:stream'
 
 /**

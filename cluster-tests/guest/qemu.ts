@@ -18,8 +18,7 @@ import { basename, join } from 'node:path'
 import { ControlFolder, GuestError, MEMORY_MIB, TIMEOUT_MS } from './guest-run.ts'
 import type { GuestResult, GuestRun } from './guest-run.ts'
 import { runMachine } from './machine.ts'
-import { BUSYBOX, packRamDisk } from './ram-disk.ts'
-import type { RamDisk } from './ram-disk.ts'
+import { BUSYBOX, packRamDisk, type RamDisk } from './ram-disk.ts'
 
 const PROJECT = join(import.meta.dirname, '../..')
 const CACHE = join(PROJECT, 'node_modules/.cache/skein-guest')

@@ -4,8 +4,7 @@ import { join } from 'node:path'
 import type { SnapshotJson } from '../../src/api/backups/ports.ts'
 import type { BackupJson } from '../../src/api/backups/backup-json.ts'
 import type { Problem } from '../../src/api/problems/problem.ts'
-import { api, run, until } from '../../scripts/daemon-process.ts'
-import type { Daemon } from '../../scripts/daemon-process.ts'
+import { api, run, until, type Daemon } from '../../scripts/daemon-process.ts'
 
 export const PASSWORD = 'correct-horse-battery'
 export const BACKUP_TIMEOUT_MS = 120_000

@@ -1,12 +1,9 @@
 /** Drives the dashboard in the system's Chromium, and serves it with `skein ui`. */
-import { execFileSync, spawn } from 'node:child_process'
-import type { ChildProcess } from 'node:child_process'
+import { execFileSync, spawn, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import axe from 'axe-core'
-import { chromium } from 'playwright-core'
-import type { Browser, BrowserContextOptions, Page } from 'playwright-core'
-import { SKEIN } from '../../scripts/daemon-process.ts'
-import type { Daemon } from '../../scripts/daemon-process.ts'
+import { chromium, type Browser, type BrowserContextOptions, type Page } from 'playwright-core'
+import { SKEIN, type Daemon } from '../../scripts/daemon-process.ts'
 
 /** Only a failing test waits this long. */
 const TIMEOUT_MS = 90_000

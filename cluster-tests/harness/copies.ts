@@ -5,14 +5,12 @@
  */
 import { mkdirSync, readFileSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { skeinOk, until } from '../../scripts/daemon-process.ts'
-import type { Daemon } from '../../scripts/daemon-process.ts'
+import { skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
 import { firstMissing, testUnless } from '../../src/base/testing/needs.ts'
 import { loadNative } from '../../src/host/addon.ts'
 import { findTool } from '../../src/host/find-tool.ts'
 import { findMissingContainerSupport } from '../../src/runtime/testing/executors.ts'
-import { IMAGE } from './swarm.ts'
-import type { TestSwarm } from './swarm.ts'
+import { IMAGE, type TestSwarm } from './swarm.ts'
 
 const WRITER = 'while read now _ </proc/uptime; do echo $now >>/copies/$COPY; sleep 0.05; done'
 

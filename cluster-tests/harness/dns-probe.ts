@@ -1,6 +1,5 @@
 /** Sends DNS queries from a container's namespace, and runs a name server for them to reach. */
-import { spawn } from 'node:child_process'
-import type { ChildProcessWithoutNullStreams } from 'node:child_process'
+import { spawn, type ChildProcessWithoutNullStreams } from 'node:child_process'
 import { once } from 'node:events'
 import { join } from 'node:path'
 import { run, until } from '../../scripts/daemon-process.ts'

@@ -10,8 +10,7 @@ import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { isIPv6 } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { decode, encode } from 'dns-packet'
-import type { RecordType } from 'dns-packet'
+import { decode, encode, type RecordType } from 'dns-packet'
 import { data, rcode, sendQuery, sendStreamQuery } from '../../src/network/dns/testing/fixture.ts'
 
 const NXDOMAIN = 3

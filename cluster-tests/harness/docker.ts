@@ -1,6 +1,5 @@
 /** Runs the unmodified docker CLI, if it is installed. */
-import { run } from '../../scripts/daemon-process.ts'
-import type { CommandResult, Daemon } from '../../scripts/daemon-process.ts'
+import { run, type CommandResult, type Daemon } from '../../scripts/daemon-process.ts'
 
 /** Runs `docker` against a daemon's socket. */
 export function docker(daemon: Daemon, ...args: readonly string[]): Promise<CommandResult> {

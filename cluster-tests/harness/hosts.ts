@@ -5,8 +5,7 @@
 import { execFileSync } from 'node:child_process'
 import { existsSync, readdirSync } from 'node:fs'
 import { Daemon } from '../../scripts/daemon-process.ts'
-import { TestSwarm } from './swarm.ts'
-import type { DaemonSettings } from './swarm.ts'
+import { TestSwarm, type DaemonSettings } from './swarm.ts'
 
 /**
  * Use only the system directories, because npm puts an unrelated program named `nft` first on the

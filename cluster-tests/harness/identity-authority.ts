@@ -3,8 +3,7 @@
  * stopped, and its data directory is opened as a swarm member in the test's own process.
  */
 import { X509Certificate, generateKeyPairSync } from 'node:crypto'
-import { api, skeinOk, until } from '../../scripts/daemon-process.ts'
-import type { Daemon } from '../../scripts/daemon-process.ts'
+import { api, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
 import type { SpiffeBundleJson } from '../../src/api/identity/identity-json.ts'
 import { systemClock } from '../../src/base/clock.ts'
 import { isSwarmError } from '../../src/base/errors.ts'
@@ -14,8 +13,7 @@ import { AuthorityClient } from '../../src/spiffe/authority/authority-client.ts'
 import { isIssuedBy } from '../../src/spiffe/trust-bundle.ts'
 import { readAuthority } from '../../src/store/spiffe-authority.ts'
 import { CONTENT } from '../../src/store/tables/secrets.ts'
-import { IMAGE } from './swarm.ts'
-import type { TaskJson, TestSwarm } from './swarm.ts'
+import { IMAGE, type TaskJson, type TestSwarm } from './swarm.ts'
 
 /** Creates a service with an identity on `daemon`, and returns its running task. */
 export async function startIdentityService(

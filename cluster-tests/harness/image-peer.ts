@@ -1,8 +1,7 @@
 /** An image store in the test's own process that takes the place of a node. */
 import { mkdtempSync } from 'node:fs'
 import { join } from 'node:path'
-import { until } from '../../scripts/daemon-process.ts'
-import type { Daemon } from '../../scripts/daemon-process.ts'
+import { until, type Daemon } from '../../scripts/daemon-process.ts'
 import { hostPlatform } from '../../src/image/oci/platform.ts'
 import { systemClock } from '../../src/base/clock.ts'
 import { silentLogger } from '../../src/base/log.ts'

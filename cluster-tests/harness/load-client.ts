@@ -3,8 +3,7 @@
  * arguments are `HOST PORT` and the options as JSON. It prints one line once it has started, and
  * prints its report as JSON on SIGTERM. {@link startLoad} starts it.
  */
-import { Load } from './load.ts'
-import type { LoadOptions } from './load.ts'
+import { Load, type LoadOptions } from './load.ts'
 
 const [host = '', port = '', options = '{}'] = process.argv.slice(2)
 const load = new Load(host, Number(port), JSON.parse(options) as LoadOptions)

@@ -1,7 +1,6 @@
 /** Scrapes a daemon through its API socket. */
 import { once } from 'node:events'
-import { get } from 'node:http'
-import type { IncomingMessage } from 'node:http'
+import { get, type IncomingMessage } from 'node:http'
 import { buffer } from 'node:stream/consumers'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { Exposition } from '../../src/monitoring/metrics/testing/exposition.ts'

@@ -1,6 +1,5 @@
 /** Runs Pebble, Let's Encrypt's test ACME server, and a name server for it on a simulated host. */
-import { spawn } from 'node:child_process'
-import type { ChildProcess } from 'node:child_process'
+import { spawn, type ChildProcess } from 'node:child_process'
 import { mkdirSync, openSync, closeSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { until } from '../../scripts/daemon-process.ts'

@@ -5,10 +5,8 @@
  */
 import { at } from '../../src/base/assert.ts'
 import { skeinOk, until } from '../../scripts/daemon-process.ts'
-import { runInside } from './hosts.ts'
-import type { HostSwarm } from './hosts.ts'
-import { IMAGE } from './swarm.ts'
-import type { TaskJson } from './swarm.ts'
+import { runInside, type HostSwarm } from './hosts.ts'
+import { IMAGE, type TaskJson } from './swarm.ts'
 import { namespaceOf, resolve } from './task-dns.ts'
 import { runningTasks } from './running-tasks.ts'
 

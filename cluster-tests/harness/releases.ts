@@ -8,8 +8,7 @@ import { join } from 'node:path'
 import { errorText } from '../../src/base/errors.ts'
 import { SYSTEM_PATH } from '../../src/base/testing/system-path.ts'
 import type { MissingPrerequisite } from '../../src/base/testing/needs.ts'
-import { ROOT } from '../../scripts/daemon-process.ts'
-import type { Program } from '../../scripts/daemon-process.ts'
+import { ROOT, type Program } from '../../scripts/daemon-process.ts'
 
 export const RELEASE_COMMITS = {
   '0.1.0': '3e7b31b',

@@ -1,6 +1,5 @@
 /** Signs releases and rolls them out, as an operator would. */
-import { SKEIN, api, run } from '../../scripts/daemon-process.ts'
-import type { CommandResult, Daemon } from '../../scripts/daemon-process.ts'
+import { SKEIN, api, run, type CommandResult, type Daemon } from '../../scripts/daemon-process.ts'
 import type { TestSwarm } from './swarm.ts'
 
 const COMMAND_TIMEOUT_MS = 300_000

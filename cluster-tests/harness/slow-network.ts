@@ -2,8 +2,7 @@
  * Adds latency and packet loss between test hosts. It replaces their veth pairs with TAP devices
  * whose frames pass through this process. The hosts' kernels retransmit any lost data.
  */
-import { loadNative } from '../../src/host/addon.ts'
-import type { Native, NativeSocket } from '../../src/host/addon.ts'
+import { loadNative, type Native, type NativeSocket } from '../../src/host/addon.ts'
 import type { TestHosts } from './hosts.ts'
 
 /** How the network treats each frame. */

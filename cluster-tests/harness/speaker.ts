@@ -11,8 +11,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { makeDemoImage } from '../../scripts/make-image.ts'
 import type { TestHost } from '../../src/network/conformance/conformance-peers.ts'
-import { skeinOk } from '../../scripts/daemon-process.ts'
-import type { Daemon } from '../../scripts/daemon-process.ts'
+import { skeinOk, type Daemon } from '../../scripts/daemon-process.ts'
 
 /** The image tag. */
 const SPEAKER = 'speaker:1'

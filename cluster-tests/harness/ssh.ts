@@ -1,8 +1,7 @@
 /** A stand-in for `ssh`, so that `-H ssh://…` can be tested without an SSH server. */
 import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { SKEIN } from '../../scripts/daemon-process.ts'
-import type { Daemon } from '../../scripts/daemon-process.ts'
+import { SKEIN, type Daemon } from '../../scripts/daemon-process.ts'
 
 /**
  * Puts `skein` into `directory`, and an `ssh` that runs the remote command on this machine against

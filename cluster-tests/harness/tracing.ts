@@ -1,11 +1,9 @@
 /** Runs `skein trace` in the background, and inspects a daemon's eBPF objects. */
-import { spawn } from 'node:child_process'
-import type { ChildProcess } from 'node:child_process'
+import { spawn, type ChildProcess } from 'node:child_process'
 import { readFileSync, readdirSync } from 'node:fs'
 import type { TraceRecord } from '../../src/api/services/trace-ports.ts'
 import { hasErrno } from '../../src/base/json-file.ts'
-import { SKEIN, until } from '../../scripts/daemon-process.ts'
-import type { Daemon } from '../../scripts/daemon-process.ts'
+import { SKEIN, until, type Daemon } from '../../scripts/daemon-process.ts'
 
 export type RecordOf<T extends TraceRecord['Type']> = Extract<TraceRecord, { readonly Type: T }>
 

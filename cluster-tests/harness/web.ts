@@ -1,9 +1,7 @@
 /** The service that most tests use: the demo image behind a published port. */
-import { api, skeinOk, until } from '../../scripts/daemon-process.ts'
-import type { Daemon } from '../../scripts/daemon-process.ts'
+import { api, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
 import { distinctResponses } from './http.ts'
-import { IMAGE } from './swarm.ts'
-import type { TaskJson, TestSwarm } from './swarm.ts'
+import { IMAGE, type TaskJson, type TestSwarm } from './swarm.ts'
 
 /**
  * Creates `web` through the first node with any extra flags, and waits until every replica has

@@ -1,6 +1,5 @@
 /** A webhook receiver in its own process, so that it can run on a simulated host. */
-import { spawn } from 'node:child_process'
-import type { ChildProcess } from 'node:child_process'
+import { spawn, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { createInterface } from 'node:readline'
 import { until } from '../../scripts/daemon-process.ts'

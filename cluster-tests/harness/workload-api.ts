@@ -1,7 +1,6 @@
 /** Calls the Workload API of a task, through the socket as its container sees it. */
 import { join } from 'node:path'
-import { skeinOk } from '../../scripts/daemon-process.ts'
-import type { Daemon } from '../../scripts/daemon-process.ts'
+import { skeinOk, type Daemon } from '../../scripts/daemon-process.ts'
 import { makeDemoImage } from '../../scripts/make-image.ts'
 import { WorkloadClient } from '../../src/spiffe/workload/testing/workload-client.ts'
 import type { FetchedSvid } from '../../src/spiffe/workload/testing/workload-client.ts'

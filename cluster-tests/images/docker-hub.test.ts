@@ -1,8 +1,7 @@
 /** Tests services whose images have short names, against a stand-in for Docker Hub. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { skein, until } from '../../scripts/daemon-process.ts'
-import type { Daemon } from '../../scripts/daemon-process.ts'
+import { skein, until, type Daemon } from '../../scripts/daemon-process.ts'
 import { testRequiring, testUnless } from '../../src/base/testing/needs.ts'
 import { errorBody, send } from '../../src/image/testing/test-registry.ts'
 import { docker } from '../harness/docker.ts'

@@ -8,8 +8,7 @@ import { join } from 'node:path'
 import { sha256 } from '../../src/image/oci/digest.ts'
 import { dockerArchive, buildTar } from '../../src/image/testing/image-fixtures.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
-import { run, skeinOk } from '../../scripts/daemon-process.ts'
-import type { CommandResult, Daemon } from '../../scripts/daemon-process.ts'
+import { run, skeinOk, type CommandResult, type Daemon } from '../../scripts/daemon-process.ts'
 import { TestSwarm, demoImage } from '../harness/swarm.ts'
 
 const SUBNET = 99

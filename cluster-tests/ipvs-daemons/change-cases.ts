@@ -8,11 +8,9 @@ import type { Case } from '../ipvs/case.ts'
 import { until } from '../../scripts/daemon-process.ts'
 import { nodeIdOf } from '../harness/web.ts'
 import { summarize, clusterCase, untilSpread } from './cluster-case.ts'
-import { Stream, startLoad } from './requests.ts'
-import type { RequestResults } from './requests.ts'
+import { Stream, startLoad, type RequestResults } from './requests.ts'
 import { REPLICAS } from './shared-cluster.ts'
-import { HOSTS, RUNNING_TIMEOUT_MS, progress } from './test-cluster.ts'
-import type { TestCluster } from './test-cluster.ts'
+import { HOSTS, RUNNING_TIMEOUT_MS, progress, type TestCluster } from './test-cluster.ts'
 
 const REQUESTS_MIN = 10
 /** How long the load continues after the last change. */

@@ -3,11 +3,9 @@ import assert from 'node:assert/strict'
 import type { Case } from '../ipvs/case.ts'
 import { rejectAfter } from '../ipvs/run.ts'
 import { until } from '../../scripts/daemon-process.ts'
-import { sendRequests } from './requests.ts'
-import type { RequestResults } from './requests.ts'
+import { sendRequests, type RequestResults } from './requests.ts'
 import { REPLICAS, sharedCluster } from './shared-cluster.ts'
-import { HOSTS, progress } from './test-cluster.ts'
-import type { TestCluster } from './test-cluster.ts'
+import { HOSTS, progress, type TestCluster } from './test-cluster.ts'
 
 /**
  * Limits the setup and each case, because a request to a daemon has no timeout. It is longer than

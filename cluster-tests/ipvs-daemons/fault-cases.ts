@@ -8,8 +8,7 @@ import { until } from '../../scripts/daemon-process.ts'
 import { summarize, clusterCase, replicaNames, untilSpread } from './cluster-case.ts'
 import { sendRequests, startLoad } from './requests.ts'
 import { REPLICAS } from './shared-cluster.ts'
-import { HOSTS } from './test-cluster.ts'
-import type { TestCluster } from './test-cluster.ts'
+import { HOSTS, type TestCluster } from './test-cluster.ts'
 
 const REQUESTS = 20
 /** Allows for lost packets to be retransmitted after one, two and four seconds. */

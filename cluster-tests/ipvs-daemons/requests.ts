@@ -2,8 +2,7 @@
  * Sends HTTP requests from a namespace. Starting a process is slow under emulation, so a single
  * `curl` sends many requests, each on a new connection.
  */
-import { spawn } from 'node:child_process'
-import type { ChildProcessByStdio } from 'node:child_process'
+import { spawn, type ChildProcessByStdio } from 'node:child_process'
 import { once } from 'node:events'
 import { createInterface } from 'node:readline'
 import type { Readable } from 'node:stream'

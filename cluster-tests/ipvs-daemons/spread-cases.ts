@@ -14,12 +14,10 @@ import {
   untilSpread,
   untilConnectionsCounted,
 } from './cluster-case.ts'
-import { sendRequests } from './requests.ts'
-import type { RequestResults } from './requests.ts'
+import { sendRequests, type RequestResults } from './requests.ts'
 import { REPLICAS } from './shared-cluster.ts'
 import { namespaceOf, resolve } from '../harness/task-dns.ts'
-import { CLIENT, HOSTS, PORT, UDP_TARGET_PORT } from './test-cluster.ts'
-import type { TestCluster } from './test-cluster.ts'
+import { CLIENT, HOSTS, PORT, UDP_TARGET_PORT, type TestCluster } from './test-cluster.ts'
 
 const REQUESTS_PER_HOST = 12
 /** Source ports from which the client contacts every host. They are below the ephemeral range. */

@@ -4,11 +4,9 @@
  */
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join as joinPath } from 'node:path'
-import type { Daemon } from '../../scripts/daemon-process.ts'
-import { api, until } from '../../scripts/daemon-process.ts'
+import { api, until, type Daemon } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
-import { IMAGE } from '../harness/swarm.ts'
-import type { TaskJson } from '../harness/swarm.ts'
+import { IMAGE, type TaskJson } from '../harness/swarm.ts'
 
 /** Published on every host, for TCP and UDP. */
 export const PORT = 8_079

@@ -1,8 +1,7 @@
 /** Turns the cases that run in a guest into tests. */
 import { guestTest } from '../guest/guest-test.ts'
 import type { Case } from './case.ts'
-import { GUEST_TIMEOUT_MS, runCasesInGuest } from './in-guest.ts'
-import type { GuestCases } from './in-guest.ts'
+import { GUEST_TIMEOUT_MS, runCasesInGuest, type GuestCases } from './in-guest.ts'
 import type { CaseResult } from './run.ts'
 
 /** Declares one test per case. The first test boots the guest and waits for all cases. */

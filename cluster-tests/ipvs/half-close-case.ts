@@ -1,8 +1,7 @@
 /** Checks half-closed connections through IPVS. This needs nftables, so it runs only in QEMU. */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
-import { createServer } from 'node:net'
-import type { Socket } from 'node:net'
+import { createServer, type Socket } from 'node:net'
 import { text } from 'node:stream/consumers'
 import { setTimeout } from 'node:timers/promises'
 import { at } from '../../src/base/assert.ts'
@@ -11,8 +10,7 @@ import { HostSettings } from '../../src/network/host-settings.ts'
 import { raiseHalfClosedTimeout } from '../../src/network/half-close.ts'
 import { nativeSettings } from '../../src/network/setting-access.ts'
 import { listenInNetns, netnsHost } from '../../src/network/testing/netns-sockets.ts'
-import { shInNamespace } from './case.ts'
-import type { Case, CaseContext } from './case.ts'
+import { shInNamespace, type Case, type CaseContext } from './case.ts'
 import { NODE_ADDRESS, backend, bothFamilies, v6 } from './topology.ts'
 import {
   PUBLISHED_PORT,

@@ -2,8 +2,7 @@
  * A helper process that runs in its own namespace and takes commands from the suite over IPC. It
  * can act as a client, or as an HTTP and UDP server that replies with a given name.
  */
-import { createSocket } from 'node:dgram'
-import type { Socket } from 'node:dgram'
+import { createSocket, type Socket } from 'node:dgram'
 import { Agent, createServer, get } from 'node:http'
 import { setTimeout } from 'node:timers/promises'
 

@@ -3,8 +3,7 @@
  * routes between them, so IPVS sees both directions. Every topology uses the same addresses, so two
  * topologies act as two nodes of one cluster with the same replicas.
  */
-import { spawn } from 'node:child_process'
-import type { ChildProcess } from 'node:child_process'
+import { spawn, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { join } from 'node:path'
 import { toIpv6Address } from '../../src/store/ipv6.ts'

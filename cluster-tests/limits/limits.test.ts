@@ -15,8 +15,7 @@ import { SKEIN, api, run, skeinOk, until } from '../../scripts/daemon-process.ts
 import { fetchText } from '../harness/http.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 import { createWeb, pids } from '../harness/web.ts'
-import { REQUESTS, STACKS, generate } from './oversized-inputs.ts'
-import type { ApiRequest } from './oversized-inputs.ts'
+import { REQUESTS, STACKS, generate, type ApiRequest } from './oversized-inputs.ts'
 
 const SUBNET = 118
 const PORT = 8118

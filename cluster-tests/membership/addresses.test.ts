@@ -4,8 +4,7 @@
  * daemons must find each other on their own.
  */
 import { testRequiring } from '../../src/base/testing/needs.ts'
-import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
-import type { Daemon } from '../../scripts/daemon-process.ts'
+import { skein, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
 import { ReachabilityCheck } from '../harness/reachability.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 

@@ -6,8 +6,7 @@
  */
 import { existsSync, readFileSync, readdirSync } from 'node:fs'
 import { testRequiring } from '../../src/base/testing/needs.ts'
-import { SKEIN, run, skeinOk, until } from '../../scripts/daemon-process.ts'
-import type { Daemon } from '../../scripts/daemon-process.ts'
+import { SKEIN, run, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { IMAGE } from '../harness/swarm.ts'
 

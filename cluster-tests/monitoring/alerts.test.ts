@@ -1,7 +1,6 @@
 /** Alerts from real daemons in network namespaces, through cut links and dying managers. */
 import { testRequiring } from '../../src/base/testing/needs.ts'
-import { api, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
-import type { Daemon } from '../../scripts/daemon-process.ts'
+import { api, skein, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
 import { findFilesContaining } from '../harness/disk-search.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { IMAGE } from '../harness/swarm.ts'

@@ -1,8 +1,7 @@
 /** Checks the problems that real daemons report, and `skein status` with an older daemon. */
 import { rmSync, statfsSync, truncateSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
-import type { Daemon } from '../../scripts/daemon-process.ts'
+import { skein, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
 import type { Problem } from '../../src/api/problems/problem.ts'
 import type { StatusReport } from '../../src/api/problems/status-report.ts'
 import { testRequiring, testUnless } from '../../src/base/testing/needs.ts'

@@ -1,6 +1,5 @@
 /** Tests `skein stats` with real containers on two nodes. */
-import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
-import type { Daemon } from '../../scripts/daemon-process.ts'
+import { skein, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
 import type { StatsRow } from '../../src/api/stats/current-stats.ts'
 import type { HistoryRow } from '../../src/api/stats/past-stats.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'

@@ -1,7 +1,6 @@
 /** Tests the containers' DNS while the daemon is down, after an upgrade, and with port 53 published. */
 import { readFileSync } from 'node:fs'
-import { api, skeinOk, until } from '../../scripts/daemon-process.ts'
-import type { Daemon } from '../../scripts/daemon-process.ts'
+import { api, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
 import { at, defined } from '../../src/base/assert.ts'
 import { firstMissing, testRequiring, testUnless } from '../../src/base/testing/needs.ts'
 import { NameWatch, queryFrom, startNameServer } from '../harness/dns-probe.ts'

@@ -2,8 +2,7 @@
 import { api, until } from '../../scripts/daemon-process.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import { echoHosts, startEchoServers, untilAllEcho } from '../harness/echo-swarm.ts'
-import { HostSwarm } from '../harness/hosts.ts'
-import type { TestHosts } from '../harness/hosts.ts'
+import { HostSwarm, type TestHosts } from '../harness/hosts.ts'
 
 const kernelTest = testRequiring('namespaces', 'nftables').serial
 

@@ -23,8 +23,8 @@ import {
   edited,
   layerOf,
   startNode,
+  type Bundle,
 } from '../../src/bundle/file/testing/image-nodes.ts'
-import type { Bundle } from '../../src/bundle/file/testing/image-nodes.ts'
 
 test('other platforms, signatures and blobs travel between the peers at both ends', async (t) => {
   const network = new PeerNetwork()

@@ -15,8 +15,7 @@ import { firstMissing, testUnless } from '../../src/base/testing/needs.ts'
 import { timeoutSignal, until } from '../../src/base/testing/until.ts'
 import { identifyProcess } from '../../src/host/process-identity.ts'
 import { parseRuntimeFlags } from '../../src/runtime/classes/runtime-definition.ts'
-import { requireCapability } from '../../src/runtime/classes/runtimes.ts'
-import type { Runtimes } from '../../src/runtime/classes/runtimes.ts'
+import { requireCapability, type Runtimes } from '../../src/runtime/classes/runtimes.ts'
 import { ContainerdClient } from '../../src/runtime/containerd/client.ts'
 import { createFifos } from '../../src/runtime/containerd/fifos.ts'
 import { ociDocument } from '../../src/runtime/containerd/messages.ts'
@@ -26,8 +25,8 @@ import {
   readOutput,
   startTask,
   untilOutput,
+  type ExecutorFixture,
 } from '../../src/runtime/testing/executor-conformance.ts'
-import type { ExecutorFixture } from '../../src/runtime/testing/executor-conformance.ts'
 import {
   chooseTestExecutor,
   missingContainerSupport,
@@ -43,8 +42,7 @@ import {
 } from '../../src/runtime/testing/remapped-fixture.ts'
 import { makeRootfs } from '../../src/runtime/testing/rootfs.ts'
 import { subpathConformance } from '../../src/runtime/testing/subpath-conformance.ts'
-import { testPlan } from '../../src/runtime/testing/test-plans.ts'
-import type { PlanOptions } from '../../src/runtime/testing/test-plans.ts'
+import { testPlan, type PlanOptions } from '../../src/runtime/testing/test-plans.ts'
 
 const dataDirectory = await mkdtemp(join(tmpdir(), 'skein-ctd-'))
 const rootfs = join(dataDirectory, 'rootfs')

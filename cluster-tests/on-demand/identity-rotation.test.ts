@@ -1,12 +1,10 @@
 /** Rotates the SPIFFE authority while the leader dies, a node is offline, and roles change. */
-import { api, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
-import type { Daemon } from '../../scripts/daemon-process.ts'
+import { api, skein, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
 import type { IdentityJson } from '../../src/api/identity/identity-json.ts'
 import { defined } from '../../src/base/assert.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import { isInBundle, startIdentityService } from '../harness/identity-authority.ts'
-import { TestSwarm } from '../harness/swarm.ts'
-import type { TaskJson } from '../harness/swarm.ts'
+import { TestSwarm, type TaskJson } from '../harness/swarm.ts'
 import { fetchIdentity, workloadClient } from '../harness/workload-api.ts'
 
 const rootTest = testRequiring('root', 'namespaces').serial

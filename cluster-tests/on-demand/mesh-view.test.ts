@@ -1,8 +1,7 @@
 /** The dashboard's mesh and node views on slow, lossy and relayed links, and with an old node. */
 import { randomBytes } from 'node:crypto'
 import { join } from 'node:path'
-import { api, skeinOk, until } from '../../scripts/daemon-process.ts'
-import type { Daemon } from '../../scripts/daemon-process.ts'
+import { api, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
 import { makeDemoImage } from '../../scripts/make-image.ts'
 import type { MeshReport, StorageReport } from '../../src/api/nodes/survey-json.ts'
 import { testRequiring, testUnless } from '../../src/base/testing/needs.ts'

@@ -16,8 +16,8 @@ import {
   attempt,
   connect,
   documentedResults,
+  type Connection,
 } from '../harness/policy-swarm.ts'
-import type { Connection } from '../harness/policy-swarm.ts'
 import { scrape } from '../harness/metrics.ts'
 import { runningTasks } from '../harness/running-tasks.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'

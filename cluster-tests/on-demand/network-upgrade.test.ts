@@ -3,10 +3,8 @@ import { until } from '../../scripts/daemon-process.ts'
 import { defined } from '../../src/base/assert.ts'
 import { firstMissing, testUnless } from '../../src/base/testing/needs.ts'
 import { echo, echoHosts, echoes, startEchoServers, untilAllEcho } from '../harness/echo-swarm.ts'
-import { HostSwarm } from '../harness/hosts.ts'
-import type { TestHosts } from '../harness/hosts.ts'
-import { connect } from '../harness/policy-swarm.ts'
-import type { Connection } from '../harness/policy-swarm.ts'
+import { HostSwarm, type TestHosts } from '../harness/hosts.ts'
+import { connect, type Connection } from '../harness/policy-swarm.ts'
 import { earlierRelease } from '../harness/releases.ts'
 
 const release = earlierRelease('0.3.0')

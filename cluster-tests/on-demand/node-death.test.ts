@@ -14,17 +14,14 @@ import {
   decodeConnection,
   dumpConnections,
   isAnswered,
+  type Connection,
 } from '../../src/network/netlink/netfilter/conntrack.ts'
-import type { Connection } from '../../src/network/netlink/netfilter/conntrack.ts'
 import { loadNative } from '../../src/host/addon.ts'
 import { NetlinkSocket } from '../../src/network/netlink/socket.ts'
-import { skeinOk, until } from '../../scripts/daemon-process.ts'
-import type { Daemon } from '../../scripts/daemon-process.ts'
+import { skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
-import { describeFailure, nowMs } from '../harness/load.ts'
-import type { LoadReport, LoadRequest } from '../harness/load.ts'
-import { startLoad } from '../harness/load-process.ts'
-import type { LoadProcess } from '../harness/load-process.ts'
+import { describeFailure, nowMs, type LoadReport, type LoadRequest } from '../harness/load.ts'
+import { startLoad, type LoadProcess } from '../harness/load-process.ts'
 import { IMAGE, type TaskJson } from '../harness/swarm.ts'
 import { nodeIdOf } from '../harness/web.ts'
 

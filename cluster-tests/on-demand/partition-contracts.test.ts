@@ -4,14 +4,12 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ExecutionContext } from 'ava'
-import { api, skeinOk, until } from '../../scripts/daemon-process.ts'
-import type { Daemon } from '../../scripts/daemon-process.ts'
+import { api, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
 import { defined } from '../../src/base/assert.ts'
 import { loadNative } from '../../src/host/addon.ts'
 import { connectToKeeper } from '../../src/host/keeper/keeper.ts'
 import { identifyProcess } from '../../src/host/process-identity.ts'
-import { Copies, leaseTest, uptime } from '../harness/copies.ts'
-import type { Copy } from '../harness/copies.ts'
+import { Copies, leaseTest, uptime, type Copy } from '../harness/copies.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 
 const LEASE_SECONDS = 20

@@ -2,8 +2,7 @@
 import { copyFileSync, existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { firstMissing, testUnless } from '../../src/base/testing/needs.ts'
-import { ROOT, SKEIN, run, skeinOk, until } from '../../scripts/daemon-process.ts'
-import type { Daemon } from '../../scripts/daemon-process.ts'
+import { ROOT, SKEIN, run, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
 import { BackupServer, missingServer } from '../harness/backup-servers.ts'
 import * as backups from '../harness/backups.ts'
 import {

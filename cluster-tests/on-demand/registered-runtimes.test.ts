@@ -4,8 +4,7 @@ import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
-import { firstMissing, testUnless } from '../../src/base/testing/needs.ts'
-import type { DeclareTest } from '../../src/base/testing/needs.ts'
+import { firstMissing, testUnless, type DeclareTest } from '../../src/base/testing/needs.ts'
 import { timeoutSignal, until } from '../../src/base/testing/until.ts'
 import { identifyProcess } from '../../src/host/process-identity.ts'
 import { requireCapability } from '../../src/runtime/classes/runtimes.ts'
@@ -15,8 +14,8 @@ import {
   runTask,
   startTask,
   untilOutput,
+  type ExecutorFixture,
 } from '../../src/runtime/testing/executor-conformance.ts'
-import type { ExecutorFixture } from '../../src/runtime/testing/executor-conformance.ts'
 import { capabilityConformance } from '../../src/runtime/testing/capability-conformance.ts'
 import { operationsConformance } from '../../src/runtime/testing/operations-conformance.ts'
 import { RUNSC } from '../../src/runtime/testing/gvisor.ts'

@@ -3,8 +3,7 @@
  * must keep their leader, and every write must succeed at every site.
  */
 import { testRequiring } from '../../src/base/testing/needs.ts'
-import { skein } from '../../scripts/daemon-process.ts'
-import type { Daemon } from '../../scripts/daemon-process.ts'
+import { skein, type Daemon } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { SlowNetwork } from '../harness/slow-network.ts'
 

@@ -1,8 +1,7 @@
 /** Tests `skein trust` with a multi-platform image, a worker that is cut off, and release 0.2.0. */
 import { existsSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { api, run, until } from '../../scripts/daemon-process.ts'
-import type { Daemon } from '../../scripts/daemon-process.ts'
+import { api, run, until, type Daemon } from '../../scripts/daemon-process.ts'
 import { makeDemoImage } from '../../scripts/make-image.ts'
 import { at } from '../../src/base/assert.ts'
 import { errorText } from '../../src/base/errors.ts'

@@ -14,8 +14,7 @@ import { missingUserNamespaces } from '../../src/runtime/testing/remapped-fixtur
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { scrape } from '../harness/metrics.ts'
 import { runningTasks } from '../harness/running-tasks.ts'
-import { IMAGE } from '../harness/swarm.ts'
-import type { TaskJson } from '../harness/swarm.ts'
+import { IMAGE, type TaskJson } from '../harness/swarm.ts'
 import { fetchIdentity, loadNodeImage, workloadSocket } from '../harness/workload-api.ts'
 
 /** The fields that Skein uses. Source: SPIFFE `standards/SPIFFE_Workload_API.md`. */

@@ -5,8 +5,7 @@ import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { CliSession } from '../../scripts/docs/cli-session.ts'
 import { api, until } from '../../scripts/daemon-process.ts'
-import { IMAGE, demoImage } from '../harness/swarm.ts'
-import type { TestSwarm } from '../harness/swarm.ts'
+import { IMAGE, demoImage, type TestSwarm } from '../harness/swarm.ts'
 
 const STACK = `services:\n  idle:\n    image: ${IMAGE}\n    deploy:\n      replicas: 0\n`
 

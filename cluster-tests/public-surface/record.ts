@@ -5,8 +5,7 @@ import { join, resolve } from 'node:path'
 import { HELP, exitWithUsage, parseCommandLine } from '../../scripts/usage.ts'
 import { describeRaft } from './raft-exports.ts'
 import { readRouteTable } from './routes.ts'
-import { RECORDS_DIRECTORY, observeProgram } from './surface.ts'
-import type { Surface } from './surface.ts'
+import { RECORDS_DIRECTORY, observeProgram, type Surface } from './surface.ts'
 
 const USAGE = `Usage: node cluster-tests/public-surface/record.ts CHECKOUT
 

@@ -1,8 +1,7 @@
 /** Lists the HTTP routes that the API socket serves. */
 import { once } from 'node:events'
 import { globSync } from 'node:fs'
-import { request } from 'node:http'
-import type { IncomingMessage } from 'node:http'
+import { request, type IncomingMessage } from 'node:http'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
 import { pathToFileURL } from 'node:url'

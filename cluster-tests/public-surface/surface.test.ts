@@ -5,8 +5,7 @@ import { basename, join } from 'node:path'
 import test from 'ava'
 import { ROOT } from '../../scripts/daemon-process.ts'
 import { describeRaft } from './raft-exports.ts'
-import { RECORDS_DIRECTORY, observeProgram } from './surface.ts'
-import type { Surface } from './surface.ts'
+import { RECORDS_DIRECTORY, observeProgram, type Surface } from './surface.ts'
 
 /** The descriptions of raft-ts's metrics have literal types, but their wording may change. */
 const METRIC_DESCRIPTIONS = /^typeof (?:COUNTERS|GAUGES|TIMINGS)\.\w+: "/

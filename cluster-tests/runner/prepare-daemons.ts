@@ -1,6 +1,5 @@
 /** Fetches the earlier releases that tests need, because the tests run without network access. */
-import { RELEASE_COMMITS, earlierRelease } from '../harness/releases.ts'
-import type { Release } from '../harness/releases.ts'
+import { RELEASE_COMMITS, earlierRelease, type Release } from '../harness/releases.ts'
 
 for (const release of Object.keys(RELEASE_COMMITS) as Release[]) {
   const program = earlierRelease(release)

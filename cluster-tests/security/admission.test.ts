@@ -9,8 +9,7 @@ import { testRequiring } from '../../src/base/testing/needs.ts'
 import { buildTar, dockerArchive } from '../../src/image/testing/image-fixtures.ts'
 import { admittedPath } from '../../src/policy/admission/admitted-file.ts'
 import { busyboxLayer, docker, dockerOk, sourceFolder } from '../builds/fixture.ts'
-import { TestSwarm } from '../harness/swarm.ts'
-import type { TaskJson } from '../harness/swarm.ts'
+import { TestSwarm, type TaskJson } from '../harness/swarm.ts'
 
 const NEEDS = ['root', 'overlays', 'busybox', 'docker'] as const
 const test = testRequiring(...NEEDS).serial

@@ -4,8 +4,7 @@ import { once } from 'node:events'
 import { createInterface } from 'node:readline'
 import test from 'ava'
 import type { AuditEventJson } from '../../src/api/swarm/audit-text.ts'
-import { SKEIN, api, skein, until } from '../../scripts/daemon-process.ts'
-import type { Daemon } from '../../scripts/daemon-process.ts'
+import { SKEIN, api, skein, until, type Daemon } from '../../scripts/daemon-process.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
 /** Runs `skein audit --follow`, and adds its events to `events`. */

@@ -9,8 +9,7 @@ import { READER_ROUTES } from '../../src/api/testing/reader-routes.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import { dockerArchive } from '../../src/image/testing/image-fixtures.ts'
 import { baseLayer } from '../../src/image/testing/store-helpers.ts'
-import { api, run, skeinOk, until } from '../../scripts/daemon-process.ts'
-import type { Daemon } from '../../scripts/daemon-process.ts'
+import { api, run, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
 const rootTest = testRequiring('root', 'namespaces', 'ps').serial

@@ -7,8 +7,7 @@ import { firstMissing, testUnless } from '../../src/base/testing/needs.ts'
 import { identifyProcess } from '../../src/host/process-identity.ts'
 import { findMissingContainerSupport } from '../../src/runtime/testing/executors.ts'
 import { PrivateContainerd } from '../../src/runtime/testing/private-containerd.ts'
-import { IMAGE, TestSwarm } from '../harness/swarm.ts'
-import type { TaskJson } from '../harness/swarm.ts'
+import { IMAGE, TestSwarm, type TaskJson } from '../harness/swarm.ts'
 
 const missing =
   firstMissing('root', 'busybox', 'containerd') ?? (await findMissingContainerSupport())

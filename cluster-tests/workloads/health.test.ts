@@ -5,13 +5,11 @@
 import { writeFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import type { ExecutionContext } from 'ava'
-import { testRequiring } from '../../src/base/testing/needs.ts'
-import type { ConditionalTest } from '../../src/base/testing/needs.ts'
+import { testRequiring, type ConditionalTest } from '../../src/base/testing/needs.ts'
 import { api, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { describeFailure } from '../harness/load.ts'
-import { startLoad } from '../harness/load-process.ts'
-import type { LoadProcess } from '../harness/load-process.ts'
+import { startLoad, type LoadProcess } from '../harness/load-process.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
 const PORT = 8081

@@ -2,8 +2,7 @@
  * Tests nodes without a working container runtime, where tasks run only if the operator allows it.
  */
 import { testUnless } from '../../src/base/testing/needs.ts'
-import { SKEIN, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
-import type { Program } from '../../scripts/daemon-process.ts'
+import { SKEIN, skein, skeinOk, until, type Program } from '../../scripts/daemon-process.ts'
 import { earlierRelease } from '../harness/releases.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 

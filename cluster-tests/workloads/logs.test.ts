@@ -2,13 +2,11 @@
  * Tests reading a service's logs from all of its nodes through one daemon, with our CLI and, if it
  * is installed, with Docker's.
  */
-import { spawn } from 'node:child_process'
-import type { ChildProcess } from 'node:child_process'
+import { spawn, type ChildProcess } from 'node:child_process'
 import test from 'ava'
 import { findMissingContainerSupport } from '../../src/runtime/testing/executors.ts'
 import { testRequiring, testUnless } from '../../src/base/testing/needs.ts'
-import { SKEIN, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
-import type { Daemon } from '../../scripts/daemon-process.ts'
+import { SKEIN, skein, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
 import { docker } from '../harness/docker.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 

@@ -1,7 +1,6 @@
 /** Skein's main job, with three real daemons. It runs without privileges. */
 import test from 'ava'
-import { skeinOk, until } from '../../scripts/daemon-process.ts'
-import type { Daemon } from '../../scripts/daemon-process.ts'
+import { skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
 import { distinctResponses } from '../harness/http.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 

@@ -4,8 +4,7 @@
  * proposals, an image and client requests. Then the link is restored.
  */
 import { testRequiring } from '../../src/base/testing/needs.ts'
-import { run, skeinOk, until } from '../../scripts/daemon-process.ts'
-import type { Daemon } from '../../scripts/daemon-process.ts'
+import { run, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { nodeIdOf } from '../harness/web.ts'
 import { IMAGE, type NodeJson } from '../harness/swarm.ts'

@@ -6,8 +6,7 @@ import { existsSync, mkdirSync, readFileSync, statSync, writeFileSync } from 'no
 import { join } from 'node:path'
 import { mountsIn } from '../../src/volumes/volume-mount.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
-import { api, run, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
-import type { Daemon } from '../../scripts/daemon-process.ts'
+import { api, run, skein, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
 import { docker } from '../harness/docker.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 

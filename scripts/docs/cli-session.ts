@@ -2,8 +2,7 @@
  * Runs many `skein` commands in one child process. Starting Node for each of the hundred or so help
  * pages would take half a minute; a session reads them all in about a second.
  */
-import { fork } from 'node:child_process'
-import type { ChildProcess } from 'node:child_process'
+import { fork, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { join } from 'node:path'
 

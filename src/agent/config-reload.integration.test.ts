@@ -2,8 +2,7 @@
 import { until } from '../base/testing/until.ts'
 import type { ConfigReference } from '../store/specs/spec.ts'
 import type { Action } from '../store/transactions/transaction.ts'
-import { AgentSuite, NEVER, readLogLines } from './testing/agent-fixture.ts'
-import type { AgentFixture } from './testing/agent-fixture.ts'
+import { AgentSuite, NEVER, readLogLines, type AgentFixture } from './testing/agent-fixture.ts'
 
 const suite = await AgentSuite.prepare('reload', '10.213.46')
 

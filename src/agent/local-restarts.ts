@@ -16,8 +16,7 @@ import type { Logger } from '../base/log.ts'
 import type { Random } from '../base/random.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import type { Features } from '../store/features.ts'
-import { isTerminal } from '../store/tables/tasks.ts'
-import type { Task, TaskStatus } from '../store/tables/tasks.ts'
+import { isTerminal, type Task, type TaskStatus } from '../store/tables/tasks.ts'
 import {
   restartDelayNs,
   buildSuccessor,

@@ -1,10 +1,8 @@
 /** Builds the task statuses that this node observes, using SwarmKit's messages. */
-import { wallTimeText } from '../base/clock.ts'
-import type { Clock } from '../base/clock.ts'
+import { wallTimeText, type Clock } from '../base/clock.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import { truncateReportText } from '../store/report-limits.ts'
-import { compareTaskStates } from '../store/tables/tasks.ts'
-import type { TaskState, TaskStatus } from '../store/tables/tasks.ts'
+import { compareTaskStates, type TaskState, type TaskStatus } from '../store/tables/tasks.ts'
 import type { TaskExit } from '../runtime/executor.ts'
 
 /** The human-readable message for each state. */

@@ -7,8 +7,7 @@
  * node knows when a task becomes unhealthy, so it must report the task's health before it waits for
  * the balancers. A node with no link to any other node skips both steps.
  */
-import { delay } from '../base/clock.ts'
-import type { Clock } from '../base/clock.ts'
+import { delay, type Clock } from '../base/clock.ts'
 import type { Service } from '../store/tables/services.ts'
 import type { StoreView } from '../store/view.ts'
 import type { TaskRecord } from '../runtime/task-directory.ts'

@@ -6,15 +6,13 @@
 import { SwarmError, errorText } from '../base/errors.ts'
 import { TemplateError } from '../formats/go-template/value.ts'
 import { ID_MAX, parseId } from '../formats/user-database.ts'
-import { filePath, fileReferences } from '../store/specs/file-references.ts'
-import type { FileReference } from '../store/specs/file-references.ts'
+import { filePath, fileReferences, type FileReference } from '../store/specs/file-references.ts'
 import type { FileTarget, TemplatingSpec } from '../store/specs/spec.ts'
 import type { Secret } from '../store/tables/secrets.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import type { StoreView } from '../store/view.ts'
 import type { InjectedFile } from '../runtime/executor.ts'
-import { expandContent } from '../store/specs/task-templates.ts'
-import type { TemplateValues } from '../store/specs/task-templates.ts'
+import { expandContent, type TemplateValues } from '../store/specs/task-templates.ts'
 
 /** Readable by everyone in the container, and not writable. */
 const MODE_DEFAULT = 0o444

@@ -5,8 +5,7 @@
  * request ID while its content is unchanged, because the first attempt may still take effect.
  */
 import { backoffMs } from '../base/backoff.ts'
-import { delay } from '../base/clock.ts'
-import type { Clock } from '../base/clock.ts'
+import { delay, type Clock } from '../base/clock.ts'
 import { isSwarmError } from '../base/errors.ts'
 import { newIdentifier } from '../base/identifiers.ts'
 import type { Logger } from '../base/log.ts'

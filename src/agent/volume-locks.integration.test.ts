@@ -3,8 +3,7 @@ import type { Task } from '../store/tables/tasks.ts'
 import type { ServiceSpec } from '../store/specs/spec.ts'
 import { defined } from '../base/assert.ts'
 import type { Draft } from '../store/transactions/transaction.ts'
-import { AgentSuite, NEVER } from './testing/agent-fixture.ts'
-import type { AgentFixture } from './testing/agent-fixture.ts'
+import { AgentSuite, NEVER, type AgentFixture } from './testing/agent-fixture.ts'
 
 const suite = await AgentSuite.prepare('volume-locks', '10.213.91')
 const test = suite.containerTest

@@ -1,7 +1,6 @@
 /** Tests what the statuses of real tasks say about their volumes. */
 import { firstVersion } from '../store/specs/volume-version.ts'
-import { AgentSuite, NEVER } from './testing/agent-fixture.ts'
-import type { AgentFixture } from './testing/agent-fixture.ts'
+import { AgentSuite, NEVER, type AgentFixture } from './testing/agent-fixture.ts'
 
 const suite = await AgentSuite.prepare('volume-status', '10.213.97')
 const test = suite.containerTest

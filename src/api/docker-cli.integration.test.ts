@@ -10,8 +10,7 @@ import { appLayer, baseLayer, load, open } from '../image/testing/store-helpers.
 import { deriveIpv6Prefix } from '../store/ipv6.ts'
 import { volumesUsage } from './volumes/volume-json.ts'
 import { makeDualStack } from './testing/dual-stack.ts'
-import { startFixture } from './testing/fixture.ts'
-import type { ApiFixture } from './testing/fixture.ts'
+import { startFixture, type ApiFixture } from './testing/fixture.ts'
 
 const withDocker = testRequiring('docker')
 

@@ -5,8 +5,7 @@
  */
 import { at } from '../base/assert.ts'
 import { SwarmError } from '../base/errors.ts'
-import { nounOf } from '../control/commands/secret-commands.ts'
-import type { FileTable } from '../control/commands/secret-commands.ts'
+import { nounOf, type FileTable } from '../control/commands/secret-commands.ts'
 import type { TableName, Tables } from '../store/tables.ts'
 import type { Node } from '../store/tables/nodes.ts'
 import type { Service } from '../store/tables/services.ts'

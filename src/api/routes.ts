@@ -4,8 +4,7 @@
  */
 import { Lazy } from '../base/lazy.ts'
 import { withDataKey } from './access/data-key.ts'
-import { Router } from './http/router.ts'
-import type { Match, Route } from './http/router.ts'
+import { Router, type Match, type Route } from './http/router.ts'
 import type { ApiComponents } from './ports.ts'
 
 export interface RouteGroup {

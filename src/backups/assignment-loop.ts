@@ -11,8 +11,7 @@ import { SWARM_STATE } from '../store/tables/backups.ts'
 import { isOutOfSequence } from '../store/transactions/contended-proposal.ts'
 import { TRANSACTION_ACTIONS_MAX } from '../store/transactions/transaction.ts'
 import type { Change, StoreView } from '../store/view.ts'
-import { assignBackups } from './assignments.ts'
-import type { AssignmentContext } from './assignments.ts'
+import { assignBackups, type AssignmentContext } from './assignments.ts'
 
 const BACKOFF = { backoffMinMs: 200, backoffMaxMs: 30_000 }
 

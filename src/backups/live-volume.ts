@@ -2,15 +2,12 @@
 import { SwarmError } from '../base/errors.ts'
 import { shouldRun } from '../control/task-state.ts'
 import { claimsOf, findMismatch, mismatchText } from '../control/volumes/claims.ts'
-import { isExternalVolume } from '../store/specs/local-volume.ts'
-import type { Volume } from '../store/specs/local-volume.ts'
+import { isExternalVolume, type Volume } from '../store/specs/local-volume.ts'
 import type { Backup } from '../store/tables/backups.ts'
-import { missingVolumesOf } from '../store/tables/tasks.ts'
-import type { Task } from '../store/tables/tasks.ts'
+import { missingVolumesOf, type Task } from '../store/tables/tasks.ts'
 import { isUnchangedCopy } from '../store/tables/volumes.ts'
 import type { StoreView } from '../store/view.ts'
-import { mountedStorageError } from '../volumes/volume-store.ts'
-import type { VolumeStore } from '../volumes/volume-store.ts'
+import { mountedStorageError, type VolumeStore } from '../volumes/volume-store.ts'
 import type { SavedVolume } from './snapshots.ts'
 
 interface Sources {

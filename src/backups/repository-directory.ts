@@ -2,8 +2,7 @@
 import { realpath } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { hasErrno } from '../base/json-file.ts'
-import { findMount } from '../host/mount-table.ts'
-import type { MountEntry } from '../host/mount-table.ts'
+import { findMount, type MountEntry } from '../host/mount-table.ts'
 
 const IN_MEMORY = /^(?:tmpfs|devtmpfs|ramfs|autofs)$/
 const SHARED = /^(?:nfs4?|cifs|smb3|ceph|lustre|9p|virtiofs|fuse\..*)$/

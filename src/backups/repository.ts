@@ -1,8 +1,7 @@
 /** The operations on one restic repository, which other nodes may be using at the same time. */
 import { mkdir } from 'node:fs/promises'
 import { uptime } from 'node:os'
-import { delay } from '../base/clock.ts'
-import type { Clock } from '../base/clock.ts'
+import { delay, type Clock } from '../base/clock.ts'
 import { deadline } from '../base/deadline.ts'
 import { SwarmError } from '../base/errors.ts'
 import type { Random } from '../base/random.ts'
@@ -11,8 +10,7 @@ import type { ResticSettings } from '../formats/restic-settings.ts'
 import { isOlder } from '../host/requirements/installed.ts'
 import { failureText, resticVersion, runRestic } from './restic.ts'
 import type { ResticOptions, ResticResult } from './restic.ts'
-import { SHORT_ID_LENGTH, parseSnapshots } from './snapshots.ts'
-import type { Snapshot } from './snapshots.ts'
+import { SHORT_ID_LENGTH, parseSnapshots, type Snapshot } from './snapshots.ts'
 
 /** Limits for a restic that hangs. The next attempt reuses most of an interrupted upload. */
 const QUERY_TIMEOUT_MS = 10 * 60_000

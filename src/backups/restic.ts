@@ -11,8 +11,7 @@ import type { RepositoryLocation, ResticSettings } from '../formats/restic-setti
 import { openUnlinkedFile } from '../host/files/unlinked-file.ts'
 import { findTool } from '../host/find-tool.ts'
 import { installCommandFor, isOlder } from '../host/requirements/installed.ts'
-import { PROGRAMS } from '../host/requirements/programs.ts'
-import type { HostProgram } from '../host/requirements/programs.ts'
+import { PROGRAMS, type HostProgram } from '../host/requirements/programs.ts'
 import { runTool, toolEnvironment } from '../host/run-command.ts'
 import type { Clock } from '../base/clock.ts'
 

@@ -1,6 +1,5 @@
 import test from 'ava'
-import { EventLog, HISTORY_SIZE } from './event-log.ts'
-import type { NodeEvent } from './event-log.ts'
+import { EventLog, HISTORY_SIZE, type NodeEvent } from './event-log.ts'
 
 const START: NodeEvent = { type: 'container', action: 'start', id: 'web', attributes: {} }
 

@@ -3,8 +3,7 @@
  * order, so all users of a limit get an equal share. No timer runs while the limit is idle. Source:
  * ITU-T I.371, generic cell rate algorithm.
  */
-import { delay } from './clock.ts'
-import type { Clock } from './clock.ts'
+import { delay, type Clock } from './clock.ts'
 
 /**
  * The burst allowed after a pause, expressed as time at the full rate. It also limits the size of

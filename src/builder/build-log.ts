@@ -4,8 +4,7 @@ import { formatPlatform } from '../image/oci/platform.ts'
 import type { BaseImage } from './base-images.ts'
 import { diskFull } from './disk-guard.ts'
 import { withoutCacheKeys } from './dockerfile/cache-keys.ts'
-import { formatInstruction } from './dockerfile/instructions.ts'
-import type { Instruction } from './dockerfile/instructions.ts'
+import { formatInstruction, type Instruction } from './dockerfile/instructions.ts'
 import type { BuildPlan, Source, Stage } from './dockerfile/stages.ts'
 
 interface LogComponents {

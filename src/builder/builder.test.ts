@@ -14,8 +14,7 @@ import { withoutCacheKeys } from './dockerfile/cache-keys.ts'
 import { assertSupported } from './dockerfile/features.ts'
 import { parseDockerfile } from './dockerfile/instructions.ts'
 import { rewriteDockerfile } from './dockerfile/rewrite.ts'
-import { planBuild, sourcesOf } from './dockerfile/stages.ts'
-import type { BuildPlan } from './dockerfile/stages.ts'
+import { planBuild, sourcesOf, type BuildPlan } from './dockerfile/stages.ts'
 import { expandWord } from './dockerfile/variables.ts'
 
 function plan(text: string, args: Record<string, string> = {}, target?: string): BuildPlan {

@@ -5,8 +5,7 @@
  * which stops even an instant fallocate(2), and polls the free space, more often as it shrinks. A
  * margin above the reserve absorbs what is written between two polls.
  */
-import { delay } from '../base/clock.ts'
-import type { Clock } from '../base/clock.ts'
+import { delay, type Clock } from '../base/clock.ts'
 import { SwarmError } from '../base/errors.ts'
 import { bytesAboveReserve } from '../host/disk-space.ts'
 

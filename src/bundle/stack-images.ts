@@ -12,8 +12,8 @@ import {
   formatPlatform,
   normalisePlatform,
   parsePlatform,
+  type Platform,
 } from '../image/oci/platform.ts'
-import type { Platform } from '../image/oci/platform.ts'
 import { parseReference } from '../image/oci/reference.ts'
 import { RUNTIME_LABEL } from '../store/specs/run-options.ts'
 import type { ServiceSpec } from '../store/specs/spec.ts'

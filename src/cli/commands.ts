@@ -1,6 +1,5 @@
 /** The command tree. Each entry loads its module only when the command is run. */
-import { findEntry } from './parser/entry.ts'
-import type { Entry, Group } from './parser/entry.ts'
+import { findEntry, type Entry, type Group } from './parser/entry.ts'
 import { alert } from './groups/alert-commands.ts'
 import { bundle } from './groups/bundle-commands.ts'
 import { identity } from './groups/identity-commands.ts'

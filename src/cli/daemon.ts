@@ -8,11 +8,9 @@ import { isIP } from 'node:net'
 import { join } from 'node:path'
 import { parseRate, parseUint } from '../formats/quantity.ts'
 import { checkRuntimeOptions } from '../runtime/classes/runtime-definition.ts'
-import { parseNodeResources } from '../store/specs/generic-resources.ts'
-import type { GenericResource } from '../store/specs/generic-resources.ts'
+import { parseNodeResources, type GenericResource } from '../store/specs/generic-resources.ts'
 import type { Arguments } from './parser/arguments.ts'
-import { invalidFlag } from './parser/command.ts'
-import type { Command, CommandContext, Flag } from './parser/command.ts'
+import { invalidFlag, type Command, type CommandContext, type Flag } from './parser/command.ts'
 import {
   BALANCERS,
   DATA_DIRECTORY_DEFAULT,

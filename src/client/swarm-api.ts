@@ -14,8 +14,7 @@ import { RUNTIME_LABEL } from '../store/specs/run-options.ts'
 import type { RotationJson } from '../api/secrets/rotation.ts'
 import type { NetworkSpec, NodeSpec, ServiceSpec } from '../store/specs/spec.ts'
 import { USERNS_LABEL } from '../store/specs/user-namespace.ts'
-import { ApiError } from './connection.ts'
-import type { ApiClient, CallOptions, Query } from './connection.ts'
+import { ApiError, type ApiClient, type CallOptions, type Query } from './connection.ts'
 import type {
   ContainerJson,
   ImageHistoryJson,

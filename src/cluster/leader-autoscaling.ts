@@ -2,8 +2,7 @@
 import type { AutoscalingStatus } from '../control/autoscaling/ports.ts'
 import { resourceLoads } from '../store/audit/scaling-decision.ts'
 import { fields, natural, text } from '../store/transactions/shape.ts'
-import { LeaderQuery } from './leader-query.ts'
-import type { QueryComponents } from './leader-query.ts'
+import { LeaderQuery, type QueryComponents } from './leader-query.ts'
 
 const statusShape = fields({
   reason: text,

@@ -3,8 +3,7 @@
  * counts these failures. Other managers ask it for the counts, in order to predict its choices.
  */
 import type { FailureCounts } from '../control/observations.ts'
-import { LeaderQuery } from './leader-query.ts'
-import type { QueryComponents } from './leader-query.ts'
+import { LeaderQuery, type QueryComponents } from './leader-query.ts'
 
 interface Components extends QueryComponents {
   readonly leadership: { failureCounts(): FailureCounts | undefined }

@@ -4,8 +4,7 @@ import { defined } from '../base/assert.ts'
 import { until } from '../base/testing/until.ts'
 import { createService } from '../control/commands/commands.ts'
 import { serviceSpec } from '../store/testing/fixtures.ts'
-import { liveSwarm } from './testing/live-swarm.ts'
-import type { LiveNode } from './testing/live-swarm.ts'
+import { liveSwarm, type LiveNode } from './testing/live-swarm.ts'
 
 test('a leader grants a node its own leases, and only while it has a quorum', async (t) => {
   await using swarm = await liveSwarm(2)

@@ -10,8 +10,7 @@ import { LATEST_FORMAT } from '../store/format.ts'
 import { POLICY_ID } from '../store/tables/policy.ts'
 import { Store } from '../store/store.ts'
 import type { StoredObject, TableDefinition } from '../store/table-definition.ts'
-import { TABLES } from '../store/tables.ts'
-import type { TableName } from '../store/tables.ts'
+import { TABLES, type TableName } from '../store/tables.ts'
 import {
   FIXTURE_TIME,
   clusterDraft,

@@ -6,10 +6,8 @@
  * effect. SwarmKit leaves retries to the user, and has been seen to return 500 for a write that
  * took effect later; retrying here avoids that.
  */
-import { delay, wallTimeText } from '../base/clock.ts'
-import type { Clock } from '../base/clock.ts'
-import { SwarmError, isSwarmError } from '../base/errors.ts'
-import type { ErrorCode } from '../base/errors.ts'
+import { delay, wallTimeText, type Clock } from '../base/clock.ts'
+import { SwarmError, isSwarmError, type ErrorCode } from '../base/errors.ts'
 import { newIdentifier } from '../base/identifiers.ts'
 import type { Random } from '../base/random.ts'
 import { deadline } from '../base/deadline.ts'

@@ -1,7 +1,6 @@
 /** Tests for when a failed member tries to restart, and for what is logged. */
 import test from 'ava'
-import { SwarmError } from '../base/errors.ts'
-import type { ErrorCode } from '../base/errors.ts'
+import { SwarmError, type ErrorCode } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import { seededRandom } from '../base/random.ts'
 import { ManualClock } from '../control/testing/manual-clock.ts'

@@ -11,8 +11,7 @@
  * restart the daemon.
  */
 import type { Clock } from '../base/clock.ts'
-import { ERROR_CODES, SwarmError, errorText, isSwarmError } from '../base/errors.ts'
-import type { ErrorCode } from '../base/errors.ts'
+import { ERROR_CODES, SwarmError, errorText, isSwarmError, type ErrorCode } from '../base/errors.ts'
 import { BufferedLogger } from '../base/buffered-logger.ts'
 import type { Logger } from '../base/log.ts'
 import type { Random } from '../base/random.ts'

@@ -6,8 +6,7 @@
  * cluster stays idle.
  */
 import { isDeepStrictEqual } from 'node:util'
-import { delay } from '../base/clock.ts'
-import type { Clock, Timer } from '../base/clock.ts'
+import { delay, type Clock, type Timer } from '../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import type { Node, NodeDescription } from '../store/tables/nodes.ts'

@@ -44,8 +44,7 @@ import { reportLinks } from './links/link-report.ts'
 import { joinCluster, describeJoinProgress, untilCaughtUp } from './join/join-cluster.ts'
 import { INIT_TIMEOUT_MS, LEAVE_NOTICE_TIMEOUT_MS } from './limits.ts'
 import type { SwarmMember } from './member.ts'
-import { readMembership, writeMembership } from './membership-file.ts'
-import type { AddressOptions } from './membership-file.ts'
+import { readMembership, writeMembership, type AddressOptions } from './membership-file.ts'
 import { Resumption, isTransient, outageError } from './resumption.ts'
 import {
   membershipMissing,

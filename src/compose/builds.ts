@@ -4,8 +4,7 @@
  * builder. Source: compose-spec `build.md`.
  */
 import * as z from 'zod'
-import { PathError } from './errors.ts'
-import type { Path } from './errors.ts'
+import { PathError, type Path } from './errors.ts'
 import * as field from './fields.ts'
 import type { LoadedStack, Stack } from './load.ts'
 import { extraHosts, ulimits } from './service-schema.ts'

@@ -5,10 +5,8 @@
  */
 import { Lexer, LineCounter, isAlias, isMap, isScalar, isSeq, parseDocument } from 'yaml'
 import type { Alias, Document, Node, ParsedNode, Scalar as YamlScalar, YAMLMap } from 'yaml'
-import { fileError, formatPath, sourceError } from './errors.ts'
-import type { Path, SourceLocation } from './errors.ts'
-import { parsePlainScalar } from './scalar.ts'
-import type { Scalar } from './scalar.ts'
+import { fileError, formatPath, sourceError, type Path, type SourceLocation } from './errors.ts'
+import { parsePlainScalar, type Scalar } from './scalar.ts'
 
 /** A YAML value with its line number. */
 export type Tree = Leaf | List | Mapping

@@ -5,10 +5,8 @@
 import { PathError } from './errors.ts'
 import type { FileAccess } from './file-access.ts'
 import type { Service } from './schema.ts'
-import { absolutePath, mapValues } from './specs/resolve-content.ts'
-import type { PathScope } from './specs/resolve-content.ts'
-import { parseEnvFile } from './variable-files.ts'
-import type { EnvFileEntry } from './variable-files.ts'
+import { absolutePath, mapValues, type PathScope } from './specs/resolve-content.ts'
+import { parseEnvFile, type EnvFileEntry } from './variable-files.ts'
 
 interface Scope extends PathScope {
   readonly access: FileAccess

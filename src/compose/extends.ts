@@ -8,8 +8,7 @@ import { mergeFiles } from './merge.ts'
 import type { Service } from './schema.ts'
 import { absolutePath, resolvePaths, withAbsolutePaths } from './specs/resolve-content.ts'
 import type { PathScope } from './specs/resolve-content.ts'
-import { errorAtPath } from './stack-source.ts'
-import type { StackSource } from './stack-source.ts'
+import { errorAtPath, type StackSource } from './stack-source.ts'
 
 interface ServiceReader {
   exists(file: string): boolean

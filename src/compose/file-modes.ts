@@ -3,8 +3,7 @@
  * comes from a variable. A YAML number has its own value, so `0440` and `288` are the same mode.
  */
 import type { Leaf, Tree } from './document.ts'
-import { formatPath } from './errors.ts'
-import type { Path } from './errors.ts'
+import { formatPath, type Path } from './errors.ts'
 import { ParseError, parsedString } from './fields.ts'
 
 const MODE_MAX = 0o7777

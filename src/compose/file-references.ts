@@ -1,8 +1,7 @@
 /** Converts a service's secrets and configs to the references that the API expects. */
 import type { ConfigReference, FileTarget, SecretReference } from '../store/specs/spec.ts'
 import type { Stack } from './load.ts'
-import { PathError } from './errors.ts'
-import type { Path } from './errors.ts'
+import { PathError, type Path } from './errors.ts'
 import type { Service } from './schema.ts'
 import type { FileReference } from './service-schema.ts'
 import { nameInSwarm } from './stack-names.ts'

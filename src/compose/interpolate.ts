@@ -5,8 +5,7 @@
  * interpolated. `.env` files use the same rules. Source: compose-spec `12-interpolation.md`.
  */
 import type { Tree } from './document.ts'
-import { formatPath, sourceError } from './errors.ts'
-import type { Path, SourceLocation } from './errors.ts'
+import { formatPath, sourceError, type Path, type SourceLocation } from './errors.ts'
 
 export type Variables = Readonly<Record<string, string | undefined>>
 

@@ -17,11 +17,9 @@ import {
   resolvePaths,
   withAbsolutePaths,
 } from './specs/resolve-content.ts'
-import { PathError } from './errors.ts'
-import type { Path } from './errors.ts'
+import { PathError, type Path } from './errors.ts'
 import type { Service, StackFile } from './schema.ts'
-import { errorAtPath, readStackSource } from './stack-source.ts'
-import type { Expansion, StackSource } from './stack-source.ts'
+import { errorAtPath, readStackSource, type Expansion, type StackSource } from './stack-source.ts'
 import { copyVariables, withDotEnv } from './variable-files.ts'
 
 /** A stack after all of its files have been merged. */

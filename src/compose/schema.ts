@@ -1,8 +1,7 @@
 /** The schema of a stack file. Source: compose-spec, plus the extensions of `docker stack`. */
 import * as z from 'zod'
 import * as field from './fields.ts'
-import { service } from './service-schema.ts'
-import type { Service } from './service-schema.ts'
+import { service, type Service } from './service-schema.ts'
 
 const { flag, labels, mapping, text } = field
 

@@ -5,12 +5,9 @@ import type { FileAccess } from './file-access.ts'
 import { describeIssue } from './fields.ts'
 import { withOctalModes } from './file-modes.ts'
 import { FORBIDDEN } from './ignored.ts'
-import { interpolate } from './interpolate.ts'
-import type { InterpolationOptions, Variables } from './interpolate.ts'
-import { formatPath, sourceError } from './errors.ts'
-import type { Path } from './errors.ts'
-import { stackFile } from './schema.ts'
-import type { StackFile } from './schema.ts'
+import { interpolate, type InterpolationOptions, type Variables } from './interpolate.ts'
+import { formatPath, sourceError, type Path } from './errors.ts'
+import { stackFile, type StackFile } from './schema.ts'
 
 /** Maximum number of problems listed in one error. */
 const ISSUES_MAX = 10

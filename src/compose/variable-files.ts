@@ -4,10 +4,8 @@
  * listed in `env_file` are passed to containers verbatim, so quotes are part of the value. `docker
  * stack deploy` and `docker run` treat such files in the same way.
  */
-import { interpolateText } from './interpolate.ts'
-import type { Variables } from './interpolate.ts'
-import { sourceError } from './errors.ts'
-import type { SourceLocation } from './errors.ts'
+import { interpolateText, type Variables } from './interpolate.ts'
+import { sourceError, type SourceLocation } from './errors.ts'
 
 /**
  * `NAME=value`, `NAME: value` or `NAME`. A name may contain any character that shells or Java

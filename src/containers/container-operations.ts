@@ -6,9 +6,8 @@ import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { StandaloneContainers } from './standalone/standalone-containers.ts'
 import type { OpenRoot } from './standalone/stopped-rootfs.ts'
-import type { Runtimes } from '../runtime/classes/runtimes.ts'
+import { requireCapability, type Runtimes } from '../runtime/classes/runtimes.ts'
 import type { Capabilities, ProcessTable, WritableLayer } from '../runtime/capabilities.ts'
-import { requireCapability } from '../runtime/classes/runtimes.ts'
 import { isUp } from '../api/containers/container-filters.ts'
 import type {
   ContainerFile,
@@ -19,8 +18,7 @@ import type {
   NodeContainers,
 } from '../api/containers/container-ports.ts'
 import type { LogOptions, LogRecord } from '../api/services/log-ports.ts'
-import { wallTimeText } from '../base/clock.ts'
-import type { Clock } from '../base/clock.ts'
+import { wallTimeText, type Clock } from '../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
 import type {
   ContainerUsage,

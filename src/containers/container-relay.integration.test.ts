@@ -4,10 +4,8 @@
  * file.
  */
 import { once } from 'node:events'
-import { request as httpRequest } from 'node:http'
-import type { IncomingMessage } from 'node:http'
-import { PassThrough, Readable } from 'node:stream'
-import type { Duplex } from 'node:stream'
+import { request as httpRequest, type IncomingMessage } from 'node:http'
+import { PassThrough, Readable, type Duplex } from 'node:stream'
 import { buffer, text } from 'node:stream/consumers'
 import test from 'ava'
 import type { ContainerOperations } from '../api/containers/container-ports.ts'

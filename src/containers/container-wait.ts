@@ -8,8 +8,7 @@ import type {
   NodeContainer,
   NodeContainers,
 } from '../api/containers/container-ports.ts'
-import { delay } from '../base/clock.ts'
-import type { Clock } from '../base/clock.ts'
+import { delay, type Clock } from '../base/clock.ts'
 import { isSwarmError } from '../base/errors.ts'
 import type { EventLog } from '../base/event-log.ts'
 import type { TaskExit } from '../runtime/executor.ts'

@@ -3,8 +3,7 @@
  * holds exactly those changes. In it, a character device with device number 0,0 (a whiteout) hides
  * a file of the lower layers. Source: the kernel's `filesystems/overlayfs.rst`.
  */
-import { existsSync } from 'node:fs'
-import type { Stats } from 'node:fs'
+import { existsSync, type Stats } from 'node:fs'
 import { dirname } from 'node:path'
 import type { FileChange } from '../api/containers/container-ports.ts'
 import { SwarmError } from '../base/errors.ts'

@@ -5,8 +5,7 @@
  * directions, when the request fails, and when the client disconnects, even if the reply is unread.
  */
 import type { IncomingMessage } from 'node:http'
-import { Readable } from 'node:stream'
-import type { Duplex } from 'node:stream'
+import { Readable, type Duplex } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import type { RemoteRequest } from '../api/containers/remote-containers.ts'
 import type { Reply } from '../api/http/reply.ts'

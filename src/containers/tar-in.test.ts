@@ -9,10 +9,8 @@ import {
 import test from 'ava'
 import { RaceFixture, atEveryStep } from '../base/testing/file-races.ts'
 import { testRequiring } from '../base/testing/needs.ts'
-import { stream, buildTar } from '../image/testing/image-fixtures.ts'
-import type { Member } from '../image/testing/image-fixtures.ts'
-import { unpackInRoot } from './tar-in.ts'
-import type { UnpackOptions } from './tar-in.ts'
+import { stream, buildTar, type Member } from '../image/testing/image-fixtures.ts'
+import { unpackInRoot, type UnpackOptions } from './tar-in.ts'
 
 function copyIn(
   root: string,

@@ -7,14 +7,12 @@ import {
   toByteString,
   readTextInRoot,
   fromByteString,
+  type FileLocation,
 } from '../host/files/rooted-files.ts'
-import type { FileLocation } from '../host/files/rooted-files.ts'
-import { TreeWriter } from '../host/files/tree-writer.ts'
-import type { WriteRules } from '../host/files/tree-writer.ts'
+import { TreeWriter, type WriteRules } from '../host/files/tree-writer.ts'
 import type { TarEntry } from '../formats/tar/tar-header.ts'
 import { TarReader } from '../formats/tar/tar-reader.ts'
-import { ROOT, withHostOwner } from '../runtime/shared/id-mapping.ts'
-import type { IdMapping, Owner } from '../runtime/shared/id-mapping.ts'
+import { ROOT, withHostOwner, type IdMapping, type Owner } from '../runtime/shared/id-mapping.ts'
 
 const ENTRIES_MAX = 1_000_000
 

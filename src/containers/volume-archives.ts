@@ -5,20 +5,16 @@
  * a slow link cannot hold up a service. The copy is an unlinked file, so it does not outlive this
  * process.
  */
-import { stat } from 'node:fs/promises'
-import type { FileHandle } from 'node:fs/promises'
-import { mountedStorageError } from '../volumes/volume-store.ts'
-import type { VolumeStore } from '../volumes/volume-store.ts'
+import { stat, type FileHandle } from 'node:fs/promises'
+import { mountedStorageError, type VolumeStore } from '../volumes/volume-store.ts'
 import { bytesAboveReserve } from '../host/disk-space.ts'
 import { openUnlinkedFile } from '../host/files/unlinked-file.ts'
 import { SwarmError } from '../base/errors.ts'
 import { hasErrno } from '../base/json-file.ts'
-import { isExternalVolume } from '../store/specs/local-volume.ts'
-import type { Volume, VolumeFiles } from '../store/specs/local-volume.ts'
+import { isExternalVolume, type Volume, type VolumeFiles } from '../store/specs/local-volume.ts'
 import { decompress } from '../image/archives/decompression.ts'
 import type { NodeContainerOperations } from './container-operations.ts'
-import { VolumePauses } from './volume-pauses.ts'
-import type { VolumePauseComponents } from './volume-pauses.ts'
+import { VolumePauses, type VolumePauseComponents } from './volume-pauses.ts'
 
 interface VolumeFilesComponents extends VolumePauseComponents {
   readonly volumes: Pick<VolumeStore, 'find' | 'users' | 'spaceUsedBy' | 'replace' | 'copies'>

@@ -1,5 +1,4 @@
-import { ControlLoop } from './control-loop.ts'
-import type { ControlComponents, ControlOptions } from './control-loop.ts'
+import { ControlLoop, type ControlComponents, type ControlOptions } from './control-loop.ts'
 import { LeaseGranter } from './leases/lease-granter.ts'
 import type { FailureCounts } from './observations.ts'
 import type { Planner } from './planner.ts'

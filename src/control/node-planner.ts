@@ -4,11 +4,9 @@
  * written. Heartbeats never enter the Raft log.
  */
 import { formatCidr } from '../base/ipv4.ts'
-import { LEFT_MESSAGE } from '../store/tables/nodes.ts'
-import type { Node } from '../store/tables/nodes.ts'
+import { LEFT_MESSAGE, type Node } from '../store/tables/nodes.ts'
 import { ROLLOUT_ID, turnLimitMs } from '../store/tables/release-rollout.ts'
-import { isTerminal } from '../store/tables/tasks.ts'
-import type { Task } from '../store/tables/tasks.ts'
+import { isTerminal, type Task } from '../store/tables/tasks.ts'
 import { usedRanges } from './allocator/networks.ts'
 import type { Plan } from './plan.ts'
 import { isUnassigned } from './task-state.ts'

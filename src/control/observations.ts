@@ -5,8 +5,7 @@
  * task or node, and failures are deleted when they expire.
  */
 import { parseIpv4 } from '../base/ipv4.ts'
-import { isTerminal, lacksData } from '../store/tables/tasks.ts'
-import type { Task } from '../store/tables/tasks.ts'
+import { isTerminal, lacksData, type Task } from '../store/tables/tasks.ts'
 import type { StoreView } from '../store/view.ts'
 import { isUnassigned } from './task-state.ts'
 import { NodeStability } from './rebalancing/node-stability.ts'

@@ -1,6 +1,5 @@
 /** Questions about a task, or a change to it, that need nothing else. */
-import { holdsResources, isTerminal } from '../store/tables/tasks.ts'
-import type { Task } from '../store/tables/tasks.ts'
+import { holdsResources, isTerminal, type Task } from '../store/tables/tasks.ts'
 
 /** Whether the task has not been assigned to a node, so that only the leader can end it. */
 export function isUnassigned({ status: { state } }: Task): boolean {

@@ -17,8 +17,7 @@ import { copyLayers } from '../image/storage/layer-copy.ts'
 import { stoppingExecutor } from '../runtime/choose-executor.ts'
 import type { Runtimes } from '../runtime/classes/runtimes.ts'
 import { withBuiltin } from '../runtime/open-runtimes.ts'
-import { TaskDirectories } from '../runtime/task-directory.ts'
-import type { TaskRecord } from '../runtime/task-directory.ts'
+import { TaskDirectories, type TaskRecord } from '../runtime/task-directory.ts'
 import { isRunAlive, markInterrupted, readRun } from '../runtime/task-runs.ts'
 
 /** How long a task may take beyond its grace period, for example while a file server is down. */

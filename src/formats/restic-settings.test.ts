@@ -1,7 +1,6 @@
 import { generateKeyPairSync } from 'node:crypto'
 import test from 'ava'
-import { parseResticSettings } from './restic-settings.ts'
-import type { ResticSettings } from './restic-settings.ts'
+import { parseResticSettings, type ResticSettings } from './restic-settings.ts'
 
 const { privateKey } = generateKeyPairSync('ed25519')
 const KEY = privateKey.export({ format: 'pem', type: 'pkcs8' })

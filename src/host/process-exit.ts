@@ -1,7 +1,6 @@
 /** Reports the exit of a process without polling, through the addon (`native/exit.c`). */
 import { loadNative } from './addon.ts'
-import { isAlive } from './process-identity.ts'
-import type { ProcessIdentity } from './process-identity.ts'
+import { isAlive, type ProcessIdentity } from './process-identity.ts'
 
 /**
  * Calls `onExit` when the process exits, unless the result has been disposed of. Returns undefined

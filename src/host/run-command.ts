@@ -2,8 +2,7 @@
  * Runs a host tool (`ip`, `nft`, `crun` …) to completion and returns its output. Arguments never
  * pass through a shell.
  */
-import { spawn } from 'node:child_process'
-import type { SpawnOptions } from 'node:child_process'
+import { spawn, type SpawnOptions } from 'node:child_process'
 import { SwarmError } from '../base/errors.ts'
 import { maybeRunProgram } from './run-program.ts'
 

@@ -4,8 +4,7 @@
  */
 import { SwarmError, isSwarmError } from '../base/errors.ts'
 import { loadNative } from './addon.ts'
-import { runCommand } from './run-command.ts'
-import type { CommandResult } from './run-command.ts'
+import { runCommand, type CommandResult } from './run-command.ts'
 
 /**
  * `nft` is killed after this long. The timeout is generous because a slow host still has nftables,

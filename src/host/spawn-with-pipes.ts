@@ -3,8 +3,7 @@
  * which a program cannot reopen as /dev/stdin, /dev/stdout or /dev/stderr. Node cannot create
  * pipes, so its sockets are used if the addon is missing.
  */
-import { spawn } from 'node:child_process'
-import type { ChildProcess } from 'node:child_process'
+import { spawn, type ChildProcess } from 'node:child_process'
 import { closeSync, fchmodSync } from 'node:fs'
 import { Socket } from 'node:net'
 import { loadNative } from './addon.ts'

@@ -6,8 +6,7 @@
  * been offline since before the rotation would accept it, because they cannot know which successor
  * the swarm chose.
  */
-import type { SigningKey } from './ed25519.ts'
-import { verifySignature } from './ed25519.ts'
+import { verifySignature, type SigningKey } from './ed25519.ts'
 import { isRecord, lengthPrefixed } from './fields.ts'
 
 const PURPOSE = 'skein root succession 1'

@@ -15,8 +15,7 @@ import { SwarmError } from '../base/errors.ts'
 import type { Random } from '../base/random.ts'
 import { isRecord } from './fields.ts'
 import { readKeyFile } from './key-file.ts'
-import { decodeOneTimeSecrets } from './one-time-secrets.ts'
-import type { OneTimeSecret } from './one-time-secrets.ts'
+import { decodeOneTimeSecrets, type OneTimeSecret } from './one-time-secrets.ts'
 
 const DATA_KEY_BYTES = 32
 

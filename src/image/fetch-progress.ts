@@ -3,8 +3,7 @@
  * total stays the same whichever way a layer arrives, and chunks that the node already had count as
  * done.
  */
-import { digestHex } from './oci/digest.ts'
-import type { Digest } from './oci/digest.ts'
+import { digestHex, type Digest } from './oci/digest.ts'
 import type { ImageFetch, ProgressHandler } from './ports.ts'
 
 /** A layer that the node lacks. */

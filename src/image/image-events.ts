@@ -1,7 +1,6 @@
 /** Emits the events of this node's images, with the IDs and attributes that dockerd gives them. */
 import type { EventSink } from '../base/event-log.ts'
-import { isDigest } from './oci/digest.ts'
-import type { Digest } from './oci/digest.ts'
+import { isDigest, type Digest } from './oci/digest.ts'
 import { canonicalTag, familiarName, tryParseReference } from './oci/reference.ts'
 import type { ImageSummary } from './ports.ts'
 import type { LocalImages } from './storage/local-images.ts'

@@ -4,16 +4,13 @@
  * fetched afterwards.
  */
 import { SwarmError, isSwarmError } from '../base/errors.ts'
-import { MAX_DOCUMENT_BYTES, documentTooLarge } from './storage/content-store.ts'
-import type { ContentStore } from './storage/content-store.ts'
+import { MAX_DOCUMENT_BYTES, documentTooLarge, type ContentStore } from './storage/content-store.ts'
 import type { Digest } from './oci/digest.ts'
 import type { FetchProgress, MissingLayer } from './fetch-progress.ts'
 import { forEachConcurrently } from './for-each-concurrently.ts'
 import { selectImage, layersOf, noMatchingPlatform, readImageTree } from './oci/image-tree.ts'
-import { decodeImageDocument, mayReferenceImage } from './oci/oci-document.ts'
-import type { Descriptor } from './oci/oci-document.ts'
-import { choosePlatform, isImagePlatform, targetPlatform } from './oci/platform.ts'
-import type { Platform } from './oci/platform.ts'
+import { decodeImageDocument, mayReferenceImage, type Descriptor } from './oci/oci-document.ts'
+import { choosePlatform, isImagePlatform, targetPlatform, type Platform } from './oci/platform.ts'
 
 /** Maximum nesting depth of indexes. */
 const MAX_DEPTH = 4

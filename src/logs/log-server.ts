@@ -9,8 +9,7 @@ import { SwarmError } from '../base/errors.ts'
 import type { Duplex } from '../mesh/ports.ts'
 import type { StoreView } from '../store/view.ts'
 import { BatchWriter } from './batch-writer.ts'
-import { decodeLogRequest, encodeLine } from './log-protocol.ts'
-import type { LogRequest } from './log-protocol.ts'
+import { decodeLogRequest, encodeLine, type LogRequest } from './log-protocol.ts'
 
 /**
  * Maximum number of logs served concurrently, since each holds files open. Further requests fail

@@ -27,8 +27,7 @@ import {
   encodeLine,
 } from './log-protocol.ts'
 import { FOLLOWED_LOGS_MAX, SwarmLogReader } from './log-reader.ts'
-import { LogServer, SERVED_LOGS_MAX } from './log-server.ts'
-import type { LocalLogs } from './log-server.ts'
+import { LogServer, SERVED_LOGS_MAX, type LocalLogs } from './log-server.ts'
 
 const OPTIONS = { stdout: true, stderr: true, follow: false }
 

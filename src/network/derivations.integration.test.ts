@@ -17,8 +17,7 @@ import {
   accessKey,
   largeSetUpdates,
 } from './plane/plane-elements.ts'
-import { buildDesiredDataPlane } from './plane/desired-plane.ts'
-import type { DesiredDataPlane } from './plane/desired-plane.ts'
+import { buildDesiredDataPlane, type DesiredDataPlane } from './plane/desired-plane.ts'
 import type { ServerChange, VirtualServer } from './ports.ts'
 import { applyChange } from './servers/server-change.ts'
 import { ServerDerivation } from './servers/server-derivation.ts'
@@ -28,12 +27,11 @@ import {
   LOCAL_NODE,
   NETWORKS,
   SERVICES,
+  anyEventBatch,
+  type EventBatch,
 } from './testing/changing-cluster.ts'
-import { anyEventBatch } from './testing/changing-cluster.ts'
-import type { EventBatch } from './testing/changing-cluster.ts'
 import { TimeSlices } from '../base/time-slices.ts'
-import { desiredServers } from './servers/desired-servers.ts'
-import type { LinkState } from './servers/desired-servers.ts'
+import { desiredServers, type LinkState } from './servers/desired-servers.ts'
 
 const OPTIONS = {
   nodeId: LOCAL_NODE,

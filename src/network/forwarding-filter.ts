@@ -13,8 +13,7 @@ import type { Native } from '../host/addon.ts'
 import { isNetlinkError } from './netlink/netlink-error.ts'
 import { NetlinkSocket } from './netlink/socket.ts'
 import { KernelRules } from './nft/kernel-rules.ts'
-import { removalScript, buildTypedRules } from './nft/table-rules.ts'
-import type { TypedRules } from './nft/table-rules.ts'
+import { removalScript, buildTypedRules, type TypedRules } from './nft/table-rules.ts'
 import type { AddressFamily } from './ports.ts'
 
 /** The filter of one network namespace. Both methods throw UNAVAILABLE if `nft` is missing. */

@@ -5,8 +5,7 @@
  */
 import type { Clock, Timer } from '../base/clock.ts'
 import type { Commit, StoreView } from '../store/view.ts'
-import { Progress } from './drain/progress.ts'
-import type { AppliedProgress } from './drain/progress.ts'
+import { Progress, type AppliedProgress } from './drain/progress.ts'
 import type { OwnTasks } from './own-tasks.ts'
 
 /** How long changes are collected before a pass starts. */

@@ -5,8 +5,7 @@
  * ID, so sending it again does not record it twice.
  */
 import { rm } from 'node:fs/promises'
-import { delay, wallTimeText } from '../base/clock.ts'
-import type { Clock, Timer } from '../base/clock.ts'
+import { delay, wallTimeText, type Clock, type Timer } from '../base/clock.ts'
 import { errorText } from '../base/errors.ts'
 import { newIdentifier } from '../base/identifiers.ts'
 import { readJsonFile, writeJsonFile } from '../base/json-file.ts'
@@ -22,8 +21,8 @@ import {
   REPORT_RATE,
   REPORT_REASON_MAX,
   violationReport,
+  type ViolationReport,
 } from '../store/audit/violation-report.ts'
-import type { ViolationReport } from '../store/audit/violation-report.ts'
 import { fields, identifier, listOf } from '../store/transactions/shape.ts'
 import type { Proposer } from '../store/transactions/transaction.ts'
 import type { Refusal, Refusals } from './refusals.ts'

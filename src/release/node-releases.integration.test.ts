@@ -1,8 +1,7 @@
 /** Tests who may ask a node about releases, with real members and links. */
 import test from 'ava'
 import { silentLogger } from '../base/log.ts'
-import { liveSwarm } from '../cluster/testing/live-swarm.ts'
-import type { LiveNode } from '../cluster/testing/live-swarm.ts'
+import { liveSwarm, type LiveNode } from '../cluster/testing/live-swarm.ts'
 import { openInstallation } from './installation/local-installation.ts'
 import { RELEASE_METHODS } from './methods.ts'
 import { NodeReleases } from './node-releases.ts'

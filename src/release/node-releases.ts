@@ -3,12 +3,10 @@ import { SwarmError, isSwarmError } from '../base/errors.ts'
 import type { SwarmMember } from '../cluster/member.ts'
 import { isDigest } from '../image/oci/digest.ts'
 import { TRUST_REPOSITORY_ID } from '../store/tables/trust.ts'
-import { releaseError } from '../trust/tuf/releases.ts'
-import type { Release } from '../trust/tuf/releases.ts'
+import { releaseError, type Release } from '../trust/tuf/releases.ts'
 import type { ReleaseMethod } from './methods.ts'
 import type { NodeUpgrade } from './node-upgrade.ts'
-import { decodeReleaseBody } from './protocol.ts'
-import type { NodeStatus, SwitchRequest } from './protocol.ts'
+import { decodeReleaseBody, type NodeStatus, type SwitchRequest } from './protocol.ts'
 
 /** A slow board needs this long to copy the new executable. */
 const WORK_TIMEOUT_MS = 120_000

@@ -12,8 +12,7 @@ import { STORED_DIGESTS_MAX } from './protocol.ts'
 import type { NodeStatus, PrepareRequest, SwitchRequest } from './protocol.ts'
 import type { ReleaseStore } from './release-store.ts'
 import { writeTrialPlan } from './trial-plan.ts'
-import { assertSigned } from './verify-request.ts'
-import type { Replica } from './verify-request.ts'
+import { assertSigned, type Replica } from './verify-request.ts'
 
 export interface UpgradeComponents {
   readonly log: Logger

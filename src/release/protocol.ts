@@ -7,8 +7,7 @@ import * as z from 'zod'
 import { printableLine } from '../base/printable.ts'
 import { truncate } from '../base/wording.ts'
 import { isVersion } from '../formats/semver.ts'
-import { isDigest } from '../image/oci/digest.ts'
-import type { Digest } from '../image/oci/digest.ts'
+import { isDigest, type Digest } from '../image/oci/digest.ts'
 import { bodyDecoder } from '../image/peers/peer-body.ts'
 
 const TEXT_CHARACTERS_MAX = 1_000

@@ -2,8 +2,7 @@
  * Reads a release from the user's disk: one executable, or a directory with one for each
  * architecture. The files are never run, and their names do not matter.
  */
-import { open, readdir, stat } from 'node:fs/promises'
-import type { FileHandle } from 'node:fs/promises'
+import { open, readdir, stat, type FileHandle } from 'node:fs/promises'
 import { join } from 'node:path'
 import { SwarmError, errorText } from '../base/errors.ts'
 import { systemErrorCode } from '../base/storage-error.ts'

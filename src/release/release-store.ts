@@ -5,8 +5,7 @@
  */
 import { join } from 'node:path'
 import { backoffMs } from '../base/backoff.ts'
-import { delay } from '../base/clock.ts'
-import type { Timer } from '../base/clock.ts'
+import { delay, type Timer } from '../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
 import { SerialQueue } from '../base/serial-queue.ts'
 import { LayerExchange } from '../image/chunks/transfer/layer-exchange.ts'

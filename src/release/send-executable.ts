@@ -5,10 +5,8 @@ import { SwarmError } from '../base/errors.ts'
 import { runBytes } from '../image/chunks/chunk-file.ts'
 import { ChunkSet } from '../image/chunks/chunk-set.ts'
 import type { ChunkSource } from '../image/chunks/local-chunks.ts'
-import { compressChunks, encodeHeader } from '../image/chunks/transfer/frame.ts'
-import type { ChunkRun } from '../image/chunks/transfer/frame.ts'
-import { executableName } from '../trust/tuf/releases.ts'
-import type { Executable } from '../trust/tuf/releases.ts'
+import { compressChunks, encodeHeader, type ChunkRun } from '../image/chunks/transfer/frame.ts'
+import { executableName, type Executable } from '../trust/tuf/releases.ts'
 
 /** A frame has at most 2 MiB, and usually a quarter of that. An interruption loses one frame. */
 const CHUNKS_PER_FRAME = 32

@@ -3,8 +3,7 @@
  * records what is wrong, which becomes the reason if the launcher rolls the release back. It never
  * gives up, because a link or a quorum may return before the launcher's timeout.
  */
-import { delay } from '../base/clock.ts'
-import type { Clock } from '../base/clock.ts'
+import { delay, type Clock } from '../base/clock.ts'
 import { errorText } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import type { Installation } from './installation.ts'

@@ -21,8 +21,8 @@ import {
   bridgeMac,
   probeBridgeName,
   vethName,
+  type NamespaceMaker,
 } from '../host/kernel-names.ts'
-import type { NamespaceMaker } from '../host/kernel-names.ts'
 import { hasDevice } from '../host/network-devices.ts'
 import type { Logger } from '../base/log.ts'
 import { runCommand, runTool } from '../host/run-command.ts'

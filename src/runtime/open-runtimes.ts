@@ -4,11 +4,9 @@
  * may have been installed since. Until then, it still manages the tasks of an earlier daemon.
  */
 import { Lazy } from '../base/lazy.ts'
-import { RetryLoop } from '../base/retry-loop.ts'
-import type { BackoffOptions } from '../base/retry-loop.ts'
+import { RetryLoop, type BackoffOptions } from '../base/retry-loop.ts'
 import { BridgeTaskNetworks } from './bridge-task-networks.ts'
-import { chooseExecutor } from './choose-executor.ts'
-import type { ChooseOptions, ExecutorComponents } from './choose-executor.ts'
+import { chooseExecutor, type ChooseOptions, type ExecutorComponents } from './choose-executor.ts'
 import { openRuntime } from './classes/open-runtime.ts'
 import type { RuntimeContext } from './classes/runtime-class.ts'
 import type { RuntimeOptions } from './classes/runtime-definition.ts'

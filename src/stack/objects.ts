@@ -4,8 +4,7 @@
  */
 import { NAMESPACE_LABEL } from '../compose/stack-names.ts'
 import { CommandError } from '../base/command-error.ts'
-import { filterQuery } from '../client/swarm-api.ts'
-import type { SwarmApi } from '../client/swarm-api.ts'
+import { filterQuery, type SwarmApi } from '../client/swarm-api.ts'
 import type { SecretOrConfigJson, NetworkJson, ServiceJson } from '../client/swarm-json.ts'
 
 /** The two kinds of objects that appear as files in containers. */

@@ -4,8 +4,7 @@ import type { PredictionJson } from '../api/dry-run/prediction-json.ts'
 import type { DryRunProblem, Step } from '../api/dry-run/steps.ts'
 import { indentedMessage } from '../base/printable.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
-import { ApiClient, ApiError } from '../client/connection.ts'
-import type { CallOptions } from '../client/connection.ts'
+import { ApiClient, ApiError, type CallOptions } from '../client/connection.ts'
 import { CommandError } from '../base/command-error.ts'
 
 export class RecordingClient extends ApiClient {

@@ -11,8 +11,7 @@ import { isRecord } from './plain-value.ts'
 import type { TableDefinitions } from './tables.ts'
 import { compactTaskRuns, expandTaskRuns } from './transactions/task-runs.ts'
 import { joinTextColumns, splitTextColumns } from './transactions/text-columns.ts'
-import { asEncodedTransaction } from './transactions/transaction-shape.ts'
-import type { TransactionRules } from './transactions/transaction-shape.ts'
+import { asEncodedTransaction, type TransactionRules } from './transactions/transaction-shape.ts'
 import { TRANSACTION_BYTES_MAX, type Transaction } from './transactions/transaction.ts'
 
 /**

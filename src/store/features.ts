@@ -6,8 +6,7 @@
  * Never change the number of a released feature: replicas also use this table to apply old log
  * entries, and must reach the same state as the release that wrote them.
  */
-import { LATEST_FORMAT, formatOf, releaseOf } from './format.ts'
-import type { FormatSource } from './format.ts'
+import { LATEST_FORMAT, formatOf, releaseOf, type FormatSource } from './format.ts'
 
 /** The first format that has each feature. */
 const FIRST_FORMATS = {

@@ -1,8 +1,6 @@
 /** Derives from the replicated store which nodes have which images. */
-import { imageKey } from './tables/image-copies.ts'
-import type { CopyState } from './tables/image-copies.ts'
-import { compareTaskStates } from './tables/tasks.ts'
-import type { Task, TaskState } from './tables/tasks.ts'
+import { imageKey, type CopyState } from './tables/image-copies.ts'
+import { compareTaskStates, type Task, type TaskState } from './tables/tasks.ts'
 import type { StoreView } from './view.ts'
 
 /**

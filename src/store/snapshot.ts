@@ -5,8 +5,7 @@
  * reader accepts arbitrary chunk boundaries.
  */
 import { SwarmError } from '../base/errors.ts'
-import { auditEventShape } from './audit/audit-event.ts'
-import type { AuditEvent } from './audit/audit-event.ts'
+import { auditEventShape, type AuditEvent } from './audit/audit-event.ts'
 import { featuresAt } from './features.ts'
 import { FIRST_FORMAT, LATEST_FORMAT, formatOf, newerFormatError, releaseOf } from './format.ts'
 import { byId, sortGradually } from './id-order.ts'

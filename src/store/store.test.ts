@@ -23,9 +23,8 @@ import {
 import type { Network } from './tables/networks.ts'
 import type { PortConfig } from './specs/spec.ts'
 import type { Service } from './tables/services.ts'
-import type { Task } from './tables/tasks.ts'
+import { slotKey, tasks as taskTable, type Task } from './tables/tasks.ts'
 import { Store } from './store.ts'
-import { slotKey, tasks as taskTable } from './tables/tasks.ts'
 import { Table } from './table.ts'
 import {
   REQUEST_HISTORY_MAX,

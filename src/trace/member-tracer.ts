@@ -3,11 +3,9 @@ import type { TraceRecord, TraceTarget, Tracer } from '../api/services/trace-por
 import { SwarmError } from '../base/errors.ts'
 import type { Duplex } from '../mesh/ports.ts'
 import { FrameReader } from '../mesh/streams/frames.ts'
-import { NodeTracer } from './node-tracer.ts'
-import type { NodeTracerComponents, TraceControl } from './node-tracer.ts'
+import { NodeTracer, type NodeTracerComponents, type TraceControl } from './node-tracer.ts'
 import { SwarmTrace } from './swarm-trace.ts'
-import { REPORT_BYTES_MAX, decodeReport } from './trace-protocol.ts'
-import type { Report } from './trace-protocol.ts'
+import { REPORT_BYTES_MAX, decodeReport, type Report } from './trace-protocol.ts'
 
 export interface MemberTracerComponents extends NodeTracerComponents {
   /** Opens a stream that the other node passes to its {@link MemberTracer.serve}. */

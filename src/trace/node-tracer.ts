@@ -3,18 +3,15 @@
  * lives inside the generator that reads it, so it is detached however the trace ends.
  */
 import type { TraceTarget } from '../api/services/trace-ports.ts'
-import { delay } from '../base/clock.ts'
-import type { Clock } from '../base/clock.ts'
+import { delay, type Clock } from '../base/clock.ts'
 import { SwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import { BatchWriter } from '../logs/batch-writer.ts'
 import type { Duplex } from '../mesh/ports.ts'
 import type { StoreView } from '../store/view.ts'
 import { KernelProbe, READ_EVENTS_MAX } from './kernel-probe.ts'
-import { TaskSelection } from './task-selection.ts'
-import type { TaskSource } from './task-selection.ts'
-import { decodeTarget, encodeReport } from './trace-protocol.ts'
-import type { Report } from './trace-protocol.ts'
+import { TaskSelection, type TaskSource } from './task-selection.ts'
+import { decodeTarget, encodeReport, type Report } from './trace-protocol.ts'
 
 /** Each trace takes over 1 MiB of kernel memory. Further ones fail with RESOURCE_EXHAUSTED. */
 const TRACES_MAX = 8

@@ -14,11 +14,9 @@ import {
   writeTo,
 } from '../store/testing/fixtures.ts'
 import { NodeTracer } from './node-tracer.ts'
-import { SwarmTrace } from './swarm-trace.ts'
-import type { SwarmTraceComponents } from './swarm-trace.ts'
+import { SwarmTrace, type SwarmTraceComponents } from './swarm-trace.ts'
 import { TaskSelection } from './task-selection.ts'
-import { decodeReport, decodeTarget, encodeReport } from './trace-protocol.ts'
-import type { Report } from './trace-protocol.ts'
+import { decodeReport, decodeTarget, encodeReport, type Report } from './trace-protocol.ts'
 
 const SERVICE = { serviceId: 'web' }
 const NEVER = new AbortController().signal

@@ -8,13 +8,11 @@
  * they have one.
  */
 import type { NodeName, TraceRecord, TraceTarget } from '../api/services/trace-ports.ts'
-import { delay } from '../base/clock.ts'
-import type { Clock } from '../base/clock.ts'
+import { delay, type Clock } from '../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
 import { LogMerge } from '../logs/log-merge.ts'
 import { affectsTarget } from '../logs/log-reader.ts'
-import { isTerminal } from '../store/tables/tasks.ts'
-import type { Task } from '../store/tables/tasks.ts'
+import { isTerminal, type Task } from '../store/tables/tasks.ts'
 import type { StoreView } from '../store/view.ts'
 import type { TraceControl } from './node-tracer.ts'
 import { isStarted } from './task-selection.ts'

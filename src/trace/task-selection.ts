@@ -7,8 +7,7 @@ import type { Agent } from '../agent/agent.ts'
 import type { TaskReport, TraceEvent, TraceTarget } from '../api/services/trace-ports.ts'
 import { BoundedMap } from '../base/bounded-map.ts'
 import { errorText } from '../base/errors.ts'
-import { compareTaskStates, isTerminal } from '../store/tables/tasks.ts'
-import type { Task } from '../store/tables/tasks.ts'
+import { compareTaskStates, isTerminal, type Task } from '../store/tables/tasks.ts'
 import type { KernelProbe } from './kernel-probe.ts'
 
 /** If more tasks than this start while the client is not reading, the rest are not traced. */

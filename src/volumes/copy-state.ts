@@ -23,8 +23,7 @@ import { Lazy } from '../base/lazy.ts'
 import type { Logger } from '../base/log.ts'
 import { makeDirectoryDurably, removeDurably } from '../host/files/durable-directory.ts'
 import type { Volume, VolumeCopy } from '../store/specs/local-volume.ts'
-import { saveIdentities } from './identity-file.ts'
-import type { IdentityEntry } from './identity-file.ts'
+import { saveIdentities, type IdentityEntry } from './identity-file.ts'
 
 export interface CopyMarker extends VolumeCopy {
   /** A digest of the files' metadata. It reveals changes that were made directly on the host. */

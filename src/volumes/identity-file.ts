@@ -11,8 +11,7 @@ import { writeFileDurably } from '../base/durable-file.ts'
 import { isSwarmError } from '../base/errors.ts'
 import { hasErrno, readJsonFile } from '../base/json-file.ts'
 import { makeDirectoryDurably, removeDurably } from '../host/files/durable-directory.ts'
-import { isExternalVolume } from '../store/specs/local-volume.ts'
-import type { Volume } from '../store/specs/local-volume.ts'
+import { isExternalVolume, type Volume } from '../store/specs/local-volume.ts'
 import type { VolumeReport } from '../store/tables/volumes.ts'
 
 /** The number of directories that are remembered for one name. The oldest is dropped. */

@@ -3,15 +3,13 @@
  * volumes are held exclusively from the check until the task has opened them. A task that waits
  * creates nothing and is not a user, so an operator can restore, copy or remove its volumes.
  */
-import { delay } from '../base/clock.ts'
-import type { Clock } from '../base/clock.ts'
+import { delay, type Clock } from '../base/clock.ts'
 import { isSwarmError } from '../base/errors.ts'
 import type { TaskPlan } from '../runtime/executor.ts'
 import { features } from '../store/features.ts'
 import type { MountSpec } from '../store/specs/spec.ts'
 import type { Task, TaskStatus } from '../store/tables/tasks.ts'
-import { isUnchangedCopy } from '../store/tables/volumes.ts'
-import type { VolumeReport } from '../store/tables/volumes.ts'
+import { isUnchangedCopy, type VolumeReport } from '../store/tables/volumes.ts'
 import type { StoreView } from '../store/view.ts'
 import { reportOf } from './volume-identities.ts'
 import type { VolumeStore } from './volume-store.ts'

@@ -16,8 +16,7 @@
 import { existsSync } from 'node:fs'
 import { readdir, rm, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import { wallTimeText } from '../base/clock.ts'
-import type { Clock } from '../base/clock.ts'
+import { wallTimeText, type Clock } from '../base/clock.ts'
 import { writeFileDurably } from '../base/durable-file.ts'
 import { SwarmError } from '../base/errors.ts'
 import { hasErrno, readJsonFile } from '../base/json-file.ts'
@@ -26,8 +25,7 @@ import {
   removeDurably,
   renameDurably,
 } from '../host/files/durable-directory.ts'
-import { VOLUME_NAME } from '../store/specs/local-volume.ts'
-import type { Volume, VolumeRequest } from '../store/specs/local-volume.ts'
+import { VOLUME_NAME, type Volume, type VolumeRequest } from '../store/specs/local-volume.ts'
 import { mountsIn } from './volume-mount.ts'
 
 type VolumeRecord = Pick<Volume, 'createdAt' | 'labels'> & { readonly sealedOptions?: string }

@@ -10,11 +10,9 @@ import { join } from 'node:path'
 import type { Clock } from '../base/clock.ts'
 import { deadline, rejectOnAbort } from '../base/deadline.ts'
 import { SwarmError } from '../base/errors.ts'
-import { withoutPasswords } from '../store/specs/local-volume.ts'
-import type { Volume } from '../store/specs/local-volume.ts'
+import { withoutPasswords, type Volume } from '../store/specs/local-volume.ts'
 import { isAtOrBelow, readMountTable } from '../host/mount-table.ts'
-import { runCommand } from '../host/run-command.ts'
-import type { CommandResult } from '../host/run-command.ts'
+import { runCommand, type CommandResult } from '../host/run-command.ts'
 import { tryCreateMemoryDirectory } from '../host/files/memory-directory.ts'
 
 /** How long to wait for a server or a disk. */

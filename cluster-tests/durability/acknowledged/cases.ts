@@ -9,10 +9,8 @@ import type { ExecutionContext } from 'ava'
 import { isAlive, identifyProcess } from '../../../src/host/process-identity.ts'
 import { firstMissing, testUnless } from '../../../src/base/testing/needs.ts'
 import { dockerArchive, buildTar } from '../../../src/image/testing/image-fixtures.ts'
-import { api, skeinOk, until } from '../../../scripts/daemon-process.ts'
-import type { Daemon } from '../../../scripts/daemon-process.ts'
-import { IMAGE } from '../../harness/swarm.ts'
-import type { TaskJson } from '../../harness/swarm.ts'
+import { api, skeinOk, until, type Daemon } from '../../../scripts/daemon-process.ts'
+import { IMAGE, type TaskJson } from '../../harness/swarm.ts'
 import { PowerCutNode, REGISTRIES, transfer } from './power-cut-node.ts'
 
 type Case = (t: ExecutionContext, node: PowerCutNode) => Promise<void>

@@ -2,8 +2,7 @@
  * Starts, stops and cleans up after a peer's daemon. It only ever touches processes whose command
  * line contains the peer's own directory.
  */
-import { spawn } from 'node:child_process'
-import type { ChildProcess } from 'node:child_process'
+import { spawn, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { openSync, closeSync, readFileSync, rmSync } from 'node:fs'
 import { basename, join } from 'node:path'

@@ -3,8 +3,7 @@
  * any difference in the results is due to the peers. Each request opens a new connection, because a
  * peer may close an idle connection just as the client reuses it.
  */
-import { Agent, request } from 'node:http'
-import type { IncomingMessage } from 'node:http'
+import { Agent, request, type IncomingMessage } from 'node:http'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { z } from 'zod'
 

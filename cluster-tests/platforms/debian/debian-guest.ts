@@ -11,10 +11,8 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { GuestError } from '../../guest/guest-run.ts'
 import { runMachine } from '../../guest/machine.ts'
 import { QEMU_ENVIRONMENT } from '../../guest/qemu.ts'
-import { SUITE, machineCommand, prepare } from './hardware.ts'
-import type { Kernel } from './hardware.ts'
-import { GATEWAY } from './network.ts'
-import type { GuestNetwork, Port } from './network.ts'
+import { SUITE, machineCommand, prepare, type Kernel } from './hardware.ts'
+import { GATEWAY, type GuestNetwork, type Port } from './network.ts'
 import { BUILD_FOLDER, buildPackage } from './skein-package.ts'
 
 const MEMORY_MIB = 1_536

@@ -14,8 +14,7 @@ import type { PluggedDevice, TaskRecord } from '../../runtime/task-directory.ts'
 import { devicePaths, devicesText } from '../../store/tables/node-devices.ts'
 import type { TaskStatus } from '../../store/tables/tasks.ts'
 import { pause } from '../status-reporter.ts'
-import { stopOptions } from '../task-watch.ts'
-import type { WatchComponents } from '../task-watch.ts'
+import { stopOptions, type WatchComponents } from '../task-watch.ts'
 import { isNumberInUse, scanDevices } from './device-scan.ts'
 
 /** Interval between checks of a task's devices. */

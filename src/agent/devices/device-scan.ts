@@ -6,8 +6,7 @@ import { existsSync } from 'node:fs'
 import { lstat, stat } from 'node:fs/promises'
 import { hasErrno } from '../../base/json-file.ts'
 import { isAtOrBelow } from '../../host/mount-table.ts'
-import { findDevices, isPseudoTerminal } from '../../runtime/oci/devices.ts'
-import type { HostDevice } from '../../runtime/oci/devices.ts'
+import { findDevices, isPseudoTerminal, type HostDevice } from '../../runtime/oci/devices.ts'
 import type { PluggedDevice } from '../../runtime/task-directory.ts'
 
 /** Returns the devices at the given paths. A directory may have several. */

@@ -7,8 +7,7 @@
  * A task's checks never overlap, even if a check cannot be killed. All tasks share
  * `CONCURRENT_CHECKS_MAX` slots, and waiting for a slot does not count against a check's timeout.
  */
-import { wallTimeText } from '../../base/clock.ts'
-import type { Clock } from '../../base/clock.ts'
+import { wallTimeText, type Clock } from '../../base/clock.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Semaphore } from '../../base/semaphore.ts'
 import type { TaskStatus } from '../../store/tables/tasks.ts'
@@ -20,8 +19,7 @@ import type { HealthCheck } from '../../runtime/health/health-check.ts'
 import type { HealthLog } from '../../runtime/health/health-log.ts'
 import { HealthRecorder } from './health-recorder.ts'
 import { HealthState } from './health-state.ts'
-import { isConditionMet, findMissingPorts } from './listening.ts'
-import type { OpenPortReader } from './listening.ts'
+import { isConditionMet, findMissingPorts, type OpenPortReader } from './listening.ts'
 import { formatListenCondition } from '../../runtime/health/readiness.ts'
 import type { ListenCondition, Readiness, ServedPort } from '../../runtime/health/readiness.ts'
 

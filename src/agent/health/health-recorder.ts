@@ -5,8 +5,8 @@ import {
   saveHealthLog,
   withResult,
   writeHealthLog,
+  type HealthLog,
 } from '../../runtime/health/health-log.ts'
-import type { HealthLog } from '../../runtime/health/health-log.ts'
 
 interface RecordedTask {
   readonly id: string

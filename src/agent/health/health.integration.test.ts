@@ -1,6 +1,5 @@
 import { createSocket } from 'node:dgram'
-import { createServer } from 'node:net'
-import type { AddressInfo } from 'node:net'
+import { createServer, type AddressInfo } from 'node:net'
 import test from 'ava'
 import type { ReadyImage } from '../../image/ports.ts'
 import type { AllocatedPort } from '../../store/tables/services.ts'

@@ -1,6 +1,5 @@
 import { once } from 'node:events'
-import { createServer } from 'node:net'
-import type { AddressInfo } from 'node:net'
+import { createServer, type AddressInfo } from 'node:net'
 import test from 'ava'
 import type { ListenCondition, ServedPort } from '../../runtime/health/readiness.ts'
 import { findMissingPorts } from './listening.ts'

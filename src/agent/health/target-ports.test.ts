@@ -1,6 +1,5 @@
 import test from 'ava'
-import type { Clock } from '../../base/clock.ts'
-import { systemClock } from '../../base/clock.ts'
+import { systemClock, type Clock } from '../../base/clock.ts'
 import type { TaskStatus } from '../../store/tables/tasks.ts'
 import type { OpenPort } from './listening.ts'
 import { watchTargetPorts } from './target-ports.ts'

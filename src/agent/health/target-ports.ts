@@ -5,12 +5,10 @@
  */
 import type { Clock } from '../../base/clock.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
-import { formatListenCondition } from '../../runtime/health/readiness.ts'
-import type { ServedPort } from '../../runtime/health/readiness.ts'
+import { formatListenCondition, type ServedPort } from '../../runtime/health/readiness.ts'
 import type { Task, TaskStatus } from '../../store/tables/tasks.ts'
 import { pause } from '../status-reporter.ts'
-import { findMissingPorts } from './listening.ts'
-import type { OpenPortReader } from './listening.ts'
+import { findMissingPorts, type OpenPortReader } from './listening.ts'
 
 /** Time that a program gets to open its ports after its first successful health check. */
 const HEALTHY_GRACE_MS = 2_000

@@ -20,8 +20,7 @@ import type { TaskContract } from '../../store/specs/partition-contract.ts'
 import { UNENFORCEABLE_MESSAGE } from '../../store/specs/restart-policy.ts'
 import type { TaskStatus } from '../../store/tables/tasks.ts'
 import { stopOptions } from '../task-watch.ts'
-import { NO_LEADER } from './lease-renewer.ts'
-import type { LeaseRenewer, LeaseState, LeaseUser } from './lease-renewer.ts'
+import { NO_LEADER, type LeaseRenewer, type LeaseState, type LeaseUser } from './lease-renewer.ts'
 import { stopTimes } from './lease-times.ts'
 
 /** The exit code of a process that was killed with SIGKILL. */

@@ -10,8 +10,7 @@ import type { TaskRecord } from '../../runtime/task-directory.ts'
 import type { Leases } from '../../store/leases.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import type { StatusReporter } from '../status-reporter.ts'
-import { ContractGuard } from './contract-guard.ts'
-import type { GuardedTask } from './contract-guard.ts'
+import { ContractGuard, type GuardedTask } from './contract-guard.ts'
 import { LeaseRenewer } from './lease-renewer.ts'
 
 /** What a node needs in order to run tasks that have a partition contract. */

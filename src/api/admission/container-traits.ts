@@ -1,6 +1,5 @@
 /** Derives the traits of the settings that only standalone containers have. */
-import { taskTraits } from '../../policy/admission/task-traits.ts'
-import type { TaskSettings } from '../../policy/admission/task-traits.ts'
+import { taskTraits, type TaskSettings } from '../../policy/admission/task-traits.ts'
 import type { Trait } from '../../policy/admission/traits.ts'
 import type { ContainerCreateRequest } from '../../runtime/standalone-container.ts'
 import type { NodeContainers } from '../containers/container-ports.ts'

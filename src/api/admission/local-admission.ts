@@ -10,8 +10,7 @@ import { checkSignature } from '../../policy/admission/signatures.ts'
 import { taskTraits } from '../../policy/admission/task-traits.ts'
 import type { Trait } from '../../policy/admission/traits.ts'
 import { resolvedUserTraits } from '../../policy/admission/user-traits.ts'
-import { taskWorkload } from '../../policy/workload.ts'
-import type { Violation, Workload } from '../../policy/workload.ts'
+import { taskWorkload, type Violation, type Workload } from '../../policy/workload.ts'
 import type {
   ContainerCandidate,
   ContainerCreateRequest,

@@ -19,8 +19,7 @@ import {
   changesBackups,
 } from '../../store/specs/backup-labels.ts'
 import type { Labels, ServiceSpec } from '../../store/specs/spec.ts'
-import { CONTENT } from '../../store/tables/secrets.ts'
-import type { Secret } from '../../store/tables/secrets.ts'
+import { CONTENT, type Secret } from '../../store/tables/secrets.ts'
 import type { StoreView } from '../../store/view.ts'
 
 /** The key is not stretched, so it must be too long to guess. */

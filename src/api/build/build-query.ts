@@ -3,8 +3,7 @@ import * as z from 'zod'
 import { SwarmError } from '../../base/errors.ts'
 import type { BuildOptions, RunSettings } from './ports.ts'
 import type { RegistryCredentials } from '../../image/ports.ts'
-import { flag } from '../http/request.ts'
-import type { ApiRequest } from '../http/request.ts'
+import { flag, type ApiRequest } from '../http/request.ts'
 import { decodeCredentials } from '../images/registry-auth.ts'
 
 /** A string that can be passed to a program. */

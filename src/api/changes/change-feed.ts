@@ -3,8 +3,7 @@
  * are computed once however many clients there are. A feed exists only while it has a client.
  */
 import { isDeepStrictEqual } from 'node:util'
-import { wallTimeText } from '../../base/clock.ts'
-import type { Timer } from '../../base/clock.ts'
+import { wallTimeText, type Timer } from '../../base/clock.ts'
 import type { LoggedEvent } from '../../base/event-log.ts'
 import type { Commit } from '../../store/view.ts'
 import type { ApiComponents, SwarmContext, SwarmControl } from '../ports.ts'
@@ -16,8 +15,7 @@ import { HEARTBEAT_MS } from './change-json.ts'
 import type { ChangeFrame, EventSummary, Freshness, SourceSummary } from './change-json.ts'
 import { eventSummary } from './event-summaries.ts'
 import { ReplicaSummaries } from './replica-summaries.ts'
-import { EVENTS_MAX, Subscriber } from './subscriber.ts'
-import type { FeedState } from './subscriber.ts'
+import { EVENTS_MAX, Subscriber, type FeedState } from './subscriber.ts'
 
 /** The minimum time between frames for commits. Commits within this time share one frame. */
 export const COALESCE_MS = 20

@@ -6,8 +6,7 @@ import { isTerminal } from '../../store/tables/tasks.ts'
 import { redactError } from '../access/reader-view.ts'
 import type { StatusReport } from '../problems/status-report.ts'
 import type { ChangeFrame, Delta, EventSummary, SourceSummary, TaskSummary } from './change-json.ts'
-import { SUMMARY_TABLES } from './replica-summaries.ts'
-import type { ChangedIds, ReplicaSummaries } from './replica-summaries.ts'
+import { SUMMARY_TABLES, type ChangedIds, type ReplicaSummaries } from './replica-summaries.ts'
 
 /** Maximum number of events in a frame. Older ones are dropped. */
 export const EVENTS_MAX = 50

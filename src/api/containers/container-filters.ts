@@ -1,8 +1,7 @@
 /** The state and labels by which containers are selected, for standalone containers and tasks. */
 import type { ImageDetails } from '../../image/ports.ts'
 import type { ContainerStatus } from '../../runtime/standalone-container.ts'
-import type { Task } from '../../store/tables/tasks.ts'
-import { isTerminal } from '../../store/tables/tasks.ts'
+import { isTerminal, type Task } from '../../store/tables/tasks.ts'
 import type { NodeContainer } from './container-ports.ts'
 import { taskName } from '../lookup.ts'
 

@@ -1,8 +1,7 @@
 /* Tests the exec routes through a real server. Host processes stand in for exec processes. */
 import { once } from 'node:events'
 import { connect } from 'node:net'
-import { Readable } from 'node:stream'
-import type { Duplex } from 'node:stream'
+import { Readable, type Duplex } from 'node:stream'
 import { text } from 'node:stream/consumers'
 import test from 'ava'
 import { SwarmError } from '../../base/errors.ts'

@@ -9,8 +9,7 @@ import { deriveEndpointId } from '../networks/local-network-json.ts'
 import type { ApiComponents } from '../ports.ts'
 import { taskNetworks } from '../services/task-json.ts'
 import type { NodeContainer } from './container-ports.ts'
-import { portMap } from './port-json.ts'
-import type { PortJson } from './port-json.ts'
+import { portMap, type PortJson } from './port-json.ts'
 import { DEVICE_OPTION } from './schemas/container-network.ts'
 
 /** An endpoint that is not connected. */

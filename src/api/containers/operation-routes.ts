@@ -1,22 +1,17 @@
 /** `docker kill`, `pause`, `unpause`, `top`, `stats`, `diff`, and the logs of one container. */
 import { cpus } from 'node:os'
 import { readFile } from 'node:fs/promises'
-import { delay, wallTimeText } from '../../base/clock.ts'
-import type { Clock } from '../../base/clock.ts'
+import { delay, wallTimeText, type Clock } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
 import { isStopRequest, signalNumber } from '../../formats/signals.ts'
 import { isUp } from './container-filters.ts'
 import type { ContainerOperations, NodeContainer } from './container-ports.ts'
-import { usageJson } from './stats-json.ts'
-import type { UsageSample } from './stats-json.ts'
+import { usageJson, type UsageSample } from './stats-json.ts'
 import type { ApiComponents } from '../ports.ts'
 import { assertSafePsArguments } from '../access/reader-view.ts'
-import { empty, json, errorJson } from '../http/reply.ts'
-import type { Reply } from '../http/reply.ts'
-import { flag, parameter } from '../http/request.ts'
-import type { ApiRequest } from '../http/request.ts'
-import { route } from '../http/router.ts'
-import type { Route } from '../http/router.ts'
+import { empty, json, errorJson, type Reply } from '../http/reply.ts'
+import { flag, parameter, type ApiRequest } from '../http/request.ts'
+import { route, type Route } from '../http/router.ts'
 
 /** Interval between two lines of `stats`, the same as Docker's. */
 const STATS_INTERVAL_MS = 1_000

@@ -1,8 +1,7 @@
 /** Formats a container's exposed and published ports. */
 import type { ImageDetails } from '../../image/ports.ts'
 import type { HostPortRequest } from '../../network/local/local-network.ts'
-import { isTerminal } from '../../store/tables/tasks.ts'
-import type { Task } from '../../store/tables/tasks.ts'
+import { isTerminal, type Task } from '../../store/tables/tasks.ts'
 import type { NodeContainer } from './container-ports.ts'
 
 /** A port in `GET /containers/json`. Only published ports have an address and a public port. */

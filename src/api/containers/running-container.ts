@@ -1,6 +1,5 @@
 /** Checks that a container can run or connect to a process. */
-import { errorJson } from '../http/reply.ts'
-import type { Reply } from '../http/reply.ts'
+import { errorJson, type Reply } from '../http/reply.ts'
 import { isUp } from './container-filters.ts'
 import type { ContainerOperations, NodeContainer } from './container-ports.ts'
 

@@ -4,8 +4,7 @@
  */
 import { join } from 'node:path'
 import * as z from 'zod'
-import { wallTimeText } from '../../base/clock.ts'
-import type { Clock } from '../../base/clock.ts'
+import { wallTimeText, type Clock } from '../../base/clock.ts'
 import { writeFileDurably } from '../../base/durable-file.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { readTextFile } from '../../base/json-file.ts'

@@ -7,8 +7,7 @@ import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { TableName } from '../../store/tables.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { ScratchSwarm } from './scratch-swarm.ts'
-import { serviceSpecChanges, specChanges } from './spec-changes.ts'
-import type { FieldChange } from './spec-changes.ts'
+import { serviceSpecChanges, specChanges, type FieldChange } from './spec-changes.ts'
 
 export interface PredictionJson {
   /** Whether the requests would change an object or a task. */

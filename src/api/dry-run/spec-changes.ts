@@ -1,7 +1,6 @@
 /** Lists the fields in which two specs differ. */
 import { isRecord } from '../../store/plain-value.ts'
-import { CREDENTIALS } from '../../store/specs/spec.ts'
-import type { ServiceSpec } from '../../store/specs/spec.ts'
+import { CREDENTIALS, type ServiceSpec } from '../../store/specs/spec.ts'
 import { specJson } from '../services/service-spec-json.ts'
 
 export interface FieldChange {

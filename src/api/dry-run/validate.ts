@@ -12,14 +12,12 @@ import { admissionRules } from '../../policy/admission/admitted-file.ts'
 import { isRefused } from '../../policy/admission/outcome.ts'
 import type { StoreView } from '../../store/view.ts'
 import { requireManager } from '../access/manager.ts'
-import { json } from '../http/reply.ts'
-import type { Reply } from '../http/reply.ts'
+import { json, type Reply } from '../http/reply.ts'
 import type { ApiRequest } from '../http/request.ts'
 import { toHttpError } from '../http/status.ts'
 import type { ApiComponents } from '../ports.ts'
 import { ScratchSwarm } from './scratch-swarm.ts'
-import { StepRunner, readSteps } from './steps.ts'
-import type { DryRunProblem, Step } from './steps.ts'
+import { StepRunner, readSteps, type DryRunProblem, type Step } from './steps.ts'
 
 /** @throws NOT_MANAGER, INVALID_ARGUMENT */
 export async function validate(components: ApiComponents, request: ApiRequest): Promise<Reply> {

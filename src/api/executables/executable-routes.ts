@@ -1,14 +1,11 @@
 /** `/skein/executables`, a Skein extension: uploads an executable of a signed release. */
 import { SwarmError } from '../../base/errors.ts'
-import { isDigest } from '../../image/oci/digest.ts'
-import type { Digest } from '../../image/oci/digest.ts'
+import { isDigest, type Digest } from '../../image/oci/digest.ts'
 import { assertReleaseAccepted } from '../../trust/tuf/releases.ts'
 import { requireManager } from '../access/manager.ts'
 import { empty, json } from '../http/reply.ts'
-import { parameter, readBody } from '../http/request.ts'
-import type { ApiRequest } from '../http/request.ts'
-import { route } from '../http/router.ts'
-import type { Route } from '../http/router.ts'
+import { parameter, readBody, type ApiRequest } from '../http/request.ts'
+import { route, type Route } from '../http/router.ts'
 import type { ApiComponents } from '../ports.ts'
 import type { ExecutableUploads, UploadJson } from './ports.ts'
 

@@ -14,8 +14,7 @@ import { SwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Reply } from './reply.ts'
 import { FRAMED_HEADER } from './stream-frames.ts'
-import { runSession, writeReply } from './write-reply.ts'
-import type { ReplyTarget } from './write-reply.ts'
+import { runSession, writeReply, type ReplyTarget } from './write-reply.ts'
 
 /**
  * Loaded without `import`, which would evaluate every export of the module. Some exports of

@@ -1,7 +1,6 @@
 /** Builds and encodes JSON arrays that may be too long for one turn of the event loop. */
 import { setImmediate as nextTurn } from 'node:timers/promises'
-import { json } from './reply.ts'
-import type { Reply } from './reply.ts'
+import { json, type Reply } from './reply.ts'
 
 /** Formatting or encoding this many tasks takes a few milliseconds. */
 export const ITEMS_PER_TURN = 250

@@ -1,8 +1,7 @@
 /** Converts images to Docker's API format. Source: `npm run compare`, 010. */
 import type { ImageDetails, ImageSummary } from '../../image/ports.ts'
 import type { CatalogueImage } from './catalogue-json.ts'
-import { countLiveCopies } from './image-locations.ts'
-import type { ImageLocation } from './image-locations.ts'
+import { countLiveCopies, type ImageLocation } from './image-locations.ts'
 import { fieldsUntil } from '../http/version.ts'
 import { goArchitecture } from '../system/version-json.ts'
 

@@ -10,11 +10,9 @@ import type { Node } from '../../store/tables/nodes.ts'
 import { resolveReference, pinTemplate } from '../services/image-pin.ts'
 import { requireManager } from '../access/manager.ts'
 import type { ApiComponents } from '../ports.ts'
-import { json } from '../http/reply.ts'
-import type { Reply } from '../http/reply.ts'
+import { json, type Reply } from '../http/reply.ts'
 import type { ApiRequest } from '../http/request.ts'
-import { route } from '../http/router.ts'
-import type { Route } from '../http/router.ts'
+import { route, type Route } from '../http/router.ts'
 
 export function imagePlanRoutes(components: ApiComponents): readonly Route[] {
   return [route('GET', '/skein/images/plan', 'read', (request) => plan(components, request))]

@@ -14,8 +14,7 @@ import type {
 } from '../../network/local/local-network.ts'
 import { isPredefined } from '../../control/allocator/networks.ts'
 import type { NetworkSpec } from '../../store/specs/spec.ts'
-import { commonNetworkJson } from './network-json.ts'
-import type { NetworkJson } from './network-json.ts'
+import { commonNetworkJson, type NetworkJson } from './network-json.ts'
 
 /** Formats a node-local network. {@link membersJson} formats its containers. */
 export function localNetworkJson(network: LocalNetwork): NetworkJson {

@@ -26,19 +26,15 @@ import {
   localNetworkRequest,
   membersJson,
 } from './local-network-json.ts'
-import { isCustom, networkList, swarmPredefinedNetworks } from './network-json.ts'
-import type { NetworkJson } from './network-json.ts'
+import { isCustom, networkList, swarmPredefinedNetworks, type NetworkJson } from './network-json.ts'
 import { Filters } from '../http/filters.ts'
 import { taskEndpoints } from '../containers/network-settings-json.ts'
 import { requireWriter } from '../access/manager.ts'
 import { PRUNE_FILTERS, prunePredicate } from '../http/prune-filters.ts'
 import type { ApiComponents } from '../ports.ts'
-import { empty, json } from '../http/reply.ts'
-import type { Reply } from '../http/reply.ts'
-import { flag, jsonBody, parameter } from '../http/request.ts'
-import type { ApiRequest } from '../http/request.ts'
-import { route } from '../http/router.ts'
-import type { Route } from '../http/router.ts'
+import { empty, json, type Reply } from '../http/reply.ts'
+import { flag, jsonBody, parameter, type ApiRequest } from '../http/request.ts'
+import { route, type Route } from '../http/router.ts'
 import { decodeNetworkSpec } from './network-schema.ts'
 import {
   changeConnection,

@@ -5,11 +5,9 @@ import { SwarmError } from '../../base/errors.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import { findNode } from '../lookup.ts'
 import type { ApiComponents, LinkReport } from '../ports.ts'
-import { json } from '../http/reply.ts'
-import type { Reply } from '../http/reply.ts'
+import { json, type Reply } from '../http/reply.ts'
 import type { ApiRequest } from '../http/request.ts'
-import { route } from '../http/router.ts'
-import type { Route } from '../http/router.ts'
+import { route, type Route } from '../http/router.ts'
 import { NOT_IN_SWARM_TEXT } from '../http/status.ts'
 
 export function linkRoutes(components: ApiComponents): readonly Route[] {

@@ -1,8 +1,7 @@
 /** Restores the policy of a backup. It comes before the services, so that none runs without it. */
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { identifierFrom } from '../../base/identifiers.ts'
-import { POLICY_ID } from '../../store/tables/policy.ts'
-import type { PolicySpec } from '../../store/tables/policy.ts'
+import { POLICY_ID, type PolicySpec } from '../../store/tables/policy.ts'
 import type { StoreView } from '../../store/view.ts'
 import { requireWriter } from '../access/manager.ts'
 import type { ApiRequest } from '../http/request.ts'

@@ -4,8 +4,7 @@
  */
 import { wallTimeText } from '../../base/clock.ts'
 import { formatVolumes } from '../../control/volumes/task-volumes.ts'
-import { SWARM_STATE } from '../../store/tables/backups.ts'
-import type { Backup } from '../../store/tables/backups.ts'
+import { SWARM_STATE, type Backup } from '../../store/tables/backups.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { Problem } from './problem.ts'
 

@@ -1,10 +1,8 @@
 /** Reports the limitations of nodes, for as long as they affect a service. */
 import { byName, nameList } from '../../base/wording.ts'
-import { affectsAny, serviceNeeds } from '../../control/commands/limitations.ts'
-import type { ServiceNeeds } from '../../control/commands/limitations.ts'
+import { affectsAny, serviceNeeds, type ServiceNeeds } from '../../control/commands/limitations.ts'
 import { isUnassigned, shouldRun } from '../../control/task-state.ts'
-import { limitationsOf } from '../../store/tables/node-limitations.ts'
-import type { Limitation } from '../../store/tables/node-limitations.ts'
+import { limitationsOf, type Limitation } from '../../store/tables/node-limitations.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'

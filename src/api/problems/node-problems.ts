@@ -1,8 +1,7 @@
 /** Finds the problems of nodes, of their disks, and of the managers' quorum. */
 import { byName } from '../../base/wording.ts'
 import type { LocalFacts, NodeFacts } from './facts.ts'
-import { since } from './problem.ts'
-import type { Problem } from './problem.ts'
+import { since, type Problem } from './problem.ts'
 
 const ADVICE_BY_STATE: Readonly<Record<string, string>> = {
   inactive: 'skein swarm init, or skein swarm join --token TOKEN',

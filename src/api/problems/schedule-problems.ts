@@ -1,7 +1,6 @@
 /** Finds the problems of a scheduled job in the record of its runs. */
 import type { ScheduleJson } from '../services/schedule-json.ts'
-import { since } from './problem.ts'
-import type { Problem } from './problem.ts'
+import { since, type Problem } from './problem.ts'
 
 /** A run that overlaps the next one now and then is normal. One that blocks this many is not. */
 const SKIPPED_RUNS_MAX = 3

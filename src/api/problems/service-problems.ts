@@ -1,8 +1,7 @@
 /** Finds a service's problems, and suggests fixes. */
 import { rebalancesAutomatically } from '../../store/specs/service-labels.ts'
 import type { ServiceFacts, TaskFacts } from './facts.ts'
-import { since } from './problem.ts'
-import type { Problem } from './problem.ts'
+import { since, type Problem } from './problem.ts'
 import { awaitedTask, pauseReason } from './rollouts.ts'
 import { blockedSchedule, failedRun, isRunInProgress } from './schedule-problems.ts'
 import {

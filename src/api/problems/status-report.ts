@@ -8,11 +8,10 @@ import {
   nodeProblems,
   quorumOf,
   quorumProblems,
+  type Quorum,
 } from './node-problems.ts'
-import type { Quorum } from './node-problems.ts'
 import type { Problem } from './problem.ts'
-import { serviceHealth } from './service-problems.ts'
-import type { ServiceHealth } from './service-problems.ts'
+import { serviceHealth, type ServiceHealth } from './service-problems.ts'
 
 /** A summary line is empty if this node knows nothing about its topic. */
 export interface StatusReport {

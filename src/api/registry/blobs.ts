@@ -2,8 +2,7 @@
 import { SwarmError } from '../../base/errors.ts'
 import type { EndpointImages } from '../../image/endpoint/ports.ts'
 import type { Reply } from '../http/reply.ts'
-import { route } from '../http/router.ts'
-import type { Route } from '../http/router.ts'
+import { route, type Route } from '../http/router.ts'
 import type { RegistryHandler, RegistryRequest } from './ports.ts'
 import { emptyReply, notFound } from './replies.ts'
 

@@ -5,12 +5,9 @@
 import * as z from 'zod'
 import { SwarmError } from '../../base/errors.ts'
 import type { ApiComponents } from '../ports.ts'
-import { json } from '../http/reply.ts'
-import type { Reply } from '../http/reply.ts'
-import { jsonBody } from '../http/request.ts'
-import type { ApiRequest } from '../http/request.ts'
-import { route } from '../http/router.ts'
-import type { Route } from '../http/router.ts'
+import { json, type Reply } from '../http/reply.ts'
+import { jsonBody, type ApiRequest } from '../http/request.ts'
+import { route, type Route } from '../http/router.ts'
 
 const bodySchema = z.object({ User: z.string().default(''), Rotate: z.boolean().default(false) })
 

@@ -1,6 +1,5 @@
 /** Tests the registry endpoint with real HTTP on a loopback address and a real image store. */
-import { connect, createServer } from 'node:net'
-import type { Server } from 'node:net'
+import { connect, createServer, type Server } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
 import { isSwarmError } from '../../base/errors.ts'
@@ -19,8 +18,7 @@ import { appLayer, baseLayer, load, open } from '../../image/testing/store-helpe
 import { dockerArchive } from '../../image/testing/image-fixtures.ts'
 import type { Caller } from '../access/callers.ts'
 import { createService, startManagerFixture } from '../testing/manager-steps.ts'
-import { startRegistryServer } from './registry-server.ts'
-import type { RegistryServer } from './registry-server.ts'
+import { startRegistryServer, type RegistryServer } from './registry-server.ts'
 
 const PORT = 5000
 /** Each test process uses its own address. */

@@ -2,8 +2,7 @@
  * Builds replies in the registry's format (OCI distribution-spec 1.1, "Error Codes"). Clients print
  * an error message only if the status is below 500.
  */
-import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
-import type { ErrorCode } from '../../base/errors.ts'
+import { SwarmError, errorText, isSwarmError, type ErrorCode } from '../../base/errors.ts'
 import type { Reply } from '../http/reply.ts'
 import { HTTP_STATUS } from '../http/status.ts'
 

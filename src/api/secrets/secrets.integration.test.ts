@@ -2,8 +2,7 @@
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { manager } from '../../cli/testing/skein.ts'
-import { open, send } from '../testing/client.ts'
-import type { TestResponse } from '../testing/client.ts'
+import { open, send, type TestResponse } from '../testing/client.ts'
 
 const base64 = (text: string): string => Buffer.from(text).toString('base64')
 

@@ -9,8 +9,7 @@ import type { AutoscalePolicy, ScaledResource } from '../../store/specs/autoscal
 import type { Service } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { SwarmContext } from '../ports.ts'
-import { loadJson, scalingJson } from './scaling-json.ts'
-import type { LoadJson, ScalingJson } from './scaling-json.ts'
+import { loadJson, scalingJson, type LoadJson, type ScalingJson } from './scaling-json.ts'
 
 /** Number of decisions that an explanation lists. The audit log has more. */
 const DECISIONS_MAX = 10

@@ -8,8 +8,7 @@ import type { Service } from '../../store/tables/services.ts'
 import { writeTo } from '../../store/testing/fixtures.ts'
 import { versionOfSpec } from '../../store/specs/spec-version.ts'
 import { send } from '../testing/client.ts'
-import { startFixture } from '../testing/fixture.ts'
-import type { ApiFixture } from '../testing/fixture.ts'
+import { startFixture, type ApiFixture } from '../testing/fixture.ts'
 import { createService } from '../testing/manager-steps.ts'
 
 const DIGEST = `sha256:${'a'.repeat(64)}`

@@ -6,16 +6,13 @@
  * `daemon/cluster/services.go`.
  */
 import { deadline } from '../../base/deadline.ts'
-import { errorText, isSwarmError } from '../../base/errors.ts'
-import type { SwarmError } from '../../base/errors.ts'
+import { errorText, isSwarmError, type SwarmError } from '../../base/errors.ts'
 import { registryHost } from '../../formats/image-registry.ts'
 import type { LookupOptions, ResolvedImage, ShortNameLookup } from '../../image/ports.ts'
 import { features, requiredRelease } from '../../store/features.ts'
-import { CREDENTIALS } from '../../store/specs/spec.ts'
-import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
+import { CREDENTIALS, type ServiceSpec, type TaskSpec } from '../../store/specs/spec.ts'
 import type { ApiComponents } from '../ports.ts'
-import { flag } from '../http/request.ts'
-import type { ApiRequest } from '../http/request.ts'
+import { flag, type ApiRequest } from '../http/request.ts'
 import { decodeRegistryAuth } from '../images/registry-auth.ts'
 
 /** Timeout for resolving an image. If it expires, each node resolves the image itself. */

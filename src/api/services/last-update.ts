@@ -1,12 +1,10 @@
 /** `GET /skein/services/{id}/last-update`, a Skein extension: what a rollback would undo. */
 import { rollbackSpec } from '../../control/orchestrator/autoscaled-count.ts'
 import { requireManager } from '../access/manager.ts'
-import { serviceSpecChanges } from '../dry-run/spec-changes.ts'
-import type { FieldChange } from '../dry-run/spec-changes.ts'
+import { serviceSpecChanges, type FieldChange } from '../dry-run/spec-changes.ts'
 import { json } from '../http/reply.ts'
 import { parameter } from '../http/request.ts'
-import { route } from '../http/router.ts'
-import type { Route } from '../http/router.ts'
+import { route, type Route } from '../http/router.ts'
 import { findService } from '../lookup.ts'
 import type { ApiComponents } from '../ports.ts'
 

@@ -10,10 +10,8 @@ import { requireManager } from '../access/manager.ts'
 import type { LogOptions, LogRecord } from './log-ports.ts'
 import type { ApiComponents, LogTarget } from '../ports.ts'
 import type { Reply } from '../http/reply.ts'
-import { flag, timeParameter, parameter } from '../http/request.ts'
-import type { ApiRequest } from '../http/request.ts'
-import { route } from '../http/router.ts'
-import type { Route } from '../http/router.ts'
+import { flag, timeParameter, parameter, type ApiRequest } from '../http/request.ts'
+import { route, type Route } from '../http/router.ts'
 import { FRAME_STREAMS, frame, streamType } from '../http/stream-frames.ts'
 
 export function logRoutes(components: ApiComponents): readonly Route[] {

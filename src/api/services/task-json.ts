@@ -11,8 +11,7 @@ import type { AllocatedPort } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
 import { genericJson } from '../nodes/node-json.ts'
 import { templateJson } from './service-spec-json.ts'
-import { fetchNotice } from './task-fetches.ts'
-import type { FetchJson } from './task-fetches.ts'
+import { fetchNotice, type FetchJson } from './task-fetches.ts'
 import { ipv6WithPrefix, iterationJson, portJson, withPrefix } from './service-json.ts'
 
 /** Options for presenting a task to one client. */

@@ -12,12 +12,9 @@ import { findNode, findService, findTask, taskName } from '../lookup.ts'
 import { requireManager } from '../access/manager.ts'
 import type { ApiComponents } from '../ports.ts'
 import { jsonList } from '../http/json-list.ts'
-import { json } from '../http/reply.ts'
-import type { Reply } from '../http/reply.ts'
-import { parameter } from '../http/request.ts'
-import type { ApiRequest } from '../http/request.ts'
-import { route } from '../http/router.ts'
-import type { Route } from '../http/router.ts'
+import { json, type Reply } from '../http/reply.ts'
+import { parameter, type ApiRequest } from '../http/request.ts'
+import { route, type Route } from '../http/router.ts'
 
 const TASK_FILTERS = [
   'id',

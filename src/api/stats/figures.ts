@@ -1,6 +1,5 @@
 /** Computes the figures that `skein stats` shows. */
-import { FIGURES, TOTALS } from './ports.ts'
-import type { Figures, Totals, UsageCounters } from './ports.ts'
+import { FIGURES, TOTALS, type Figures, type Totals, type UsageCounters } from './ports.ts'
 
 const NS_PER_MS = 1e6
 

@@ -7,8 +7,7 @@ import type { ApiRequest } from '../http/request.ts'
 import { NOT_IN_SWARM_TEXT } from '../http/status.ts'
 import { findNode, findService } from '../lookup.ts'
 import type { ApiComponents } from '../ports.ts'
-import { GROUPINGS } from './ports.ts'
-import type { Grouping } from './ports.ts'
+import { GROUPINGS, type Grouping } from './ports.ts'
 
 /** Maximum number of concurrent requests to nodes. Further requests are queued. */
 const REQUESTS_MAX = 64

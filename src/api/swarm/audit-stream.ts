@@ -4,8 +4,7 @@
  */
 import { deadline } from '../../base/deadline.ts'
 import { SwarmError } from '../../base/errors.ts'
-import { AUDIT_EVENTS_MAX } from '../../store/audit/audit-event.ts'
-import type { AuditEvent } from '../../store/audit/audit-event.ts'
+import { AUDIT_EVENTS_MAX, type AuditEvent } from '../../store/audit/audit-event.ts'
 import type { StoreView } from '../../store/view.ts'
 import { requireManager } from '../access/manager.ts'
 import type { ApiComponents } from '../ports.ts'

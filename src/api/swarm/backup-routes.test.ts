@@ -4,8 +4,7 @@ import { LATEST_FORMAT } from '../../store/format.ts'
 import { bundleId } from '../../store/tables/bundles.ts'
 import { writeTo } from '../../store/testing/fixtures.ts'
 import { send } from '../testing/client.ts'
-import { startFixture } from '../testing/fixture.ts'
-import type { ApiFixture } from '../testing/fixture.ts'
+import { startFixture, type ApiFixture } from '../testing/fixture.ts'
 import { createService } from '../testing/manager-steps.ts'
 
 test('a service is not restored into a swarm that would ignore its label', async (t) => {

@@ -10,20 +10,17 @@ import { changesBackups } from '../../store/specs/backup-labels.ts'
 import { DATA_PATH_PORT, swarmJson, withDefaults } from './swarm-json.ts'
 import { requireManager, requireWriter } from '../access/manager.ts'
 import type { ApiComponents, InitRequest } from '../ports.ts'
-import { empty, json, errorJson } from '../http/reply.ts'
-import type { Reply } from '../http/reply.ts'
-import { flag, jsonBody, versionParameter } from '../http/request.ts'
-import type { ApiRequest } from '../http/request.ts'
-import { route } from '../http/router.ts'
-import type { Route } from '../http/router.ts'
+import { empty, json, errorJson, type Reply } from '../http/reply.ts'
+import { flag, jsonBody, versionParameter, type ApiRequest } from '../http/request.ts'
+import { route, type Route } from '../http/router.ts'
 import {
   decodeClusterSpec,
   decodeInit,
   decodeJoin,
   decodeJoinTokenRequest,
   decodeUnlock,
+  type InitBody,
 } from './swarm-schema.ts'
-import type { InitBody } from './swarm-schema.ts'
 import type { ClusterSpec } from '../../store/specs/cluster-spec.ts'
 
 /**

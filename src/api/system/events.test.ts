@@ -1,7 +1,6 @@
 import test from 'ava'
 import { systemClock } from '../../base/clock.ts'
-import { EventLog } from '../../base/event-log.ts'
-import type { NodeEvent } from '../../base/event-log.ts'
+import { EventLog, type NodeEvent } from '../../base/event-log.ts'
 import type { Caller } from '../access/callers.ts'
 import { send } from '../testing/client.ts'
 import { startFixture } from '../testing/fixture.ts'

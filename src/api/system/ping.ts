@@ -1,6 +1,5 @@
 /** `GET /_ping`, which clients send first and which monitors poll. */
-import { route } from '../http/router.ts'
-import type { Route } from '../http/router.ts'
+import { route, type Route } from '../http/router.ts'
 import type { Reply } from '../http/reply.ts'
 import type { ApiComponents } from '../ports.ts'
 

@@ -4,9 +4,8 @@ import { versionJson } from './version-json.ts'
 import { DATA_PATH_PORT } from '../swarm/swarm-json.ts'
 import type { ApiComponents } from '../ports.ts'
 import { json } from '../http/reply.ts'
-import { route } from '../http/router.ts'
+import { route, type Route } from '../http/router.ts'
 import { listContainers } from '../containers/container-routes.ts'
-import type { Route } from '../http/router.ts'
 
 export function systemRoutes(components: ApiComponents): readonly Route[] {
   return [

@@ -4,10 +4,8 @@
  */
 import { SwarmError } from '../../base/errors.ts'
 import { json } from '../http/reply.ts'
-import { parameter } from '../http/request.ts'
-import type { ApiRequest } from '../http/request.ts'
-import { route } from '../http/router.ts'
-import type { Route } from '../http/router.ts'
+import { parameter, type ApiRequest } from '../http/request.ts'
+import { route, type Route } from '../http/router.ts'
 
 const METHODS = ['GET', 'POST', 'PUT', 'DELETE'] as const
 

@@ -1,6 +1,5 @@
 /** A minimal HTTP client for tests, over a Unix socket. */
-import { request as httpRequest } from 'node:http'
-import type { IncomingHttpHeaders, IncomingMessage } from 'node:http'
+import { request as httpRequest, type IncomingHttpHeaders, type IncomingMessage } from 'node:http'
 
 /** A string or a buffer is sent as is; any other body is sent as JSON. */
 interface TestRequest {

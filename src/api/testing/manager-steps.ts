@@ -1,9 +1,7 @@
 /** Test helpers that start a manager and send it common requests. */
 import { once } from 'node:events'
-import { startFixture } from './fixture.ts'
-import type { ApiFixture } from './fixture.ts'
-import { send } from './client.ts'
-import type { TestResponse } from './client.ts'
+import { startFixture, type ApiFixture } from './fixture.ts'
+import { send, type TestResponse } from './client.ts'
 
 /** Timeout for something that should happen immediately. */
 const DEADLINE_MS = 5000

@@ -3,8 +3,7 @@ import type { ApiComponents } from '../ports.ts'
 import { onAnyNode } from './any-node.ts'
 import { empty, json } from '../http/reply.ts'
 import { flag, parameter } from '../http/request.ts'
-import { route } from '../http/router.ts'
-import type { Route } from '../http/router.ts'
+import { route, type Route } from '../http/router.ts'
 
 /**
  * Both routes require `change` access. Read-only users must not download a volume, because its

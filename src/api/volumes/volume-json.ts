@@ -1,6 +1,5 @@
 /** Converts volumes to Docker's API format. Source: Docker Engine API 1.50, `Volume`. */
-import { LOCAL_DRIVER } from '../../store/specs/local-volume.ts'
-import type { NodeVolumes, Volume } from '../../store/specs/local-volume.ts'
+import { LOCAL_DRIVER, type NodeVolumes, type Volume } from '../../store/specs/local-volume.ts'
 
 export function volumeJson(volume: Volume): object {
   const { name, createdAt, mountpoint, labels, options, copy, version } = volume

@@ -4,8 +4,7 @@ import { byName } from '../../base/wording.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { VolumeLocationJson, VolumeRole } from './location-json.ts'
 import type { NodeVolumeJson } from './node-inventory.ts'
-import { RANKS } from './volume-facts.ts'
-import type { VolumeFact } from './volume-facts.ts'
+import { RANKS, type VolumeFact } from './volume-facts.ts'
 
 export interface VolumeEvidence {
   readonly name: string

@@ -1,8 +1,7 @@
 /** Converts the options of a build to the command line of `buildah build`. */
 import { join } from 'node:path'
 import { findTool } from '../../host/find-tool.ts'
-import { clampLimits, readHostLimits } from '../../runtime/oci/host-limits.ts'
-import type { HostLimits } from '../../runtime/oci/host-limits.ts'
+import { clampLimits, readHostLimits, type HostLimits } from '../../runtime/oci/host-limits.ts'
 import type { Variables } from '../dockerfile/variables.ts'
 import type { BuildOptions, RunSettings } from '../../api/build/ports.ts'
 import { buildCgroup } from './cgroup.ts'

@@ -17,8 +17,7 @@ import { toolEnvironment } from '../../host/run-command.ts'
 import { canOverlayIn } from '../../runtime/oci/overlay.ts'
 import { removeBuildCgroup } from './cgroup.ts'
 import { CAPABILITIES } from './confinement.ts'
-import { findBuildah } from './installation.ts'
-import type { Installation } from './installation.ts'
+import { findBuildah, type Installation } from './installation.ts'
 import { BuildahStorage } from './storage.ts'
 
 /**

@@ -16,8 +16,7 @@ import * as z from 'zod'
 import { SwarmError, errorText } from '../../base/errors.ts'
 import { readJsonFile } from '../../base/json-file.ts'
 import type { PlainLayer } from '../../image/build-images.ts'
-import { isDigest } from '../../image/oci/digest.ts'
-import type { Digest } from '../../image/oci/digest.ts'
+import { isDigest, type Digest } from '../../image/oci/digest.ts'
 
 export type StorageDriver = 'overlay' | 'vfs'
 

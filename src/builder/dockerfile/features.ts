@@ -2,8 +2,7 @@
  * Rejects Dockerfile features that the installed Buildah lacks. Buildah itself would fail only on
  * reaching the step, often with a message that does not name the cause.
  */
-import { dockerfileError } from './instructions.ts'
-import type { Instruction } from './instructions.ts'
+import { dockerfileError, type Instruction } from './instructions.ts'
 import type { Mount } from './mounts.ts'
 import type { BuildPlan } from './stages.ts'
 

@@ -4,10 +4,8 @@
  */
 import { assert } from '../../base/assert.ts'
 import { keyedArguments, withCacheKey } from './cache-keys.ts'
-import { dockerfileError, formatDockerfile } from './instructions.ts'
-import type { Instruction } from './instructions.ts'
-import { formatMount } from './mounts.ts'
-import type { Mount } from './mounts.ts'
+import { dockerfileError, formatDockerfile, type Instruction } from './instructions.ts'
+import { formatMount, type Mount } from './mounts.ts'
 import { mayDownload } from './stages.ts'
 import type { BuildPlan, Source, Stage, Step, StepInput } from './stages.ts'
 

@@ -1,14 +1,11 @@
 /** Finds the stages of a Dockerfile that a build needs, and the images that they refer to. */
 import { posix } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
-import { formatPlatform, parsePlatform } from '../../image/oci/platform.ts'
-import type { Platform } from '../../image/oci/platform.ts'
+import { formatPlatform, parsePlatform, type Platform } from '../../image/oci/platform.ts'
 import { dockerfileError, flagValue, splitWords } from './instructions.ts'
 import type { Dockerfile, Instruction } from './instructions.ts'
-import { parseMount } from './mounts.ts'
-import type { Mount } from './mounts.ts'
-import { expandWord, splitAssignment } from './variables.ts'
-import type { Variables } from './variables.ts'
+import { parseMount, type Mount } from './mounts.ts'
+import { expandWord, splitAssignment, type Variables } from './variables.ts'
 
 /** The origin of a stage's files, or of those that a step copies or mounts. */
 export type Source =

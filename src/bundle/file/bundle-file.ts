@@ -11,8 +11,7 @@ import { digestFromHex } from '../../image/oci/digest.ts'
 import { asFileError, damaged } from './file-errors.ts'
 import { HEAD_BYTES_MAX, basePath, bundleId, findParts, partPath } from './part-format.ts'
 import type { BundleHead, MemberName, Section } from './part-format.ts'
-import { readPart, readSlices } from './part-reader.ts'
-import type { Part, Slice } from './part-reader.ts'
+import { readPart, readSlices, type Part, type Slice } from './part-reader.ts'
 
 export class BundleFile {
   /** The path without a part number. */

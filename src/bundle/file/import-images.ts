@@ -1,11 +1,9 @@
 /** Sends the images of a bundle to a daemon, which may be on another machine. */
 import { Readable } from 'node:stream'
 import { json } from 'node:stream/consumers'
-import { ApiError } from '../../client/connection.ts'
-import type { ApiClient } from '../../client/connection.ts'
+import { ApiError, type ApiClient } from '../../client/connection.ts'
 import { ChunkSet } from '../../image/chunks/chunk-set.ts'
-import { encodeHeader, readFrames } from '../../image/chunks/transfer/frame.ts'
-import type { ChunkRun } from '../../image/chunks/transfer/frame.ts'
+import { encodeHeader, readFrames, type ChunkRun } from '../../image/chunks/transfer/frame.ts'
 import { fromBase64 } from '../../image/packs/catalogue.ts'
 import { END_OF_ENTRY, assertEnd, framesOfEntry } from '../../image/packs/pack-frames.ts'
 import type { PackPlan } from '../../image/packs/ports.ts'

@@ -8,8 +8,7 @@ import { basename, dirname, join } from 'node:path'
 import * as z from 'zod'
 import { BLOCK_BYTES } from '../../formats/tar/tar-header.ts'
 import { tarMember } from '../../formats/tar/tar-writer.ts'
-import { isDigest, sha256 } from '../../image/oci/digest.ts'
-import type { Digest } from '../../image/oci/digest.ts'
+import { isDigest, sha256, type Digest } from '../../image/oci/digest.ts'
 
 export const FILE_VERSION = 1
 /** The name of the first member, and therefore the first bytes of every part. */

@@ -1,6 +1,5 @@
 /** Reads and checks the structure of one part of a bundle, without reading its content. */
-import { open, stat } from 'node:fs/promises'
-import type { FileHandle } from 'node:fs/promises'
+import { open, stat, type FileHandle } from 'node:fs/promises'
 import * as z from 'zod'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { BLOCK_BYTES } from '../../formats/tar/tar-header.ts'

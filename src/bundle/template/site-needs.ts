@@ -6,10 +6,8 @@ import { absolutePath } from '../../compose/specs/resolve-content.ts'
 import { nameInSwarm } from '../../compose/stack-names.ts'
 import { parseEnvFile } from '../../compose/variable-files.ts'
 import { fileName } from './bundle-paths.ts'
-import { dotEnvOf, envFilesOf, isSecretUsed } from './template.ts'
-import type { Template } from './template.ts'
-import { secretOf } from './variable-survey.ts'
-import type { VariableUse } from './variable-survey.ts'
+import { dotEnvOf, envFilesOf, isSecretUsed, type Template } from './template.ts'
+import { secretOf, type VariableUse } from './variable-survey.ts'
 
 type Needs = Pick<Template, 'variables' | 'secrets' | 'externals' | 'dotEnvServices'>
 

@@ -7,8 +7,7 @@ import type { Variables } from '../../compose/interpolate.ts'
 import { secretOrConfigBody } from '../../compose/specs/object-specs.ts'
 import { findClearText } from './clear-text.ts'
 import { packTemplate } from './pack-template.ts'
-import { loadSiteStack } from './site-stack.ts'
-import type { Site, SiteStack } from './site-stack.ts'
+import { loadSiteStack, type Site, type SiteStack } from './site-stack.ts'
 import type { Template } from './template.ts'
 
 type Files = Readonly<Record<string, string>>

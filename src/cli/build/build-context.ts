@@ -5,8 +5,7 @@ import type { Readable } from 'node:stream'
 import { decodeSource, describeFileError, readBytes } from '../../compose/source-text.ts'
 import { isRemoteContext } from '../../compose/specs/resolve-content.ts'
 import { CommandError } from '../parser/command.ts'
-import { packDirectory, packFiles } from './context-archive.ts'
-import type { ExtraFiles } from './context-archive.ts'
+import { packDirectory, packFiles, type ExtraFiles } from './context-archive.ts'
 import { IgnoreRules } from '../../compose/ignore-rules.ts'
 
 /** A build context that is ready to be sent. */

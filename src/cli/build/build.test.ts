@@ -21,8 +21,7 @@ import type { ApiFixture } from '../../api/testing/fixture.ts'
 import { testRequiring } from '../../base/testing/needs.ts'
 import { run } from '../run.ts'
 import { manager } from '../testing/skein.ts'
-import { directoryContext, streamContext } from './build-context.ts'
-import type { BuildContext } from './build-context.ts'
+import { directoryContext, streamContext, type BuildContext } from './build-context.ts'
 import { IgnoreRules } from '../../compose/ignore-rules.ts'
 
 type Files = Readonly<Record<string, string | Uint8Array>>

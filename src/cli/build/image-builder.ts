@@ -1,11 +1,9 @@
 /** Runs a build on the daemon, for `skein build` and `skein stack deploy --build`. */
 import { Readable, pipeline } from 'node:stream'
 import { constants, createGzip } from 'node:zlib'
-import { BuildApi } from '../client/build-api.ts'
-import type { BuildMessage, BuildOptions } from '../client/build-api.ts'
+import { BuildApi, type BuildMessage, type BuildOptions } from '../client/build-api.ts'
 import { registryConfigHeader } from '../client/docker-credentials.ts'
-import { CommandError } from '../parser/command.ts'
-import type { CommandContext } from '../parser/command.ts'
+import { CommandError, type CommandContext } from '../parser/command.ts'
 import type { BuildContext } from './build-context.ts'
 import { BuildOutput } from './build-output.ts'
 

@@ -3,8 +3,7 @@ import type { Duplex, Readable } from 'node:stream'
 import { json } from 'node:stream/consumers'
 import { finished } from 'node:stream/promises'
 import { CommandError } from '../parser/command.ts'
-import { ApiError } from '../../client/connection.ts'
-import type { ApiClient, Query } from '../../client/connection.ts'
+import { ApiError, type ApiClient, type Query } from '../../client/connection.ts'
 
 /** The bits of Go's `fs.FileMode` that mark a directory and a symbolic link. */
 const GO_MODE_DIRECTORY = 0x8000_0000

@@ -2,8 +2,7 @@
  * Selects the daemon to connect to. In order of precedence: the command line, the environment, the
  * current context and the local daemon.
  */
-import { CommandError, EXIT_INVALID_FLAG } from '../parser/command.ts'
-import type { HostChoice } from '../parser/command.ts'
+import { CommandError, EXIT_INVALID_FLAG, type HostChoice } from '../parser/command.ts'
 import { DEFAULT_CONTEXT, contextHost, readContexts } from './contexts.ts'
 
 type Environment = Readonly<Record<string, string | undefined>>

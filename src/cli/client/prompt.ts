@@ -1,8 +1,7 @@
 /** Reads answers and secrets from the user's terminal. */
 import { on } from 'node:events'
 import { text as readAll } from 'node:stream/consumers'
-import { CommandError } from '../parser/command.ts'
-import type { CommandContext } from '../parser/command.ts'
+import { CommandError, type CommandContext } from '../parser/command.ts'
 
 const CTRL_C = '\u0003'
 const CTRL_D = '\u0004'

@@ -5,8 +5,7 @@ import { dirname } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { syncPath } from '../../base/durable-file.ts'
 import { hasErrno } from '../../base/json-file.ts'
-import { CommandError } from '../parser/command.ts'
-import type { Console } from '../parser/command.ts'
+import { CommandError, type Console } from '../parser/command.ts'
 import { openErrorText } from '../commands/image/image.ts'
 
 /** The `-o` flag of the commands that save an archive. */

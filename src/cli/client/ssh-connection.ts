@@ -4,8 +4,7 @@
  * SSH login.
  */
 import { spawn } from 'node:child_process'
-import { createServer } from 'node:net'
-import type { Socket } from 'node:net'
+import { createServer, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { Transform } from 'node:stream'
 import { shellWord } from '../../base/wording.ts'

@@ -4,8 +4,7 @@ import type { IdentityJson, SpiffeBundleJson } from '../../api/identity/identity
 import { pluralise } from '../../base/wording.ts'
 import { formatGoDuration, parseDuration } from '../../formats/quantity.ts'
 import { field } from '../output/node-text.ts'
-import { CommandError, OBJECT_FORMAT_FLAG, invalidFlag } from '../parser/command.ts'
-import type { Command } from '../parser/command.ts'
+import { CommandError, OBJECT_FORMAT_FLAG, invalidFlag, type Command } from '../parser/command.ts'
 import { printObject } from './inspect.ts'
 
 const PATH = '/skein/identity'

@@ -8,8 +8,8 @@ import {
   FORMAT_FLAG,
   NO_TRUNC_FLAG,
   QUIET_FLAG,
+  type Command,
 } from '../parser/command.ts'
-import type { Command } from '../parser/command.ts'
 import { parseFilters } from '../flags/filters.ts'
 import { parseSubnetFlags } from '../flags/network-subnets.ts'
 import { byName, labelsText } from '../output/human.ts'

@@ -1,6 +1,5 @@
 /** Flags common to all `prune` commands. */
-import { FILTER_FLAG } from '../parser/command.ts'
-import type { Flag } from '../parser/command.ts'
+import { FILTER_FLAG, type Flag } from '../parser/command.ts'
 
 /** `--filter` has no shorthand here, because Docker uses `-f` for `--force`. */
 const { short: _short, ...longFilter } = FILTER_FLAG

@@ -5,8 +5,7 @@ import { checkedArchive } from '../client/checked-archive.ts'
 import { OUTPUT_FLAG, saveArchive } from '../client/save-archive.ts'
 import { agoText } from '../output/human.ts'
 import type { Arguments } from '../parser/arguments.ts'
-import { CommandError } from '../parser/command.ts'
-import type { Command, CommandContext } from '../parser/command.ts'
+import { CommandError, type Command, type CommandContext } from '../parser/command.ts'
 import {
   choicesText,
   chooseSource,
@@ -14,8 +13,8 @@ import {
   describeRole,
   fetchLocations,
   nodeNames,
+  type Locations,
 } from './volume-locations.ts'
-import type { Locations } from './volume-locations.ts'
 import { NODE_FLAG, volumePath } from './volume-nodes.ts'
 
 export const backup: Command = {

@@ -4,8 +4,7 @@ import type { CopySummaryJson } from '../../api/volumes/copy-json.ts'
 import { ApiError, ConnectionError } from '../../client/connection.ts'
 import { sizeText } from '../output/human.ts'
 import type { Arguments } from '../parser/arguments.ts'
-import { CommandError } from '../parser/command.ts'
-import type { Command, CommandContext } from '../parser/command.ts'
+import { CommandError, type Command, type CommandContext } from '../parser/command.ts'
 import { Screen } from '../progress-screen.ts'
 
 const CONFLICT = 409

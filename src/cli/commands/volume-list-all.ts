@@ -3,8 +3,7 @@ import type { ListedVolumeJson, VolumeListJson } from '../../api/volumes/locatio
 import { filterQuery } from '../../client/swarm-api.ts'
 import { parseFilters } from '../flags/filters.ts'
 import { agoText, labelsText, sizeText } from '../output/human.ts'
-import { printRows } from '../output/table.ts'
-import type { Row } from '../output/table.ts'
+import { printRows, type Row } from '../output/table.ts'
 import type { Arguments } from '../parser/arguments.ts'
 import type { CommandContext } from '../parser/command.ts'
 

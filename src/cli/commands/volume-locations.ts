@@ -1,11 +1,9 @@
 /** Chooses the node for `volume backup`, and says when a command does not use the live volume. */
 import type { LocationsJson, VolumeLocationJson } from '../../api/volumes/location-json.ts'
 import { shellWord } from '../../base/wording.ts'
-import { ApiError } from '../../client/connection.ts'
-import type { ApiClient } from '../../client/connection.ts'
+import { ApiError, type ApiClient } from '../../client/connection.ts'
 import { agoText } from '../output/human.ts'
-import { CommandError } from '../parser/command.ts'
-import type { CommandContext } from '../parser/command.ts'
+import { CommandError, type CommandContext } from '../parser/command.ts'
 import { volumePath } from './volume-nodes.ts'
 
 /** The locations of a volume, as the node that the command addresses sees them. */

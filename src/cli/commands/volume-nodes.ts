@@ -1,6 +1,5 @@
 /** The `--node` flag of the volume commands. */
-import { CommandError } from '../parser/command.ts'
-import type { Flag } from '../parser/command.ts'
+import { CommandError, type Flag } from '../parser/command.ts'
 
 export const NODE_FLAG: Flag = {
   name: 'node',

@@ -1,6 +1,5 @@
 /** `skein volume create`, `inspect`, `ls`, `prune` and `rm`, which manage node-local volumes. */
-import { FILTER_FLAG, FORMAT_FLAG, QUIET_FLAG } from '../parser/command.ts'
-import type { Command } from '../parser/command.ts'
+import { FILTER_FLAG, FORMAT_FLAG, QUIET_FLAG, type Command } from '../parser/command.ts'
 import { parseFilters } from '../flags/filters.ts'
 import { agoText, byName, labelsText, sizeText } from '../output/human.ts'
 import { parsePairs } from '../flags/service-parts.ts'

@@ -1,7 +1,6 @@
 /** The flags and the exit code that all dry runs share. */
 import type { Arguments } from '../parser/arguments.ts'
-import { CommandError, EXIT_INVALID_FLAG } from '../parser/command.ts'
-import type { Flag } from '../parser/command.ts'
+import { CommandError, EXIT_INVALID_FLAG, type Flag } from '../parser/command.ts'
 
 /** The exit code of a dry run that would change something. */
 export const EXIT_CHANGED = 10

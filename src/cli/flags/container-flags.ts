@@ -7,8 +7,7 @@ import { readEnvFile } from '../../compose/local-files.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { ContainerSpec, TaskSpec } from '../../store/specs/spec.ts'
 import type { Arguments } from '../parser/arguments.ts'
-import { invalidFlag } from '../parser/command.ts'
-import type { Flag } from '../parser/command.ts'
+import { invalidFlag, type Flag } from '../parser/command.ts'
 
 /**
  * The list-valued settings that an update can add items to and remove items from. `removeBy`

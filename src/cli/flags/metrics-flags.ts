@@ -1,10 +1,8 @@
 /** The flags of `skein daemon` that open and protect the metrics port. */
 import type { DaemonOptions } from '../../daemon/options.ts'
-import { invalidFlag } from '../parser/command.ts'
-import type { Flag } from '../parser/command.ts'
+import { invalidFlag, type Flag } from '../parser/command.ts'
 import { parseBoolean } from './daemon-values.ts'
-import { missingFlag, parseAddress, parseTls } from './port-flags.ts'
-import type { ReadOption } from './port-flags.ts'
+import { missingFlag, parseAddress, parseTls, type ReadOption } from './port-flags.ts'
 
 type PortOptions = NonNullable<DaemonOptions['metricsPort']>
 

@@ -6,8 +6,8 @@ import {
   publicationsOf,
   withPublications,
   withoutPublications,
+  type Publication,
 } from '../../store/specs/published-addresses.ts'
-import type { Publication } from '../../store/specs/published-addresses.ts'
 import type { PortConfig, ServiceSpec } from '../../store/specs/spec.ts'
 import type { Arguments } from '../parser/arguments.ts'
 import { CommandError } from '../parser/command.ts'

@@ -5,8 +5,7 @@
  */
 import { isIP } from 'node:net'
 import { withoutUndefined } from '../../base/without-undefined.ts'
-import { parseHostAddress } from '../../store/specs/published-addresses.ts'
-import type { Publication } from '../../store/specs/published-addresses.ts'
+import { parseHostAddress, type Publication } from '../../store/specs/published-addresses.ts'
 import type { PortConfig } from '../../store/specs/spec.ts'
 import { CommandError } from '../parser/command.ts'
 

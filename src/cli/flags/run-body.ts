@@ -15,8 +15,7 @@ import { parseHealthcheckFlags } from './healthcheck.ts'
 import { parseInteger, parseRunLimits } from './limit-flags.ts'
 import { parseMount } from './mount.ts'
 import { parseNetworkFlags } from './run-network.ts'
-import { parsePairs, resolveEnvEntry } from './service-parts.ts'
-import type { Environment } from './service-parts.ts'
+import { parsePairs, resolveEnvEntry, type Environment } from './service-parts.ts'
 
 const STREAMS = ['stdin', 'stdout', 'stderr']
 

@@ -9,14 +9,13 @@ import {
   listItems,
   parseDeviceRule,
   parseServiceDevice,
+  type DeviceMapping,
 } from '../../store/specs/device-options.ts'
-import type { DeviceMapping } from '../../store/specs/device-options.ts'
 import { RUNTIME_LABEL, RUNTIME_NAME_FORM, isRuntimeName } from '../../store/specs/run-options.ts'
 import type { Labels, ServiceSpec } from '../../store/specs/spec.ts'
 import { USERNS_LABEL, parseUsernsMode } from '../../store/specs/user-namespace.ts'
 import type { Arguments } from '../parser/arguments.ts'
-import { CommandError, invalidFlag } from '../parser/command.ts'
-import type { Flag } from '../parser/command.ts'
+import { CommandError, invalidFlag, type Flag } from '../parser/command.ts'
 
 export const RUN_OPTION_FLAGS: readonly Flag[] = [
   { name: 'device', kind: 'list', help: `Add a device of the node: ${DEVICE_FORM}` },

@@ -2,8 +2,8 @@
 import {
   CONTAINERD_SOCKET_DEFAULT,
   parseRuntimeFlags,
+  type RuntimeOptions,
 } from '../../runtime/classes/runtime-definition.ts'
-import type { RuntimeOptions } from '../../runtime/classes/runtime-definition.ts'
 import type { Flag } from '../parser/command.ts'
 
 export const RUNTIME_FLAGS: readonly Flag[] = [

@@ -11,8 +11,7 @@ import type {
 } from '../../store/specs/spec.ts'
 import type { Arguments } from '../parser/arguments.ts'
 import { CommandError, invalidFlag } from '../parser/command.ts'
-import { filterQuery } from '../../client/swarm-api.ts'
-import type { SwarmApi } from '../../client/swarm-api.ts'
+import { filterQuery, type SwarmApi } from '../../client/swarm-api.ts'
 
 /** Readable by every user in the container. */
 const MODE_DEFAULT = '0444'

@@ -9,8 +9,7 @@ import type { ContainerSpec, Placement, ServiceSpec, TaskSpec } from '../../stor
 import type { Arguments } from '../parser/arguments.ts'
 import { CommandError } from '../parser/command.ts'
 import { applyContainerFlags, readEnvFiles, applyLogDriverFlags } from './container-flags.ts'
-import { secretAndConfigFields } from './secret-flags.ts'
-import type { SecretAndConfigReferences } from './secret-flags.ts'
+import { secretAndConfigFields, type SecretAndConfigReferences } from './secret-flags.ts'
 import { parseHealthcheckFlags } from './healthcheck.ts'
 import { parseServiceSwap } from './limit-flags.ts'
 import { parseMount } from './mount.ts'
@@ -27,8 +26,8 @@ import {
   parsePreference,
   parseResources,
   parseRestartPolicy,
+  type Environment,
 } from './service-parts.ts'
-import type { Environment } from './service-parts.ts'
 import { parseUpdateConfig } from './update-config.ts'
 
 /** @throws CommandError */

@@ -18,8 +18,7 @@ import type {
 import type { Arguments } from '../parser/arguments.ts'
 import { CommandError } from '../parser/command.ts'
 import { applyContainerFlags, applyLogDriverFlags } from './container-flags.ts'
-import { updateSecretsAndConfigs } from './secret-flags.ts'
-import type { SecretAndConfigReferences } from './secret-flags.ts'
+import { updateSecretsAndConfigs, type SecretAndConfigReferences } from './secret-flags.ts'
 import { updateHealthcheck } from './healthcheck.ts'
 import { parseServiceSwap } from './limit-flags.ts'
 import { parseMount } from './mount.ts'
@@ -37,8 +36,8 @@ import {
   parsePreference,
   parseResources,
   parseRestartPolicy,
+  type Environment,
 } from './service-parts.ts'
-import type { Environment } from './service-parts.ts'
 import { parseUpdateConfig } from './update-config.ts'
 
 /** Inputs to the update other than the flags. */

@@ -1,8 +1,7 @@
 /** The flags of `skein daemon` that serve the dashboard on the network. */
 import type { DashboardPortOptions } from '../../api/dashboard/ports.ts'
 import type { Flag } from '../parser/command.ts'
-import { missingFlag, parseAddress, parseTls } from './port-flags.ts'
-import type { ReadOption } from './port-flags.ts'
+import { missingFlag, parseAddress, parseTls, type ReadOption } from './port-flags.ts'
 
 const EXAMPLE_PORT = 9443
 

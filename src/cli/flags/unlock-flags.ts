@@ -1,10 +1,8 @@
 /** The flags of `skein daemon` that let a locked manager start without an operator. */
 import type { DaemonOptions } from '../../daemon/options.ts'
-import { invalidFlag } from '../parser/command.ts'
-import type { Flag } from '../parser/command.ts'
+import { invalidFlag, type Flag } from '../parser/command.ts'
 import { parseBoolean } from './daemon-values.ts'
-import { missingFlag } from './port-flags.ts'
-import type { ReadOption } from './port-flags.ts'
+import { missingFlag, type ReadOption } from './port-flags.ts'
 
 type TpmOptions = NonNullable<DaemonOptions['unlockTpm']>
 

@@ -4,8 +4,7 @@ import type { DaemonOptions } from '../../daemon/options.ts'
 import { daemon, daemonOptions } from '../daemon.ts'
 import { ACTION_FLAGS } from '../flags/daemon-actions.ts'
 import type { Arguments } from '../parser/arguments.ts'
-import { invalidFlag } from '../parser/command.ts'
-import type { Flag } from '../parser/command.ts'
+import { invalidFlag, type Flag } from '../parser/command.ts'
 import { parseArguments } from '../parser/parse-arguments.ts'
 
 const SETTINGS = daemon.flags.filter((flag) => !ACTION_FLAGS.includes(flag))

@@ -3,10 +3,8 @@ import { existsSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { isSea } from 'node:sea'
 import { packagePath, packageVersion } from '../../host/program-files.ts'
-import { readRelease } from '../../release/release-files.ts'
-import type { ReleaseFile, ReleaseFiles } from '../../release/release-files.ts'
-import { CommandError } from '../parser/command.ts'
-import type { Flag } from '../parser/command.ts'
+import { readRelease, type ReleaseFile, type ReleaseFiles } from '../../release/release-files.ts'
+import { CommandError, type Flag } from '../parser/command.ts'
 
 export type Architecture = ReleaseFile['architecture']
 

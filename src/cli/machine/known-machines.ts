@@ -13,8 +13,7 @@ import {
   writeConfigFile,
   writeContexts,
 } from '../client/contexts.ts'
-import { CommandError } from '../parser/command.ts'
-import type { CommandContext } from '../parser/command.ts'
+import { CommandError, type CommandContext } from '../parser/command.ts'
 import { withoutSocket } from './destination.ts'
 
 type Environment = CommandContext['environment']

@@ -5,8 +5,7 @@
 import type { SwarmApi } from '../../client/swarm-api.ts'
 import type { NodeJson } from '../../client/swarm-json.ts'
 import { CommandError } from '../parser/command.ts'
-import { nodeName } from './nodes.ts'
-import type { Target } from './nodes.ts'
+import { nodeName, type Target } from './nodes.ts'
 
 type Daemon = Pick<SwarmApi, 'swarm'>
 

@@ -3,8 +3,7 @@ import { Canvas } from '../output/canvas.ts'
 import { ApiError, ConnectionError } from '../../client/connection.ts'
 import { isSwarmError } from '../../base/errors.ts'
 import { printableLine } from '../../base/printable.ts'
-import { CommandError } from '../parser/command.ts'
-import type { Console } from '../parser/command.ts'
+import { CommandError, type Console } from '../parser/command.ts'
 
 /** How often a status is redrawn on a terminal, and printed without one. */
 const REDRAW_INTERVAL_MS = 100

@@ -5,19 +5,16 @@
  * password, the script and its input follow on standard input, so none of them appears in `ps`.
  * A script starts by printing a marker, which separates its output from that of the user's profile.
  */
-import { spawn } from 'node:child_process'
-import type { ChildProcess, ChildProcessWithoutNullStreams } from 'node:child_process'
+import { spawn, type ChildProcess, type ChildProcessWithoutNullStreams } from 'node:child_process'
 import type { Socket } from 'node:net'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { text } from 'node:stream/consumers'
 import { hasErrno } from '../../base/json-file.ts'
 import { promptHidden } from '../client/prompt.ts'
-import { listenLocally, skipToResponse } from '../client/ssh-connection.ts'
-import type { LocalSocket } from '../client/ssh-connection.ts'
+import { listenLocally, skipToResponse, type LocalSocket } from '../client/ssh-connection.ts'
 import { SshLogin } from '../client/ssh-login.ts'
-import { CommandError } from '../parser/command.ts'
-import type { CommandContext } from '../parser/command.ts'
+import { CommandError, type CommandContext } from '../parser/command.ts'
 import { destinationText, withoutSocket } from './destination.ts'
 
 const MARKER = 'skein-script'

@@ -1,7 +1,6 @@
 /** Lets a command wait while nodes restart for an upgrade over the mesh. */
 import type { RolloutJson } from '../../api/rollout/rollout-json.ts'
-import { ApiError, ConnectionError } from '../../client/connection.ts'
-import type { ApiClient } from '../../client/connection.ts'
+import { ApiError, ConnectionError, type ApiClient } from '../../client/connection.ts'
 import type { Reporter } from './progress.ts'
 import { waitUntilClear } from './waiting.ts'
 

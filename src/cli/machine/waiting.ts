@@ -1,10 +1,8 @@
 /** Polls for a condition, and shows what is still missing. */
 import { setTimeout as sleep } from 'node:timers/promises'
-import { CommandError, invalidFlag } from '../parser/command.ts'
-import type { CommandContext } from '../parser/command.ts'
+import { CommandError, invalidFlag, type CommandContext } from '../parser/command.ts'
 import type { Arguments } from '../parser/arguments.ts'
-import { EXIT_INTERRUPTED } from './progress.ts'
-import type { Reporter } from './progress.ts'
+import { EXIT_INTERRUPTED, type Reporter } from './progress.ts'
 
 const POLL_MS = 300
 const NANOSECONDS_PER_MS = 1e6

@@ -4,8 +4,7 @@
  * characters wide and 3 characters apart, and the last column is not padded.
  */
 import { printableData, printableLine } from '../../base/printable.ts'
-import { CommandError } from '../parser/command.ts'
-import type { CommandContext, Console } from '../parser/command.ts'
+import { CommandError, type CommandContext, type Console } from '../parser/command.ts'
 import type { Arguments } from '../parser/arguments.ts'
 import { colouriseState } from './colours.ts'
 import { writeTemplateResult } from './safe-console.ts'

@@ -13,8 +13,8 @@ import {
   isMap,
   isStruct,
   fromByteString,
+  type Value,
 } from '../../formats/go-template/value.ts'
-import type { Value } from '../../formats/go-template/value.ts'
 import { CommandError } from '../parser/command.ts'
 import { suggestionText } from '../../base/suggestions.ts'
 

@@ -2,12 +2,10 @@
  * Shell completion for commands, flags and object names. A command's usage line determines which
  * kind of object each argument takes.
  */
-import type { Command, Flag } from './command.ts'
-import { allFlags } from './command.ts'
+import { allFlags, type Command, type Flag } from './command.ts'
 import { COMMANDS, GROUPS, groupNamed } from '../commands.ts'
 import type { ApiClient } from '../../client/connection.ts'
-import { findEntry } from './entry.ts'
-import type { Entry, Group } from './entry.ts'
+import { findEntry, type Entry, type Group } from './entry.ts'
 import { isKind, listNames } from './object-names.ts'
 
 /** A partially typed command line. */

@@ -1,6 +1,5 @@
 /** Renders help texts in Docker's format. */
-import { allFlags } from './command.ts'
-import type { Command, Flag } from './command.ts'
+import { allFlags, type Command, type Flag } from './command.ts'
 
 /** Maximum width of a help line. */
 const WIDTH = 80

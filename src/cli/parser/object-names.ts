@@ -1,7 +1,6 @@
 /** Lists the names of the daemon's objects, for "did you mean" suggestions and shell completion. */
 import { NAMESPACE_LABEL } from '../../compose/stack-names.ts'
-import { ApiError, ConnectionError } from '../../client/connection.ts'
-import type { ApiClient } from '../../client/connection.ts'
+import { ApiError, ConnectionError, type ApiClient } from '../../client/connection.ts'
 import { suggestionText } from '../../base/suggestions.ts'
 import { SwarmApi } from '../../client/swarm-api.ts'
 

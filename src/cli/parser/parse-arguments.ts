@@ -5,8 +5,7 @@
  */
 import { parseArgs } from 'node:util'
 import { Arguments } from './arguments.ts'
-import { CommandError, EXIT_INVALID_FLAG, allFlags } from './command.ts'
-import type { Command, Flag } from './command.ts'
+import { CommandError, EXIT_INVALID_FLAG, allFlags, type Command, type Flag } from './command.ts'
 import { QUANTITIES } from '../../formats/quantity.ts'
 import { suggestionText } from '../../base/suggestions.ts'
 

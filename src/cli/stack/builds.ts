@@ -4,18 +4,15 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { isSwarmError } from '../../base/errors.ts'
-import { serviceBuilds } from '../../compose/builds.ts'
-import type { ServiceBuild } from '../../compose/builds.ts'
+import { serviceBuilds, type ServiceBuild } from '../../compose/builds.ts'
 import type { LoadedStack } from '../../compose/load.ts'
 import { taggedImage } from '../../compose/specs/container-spec.ts'
 import type { ImageBuilds } from '../../stack/deploy-context.ts'
-import { directoryContext } from '../build/build-context.ts'
-import type { BuildContext } from '../build/build-context.ts'
+import { directoryContext, type BuildContext } from '../build/build-context.ts'
 import { EXIT_INTERRUPTED, ImageBuilder } from '../build/image-builder.ts'
 import { BuildApi } from '../client/build-api.ts'
 import { ApiError } from '../../client/connection.ts'
-import { CommandError } from '../parser/command.ts'
-import type { CommandContext } from '../parser/command.ts'
+import { CommandError, type CommandContext } from '../parser/command.ts'
 
 /** One build, and the services that share it. */
 interface Job {

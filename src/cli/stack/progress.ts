@@ -1,8 +1,7 @@
 /** Waits for a stack's services, and shows their combined progress. */
 import type { CommandContext } from '../parser/command.ts'
 import { ConvergenceWait } from '../progress.ts'
-import { progressLine } from '../../stack/progress/progress-state.ts'
-import type { ServiceProgress } from '../../stack/progress/progress-state.ts'
+import { progressLine, type ServiceProgress } from '../../stack/progress/progress-state.ts'
 
 /** Resolves to the exit code. */
 export function waitForServices(

@@ -2,8 +2,7 @@
 import { execFile } from 'node:child_process'
 import { tmpdir } from 'node:os'
 import { fileURLToPath } from 'node:url'
-import { startFixture } from '../../api/testing/fixture.ts'
-import type { ApiFixture } from '../../api/testing/fixture.ts'
+import { startFixture, type ApiFixture } from '../../api/testing/fixture.ts'
 import { run } from '../run.ts'
 
 /** Path of the `skein` executable. */

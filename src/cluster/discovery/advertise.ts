@@ -14,8 +14,7 @@ import { networkInterfaces } from 'node:os'
 import { SwarmError } from '../../base/errors.ts'
 import { globalAddresses, isLinkLocal, namedBridgeAddresses } from '../../host/host-addresses.ts'
 import type { HostAddress, Interfaces } from '../../host/host-addresses.ts'
-import { isWildcard, buildMultiaddr, parseHostPort } from '../../mesh/addresses.ts'
-import type { HostPort } from '../../mesh/addresses.ts'
+import { isWildcard, buildMultiaddr, parseHostPort, type HostPort } from '../../mesh/addresses.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 
 /** The addresses that this node listens on and advertises. */

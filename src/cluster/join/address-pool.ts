@@ -8,8 +8,7 @@
  */
 import { readFile } from 'node:fs/promises'
 import { at } from '../../base/assert.ts'
-import { isDefaultRoute, formatCidr, rangesOverlap } from '../../base/ipv4.ts'
-import type { Ipv4Range } from '../../base/ipv4.ts'
+import { isDefaultRoute, formatCidr, rangesOverlap, type Ipv4Range } from '../../base/ipv4.ts'
 import type { Random } from '../../base/random.ts'
 
 const POOL_COUNT = 16

@@ -8,21 +8,18 @@
  * leaves either the old cluster or the complete new one.
  */
 import type { Requester } from '../../identity/requester.ts'
-import { wallTimeText } from '../../base/clock.ts'
-import type { Clock } from '../../base/clock.ts'
+import { wallTimeText, type Clock } from '../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
 import type { Random } from '../../base/random.ts'
-import { forkCluster } from '../../raft/index.ts'
-import type { Stores } from '../../raft/index.ts'
+import { forkCluster, type Stores } from '../../raft/index.ts'
 import { withRole } from '../../store/demotion.ts'
 import { formatOf } from '../../store/format.ts'
 import { StoreStateMachine } from '../../store/state-machine.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { ClusterKeys } from '../keys/cluster-keys.ts'
-import { votersOf } from '../roles/votes.ts'
-import type { VotingMember } from '../roles/votes.ts'
+import { votersOf, type VotingMember } from '../roles/votes.ts'
 
 interface Components {
   /** The replica on disk. It must not be open in a running member. */

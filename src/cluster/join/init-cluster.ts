@@ -18,8 +18,7 @@ import { INIT_TIMEOUT_MS, SUBNET_SIZE_DEFAULT } from '../limits.ts'
 import type { SwarmMember } from '../member.ts'
 import type { NewClusterKeys } from '../keys/cluster-keys.ts'
 import { writeMembership } from '../membership-file.ts'
-import { membershipRecord, openMember, buildJoinDetails } from './start.ts'
-import type { StartContext } from './start.ts'
+import { membershipRecord, openMember, buildJoinDetails, type StartContext } from './start.ts'
 
 /** Docker's defaults. */
 const CLUSTER_SPEC_DEFAULT: ClusterSpec = {

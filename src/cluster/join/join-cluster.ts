@@ -16,8 +16,7 @@ import type { Admission } from './join-authority.ts'
 import { JOIN_CATCH_UP_TIMEOUT_MS, JOIN_SLOW_LINK_TIMEOUT_MS } from '../limits.ts'
 import type { SwarmMember } from '../member.ts'
 import { writeMembership } from '../membership-file.ts'
-import { membershipRecord, openMember, buildJoinDetails } from './start.ts'
-import type { StartContext } from './start.ts'
+import { membershipRecord, openMember, buildJoinDetails, type StartContext } from './start.ts'
 
 /**
  * Round-trip time from which a link counts as slow. Round trips only take this long on links of a

@@ -2,20 +2,17 @@
 import type { Clock } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
 import { parseMultiaddr, formatHostPort } from '../../mesh/addresses.ts'
-import { LEFT_MESSAGE } from '../../store/tables/nodes.ts'
-import type { Node } from '../../store/tables/nodes.ts'
+import { LEFT_MESSAGE, type Node } from '../../store/tables/nodes.ts'
 import type { Mesh } from '../../mesh/ports.ts'
 import { parseRequester } from '../../store/audit/audit-event.ts'
 import type { Requester } from '../../identity/requester.ts'
 import { isOutOfSequence } from '../../store/transactions/contended-proposal.ts'
 import { waitForDemotion } from '../../store/demotion.ts'
-import { onBehalfOf } from '../../store/transactions/transaction.ts'
-import type { Action, Proposer } from '../../store/transactions/transaction.ts'
+import { onBehalfOf, type Action, type Proposer } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { managerCannotLeave, voterCannotLeave } from '../membership-errors.ts'
 import type { SwarmRaft } from '../swarm-raft.ts'
-import { downVotersNeeded, votersOf } from '../roles/votes.ts'
-import type { VotingMember } from '../roles/votes.ts'
+import { downVotersNeeded, votersOf, type VotingMember } from '../roles/votes.ts'
 
 /** The parts of a member that are needed to leave. */
 interface LeavingMember {

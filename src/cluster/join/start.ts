@@ -5,8 +5,7 @@
 import { join } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
-import { loadOrCreateNodeKey } from '../../identity/node-key.ts'
-import type { NodeKey } from '../../identity/node-key.ts'
+import { loadOrCreateNodeKey, type NodeKey } from '../../identity/node-key.ts'
 import {
   formatHostPort,
   isWildcard,
@@ -14,16 +13,14 @@ import {
   buildMultiaddr,
   parseHostPort,
 } from '../../mesh/addresses.ts'
-import { createMesh } from '../../mesh/mesh.ts'
-import type { MeshHost } from '../../mesh/mesh.ts'
+import { createMesh, type MeshHost } from '../../mesh/mesh.ts'
 import type { startHost as startLibp2p } from '../../mesh/transport/host.ts'
 import { interfaceOf, nodeAddresses, publishedAddresses } from '../discovery/advertise.ts'
 import type { NodeAddresses } from '../discovery/advertise.ts'
 import { FIRST_FORMAT, LATEST_FORMAT } from '../../store/format.ts'
 import { ClusterKeys } from '../keys/cluster-keys.ts'
 import type { Admission, JoinDetails } from './join-authority.ts'
-import { SwarmMember } from '../member.ts'
-import type { MemberComponents } from '../member.ts'
+import { SwarmMember, type MemberComponents } from '../member.ts'
 import type { AddressOptions, MembershipRecord } from '../membership-file.ts'
 import { NODE_KEY_FILE } from '../swarm-directory.ts'
 

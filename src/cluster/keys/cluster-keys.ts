@@ -13,15 +13,14 @@ import type { Random } from '../../base/random.ts'
 import { encryptBackup } from '../../identity/backup-encryption.ts'
 import { issueCertificate } from '../../identity/certificate.ts'
 import { newClusterRoot } from '../../identity/cluster-root.ts'
-import { signingKey } from '../../identity/ed25519.ts'
-import type { SigningKey } from '../../identity/ed25519.ts'
+import { signingKey, type SigningKey } from '../../identity/ed25519.ts'
 import { formatJoinToken, newJoinSecret } from '../../identity/join-token.ts'
 import {
   withOneTimeSecret,
   withUsedOneTimeSecret,
   withoutUnusedSecrets,
+  type OneTimeSecret,
 } from '../../identity/one-time-secrets.ts'
-import type { OneTimeSecret } from '../../identity/one-time-secrets.ts'
 import { unsealForNode, sealForNode } from '../../identity/node-encryption.ts'
 import type { NodeKey } from '../../identity/node-key.ts'
 import { withSuccessor } from '../../identity/root-succession.ts'
@@ -32,8 +31,8 @@ import {
   unseal,
   seal,
   sealClusterSecrets,
+  type ClusterSecrets,
 } from '../../identity/sealing.ts'
-import type { ClusterSecrets } from '../../identity/sealing.ts'
 import { formatUnlockKey } from '../../identity/unlock-key.ts'
 import { DataKeyFile } from '../upgrade/data-key-file.ts'
 import type { Cluster } from '../../store/tables/cluster.ts'

@@ -8,8 +8,7 @@ import type { SealedContent } from '../../store/tables/secrets.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { Commit, StoreView } from '../../store/view.ts'
-import { hasSealedContent } from './sealed-specs.ts'
-import type { SealedSpecs } from './sealed-specs.ts'
+import { hasSealedContent, type SealedSpecs } from './sealed-specs.ts'
 
 /** A store view that decrypts the objects it returns. */
 export class DecryptedStore implements StoreView {

@@ -5,8 +5,7 @@
  * does not know to be a manager, so an operator must choose which cluster to keep.
  */
 import type { Clock } from '../../base/clock.ts'
-import { historyOf } from '../../raft/index.ts'
-import type { Message } from '../../raft/index.ts'
+import { historyOf, type Message } from '../../raft/index.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { MemberFormats } from '../upgrade/member-formats.ts'
 

@@ -13,11 +13,10 @@ import { isMetered } from '../../store/specs/node-labels.ts'
 import type { Commit, StoreView } from '../../store/view.ts'
 import { KnownAddresses } from '../discovery/known-addresses.ts'
 import { LatestTask } from '../../base/latest-task.ts'
-import { writeMembership } from '../membership-file.ts'
+import { writeMembership, type MembershipRecord } from '../membership-file.ts'
 import type { Introductions } from './introductions.ts'
 import { affectsMembers, membersOf } from './members.ts'
 import type { SwarmRaft } from '../swarm-raft.ts'
-import type { MembershipRecord } from '../membership-file.ts'
 
 interface Components {
   readonly store: StoreView

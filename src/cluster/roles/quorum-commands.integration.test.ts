@@ -2,8 +2,7 @@
 import test from 'ava'
 import { toHttpError } from '../../api/http/status.ts'
 import { until } from '../../base/testing/until.ts'
-import { liveSwarm } from '../testing/live-swarm.ts'
-import type { LiveNode } from '../testing/live-swarm.ts'
+import { liveSwarm, type LiveNode } from '../testing/live-swarm.ts'
 import { votersOf } from './votes.ts'
 
 function revoke(by: LiveNode, node: LiveNode, options = { force: false }) {

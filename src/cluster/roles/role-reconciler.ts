@@ -19,8 +19,7 @@ import type { StoreView } from '../../store/view.ts'
 import type { ClusterKeys } from '../keys/cluster-keys.ts'
 import { ROLE_CHANGE_TIMEOUT_MS, ROLE_RETRY_MIN_MS, ROLE_RETRY_MS } from '../limits.ts'
 import type { SwarmRaft } from '../swarm-raft.ts'
-import { nextRoleStep, roleSteps, targetNodeId } from './role-steps.ts'
-import type { Group, RoleStep } from './role-steps.ts'
+import { nextRoleStep, roleSteps, targetNodeId, type Group, type RoleStep } from './role-steps.ts'
 
 /** The subset of Raft that changes membership. */
 export type RoleRaft = Pick<

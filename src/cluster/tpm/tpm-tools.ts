@@ -14,8 +14,7 @@ import { hasErrno } from '../../base/json-file.ts'
 import { findTool } from '../../host/find-tool.ts'
 import { installCommandFor } from '../../host/requirements/installed.ts'
 import { PROGRAMS } from '../../host/requirements/programs.ts'
-import { runCommand } from '../../host/run-command.ts'
-import type { CommandResult } from '../../host/run-command.ts'
+import { runCommand, type CommandResult } from '../../host/run-command.ts'
 
 /** Timeout for one command. A slow TPM needs a few seconds to derive a primary key. */
 const COMMAND_TIMEOUT_MS = 15_000

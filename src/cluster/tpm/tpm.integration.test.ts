@@ -9,8 +9,7 @@ import { ManualClock } from '../../control/testing/manual-clock.ts'
 import { SEALED_KEY_FILE } from '../swarm-directory.ts'
 import { SoftwareTpm } from './testing/software-tpm.ts'
 import { CHECK_INTERVAL_MS, TpmUnlock } from './tpm-unlock.ts'
-import { Tpm } from './tpm.ts'
-import type { PcrSelection } from './tpm.ts'
+import { Tpm, type PcrSelection } from './tpm.ts'
 
 const test = testRequiring('swtpm')
 

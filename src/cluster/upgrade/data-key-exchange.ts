@@ -4,8 +4,7 @@
  * node removes its file. A manager only serves the key to nodes whose replicated role is manager;
  * the mesh authenticates the caller. Once the log holds the key for this node, the file is removed.
  */
-import { delay } from '../../base/clock.ts'
-import type { Clock } from '../../base/clock.ts'
+import { delay, type Clock } from '../../base/clock.ts'
 import { SwarmError, errorText } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Mesh } from '../../mesh/ports.ts'

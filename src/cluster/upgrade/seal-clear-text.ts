@@ -11,8 +11,7 @@ import type { Service } from '../../store/tables/services.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { ResealingStep } from '../keys/resealing-step.ts'
-import { templatesOf } from '../keys/sealed-specs.ts'
-import type { SealedSpecs } from '../keys/sealed-specs.ts'
+import { templatesOf, type SealedSpecs } from '../keys/sealed-specs.ts'
 
 interface Components {
   readonly store: StoreView

@@ -5,8 +5,7 @@
  * data migrations (`migrations.ts`).
  */
 import { SwarmError } from '../../base/errors.ts'
-import { ROLLOUT_ID, isAtLeast } from '../../store/tables/release-rollout.ts'
-import type { ReleaseRollout } from '../../store/tables/release-rollout.ts'
+import { ROLLOUT_ID, isAtLeast, type ReleaseRollout } from '../../store/tables/release-rollout.ts'
 import type { Change, StoreView } from '../../store/view.ts'
 
 type Store = Pick<StoreView, 'get' | 'list'>

@@ -7,8 +7,7 @@ import {
 import { RUNTIME_LABEL } from '../../store/specs/run-options.ts'
 import type { Labels } from '../../store/specs/spec.ts'
 import { USERNS_LABEL } from '../../store/specs/user-namespace.ts'
-import { PathError } from '../errors.ts'
-import type { Path } from '../errors.ts'
+import { PathError, type Path } from '../errors.ts'
 import type { Service } from '../schema.ts'
 
 const KEYS = [

@@ -1,9 +1,9 @@
 /** Applies `docker update` to a standalone container's settings. */
 import { SwarmError } from '../../base/errors.ts'
-import { assertConsistentLimits } from '../../runtime/standalone-container.ts'
-import type {
-  ContainerChanges,
-  ContainerCreateRequest,
+import {
+  assertConsistentLimits,
+  type ContainerChanges,
+  type ContainerCreateRequest,
 } from '../../runtime/standalone-container.ts'
 
 /** Applies `changes`. Settings that they do not mention stay as they are. */

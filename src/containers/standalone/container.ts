@@ -10,8 +10,7 @@
  * `start`, `stop` and `remove` change the desired state immediately, and a single loop reconciles
  * the container with it.
  */
-import { wallTimeText } from '../../base/clock.ts'
-import type { Clock } from '../../base/clock.ts'
+import { wallTimeText, type Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { isStopRequest } from '../../formats/signals.ts'
 import type { AttachableNetworks, LocalNetworks } from '../../network/local/local-network.ts'
@@ -42,13 +41,11 @@ import type {
 } from './container-record.ts'
 import { containerTask } from './container-plan.ts'
 import { restartDelayMs } from './restart-rule.ts'
-import { closeFiles, openFiles } from './stopped-rootfs.ts'
-import type { OpenRoot } from './stopped-rootfs.ts'
+import { closeFiles, openFiles, type OpenRoot } from './stopped-rootfs.ts'
 import { describeStartFailure } from './start-error.ts'
 import { describeNetworks } from './event-networks.ts'
 import { volumeNames } from './container-volumes.ts'
-import { ContainerEvents } from '../container-events.ts'
-import type { EventComponents } from '../container-events.ts'
+import { ContainerEvents, type EventComponents } from '../container-events.ts'
 
 const NANOSECONDS_PER_MS = 1e6
 

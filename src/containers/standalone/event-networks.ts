@@ -1,7 +1,6 @@
 /** Describes the networks of a standalone container for its events. */
 import type { AttachableNetworks, LocalNetworks } from '../../network/local/local-network.ts'
-import { predefinedNetwork } from '../container-events.ts'
-import type { EventNetwork } from '../container-events.ts'
+import { predefinedNetwork, type EventNetwork } from '../container-events.ts'
 import type { ContainerDefinition } from './container-record.ts'
 
 interface Components {

@@ -5,8 +5,7 @@
  * (`container.ts`).
  */
 import { isDeepStrictEqual } from 'node:util'
-import { wallTimeText } from '../../base/clock.ts'
-import type { Clock } from '../../base/clock.ts'
+import { wallTimeText, type Clock } from '../../base/clock.ts'
 import { SwarmError, errorText } from '../../base/errors.ts'
 import type {
   AttachableNetworks,
@@ -44,8 +43,7 @@ import { assertMountsConfined, existingCandidate } from './container-admission.t
 import { applyChanges, changesLimits } from './container-changes.ts'
 import { imageDefaults, prepareImage } from './container-image.ts'
 import { containerPlan } from './container-plan.ts'
-import { ContainerDirectories } from './container-record.ts'
-import type { ContainerDefinition } from './container-record.ts'
+import { ContainerDirectories, type ContainerDefinition } from './container-record.ts'
 import {
   createVolumes,
   removeUnusedVolumes,
@@ -53,10 +51,8 @@ import {
   withInheritedMounts,
 } from './container-volumes.ts'
 import { chooseName } from './container-name.ts'
-import { StandaloneContainer } from './container.ts'
-import type { ContainerComponents } from './container.ts'
-import { buildFileAccessPlan } from './stopped-rootfs.ts'
-import type { OpenRoot } from './stopped-rootfs.ts'
+import { StandaloneContainer, type ContainerComponents } from './container.ts'
+import { buildFileAccessPlan, type OpenRoot } from './stopped-rootfs.ts'
 import { withSharedLabel } from './shared-label.ts'
 import { withRuntime } from './container-runtime.ts'
 import { RunNetworks } from './run-networks.ts'

@@ -2,8 +2,7 @@
  * Allocates container subnets to nodes and addresses to tasks. In each subnet, `.0` is the network
  * address, `.1` is the gateway and the last address is the broadcast address.
  */
-import { parseIpv4Range } from '../../base/ipv4.ts'
-import type { Ipv4Range } from '../../base/ipv4.ts'
+import { parseIpv4Range, type Ipv4Range } from '../../base/ipv4.ts'
 
 /** Addresses in each subnet that tasks cannot use: network, gateway and broadcast. */
 const RESERVED_ADDRESSES = 3

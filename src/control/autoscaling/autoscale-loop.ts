@@ -22,10 +22,8 @@ import { autoscalePolicyOf } from '../orchestrator/autoscaled-count.ts'
 import { shouldRun } from '../task-state.ts'
 import { measurementIntervalMs } from './interval.ts'
 import type { AutoscalingStatus, TaskUsage } from './ports.ts'
-import { planScaling } from './scaling-plan.ts'
-import type { ScalingPlan } from './scaling-plan.ts'
-import { TaskMeter } from './task-meter.ts'
-import type { NodeResult, Round } from './task-meter.ts'
+import { planScaling, type ScalingPlan } from './scaling-plan.ts'
+import { TaskMeter, type NodeResult, type Round } from './task-meter.ts'
 
 /** Maximum number of concurrent requests to nodes. Further requests are queued. */
 export const CONCURRENT_READS_MAX = 16

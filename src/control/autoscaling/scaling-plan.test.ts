@@ -1,12 +1,10 @@
 import test from 'ava'
 import * as fc from 'fast-check'
 import { assert } from '../../base/assert.ts'
-import { parseAutoscalePolicy } from '../../store/specs/autoscale-policy.ts'
-import type { AutoscalePolicy } from '../../store/specs/autoscale-policy.ts'
+import { parseAutoscalePolicy, type AutoscalePolicy } from '../../store/specs/autoscale-policy.ts'
 import { serviceSpec } from '../../store/testing/fixtures.ts'
 import { withTemplate } from '../testing/specs.ts'
-import { planScaling } from './scaling-plan.ts'
-import type { LowLoad, ScalingInput } from './scaling-plan.ts'
+import { planScaling, type LowLoad, type ScalingInput } from './scaling-plan.ts'
 import type { Replica } from './task-meter.ts'
 
 const ROUND_MS = 15_000

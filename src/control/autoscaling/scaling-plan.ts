@@ -7,8 +7,7 @@
  */
 import { pluralise } from '../../base/wording.ts'
 import type { ResourceLoad, ScalingDecision } from '../../store/audit/scaling-decision.ts'
-import { withinRange } from '../../store/specs/autoscale-policy.ts'
-import type { AutoscalePolicy } from '../../store/specs/autoscale-policy.ts'
+import { withinRange, type AutoscalePolicy } from '../../store/specs/autoscale-policy.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { TOLERANCE, baselineOf } from '../commands/autoscale-rules.ts'
 import { replicasOf } from '../orchestrator/service-mode.ts'

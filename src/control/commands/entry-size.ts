@@ -9,8 +9,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { packedLength } from '../../store/message-pack.ts'
 import type { PlainRecord } from '../../store/plain-value.ts'
 import type { TableName, Tables } from '../../store/tables.ts'
-import { secretsWithoutKeys } from '../../store/tables/tasks.ts'
-import type { Task } from '../../store/tables/tasks.ts'
+import { secretsWithoutKeys, type Task } from '../../store/tables/tasks.ts'
 import { TRANSACTION_BYTES_MAX } from '../../store/transactions/transaction.ts'
 
 /** Maximum encoded size of a service, node, network or swarm spec: 500 KB. */

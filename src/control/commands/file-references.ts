@@ -4,8 +4,7 @@
  */
 import { SwarmError } from '../../base/errors.ts'
 import { ID_MAX, parseId } from '../../formats/user-database.ts'
-import { filePath, fileReferences } from '../../store/specs/file-references.ts'
-import type { FileReference } from '../../store/specs/file-references.ts'
+import { filePath, fileReferences, type FileReference } from '../../store/specs/file-references.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { versionName } from '../../store/tables/file-rotation.ts'
 import type { StoreView } from '../../store/view.ts'

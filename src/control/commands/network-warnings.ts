@@ -4,8 +4,7 @@
  * on encrypted networks run only on nodes that can encrypt packets.
  */
 import type { ServiceSpec } from '../../store/specs/spec.ts'
-import { isEncrypted } from '../../store/tables/networks.ts'
-import type { Network } from '../../store/tables/networks.ts'
+import { isEncrypted, type Network } from '../../store/tables/networks.ts'
 import { limitationsOf } from '../../store/tables/node-limitations.ts'
 import type { StoreView } from '../../store/view.ts'
 import { maybeParseConstraints, meetsConstraints } from '../scheduler/constraints.ts'

@@ -12,8 +12,8 @@ import {
   isSamePort,
   labelEntries,
   publicationsOf,
+  type Publication,
 } from '../../store/specs/published-addresses.ts'
-import type { Publication } from '../../store/specs/published-addresses.ts'
 import type { PortConfig, ServiceSpec } from '../../store/specs/spec.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { AllocatedPort } from '../../store/tables/services.ts'

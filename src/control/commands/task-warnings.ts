@@ -1,6 +1,5 @@
 /** Warnings about service options that Skein does not support. The service runs without them. */
-import { requiredRelease } from '../../store/features.ts'
-import type { Features, Feature } from '../../store/features.ts'
+import { requiredRelease, type Features, type Feature } from '../../store/features.ts'
 import { maxLogBytes } from '../../store/specs/log-driver.ts'
 import { WINDOW_ATTEMPTS_MAX, initialRestarts } from '../../store/specs/restart-policy.ts'
 import { labelWarnings } from '../../store/specs/service-labels.ts'

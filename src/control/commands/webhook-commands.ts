@@ -1,8 +1,7 @@
 /** Creates the webhooks that receive alerts, and reads their URLs. */
 import { noDataKeyError } from '../../store/tables/manager-keys.ts'
 import { CONTENT } from '../../store/tables/secrets.ts'
-import { EMPTY_QUEUE } from '../../store/tables/webhooks.ts'
-import type { Webhook, WebhookSpec } from '../../store/tables/webhooks.ts'
+import { EMPTY_QUEUE, type Webhook, type WebhookSpec } from '../../store/tables/webhooks.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 
 export interface WebhookDefinition {

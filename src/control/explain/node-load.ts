@@ -3,8 +3,7 @@
  * tried out on copies.
  */
 import type { Node } from '../../store/tables/nodes.ts'
-import { holdsResources } from '../../store/tables/tasks.ts'
-import type { Task } from '../../store/tables/tasks.ts'
+import { holdsResources, type Task } from '../../store/tables/tasks.ts'
 import type { Plan } from '../plan.ts'
 import { isPending, isUnassigned } from '../task-state.ts'
 import { buildRequirements } from '../scheduler/filters.ts'

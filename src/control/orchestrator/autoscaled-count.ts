@@ -9,8 +9,8 @@ import {
   AUTOSCALE_LABEL,
   parseAutoscalePolicy,
   withinRange,
+  type AutoscalePolicy,
 } from '../../store/specs/autoscale-policy.ts'
-import type { AutoscalePolicy } from '../../store/specs/autoscale-policy.ts'
 import { withReplicas } from '../../store/specs/replicas.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { replicasOf, serviceMode } from './service-mode.ts'

@@ -1,7 +1,6 @@
 /** Replaces a task that its node holds back for lack of data, if it can do better elsewhere. */
 import { slotVolumesId } from '../../store/tables/slot-volumes.ts'
-import { lacksData } from '../../store/tables/tasks.ts'
-import type { Task } from '../../store/tables/tasks.ts'
+import { lacksData, type Task } from '../../store/tables/tasks.ts'
 import { withFields, withoutCopies } from '../volumes/copy-records.ts'
 import { findFailover } from '../volumes/volume-placement.ts'
 import { policyOf } from '../volumes/volume-policy.ts'

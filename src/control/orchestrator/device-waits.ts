@@ -2,8 +2,7 @@
  * Tasks that wait for a device. One that has a node stays there, so that it can start without a
  * leader when the device returns, unless another node could run it.
  */
-import { compareTaskStates } from '../../store/tables/tasks.ts'
-import type { Task } from '../../store/tables/tasks.ts'
+import { compareTaskStates, type Task } from '../../store/tables/tasks.ts'
 import type { Plan } from '../plan.ts'
 import { lacksDevices } from '../scheduler/device-filters.ts'
 import { wouldFit } from '../scheduler/fit-check.ts'

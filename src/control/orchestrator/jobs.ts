@@ -11,8 +11,7 @@
  */
 import { setMember } from '../../base/set-member.ts'
 import type { Service } from '../../store/tables/services.ts'
-import type { Task } from '../../store/tables/tasks.ts'
-import { isTerminal } from '../../store/tables/tasks.ts'
+import { isTerminal, type Task } from '../../store/tables/tasks.ts'
 import { TRANSACTION_ACTIONS_MAX } from '../../store/transactions/transaction.ts'
 import { buildSlot, type Slot, type SlotKey } from '../indexes/slot-index.ts'
 import type { Plan } from '../plan.ts'

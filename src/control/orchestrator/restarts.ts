@@ -11,8 +11,7 @@
  * keeps its desired state until its successor runs or its lease runs out, because the node may
  * return first. A task on a drained node keeps it while its volumes are first copied.
  */
-import { isTerminal } from '../../store/tables/tasks.ts'
-import type { Task } from '../../store/tables/tasks.ts'
+import { isTerminal, type Task } from '../../store/tables/tasks.ts'
 import { features } from '../../store/features.ts'
 import {
   isInterrupted,

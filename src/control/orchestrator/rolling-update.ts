@@ -18,8 +18,7 @@
  */
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Service } from '../../store/tables/services.ts'
-import { compareTaskStates, isTerminal } from '../../store/tables/tasks.ts'
-import type { Task } from '../../store/tables/tasks.ts'
+import { compareTaskStates, isTerminal, type Task } from '../../store/tables/tasks.ts'
 import { rollbackSpec } from './autoscaled-count.ts'
 import { canReload, hasFailedReload, isReloading, maybeReload } from './config-reload.ts'
 import { isDormant } from './device-waits.ts'

@@ -5,8 +5,7 @@
  * SwarmKit's `manager/orchestrator/taskreaper/task_reaper.go`.
  */
 import type { Service } from '../../store/tables/services.ts'
-import { isTerminal } from '../../store/tables/tasks.ts'
-import type { Task } from '../../store/tables/tasks.ts'
+import { isTerminal, type Task } from '../../store/tables/tasks.ts'
 import type { Slot } from '../indexes/slot-index.ts'
 import type { Plan } from '../plan.ts'
 import { isUnassigned, shouldRun } from '../task-state.ts'

@@ -5,8 +5,7 @@
  * cause tasks to be replaced.
  */
 import { isDeepStrictEqual } from 'node:util'
-import { isRecord } from '../../store/plain-value.ts'
-import type { PlainRecord } from '../../store/plain-value.ts'
+import { isRecord, type PlainRecord } from '../../store/plain-value.ts'
 import { RESTART_DELAY_DEFAULT_NS } from '../../store/specs/restart-policy.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
 

@@ -1,10 +1,8 @@
 /** A private, writable copy of a replica. It shares the replica's objects, which never change. */
-import { wallTimeText } from '../../base/clock.ts'
-import type { Clock } from '../../base/clock.ts'
+import { wallTimeText, type Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { formatOf, releaseOf } from '../../store/format.ts'
-import { Store } from '../../store/store.ts'
-import type { StoreImage } from '../../store/store.ts'
+import { Store, type StoreImage } from '../../store/store.ts'
 import { TABLES, tableNames } from '../../store/tables.ts'
 import { minimumFormatFor } from '../../store/transactions/transaction-shape.ts'
 import type { Action } from '../../store/transactions/transaction.ts'

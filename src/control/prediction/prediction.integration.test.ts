@@ -11,8 +11,7 @@ import { FakeSwarm } from '../testing/fake-swarm.ts'
 import { checkPredictions, predict } from '../testing/predict.ts'
 import { SECOND_NS, withImage } from '../testing/specs.ts'
 import { anyCreation, anyEvent } from '../testing/world-events.ts'
-import { PREDICTION_LIMIT_MS, Prediction } from './prediction.ts'
-import type { Outcome } from './prediction.ts'
+import { PREDICTION_LIMIT_MS, Prediction, type Outcome } from './prediction.ts'
 
 async function startSwarm(nodes: number): Promise<FakeSwarm> {
   const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)

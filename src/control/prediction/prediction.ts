@@ -11,8 +11,7 @@ import type { StoreView } from '../../store/view.ts'
 import type { FailureCounts } from '../observations.ts'
 import { ForkedStore, imageOf } from './forked-store.ts'
 import { Simulation, type RejectionOracle } from './simulation.ts'
-import { compareService } from './task-changes.ts'
-import type { ServiceChanges } from './task-changes.ts'
+import { compareService, type ServiceChanges } from './task-changes.ts'
 
 /** How long a prediction may compute. After that, it reports the changes that it has found. */
 export const PREDICTION_LIMIT_MS = 20_000

@@ -4,8 +4,7 @@
  * the change is described relative to the present.
  */
 import type { VolumeLocation } from '../../store/tables/slot-volumes.ts'
-import { isTerminal } from '../../store/tables/tasks.ts'
-import type { Task } from '../../store/tables/tasks.ts'
+import { isTerminal, type Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isDirty } from '../orchestrator/outdated-tasks.ts'
 import { isLost } from '../orchestrator/slots.ts'

@@ -11,8 +11,7 @@
  */
 import type { ReplicaMove } from '../../store/tables/rebalance-status.ts'
 import type { Service } from '../../store/tables/services.ts'
-import { compareTaskStates, isTerminal } from '../../store/tables/tasks.ts'
-import type { Task } from '../../store/tables/tasks.ts'
+import { compareTaskStates, isTerminal, type Task } from '../../store/tables/tasks.ts'
 import type { ServiceContext } from '../orchestrator/service-work.ts'
 import type { UpdateSettings } from '../orchestrator/update-settings.ts'
 import { isLost, isServing, maybeCreateTask } from '../orchestrator/slots.ts'

@@ -8,8 +8,7 @@
  */
 import { FreeResources } from '../../store/specs/generic-resources.ts'
 import type { Node } from '../../store/tables/nodes.ts'
-import { isTerminal } from '../../store/tables/tasks.ts'
-import type { Task } from '../../store/tables/tasks.ts'
+import { isTerminal, type Task } from '../../store/tables/tasks.ts'
 import { isSingle } from '../leases/lease-granter.ts'
 import { meetsConstraintExpressions } from './constraints.ts'
 import type { Plan } from '../plan.ts'

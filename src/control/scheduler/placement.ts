@@ -19,8 +19,8 @@ import {
   explainNoSuitableNode,
   fitsOn,
   passes,
+  type TaskRequirements,
 } from './filters.ts'
-import type { TaskRequirements } from './filters.ts'
 import type { NodeUsage } from './node-usage.ts'
 import type { Wait } from './pending-queue.ts'
 import type { Ranking } from './ranking.ts'

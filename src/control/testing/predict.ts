@@ -4,12 +4,10 @@ import { seededRandom } from '../../base/random.ts'
 import { LATEST_FORMAT } from '../../store/format.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { ForkedStore } from '../prediction/forked-store.ts'
-import { Prediction } from '../prediction/prediction.ts'
-import type { Outcome } from '../prediction/prediction.ts'
+import { Prediction, type Outcome } from '../prediction/prediction.ts'
 import { isUnassigned, shouldRun } from '../task-state.ts'
 import { FakeSwarm } from './fake-swarm.ts'
-import { applyEvent } from './world-events.ts'
-import type { Event } from './world-events.ts'
+import { applyEvent, type Event } from './world-events.ts'
 
 /** Long enough for a node to be marked down, and for the leader to restart a task. */
 const OUTAGE_MS = 21_000

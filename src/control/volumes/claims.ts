@@ -3,8 +3,7 @@
  * rules to the nodes' reports, and a node applies them to its disk before it starts a task.
  */
 import { identifierFrom } from '../../base/identifiers.ts'
-import { includes } from '../../store/specs/volume-version.ts'
-import type { VolumeVersion } from '../../store/specs/volume-version.ts'
+import { includes, type VolumeVersion } from '../../store/specs/volume-version.ts'
 import type { SlotData, VolumeClaim } from '../../store/tables/slot-volumes.ts'
 import { isUnchangedCopy, storedVolumeId } from '../../store/tables/volumes.ts'
 import type { StoredVolume, VolumeReport } from '../../store/tables/volumes.ts'

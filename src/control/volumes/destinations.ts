@@ -13,8 +13,8 @@ import {
   buildRequirements,
   explainNoSuitableNode,
   passes,
+  type TaskRequirements,
 } from '../scheduler/filters.ts'
-import type { TaskRequirements } from '../scheduler/filters.ts'
 import { NodeUsage } from '../scheduler/node-usage.ts'
 import { rankNodes } from '../scheduler/ranking.ts'
 import { completeCopies } from './copy-records.ts'

@@ -12,8 +12,8 @@ import {
   lacksData,
   missingVolumesOf,
   startedVolumesOf,
+  type Task,
 } from '../../store/tables/tasks.ts'
-import type { Task } from '../../store/tables/tasks.ts'
 import type { VolumeReport } from '../../store/tables/volumes.ts'
 import { TRANSACTION_ACTIONS_MAX, type Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'

@@ -4,15 +4,14 @@ import { features } from '../../store/features.ts'
 import { movesVolumes } from '../../store/specs/service-labels.ts'
 import { includes } from '../../store/specs/volume-version.ts'
 import type { Service } from '../../store/tables/services.ts'
-import { slotVolumesId } from '../../store/tables/slot-volumes.ts'
-import type {
-  SlotData,
-  SlotVolumes,
-  VolumeClaim,
-  VolumeLocation,
+import {
+  slotVolumesId,
+  type SlotData,
+  type SlotVolumes,
+  type VolumeClaim,
+  type VolumeLocation,
 } from '../../store/tables/slot-volumes.ts'
-import { startedVolumesOf } from '../../store/tables/tasks.ts'
-import type { Task, TaskStatus } from '../../store/tables/tasks.ts'
+import { startedVolumesOf, type Task, type TaskStatus } from '../../store/tables/tasks.ts'
 import type { SlotKey } from '../indexes/slot-index.ts'
 import { isJob } from '../orchestrator/service-mode.ts'
 import { isUsable } from '../orchestrator/slots.ts'

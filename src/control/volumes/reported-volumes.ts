@@ -9,8 +9,7 @@ import type {
   VolumeLocation,
 } from '../../store/tables/slot-volumes.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import { isUnchangedCopy } from '../../store/tables/volumes.ts'
-import type { StoredVolume } from '../../store/tables/volumes.ts'
+import { isUnchangedCopy, type StoredVolume } from '../../store/tables/volumes.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isGlobal } from '../orchestrator/service-mode.ts'
 import { shouldRun } from '../task-state.ts'

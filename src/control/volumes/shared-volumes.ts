@@ -3,8 +3,7 @@
  * share a volume therefore have to be copied and moved together.
  */
 import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
-import { holdsResources } from '../../store/tables/tasks.ts'
-import type { Task } from '../../store/tables/tasks.ts'
+import { holdsResources, type Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isUnassigned } from '../task-state.ts'
 import { persistentMounts, volumeNames } from './task-volumes.ts'

@@ -3,11 +3,9 @@
  * reads only the node's replica, so it also guards the restarts of a node that is cut off.
  */
 import { features } from '../../store/features.ts'
-import { slotVolumesId } from '../../store/tables/slot-volumes.ts'
-import type { SlotData, VolumeClaim } from '../../store/tables/slot-volumes.ts'
+import { slotVolumesId, type SlotData, type VolumeClaim } from '../../store/tables/slot-volumes.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import { isUnchangedCopy } from '../../store/tables/volumes.ts'
-import type { VolumeReport } from '../../store/tables/volumes.ts'
+import { isUnchangedCopy, type VolumeReport } from '../../store/tables/volumes.ts'
 import type { StoreView } from '../../store/view.ts'
 import {
   claimsOf,

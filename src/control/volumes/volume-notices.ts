@@ -3,8 +3,7 @@
  * leaves its data behind, a notice is shown until the user accepts the move.
  */
 import type { AbandonedLocation, SlotData } from '../../store/tables/slot-volumes.ts'
-import { compareTaskStates, isTerminal } from '../../store/tables/tasks.ts'
-import type { Task } from '../../store/tables/tasks.ts'
+import { compareTaskStates, isTerminal, type Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { ageText, timeText } from './move-text.ts'
 import { isGone } from './reported-volumes.ts'

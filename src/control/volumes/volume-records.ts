@@ -8,16 +8,15 @@ import { withoutUndefined } from '../../base/without-undefined.ts'
 import { features } from '../../store/features.ts'
 import { includes } from '../../store/specs/volume-version.ts'
 import type { Service } from '../../store/tables/services.ts'
-import { slotVolumesId } from '../../store/tables/slot-volumes.ts'
-import type {
-  EarlierVolume,
-  SlotData,
-  SlotVolumes,
-  VolumeClaim,
-  VolumeLocation,
+import {
+  slotVolumesId,
+  type EarlierVolume,
+  type SlotData,
+  type SlotVolumes,
+  type VolumeClaim,
+  type VolumeLocation,
 } from '../../store/tables/slot-volumes.ts'
-import { slotKey, startedVolumesOf } from '../../store/tables/tasks.ts'
-import type { Task } from '../../store/tables/tasks.ts'
+import { slotKey, startedVolumesOf, type Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isJob } from '../orchestrator/service-mode.ts'
 import { isLost } from '../orchestrator/slots.ts'

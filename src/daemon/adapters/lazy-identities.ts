@@ -6,8 +6,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { Lazy } from '../../base/lazy.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
 import type { TaskPlan } from '../../runtime/executor.ts'
-import { TaskDirectories } from '../../runtime/task-directory.ts'
-import type { TaskRecord } from '../../runtime/task-directory.ts'
+import { TaskDirectories, type TaskRecord } from '../../runtime/task-directory.ts'
 import type {
   CertificateReport,
   IdentitiesComponents,

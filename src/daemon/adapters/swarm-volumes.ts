@@ -5,10 +5,8 @@ import { checkStart } from '../../control/volumes/start-check.ts'
 import { localMounts, volumeNames } from '../../control/volumes/task-volumes.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import { StartGate } from '../../volumes/start-gate.ts'
-import type { GateComponents } from '../../volumes/start-gate.ts'
-import { VolumeReporter } from '../../volumes/volume-reporter.ts'
-import type { ReporterComponents } from '../../volumes/volume-reporter.ts'
+import { StartGate, type GateComponents } from '../../volumes/start-gate.ts'
+import { VolumeReporter, type ReporterComponents } from '../../volumes/volume-reporter.ts'
 
 export function createStartGate(
   components: Omit<GateComponents, 'checkStart' | 'dataMountsOf'>,

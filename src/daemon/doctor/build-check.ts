@@ -5,8 +5,7 @@ import { findBuildah } from '../../builder/buildah/installation.ts'
 import { findTool } from '../../host/find-tool.ts'
 import { installCommandFor } from '../../host/requirements/installed.ts'
 import { PROGRAMS } from '../../host/requirements/programs.ts'
-import { pass, warn } from './finding.ts'
-import type { Check, Finding } from './finding.ts'
+import { pass, warn, type Check, type Finding } from './finding.ts'
 
 const NAME = 'builds'
 

@@ -4,8 +4,7 @@ import { kernelNames } from '../../host/kernel-names.ts'
 import { HostRules } from '../../network/host-firewall/host-rules.ts'
 import { legacyPrograms } from '../../network/host-firewall/legacy-filter.ts'
 import { NetlinkSocket } from '../../network/netlink/socket.ts'
-import { pass, warn } from './finding.ts'
-import type { Finding } from './finding.ts'
+import { pass, warn, type Finding } from './finding.ts'
 
 const CHECK = 'host firewall'
 

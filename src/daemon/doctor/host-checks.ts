@@ -5,8 +5,7 @@ import { dirname, join } from 'node:path'
 import type { Clock } from '../../base/clock.ts'
 import { readCgroupInfo } from '../../runtime/oci/cgroup-info.ts'
 import { kernelLimitations } from '../../runtime/oci/unenforced-limits.ts'
-import { pass, warn } from './finding.ts'
-import type { Check, Finding } from './finding.ts'
+import { pass, warn, type Check, type Finding } from './finding.ts'
 import { NO_LEASES } from './keeper-check.ts'
 
 /** No build of Skein predates this, so an earlier wall clock must be wrong. */

@@ -8,8 +8,7 @@ import { join } from 'node:path'
 import { silentLogger } from '../../base/log.ts'
 import { loadNative } from '../../host/addon.ts'
 import { Keeper, diagnoseKeeper, stopKeeper } from '../../host/keeper/keeper.ts'
-import { pass, warn } from './finding.ts'
-import type { Check, Finding } from './finding.ts'
+import { pass, warn, type Check, type Finding } from './finding.ts'
 
 const NAME = 'keeper'
 

@@ -6,8 +6,7 @@ import { gunzipSync } from 'node:zlib'
 import { nameList } from '../../base/wording.ts'
 import { KERNEL_FEATURES, moduleName } from '../../host/requirements/kernel-options.ts'
 import type { KernelFeature } from '../../host/requirements/kernel-options.ts'
-import { pass, warn } from './finding.ts'
-import type { Check, Finding } from './finding.ts'
+import { pass, warn, type Check, type Finding } from './finding.ts'
 
 const NAME = 'kernel options'
 

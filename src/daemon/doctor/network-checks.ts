@@ -2,19 +2,15 @@
 import { createSocket } from 'node:dgram'
 import { constants } from 'node:fs'
 import { access, readFile } from 'node:fs/promises'
-import { createServer } from 'node:net'
-import type { Server } from 'node:net'
+import { createServer, type Server } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import { kernelNames } from '../../host/kernel-names.ts'
 import { loadNative } from '../../host/addon.ts'
 import { chooseDriver, probeCapabilities } from '../../network/plane/capabilities.ts'
 import { join } from 'node:path'
-import { fail, pass, warn } from './finding.ts'
-import { checkHostFirewall } from './firewall-check.ts'
-import type { FirewallPaths } from './firewall-check.ts'
-import type { Check, Finding } from './finding.ts'
-import { HOST_PATHS } from './host-checks.ts'
-import type { HostPaths } from './host-checks.ts'
+import { fail, pass, warn, type Check, type Finding } from './finding.ts'
+import { checkHostFirewall, type FirewallPaths } from './firewall-check.ts'
+import { HOST_PATHS, type HostPaths } from './host-checks.ts'
 
 /** Default UDP port of the overlay's tunnels. */
 const OVERLAY_PORT = 4_789

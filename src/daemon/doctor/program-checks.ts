@@ -9,8 +9,7 @@ import {
 import { ALL_PROGRAMS, PROGRAMS, missingPrograms } from '../../host/requirements/programs.ts'
 import type { HostProgram } from '../../host/requirements/programs.ts'
 import { runCommand } from '../../host/run-command.ts'
-import { pass, warn } from './finding.ts'
-import type { Check, Finding } from './finding.ts'
+import { pass, warn, type Check, type Finding } from './finding.ts'
 import { NO_LEASES } from './keeper-check.ts'
 
 const RUNTIME_CHECK = 'container runtime'

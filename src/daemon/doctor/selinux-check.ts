@@ -1,8 +1,7 @@
 /** Reports whether SELinux can confine containers. It says nothing on hosts without SELinux. */
 import { policyLimitation } from '../../runtime/oci/security/selinux-policy.ts'
 import { hasSelinux } from '../../runtime/oci/security/selinux.ts'
-import { pass, warn } from './finding.ts'
-import type { Check } from './finding.ts'
+import { pass, warn, type Check } from './finding.ts'
 
 const NAME = 'SELinux'
 

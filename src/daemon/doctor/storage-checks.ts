@@ -9,8 +9,7 @@ import type { Clock } from '../../base/clock.ts'
 import { CLEAR_TEXT_FILE } from '../../cluster/upgrade/clear-text.ts'
 import { MEMBERSHIP_FILE } from '../../cluster/membership-file.ts'
 import { FREE_BYTES_MIN } from '../../host/disk-space.ts'
-import { fail, pass, warn } from './finding.ts'
-import type { Check, Finding } from './finding.ts'
+import { fail, pass, warn, type Check, type Finding } from './finding.ts'
 
 /** Number and size of the timed writes. The size is one page of the log. */
 const SYNCS = 32

@@ -4,8 +4,7 @@ import type { Clock } from '../../base/clock.ts'
 import { errorText, isSwarmError } from '../../base/errors.ts'
 import type { TpmOptions } from '../../cluster/tpm/tpm.ts'
 import { findTool } from '../../host/find-tool.ts'
-import { fail, pass, warn } from './finding.ts'
-import type { Check, Finding } from './finding.ts'
+import { fail, pass, warn, type Check, type Finding } from './finding.ts'
 
 const NAME = 'TPM'
 

@@ -1,8 +1,7 @@
 /** Reports whether `skein trace` works on this machine, by attaching its programs for a moment. */
 import type { Clock } from '../../base/clock.ts'
 import { errorText, isSwarmError } from '../../base/errors.ts'
-import { pass } from './finding.ts'
-import type { Check, Finding } from './finding.ts'
+import { pass, type Check, type Finding } from './finding.ts'
 
 const NAME = 'tracing'
 

@@ -1,8 +1,7 @@
 /** Reports whether `skein swarm upgrade --release` can replace the running daemon's executable. */
 import { findObstacle, readLaunch } from '../../release/installation/launch.ts'
 import { lockHolder } from '../data-directory/data-lock.ts'
-import { pass, warn } from './finding.ts'
-import type { Check, Finding } from './finding.ts'
+import { pass, warn, type Check, type Finding } from './finding.ts'
 
 const NAME = 'upgrades'
 

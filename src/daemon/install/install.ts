@@ -16,8 +16,7 @@ import { exists, isSameFile, isTrialRunning } from '../../release/installation/t
 import { trialFiles } from '../../release/installation/trial-files.ts'
 import { hasSelinux } from '../../runtime/oci/security/selinux.ts'
 import { lockHolder } from '../data-directory/data-lock.ts'
-import { DATA_DIRECTORY_DEFAULT, SOCKET_PATH_DEFAULT } from '../options.ts'
-import type { DaemonOptions } from '../options.ts'
+import { DATA_DIRECTORY_DEFAULT, SOCKET_PATH_DEFAULT, type DaemonOptions } from '../options.ts'
 import { LOCAL_PATHS, PACKAGE_PATHS, SETTINGS_PATH } from './paths.ts'
 import { assertNoDaemonByHand, assertNoOptionsInUnit, assertPackages } from './prerequisites.ts'
 import { assertOwnDirectory, isDebianPackageInstalled, preconditionError } from './prerequisites.ts'
@@ -25,8 +24,7 @@ import { chooseProgram, copyThisExecutable, holdsThisExecutable } from './progra
 import type { UnitProgram } from './program.ts'
 import { INSTALL_MODULE } from './selinux-module.ts'
 import { startUnit, systemctl, unitProperty } from './service.ts'
-import { parseSettings } from './settings-file.ts'
-import type { Settings } from './settings-file.ts'
+import { parseSettings, type Settings } from './settings-file.ts'
 import { GROUPS, UNIT_MARKER, UNIT_NAME, systemdUnit } from './unit.ts'
 
 /** Changing a module compiles the whole SELinux policy. */

@@ -8,8 +8,7 @@ import { hasFile, installCommandFor } from '../../host/requirements/installed.ts
 import { PROGRAMS, missingPrograms } from '../../host/requirements/programs.ts'
 import { runCommand } from '../../host/run-command.ts'
 import { lockHolder } from '../data-directory/data-lock.ts'
-import { DATA_DIRECTORY_DEFAULT } from '../options.ts'
-import type { DaemonOptions } from '../options.ts'
+import { DATA_DIRECTORY_DEFAULT, type DaemonOptions } from '../options.ts'
 import { LOCAL_PATHS, SETTINGS_PATH } from './paths.ts'
 import { UNIT_NAME, findOptionsLine } from './unit.ts'
 

@@ -7,8 +7,7 @@ import { open, rm } from 'node:fs/promises'
 import { readTextFile } from '../../base/json-file.ts'
 import { runCommand } from '../../host/run-command.ts'
 import { exists, trialFiles } from '../../release/installation/trial-files.ts'
-import { backUpHandWrittenUnit, changeModule } from './install.ts'
-import type { Report } from './install.ts'
+import { backUpHandWrittenUnit, changeModule, type Report } from './install.ts'
 import { LOCAL_PATHS, SETTINGS_PATH } from './paths.ts'
 import {
   assertNoOptionsInUnit,

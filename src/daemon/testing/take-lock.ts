@@ -3,8 +3,7 @@
  * if already held, and prints the result.
  */
 import { createInterface } from 'node:readline'
-import { lockDataDirectory } from '../data-directory/data-lock.ts'
-import type { DataLock } from '../data-directory/data-lock.ts'
+import { lockDataDirectory, type DataLock } from '../data-directory/data-lock.ts'
 
 const [directory = ''] = process.argv.slice(2)
 let lock: DataLock | undefined

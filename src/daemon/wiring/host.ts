@@ -1,6 +1,5 @@
 /** The first start-up step: the data directory and the daemon's handles on the host. */
-import { loadNative } from '../../host/addon.ts'
-import type { NativeLoad } from '../../host/addon.ts'
+import { loadNative, type NativeLoad } from '../../host/addon.ts'
 import { bootClock } from '../../host/boot-clock.ts'
 import { Keeper, connectToKeeper, describeKeeper } from '../../host/keeper/keeper.ts'
 import { wasStartedOnTrial } from '../../host/launch-variables.ts'

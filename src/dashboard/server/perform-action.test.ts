@@ -1,7 +1,6 @@
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
-import { argumentsFor } from '../actions.ts'
-import type { Action } from '../actions.ts'
+import { argumentsFor, type Action } from '../actions.ts'
 import { serve } from './testing/served.ts'
 
 const SET_UP = [

@@ -5,8 +5,7 @@ import { revokeNode, setNodeRole, updateNode } from '../../client/node-changes.t
 import { nextForceUpdate, scaleService } from '../../client/service-changes.ts'
 import { SwarmApi } from '../../client/swarm-api.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
-import { argumentsFor } from '../actions.ts'
-import type { Action, ActionResult } from '../actions.ts'
+import { argumentsFor, type Action, type ActionResult } from '../actions.ts'
 import type { Session } from './sessions.ts'
 
 const text = z.string().min(1, 'must not be empty')

@@ -4,8 +4,7 @@
  * Sessions are kept only in memory. If keys are reusable, a session's token includes its key, so
  * that the next request can start the session again after the daemon has restarted.
  */
-import { hashCredential, newCredential } from '../../api/dashboard/credentials.ts'
-import type { Role } from '../../api/dashboard/credentials.ts'
+import { hashCredential, newCredential, type Role } from '../../api/dashboard/credentials.ts'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'

@@ -1,11 +1,9 @@
 /** Connects a terminal in the browser to a command in a container, like `skein exec -it`. */
-import { addAbortSignal } from 'node:stream'
-import type { Duplex } from 'node:stream'
+import { addAbortSignal, type Duplex } from 'node:stream'
 import * as z from 'zod'
 import { decode } from '../../api/http/decode.ts'
 import { SwarmError } from '../../base/errors.ts'
-import { ApiError, ConnectionError } from '../../client/connection.ts'
-import type { ApiClient } from '../../client/connection.ts'
+import { ApiError, ConnectionError, type ApiClient } from '../../client/connection.ts'
 import type { SessionRequest } from './api-proxy.ts'
 import { parseMessage } from './messages.ts'
 import type { Channel } from './web-sockets.ts'

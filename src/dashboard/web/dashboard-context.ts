@@ -1,8 +1,7 @@
 /** Gives components the session, the API and the swarm's live state. */
 import { createContext } from 'preact'
 import { useContext, useLayoutEffect, useRef } from 'preact/hooks'
-import { messageOf } from './api/api.ts'
-import type { Api } from './api/api.ts'
+import { messageOf, type Api } from './api/api.ts'
 import type { Session } from './api/session.ts'
 import { useSelection } from './observable.ts'
 import type { LiveSwarm } from './swarm/live-swarm.ts'

@@ -1,8 +1,7 @@
 /** The built-in template functions. Source: Go, package `text/template`, "Functions". */
 import type { TemplateFunction } from './evaluator.ts'
 import { print, printFormat, printLine } from './printing.ts'
-import { TemplateError, isList, isMap, isTrue, fromByteString } from './value.ts'
-import type { Value } from './value.ts'
+import { TemplateError, isList, isMap, isTrue, fromByteString, type Value } from './value.ts'
 
 const ARITY_MAX = 1_000
 

@@ -3,8 +3,7 @@
  */
 import { unquote } from './quoting.ts'
 import type { Position, Token } from './lexer.ts'
-import { TemplateError, fromByteString } from './value.ts'
-import type { Value } from './value.ts'
+import { TemplateError, fromByteString, type Value } from './value.ts'
 
 /** One element of a command. */
 export type Operand =

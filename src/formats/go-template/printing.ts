@@ -8,8 +8,8 @@ import {
   isStruct,
   sortedEntries,
   fromByteString,
+  type Value,
 } from './value.ts'
-import type { Value } from './value.ts'
 
 /** Maximum field width and precision. Go's limit is 10⁶. */
 const WIDTH_MAX = 10_000

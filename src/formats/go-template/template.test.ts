@@ -1,7 +1,6 @@
 /** The expected results come from Go's documentation of text/template, fmt and strconv. */
 import test from 'ava'
-import { expandGoTemplate } from './template.ts'
-import type { TemplateContext } from './template.ts'
+import { expandGoTemplate, type TemplateContext } from './template.ts'
 import { toByteString, fromByteString } from './value.ts'
 
 const CONTEXT: TemplateContext = {

@@ -7,13 +7,11 @@
  * Templates are untrusted, so an expansion has a step limit and can access only its own data.
  */
 import { SwarmError } from '../../base/errors.ts'
-import { Evaluator } from './evaluator.ts'
-import type { TemplateFunctions } from './evaluator.ts'
+import { Evaluator, type TemplateFunctions } from './evaluator.ts'
 import { FUNCTIONS } from './functions.ts'
 import { tokenize } from './lexer.ts'
 import { Parser } from './parser.ts'
-import { TemplateError } from './value.ts'
-import type { Value } from './value.ts'
+import { TemplateError, type Value } from './value.ts'
 
 /** The data and functions available to a template. Strings are byte strings (`value.ts`). */
 export interface TemplateContext extends Partial<TemplateFunctions> {

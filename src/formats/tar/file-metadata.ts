@@ -2,10 +2,8 @@
  * The PAX records in which GNU tar stores extended attributes, ACLs and exact times. The names of
  * attributes are byte strings.
  */
-import { ACCESS_ACL, ACL_KEYWORDS, aclText, parseAcl } from './posix-acl.ts'
-import type { IdLookup } from './posix-acl.ts'
-import { XATTR_KEYWORD } from './tar-header.ts'
-import type { PaxRecords } from './tar-header.ts'
+import { ACCESS_ACL, ACL_KEYWORDS, aclText, parseAcl, type IdLookup } from './posix-acl.ts'
+import { XATTR_KEYWORD, type PaxRecords } from './tar-header.ts'
 
 const SECOND_NS = 1_000_000_000n
 const FRACTION_DIGITS = 9

@@ -8,8 +8,7 @@
  * archive/tar, which Docker uses.
  */
 import { badTar } from './tar-error.ts'
-import { parseSparseNumber, toExtents } from './tar-sparse.ts'
-import type { Extent, SparseHeader } from './tar-sparse.ts'
+import { parseSparseNumber, toExtents, type Extent, type SparseHeader } from './tar-sparse.ts'
 
 export const BLOCK_BYTES = 512
 

@@ -3,8 +3,7 @@
  * names, large files and IDs, extended attributes). The output is deterministic. It is used by
  * exports, `scripts/make-image.ts` and tests.
  */
-import { BLOCK_BYTES } from './tar-header.ts'
-import type { PaxRecords, TarEntryType } from './tar-header.ts'
+import { BLOCK_BYTES, type PaxRecords, type TarEntryType } from './tar-header.ts'
 import type { Extent } from './tar-sparse.ts'
 
 /** An archive member. Omitted fields default to zero or empty, except for the mode and type. */

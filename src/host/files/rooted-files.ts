@@ -11,14 +11,11 @@
  * File names need not be UTF-8, so names and paths are byte strings (one latin1 character per
  * byte). The exception is the functions that take the root as a path: they use ordinary strings.
  */
-import type { Stats } from 'node:fs'
-import { constants } from 'node:fs'
-import { open } from 'node:fs/promises'
-import type { FileHandle } from 'node:fs/promises'
+import { constants, type Stats } from 'node:fs'
+import { open, type FileHandle } from 'node:fs/promises'
 import { assert } from '../../base/assert.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import { pooledCalls } from './file-calls.ts'
-import type { FileCalls } from './file-calls.ts'
+import { pooledCalls, type FileCalls } from './file-calls.ts'
 import { hasErrno } from '../../base/json-file.ts'
 
 /** Maximum number of links followed in one path, as in the kernel. */

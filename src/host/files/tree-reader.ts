@@ -4,11 +4,9 @@
  * grows or shrinks is truncated or padded to the size in its entry.
  */
 import type { Stats } from 'node:fs'
-import { lstat } from 'node:fs/promises'
-import type { FileHandle } from 'node:fs/promises'
+import { lstat, type FileHandle } from 'node:fs/promises'
 import { hasErrno } from '../../base/json-file.ts'
-import { openFile } from './rooted-files.ts'
-import type { Directory, FileLocation } from './rooted-files.ts'
+import { openFile, type Directory, type FileLocation } from './rooted-files.ts'
 import type { TreeEntry } from './tree-writer.ts'
 
 const READ_BYTES = 256 * 1024

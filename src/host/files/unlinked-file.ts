@@ -1,7 +1,6 @@
 /** Temporary files without a name, which cannot outlive this process. */
 import { randomUUID } from 'node:crypto'
-import { open, rm } from 'node:fs/promises'
-import type { FileHandle } from 'node:fs/promises'
+import { open, rm, type FileHandle } from 'node:fs/promises'
 import { join } from 'node:path'
 
 /** Opens an empty file for reading and writing, on the file system of `directory`. */

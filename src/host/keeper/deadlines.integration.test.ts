@@ -10,10 +10,8 @@ import { silentLogger } from '../../base/log.ts'
 import { testUnless } from '../../base/testing/needs.ts'
 import { until } from '../../base/testing/until.ts'
 import { lockDataDirectory } from '../../daemon/data-directory/data-lock.ts'
-import { loadNative } from '../addon.ts'
-import type { Native } from '../addon.ts'
-import { identifyProcess, isAlive } from '../process-identity.ts'
-import type { ProcessIdentity } from '../process-identity.ts'
+import { loadNative, type Native } from '../addon.ts'
+import { identifyProcess, isAlive, type ProcessIdentity } from '../process-identity.ts'
 import { Keeper, connectToKeeper, stopKeeper } from './keeper.ts'
 
 const HOUR_MS = 3_600_000

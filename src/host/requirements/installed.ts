@@ -3,8 +3,7 @@ import { existsSync } from 'node:fs'
 import { isAbsolute } from 'node:path'
 import { findTool } from '../find-tool.ts'
 import { runTool } from '../run-command.ts'
-import { packageManagerOf, packageNames } from './programs.ts'
-import type { HostProgram } from './programs.ts'
+import { packageManagerOf, packageNames, type HostProgram } from './programs.ts'
 
 /** Returns the path of a command or of an absolute path, if it exists. */
 export function findFile(file: string): string | undefined {

@@ -10,13 +10,10 @@
 
 import { SwarmError } from '../../base/errors.ts'
 import type { Archive } from './archive.ts'
-import { documentTooLarge } from '../storage/content-store.ts'
-import type { StagedBlob } from '../storage/content-store.ts'
-import { digestHex, isDigest } from '../oci/digest.ts'
-import type { Digest } from '../oci/digest.ts'
+import { documentTooLarge, type StagedBlob } from '../storage/content-store.ts'
+import { digestHex, isDigest, type Digest } from '../oci/digest.ts'
 import { MAGIC_BYTES, detectFormat, decompress } from './decompression.ts'
-import { readImageTree } from '../oci/image-tree.ts'
-import type { ImageTree } from '../oci/image-tree.ts'
+import { readImageTree, type ImageTree } from '../oci/image-tree.ts'
 import {
   MEDIA_TYPES,
   decodeConfig,

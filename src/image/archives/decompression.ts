@@ -6,14 +6,12 @@
  * legitimate files full of zeros would exceed any cap; layers store such files as sparse files. A
  * zstd window is limited to 128 MiB.
  */
-import { Readable } from 'node:stream'
+import { Readable, type Transform } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { constants, createGunzip, createZstdDecompress } from 'node:zlib'
-import type { Transform } from 'node:stream'
 import { SwarmError } from '../../base/errors.ts'
 import { systemErrorCode } from '../../base/storage-error.ts'
-import { decodeWithTool } from './tool-decoder.ts'
-import type { ToolFormat } from './tool-decoder.ts'
+import { decodeWithTool, type ToolFormat } from './tool-decoder.ts'
 
 interface DecompressionLimits {
   /** Prefix for error messages, such as `layer sha256:…`. */

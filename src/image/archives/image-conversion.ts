@@ -5,10 +5,8 @@
  * rewritten, so the digest changes.
  */
 import type { ContentStore } from '../storage/content-store.ts'
-import { sha256 } from '../oci/digest.ts'
-import type { Digest } from '../oci/digest.ts'
-import { layersOf } from '../oci/image-tree.ts'
-import type { BlobReader, ImageTree, PlatformImage } from '../oci/image-tree.ts'
+import { sha256, type Digest } from '../oci/digest.ts'
+import { layersOf, type BlobReader, type ImageTree, type PlatformImage } from '../oci/image-tree.ts'
 import { MEDIA_TYPES, WASM_TYPES, encodeManifest, isWasmArtifact } from '../oci/oci-document.ts'
 import type { Descriptor } from '../oci/oci-document.ts'
 

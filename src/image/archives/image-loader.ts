@@ -8,19 +8,16 @@
 import { Archive } from './archive.ts'
 import { readArchiveImages, readAttachments, signaturesPath } from './archive-images.ts'
 import type { ArchiveImage } from './archive-images.ts'
-import { digestHex } from '../oci/digest.ts'
-import type { Digest } from '../oci/digest.ts'
+import { digestHex, type Digest } from '../oci/digest.ts'
 import { forEachConcurrently } from '../for-each-concurrently.ts'
 import type { ImageLayer } from './image-conversion.ts'
-import { documentsOf, layersOf } from '../oci/image-tree.ts'
-import type { ImageTree, PlatformImage } from '../oci/image-tree.ts'
+import { documentsOf, layersOf, type ImageTree, type PlatformImage } from '../oci/image-tree.ts'
 import { WASM_TYPES } from '../oci/oci-document.ts'
 import type { ImageStorage, LocalImages } from '../storage/local-images.ts'
 import { DEFAULT_TAG, familiarName } from '../oci/reference.ts'
 import { abortError } from '../single-flight.ts'
 import type { Tag, TagTarget } from '../storage/tag-table.ts'
-import { verifyLayer } from '../unpack/layer-unpacker.ts'
-import type { LayerSource } from '../unpack/layer-unpacker.ts'
+import { verifyLayer, type LayerSource } from '../unpack/layer-unpacker.ts'
 
 /** Maximum number of layers unpacked or fetched concurrently. Each needs a child process. */
 const MAX_CONCURRENT_LAYERS = 2

@@ -3,10 +3,8 @@
  * versions share most chunks in the same order, so the base data that lies between the same two
  * shared chunks is probably an older version of the same file.
  */
-import { DICTIONARY_BYTES_MAX } from './transfer/frame.ts'
-import type { ChunkRun } from './transfer/frame.ts'
-import { chunkKey } from './layer-index.ts'
-import type { LayerIndex } from './layer-index.ts'
+import { DICTIONARY_BYTES_MAX, type ChunkRun } from './transfer/frame.ts'
+import { chunkKey, type LayerIndex } from './layer-index.ts'
 
 /** Extra chunks included on each side, because boundaries and content shift slightly. */
 const MARGIN = 4

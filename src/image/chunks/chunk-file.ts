@@ -5,14 +5,12 @@
  * the download resumes where it stopped.
  */
 import { constants } from 'node:fs'
-import { open } from 'node:fs/promises'
-import type { FileHandle } from 'node:fs/promises'
+import { open, type FileHandle } from 'node:fs/promises'
 import { BoundedMap } from '../../base/bounded-map.ts'
 import { asStorageError } from '../../base/storage-error.ts'
 import type { DiskReserve } from '../storage/disk-reserve.ts'
 import { writeAt } from '../storage/write-at.ts'
-import { decompressChunks } from './transfer/frame.ts'
-import type { ChunkRun } from './transfer/frame.ts'
+import { decompressChunks, type ChunkRun } from './transfer/frame.ts'
 import type { LayerIndex } from './layer-index.ts'
 
 const HEADER_BYTES = 12

@@ -2,8 +2,7 @@
 import { createHash } from 'node:crypto'
 import { Chunker } from './chunker.ts'
 import type { ChunkRun } from './transfer/frame.ts'
-import { CHUNK_DIGEST_BYTES } from './layer-index.ts'
-import type { LayerIndex } from './layer-index.ts'
+import { CHUNK_DIGEST_BYTES, type LayerIndex } from './layer-index.ts'
 
 /** Whether `bytes` matches the digests that the index lists for a run of chunks. */
 export function matchesIndex(

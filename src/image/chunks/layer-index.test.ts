@@ -5,8 +5,7 @@ import { isSwarmError } from '../../base/errors.ts'
 import { seededRandom } from '../../base/random.ts'
 import { toArray } from '../testing/image-fixtures.ts'
 import { ChunkedStream } from './chunked-stream.ts'
-import { decodeIndex, encodeIndex } from './layer-index.ts'
-import type { LayerIndex } from './layer-index.ts'
+import { decodeIndex, encodeIndex, type LayerIndex } from './layer-index.ts'
 import { assembleTar } from './tar-assembly.ts'
 
 interface Layer {

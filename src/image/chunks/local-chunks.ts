@@ -1,8 +1,7 @@
 /** Finds the chunks of a layer that this node already has in other layers. */
 import type { Digest } from '../oci/digest.ts'
 import type { ChunkSet } from './chunk-set.ts'
-import { CHUNK_DIGEST_BYTES } from './layer-index.ts'
-import type { LayerIndex } from './layer-index.ts'
+import { CHUNK_DIGEST_BYTES, type LayerIndex } from './layer-index.ts'
 
 /** A complete or partial layer whose chunks can be read and sent to peers. */
 export interface ChunkSource {

@@ -9,15 +9,14 @@ import type { Random } from '../../base/random.ts'
 import { BoundedMap } from '../../base/bounded-map.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { Lazy } from '../../base/lazy.ts'
-import type { Digest } from '../oci/digest.ts'
-import { isDigest, sha256 } from '../oci/digest.ts'
+import { isDigest, sha256, type Digest } from '../oci/digest.ts'
 import type { CommandComponents } from '../image-commands.ts'
 import {
   hasOriginalBlobs,
   describeStoredLayer,
   convertImage,
+  type ImageLayer,
 } from '../archives/image-conversion.ts'
-import type { ImageLayer } from '../archives/image-conversion.ts'
 import { nameImages, unpackImage } from '../archives/image-loader.ts'
 import { blobsOf, layersOf, readImageTree } from '../oci/image-tree.ts'
 import type { BlobReader, ImageTree } from '../oci/image-tree.ts'

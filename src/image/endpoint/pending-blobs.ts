@@ -15,8 +15,7 @@ import { SerialQueue } from '../../base/serial-queue.ts'
 import { asStorageError } from '../../base/storage-error.ts'
 import { MAX_DOCUMENT_BYTES, documentTooLarge } from '../storage/content-store.ts'
 import type { ContentStore, StagedBlob } from '../storage/content-store.ts'
-import { digestHex, digestFromHex, isDigest } from '../oci/digest.ts'
-import type { Digest } from '../oci/digest.ts'
+import { digestHex, digestFromHex, isDigest, type Digest } from '../oci/digest.ts'
 
 interface PendingBlob {
   readonly sizeBytes: number

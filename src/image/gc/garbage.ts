@@ -6,8 +6,7 @@
 import { isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Digest } from '../oci/digest.ts'
-import { layersOf } from '../oci/image-tree.ts'
-import type { ImageTree } from '../oci/image-tree.ts'
+import { layersOf, type ImageTree } from '../oci/image-tree.ts'
 import type { ImageStorage, LocalImages } from '../storage/local-images.ts'
 
 /** The number of blobs and layers that a collection deleted. */

@@ -2,14 +2,12 @@
  * Schedules garbage collection (`garbage.ts`). It runs periodically, when the disk is full, after
  * images are removed, and after layers are unpacked and their blobs become redundant.
  */
-import { delay } from '../../base/clock.ts'
-import type { Clock } from '../../base/clock.ts'
+import { delay, type Clock } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { ReadWriteLock } from '../../base/read-write-lock.ts'
 import type { Digest } from '../oci/digest.ts'
-import { collectGarbage } from './garbage.ts'
-import type { PartialLayers } from './garbage.ts'
+import { collectGarbage, type PartialLayers } from './garbage.ts'
 import type { ImageLayer } from '../archives/image-conversion.ts'
 import { layerSource } from '../archives/image-loader.ts'
 import { layersOf } from '../oci/image-tree.ts'

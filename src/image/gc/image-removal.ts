@@ -5,8 +5,7 @@
  * with force.
  */
 import { SwarmError } from '../../base/errors.ts'
-import { digestsOf } from '../storage/local-images.ts'
-import type { LocalImage } from '../storage/local-images.ts'
+import { digestsOf, type LocalImage } from '../storage/local-images.ts'
 import type { TagTable } from '../storage/tag-table.ts'
 
 interface RemovalRequest {

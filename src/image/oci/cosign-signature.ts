@@ -5,8 +5,7 @@
  * Sources: cosign `specs/SIGNATURE_SPEC.md` and `specs/BUNDLE_SPEC.md`; DSSE `protocol.md`.
  */
 import * as z from 'zod'
-import { digestFromHex, isDigest } from './digest.ts'
-import type { Digest } from './digest.ts'
+import { digestFromHex, isDigest, type Digest } from './digest.ts'
 import { SIGNATURE_TYPES } from './oci-document.ts'
 
 /** One layer of a signature manifest. It is untrusted until it has been verified. */

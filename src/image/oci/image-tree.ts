@@ -23,8 +23,8 @@ import {
   normalisePlatform,
   formatPlatform,
   targetPlatform,
+  type Platform,
 } from './platform.ts'
-import type { Platform } from './platform.ts'
 
 /** The source of blobs for a walk. */
 export interface BlobReader {

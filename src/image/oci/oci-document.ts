@@ -9,8 +9,7 @@
  */
 import * as z from 'zod'
 import { SwarmError } from '../../base/errors.ts'
-import { isDigest } from './digest.ts'
-import type { Digest } from './digest.ts'
+import { isDigest, type Digest } from './digest.ts'
 
 /** Media types that Skein writes. */
 export const MEDIA_TYPES = {

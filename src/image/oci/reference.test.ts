@@ -5,8 +5,8 @@ import {
   normalisePlatform,
   hostPlatform,
   parsePlatform,
+  type RawPlatform,
 } from './platform.ts'
-import type { RawPlatform } from './platform.ts'
 import { canonicalTag, familiarName, tryParseReference, parseReference } from './reference.ts'
 
 const HEX = 'ab'.repeat(32)

@@ -8,8 +8,7 @@
 import { registryHost } from '../../formats/image-registry.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import { SwarmError } from '../../base/errors.ts'
-import { isDigest } from './digest.ts'
-import type { Digest } from './digest.ts'
+import { isDigest, type Digest } from './digest.ts'
 
 /** A parsed reference. */
 export interface ImageReference {

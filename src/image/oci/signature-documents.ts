@@ -1,6 +1,5 @@
 /** Tells the manifests and tags that hold cosign's signatures apart from those of images. */
-import { digestFromHex } from './digest.ts'
-import type { Digest } from './digest.ts'
+import { digestFromHex, type Digest } from './digest.ts'
 import { SIGNATURE_TYPES, parseJson } from './oci-document.ts'
 
 const SIGNATURE_TAG = /(?:^|:)sha256-([0-9a-f]{64})\.sig$/

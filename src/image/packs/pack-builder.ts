@@ -4,12 +4,10 @@
  * if its layers are still available, they also serve as compression dictionaries.
  */
 import { ChunkSet } from '../chunks/chunk-set.ts'
-import { chunkKey } from '../chunks/layer-index.ts'
-import type { LayerIndex } from '../chunks/layer-index.ts'
+import { chunkKey, type LayerIndex } from '../chunks/layer-index.ts'
 import type { ChunkSource, LocalLayers } from '../chunks/local-chunks.ts'
 import { FramePacker } from '../chunks/transfer/frame-packer.ts'
-import { FRAME_BYTES_MAX, encodeHeader } from '../chunks/transfer/frame.ts'
-import type { ChunkRun } from '../chunks/transfer/frame.ts'
+import { FRAME_BYTES_MAX, encodeHeader, type ChunkRun } from '../chunks/transfer/frame.ts'
 import type { Digest } from '../oci/digest.ts'
 import { FINGERPRINT_BYTES, fromBase64, toBase64 } from './catalogue.ts'
 import type { Catalogue, Entry, Identity, Summary } from './catalogue.ts'

@@ -2,8 +2,7 @@
  * The frames of a pack are those of the chunk exchange. They are grouped by entry, and each group
  * ends with a frame of no chunks.
  */
-import { encodeHeader } from '../chunks/transfer/frame.ts'
-import type { Frame } from '../chunks/transfer/frame.ts'
+import { encodeHeader, type Frame } from '../chunks/transfer/frame.ts'
 import { invalidPack } from './catalogue.ts'
 
 export const END_OF_ENTRY = encodeHeader({

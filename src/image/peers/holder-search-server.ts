@@ -22,8 +22,7 @@ import {
   linkedPeers,
 } from './holder-search.ts'
 import type { LocateResponse, SearchComponents, SearchTarget } from './holder-search.ts'
-import { METHODS, decodeBody, takesPrecedence } from './peer-protocol.ts'
-import type { PeerResolution } from './peer-protocol.ts'
+import { METHODS, decodeBody, takesPrecedence, type PeerResolution } from './peer-protocol.ts'
 
 const SEARCH_INTERVAL_MS = 500
 /** Timeout for a whole search. */

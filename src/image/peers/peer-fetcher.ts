@@ -12,15 +12,13 @@
  * - A peer that stalls, or sends too much data or data that does not match the digest, is skipped
  *   for the rest of the blob. Only blobs with the expected digest and size are committed.
  */
-import { delay } from '../../base/clock.ts'
-import type { Clock } from '../../base/clock.ts'
+import { delay, type Clock } from '../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import type { ContentStore, StagedBlob } from '../storage/content-store.ts'
 import type { LayerExchange } from '../chunks/transfer/layer-exchange.ts'
-import { sha256 } from '../oci/digest.ts'
-import type { Digest } from '../oci/digest.ts'
+import { sha256, type Digest } from '../oci/digest.ts'
 import type { LayerTransfer, MissingLayer } from '../fetch-progress.ts'
 import type { ImageSource, DocumentRequest } from '../image-fetch.ts'
 import { MAX_CONCURRENT_DIALS, linkedPeers, locateHolders } from './holder-search.ts'

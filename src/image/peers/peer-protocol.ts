@@ -12,8 +12,7 @@
  * index of the requester's store replica (`fetch-guard.ts`).
  */
 import * as z from 'zod'
-import { isDigest } from '../oci/digest.ts'
-import type { Digest } from '../oci/digest.ts'
+import { isDigest, type Digest } from '../oci/digest.ts'
 import { bodyDecoder } from './peer-body.ts'
 
 /** Names of the methods on the mesh. */

@@ -1,10 +1,8 @@
 /** Runs an operation against a list of alternatives, such as the mirrors and Docker Hub. */
 import type { Clock } from '../../base/clock.ts'
-import { errorText, isSwarmError } from '../../base/errors.ts'
-import type { SwarmError } from '../../base/errors.ts'
+import { errorText, isSwarmError, type SwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
-import { Retries, TransientError } from './retry.ts'
-import type { RetryOptions } from './retry.ts'
+import { Retries, TransientError, type RetryOptions } from './retry.ts'
 
 /** The failures that another endpoint may not have, unlike a full disk or a cancellation. */
 const ENDPOINT_FAILURES = new Set(['NOT_FOUND', 'PERMISSION_DENIED', 'UNAVAILABLE'])

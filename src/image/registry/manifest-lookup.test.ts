@@ -1,7 +1,6 @@
 /** Each manifest is downloaded once, because Docker Hub counts downloads against its limit. */
 import test from 'ava'
-import { sha256 } from '../oci/digest.ts'
-import type { Digest } from '../oci/digest.ts'
+import { sha256, type Digest } from '../oci/digest.ts'
 import { MEDIA_TYPES } from '../oci/oci-document.ts'
 import { hostPlatform } from '../oci/platform.ts'
 import { Layout } from '../testing/image-fixtures.ts'

@@ -1,7 +1,6 @@
 /** Per-layer progress messages for pulls and pushes, in Docker's wording. */
 import type { Clock } from '../../base/clock.ts'
-import { digestHex } from '../oci/digest.ts'
-import type { Digest } from '../oci/digest.ts'
+import { digestHex, type Digest } from '../oci/digest.ts'
 import type { ProgressHandler } from '../ports.ts'
 
 /** Minimum interval between progress updates for one layer. */

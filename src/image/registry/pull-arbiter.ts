@@ -12,8 +12,7 @@ import { deadline } from '../../base/deadline.ts'
 import { errorText } from '../../base/errors.ts'
 import type { Digest } from '../oci/digest.ts'
 import type { SearchComponents } from '../peers/holder-search.ts'
-import { METHODS, TICKET_RANGE, decodeBody } from '../peers/peer-protocol.ts'
-import type { PullingRequest } from '../peers/peer-protocol.ts'
+import { METHODS, TICKET_RANGE, decodeBody, type PullingRequest } from '../peers/peer-protocol.ts'
 
 /** Maximum number of images with a candidate. The oldest are forgotten. */
 const CANDIDATES_MAX = 256

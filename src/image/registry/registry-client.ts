@@ -1,9 +1,7 @@
 /** The API of one repository in a registry (OCI distribution-spec 1.1). */
-import { isSwarmError } from '../../base/errors.ts'
-import type { SwarmError } from '../../base/errors.ts'
+import { isSwarmError, type SwarmError } from '../../base/errors.ts'
 import { MAX_DOCUMENT_BYTES } from '../storage/content-store.ts'
-import { isDigest, sha256 } from '../oci/digest.ts'
-import type { Digest } from '../oci/digest.ts'
+import { isDigest, sha256, type Digest } from '../oci/digest.ts'
 import { StallWatchdog } from '../stall-watchdog.ts'
 import { Failover } from './failover.ts'
 import { RegistrySession, discardBody } from './registry-session.ts'

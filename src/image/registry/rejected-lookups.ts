@@ -5,8 +5,7 @@
 import { backoffMs } from '../../base/backoff.ts'
 import { BoundedMap } from '../../base/bounded-map.ts'
 import type { Clock } from '../../base/clock.ts'
-import { isSwarmError } from '../../base/errors.ts'
-import type { SwarmError } from '../../base/errors.ts'
+import { isSwarmError, type SwarmError } from '../../base/errors.ts'
 
 /** The maximum bounds how long it takes to notice that the image has been pushed. */
 const BACKOFF = { minMs: 2_000, maxMs: 2 * 60_000 }

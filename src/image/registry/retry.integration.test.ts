@@ -18,8 +18,7 @@ import { rejectionOf } from '../testing/store-helpers.ts'
 import { TestRegistry, send } from '../testing/test-registry.ts'
 import { parseRetryAfter } from './registry-errors.ts'
 import { TRANSFER_RETRY_MS } from './retry.ts'
-import { lazyTransport } from './transport/fetcher.ts'
-import type { Fetcher } from './transport/fetcher.ts'
+import { lazyTransport, type Fetcher } from './transport/fetcher.ts'
 
 const layer = buildTar([{ path: 'file', content: Buffer.from(systemRandom.bytes(20_000)) }])
 const LAYER_REQUEST = new RegExp(`^GET .*/blobs/${sha256(layer)}`)

@@ -1,7 +1,6 @@
 /** Decides whether and when a failed registry operation is tried again. */
 import { backoffMs } from '../../base/backoff.ts'
-import { delay } from '../../base/clock.ts'
-import type { Clock } from '../../base/clock.ts'
+import { delay, type Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { abortError } from '../single-flight.ts'
 

@@ -16,8 +16,8 @@ import {
   possibleBundles,
   readSignatures,
   unlessMissing,
+  type Entry,
 } from './signature-manifests.ts'
-import type { Entry } from './signature-manifests.ts'
 
 interface ArchiveContent {
   /** The indexes and manifests of the archive's images. */

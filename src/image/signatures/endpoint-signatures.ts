@@ -1,8 +1,7 @@
 /** Accepts and serves signatures in the built-in registry, so that cosign works against it. */
 import { SwarmError } from '../../base/errors.ts'
 import type { ReadOptions } from '../endpoint/ports.ts'
-import { SIGNATURE_BYTES_MAX, readClaim } from '../oci/cosign-signature.ts'
-import type { ImageSignature } from '../oci/cosign-signature.ts'
+import { SIGNATURE_BYTES_MAX, readClaim, type ImageSignature } from '../oci/cosign-signature.ts'
 import type { Digest } from '../oci/digest.ts'
 import { MEDIA_TYPES, detectMediaType } from '../oci/oci-document.ts'
 import { signedDigestOf } from '../oci/signature-documents.ts'
@@ -17,8 +16,8 @@ import {
   readSignatures,
   referrersIndex,
   simpleArtifact,
+  type Artifact,
 } from './signature-manifests.ts'
-import type { Artifact } from './signature-manifests.ts'
 
 interface Components {
   readonly parts: Pick<ImageStorage, 'content' | 'signatures'>

@@ -5,8 +5,8 @@ import {
   decodeSignature,
   isSameSignature,
   tryDecodeJson,
+  type ImageSignature,
 } from '../oci/cosign-signature.ts'
-import type { ImageSignature } from '../oci/cosign-signature.ts'
 
 /**
  * From lowest to highest:

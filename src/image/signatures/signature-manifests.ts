@@ -15,12 +15,10 @@ import {
   SIGNATURE_PREDICATE,
   decodeSignature,
   tryDecodeJson,
+  type ImageSignature,
 } from '../oci/cosign-signature.ts'
-import type { ImageSignature } from '../oci/cosign-signature.ts'
-import { digestHex, isDigest, sha256 } from '../oci/digest.ts'
-import type { Digest } from '../oci/digest.ts'
-import { MEDIA_TYPES, SIGNATURE_TYPES } from '../oci/oci-document.ts'
-import type { Descriptor } from '../oci/oci-document.ts'
+import { digestHex, isDigest, sha256, type Digest } from '../oci/digest.ts'
+import { MEDIA_TYPES, SIGNATURE_TYPES, type Descriptor } from '../oci/oci-document.ts'
 
 /** The most layers or referrers that are examined in one document. The newest ones come last. */
 const ENTRIES_MAX = 64

@@ -8,18 +8,15 @@
  * layers) can be verified against the blob names. The uncompressed tar of a layer also counts as a
  * blob; `layer-store.ts` reproduces it from the layer's files.
  */
-import { createHash } from 'node:crypto'
+import { createHash, type Hash } from 'node:crypto'
 import { constants, createReadStream } from 'node:fs'
-import { mkdir, open, readFile, readdir, rename, rm, stat } from 'node:fs/promises'
-import type { FileHandle } from 'node:fs/promises'
-import type { Hash } from 'node:crypto'
+import { mkdir, open, readFile, readdir, rename, rm, stat, type FileHandle } from 'node:fs/promises'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { rejectOnAbort } from '../../base/deadline.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { Random } from '../../base/random.ts'
 import { DiskReserve } from './disk-reserve.ts'
-import { digestHex, digestFromHex, isDigest, sha256 } from '../oci/digest.ts'
-import type { Digest } from '../oci/digest.ts'
+import { digestHex, digestFromHex, isDigest, sha256, type Digest } from '../oci/digest.ts'
 import { syncPath } from '../../base/durable-file.ts'
 import { asStorageError, systemErrorCode } from '../../base/storage-error.ts'
 import { abortError } from '../single-flight.ts'

@@ -4,8 +4,7 @@
  * directory without having an entry for the directory itself. Such an "implied" directory must keep
  * its attributes from the lower layers, so that `/tmp`, for example, stays world-writable.
  */
-import { lstatSync } from 'node:fs'
-import type { Stats } from 'node:fs'
+import { lstatSync, type Stats } from 'node:fs'
 import type { DirectoryAttributes } from '../ports.ts'
 
 /** An unpacked layer. */

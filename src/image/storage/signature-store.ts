@@ -11,8 +11,7 @@ import { writeFileDurably } from '../../base/durable-file.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 import { asStorageError, systemErrorCode } from '../../base/storage-error.ts'
 import type { ImageSignature } from '../oci/cosign-signature.ts'
-import { digestFromHex, digestHex, isDigest } from '../oci/digest.ts'
-import type { Digest } from '../oci/digest.ts'
+import { digestFromHex, digestHex, isDigest, type Digest } from '../oci/digest.ts'
 import type { RankedSignature, SignatureRank } from '../signatures/ranking.ts'
 
 export class SignatureStore {

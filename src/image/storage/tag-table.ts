@@ -21,11 +21,9 @@
  */
 import { readFile } from 'node:fs/promises'
 import * as z from 'zod'
-import { wallTimeText } from '../../base/clock.ts'
-import type { Clock } from '../../base/clock.ts'
+import { wallTimeText, type Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
-import { isDigest } from '../oci/digest.ts'
-import type { Digest } from '../oci/digest.ts'
+import { isDigest, type Digest } from '../oci/digest.ts'
 import { writeFileDurably } from '../../base/durable-file.ts'
 import { asStorageError, systemErrorCode } from '../../base/storage-error.ts'
 

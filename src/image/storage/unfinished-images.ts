@@ -6,8 +6,7 @@
  */
 import { mkdir, readdir, rm, writeFile } from 'node:fs/promises'
 import type { Clock } from '../../base/clock.ts'
-import { digestHex, digestFromHex, isDigest } from '../oci/digest.ts'
-import type { Digest } from '../oci/digest.ts'
+import { digestHex, digestFromHex, isDigest, type Digest } from '../oci/digest.ts'
 import { RETENTION_MS } from '../gc/retention.ts'
 
 export class UnfinishedImages {

@@ -1,8 +1,6 @@
 /** Makes signatures in cosign's formats, for tests that do not run cosign. */
-import { generateKeyPairSync, sign } from 'node:crypto'
-import type { KeyObject } from 'node:crypto'
-import { SIGNATURE_PREDICATE } from '../oci/cosign-signature.ts'
-import type { ImageSignature } from '../oci/cosign-signature.ts'
+import { generateKeyPairSync, sign, type KeyObject } from 'node:crypto'
+import { SIGNATURE_PREDICATE, type ImageSignature } from '../oci/cosign-signature.ts'
 import { SIGNATURE_TYPES } from '../oci/oci-document.ts'
 
 export class TestSigner {

@@ -2,13 +2,10 @@
 import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { digestHex, sha256 } from '../oci/digest.ts'
-import type { Digest } from '../oci/digest.ts'
+import { digestHex, sha256, type Digest } from '../oci/digest.ts'
 import { MEDIA_TYPES } from '../oci/oci-document.ts'
-import { hostPlatform } from '../oci/platform.ts'
-import type { Platform } from '../oci/platform.ts'
-import { tarEnd, tarMember } from '../../formats/tar/tar-writer.ts'
-import type { TarMember } from '../../formats/tar/tar-writer.ts'
+import { hostPlatform, type Platform } from '../oci/platform.ts'
+import { tarEnd, tarMember, type TarMember } from '../../formats/tar/tar-writer.ts'
 
 /** One member of a tar: a header and its content. */
 export type Member = TarMember & { readonly content?: Uint8Array | string }

@@ -2,11 +2,9 @@
 import { SwarmError } from '../../base/errors.ts'
 import { ChunkedStream } from '../chunks/chunked-stream.ts'
 import type { ChunkSource } from '../chunks/local-chunks.ts'
-import { encodeIndex } from '../chunks/layer-index.ts'
-import type { LayerIndex } from '../chunks/layer-index.ts'
+import { encodeIndex, type LayerIndex } from '../chunks/layer-index.ts'
 import type { LayerTarget } from '../chunks/transfer/layer-exchange.ts'
-import { sha256 } from '../oci/digest.ts'
-import type { Digest } from '../oci/digest.ts'
+import { sha256, type Digest } from '../oci/digest.ts'
 import type { LayerSource } from '../unpack/layer-unpacker.ts'
 import { toArray } from './image-fixtures.ts'
 

@@ -1,11 +1,9 @@
 /** Image stores with registry access, for tests. */
-import { systemClock } from '../../base/clock.ts'
-import type { Clock } from '../../base/clock.ts'
+import { systemClock, type Clock } from '../../base/clock.ts'
 import { silentLogger } from '../../base/log.ts'
 import { systemRandom } from '../../base/random.ts'
 import type { SimulatedClock } from '../../raft/runtime/in-memory/simulated-clock.ts'
-import { ImageStore } from '../image-store.ts'
-import type { ImageComponents } from '../image-store.ts'
+import { ImageStore, type ImageComponents } from '../image-store.ts'
 import type { ImagePeers, TransferProgress } from '../ports.ts'
 import type { RegistrySettings } from '../registry/endpoints.ts'
 import { lazyTransport } from '../registry/transport/fetcher.ts'

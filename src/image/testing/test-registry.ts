@@ -1,11 +1,9 @@
 /**
  * A small in-memory registry on loopback for tests. It can require credentials and inject failures.
  */
-import { createServer } from 'node:http'
-import type { IncomingMessage, Server, ServerResponse } from 'node:http'
+import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import type { AddressInfo } from 'node:net'
-import { isDigest, sha256 } from '../oci/digest.ts'
-import type { Digest } from '../oci/digest.ts'
+import { isDigest, sha256, type Digest } from '../oci/digest.ts'
 import type { Blob, Layout } from './image-fixtures.ts'
 
 /** The authentication scheme, and the accepted `user:password`. */

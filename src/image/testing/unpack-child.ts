@@ -1,6 +1,5 @@
 /** Runs the unpacker child process in user mode, without a daemon, for tests. */
-import { spawn } from 'node:child_process'
-import type { ChildProcessByStdio } from 'node:child_process'
+import { spawn, type ChildProcessByStdio } from 'node:child_process'
 import { closeSync, mkdtempSync, openSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -8,8 +7,7 @@ import type { Readable, Writable } from 'node:stream'
 import { fileURLToPath } from 'node:url'
 import { sha256 } from '../oci/digest.ts'
 import type { UnpackLimits } from '../unpack/layer-unpacker.ts'
-import { INDEX_FILES } from '../unpack/protocol.ts'
-import type { UnpackRequest } from '../unpack/protocol.ts'
+import { INDEX_FILES, type UnpackRequest } from '../unpack/protocol.ts'
 
 /** Starts a child that unpacks its input into `directory`. */
 export function startUnpacking(

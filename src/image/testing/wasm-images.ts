@@ -2,8 +2,7 @@
 import { NAME_ANNOTATION } from '../archives/archive-images.ts'
 import { MEDIA_TYPES } from '../oci/oci-document.ts'
 import { parsePlatform } from '../oci/platform.ts'
-import { Layout, buildTar, json } from './image-fixtures.ts'
-import type { Blob } from './image-fixtures.ts'
+import { Layout, buildTar, json, type Blob } from './image-fixtures.ts'
 
 /** Adds an ordinary image whose entry point is the module. */
 export function addWasmImage(

@@ -12,8 +12,6 @@ import {
   mkdirSync,
   openSync,
   readFileSync,
-} from 'node:fs'
-import {
   chmodSync,
   lchownSync,
   lutimesSync,
@@ -27,8 +25,7 @@ import * as fc from 'fast-check'
 import koffi from 'koffi'
 import { blockingCalls } from '../../host/files/file-calls.ts'
 import { Directory } from '../../host/files/rooted-files.ts'
-import type { SpecialFile } from '../../host/system-calls.ts'
-import { makeNode, setXattr } from '../../host/system-calls.ts'
+import { makeNode, setXattr, type SpecialFile } from '../../host/system-calls.ts'
 import { testRequiring } from '../../base/testing/needs.ts'
 import { hashUnpackedLayer } from '../chunks/index-builder.ts'
 import { sha256 } from '../oci/digest.ts'

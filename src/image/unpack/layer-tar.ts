@@ -3,11 +3,9 @@ import type { Directory } from '../../host/files/rooted-files.ts'
 import { IndexBuilder } from '../chunks/index-builder.ts'
 import type { LayerIndex } from '../chunks/layer-index.ts'
 import type { ChunkLocations } from '../chunks/chunk-locations.ts'
-import { TarReader } from '../../formats/tar/tar-reader.ts'
-import type { TarLimits } from '../../formats/tar/tar-reader.ts'
+import { TarReader, type TarLimits } from '../../formats/tar/tar-reader.ts'
 import { LayerFinder } from './layer-finder.ts'
-import { LayerWriter } from './layer-writer.ts'
-import type { WriterOptions } from './layer-writer.ts'
+import { LayerWriter, type WriterOptions } from './layer-writer.ts'
 import type { UnpackSummary } from './protocol.ts'
 
 interface LayerDestination {

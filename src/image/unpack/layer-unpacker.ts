@@ -6,19 +6,16 @@
  * caller sees success. Output size, entry count and time are limited. After any failure, the child
  * has exited by the time the promise rejects, and the caller must delete what it wrote.
  */
-import { spawn } from 'node:child_process'
-import type { ChildProcess } from 'node:child_process'
+import { spawn, type ChildProcess } from 'node:child_process'
 import { createHash } from 'node:crypto'
-import { open } from 'node:fs/promises'
-import type { FileHandle } from 'node:fs/promises'
+import { open, type FileHandle } from 'node:fs/promises'
 import { getCompileCacheDir } from 'node:module'
 import { extname, join } from 'node:path'
 import { isSea } from 'node:sea'
 import type { Readable, Writable } from 'node:stream'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import { digestFromHex } from '../oci/digest.ts'
-import type { Digest } from '../oci/digest.ts'
+import { digestFromHex, type Digest } from '../oci/digest.ts'
 import { DiskReserve } from '../storage/disk-reserve.ts'
 import { decompress } from '../archives/decompression.ts'
 import { abortError } from '../single-flight.ts'

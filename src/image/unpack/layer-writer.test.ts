@@ -8,8 +8,7 @@ import { Directory } from '../../host/files/rooted-files.ts'
 import { systemErrorCode } from '../../base/storage-error.ts'
 import type { TarEntry, TarEntryType } from '../../formats/tar/tar-header.ts'
 import { temporaryDirectory } from '../testing/image-fixtures.ts'
-import { LayerWriter } from './layer-writer.ts'
-import type { WriterOptions } from './layer-writer.ts'
+import { LayerWriter, type WriterOptions } from './layer-writer.ts'
 
 const component = fc.constantFrom('a', 'b', 'c', '.', '..', '', '.wh.a', '.wh..wh..opq', '.wh...')
 const path = fc

@@ -12,8 +12,7 @@
  *
  * Sources: OCI image-spec `layer.md`; kernel `overlayfs.rst` (whiteouts and opaque directories).
  */
-import { closeSync, constants, openSync } from 'node:fs'
-import type { Stats } from 'node:fs'
+import { closeSync, constants, openSync, type Stats } from 'node:fs'
 import { SwarmError } from '../../base/errors.ts'
 import type { Directory, FileLocation } from '../../host/files/rooted-files.ts'
 import { systemErrorCode } from '../../base/storage-error.ts'

@@ -6,8 +6,7 @@
  * which selects the interface. Discovery therefore works without a default route, and the receiver
  * learns a usable address of the sender.
  */
-import { createSocket } from 'node:dgram'
-import type { RemoteInfo, Socket } from 'node:dgram'
+import { createSocket, type RemoteInfo, type Socket } from 'node:dgram'
 import { once } from 'node:events'
 import { isIPv4 } from 'node:net'
 import { sendDatagram } from '../../base/datagram.ts'

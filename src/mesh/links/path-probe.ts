@@ -8,11 +8,9 @@
  * datagram only ever goes to the address at the other end of the link. The response gives the
  * datagram's actual size, which never exceeds the MTU of the sender's interface.
  */
-import { createSocket } from 'node:dgram'
-import type { Socket } from 'node:dgram'
+import { createSocket, type Socket } from 'node:dgram'
 import { isIPv6 } from 'node:net'
-import { delay } from '../../base/clock.ts'
-import type { Clock } from '../../base/clock.ts'
+import { delay, type Clock } from '../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { asFields, integerField } from '../streams/control-message.ts'
 import type { MeshHost } from '../mesh.ts'

@@ -3,10 +3,9 @@ import test from 'ava'
 import { until } from '../../base/testing/until.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { components, pause } from '../testing/swarm.ts'
-import { ANNOUNCED_IDS_MAX, LinkStates } from './link-states.ts'
+import { ANNOUNCED_IDS_MAX, LinkStates, type Neighbour } from './link-states.ts'
 import { parsePosition } from './path.ts'
 import { RouteFinder } from './route-finder.ts'
-import type { Neighbour } from './link-states.ts'
 
 function neighbour(nodeId: string, rttMs = 1, sessionId = '1'): Neighbour {
   return { nodeId, sessionId, rttMs }

@@ -19,12 +19,11 @@ import { asFields, stringField } from '../streams/control-message.ts'
 import { deadline } from '../../base/deadline.ts'
 import { UPGRADE_TIMEOUT_MS } from '../transport/host.ts'
 import type { Duplex, Mesh, RequestOptions } from '../ports.ts'
-import { LinkStates } from './link-states.ts'
+import { LinkStates, type Neighbour } from './link-states.ts'
 import { parsePosition, type TunnelPosition } from './path.ts'
 import { Relay } from './relay.ts'
 import { QUERY_TIMEOUT_MS, RELAYS_PER_RESPONSE_MAX, RouteFinder } from './route-finder.ts'
 import { TunnelWire } from './tunnel-wire.ts'
-import type { Neighbour } from './link-states.ts'
 
 /** Method of the stream between two hops of a tunnel. */
 export const TUNNEL_STREAM = 'mesh.tunnel'

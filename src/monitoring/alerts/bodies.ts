@@ -2,8 +2,7 @@
 import { wallTimeText } from '../../base/clock.ts'
 import type { WebhookSpec, WebhookType } from '../../store/tables/webhooks.ts'
 import { droppedText, fitsInText, textOf, titleOf } from './message-text.ts'
-import { TEST_KIND, severityOf } from './message.ts'
-import type { Message, Notice } from './message.ts'
+import { TEST_KIND, severityOf, type Message, type Notice } from './message.ts'
 
 /** Recording a delivery may remove one row for each notice, all in one transaction. */
 const NOTICES_MAX = 150

@@ -13,8 +13,7 @@
  */
 import { backoffMs } from '../../base/backoff.ts'
 import { isOutage } from './message.ts'
-import { problemKey } from './outbox.ts'
-import type { Alert, Decision, Description } from './outbox.ts'
+import { problemKey, type Alert, type Decision, type Description } from './outbox.ts'
 
 /** Upper limit for the doubled delay before an alert ends. */
 export const HOLD_MAX_MS = 30 * 60_000

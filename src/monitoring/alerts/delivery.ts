@@ -4,16 +4,14 @@
  * writes nothing.
  */
 import { backoffMs } from '../../base/backoff.ts'
-import { delay } from '../../base/clock.ts'
-import type { Clock, Timer } from '../../base/clock.ts'
+import { delay, type Clock, type Timer } from '../../base/clock.ts'
 import { errorText, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Webhook } from '../../store/tables/webhooks.ts'
 import { batchSize } from './bodies.ts'
 import type { MessageSender } from './message-sender.ts'
 import type { OutboxStorage } from './outbox-storage.ts'
-import { noticeOf } from './message.ts'
-import type { Notice } from './message.ts'
+import { noticeOf, type Notice } from './message.ts'
 import { firingAlerts, queuedEvents, withDelivery } from './outbox.ts'
 import { requestedDelayMs } from './http-status-error.ts'
 

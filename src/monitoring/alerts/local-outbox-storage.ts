@@ -12,8 +12,7 @@ import { queueShape } from '../../store/tables/webhooks.ts'
 import { fields, identifier, listOf } from '../../store/transactions/shape.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { OutboxStorage } from './outbox-storage.ts'
-import { EMPTY_OUTBOX } from './outbox.ts'
-import type { Outbox } from './outbox.ts'
+import { EMPTY_OUTBOX, type Outbox } from './outbox.ts'
 
 type SavedOutbox = Outbox & { readonly id: string }
 

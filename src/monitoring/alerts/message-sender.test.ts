@@ -1,11 +1,9 @@
 import test from 'ava'
-import { SwarmError } from '../../base/errors.ts'
-import type { ErrorCode } from '../../base/errors.ts'
+import { SwarmError, type ErrorCode } from '../../base/errors.ts'
 import { createWebhook } from '../../control/commands/webhook-commands.ts'
 import { LocalSwarm } from '../../api/testing/fixture.ts'
 import { MessageSender } from './message-sender.ts'
-import { HttpStatusError, requestedDelayMs } from './http-status-error.ts'
-import type { ErrorResponse } from './http-status-error.ts'
+import { HttpStatusError, requestedDelayMs, type ErrorResponse } from './http-status-error.ts'
 
 const { signal } = new AbortController()
 const REQUEST = { webhookId: 'ops', message: { notices: [], dropped: 0, reporter: '' } }

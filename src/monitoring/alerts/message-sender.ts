@@ -9,12 +9,10 @@ import { webhookUrl } from '../../control/commands/webhook-commands.ts'
 import type { Mesh } from '../../mesh/ports.ts'
 import { fields, identifier } from '../../store/transactions/shape.ts'
 import type { StoreView } from '../../store/view.ts'
-import { messageShape } from './message.ts'
-import type { Message } from './message.ts'
+import { messageShape, type Message } from './message.ts'
 import { HttpStatusError, errorResponseShape, requestedDelayMs } from './http-status-error.ts'
 import type { ErrorResponse } from './http-status-error.ts'
-import { POST_TIMEOUT_MS } from './webhook-client.ts'
-import type { WebhookClient } from './webhook-client.ts'
+import { POST_TIMEOUT_MS, type WebhookClient } from './webhook-client.ts'
 
 const RELAY_TIMEOUT_MS = POST_TIMEOUT_MS + 5_000
 

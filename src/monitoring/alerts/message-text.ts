@@ -1,8 +1,7 @@
 /** Formats messages as human-readable text for Slack and ntfy. */
 import { printableLine } from '../../base/printable.ts'
 import { pluralise } from '../../base/wording.ts'
-import { TEST_KIND } from './message.ts'
-import type { Message, Notice } from './message.ts'
+import { TEST_KIND, type Message, type Notice } from './message.ts'
 
 /** ntfy turns a message of over 4,096 bytes into an attachment. This allows for the footer. */
 const TEXT_BYTES_MAX = 3_800

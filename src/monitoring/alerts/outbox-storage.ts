@@ -3,8 +3,7 @@ import { proposeContended } from '../../store/transactions/contended-proposal.ts
 import { TRANSACTION_ACTIONS_MAX } from '../../store/transactions/transaction.ts'
 import type { Action, Proposer } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
-import { EMPTY_OUTBOX } from './outbox.ts'
-import type { Outbox } from './outbox.ts'
+import { EMPTY_OUTBOX, type Outbox } from './outbox.ts'
 
 export interface OutboxStorage {
   read(webhookId: string): Outbox

@@ -6,8 +6,7 @@
 import { wallTimeText } from '../../base/clock.ts'
 import { printableLine } from '../../base/printable.ts'
 import type { Alert as StoredAlert } from '../../store/tables/alerts.ts'
-import { EMPTY_QUEUE } from '../../store/tables/webhooks.ts'
-import type { QueueState } from '../../store/tables/webhooks.ts'
+import { EMPTY_QUEUE, type QueueState } from '../../store/tables/webhooks.ts'
 import type { Draft } from '../../store/transactions/transaction.ts'
 
 export type Alert = Draft<StoredAlert>

@@ -1,5 +1,4 @@
-import { collector, gauge, sample, seconds } from './collector.ts'
-import type { MetricSources } from './collector.ts'
+import { collector, gauge, sample, seconds, type MetricSources } from './collector.ts'
 
 export const identityMetrics = collector(
   'identities',

@@ -1,5 +1,4 @@
-import { collector, counter, gauge, sample } from './collector.ts'
-import type { MetricSources } from './collector.ts'
+import { collector, counter, gauge, sample, type MetricSources } from './collector.ts'
 
 export const imageMetrics = collector(
   'images',

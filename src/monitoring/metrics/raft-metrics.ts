@@ -1,9 +1,7 @@
 /** Exports every metric of the Raft library with the prefix `skein_`. */
 import type { SwarmMember } from '../../cluster/member.ts'
-import { COUNTERS, GAUGES, TIMINGS } from '../../raft/index.ts'
-import type { TimingName } from '../../raft/index.ts'
-import { collector, counter, gauge, sample } from './collector.ts'
-import type { Metric, MetricSources } from './collector.ts'
+import { COUNTERS, GAUGES, TIMINGS, type TimingName } from '../../raft/index.ts'
+import { collector, counter, gauge, sample, type Metric, type MetricSources } from './collector.ts'
 
 function namesOf<Name extends string>(descriptions: Readonly<Record<Name, string>>): Name[] {
   return Object.keys(descriptions) as Name[]

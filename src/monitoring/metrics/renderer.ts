@@ -9,8 +9,7 @@
  * that as strings would dominate the cost of a scrape. The library's text for each set of labels is
  * therefore kept as bytes, from which later lines are put together in a reused buffer.
  */
-import { Registry } from '@prometheus-io/client'
-import type { Metric as LibraryMetric } from '@prometheus-io/client'
+import { Registry, type Metric as LibraryMetric } from '@prometheus-io/client'
 import { at } from '../../base/assert.ts'
 import type { Labels, MetricFamily, Sample } from './collector.ts'
 

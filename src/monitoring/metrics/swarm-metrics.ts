@@ -3,10 +3,8 @@ import { listProblems } from '../../api/problems/list-problems.ts'
 import { PROBLEM_KINDS } from '../../api/problems/problem.ts'
 import { serviceCounts } from '../../control/commands/commands.ts'
 import { isJob } from '../../control/orchestrator/service-mode.ts'
-import { TASK_STATES, compareTaskStates, isTerminal } from '../../store/tables/tasks.ts'
-import type { Task } from '../../store/tables/tasks.ts'
-import { collector, countsBy, gauge, sample } from './collector.ts'
-import type { MetricSources } from './collector.ts'
+import { TASK_STATES, compareTaskStates, isTerminal, type Task } from '../../store/tables/tasks.ts'
+import { collector, countsBy, gauge, sample, type MetricSources } from './collector.ts'
 import { STACK_LABEL } from './container-labels.ts'
 
 /** Docker's states. A Skein node is never `disconnected`. */

@@ -9,8 +9,7 @@
  */
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
-import { ipv4Range } from '../../base/ipv4.ts'
-import type { Ipv4Range } from '../../base/ipv4.ts'
+import { ipv4Range, type Ipv4Range } from '../../base/ipv4.ts'
 import type { Logger } from '../../base/log.ts'
 import { nodeMac } from '../../host/kernel-names.ts'
 import type { Native, NativeSocket } from '../../host/addon.ts'
@@ -25,8 +24,8 @@ import {
   parseMac,
   isAllowedFrame,
   setMacs,
+  type ClusterRanges,
 } from './packet-frame.ts'
-import type { ClusterRanges } from './packet-frame.ts'
 import { PacketQueue } from './packet-queue.ts'
 
 /** Name of the mesh streams that carry packets. */

@@ -6,8 +6,7 @@
  * connected to it. Frames that impersonate another node's task are dropped. Source:
  * `linux/virtio_net.h`, `drivers/net/tun.c`.
  */
-import { isInRange, mergedRanges } from '../../base/ipv4.ts'
-import type { AddressSpan, Ipv4Range } from '../../base/ipv4.ts'
+import { isInRange, mergedRanges, type AddressSpan, type Ipv4Range } from '../../base/ipv4.ts'
 import { toIpv6Address } from '../../store/ipv6.ts'
 import { addressBytes } from '../netlink/rtnetlink/address.ts'
 

@@ -3,13 +3,10 @@
  * protocol, in which a backend answers each line with its name. They run on loopback, or in network
  * namespaces connected to the node whose kernel does the balancing.
  */
-import { createSocket } from 'node:dgram'
-import type { Socket as DatagramSocket } from 'node:dgram'
+import { createSocket, type Socket as DatagramSocket } from 'node:dgram'
 import { once } from 'node:events'
-import { connect, createServer, isIPv6 } from 'node:net'
-import type { AddressInfo, Server, Socket } from 'node:net'
-import { duplexPair } from 'node:stream'
-import type { Duplex } from 'node:stream'
+import { connect, createServer, isIPv6, type AddressInfo, type Server, type Socket } from 'node:net'
+import { duplexPair, type Duplex } from 'node:stream'
 import { until } from '../../base/testing/until.ts'
 import type { Backend, RemoteConnection, VirtualServer } from '../ports.ts'
 import { resetSocket } from '../userspace/relay.ts'

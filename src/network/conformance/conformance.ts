@@ -4,8 +4,7 @@
  * namespace that the driver programs. Each case gets a fresh driver instance.
  */
 import { once } from 'node:events'
-import { createServer } from 'node:net'
-import type { Socket } from 'node:net'
+import { createServer, type Socket } from 'node:net'
 import { until } from '../../base/testing/until.ts'
 import type { ConditionalTest } from '../../base/testing/needs.ts'
 import { at } from '../../base/assert.ts'
@@ -20,8 +19,8 @@ import {
   pause,
   untilStalled,
   udpBackend,
+  type Topology,
 } from './conformance-peers.ts'
-import type { Topology } from './conformance-peers.ts'
 import {
   IN_FLIGHT_GRACE_MS,
   publishBackends,
@@ -30,8 +29,8 @@ import {
   buildServer,
   startBackend,
   untilClosed,
+  type Case,
 } from './conformance-fixture.ts'
-import type { Case } from './conformance-fixture.ts'
 import type { Backend, LoadBalancer } from '../ports.ts'
 
 /** Provides a topology that is set up before the tests run. */

@@ -8,8 +8,7 @@
  */
 import type { ContainerEndpoint } from '../../store/tables/attachments.ts'
 import type { Network } from '../../store/tables/networks.ts'
-import { HOSTNAME_LENGTH, nameKey } from './service-names.ts'
-import type { NameEntry, ServiceNames } from './service-names.ts'
+import { HOSTNAME_LENGTH, nameKey, type NameEntry, type ServiceNames } from './service-names.ts'
 
 /** Returns the ID of a network's container scope, which holds its standalone containers' names. */
 export function containerScopeId(networkId: string): string {

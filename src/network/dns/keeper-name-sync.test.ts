@@ -1,7 +1,6 @@
 /** Tests that stored values cannot inject lines or fields into the keeper's protocol. */
 import test from 'ava'
-import { KeeperNameSync } from './keeper-name-sync.ts'
-import type { NameKeeper } from './keeper-name-sync.ts'
+import { KeeperNameSync, type NameKeeper } from './keeper-name-sync.ts'
 
 test('values that would corrupt a protocol line are omitted, and valid ones are sent', (t) => {
   const table = new Map<string, string | undefined>()

@@ -1,7 +1,7 @@
 /** Tests which names are derived, the cost of deriving them and the memory that it retains. */
 import test from 'ava'
 import { at, defined } from '../../base/assert.ts'
-import type { TableName, Tables } from '../../store/tables.ts'
+import type { TableName, Tables, Indexes } from '../../store/tables.ts'
 import { Store } from '../../store/store.ts'
 import {
   nodeDraft,
@@ -11,11 +11,9 @@ import {
   writeTo,
 } from '../../store/testing/fixtures.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
-import type { Indexes } from '../../store/tables.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { TimeSlices } from '../../base/time-slices.ts'
-import { Names } from './names.ts'
-import type { NamesSources } from './names.ts'
+import { Names, type NamesSources } from './names.ts'
 
 const OPTIONS = { nodeId: 'n0', hasVirtualAddresses: true, routed: true }
 

@@ -2,19 +2,15 @@
  * The node's DNS server for its containers, listening on UDP and TCP at the bridge's address. This
  * is the only name server that containers are given. Source: RFC 1035, RFC 7766.
  */
-import { createSocket } from 'node:dgram'
-import type { RemoteInfo, Socket as DatagramSocket } from 'node:dgram'
+import { createSocket, type RemoteInfo, type Socket as DatagramSocket } from 'node:dgram'
 import { once } from 'node:events'
-import { createServer } from 'node:net'
-import type { AddressInfo, Server, Socket } from 'node:net'
-import { encode } from 'dns-packet'
-import type { DecodedPacket, Packet } from 'dns-packet'
+import { createServer, type AddressInfo, type Server, type Socket } from 'node:net'
+import { encode, type DecodedPacket, type Packet } from 'dns-packet'
 import { sendDatagram } from '../../base/datagram.ts'
 import { SwarmError, errorText } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import { compressNames } from './name-compression.ts'
-import { Responder, reply } from './responder.ts'
-import type { ResponderComponents } from './responder.ts'
+import { Responder, reply, type ResponderComponents } from './responder.ts'
 import { encodeFrame, createFrameReader } from './stream-frames.ts'
 import { DATAGRAM_BYTES_MAX, tryDecode } from './upstream.ts'
 

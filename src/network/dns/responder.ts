@@ -20,8 +20,7 @@ import { withoutUndefined } from '../../base/without-undefined.ts'
 import { AF_INET6, addressText } from '../netlink/rtnetlink/address.ts'
 import { AnswerCache } from './answer-cache.ts'
 import type { Caller, NamedAddresses, Names } from './names.ts'
-import { FLAGS, edns, isFailure } from './upstream.ts'
-import type { Upstream } from './upstream.ts'
+import { FLAGS, edns, isFailure, type Upstream } from './upstream.ts'
 
 /** TTL of a service's address, which is stable for the lifetime of the service. */
 const SERVICE_TTL_S = 10

@@ -26,8 +26,7 @@
  *   balancers.
  * - A connection that was already in flight gets `GRACE_MS_MIN` to reach the task.
  */
-import { delay } from '../../base/clock.ts'
-import type { Clock } from '../../base/clock.ts'
+import { delay, type Clock } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { StoreView } from '../../store/view.ts'

@@ -10,8 +10,7 @@
  * - A hub never confirms a node because it has lost its link to that node. Only the caller decides
  *   that a node is unreachable.
  */
-import { delay } from '../../base/clock.ts'
-import type { Clock } from '../../base/clock.ts'
+import { delay, type Clock } from '../../base/clock.ts'
 import { deadline } from '../../base/deadline.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { isRecord } from '../../store/plain-value.ts'

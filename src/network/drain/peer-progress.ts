@@ -12,8 +12,7 @@
  *   fixed delay `FALLBACK_DELAY_MS`.
  */
 import { addAbortListener } from 'node:events'
-import { delay } from '../../base/clock.ts'
-import type { Clock } from '../../base/clock.ts'
+import { delay, type Clock } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
 import { RESPONSE_TIMEOUT_MS, decodeProgressMessage } from './drain-request.ts'
 

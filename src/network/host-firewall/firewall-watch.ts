@@ -10,8 +10,7 @@ import { NetlinkSocket } from '../netlink/socket.ts'
 import type { KernelEvent } from '../repair/kernel-events.ts'
 import type { KernelRepairs, RepairWatch } from '../repair/kernel-repairs.ts'
 import { removeDockerException, syncDockerException } from './docker-exception.ts'
-import { HostRules } from './host-rules.ts'
-import type { ContainerBridge, Port } from './host-rules.ts'
+import { HostRules, type ContainerBridge, type Port } from './host-rules.ts'
 
 const LEGACY_POLL_MS = 15_000
 

@@ -12,8 +12,7 @@ import type { NftTarget } from '../nft/kernel-rules.ts'
 import { formatTable } from '../nft/table-rules.ts'
 import { readLegacyFilters } from './legacy-filter.ts'
 import { ListedTable } from './listed-table.ts'
-import { OUTSIDE } from './rule-match.ts'
-import type { Packet } from './rule-match.ts'
+import { OUTSIDE, type Packet } from './rule-match.ts'
 
 export type Port = Pick<Packet, 'protocol' | 'port'>
 

@@ -1,8 +1,7 @@
 import test from 'ava'
 import { parseFilter } from './legacy-filter.ts'
 import { ListedTable } from './listed-table.ts'
-import { OUTSIDE } from './rule-match.ts'
-import type { Packet } from './rule-match.ts'
+import { OUTSIDE, type Packet } from './rule-match.ts'
 
 const TO_PORT: Packet = {
   hook: 'input',

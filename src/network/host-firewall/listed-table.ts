@@ -1,6 +1,5 @@
 /** Follows a packet through another program's nftables table. This module is pure. */
-import { matchRule } from './rule-match.ts'
-import type { Packet } from './rule-match.ts'
+import { matchRule, type Packet } from './rule-match.ts'
 
 interface Rule {
   readonly conditions: string

@@ -15,8 +15,7 @@ import type { BalancerFailure, Scheduler, ServerChange, VirtualServer } from '..
 import { applyChange } from '../servers/server-change.ts'
 import type { TimeSlices } from '../../base/time-slices.ts'
 import { flowsToFlush } from './dropped-flows.ts'
-import { buildPlacement, samePlacement, withAddressOf } from './placement.ts'
-import type { IpvsConfig } from './placement.ts'
+import { buildPlacement, samePlacement, withAddressOf, type IpvsConfig } from './placement.ts'
 import type { TableService } from './table.ts'
 
 /** The effects of a change. */

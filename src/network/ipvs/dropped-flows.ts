@@ -17,11 +17,9 @@
 import { canonicalAddress } from '../netlink/rtnetlink/address.ts'
 import type { FlushTarget } from '../nftables/difference.ts'
 import type { Frontend } from '../nftables/placement.ts'
-import { addressFamily } from '../ports.ts'
-import type { VirtualServer } from '../ports.ts'
+import { addressFamily, type VirtualServer } from '../ports.ts'
 import type { IpvsConfig } from './placement.ts'
-import { destinationId } from './table.ts'
-import type { TableDestination } from './table.ts'
+import { destinationId, type TableDestination } from './table.ts'
 
 /** Returns the flows to flush when a virtual server's IPVS configuration changes. */
 export function flowsToFlush(before: IpvsConfig, after: IpvsConfig | undefined): FlushTarget[] {

@@ -11,15 +11,13 @@ import type { Backend, VirtualServer } from '../ports.ts'
 import { AppliedMarks } from './applied-marks.ts'
 import { NftMarks } from './nft-marks.ts'
 import type { PacketMarks } from './packet-marks.ts'
-import type { PacketMark } from './placement.ts'
-import { computeMark, buildPlacement } from './placement.ts'
+import { computeMark, buildPlacement, type PacketMark } from './placement.ts'
 import { schedulerFor } from './schedulers.ts'
 import { serviceDifference, tableDifference, buildTable, tableService } from './table.ts'
 import type { TableOperation, TableService } from './table.ts'
 import { TimeSlices } from '../../base/time-slices.ts'
 import { diffServers } from '../servers/server-change.ts'
-import { DesiredPlacements } from './desired-placements.ts'
-import type { PlacementChange } from './desired-placements.ts'
+import { DesiredPlacements, type PlacementChange } from './desired-placements.ts'
 
 function backend(lastOctet: number, weight = 1, port = 8_080): Backend {
   const taskId = `t${lastOctet}`

@@ -23,12 +23,11 @@ import {
   serviceText,
   setDestination,
   setService,
+  type ServiceKey,
 } from '../netlink/generic/ipvs.ts'
-import type { ServiceKey } from '../netlink/generic/ipvs.ts'
 import { decodeDestination, decodeService } from '../netlink/generic/ipvs-reply.ts'
 import type { KernelDestination, KernelService } from '../netlink/generic/ipvs-reply.ts'
-import { isNetlinkError } from '../netlink/netlink-error.ts'
-import type { NetlinkError } from '../netlink/netlink-error.ts'
+import { isNetlinkError, type NetlinkError } from '../netlink/netlink-error.ts'
 import { tableService } from './table.ts'
 import type { TableDestination, TableOperation, TableService } from './table.ts'
 import type { TimeSlices } from '../../base/time-slices.ts'

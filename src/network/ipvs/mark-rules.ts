@@ -12,8 +12,7 @@
  */
 import { AF_INET6, familyOf } from '../netlink/rtnetlink/address.ts'
 import type { SetElement, SetType } from '../nft/set-element.ts'
-import { buildTypedRules } from '../nft/table-rules.ts'
-import type { TypedRules } from '../nft/table-rules.ts'
+import { buildTypedRules, type TypedRules } from '../nft/table-rules.ts'
 import { AFTER_IPVS, BEFORE_IPVS, HALF_CLOSE_CHAINS, ON_REPLY } from './half-close-rules.ts'
 import type { PacketMark } from './placement.ts'
 

@@ -23,11 +23,9 @@ import { AF_INET6, addressBytes, familyOf } from '../netlink/rtnetlink/address.t
 import { WEIGHT_MAX } from '../netlink/generic/ipvs.ts'
 import type { DestinationOptions, ServiceOptions } from '../netlink/generic/ipvs.ts'
 import { PROTOCOL_NUMBER } from '../netlink/generic/ipvs-layout.ts'
-import { ANY_ADDRESS } from '../ports.ts'
-import type { Backend, Scheduler, VirtualServer } from '../ports.ts'
+import { ANY_ADDRESS, type Backend, type Scheduler, type VirtualServer } from '../ports.ts'
 import { schedulerFor } from './schedulers.ts'
-import { tableService } from './table.ts'
-import type { TableDestination, TableService } from './table.ts'
+import { tableService, type TableDestination, type TableService } from './table.ts'
 
 /** The first mark for published ports in each family. */
 const PUBLISHED_MARK_BASE = { ipv4: 0xfe00_0000, ipv6: 0xfc00_0000 } as const

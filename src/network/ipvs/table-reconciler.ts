@@ -8,12 +8,10 @@
  * nothing is repeated blindly, and a permanently rejected service does not affect the others.
  * Services that other programs created are not in the model, so no operation refers to them.
  */
-import type { ServiceKey } from '../netlink/generic/ipvs.ts'
-import { serviceText } from '../netlink/generic/ipvs.ts'
+import { serviceText, type ServiceKey } from '../netlink/generic/ipvs.ts'
 import { isNetlinkError } from '../netlink/netlink-error.ts'
 import type { KernelTable, ListedService, OperationFailure } from './kernel-table.ts'
-import { serviceDifference } from './table.ts'
-import type { TableOperation, TableService } from './table.ts'
+import { serviceDifference, type TableOperation, type TableService } from './table.ts'
 import type { TimeSlices } from '../../base/time-slices.ts'
 import type { DesiredPlacements } from './desired-placements.ts'
 

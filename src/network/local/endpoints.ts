@@ -5,8 +5,7 @@
  */
 import { SwarmError } from '../../base/errors.ts'
 import { localVethName, vethName } from '../../host/kernel-names.ts'
-import { isSwarmEndpoint } from './local-network.ts'
-import type { Endpoint, EndpointRequest } from './local-network.ts'
+import { isSwarmEndpoint, type Endpoint, type EndpointRequest } from './local-network.ts'
 import type { KnownNames } from '../dns/responder.ts'
 import type { DeviceEndpoint, ConnectedContainer } from './network-files.ts'
 import type { PublishingContainer } from './published-ports.ts'

@@ -8,11 +8,10 @@ import {
   LOCAL_VETH_PREFIX,
   localBridgeName,
   localVethName,
+  type LocalKernelNames,
 } from '../../host/kernel-names.ts'
-import type { LocalKernelNames } from '../../host/kernel-names.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
-import { ipBlock } from '../../base/ip-block.ts'
-import type { IpFamily } from '../../base/ip-block.ts'
+import { ipBlock, type IpFamily } from '../../base/ip-block.ts'
 import type { LocalNetwork } from './local-network.ts'
 import { BRIDGE_OPTION, parseMtu } from '../../store/specs/network-options.ts'
 import type { Logger } from '../../base/log.ts'
@@ -25,11 +24,9 @@ import type { FirewallNeeds, FirewallWatch } from '../host-firewall/firewall-wat
 import { KernelRules } from '../nft/kernel-rules.ts'
 import type { KernelEvent } from '../repair/kernel-events.ts'
 import type { KernelRepairs, RepairWatch } from '../repair/kernel-repairs.ts'
-import { subnetsOf } from './addresses.ts'
-import type { TakenRange } from './addresses.ts'
+import { subnetsOf, type TakenRange } from './addresses.ts'
 import { bridgeSettings } from './bridge-options.ts'
-import { LocalLinks } from './links.ts'
-import type { DesiredBridge, LocalLinksOptions } from './links.ts'
+import { LocalLinks, type DesiredBridge, type LocalLinksOptions } from './links.ts'
 import type { ConnectedContainer } from './network-files.ts'
 import { localRules } from './rules.ts'
 

@@ -33,8 +33,7 @@ import { openDrivers } from './drivers.ts'
 import type { DriverComponents, Drivers, LocalNetworksOptions } from './drivers.ts'
 import { toUnavailable } from './local-kernel.ts'
 import { LocalNames, withSwarmNames } from './names.ts'
-import { NetworkFiles } from './network-files.ts'
-import type { DeviceEndpoint, ConnectedContainer } from './network-files.ts'
+import { NetworkFiles, type DeviceEndpoint, type ConnectedContainer } from './network-files.ts'
 import { NetworkRegistry } from './network-registry.ts'
 import {
   hostVethName,
@@ -42,8 +41,8 @@ import {
   externalEndpoints,
   toPublishingContainer,
   withName,
+  type OverlayDataPlane,
 } from './endpoints.ts'
-import type { OverlayDataPlane } from './endpoints.ts'
 import { LocalResolvers, type ResolversComponents } from './resolvers.ts'
 import type { NamespaceMaker } from '../../host/kernel-names.ts'
 

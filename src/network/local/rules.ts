@@ -17,8 +17,7 @@
 import type { IpFamily } from '../../base/ip-block.ts'
 import type { LocalNetwork } from './local-network.ts'
 import { redirectChain } from '../dns/port-redirect.ts'
-import { countRules, rulesDigest, tableScript } from '../nft/table-rules.ts'
-import type { TableRules } from '../nft/table-rules.ts'
+import { countRules, rulesDigest, tableScript, type TableRules } from '../nft/table-rules.ts'
 import { subnetsOf } from './addresses.ts'
 import { bridgeSettings } from './bridge-options.ts'
 

@@ -17,8 +17,7 @@ import {
   setForwardingEntry,
   setNeighbour,
 } from './rtnetlink/neighbour.ts'
-import { isNetlinkError } from './netlink-error.ts'
-import type { NetlinkError } from './netlink-error.ts'
+import { isNetlinkError, type NetlinkError } from './netlink-error.ts'
 import {
   decodeAddress,
   decodeRoute,

@@ -3,12 +3,10 @@
  * kernel drops some and reports the loss. `onLost` is then called, and the caller must rebuild its
  * state from a dump.
  */
-import { readMessages } from './message.ts'
-import type { NetlinkMessage } from './message.ts'
+import { readMessages, type NetlinkMessage } from './message.ts'
 import type { Native, NativeSocket } from '../../host/addon.ts'
 import { NetlinkError, errnoName, fromNative } from './netlink-error.ts'
-import { PROTOCOLS, RECEIVE_BYTES } from './socket.ts'
-import type { SocketOptions } from './socket.ts'
+import { PROTOCOLS, RECEIVE_BYTES, type SocketOptions } from './socket.ts'
 
 /** Event handlers. An exception in a handler is uncaught and ends the process. */
 interface MonitorHandlers {

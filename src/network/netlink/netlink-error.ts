@@ -6,8 +6,7 @@
  * kernel's state again and work out what is left to do, instead of blindly retrying.
  */
 import { constants } from 'node:os'
-import { SwarmError } from '../../base/errors.ts'
-import type { ErrorCode } from '../../base/errors.ts'
+import { SwarmError, type ErrorCode } from '../../base/errors.ts'
 
 /** Alternative names for errno values that have a preferred name. */
 const ALIASES: ReadonlySet<string> = new Set(['ENOTSUP', 'EWOULDBLOCK'])

@@ -9,8 +9,7 @@
 import { AF_INET, AF_INET6, addressBytes, addressText, familyOf } from './rtnetlink/address.ts'
 import type { MessageWriter, NetlinkRequest } from './message-writer.ts'
 import { IS_LITTLE_ENDIAN } from './byte-order.ts'
-import { NLM_F_DUMP, headerView } from './message.ts'
-import type { NetlinkMessage } from './message.ts'
+import { NLM_F_DUMP, headerView, type NetlinkMessage } from './message.ts'
 import { malformed } from './netlink-error.ts'
 
 /** `SOCK_DIAG_BY_FAMILY` */

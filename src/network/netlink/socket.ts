@@ -28,8 +28,7 @@ import { at } from '../../base/assert.ts'
 import { cancellationError } from '../../base/deadline.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
-import { MessageWriter } from './message-writer.ts'
-import type { NetlinkRequest } from './message-writer.ts'
+import { MessageWriter, type NetlinkRequest } from './message-writer.ts'
 import {
   NLMSG_DONE,
   NLMSG_ERROR,

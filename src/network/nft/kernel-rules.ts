@@ -8,16 +8,15 @@ import { runNft } from '../../host/run-nft.ts'
 import type { NetlinkRequest } from '../netlink/message-writer.ts'
 import { isNetlinkError } from '../netlink/netlink-error.ts'
 import { NFNL_SUBSYS_NFTABLES } from '../netlink/netfilter/nfnetlink.ts'
-import { dumpElements } from '../netlink/netfilter/nft-element.ts'
-import type { KernelElement } from '../netlink/netfilter/nft-element.ts'
+import { dumpElements, type KernelElement } from '../netlink/netfilter/nft-element.ts'
 import { readElements } from '../netlink/netfilter/nft-element-reader.ts'
 import {
   decodeTableName,
   deleteTable,
   dumpRules,
   dumpTables,
+  type NftSetRef,
 } from '../netlink/netfilter/nftables.ts'
-import type { NftSetRef } from '../netlink/netfilter/nftables.ts'
 import type { NetlinkSocket } from '../netlink/socket.ts'
 import type { TableRules } from './table-rules.ts'
 

@@ -14,10 +14,8 @@ import { addElements, deleteElements, flushElements } from '../netlink/netfilter
 import type { KernelElement, NftElement } from '../netlink/netfilter/nft-element.ts'
 import { concatFields } from '../netlink/netfilter/nft-field.ts'
 import { StepSlices } from '../../base/time-slices.ts'
-import { KernelRules } from './kernel-rules.ts'
-import type { NftTarget } from './kernel-rules.ts'
-import { formatElement, encodeElement } from './set-element.ts'
-import type { SetElement, SetType } from './set-element.ts'
+import { KernelRules, type NftTarget } from './kernel-rules.ts'
+import { formatElement, encodeElement, type SetElement, type SetType } from './set-element.ts'
 import type { TypedRules } from './table-rules.ts'
 
 /** Elements to compare or encode before yielding; one or two milliseconds of work. */

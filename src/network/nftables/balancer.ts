@@ -37,13 +37,10 @@ import type {
 import type { KernelRepairs, RepairWatch } from '../repair/kernel-repairs.ts'
 import { diffServers } from '../servers/server-change.ts'
 import { TimeSlices } from '../../base/time-slices.ts'
-import { diffPlacements, remainingFlush } from './difference.ts'
-import type { Change, FlushTarget } from './difference.ts'
+import { diffPlacements, remainingFlush, type Change, type FlushTarget } from './difference.ts'
 import { flushFlows } from './flows.ts'
-import { KernelTable } from './kernel-table.ts'
-import type { Placements, ReadPlacement } from './kernel-table.ts'
-import { formatFrontend, formatTarget } from './placement.ts'
-import type { Placement } from './placement.ts'
+import { KernelTable, type Placements, type ReadPlacement } from './kernel-table.ts'
+import { formatFrontend, formatTarget, type Placement } from './placement.ts'
 import { DesiredFrontends } from './desired-frontends.ts'
 
 /** Interval between comparisons of the kernel's table with the desired state. */

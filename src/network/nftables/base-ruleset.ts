@@ -21,8 +21,7 @@
  * identifies the table's version.
  */
 import { HASH_SEED, HASH_SLOTS } from '../servers/affinity.ts'
-import { countRules, rulesDigest, tableScript } from '../nft/table-rules.ts'
-import type { TableRules } from '../nft/table-rules.ts'
+import { countRules, rulesDigest, tableScript, type TableRules } from '../nft/table-rules.ts'
 import type { AddressFamily } from '../ports.ts'
 import { EXACT_SLOTS_MAX, LARGE_TABLE_SIZES } from './slots.ts'
 

@@ -2,8 +2,7 @@
 import { monitorEventLoopDelay, performance } from 'node:perf_hooks'
 import { at } from '../../base/assert.ts'
 import { systemClock } from '../../base/clock.ts'
-import { seededRandom } from '../../base/random.ts'
-import type { Random } from '../../base/random.ts'
+import { seededRandom, type Random } from '../../base/random.ts'
 import { TEST_SEED } from '../../base/testing/seed.ts'
 import { NetlinkSocket } from '../netlink/socket.ts'
 import { loadedNative } from '../netlink/testing/sandbox.ts'
@@ -11,10 +10,8 @@ import type { Backend, VirtualServer } from '../ports.ts'
 import { NODE_ADDRESS, NODE_ADDRESS_6, makeKernelTopology } from '../testing/kernel-topology.ts'
 import { TimeSlices } from '../../base/time-slices.ts'
 import type { NftablesBalancer } from './balancer.ts'
-import { KernelTable } from './kernel-table.ts'
-import type { ReadPlacement } from './kernel-table.ts'
-import { FIRST_DRAINING_SLOT, compileServer, formatTarget } from './placement.ts'
-import type { Placement } from './placement.ts'
+import { KernelTable, type ReadPlacement } from './kernel-table.ts'
+import { FIRST_DRAINING_SLOT, compileServer, formatTarget, type Placement } from './placement.ts'
 import {
   TABLE,
   fakeBackend,

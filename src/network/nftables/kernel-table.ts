@@ -10,8 +10,7 @@ import type { NetlinkRequest } from '../netlink/message-writer.ts'
 import { addElements, deleteElements } from '../netlink/netfilter/nft-element.ts'
 import { NetlinkSocket } from '../netlink/socket.ts'
 import type { Native } from '../../host/addon.ts'
-import { KernelRules } from '../nft/kernel-rules.ts'
-import type { NftTarget } from '../nft/kernel-rules.ts'
+import { KernelRules, type NftTarget } from '../nft/kernel-rules.ts'
 import { formatTable } from '../nft/table-rules.ts'
 import type { AddressFamily } from '../ports.ts'
 import type { TimeSlices } from '../../base/time-slices.ts'
@@ -23,10 +22,8 @@ import {
   formatMapElement,
   mapOf,
 } from './element-codec.ts'
-import { formatFrontend } from './placement.ts'
-import type { Frontend, Placement, Target } from './placement.ts'
-import { FRONTEND_KINDS, balancerRules } from './base-ruleset.ts'
-import type { MapName } from './base-ruleset.ts'
+import { formatFrontend, type Frontend, type Placement, type Target } from './placement.ts'
+import { FRONTEND_KINDS, balancerRules, type MapName } from './base-ruleset.ts'
 
 /** Elements per transaction (1 to 2 ms of encoding). One frontend's changes are never split. */
 const CHUNK_ELEMENTS = 300

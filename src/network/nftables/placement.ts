@@ -17,8 +17,7 @@ import { canonicalAddress } from '../netlink/rtnetlink/address.ts'
 import { isLoopbackAddress } from '../../store/port-addresses.ts'
 import { ANY_ADDRESS, addressFamily } from '../ports.ts'
 import type { AddressFamily, Backend, VirtualServer } from '../ports.ts'
-import { REFUSE_CHAIN, pickChainName } from './base-ruleset.ts'
-import type { FrontendKind } from './base-ruleset.ts'
+import { REFUSE_CHAIN, pickChainName, type FrontendKind } from './base-ruleset.ts'
 import { distributeSlots } from './slots.ts'
 
 /**

@@ -16,8 +16,7 @@ import type { DesiredDataPlane } from '../plane/desired-plane.ts'
 import type { LinkState } from '../servers/desired-servers.ts'
 import type { EchoSocket, EchoReply } from './echo-socket.ts'
 import { LinkChecks } from './link-checks.ts'
-import { OPEN_CHECK_MS, TunnelProber } from './tunnel-prober.ts'
-import type { TunnelReachability } from './tunnel-prober.ts'
+import { OPEN_CHECK_MS, TunnelProber, type TunnelReachability } from './tunnel-prober.ts'
 
 /** On a metered link, a tunnel is probed at most once in this many keepalive intervals. */
 const METERED_PROBE_INTERVALS = 8

@@ -50,13 +50,10 @@
  * and IPVS, which intercepts marked packets as they leave the node, would balance the outer packet
  * into the tunnel again.
  */
-import { LOCAL_BRIDGE_PREFIX } from '../../host/kernel-names.ts'
-import type { KernelNames } from '../../host/kernel-names.ts'
+import { LOCAL_BRIDGE_PREFIX, type KernelNames } from '../../host/kernel-names.ts'
 import { DNS_PORT, redirectChain } from '../dns/port-redirect.ts'
-import { buildTypedRules } from '../nft/table-rules.ts'
-import type { TypedRules } from '../nft/table-rules.ts'
-import { DATA_PLANE_SETS } from './plane-elements.ts'
-import type { IpFamily, SetName } from './plane-elements.ts'
+import { buildTypedRules, type TypedRules } from '../nft/table-rules.ts'
+import { DATA_PLANE_SETS, type IpFamily, type SetName } from './plane-elements.ts'
 
 /**
  * The last two bytes of the sender's MAC address, which is a hash of the node ID. If two nodes

@@ -7,20 +7,17 @@
  * that has no task on this node needs no membership entries here. For its own tasks, a node trusts
  * its local state over the store. See decision 0006.
  */
-import { isTerminal } from '../../store/tables/tasks.ts'
-import { isEncrypted } from '../../store/tables/networks.ts'
-import type { Network } from '../../store/tables/networks.ts'
+import { isTerminal, type Task } from '../../store/tables/tasks.ts'
+import { isEncrypted, type Network } from '../../store/tables/networks.ts'
 import type { ContainerEndpoint } from '../../store/tables/attachments.ts'
 import type { Service } from '../../store/tables/services.ts'
-import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { deriveIpv6Prefix } from '../../store/ipv6.ts'
 import { isTunnelEndpoint } from '../underlay.ts'
 import { baseAddressOf, gatewayOf } from '../../base/ipv4.ts'
 import { nodeMac, taskMac, clusterVxlanId } from '../../host/kernel-names.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
-import { buildPeers } from './desired-peers.ts'
-import type { DataPlanePeer, PeerInputs } from './desired-peers.ts'
+import { buildPeers, type DataPlanePeer, type PeerInputs } from './desired-peers.ts'
 
 /** The standard VXLAN port (RFC 7348), used unless the swarm configures another. */
 const VXLAN_PORT = 4789

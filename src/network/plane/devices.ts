@@ -9,8 +9,7 @@
  * address, so the node only answers on the addresses that we assign.
  */
 import { SwarmError } from '../../base/errors.ts'
-import { decodeLink } from '../netlink/rtnetlink/link-reply.ts'
-import type { Link } from '../netlink/rtnetlink/link-reply.ts'
+import { decodeLink, type Link } from '../netlink/rtnetlink/link-reply.ts'
 import { deleteLink, dumpLinks, getLink, newLink, setLink } from '../netlink/rtnetlink/link.ts'
 import type { LinkChanges, LinkKind } from '../netlink/rtnetlink/link.ts'
 import type { NetlinkRequest } from '../netlink/message-writer.ts'

@@ -8,8 +8,7 @@
 import { formatCidr, ipv4Range } from '../../base/ipv4.ts'
 import { ROUTE_PROTOCOL, RULE_PROTOCOL, kernelNames } from '../../host/kernel-names.ts'
 import type { NetlinkRequest } from '../netlink/message-writer.ts'
-import { deleteRoute, setRoute } from '../netlink/rtnetlink/route.ts'
-import type { Route } from '../netlink/rtnetlink/route.ts'
+import { deleteRoute, setRoute, type Route } from '../netlink/rtnetlink/route.ts'
 import { TABLE_MAIN } from '../netlink/rtnetlink/route-layout.ts'
 import type { Rule } from '../netlink/rtnetlink/rule.ts'
 import type { NetlinkSocket } from '../netlink/socket.ts'
@@ -31,8 +30,7 @@ import {
   sendBatch,
 } from './routes.ts'
 import type { RouteChanges, RouteDevices } from './routes.ts'
-import { ENCRYPTED_NETWORK_ID } from './desired-plane.ts'
-import type { DesiredDataPlane } from './desired-plane.ts'
+import { ENCRYPTED_NETWORK_ID, type DesiredDataPlane } from './desired-plane.ts'
 
 /**
  * The priority of our rules. They come after the rules for replies, which must return along the

@@ -8,8 +8,7 @@
  * on the next `derive`, which also reports the addresses that changed.
  */
 import { isDeepStrictEqual } from 'node:util'
-import { isTerminal } from '../../store/tables/tasks.ts'
-import type { Task } from '../../store/tables/tasks.ts'
+import { isTerminal, type Task } from '../../store/tables/tasks.ts'
 import type { Change, Commit } from '../../store/view.ts'
 import { TaskSnapshot } from '../own-tasks.ts'
 import type { TimeSlices } from '../../base/time-slices.ts'
@@ -23,17 +22,15 @@ import {
   buildDataPlaneBase,
   serviceMemberships,
   taskMemberships,
-} from './desired-plane.ts'
-import type {
-  Members,
-  Membership,
-  Networks,
-  PlacedTask,
-  DataPlaneBase,
-  DataPlaneNetwork,
-  DataPlaneInputs,
-  DataPlaneTask,
-  DesiredDataPlane,
+  type Members,
+  type Membership,
+  type Networks,
+  type PlacedTask,
+  type DataPlaneBase,
+  type DataPlaneNetwork,
+  type DataPlaneInputs,
+  type DataPlaneTask,
+  type DesiredDataPlane,
 } from './desired-plane.ts'
 
 /** The addresses that joined or left each network, keyed by network ID. */

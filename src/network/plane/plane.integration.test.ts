@@ -18,8 +18,7 @@ import { chooseDriver, probeCapabilities } from './capabilities.ts'
 import { toIpv6Address } from '../../store/ipv6.ts'
 import { kernelNames, taskMac } from '../../host/kernel-names.ts'
 import { DataPlane } from './plane.ts'
-import { CLIENT_ADDRESS, Overlay } from './testing/overlay.ts'
-import type { OverlayNode } from './testing/overlay.ts'
+import { CLIENT_ADDRESS, Overlay, type OverlayNode } from './testing/overlay.ts'
 
 /** The links count as settled once the kernel has sent no notification for this long. */
 const SETTLED_MS = 1_500

@@ -20,8 +20,7 @@ import { decodeAddress, dumpAddresses } from '../netlink/rtnetlink/route.ts'
 import { NetlinkSocket } from '../netlink/socket.ts'
 import type { EventFilter } from '../repair/kernel-repairs.ts'
 import { nativeSettings } from '../setting-access.ts'
-import { KernelTunnels } from '../wireguard/kernel-tunnels.ts'
-import type { Tunnels } from '../wireguard/kernel-tunnels.ts'
+import { KernelTunnels, type Tunnels } from '../wireguard/kernel-tunnels.ts'
 import { wireguardPort } from '../wireguard/layout.ts'
 import { addedPeers, isSameBase } from './base-changes.ts'
 import {
@@ -30,8 +29,7 @@ import {
   reattachPorts,
   restoreBridgeFilter,
 } from './bridge-ports.ts'
-import { findConflicts, withoutRanges } from './conflicts.ts'
-import type { ForeignAddress } from './conflicts.ts'
+import { findConflicts, withoutRanges, type ForeignAddress } from './conflicts.ts'
 import {
   ensureAddresses,
   ensureDevices,
@@ -39,8 +37,8 @@ import {
   findLink,
   listForeignAddresses,
   removeDevices,
+  type DataPlaneDevices,
 } from './devices.ts'
-import type { DataPlaneDevices } from './devices.ts'
 import { DataPlaneEvents } from './plane-events.ts'
 import { EncryptedTasks } from './encrypted-tasks.ts'
 import { Firewall } from './firewall/firewall.ts'

@@ -11,8 +11,7 @@
  *   from outside. Redirects are disabled because they would point tasks at unreachable neighbours.
  */
 import { raiseHalfClosedTimeout } from '../half-close.ts'
-import { FORWARDING } from '../host-settings.ts'
-import type { HostSettings } from '../host-settings.ts'
+import { FORWARDING, type HostSettings } from '../host-settings.ts'
 
 interface SettingsOptions {
   readonly bridge: string

@@ -14,8 +14,7 @@ import { closeSync, openSync } from 'node:fs'
 import { join } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
 import { createNamespace, removeNamespace } from '../namespaces.ts'
-import { newLink, setBridgePort, setLink } from '../netlink/rtnetlink/link.ts'
-import type { LinkKind } from '../netlink/rtnetlink/link.ts'
+import { newLink, setBridgePort, setLink, type LinkKind } from '../netlink/rtnetlink/link.ts'
 import type { Native } from '../../host/addon.ts'
 import { setBridgeEntry } from '../netlink/rtnetlink/neighbour.ts'
 import { setAddress, setRoute } from '../netlink/rtnetlink/route.ts'
@@ -28,8 +27,8 @@ import {
   namespaceName,
   probeBridgeName,
   vethName,
+  type NamespaceMaker,
 } from '../../host/kernel-names.ts'
-import type { NamespaceMaker } from '../../host/kernel-names.ts'
 
 const DEFAULT_VETH_END: VethEnd = { device: 'eth0', ranges: ['0.0.0.0/0'] }
 

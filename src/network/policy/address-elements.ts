@@ -1,8 +1,7 @@
 /** Derives the elements of the policy's sets, for both address families. This module is pure. */
 import { formatIpv4, ipv4Range, mergedRanges } from '../../base/ipv4.ts'
 import { decidingRules, enforcedRule } from '../../policy/network/restrictions.ts'
-import { isSelected } from '../../policy/workload.ts'
-import type { Workload } from '../../policy/workload.ts'
+import { isSelected, type Workload } from '../../policy/workload.ts'
 import type { AllocatedPort } from '../../store/tables/services.ts'
 import type { SetElement } from '../nft/set-element.ts'
 import type { DesiredDataPlane } from '../plane/desired-plane.ts'

@@ -11,10 +11,8 @@ import type { Task } from '../../store/tables/tasks.ts'
 import type { Change, Commit, StoreView } from '../../store/view.ts'
 import { TaskSnapshot } from '../own-tasks.ts'
 import { isPlaced } from '../plane/desired-plane.ts'
-import { addressEntries } from './address-elements.ts'
-import type { AddressEntry, Holder } from './address-elements.ts'
-import { toKernelRules } from './ruleset.ts'
-import type { KernelRule } from './ruleset.ts'
+import { addressEntries, type AddressEntry, type Holder } from './address-elements.ts'
+import { toKernelRules, type KernelRule } from './ruleset.ts'
 import { ServiceNumbers } from './service-numbers.ts'
 
 export interface EntryChange {

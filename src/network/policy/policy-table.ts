@@ -5,11 +5,9 @@ import { toIpv6Address } from '../../store/ipv6.ts'
 import type { NftTarget } from '../nft/kernel-rules.ts'
 import { MirroredTable } from '../nft/mirrored-table.ts'
 import type { IpFamily } from '../plane/plane-elements.ts'
-import { layoutElements, toElement } from './address-elements.ts'
-import type { Layout } from './address-elements.ts'
+import { layoutElements, toElement, type Layout } from './address-elements.ts'
 import type { DerivedPolicy, EntryChange } from './policy-derivation.ts'
-import { buildPolicyRuleset } from './ruleset.ts'
-import type { KernelRule, PolicySet } from './ruleset.ts'
+import { buildPolicyRuleset, type KernelRule, type PolicySet } from './ruleset.ts'
 
 interface Applied {
   readonly table: MirroredTable<PolicySet>

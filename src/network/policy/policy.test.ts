@@ -3,8 +3,7 @@ import test from 'ava'
 import { at } from '../../base/assert.ts'
 import { TimeSlices } from '../../base/time-slices.ts'
 import { Store } from '../../store/store.ts'
-import { POLICY_ID } from '../../store/tables/policy.ts'
-import type { NetworkRule } from '../../store/tables/policy.ts'
+import { POLICY_ID, type NetworkRule } from '../../store/tables/policy.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import {
   clusterDraft,

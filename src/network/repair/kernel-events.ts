@@ -1,8 +1,7 @@
 /** Decodes the netlink events that may mean that another program has changed our kernel state. */
 import { ROUTE_PROTOCOL } from '../../host/kernel-names.ts'
 import { Attributes } from '../netlink/attributes.ts'
-import { headerView } from '../netlink/message.ts'
-import type { NetlinkMessage } from '../netlink/message.ts'
+import { headerView, type NetlinkMessage } from '../netlink/message.ts'
 import { nfnetlinkAttributes } from '../netlink/netfilter/nfnetlink.ts'
 import { NFT_MSG, TABLE_ATTR } from '../netlink/netfilter/nft-layout.ts'
 import { decodeLink } from '../netlink/rtnetlink/link-reply.ts'

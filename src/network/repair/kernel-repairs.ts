@@ -9,13 +9,10 @@ import { errorText } from '../../base/errors.ts'
 import type { Native } from '../../host/addon.ts'
 import type { NetlinkMessage } from '../netlink/message.ts'
 import { NetlinkMonitor } from '../netlink/monitor.ts'
-import { isNetlinkError } from '../netlink/netlink-error.ts'
-import type { NetlinkError } from '../netlink/netlink-error.ts'
+import { isNetlinkError, type NetlinkError } from '../netlink/netlink-error.ts'
 import type { NetlinkSocket } from '../netlink/socket.ts'
-import { EVENT_GROUPS, decodeEvent } from './kernel-events.ts'
-import type { KernelEvent } from './kernel-events.ts'
-import { RepairLoop } from './repair-loop.ts'
-import type { RepairComponents, Repairable } from './repair-loop.ts'
+import { EVENT_GROUPS, decodeEvent, type KernelEvent } from './kernel-events.ts'
+import { RepairLoop, type RepairComponents, type Repairable } from './repair-loop.ts'
 
 type EventProtocol = keyof typeof EVENT_GROUPS
 

@@ -1,12 +1,10 @@
 /** Tests deriving virtual servers and their backends from a real store. */
 import test from 'ava'
-import { nodeDraft } from '../../store/testing/fixtures.ts'
-import { serviceDraft, serviceSpec } from '../../store/testing/fixtures.ts'
+import { nodeDraft, serviceDraft, serviceSpec } from '../../store/testing/fixtures.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { LOOPBACK } from '../conformance/conformance-peers.ts'
 import type { Backend } from '../ports.ts'
-import { desiredServers } from './desired-servers.ts'
-import type { LinkState } from './desired-servers.ts'
+import { desiredServers, type LinkState } from './desired-servers.ts'
 import { OPTIONS, ServiceFixture, fail, port, running, ended } from '../testing/service-fixture.ts'
 
 function backendsIn(fixture: ServiceFixture): string[] {

@@ -30,10 +30,8 @@ import {
 } from '../../store/specs/service-labels.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { Backend, Scheduler, VirtualServer } from '../ports.ts'
-import { buildIpv6PortServer, buildIpv6VirtualServer } from './ipv6-servers.ts'
-import type { Ipv6Context } from './ipv6-servers.ts'
-import { overlayPath } from '../underlay.ts'
-import type { ReachabilityLookup } from '../underlay.ts'
+import { buildIpv6PortServer, buildIpv6VirtualServer, type Ipv6Context } from './ipv6-servers.ts'
+import { overlayPath, type ReachabilityLookup } from '../underlay.ts'
 import { ANY_ADDRESS, addressFamily } from '../ports.ts'
 import { matchAddresses, ownLoopback } from '../../store/port-addresses.ts'
 

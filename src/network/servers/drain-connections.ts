@@ -2,8 +2,7 @@
  * Drains the connections that this process proxies when the process stops. They get a grace period
  * to finish, and any that remain are closed. Connections that the kernel forwards are unaffected.
  */
-import { delay } from '../../base/clock.ts'
-import type { Clock } from '../../base/clock.ts'
+import { delay, type Clock } from '../../base/clock.ts'
 
 /** The outcome of draining. */
 export interface DrainResult {

@@ -11,8 +11,7 @@ import type { Clock } from '../../base/clock.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
-import { drainConnections } from '../servers/drain-connections.ts'
-import type { DrainResult } from '../servers/drain-connections.ts'
+import { drainConnections, type DrainResult } from '../servers/drain-connections.ts'
 import type {
   Backend,
   BalancerFailure,

@@ -3,8 +3,7 @@
  * node. A link queues a bounded number of datagrams while it is connecting or the stream is full,
  * and drops the rest, as UDP allows.
  */
-import { createSocket } from 'node:dgram'
-import type { Socket } from 'node:dgram'
+import { createSocket, type Socket } from 'node:dgram'
 import { isIPv6 } from 'node:net'
 import type { RemoteConnection } from '../ports.ts'
 import { encodeFrame, readFrames } from './datagram-frame.ts'

@@ -8,8 +8,7 @@
  * buffer, each read would allocate 64 KiB, slice it, and leave it to the garbage collector. Source:
  * the `onread` option of `net.Socket`.
  */
-import { Socket } from 'node:net'
-import type { SocketConstructorOpts } from 'node:net'
+import { Socket, type SocketConstructorOpts } from 'node:net'
 import { assert } from '../../base/assert.ts'
 
 /** Receives data. Returning false pauses reading until `resume`. */

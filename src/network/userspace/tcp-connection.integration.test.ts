@@ -1,7 +1,6 @@
 /** Tests data and close handling of proxied TCP connections, beyond the conformance suite. */
 import { once } from 'node:events'
-import { connect } from 'node:net'
-import type { Socket } from 'node:net'
+import { connect, type Socket } from 'node:net'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { unlimitedClock, until } from '../../base/testing/until.ts'

@@ -2,12 +2,10 @@
  * One published TCP port. It accepts clients, enforces the connection limit, and owns the
  * connections until they close (`tcp-connection.ts`).
  */
-import { createServer } from 'node:net'
-import type { Server, Socket } from 'node:net'
+import { createServer, type Server, type Socket } from 'node:net'
 import type { VirtualServer } from '../ports.ts'
 import { BackendSet } from './backend-set.ts'
-import { admitsClient, describeBindError } from './frontend.ts'
-import type { Frontend, FrontendContext } from './frontend.ts'
+import { admitsClient, describeBindError, type Frontend, type FrontendContext } from './frontend.ts'
 import { KEEP_ALIVE_DELAY_MS } from './limits.ts'
 import { resetSocket } from './relay.ts'
 import { TcpConnection } from './tcp-connection.ts'

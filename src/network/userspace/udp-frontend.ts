@@ -7,19 +7,15 @@
  * Known weakness: on a wildcard address with several interfaces, the kernel chooses the source
  * address of replies.
  */
-import { createSocket } from 'node:dgram'
-import type { RemoteInfo, Socket } from 'node:dgram'
+import { createSocket, type RemoteInfo, type Socket } from 'node:dgram'
 import { isIPv6 } from 'node:net'
 import { sendDatagram } from '../../base/datagram.ts'
 import type { Timer } from '../../base/clock.ts'
 import type { VirtualServer } from '../ports.ts'
-import { BackendSet } from './backend-set.ts'
-import type { BackendEntry } from './backend-set.ts'
-import { SocketLink, StreamLink } from './datagram-link.ts'
-import type { DatagramLink } from './datagram-link.ts'
+import { BackendSet, type BackendEntry } from './backend-set.ts'
+import { SocketLink, StreamLink, type DatagramLink } from './datagram-link.ts'
 import { dialDatagrams } from './dial.ts'
-import { admitsClient, describeBindError } from './frontend.ts'
-import type { Frontend, FrontendContext } from './frontend.ts'
+import { admitsClient, describeBindError, type Frontend, type FrontendContext } from './frontend.ts'
 
 /** A UDP virtual server. */
 export class UdpFrontend implements Frontend {

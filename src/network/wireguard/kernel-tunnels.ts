@@ -20,8 +20,8 @@ import {
   dumpAddresses,
   setAddress,
   setRoute,
+  type Route,
 } from '../netlink/rtnetlink/route.ts'
-import type { Route } from '../netlink/rtnetlink/route.ts'
 import { NetlinkSocket } from '../netlink/socket.ts'
 import {
   KEY_BYTES,
@@ -33,8 +33,7 @@ import {
   setWireguardPeer,
 } from '../netlink/generic/wireguard.ts'
 import type { WireguardDevice, WireguardRef } from '../netlink/generic/wireguard.ts'
-import { KernelRules } from '../nft/kernel-rules.ts'
-import type { NftTarget } from '../nft/kernel-rules.ts'
+import { KernelRules, type NftTarget } from '../nft/kernel-rules.ts'
 import { OVERHEAD_BYTES, ensureDevice, removeDevices } from '../plane/devices.ts'
 import { difference } from '../plane/difference.ts'
 import { routeKey, listRoutes } from '../plane/routes.ts'

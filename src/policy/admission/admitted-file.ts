@@ -5,8 +5,7 @@
  */
 import { join } from 'node:path'
 import { readJsonFile } from '../../base/json-file.ts'
-import { POLICY_ID } from '../../store/tables/policy.ts'
-import type { AdmissionRules } from '../../store/tables/policy.ts'
+import { POLICY_ID, type AdmissionRules } from '../../store/tables/policy.ts'
 import type { StoreView } from '../../store/view.ts'
 
 export interface Admission {

@@ -7,8 +7,7 @@ import { mountViolations } from './node-mounts.ts'
 import { ruleFor, traitViolations } from './rules.ts'
 import { checkSignature, digestOfContent } from './signatures.ts'
 import type { SignatureOptions, SignatureSources } from './signatures.ts'
-import { fieldName, taskTraits } from './task-traits.ts'
-import type { TaskSettings } from './task-traits.ts'
+import { fieldName, taskTraits, type TaskSettings } from './task-traits.ts'
 import { resolvedUserTraits } from './user-traits.ts'
 
 export interface NodeSources extends SignatureSources {

@@ -3,8 +3,7 @@ import { posix } from 'node:path'
 import { DEFAULT_CAPABILITIES, capabilityName } from '../../formats/capabilities.ts'
 import { tryParseReference } from '../../image/oci/reference.ts'
 import type { AdmissionRules } from '../../store/tables/policy.ts'
-import { isSelected } from '../workload.ts'
-import type { Violation, Workload } from '../workload.ts'
+import { isSelected, type Violation, type Workload } from '../workload.ts'
 import type { Limit, Trait } from './traits.ts'
 
 /** The rule that judges each type of trait, and its key in the policy file. */

@@ -3,8 +3,7 @@ import type { HostAccess } from '../../store/specs/device-options.ts'
 import { isCustom, isDisabled } from '../../store/specs/security-modes.ts'
 import type { ContainerSpec, TaskSpec } from '../../store/specs/spec.ts'
 import { mountTraits } from './mount-traits.ts'
-import { privilegedTraits } from './traits.ts'
-import type { Limit, Trait } from './traits.ts'
+import { privilegedTraits, type Limit, type Trait } from './traits.ts'
 
 const SPEC = 'TaskTemplate.ContainerSpec'
 

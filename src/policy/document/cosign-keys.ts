@@ -1,8 +1,6 @@
 /** Reads the public keys of the `signatures` rule. No error message quotes a key. */
-import { createHash, createPublicKey } from 'node:crypto'
-import type { KeyObject } from 'node:crypto'
-import { PathError } from '../../formats/value-path.ts'
-import type { Path } from '../../formats/value-path.ts'
+import { createHash, createPublicKey, type KeyObject } from 'node:crypto'
+import { PathError, type Path } from '../../formats/value-path.ts'
 import { isRecord } from '../../store/plain-value.ts'
 import type { CosignKey } from '../../store/tables/policy.ts'
 import { invalidValue, readMapping, readText } from './values.ts'

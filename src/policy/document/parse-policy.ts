@@ -3,8 +3,7 @@
  * daemon runs it on whatever is posted to it.
  */
 import { withoutUndefined } from '../../base/without-undefined.ts'
-import { PathError } from '../../formats/value-path.ts'
-import type { Path } from '../../formats/value-path.ts'
+import { PathError, type Path } from '../../formats/value-path.ts'
 import { isRecord } from '../../store/plain-value.ts'
 import type {
   AdmissionRules,
@@ -15,8 +14,7 @@ import type {
   Selector,
 } from '../../store/tables/policy.ts'
 import { readCapability, readHostPath, readRegistry } from './allow-lists.ts'
-import { readCosignKey } from './cosign-keys.ts'
-import type { KeyFileReader } from './cosign-keys.ts'
+import { readCosignKey, type KeyFileReader } from './cosign-keys.ts'
 import { destinationText, readDestination } from './destinations.ts'
 import { invalidValue, listOf, oneOf, readBoolean, readMapping, readText, setOf } from './values.ts'
 import type { Reader } from './values.ts'

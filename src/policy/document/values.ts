@@ -4,8 +4,7 @@
  */
 import { findClosest } from '../../base/suggestions.ts'
 import { truncate } from '../../base/wording.ts'
-import { PathError } from '../../formats/value-path.ts'
-import type { Path } from '../../formats/value-path.ts'
+import { PathError, type Path } from '../../formats/value-path.ts'
 import { isRecord } from '../../store/plain-value.ts'
 
 /** Maximum number of entries in any list. */

@@ -1,9 +1,7 @@
 /** Works out which network rules restrict a service. This module is pure. */
-import { POLICY_ID } from '../../store/tables/policy.ts'
-import type { NetworkRule } from '../../store/tables/policy.ts'
+import { POLICY_ID, type NetworkRule } from '../../store/tables/policy.ts'
 import type { StoreView } from '../../store/view.ts'
-import { isSelected } from '../workload.ts'
-import type { Workload } from '../workload.ts'
+import { isSelected, type Workload } from '../workload.ts'
 
 const NO_RULES: readonly NetworkRule[] = []
 

@@ -1,8 +1,7 @@
 /** Tests the services and nodes for which network rules cannot be enforced. */
 import test from 'ava'
 import { FakeSwarm } from '../../control/testing/fake-swarm.ts'
-import { POLICY_ID } from '../../store/tables/policy.ts'
-import type { NetworkRule, RuleMode } from '../../store/tables/policy.ts'
+import { POLICY_ID, type NetworkRule, type RuleMode } from '../../store/tables/policy.ts'
 import { nodeDraft, serviceSpec } from '../../store/testing/fixtures.ts'
 import { networkViolations, taskViolation, unenforcedViolations } from './violations.ts'
 

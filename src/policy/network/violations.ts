@@ -4,10 +4,8 @@ import type { NetworkRule } from '../../store/tables/policy.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
-import { isSelected, serviceWorkload } from '../workload.ts'
-import type { Violation } from '../workload.ts'
-import { enforcementObstacle } from './node-support.ts'
-import type { NodeSupport } from './node-support.ts'
+import { isSelected, serviceWorkload, type Violation } from '../workload.ts'
+import { enforcementObstacle, type NodeSupport } from './node-support.ts'
 import { isTarget } from './restrictions.ts'
 
 /** Traffic on these kinds of network does not pass through the node's firewall for tasks. */

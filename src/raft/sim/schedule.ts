@@ -7,8 +7,7 @@
 import type { Rng } from './rng.ts'
 import { WRITE_KINDS } from './environment/sim-disk.ts'
 import { electionMs, type Plan, type FaultWeights } from './plan.ts'
-import { SHAPES, CHANGES } from './scenarios/actions.ts'
-import type { Target, Action } from './scenarios/actions.ts'
+import { SHAPES, CHANGES, type Target, type Action } from './scenarios/actions.ts'
 
 type FaultKind = keyof FaultWeights
 

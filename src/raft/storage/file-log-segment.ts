@@ -9,8 +9,7 @@
  * ignored.
  */
 import { constants, write as writeFile } from 'node:fs'
-import { open, readdir, rename, rm } from 'node:fs/promises'
-import type { FileHandle } from 'node:fs/promises'
+import { open, readdir, rename, rm, type FileHandle } from 'node:fs/promises'
 import { join } from 'node:path'
 import { assert } from '../base/assert.ts'
 import { syncPath } from '../base/durable-file.ts'

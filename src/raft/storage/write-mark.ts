@@ -12,8 +12,7 @@
  * between two slots, so the previous mark survives a torn write.
  */
 import { constants, write } from 'node:fs'
-import { open } from 'node:fs/promises'
-import type { FileHandle } from 'node:fs/promises'
+import { open, type FileHandle } from 'node:fs/promises'
 import { crc32 } from 'node:zlib'
 
 /** Size of a slot: sequence number (8), its CRC-32 (4) and padding. */

@@ -6,8 +6,7 @@ import { join } from 'node:path'
 import { Packr } from 'msgpackr'
 import test, { type ExecutionContext } from 'ava'
 import { testUnless } from '../../base/testing/needs.ts'
-import { JsonMachine, Raft, isRaftError } from '../index.ts'
-import type { StartSettings, TlsSettings } from '../index.ts'
+import { JsonMachine, Raft, isRaftError, type StartSettings, type TlsSettings } from '../index.ts'
 import { decodeHello, encodeHello } from './tcp-hello.ts'
 
 const host = `127.${process.pid >> 16}.${(process.pid >> 8) & 255}.${process.pid & 255}`

@@ -13,10 +13,8 @@ import {
 } from '../../host/files/durable-directory.ts'
 import { packageVersion } from '../../host/program-files.ts'
 import type { Installation, StagedRelease, Trial } from '../installation.ts'
-import { findObstacle, readLaunch } from './launch.ts'
-import type { Launch } from './launch.ts'
-import { exists, isSameFile, isTrialRunning, trialFiles } from './trial-files.ts'
-import type { TrialFiles } from './trial-files.ts'
+import { findObstacle, readLaunch, type Launch } from './launch.ts'
+import { exists, isSameFile, isTrialRunning, trialFiles, type TrialFiles } from './trial-files.ts'
 
 /** A longer problem is cut off, because it becomes part of a one-line reason. */
 const PROBLEM_CHARACTERS_MAX = 500

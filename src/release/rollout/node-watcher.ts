@@ -3,8 +3,7 @@
  * request in flight, and the rollout never waits for one, so a slow node delays only itself. A node
  * that keeps failing is given up on, so that it cannot hold the rollout forever.
  */
-import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
-import type { ErrorCode } from '../../base/errors.ts'
+import { SwarmError, errorText, isSwarmError, type ErrorCode } from '../../base/errors.ts'
 import { printableLine } from '../../base/printable.ts'
 import { truncate } from '../../base/wording.ts'
 import { isUnconfirmed } from '../../store/tables/release-rollout.ts'

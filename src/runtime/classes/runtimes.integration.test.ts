@@ -12,8 +12,7 @@ import { COMPONENTS, chooseTestExecutor, missingContainerSupport } from '../test
 import { makeRootfs } from '../testing/rootfs.ts'
 import { testPlan } from '../testing/test-plans.ts'
 import { AddedRuntime } from './added-runtime.ts'
-import { parseRuntimeFlags } from './runtime-definition.ts'
-import type { RuntimeOptions } from './runtime-definition.ts'
+import { parseRuntimeFlags, type RuntimeOptions } from './runtime-definition.ts'
 import { Runtimes } from './runtimes.ts'
 
 const dataDirectory = await mkdtemp(join(tmpdir(), 'skein-runtimes-'))

@@ -29,15 +29,12 @@ import type {
   WaitOptions,
 } from '../executor.ts'
 import type { TaskLogs } from '../output/task-logs.ts'
-import { ID_MAPPING_FILE, readIdMapping } from '../shared/id-mapping.ts'
-import type { IdMapping } from '../shared/id-mapping.ts'
+import { ID_MAPPING_FILE, readIdMapping, type IdMapping } from '../shared/id-mapping.ts'
 import { removeProbes } from '../shared/probe-run.ts'
 import { RUNTIME_FILE } from '../shared/task-cleanup.ts'
-import { AddedRuntime, PROBES_DIRECTORY } from './added-runtime.ts'
-import type { AddedRuntimeComponents } from './added-runtime.ts'
+import { AddedRuntime, PROBES_DIRECTORY, type AddedRuntimeComponents } from './added-runtime.ts'
 import { Remapping } from './remapping.ts'
-import { WASM } from './runtime-definition.ts'
-import type { RuntimeDefinition, RuntimeOptions } from './runtime-definition.ts'
+import { WASM, type RuntimeDefinition, type RuntimeOptions } from './runtime-definition.ts'
 
 export interface RuntimesComponents {
   readonly clock: Clock

@@ -1,6 +1,5 @@
 /** The status codes of gRPC, which ttrpc also uses, as errors. */
-import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import type { ErrorCode } from '../../base/errors.ts'
+import { SwarmError, isSwarmError, type ErrorCode } from '../../base/errors.ts'
 
 const ERROR_BY_STATUS: Readonly<Record<number, ErrorCode>> = {
   5: 'NOT_FOUND',

@@ -15,8 +15,7 @@ import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import { signalNumber } from '../../formats/signals.ts'
 import { identifyStartedProcess, isAlive } from '../../host/process-identity.ts'
 import type { RuntimeClass, RuntimeContext } from '../classes/runtime-class.ts'
-import { RUNC_SHIM } from '../classes/runtime-definition.ts'
-import type { ContainerdDefinition } from '../classes/runtime-definition.ts'
+import { RUNC_SHIM, type ContainerdDefinition } from '../classes/runtime-definition.ts'
 import type {
   Executor,
   ProcessState,
@@ -41,8 +40,7 @@ import { buildTaskScope, stopScope } from '../shared/task-scope.ts'
 import { UNREACHABLE, hasCode, tolerating } from './call-status.ts'
 import { ContainerdClient } from './client.ts'
 import { ContainerRecords } from './container-records.ts'
-import { ContainerdOperations } from './containerd-operations.ts'
-import type { OperationsComponents } from './containerd-operations.ts'
+import { ContainerdOperations, type OperationsComponents } from './containerd-operations.ts'
 import { OutputRelay } from './output-relay.ts'
 import { TaskWatch } from './task-watch.ts'
 

@@ -4,8 +4,7 @@
  * with the same layout share one definition. Source: containerd `api/services/`,
  * `api/runtime/task/` and ttrpc `request.proto`.
  */
-import { ProtobufCodec } from '../../formats/protobuf.ts'
-import type { MessageTable } from '../../formats/protobuf.ts'
+import { ProtobufCodec, type MessageTable } from '../../formats/protobuf.ts'
 
 const ID = { id: [1, 'string'] } as const
 const PROCESS = { ...ID, execId: [2, 'string'] } as const

@@ -11,8 +11,7 @@ import { memoryDirectoryOf } from '../shared/memory-files.ts'
 import type { TaskFiles } from '../shared/task-files.ts'
 import { UNREACHABLE, hasCode, tolerating } from './call-status.ts'
 import type { ContainerdClient, ProcessName } from './client.ts'
-import { createFifos, openReader, openWriter } from './fifos.ts'
-import type { StreamOptions } from './fifos.ts'
+import { createFifos, openReader, openWriter, type StreamOptions } from './fifos.ts'
 import { ociDocument } from './messages.ts'
 
 /** The errors of a call about a process that has ended, perhaps together with its task. */

@@ -2,8 +2,7 @@
  * Calls a task's shim directly, as containerd does. A shim outlives containerd and leaves its
  * address in its bundle. Source: ttrpc `PROTOCOL.md`, containerd `core/runtime/v2/README.md`.
  */
-import { createConnection } from 'node:net'
-import type { Socket } from 'node:net'
+import { createConnection, type Socket } from 'node:net'
 import { join } from 'node:path'
 import * as z from 'zod'
 import { rejectOnAbort } from '../../base/deadline.ts'

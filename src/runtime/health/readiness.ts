@@ -8,8 +8,7 @@
 import type { ReadyImage } from '../../image/ports.ts'
 import { usesWasm } from '../../store/specs/wasm-tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import { effectiveCheck } from './health-check.ts'
-import type { HealthCheck } from './health-check.ts'
+import { effectiveCheck, type HealthCheck } from './health-check.ts'
 
 /** A port that a task is expected to listen on. */
 export interface ServedPort {

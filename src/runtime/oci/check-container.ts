@@ -22,8 +22,7 @@ import { toolEnvironment } from '../../host/run-command.ts'
 import { TaskFiles } from '../shared/task-files.ts'
 import { ProcessFinder } from '../operations/processes.ts'
 import { runtimeJson } from './host-limits.ts'
-import { runtimeCommand } from './runtime.ts'
-import type { OciRuntime } from './runtime.ts'
+import { runtimeCommand, type OciRuntime } from './runtime.ts'
 import type { OciSpec } from './spec.ts'
 
 /** The file in the bundle that holds the check's `process` section. */

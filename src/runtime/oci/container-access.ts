@@ -4,8 +4,7 @@
  * everything has to go through the runtime (`sandbox/`).
  */
 import type { Clock } from '../../base/clock.ts'
-import { signalProcess } from '../../host/process-identity.ts'
-import type { ProcessIdentity } from '../../host/process-identity.ts'
+import { signalProcess, type ProcessIdentity } from '../../host/process-identity.ts'
 import type { Capabilities } from '../capabilities.ts'
 import type { TaskPlan } from '../executor.ts'
 import { isFrozen, setFrozen } from '../operations/freezer.ts'

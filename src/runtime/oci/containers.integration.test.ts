@@ -10,8 +10,7 @@ import { systemClock } from '../../base/clock.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
 import { silentLogger } from '../../base/log.ts'
 import { systemRandom } from '../../base/random.ts'
-import { firstMissing, testUnless } from '../../base/testing/needs.ts'
-import type { MissingPrerequisite } from '../../base/testing/needs.ts'
+import { firstMissing, testUnless, type MissingPrerequisite } from '../../base/testing/needs.ts'
 import { copyLayers } from '../../image/storage/layer-copy.ts'
 import { BridgeTaskNetworks, bridgeName, networkNamespacePath } from '../bridge-task-networks.ts'
 import type { TaskNetworking } from '../executor.ts'
@@ -22,8 +21,8 @@ import {
   runTask,
   startTask,
   untilOutput,
+  type ExecutorFixture,
 } from '../testing/executor-conformance.ts'
-import type { ExecutorFixture } from '../testing/executor-conformance.ts'
 import { makeRootfs } from '../testing/rootfs.ts'
 import { subpathConformance } from '../testing/subpath-conformance.ts'
 import { testPlan } from '../testing/test-plans.ts'
@@ -34,10 +33,10 @@ import {
   RUNTIME_STATE_ROOT,
   candidateLabel,
   probeRuntimes,
+  type RuntimeCandidate,
 } from './probe.ts'
 import { findTool } from '../../host/find-tool.ts'
 import { TaskFiles } from '../shared/task-files.ts'
-import type { RuntimeCandidate } from './probe.ts'
 import { containerState, liveState } from './runtime.ts'
 import { PROGRAM_ANNOTATION } from './security/compiled-filters.ts'
 import { requireCapability } from '../classes/runtimes.ts'

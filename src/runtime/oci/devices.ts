@@ -3,12 +3,10 @@
  * moby's `oci/devices_linux.go`.
  */
 import { readdir, realpath, stat } from 'node:fs/promises'
-import { existsSync } from 'node:fs'
-import type { Stats } from 'node:fs'
+import { existsSync, type Stats } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
-import { DEVICE_RULE } from '../../store/specs/device-options.ts'
-import type { DeviceMapping } from '../../store/specs/device-options.ts'
+import { DEVICE_RULE, type DeviceMapping } from '../../store/specs/device-options.ts'
 import type { OciMount } from '../shared/mounts.ts'
 import type { BlockDeviceLimit, StandaloneSettings } from '../standalone-container.ts'
 import { hasErrno } from '../../base/json-file.ts'

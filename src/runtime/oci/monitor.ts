@@ -6,8 +6,7 @@ import type { TaskPlan } from '../executor.ts'
 import { logLimits } from '../output/log-limits.ts'
 import { isSharedBind } from '../shared/propagation.ts'
 import type { TaskFiles } from '../shared/task-files.ts'
-import { buildTaskScope } from '../shared/task-scope.ts'
-import type { TaskScope } from '../shared/task-scope.ts'
+import { buildTaskScope, type TaskScope } from '../shared/task-scope.ts'
 import type { OciRuntime } from './runtime.ts'
 
 export interface MonitorOptions {

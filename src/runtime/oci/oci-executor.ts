@@ -14,8 +14,7 @@ import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Clock } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
-import { isAlive, identifyProcess } from '../../host/process-identity.ts'
-import type { ProcessIdentity } from '../../host/process-identity.ts'
+import { isAlive, identifyProcess, type ProcessIdentity } from '../../host/process-identity.ts'
 import type {
   Executor,
   ProcessState,
@@ -36,15 +35,12 @@ import { writableLayer } from './bundle.ts'
 import { containerCgroup, ownsCgroupParent, recordParents, removeParents } from './cgroup-parent.ts'
 import { removeCheckFile } from './check-container.ts'
 import { explainFailure } from './command-problem.ts'
-import { hostAccess } from './container-access.ts'
-import type { ContainerAccess, Sandbox } from './container-access.ts'
+import { hostAccess, type ContainerAccess, type Sandbox } from './container-access.ts'
 import type { ContainerBundles } from './container-bundles.ts'
-import { monitorOptions } from './monitor.ts'
-import type { Monitor, MonitorOptions } from './monitor.ts'
+import { monitorOptions, type Monitor, type MonitorOptions } from './monitor.ts'
 import { OciOperations } from './oci-operations.ts'
 import { withReadOnlySubmounts } from './read-only-binds.ts'
-import { containerState, deleteContainer, liveState } from './runtime.ts'
-import type { OciRuntime } from './runtime.ts'
+import { containerState, deleteContainer, liveState, type OciRuntime } from './runtime.ts'
 import { CompiledFilters } from './security/compiled-filters.ts'
 
 /** The executor's dependencies, as detected by `probe.ts`. */

@@ -3,8 +3,7 @@
  * socket of an attached client non-blocking, and drop the client as soon as it is full
  * (containers/conmon#236). Skein makes conmon's end blocking again, as it is in all other versions.
  */
-import { delay } from '../../base/clock.ts'
-import type { Clock } from '../../base/clock.ts'
+import { delay, type Clock } from '../../base/clock.ts'
 import { SwarmError, errorText } from '../../base/errors.ts'
 import { readTextFile } from '../../base/json-file.ts'
 import { findTool } from '../../host/find-tool.ts'

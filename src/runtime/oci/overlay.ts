@@ -11,8 +11,7 @@ import { isSwarmError } from '../../base/errors.ts'
 import type { LayerCopier } from '../../image/ports.ts'
 import { applyDirectoryAttributes } from '../shared/image-directories.ts'
 import type { TaskPlan } from '../executor.ts'
-import { MOUNT_OPTIONS_BYTES_MAX } from '../../host/mount.ts'
-import type { Mounter } from '../../host/mount.ts'
+import { MOUNT_OPTIONS_BYTES_MAX, type Mounter } from '../../host/mount.ts'
 import { relabel } from './security/selinux.ts'
 
 /** Dependencies for building root file systems on this host. */

@@ -4,8 +4,7 @@
  */
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { TaskLimits } from '../executor.ts'
-import { MEMORY_BYTES_MIN, memoryAndSwapBytes } from '../standalone-container.ts'
-import type { LimitKind } from '../standalone-container.ts'
+import { MEMORY_BYTES_MIN, memoryAndSwapBytes, type LimitKind } from '../standalone-container.ts'
 import type { CgroupInfo } from './cgroup-info.ts'
 import type { BlockDeviceLimits } from './devices.ts'
 

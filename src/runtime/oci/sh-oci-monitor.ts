@@ -1,18 +1,15 @@
 /**
  * Runs crun or runc under the sh monitor, where `run` creates and starts a container in one step.
  */
-import { delay } from '../../base/clock.ts'
-import type { Clock } from '../../base/clock.ts'
+import { delay, type Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { readTextFile } from '../../base/json-file.ts'
 import { toolEnvironment } from '../../host/run-command.ts'
 import { withPrivateNull } from '../shared/private-null.ts'
 import { spawnShMonitor } from '../shared/sh-monitor.ts'
-import { readPidFile } from '../shared/task-files.ts'
-import type { TaskFiles } from '../shared/task-files.ts'
+import { readPidFile, type TaskFiles } from '../shared/task-files.ts'
 import type { Monitor, MonitorOptions } from './monitor.ts'
-import { createOptions, globalOptions, wrapForCreate } from './runtime.ts'
-import type { OciRuntime } from './runtime.ts'
+import { createOptions, globalOptions, wrapForCreate, type OciRuntime } from './runtime.ts'
 
 /** How long to wait for the runtime to report the container's PID. */
 const START_TIMEOUT_MS = 20_000

@@ -8,16 +8,14 @@ import { isCustom, isDisabled } from '../../store/specs/security-modes.ts'
 import { isOnHostNetwork } from '../../store/tables/tasks.ts'
 import { containerCapabilities } from './security/capabilities.ts'
 import type { ContainerDevices } from './devices.ts'
-import { clampLimits } from './host-limits.ts'
-import type { HostLimits } from './host-limits.ts'
+import { clampLimits, type HostLimits } from './host-limits.ts'
 import {
   restrictedPaths,
   namespaceEntries,
   applyMountSettings,
   settingsOf,
 } from './standalone-spec.ts'
-import { sortMounts, systemMounts, withoutReplaced } from '../shared/mounts.ts'
-import type { OciMount } from '../shared/mounts.ts'
+import { sortMounts, systemMounts, withoutReplaced, type OciMount } from '../shared/mounts.ts'
 import { rootPropagation } from '../shared/propagation.ts'
 import { customSeccompFilter } from './security/custom-seccomp.ts'
 import { cgroupResources } from './resources.ts'

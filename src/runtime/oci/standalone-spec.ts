@@ -1,11 +1,9 @@
 /** The parts of `config.json` that Docker's service API has no fields for. */
-import { relabellingOf } from '../../store/specs/relabel-options.ts'
-import type { Relabelling } from '../../store/specs/relabel-options.ts'
+import { relabellingOf, type Relabelling } from '../../store/specs/relabel-options.ts'
 import type { StandaloneSettings } from '../standalone-container.ts'
 import type { SharedNamespaces, TaskPlan } from '../executor.ts'
 import type { OciMount } from '../shared/mounts.ts'
-import { containerLabels } from './security/selinux.ts'
-import type { SelinuxLabels } from './security/selinux.ts'
+import { containerLabels, type SelinuxLabels } from './security/selinux.ts'
 
 /** Returns a standalone container's settings, or those of them that a service can have too. */
 export function settingsOf({ task, local }: Pick<TaskPlan, 'task' | 'local'>): StandaloneSettings {

@@ -8,8 +8,7 @@ import { runningProcess } from '../operations/running-process.ts'
 import type { TaskFiles } from '../shared/task-files.ts'
 import type { CgroupInfo } from './cgroup-info.ts'
 import { cgroupResources } from './resources.ts'
-import { runtimeCommand } from './runtime.ts'
-import type { OciRuntime } from './runtime.ts'
+import { runtimeCommand, type OciRuntime } from './runtime.ts'
 
 /** @throws RUNTIME_FAILED */
 export async function updateContainerLimits(

@@ -9,8 +9,7 @@ import { SwarmError, errorText } from '../../base/errors.ts'
 import { ADDON_PATH, loadAddon } from '../../host/program-files.ts'
 import type { ProcessSession } from './process-session.ts'
 import { nonBlockingWriter } from './non-blocking-writer.ts'
-import { ProcessOutput } from './process-output.ts'
-import type { OutputSource } from './process-output.ts'
+import { ProcessOutput, type OutputSource } from './process-output.ts'
 
 /** First byte of a stderr packet. Packets from stdout start with 2. */
 const STDERR_PACKET = 3

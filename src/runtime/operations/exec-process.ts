@@ -2,8 +2,7 @@
  * Starts an exec process by running a host command (`crun exec` or `nsenter`) with pipes or a
  * terminal as its streams. The command exits with the exec process's exit code.
  */
-import { spawn } from 'node:child_process'
-import type { ChildProcess } from 'node:child_process'
+import { spawn, type ChildProcess } from 'node:child_process'
 import { Readable, Writable } from 'node:stream'
 import { finished } from 'node:stream/promises'
 import type { Clock } from '../../base/clock.ts'
@@ -13,8 +12,7 @@ import { findTool } from '../../host/find-tool.ts'
 import { hasErrno } from '../../base/json-file.ts'
 import { nullStream } from '../../host/null-stream.ts'
 import { identifyProcess } from '../../host/process-identity.ts'
-import { spawnWithPipes } from '../../host/spawn-with-pipes.ts'
-import type { PipedProcess } from '../../host/spawn-with-pipes.ts'
+import { spawnWithPipes, type PipedProcess } from '../../host/spawn-with-pipes.ts'
 import { ProcessOutput } from './process-output.ts'
 import { Terminal, resizeProcessTerminal } from './terminal.ts'
 

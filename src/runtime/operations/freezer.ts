@@ -1,8 +1,7 @@
 /** Pauses and resumes all processes of a container with the cgroup freezer (version 1 or 2). */
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { delay } from '../../base/clock.ts'
-import type { Clock } from '../../base/clock.ts'
+import { delay, type Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { readTextFile } from '../../base/json-file.ts'
 import { findCgroups } from './cgroup.ts'

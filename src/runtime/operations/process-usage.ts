@@ -1,6 +1,5 @@
 /** Measures a container without cgroups by summing over its processes. Source: proc(5). */
-import { NS_PER_TICK } from './cgroup-usage.ts'
-import type { ResourceUsage } from './cgroup-usage.ts'
+import { NS_PER_TICK, type ResourceUsage } from './cgroup-usage.ts'
 import { numberAfter, readKernelFile } from './kernel-file.ts'
 
 const KIB = 1024

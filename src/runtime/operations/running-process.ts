@@ -1,7 +1,6 @@
 /** Finds and signals a task's init process. */
 import { SwarmError } from '../../base/errors.ts'
-import { isAlive, signalProcess } from '../../host/process-identity.ts'
-import type { ProcessIdentity } from '../../host/process-identity.ts'
+import { isAlive, signalProcess, type ProcessIdentity } from '../../host/process-identity.ts'
 import type { TaskFiles } from '../shared/task-files.ts'
 
 /** @throws FAILED_PRECONDITION if the task is not running */

@@ -2,8 +2,7 @@
 import { closeSync, fstatSync } from 'node:fs'
 import type { TaskFiles } from '../shared/task-files.ts'
 import { nextFilePath, numberedFiles } from './conmon-rotation.ts'
-import { openIfExists, readChunk, statIfExists } from './log-file.ts'
-import type { LogChunk, LogReader } from './log-file.ts'
+import { openIfExists, readChunk, statIfExists, type LogChunk, type LogReader } from './log-file.ts'
 import { READER_LAG_BYTES_MAX } from './log-limits.ts'
 
 /**

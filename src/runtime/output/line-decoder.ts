@@ -4,8 +4,7 @@
  * time at which the file was last written, which is accurate only for the newest line.
  */
 import { StringDecoder } from 'node:string_decoder'
-import { NEWLINE } from './log-file.ts'
-import type { LogChunk } from './log-file.ts'
+import { NEWLINE, type LogChunk } from './log-file.ts'
 
 /** A line is returned in pieces once it has this many characters. */
 const LINE_LENGTH_MAX = 64 * 1024

@@ -1,6 +1,5 @@
 /** File operations that the readers and the rotation of both log formats share. */
-import { openSync, read, statSync } from 'node:fs'
-import type { Stats } from 'node:fs'
+import { openSync, read, statSync, type Stats } from 'node:fs'
 import { open } from 'node:fs/promises'
 import { promisify } from 'node:util'
 import { hasErrno } from '../../base/json-file.ts'

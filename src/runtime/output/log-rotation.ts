@@ -1,8 +1,6 @@
 /** Keeps a task's log within its limits, whichever monitor writes it. */
-import { watch } from 'node:fs'
-import type { FSWatcher } from 'node:fs'
-import { delay } from '../../base/clock.ts'
-import type { Clock } from '../../base/clock.ts'
+import { watch, type FSWatcher } from 'node:fs'
+import { delay, type Clock } from '../../base/clock.ts'
 import type { Logger } from '../../base/log.ts'
 import { hasErrno } from '../../base/json-file.ts'
 import type { TaskFiles } from '../shared/task-files.ts'

@@ -13,8 +13,7 @@ import { hasErrno } from '../../base/json-file.ts'
 import type { TaskFiles } from '../shared/task-files.ts'
 import { findLineStart, openIfExists, readChunk, statIfExists } from './log-file.ts'
 import type { LogChunk, LogReader } from './log-file.ts'
-import { READER_LAG_BYTES_MAX } from './log-limits.ts'
-import type { LogLimits } from './log-limits.ts'
+import { READER_LAG_BYTES_MAX, type LogLimits } from './log-limits.ts'
 
 /** Freeing less than this is not worth a sync and a run of fallocate(1). */
 const PUNCH_BYTES_MIN = 256 * 1024

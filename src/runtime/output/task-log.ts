@@ -2,12 +2,10 @@
  * Reads a task's log as lines, across rotations. A follower polls: a few system calls
  * every `FOLLOW_POLL_MS` cost less than a wake-up for each line.
  */
-import { delay } from '../../base/clock.ts'
-import type { Clock } from '../../base/clock.ts'
+import { delay, type Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { ConmonReader } from './conmon-reader.ts'
-import { LineDecoder } from './line-decoder.ts'
-import type { LogLine } from './line-decoder.ts'
+import { LineDecoder, type LogLine } from './line-decoder.ts'
 import type { LogChunk, LogReader } from './log-file.ts'
 import { OpenReaders } from './open-readers.ts'
 import { RawLog, RawReader } from './raw-log.ts'

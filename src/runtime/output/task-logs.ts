@@ -9,8 +9,7 @@ import { TaskFiles } from '../shared/task-files.ts'
 import { logLimits } from './log-limits.ts'
 import { LogRotation } from './log-rotation.ts'
 import { OpenReaders } from './open-readers.ts'
-import { readTaskLog } from './task-log.ts'
-import type { LogLine, LogQuery } from './task-log.ts'
+import { readTaskLog, type LogLine, type LogQuery } from './task-log.ts'
 
 export class TaskLogs {
   /** Rotation keeps the files that these readers still need. */

@@ -4,8 +4,7 @@
  */
 import { join } from 'node:path'
 import type { Clock } from '../../base/clock.ts'
-import { runCheck } from '../health/run-check.ts'
-import type { CheckCommand } from '../health/run-check.ts'
+import { runCheck, type CheckCommand } from '../health/run-check.ts'
 import { readJsonFile } from '../../base/json-file.ts'
 import { writeSensitiveFile } from '../shared/memory-files.ts'
 import type { CheckResult } from '../executor.ts'

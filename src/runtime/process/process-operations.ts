@@ -31,10 +31,9 @@ import {
   effectiveMode,
   readProcessCheck,
   runProcessHealthCheck,
+  type ProcessCheck,
 } from './check-process.ts'
-import type { ProcessCheck } from './check-process.ts'
-import { canMount } from './launch-script.ts'
-import type { EntryTools } from './launch-script.ts'
+import { canMount, type EntryTools } from './launch-script.ts'
 
 interface ProcessOperationsComponents {
   readonly clock: Clock

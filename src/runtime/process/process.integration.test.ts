@@ -11,11 +11,9 @@ import { errorText } from '../../base/errors.ts'
 import { silentLogger } from '../../base/log.ts'
 import { systemRandom } from '../../base/random.ts'
 import { atEveryStep } from '../../base/testing/file-races.ts'
-import { firstMissing, testUnless } from '../../base/testing/needs.ts'
-import type { MissingPrerequisite } from '../../base/testing/needs.ts'
+import { firstMissing, testUnless, type MissingPrerequisite } from '../../base/testing/needs.ts'
 import { copyLayers } from '../../image/storage/layer-copy.ts'
-import { chooseExecutor } from '../choose-executor.ts'
-import type { ChooseOptions } from '../choose-executor.ts'
+import { chooseExecutor, type ChooseOptions } from '../choose-executor.ts'
 import { findTool } from '../../host/find-tool.ts'
 import { runProbe } from '../shared/probe-run.ts'
 import {
@@ -24,14 +22,13 @@ import {
   runTask,
   startTask,
   untilOutput,
+  type ExecutorFixture,
 } from '../testing/executor-conformance.ts'
-import type { ExecutorFixture } from '../testing/executor-conformance.ts'
 import { makeRootfs } from '../testing/rootfs.ts'
 import { subpathConformance } from '../testing/subpath-conformance.ts'
 import { testPlan } from '../testing/test-plans.ts'
 import { operationsConformance } from '../testing/operations-conformance.ts'
-import { canMount, launchScript, quote } from './launch-script.ts'
-import type { ProcessMode } from './launch-script.ts'
+import { canMount, launchScript, quote, type ProcessMode } from './launch-script.ts'
 import { MountedRoot } from './mounted-root.ts'
 import { ProcessExecutor } from './process-executor.ts'
 import { requireCapability } from '../classes/runtimes.ts'

@@ -8,11 +8,9 @@ import { isOnHostNetwork } from '../../store/tables/tasks.ts'
 import type { TaskPlan } from '../executor.ts'
 import type { OciRuntime } from '../oci/runtime.ts'
 import type { OciSpec } from '../oci/spec.ts'
-import { sortMounts } from '../shared/mounts.ts'
-import type { OciMount } from '../shared/mounts.ts'
+import { sortMounts, type OciMount } from '../shared/mounts.ts'
 import { isSharedBind } from '../shared/propagation.ts'
-import { assertSupported, hostKernelRequests } from './unsupported.ts'
-import type { Requests } from './unsupported.ts'
+import { assertSupported, hostKernelRequests, type Requests } from './unsupported.ts'
 
 const STANDARD_SIGNAL_MAX = 31
 

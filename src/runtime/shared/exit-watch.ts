@@ -5,17 +5,14 @@
  * A running task needs no timer while inotify watches the file and the addon watches the process.
  * If either is unavailable, or once the process has exited, both are checked every `RESCAN_MS`.
  */
-import { existsSync, watch } from 'node:fs'
-import type { FSWatcher } from 'node:fs'
-import { delay } from '../../base/clock.ts'
-import type { Clock, Timer } from '../../base/clock.ts'
+import { existsSync, watch, type FSWatcher } from 'node:fs'
+import { delay, type Clock, type Timer } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { hasErrno } from '../../base/json-file.ts'
 import type { TaskExit } from '../task-plan.ts'
 import { maybeWatchExit } from '../../host/process-exit.ts'
-import { isAlive, predatesNodeRestart } from '../../host/process-identity.ts'
-import type { ProcessIdentity } from '../../host/process-identity.ts'
+import { isAlive, predatesNodeRestart, type ProcessIdentity } from '../../host/process-identity.ts'
 import { findMonitor } from './find-monitor.ts'
 import { TaskFiles } from './task-files.ts'
 

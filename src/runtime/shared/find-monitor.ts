@@ -1,7 +1,6 @@
 import { readFile, readdir } from 'node:fs/promises'
 import { hasErrno } from '../../base/json-file.ts'
-import { identifyProcess } from '../../host/process-identity.ts'
-import type { ProcessIdentity } from '../../host/process-identity.ts'
+import { identifyProcess, type ProcessIdentity } from '../../host/process-identity.ts'
 import type { TaskFiles } from './task-files.ts'
 
 /**

@@ -12,11 +12,9 @@ import type { MountSpec } from '../../store/specs/spec.ts'
 import { isKernelAtLeast } from '../../host/kernel-version.ts'
 import { isAtOrBelow } from '../../host/mount-table.ts'
 import type { CgroupInfo } from '../oci/cgroup-info.ts'
-import { labelMount } from './mount-labels.ts'
-import type { MountLabels } from './mount-labels.ts'
+import { labelMount, type MountLabels } from './mount-labels.ts'
 import { bindPropagation } from './propagation.ts'
-import { subpathOf, ensureVolumeDirectory } from './volumes.ts'
-import type { VolumeContext } from './volumes.ts'
+import { subpathOf, ensureVolumeDirectory, type VolumeContext } from './volumes.ts'
 
 /** The host resources that a task's mounts are resolved against. */
 export interface MountContext extends VolumeContext {

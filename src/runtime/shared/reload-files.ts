@@ -2,8 +2,7 @@
  * Replaces the configs of a running task and signals its process. A program that has just started
  * may have read the old files but not yet installed a handler, so the signal waits for one.
  */
-import { delay } from '../../base/clock.ts'
-import type { Clock } from '../../base/clock.ts'
+import { delay, type Clock } from '../../base/clock.ts'
 import { signalProcess } from '../../host/process-identity.ts'
 import type { ReloadCapability, ReloadRequest } from '../capabilities.ts'
 import { markNotified, replaceMemoryFiles } from './memory-files.ts'

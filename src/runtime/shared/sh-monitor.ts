@@ -13,8 +13,7 @@ import { spawn } from 'node:child_process'
 import { closeSync, openSync } from 'node:fs'
 import { SwarmError } from '../../base/errors.ts'
 import type { TaskFiles } from './task-files.ts'
-import { inScope } from './task-scope.ts'
-import type { TaskScope } from './task-scope.ts'
+import { inScope, type TaskScope } from './task-scope.ts'
 
 const SCRIPT = `trap : HUP INT TERM
 exit_file=$1; shift

@@ -22,8 +22,7 @@ import { rm, stat, writeFile } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { hasErrno, readJsonFile, readTextFile, writeJsonFile } from '../../base/json-file.ts'
 import type { TaskExit } from '../task-plan.ts'
-import { decodeProcessIdentity } from '../../host/process-identity.ts'
-import type { ProcessIdentity } from '../../host/process-identity.ts'
+import { decodeProcessIdentity, type ProcessIdentity } from '../../host/process-identity.ts'
 
 /** The paths in one task directory, with accessors for its state files. */
 export class TaskFiles {

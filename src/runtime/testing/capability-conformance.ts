@@ -5,10 +5,8 @@ import type { DeclareTest } from '../../base/testing/needs.ts'
 import { timeoutSignal, until } from '../../base/testing/until.ts'
 import { readTextInRoot } from '../../host/files/rooted-files.ts'
 import { requireCapability } from '../classes/runtimes.ts'
-import { startTask, untilOutput } from './executor-conformance.ts'
-import type { ExecutorFixture } from './executor-conformance.ts'
-import { STAYS_UP } from './test-programs.ts'
-import type { Program } from './test-programs.ts'
+import { startTask, untilOutput, type ExecutorFixture } from './executor-conformance.ts'
+import { STAYS_UP, type Program } from './test-programs.ts'
 
 /** Declares the tests; see `executorConformance`. The runtime must use cgroups. */
 export function capabilityConformance(

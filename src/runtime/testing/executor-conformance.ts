@@ -9,10 +9,8 @@ import type { DeclareTest } from '../../base/testing/needs.ts'
 import type { CheckResult, Executor, InjectedFile, TaskPlan } from '../executor.ts'
 import { TaskFiles } from '../shared/task-files.ts'
 import { readTaskLog } from '../output/task-log.ts'
-import type { PlanFixture, PlanOptions } from './test-plans.ts'
-import { testPlan } from './test-plans.ts'
-import { STAYS_UP } from './test-programs.ts'
-import type { Program, Step } from './test-programs.ts'
+import { testPlan, type PlanFixture, type PlanOptions } from './test-plans.ts'
+import { STAYS_UP, type Program, type Step } from './test-programs.ts'
 import { requireCapability } from '../classes/runtimes.ts'
 
 /** An executor under test, with its directories. */

@@ -4,8 +4,7 @@ import type { ExecProcess, ExecProcessRequest } from '../operations/process-sess
 import { startFailureExitCode } from '../../formats/start-failure.ts'
 import { readTextInRoot } from '../../host/files/rooted-files.ts'
 import type { DeclareTest } from '../../base/testing/needs.ts'
-import { startTask, untilOutput } from './executor-conformance.ts'
-import type { ExecutorFixture } from './executor-conformance.ts'
+import { startTask, untilOutput, type ExecutorFixture } from './executor-conformance.ts'
 import { outputConformance } from './output-conformance.ts'
 import { requireCapability } from '../classes/runtimes.ts'
 

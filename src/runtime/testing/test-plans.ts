@@ -9,8 +9,7 @@ import { FIXTURE_TIME, taskDraft } from '../../store/testing/fixtures.ts'
 import type { Readiness } from '../health/readiness.ts'
 import type { InjectedFile, TaskNetworking, TaskPlan } from '../executor.ts'
 import { buildTestImage } from './rootfs.ts'
-import { shellCommand } from './test-programs.ts'
-import type { Program } from './test-programs.ts'
+import { shellCommand, type Program } from './test-programs.ts'
 
 export interface PlanFixture {
   readonly dataDirectory: string

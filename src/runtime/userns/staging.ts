@@ -10,8 +10,7 @@ import { chmod, chown, mkdir, rmdir, stat, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import type { Mounter } from '../../host/mount.ts'
 import { stagingPath } from '../shared/id-mapping.ts'
-import { bindMount } from './kernel-calls.ts'
-import type { BindRequest } from './kernel-calls.ts'
+import { bindMount, type BindRequest } from './kernel-calls.ts'
 
 export class Staging {
   readonly path: string

@@ -3,8 +3,7 @@ import { join } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
 import { readTextFile } from '../../base/json-file.ts'
 import { parseGroups, parsePasswd } from '../../formats/user-database.ts'
-import { idCount } from '../shared/id-mapping.ts'
-import type { IdMapping, IdRange } from '../shared/id-mapping.ts'
+import { idCount, type IdMapping, type IdRange } from '../shared/id-mapping.ts'
 
 /** The user that `default` stands for, as in dockerd. */
 const DEFAULT_USER = 'dockremap'

@@ -6,8 +6,7 @@ import type { TaskPlan } from '../executor.ts'
 import { CONTAINER_PATH_DEFAULT, commandLine, mergeEnvironment } from '../shared/command-line.ts'
 import { WASM_HOST_COMMAND } from './host-command.ts'
 import type { HostFiles } from './host-files.ts'
-import { hostScript } from './host-script.ts'
-import type { ModuleSettings } from './host-script.ts'
+import { hostScript, type ModuleSettings } from './host-script.ts'
 
 /** The second option blocks SIGUSR1, which would start Node's debugger. */
 const HOST_ENVIRONMENT = ['NODE_OPTIONS=--no-warnings --disable-sigusr1']

@@ -3,8 +3,7 @@
  * does not confine a module, so the container is the security boundary.
  */
 import { join, resolve } from 'node:path'
-import { delay } from '../../base/clock.ts'
-import type { Clock } from '../../base/clock.ts'
+import { delay, type Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 import { signalNumber } from '../../formats/signals.ts'

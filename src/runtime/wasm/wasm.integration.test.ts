@@ -25,8 +25,8 @@ import {
   runTask,
   startTask,
   untilOutput,
+  type ExecutorFixture,
 } from '../testing/executor-conformance.ts'
-import type { ExecutorFixture } from '../testing/executor-conformance.ts'
 import {
   COMPONENTS,
   chooseTestExecutor,
@@ -36,8 +36,7 @@ import {
 import { outputConformance } from '../testing/output-conformance.ts'
 import { makeRootfs } from '../testing/rootfs.ts'
 import { subpathConformance } from '../testing/subpath-conformance.ts'
-import { testPlan } from '../testing/test-plans.ts'
-import type { PlanOptions } from '../testing/test-plans.ts'
+import { testPlan, type PlanOptions } from '../testing/test-plans.ts'
 import { EMPTY_COMPONENT, TEST_MODULE } from '../testing/wasm-module.ts'
 import { openWasmRuntime } from './wasm-runtime.ts'
 

@@ -30,8 +30,7 @@ import type { IdentityAuthority, Urgency } from '../../store/tables/identity-aut
 import type { Action, Proposer } from '../../store/transactions/transaction.ts'
 import { TOKEN_LIFETIME_MS } from './requests.ts'
 import { generateRoot } from './root-keys.ts'
-import { laggingNodes, nodesWithIdentities } from './rotation-progress.ts'
-import type { ProgressComponents } from './rotation-progress.ts'
+import { laggingNodes, nodesWithIdentities, type ProgressComponents } from './rotation-progress.ts'
 
 /** The root that signs, and the next one. */
 const ROOTS_IN_USE = 2

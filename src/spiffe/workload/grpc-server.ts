@@ -3,14 +3,11 @@
  * stream of them. Source: gRPC `doc/PROTOCOL-HTTP2.md`.
  */
 import { once } from 'node:events'
-import { createServer } from 'node:http2'
-import type { IncomingHttpHeaders, ServerHttp2Stream } from 'node:http2'
-import { Server } from 'node:net'
-import type { Socket } from 'node:net'
+import { createServer, type IncomingHttpHeaders, type ServerHttp2Stream } from 'node:http2'
+import { Server, type Socket } from 'node:net'
 import type { Clock } from '../../base/clock.ts'
 import { deadline, rejectOnAbort } from '../../base/deadline.ts'
-import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
-import type { ErrorCode } from '../../base/errors.ts'
+import { SwarmError, errorText, isSwarmError, type ErrorCode } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import { firstMessage, frameMessage, isCompressed } from '../../formats/grpc-frames.ts'
 import { COSTS, InputBudget } from './input-budget.ts'

@@ -10,8 +10,7 @@ import type { JwtResponse } from '../protocol.ts'
 import type { Credential } from './credential.ts'
 import type { Svid } from './credential-files.ts'
 import type { Call } from './grpc-server.ts'
-import { messages, toStruct } from './messages.ts'
-import type { MessageName } from './messages.ts'
+import { messages, toStruct, type MessageName } from './messages.ts'
 import { validateToken } from './token-validation.ts'
 
 /** Protects against server-side request forgery, which cannot usually set a header. */

@@ -1,8 +1,7 @@
 /** Explains a failed deployment with the failed task's reason and its last log lines. */
 import { ApiError, ConnectionError } from '../../client/connection.ts'
 import { readFrames } from '../../formats/log-stream.ts'
-import { filterQuery } from '../../client/swarm-api.ts'
-import type { SwarmApi } from '../../client/swarm-api.ts'
+import { filterQuery, type SwarmApi } from '../../client/swarm-api.ts'
 import type { ServiceJson, TaskJson } from '../../client/swarm-json.ts'
 import { createNameResolver } from './task-names.ts'
 import { CommandError } from '../../base/command-error.ts'

@@ -1,6 +1,5 @@
 /** Works out how far services have got towards their desired state, and whether they still can. */
-import { filterQuery } from '../../client/swarm-api.ts'
-import type { SwarmApi } from '../../client/swarm-api.ts'
+import { filterQuery, type SwarmApi } from '../../client/swarm-api.ts'
 import type { NodeJson, ServiceJson, TaskJson } from '../../client/swarm-json.ts'
 import { CommandError } from '../../base/command-error.ts'
 import {

@@ -8,13 +8,11 @@ import {
   natural,
   text,
   textUpTo,
+  type Rule,
 } from '../transactions/shape.ts'
-import type { Rule } from '../transactions/shape.ts'
 import type { TableName } from '../tables.ts'
-import { scalingDecision } from './scaling-decision.ts'
-import type { ScalingDecision } from './scaling-decision.ts'
-import { violationReport } from './violation-report.ts'
-import type { ViolationReport } from './violation-report.ts'
+import { scalingDecision, type ScalingDecision } from './scaling-decision.ts'
+import { violationReport, type ViolationReport } from './violation-report.ts'
 
 /**
  * Number of events that are kept before the oldest is dropped. Together they take up about 300 KB

@@ -1,7 +1,6 @@
 /** A change of a service's replica count by the autoscaler, with the numbers that caused it. */
 import type { ScaledResource } from '../specs/autoscale-policy.ts'
-import { fields, listOf, natural, text } from '../transactions/shape.ts'
-import type { Rule } from '../transactions/shape.ts'
+import { fields, listOf, natural, text, type Rule } from '../transactions/shape.ts'
 
 /** A service's usage of one resource, averaged over its replicas. */
 export interface ResourceLoad {

@@ -1,6 +1,5 @@
 /** A node's report that a workload violated the policy, as the audit log stores it. */
-import { fields, listOf, natural, oneOf, textUpTo } from '../transactions/shape.ts'
-import type { Rule } from '../transactions/shape.ts'
+import { fields, listOf, natural, oneOf, textUpTo, type Rule } from '../transactions/shape.ts'
 
 /** Maximum number of rules in one report. */
 export const REPORTED_RULES_MAX = 5

@@ -2,8 +2,7 @@
  * The parts of a container spec that may be secret. With the `sealedSpecs` feature they are
  * encrypted in the swarm's log (`cluster/keys/sealed-specs.ts`).
  */
-import { CREDENTIALS } from './spec.ts'
-import type { ContainerSpec, Labels, MountSpec } from './spec.ts'
+import { CREDENTIALS, type ContainerSpec, type Labels, type MountSpec } from './spec.ts'
 
 /** One sealed part of a container spec. */
 export interface SealedPart {

@@ -5,8 +5,7 @@
  */
 import { isIP } from 'node:net'
 import { identifierFrom } from '../../base/identifiers.ts'
-import { fields, identifier, listOf, text } from '../transactions/shape.ts'
-import type { Rule } from '../transactions/shape.ts'
+import { fields, identifier, listOf, text, type Rule } from '../transactions/shape.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
 import type { NetworkAttachment } from './networks.ts'
 import { requiredFormat } from '../features.ts'

@@ -3,8 +3,7 @@ import { byteArray, fields, identifier, text } from '../transactions/shape.ts'
 import type { ConfigSpec } from '../specs/spec.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
 import { requiredFormat } from '../features.ts'
-import { fileRotation } from './file-rotation.ts'
-import type { FileRotation } from './file-rotation.ts'
+import { fileRotation, type FileRotation } from './file-rotation.ts'
 
 /** A config. Its content never changes. */
 export interface Config extends StoredObject {

@@ -7,8 +7,7 @@ import { byteArray, fields, identifier, text } from '../transactions/shape.ts'
 import type { SecretSpec } from '../specs/spec.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
 import { requiredFormat } from '../features.ts'
-import { fileRotation } from './file-rotation.ts'
-import type { FileRotation } from './file-rotation.ts'
+import { fileRotation, type FileRotation } from './file-rotation.ts'
 
 /**
  * The property key under which a manager holds a secret's clear-text content. The content is sealed

@@ -13,12 +13,9 @@ import {
 } from '../transactions/shape.ts'
 import type { MountSpec, ServiceSpec, UpdateConfig } from '../specs/spec.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
-import { networkAttachments } from './networks.ts'
-import type { NetworkAttachment, VirtualAddress } from './networks.ts'
-import { rebalanceStatus } from './rebalance-status.ts'
-import type { RebalanceStatus } from './rebalance-status.ts'
-import { scheduleStatus } from './schedule-status.ts'
-import type { ScheduleStatus } from './schedule-status.ts'
+import { networkAttachments, type NetworkAttachment, type VirtualAddress } from './networks.ts'
+import { rebalanceStatus, type RebalanceStatus } from './rebalance-status.ts'
+import { scheduleStatus, type ScheduleStatus } from './schedule-status.ts'
 
 /** A port as the allocator assigned it. */
 export interface AllocatedPort {

@@ -9,8 +9,7 @@ import { identifierFrom } from '../../base/identifiers.ts'
 import { fields, identifier, listOf, maybe, natural, oneOf, text } from '../transactions/shape.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
 import { requiredFormat } from '../features.ts'
-import { volumeVersion } from '../specs/volume-version.ts'
-import type { VolumeVersion } from '../specs/volume-version.ts'
+import { volumeVersion, type VolumeVersion } from '../specs/volume-version.ts'
 
 /** Volumes on one node. */
 export interface VolumeLocation {

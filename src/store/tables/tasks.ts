@@ -14,13 +14,10 @@ import {
   text,
 } from '../transactions/shape.ts'
 import type { TaskSpec } from '../specs/spec.ts'
-import { volumeVersion } from '../specs/volume-version.ts'
-import type { VolumeVersion } from '../specs/volume-version.ts'
+import { volumeVersion, type VolumeVersion } from '../specs/volume-version.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
-import { networkAttachments } from './networks.ts'
-import type { NetworkAttachment } from './networks.ts'
-import { allocatedPorts, taskTemplate } from './services.ts'
-import type { AllocatedPort } from './services.ts'
+import { networkAttachments, type NetworkAttachment } from './networks.ts'
+import { allocatedPorts, taskTemplate, type AllocatedPort } from './services.ts'
 
 /** Task states in order. A state never moves backwards (swarmkit `design/task_model.md`). */
 export const TASK_STATES = [

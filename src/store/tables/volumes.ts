@@ -5,8 +5,7 @@
  */
 import { identifierFrom } from '../../base/identifiers.ts'
 import { requiredFormat } from '../features.ts'
-import { volumeVersion } from '../specs/volume-version.ts'
-import type { VolumeVersion } from '../specs/volume-version.ts'
+import { volumeVersion, type VolumeVersion } from '../specs/volume-version.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
 import { fields, identifier, oneOf, optional, textUpTo, time } from '../transactions/shape.ts'
 

@@ -5,8 +5,7 @@
  */
 import type { Cluster } from '../tables/cluster.ts'
 import type { Node } from '../tables/nodes.ts'
-import { ROLLOUT_ID } from '../tables/release-rollout.ts'
-import type { ReleaseRollout } from '../tables/release-rollout.ts'
+import { ROLLOUT_ID, type ReleaseRollout } from '../tables/release-rollout.ts'
 import type { Service } from '../tables/services.ts'
 import type { Task } from '../tables/tasks.ts'
 import type { ServiceSpec, TaskSpec } from '../specs/spec.ts'

@@ -10,11 +10,9 @@
 import { SwarmError } from '../../base/errors.ts'
 import { ipv4Number, ipv4Range, formatIpv4, isInRange } from '../../base/ipv4.ts'
 import type { Staging } from './staging.ts'
-import { attachmentId } from '../tables/attachments.ts'
-import type { ContainerEndpoint } from '../tables/attachments.ts'
+import { attachmentId, type ContainerEndpoint } from '../tables/attachments.ts'
 import { assertAttachable } from '../tables/networks.ts'
-import { holdsResources } from '../tables/tasks.ts'
-import type { Task } from '../tables/tasks.ts'
+import { holdsResources, type Task } from '../tables/tasks.ts'
 import type { Draft } from './transaction.ts'
 
 /** Maximum number of attachments per node, however large its subnet is. */

@@ -1,7 +1,6 @@
 /** Implements the `seal` action; see `SealAction` in `transaction.ts`. */
 import { isDeepStrictEqual } from 'node:util'
-import { FORMERLY_CLEAR_PARTS } from '../specs/sealed-parts.ts'
-import type { SealedPart, Plaintext } from '../specs/sealed-parts.ts'
+import { FORMERLY_CLEAR_PARTS, type SealedPart, type Plaintext } from '../specs/sealed-parts.ts'
 import type { Staging } from './staging.ts'
 import type { TaskSpec } from '../specs/spec.ts'
 import type { Service } from '../tables/services.ts'

@@ -10,11 +10,9 @@
  * ordinary actions, whose tasks share one frozen template. Requires the `taskRuns` feature.
  */
 import { packedLength } from '../message-pack.ts'
-import { isRecord } from '../plain-value.ts'
-import type { PlainRecord } from '../plain-value.ts'
+import { isRecord, type PlainRecord } from '../plain-value.ts'
 import { TASK_FIELDS, tasks } from '../tables/tasks.ts'
-import { fields, identifier, listOf, maybe, natural, record } from './shape.ts'
-import type { Rule } from './shape.ts'
+import { fields, identifier, listOf, maybe, natural, record, type Rule } from './shape.ts'
 import type { Action } from './transaction.ts'
 
 export interface TaskRun {

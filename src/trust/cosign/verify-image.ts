@@ -2,8 +2,7 @@
  * Verifies an image's cosign signatures against the policy's public keys. It needs neither a clock
  * nor Sigstore's services. Like `cosign verify`, it checks the signed digest but not the name.
  */
-import { createPublicKey, verify } from 'node:crypto'
-import type { KeyObject } from 'node:crypto'
+import { createPublicKey, verify, type KeyObject } from 'node:crypto'
 import { ed25519ph } from '@noble/curves/ed25519.js'
 import { readClaim } from '../../image/oci/cosign-signature.ts'
 import type { ImageSignature, SignatureClaim } from '../../image/oci/cosign-signature.ts'

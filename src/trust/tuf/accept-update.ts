@@ -9,8 +9,8 @@ import {
   assertSuccessor,
   repositoryBytes,
   updateRefusal,
+  type RepositoryFiles,
 } from '../../store/tables/trust.ts'
-import type { RepositoryFiles } from '../../store/tables/trust.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { ENTRIES_MAX, missingChanges, newRevocations } from './catalogue-changes.ts'
@@ -22,8 +22,8 @@ import {
   isSignerTrusted,
   readRepository,
   verifyRepository,
+  type Repository,
 } from './repository.ts'
-import type { Repository } from './repository.ts'
 
 /** Changes that an audit event lists. The rest are counted. */
 const LISTED_CHANGES_MAX = 8

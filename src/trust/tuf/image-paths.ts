@@ -1,6 +1,5 @@
 /** Maps image names to paths in the trust repository, such as `images/docker.io/library/web:1`. */
-import { canonicalTag, familiarName } from '../../image/oci/reference.ts'
-import type { ImageReference } from '../../image/oci/reference.ts'
+import { canonicalTag, familiarName, type ImageReference } from '../../image/oci/reference.ts'
 
 const PREFIX = 'images/'
 

@@ -3,14 +3,11 @@
  * is. The steps are those of the TUF specification's client workflow (§5.3 to §5.6), except that
  * expiry is left to the caller.
  */
-import { Metadata, MetadataKind } from '@tufjs/models'
-import type { Root, Targets } from '@tufjs/models'
+import { Metadata, MetadataKind, type Root, type Targets } from '@tufjs/models'
 import { SwarmError, errorText } from '../../base/errors.ts'
-import { TRUST_REPOSITORY_ID } from '../../store/tables/trust.ts'
-import type { RepositoryFiles } from '../../store/tables/trust.ts'
+import { TRUST_REPOSITORY_ID, type RepositoryFiles } from '../../store/tables/trust.ts'
 import type { StoreView } from '../../store/view.ts'
-import { readCatalogue } from './catalogue.ts'
-import type { Catalogue } from './catalogue.ts'
+import { readCatalogue, type Catalogue } from './catalogue.ts'
 
 /** Keeps a stolen signing key from using up the version numbers (a fast-forward attack). */
 export const VERSION_STEP_MAX = 1_000_000

@@ -4,8 +4,7 @@ import type { StoreView } from '../../store/view.ts'
 import type { Verdict } from '../verdict.ts'
 import type { Catalogue, Entry } from './catalogue.ts'
 import { displayName, imagePath, isTagOf, shortDigest } from './image-paths.ts'
-import { expiryProblem, readRepository } from './repository.ts'
-import type { Repository } from './repository.ts'
+import { expiryProblem, readRepository, type Repository } from './repository.ts'
 
 export interface ImageToVerify {
   /** The canonical name from `parseReference`, such as `docker.io/library/web`. */

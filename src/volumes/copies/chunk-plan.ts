@@ -2,8 +2,7 @@
 import { SwarmError } from '../../base/errors.ts'
 import { StepSlices } from '../../base/time-slices.ts'
 import type { Entry } from './manifest.ts'
-import { PACK_BYTES_MAX, PACK_CHUNKS_MAX } from './messages.ts'
-import type { PackPart } from './messages.ts'
+import { PACK_BYTES_MAX, PACK_CHUNKS_MAX, type PackPart } from './messages.ts'
 import type { ReceivedChunks } from './received-chunks.ts'
 import {
   CHUNKS_PER_TURN,
@@ -12,8 +11,8 @@ import {
   chunksOf,
   keyOf,
   segmentLength,
+  type Segment,
 } from './segments.ts'
-import type { Segment } from './segments.ts'
 import type { VolumeReader } from './volume-reader.ts'
 
 const STEPS_PER_TURN = 2_000

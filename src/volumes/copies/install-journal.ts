@@ -17,10 +17,8 @@ import {
 } from '../../host/files/durable-directory.ts'
 import type { Volume, VolumeCopy } from '../../store/specs/local-volume.ts'
 import type { CopyState, KeptVolume } from '../copy-state.ts'
-import { saveIdentities } from '../identity-file.ts'
-import type { IdentityEntry } from '../identity-file.ts'
-import { applyPatches } from './file-patches.ts'
-import type { FilePatch } from './file-patches.ts'
+import { saveIdentities, type IdentityEntry } from '../identity-file.ts'
+import { applyPatches, type FilePatch } from './file-patches.ts'
 import { treeFingerprint } from './tree-listing.ts'
 
 export interface Installation {

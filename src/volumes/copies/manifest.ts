@@ -11,8 +11,7 @@ import * as z from 'zod'
 import { SwarmError } from '../../base/errors.ts'
 import { StepSlices } from '../../base/time-slices.ts'
 import { fromByteString } from '../../host/files/rooted-files.ts'
-import { KEY_LENGTH, SEGMENT_BYTES, chunksOf, segmentLength } from './segments.ts'
-import type { Segment } from './segments.ts'
+import { KEY_LENGTH, SEGMENT_BYTES, chunksOf, segmentLength, type Segment } from './segments.ts'
 
 /** Both nodes hold the manifest in memory, so larger volumes are refused. */
 export const ENTRIES_MAX = 500_000

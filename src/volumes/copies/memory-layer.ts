@@ -1,12 +1,10 @@
 /** Presents manifests and packs of chunks to the chunk exchange, as layers that are in memory. */
 import { at } from '../../base/assert.ts'
 import { SwarmError } from '../../base/errors.ts'
-import { CHUNK_DIGEST_BYTES, encodeIndex } from '../../image/chunks/layer-index.ts'
-import type { LayerIndex } from '../../image/chunks/layer-index.ts'
+import { CHUNK_DIGEST_BYTES, encodeIndex, type LayerIndex } from '../../image/chunks/layer-index.ts'
 import type { ChunkSource, LocalLayers } from '../../image/chunks/local-chunks.ts'
 import { prefixSums } from '../../image/chunks/offsets.ts'
-import { sha256 } from '../../image/oci/digest.ts'
-import type { Digest } from '../../image/oci/digest.ts'
+import { sha256, type Digest } from '../../image/oci/digest.ts'
 import { chunksOf, splitIntoChunks } from './segments.ts'
 
 /** Builds a layer from the concatenated keys of chunks and their concatenated content. */

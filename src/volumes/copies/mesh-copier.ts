@@ -11,8 +11,7 @@ import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import type { RequestOptions } from '../../mesh/ports.ts'
 import { VOLUME_NAME } from '../../store/specs/local-volume.ts'
-import { VOLUMES_MAX, decodeMessage } from './messages.ts'
-import type { Message, Step } from './messages.ts'
+import { VOLUMES_MAX, decodeMessage, type Message, type Step } from './messages.ts'
 
 /** Another round follows one that moved more than this, so that the final pass has little to do. */
 const SMALL_ROUND_BYTES = 16 << 20

@@ -4,8 +4,7 @@
  * the chunk exchange. The fields about versions are optional, because release 0.3.0 lacks them.
  */
 import * as z from 'zod'
-import { isDigest } from '../../image/oci/digest.ts'
-import type { Digest } from '../../image/oci/digest.ts'
+import { isDigest, type Digest } from '../../image/oci/digest.ts'
 import { bodyDecoder } from '../../image/peers/peer-body.ts'
 import { VOLUME_NAME } from '../../store/specs/local-volume.ts'
 import { ANCESTORS_MAX, volumeVersion } from '../../store/specs/volume-version.ts'

@@ -7,15 +7,12 @@ import type { Timer } from '../../base/clock.ts'
 import { SwarmError, errorText } from '../../base/errors.ts'
 import { LayerExchange } from '../../image/chunks/transfer/layer-exchange.ts'
 import { DiskReserve } from '../../image/storage/disk-reserve.ts'
-import { CopyReceiver } from './copy-receiver.ts'
-import type { ReceiverComponents } from './copy-receiver.ts'
-import { CopySender } from './copy-sender.ts'
-import type { SenderComponents } from './copy-sender.ts'
+import { CopyReceiver, type ReceiverComponents } from './copy-receiver.ts'
+import { CopySender, type SenderComponents } from './copy-sender.ts'
 import { CopySession, interruptedError } from './copy-session.ts'
 import { IncomingLocks } from './incoming-locks.ts'
 import { localLayers } from './memory-layer.ts'
-import { decodeMessage } from './messages.ts'
-import type { Message, Step } from './messages.ts'
+import { decodeMessage, type Message, type Step } from './messages.ts'
 
 /** A session ends if its manager has not polled for this long. */
 const LEASE_MS = 30_000

@@ -1,6 +1,5 @@
 /** Decides whether a copy may replace a volume without being told to: only if no write is lost. */
-import { includes } from '../../store/specs/volume-version.ts'
-import type { VolumeVersion } from '../../store/specs/volume-version.ts'
+import { includes, type VolumeVersion } from '../../store/specs/volume-version.ts'
 import type { Entry } from './manifest.ts'
 
 /** The volume on the destination. */

@@ -2,8 +2,7 @@
  * The version of one volume on the source of a copy. The caller must hold the volume exclusively.
  */
 import { SwarmError } from '../../base/errors.ts'
-import { includes, nextGeneration } from '../../store/specs/volume-version.ts'
-import type { VolumeVersion } from '../../store/specs/volume-version.ts'
+import { includes, nextGeneration, type VolumeVersion } from '../../store/specs/volume-version.ts'
 import { isUnchangedCopy } from '../../store/tables/volumes.ts'
 import type { VolumeStore } from '../volume-store.ts'
 import type { Snapshot } from './messages.ts'

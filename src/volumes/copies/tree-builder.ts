@@ -3,19 +3,15 @@
  * is going to be discarded, files that changed little or not at all are hard links to its files,
  * and their changes are stored as patches for the installation.
  */
-import { link, mkdir, open } from 'node:fs/promises'
-import type { FileHandle } from 'node:fs/promises'
+import { link, mkdir, open, type FileHandle } from 'node:fs/promises'
 import { isDeepStrictEqual } from 'node:util'
 import { SwarmError, errorText } from '../../base/errors.ts'
 import { hasErrno } from '../../base/json-file.ts'
-import { Directory, fromByteString } from '../../host/files/rooted-files.ts'
-import type { FileLocation } from '../../host/files/rooted-files.ts'
-import { TreeWriter } from '../../host/files/tree-writer.ts'
-import type { TreeEntry } from '../../host/files/tree-writer.ts'
+import { Directory, fromByteString, type FileLocation } from '../../host/files/rooted-files.ts'
+import { TreeWriter, type TreeEntry } from '../../host/files/tree-writer.ts'
 import { makeNode, setModifiedTime, setXattr } from '../../host/system-calls.ts'
 import type { ChunkPlan } from './chunk-plan.ts'
-import { encodeDifferences } from './file-patches.ts'
-import type { FilePatch } from './file-patches.ts'
+import { encodeDifferences, type FilePatch } from './file-patches.ts'
 import type { Entry } from './manifest.ts'
 import type { StepContext } from './messages.ts'
 import { SEGMENT_BYTES, byIndex, chunksOf, segmentLength } from './segments.ts'

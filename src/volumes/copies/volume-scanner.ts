@@ -12,21 +12,18 @@
  */
 import { createCipheriv } from 'node:crypto'
 import type { BigIntStats } from 'node:fs'
-import { statfs } from 'node:fs/promises'
-import type { FileHandle } from 'node:fs/promises'
+import { statfs, type FileHandle } from 'node:fs/promises'
 import type { Clock } from '../../base/clock.ts'
 import { Lazy } from '../../base/lazy.ts'
 import { syncFileSystems } from '../../host/files/durable-directory.ts'
 import { openFile } from '../../host/files/rooted-files.ts'
 import { nextDataOffset } from '../../host/system-calls.ts'
 import type { Entry } from './manifest.ts'
-import { loadScan, saveScan } from './scan-file.ts'
-import type { FileScan, ScannedSegment } from './scan-file.ts'
+import { loadScan, saveScan, type FileScan, type ScannedSegment } from './scan-file.ts'
 import { SEGMENT_BYTES, byIndex, chunksOf, readAt, segmentLength } from './segments.ts'
 import { splitIntoChunks } from './segments.ts'
 import type { Segment } from './segments.ts'
-import { inodeKey, listTree, stampOf } from './tree-listing.ts'
-import type { FoundFile, Listing } from './tree-listing.ts'
+import { inodeKey, listTree, stampOf, type FoundFile, type Listing } from './tree-listing.ts'
 
 /** Longer than the coarsest timestamps, and than a write(2) takes after it has set the ctime. */
 const SETTLE_MS = 5_000

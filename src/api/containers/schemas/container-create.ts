@@ -2,18 +2,17 @@
 import { SwarmError } from '../../../base/errors.ts'
 import { withoutUndefined } from '../../../base/without-undefined.ts'
 import { assertSignal } from '../../../formats/signals.ts'
-import { assertConsistentLimits } from '../../../runtime/standalone-container.ts'
-import type {
-  ContainerChanges,
-  ContainerCreateRequest,
-  StandaloneSettings,
-  SharedNamespace,
+import {
+  assertConsistentLimits,
+  type ContainerChanges,
+  type ContainerCreateRequest,
+  type StandaloneSettings,
+  type SharedNamespace,
 } from '../../../runtime/standalone-container.ts'
 import { assertNameSettings } from '../../../store/specs/name-settings.ts'
 import type { ContainerSpec, TaskSpec } from '../../../store/specs/spec.ts'
 import { parseUsernsMode } from '../../../store/specs/user-namespace.ts'
-import { containerBody, updateBody } from './container-body.ts'
-import type { ContainerBody, HostConfig } from './container-body.ts'
+import { containerBody, updateBody, type ContainerBody, type HostConfig } from './container-body.ts'
 import { assertLimitsInRange, toKernelLimits, toResources } from './container-limits.ts'
 import { parseMounts } from './container-mounts.ts'
 import { parseNetworkMode } from './container-network.ts'

@@ -4,11 +4,11 @@
  */
 import { SwarmError } from '../../../base/errors.ts'
 import { withoutUndefined } from '../../../base/without-undefined.ts'
-import { MEMORY_BYTES_MIN } from '../../../runtime/standalone-container.ts'
-import type {
-  BlockDeviceLimit,
-  KernelLimits,
-  LimitKind,
+import {
+  MEMORY_BYTES_MIN,
+  type BlockDeviceLimit,
+  type KernelLimits,
+  type LimitKind,
 } from '../../../runtime/standalone-container.ts'
 import type { PlainRecord } from '../../../store/plain-value.ts'
 import type { TaskSpec } from '../../../store/specs/spec.ts'

@@ -3,11 +3,11 @@ import type { z } from 'zod'
 import { SwarmError } from '../../../base/errors.ts'
 import { blockContains, ipBlock, parseIp } from '../../../base/ip-block.ts'
 import { DEVICE_NAME, DEVICE_NAME_RULE } from '../../../store/specs/network-options.ts'
-import { PREDEFINED_NETWORK } from '../../../network/local/local-network.ts'
-import type {
-  ContainerLink,
-  EndpointRequest,
-  HostPortRequest,
+import {
+  PREDEFINED_NETWORK,
+  type ContainerLink,
+  type EndpointRequest,
+  type HostPortRequest,
 } from '../../../network/local/local-network.ts'
 import { withoutUndefined } from '../../../base/without-undefined.ts'
 import type { ContainerNetworkMode } from '../../../runtime/standalone-container.ts'

@@ -11,10 +11,8 @@ import { buildTar, temporaryDirectory } from '../../../image/testing/image-fixtu
 import { PeerNetwork } from '../../../image/testing/peer-network.ts'
 import { BundleFile } from '../bundle-file.ts'
 import { BundleWriter } from '../bundle-writer.ts'
-import { verifyContent } from '../content.ts'
-import type { BundleContent } from '../content.ts'
-import { packContent } from '../pack-content.ts'
-import type { ContentRequest } from '../pack-content.ts'
+import { verifyContent, type BundleContent } from '../content.ts'
+import { packContent, type ContentRequest } from '../pack-content.ts'
 
 interface TestNode {
   readonly images: ImageStore

@@ -1,13 +1,10 @@
 /** `skein bundle create` */
 import { basename, resolve } from 'node:path'
 import { BundleWriter, FAT32_PART_BYTES } from '../../../bundle/file/bundle-writer.ts'
-import { packContent } from '../../../bundle/file/pack-content.ts'
-import type { ImageRequest } from '../../../bundle/file/pack-content.ts'
-import { MANIFEST_FORMAT, bundleName, openBundle } from '../../../bundle/manifest.ts'
-import type { Bundle } from '../../../bundle/manifest.ts'
+import { packContent, type ImageRequest } from '../../../bundle/file/pack-content.ts'
+import { MANIFEST_FORMAT, bundleName, openBundle, type Bundle } from '../../../bundle/manifest.ts'
 import { imagesToPack } from '../../../bundle/stack-images.ts'
-import { packTemplate } from '../../../bundle/template/pack-template.ts'
-import type { PackedTemplate } from '../../../bundle/template/pack-template.ts'
+import { packTemplate, type PackedTemplate } from '../../../bundle/template/pack-template.ts'
 import { parseBytes } from '../../../formats/quantity.ts'
 import { formatPlatform, parsePlatform } from '../../../image/oci/platform.ts'
 import { readRelease } from '../../../release/release-files.ts'
@@ -20,8 +17,7 @@ import { CommandError, invalidFlag } from '../../parser/command.ts'
 import type { Command, CommandContext, Flag } from '../../parser/command.ts'
 import { ORPHANED_FLAG, SIGNING_FLAGS } from '../trust/flags.ts'
 import { withProgress } from './progress.ts'
-import { prepareSigner, signBundle } from './signer.ts'
-import type { SignedBundle } from './signer.ts'
+import { prepareSigner, signBundle, type SignedBundle } from './signer.ts'
 
 const FLAGS: readonly Flag[] = [
   {

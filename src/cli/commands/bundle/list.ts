@@ -2,8 +2,7 @@
 import type { AppliedBundleJson } from '../../../api/bundles/bundle-routes.ts'
 import { agoText } from '../../output/human.ts'
 import { printRows } from '../../output/table.ts'
-import { FORMAT_FLAG } from '../../parser/command.ts'
-import type { Command } from '../../parser/command.ts'
+import { FORMAT_FLAG, type Command } from '../../parser/command.ts'
 
 export const list: Command = {
   usage: '[OPTIONS]',

@@ -6,8 +6,7 @@ import type { Variables } from '../../../compose/interpolate.ts'
 import { readSource } from '../../../compose/source-text.ts'
 import { copyVariables, withDotEnv } from '../../../compose/variable-files.ts'
 import type { Arguments } from '../../parser/arguments.ts'
-import { CommandError, invalidFlag } from '../../parser/command.ts'
-import type { CommandContext, Flag } from '../../parser/command.ts'
+import { CommandError, invalidFlag, type CommandContext, type Flag } from '../../parser/command.ts'
 
 export const SITE_FLAGS: readonly Flag[] = [
   {

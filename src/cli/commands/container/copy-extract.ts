@@ -11,11 +11,9 @@ import type { TarEntry } from '../../../formats/tar/tar-header.ts'
 import { TarReader } from '../../../formats/tar/tar-reader.ts'
 import { clientCalls } from '../../../host/files/file-calls.ts'
 import { Directory, fromByteString, toByteString } from '../../../host/files/rooted-files.ts'
-import { TreeWriter } from '../../../host/files/tree-writer.ts'
-import type { WriteRules } from '../../../host/files/tree-writer.ts'
+import { TreeWriter, type WriteRules } from '../../../host/files/tree-writer.ts'
 import { CommandError } from '../../parser/command.ts'
-import { CONTENTS, findCopyTarget } from './copy-target.ts'
-import type { CopyDestination, CopyTarget } from './copy-target.ts'
+import { CONTENTS, findCopyTarget, type CopyDestination, type CopyTarget } from './copy-target.ts'
 
 /** Starts the temporary name of a file that is being copied. */
 export const STAGING_PREFIX = '.skein-cp-'

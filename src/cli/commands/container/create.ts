@@ -4,11 +4,10 @@
  */
 import { indentedMessage } from '../../../base/printable.ts'
 import { ApiError } from '../../../client/connection.ts'
-import { invalidFlag } from '../../parser/command.ts'
+import { invalidFlag, type CommandContext } from '../../parser/command.ts'
 import type { RunBody } from '../../flags/run-body.ts'
 import { discardedPortsWarning } from '../../flags/run-network.ts'
 import type { Arguments } from '../../parser/arguments.ts'
-import type { CommandContext } from '../../parser/command.ts'
 import { transfer } from '../image/image-transfer.ts'
 
 interface CreatedJson {

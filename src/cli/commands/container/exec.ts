@@ -3,8 +3,7 @@
  * sh`.
  */
 import type { Arguments } from '../../parser/arguments.ts'
-import { CommandError } from '../../parser/command.ts'
-import type { Command, CommandContext } from '../../parser/command.ts'
+import { CommandError, type Command, type CommandContext } from '../../parser/command.ts'
 import { assertTerminal, attachSession } from '../../client/terminal-session.ts'
 import { resolveEnvEntry } from '../../flags/service-parts.ts'
 

@@ -8,8 +8,8 @@ import {
   FORMAT_FLAG,
   NO_TRUNC_FLAG,
   QUIET_FLAG,
+  type Command,
 } from '../../parser/command.ts'
-import type { Command } from '../../parser/command.ts'
 import { fetchText } from '../../fetch-text.ts'
 import { parseFilters } from '../../flags/filters.ts'
 import { agoText, byName, capitalize, durationText } from '../../output/human.ts'
@@ -17,8 +17,7 @@ import { imageText, labelsText, shortId, truncate } from '../../output/human.ts'
 import { portsText } from '../../output/ports-text.ts'
 import { SwarmApi, ignoreNotManager } from '../../../client/swarm-api.ts'
 import type { ContainerJson, NodeJson, ServiceJson, TaskJson } from '../../../client/swarm-json.ts'
-import { printRows } from '../../output/table.ts'
-import type { Row } from '../../output/table.ts'
+import { printRows, type Row } from '../../output/table.ts'
 import { currentTasks, slotKey, taskReason } from '../../../api/problems/task-history.ts'
 import { createNameResolver } from '../../../stack/progress/task-names.ts'
 import { withSizes } from './sizes.ts'

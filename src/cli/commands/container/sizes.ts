@@ -1,7 +1,6 @@
 /** Measures containers, for `--size`. */
 import { Semaphore } from '../../../base/semaphore.ts'
-import { ApiError } from '../../../client/connection.ts'
-import type { ApiClient } from '../../../client/connection.ts'
+import { ApiError, type ApiClient } from '../../../client/connection.ts'
 import { sizeText } from '../../output/human.ts'
 import type { Row } from '../../output/table.ts'
 

@@ -1,8 +1,7 @@
 /** `skein image build` */
 import { rm, writeFile } from 'node:fs/promises'
 import { describeFileError, readBytes } from '../../../compose/source-text.ts'
-import { directoryContext, streamContext } from '../../build/build-context.ts'
-import type { BuildContext } from '../../build/build-context.ts'
+import { directoryContext, streamContext, type BuildContext } from '../../build/build-context.ts'
 import { ImageBuilder } from '../../build/image-builder.ts'
 import type { BuildOptions } from '../../client/build-api.ts'
 import { parseUlimit } from '../../flags/container-flags.ts'

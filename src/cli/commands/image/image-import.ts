@@ -1,7 +1,6 @@
 /** `skein image import` */
 import { Readable } from 'node:stream'
-import { CommandError } from '../../parser/command.ts'
-import type { Command } from '../../parser/command.ts'
+import { CommandError, type Command } from '../../parser/command.ts'
 import { openInput } from './image.ts'
 
 export const importImage: Command = {

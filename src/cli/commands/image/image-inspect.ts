@@ -1,7 +1,6 @@
 /** `skein image tag | inspect | history` */
 import { indentedMessage } from '../../../base/printable.ts'
-import { NO_TRUNC_FLAG, FORMAT_FLAG, QUIET_FLAG } from '../../parser/command.ts'
-import type { Command } from '../../parser/command.ts'
+import { NO_TRUNC_FLAG, FORMAT_FLAG, QUIET_FLAG, type Command } from '../../parser/command.ts'
 import { agoText, shortId, truncate, sizeText } from '../../output/human.ts'
 import { SwarmApi } from '../../../client/swarm-api.ts'
 import { printRows } from '../../output/table.ts'

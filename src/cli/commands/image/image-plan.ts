@@ -1,11 +1,9 @@
 /** `skein image plan` */
-import { FORMAT_FLAG, QUIET_FLAG } from '../../parser/command.ts'
-import type { Command } from '../../parser/command.ts'
+import { FORMAT_FLAG, QUIET_FLAG, type Command } from '../../parser/command.ts'
 import { byName, sizeText } from '../../output/human.ts'
 import { SwarmApi } from '../../../client/swarm-api.ts'
 import type { TransferEstimateJson } from '../../../client/swarm-json.ts'
-import { printRows } from '../../output/table.ts'
-import type { Row } from '../../output/table.ts'
+import { printRows, type Row } from '../../output/table.ts'
 
 export const plan: Command = {
   usage: '[OPTIONS] IMAGE',

@@ -7,14 +7,13 @@ import {
   FORMAT_FLAG,
   NO_TRUNC_FLAG,
   QUIET_FLAG,
+  type Command,
 } from '../../parser/command.ts'
-import type { Command } from '../../parser/command.ts'
 import { parseFilters } from '../../flags/filters.ts'
 import { agoText, shortId, sizeText } from '../../output/human.ts'
 import { SwarmApi, filterQuery } from '../../../client/swarm-api.ts'
 import type { ImageJson, RemovalJson } from '../../../client/swarm-json.ts'
-import { printRows } from '../../output/table.ts'
-import type { Row } from '../../output/table.ts'
+import { printRows, type Row } from '../../output/table.ts'
 import { runForEach } from '../run-for-each.ts'
 import { PRUNE_FLAGS } from '../prune-flags.ts'
 

@@ -4,8 +4,7 @@ import { SwarmApi } from '../../../client/swarm-api.ts'
 import { destinationText } from '../../machine/destination.ts'
 import { nodeName, readInventory } from '../../machine/nodes.ts'
 import { printRows } from '../../output/table.ts'
-import { FORMAT_FLAG, QUIET_FLAG } from '../../parser/command.ts'
-import type { Command } from '../../parser/command.ts'
+import { FORMAT_FLAG, QUIET_FLAG, type Command } from '../../parser/command.ts'
 
 export const list: Command = {
   usage: '[OPTIONS]',

@@ -15,20 +15,17 @@ import {
   moveContexts,
   rememberMachine,
 } from '../../machine/known-machines.ts'
-import { Machine } from '../../machine/machine.ts'
-import type { MachineState } from '../../machine/machine.ts'
+import { Machine, type MachineState } from '../../machine/machine.ts'
 import { verifyManagerClaim } from '../../machine/manager-claim.ts'
 import { isReachableManager, nodeName, quorumProblem } from '../../machine/nodes.ts'
 import { identifyNode, readInventory, resolveTarget } from '../../machine/nodes.ts'
 import type { Inventory, Target } from '../../machine/nodes.ts'
-import { Progress } from '../../machine/progress.ts'
-import type { Reporter } from '../../machine/progress.ts'
+import { Progress, type Reporter } from '../../machine/progress.ts'
 import { waitForRollout } from '../../machine/rollout-wait.ts'
 import { standaloneContainers, uninstall } from '../../machine/uninstall.ts'
 import { exitOnInterrupt, timeoutFlagMs } from '../../machine/waiting.ts'
 import type { Arguments } from '../../parser/arguments.ts'
-import { CommandError } from '../../parser/command.ts'
-import type { Command, CommandContext } from '../../parser/command.ts'
+import { CommandError, type Command, type CommandContext } from '../../parser/command.ts'
 
 const DRAIN_TIMEOUT_MS = 600_000
 

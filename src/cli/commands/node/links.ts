@@ -6,8 +6,7 @@ import type { Finding } from '../../../daemon/doctor/doctor.ts'
 import type { Arguments } from '../../parser/arguments.ts'
 import type { CommandContext } from '../../parser/command.ts'
 import { byName, sizeText } from '../../output/human.ts'
-import { printRows } from '../../output/table.ts'
-import type { Row } from '../../output/table.ts'
+import { printRows, type Row } from '../../output/table.ts'
 
 interface LinkJson {
   readonly ID: string

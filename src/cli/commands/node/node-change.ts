@@ -1,7 +1,6 @@
 /** `skein node promote | demote | update | rm | reach | revoke` */
 import type { NodeSpec } from '../../../store/specs/spec.ts'
-import { CommandError } from '../../parser/command.ts'
-import type { Command, CommandContext } from '../../parser/command.ts'
+import { CommandError, type Command, type CommandContext } from '../../parser/command.ts'
 import { revokeNode, setNodeRole, updateNode } from '../../../client/node-changes.ts'
 import { SwarmApi } from '../../../client/swarm-api.ts'
 import { runForEach } from '../run-for-each.ts'

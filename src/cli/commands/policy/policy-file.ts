@@ -1,14 +1,11 @@
 /** Reads a policy file, and inlines the key files that it names. */
 import { dirname, isAbsolute, join } from 'node:path'
 import { isSwarmError } from '../../../base/errors.ts'
-import { lineOf, parseSource } from '../../../compose/document.ts'
-import type { FileKind, Tree } from '../../../compose/document.ts'
-import { PathError, formatPath, sourceError } from '../../../compose/errors.ts'
-import type { Path } from '../../../compose/errors.ts'
+import { lineOf, parseSource, type FileKind, type Tree } from '../../../compose/document.ts'
+import { PathError, formatPath, sourceError, type Path } from '../../../compose/errors.ts'
 import { readSource } from '../../../compose/source-text.ts'
 import { parsePolicy } from '../../../policy/document/parse-policy.ts'
-import { policyDocument } from '../../../policy/document/policy-document.ts'
-import type { PolicyDocument } from '../../../policy/document/policy-document.ts'
+import { policyDocument, type PolicyDocument } from '../../../policy/document/policy-document.ts'
 
 /** This leaves room for comments around the largest policy that the daemon stores. */
 const FILE_BYTES_MAX = 1024 * 1024

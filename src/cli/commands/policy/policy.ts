@@ -6,8 +6,7 @@ import type {
   PolicyJson,
   PolicyViolationJson,
 } from '../../../api/policy/policy-json.ts'
-import { printRows, tableText } from '../../output/table.ts'
-import type { Row } from '../../output/table.ts'
+import { printRows, tableText, type Row } from '../../output/table.ts'
 import { CommandError, FORMAT_FLAG } from '../../parser/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
 import { readPolicyFile } from './policy-file.ts'

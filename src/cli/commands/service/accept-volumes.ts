@@ -1,7 +1,6 @@
 /** `skein service accept-volumes` */
 import { parseUint } from '../../../formats/quantity.ts'
-import { CommandError } from '../../parser/command.ts'
-import type { Command } from '../../parser/command.ts'
+import { CommandError, type Command } from '../../parser/command.ts'
 import type { Arguments } from '../../parser/arguments.ts'
 import { runForEach } from '../run-for-each.ts'
 

@@ -2,8 +2,7 @@
 import type { ExplanationJson } from '../../../api/services/explain-json.ts'
 import { printableData } from '../../../base/printable.ts'
 import { explanationText } from '../../output/explanation-text.ts'
-import { OBJECT_FORMAT_FLAG } from '../../parser/command.ts'
-import type { Command } from '../../parser/command.ts'
+import { OBJECT_FORMAT_FLAG, type Command } from '../../parser/command.ts'
 import { printObject } from '../inspect.ts'
 
 export const explain: Command = {

@@ -1,6 +1,5 @@
 /** `skein service scale` and `skein service rm` */
-import { CommandError } from '../../parser/command.ts'
-import type { Command } from '../../parser/command.ts'
+import { CommandError, type Command } from '../../parser/command.ts'
 import { ApiError } from '../../../client/connection.ts'
 import { suggestObject } from '../../parser/object-names.ts'
 import { TIMEOUT_FLAG } from '../../progress-timeout.ts'

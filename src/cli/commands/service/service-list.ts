@@ -9,9 +9,8 @@ import { nextRunText } from '../../output/schedule-text.ts'
 import { serviceText } from '../../output/service-text.ts'
 import { SwarmApi, filterQuery } from '../../../client/swarm-api.ts'
 import type { ServiceJson } from '../../../client/swarm-json.ts'
-import { printRows } from '../../output/table.ts'
+import { printRows, type Row } from '../../output/table.ts'
 import { isRunInProgress } from '../../../api/problems/schedule-problems.ts'
-import type { Row } from '../../output/table.ts'
 import { INSPECT_FLAGS, PRETTY_FLAG, inspectAll } from '../inspect.ts'
 
 export const list: Command = {

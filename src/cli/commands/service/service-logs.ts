@@ -5,8 +5,7 @@
  */
 import { printableLine } from '../../../base/printable.ts'
 import type { Arguments } from '../../parser/arguments.ts'
-import { CommandError } from '../../parser/command.ts'
-import type { Command, CommandContext } from '../../parser/command.ts'
+import { CommandError, type Command, type CommandContext } from '../../parser/command.ts'
 import { ApiError } from '../../../client/connection.ts'
 import { shortId } from '../../output/human.ts'
 import { readRecords } from '../../../formats/log-stream.ts'

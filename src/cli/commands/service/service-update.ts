@@ -5,8 +5,7 @@
  */
 import type { Arguments } from '../../parser/arguments.ts'
 import { applyUpdateFlags } from '../../flags/spec-update.ts'
-import { CommandError } from '../../parser/command.ts'
-import type { Command, CommandContext } from '../../parser/command.ts'
+import { CommandError, type Command, type CommandContext } from '../../parser/command.ts'
 import { serviceAuthHeader } from '../../client/docker-credentials.ts'
 import { resolveSecretAndConfigFlags } from '../../flags/secret-flags.ts'
 import { parseNetworkAttachment } from '../../flags/network-attachment.ts'

@@ -21,8 +21,7 @@ import { SwarmApi, filterQuery } from '../../../client/swarm-api.ts'
 import type { ServiceJson, TaskJson } from '../../../client/swarm-json.ts'
 import { createNameResolver, unresolvedNames } from '../../../stack/progress/task-names.ts'
 import type { TaskNames } from '../../../stack/progress/task-names.ts'
-import { isTable, printRows } from '../../output/table.ts'
-import type { Row } from '../../output/table.ts'
+import { isTable, printRows, type Row } from '../../output/table.ts'
 
 /** Errors are truncated to this length unless `--no-trunc` is set. */
 const ERROR_LENGTH_MAX = 30

@@ -3,8 +3,7 @@
  * scroll away cannot be redrawn.
  */
 import { Canvas } from '../../output/canvas.ts'
-import { tableText } from '../../output/table.ts'
-import type { Row } from '../../output/table.ts'
+import { tableText, type Row } from '../../output/table.ts'
 import type { Console } from '../../parser/command.ts'
 import type { Columns } from './stats-rows.ts'
 

@@ -1,19 +1,16 @@
 /** `skein audit` prints the audit log. */
 import { Readable } from 'node:stream'
-import { changeText } from '../../../api/swarm/audit-text.ts'
-import type { AuditEventJson } from '../../../api/swarm/audit-text.ts'
+import { changeText, type AuditEventJson } from '../../../api/swarm/audit-text.ts'
 import { hasErrno } from '../../../base/json-file.ts'
 import { printableLine } from '../../../base/printable.ts'
-import { ApiError, readJsonLines } from '../../../client/connection.ts'
-import type { Query } from '../../../client/connection.ts'
+import { ApiError, readJsonLines, type Query } from '../../../client/connection.ts'
 import type { Arguments } from '../../parser/arguments.ts'
 import { CommandError, FILTER_FLAG, FORMAT_FLAG } from '../../parser/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
 import { parseFilters } from '../../flags/filters.ts'
 import { TIMESTAMP_EXAMPLES, toUnixSeconds } from '../../flags/timestamp.ts'
 import { filterQuery } from '../../../client/swarm-api.ts'
-import { isTable, printRows } from '../../output/table.ts'
-import type { Row } from '../../output/table.ts'
+import { isTable, printRows, type Row } from '../../output/table.ts'
 
 export const audit: Command = {
   usage: '[OPTIONS]',

@@ -1,7 +1,6 @@
 /** Plans a rollout, uploads its release and starts it. */
 import type { RolloutPlanJson, RolloutRequestJson } from '../../../api/rollout/rollout-json.ts'
-import { ApiError } from '../../../client/connection.ts'
-import type { ApiClient } from '../../../client/connection.ts'
+import { ApiError, type ApiClient } from '../../../client/connection.ts'
 import { sizeText } from '../../../formats/size-text.ts'
 import type { ExecutableSource } from '../../../release/send-executable.ts'
 import { Canvas, progressBar } from '../../output/canvas.ts'

@@ -1,8 +1,7 @@
 /** `skein swarm backup`, `skein swarm restore` and `skein service resume` */
 import { readFile, stat } from 'node:fs/promises'
 import { Readable } from 'node:stream'
-import { CommandError } from '../../parser/command.ts'
-import type { Command, CommandContext } from '../../parser/command.ts'
+import { CommandError, type Command, type CommandContext } from '../../parser/command.ts'
 import type { Arguments } from '../../parser/arguments.ts'
 import { SNAPSHOT_FLAGS, fetchSnapshot, usesSnapshot } from '../volume-snapshots.ts'
 import { TIMEOUT_FLAG } from '../../progress-timeout.ts'

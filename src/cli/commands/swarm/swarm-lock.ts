@@ -1,6 +1,5 @@
 /** `skein swarm update | unlock | unlock-key` */
-import { CommandError } from '../../parser/command.ts'
-import type { Command, CommandContext } from '../../parser/command.ts'
+import { CommandError, type Command, type CommandContext } from '../../parser/command.ts'
 import type { ClusterSpec } from '../../../store/specs/cluster-spec.ts'
 import { readKey } from '../../client/prompt.ts'
 import { SwarmApi } from '../../../client/swarm-api.ts'

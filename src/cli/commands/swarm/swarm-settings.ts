@@ -2,8 +2,7 @@
 import { withoutUndefined } from '../../../base/without-undefined.ts'
 import type { ClusterSpec } from '../../../store/specs/cluster-spec.ts'
 import type { Arguments } from '../../parser/arguments.ts'
-import { CommandError } from '../../parser/command.ts'
-import type { Flag } from '../../parser/command.ts'
+import { CommandError, type Flag } from '../../parser/command.ts'
 
 export const SETTING_FLAGS: readonly Flag[] = [
   {

@@ -3,11 +3,9 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import type { NodeProgressJson, RolloutJson } from '../../../api/rollout/rollout-json.ts'
 import { errorText } from '../../../base/errors.ts'
 import { printableLine } from '../../../base/printable.ts'
-import { ApiError, ConnectionError } from '../../../client/connection.ts'
-import type { ApiClient } from '../../../client/connection.ts'
+import { ApiError, ConnectionError, type ApiClient } from '../../../client/connection.ts'
 import { Canvas } from '../../output/canvas.ts'
-import { CommandError } from '../../parser/command.ts'
-import type { CommandContext, Console } from '../../parser/command.ts'
+import { CommandError, type CommandContext, type Console } from '../../parser/command.ts'
 import { outcomeOf, phaseText, summaryText } from './rollout-text.ts'
 
 const POLL_INTERVAL_MS = 300

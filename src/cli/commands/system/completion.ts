@@ -1,6 +1,5 @@
 /** `skein completion`, and the hidden `skein __complete` that the generated scripts call. */
-import { CommandError } from '../../parser/command.ts'
-import type { Command, HostChoice } from '../../parser/command.ts'
+import { CommandError, type Command, type HostChoice } from '../../parser/command.ts'
 import { SHELLS, findCompletions, completionScript } from '../../parser/completion.ts'
 import { ApiClient } from '../../../client/connection.ts'
 import { DEFAULT_CONTEXT, readContexts } from '../../client/contexts.ts'

@@ -1,8 +1,7 @@
 /** `skein system df --verbose` prints one table for each kind of object, with Docker's columns. */
 import type { DiskUsageJson } from '../../client/build-api.ts'
 import { agoText, imageText, shortId, sizeText, truncate } from '../../output/human.ts'
-import { tableText } from '../../output/table.ts'
-import type { Row } from '../../output/table.ts'
+import { tableText, type Row } from '../../output/table.ts'
 import type { Arguments } from '../../parser/arguments.ts'
 import type { CommandContext } from '../../parser/command.ts'
 import { printObject } from '../inspect.ts'

@@ -1,11 +1,8 @@
 /** `skein system df` */
-import { BuildApi } from '../../client/build-api.ts'
-import type { DiskUsageJson } from '../../client/build-api.ts'
+import { BuildApi, type DiskUsageJson } from '../../client/build-api.ts'
 import { sizeText } from '../../output/human.ts'
-import { printRows } from '../../output/table.ts'
-import type { Row } from '../../output/table.ts'
-import { FORMAT_FLAG } from '../../parser/command.ts'
-import type { Command } from '../../parser/command.ts'
+import { printRows, type Row } from '../../output/table.ts'
+import { FORMAT_FLAG, type Command } from '../../parser/command.ts'
 import { printDetails } from './disk-usage-details.ts'
 
 const COLUMNS = [

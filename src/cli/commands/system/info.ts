@@ -1,7 +1,6 @@
 /** `skein info` */
 import { indentedMessage, printableData } from '../../../base/printable.ts'
-import { OBJECT_FORMAT_FLAG } from '../../parser/command.ts'
-import type { Command } from '../../parser/command.ts'
+import { OBJECT_FORMAT_FLAG, type Command } from '../../parser/command.ts'
 import { memoryText } from '../../output/human.ts'
 import { packageVersion } from '../../../host/program-files.ts'
 import { SwarmApi } from '../../../client/swarm-api.ts'

@@ -2,8 +2,7 @@
 import { ApiError } from '../../../client/connection.ts'
 import { SwarmApi } from '../../../client/swarm-api.ts'
 import { measureContainer } from '../container/sizes.ts'
-import { CommandError } from '../../parser/command.ts'
-import type { Command } from '../../parser/command.ts'
+import { CommandError, type Command } from '../../parser/command.ts'
 import { INSPECT_FLAGS, inspectAll } from '../inspect.ts'
 
 type Loader = (api: SwarmApi, reference: string) => Promise<object>

@@ -5,12 +5,10 @@
 import { buffer } from 'node:stream/consumers'
 import { decodeSource } from '../../../compose/source-text.ts'
 import { ApiError } from '../../../client/connection.ts'
-import { CredentialStore, HUB_KEY } from '../../client/credential-store.ts'
-import type { Credentials } from '../../client/credential-store.ts'
+import { CredentialStore, HUB_KEY, type Credentials } from '../../client/credential-store.ts'
 import { promptLine, readKey } from '../../client/prompt.ts'
 import type { Arguments } from '../../parser/arguments.ts'
-import { CommandError } from '../../parser/command.ts'
-import type { Command, CommandContext } from '../../parser/command.ts'
+import { CommandError, type Command, type CommandContext } from '../../parser/command.ts'
 
 export const login: Command = {
   usage: '[OPTIONS] [SERVER]',

@@ -1,8 +1,7 @@
 /** `skein version` */
 import { arch, platform } from 'node:os'
 import { printableData } from '../../../base/printable.ts'
-import { OBJECT_FORMAT_FLAG } from '../../parser/command.ts'
-import type { Command } from '../../parser/command.ts'
+import { OBJECT_FORMAT_FLAG, type Command } from '../../parser/command.ts'
 import { API_VERSION } from '../../../client/connection.ts'
 import { packageVersion } from '../../../host/program-files.ts'
 import { printObject } from '../inspect.ts'

@@ -1,8 +1,7 @@
 /** The flags that several `skein trust` commands share. */
 import { parseDuration } from '../../../formats/quantity.ts'
 import type { Arguments } from '../../parser/arguments.ts'
-import { invalidFlag } from '../../parser/command.ts'
-import type { Flag } from '../../parser/command.ts'
+import { invalidFlag, type Flag } from '../../parser/command.ts'
 
 const DAY_SECONDS = 24 * 3_600
 export const YEAR_SECONDS = 365 * DAY_SECONDS

@@ -9,13 +9,12 @@ import {
   isEncrypted,
   privateKeyId,
   shortKeyId,
+  type SigningKey,
 } from '../../../trust/tuf/keys.ts'
-import type { SigningKey } from '../../../trust/tuf/keys.ts'
 import type { ListedKey } from '../../../trust/tuf/signing.ts'
 import { readKey } from '../../client/prompt.ts'
 import type { Arguments } from '../../parser/arguments.ts'
-import { CommandError } from '../../parser/command.ts'
-import type { CommandContext } from '../../parser/command.ts'
+import { CommandError, type CommandContext } from '../../parser/command.ts'
 import { readText, writePrivateFile } from './trust-directory.ts'
 
 const PASSPHRASE_VARIABLE = 'SKEIN_TRUST_PASSPHRASE'

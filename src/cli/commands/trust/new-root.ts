@@ -1,9 +1,7 @@
 /** The flags and steps for a new root, which `init` and `rotate` share. */
-import { generateKey } from '../../../trust/tuf/keys.ts'
-import type { SigningKey } from '../../../trust/tuf/keys.ts'
+import { generateKey, type SigningKey } from '../../../trust/tuf/keys.ts'
 import type { Arguments } from '../../parser/arguments.ts'
-import { invalidFlag } from '../../parser/command.ts'
-import type { CommandContext, Flag } from '../../parser/command.ts'
+import { invalidFlag, type CommandContext, type Flag } from '../../parser/command.ts'
 import { ENCRYPT_FLAG, YEAR_SECONDS, lifetimeFlag } from './flags.ts'
 import type { KeyRing } from './key-ring.ts'
 

@@ -3,8 +3,7 @@
  * against the root that this machine has pinned, merges it with the local copy and applies the
  * command's change. If another signer publishes first, it starts again.
  */
-import { repositoryFiles, repositoryJson } from '../../../api/trust/trust-json.ts'
-import type { TrustJson } from '../../../api/trust/trust-json.ts'
+import { repositoryFiles, repositoryJson, type TrustJson } from '../../../api/trust/trust-json.ts'
 import { nameList } from '../../../base/wording.ts'
 import { ApiError } from '../../../client/connection.ts'
 import { REPOSITORY_BYTES_MAX, repositoryBytes } from '../../../store/tables/trust.ts'
@@ -24,18 +23,16 @@ import {
   timeText,
   verifyRepository,
   verifyRoots,
+  type Repository,
 } from '../../../trust/tuf/repository.ts'
-import type { Repository } from '../../../trust/tuf/repository.ts'
 import { extendRoots } from '../../../trust/tuf/root-chain.ts'
 import { describeRoot, signCatalogue } from '../../../trust/tuf/signing.ts'
 import type { SigningKey } from '../../../trust/tuf/keys.ts'
 import type { Arguments } from '../../parser/arguments.ts'
-import { CommandError } from '../../parser/command.ts'
-import type { CommandContext } from '../../parser/command.ts'
+import { CommandError, type CommandContext } from '../../parser/command.ts'
 import { lifetimeFlag, orphanedFlag } from './flags.ts'
 import { KeyRing } from './key-ring.ts'
-import { TrustDirectory } from './trust-directory.ts'
-import type { LocalCopy } from './trust-directory.ts'
+import { TrustDirectory, type LocalCopy } from './trust-directory.ts'
 
 /** One signer wins each round, so this many can publish at the same moment. */
 const ATTEMPTS_MAX = 20

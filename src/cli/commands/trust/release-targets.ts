@@ -1,13 +1,11 @@
 /** Finds what `--release`, and names such as `bundles/shop`, refer to in the trust repository. */
 import { existsSync } from 'node:fs'
 import { isVersion } from '../../../formats/semver.ts'
-import { readRelease } from '../../../release/release-files.ts'
-import type { ReleaseFile } from '../../../release/release-files.ts'
+import { readRelease, type ReleaseFile } from '../../../release/release-files.ts'
 import type { Catalogue } from '../../../trust/tuf/catalogue.ts'
 import { releasePath, signedReleasePaths } from '../../../trust/tuf/releases.ts'
 import type { Arguments } from '../../parser/arguments.ts'
-import { CommandError } from '../../parser/command.ts'
-import type { Flag } from '../../parser/command.ts'
+import { CommandError, type Flag } from '../../parser/command.ts'
 
 export const RELEASE_PATH_FLAG: Flag = {
   name: 'release',

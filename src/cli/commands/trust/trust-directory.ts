@@ -10,14 +10,12 @@ import * as z from 'zod'
 import { syncPath, writeFileDurably } from '../../../base/durable-file.ts'
 import { errorText } from '../../../base/errors.ts'
 import { decodeSource } from '../../../compose/source-text.ts'
-import { catalogueJson, catalogueSchema } from '../../../trust/tuf/catalogue.ts'
-import type { Catalogue } from '../../../trust/tuf/catalogue.ts'
+import { catalogueJson, catalogueSchema, type Catalogue } from '../../../trust/tuf/catalogue.ts'
 import { mergeCatalogues } from '../../../trust/tuf/catalogue-changes.ts'
 import { extendRoots } from '../../../trust/tuf/root-chain.ts'
 import { configDirectory } from '../../client/contexts.ts'
 import type { Arguments } from '../../parser/arguments.ts'
-import { CommandError } from '../../parser/command.ts'
-import type { CommandContext } from '../../parser/command.ts'
+import { CommandError, type CommandContext } from '../../parser/command.ts'
 
 /** Far larger than any key or metadata file. */
 const FILE_BYTES_MAX = 16 * 1024 * 1024

@@ -12,9 +12,9 @@ import {
   withFields,
   withoutCopies,
   writeRecords,
+  type FinishedCopy,
 } from '../copy-records.ts'
 import { claimsOf, findMismatch, mismatchText, reportOf } from '../claims.ts'
-import type { FinishedCopy } from '../copy-records.ts'
 import { moveAfterFailure, storableError } from '../failed-moves.ts'
 import { readySteps, recordsAfterStep, releasesSource, type MoveStep } from '../move-steps.ts'
 import { hostnameOf } from '../move-text.ts'

@@ -14,8 +14,7 @@ import type { Native, NativeLoad } from '../../../host/addon.ts'
 import { getConnectionOwner, decodeConnection } from '../../../network/netlink/sock-diag.ts'
 import type { ConnectionOwner } from '../../../network/netlink/sock-diag.ts'
 import { NetlinkSocket } from '../../../network/netlink/socket.ts'
-import { AccessPolicy, UNKNOWN_CALLER } from './callers.ts'
-import type { ProcessCredentials, UserFiles } from './callers.ts'
+import { AccessPolicy, UNKNOWN_CALLER, type ProcessCredentials, type UserFiles } from './callers.ts'
 import { ignoreProcErrors, findSocketOwner } from '../../../host/socket-process.ts'
 
 type LocalCaller = Awaited<ReturnType<LocalCallers['identify']>>

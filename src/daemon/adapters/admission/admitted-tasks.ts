@@ -21,8 +21,7 @@ import {
 } from '../../../policy/admission/admitted-file.ts'
 import type { Admission, AdmittedFile } from '../../../policy/admission/admitted-file.ts'
 import type { TaskRecord } from '../../../runtime/task-directory.ts'
-import { isOnHostNetwork } from '../../../store/tables/tasks.ts'
-import type { Task } from '../../../store/tables/tasks.ts'
+import { isOnHostNetwork, type Task } from '../../../store/tables/tasks.ts'
 import type { Commit, StoreView } from '../../../store/view.ts'
 
 /** Enough for a rollback after several failed updates. Beyond it, the oldest one is forgotten. */

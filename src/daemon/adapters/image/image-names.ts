@@ -8,8 +8,7 @@
  * The replicated table is derived from the image store, so nothing is written while the two agree.
  */
 import type { Requester } from '../../../identity/requester.ts'
-import type { Clock } from '../../../base/clock.ts'
-import { delay } from '../../../base/clock.ts'
+import { delay, type Clock } from '../../../base/clock.ts'
 import { deadline, rejectOnAbort } from '../../../base/deadline.ts'
 import { errorText, isSwarmError } from '../../../base/errors.ts'
 import type { Logger } from '../../../base/log.ts'
@@ -24,8 +23,8 @@ import {
   imageNameId,
   newestImage,
   tooManyNamesError,
+  type ImageName,
 } from '../../../store/tables/image-names.ts'
-import type { ImageName } from '../../../store/tables/image-names.ts'
 import { TRANSACTION_ACTIONS_MAX, onBehalfOf } from '../../../store/transactions/transaction.ts'
 import type { Action, Proposer } from '../../../store/transactions/transaction.ts'
 import type { Commit, StoreView } from '../../../store/view.ts'

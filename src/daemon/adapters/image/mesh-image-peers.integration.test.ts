@@ -11,8 +11,7 @@ import { connectAll, waitUntilConnected, loopbackMesh } from '../../../mesh/test
 import type { Duplex, PeerState } from '../../../mesh/ports.ts'
 import { SimulatedClock } from '../../../raft/runtime/in-memory/simulated-clock.ts'
 import { ImageRates } from './image-rates.ts'
-import { MeshImagePeers } from './mesh-image-peers.ts'
-import type { ImageMesh } from './mesh-image-peers.ts'
+import { MeshImagePeers, type ImageMesh } from './mesh-image-peers.ts'
 
 function rate(network: string, bytesPerSecond: number): NetworkRate {
   return { network, bytesPerSecond, text: '' }

@@ -15,8 +15,7 @@ import { deadline } from '../../../base/deadline.ts'
 import type { ImageAccess } from '../../../image/swarm-ports.ts'
 import type { RequiredReferences } from '../../../image/gc/retention.ts'
 import { features } from '../../../store/features.ts'
-import { compareTaskStates, isTerminal } from '../../../store/tables/tasks.ts'
-import type { Task } from '../../../store/tables/tasks.ts'
+import { compareTaskStates, isTerminal, type Task } from '../../../store/tables/tasks.ts'
 import type { StoreView } from '../../../store/view.ts'
 
 /** Timeout for the leader to confirm that this replica is up to date. */

@@ -24,8 +24,7 @@ import {
 import { create } from '../../../store/testing/replica.ts'
 import type { Action } from '../../../store/transactions/transaction.ts'
 import { NodeAttachableNetworks } from './attachable-networks.ts'
-import { AttachmentReporter } from './attachment-reporter.ts'
-import type { ReporterComponents } from './attachment-reporter.ts'
+import { AttachmentReporter, type ReporterComponents } from './attachment-reporter.ts'
 
 const attachment = (networkId: string, ...aliases: string[]) => ({ networkId, aliases })
 

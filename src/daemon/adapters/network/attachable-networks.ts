@@ -7,22 +7,20 @@ import { taskNetworking } from '../../../agent/task-plan.ts'
 import { SwarmError } from '../../../base/errors.ts'
 import { taskMac } from '../../../host/kernel-names.ts'
 import { ipv4Range } from '../../../base/ipv4.ts'
-import { isSwarmEndpoint } from '../../../network/local/local-network.ts'
-import type {
-  AttachableNetworks,
-  Endpoint,
-  EndpointRequest,
-  JoiningContainer,
+import {
+  isSwarmEndpoint,
+  type AttachableNetworks,
+  type Endpoint,
+  type EndpointRequest,
+  type JoiningContainer,
 } from '../../../network/local/local-network.ts'
 import { findNetwork } from '../../../control/allocator/networks.ts'
 import type { KnownNames } from '../../../network/dns/responder.ts'
 import type { DeviceEndpoint } from '../../../network/local/network-files.ts'
 import type { OverlayDataPlane } from '../../../network/local/endpoints.ts'
 import { features, releaseWithout } from '../../../store/features.ts'
-import { assertAttachable } from '../../../store/tables/networks.ts'
-import type { Network } from '../../../store/tables/networks.ts'
-import { AttachmentReporter } from './attachment-reporter.ts'
-import type { ReporterComponents } from './attachment-reporter.ts'
+import { assertAttachable, type Network } from '../../../store/tables/networks.ts'
+import { AttachmentReporter, type ReporterComponents } from './attachment-reporter.ts'
 import type { MembershipNetwork } from './membership-network.ts'
 import type { PlaneTaskNetworks } from './plane-task-networks.ts'
 

@@ -1,8 +1,7 @@
 /** Tests listing open ports, both through netlink and through `/proc`. */
 import { spawn } from 'node:child_process'
 import { createSocket } from 'node:dgram'
-import { createServer } from 'node:net'
-import type { AddressInfo } from 'node:net'
+import { createServer, type AddressInfo } from 'node:net'
 import test from 'ava'
 import { until } from '../../../base/testing/until.ts'
 import { findMissingPorts } from '../../../agent/health/listening.ts'

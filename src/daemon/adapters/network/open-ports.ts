@@ -3,8 +3,7 @@
  * only the listeners, whereas reading `/proc` makes the kernel walk every connection.
  */
 import type { OpenPort, OpenPortReader } from '../../../agent/health/listening.ts'
-import { processNetnsPath } from '../../../host/addon.ts'
-import type { NativeLoad } from '../../../host/addon.ts'
+import { processNetnsPath, type NativeLoad } from '../../../host/addon.ts'
 import { isNetlinkError } from '../../../network/netlink/netlink-error.ts'
 import { decodeOpenSocket, dumpOpenSockets } from '../../../network/netlink/sock-diag.ts'
 import type { OpenSocket } from '../../../network/netlink/sock-diag.ts'

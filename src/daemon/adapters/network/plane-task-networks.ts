@@ -13,8 +13,7 @@ import type { NamespaceMaker } from '../../../host/kernel-names.ts'
 import { toIpv6Address } from '../../../store/ipv6.ts'
 import { routeLoopbackAddress } from '../../../network/dns/loopback-address.ts'
 import type { Task } from '../../../store/tables/tasks.ts'
-import { TaskLinks } from '../../../network/plane/task-links.ts'
-import type { VethEnd, TaskLink } from '../../../network/plane/task-links.ts'
+import { TaskLinks, type VethEnd, type TaskLink } from '../../../network/plane/task-links.ts'
 
 /** The part of a membership's data plane that is needed to connect tasks. */
 export interface TaskDataPlane {

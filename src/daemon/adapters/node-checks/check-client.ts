@@ -14,13 +14,11 @@ import { foreseenRefusal } from '../../../policy/admission/foreseen-refusal.ts'
 import { ruleFor } from '../../../policy/admission/rules.ts'
 import { checkSignature } from '../../../policy/admission/signatures.ts'
 import { fieldName } from '../../../policy/admission/task-traits.ts'
-import { taskWorkload } from '../../../policy/workload.ts'
-import type { Violation } from '../../../policy/workload.ts'
+import { taskWorkload, type Violation } from '../../../policy/workload.ts'
 import { featuresAt } from '../../../store/features.ts'
 import { imageCopyId } from '../../../store/tables/image-copies.ts'
 import type { Task } from '../../../store/tables/tasks.ts'
-import { decodeMessage, trialTask } from './check-messages.ts'
-import type { Message } from './check-messages.ts'
+import { decodeMessage, trialTask, type Message } from './check-messages.ts'
 
 interface Components {
   readonly member: SwarmMember

@@ -6,8 +6,7 @@ import { hostnameOf } from '../../../control/volumes/move-text.ts'
 import type { Images } from '../../../image/ports.ts'
 import type { Duplex } from '../../../mesh/ports.ts'
 import { CheckClient } from './check-client.ts'
-import { CheckServer } from './check-server.ts'
-import type { CheckServerComponents } from './check-server.ts'
+import { CheckServer, type CheckServerComponents } from './check-server.ts'
 import { receiveAnswer, sendAnswer } from './check-streams.ts'
 
 interface Components extends CheckServerComponents {

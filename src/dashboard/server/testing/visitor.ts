@@ -1,7 +1,6 @@
 /** Speaks the dashboard's protocol as a browser does, and can also forge headers. */
 import { once } from 'node:events'
-import { request as httpRequest } from 'node:http'
-import type { IncomingHttpHeaders, IncomingMessage } from 'node:http'
+import { request as httpRequest, type IncomingHttpHeaders, type IncomingMessage } from 'node:http'
 import { request as httpsRequest } from 'node:https'
 import { buffer } from 'node:stream/consumers'
 import { WebSocket } from 'ws'

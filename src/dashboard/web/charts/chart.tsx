@@ -7,8 +7,7 @@ import { messageOf } from '../api/api.ts'
 import { Ago } from '../components/ago.tsx'
 import { Notice } from '../components/notices.tsx'
 import type { Plot } from './plot.ts'
-import { summarise } from './usage-series.ts'
-import type { Sample, TimeSpan } from './usage-series.ts'
+import { summarise, type Sample, type TimeSpan } from './usage-series.ts'
 
 const FIGURES = {
   cpu: {

@@ -14,8 +14,7 @@ import { useClock, useDashboard } from '../dashboard-context.ts'
 import { useQuery } from '../router.tsx'
 import { durationText } from '../time-text.ts'
 import { Chart } from './chart.tsx'
-import { joinSamples, visibleSpan, withFrame } from './usage-series.ts'
-import type { Sample } from './usage-series.ts'
+import { joinSamples, visibleSpan, withFrame, type Sample } from './usage-series.ts'
 import './charts.css'
 
 const RANGE_MINUTES = { '15m': 15, '1h': 60, '6h': 360, '24h': 1440 } as const

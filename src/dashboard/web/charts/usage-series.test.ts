@@ -1,8 +1,7 @@
 import test from 'ava'
 import type { StatsFrame } from '../../../api/stats/current-stats.ts'
 import type { StatsHistory } from '../../../api/stats/past-stats.ts'
-import { joinSamples, summarise, visibleSpan, withFrame } from './usage-series.ts'
-import type { Sample } from './usage-series.ts'
+import { joinSamples, summarise, visibleSpan, withFrame, type Sample } from './usage-series.ts'
 
 const timeText = (seconds: number): string => new Date(seconds * 1000).toISOString()
 const sample = (seconds: number, cpu: number | null): Sample => ({

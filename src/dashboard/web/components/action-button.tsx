@@ -1,8 +1,7 @@
 /** A button that opens a dialog, shows the equivalent command, and then performs an action. */
 import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
-import { commandFor } from '../../actions.ts'
-import type { Action } from '../../actions.ts'
+import { commandFor, type Action } from '../../actions.ts'
 import {
   useCanChange,
   useDashboard,
@@ -11,8 +10,7 @@ import {
   useSwarm,
 } from '../dashboard-context.ts'
 import { useSelection } from '../observable.ts'
-import { Dialog } from './dialog.tsx'
-import type { DialogProps } from './dialog.tsx'
+import { Dialog, type DialogProps } from './dialog.tsx'
 import { managerAdvice } from './notices.tsx'
 
 interface ActionButtonProps extends Pick<

@@ -3,10 +3,8 @@ import type { Api } from '../api/api.ts'
 import { Observable } from '../observable.ts'
 import { taskName } from '../swarm/states.ts'
 import type { SwarmState } from '../swarm/swarm-state.ts'
-import { LINES_MAX, LogBuffer } from './log-buffer.ts'
-import type { LogLine } from './log-buffer.ts'
-import { LogDecoder } from './log-decoder.ts'
-import type { LogRecord } from './log-decoder.ts'
+import { LINES_MAX, LogBuffer, type LogLine } from './log-buffer.ts'
+import { LogDecoder, type LogRecord } from './log-decoder.ts'
 import { LogPositions } from './log-positions.ts'
 
 const PUBLISH_MS = 250

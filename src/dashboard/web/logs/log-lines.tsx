@@ -1,8 +1,7 @@
 /** The scrolling list of log lines. Scrolling up pauses it, and scrolling to the end resumes it. */
 import type { ComponentChildren, JSX } from 'preact'
 import { useLayoutEffect, useMemo, useRef } from 'preact/hooks'
-import { visibleText } from './log-buffer.ts'
-import type { LogLine } from './log-buffer.ts'
+import { visibleText, type LogLine } from './log-buffer.ts'
 
 /** A position this close to the end counts as the end. */
 const END_PIXELS = 8

@@ -1,8 +1,7 @@
 import test from 'ava'
 import { frame } from '../../../api/http/stream-frames.ts'
 import { CHARACTERS_MAX, LINES_MAX, LogBuffer, visibleText } from './log-buffer.ts'
-import { LogDecoder, RECORD_BYTES_MAX } from './log-decoder.ts'
-import type { LogRecord } from './log-decoder.ts'
+import { LogDecoder, RECORD_BYTES_MAX, type LogRecord } from './log-decoder.ts'
 import { LogPositions } from './log-positions.ts'
 
 const TIME = '2026-01-31T12:00:00.5Z'

@@ -1,9 +1,7 @@
 /** Follows the stream of changes, reconnects when it breaks, and tracks the age of the data. */
-import { HEARTBEAT_MS } from '../../../api/changes/change-json.ts'
-import type { ChangeFrame } from '../../../api/changes/change-json.ts'
+import { HEARTBEAT_MS, type ChangeFrame } from '../../../api/changes/change-json.ts'
 import { backoffMs } from '../../../base/backoff.ts'
-import { messageOf } from '../api/api.ts'
-import type { Api } from '../api/api.ts'
+import { messageOf, type Api } from '../api/api.ts'
 import { LineSplitter } from '../api/line-splitter.ts'
 import { Observable } from '../observable.ts'
 import { EMPTY_STATE, applyFrame } from './swarm-state.ts'

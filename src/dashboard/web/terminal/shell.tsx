@@ -9,8 +9,7 @@ import { Card } from '../components/layout.tsx'
 import { Notice } from '../components/notices.tsx'
 import { useDashboard } from '../dashboard-context.ts'
 import type { Screen } from './screen.ts'
-import { connectShell } from './shell-session.ts'
-import type { ShellEnd } from './shell-session.ts'
+import { connectShell, type ShellEnd } from './shell-session.ts'
 import './shell.css'
 
 const BASH_OR_SH = ['sh', '-c', 'command -v bash >/dev/null && exec bash || exec sh']

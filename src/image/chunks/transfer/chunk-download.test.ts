@@ -14,8 +14,7 @@ import { temporaryDirectory } from '../../testing/image-fixtures.ts'
 import { MemoryLayers } from '../../testing/memory-layers.ts'
 import { PeerNetwork } from '../../testing/peer-network.ts'
 import { CHUNK_METHODS } from './chunk-protocol.ts'
-import { DICTIONARY_BYTES_MAX, encodeHeader, compressChunks } from './frame.ts'
-import type { FrameHeader } from './frame.ts'
+import { DICTIONARY_BYTES_MAX, encodeHeader, compressChunks, type FrameHeader } from './frame.ts'
 import { LayerExchange } from './layer-exchange.ts'
 
 const { signal } = new AbortController()

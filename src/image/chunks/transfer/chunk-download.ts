@@ -8,16 +8,14 @@ import { LINK_COST_MAX } from '../../peers/links.ts'
 import { abortError } from '../../single-flight.ts'
 import { RESUME_TIMEOUT_MS, StallWatchdog } from '../../stall-watchdog.ts'
 import type { LocalLayers } from '../local-chunks.ts'
-import { CHUNK_METHODS, URGENCY } from './chunk-protocol.ts'
-import type { ChunksRequest } from './chunk-protocol.ts'
+import { CHUNK_METHODS, URGENCY, type ChunksRequest } from './chunk-protocol.ts'
 import { ChunkSet } from '../chunk-set.ts'
 import { DownloadPeers, POLL_INTERVAL_MS, REQUEST_BYTES } from './download-peers.ts'
 import type { DownloadTask, ExchangeComponents, Peer } from './download-peers.ts'
 import { ExpectedFrames, assertDictionary } from './expected-frames.ts'
 import { FRAME_BYTES_MAX, compressChunks, readFrames } from './frame.ts'
 import type { ChunkRun, Frame, FrameHeader } from './frame.ts'
-import { verifyRun } from './verified-run.ts'
-import type { VerifiedRun } from './verified-run.ts'
+import { verifyRun, type VerifiedRun } from './verified-run.ts'
 
 /** Number of concurrent requests per layer. */
 const REQUEST_SLOTS = 2

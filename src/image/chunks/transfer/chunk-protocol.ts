@@ -9,8 +9,7 @@
  *   means that other nodes have those chunks.
  */
 import * as z from 'zod'
-import { isDigest } from '../../oci/digest.ts'
-import type { Digest } from '../../oci/digest.ts'
+import { isDigest, type Digest } from '../../oci/digest.ts'
 import { bodyDecoder } from '../../peers/peer-body.ts'
 import { FRAME_BYTES_MAX } from './frame.ts'
 

@@ -10,8 +10,7 @@ import { abortError } from '../../single-flight.ts'
 import { StallWatchdog } from '../../stall-watchdog.ts'
 import type { ImageAccess } from '../../swarm-ports.ts'
 import { ChunkSet } from '../chunk-set.ts'
-import { CHUNK_METHODS, decodeChunkBody } from './chunk-protocol.ts'
-import type { LayerResponse } from './chunk-protocol.ts'
+import { CHUNK_METHODS, decodeChunkBody, type LayerResponse } from './chunk-protocol.ts'
 import type { PartialLayer } from './partial-layer.ts'
 
 /** Initial amount of content per request. */

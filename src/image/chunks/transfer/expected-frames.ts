@@ -3,8 +3,7 @@ import { SwarmError } from '../../../base/errors.ts'
 import { runBytes } from '../chunk-file.ts'
 import type { ChunksRequest } from './chunk-protocol.ts'
 import { ChunkSet } from '../chunk-set.ts'
-import { DICTIONARY_BYTES_MAX, FRAME_BYTES_MAX } from './frame.ts'
-import type { ChunkRun, FrameHeader } from './frame.ts'
+import { DICTIONARY_BYTES_MAX, FRAME_BYTES_MAX, type ChunkRun, type FrameHeader } from './frame.ts'
 import type { LayerIndex } from '../layer-index.ts'
 
 /** Tracks the frames of one response, which may contain each requested chunk at most once. */

@@ -5,8 +5,7 @@ import type { Digest } from '../../oci/digest.ts'
 import { Alignment } from '../alignment.ts'
 import type { ChunkSource, LocalLayers } from '../local-chunks.ts'
 import { matchesIndex } from '../chunked-stream.ts'
-import { compressChunks } from './frame.ts'
-import type { ChunkRun, Frame, FrameHeader } from './frame.ts'
+import { compressChunks, type ChunkRun, type Frame, type FrameHeader } from './frame.ts'
 
 /** Number of alignments to cache. */
 const CACHED_ALIGNMENTS_MAX = 4

@@ -7,19 +7,15 @@
  */
 import * as z from 'zod'
 import { SwarmError } from '../../../base/errors.ts'
-import { isDigest } from '../../oci/digest.ts'
-import type { Digest } from '../../oci/digest.ts'
+import { isDigest, type Digest } from '../../oci/digest.ts'
 import { bodyDecoder } from '../../peers/peer-body.ts'
 import type { ImagePeers } from '../../ports.ts'
-import { findChunks } from '../local-chunks.ts'
-import type { ChunkSource, LocalLayers } from '../local-chunks.ts'
+import { findChunks, type ChunkSource, type LocalLayers } from '../local-chunks.ts'
 import { runBytes } from '../chunk-file.ts'
 import { ChunkSet } from '../chunk-set.ts'
-import { FRAME_BYTES_MAX } from './frame.ts'
-import type { ChunkRun } from './frame.ts'
+import { FRAME_BYTES_MAX, type ChunkRun } from './frame.ts'
 import type { FramePacker } from './frame-packer.ts'
-import { CHUNK_DIGEST_BYTES } from '../layer-index.ts'
-import type { LayerIndex } from '../layer-index.ts'
+import { CHUNK_DIGEST_BYTES, type LayerIndex } from '../layer-index.ts'
 
 const METHOD = 'image.lacks'
 /**

@@ -11,8 +11,8 @@ import {
   stream,
   buildTar,
   temporaryDirectory,
+  type Member,
 } from '../../testing/image-fixtures.ts'
-import type { Member } from '../../testing/image-fixtures.ts'
 import { PeerNetwork } from '../../testing/peer-network.ts'
 
 const system = { clock: systemClock, log: silentLogger, random: systemRandom }

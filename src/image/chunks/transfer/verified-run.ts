@@ -3,8 +3,7 @@ import { SwarmError } from '../../../base/errors.ts'
 import { runBytes } from '../chunk-file.ts'
 import { matchesIndex } from '../chunked-stream.ts'
 import type { LayerIndex } from '../layer-index.ts'
-import { decompressChunks } from './frame.ts'
-import type { ChunkRun, Frame } from './frame.ts'
+import { decompressChunks, type ChunkRun, type Frame } from './frame.ts'
 
 /** A run of received chunks that has been verified against the index. */
 export interface VerifiedRun {

@@ -5,10 +5,8 @@
  * IPv6 route.
  */
 import { once } from 'node:events'
-import { connect } from 'node:net'
-import type { Socket } from 'node:net'
-import { delay } from '../../../base/clock.ts'
-import type { Clock } from '../../../base/clock.ts'
+import { connect, type Socket } from 'node:net'
+import { delay, type Clock } from '../../../base/clock.ts'
 
 /** The head start that each attempt gets over the next one. */
 const ATTEMPT_DELAY_MS = 300

@@ -2,12 +2,9 @@
 import { execFile, execFileSync, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { copyFileSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { createServer } from 'node:http'
-import type { IncomingMessage, RequestListener, Server } from 'node:http'
-import { createServer as createTlsServer } from 'node:https'
-import type { ServerOptions } from 'node:https'
-import { Socket, connect } from 'node:net'
-import type { AddressInfo } from 'node:net'
+import { createServer, type IncomingMessage, type RequestListener, type Server } from 'node:http'
+import { createServer as createTlsServer, type ServerOptions } from 'node:https'
+import { Socket, connect, type AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
@@ -21,8 +18,7 @@ import { SimulatedClock } from '../../../raft/runtime/in-memory/simulated-clock.
 import { connectionError } from '../registry-errors.ts'
 import { dial } from './dial.ts'
 import { httpTransport } from './http-transport.ts'
-import { describeProxies, proxyFor } from './proxy.ts'
-import type { Environment } from './proxy.ts'
+import { describeProxies, proxyFor, type Environment } from './proxy.ts'
 
 const hasOpenssl = spawnSync('openssl', ['version']).status === 0
 const testWithTls = testUnless(

@@ -2,8 +2,7 @@
  * Shared setup for the resolver tests: a small swarm whose tasks have loopback addresses, a client,
  * and a fake upstream server.
  */
-import { createSocket } from 'node:dgram'
-import type { Socket as DatagramSocket } from 'node:dgram'
+import { createSocket, type Socket as DatagramSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { connect, createServer } from 'node:net'
 import type { ExecutionContext } from 'ava'

@@ -5,8 +5,7 @@
  */
 import { Attributes, required } from '../attributes.ts'
 import type { MessageWriter, NetlinkRequest } from '../message-writer.ts'
-import { headerView } from '../message.ts'
-import type { NetlinkMessage } from '../message.ts'
+import { headerView, type NetlinkMessage } from '../message.ts'
 import type { CallOptions, NetlinkSocket } from '../socket.ts'
 import { NetlinkError } from '../netlink-error.ts'
 

@@ -6,8 +6,7 @@
  */
 import { withoutUndefined } from '../../../base/without-undefined.ts'
 import { AF_INET, AF_INET6, addressText } from '../rtnetlink/address.ts'
-import { required } from '../attributes.ts'
-import type { Attributes } from '../attributes.ts'
+import { required, type Attributes } from '../attributes.ts'
 import { genericAttributes } from './generic.ts'
 import {
   CMD_ATTR,

@@ -3,13 +3,11 @@
  * bytes, and public keys are represented in base64. Source: `include/uapi/linux/wireguard.h`.
  */
 import { AF_INET, addressBytes, addressText, familyOf } from '../rtnetlink/address.ts'
-import { required } from '../attributes.ts'
-import type { Attributes } from '../attributes.ts'
+import { required, type Attributes } from '../attributes.ts'
 import { IS_LITTLE_ENDIAN } from '../byte-order.ts'
 import { genericAttributes, genericHeader } from './generic.ts'
 import type { MessageWriter, NetlinkRequest } from '../message-writer.ts'
-import { NLM_F_DUMP } from '../message.ts'
-import type { NetlinkMessage } from '../message.ts'
+import { NLM_F_DUMP, type NetlinkMessage } from '../message.ts'
 
 export const WIREGUARD_FAMILY = 'wireguard'
 export const KEY_BYTES = 32

@@ -5,11 +5,9 @@
  * `include/uapi/linux/netfilter/nfnetlink_conntrack.h`, `nf_conntrack_netlink.c`.
  */
 import { AF_INET, AF_INET6, addressBytes, addressText } from '../rtnetlink/address.ts'
-import { required } from '../attributes.ts'
-import type { Attributes } from '../attributes.ts'
+import { required, type Attributes } from '../attributes.ts'
 import type { MessageWriter, NetlinkRequest } from '../message-writer.ts'
-import { NLM_F_DUMP, headerView } from '../message.ts'
-import type { NetlinkMessage } from '../message.ts'
+import { NLM_F_DUMP, headerView, type NetlinkMessage } from '../message.ts'
 import { malformed } from '../netlink-error.ts'
 import {
   NFGENMSG_BYTES,

@@ -9,14 +9,13 @@ import {
   deleteConnection,
   deleteConnections,
   dumpConnections,
+  type Connection,
 } from './conntrack.ts'
-import type { Connection } from './conntrack.ts'
 import { setLink } from '../rtnetlink/link.ts'
 import { isNetlinkError } from '../netlink-error.ts'
 import { NFNL_SUBSYS_NFTABLES } from './nfnetlink.ts'
-import { addElements, deleteElements, flushElements } from './nft-element.ts'
+import { addElements, deleteElements, flushElements, type NftElement } from './nft-element.ts'
 import { readElements } from './nft-element-reader.ts'
-import type { NftElement } from './nft-element.ts'
 import {
   addressField,
   concatFields,

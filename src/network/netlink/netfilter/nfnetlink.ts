@@ -5,8 +5,7 @@
  */
 import { Attributes } from '../attributes.ts'
 import type { MessageWriter, NetlinkRequest } from '../message-writer.ts'
-import { headerView } from '../message.ts'
-import type { NetlinkMessage } from '../message.ts'
+import { headerView, type NetlinkMessage } from '../message.ts'
 
 export const NFNL_SUBSYS_CTNETLINK = 1
 export const NFNL_SUBSYS_NFTABLES = 10

@@ -5,8 +5,7 @@
  */
 import { required } from '../attributes.ts'
 import type { NetlinkRequest } from '../message-writer.ts'
-import { NLM_F_DUMP } from '../message.ts'
-import type { NetlinkMessage } from '../message.ts'
+import { NLM_F_DUMP, headerView, type NetlinkMessage } from '../message.ts'
 import {
   NFGENMSG_BYTES,
   NFNL_SUBSYS_NFTABLES,
@@ -15,7 +14,6 @@ import {
   nfnetlinkHeader,
   nfnetlinkType,
 } from './nfnetlink.ts'
-import { headerView } from '../message.ts'
 import { CHAIN_ATTR, HOOK_ATTR, HOOKS, NFT_MSG, POLICY } from './nft-layout.ts'
 import type { NftTable } from './nftables.ts'
 

@@ -2,11 +2,9 @@
  * Elements of nf_tables sets and maps. Write them with `NetlinkSocket.transaction` and read them
  * back with `dump`.
  */
-import { required } from '../attributes.ts'
-import type { Attributes } from '../attributes.ts'
+import { required, type Attributes } from '../attributes.ts'
 import type { MessageWriter, NetlinkRequest } from '../message-writer.ts'
-import { NLM_F_CREATE, NLM_F_DUMP } from '../message.ts'
-import type { NetlinkMessage } from '../message.ts'
+import { NLM_F_CREATE, NLM_F_DUMP, type NetlinkMessage } from '../message.ts'
 import {
   NFNL_SUBSYS_NFTABLES,
   NFPROTO,
@@ -25,8 +23,7 @@ import {
   VERDICT_ATTR,
   VERDICT_CODE,
 } from './nft-layout.ts'
-import { formatSetRef } from './nftables.ts'
-import type { NftSetRef } from './nftables.ts'
+import { formatSetRef, type NftSetRef } from './nftables.ts'
 
 /**
  * Maximum number of elements per message. The length field of an element list has 16 bits, and the

@@ -10,8 +10,7 @@
  */
 import { required } from '../attributes.ts'
 import type { NetlinkRequest } from '../message-writer.ts'
-import { NLM_F_DUMP } from '../message.ts'
-import type { NetlinkMessage } from '../message.ts'
+import { NLM_F_DUMP, type NetlinkMessage } from '../message.ts'
 import {
   NFNL_SUBSYS_NFTABLES,
   NFPROTO,

@@ -4,8 +4,7 @@ import { AF_INET, AF_INET6, addressText, macText } from './address.ts'
 import { Attributes, required } from '../attributes.ts'
 import { hostOrder } from '../byte-order.ts'
 import type { BridgePortChanges, VxlanOptions } from './link.ts'
-import { headerView } from '../message.ts'
-import type { NetlinkMessage } from '../message.ts'
+import { headerView, type NetlinkMessage } from '../message.ts'
 import { BRIDGE_PORT, IFF_LOWER_UP, IFF_UP, IFLA, INFO, RTM, VXLAN } from './route-layout.ts'
 
 const HEADER_BYTES = 16

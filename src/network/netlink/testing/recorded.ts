@@ -4,10 +4,8 @@
  */
 import { readFileSync } from 'node:fs'
 import type { ServiceKey, ServiceOptions } from '../generic/ipvs.ts'
-import { MessageWriter } from '../message-writer.ts'
-import type { NetlinkRequest } from '../message-writer.ts'
-import { readMessages } from '../message.ts'
-import type { NetlinkMessage } from '../message.ts'
+import { MessageWriter, type NetlinkRequest } from '../message-writer.ts'
+import { readMessages, type NetlinkMessage } from '../message.ts'
 
 interface Recording {
   readonly name: string

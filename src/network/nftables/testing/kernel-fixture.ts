@@ -14,8 +14,7 @@ import type { Connection } from '../../netlink/netfilter/conntrack.ts'
 import { NetlinkSocket } from '../../netlink/socket.ts'
 import { missingKernelSupport, loadedNative } from '../../netlink/testing/sandbox.ts'
 import type { Backend, VirtualServer } from '../../ports.ts'
-import { makeKernelTopology } from '../../testing/kernel-topology.ts'
-import type { KernelTopology } from '../../testing/kernel-topology.ts'
+import { makeKernelTopology, type KernelTopology } from '../../testing/kernel-topology.ts'
 import { NftablesBalancer } from '../balancer.ts'
 
 /** Name of the table that the tests use. */

@@ -3,8 +3,7 @@
  * them (`network/policy/`).
  */
 import type { KernelNames } from '../../../host/kernel-names.ts'
-import { KernelRules } from '../../nft/kernel-rules.ts'
-import type { NftTarget } from '../../nft/kernel-rules.ts'
+import { KernelRules, type NftTarget } from '../../nft/kernel-rules.ts'
 
 export class PolicyTables {
   readonly target: NftTarget

@@ -4,8 +4,7 @@ import { kernelTest } from '../../netlink/testing/sandbox.ts'
 import { arpFrame, sendFrame, solicitationFrame, udpFrame } from '../../testing/raw-frames.ts'
 import { toIpv6Address } from '../../../store/ipv6.ts'
 import { kernelNames, bridgeMac, taskMac, vethName } from '../../../host/kernel-names.ts'
-import { Overlay } from '../testing/overlay.ts'
-import type { OverlayTask } from '../testing/overlay.ts'
+import { Overlay, type OverlayTask } from '../testing/overlay.ts'
 
 const PORT = 9_999
 

@@ -14,14 +14,12 @@
  * ARP and neighbour discovery replies for unassigned addresses are not checked, because this node
  * knows its tasks' addresses and never sends such queries on its bridge (`settings.ts`).
  */
-import { vethName } from '../../../host/kernel-names.ts'
-import type { KernelNames } from '../../../host/kernel-names.ts'
+import { vethName, type KernelNames } from '../../../host/kernel-names.ts'
 import { toIpv6Address } from '../../../store/ipv6.ts'
 import type { NftTarget } from '../../nft/kernel-rules.ts'
 import { MirroredTable } from '../../nft/mirrored-table.ts'
 import type { SetElement, SetType } from '../../nft/set-element.ts'
-import { buildTypedRules } from '../../nft/table-rules.ts'
-import type { TypedRules } from '../../nft/table-rules.ts'
+import { buildTypedRules, type TypedRules } from '../../nft/table-rules.ts'
 import type { DesiredDataPlane } from '../desired-plane.ts'
 
 const GUARD_SETS = {

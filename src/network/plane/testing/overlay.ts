@@ -3,8 +3,7 @@
  * switch. Each container is a namespace with a small web server that reports its own name and the
  * client's address. The store is real, and each node's data plane is set up by the code under test.
  */
-import { execFile, execFileSync, spawn } from 'node:child_process'
-import type { ChildProcess } from 'node:child_process'
+import { execFile, execFileSync, spawn, type ChildProcess } from 'node:child_process'
 import { chmodSync, existsSync, mkdirSync, mkdtempSync, readdirSync } from 'node:fs'
 import { rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -32,11 +31,9 @@ import { toIpv6Address } from '../../../store/ipv6.ts'
 import { kernelNames } from '../../../host/kernel-names.ts'
 import { PacketCarrier } from '../../carrier/packet-carrier.ts'
 import type { RemoteConnection } from '../../ports.ts'
-import { DataPlane } from '../plane.ts'
-import type { DataPlaneReport } from '../plane.ts'
+import { DataPlane, type DataPlaneReport } from '../plane.ts'
 import { TaskLinks } from '../task-links.ts'
-import { buildDesiredDataPlane } from '../desired-plane.ts'
-import type { DesiredDataPlane } from '../desired-plane.ts'
+import { buildDesiredDataPlane, type DesiredDataPlane } from '../desired-plane.ts'
 
 /** Timeout after which an unanswered packet counts as lost. */
 const RESPONSE_TIMEOUT_SECONDS = 3

@@ -5,13 +5,13 @@
 import { assert } from '../../base/assert.ts'
 import { validateConfChanges } from '../membership/conf-changes.ts'
 import { NO_PEER, type PeerId } from '../log/entry.ts'
-import { isOneOf } from '../message.ts'
-import type {
-  AppendResponse,
-  HeartbeatResponse,
-  Message,
-  MessageOf,
-  ProposedEntry,
+import {
+  isOneOf,
+  type AppendResponse,
+  type HeartbeatResponse,
+  type Message,
+  type MessageOf,
+  type ProposedEntry,
 } from '../message.ts'
 import { isSilent, isLinkIdle, allowedSilenceTicks } from '../peer-timing.ts'
 import type { Progress } from '../membership/progress.ts'

@@ -2,8 +2,7 @@
 import test from 'ava'
 import { at } from '../../base/assert.ts'
 import { isRaftError } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
-import { silentLogger } from '../../base/log.ts'
+import { silentLogger, type Logger } from '../../base/log.ts'
 import {
   bytes,
   errorCodeOf,

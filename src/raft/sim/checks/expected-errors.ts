@@ -1,6 +1,5 @@
 /** Errors that a simulated caller has to tolerate. */
-import type { RaftError } from '../../base/errors.ts'
-import { isRaftError } from '../../base/errors.ts'
+import { isRaftError, type RaftError } from '../../base/errors.ts'
 
 /** Returns `error` if it is a `RaftError`, which faults can cause. Rethrows anything else. */
 export function expectRaftError(error: unknown): RaftError {

@@ -8,10 +8,8 @@
  * only the wall clock jumps. Under those conditions, reads must be linearizable.
  */
 import type { Rng } from '../rng.ts'
-import { electionMs, type Plan } from '../plan.ts'
-import type { Action, Operation } from './actions.ts'
-import { PRELUDES, SOURCE_BEHAVIOURS } from './actions.ts'
-import type { OperationsPlan, OperationKind } from '../plan.ts'
+import { electionMs, type Plan, type OperationsPlan, type OperationKind } from '../plan.ts'
+import { PRELUDES, SOURCE_BEHAVIOURS, type Action, type Operation } from './actions.ts'
 
 const OPERATIONS: ReadonlySet<string> = new Set([
   'leaseRead',

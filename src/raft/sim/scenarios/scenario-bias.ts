@@ -7,8 +7,7 @@
  * `plan.ts`).
  */
 import type { Rng } from '../rng.ts'
-import { electionMs, type Plan, type FaultWeights } from '../plan.ts'
-import type { OperationsPlan } from '../plan.ts'
+import { electionMs, type Plan, type FaultWeights, type OperationsPlan } from '../plan.ts'
 import { BASIC_SCENARIOS, OPERATOR_SCENARIOS, LEADER_EXIT_SCENARIOS } from './scenario-names.ts'
 import type { Scenario } from './scenario-names.ts'
 

@@ -7,8 +7,8 @@ import {
   CLONE_NAMESPACE_FLAGS,
   PERSONALITIES,
   SYSCALL_GROUPS,
+  type SyscallGroup,
 } from './seccomp-profile.ts'
-import type { SyscallGroup } from './seccomp-profile.ts'
 
 const EPERM = 1
 const ENOSYS = 38

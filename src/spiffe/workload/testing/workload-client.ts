@@ -1,11 +1,11 @@
 /** A Workload API client for tests. */
 import { X509Certificate, createPrivateKey } from 'node:crypto'
-import { connect } from 'node:http2'
-import type {
-  ClientHttp2Session,
-  ClientHttp2Stream,
-  IncomingHttpHeaders,
-  OutgoingHttpHeaders,
+import {
+  connect,
+  type ClientHttp2Session,
+  type ClientHttp2Stream,
+  type IncomingHttpHeaders,
+  type OutgoingHttpHeaders,
 } from 'node:http2'
 import { createConnection } from 'node:net'
 import { at } from '../../../base/assert.ts'

@@ -1,7 +1,6 @@
 /** Computes the curves of the links, and finds room on them for labels. */
 import type { MeshLink } from '../../../../api/nodes/survey-json.ts'
-import { WIDE_MIN } from './layout.ts'
-import type { Layout, Point } from './layout.ts'
+import { WIDE_MIN, type Layout, type Point } from './layout.ts'
 import { concern } from './link-text.ts'
 
 /** With more links than this, only the unusual ones get a label. */

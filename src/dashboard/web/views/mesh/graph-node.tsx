@@ -2,8 +2,7 @@
 import type { JSX } from 'preact'
 import type { NodeSummary } from '../../../../api/changes/change-json.ts'
 import { nodeLabel, roleText } from '../../swarm/states.ts'
-import { direction } from './layout.ts'
-import type { Position } from './layout.ts'
+import { direction, type Position } from './layout.ts'
 import { shorten } from './link-text.ts'
 import { NodeSymbol } from './symbols.tsx'
 

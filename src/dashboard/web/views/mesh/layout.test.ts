@@ -2,8 +2,7 @@
 import test from 'ava'
 import type { MeshLink } from '../../../../api/nodes/survey-json.ts'
 import { edgesOf, overlaps, placeLabels } from './edges.ts'
-import { layOut } from './layout.ts'
-import type { Member } from './layout.ts'
+import { layOut, type Member } from './layout.ts'
 import { linkLabel, linksSummary, shorten } from './link-text.ts'
 
 const WIDTHS = [317, 700, 1054]

@@ -1,8 +1,7 @@
 /** Merges the node's events with what has happened to tasks, for which there are no events. */
 import type { EventSummary, TaskSummary } from '../../../../api/changes/change-json.ts'
 import type { IconName } from '../../components/icon.tsx'
-import { taskName } from '../../swarm/states.ts'
-import type { Tone } from '../../swarm/states.ts'
+import { taskName, type Tone } from '../../swarm/states.ts'
 import type { SwarmState } from '../../swarm/swarm-state.ts'
 
 export interface Activity {

@@ -1,8 +1,7 @@
 /** Decides which tasks the board shows, in which column and in which order. */
 import type { NodeSummary, TaskSummary } from '../../../../api/changes/change-json.ts'
 import { byName } from '../../../../base/wording.ts'
-import { hasEnded, isWanted, slotKey, taskLabel } from '../../swarm/states.ts'
-import type { StateLabel } from '../../swarm/states.ts'
+import { hasEnded, isWanted, slotKey, taskLabel, type StateLabel } from '../../swarm/states.ts'
 import type { SwarmState } from '../../swarm/swarm-state.ts'
 
 export interface Tile extends StateLabel {

@@ -1,6 +1,5 @@
 /** Shows nodes as columns and tasks as tiles. A large swarm gets one small mark for each task. */
-import { Component } from 'preact'
-import type { JSX } from 'preact'
+import { Component, type JSX } from 'preact'
 import { useRef } from 'preact/hooks'
 import type { NodeSummary } from '../../../../api/changes/change-json.ts'
 import { Badge } from '../../components/badge.tsx'
@@ -10,8 +9,7 @@ import { Empty } from '../../components/notices.tsx'
 import { useSwarm } from '../../dashboard-context.ts'
 import { Link, followLink, pathOf, useQuery } from '../../router.tsx'
 import { nodeLabel, roleText, slotKey } from '../../swarm/states.ts'
-import { boardColumns, isSameColumn } from './board-model.ts'
-import type { BoardColumn, Tile } from './board-model.ts'
+import { boardColumns, isSameColumn, type BoardColumn, type Tile } from './board-model.ts'
 import { useTileMoves } from './tile-moves.ts'
 
 /** Beyond either limit, the board is compact unless the user chooses otherwise. */

@@ -17,8 +17,7 @@ import { Command } from '../../components/command.tsx'
 import { EquivalentCommand } from '../../components/dialog.tsx'
 import { Card, Facts } from '../../components/layout.tsx'
 import { Loaded, Notice, OnManager } from '../../components/notices.tsx'
-import { Table } from '../../components/table.tsx'
-import type { Column } from '../../components/table.tsx'
+import { Table, type Column } from '../../components/table.tsx'
 import { NodeLink } from './task-tables.tsx'
 
 const REFRESH_MS = 5_000

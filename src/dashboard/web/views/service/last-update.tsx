@@ -6,11 +6,9 @@ import { useResource } from '../../api/use-resource.ts'
 import { Ago } from '../../components/ago.tsx'
 import { Card } from '../../components/layout.tsx'
 import { Empty, Loaded } from '../../components/notices.tsx'
-import { Table } from '../../components/table.tsx'
-import type { Column } from '../../components/table.tsx'
+import { Table, type Column } from '../../components/table.tsx'
 import { pathOf } from '../../router.tsx'
-import { changeText } from './change-text.ts'
-import type { ChangeText } from './change-text.ts'
+import { changeText, type ChangeText } from './change-text.ts'
 import { UPDATE_TITLES } from './rollout.tsx'
 
 const COLUMNS: readonly Column<ChangeText>[] = [

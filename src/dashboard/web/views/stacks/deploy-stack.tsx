@@ -15,8 +15,7 @@ import { deployCommand } from './draft.ts'
 import { Messages, PlanView } from './plan-view.tsx'
 import { StackForm } from './stack-form.tsx'
 import { STACKS_PARENT, StackServices, useStack } from './stack-page.tsx'
-import { useDeployment } from './use-deployment.ts'
-import type { Deployment } from './use-deployment.ts'
+import { useDeployment, type Deployment } from './use-deployment.ts'
 import './stacks.css'
 
 export function DeployStack(): JSX.Element {

@@ -4,8 +4,7 @@ import { useEffect, useRef, useState } from 'preact/hooks'
 import { messageOf } from '../../api/api.ts'
 import { Card } from '../../components/layout.tsx'
 import { Notice } from '../../components/notices.tsx'
-import { lineRange, readFile } from './draft.ts'
-import type { Draft, Location } from './draft.ts'
+import { lineRange, readFile, type Draft, type Location } from './draft.ts'
 
 const EXAMPLE = 'services:\n  web:\n    image: web:${TAG}\n    ports: ["8080:80"]'
 

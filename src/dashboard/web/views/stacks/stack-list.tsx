@@ -6,12 +6,10 @@ import { EquivalentCommand } from '../../components/dialog.tsx'
 import { Icon } from '../../components/icon.tsx'
 import { Page } from '../../components/layout.tsx'
 import { Empty } from '../../components/notices.tsx'
-import { Table } from '../../components/table.tsx'
-import type { Column } from '../../components/table.tsx'
+import { Table, type Column } from '../../components/table.tsx'
 import { useSwarm } from '../../dashboard-context.ts'
 import { Link, pathOf } from '../../router.tsx'
-import { DEPLOY_PATH, lastUpdateMs, portsText, stacksOf, taskCounts } from './stacks.ts'
-import type { Stack } from './stacks.ts'
+import { DEPLOY_PATH, lastUpdateMs, portsText, stacksOf, taskCounts, type Stack } from './stacks.ts'
 
 const COLUMNS: readonly Column<Stack>[] = [
   {

@@ -12,8 +12,7 @@ import { useSwarm } from '../../dashboard-context.ts'
 import { Link } from '../../router.tsx'
 import { problemsOf } from '../../swarm/states.ts'
 import { serviceColumns } from '../service/service-list.tsx'
-import { DEPLOY_PATH, stacksOf, taskCounts } from './stacks.ts'
-import type { Stack } from './stacks.ts'
+import { DEPLOY_PATH, stacksOf, taskCounts, type Stack } from './stacks.ts'
 
 export const STACKS_PARENT = { text: 'Stacks', href: '/stacks' }
 

@@ -1,11 +1,9 @@
 /** Sends a draft to the daemon, for a dry run or for a deployment. */
 import type { StackPlanJson } from '../../../../api/stacks/plan-json.ts'
 import type { DeployLineJson } from '../../../../api/stacks/stack-json.ts'
-import { RequestError } from '../../api/api.ts'
-import type { Api } from '../../api/api.ts'
+import { RequestError, type Api } from '../../api/api.ts'
 import { LineSplitter } from '../../api/line-splitter.ts'
-import { requestOf } from './draft.ts'
-import type { Draft } from './draft.ts'
+import { requestOf, type Draft } from './draft.ts'
 
 const CONNECTION_LOST =
   'The connection was lost. A deployment that has started continues on the node, unless its ' +

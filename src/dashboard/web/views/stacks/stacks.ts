@@ -1,8 +1,7 @@
 /** Groups the services of the change stream into stacks. */
 import type { ServiceSummary } from '../../../../api/changes/change-json.ts'
 import { byName } from '../../../../base/wording.ts'
-import { serviceLabel } from '../../swarm/states.ts'
-import type { StateLabel } from '../../swarm/states.ts'
+import { serviceLabel, type StateLabel } from '../../swarm/states.ts'
 import type { SwarmState } from '../../swarm/swarm-state.ts'
 
 /** A stack's name cannot start with an underscore, so this path never hides one. */

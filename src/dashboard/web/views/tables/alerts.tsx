@@ -1,8 +1,7 @@
 /** `/alerts`: the firing alerts and the webhooks. The API masks each URL's secret part. */
 import type { JSX } from 'preact'
 import { Empty } from '../../components/notices.tsx'
-import { Table } from '../../components/table.tsx'
-import type { Column } from '../../components/table.tsx'
+import { Table, type Column } from '../../components/table.tsx'
 import type { AlertJson, WebhookWithAlertsJson } from '../../../../api/alerts/alert-json.ts'
 import { formatGoDuration } from '../../../../formats/quantity.ts'
 import { useResource } from '../../api/use-resource.ts'

@@ -1,10 +1,8 @@
 /** `/audit`: who changed what, newest first. */
 import type { JSX } from 'preact'
 import { Empty } from '../../components/notices.tsx'
-import { Table } from '../../components/table.tsx'
-import type { Column } from '../../components/table.tsx'
-import { changeText } from '../../../../api/swarm/audit-text.ts'
-import type { AuditEventJson } from '../../../../api/swarm/audit-text.ts'
+import { Table, type Column } from '../../components/table.tsx'
+import { changeText, type AuditEventJson } from '../../../../api/swarm/audit-text.ts'
 import { TablePage, timeColumn, useListing, useManagerPath } from './table-page.tsx'
 
 const EVENT_TYPES = ['service', 'node', 'network', 'secret', 'config']

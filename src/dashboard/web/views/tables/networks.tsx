@@ -1,8 +1,7 @@
 /** `/networks`: the swarm's networks and this node's own. */
 import type { JSX } from 'preact'
 import { Empty } from '../../components/notices.tsx'
-import { Table } from '../../components/table.tsx'
-import type { Column } from '../../components/table.tsx'
+import { Table, type Column } from '../../components/table.tsx'
 import type { NetworkJson, ServiceJson } from '../../../../client/swarm-json.ts'
 import { useIsManager, useSwarm } from '../../dashboard-context.ts'
 import {

@@ -1,8 +1,7 @@
 /** `/secrets` and `/configs`. The API never returns the content of a secret. */
 import type { JSX } from 'preact'
 import { Empty } from '../../components/notices.tsx'
-import { Table } from '../../components/table.tsx'
-import type { Column } from '../../components/table.tsx'
+import { Table, type Column } from '../../components/table.tsx'
 import { byName } from '../../../../base/wording.ts'
 import type { SecretOrConfigJson, ServiceJson } from '../../../../client/swarm-json.ts'
 import {

@@ -1,8 +1,7 @@
 /** `/volumes`: the volumes of the node that serves the dashboard. */
 import type { JSX } from 'preact'
 import { Empty } from '../../components/notices.tsx'
-import { Table } from '../../components/table.tsx'
-import type { Column } from '../../components/table.tsx'
+import { Table, type Column } from '../../components/table.tsx'
 import type { VolumeJson } from '../../../../client/swarm-json.ts'
 import { useSwarm } from '../../dashboard-context.ts'
 import {
