@@ -4,6 +4,7 @@ import type { ExecutionContext } from 'ava'
 import { defined } from '../../base/assert.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { EventLog } from '../../base/event-log.ts'
+import { silentLogger } from '../../base/log.ts'
 import { seededRandom } from '../../base/random.ts'
 import { FakeSwarm } from '../../control/testing/fake-swarm.ts'
 import { SimulatedClock } from '../../raft/index.ts'
@@ -36,6 +37,7 @@ class TestNode {
   describe = () => nodeDraft('n0').description
   commitListenerCount = 0
   readonly components: FeedComponents = {
+    log: silentLogger,
     swarm: {
       status: () => ({
         state: 'active',

@@ -32,7 +32,12 @@ case $* in *${unavailable}*) echo 'no such package' >&2; exit 1 ;; esac`
   }
   const run = async (_action: string, script: string) => (await attempt(script)).output
   const warnings: string[] = []
-  const reporter = { step() {}, status() {}, warn: (text: string) => void warnings.push(text) }
+  const reporter = {
+    step() {},
+    status() {},
+    fail() {},
+    warn: (text: string) => void warnings.push(text),
+  }
   await installPackages({ run, attempt }, reporter)
   return [...readFileSync(log, 'utf8').trim().split('\n'), ...warnings]
 }
