@@ -2,56 +2,41 @@
  * The agent runs the tasks that the store assigns to this node, reports their status and restarts
  * tasks that exit, even when no other node can be reached.
  *
- * Data flow: commits on the local replica → one runner per task (`task-runner.ts`) → executor;
- * statuses → `status-reporter.ts` → proposer. The task directories (`task-directory.ts`) record
- * what is running, so the daemon may die at any moment: the next agent lists the directories and
- * carries on.
+ * Data flow: commits on the local replica → `assignments.ts` → one runner per task
+ * (`task-runner.ts`) → executor; statuses → `status-reporter.ts` → proposer. The task directories
+ * (`task-directory.ts`) record what is running, so the daemon may die at any moment: the next agent
+ * lists the directories and carries on.
  *
  * Stopping the agent does not stop any container.
  */
 import { existsSync } from 'node:fs'
-import type { Clock, Timer } from '../base/clock.ts'
+import type { Clock } from '../base/clock.ts'
 import { SwarmError, errorText } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import type { Random } from '../base/random.ts'
 import { Semaphore } from '../base/semaphore.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
-import type { Images, RegistryCredentials } from '../image/ports.ts'
-import { resourceVariables } from '../store/specs/generic-resources.ts'
-import { features } from '../store/features.ts'
 import { compareTaskStates, isTerminal, type Task } from '../store/tables/tasks.ts'
-import { assertRuntimeSuits, usesWasm } from '../store/specs/wasm-tasks.ts'
-import type { Secret } from '../store/tables/secrets.ts'
 import type { StopOptions } from '../runtime/standalone-container.ts'
-import type { MountSpec } from '../store/specs/spec.ts'
-import { successorTaskId } from '../store/specs/restart-policy.ts'
 import type { Proposer } from '../store/transactions/transaction.ts'
-import type { Commit, StoreView } from '../store/view.ts'
 import { CONCURRENT_CHECKS_MAX } from './health/health-monitor.ts'
 import type { OpenPortReader } from './health/listening.ts'
-import {
-  RestartReporter,
-  isHistoryFull,
-  restartsLocally,
-  successorRecord,
-} from './local-restarts.ts'
-import { cannotEncryptError } from '../runtime/encryption-error.ts'
-import { taskNameservers } from './nameservers.ts'
 import { isAhead } from './observations.ts'
-import type { Runtimes } from '../runtime/classes/runtimes.ts'
-import type { TaskPlan } from '../runtime/executor.ts'
 import { PartitionContracts, type ContractSupport } from './partition/partition-contracts.ts'
 import type { Balancers } from './quiesce.ts'
 import { StatusReporter, pause } from './status-reporter.ts'
 import { TaskDirectories, type TaskRecord } from '../runtime/task-directory.ts'
 import type { LogLine, LogQuery } from '../runtime/output/task-log.ts'
 import { withHooks, type TaskHook } from './task-hooks.ts'
-import { buildTaskFiles, buildPlan, selectExecutor, taskNetworking } from './task-plan.ts'
+import { buildTaskFiles } from './task-plan.ts'
 import type { TaskContext } from './task-plan.ts'
 import { stopOptions } from './task-watch.ts'
 import { TaskRunner } from './task-runner.ts'
 import type { RunnerComponents, TaskRun, TaskVolumes } from './runner-components.ts'
 import { VolumeLocks } from './volume-locks.ts'
+import { watchAssignments } from './assignments.ts'
+import { Successors } from './successors.ts'
+import { TaskPlanner, type PlannerComponents, type PlannerOptions } from './task-planner.ts'
 
 /**
  * Number of tasks that are prepared or started concurrently. More of them share each commit
@@ -59,11 +44,8 @@ import { VolumeLocks } from './volume-locks.ts'
  */
 export const START_CONCURRENCY_DEFAULT = 8
 
-interface AgentComponents {
-  readonly store: StoreView
+interface AgentComponents extends PlannerComponents {
   readonly proposer: Proposer
-  readonly images: Images
-  readonly runtimes: Runtimes
   /** Omit this if no load balancer routes connections to tasks. */
   readonly balancers?: Balancers
   readonly volumes?: TaskVolumes | undefined
@@ -76,28 +58,11 @@ interface AgentComponents {
   readonly checkHostPorts?: RunnerComponents['checkHostPorts']
   readonly observe?: RunnerComponents['observe']
   readonly taskHooks?: readonly TaskHook[]
-  /**
-   * Decrypts a task's environment. By default the spec's environment is used as it is.
-   * @throws UNAVAILABLE if it cannot be decrypted yet
-   */
-  readonly decryptTaskEnvironment?: (task: Task) => readonly string[]
-  /** Returns a task's mounts including their volume options. Defaults to the spec's mounts. */
-  readonly mountsOf?: (task: Task) => readonly MountSpec[]
-  /**
-   * Decrypts a secret for a task. May be omitted if there are no secrets.
-   * @throws UNAVAILABLE if it cannot be decrypted yet
-   */
-  readonly decryptTaskSecret?: (task: Task, secret: Secret) => Uint8Array
-  /** Returns the registry credentials for pulling a task's image, if any. */
-  readonly credentialsOf?: (task: Task) => RegistryCredentials | undefined
 }
 
-interface AgentOptions {
-  readonly nodeId: string
+interface AgentOptions extends PlannerOptions {
   readonly dataDirectory: string
   readonly startConcurrency?: number
-  /** Returns the DNS server for newly started containers, or undefined to use the host's. */
-  readonly resolver?: () => Promise<string | undefined>
 }
 
 /** How long a leaving node waits for its tasks' final statuses to be reported. */
@@ -115,7 +80,8 @@ export class Agent {
   readonly #options: AgentOptions
   readonly #directories: TaskDirectories
   readonly #reporter: StatusReporter
-  readonly #restarts: RestartReporter
+  readonly #planner: TaskPlanner
+  readonly #successors: Successors
   readonly #contracts: PartitionContracts
   readonly #runnerComponents: RunnerComponents
   readonly #stopping = new AbortController()
@@ -125,9 +91,6 @@ export class Agent {
    */
   readonly #runners = new Map<string, TrackedRunner>()
   readonly #activeLoops = new Set<Promise<void>>()
-  /** Tasks that have changed in the store since they were last processed. */
-  readonly #changedTaskIds = new Set<string>()
-  #changedTimer: Timer | undefined
   readonly #listeners = new Set<() => void>()
   #unwatch: (() => void) | undefined
 
@@ -138,11 +101,14 @@ export class Agent {
     this.#options = options
     this.#directories = new TaskDirectories(dataDirectory)
     this.#reporter = new StatusReporter(components, { nodeId })
-    this.#restarts = new RestartReporter(
+    this.#planner = new TaskPlanner(components, options)
+    this.#successors = new Successors(
       {
         ...components,
-        pending: (id) => this.#pendingRestart(id),
-        onRejected: (id) => this.#onRejected(id),
+        directories: this.#directories,
+        runnerOf: (id) => this.#runners.get(id)?.runner,
+        launch: (record) => this.#launch(record),
+        onStatus: (runner) => this.#onStatus(runner),
       },
       { nodeId },
     )
@@ -168,12 +134,18 @@ export class Agent {
       checkHostPorts: components.checkHostPorts,
       observe: components.observe,
       signal: this.#stopping.signal,
-      plan: withHooks(components.taskHooks, (record, { signal }) => this.#plan(record, signal)),
+      plan: withHooks(components.taskHooks, (record, { signal }) =>
+        this.#planner.plan(record, this.#directories.path(record.task.id), signal),
+      ),
       files: (task) => buildTaskFiles(this.taskContext(task)),
-      predecessorReleased: (task, signal) => this.#untilPredecessorReleased(task, signal),
+      predecessorReleased: (task, signal) =>
+        this.#successors.untilPredecessorReleased(task, signal),
       onStopRequested: () => this.#notify(),
       onStatus: (runner) => this.#onStatus(runner),
-      onEnded: (runner) => this.#onEnded(runner),
+      onEnded: (runner) => {
+        this.#notify()
+        return this.#successors.onEnded(runner)
+      },
     }
   }
 
@@ -183,26 +155,26 @@ export class Agent {
     for (const id of unreadable) await this.#removeUnreadable(id)
     for (const hook of this.#components.taskHooks ?? []) await hook.recover?.(records)
     for (const record of records) this.#launch(record)
-    this.#unwatch = this.#components.store.onCommit((commit) => this.#onCommit(commit))
+    this.#unwatch = watchAssignments(this.#components, this.#options.nodeId, {
+      onTask: (task) => this.#onTask(task),
+      onRemoved: (id) => this.#onRemoved(id),
+      onRestored: () => this.#resync(),
+    })
     this.#resync()
-    const local = records.filter((record) => record.origin === 'local')
-    for (const record of local.toSorted((a, b) => a.task.attempt - b.task.attempt)) {
-      this.#restarts.enqueue(record.task.id)
-    }
     void this.#track(this.#reporter.run(this.#stopping.signal))
-    void this.#track(this.#restarts.run(this.#stopping.signal))
+    void this.#track(this.#successors.report(records, this.#stopping.signal))
   }
 
   /** Stops watching and reporting. Containers keep running, and `tasks` still lists them. */
   async stop(): Promise<void> {
-    this.#unwatchStore()
+    this.#unwatch?.()
     this.#stopping.abort(new SwarmError('SHUTTING_DOWN', 'agent: stopping'))
     while (this.#activeLoops.size > 0) await Promise.all(this.#activeLoops)
   }
 
   /** Stops every task and removes all traces of them. Called when the node leaves its swarm. */
   async removeAll(): Promise<void> {
-    this.#unwatchStore()
+    this.#unwatch?.()
     // Loop, because a task that exits in the meantime may still get a successor.
     while (this.#runners.size > 0 && !this.#stopping.signal.aborted) {
       for (const { runner } of this.#runners.values()) runner.remove()
@@ -259,36 +231,9 @@ export class Agent {
     })
   }
 
-  #unwatchStore(): void {
-    this.#unwatch?.()
-    this.#changedTimer?.cancel()
-  }
-
-  #onCommit(commit: Commit): void {
-    if (commit.type === 'restored') {
-      this.#resync()
-      return
-    }
-    for (const change of commit.changes) {
-      if (change.table !== 'tasks') continue
-      const { before, after } = change
-      if ((after ?? before)?.nodeId === this.#options.nodeId) this.#changedTaskIds.add(change.id)
-    }
-    if (this.#changedTaskIds.size === 0) return
-    // Defer the work: a replica that is catching up applies many entries in a row, and only a
-    // task's last state is worth acting on.
-    this.#changedTimer ??= this.#components.clock.after(0, () => this.#onChanged())
-  }
-
-  #onChanged(): void {
-    this.#changedTimer = undefined
-    const ids = [...this.#changedTaskIds]
-    this.#changedTaskIds.clear()
-    for (const id of ids) {
-      const task = this.#components.store.get('tasks', id)
-      if (task === undefined) this.#onRemoved(id)
-      else this.#onTask(task)
-    }
+  /** @throws if the task's environment cannot be decrypted */
+  taskContext(task: Task): TaskContext {
+    return this.#planner.context(task)
   }
 
   /** Reconciles all tasks with the store, at startup and after a snapshot has been restored. */
@@ -362,123 +307,9 @@ export class Agent {
   #reportIfAhead(runner: TaskRunner): void {
     const { status, task } = runner.record
     if (!isAhead(status, task.status)) return
-    if (this.#restarts.isWaiting(successorTaskId(runner.id))) return
     // An exit that reached the store without its restart would leave the restart to the leader.
-    if (runner.isEnding && restartsLocally({ task, status, ranMs: undefined })) return
+    if (this.#successors.willReport(runner)) return
     this.#contracts.report(runner.record)
-  }
-
-  async #onEnded(runner: TaskRun): Promise<TaskRecord | undefined> {
-    this.#notify()
-    const { record } = runner
-    const ended = { record, task: record.task, status: record.status, ranMs: runner.ranMs() }
-    if (!restartsLocally(ended)) {
-      this.#onStatus(runner)
-      return undefined
-    }
-    const { clock, store } = this.#components
-    const successor = successorRecord(ended, {
-      clock,
-      seenIndex: store.index,
-      features: features(store),
-    })
-    if (isHistoryFull(record, (entry) => this.#predecessorOf(entry.task)?.record)) return successor
-    const { id } = successor.task
-    const exists = (): boolean => this.#runners.has(id) || store.get('tasks', id) !== undefined
-    if (exists()) return undefined
-    await this.#directories.write(successor)
-    // The leader may have created the same successor in the meantime, in which case it is already
-    // running.
-    if (exists()) return undefined
-    this.#restarts.enqueue(id)
-    this.#launch(successor)
-    return undefined
-  }
-
-  #predecessorOf({ predecessor }: Task): TaskRunner | undefined {
-    return predecessor === undefined ? undefined : this.#runners.get(predecessor)?.runner
-  }
-
-  #pendingRestart(successorId: string): TaskRecord | undefined {
-    const record = this.#runners.get(successorId)?.runner.record
-    return record?.origin === 'local' ? record : undefined
-  }
-
-  /**
-   * Removes a successor that the cluster rejected. Its predecessor's exit must still be reported.
-   */
-  #onRejected(successorId: string): void {
-    const runner = this.#runners.get(successorId)?.runner
-    if (runner?.record.origin !== 'local') return
-    const before = this.#predecessorOf(runner.task)
-    if (before !== undefined) this.#onStatus(before)
-    runner.remove()
-  }
-
-  async #untilPredecessorReleased(task: Task, signal: AbortSignal): Promise<void> {
-    const before = this.#predecessorOf(task)
-    if (before !== undefined && !keepsRunning(before)) await before.untilReleased(signal)
-  }
-
-  async #plan(record: TaskRecord, signal: AbortSignal): Promise<TaskPlan> {
-    const { store, images, runtimes } = this.#components
-    const { task } = record
-    const { hasNetwork } = await selectExecutor(runtimes, task, signal)
-    const credentials = this.#components.credentialsOf?.(task)
-    const { ContainerSpec: container, ImageLookup: lookup = 'legacy' } = task.spec
-    const options = { signal, credentials, lookup, isRepeated: true } as const
-    const image = await images.ensure(container.Image, {
-      ...options,
-      wantsWasm: usesWasm(task.spec),
-    })
-    assertRuntimeSuits(task.spec, image, 'service')
-    const node = store.get('nodes', this.#options.nodeId)
-    const nameservers = await taskNameservers(task, await this.#options.resolver?.())
-    const attachment =
-      taskNetworking(task, node, {
-        nameservers,
-        networkOf: (id) => store.get('networks', id),
-        ingress: store.list('networks').find(({ spec }) => spec.Ingress === true),
-      }) ?? record.networking
-    if (attachment?.isEncrypted === true && !hasNetwork) throw cannotEncryptError(task.id)
-    const networking = hasNetwork ? attachment : undefined
-    const directory = this.#directories.path(task.id)
-    const context = this.taskContext(task)
-    return buildPlan({
-      ...context,
-      task: this.#withVolumeOptions(task),
-      image,
-      networking,
-      directory,
-    })
-  }
-
-  /**
-   * Returns the task with volume options added to its mounts. The options may contain passwords, so
-   * the result must never be written to disk.
-   */
-  #withVolumeOptions(task: Task): Task {
-    const Mounts = this.#components.mountsOf?.(task) ?? []
-    if (Mounts.length === 0) return task
-    const ContainerSpec = { ...task.spec.ContainerSpec, Mounts }
-    return { ...task, spec: { ...task.spec, ContainerSpec } }
-  }
-
-  /** @throws if the task's environment cannot be decrypted */
-  taskContext(task: Task): TaskContext {
-    const {
-      store,
-      decryptTaskEnvironment,
-      decryptTaskSecret = () => new Uint8Array(),
-    } = this.#components
-    const env = decryptTaskEnvironment?.(task) ?? task.spec.ContainerSpec.Env ?? []
-    return {
-      task,
-      environment: [...env, ...resourceVariables(task.genericResources)],
-      contents: { store, decryptTaskSecret },
-      node: store.get('nodes', this.#options.nodeId),
-      service: store.get('services', task.serviceId),
-    }
   }
 
   /** Removes a task directory whose record is corrupt, along with anything that runs in it. */
@@ -499,9 +330,4 @@ export class Agent {
 
 function taskNotFoundError(taskId: string): SwarmError {
   return new SwarmError('NOT_FOUND', `task ${taskId}: not on this node`)
-}
-
-/** Whether a task keeps running until its successor is running (update order `start-first`). */
-function keepsRunning({ task, status }: TaskRunner): boolean {
-  return task.desiredState === 'running' && !isTerminal(status.state)
 }

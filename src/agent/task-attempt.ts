@@ -1,0 +1,327 @@
+/**
+ * One run of a task, from ACCEPTED to its final status.
+ *
+ * ```
+ *              image, prepare          desired RUNNING, delay over
+ *   ACCEPTED ──► PREPARING ──► READY ──► STARTING ──► RUNNING ──► COMPLETE | FAILED
+ *       │            │           │           │           │
+ *       │            └► REJECTED | FAILED    └► FAILED   │
+ *       └────────────┴───────────┴───── desired beyond RUNNING ──► SHUTDOWN
+ * ```
+ *
+ * A task with a health check becomes RUNNING once a check has passed, and a task that serves ports
+ * once it listens on them (`runtime/health/readiness.ts`). Rolling updates and load balancers can
+ * therefore rely on RUNNING. Observed states only advance.
+ *
+ * A task that has a partition contract stays READY until it has a lease, and ends in SHUTDOWN if
+ * the lease runs out (`partition/contract-guard.ts`).
+ *
+ * A task with named volumes stays READY while another task of its slot uses them, and normally does
+ * not touch them until it is about to start (`volume-locks.ts`).
+ *
+ * A task stays PREPARING until its devices are plugged in, and ends in SHUTDOWN if one of them
+ * changes (`devices/device-guard.ts`).
+ *
+ * An attempt starts from what is on disk and in the kernel, so it works the same way after a crash:
+ * a running container is adopted untouched. Source: swarmkit `agent/exec/controller.go`,
+ * `design/task_model.md`.
+ */
+import { delay } from '../base/clock.ts'
+import { rejectOnAbort } from '../base/deadline.ts'
+import { withoutUndefined } from '../base/without-undefined.ts'
+import { errorText, isSwarmError } from '../base/errors.ts'
+import type { Task, TaskStatus } from '../store/tables/tasks.ts'
+import { classifyExit, classifyUnwatchedExit } from '../runtime/task-runs.ts'
+import type { LogRotation } from '../runtime/output/log-rotation.ts'
+import type { DeviceGuard, GuardedTask } from './devices/device-guard.ts'
+import { observeExit } from './observations.ts'
+import type { ContractGuard } from './partition/contract-guard.ts'
+import type { TaskExit, TaskPlan } from '../runtime/executor.ts'
+import { planRetryDelayMs, prepareWithRetry } from './plan-retries.ts'
+import { watchTask, type TaskProcess } from './task-watch.ts'
+import type { RunnerComponents } from './runner-components.ts'
+import type { TaskProgress } from './task-progress.ts'
+
+const NANOSECONDS_PER_MS = 1e6
+
+/** The exit status of a task that was started but has left no trace on this node. */
+const LOST_EXIT: TaskExit = { exitCode: undefined, outOfMemory: false, isNodeShutdown: true }
+
+/** How an attempt learns of changes to its task's desired state. */
+interface DesiredState {
+  /** Aborts when the task should no longer be running. */
+  readonly stopping: AbortSignal
+  /** Resolves once `condition` holds. It is checked whenever the task changes in the store. */
+  readonly until: (condition: () => boolean, signal?: AbortSignal) => Promise<void>
+}
+
+export class TaskAttempt {
+  readonly #components: RunnerComponents
+  readonly #progress: TaskProgress
+  readonly #stopping: AbortSignal
+  readonly #until: DesiredState['until']
+  #startedMs: number | undefined
+  #exit: TaskExit | undefined
+  #failedBeforeStart = false
+  /** Enforces the task's partition contract, if it has one. */
+  #guard: ContractGuard | undefined
+  /** Watches the task's devices, if it has any. */
+  #devices: DeviceGuard | undefined
+  readonly #onWaiting = (err: string): Promise<void> =>
+    this.#progress.transition(this.#progress.status.state, { err })
+
+  constructor(components: RunnerComponents, progress: TaskProgress, desired: DesiredState) {
+    this.#components = components
+    this.#progress = progress
+    this.#stopping = desired.stopping
+    this.#until = desired.until
+  }
+
+  get #task(): Task {
+    return this.#progress.task
+  }
+
+  get #directory(): string {
+    return this.#components.directories.path(this.#task.id)
+  }
+
+  /** How the process ended, if it has. */
+  get exit(): TaskExit | undefined {
+    return this.#exit
+  }
+
+  /**
+   * How long the process has run: 0 if it never started, undefined if its start was not observed.
+   */
+  ranMs(): number | undefined {
+    if (this.#failedBeforeStart) return 0
+    if (this.#startedMs !== undefined) return this.#components.clock.monotonicMs() - this.#startedMs
+    return this.#progress.wasStarted() ? undefined : 0
+  }
+
+  /**
+   * Returns the task's final status, which the caller must record.
+   * @throws if the agent stops
+   */
+  async run(): Promise<TaskStatus> {
+    let last: TaskStatus | undefined
+    this.#guard = this.#createGuard()
+    try {
+      if (this.#task.spec.RunOptions?.devices !== undefined) await this.#guardDevices()
+      last = await this.#runToExit()
+    } catch (error) {
+      this.#components.signal.throwIfAborted()
+      last = await this.#failureStatus(error)
+    } finally {
+      this.#guard?.close({ hasEnded: last !== undefined })
+    }
+    const err = this.#stopping.aborted ? undefined : await this.#devices?.explain(last)
+    if (err === undefined) return last
+    const details = withoutUndefined({ container: last.container, err })
+    return this.#progress.buildStatus('shutdown', details)
+  }
+
+  async #guardDevices(): Promise<void> {
+    const { DeviceGuard } = await import('./devices/device-guard.ts')
+    this.#devices = new DeviceGuard(this.#components, this.#guardedTask())
+  }
+
+  #createGuard(): ContractGuard | undefined {
+    const { partition: contract } = this.#task
+    return contract && this.#components.contracts?.guard({ ...this.#guardedTask(), contract })
+  }
+
+  #guardedTask(): GuardedTask {
+    return {
+      directory: this.#directory,
+      record: () => this.#progress.record,
+      onStopSignal: this.#progress.observer?.onStopSignal,
+    }
+  }
+
+  /** Advances through the states and returns the final status. */
+  async #runToExit(): Promise<TaskStatus> {
+    const { runtimes, signal } = this.#components
+    const presence = await runtimes.inspect(this.#directory)
+    await this.#guard?.adopt(presence.state)
+    signal.throwIfAborted()
+    switch (presence.state) {
+      case 'exited':
+        return this.#exitStatus(
+          await classifyUnwatchedExit(this.#directory, presence.exit, this.#task),
+        )
+      case 'running':
+        return this.createLogRotation().rotateWhile(() => this.#watch(presence))
+      case 'created':
+        // The process never ran, whatever our record says, so prepare the task again.
+        return this.#stopping.aborted
+          ? this.#progress.buildStatus('shutdown')
+          : this.#prepareAndRun()
+      case 'absent':
+        if (this.#stopping.aborted) return this.#progress.buildStatus('shutdown')
+        return this.#progress.wasStarted() ? this.#exitStatus(LOST_EXIT) : this.#prepareAndRun()
+      default:
+        return presence satisfies never
+    }
+  }
+
+  async #prepareAndRun(): Promise<TaskStatus> {
+    const stopping = this.#stopping
+    const combinedSignal = AbortSignal.any([this.#components.signal, stopping])
+    const rejection = await this.#guard?.admit()
+    if (rejection !== undefined) return this.#progress.buildStatus('rejected', rejection)
+    await this.#progress.transition('accepted')
+    await this.#components.predecessorReleased(this.#task, combinedSignal)
+    const { delayNs = 0, isDelayedFirst = false } = this.#progress.record
+    const delayMs = delayNs / NANOSECONDS_PER_MS
+    // If the predecessor never ran, wait before preparing. Otherwise a task that cannot be prepared
+    // would be retried in a tight loop.
+    if (isDelayedFirst) await this.#wait(delayMs, combinedSignal)
+    await this.#progress.transition('preparing')
+    await this.#untilDevicesPlugged(combinedSignal)
+    const plan = await this.#planWithRetries(combinedSignal)
+    this.#recordPlan(plan)
+    const { slots, volumeLocks } = this.#components
+    const isEarly = volumeLocks?.mayPrepareEarly(this.#task) ?? true
+    if (isEarly) await this.#createContainer(plan, combinedSignal)
+    await this.#progress.transition('ready')
+    await this.#until(() => this.#task.desiredState !== 'ready' || stopping.aborted)
+    if (!isDelayedFirst) await this.#wait(delayMs, combinedSignal)
+    await this.#untilGranted(combinedSignal)
+    await volumeLocks?.acquire(this.#task, { signal: combinedSignal, onWaiting: this.#onWaiting })
+    if (!isEarly) await this.#createContainer(plan, combinedSignal)
+    // The lease may have run out during the last two steps.
+    await this.#untilGranted(combinedSignal)
+    return this.createLogRotation().rotateWhile(async () =>
+      this.#watch(await slots.run(combinedSignal, () => this.#start(plan, combinedSignal)), plan),
+    )
+  }
+
+  /** This is the only step that touches the task's volumes. */
+  async #createContainer(plan: TaskPlan, signal: AbortSignal): Promise<void> {
+    const { volumes } = this.#components
+    const onWaiting = (err: string, missingVolumes: readonly string[]): Promise<void> => {
+      // Without a leader, the log is the only place where an operator can see this.
+      this.#components.log.warn({ task: this.#task.id, err }, 'a task is waiting for its data')
+      return this.#progress.transition(this.#progress.status.state, { err, missingVolumes })
+    }
+    const opened =
+      volumes && (await rejectOnAbort(signal, volumes.prepare(plan, { signal, onWaiting })))
+    if (opened !== undefined)
+      await this.#progress.transition(this.#progress.status.state, { volumes: opened })
+    const planAgain = (): Promise<TaskPlan> => this.#planWithRetries(signal)
+    await prepareWithRetry(this.#components, plan, { signal, planAgain })
+  }
+
+  async #untilGranted(signal: AbortSignal): Promise<void> {
+    await this.#guard?.untilGranted(this.#onWaiting, signal)
+    signal.throwIfAborted()
+  }
+
+  async #untilDevicesPlugged(signal: AbortSignal): Promise<void> {
+    if (this.#devices === undefined) return
+    const devices = await this.#devices.untilPlugged(this.#onWaiting, signal)
+    this.#progress.amend({ devices })
+    if (this.#progress.status.err !== undefined) await this.#progress.transition('preparing')
+  }
+
+  createLogRotation(): LogRotation {
+    const { log, runtimes } = this.#components
+    return runtimes.logs.rotation(this.#directory, this.#task, log)
+  }
+
+  async #wait(delayMs: number, signal: AbortSignal): Promise<void> {
+    if (delayMs > 0) await delay(this.#components.clock, delayMs, signal)
+  }
+
+  /** Records what a restarted agent needs in case the image or the store is unavailable. */
+  #recordPlan(plan: TaskPlan): void {
+    const { networking, readiness, image } = plan
+    const { stopSignal: imageStopSignal } = image.config
+    const details = { networking, imageStopSignal, readiness, imageDigest: image.digest }
+    this.#progress.amend(withoutUndefined(details))
+  }
+
+  async #planWithRetries(signal: AbortSignal): Promise<TaskPlan> {
+    const { clock } = this.#components
+    for (let attempt = 1; ; attempt += 1) {
+      try {
+        return await this.#components.plan(this.#progress.record, {
+          signal,
+          onWaiting: this.#onWaiting,
+        })
+      } catch (error) {
+        const delayMs = planRetryDelayMs(this.#progress.record, { error, attempt })
+        if (delayMs === undefined) throw error
+        await this.#onWaiting(errorText(error))
+        await delay(clock, delayMs, signal)
+      }
+    }
+  }
+
+  async #start(plan: TaskPlan, signal: AbortSignal): Promise<TaskProcess> {
+    await this.#components.checkHostPorts?.(this.#task)
+    await this.#devices?.assertUnchanged()
+    this.#components.volumeLocks?.onStarted(this.#task)
+    await this.#progress.transition('starting')
+    const start = (): Promise<TaskProcess> => this.#components.runtimes.start(plan)
+    const process = await (this.#guard?.start(start, signal) ?? start())
+    this.#startedMs = this.#components.clock.monotonicMs()
+    return process
+  }
+
+  /** `plan` is omitted for a process that an earlier daemon started. */
+  async #watch(process: TaskProcess, plan?: TaskPlan): Promise<TaskStatus> {
+    const { pid, ports } = process
+    // The container's details are recorded here, and reported with the next status change.
+    const status = { ...this.#progress.status, container: { id: this.#task.id, pid } }
+    this.#progress.amend({ status: ports === undefined ? status : { ...status, ports } })
+    if (plan !== undefined) this.#progress.observer?.onStart(plan.task)
+    const watched = watchTask(this.#components, {
+      observer: this.#progress.observer,
+      directory: this.#directory,
+      process,
+      startedMs: this.#startedMs ?? this.#components.clock.monotonicMs(),
+      stopping: this.#stopping,
+      record: () => this.#progress.record,
+      enter: (state, details) => this.#progress.transition(state, details),
+      untilReloadRequested: (known, signal) => {
+        return this.#until(() => this.#task.reload?.specVersion !== known?.specVersion, signal)
+      },
+    })
+    const exit = await (this.#devices?.watchWhile(watched) ?? watched)
+    return this.#exitStatus(classifyExit(this.#directory, exit))
+  }
+
+  /**
+   * Returns the final status for an exit. An exit that we requested, or that the partition contract
+   * caused, counts as a shutdown regardless of its exit code.
+   */
+  #exitStatus(exit: TaskExit): TaskStatus {
+    this.#exit = exit
+    const ended = this.#progress.withVolumes(
+      observeExit(this.#components.clock, exit, this.#progress.status),
+    )
+    const err = this.#guard?.explain(exit)
+    if (!this.#stopping.aborted && err === undefined) return ended
+    return this.#progress.buildStatus(
+      'shutdown',
+      withoutUndefined({ container: ended.container, err }),
+    )
+  }
+
+  async #failureStatus(error: unknown): Promise<TaskStatus> {
+    this.#failedBeforeStart = !this.#progress.wasStarted()
+    await this.#components.runtimes.stop(this.#directory, { signalName: 'SIGKILL', graceMs: 0 })
+    if (this.#stopping.aborted) return this.#progress.buildStatus('shutdown')
+    const expiry = this.#guard?.explain(undefined)
+    if (expiry !== undefined) return this.#progress.buildStatus('shutdown', { err: expiry })
+    const err = errorText(error)
+    this.#components.log.warn({ err: error, task: this.#task.id }, 'a task could not be started')
+    if (isSwarmError(error, 'RUNTIME_FAILED') || this.#progress.status.state === 'starting') {
+      const details = { message: 'starting', err: `starting container failed: ${err}` }
+      return this.#progress.buildStatus('failed', details)
+    }
+    return this.#progress.buildStatus('rejected', { err })
+  }
+}

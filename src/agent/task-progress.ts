@@ -1,0 +1,124 @@
+/** A task's record on this node: how its status advances, and which changes are saved to disk. */
+import { withoutUndefined } from '../base/without-undefined.ts'
+import { compareTaskStates } from '../store/tables/tasks.ts'
+import type { Task, TaskState, TaskStatus } from '../store/tables/tasks.ts'
+import { observe } from './observations.ts'
+import type { TaskRecord } from '../runtime/task-directory.ts'
+import type { RunObserver } from './run-observer.ts'
+import type { RunnerComponents } from './runner-components.ts'
+
+interface ProgressComponents extends Pick<
+  RunnerComponents,
+  'clock' | 'log' | 'directories' | 'observe'
+> {
+  onTransition(): void
+}
+
+export class TaskProgress {
+  readonly #components: ProgressComponents
+  readonly observer: RunObserver | undefined
+  #record: TaskRecord
+  /** Whether the status is still the one that was read from disk. */
+  #isStatusFromDisk = true
+  #isRemoved = false
+
+  constructor(record: TaskRecord, components: ProgressComponents) {
+    this.#record = record
+    this.#components = components
+    this.observer = components.observe?.(() => ({ ...this.task, status: this.status }))
+  }
+
+  get record(): TaskRecord {
+    return this.#record
+  }
+
+  get task(): Task {
+    return this.#record.task
+  }
+
+  get status(): TaskStatus {
+    return this.#record.status
+  }
+
+  get isRemoved(): boolean {
+    return this.#isRemoved
+  }
+
+  /** Changes the record without saving or reporting it. Pass `base` in order to drop a field. */
+  amend(changes: Partial<TaskRecord>, base: TaskRecord = this.#record): void {
+    this.#record = { ...base, ...changes }
+  }
+
+  /** The record of a removed task is no longer saved. */
+  markRemoved(): void {
+    this.#isRemoved = true
+  }
+
+  /**
+   * The status that balancers and DNS use. RUNNING is saved to disk only for tasks with a readiness
+   * condition. After an agent restart, any other task that was saved as STARTING is therefore
+   * presumed to be running until the agent has inspected it.
+   */
+  get presumedStatus(): TaskStatus {
+    const { status, readiness } = this.#record
+    const isPresumed =
+      this.#isStatusFromDisk && status.state === 'starting' && readiness === undefined
+    return isPresumed ? { ...status, state: 'running' } : status
+  }
+
+  async transition(state: TaskState, details: Partial<TaskStatus> = {}): Promise<void> {
+    this.#isStatusFromDisk = false
+    const { health = this.status.health } = details
+    const isNewHealth = health !== this.status.health && health !== 'starting'
+    // Carry over the result of the last config reload.
+    const { reload = this.status.reload ?? this.task.status.reload } = details
+    const kept = withoutUndefined({ reload, err: reload?.err })
+    this.#record = { ...this.#record, status: this.buildStatus(state, { ...kept, ...details }) }
+    if (isNewHealth && health !== undefined) this.observer?.onHealthChange(health)
+    // Only these states matter to a restarted agent. Skipping the others reduces flash wear.
+    if (state === 'accepted' || state === 'starting') await this.save()
+    this.#components.onTransition()
+    if (state === 'running' && this.#record.readiness !== undefined) await this.#saveReadiness()
+  }
+
+  /**
+   * Saves the fact that the task is ready. A failure is only logged, because a full disk must not
+   * stop a running task. A restarted agent then checks readiness again.
+   */
+  async #saveReadiness(): Promise<void> {
+    try {
+      await this.save()
+    } catch (error) {
+      this.#components.log.warn(
+        { err: error, task: this.task.id },
+        'a task’s readiness could not be saved',
+      )
+    }
+  }
+
+  buildStatus(state: TaskState, details: Partial<TaskStatus> = {}): TaskStatus {
+    return this.withVolumes(observe(this.#components.clock, state, details))
+  }
+
+  /**
+   * Adds the versions on which the task was started. After a power cut, only the store has them.
+   */
+  withVolumes(status: TaskStatus): TaskStatus {
+    const volumes = status.volumes ?? this.status.volumes ?? this.task.status.volumes
+    return volumes === undefined ? status : { ...status, volumes }
+  }
+
+  /** Whether the process may have run, according to this node's record or the reported status. */
+  wasStarted(): boolean {
+    const { status, task } = this.#record
+    return (
+      compareTaskStates(status.state, 'starting') >= 0 ||
+      compareTaskStates(task.status.state, 'starting') >= 0
+    )
+  }
+
+  async save(): Promise<void> {
+    if (this.#isRemoved) return
+    await this.#components.directories.write(this.#record)
+  }
+}
