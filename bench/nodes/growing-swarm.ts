@@ -4,7 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { HostSwarm, TestHosts } from '../../cluster-tests/harness/hosts.ts'
 import type { DaemonSettings } from '../../cluster-tests/harness/swarm.ts'
 import { api, skeinOk, type Daemon } from '../../scripts/daemon-process.ts'
-import { hasErrno } from '../../src/base/json-file.ts'
+import { hasErrno } from '../../src/base/errors.ts'
 
 export const MANAGERS = 3
 

@@ -5,7 +5,7 @@
 import { existsSync, lstatSync, readFileSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { hasErrno } from '../../src/base/json-file.ts'
+import { hasErrno } from '../../src/base/errors.ts'
 import { api, until, type Daemon } from '../../scripts/daemon-process.ts'
 import { runInside, type HostSwarm, type TestHosts } from '../harness/hosts.ts'
 import type { Measurements, Snapshot } from './growth.ts'

@@ -4,13 +4,24 @@
  */
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
-import { existsSync, globSync, mkdirSync, mkdtempSync, readFileSync, readdirSync } from 'node:fs'
-import { renameSync, rmSync, statSync, utimesSync, writeFileSync } from 'node:fs'
+import {
+  existsSync,
+  globSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  readdirSync,
+  renameSync,
+  rmSync,
+  statSync,
+  utimesSync,
+  writeFileSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { ROOT } from '../../scripts/daemon-process.ts'
 import type { SourceEdit } from '../../scripts/bundle.ts'
-import { hasErrno } from '../../src/base/json-file.ts'
+import { hasErrno } from '../../src/base/errors.ts'
 import { packageVersion } from '../../src/host/program-files.ts'
 
 const CACHE = join(tmpdir(), `skein-test-builds-${process.getuid?.()}`)

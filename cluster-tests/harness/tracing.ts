@@ -2,7 +2,7 @@
 import { spawn, type ChildProcess } from 'node:child_process'
 import { readFileSync, readdirSync } from 'node:fs'
 import type { TraceRecord } from '../../src/api/services/trace-ports.ts'
-import { hasErrno } from '../../src/base/json-file.ts'
+import { hasErrno } from '../../src/base/errors.ts'
 import { SKEIN, until, type Daemon } from '../../scripts/daemon-process.ts'
 
 export type RecordOf<T extends TraceRecord['Type']> = Extract<TraceRecord, { readonly Type: T }>

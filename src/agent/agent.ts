@@ -11,7 +11,7 @@
  */
 import { existsSync } from 'node:fs'
 import type { Clock } from '../base/clock.ts'
-import { SwarmError, errorText } from '../base/errors.ts'
+import { SwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import type { Random } from '../base/random.ts'
 import { Semaphore } from '../base/semaphore.ts'
@@ -28,8 +28,7 @@ import { StatusReporter, pause } from './status-reporter.ts'
 import { TaskDirectories, type TaskRecord } from '../runtime/task-directory.ts'
 import type { LogLine, LogQuery } from '../runtime/output/task-log.ts'
 import { withHooks, type TaskHook } from './task-hooks.ts'
-import { buildTaskFiles } from './task-plan.ts'
-import type { TaskContext } from './task-plan.ts'
+import { buildTaskFiles, type TaskContext } from './task-plan.ts'
 import { stopOptions } from './task-watch.ts'
 import { TaskRunner } from './task-runner.ts'
 import type { RunnerComponents, TaskRun, TaskVolumes } from './runner-components.ts'
@@ -320,10 +319,7 @@ export class Agent {
     try {
       await this.#components.runtimes.remove(this.#directories.path(id))
     } catch (error) {
-      this.#components.log.error(
-        { task: id, err: errorText(error) },
-        'cannot remove a task directory',
-      )
+      this.#components.log.error({ task: id, err: error }, 'cannot remove a task directory')
     }
   }
 }

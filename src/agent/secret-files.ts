@@ -82,7 +82,7 @@ export function buildInjectedFiles(
       return { ...resolveTarget(kind, target), content, isSecret }
     } catch (error) {
       if (!(error instanceof SwarmError) || error.code !== 'INVALID_ARGUMENT') throw error
-      throw new SwarmError(error.code, `${kind} "${name}": ${errorText(error)}`)
+      throw new SwarmError(error.code, `${kind} "${name}": ${errorText(error)}`, { cause: error })
     }
   })
 }

@@ -1,6 +1,5 @@
 /** Keeps the table of backups up to date while this node is the leader. */
 import type { Clock } from '../base/clock.ts'
-import { errorText } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import type { Random } from '../base/random.ts'
 import { RetryLoop } from '../base/retry-loop.ts'
@@ -97,7 +96,7 @@ export class AssignmentLoop implements AsyncDisposable {
       }
     } catch (error) {
       if (signal.aborted || isOutOfSequence(error) || member.raft.role !== 'leader') return
-      log.warn({ err: errorText(error) }, 'could not assign the scheduled backups yet')
+      log.warn({ err: error }, 'could not assign the scheduled backups yet')
     }
   }
 

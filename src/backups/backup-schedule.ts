@@ -62,7 +62,7 @@ export class BackupSchedule implements AsyncDisposable {
     this.#outcomes = new Map(saved)
     this.#runs = new LatestTask(
       () => this.#runNext(),
-      (error) => components.log.error({ err: errorText(error) }, 'could not schedule the backups'),
+      (error) => components.log.error({ err: error }, 'could not schedule the backups'),
     )
     this.#reports = new RetryLoop(components, REPORT_BACKOFF, {
       isNeeded: () => this.#unreported().length > 0,
@@ -155,7 +155,7 @@ export class BackupSchedule implements AsyncDisposable {
       const atMs = clock.monotonicMs() + backoffMs(failures, RETRY)
       this.#retries.set(key, { failures: failures + 1, atMs })
       if (isSwarmError(error, 'ABORTED') && failures < SILENT_FAILURES) return
-      log.warn({ volumes: backup.volumes, err: errorText(error) }, 'a scheduled backup failed')
+      log.warn({ volumes: backup.volumes, err: error }, 'a scheduled backup failed')
       const { last } = this.#outcomeOf(backup) ?? {}
       outcome = withoutUndefined({ last, error: truncateReportText(errorText(error)) })
     } finally {
@@ -193,7 +193,7 @@ export class BackupSchedule implements AsyncDisposable {
       for (const action of this.#unreported())
         await proposer.propose([action], { signal: this.#stop.signal })
     } catch (error) {
-      log.debug({ err: errorText(error) }, 'could not report a backup yet')
+      log.debug({ err: error }, 'could not report a backup yet')
     }
   }
 }

@@ -10,9 +10,9 @@ export class CommandError extends Error {
 
   constructor(
     message: string,
-    options: { readonly exitCode?: number; readonly showUsage?: boolean } = {},
+    options: ErrorOptions & { readonly exitCode?: number; readonly showUsage?: boolean } = {},
   ) {
-    super(message)
+    super(message, options)
     this.exitCode = options.exitCode ?? 1
     this.showUsage = options.showUsage ?? false
   }

@@ -5,8 +5,10 @@
  * errors also count as instances of `SwarmError`.
  */
 import { RAFT_ERROR_CODES, RaftError } from '../raft/base/errors.ts'
+import { asStorageError, systemErrorCode } from '../raft/base/storage-error.ts'
 
 export { errorText } from '../raft/base/errors.ts'
+export { asStorageError, systemErrorCode }
 
 /**
  * Describes when each code occurs and what to do about it. Add a code only if callers must react to
@@ -47,4 +49,9 @@ export class SwarmError extends RaftError<ErrorCode> {
 /** Whether `error` is a {@link SwarmError}, optionally with the given code. */
 export function isSwarmError(error: unknown, code?: ErrorCode): error is SwarmError {
   return error instanceof SwarmError && (code === undefined || error.code === code)
+}
+
+/** Whether `error` is a system error with one of these codes, such as `ENOENT`. */
+export function hasErrno(error: unknown, ...names: readonly string[]): boolean {
+  return names.includes(systemErrorCode(error) ?? '')
 }

@@ -4,6 +4,7 @@
  * syncing wears out flash storage. A file left incomplete by a power cut is treated as missing.
  */
 import { readFile, rename, writeFile } from 'node:fs/promises'
+import { hasErrno } from './errors.ts'
 
 /** Replaces `path` with `value`. The caller must serialise writes to the same file. */
 export async function writeJsonFile(path: string, value: unknown): Promise<void> {
@@ -32,10 +33,4 @@ export async function readTextFile(path: string): Promise<string | undefined> {
     if (hasErrno(error, 'ENOENT', 'ENOTDIR', 'ESRCH')) return undefined
     throw error
   }
-}
-
-/** Whether `error` is a system error with one of these codes, such as `ENOENT`. */
-export function hasErrno(error: unknown, ...names: readonly string[]): boolean {
-  if (!(error instanceof Error) || !('code' in error)) return false
-  return typeof error.code === 'string' && names.includes(error.code)
 }

@@ -74,7 +74,7 @@ export async function unpackContext(
   } catch (error) {
     if (!isSwarmError(error, 'INVALID_ARGUMENT') && !isSwarmError(error, 'RESOURCE_EXHAUSTED'))
       throw error
-    throw new SwarmError('INVALID_ARGUMENT', `build context: ${errorText(error)}`)
+    throw new SwarmError('INVALID_ARGUMENT', `build context: ${errorText(error)}`, { cause: error })
   }
   const { path, text } = await readDockerfile(directory, dockerfile)
   await removeIgnored(directory, [path, IGNORE_FILE])

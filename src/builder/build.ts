@@ -117,7 +117,11 @@ export class Build {
         bases.set(source, await this.#bases.get(source.reference, source.platform, field))
       } catch (error) {
         if (!isSwarmError(error) || this.#request.signal.aborted) throw error
-        throw new SwarmError(error.code, `Dockerfile line ${instruction.line}: ${errorText(error)}`)
+        throw new SwarmError(
+          error.code,
+          `Dockerfile line ${instruction.line}: ${errorText(error)}`,
+          { cause: error },
+        )
       }
     }
     return bases

@@ -1,5 +1,5 @@
 /** Lets a manager ask for something that only the leader knows, because it is not stored. */
-import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
+import { SwarmError, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import type { Mesh } from '../mesh/ports.ts'
 import type { StoreView } from '../store/view.ts'
@@ -48,7 +48,7 @@ export class LeaderQuery<T> {
       return decode(await mesh.request(leader, method, body, options))
     } catch (error) {
       if (!isSwarmError(error)) throw error
-      log.debug({ peer: leader, method, err: errorText(error) }, 'the leader did not answer')
+      log.debug({ peer: leader, method, err: error }, 'the leader did not answer')
       return undefined
     }
   }

@@ -4,7 +4,7 @@
  * (`barrier`), so that its decisions are based on the complete state.
  */
 import type { Clock } from '../base/clock.ts'
-import { SwarmError, errorText } from '../base/errors.ts'
+import { SwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import type { Random } from '../base/random.ts'
 import type { AutoscalingStatus, TaskUsage } from '../control/autoscaling/ports.ts'
@@ -74,8 +74,7 @@ export class Leadership {
     this.#nodeId = nodeId
     this.#roleChangeTask = new LatestTask(
       (isLeader: boolean) => this.#onRoleChange(isLeader),
-      (error) =>
-        components.log.error({ err: errorText(error) }, 'could not start or stop the leader loops'),
+      (error) => components.log.error({ err: error }, 'could not start or stop the leader loops'),
     )
   }
 
@@ -131,7 +130,7 @@ export class Leadership {
     try {
       await raft.barrier()
     } catch (error) {
-      log.warn({ term, err: errorText(error) }, 'lost leadership before the leader loops started')
+      log.warn({ term, err: error }, 'lost leadership before the leader loops started')
       return
     }
     if (raft.role !== 'leader' || raft.term !== term) return

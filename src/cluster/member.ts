@@ -324,7 +324,7 @@ export class SwarmMember {
       // After a disk failure the shutdown fails too, so only log the error. If a store is left
       // open, the next `SwarmMember` reports that when it starts.
       if (this.#failure === undefined) throw error
-      this.#log.warn({ err: errorText(error) }, 'could not close the stores of a failed member')
+      this.#log.warn({ err: error }, 'could not close the stores of a failed member')
     } finally {
       await this.#disconnected
       await this.mesh.close()
@@ -350,7 +350,7 @@ export class SwarmMember {
     try {
       await this.mesh.close()
     } catch (error) {
-      this.#log.error({ err: errorText(error) }, 'could not close the mesh')
+      this.#log.error({ err: error }, 'could not close the mesh')
     }
   }
 }

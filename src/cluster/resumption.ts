@@ -93,10 +93,7 @@ export class Resumption {
     const { clock, log } = this.#components
     const cause = causeKey(failure)
     if (!this.#loggedCauses.has(cause)) {
-      log.error(
-        { code: failure.code, err: errorText(failure) },
-        'this node is not participating in the swarm',
-      )
+      log.error({ code: failure.code, err: failure }, 'this node is not participating in the swarm')
     }
     this.#loggedCauses.add(cause)
     const lastedMs = clock.monotonicMs() - (this.#resumedAtMs ?? clock.monotonicMs())

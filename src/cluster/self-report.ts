@@ -7,7 +7,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { delay, type Clock, type Timer } from '../base/clock.ts'
-import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
+import { SwarmError, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import type { Node, NodeDescription } from '../store/tables/nodes.ts'
 import { truncateReportText } from '../store/report-limits.ts'
@@ -55,7 +55,7 @@ export class SelfReport {
       () => this.#report(),
       (error) => {
         if (this.#stop.signal.aborted) return
-        components.log.error({ err: errorText(error) }, "could not report this node's description")
+        components.log.error({ err: error }, "could not report this node's description")
       },
     )
     const unsubscribeCommits = components.store.onCommit((commit) => {
@@ -93,10 +93,7 @@ export class SelfReport {
         await proposer.propose([action], { signal: this.#stop.signal })
       } catch (error) {
         if (!isSwarmError(error)) throw error
-        log.debug(
-          { err: errorText(error) },
-          "cannot report this node's description to a leader yet",
-        )
+        log.debug({ err: error }, "cannot report this node's description to a leader yet")
         await delay(clock, RETRY_MS, this.#stop.signal)
       }
     }

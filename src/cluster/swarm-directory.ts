@@ -20,7 +20,7 @@ import { mkdir, readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { removeDurably } from '../host/files/durable-directory.ts'
 import { writeFileDurably } from '../base/durable-file.ts'
-import { SwarmError, errorText } from '../base/errors.ts'
+import { SwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import { erasingOldContent, readPrivateFile } from '../identity/key-file.ts'
 import { FileSnapshotStore, LevelLogStore, type Stores } from '../raft/index.ts'
@@ -74,7 +74,7 @@ export async function recordDamage(
     const reason = new TextEncoder().encode(cause.message)
     await writeFileDurably(join(directory, DAMAGE_FILE), reason)
   } catch (error) {
-    log.error({ err: errorText(error) }, 'could not record that the raft log is corrupt')
+    log.error({ err: error }, 'could not record that the raft log is corrupt')
   }
 }
 

@@ -328,10 +328,7 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
     const signal = AbortSignal.timeout(LEAVE_NOTICE_TIMEOUT_MS)
     const { clock } = this.#components
     await announceLeave(member, { signal, requester, clock }).catch((error: unknown) => {
-      this.#components.log.warn(
-        { err: errorText(error) },
-        'left the swarm without notifying the other nodes',
-      )
+      this.#components.log.warn({ err: error }, 'left the swarm without notifying the other nodes')
     })
     await attachment.stop({ purge: true })
     await member.close({ transfer: true })

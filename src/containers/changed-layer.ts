@@ -9,11 +9,14 @@
  * Sources: the kernel's `filesystems/overlayfs.rst`; OCI image-spec `layer.md`.
  */
 import { stat } from 'node:fs/promises'
-import { SwarmError } from '../base/errors.ts'
-import { hasErrno } from '../base/json-file.ts'
-import { Directory, fromByteString, toByteString } from '../host/files/rooted-files.ts'
-import { ignoreUnresolved } from '../host/files/rooted-files.ts'
-import type { FileLocation } from '../host/files/rooted-files.ts'
+import { SwarmError, hasErrno } from '../base/errors.ts'
+import {
+  Directory,
+  fromByteString,
+  toByteString,
+  ignoreUnresolved,
+  type FileLocation,
+} from '../host/files/rooted-files.ts'
 import { archiveTree, type ArchiveItem } from '../host/files/tree-archive.ts'
 import { TreeReader } from '../host/files/tree-reader.ts'
 import { hasXattr, readXattrs } from '../host/system-calls.ts'

@@ -209,7 +209,7 @@ export class NodeContainerOperations implements ContainerOperations {
     } catch (cause) {
       if (!isSwarmError(cause, 'UNAVAILABLE')) throw cause
       const message = `${errorText(cause)}; to commit it without pausing, use --pause=false`
-      throw new SwarmError('UNAVAILABLE', message)
+      throw new SwarmError('UNAVAILABLE', message, { cause })
     }
     yield* items
   }

@@ -11,7 +11,7 @@ import { existsSync } from 'node:fs'
 import { readdir, rm, writeFile } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import type { Runtimes } from '../runtime/classes/runtimes.ts'
-import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
+import { SwarmError, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import { SerialQueues } from '../base/serial-queue.ts'
 
@@ -48,7 +48,7 @@ export class ContainerPauses {
         try {
           await pauses.#thawIfMarked(join(parent, id))
         } catch (error) {
-          const fields = { container: id, err: errorText(error) }
+          const fields = { container: id, err: error }
           components.log.error(fields, 'cannot resume a container that a backup had paused')
         }
       }

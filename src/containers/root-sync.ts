@@ -2,7 +2,7 @@
 import { access, constants } from 'node:fs/promises'
 import { readMountTable } from '../host/mount-table.ts'
 import { syncFileSystems } from '../host/files/durable-directory.ts'
-import { hasErrno } from '../base/json-file.ts'
+import { hasErrno } from '../base/errors.ts'
 
 /**
  * Flushes the file system of a container's root and those of its mounts, because an archive's paths

@@ -1,7 +1,6 @@
 /** Extracts a tar archive into a directory of a container or a build context. */
 import { resolveUser } from '../runtime/shared/user.ts'
-import { SwarmError } from '../base/errors.ts'
-import { hasErrno } from '../base/json-file.ts'
+import { SwarmError, hasErrno } from '../base/errors.ts'
 import {
   Directory,
   toByteString,

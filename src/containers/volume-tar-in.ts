@@ -2,8 +2,7 @@
  * Extracts a tar archive as the files of a volume, with its ACLs, extended attributes, holes and
  * exact times. An attribute that cannot be set results in a warning, because the data matters more.
  */
-import { hasErrno } from '../base/json-file.ts'
-import { systemErrorCode } from '../base/storage-error.ts'
+import { hasErrno, systemErrorCode } from '../base/errors.ts'
 import { pluralise } from '../base/wording.ts'
 import { decodeMetadata, type FileMetadata } from '../formats/tar/file-metadata.ts'
 import { ACCESS_ACL, ACL_KEYWORDS, modeWithoutAcl } from '../formats/tar/posix-acl.ts'

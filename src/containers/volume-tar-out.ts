@@ -4,7 +4,7 @@
  */
 import { lstatSync } from 'node:fs'
 import type { FileHandle } from 'node:fs/promises'
-import { hasErrno } from '../base/json-file.ts'
+import { hasErrno } from '../base/errors.ts'
 import { encodeMetadata } from '../formats/tar/file-metadata.ts'
 import { BLOCK_BYTES, type PaxRecords } from '../formats/tar/tar-header.ts'
 import type { Extent } from '../formats/tar/tar-sparse.ts'

@@ -10,7 +10,7 @@
  */
 import { backoffMs } from '../base/backoff.ts'
 import type { Clock, Timer } from '../base/clock.ts'
-import { errorText, isSwarmError } from '../base/errors.ts'
+import { isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import { newIdentifier } from '../base/identifiers.ts'
 import type { Action, Proposer } from '../store/transactions/transaction.ts'
@@ -64,7 +64,7 @@ export class ControlLoop {
     this.#done = this.#run()
     // A bug in a planner must crash the process instead of leaving a leader that does nothing.
     this.#done.catch((error: unknown) => {
-      components.log.error({ err: errorText(error) }, 'control plane failed')
+      components.log.error({ err: error }, 'control plane failed')
       queueMicrotask(() => {
         throw error
       })
@@ -158,7 +158,7 @@ export class ControlLoop {
     } catch (error) {
       if (!isSwarmError(error) && !this.#abort.signal.aborted) throw error
       this.#failures += 1
-      const fields = { err: errorText(error), actions: actions.length, failures: this.#failures }
+      const fields = { err: error, actions: actions.length, failures: this.#failures }
       if (this.#failures === 1) log.debug(fields, 'plan was rejected; replanning')
       else log.warn(fields, 'plans are being rejected repeatedly; replanning')
       return false

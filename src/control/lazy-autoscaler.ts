@@ -1,5 +1,4 @@
 /** Loads and runs the autoscaler (`autoscaling/`) on the leader while any service has its label. */
-import { errorText } from '../base/errors.ts'
 import { LatestTask } from '../base/latest-task.ts'
 import { AUTOSCALE_LABEL } from '../store/specs/autoscale-policy.ts'
 import type { Service } from '../store/tables/services.ts'
@@ -19,7 +18,7 @@ export class LazyAutoscaler {
     this.#nodeId = nodeId
     this.#updates = new LatestTask(
       (desired) => this.#update(desired),
-      (error) => components.log.error({ err: errorText(error) }, 'could not update the autoscaler'),
+      (error) => components.log.error({ err: error }, 'could not update the autoscaler'),
     )
   }
 

@@ -1,5 +1,4 @@
 /** Loads and runs the schedule loop (`schedules/`) on the leader once any job has a schedule. */
-import { errorText } from '../base/errors.ts'
 import { LatestTask } from '../base/latest-task.ts'
 import type { Change } from '../store/view.ts'
 import type { ScheduleComponents, ScheduleLoop } from './schedules/schedule-loop.ts'
@@ -14,7 +13,7 @@ export class LazySchedules {
     this.#components = components
     this.#loading = new LatestTask(
       () => this.#maybeLoad(),
-      (error) => components.log.error({ err: errorText(error) }, 'could not load job schedules'),
+      (error) => components.log.error({ err: error }, 'could not load job schedules'),
     )
   }
 

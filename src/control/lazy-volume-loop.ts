@@ -1,5 +1,4 @@
 /** Loads and runs the volume loop (`volumes/transfers/`) on the leader once a slot needs it. */
-import { errorText } from '../base/errors.ts'
 import { LatestTask } from '../base/latest-task.ts'
 import { copySchedule } from '../store/specs/service-labels.ts'
 import type { SlotVolumes } from '../store/tables/slot-volumes.ts'
@@ -17,7 +16,7 @@ export class LazyVolumeLoop {
     this.#components = components
     this.#loading = new LatestTask(
       () => this.#load(),
-      (error) => components.log.error({ err: errorText(error) }, 'could not load volume copies'),
+      (error) => components.log.error({ err: error }, 'could not load volume copies'),
     )
   }
 

@@ -2,7 +2,7 @@
  * Loads the C addon (`native/`) and declares the types of its functions. The addon is optional: if
  * it was not built, Skein reports why and uses the userspace load balancer.
  */
-import { errorText } from '../base/errors.ts'
+import { SwarmError, errorText } from '../base/errors.ts'
 import { ADDON_PATH, loadAddon } from './program-files.ts'
 
 /** An opaque handle to an open socket. It is closed by `close` or by garbage collection. */
@@ -11,7 +11,7 @@ export interface NativeSocket {
 }
 
 /**
- * The addon's functions, except `run`, which is declared in `host/run-program.ts`. Every error has
+ * The addon's functions, except those that their only caller declares. Every error has
  * a positive `errno`. `netns` is the path of a network namespace, or null for the current one.
  */
 export interface Native {
@@ -103,10 +103,28 @@ export type NativeLoad =
   | { readonly type: 'loaded'; readonly native: Native }
   | { readonly type: 'absent'; readonly reason: string }
 
-/** Loads the addon. Later calls return the same instance. */
-export function loadNative(path: string = ADDON_PATH): NativeLoad {
+let cachedLoad: NativeLoad | undefined
+
+/** Loads the addon. Later calls return the same instance, or the same reason. */
+export function loadNative(): NativeLoad {
+  return (cachedLoad ??= tryLoad())
+}
+
+/** Returns the functions that the caller declares, or undefined if the addon is unavailable. */
+export function optionalAddon<Functions>(): Functions | undefined {
+  return loadNative().type === 'loaded' ? requireAddon<Functions>() : undefined
+}
+
+/** @throws UNAVAILABLE with the reason why the addon could not be loaded */
+export function requireAddon<Functions>(): Functions {
+  const load = loadNative()
+  if (load.type === 'absent') throw new SwarmError('UNAVAILABLE', load.reason)
+  return load.native as Functions
+}
+
+function tryLoad(): NativeLoad {
   try {
-    return { type: 'loaded', native: loadAddon(path) as Native }
+    return { type: 'loaded', native: loadAddon(ADDON_PATH) as Native }
   } catch (error) {
     // Whatever the failure, the caller has to work without the addon.
     const [firstLine] = errorText(error).split('\n')

@@ -6,7 +6,7 @@
  */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { hasErrno } from '../base/json-file.ts'
+import { hasErrno } from '../base/errors.ts'
 
 const PARAMETERS = {
   'skein.sev-snp': 'module/kvm_amd/parameters/sev_snp',

@@ -1,7 +1,7 @@
 /** Measures free disk space and defines how much must stay free. */
 import { statfsSync } from 'node:fs'
 import { statfs } from 'node:fs/promises'
-import { systemErrorCode } from '../base/storage-error.ts'
+import { systemErrorCode } from '../base/errors.ts'
 
 /** Below this, a node is at risk: it stops participating when its Raft log cannot grow. */
 export const FREE_BYTES_MIN = 64 * 1024 ** 2

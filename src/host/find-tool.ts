@@ -2,7 +2,7 @@
 import { accessSync, constants } from 'node:fs'
 import { join } from 'node:path'
 import { TOOL_PATH } from './run-command.ts'
-import { hasErrno } from '../base/json-file.ts'
+import { hasErrno } from '../base/errors.ts'
 
 /** Returns the path of an executable, or undefined if it is not installed. */
 export function findTool(name: string): string | undefined {

@@ -4,7 +4,7 @@
  * kernel's `admin-guide/iostats.rst`.
  */
 import { readFileSync, readdirSync } from 'node:fs'
-import { hasErrno } from '../base/json-file.ts'
+import { hasErrno } from '../base/errors.ts'
 
 /** The columns of a `cpu` line in /proc/stat. Guest time is included in the first two. */
 export const CPU_MODES = [

@@ -5,7 +5,7 @@
  */
 import { spawnSync } from 'node:child_process'
 import { openSync, rmSync } from 'node:fs'
-import { hasErrno } from '../base/json-file.ts'
+import { hasErrno } from '../base/errors.ts'
 import { findTool } from './find-tool.ts'
 
 let stream: number | 'ignore' | undefined

@@ -5,7 +5,7 @@
  */
 import { existsSync, readFileSync } from 'node:fs'
 import { assert } from '../base/assert.ts'
-import { hasErrno } from '../base/json-file.ts'
+import { hasErrno } from '../base/errors.ts'
 
 export interface ProcessIdentity {
   readonly pid: number

@@ -3,8 +3,8 @@
  * process's page tables on every spawn. With 100 MB of memory that blocks JavaScript for 15 ms, and
  * starting a container runs five programs. Without the addon, callers fall back to `spawn`.
  */
-import { ADDON_PATH, loadAddon } from './program-files.ts'
 import { SwarmError } from '../base/errors.ts'
+import { optionalAddon } from './addon.ts'
 
 interface ProgramRequest {
   readonly argv: readonly string[]
@@ -45,7 +45,7 @@ interface Runner {
  * @throws UNAVAILABLE if the program cannot be started
  */
 export function maybeRunProgram(request: ProgramRequest): Promise<ProgramResult> | undefined {
-  const runner = maybeRunner()
+  const runner = optionalAddon<Runner>()
   return runner === undefined ? undefined : runProgram(runner, request)
 }
 
@@ -77,16 +77,4 @@ function nulTerminated(strings: readonly string[]): Uint8Array {
   if (strings.some((text) => text.includes('\0')))
     throw new TypeError('an argument contains a NUL byte')
   return new TextEncoder().encode(strings.map((text) => `${text}\0`).join(''))
-}
-
-/**
- * Returns the addon, or undefined if it is missing. Loading is retried on every call, which is far
- * cheaper than running a program.
- */
-function maybeRunner(): Runner | undefined {
-  try {
-    return loadAddon(ADDON_PATH) as Runner
-  } catch {
-    return undefined
-  }
 }

@@ -1,6 +1,6 @@
 /** Finds the process that owns a socket by searching `/proc`. */
 import { readdir, readlink } from 'node:fs/promises'
-import { systemErrorCode } from '../base/storage-error.ts'
+import { systemErrorCode } from '../base/errors.ts'
 
 /**
  * Returns the owner's PID, checking `likelyPid` first, or undefined if no visible process owns it.

@@ -1,14 +1,13 @@
 /** Reads and erases small private files, such as keys. `base/durable-file.ts` writes them. */
 import { open, readFile } from 'node:fs/promises'
-import { SwarmError } from '../base/errors.ts'
-import { asStorageError, systemErrorCode } from '../base/storage-error.ts'
+import { SwarmError, asStorageError, hasErrno } from '../base/errors.ts'
 
 /** Returns undefined if the file does not exist. @throws INTERNAL */
 export async function readPrivateFile(path: string): Promise<Uint8Array | undefined> {
   try {
     return new Uint8Array(await readFile(path))
   } catch (error) {
-    if (systemErrorCode(error) === 'ENOENT') return undefined
+    if (hasErrno(error, 'ENOENT')) return undefined
     throw new SwarmError('INTERNAL', `cannot read file ${path}`, { cause: error })
   }
 }
@@ -39,7 +38,7 @@ export async function readKeyFile(
  */
 export async function erasingOldContent(path: string, replace: () => Promise<void>): Promise<void> {
   const ignore = (code: string) => (error: unknown) => {
-    if (systemErrorCode(error) === code) return undefined
+    if (hasErrno(error, code)) return undefined
     throw asStorageError(`file ${path}`, error)
   }
   await using old = await open(path, 'r+').catch(ignore('ENOENT'))

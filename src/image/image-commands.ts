@@ -5,7 +5,7 @@
 import type { Requester } from '../identity/requester.ts'
 import { at } from '../base/assert.ts'
 import type { Clock } from '../base/clock.ts'
-import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
+import { SwarmError, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import { writeArchive, type SavedImage } from './archives/archive-writer.ts'
 import type { ReadWriteLock } from '../base/read-write-lock.ts'
@@ -342,7 +342,7 @@ export class LocalImageCommands implements ImageCommands {
     } catch (error) {
       if (!isSwarmError(error)) throw error
       this.#components.log.warn(
-        { names, err: errorText(error) },
+        { names, err: error },
         'failed to unpublish the names of removed images',
       )
     }

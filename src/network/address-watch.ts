@@ -10,7 +10,6 @@
  * the window ends. Without the netlink addon, nothing is reported.
  */
 import type { Clock, Timer } from '../base/clock.ts'
-import { errorText } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import { NetlinkMonitor } from './netlink/monitor.ts'
 import type { Native, NativeLoad } from '../host/addon.ts'
@@ -72,7 +71,7 @@ export class AddressWatch implements Disposable {
     } catch (error) {
       if (!isNetlinkError(error)) throw error
       components.log.warn(
-        { err: errorText(error) },
+        { err: error },
         'cannot watch for address changes; they will be reported late',
       )
     }
@@ -110,7 +109,7 @@ export class AddressWatch implements Disposable {
         const isFatal = error.errno !== 'ENOBUFS' && error.errno !== 'EMSGSIZE'
         if (isFatal)
           log.warn(
-            { err: errorText(error) },
+            { err: error },
             'stopped watching for address changes; they will be reported late',
           )
         this.scheduleCheck()

@@ -8,7 +8,6 @@
 import { existsSync } from 'node:fs'
 import { mkdir, readFile, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { errorText } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import { DEVICE_PATTERNS } from '../host/kernel-names.ts'
 import { runTool } from '../host/run-command.ts'
@@ -31,6 +30,6 @@ export async function declareUnmanagedDevices(log: Logger): Promise<void> {
     await writeFile(file, RULE)
     await runTool(['udevadm', 'control', '--reload'])
   } catch (error) {
-    log.warn({ file, err: errorText(error) }, "other programs may try to manage Skein's devices")
+    log.warn({ file, err: error }, "other programs may try to manage Skein's devices")
   }
 }

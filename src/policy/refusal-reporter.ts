@@ -6,7 +6,6 @@
  */
 import { rm } from 'node:fs/promises'
 import { delay, wallTimeText, type Clock, type Timer } from '../base/clock.ts'
-import { errorText } from '../base/errors.ts'
 import { newIdentifier } from '../base/identifiers.ts'
 import { readJsonFile, writeJsonFile } from '../base/json-file.ts'
 import { LatestTask } from '../base/latest-task.ts'
@@ -78,7 +77,7 @@ export class RefusalReporter implements Refusals {
     })
     this.#saving = new LatestTask(
       (queue) => (queue.length > 0 ? writeJsonFile(path, queue) : rm(path, { force: true })),
-      (error) => components.log.warn({ err: errorText(error) }, 'cannot save policy violations'),
+      (error) => components.log.warn({ err: error }, 'cannot save policy violations'),
     )
   }
 
@@ -165,7 +164,7 @@ export class RefusalReporter implements Refusals {
       }
     } catch (error) {
       if (signal.aborted || failures > 0) return
-      log.warn({ err: errorText(error) }, 'cannot record a policy violation yet; retrying')
+      log.warn({ err: error }, 'cannot record a policy violation yet; retrying')
     }
   }
 

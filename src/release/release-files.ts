@@ -4,8 +4,7 @@
  */
 import { open, readdir, stat, type FileHandle } from 'node:fs/promises'
 import { join } from 'node:path'
-import { SwarmError, errorText } from '../base/errors.ts'
-import { systemErrorCode } from '../base/storage-error.ts'
+import { SwarmError, errorText, hasErrno } from '../base/errors.ts'
 import { isVersion } from '../formats/semver.ts'
 import { PlainFile } from '../image/chunks/plain-file.ts'
 import type { Digest } from '../image/oci/digest.ts'
@@ -160,7 +159,7 @@ async function readAt(file: FileHandle, position: number, length: number): Promi
 
 function unreadable(path: string): (error: unknown) => never {
   return (error) => {
-    const isMissing = systemErrorCode(error) === 'ENOENT'
+    const isMissing = hasErrno(error, 'ENOENT')
     throw invalid(path, isMissing ? 'does not exist' : `cannot be read: ${errorText(error)}`)
   }
 }

@@ -130,7 +130,7 @@ export class ReleaseStore {
         await this.#exchange.collect(isNeeded)
         await this.uploads.collect(isNeeded)
       } catch (error) {
-        log.warn({ err: errorText(error) }, 'could not delete unused releases')
+        log.warn({ err: error }, 'could not delete unused releases')
       }
       const used = [...this.#usedAtMs.keys()]
       if (used.some((digest) => !this.#kept.has(digest) && isNeeded(digest))) {
@@ -156,7 +156,7 @@ export class ReleaseStore {
         throw new SwarmError('NOT_FOUND', 'no reachable node has the executable')
       } catch (error) {
         download.error = error
-        log.debug({ digest, err: errorText(error) }, 'could not fetch a release')
+        log.debug({ digest, err: error }, 'could not fetch a release')
       }
       const wait = new AbortController()
       download.retryNow = () => wait.abort()

@@ -5,7 +5,7 @@
 import { existsSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import { hasErrno } from '../base/json-file.ts'
+import { hasErrno } from '../base/errors.ts'
 import { isAlive } from '../host/process-identity.ts'
 import type { Executor, TaskExit } from './executor.ts'
 import { readBundle } from './oci/bundle.ts'

@@ -21,7 +21,7 @@ export function unpack(bytes: Uint8Array): unknown {
   try {
     value = packr.unpack(bytes)
   } catch (error) {
-    throw new SwarmError('INVALID_ARGUMENT', `stored value: ${errorText(error)}`)
+    throw new SwarmError('INVALID_ARGUMENT', `stored value: ${errorText(error)}`, { cause: error })
   }
   return toPlain(value)
 }

@@ -60,6 +60,7 @@ function openLibrary(): Libbpf {
     throw new SwarmError(
       'FAILED_PRECONDITION',
       `cannot load libbpf (${errorText(cause)}); ${advice}`,
+      { cause },
     )
   }
   // libbpf would write its warnings into the daemon's JSON log.

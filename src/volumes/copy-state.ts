@@ -17,7 +17,6 @@ import { existsSync } from 'node:fs'
 import { readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { writeFileDurably } from '../base/durable-file.ts'
-import { errorText } from '../base/errors.ts'
 import { readJsonFile } from '../base/json-file.ts'
 import { Lazy } from '../base/lazy.ts'
 import type { Logger } from '../base/log.ts'
@@ -66,7 +65,7 @@ export class CopyState {
     for (const file of existsSync(this.journals) ? await readdir(this.journals) : []) {
       const { replayJournal } = await import('./copies/install-journal.ts')
       await replayJournal(this, join(this.journals, file)).catch((error: unknown) => {
-        log.error({ volume: file, err: errorText(error) }, 'could not finish installing a copy')
+        log.error({ volume: file, err: error }, 'could not finish installing a copy')
       })
     }
   }

@@ -18,8 +18,8 @@ import { readdir, rm, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { wallTimeText, type Clock } from '../base/clock.ts'
 import { writeFileDurably } from '../base/durable-file.ts'
-import { SwarmError } from '../base/errors.ts'
-import { hasErrno, readJsonFile } from '../base/json-file.ts'
+import { SwarmError, hasErrno } from '../base/errors.ts'
+import { readJsonFile } from '../base/json-file.ts'
 import {
   makeDirectoryDurably,
   removeDurably,

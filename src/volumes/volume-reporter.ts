@@ -6,7 +6,6 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import type { Clock } from '../base/clock.ts'
-import { errorText } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import type { Random } from '../base/random.ts'
 import { RetryLoop } from '../base/retry-loop.ts'
@@ -120,7 +119,7 @@ export class VolumeReporter implements IdentitySwarm, AsyncDisposable {
           await (needsOne ? identities.ensure(name) : identities.read(name))
         })
       } catch (error) {
-        log.error({ volume: name, err: errorText(error) }, 'cannot read the identity of a volume')
+        log.error({ volume: name, err: error }, 'cannot read the identity of a volume')
       }
     }
     this.#hasReadDisk = true

@@ -11,7 +11,7 @@ import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import type { Clock } from '../base/clock.ts'
 import { makeDirectoryDurably } from '../host/files/durable-directory.ts'
-import { SwarmError, errorText } from '../base/errors.ts'
+import { SwarmError } from '../base/errors.ts'
 import {
   ANONYMOUS_LABEL,
   LOCAL_DRIVER,
@@ -288,7 +288,7 @@ export class VolumeStore implements NodeVolumes {
           await this.#mounter.unmount(volume)
         } catch (error) {
           // The unmount is retried when the volume is next released and when the daemon starts.
-          this.#log.warn({ volume: name, err: errorText(error) }, 'could not unmount a volume')
+          this.#log.warn({ volume: name, err: error }, 'could not unmount a volume')
         }
       })
     }

@@ -4,7 +4,7 @@
  */
 import { existsSync } from 'node:fs'
 import { lstat, stat } from 'node:fs/promises'
-import { hasErrno } from '../../base/json-file.ts'
+import { hasErrno } from '../../base/errors.ts'
 import { isAtOrBelow } from '../../host/mount-table.ts'
 import { findDevices, isPseudoTerminal, type HostDevice } from '../../runtime/oci/devices.ts'
 import type { PluggedDevice } from '../../runtime/task-directory.ts'

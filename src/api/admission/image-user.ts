@@ -2,7 +2,7 @@
 import { Readable } from 'node:stream'
 import * as z from 'zod'
 import { deadline } from '../../base/deadline.ts'
-import { errorText, isSwarmError } from '../../base/errors.ts'
+import { isSwarmError } from '../../base/errors.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { requireManager } from '../access/manager.ts'
@@ -58,7 +58,7 @@ async function inspectUser(
   } catch (error) {
     if (!isSwarmError(error) && !(error instanceof SyntaxError) && !limit.signal.aborted)
       throw error
-    log.debug({ task: id, err: errorText(error) }, 'cannot ask a node for the user of its task')
+    log.debug({ task: id, err: error }, 'cannot ask a node for the user of its task')
     return undefined
   }
 }

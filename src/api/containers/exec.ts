@@ -221,7 +221,7 @@ class ExecSessions {
     }
     exec.exitCode.then(onExit, (error: unknown) => {
       onExit(EXIT_CODE_UNKNOWN)
-      const fields = { container: session.container.name, err: errorText(error) }
+      const fields = { container: session.container.name, err: error }
       this.#components.log.warn(fields, 'cannot get the exit code of an exec')
     })
     return exec

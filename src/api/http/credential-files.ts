@@ -57,6 +57,8 @@ export async function readOption(
     if (stats.size > FILE_BYTES_MAX) throw new Error('the file is larger than 1 MiB')
     return validate((await readFile(path, 'utf8')).trim())
   } catch (error) {
-    throw new SwarmError('INVALID_ARGUMENT', `--${flag} ${path}: ${errorText(error)}`)
+    throw new SwarmError('INVALID_ARGUMENT', `--${flag} ${path}: ${errorText(error)}`, {
+      cause: error,
+    })
   }
 }

@@ -127,7 +127,7 @@ export async function runSession(
     closing.throwIfAborted()
   } catch (error) {
     if (disconnected.aborted) return
-    if (!closing.aborted) log.warn({ err: errorText(error) }, 'api session failed')
+    if (!closing.aborted) log.warn({ err: error }, 'api session failed')
     connection.write(failureNotice(isFramed, errorText(error)))
     // Unread input would keep the connection from closing.
     connection.unpipe().resume()
@@ -158,7 +158,7 @@ async function writeStream(
 ): Promise<void> {
   // Log before the pipeline closes the connection, which looks the same as a client that has left.
   const source = Readable.from(chunks).once('error', (error) => {
-    if (!disconnected.aborted) log.warn({ err: errorText(error) }, 'api stream failed')
+    if (!disconnected.aborted) log.warn({ err: error }, 'api stream failed')
   })
   try {
     await pipeline(source, response, { signal: disconnected })

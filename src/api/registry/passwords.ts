@@ -8,11 +8,10 @@ import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import * as z from 'zod'
 import { writeFileDurably } from '../../base/durable-file.ts'
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError, asStorageError, hasErrno } from '../../base/errors.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
 import type { Random } from '../../base/random.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
-import { asStorageError, systemErrorCode } from '../../base/storage-error.ts'
 
 const FILE_NAME = 'registry-passwords.json'
 const VERSION = 1
@@ -50,7 +49,7 @@ export class RegistryPasswords {
     try {
       text = await readFile(path, 'utf8')
     } catch (error) {
-      if (systemErrorCode(error) !== 'ENOENT') throw asStorageError(FILE_NAME, error)
+      if (!hasErrno(error, 'ENOENT')) throw asStorageError(FILE_NAME, error)
       return new RegistryPasswords(random, path, new Map())
     }
     try {

@@ -6,10 +6,9 @@
  */
 import type { IncomingMessage } from 'node:http'
 import { AssertionError } from '../../base/assert.ts'
-import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
+import { SwarmError, errorText, isSwarmError, hasErrno } from '../../base/errors.ts'
 import { Lazy } from '../../base/lazy.ts'
 import { RetryLoop } from '../../base/retry-loop.ts'
-import { systemErrorCode } from '../../base/storage-error.ts'
 import type { Change } from '../../store/view.ts'
 import { HttpServer } from '../http/http-server.ts'
 import type { RegistryEndpoint } from '../ports.ts'
@@ -120,7 +119,7 @@ export class RegistryServer implements RegistryEndpoint, AsyncDisposable {
       this.#components.log.info({ address: this.address }, 'registry is listening')
     } catch (error) {
       await server.close()
-      const isInUse = systemErrorCode(error) === 'EADDRINUSE'
+      const isInUse = hasErrno(error, 'EADDRINUSE')
       this.#reportProblem(isInUse ? 'the address is in use by another program' : errorText(error))
     }
   }

@@ -6,7 +6,7 @@
  * `daemon/cluster/services.go`.
  */
 import { deadline } from '../../base/deadline.ts'
-import { errorText, isSwarmError, type SwarmError } from '../../base/errors.ts'
+import { isSwarmError, type SwarmError } from '../../base/errors.ts'
 import { registryHost } from '../../formats/image-registry.ts'
 import type { LookupOptions, ResolvedImage, ShortNameLookup } from '../../image/ports.ts'
 import { features, requiredRelease } from '../../store/features.ts'
@@ -101,7 +101,7 @@ async function tryResolveImage(
     return await resolveReference(components, reference, options)
   } catch (error) {
     if (options.signal.aborted || !isSwarmError(error) || !isUnresolvedError(error)) throw error
-    components.log.debug({ image: reference, err: errorText(error) }, 'image not resolved')
+    components.log.debug({ image: reference, err: error }, 'image not resolved')
     return error
   }
 }

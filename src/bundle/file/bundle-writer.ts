@@ -7,16 +7,22 @@ import { open, rename, rm, stat, type FileHandle } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { at } from '../../base/assert.ts'
 import { syncPath } from '../../base/durable-file.ts'
-import { SwarmError } from '../../base/errors.ts'
-import { systemErrorCode } from '../../base/storage-error.ts'
+import { SwarmError, hasErrno } from '../../base/errors.ts'
 import { memoryText } from '../../formats/size-text.ts'
 import { BLOCK_BYTES } from '../../formats/tar/tar-header.ts'
 import { tarEnd, tarHeader, tarPadding } from '../../formats/tar/tar-writer.ts'
 import { digestFromHex, type Digest } from '../../image/oci/digest.ts'
 import { writeAt } from '../../image/storage/write-at.ts'
 import { asFileError } from './file-errors.ts'
-import { HEAD_BYTES_MAX, LABEL_BYTES, PARTS_MAX } from './part-format.ts'
-import { bundleId, encodeLabel, findParts, partPath } from './part-format.ts'
+import {
+  HEAD_BYTES_MAX,
+  LABEL_BYTES,
+  PARTS_MAX,
+  bundleId,
+  encodeLabel,
+  findParts,
+  partPath,
+} from './part-format.ts'
 import type { BundleHead, MemberName, Section } from './part-format.ts'
 import { isBundlePart } from './part-reader.ts'
 
@@ -137,7 +143,7 @@ export class BundleWriter implements AsyncDisposable {
     }
     await syncPath(dirname(base)).catch((error: unknown) => {
       // Some network and FUSE file systems cannot sync a directory.
-      if (systemErrorCode(error) !== 'EINVAL') throw error
+      if (!hasErrno(error, 'EINVAL')) throw error
     })
     return paths
   }

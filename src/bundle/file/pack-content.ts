@@ -1,7 +1,6 @@
 /** Writes the content of a bundle: a pack of images from a daemon, and a pack of local files. */
 import { Readable } from 'node:stream'
-import { SwarmError } from '../../base/errors.ts'
-import { systemErrorCode } from '../../base/storage-error.ts'
+import { SwarmError, hasErrno } from '../../base/errors.ts'
 import type { ApiClient } from '../../client/connection.ts'
 import { PlainFile } from '../../image/chunks/plain-file.ts'
 import { encodeMessage, splitMessage, summarise } from '../../image/packs/catalogue.ts'
@@ -101,7 +100,7 @@ async function addImages(
     const catalogue = await writer.add([message])
     return { catalogue, frames: await writer.add(withProgress(rest, 'Writing images', request)) }
   } catch (cause) {
-    if (signal?.aborted === true || systemErrorCode(cause) !== 'ECONNRESET') throw cause
+    if (signal?.aborted === true || !hasErrno(cause, 'ECONNRESET')) throw cause
     const problem = 'stopped sending the images; check the connection and its log'
     throw new SwarmError('UNAVAILABLE', `the daemon at ${client.host} ${problem}`, { cause })
   } finally {

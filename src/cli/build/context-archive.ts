@@ -9,7 +9,7 @@
 import { closeSync, lstatSync, openSync, readSync, readdirSync, readlinkSync } from 'node:fs'
 import type { Stats } from 'node:fs'
 import { join } from 'node:path'
-import { hasErrno } from '../../base/json-file.ts'
+import { hasErrno } from '../../base/errors.ts'
 import { describeFileError } from '../../compose/source-text.ts'
 import { tarEnd, tarHeader, tarMember, tarPadding } from '../../formats/tar/tar-writer.ts'
 import type { TarMember } from '../../formats/tar/tar-writer.ts'

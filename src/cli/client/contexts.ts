@@ -2,13 +2,14 @@
  * Contexts are named daemon addresses, one of which is current. They are stored per user, in a
  * single file in the XDG configuration directory.
  */
-import { mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { homedir } from 'node:os'
 import { dirname, isAbsolute, join } from 'node:path'
 import { decodeSource } from '../../compose/source-text.ts'
 import { CommandError } from '../parser/command.ts'
 import { defaultSocketPath } from '../default-paths.ts'
 import { suggestionText } from '../../base/suggestions.ts'
+import { errorText, hasErrno } from '../../base/errors.ts'
 
 type Environment = Readonly<Record<string, string | undefined>>
 
@@ -42,16 +43,16 @@ function contextsPath(environment: Environment): string {
   return join(configDirectory(environment), 'contexts.json')
 }
 
-/** @throws CommandError if the file is not valid JSON */
+/** @throws CommandError if the file is unreadable or is not valid JSON */
 export function readContexts(environment: Environment): Contexts {
   const path = contextsPath(environment)
   let bytes: Uint8Array
   try {
     bytes = readFileSync(path)
-  } catch {
-    // The file is missing or unreadable, which is normal for a user who has never created a
-    // context.
-    return NO_CONTEXTS
+  } catch (cause) {
+    // After `su`, HOME may still be another user's directory, which we cannot look into.
+    if (hasErrno(cause, 'ENOENT', 'ENOTDIR', 'EACCES') && !existsSync(path)) return NO_CONTEXTS
+    throw new CommandError(`${path}: cannot be read: ${errorText(cause)}`, { cause })
   }
   try {
     return { ...NO_CONTEXTS, ...(JSON.parse(decodeSource(bytes, path)) as Partial<Contexts>) }

@@ -7,8 +7,7 @@ import { chown, mkdir, realpath, stat } from 'node:fs/promises'
 import { homedir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { writeFileDurably } from '../../base/durable-file.ts'
-import { errorText } from '../../base/errors.ts'
-import { hasErrno } from '../../base/json-file.ts'
+import { errorText, hasErrno } from '../../base/errors.ts'
 import { decodeSource } from '../../compose/source-text.ts'
 import type { Environment } from '../flags/service-parts.ts'
 import { CommandError } from '../parser/command.ts'
@@ -45,7 +44,7 @@ export function readConfig(path: string, purpose: 'lookup' | 'update'): DockerCo
     bytes = readFileSync(path)
   } catch (error) {
     if (purpose === 'lookup' || hasErrno(error, 'ENOENT')) return {}
-    throw new CommandError(`cannot read ${path}: ${errorText(error)}`)
+    throw new CommandError(`cannot read ${path}: ${errorText(error)}`, { cause: error })
   }
   let config: unknown
   try {
@@ -74,7 +73,7 @@ export async function writeConfig(path: string, config: DockerConfig): Promise<v
     await writeFileDurably(existing ?? path, Buffer.from(`${JSON.stringify(config, null, '\t')}\n`))
     if (owner !== undefined && process.geteuid?.() === 0) await chown(path, owner.uid, owner.gid)
   } catch (error) {
-    throw new CommandError(`cannot write ${path}: ${errorText(error)}`)
+    throw new CommandError(`cannot write ${path}: ${errorText(error)}`, { cause: error })
   }
 }
 

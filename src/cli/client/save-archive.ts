@@ -4,7 +4,7 @@ import { rename, rm, stat } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { syncPath } from '../../base/durable-file.ts'
-import { hasErrno } from '../../base/json-file.ts'
+import { hasErrno } from '../../base/errors.ts'
 import { CommandError, type Console } from '../parser/command.ts'
 import { openErrorText } from '../commands/image/image.ts'
 

@@ -82,7 +82,9 @@ function expand(
     return fromByteString(expandGoTemplate(template, { methods: METHODS, ...scope }))
   } catch (error) {
     if (!isSwarmError(error)) throw error
-    throw new CommandError(`--format: ${errorText(error)}${fieldHint(template, fields)}`)
+    throw new CommandError(`--format: ${errorText(error)}${fieldHint(template, fields)}`, {
+      cause: error,
+    })
   }
 }
 

@@ -11,7 +11,7 @@
  * token.
  */
 import type { Clock } from '../../base/clock.ts'
-import { errorText, isSwarmError } from '../../base/errors.ts'
+import { isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import { RetryLoop } from '../../base/retry-loop.ts'
@@ -151,7 +151,7 @@ export class Discovery {
       links.addDiscovered(nodeId, address)
     } catch (error) {
       if (!isSwarmError(error)) throw error
-      log.debug({ seed, err: errorText(error) }, 'seed is not responding')
+      log.debug({ seed, err: error }, 'seed is not responding')
     }
   }
 

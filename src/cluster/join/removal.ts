@@ -9,7 +9,7 @@
  *                              └──────► not a member, and the histories differ: a restored swarm
  */
 import type { Clock } from '../../base/clock.ts'
-import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import { RetryLoop } from '../../base/retry-loop.ts'
@@ -162,7 +162,7 @@ export class RemovalWatch {
       return { type, manager: node.description.hostname }
     } catch (error) {
       if (!isSwarmError(error)) throw error
-      log.debug({ peer: nodeId, err: errorText(error) }, 'peer did not answer the membership query')
+      log.debug({ peer: nodeId, err: error }, 'peer did not answer the membership query')
       return undefined
     }
   }

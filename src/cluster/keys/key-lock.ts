@@ -4,10 +4,9 @@
  * sealed in the log and can only be decrypted with the node key. A worker's key is never locked, so
  * that it can start unattended.
  */
-import { errorText, isSwarmError } from '../../base/errors.ts'
+import { isSwarmError, asStorageError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
-import { asStorageError } from '../../base/storage-error.ts'
 import { storeNodeKey } from '../../identity/node-key.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { SwarmRaft } from '../swarm-raft.ts'
@@ -54,7 +53,7 @@ export class KeyLock {
     this.#writeTask = new LatestTask(
       (unlockKey: Uint8Array | undefined) => this.#apply(unlockKey),
       (error) => {
-        components.log.error({ err: errorText(error) }, "could not lock or unlock this node's key")
+        components.log.error({ err: error }, "could not lock or unlock this node's key")
         this.#requested = 'unknown'
         this.#failure = asStorageError("this node's key", error)
       },

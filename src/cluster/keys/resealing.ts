@@ -11,7 +11,7 @@
  *   former data keys are unused                             ─► drop them
  */
 import type { Clock, Timer } from '../../base/clock.ts'
-import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import { RetryLoop } from '../../base/retry-loop.ts'
@@ -102,7 +102,7 @@ export class Resealing {
       if (this.#stop.signal.aborted) return
       // A concurrent write changed one of the objects. Retry immediately with the new state.
       if (isSwarmError(error, 'OUT_OF_SEQUENCE')) this.#loop.scheduleWithin(0)
-      else log.warn({ err: errorText(error) }, 'could not reseal the swarm’s secrets yet')
+      else log.warn({ err: error }, 'could not reseal the swarm’s secrets yet')
     }
   }
 
@@ -115,7 +115,7 @@ export class Resealing {
       if (service === undefined || !isSwarmError(error, 'INVALID_ARGUMENT')) throw error
       this.#oversizedServices.add(service)
       log.warn(
-        { service, err: errorText(error) },
+        { service, err: error },
         'could not encrypt a service environment; it remains in clear text',
       )
     }

@@ -4,7 +4,7 @@
  * need one only to each other, for elections.
  */
 import type { Clock } from '../../base/clock.ts'
-import { SwarmError, errorText } from '../../base/errors.ts'
+import { SwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import { RetryLoop } from '../../base/retry-loop.ts'
@@ -101,7 +101,7 @@ export class Introducer {
       const inquiry = { body: { introduction }, signal: this.#stop.signal }
       await mesh.inquire({ nodeId, peerId, addresses }, inquiry)
     } catch (error) {
-      log.debug({ peer: nodeId, err: errorText(error) }, 'peer did not accept an introduction')
+      log.debug({ peer: nodeId, err: error }, 'peer did not accept an introduction')
     }
   }
 }

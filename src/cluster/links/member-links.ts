@@ -3,7 +3,6 @@
  * each node. It also saves the list in the membership file, so that a restarted node can dial its
  * peers before it has read its replica. The file records the swarm's format too.
  */
-import { errorText } from '../../base/errors.ts'
 import { isLinkLocal } from '../../host/host-addresses.ts'
 import type { Logger } from '../../base/log.ts'
 import { parseMultiaddr, buildMultiaddr } from '../../mesh/addresses.ts'
@@ -66,8 +65,7 @@ export class MemberLinks {
     this.#lastWritten = record.hasLog === true ? serialise(record) : ''
     this.#writeTask = new LatestTask(
       (members: readonly Member[]) => this.#write(members),
-      (error) =>
-        components.log.error({ err: errorText(error) }, 'could not write the membership file'),
+      (error) => components.log.error({ err: error }, 'could not write the membership file'),
     )
     const unsubscribers = [
       components.store.onCommit((commit) => this.#onCommit(commit)),
@@ -196,7 +194,7 @@ export class MemberLinks {
     try {
       await raft.waitApplied(this.#catchUpIndex, { signal, timeoutMs: Number.POSITIVE_INFINITY })
     } catch (error) {
-      log.debug({ err: errorText(error) }, 'member stopped before it had caught up')
+      log.debug({ err: error }, 'member stopped before it had caught up')
       return
     }
     if (signal.aborted) return

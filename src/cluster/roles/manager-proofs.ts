@@ -8,7 +8,7 @@
  * node's admission, the node relies on the list of managers that it received when it was admitted.
  */
 import type { Clock } from '../../base/clock.ts'
-import { errorText, isSwarmError } from '../../base/errors.ts'
+import { isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import { verifyCertificate } from '../../identity/certificate.ts'
 import { isRecord } from '../../identity/fields.ts'
@@ -186,7 +186,7 @@ export class ManagerProofs {
       return this.isProvenBy(nodeId, proof)
     } catch (error) {
       if (!isSwarmError(error)) throw error
-      log.debug({ peer: nodeId, err: errorText(error) }, 'peer did not prove that it is a manager')
+      log.debug({ peer: nodeId, err: error }, 'peer did not prove that it is a manager')
       return false
     }
   }

@@ -9,7 +9,7 @@ import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { writeFileDurably } from '../../base/durable-file.ts'
 import { delay, type Clock } from '../../base/clock.ts'
-import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { StoreView } from '../../store/view.ts'
 import { LatestTask } from '../../base/latest-task.ts'
@@ -47,7 +47,7 @@ export class ClearTextEraser {
       (desired: 'mark' | 'erase') => (desired === 'mark' ? this.#writeMarker() : this.#erase()),
       (error) => {
         if (this.#stop.signal.aborted) return
-        components.log.error({ err: errorText(error) }, 'could not erase clear text from the disk')
+        components.log.error({ err: error }, 'could not erase clear text from the disk')
       },
     )
     this.#unsubscribe = components.store.onCommit(() => this.#reconcile())

@@ -5,7 +5,7 @@
  * the mesh authenticates the caller. Once the log holds the key for this node, the file is removed.
  */
 import { delay, type Clock } from '../../base/clock.ts'
-import { SwarmError, errorText } from '../../base/errors.ts'
+import { SwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Mesh } from '../../mesh/ports.ts'
 import { features } from '../../store/features.ts'
@@ -50,7 +50,7 @@ export class DataKeyExchange {
       () => this.#run(),
       (error) => {
         if (this.#stop.signal.aborted) return
-        components.log.error({ err: errorText(error) }, 'could not update the data key file')
+        components.log.error({ err: error }, 'could not update the data key file')
       },
     )
     components.mesh.handle(DATA_KEY_METHOD, (_body, from) => Promise.resolve(this.#onRequest(from)))
@@ -119,10 +119,7 @@ export class DataKeyExchange {
         if (key instanceof Uint8Array) return key
       } catch (error) {
         this.#stop.signal.throwIfAborted()
-        log.debug(
-          { peer: manager.id, err: errorText(error) },
-          'manager did not provide the data key',
-        )
+        log.debug({ peer: manager.id, err: error }, 'manager did not provide the data key')
       }
     }
     return undefined

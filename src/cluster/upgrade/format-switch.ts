@@ -7,7 +7,7 @@
  * rollout of a release (`suspension.ts`).
  */
 import type { Clock } from '../../base/clock.ts'
-import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import { RetryLoop } from '../../base/retry-loop.ts'
@@ -113,7 +113,7 @@ export class FormatSwitch {
     } catch (error) {
       if (!isSwarmError(error)) throw error
       if (this.#stop.signal.aborted) return
-      this.#components.log.warn({ err: errorText(error) }, 'could not raise the swarm format yet')
+      this.#components.log.warn({ err: error }, 'could not raise the swarm format yet')
     }
   }
 

@@ -6,7 +6,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { wallTimeText, type Clock } from '../../base/clock.ts'
-import { SwarmError, errorText } from '../../base/errors.ts'
+import { SwarmError } from '../../base/errors.ts'
 import type {
   AttachableNetworks,
   EndpointRequest,
@@ -367,7 +367,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
       await this.#claimVolumes(container.definition)
       if (!container.hasUnfinishedRun) await container.closeAbandonedFiles()
     } catch (error) {
-      const fields = { container: container.id, err: errorText(error) }
+      const fields = { container: container.id, err: error }
       this.#components.log.error(fields, 'cannot recover the volumes and files of a container')
     }
   }
@@ -377,10 +377,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     try {
       await runtimes.remove(this.#directories.path(id))
     } catch (error) {
-      log.error(
-        { container: id, err: errorText(error) },
-        'cannot remove a leftover container directory',
-      )
+      log.error({ container: id, err: error }, 'cannot remove a leftover container directory')
     }
   }
 

@@ -7,7 +7,7 @@
  */
 import type { Clock, Timer } from '../../base/clock.ts'
 import { deadline } from '../../base/deadline.ts'
-import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { LatestTask } from '../../base/latest-task.ts'
 import type { Logger } from '../../base/log.ts'
 import { Semaphore } from '../../base/semaphore.ts'
@@ -62,7 +62,7 @@ export class AutoscaleLoop {
       () => this.#runDueServices(),
       (error) => {
         if (this.#stop.signal.aborted) return
-        components.log.error({ err: errorText(error) }, 'autoscaling failed')
+        components.log.error({ err: error }, 'autoscaling failed')
       },
     )
   }
@@ -194,7 +194,7 @@ export class AutoscaleLoop {
       log.info({ service: spec.Name, from, to, reason }, 'autoscaled a service')
     } catch (error) {
       if (!isSwarmError(error)) throw error
-      log.warn({ service: spec.Name, from, to, err: errorText(error) }, 'could not scale a service')
+      log.warn({ service: spec.Name, from, to, err: error }, 'could not scale a service')
     }
   }
 }

@@ -5,7 +5,7 @@
  * without any change to the store.
  */
 import type { Clock, Timer } from '../../base/clock.ts'
-import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import { RetryLoop } from '../../base/retry-loop.ts'
@@ -98,7 +98,7 @@ export class CopyLoop {
     } catch (error) {
       if (!isSwarmError(error)) throw error
       this.#isDirty = true
-      log.debug({ err: errorText(error) }, 'image copy plan failed; replanning')
+      log.debug({ err: error }, 'image copy plan failed; replanning')
     }
   }
 

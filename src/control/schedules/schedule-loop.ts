@@ -5,7 +5,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import type { Clock, Timer } from '../../base/clock.ts'
-import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { LatestTask } from '../../base/latest-task.ts'
 import type { Logger } from '../../base/log.ts'
 import { SCHEDULE_OFF, jobSchedule } from '../../store/specs/job-schedule.ts'
@@ -51,7 +51,7 @@ export class ScheduleLoop {
     this.#components = components
     this.#passes = new LatestTask(
       () => this.#planDueJobs(),
-      (error) => components.log.error({ err: errorText(error) }, 'could not plan scheduled jobs'),
+      (error) => components.log.error({ err: error }, 'could not plan scheduled jobs'),
     )
     this.#unsubscribe = components.store.onCommit((commit) => this.#onCommit(commit))
     this.#markAll()
@@ -136,7 +136,7 @@ export class ScheduleLoop {
     } catch (error) {
       if (signal.aborted || isOutOfSequence(error)) return
       if (!isSwarmError(error)) throw error
-      log.warn({ ...fields, err: errorText(error) }, 'could not update a scheduled job; retrying')
+      log.warn({ ...fields, err: error }, 'could not update a scheduled job; retrying')
     }
   }
 }

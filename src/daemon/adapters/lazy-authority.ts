@@ -3,7 +3,7 @@
  * the issuer when a manager is asked for one, and the rotation on a leader whose swarm uses them.
  */
 import type { Clock } from '../../base/clock.ts'
-import { SwarmError, errorText } from '../../base/errors.ts'
+import { SwarmError } from '../../base/errors.ts'
 import { LatestTask } from '../../base/latest-task.ts'
 import { Lazy } from '../../base/lazy.ts'
 import type { Logger } from '../../base/log.ts'
@@ -72,7 +72,7 @@ export class LazyAuthority implements Authority {
       }
     }
     this.#rotationTask = new LatestTask(switchRotation, (error) =>
-      log.error({ err: errorText(error) }, 'could not start or stop the identity rotation'),
+      log.error({ err: error }, 'could not start or stop the identity rotation'),
     )
     for (const [method, handler] of this.#handlers) mesh.handle(method, handler)
     mesh.handle(CLOCK_METHOD, (_body, from) => {

@@ -1,7 +1,6 @@
 /** Loads the reporter of policy violations when there is one to report. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import { errorText } from '../../base/errors.ts'
 import { Lazy } from '../../base/lazy.ts'
 import type { RefusalReporter, ReporterComponents } from '../../policy/refusal-reporter.ts'
 import type { Refusal, Refusals } from '../../policy/refusals.ts'
@@ -39,6 +38,6 @@ export class LazyRefusals implements Refusals {
   }
 
   #onFailure(error: unknown): void {
-    this.#components.log.error({ err: errorText(error) }, 'cannot record policy violations')
+    this.#components.log.error({ err: error }, 'cannot record policy violations')
   }
 }

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import test from 'ava'
-import { lockDataDirectory } from './data-lock.ts'
+import { lockDataDirectory, lockHolder } from './data-lock.ts'
 
 test('only one daemon at a time can lock a data directory', async (t) => {
   const directory = await mkdtemp(join(tmpdir(), 'skein-lock-'))
@@ -46,4 +46,12 @@ test('exactly one of several daemons starting together after a crash gets the lo
     holder?.stdin.write('\n')
     await holder?.lines.next()
   }
+})
+
+test('a missing lock has no holder, but an unreadable lock is an error', async (t) => {
+  const directory = await mkdtemp(join(tmpdir(), 'skein-lock-'))
+  t.teardown(() => rm(directory, { recursive: true }))
+  t.is(await lockHolder(directory), undefined)
+  await symlink('loop', join(directory, 'loop'))
+  await t.throwsAsync(lockHolder(join(directory, 'loop')), { code: 'ELOOP' })
 })

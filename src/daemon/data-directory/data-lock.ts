@@ -8,10 +8,11 @@
  * Among competing claims, the lowest PID wins. Claims are read before the lock, so a daemon that
  * misses the winner's claim will see its lock.
  */
-import { mkdir, readFile, readdir, readlink, rm, symlink } from 'node:fs/promises'
+import { mkdir, readdir, readlink, rm, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
+import { SwarmError, errorText, isSwarmError, hasErrno } from '../../base/errors.ts'
+import { identifyProcess, identifyStartedProcess } from '../../host/process-identity.ts'
 
 export const LOCK_FILE = 'daemon.lock'
 const CLAIM_PREFIX = `${LOCK_FILE}.`
@@ -30,7 +31,10 @@ export interface DataLock {
   release(): Promise<void>
 }
 
-/** Returns the daemon that currently holds `directory`, if any. */
+/**
+ * Returns the daemon that currently holds `directory`, if any.
+ * @throws if the lock or its process cannot be read
+ */
 export function lockHolder(directory: string): Promise<LockHolder | undefined> {
   return readHolder(join(directory, LOCK_FILE))
 }
@@ -39,12 +43,14 @@ async function readHolder(path: string): Promise<LockHolder | undefined> {
   let text: string
   try {
     text = await readlink(path)
-  } catch {
-    return undefined
+  } catch (error) {
+    // EINVAL means that the file is not a symlink, so no daemon created it.
+    if (hasErrno(error, 'ENOENT', 'ENOTDIR', 'EINVAL')) return undefined
+    throw error
   }
   const [pid, startTime = ''] = text.split('.')
   const holder = { pid: Number(pid), startTime }
-  return (await readStartTime(holder.pid)) === startTime ? holder : undefined
+  return identifyProcess(holder.pid)?.startTime === startTime ? holder : undefined
 }
 
 /**
@@ -57,14 +63,16 @@ export async function lockDataDirectory(directory: string): Promise<DataLock> {
   } catch (error) {
     if (isSwarmError(error)) throw error
     const message = `data directory ${directory} cannot be used (${errorText(error)})`
-    throw new SwarmError('FAILED_PRECONDITION', `${message}; choose another with --data-dir`)
+    throw new SwarmError('FAILED_PRECONDITION', `${message}; choose another with --data-dir`, {
+      cause: error,
+    })
   }
 }
 
 async function lock(directory: string): Promise<DataLock> {
   await mkdir(directory, { recursive: true, mode: 0o711 })
   const claim = join(directory, `${CLAIM_PREFIX}${process.pid}`)
-  const identity = `${process.pid}.${(await readStartTime(process.pid)) ?? ''}`
+  const identity = `${process.pid}.${identifyStartedProcess(process.pid).startTime}`
   await rm(claim, { force: true })
   await symlink(identity, claim)
   try {
@@ -95,16 +103,5 @@ async function findCompetitor(directory: string): Promise<LockHolder | undefined
       others.find((claimant) => claimant !== undefined && claimant.pid < process.pid)
     if (competitor !== undefined || others.length === 0) return competitor
     await sleep(POLL_MS)
-  }
-}
-
-async function readStartTime(pid: number): Promise<string | undefined> {
-  try {
-    const stat = await readFile(`/proc/${pid}/stat`, 'utf8')
-    const [state, ...fields] = stat.slice(stat.lastIndexOf(')') + 2).split(' ')
-    // A zombie has exited and holds no lock, even though its parent has not reaped it yet.
-    return state === 'Z' ? undefined : fields[18]
-  } catch {
-    return undefined
   }
 }

@@ -51,6 +51,8 @@ function parse(
       return { version: value.version, release: value.release }
     throw new Error('version is missing')
   } catch (error) {
-    throw new SwarmError('STORAGE_CORRUPT', `file ${path}: damaged (${errorText(error)})`)
+    throw new SwarmError('STORAGE_CORRUPT', `file ${path}: damaged (${errorText(error)})`, {
+      cause: error,
+    })
   }
 }

@@ -6,20 +6,31 @@ import { realpath, stat } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { isSea } from 'node:sea'
 import { writeFileDurably } from '../../base/durable-file.ts'
-import { hasErrno, readTextFile } from '../../base/json-file.ts'
+import { hasErrno } from '../../base/errors.ts'
+import { readTextFile } from '../../base/json-file.ts'
 import { makeDirectoryDurably } from '../../host/files/durable-directory.ts'
 import { packageVersion } from '../../host/program-files.ts'
 import { runCommand, runTool } from '../../host/run-command.ts'
 import { readLaunch } from '../../release/installation/launch.ts'
 import { LAUNCHER } from '../../release/installation/launcher.ts'
-import { exists, isSameFile, isTrialRunning } from '../../release/installation/trial-files.ts'
-import { trialFiles } from '../../release/installation/trial-files.ts'
+import {
+  exists,
+  isSameFile,
+  isTrialRunning,
+  trialFiles,
+} from '../../release/installation/trial-files.ts'
 import { hasSelinux } from '../../runtime/oci/security/selinux.ts'
 import { lockHolder } from '../data-directory/data-lock.ts'
 import { DATA_DIRECTORY_DEFAULT, SOCKET_PATH_DEFAULT, type DaemonOptions } from '../options.ts'
 import { LOCAL_PATHS, PACKAGE_PATHS, SETTINGS_PATH } from './paths.ts'
-import { assertNoDaemonByHand, assertNoOptionsInUnit, assertPackages } from './prerequisites.ts'
-import { assertOwnDirectory, isDebianPackageInstalled, preconditionError } from './prerequisites.ts'
+import {
+  assertNoDaemonByHand,
+  assertNoOptionsInUnit,
+  assertPackages,
+  assertOwnDirectory,
+  isDebianPackageInstalled,
+  preconditionError,
+} from './prerequisites.ts'
 import { chooseProgram, copyThisExecutable, holdsThisExecutable } from './program.ts'
 import type { UnitProgram } from './program.ts'
 import { INSTALL_MODULE } from './selinux-module.ts'

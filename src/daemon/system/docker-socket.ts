@@ -6,8 +6,7 @@ import { existsSync } from 'node:fs'
 import { mkdir, readlink, rename, rm, symlink } from 'node:fs/promises'
 import { dirname, resolve } from 'node:path'
 import { findTool } from '../../host/find-tool.ts'
-import { hasErrno } from '../../base/json-file.ts'
-import { errorText } from '../../base/errors.ts'
+import { hasErrno, errorText } from '../../base/errors.ts'
 
 /** The default socket of Docker clients. */
 export const DOCKER_SOCKET = '/var/run/docker.sock'

@@ -24,19 +24,7 @@ function formatLine(json: string): string {
   return `${String(time)} ${name} ${String(msg)}${details.join('')}\n`
 }
 
-/** Formats a field. An error, which pino has serialised, is reduced to its message and code. */
 function formatValue(value: unknown): string {
-  if (isError(value)) return JSON.stringify(`${value.message} (${value.code ?? value.type})`)
   const text = typeof value === 'string' ? value : JSON.stringify(value)
   return typeof value === 'string' && /[\s"=]/.test(text) ? JSON.stringify(text) : text
-}
-
-interface ErrorFields {
-  readonly type: string
-  readonly message: string
-  readonly code?: string
-}
-
-function isError(value: unknown): value is ErrorFields {
-  return typeof value === 'object' && value !== null && 'stack' in value && 'message' in value
 }

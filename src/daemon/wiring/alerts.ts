@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import type { Alerts } from '../../api/alerts/ports.ts'
 import type { ApiComponents } from '../../api/ports.ts'
-import { SwarmError, errorText } from '../../base/errors.ts'
+import { SwarmError } from '../../base/errors.ts'
 import { LatestTask } from '../../base/latest-task.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
 import type { Mesh } from '../../mesh/ports.ts'
@@ -42,7 +42,7 @@ class AlertSwitch {
       }
     }
     this.#task = new LatestTask(apply, (error) =>
-      api.log.error({ err: errorText(error) }, 'could not start or stop the alerts'),
+      api.log.error({ err: error }, 'could not start or stop the alerts'),
     )
     const isRelevant = ({ table, id }: Change): boolean =>
       table === 'webhooks' || table === 'alerts' || (table === 'nodes' && id === nodeId)

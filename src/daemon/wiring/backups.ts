@@ -4,7 +4,6 @@ import { join } from 'node:path'
 import type { Snapshots } from '../../api/backups/ports.ts'
 import type { ApiComponents } from '../../api/ports.ts'
 import type { RunComponents } from '../../backups/backup-run.ts'
-import { errorText } from '../../base/errors.ts'
 import { LatestTask } from '../../base/latest-task.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
 import type { NodeContainerOperations } from '../../containers/container-operations.ts'
@@ -53,7 +52,7 @@ function loadWhenNeeded(components: RunComponents, member: SwarmMember): AsyncDi
       const { openMemberBackups } = await import('../../backups/member-backups.ts')
       running = await openMemberBackups(components, member)
     },
-    (error) => components.log.error({ err: errorText(error) }, 'could not start scheduled backups'),
+    (error) => components.log.error({ err: error }, 'could not start scheduled backups'),
   )
   const isRelevant = (change: Change): boolean =>
     change.table === 'backups' || change.id === nodeId || setsSchedule(change)

@@ -2,8 +2,7 @@
 import { readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isSea } from 'node:sea'
-import { errorText } from '../../base/errors.ts'
-import { hasErrno } from '../../base/json-file.ts'
+import { hasErrno } from '../../base/errors.ts'
 import { Lazy } from '../../base/lazy.ts'
 import type { FormatLimit } from '../../cluster/upgrade/format-limit.ts'
 import { wasStartedOnTrial } from '../../host/launch-variables.ts'
@@ -87,7 +86,7 @@ export class ReleaseWiring {
   finish(node: RunningNode): void {
     const { base, started } = this.#startup
     const done = this.#finish(node).catch((error: unknown) =>
-      base.log.error({ err: errorText(error) }, 'could not finish an upgrade'),
+      base.log.error({ err: error }, 'could not finish an upgrade'),
     )
     started.defer(async () => {
       this.#stop.abort()

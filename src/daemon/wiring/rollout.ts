@@ -4,7 +4,7 @@
  */
 import type { Rollouts } from '../../api/rollout/ports.ts'
 import type { RolloutJson } from '../../api/rollout/rollout-json.ts'
-import { SwarmError, errorText } from '../../base/errors.ts'
+import { SwarmError } from '../../base/errors.ts'
 import { LatestTask } from '../../base/latest-task.ts'
 import { LeaderQuery } from '../../cluster/leader-query.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
@@ -61,12 +61,12 @@ class MemberRollout {
     })
     this.#task = new LatestTask(
       () => this.#reconcile(),
-      (error) => log.error({ err: errorText(error) }, 'could not start or stop the rollout'),
+      (error) => log.error({ err: error }, 'could not start or stop the rollout'),
     )
     this.#keepTask = new LatestTask(
       () => this.#keepExecutables(),
       (error) => {
-        if (!this.#isClosed) log.error({ err: errorText(error) }, 'could not keep the release')
+        if (!this.#isClosed) log.error({ err: error }, 'could not keep the release')
       },
     )
     const update = (): void => {

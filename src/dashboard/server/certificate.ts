@@ -9,10 +9,9 @@ import { join } from 'node:path'
 import { DER } from '@noble/curves/abstract/der.js'
 import ipaddr from 'ipaddr.js'
 import { writeFileDurably } from '../../base/durable-file.ts'
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError, asStorageError } from '../../base/errors.ts'
 import { readTextFile } from '../../base/json-file.ts'
 import type { Random } from '../../base/random.ts'
-import { asStorageError } from '../../base/storage-error.ts'
 
 /** Holds the private key and the certificate, so that they are replaced together. */
 const FILE_NAME = 'ui-certificate.pem'

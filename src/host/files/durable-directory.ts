@@ -2,7 +2,7 @@
 import { mkdir, rename, rm } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { syncPath } from '../../base/durable-file.ts'
-import { hasErrno } from '../../base/json-file.ts'
+import { hasErrno } from '../../base/errors.ts'
 import { runTool } from '../run-command.ts'
 
 /** Timeout for `sync`, long enough to write gigabytes to a slow memory card. */

@@ -6,7 +6,7 @@
 import fs from 'node:fs'
 import type { PathLike, Stats } from 'node:fs'
 import { promisify } from 'node:util'
-import { hasErrno } from '../../base/json-file.ts'
+import { hasErrno } from '../../base/errors.ts'
 
 type Result<T = void> = T | Promise<T>
 

@@ -1,7 +1,7 @@
 /** Directories for files that must never reach a disk. */
 import { mkdir, mkdtemp, statfs } from 'node:fs/promises'
 import { join } from 'node:path'
-import { hasErrno } from '../../base/json-file.ts'
+import { hasErrno } from '../../base/errors.ts'
 
 /** Candidate in-memory directories. Only root can write to the first. */
 export const MEMORY_ROOTS = ['/run/skein', '/dev/shm'] as const

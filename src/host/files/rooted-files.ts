@@ -14,9 +14,8 @@
 import { constants, type Stats } from 'node:fs'
 import { open, type FileHandle } from 'node:fs/promises'
 import { assert } from '../../base/assert.ts'
-import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { SwarmError, isSwarmError, hasErrno } from '../../base/errors.ts'
 import { pooledCalls, type FileCalls } from './file-calls.ts'
-import { hasErrno } from '../../base/json-file.ts'
 
 /** Maximum number of links followed in one path, as in the kernel. */
 const LINKS_MAX = 40

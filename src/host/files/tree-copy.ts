@@ -2,7 +2,7 @@
  * Copies a tree into a directory that running containers may share. cp(1) writes by path, so it
  * would follow a symbolic link that a container had planted.
  */
-import { hasErrno } from '../../base/json-file.ts'
+import { hasErrno } from '../../base/errors.ts'
 import { Directory } from './rooted-files.ts'
 import { makeNode, readXattrs, setXattr } from '../system-calls.ts'
 import { TreeReader } from './tree-reader.ts'

@@ -5,7 +5,7 @@
  */
 import type { Stats } from 'node:fs'
 import { lstat, type FileHandle } from 'node:fs/promises'
-import { hasErrno } from '../../base/json-file.ts'
+import { hasErrno } from '../../base/errors.ts'
 import { openFile, type Directory, type FileLocation } from './rooted-files.ts'
 import type { TreeEntry } from './tree-writer.ts'
 

@@ -1,7 +1,7 @@
 /** Measures a tree that programs may be changing, through descriptors (`rooted-files.ts`). */
 import type { Stats } from 'node:fs'
 import { opendir } from 'node:fs/promises'
-import { hasErrno } from '../../base/json-file.ts'
+import { hasErrno } from '../../base/errors.ts'
 import { Directory } from './rooted-files.ts'
 
 /** Files that are looked up concurrently. A small batch leaves room in the thread pool. */

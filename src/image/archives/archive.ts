@@ -50,7 +50,9 @@ export class Archive implements BlobReader {
     } catch (error) {
       await archive.discard()
       if (!isSwarmError(error, 'INVALID_ARGUMENT')) throw error
-      throw new SwarmError('INVALID_ARGUMENT', `image archive: ${errorText(error)}`)
+      throw new SwarmError('INVALID_ARGUMENT', `image archive: ${errorText(error)}`, {
+        cause: error,
+      })
     }
   }
 

@@ -9,8 +9,7 @@
 import { Readable, type Transform } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { constants, createGunzip, createZstdDecompress } from 'node:zlib'
-import { SwarmError } from '../../base/errors.ts'
-import { systemErrorCode } from '../../base/storage-error.ts'
+import { SwarmError, systemErrorCode } from '../../base/errors.ts'
 import { decodeWithTool, type ToolFormat } from './tool-decoder.ts'
 
 interface DecompressionLimits {

@@ -6,9 +6,8 @@ import { spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError, hasErrno } from '../../base/errors.ts'
 import { toolEnvironment } from '../../host/run-command.ts'
-import { systemErrorCode } from '../../base/storage-error.ts'
 
 /**
  * Memory limit for `xz`. Data compressed with `xz -9` needs 65 MiB to decompress. Data that needs
@@ -55,7 +54,7 @@ export async function* decodeWithTool(
     const [code] = (await closed) as [number | null]
     const error = await piping
     // A tool that fails stops reading, so EPIPE is expected and the exit code reports the failure.
-    if (error !== undefined && systemErrorCode(error) !== 'EPIPE') throw error
+    if (error !== undefined && !hasErrno(error, 'EPIPE')) throw error
     if (code !== 0) {
       throw new SwarmError('INVALID_ARGUMENT', `${subject}: ${format} data is damaged`)
     }

@@ -7,7 +7,7 @@
 import { constants } from 'node:fs'
 import { open, type FileHandle } from 'node:fs/promises'
 import { BoundedMap } from '../../base/bounded-map.ts'
-import { asStorageError } from '../../base/storage-error.ts'
+import { asStorageError } from '../../base/errors.ts'
 import type { DiskReserve } from '../storage/disk-reserve.ts'
 import { writeAt } from '../storage/write-at.ts'
 import { decompressChunks, type ChunkRun } from './transfer/frame.ts'

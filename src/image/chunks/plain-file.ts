@@ -2,7 +2,7 @@
 import { createHash } from 'node:crypto'
 import { createReadStream } from 'node:fs'
 import { open } from 'node:fs/promises'
-import { asStorageError } from '../../base/storage-error.ts'
+import { asStorageError } from '../../base/errors.ts'
 import { digestFromHex, sha256, type Digest } from '../oci/digest.ts'
 import { ChunkedStream } from './chunked-stream.ts'
 import { encodeIndex, type LayerIndex } from './layer-index.ts'

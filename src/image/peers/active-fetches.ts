@@ -9,7 +9,6 @@ import * as z from 'zod'
 import { BoundedMap } from '../../base/bounded-map.ts'
 import type { Clock } from '../../base/clock.ts'
 import { deadline } from '../../base/deadline.ts'
-import { errorText } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import { FetchProgress } from '../fetch-progress.ts'
 import type { Digest } from '../oci/digest.ts'
@@ -122,7 +121,7 @@ export class ActiveFetches implements ImageFetches {
         return fetch ? { ...fetch, registry: fetch.registry ?? undefined } : undefined
       })
     } catch (error) {
-      log.debug({ peer: nodeId, err: errorText(error) }, 'image progress query failed')
+      log.debug({ peer: nodeId, err: error }, 'image progress query failed')
       return new Map()
     }
   }

@@ -12,7 +12,7 @@
 import { BoundedMap } from '../../base/bounded-map.ts'
 import { delay } from '../../base/clock.ts'
 import { deadline } from '../../base/deadline.ts'
-import { SwarmError, errorText } from '../../base/errors.ts'
+import { SwarmError } from '../../base/errors.ts'
 import { forEachConcurrently } from '../for-each-concurrently.ts'
 import type { Digest } from '../oci/digest.ts'
 import {
@@ -145,7 +145,7 @@ class SearchServer {
         if (onResponse(nodeId, body)) isEnough = true
       } catch (error) {
         hasFailed = true
-        log.debug({ peer: nodeId, err: errorText(error) }, 'image request failed')
+        log.debug({ peer: nodeId, err: error }, 'image request failed')
       }
     }
     await forEachConcurrently(linkedPeers(this.#components), MAX_CONCURRENT_QUERIES, query)

@@ -12,7 +12,7 @@
 import { z } from 'zod'
 import type { Clock } from '../../base/clock.ts'
 import { deadline } from '../../base/deadline.ts'
-import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import type { Digest } from '../oci/digest.ts'
@@ -136,7 +136,7 @@ export async function isOnPeer(
       return decodeSearchBody('hasResponse', body)
     } catch (error) {
       if (signal.aborted) throw abortError('image', signal)
-      log.debug({ peer: nodeId, err: errorText(error) }, 'image search failed')
+      log.debug({ peer: nodeId, err: error }, 'image search failed')
       return false
     }
   }
@@ -163,7 +163,7 @@ async function askHub(
   } catch (error) {
     if (signal.aborted) throw abortError('image', signal)
     if (!isSwarmError(error)) throw error
-    log.debug({ peer: hub, err: errorText(error) }, 'image search failed')
+    log.debug({ peer: hub, err: error }, 'image search failed')
     return { nodeIds: [], failures: [error] }
   }
 }

@@ -1,6 +1,6 @@
 /** Runs an operation against a list of alternatives, such as the mirrors and Docker Hub. */
 import type { Clock } from '../../base/clock.ts'
-import { errorText, isSwarmError, type SwarmError } from '../../base/errors.ts'
+import { isSwarmError, type SwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import { Retries, TransientError, type RetryOptions } from './retry.ts'
 
@@ -51,7 +51,7 @@ export class Failover<Candidate extends { readonly host: string }> {
         return await attempt(candidate)
       } catch (error) {
         if (this.#endsRound(error)) throw error
-        this.#log.debug({ host: candidate.host, err: errorText(error) }, 'registry request failed')
+        this.#log.debug({ host: candidate.host, err: error }, 'registry request failed')
         const isTransient = error instanceof TransientError
         if (!isTransient) this.#candidates = this.#candidates.filter((other) => other !== candidate)
         if (isTransient || !(failure instanceof TransientError)) failure = error

@@ -9,7 +9,6 @@
  */
 import { BoundedMap } from '../../base/bounded-map.ts'
 import { deadline } from '../../base/deadline.ts'
-import { errorText } from '../../base/errors.ts'
 import type { Digest } from '../oci/digest.ts'
 import type { SearchComponents } from '../peers/holder-search.ts'
 import { METHODS, TICKET_RANGE, decodeBody, type PullingRequest } from '../peers/peer-protocol.ts'
@@ -50,7 +49,7 @@ export class PullArbiter {
       const body = await peers.request(nodeId, METHODS.pulling, request, { signal: limit.signal })
       return decodeBody('pullingResponse', body)
     } catch (error) {
-      log.debug({ peer: nodeId, err: errorText(error) }, 'image request failed')
+      log.debug({ peer: nodeId, err: error }, 'image request failed')
       return false
     }
   }

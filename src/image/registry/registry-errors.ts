@@ -3,8 +3,7 @@
  * worth retrying become a `TransientError`.
  */
 import * as z from 'zod'
-import { SwarmError, errorText } from '../../base/errors.ts'
-import { systemErrorCode } from '../../base/storage-error.ts'
+import { SwarmError, errorText, systemErrorCode } from '../../base/errors.ts'
 import { HUB_HOST } from './endpoints.ts'
 import { TransientError } from './retry.ts'
 import { CERTS_DIRECTORY } from './transport/fetcher.ts'

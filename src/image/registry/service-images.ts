@@ -14,7 +14,7 @@ import assert from 'node:assert/strict'
 import { backoffMs } from '../../base/backoff.ts'
 import { deadline } from '../../base/deadline.ts'
 import { delay, type Clock } from '../../base/clock.ts'
-import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import { registryHost } from '../../formats/image-registry.ts'
@@ -131,7 +131,7 @@ export class ServiceImages {
       })
     } catch (error) {
       if (!isSwarmError(error) || signal.aborted) throw error
-      log.debug({ image: reference, err: errorText(error) }, 'failed to refresh name from registry')
+      log.debug({ image: reference, err: error }, 'failed to refresh name from registry')
       return swarmResult
     }
   }

@@ -13,12 +13,11 @@ import { constants, createReadStream } from 'node:fs'
 import { mkdir, open, readFile, readdir, rename, rm, stat, type FileHandle } from 'node:fs/promises'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import { rejectOnAbort } from '../../base/deadline.ts'
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError, asStorageError, hasErrno } from '../../base/errors.ts'
 import type { Random } from '../../base/random.ts'
 import { DiskReserve } from './disk-reserve.ts'
 import { digestHex, digestFromHex, isDigest, sha256, type Digest } from '../oci/digest.ts'
 import { syncPath } from '../../base/durable-file.ts'
-import { asStorageError, systemErrorCode } from '../../base/storage-error.ts'
 import { abortError } from '../single-flight.ts'
 import { writeAt } from './write-at.ts'
 
@@ -258,7 +257,7 @@ export class ContentStore {
   }
 
   #readError(digest: Digest, error: unknown): SwarmError {
-    if (systemErrorCode(error) !== 'ENOENT') return asStorageError(`blob ${digest}`, error)
+    if (!hasErrno(error, 'ENOENT')) return asStorageError(`blob ${digest}`, error)
     this.#sizes.delete(digest)
     return blobNotFound(digest)
   }

@@ -10,9 +10,8 @@
  */
 import type { Dirent, Stats } from 'node:fs'
 import { lstat, readdir, rm } from 'node:fs/promises'
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError, hasErrno } from '../../base/errors.ts'
 import { runCommand } from '../../host/run-command.ts'
-import { systemErrorCode } from '../../base/storage-error.ts'
 import type { LayerCopier } from '../ports.ts'
 import { abortError } from '../single-flight.ts'
 import { OPAQUE_NAME, WHITEOUT_PREFIX } from '../../formats/tar/whiteout-names.ts'
@@ -113,7 +112,7 @@ async function lstatIfExists(path: Buffer): Promise<Stats | undefined> {
   try {
     return await lstat(path)
   } catch (error) {
-    if (systemErrorCode(error) === 'ENOENT') return undefined
+    if (hasErrno(error, 'ENOENT')) return undefined
     throw error
   }
 }

@@ -14,12 +14,11 @@ import { chmod, mkdir, readFile, readdir, rename, rm } from 'node:fs/promises'
 import * as z from 'zod'
 import { BoundedMap } from '../../base/bounded-map.ts'
 import type { Clock } from '../../base/clock.ts'
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError, asStorageError, systemErrorCode, hasErrno } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import { digestHex, digestFromHex, isDigest, type Digest } from '../oci/digest.ts'
 import { syncPath, writeFileDurably } from '../../base/durable-file.ts'
-import { asStorageError, systemErrorCode } from '../../base/storage-error.ts'
 import { StoredLayer } from '../chunks/stored-layer.ts'
 import { SingleFlight } from '../single-flight.ts'
 import { INDEX_FILES } from '../unpack/protocol.ts'
@@ -226,7 +225,7 @@ export class LayerStore {
     try {
       await rename(`${this.#directory}/${digestHex(diffId)}`, trash)
     } catch (error) {
-      if (systemErrorCode(error) === 'ENOENT') return
+      if (hasErrno(error, 'ENOENT')) return
       throw asStorageError(`layer ${diffId}`, error)
     }
     await rm(trash, { recursive: true, force: true })
@@ -256,7 +255,7 @@ export class LayerStore {
     try {
       text = await readFile(`${this.#directory}/${digestHex(diffId)}/${MARKER_NAME}`, 'utf8')
     } catch (error) {
-      if (systemErrorCode(error) === 'ENOENT') return undefined
+      if (hasErrno(error, 'ENOENT')) return undefined
       throw asStorageError(`layer ${diffId}`, error)
     }
     const marker = markerSchema.safeParse(tryParseJson(text))

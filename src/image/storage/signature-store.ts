@@ -9,7 +9,7 @@
 import { mkdir, readFile, readdir, rm } from 'node:fs/promises'
 import { writeFileDurably } from '../../base/durable-file.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
-import { asStorageError, systemErrorCode } from '../../base/storage-error.ts'
+import { asStorageError, hasErrno } from '../../base/errors.ts'
 import type { ImageSignature } from '../oci/cosign-signature.ts'
 import { digestFromHex, digestHex, isDigest, type Digest } from '../oci/digest.ts'
 import type { RankedSignature, SignatureRank } from '../signatures/ranking.ts'
@@ -27,7 +27,7 @@ export class SignatureStore {
   static async open(parent: string): Promise<SignatureStore> {
     const directory = `${parent}/signatures`
     const names = await readdir(directory).catch((error: unknown) => {
-      if (systemErrorCode(error) === 'ENOENT') return []
+      if (hasErrno(error, 'ENOENT')) return []
       throw asStorageError('signatures', error)
     })
     return new SignatureStore(directory, names.map(digestFromHex).filter(isDigest))
@@ -84,7 +84,7 @@ export class SignatureStore {
     try {
       return decodeRanked(await readFile(this.#path(digest)))
     } catch (error) {
-      if (systemErrorCode(error) === 'ENOENT') return []
+      if (hasErrno(error, 'ENOENT')) return []
       throw asStorageError(`signatures of ${digest}`, error)
     }
   }

@@ -22,10 +22,9 @@
 import { readFile } from 'node:fs/promises'
 import * as z from 'zod'
 import { wallTimeText, type Clock } from '../../base/clock.ts'
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError, asStorageError, hasErrno } from '../../base/errors.ts'
 import { isDigest, type Digest } from '../oci/digest.ts'
 import { writeFileDurably } from '../../base/durable-file.ts'
-import { asStorageError, systemErrorCode } from '../../base/storage-error.ts'
 
 /** An image, and the generation of the name that refers to it. */
 export interface TagTarget {
@@ -110,7 +109,7 @@ export class TagTable {
     try {
       text = await readFile(`${directory}/${FILE_NAME}`, 'utf8')
     } catch (error) {
-      if (systemErrorCode(error) !== 'ENOENT') throw asStorageError(FILE_NAME, error)
+      if (!hasErrno(error, 'ENOENT')) throw asStorageError(FILE_NAME, error)
       return new TagTable(clock, directory, { version: VERSION, images: [], tags: {} })
     }
     try {

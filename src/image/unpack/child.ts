@@ -6,10 +6,9 @@
  */
 import { closeSync, openSync, writeFileSync, writeSync } from 'node:fs'
 import { flushCompileCache } from 'node:module'
-import { errorText, isSwarmError } from '../../base/errors.ts'
+import { errorText, isSwarmError, asStorageError, systemErrorCode } from '../../base/errors.ts'
 import { blockingCalls } from '../../host/files/file-calls.ts'
 import { Directory } from '../../host/files/rooted-files.ts'
-import { asStorageError, systemErrorCode } from '../../base/storage-error.ts'
 import { changeRoot, syncFileSystem } from '../../host/system-calls.ts'
 import { tuneV8 } from '../../host/v8-flags.ts'
 import { hashUnpackedLayer } from '../chunks/index-builder.ts'

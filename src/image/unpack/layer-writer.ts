@@ -13,9 +13,8 @@
  * Sources: OCI image-spec `layer.md`; kernel `overlayfs.rst` (whiteouts and opaque directories).
  */
 import { closeSync, constants, openSync, type Stats } from 'node:fs'
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError, hasErrno } from '../../base/errors.ts'
 import type { Directory, FileLocation } from '../../host/files/rooted-files.ts'
-import { systemErrorCode } from '../../base/storage-error.ts'
 import { makeNode, setXattr } from '../../host/system-calls.ts'
 import { TreeWriter, findEntry, isWithin } from '../../host/files/tree-writer.ts'
 import type { FileWithContent } from '../chunks/index-builder.ts'
@@ -269,14 +268,14 @@ function assertPathLength(path: string): void {
 }
 
 function isUnsupported(error: unknown): boolean {
-  return ['ENOTSUP', 'EOPNOTSUPP', 'EPERM'].includes(systemErrorCode(error) ?? '')
+  return hasErrno(error, 'ENOTSUP', 'EOPNOTSUPP', 'EPERM')
 }
 
 /**
  * Whether an attribute did not fit. Many filesystems allow only a few KiB of attributes per file.
  */
 function isTooLarge(error: unknown): boolean {
-  return ['ENOSPC', 'E2BIG'].includes(systemErrorCode(error) ?? '')
+  return hasErrno(error, 'ENOSPC', 'E2BIG')
 }
 
 function isWhiteout(stat: Stats | undefined): boolean {

@@ -92,11 +92,11 @@ export class BeaconAnnouncer implements Disposable {
       await once(socket, 'listening')
       if (isV4) socket.setBroadcast(true)
     } catch (error) {
-      this.#log.debug({ address, err: errorText(error) }, 'cannot send beacons from this address')
+      this.#log.debug({ address, err: error }, 'cannot send beacons from this address')
       socket.close()
       return
     }
-    socket.on('error', (error) => this.#log.debug({ address, err: errorText(error) }, 'beacon'))
+    socket.on('error', (error) => this.#log.debug({ address, err: error }, 'beacon'))
     socket.on('message', onReply)
     this.#sockets.push({ socket, target: isV4 ? BROADCAST_IPV4 : `${ALL_NODES_IPV6}%${name}` })
   }
@@ -150,7 +150,7 @@ export class BeaconListener implements Disposable {
       log.warn({ port: BEACON_PORT, err }, 'cannot listen for discovery beacons')
       return
     }
-    socket.on('error', (error) => log.debug({ err: errorText(error) }, 'beacon'))
+    socket.on('error', (error) => log.debug({ err: error }, 'beacon'))
     socket.on('message', (bytes, from) => {
       if (this.#isWithinRateLimit()) this.#onDatagram(bytes, from)
     })
@@ -177,7 +177,7 @@ function sendTo(
   const { target, port = BEACON_PORT, log } = to
   return new Promise((resolve) => {
     sendDatagram(socket, bytes, { address: target, port }, (error) => {
-      if (error !== null) log.debug({ target, err: errorText(error) }, 'failed to send beacon')
+      if (error !== null) log.debug({ target, err: error }, 'failed to send beacon')
       resolve()
     })
   })

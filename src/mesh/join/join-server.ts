@@ -124,7 +124,7 @@ export class JoinServer {
       await this.#admit(exchange, connection, matched)
     } catch (error) {
       if (!isAuthenticated && countsAsFailure(error)) this.#backoff.recordFailure(source)
-      this.#log.info({ source, joinerPeerId, err: errorText(error) }, 'join refused')
+      this.#log.info({ source, joinerPeerId, err: error }, 'join refused')
       await this.#reject(exchange, error)
     }
   }

@@ -279,7 +279,7 @@ export class LinkDialler {
       await session.openStreams(hello.signal)
       return session.status !== 'closed'
     } catch (error) {
-      this.#components.log.debug({ how, err: errorText(error) }, 'dial failed')
+      this.#components.log.debug({ how, err: error }, 'dial failed')
       session?.close('closed', `failed to open streams: ${errorText(error)}`)
       return false
     }

@@ -15,7 +15,7 @@
 import { encode } from 'msgpackr'
 import type { Clock } from '../../base/clock.ts'
 import { deadline } from '../../base/deadline.ts'
-import { errorText, isSwarmError, SwarmError } from '../../base/errors.ts'
+import { isSwarmError, SwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 import type { AppendRequest, Message } from '../../raft/core/message.ts'
@@ -186,7 +186,7 @@ export class SiteRelay {
       log.warn({ peer }, 'rejected relayed log entries that differ from what the leader sent')
     } catch (error) {
       if (!isSwarmError(error)) throw error
-      log.debug({ peer, err: errorText(error) }, 'could not fetch log entries')
+      log.debug({ peer, err: error }, 'could not fetch log entries')
     }
     return undefined
   }

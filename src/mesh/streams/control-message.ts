@@ -99,7 +99,9 @@ export function decodeMessagePack(bytes: Uint8Array, subject: string): unknown {
   try {
     return decode(bytes)
   } catch (error) {
-    throw new SwarmError('INVALID_ARGUMENT', `${subject}: not msgpack (${errorText(error)})`)
+    throw new SwarmError('INVALID_ARGUMENT', `${subject}: not msgpack (${errorText(error)})`, {
+      cause: error,
+    })
   }
 }
 

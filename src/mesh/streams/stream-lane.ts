@@ -3,7 +3,7 @@
  * handler's promise. If the promise resolves, this side ends and further incoming data is dropped.
  * If the promise rejects, the remote reader receives the error after the data sent so far.
  */
-import { errorText, SwarmError } from '../../base/errors.ts'
+import { SwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { DuplexStream } from './duplex-stream.ts'
 import type { Duplex } from '../ports.ts'
@@ -31,7 +31,7 @@ export async function serveStream(
     await stream.end()
     stream.discard()
   } catch (error) {
-    log.debug({ peer: stream.nodeId, err: errorText(error) }, 'stream failed')
+    log.debug({ peer: stream.nodeId, err: error }, 'stream failed')
     await stream.fail(error)
   }
 }

@@ -3,7 +3,7 @@
  * shares the dial slots between them, and connects them to the tunnels and the announcements.
  */
 import type { Clock, Timer } from '../../base/clock.ts'
-import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import { Semaphore } from '../../base/semaphore.ts'
@@ -208,7 +208,7 @@ export class LinkManager {
       await hub.link?.control?.request(SUSPECT_METHOD, nodeId)
     } catch (error) {
       if (!isSwarmError(error)) throw error
-      const fields = { peer: hub.member.nodeId, err: errorText(error) }
+      const fields = { peer: hub.member.nodeId, err: error }
       this.#components.log.debug(fields, 'could not report a lost link')
     }
   }

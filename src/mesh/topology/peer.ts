@@ -11,7 +11,7 @@
  */
 import type { Clock, Timer } from '../../base/clock.ts'
 import { rejectOnAbort } from '../../base/deadline.ts'
-import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Link } from '../links/link.ts'
 import type { LossReason, Session } from '../links/session.ts'
@@ -181,7 +181,7 @@ export class Peer {
     this.#isReleasing = true
     const isAgreed = await link.control.request(RELEASE_METHOD, null).catch((error: unknown) => {
       if (!isSwarmError(error)) throw error
-      const fields = { peer: this.#member.nodeId, err: errorText(error) }
+      const fields = { peer: this.#member.nodeId, err: error }
       log.debug(fields, 'could not release a link')
       return false
     })

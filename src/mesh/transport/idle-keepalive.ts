@@ -9,10 +9,10 @@
 import { Socket } from 'node:net'
 import type { Connection, MessageStream } from '@libp2p/interface'
 import { noise } from '@libp2p/noise'
-import { ADDON_PATH, loadAddon } from '../../host/program-files.ts'
 import { descriptorOf, setReading } from '../../host/socket-descriptor.ts'
 import { withHandshakeHooks } from './handshake-hooks.ts'
 import { CapturingCrypto, type TransportCiphers } from './transport-cipher.ts'
+import { requireAddon } from '../../host/addon.ts'
 
 /** Number of keepalives prepared at a time, enough for half a minute on a fast link. */
 const DEFAULT_BATCH_SIZE = 64
@@ -58,7 +58,7 @@ export class IdleKeepalives {
 
   constructor() {
     try {
-      this.#addon = loadAddon(ADDON_PATH) as KeepaliveAddon
+      this.#addon = requireAddon<KeepaliveAddon>()
       this.#handle = this.#addon.quietOpen((id) => this.#keepalives.get(id)?.())
     } catch {
       // The addon is not built, or was built for a Node without libuv. Links work without idle

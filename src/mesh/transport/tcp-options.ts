@@ -13,8 +13,8 @@
  */
 import { Server, Socket } from 'node:net'
 import type { Connection, Transport } from '@libp2p/interface'
-import { ADDON_PATH, loadAddon } from '../../host/program-files.ts'
 import { descriptorOf } from '../../host/socket-descriptor.ts'
+import { optionalAddon } from '../../host/addon.ts'
 
 /** 1280 bytes less the IPv6 and TCP headers. */
 const SEGMENT_BYTES = 1220
@@ -80,7 +80,7 @@ export function withSmallSegments<C, T extends Transport>(
         const server = 'server' in listener ? listener.server : undefined
         const fd = server instanceof Server ? descriptorOf(server) : undefined
         // Accepted connections inherit the option from their listener.
-        if (fd !== undefined) addon()?.setTcpOption(fd, TCP_MAXSEG, SEGMENT_BYTES)
+        if (fd !== undefined) optionalAddon<TcpAddon>()?.setTcpOption(fd, TCP_MAXSEG, SEGMENT_BYTES)
       })
       return listener
     }
@@ -98,7 +98,7 @@ export function socketOf(connection: Connection): Socket | undefined {
 /** Reads the kernel's statistics for a socket. Returns undefined if they are unavailable. */
 export function readTcpStats(socket: Socket): TcpStats | undefined {
   const fd = descriptorOf(socket)
-  const info = fd === undefined ? undefined : addon()?.tcpInfo(fd)
+  const info = fd === undefined ? undefined : optionalAddon<TcpAddon>()?.tcpInfo(fd)
   if (info === undefined) return undefined
   const rttMs = info.readUInt32LE(TCP_INFO_OFFSETS.rttUs) / 1_000
   const bytesPerMs = Number(info.readBigUInt64LE(TCP_INFO_OFFSETS.bytesPerSecond)) / 1_000
@@ -124,22 +124,13 @@ export function readTcpStats(socket: Socket): TcpStats | undefined {
  */
 export function isAcknowledged(socket: Socket): boolean {
   const fd = descriptorOf(socket)
-  const info = fd === undefined ? undefined : addon()?.tcpInfo(fd)
+  const info = fd === undefined ? undefined : optionalAddon<TcpAddon>()?.tcpInfo(fd)
   return info?.[TCP_INFO_OFFSETS.timeouts] === 0 && info[TCP_INFO_OFFSETS.backoff] === 0
 }
 
 function smallSegmentSocket(isIPv6: boolean): number | undefined {
-  const native = addon()
+  const native = optionalAddon<TcpAddon>()
   const fd = native?.tcpSocket(isIPv6)
   if (fd !== undefined) native?.setTcpOption(fd, TCP_MAXSEG, SEGMENT_BYTES)
   return fd
-}
-
-/** Returns undefined if the addon is not built. */
-function addon(): TcpAddon | undefined {
-  try {
-    return loadAddon(ADDON_PATH) as TcpAddon
-  } catch {
-    return undefined
-  }
 }

@@ -13,7 +13,7 @@
  */
 import { crc32 } from 'node:zlib'
 import type { Clock, Timer } from '../../base/clock.ts'
-import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import { asFields, integerField, stringField } from '../streams/control-message.ts'
 
@@ -216,7 +216,7 @@ export class LinkStates {
       await this.#components.send(id, body)
     } catch (error) {
       if (!isSwarmError(error)) throw error
-      this.#components.log.debug({ peer: id, err: errorText(error) }, 'could not announce links')
+      this.#components.log.debug({ peer: id, err: error }, 'could not announce links')
       // A neighbour on an older release will never support the method. Any other failure is
       // retried.
       if (error.code === 'UNIMPLEMENTED' || this.#lastSent.get(id)?.sequence !== body.sequence)

@@ -123,7 +123,7 @@ export class Relay {
       const reason = new SwarmError('UNAVAILABLE', `tunnel: ${errorText(error)}`)
       first.abort(reason)
       second.abort(reason)
-      this.#components.log.debug({ err: errorText(error) }, 'tunnel interrupted')
+      this.#components.log.debug({ err: error }, 'tunnel interrupted')
     }
   }
 

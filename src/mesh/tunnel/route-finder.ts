@@ -6,7 +6,7 @@
  */
 import { BoundedMap } from '../../base/bounded-map.ts'
 import type { Clock } from '../../base/clock.ts'
-import { errorText, isSwarmError } from '../../base/errors.ts'
+import { isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { LinkStates, Neighbour } from './link-states.ts'
 
@@ -92,7 +92,7 @@ export class RouteFinder {
     } catch (error) {
       if (!isSwarmError(error)) throw error
       this.#components.log.debug(
-        { peer: neighbour, err: errorText(error) },
+        { peer: neighbour, err: error },
         'could not query a neighbour for relays',
       )
       return []

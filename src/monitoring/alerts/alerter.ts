@@ -6,7 +6,6 @@
  * Each webhook has its own damper, outbox and delivery, so one that is down affects no other.
  */
 import type { Timer } from '../../base/clock.ts'
-import { errorText } from '../../base/errors.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
 import { LatestTask } from '../../base/latest-task.ts'
 import type { Random } from '../../base/random.ts'
@@ -50,7 +49,7 @@ export class Alerter {
       () => this.#evaluate(),
       (error) => {
         if (this.#stop.signal.aborted) return
-        components.log.warn({ err: errorText(error) }, 'could not update the alerts')
+        components.log.warn({ err: error }, 'could not update the alerts')
         this.#scheduleWithin(RETRY_MS)
       },
     )

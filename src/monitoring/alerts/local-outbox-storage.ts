@@ -3,7 +3,6 @@
  * memory. A copy in a file lets the manager report the end of an outage even if recovery requires
  * a restart or `--force-new-cluster`. The file is written only when an outbox changes.
  */
-import { errorText } from '../../base/errors.ts'
 import { readJsonFile, writeJsonFile } from '../../base/json-file.ts'
 import type { Logger } from '../../base/log.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
@@ -40,7 +39,7 @@ export class LocalOutboxStorage implements OutboxStorage {
   /** A failing disk must not prevent alerts, so an unusable file counts as empty. */
   static async open(components: Components, path: string): Promise<LocalOutboxStorage> {
     const saved = await readJsonFile(path).catch((error: unknown) => {
-      components.log.warn({ err: errorText(error) }, "could not read this manager's own alerts")
+      components.log.warn({ err: error }, "could not read this manager's own alerts")
     })
     const isValid = fileShape(saved) === undefined
     return new LocalOutboxStorage(
@@ -74,10 +73,7 @@ export class LocalOutboxStorage implements OutboxStorage {
     try {
       await this.#writes.run(() => writeJsonFile(this.#path, content))
     } catch (error) {
-      this.#components.log.warn(
-        { err: errorText(error) },
-        "could not save this manager's own alerts",
-      )
+      this.#components.log.warn({ err: error }, "could not save this manager's own alerts")
     }
   }
 }

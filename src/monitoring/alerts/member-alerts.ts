@@ -9,7 +9,7 @@ import type { DeliveryState } from '../../api/alerts/ports.ts'
 import { redactError } from '../../api/access/reader-view.ts'
 import type { Problem } from '../../api/problems/problem.ts'
 import { wallTimeText, type Clock } from '../../base/clock.ts'
-import { errorText, isSwarmError } from '../../base/errors.ts'
+import { isSwarmError } from '../../base/errors.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
 import { LatestTask } from '../../base/latest-task.ts'
 import type { Logger } from '../../base/log.ts'
@@ -73,8 +73,7 @@ export class MemberAlerts {
     })
     this.#roleChange = new LatestTask(
       () => this.#applyRole(),
-      (error) =>
-        log.error({ err: errorText(error) }, "could not start or stop the leader's alerts"),
+      (error) => log.error({ err: error }, "could not start or stop the leader's alerts"),
     )
     this.#subscriptions = [
       raft.onLeadership(() => {
@@ -213,7 +212,7 @@ export class MemberAlerts {
       return isRecord(errors) ? errors : {}
     } catch (error) {
       if (!isSwarmError(error)) throw error
-      log.debug({ peer: leader, err: errorText(error) }, 'could not ask for the delivery errors')
+      log.debug({ peer: leader, err: error }, 'could not ask for the delivery errors')
       return {}
     }
   }

@@ -2,7 +2,6 @@
 import type { Metrics } from '../../api/metrics/ports.ts'
 import { at } from '../../base/assert.ts'
 import { deadline, rejectOnAbort } from '../../base/deadline.ts'
-import { errorText } from '../../base/errors.ts'
 import { sharedCall } from '../../base/shared-call.ts'
 import { HostUsage } from '../../host/host-usage.ts'
 import { balancerMetrics } from './balancer-metrics.ts'
@@ -75,7 +74,7 @@ export function openScraper(
         for (const family of result.value) await renderer.add(family)
         failing.delete(name)
       } catch (error) {
-        const fields = { collector: name, err: errorText(error) }
+        const fields = { collector: name, err: error }
         if (!failing.has(name)) log.warn(fields, 'cannot collect metrics')
         failing.add(name)
       }

@@ -8,8 +8,7 @@ import { constants, zstdCompressSync, zstdDecompress } from 'node:zlib'
 import type { Metrics, NodeScrapeOptions } from '../../api/metrics/ports.ts'
 import type { Clock } from '../../base/clock.ts'
 import { deadline, rejectOnAbort } from '../../base/deadline.ts'
-import { SwarmError, errorText, isSwarmError, type ErrorCode } from '../../base/errors.ts'
-import { systemErrorCode } from '../../base/storage-error.ts'
+import { SwarmError, errorText, isSwarmError, hasErrno, type ErrorCode } from '../../base/errors.ts'
 import type { Duplex, Mesh } from '../../mesh/ports.ts'
 import type { StoreView } from '../../store/view.ts'
 import { METRICS_STREAM } from '../metrics-stream.ts'
@@ -85,8 +84,7 @@ async function decompress(compressed: Buffer): Promise<Buffer> {
   try {
     return await promisify(zstdDecompress)(compressed, { maxOutputLength: TEXT_BYTES_MAX, params })
   } catch (error) {
-    if (systemErrorCode(error) === 'ERR_BUFFER_TOO_LARGE')
-      throw tooLarge(`${TEXT_BYTES_MAX / MIB} MiB`)
+    if (hasErrno(error, 'ERR_BUFFER_TOO_LARGE')) throw tooLarge(`${TEXT_BYTES_MAX / MIB} MiB`)
     throw new SwarmError('INTERNAL', 'the response is corrupt', { cause: error })
   }
 }

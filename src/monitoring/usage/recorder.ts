@@ -1,7 +1,6 @@
 /** Samples this node's resource usage once a minute for its history. */
 import type { NodeReading } from '../../api/stats/ports.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
-import { errorText } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import { SAMPLE_INTERVAL_MS, UsageHistory } from './history.ts'
 
@@ -50,7 +49,7 @@ export class UsageRecorder implements AsyncDisposable {
       this.history.record(await local.read())
       this.#isFailing = false
     } catch (error) {
-      if (!this.#isFailing) log.warn({ err: errorText(error) }, 'could not sample resource usage')
+      if (!this.#isFailing) log.warn({ err: error }, 'could not sample resource usage')
       this.#isFailing = true
     }
   }

@@ -9,7 +9,6 @@
  */
 import { closeSync } from 'node:fs'
 import type { Clock, Timer } from '../../base/clock.ts'
-import { errorText } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import { RESOLVER_PORT } from '../../base/resolver-port.ts'
 import type { Random } from '../../base/random.ts'
@@ -143,7 +142,7 @@ export class DnsService {
       this.#resolver = await this.#startResolver(address)
     } catch (error) {
       const { clock, log } = this.#components
-      log.warn({ address, error: errorText(error) }, 'resolver cannot listen; will retry')
+      log.warn({ address, err: error }, 'resolver cannot listen; will retry')
       this.#retry = clock.after(LISTEN_RETRY_MS, () => void this.listen(address))
     }
   }

@@ -1,6 +1,5 @@
 /** Borrows a resolver's sockets from the keeper, so that they outlive the daemon. */
 import { closeSync } from 'node:fs'
-import { errorText } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { NameKeeper } from './keeper-name-sync.ts'
 import type { ResolverSockets } from './resolver.ts'
@@ -20,7 +19,7 @@ export async function borrowSockets(
     datagrams = await keeper.listen(`udp ${address} ${port}`)
     return { datagrams, streams: await keeper.listen(`tcp ${address} ${port}`) }
   } catch (error) {
-    log.debug({ address, error: errorText(error) }, 'the keeper cannot listen')
+    log.debug({ address, err: error }, 'the keeper cannot listen')
     if (datagrams !== undefined) closeSync(datagrams)
     dropSockets(keeper, { address, port })
     return undefined

@@ -7,7 +7,6 @@
  * A packet from 127.0.0.1 may not leave the namespace, so a route gives the queries the container's
  * own address as their source. The resolver needs that address to identify the caller anyway.
  */
-import { errorText } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Native } from '../../host/addon.ts'
 import { nftName } from '../../host/kernel-names.ts'
@@ -49,7 +48,7 @@ export async function routeLoopbackAddress(
     await ensureRule(native, route)
   } catch (error) {
     if (!isNetlinkError(error)) throw error
-    log.warn({ netns, error: errorText(error) }, 'a container cannot use DNS at 127.0.0.11')
+    log.warn({ netns, err: error }, 'a container cannot use DNS at 127.0.0.11')
   }
 }
 

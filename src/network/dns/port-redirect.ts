@@ -6,7 +6,7 @@
  * 53, replaces that table after a rollback and so removes the rule.
  */
 import type { Native } from '../../host/addon.ts'
-import { errorText, isSwarmError } from '../../base/errors.ts'
+import { isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import { RESOLVER_PORT } from '../../base/resolver-port.ts'
 import { deleteConnections } from '../netlink/netfilter/conntrack.ts'
@@ -52,6 +52,6 @@ export async function resetDirectFlows(
     )
   } catch (error) {
     if (!isSwarmError(error)) throw error
-    log.warn({ error: errorText(error) }, 'cannot reset the DNS flows of running containers')
+    log.warn({ err: error }, 'cannot reset the DNS flows of running containers')
   }
 }

@@ -7,7 +7,7 @@ import { once } from 'node:events'
 import { createServer, type AddressInfo, type Server, type Socket } from 'node:net'
 import { encode, type DecodedPacket, type Packet } from 'dns-packet'
 import { sendDatagram } from '../../base/datagram.ts'
-import { SwarmError, errorText } from '../../base/errors.ts'
+import { SwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import { compressNames } from './name-compression.ts'
 import { Responder, reply, type ResponderComponents } from './responder.ts'
@@ -138,7 +138,7 @@ export class Resolver {
       const response = await this.#responder.respond(query, from)
       return response === undefined ? undefined : encodeToFit(response, maxBytes(query))
     } catch (error) {
-      this.#log.warn({ from, error: errorText(error) }, 'could not answer DNS query')
+      this.#log.warn({ from, err: error }, 'could not answer DNS query')
       // Omit the question, since it may be the part that cannot be encoded.
       return encode({ ...reply(query, 'SERVFAIL'), questions: [] })
     }

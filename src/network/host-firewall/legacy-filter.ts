@@ -3,8 +3,7 @@
  * rewritten in nft's syntax, as far as `rule-match.ts` understands it.
  */
 import { readFile } from 'node:fs/promises'
-import { isSwarmError } from '../../base/errors.ts'
-import { hasErrno } from '../../base/json-file.ts'
+import { isSwarmError, hasErrno } from '../../base/errors.ts'
 import { COMMAND_OUTPUT_BYTES_MAX, runTool } from '../../host/run-command.ts'
 import type { BaseChain } from '../netlink/netfilter/nft-chain-reader.ts'
 import { ListedTable } from './listed-table.ts'

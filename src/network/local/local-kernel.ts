@@ -266,7 +266,7 @@ export class LocalKernel {
     } catch (error) {
       // Without nftables there are no tables to remove.
       if (!isSwarmError(error)) throw error
-      this.#components.log.debug({ error: errorText(error) }, 'no nft tables to remove')
+      this.#components.log.debug({ err: error }, 'no nft tables to remove')
     }
   }
 

@@ -10,7 +10,7 @@
  */
 import { existsSync } from 'node:fs'
 import type { Timer } from '../../base/clock.ts'
-import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { gatewayOf } from '../../base/ipv4.ts'
 import { PREDEFINED_NETWORK, isSwarmEndpoint } from './local-network.ts'
 import type {
@@ -464,7 +464,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
 
   #warn(error: unknown, message: string): void {
     if (!isSwarmError(error)) throw error
-    this.#components.log.warn({ error: errorText(error) }, message)
+    this.#components.log.warn({ err: error }, message)
   }
 
   async #currentNames(): Promise<KnownNames> {

@@ -226,7 +226,7 @@ export class PublishedPorts {
       return new LayeredBalancer({ kernel, userspace, log })
     } catch (error) {
       if (!isSwarmError(error)) throw error
-      log.warn({ error: errorText(error) }, 'serving container ports in userspace')
+      log.warn({ err: error }, 'serving container ports in userspace')
       const effect =
         "the ports of standalone containers hide clients' addresses and need the daemon"
       this.#components.limitations?.set('container ports', {

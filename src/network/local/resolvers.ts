@@ -4,7 +4,7 @@
  * servers. If there is a keeper, it holds the sockets and answers while the daemon is down.
  */
 import type { Clock } from '../../base/clock.ts'
-import { errorText, isSwarmError } from '../../base/errors.ts'
+import { isSwarmError } from '../../base/errors.ts'
 import { gatewayOf } from '../../base/ipv4.ts'
 import type { Logger } from '../../base/log.ts'
 import { RESOLVER_PORT } from '../../base/resolver-port.ts'
@@ -140,7 +140,7 @@ export class LocalResolvers {
     } catch (error) {
       if (!isSwarmError(error, 'UNAVAILABLE')) throw error
       log.warn(
-        { address, error: errorText(error) },
+        { address, err: error },
         'the resolver for a node-local network cannot listen; container names will not resolve',
       )
     }

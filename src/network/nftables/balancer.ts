@@ -325,7 +325,7 @@ export class NftablesBalancer implements LoadBalancer {
     } catch (error) {
       if (this.#isClosed) return
       // The next verification or `apply` tries again.
-      log.warn({ err: errorText(error) }, 'cannot verify the nft table')
+      log.warn({ err: error }, 'cannot verify the nft table')
     }
   }
 

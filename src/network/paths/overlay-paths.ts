@@ -8,7 +8,7 @@
  * This class wraps the mesh's links, and reports a path change to their listeners as a link change.
  */
 import type { Clock } from '../../base/clock.ts'
-import { errorText, isSwarmError } from '../../base/errors.ts'
+import { isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { PeerLinks } from '../network.ts'
 import type { PeerRelays } from '../plane/plane-reconciler.ts'
@@ -215,7 +215,7 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
       return await openEcho(address, ({ from, bytes }) => this.#onReply(from, bytes))
     } catch (error) {
       if (!isSwarmError(error)) throw error
-      log.warn({ err: errorText(error) }, 'cannot probe the overlay tunnels to other nodes')
+      log.warn({ err: error }, 'cannot probe the overlay tunnels to other nodes')
       return undefined
     }
   }

@@ -5,7 +5,6 @@
  * An event names the socket that caused it, so a component's own netlink requests start no check.
  * Its runs of `nft` and its new devices do, and that check then finds nothing to change.
  */
-import { errorText } from '../../base/errors.ts'
 import type { Native } from '../../host/addon.ts'
 import type { NetlinkMessage } from '../netlink/message.ts'
 import { NetlinkMonitor } from '../netlink/monitor.ts'
@@ -98,6 +97,6 @@ export class KernelRepairs implements Disposable {
 
   #warn(error: unknown): void {
     const message = 'cannot watch the kernel; changes by other programs will be repaired late'
-    this.#components.log.warn({ err: errorText(error) }, message)
+    this.#components.log.warn({ err: error }, message)
   }
 }

@@ -7,7 +7,7 @@
  */
 import { backoffMs } from '../../base/backoff.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
-import { errorText, isSwarmError } from '../../base/errors.ts'
+import { isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { LimitationReporter } from '../../store/tables/node-limitations.ts'
 
@@ -115,7 +115,7 @@ export class RepairLoop {
       if (!isSwarmError(error)) throw error
       this.#failures += 1
       if (this.#failures === 1 && this.#status !== 'stopped') {
-        const fields = { subject: this.#target.subject, err: errorText(error) }
+        const fields = { subject: this.#target.subject, err: error }
         this.#components.log.warn(fields, 'cannot repair the network; retrying')
       }
       return false

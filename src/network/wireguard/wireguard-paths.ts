@@ -8,7 +8,7 @@
  * Metered links get no tunnel, because a tunnel's handshakes and probes would exceed such a link's
  * entire traffic budget.
  */
-import { errorText, isSwarmError } from '../../base/errors.ts'
+import { isSwarmError } from '../../base/errors.ts'
 import type { DataPlanePeer } from '../plane/desired-peers.ts'
 import type { DesiredDataPlane, WireguardPeers } from '../plane/desired-plane.ts'
 import type { EchoSocket, EchoReply } from '../paths/echo-socket.ts'
@@ -186,7 +186,7 @@ export class WireguardPaths {
     } catch (error) {
       if (!isSwarmError(error)) throw error
       this.#sentKeys.delete(nodeId)
-      log.debug({ peer: nodeId, err: errorText(error) }, 'cannot exchange WireGuard keys')
+      log.debug({ peer: nodeId, err: error }, 'cannot exchange WireGuard keys')
     }
   }
 

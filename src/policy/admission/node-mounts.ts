@@ -1,7 +1,7 @@
 /** Checks mounts against what only their node knows: its symbolic links and existing volumes. */
 import { realpath } from 'node:fs/promises'
 import { basename, dirname, isAbsolute, join } from 'node:path'
-import { hasErrno } from '../../base/json-file.ts'
+import { hasErrno } from '../../base/errors.ts'
 import type { NodeVolumes } from '../../store/specs/local-volume.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
 import type { AdmissionRules } from '../../store/tables/policy.ts'

@@ -56,9 +56,13 @@ export function isRaftError(error: unknown, code?: RaftErrorCode): error is Raft
   return error instanceof RaftError && (code === undefined || error.code === code)
 }
 
-/** Returns the message of any thrown value, followed by its causes, separated by `: `. */
+/**
+ * Returns the message of any thrown value, followed by its causes, separated by `: `. A cause that
+ * the message already quotes is not repeated.
+ */
 export function errorText(error: unknown): string {
   if (!(error instanceof Error)) return String(error)
   if (error.cause === undefined) return error.message
-  return `${error.message}: ${errorText(error.cause)}`
+  const cause = errorText(error.cause)
+  return error.message.includes(cause) ? error.message : `${error.message}: ${cause}`
 }

@@ -2,8 +2,8 @@
 import { chmod, copyFile, link, rename, rm, stat } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { syncPath, writeFileDurably } from '../../base/durable-file.ts'
-import { SwarmError, errorText } from '../../base/errors.ts'
-import { hasErrno, readJsonFile, readTextFile } from '../../base/json-file.ts'
+import { SwarmError, errorText, hasErrno } from '../../base/errors.ts'
+import { readJsonFile, readTextFile } from '../../base/json-file.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 import { bytesAboveReserve } from '../../host/disk-space.ts'
 import {
@@ -69,7 +69,9 @@ export class LocalInstallation implements Installation {
         const code = hasErrno(error, 'ENOSPC', 'EDQUOT', 'STORAGE_FULL')
           ? 'STORAGE_FULL'
           : 'FAILED_PRECONDITION'
-        throw new SwarmError(code, `cannot replace ${this.executable}: ${errorText(error)}`)
+        throw new SwarmError(code, `cannot replace ${this.executable}: ${errorText(error)}`, {
+          cause: error,
+        })
       }
       this.#hasBegun = true
       await syncPath(dirname(this.executable))

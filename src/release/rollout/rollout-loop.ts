@@ -6,7 +6,7 @@
  */
 import type { RolloutJson } from '../../api/rollout/rollout-json.ts'
 import { delay } from '../../base/clock.ts'
-import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
 import { isMajorityUp, votersOf } from '../../cluster/roles/votes.ts'
 import type { PeerState } from '../../mesh/ports.ts'
@@ -98,7 +98,7 @@ export class RolloutLoop {
         if (isStopped()) return
         if (!isSwarmError(error)) throw error
         if (error.code !== 'OUT_OF_SEQUENCE')
-          log.warn({ err: errorText(error) }, 'a step of the rollout failed, will retry')
+          log.warn({ err: error }, 'a step of the rollout failed, will retry')
       }
       const timer = waitMs === undefined ? undefined : clock.after(waitMs, woken.resolve)
       await woken.promise

@@ -226,6 +226,8 @@ async function asRuntimeFailure<Result>(files: TaskFiles, call: Promise<Result>)
     return await call
   } catch (error) {
     if (!isSwarmError(error) || hasCode(error, UNREACHABLE)) throw error
-    throw new SwarmError('RUNTIME_FAILED', `container ${files.id}: ${errorText(error)}`)
+    throw new SwarmError('RUNTIME_FAILED', `container ${files.id}: ${errorText(error)}`, {
+      cause: error,
+    })
   }
 }

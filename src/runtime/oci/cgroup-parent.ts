@@ -9,7 +9,7 @@
  */
 import { existsSync, readFileSync, readdirSync, rmSync, rmdirSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { hasErrno } from '../../base/json-file.ts'
+import { hasErrno } from '../../base/errors.ts'
 import type { TaskPlan } from '../executor.ts'
 import { isSlice, scopeCgroup, sliceCgroup, sliceOf } from '../shared/task-scope.ts'
 

@@ -5,11 +5,10 @@
 import { readdir, realpath, stat } from 'node:fs/promises'
 import { existsSync, type Stats } from 'node:fs'
 import { join, resolve } from 'node:path'
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError, hasErrno } from '../../base/errors.ts'
 import { DEVICE_RULE, type DeviceMapping } from '../../store/specs/device-options.ts'
 import type { OciMount } from '../shared/mounts.ts'
 import type { BlockDeviceLimit, StandaloneSettings } from '../standalone-container.ts'
-import { hasErrno } from '../../base/json-file.ts'
 
 /** A device node in a container's /dev. */
 interface DeviceNode {

@@ -4,7 +4,7 @@
  * some hosts (getrlimit(2)). Every request is therefore clamped to these values. Source: proc(5).
  */
 import { accessSync, constants, existsSync, readFileSync, readdirSync } from 'node:fs'
-import { hasErrno } from '../../base/json-file.ts'
+import { hasErrno } from '../../base/errors.ts'
 import { ALL_CAPABILITIES } from '../../formats/capabilities.ts'
 import { decodeCapabilityMask } from './security/capabilities.ts'
 

@@ -7,8 +7,8 @@ import { delay, type Clock } from '../../base/clock.ts'
 import { SwarmError, errorText } from '../../base/errors.ts'
 import { readTextFile } from '../../base/json-file.ts'
 import { findTool } from '../../host/find-tool.ts'
-import { ADDON_PATH, loadAddon } from '../../host/program-files.ts'
 import { runCommand } from '../../host/run-command.ts'
+import { requireAddon } from '../../host/addon.ts'
 
 const AFFECTED_VERSIONS = /^conmon version 2\.0\.2[3-5]\b/
 
@@ -33,7 +33,7 @@ export async function dropsSlowClients(): Promise<boolean> {
  * @throws UNAVAILABLE
  */
 export async function keepClientsAttached(clock: Clock, conmonPid: number): Promise<void> {
-  const addon = loadAddon(ADDON_PATH) as Addon
+  const addon = requireAddon<Addon>()
   for (let round = 0; round < ROUNDS_MAX; round += 1) {
     const status = await readTextFile(`/proc/${conmonPid}/status`)
     if (status === undefined) return
@@ -42,7 +42,9 @@ export async function keepClientsAttached(clock: Clock, conmonPid: number): Prom
     } catch (error) {
       const problem = 'this version of conmon loses output, and the workaround failed'
       const advice = 'install conmon 2.0.26 or later, or use --detach and read the logs'
-      throw new SwarmError('UNAVAILABLE', `${problem} (${errorText(error)}); ${advice}`)
+      throw new SwarmError('UNAVAILABLE', `${problem} (${errorText(error)}); ${advice}`, {
+        cause: error,
+      })
     }
     if (/^State:\s+[SZ]/m.test(status)) return
     await delay(clock, 1)

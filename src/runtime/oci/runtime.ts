@@ -17,8 +17,7 @@ import {
   writeSync,
 } from 'node:fs'
 import { join } from 'node:path'
-import { SwarmError } from '../../base/errors.ts'
-import { hasErrno } from '../../base/json-file.ts'
+import { SwarmError, hasErrno } from '../../base/errors.ts'
 import { runCommand, runTool } from '../../host/run-command.ts'
 import { HIDE_UNIFIED_TREE } from '../../host/hybrid-cgroups.ts'
 import { findTool } from '../../host/find-tool.ts'

@@ -6,10 +6,10 @@
 import type { Writable } from 'node:stream'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError, errorText } from '../../base/errors.ts'
-import { ADDON_PATH, loadAddon } from '../../host/program-files.ts'
 import type { ProcessSession } from './process-session.ts'
 import { nonBlockingWriter } from './non-blocking-writer.ts'
 import { ProcessOutput, type OutputSource } from './process-output.ts'
+import { requireAddon } from '../../host/addon.ts'
 
 /** First byte of a stderr packet. Packets from stdout start with 2. */
 const STDERR_PACKET = 3
@@ -47,7 +47,7 @@ export async function openAttachSocket(
   attached: AttachedProcess,
 ): Promise<ProcessSession> {
   try {
-    const sockets = loadAddon(ADDON_PATH) as Sockets
+    const sockets = requireAddon<Sockets>()
     const socket = await sockets.openAttach(null, path)
     const streams = new ProcessOutput(clock, {
       ...attached,

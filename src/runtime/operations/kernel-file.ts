@@ -1,5 +1,5 @@
 import { readFileSync } from 'node:fs'
-import { hasErrno } from '../../base/json-file.ts'
+import { hasErrno } from '../../base/errors.ts'
 
 /**
  * Reads a file in /proc or a cgroup. The kernel generates these in memory, so a synchronous read

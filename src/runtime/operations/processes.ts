@@ -2,7 +2,7 @@
 import { readlinkSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import { hasErrno } from '../../base/json-file.ts'
+import { hasErrno } from '../../base/errors.ts'
 import { sharedCall } from '../../base/shared-call.ts'
 import { findCgroups } from './cgroup.ts'
 import { readKernelFile } from './kernel-file.ts'

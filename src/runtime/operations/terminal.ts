@@ -2,11 +2,10 @@
 import { closeSync, constants, openSync, readSync, writeSync } from 'node:fs'
 import type { Writable } from 'node:stream'
 import { ReadStream } from 'node:tty'
-import { SwarmError, errorText } from '../../base/errors.ts'
-import { ADDON_PATH, loadAddon } from '../../host/program-files.ts'
+import { SwarmError, errorText, hasErrno } from '../../base/errors.ts'
 import type { TerminalSize } from './process-session.ts'
-import { hasErrno } from '../../base/json-file.ts'
 import { nonBlockingWriter } from './non-blocking-writer.ts'
+import { requireAddon } from '../../host/addon.ts'
 
 /** Ctrl-D */
 const END_OF_INPUT = Uint8Array.of(4)
@@ -132,7 +131,7 @@ export class ConsoleSocket implements Disposable {
 
 function withAddon<T>(allocate: (addon: TerminalAddon) => T): T {
   try {
-    return allocate(loadAddon(ADDON_PATH) as TerminalAddon)
+    return allocate(requireAddon<TerminalAddon>())
   } catch (cause) {
     const [reason] = errorText(cause).split('\n')
     const message = `this node cannot allocate a terminal: ${reason}; run the command without one`
@@ -153,7 +152,7 @@ export function resizeProcessTerminal(pid: number, { rows, columns }: TerminalSi
     // The process has exited, or its stdin cannot be opened this way and so is not a terminal.
     return
   }
-  const addon = loadAddon(ADDON_PATH) as TerminalAddon
+  const addon = requireAddon<TerminalAddon>()
   addon.resizeTerminal(descriptor, rows, columns)
   closeSync(descriptor)
 }

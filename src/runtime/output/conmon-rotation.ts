@@ -14,14 +14,27 @@
  * and numbered synchronously, so readers see them in order. Source: conmon 2.1 `src/ctr_logging.c`
  * and `src/ctrl.c`.
  */
-import { closeSync, constants, createReadStream, createWriteStream, existsSync } from 'node:fs'
-import { linkSync, mkdirSync, openSync, readdirSync, renameSync, rmSync } from 'node:fs'
-import { statSync, writeFileSync, writeSync } from 'node:fs'
-import type { Stats } from 'node:fs'
+import {
+  closeSync,
+  constants,
+  createReadStream,
+  createWriteStream,
+  existsSync,
+  linkSync,
+  mkdirSync,
+  openSync,
+  readdirSync,
+  renameSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+  writeSync,
+  type Stats,
+} from 'node:fs'
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
-import { hasErrno } from '../../base/json-file.ts'
+import { hasErrno } from '../../base/errors.ts'
 import type { TaskFiles } from '../shared/task-files.ts'
 import { findLineStart, statIfExists } from './log-file.ts'
 import type { LogLimits } from './log-limits.ts'

@@ -2,7 +2,7 @@
 import { openSync, read, statSync, type Stats } from 'node:fs'
 import { open } from 'node:fs/promises'
 import { promisify } from 'node:util'
-import { hasErrno } from '../../base/json-file.ts'
+import { hasErrno } from '../../base/errors.ts'
 
 const READ_BYTES = 64 * 1024
 const readAsync = promisify(read)

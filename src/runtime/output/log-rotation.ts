@@ -2,7 +2,7 @@
 import { watch, type FSWatcher } from 'node:fs'
 import { delay, type Clock } from '../../base/clock.ts'
 import type { Logger } from '../../base/log.ts'
-import { hasErrno } from '../../base/json-file.ts'
+import { hasErrno } from '../../base/errors.ts'
 import type { TaskFiles } from '../shared/task-files.ts'
 import { ConmonRotation } from './conmon-rotation.ts'
 import type { LogLimits } from './log-limits.ts'

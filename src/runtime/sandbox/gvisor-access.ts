@@ -5,7 +5,7 @@ import { existsSync } from 'node:fs'
 import { rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
-import { SwarmError, errorText } from '../../base/errors.ts'
+import { SwarmError } from '../../base/errors.ts'
 import { readTextFile } from '../../base/json-file.ts'
 import type { Logger } from '../../base/log.ts'
 import { isAlive, signalProcess } from '../../host/process-identity.ts'
@@ -52,10 +52,7 @@ export function gvisorAccess(runtime: OciRuntime, log: Logger): ContainerAccess 
       } catch (error) {
         const init = await files.readProcess()
         if (init === undefined || !isAlive(init)) return
-        log.warn(
-          { task: files.id, error: errorText(error) },
-          'cannot clean up after a health check',
-        )
+        log.warn({ task: files.id, err: error }, 'cannot clean up after a health check')
       }
     },
   }

@@ -2,7 +2,7 @@
 import { statSync } from 'node:fs'
 import { lstat } from 'node:fs/promises'
 import { join } from 'node:path'
-import { hasErrno } from '../../base/json-file.ts'
+import { hasErrno } from '../../base/errors.ts'
 import { signalNumber } from '../../formats/signals.ts'
 import { isOnHostNetwork } from '../../store/tables/tasks.ts'
 import type { TaskPlan } from '../executor.ts'

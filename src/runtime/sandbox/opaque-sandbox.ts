@@ -4,8 +4,7 @@
  */
 import { closeSync, constants, existsSync, openSync, writeSync } from 'node:fs'
 import { join } from 'node:path'
-import { SwarmError } from '../../base/errors.ts'
-import { hasErrno } from '../../base/json-file.ts'
+import { SwarmError, hasErrno } from '../../base/errors.ts'
 import { isAlive, signalProcess, type ProcessIdentity } from '../../host/process-identity.ts'
 import { runCommand } from '../../host/run-command.ts'
 import type { Sandbox } from '../oci/container-access.ts'

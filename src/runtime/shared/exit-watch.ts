@@ -7,9 +7,8 @@
  */
 import { existsSync, watch, type FSWatcher } from 'node:fs'
 import { delay, type Clock, type Timer } from '../../base/clock.ts'
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError, hasErrno } from '../../base/errors.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import { hasErrno } from '../../base/json-file.ts'
 import type { TaskExit } from '../task-plan.ts'
 import { maybeWatchExit } from '../../host/process-exit.ts'
 import { isAlive, predatesNodeRestart, type ProcessIdentity } from '../../host/process-identity.ts'

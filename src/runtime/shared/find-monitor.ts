@@ -1,5 +1,5 @@
 import { readFile, readdir } from 'node:fs/promises'
-import { hasErrno } from '../../base/json-file.ts'
+import { hasErrno } from '../../base/errors.ts'
 import { identifyProcess, type ProcessIdentity } from '../../host/process-identity.ts'
 import type { TaskFiles } from './task-files.ts'
 

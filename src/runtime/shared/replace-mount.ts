@@ -1,7 +1,7 @@
 /** Replaces and copies the mounts of a running container (`native/replace.c`). */
 import { SwarmError, errorText } from '../../base/errors.ts'
-import { ADDON_PATH, loadAddon } from '../../host/program-files.ts'
 import { isKernelAtLeast } from '../../host/kernel-version.ts'
+import { loadNative, requireAddon } from '../../host/addon.ts'
 
 interface ReplaceMountAddon {
   replaceMount(pid: number, source: string, target: string): Promise<void>
@@ -10,7 +10,7 @@ interface ReplaceMountAddon {
 
 /** Whether this host can replace mounts. That requires the addon, root and mount_setattr(2). */
 export function canReplaceMounts(): boolean {
-  return process.getuid?.() === 0 && isKernelAtLeast(5, 12) && tryLoadAddon() !== undefined
+  return process.getuid?.() === 0 && isKernelAtLeast(5, 12) && loadNative().type === 'loaded'
 }
 
 /**
@@ -19,11 +19,11 @@ export function canReplaceMounts(): boolean {
  * @throws UNAVAILABLE
  */
 export async function replaceMount(pid: number, source: string, target: string): Promise<void> {
-  const addon = requireAddon()
+  const addon = requireAddon<ReplaceMountAddon>()
   try {
     await addon.replaceMount(pid, source, target)
   } catch (cause) {
-    throw new SwarmError('UNAVAILABLE', `cannot replace ${target}: ${errorText(cause)}`)
+    throw new SwarmError('UNAVAILABLE', `cannot replace ${target}: ${errorText(cause)}`, { cause })
   }
 }
 
@@ -32,25 +32,10 @@ export async function replaceMount(pid: number, source: string, target: string):
  * @throws UNAVAILABLE
  */
 export async function copyMount(pid: number, source: string, target: string): Promise<void> {
-  const addon = requireAddon()
+  const addon = requireAddon<ReplaceMountAddon>()
   try {
     await addon.copyMount(pid, source, target)
   } catch (cause) {
-    throw new SwarmError('UNAVAILABLE', `cannot share ${source}: ${errorText(cause)}`)
-  }
-}
-
-function requireAddon(): ReplaceMountAddon {
-  const addon = tryLoadAddon()
-  if (addon !== undefined) return addon
-  throw new SwarmError('UNAVAILABLE', 'the netlink addon is not built')
-}
-
-function tryLoadAddon(): ReplaceMountAddon | undefined {
-  try {
-    return loadAddon(ADDON_PATH) as ReplaceMountAddon
-  } catch {
-    // The addon is missing or was built for another machine. Callers treat both the same way.
-    return undefined
+    throw new SwarmError('UNAVAILABLE', `cannot share ${source}: ${errorText(cause)}`, { cause })
   }
 }

@@ -20,7 +20,8 @@
 import { existsSync } from 'node:fs'
 import { rm, stat, writeFile } from 'node:fs/promises'
 import { basename, join } from 'node:path'
-import { hasErrno, readJsonFile, readTextFile, writeJsonFile } from '../../base/json-file.ts'
+import { hasErrno } from '../../base/errors.ts'
+import { readJsonFile, readTextFile, writeJsonFile } from '../../base/json-file.ts'
 import type { TaskExit } from '../task-plan.ts'
 import { decodeProcessIdentity, type ProcessIdentity } from '../../host/process-identity.ts'
 

@@ -10,7 +10,7 @@ import { lutimes, mkdtemp, rename, rm, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { Directory } from '../../host/files/rooted-files.ts'
 import { runTool } from '../../host/run-command.ts'
-import { hasErrno } from '../../base/json-file.ts'
+import { hasErrno } from '../../base/errors.ts'
 
 /** Timeout for the copy. It allows for gigabytes on a slow SD card. */
 const COPY_TIMEOUT_MS = 60 * 60_000

@@ -115,7 +115,11 @@ async function stageMount(
   } catch (error) {
     if (!isSwarmError(error, 'UNAVAILABLE')) throw error
     const advice = `mount it on the node and use a bind mount, or ${OPT_OUT_ADVICE}`
-    throw new SwarmError('UNAVAILABLE', `volume at ${destination}: ${errorText(error)}; ${advice}`)
+    throw new SwarmError(
+      'UNAVAILABLE',
+      `volume at ${destination}: ${errorText(error)}; ${advice}`,
+      { cause: error },
+    )
   }
 }
 

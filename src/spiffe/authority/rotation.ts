@@ -12,7 +12,7 @@
  */
 import { backoffMs } from '../../base/backoff.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
-import { errorText, isSwarmError } from '../../base/errors.ts'
+import { isSwarmError } from '../../base/errors.ts'
 import { LatestTask } from '../../base/latest-task.ts'
 import { newIdentifiers } from '../../base/identifiers.ts'
 import type { Logger } from '../../base/log.ts'
@@ -73,7 +73,7 @@ export class Rotation {
     this.#nodeId = nodeId
     this.#task = new LatestTask(
       () => this.#attempt(),
-      (error) => components.log.error({ err: errorText(error) }, 'the identity rotation failed'),
+      (error) => components.log.error({ err: error }, 'the identity rotation failed'),
     )
   }
 
@@ -104,7 +104,7 @@ export class Rotation {
     } catch (error) {
       if (!isSwarmError(error)) throw error
       if (!this.#stop.signal.aborted && error.code !== 'OUT_OF_SEQUENCE') {
-        log.warn({ err: errorText(error) }, 'could not change the identity authority yet')
+        log.warn({ err: error }, 'could not change the identity authority yet')
       }
     }
     const backoff = authority && isUrgent(authority) ? URGENT_BACKOFF : PLANNED_BACKOFF

@@ -1,7 +1,6 @@
 /** Runs the steps of one side of a copy in the background, while a manager polls for the result. */
 import type { Clock } from '../../base/clock.ts'
-import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import { hasErrno } from '../../base/json-file.ts'
+import { SwarmError, isSwarmError, hasErrno } from '../../base/errors.ts'
 import type { Message, Step, StepContext } from './messages.ts'
 
 /** How long a poll waits for the step to end. Progress is reported at this interval. */

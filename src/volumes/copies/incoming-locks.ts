@@ -2,7 +2,6 @@
 import { existsSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import type { Clock, Timer } from '../../base/clock.ts'
-import { errorText } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import { Semaphore } from '../../base/semaphore.ts'
 import type { CopyState } from '../copy-state.ts'
@@ -45,7 +44,7 @@ export class IncomingLocks implements Disposable {
     if (this.#timers.has(name) || !existsSync(copies.path(name, 'incoming'))) return
     const timer = clock.after(RESUMABLE_MS, () => {
       this.#expire(name).catch((error: unknown) => {
-        log.warn({ volume: name, err: errorText(error) }, 'could not delete an abandoned copy')
+        log.warn({ volume: name, err: error }, 'could not delete an abandoned copy')
       })
     })
     this.#timers.set(name, timer)

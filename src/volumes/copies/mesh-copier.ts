@@ -2,8 +2,12 @@
  * The manager's side of a copy. The data goes directly from the source to the destination, first in
  * rounds while the containers run, and then once more after the final pass.
  */
-import type { CopyProgress, CopyRequest, CopyResult } from '../../api/volumes/copy-ports.ts'
-import type { VolumeCopier } from '../../api/volumes/copy-ports.ts'
+import type {
+  CopyProgress,
+  CopyRequest,
+  CopyResult,
+  VolumeCopier,
+} from '../../api/volumes/copy-ports.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
@@ -176,7 +180,7 @@ class RemoteSession implements AsyncDisposable {
     try {
       await this.#components.send(this.#nodeId, { type, id: this.#options.id }, { timeoutMs })
     } catch (error) {
-      const fields = { peer: this.#nodeId, request: type, err: errorText(error) }
+      const fields = { peer: this.#nodeId, request: type, err: error }
       this.#components.log.debug(fields, 'a request for a copy failed')
     }
   }
@@ -202,7 +206,9 @@ async function send(
         `${subject} is still starting, or is too old to copy volumes`,
       )
     const isTransient = code === 'TIMED_OUT' || code === 'SHUTTING_DOWN'
-    throw new SwarmError(isTransient ? 'UNAVAILABLE' : code, `${subject}: ${errorText(error)}`)
+    throw new SwarmError(isTransient ? 'UNAVAILABLE' : code, `${subject}: ${errorText(error)}`, {
+      cause: error,
+    })
   }
 }
 

@@ -4,7 +4,7 @@
  * manager closes it, becomes unreachable or stops polling, so an abandoned copy installs nothing.
  */
 import type { Timer } from '../../base/clock.ts'
-import { SwarmError, errorText } from '../../base/errors.ts'
+import { SwarmError } from '../../base/errors.ts'
 import { LayerExchange } from '../../image/chunks/transfer/layer-exchange.ts'
 import { DiskReserve } from '../../image/storage/disk-reserve.ts'
 import { CopyReceiver, type ReceiverComponents } from './copy-receiver.ts'
@@ -110,7 +110,7 @@ export class NodeCopies implements AsyncDisposable {
     this.#sessions.delete(id)
     open.lease?.cancel()
     const closed = open.session[Symbol.asyncDispose]().catch((error: unknown) => {
-      this.#components.log.warn({ err: errorText(error) }, 'could not clean up after a copy')
+      this.#components.log.warn({ err: error }, 'could not clean up after a copy')
     })
     this.#closing.add(closed)
     await closed

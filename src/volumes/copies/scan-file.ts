@@ -5,7 +5,7 @@
 import { randomBytes } from 'node:crypto'
 import { mkdir, readFile, rename, rm, writeFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import { hasErrno } from '../../base/json-file.ts'
+import { hasErrno } from '../../base/errors.ts'
 import { StepSlices } from '../../base/time-slices.ts'
 import { bytesAboveReserve } from '../../host/disk-space.ts'
 import { bootId } from '../../host/process-identity.ts'

@@ -5,8 +5,7 @@
  */
 import { link, mkdir, open, type FileHandle } from 'node:fs/promises'
 import { isDeepStrictEqual } from 'node:util'
-import { SwarmError, errorText } from '../../base/errors.ts'
-import { hasErrno } from '../../base/json-file.ts'
+import { SwarmError, errorText, hasErrno } from '../../base/errors.ts'
 import { Directory, fromByteString, type FileLocation } from '../../host/files/rooted-files.ts'
 import { TreeWriter, type TreeEntry } from '../../host/files/tree-writer.ts'
 import { makeNode, setModifiedTime, setXattr } from '../../host/system-calls.ts'
@@ -211,6 +210,6 @@ async function explainingFailure({ path }: Entry, work: Promise<void>): Promise<
     if (!hasErrno(error, 'EPERM', 'EACCES', 'ENOTSUP', 'EOPNOTSUPP', 'E2BIG', 'EFBIG', 'EINVAL'))
       throw error
     const message = `cannot reproduce ${fromByteString(path)} on this node: ${errorText(error)}`
-    throw new SwarmError('FAILED_PRECONDITION', message)
+    throw new SwarmError('FAILED_PRECONDITION', message, { cause: error })
   }
 }

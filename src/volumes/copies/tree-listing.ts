@@ -1,8 +1,7 @@
 /** Lists the files of a volume that containers may be changing, through descriptors. */
 import type { BigIntStats } from 'node:fs'
 import { lstat } from 'node:fs/promises'
-import { SwarmError } from '../../base/errors.ts'
-import { hasErrno } from '../../base/json-file.ts'
+import { SwarmError, hasErrno } from '../../base/errors.ts'
 import { Directory, type FileLocation } from '../../host/files/rooted-files.ts'
 import { readLinkTarget } from '../../host/files/tree-reader.ts'
 import { readXattrs } from '../../host/system-calls.ts'

@@ -2,7 +2,7 @@
 import { once } from 'node:events'
 import type { Duplex } from 'node:stream'
 import { parseDetachKeys, withoutDetachKeys } from '../../../api/containers/detach-keys.ts'
-import { hasErrno } from '../../../base/json-file.ts'
+import { hasErrno } from '../../../base/errors.ts'
 import type { AttachOptions, ContainerApi } from '../../client/container-api.ts'
 import { assertTerminal, attachSession } from '../../client/terminal-session.ts'
 import { CommandError } from '../../parser/command.ts'

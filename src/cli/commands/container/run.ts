@@ -1,7 +1,6 @@
 /** `skein run` creates a standalone container on the daemon's node and starts it. */
 import { open, rm } from 'node:fs/promises'
-import { errorText, isSwarmError } from '../../../base/errors.ts'
-import { hasErrno } from '../../../base/json-file.ts'
+import { errorText, isSwarmError, hasErrno } from '../../../base/errors.ts'
 import { startFailureExitCode } from '../../../formats/start-failure.ts'
 import { ApiError, ConnectionError } from '../../../client/connection.ts'
 import { ContainerApi } from '../../client/container-api.ts'

@@ -1,7 +1,7 @@
 /** `skein trace` prints what the tasks of a service do. Notices go to standard error. */
 import { basename } from 'node:path'
 import type { TraceEvent, TraceRecord } from '../../../api/services/trace-ports.ts'
-import { hasErrno } from '../../../base/json-file.ts'
+import { hasErrno } from '../../../base/errors.ts'
 import { printableLine } from '../../../base/printable.ts'
 import { pluralise, shellWord } from '../../../base/wording.ts'
 import { readJsonLines } from '../../../client/connection.ts'

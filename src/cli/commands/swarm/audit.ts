@@ -1,7 +1,7 @@
 /** `skein audit` prints the audit log. */
 import { Readable } from 'node:stream'
 import { changeText, type AuditEventJson } from '../../../api/swarm/audit-text.ts'
-import { hasErrno } from '../../../base/json-file.ts'
+import { hasErrno } from '../../../base/errors.ts'
 import { printableLine } from '../../../base/printable.ts'
 import { ApiError, readJsonLines, type Query } from '../../../client/connection.ts'
 import type { Arguments } from '../../parser/arguments.ts'

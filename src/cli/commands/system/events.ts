@@ -1,6 +1,6 @@
 /** `skein events` prints changes in the swarm and on this node as they happen. */
 import type { DockerEvent } from '../../../api/system/event-json.ts'
-import { hasErrno } from '../../../base/json-file.ts'
+import { hasErrno } from '../../../base/errors.ts'
 import { printableLine } from '../../../base/printable.ts'
 import { readJsonLines } from '../../../client/connection.ts'
 import { filterQuery } from '../../../client/swarm-api.ts'

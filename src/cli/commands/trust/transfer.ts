@@ -39,7 +39,7 @@ export const exportRepository: Command = {
         await writeFile(path, content)
       }
     } catch (error) {
-      throw new CommandError(`cannot write to ${directory}: ${errorText(error)}`)
+      throw new CommandError(`cannot write to ${directory}: ${errorText(error)}`, { cause: error })
     }
     context.console.write(`Exported version ${version} to ${directory}.\n`)
     return 0

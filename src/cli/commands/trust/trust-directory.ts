@@ -88,7 +88,7 @@ export async function readText(path: string): Promise<string> {
     }
     return decodeSource(await readFile(path), path)
   } catch (error) {
-    throw new CommandError(`cannot read ${path}: ${errorText(error)}`)
+    throw new CommandError(`cannot read ${path}: ${errorText(error)}`, { cause: error })
   }
 }
 
@@ -101,6 +101,6 @@ export async function writePrivateFile(path: string, text: string): Promise<void
     await rename(temporary, path)
     await syncPath(dirname(path))
   } catch (error) {
-    throw new CommandError(`cannot write ${path}: ${errorText(error)}`)
+    throw new CommandError(`cannot write ${path}: ${errorText(error)}`, { cause: error })
   }
 }

@@ -8,7 +8,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { defined } from '../../../base/assert.ts'
 import { backoffMs } from '../../../base/backoff.ts'
 import type { Timer } from '../../../base/clock.ts'
-import { SwarmError, errorText } from '../../../base/errors.ts'
+import { SwarmError } from '../../../base/errors.ts'
 import { LatestTask } from '../../../base/latest-task.ts'
 import type { Node } from '../../../store/tables/nodes.ts'
 import type { Task } from '../../../store/tables/tasks.ts'
@@ -73,7 +73,7 @@ export class VolumeLoop {
     this.#components = components
     this.#passes = new LatestTask(
       () => Promise.resolve(this.#pass()),
-      (error) => components.log.error({ err: errorText(error) }, 'could not plan volume copies'),
+      (error) => components.log.error({ err: error }, 'could not plan volume copies'),
     )
     this.#unsubscribe = components.store.onCommit((commit) => this.#onCommit(commit))
     this.#markAll()
@@ -244,7 +244,7 @@ export class VolumeLoop {
         clock.monotonicMs() + backoffMs(entry.failures, defined(LIMITS.get(phase), phase))
       entry.failures += 1
       const fields = { phase, fromNodeId, toNodeId, volumes, failures: entry.failures }
-      log.warn({ ...fields, err: errorText(error) }, 'could not copy volumes; retrying')
+      log.warn({ ...fields, err: error }, 'could not copy volumes; retrying')
       await runner.report(error, entry.failures)
     }
   }
@@ -261,7 +261,7 @@ export class VolumeLoop {
     const promise: Promise<void> = work()
       .catch((error: unknown) => {
         if (abort.signal.aborted) return
-        this.#components.log.warn({ err: errorText(error) }, 'could not record a failed copy')
+        this.#components.log.warn({ err: error }, 'could not record a failed copy')
       })
       .finally(() => this.#promises.delete(promise))
     this.#promises.add(promise)

@@ -9,7 +9,6 @@
 import { hash } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
 import { writeFileDurably } from '../../../base/durable-file.ts'
-import { errorText } from '../../../base/errors.ts'
 import { LatestTask } from '../../../base/latest-task.ts'
 import type { Logger } from '../../../base/log.ts'
 import { canonicalTemplate } from '../../../control/orchestrator/task-template.ts'
@@ -44,7 +43,7 @@ export class AdmittedTasks {
       (file) =>
         file ? writeFileDurably(path, Buffer.from(JSON.stringify(file))) : removeDurably(path),
       // A full disk must not stop a task. Its own record still shows that it was admitted.
-      (error) => log.error({ err: errorText(error) }, 'cannot save the list of admitted tasks'),
+      (error) => log.error({ err: error }, 'cannot save the list of admitted tasks'),
     )
   }
 

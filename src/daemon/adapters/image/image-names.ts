@@ -10,7 +10,7 @@
 import type { Requester } from '../../../identity/requester.ts'
 import { delay, type Clock } from '../../../base/clock.ts'
 import { deadline, rejectOnAbort } from '../../../base/deadline.ts'
-import { errorText, isSwarmError } from '../../../base/errors.ts'
+import { isSwarmError } from '../../../base/errors.ts'
 import type { Logger } from '../../../base/log.ts'
 import { LatestTask } from '../../../base/latest-task.ts'
 import type { SwarmMember } from '../../../cluster/member.ts'
@@ -72,7 +72,7 @@ export class SwarmImageNames implements SwarmNames {
       () => this.#sync(),
       (error) => {
         if (this.#detached.signal.aborted) return
-        log.error({ err: errorText(error) }, 'failed to publish image names')
+        log.error({ err: error }, 'failed to publish image names')
       },
     )
   }
@@ -182,7 +182,7 @@ export class SwarmImageNames implements SwarmNames {
         await onBehalfOf(member.proposer, user, member.nodeId).propose(actions, { signal })
       } catch (error) {
         if (!isSwarmError(error)) throw error
-        this.#log.debug({ err: errorText(error) }, 'cannot publish image names yet')
+        this.#log.debug({ err: error }, 'cannot publish image names yet')
         await delay(this.#clock, RETRY_MS, signal)
       }
     }

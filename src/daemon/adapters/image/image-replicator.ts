@@ -84,7 +84,7 @@ export class ImageReplicator {
       () => this.#reconcile(),
       (error) => {
         if (this.#stop.signal.aborted) return
-        components.log.error({ err: errorText(error) }, 'failed to maintain image copies')
+        components.log.error({ err: error }, 'failed to maintain image copies')
         this.#reconcileIn(RETRY_MAX_MS)
       },
     )
@@ -190,7 +190,7 @@ export class ImageReplicator {
       return { state: 'present', message: '' }
     } catch (error) {
       this.#stop.signal.throwIfAborted()
-      log.debug({ image, err: errorText(error) }, 'cannot fetch image copy yet')
+      log.debug({ image, err: error }, 'cannot fetch image copy yet')
       const isFull = isSwarmError(error, 'STORAGE_FULL')
       return { state: isFull ? 'full' : 'wanted', message: truncateReportText(errorText(error)) }
     } finally {
@@ -212,7 +212,7 @@ export class ImageReplicator {
       return true
     } catch (error) {
       if (!isSwarmError(error)) throw error
-      this.#components.log.debug({ err: errorText(error) }, 'cannot report image copy state yet')
+      this.#components.log.debug({ err: error }, 'cannot report image copy state yet')
       return false
     }
   }

@@ -10,7 +10,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import type { Clock } from '../../../base/clock.ts'
-import { SwarmError, errorText, isSwarmError } from '../../../base/errors.ts'
+import { SwarmError, isSwarmError } from '../../../base/errors.ts'
 import { formatIpv4, ipv4Number } from '../../../base/ipv4.ts'
 import { isSwarmEndpoint, type JoiningContainer } from '../../../network/local/local-network.ts'
 import type { Logger } from '../../../base/log.ts'
@@ -169,7 +169,7 @@ export class AttachmentReporter {
         if (update !== undefined) await this.#propose([{ type: 'attachContainer', ...update }])
       } catch (error) {
         if (!isSwarmError(error)) throw error
-        const fields = { container: id, err: errorText(error) }
+        const fields = { container: id, err: error }
         this.#components.log.debug(fields, 'cannot report container networks yet')
       }
     })

@@ -325,10 +325,7 @@ export class HostKernel {
       await this.leave()
     } catch (error) {
       if (!isSwarmError(error)) throw error
-      this.#components.log.warn(
-        { err: errorText(error) },
-        'some changes to this host could not be undone',
-      )
+      this.#components.log.warn({ err: error }, 'some changes to this host could not be undone')
     }
   }
 

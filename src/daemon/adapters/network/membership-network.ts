@@ -9,7 +9,7 @@
  */
 import type { Agent } from '../../../agent/agent.ts'
 import type { Clock } from '../../../base/clock.ts'
-import { SwarmError, errorText, isSwarmError } from '../../../base/errors.ts'
+import { SwarmError, isSwarmError } from '../../../base/errors.ts'
 import type { Logger } from '../../../base/log.ts'
 import type { Random } from '../../../base/random.ts'
 import type { BalancerReport } from '../../../network/balancer-report.ts'
@@ -347,7 +347,7 @@ async function openKernel(
     return opened
   } catch (error) {
     if (!isSwarmError(error)) throw error
-    log.error({ error: errorText(error) }, 'cannot balance in the kernel; using userspace')
+    log.error({ err: error }, 'cannot balance in the kernel; using userspace')
     kernel.fallBack(error)
     await plane?.[Symbol.asyncDispose]()
     return undefined

@@ -4,7 +4,7 @@
  */
 import type { TaskHook } from '../../../agent/task-hooks.ts'
 import type { Timer } from '../../../base/clock.ts'
-import { SwarmError, errorText, isSwarmError } from '../../../base/errors.ts'
+import { SwarmError, isSwarmError } from '../../../base/errors.ts'
 import { SerialQueue } from '../../../base/serial-queue.ts'
 import type { DataPlane } from '../../../network/plane/plane.ts'
 import type {
@@ -131,7 +131,7 @@ export class NetworkPolicy {
       this.#mayHaveTables = false
     } catch (error) {
       if (!isSwarmError(error)) throw error
-      log.warn({ error: errorText(error) }, 'cannot remove the network rules')
+      log.warn({ err: error }, 'cannot remove the network rules')
       this.#retryTimer?.cancel()
       if (!this.#isStopped)
         this.#retryTimer = clock.after(FAILURE_RETRY_MS, () => void this.#follow())

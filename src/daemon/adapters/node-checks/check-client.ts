@@ -3,7 +3,7 @@
  * so a node that lacks the image is assigned a copy while the check lasts. An older release
  * cannot be asked, but it does fetch such a copy, and the manager applies the policy in its place.
  */
-import { SwarmError, errorText } from '../../../base/errors.ts'
+import { SwarmError } from '../../../base/errors.ts'
 import type { Logger } from '../../../base/log.ts'
 import { withoutUndefined } from '../../../base/without-undefined.ts'
 import type { SwarmMember } from '../../../cluster/member.ts'
@@ -107,7 +107,7 @@ export class CheckClient implements NodeChecks {
     try {
       await member.proposer.propose([{ type: 'remove', table: 'imageCopies', id }])
     } catch (error) {
-      log.warn({ err: errorText(error), image: copy.image }, 'could not withdraw an image copy')
+      log.warn({ err: error, image: copy.image }, 'could not withdraw an image copy')
     }
   }
 

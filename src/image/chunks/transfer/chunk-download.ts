@@ -256,7 +256,7 @@ export class ChunkDownload {
       await this.#onReferral(peer, signal)
     } catch (error) {
       if (signal.aborted) throw abortError(`layer ${diffId}`, signal)
-      log.debug({ peer: peer.nodeId, layer: diffId, err: errorText(error) }, 'chunk request failed')
+      log.debug({ peer: peer.nodeId, layer: diffId, err: error }, 'chunk request failed')
       this.#onFailure(peer, error)
     } finally {
       this.#active.delete(request)
@@ -299,7 +299,7 @@ export class ChunkDownload {
           'the chunks do not match the previous version on this node',
         )
       }
-      const fields = { layer: diffId, base, err: errorText(error) }
+      const fields = { layer: diffId, base, err: error }
       this.#components.log.warn(fields, 'cannot read the previous version of a layer')
       return undefined
     }
@@ -319,7 +319,7 @@ export class ChunkDownload {
     const { nodeId } = peer
     this.#failureReasons.push(`${nodeId}: ${errorText(error)}`)
     if (isSwarmError(error, 'INVALID_ARGUMENT')) {
-      log.warn({ peer: nodeId, err: errorText(error) }, 'peer sent invalid chunks')
+      log.warn({ peer: nodeId, err: error }, 'peer sent invalid chunks')
       this.#peers.ban(nodeId)
       return
     }

@@ -1,6 +1,5 @@
 /** Tracks the peers of one layer's download: which chunks they have, and which others they know. */
 import type { Clock } from '../../../base/clock.ts'
-import { errorText } from '../../../base/errors.ts'
 import type { Logger } from '../../../base/log.ts'
 import type { Random } from '../../../base/random.ts'
 import type { Digest } from '../../oci/digest.ts'
@@ -141,7 +140,7 @@ export class DownloadPeers {
       else hasProgressed = this.#update(peer.nodeId, found)
     } catch (error) {
       if (signal.aborted) throw abortError(`layer ${diffId}`, signal)
-      log.debug({ peer: peer.nodeId, err: errorText(error) }, 'layer query failed')
+      log.debug({ peer: peer.nodeId, err: error }, 'layer query failed')
     }
     peer.lastPollMs = clock.monotonicMs()
     const minMs = POLL_DURATION_FACTOR * (peer.lastPollMs - startMs)

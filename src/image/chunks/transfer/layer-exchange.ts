@@ -13,8 +13,7 @@
  */
 import { readdir, rm } from 'node:fs/promises'
 import { BoundedMap } from '../../../base/bounded-map.ts'
-import { SwarmError, errorText, isSwarmError } from '../../../base/errors.ts'
-import { systemErrorCode } from '../../../base/storage-error.ts'
+import { SwarmError, isSwarmError, hasErrno } from '../../../base/errors.ts'
 import type { LayerTransfer } from '../../fetch-progress.ts'
 import { digestHex, digestFromHex, sha256, type Digest } from '../../oci/digest.ts'
 import { MAX_CONCURRENT_DIALS, linkedPeers, locateHolders } from '../../peers/holder-search.ts'
@@ -214,7 +213,7 @@ export class LayerExchange {
         isSwarmError(error, 'INVALID_ARGUMENT') || isSwarmError(error, 'STORAGE_CORRUPT')
       if (!isInvalid) throw error
       this.#components.log.warn(
-        { layer: diffId, err: errorText(error) },
+        { layer: diffId, err: error },
         'assembled layer failed verification',
       )
       return false
@@ -267,7 +266,7 @@ export class LayerExchange {
         if (found !== null) responses.set(nodeId, found)
       } catch (error) {
         // Older releases do not implement this method.
-        log.debug({ peer: nodeId, err: errorText(error) }, 'layer query failed')
+        log.debug({ peer: nodeId, err: error }, 'layer query failed')
       }
     })
     await Promise.all(queries)
@@ -306,7 +305,7 @@ export class LayerExchange {
         log.warn({ peer: nodeId, layer: diffId }, 'peer sent an unexpected index')
       } catch (error) {
         if (signal.aborted) throw abortError(`layer ${diffId}`, signal)
-        log.debug({ peer: nodeId, err: errorText(error) }, 'failed to download layer index')
+        log.debug({ peer: nodeId, err: error }, 'failed to download layer index')
       }
     }
     return undefined
@@ -326,7 +325,7 @@ export async function listDirectory(directory: string): Promise<readonly string[
   try {
     return await readdir(directory)
   } catch (error) {
-    if (systemErrorCode(error) === 'ENOENT') return []
+    if (hasErrno(error, 'ENOENT')) return []
     throw error
   }
 }

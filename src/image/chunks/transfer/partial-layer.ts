@@ -4,7 +4,7 @@
  */
 import { mkdir, readFile, rm } from 'node:fs/promises'
 import { writeFileDurably } from '../../../base/durable-file.ts'
-import { systemErrorCode } from '../../../base/storage-error.ts'
+import { hasErrno } from '../../../base/errors.ts'
 import { sha256, type Digest } from '../../oci/digest.ts'
 import type { DiskReserve } from '../../storage/disk-reserve.ts'
 import { ChunkFile } from '../chunk-file.ts'
@@ -188,7 +188,7 @@ async function readStoredIndex(directory: string): Promise<Uint8Array | undefine
   try {
     return await readFile(`${directory}/index`)
   } catch (error) {
-    if (systemErrorCode(error) === 'ENOENT') return undefined
+    if (hasErrno(error, 'ENOENT')) return undefined
     throw error
   }
 }

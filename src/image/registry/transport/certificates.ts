@@ -9,8 +9,7 @@ import { readFile, readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { createSecureContext, getCACertificates, type SecureContext } from 'node:tls'
 import { BoundedMap } from '../../../base/bounded-map.ts'
-import { SwarmError, errorText } from '../../../base/errors.ts'
-import { systemErrorCode } from '../../../base/storage-error.ts'
+import { SwarmError, errorText, systemErrorCode, hasErrno } from '../../../base/errors.ts'
 import { sha256 } from '../../oci/digest.ts'
 
 /** Each context holds a copy of the system's authorities. The oldest one is dropped first. */
@@ -52,7 +51,7 @@ export class Certificates {
 async function listFiles(directory: string): Promise<readonly string[]> {
   const names = await readdir(directory).catch((error: unknown) => {
     // As in Docker, an unprivileged daemon may be unable to look into /etc/docker at all.
-    const isAbsent = ['ENOENT', 'ENOTDIR', 'EACCES'].includes(systemErrorCode(error) ?? '')
+    const isAbsent = hasErrno(error, 'ENOENT', 'ENOTDIR', 'EACCES')
     return isAbsent ? [] : unreadable(directory)(error)
   })
   return names

@@ -9,7 +9,7 @@
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { BoundedMap } from '../../../base/bounded-map.ts'
-import { systemErrorCode } from '../../../base/storage-error.ts'
+import { hasErrno } from '../../../base/errors.ts'
 import type { OciRuntime } from '../runtime.ts'
 import type { OciSpec } from '../spec.ts'
 
@@ -43,7 +43,7 @@ export class CompiledFilters {
       const program = await readFile(join(this.#runtime.stateRoot, containerId, 'seccomp.bpf'))
       if (program.length > 0) this.#programs.set(key, program.toString('base64'))
     } catch (error) {
-      if (systemErrorCode(error) !== 'ENOENT') throw error
+      if (!hasErrno(error, 'ENOENT')) throw error
     }
   }
 

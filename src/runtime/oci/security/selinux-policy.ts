@@ -1,6 +1,7 @@
 /** Checks that the host's SELinux policy can confine Skein's containers. */
 import { writeFile } from 'node:fs/promises'
-import { hasErrno, readTextFile } from '../../../base/json-file.ts'
+import { hasErrno } from '../../../base/errors.ts'
+import { readTextFile } from '../../../base/json-file.ts'
 import type { Limitation } from '../../../store/tables/node-limitations.ts'
 import { hasSelinux, readSelinuxLabels } from './selinux.ts'
 

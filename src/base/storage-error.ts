@@ -1,2 +1,0 @@
-// Re-exported from raft-ts, which must not import from Skein.
-export * from '../raft/base/storage-error.ts'
