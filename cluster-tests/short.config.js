@@ -8,6 +8,7 @@ const names = [
   'membership/single-node',
   'networking/balancer',
   'public-surface/surface',
+  'public-surface/values/values',
   'workloads/exec-copy-backup',
 ]
 

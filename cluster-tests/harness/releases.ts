@@ -20,10 +20,15 @@ export type Release = keyof typeof RELEASE_COMMITS
 
 const NPM_INSTALL_ARGS = ['ci', '--ignore-scripts', '--omit=dev', '--prefer-offline', '--no-audit']
 
+/** Returns the directory in which {@link earlierRelease} builds a release. */
+export function releaseDirectory(release: Release): string {
+  return join(ROOT, 'build/releases', RELEASE_COMMITS[release])
+}
+
 /** Returns the daemon program of a release, or the reason why it is unavailable. */
 export function earlierRelease(release: Release): Program | MissingPrerequisite {
   const commit = RELEASE_COMMITS[release]
-  const directory = join(ROOT, 'build/releases', commit)
+  const directory = releaseDirectory(release)
   try {
     git('cat-file', '-e', `${commit}^{commit}`)
   } catch {

@@ -1,0 +1,3 @@
+admission:
+  privileged: enforce
+  root-user: warn
