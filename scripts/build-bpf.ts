@@ -1,5 +1,5 @@
 /**
- * Compiles `native/bpf/trace.c` into `src/trace/bpf-object.ts`, which is committed so that nothing
+ * Compiles `native/bpf/trace.c` into `src/features/trace/bpf-object.ts`, which is committed so that nothing
  * else needs clang. Requires the packages clang, llvm and libbpf-dev.
  */
 import { execFileSync } from 'node:child_process'
@@ -12,7 +12,7 @@ import { findTool } from '../src/host/find-tool.ts'
 
 const ROOT = join(import.meta.dirname, '..')
 const SOURCE = 'native/bpf/trace.c'
-const OUTPUT = 'src/trace/bpf-object.ts'
+const OUTPUT = 'src/features/trace/bpf-object.ts'
 
 if (findTool('clang') === undefined || findTool('llvm-strip') === undefined) {
   process.stderr.write('build-bpf: no compiler; run: apt install clang llvm libbpf-dev\n')

@@ -1,18 +1,18 @@
 /**
  * Bundles the dashboard's browser code into the archive that its server reads
- * (`src/dashboard/server/assets.ts`). `scripts/build-dashboard.sh` runs this when a source changes.
+ * (`src/features/dashboard/server/assets.ts`). `scripts/build-dashboard.sh` runs this when a source changes.
  */
 import { createHash } from 'node:crypto'
 import { mkdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs'
 import { basename, dirname, join } from 'node:path'
 import { gzipSync } from 'node:zlib'
 import { build, type BuildOptions, type Metafile } from 'esbuild'
-import { ARCHIVE_PATH, PAGE_NAME, type Archive } from '../src/dashboard/server/assets.ts'
+import { ARCHIVE_PATH, PAGE_NAME, type Archive } from '../src/features/dashboard/server/assets.ts'
 import { HELP, exitWithError, parseCommandLine } from './usage.ts'
 
 const ROOT = join(import.meta.dirname, '..')
-const ENTRY_POINT = 'src/dashboard/web/main.tsx'
-const ICON = 'src/dashboard/web/icon.svg'
+const ENTRY_POINT = 'src/features/dashboard/web/main.tsx'
+const ICON = 'src/features/dashboard/web/icon.svg'
 
 const OPTIONS = {
   absWorkingDir: ROOT,

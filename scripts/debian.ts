@@ -10,8 +10,8 @@ import { INSTALL_MODULE, REMOVE_MODULE } from '../src/daemon/install/selinux-mod
 import { settingsTemplate } from '../src/daemon/install/settings-file.ts'
 import { GROUPS, UNIT_MARKER, systemdUnit } from '../src/daemon/install/unit.ts'
 import { ALL_PROGRAMS, type HostProgram } from '../src/host/requirements/programs.ts'
-import { LAUNCHER } from '../src/release/installation/launcher.ts'
-import { trialFiles } from '../src/release/installation/trial-files.ts'
+import { LAUNCHER } from '../src/features/releases/installation/launcher.ts'
+import { trialFiles } from '../src/features/releases/installation/trial-files.ts'
 import { allPages, manPage } from './manual.ts'
 
 const ROOT = join(import.meta.dirname, '..')

@@ -4,7 +4,11 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { gunzipSync } from 'node:zlib'
 import { ROOT } from '../../scripts/daemon-process.ts'
-import { ARCHIVE_PATH, PAGE_NAME, type Archive } from '../../src/dashboard/server/assets.ts'
+import {
+  ARCHIVE_PATH,
+  PAGE_NAME,
+  type Archive,
+} from '../../src/features/dashboard/server/assets.ts'
 
 export interface BundleFile {
   readonly compressedBytes: number

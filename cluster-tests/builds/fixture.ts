@@ -9,7 +9,7 @@ import {
 } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { api, run, skeinOk, type CommandResult, type Daemon } from '../../scripts/daemon-process.ts'
-import { buildCgroup } from '../../src/builder/buildah/cgroup.ts'
+import { buildCgroup } from '../../src/features/builds/buildah/cgroup.ts'
 import { buildTar, dockerArchive } from '../../src/image/testing/image-fixtures.ts'
 
 export type Files = Readonly<Record<string, string | Uint8Array>>

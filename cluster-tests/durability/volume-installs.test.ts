@@ -7,7 +7,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { syncPath } from '../../src/base/durable-file.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import { syncFileSystems } from '../../src/host/files/durable-directory.ts'
-import { CopyNodes } from '../../src/volumes/testing/copy-nodes.ts'
+import { CopyNodes } from '../../src/features/volume-copies/testing/copy-nodes.ts'
 import { PowerDisk } from '../harness/power-disk.ts'
 import { SmallDisk } from '../harness/small-disk.ts'
 

@@ -3,7 +3,7 @@ import { once } from 'node:events'
 import { get, type IncomingMessage } from 'node:http'
 import { buffer } from 'node:stream/consumers'
 import type { Daemon } from '../../scripts/daemon-process.ts'
-import { Exposition } from '../../src/monitoring/metrics/testing/exposition.ts'
+import { Exposition } from '../../src/features/metrics/collectors/testing/exposition.ts'
 
 /** Returns the body as it was sent. */
 export async function fetchMetrics({ socket }: Daemon, encoding = 'identity'): Promise<Buffer> {

@@ -1,7 +1,7 @@
 /** Runs `skein trace` in the background, and inspects a daemon's eBPF objects. */
 import { spawn, type ChildProcess } from 'node:child_process'
 import { readFileSync, readdirSync } from 'node:fs'
-import type { TraceRecord } from '../../src/api/services/trace-ports.ts'
+import type { TraceRecord } from '../../src/features/trace/api-types.ts'
 import { hasErrno } from '../../src/base/errors.ts'
 import { SKEIN, until, type Daemon } from '../../scripts/daemon-process.ts'
 

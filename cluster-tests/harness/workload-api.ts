@@ -2,8 +2,8 @@
 import { join } from 'node:path'
 import { skeinOk, type Daemon } from '../../scripts/daemon-process.ts'
 import { makeDemoImage } from '../../scripts/make-image.ts'
-import { WorkloadClient } from '../../src/spiffe/workload/testing/workload-client.ts'
-import type { FetchedSvid } from '../../src/spiffe/workload/testing/workload-client.ts'
+import { WorkloadClient } from '../../src/features/spiffe/workload/testing/workload-client.ts'
+import type { FetchedSvid } from '../../src/features/spiffe/workload/testing/workload-client.ts'
 import type { TaskJson } from './swarm.ts'
 
 export function workloadSocket(pid: number | undefined): string {

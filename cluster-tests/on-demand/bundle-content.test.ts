@@ -1,4 +1,4 @@
-/** The slower cases of `src/bundle/file/content.integration.test.ts`. */
+/** The slower cases of `src/features/bundles/file/content.integration.test.ts`. */
 import { randomBytes } from 'node:crypto'
 import { writeFile } from 'node:fs/promises'
 import { Readable } from 'node:stream'
@@ -15,8 +15,8 @@ import { buildTar, dockerArchive } from '../../src/image/testing/image-fixtures.
 import { PeerNetwork } from '../../src/image/testing/peer-network.ts'
 import { load } from '../../src/image/testing/store-helpers.ts'
 import { addWasmArtifact, archiveOf } from '../../src/image/testing/wasm-images.ts'
-import { readCatalogue } from '../../src/bundle/file/content.ts'
-import { checkImages, importImages } from '../../src/bundle/file/import-images.ts'
+import { readCatalogue } from '../../src/features/bundles/file/content.ts'
+import { checkImages, importImages } from '../../src/features/bundles/file/import-images.ts'
 import {
   create,
   digestOf,
@@ -24,7 +24,7 @@ import {
   layerOf,
   startNode,
   type Bundle,
-} from '../../src/bundle/file/testing/image-nodes.ts'
+} from '../../src/features/bundles/file/testing/image-nodes.ts'
 
 test('other platforms, signatures and blobs travel between the peers at both ends', async (t) => {
   const network = new PeerNetwork()

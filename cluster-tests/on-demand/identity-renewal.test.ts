@@ -6,7 +6,7 @@ import { ROOT, api, skein, skeinOk, until, type Daemon } from '../../scripts/dae
 import { at, defined } from '../../src/base/assert.ts'
 import { firstMissing, testUnless } from '../../src/base/testing/needs.ts'
 import { findMissingContainerSupport } from '../../src/runtime/testing/executors.ts'
-import { WorkloadClient, next } from '../../src/spiffe/workload/testing/workload-client.ts'
+import { WorkloadClient, next } from '../../src/features/spiffe/workload/testing/workload-client.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { runningTasks } from '../harness/running-tasks.ts'
 import { IMAGE, type TaskJson } from '../harness/swarm.ts'

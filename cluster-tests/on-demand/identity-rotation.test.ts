@@ -1,6 +1,6 @@
 /** Rotates the SPIFFE authority while the leader dies, a node is offline, and roles change. */
 import { api, skein, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
-import type { IdentityJson } from '../../src/api/identity/identity-json.ts'
+import type { IdentityJson } from '../../src/features/spiffe/api-types.ts'
 import { defined } from '../../src/base/assert.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import { isInBundle, startIdentityService } from '../harness/identity-authority.ts'

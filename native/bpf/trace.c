@@ -63,7 +63,7 @@ enum cgroup_subsys_id { pids_cgrp_id };
 // How many levels of cgroups are searched, since a privileged task may create its own.
 #define DEPTH_MAX 8
 
-// The records, which `src/trace/kernel-records.ts` decodes.
+// The records, which `src/features/trace/kernel-records.ts` decodes.
 enum kind { EXEC = 1, CONNECT = 2, OOM = 3 };
 
 struct task_id {

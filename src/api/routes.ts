@@ -66,7 +66,7 @@ export const VOLUME_ROUTES: readonly RouteGroup[] = [
   },
   {
     areas: ['skein/snapshots'],
-    load: async () => (await import('./backups/snapshot-routes.ts')).snapshotRoutes,
+    load: async () => (await import('../features/backups/routes.ts')).snapshotRoutes,
   },
 ]
 
@@ -116,13 +116,16 @@ export const API_ROUTES: readonly RouteGroup[] = [
   },
   {
     areas: ['skein/trace'],
-    load: async () => (await import('./services/trace-routes.ts')).traceRoutes,
+    load: async () => (await import('../features/trace/routes.ts')).traceRoutes,
   },
   {
     areas: ['images', 'distribution'],
     load: async () => (await import('./images/image-routes.ts')).imageRoutes,
   },
-  { areas: ['build'], load: async () => (await import('./build/build-routes.ts')).buildRoutes },
+  {
+    areas: ['build'],
+    load: async () => (await import('../features/builds/routes.ts')).buildRoutes,
+  },
   {
     areas: ['skein/images'],
     load: async () => (await import('./images/catalogue.ts')).catalogueRoutes,
@@ -168,7 +171,7 @@ export const API_ROUTES: readonly RouteGroup[] = [
   ...VOLUME_ROUTES,
   {
     areas: ['skein/volumes'],
-    load: async () => (await import('./volumes/copy-routes.ts')).volumeCopyRoutes,
+    load: async () => (await import('../features/volume-copies/routes.ts')).volumeCopyRoutes,
   },
   ...CONTAINER_ROUTES,
   {
@@ -182,7 +185,7 @@ export const API_ROUTES: readonly RouteGroup[] = [
   },
   {
     areas: ['skein/policy'],
-    load: async () => (await import('./policy/policy-routes.ts')).policyRoutes,
+    load: async () => (await import('../features/policy/routes.ts')).policyRoutes,
   },
   {
     areas: ['skein/backup', 'skein/services'],
@@ -191,7 +194,7 @@ export const API_ROUTES: readonly RouteGroup[] = [
   },
   {
     areas: ['metrics', 'healthz', 'readyz', 'skein/metrics'],
-    load: async () => (await import('./metrics/metrics-routes.ts')).metricsRoutes,
+    load: async () => (await import('../features/metrics/routes.ts')).metricsRoutes,
   },
   {
     areas: ['skein/stats'],
@@ -208,31 +211,31 @@ export const API_ROUTES: readonly RouteGroup[] = [
   {
     areas: ['skein/alerts'],
     needsDataKey: true,
-    load: async () => (await import('./alerts/alert-routes.ts')).alertRoutes,
+    load: async () => (await import('../features/alerts/routes.ts')).alertRoutes,
   },
   {
     areas: ['skein/trust'],
-    load: async () => (await import('./trust/trust-routes.ts')).trustRoutes,
+    load: async () => (await import('../features/trust/routes.ts')).trustRoutes,
   },
   {
     areas: ['skein/executables'],
-    load: async () => (await import('./executables/executable-routes.ts')).executableRoutes,
+    load: async () => (await import('../features/releases/executable-routes.ts')).executableRoutes,
   },
   {
     areas: ['skein/rollout'],
-    load: async () => (await import('./rollout/rollout-routes.ts')).rolloutRoutes,
+    load: async () => (await import('../features/releases/routes.ts')).rolloutRoutes,
   },
   {
     areas: ['skein/bundles'],
-    load: async () => (await import('./bundles/bundle-routes.ts')).bundleRoutes,
+    load: async () => (await import('../features/bundles/routes.ts')).bundleRoutes,
   },
   {
     areas: ['skein/identity'],
-    load: async () => (await import('./identity/identity-routes.ts')).identityRoutes,
+    load: async () => (await import('../features/spiffe/routes.ts')).identityRoutes,
   },
   {
     areas: ['skein/ui'],
-    load: async () => (await import('./dashboard/dashboard-routes.ts')).dashboardRoutes,
+    load: async () => (await import('../features/dashboard/routes.ts')).dashboardRoutes,
   },
   { load: async () => (await import('./system/unsupported.ts')).unsupportedRoutes },
 ]

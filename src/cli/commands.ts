@@ -1,9 +1,9 @@
 /** The command tree. Each entry loads its module only when the command is run. */
 import { findEntry, type Entry, type Group } from './parser/entry.ts'
-import { alert } from './groups/alert-commands.ts'
-import { bundle } from './groups/bundle-commands.ts'
-import { identity } from './groups/identity-commands.ts'
-import { machine } from './groups/machine-commands.ts'
+import { alert } from '../features/alerts/commands.ts'
+import { bundle } from '../features/bundles/commands.ts'
+import { identity } from '../features/spiffe/commands.ts'
+import { machine } from '../features/machines/commands.ts'
 import {
   builder,
   context,
@@ -13,9 +13,9 @@ import {
   system,
   volume,
 } from './groups/node-commands.ts'
-import { policy } from './groups/policy-commands.ts'
+import { policy } from '../features/policy/commands.ts'
 import { secretOrConfigGroup, node, service, stack, swarm } from './groups/swarm-commands.ts'
-import { trust } from './groups/trust-commands.ts'
+import { trust } from '../features/trust/commands.ts'
 
 /** Command groups, such as `skein service`. */
 export const GROUPS: Readonly<Record<string, Group>> = {
@@ -57,7 +57,7 @@ export const COMMANDS: Readonly<Record<string, Entry>> = {
   },
   build: {
     short: 'Build an image from a Dockerfile',
-    load: async () => (await import('./commands/image/image-build.ts')).build,
+    load: async () => (await import('../features/builds/cli/build.ts')).build,
   },
   completion: {
     short: 'Generate a shell completion script',
@@ -177,15 +177,15 @@ export const COMMANDS: Readonly<Record<string, Entry>> = {
   },
   trace: {
     short: 'Stream the programs, connections and OOM kills of a service or task',
-    load: async () => (await import('./commands/service/trace.ts')).trace,
+    load: async () => (await import('../features/trace/cli/trace.ts')).trace,
   },
   ui: {
     short: 'Serve the web dashboard and print a link to it',
-    load: async () => (await import('./commands/system/ui.ts')).ui,
+    load: async () => (await import('../features/dashboard/cli/ui.ts')).ui,
     subcommands: {
       token: {
         short: 'Create, list or revoke tokens for a dashboard that is served with --ui-addr',
-        load: async () => (await import('./commands/system/ui-token.ts')).token,
+        load: async () => (await import('../features/dashboard/cli/ui-token.ts')).token,
       },
     },
   },

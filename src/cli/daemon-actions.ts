@@ -125,7 +125,7 @@ async function runStopTasks({ context, args, parse }: Invocation): Promise<void>
 
 async function printLauncher(invocation: Invocation): Promise<void> {
   assertNoOptions(invocation, '--print-launcher')
-  const { LAUNCHER } = await import('../release/installation/launcher.ts')
+  const { LAUNCHER } = await import('../features/releases/installation/launcher.ts')
   invocation.context.console.write(LAUNCHER, 'verbatim')
 }
 

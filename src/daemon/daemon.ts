@@ -21,7 +21,7 @@ import { openApi } from './wiring/api.ts'
 import { openEngine } from './wiring/engine.ts'
 import { ForwardRefs } from './wiring/forward-refs.ts'
 import { openHost } from './wiring/host.ts'
-import { ReleaseWiring } from './wiring/releases.ts'
+import { ReleaseWiring } from '../features/releases/release-wiring.ts'
 import { openSwarm } from './wiring/swarm.ts'
 
 /** How long a leaked handle or timer may keep the process alive after shutdown. */

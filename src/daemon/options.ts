@@ -1,9 +1,9 @@
 /** The options of `skein daemon`; `daemon/daemon.ts` builds the node from them. */
 
 import type { RuntimeOptions } from '../runtime/classes/runtime-definition.ts'
-import type { DashboardPortOptions } from '../api/dashboard/ports.ts'
+import type { DashboardPortOptions } from '../features/dashboard/interfaces.ts'
 import type { TpmOptions } from '../cluster/tpm/tpm.ts'
-import type { MetricsPortOptions } from '../monitoring/serving/port-options.ts'
+import type { MetricsPortOptions } from '../features/metrics/serving/port-options.ts'
 import type { AddressPool } from '../network/local/local-network.ts'
 import type { GenericResource } from '../store/specs/generic-resources.ts'
 

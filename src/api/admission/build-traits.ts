@@ -3,7 +3,7 @@
  * files of the node, and `root-user` does not apply because most steps need root.
  */
 import type { Trait } from '../../policy/admission/traits.ts'
-import type { RunSettings, RunStep } from '../build/ports.ts'
+import type { RunSettings, RunStep } from '../../features/builds/interfaces.ts'
 
 const HOST_NETWORK = { type: 'host-network', subject: "a RUN step on the host's network" } as const
 

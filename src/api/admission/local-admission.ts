@@ -19,7 +19,7 @@ import type {
 import { isRemapped } from '../../store/specs/user-namespace.ts'
 import type { AdmissionRules } from '../../store/tables/policy.ts'
 import type { StoreView } from '../../store/view.ts'
-import type { BuildGate, BuildOptions } from '../build/ports.ts'
+import type { BuildGate, BuildOptions } from '../../features/builds/interfaces.ts'
 import type { NodeContainer } from '../containers/container-ports.ts'
 import type { ApiRequest } from '../http/request.ts'
 import type { ApiComponents } from '../ports.ts'

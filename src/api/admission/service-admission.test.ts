@@ -8,7 +8,7 @@ import { manager, runInProcess } from '../../cli/testing/skein.ts'
 import { admittedPath } from '../../policy/admission/admitted-file.ts'
 import { nodeDraft, taskDraft } from '../../store/testing/fixtures.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
-import type { Builder } from '../build/ports.ts'
+import type { Builder } from '../../features/builds/interfaces.ts'
 import { send } from '../testing/client.ts'
 
 const REFUSED = /is refused by policy/

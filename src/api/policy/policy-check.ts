@@ -21,7 +21,7 @@ import { settingsOf, standaloneTraits } from '../admission/container-traits.ts'
 import type { NodeContainer } from '../containers/container-ports.ts'
 import { decodeRegistryAuth } from '../images/registry-auth.ts'
 import type { ApiComponents } from '../ports.ts'
-import type { PolicyCheckJson, PolicyViolationJson } from './policy-json.ts'
+import type { PolicyCheckJson, PolicyViolationJson } from '../../features/policy/api-types.ts'
 import { policyWarnings } from './policy-warnings.ts'
 
 /** Time for all signature lookups of one check. They may have to ask peers and registries. */

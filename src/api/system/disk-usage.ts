@@ -1,6 +1,6 @@
 /** `GET /system/df`: the disk usage of this node's images, containers, volumes and build cache. */
 import { SwarmError } from '../../base/errors.ts'
-import { buildCacheUsage } from '../build/build-cache.ts'
+import { buildCacheUsage } from '../../features/builds/cache-routes.ts'
 import { imageJson, namesJson } from '../images/image-json.ts'
 import { measureImages } from '../images/image-usage.ts'
 import { volumesUsage } from '../volumes/volume-json.ts'

@@ -3,7 +3,12 @@ import type { Command } from '../parser/command.ts'
 import { openInput } from './image/image.ts'
 import { commandBuilder, warnIfLiveElsewhere } from './volume-locations.ts'
 import { NODE_FLAG, volumePath } from './volume-nodes.ts'
-import { SNAPSHOT_FLAGS, fetchSnapshot, snapshotOptions, usesSnapshot } from './volume-snapshots.ts'
+import {
+  SNAPSHOT_FLAGS,
+  fetchSnapshot,
+  snapshotOptions,
+  usesSnapshot,
+} from '../../features/backups/cli/snapshots.ts'
 
 export const restore: Command = {
   usage: '[OPTIONS] VOLUME',

@@ -1,5 +1,5 @@
 /** The flags of `skein daemon` that serve the dashboard on the network. */
-import type { DashboardPortOptions } from '../../api/dashboard/ports.ts'
+import type { DashboardPortOptions } from '../../features/dashboard/interfaces.ts'
 import type { Flag } from '../parser/command.ts'
 import { missingFlag, parseAddress, parseTls, type ReadOption } from './port-flags.ts'
 

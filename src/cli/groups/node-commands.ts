@@ -6,7 +6,7 @@ export const builder: Group = {
   entries: {
     prune: {
       short: 'Remove the build cache of this node',
-      load: async () => (await import('../commands/builder.ts')).prune,
+      load: async () => (await import('../../features/builds/cli/prune.ts')).prune,
     },
   },
 }
@@ -16,7 +16,7 @@ export const image: Group = {
   entries: {
     build: {
       short: 'Build an image from a Dockerfile',
-      load: async () => (await import('../commands/image/image-build.ts')).build,
+      load: async () => (await import('../../features/builds/cli/build.ts')).build,
     },
     history: {
       short: 'Show the history of an image',
@@ -113,7 +113,7 @@ export const volume: Group = {
     copy: {
       short: 'Copy a volume to another node',
       aliases: ['cp'],
-      load: async () => (await import('../commands/volume-copy.ts')).copy,
+      load: async () => (await import('../../features/volume-copies/cli/copy.ts')).copy,
     },
     create: {
       short: 'Create a volume on this node',
@@ -143,7 +143,7 @@ export const volume: Group = {
     },
     snapshots: {
       short: 'List the snapshots of scheduled backups',
-      load: async () => (await import('../commands/volume-snapshots.ts')).snapshots,
+      load: async () => (await import('../../features/backups/cli/snapshots.ts')).snapshots,
     },
   },
 }

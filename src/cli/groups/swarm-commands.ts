@@ -46,7 +46,7 @@ export const swarm: Group = {
     },
     upgrade: {
       short: 'Upgrade the nodes to a release, or enable its features',
-      load: async () => (await import('../commands/swarm/upgrade.ts')).upgrade,
+      load: async () => (await import('../../features/releases/cli/upgrade.ts')).upgrade,
     },
   },
 }

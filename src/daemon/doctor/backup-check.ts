@@ -13,7 +13,7 @@ async function checkBackups(): Promise<Finding> {
   const command = installCommandFor(PROGRAMS.restic)
   if (findTool('restic') === undefined)
     return pass(NAME, `restic (optional) is not installed; for scheduled backups, run ${command}`)
-  const { resticVersion } = await import('../../backups/restic.ts')
+  const { resticVersion } = await import('../../features/backups/restic.ts')
   try {
     const sftp = findTool('ssh') ? '' : `; for SFTP, run ${installCommandFor(PROGRAMS.ssh)}`
     return pass(NAME, `restic ${await resticVersion()}${sftp}`)

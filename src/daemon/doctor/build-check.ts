@@ -1,7 +1,7 @@
 /** Reports whether this machine can build images, and for which other platforms. */
 import { existsSync, readFileSync } from 'node:fs'
 import { errorText, isSwarmError } from '../../base/errors.ts'
-import { findBuildah } from '../../builder/buildah/installation.ts'
+import { findBuildah } from '../../features/builds/buildah/installation.ts'
 import { findTool } from '../../host/find-tool.ts'
 import { installCommandFor } from '../../host/requirements/installed.ts'
 import { PROGRAMS } from '../../host/requirements/programs.ts'

@@ -10,7 +10,7 @@ export function traceCheck(clock: Clock): Check {
 }
 
 async function checkTracing(clock: Clock): Promise<Finding> {
-  const { KernelProbe } = await import('../../trace/kernel-probe.ts')
+  const { KernelProbe } = await import('../../features/trace/kernel-probe.ts')
   try {
     const probe = await KernelProbe.attach(clock)
     probe[Symbol.dispose]()

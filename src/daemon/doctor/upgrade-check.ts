@@ -1,5 +1,5 @@
 /** Reports whether `skein swarm upgrade --release` can replace the running daemon's executable. */
-import { findObstacle, readLaunch } from '../../release/installation/launch.ts'
+import { findObstacle, readLaunch } from '../../features/releases/installation/launch.ts'
 import { lockHolder } from '../data-directory/data-lock.ts'
 import { pass, warn, type Check, type Finding } from './finding.ts'
 

@@ -11,14 +11,14 @@ import { readTextFile } from '../../base/json-file.ts'
 import { makeDirectoryDurably } from '../../host/files/durable-directory.ts'
 import { packageVersion } from '../../host/program-files.ts'
 import { runCommand, runTool } from '../../host/run-command.ts'
-import { readLaunch } from '../../release/installation/launch.ts'
-import { LAUNCHER } from '../../release/installation/launcher.ts'
+import { readLaunch } from '../../features/releases/installation/launch.ts'
+import { LAUNCHER } from '../../features/releases/installation/launcher.ts'
 import {
   exists,
   isSameFile,
   isTrialRunning,
   trialFiles,
-} from '../../release/installation/trial-files.ts'
+} from '../../features/releases/installation/trial-files.ts'
 import { hasSelinux } from '../../runtime/oci/security/selinux.ts'
 import { lockHolder } from '../data-directory/data-lock.ts'
 import { DATA_DIRECTORY_DEFAULT, SOCKET_PATH_DEFAULT, type DaemonOptions } from '../options.ts'
@@ -31,8 +31,12 @@ import {
   isDebianPackageInstalled,
   preconditionError,
 } from './prerequisites.ts'
-import { chooseProgram, copyThisExecutable, holdsThisExecutable } from './program.ts'
-import type { UnitProgram } from './program.ts'
+import {
+  chooseProgram,
+  copyThisExecutable,
+  holdsThisExecutable,
+  type UnitProgram,
+} from './program.ts'
 import { INSTALL_MODULE } from './selinux-module.ts'
 import { startUnit, systemctl, unitProperty } from './service.ts'
 import { parseSettings, type Settings } from './settings-file.ts'

@@ -10,7 +10,7 @@ import { makeDirectoryDurably, renameDurably } from '../../host/files/durable-di
 import { findTool } from '../../host/find-tool.ts'
 import { packagePath } from '../../host/program-files.ts'
 import { TOOL_PATH } from '../../host/run-command.ts'
-import { exists } from '../../release/installation/trial-files.ts'
+import { exists } from '../../features/releases/installation/trial-files.ts'
 import { LOCAL_PATHS } from './paths.ts'
 
 const RUNNING_FILE = '/proc/self/exe'

@@ -6,7 +6,7 @@
 import { open, rm } from 'node:fs/promises'
 import { readTextFile } from '../../base/json-file.ts'
 import { runCommand } from '../../host/run-command.ts'
-import { exists, trialFiles } from '../../release/installation/trial-files.ts'
+import { exists, trialFiles } from '../../features/releases/installation/trial-files.ts'
 import { backUpHandWrittenUnit, changeModule, type Report } from './install.ts'
 import { LOCAL_PATHS, SETTINGS_PATH } from './paths.ts'
 import {

@@ -6,7 +6,8 @@ import { wasStartedOnTrial } from '../../host/launch-variables.ts'
 export async function noteFailedStart(error: unknown): Promise<never> {
   if (!wasStartedOnTrial()) throw error
   try {
-    const { openInstallation } = await import('../../release/installation/local-installation.ts')
+    const { openInstallation } =
+      await import('../../features/releases/installation/local-installation.ts')
     await (await openInstallation()).noteProblem(errorText(error))
   } catch (failure) {
     process.stderr.write(`cannot record why the daemon did not start: ${errorText(failure)}\n`)

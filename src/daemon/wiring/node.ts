@@ -1,5 +1,5 @@
 import type { Lazy } from '../../base/lazy.ts'
-import type { NodeReleases } from '../../release/node-releases.ts'
+import type { NodeReleases } from '../../features/releases/node-releases.ts'
 import type { Engine } from './engine.ts'
 import type { Host } from './host.ts'
 import type { Cluster } from './swarm.ts'

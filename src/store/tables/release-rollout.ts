@@ -1,6 +1,6 @@
 /**
  * The rollout of a release of Skein itself. The table holds at most one object, and only decisions:
- * the leader asks the nodes for their progress (`src/release/rollout/`).
+ * the leader asks the nodes for their progress (`src/features/releases/rollout/`).
  *
  *   running ──► succeeded      Nodes that return or join later are still upgraded.
  *     ▲ │           │

@@ -3,7 +3,11 @@ import { readFile, stat } from 'node:fs/promises'
 import { Readable } from 'node:stream'
 import { CommandError, type Command, type CommandContext } from '../../parser/command.ts'
 import type { Arguments } from '../../parser/arguments.ts'
-import { SNAPSHOT_FLAGS, fetchSnapshot, usesSnapshot } from '../volume-snapshots.ts'
+import {
+  SNAPSHOT_FLAGS,
+  fetchSnapshot,
+  usesSnapshot,
+} from '../../../features/backups/cli/snapshots.ts'
 import { TIMEOUT_FLAG } from '../../progress-timeout.ts'
 import { waitForService } from '../../progress.ts'
 import { SwarmApi } from '../../../client/swarm-api.ts'

@@ -1,4 +1,4 @@
-/** The volume loop's dependencies. `api/volumes/copy-ports.ts` documents the copies. */
+/** The volume loop's dependencies. `features/volume-copies/interfaces.ts` documents the copies. */
 import type { Clock } from '../../../base/clock.ts'
 import type { Logger } from '../../../base/log.ts'
 import type { Proposer } from '../../../store/transactions/transaction.ts'

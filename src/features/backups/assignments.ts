@@ -1,0 +1,120 @@
+/** Decides which node backs up which volumes of a service, or the swarm's state. */
+import { isDeepStrictEqual } from 'node:util'
+import { identifierFrom } from '../../base/identifiers.ts'
+import { isGlobal } from '../../control/orchestrator/service-mode.ts'
+import { claimsOf } from '../../control/volumes/claims.ts'
+import {
+  driverOptions,
+  hasStarted,
+  localMounts,
+  volumeNames,
+} from '../../control/volumes/task-volumes.ts'
+import { backupLabelsOf, findBackupSecret } from '../../store/backup-secrets.ts'
+import { backupSchedule } from '../../store/specs/backup-labels.ts'
+import { SWARM_STATE, type Backup, type BackupStatus } from '../../store/tables/backups.ts'
+import type { Secret } from '../../store/tables/secrets.ts'
+import type { Service } from '../../store/tables/services.ts'
+import type { Action } from '../../store/transactions/transaction.ts'
+import type { StoreView } from '../../store/view.ts'
+import { GRACE_MS_MIN, deadlines } from './deadlines.ts'
+
+export interface AssignmentContext {
+  /** The store with its specs decrypted. */
+  readonly store: StoreView
+  readonly leaderId: string
+  readonly nowMs: number
+  /** Encrypts a secret's key for a node. Returns undefined if the leader lacks the key. */
+  readonly grant: (secret: Secret, nodeId: string) => string | undefined
+}
+
+type Placement = Pick<Backup, 'id' | 'nodeId' | 'slot' | 'volumes'>
+
+/** Returns the actions that bring the backups of a service, or of the state, up to date. */
+export function assignBackups(context: AssignmentContext, serviceId: string): Action[] {
+  const { store } = context
+  const labels = backupLabelsOf(store, serviceId)
+  const schedule = backupSchedule(labels)
+  const stored = store.find('backups', 'serviceId', serviceId)
+  if (schedule === undefined) return stored.map(removal)
+  const service = store.get('services', serviceId)
+  const placements = service ? volumePlacements(store, service) : [statePlacement(context)]
+  const secret = findBackupSecret(store, labels)
+  const writes = placements.flatMap((placement): Action[] => {
+    const current = store.get('backups', placement.id)
+    const secretId = secret?.id ?? ''
+    const kept = current?.secretId === secretId && current.nodeId === placement.nodeId && current
+    const secretKey =
+      (kept && kept.secretKey) || (secret && context.grant(secret, placement.nodeId)) || ''
+    const access = { secretId, secretKey, assignedIndex: kept ? kept.assignedIndex : store.index }
+    const status = nextStatus(schedule, current, context.nowMs)
+    const object = { ...placement, ...access, serviceId, schedule, status }
+    if (current === undefined) return [{ type: 'create', table: 'backups', object }]
+    if (isDeepStrictEqual({ ...object, meta: current.meta }, { ...current })) return []
+    return [{ type: 'update', table: 'backups', object, version: current.meta.version }]
+  })
+  const ids = new Set(placements.map(({ id }) => id))
+  return [...stored.filter(({ id }) => !ids.has(id)).map(removal), ...writes]
+}
+
+function removal({ id }: Backup): Action {
+  return { type: 'remove', table: 'backups', id }
+}
+
+function nextStatus(schedule: string, current: Backup | undefined, nowMs: number): BackupStatus {
+  if (current?.schedule === schedule) return current.status
+  const { dueMs, overdueMs } = deadlines(schedule, { lastMs: current?.status.last?.takenMs, nowMs })
+  return { ...current?.status, dueMs, overdueMs: Math.max(overdueMs, nowMs + GRACE_MS_MIN) }
+}
+
+/** The backup stays with its manager while that is up, so an election does not move it. */
+function statePlacement({ store, leaderId }: AssignmentContext): Placement {
+  const id = identifierFrom('backup', SWARM_STATE)
+  const node = store.get('nodes', store.get('backups', id)?.nodeId ?? '')
+  const isAble = node?.spec.Role === 'manager' && node.status.state === 'ready'
+  return { id, nodeId: isAble ? node.id : leaderId, slot: 0, volumes: [] }
+}
+
+/** Replicas that use the same volumes on one node share a backup. */
+function volumePlacements(store: StoreView, service: Service): Placement[] {
+  if (service.awaitedVolumes !== undefined) return []
+  const mounts = localMounts(service.spec.TaskTemplate).filter((mount) => {
+    return Object.keys(driverOptions(mount)).length === 0
+  })
+  const placements = new Map<string, Placement>()
+  for (const { nodeId, slot, used } of liveLocations(store, service)) {
+    const task = { id: '', serviceId: service.id, serviceName: service.spec.Name, nodeId, slot }
+    // A volume that an update adds exists only once a task has used it.
+    const volumes = volumeNames(store, task, mounts).filter((name) => used.includes(name))
+    const id = identifierFrom('backup', [service.id, nodeId, ...volumes].join(' '))
+    if (volumes.length === 0 || placements.has(id) || !store.get('nodes', nodeId)) continue
+    placements.set(id, { id, nodeId, slot, volumes })
+  }
+  return [...placements.values()]
+}
+
+/** The locations outlive their tasks, so idle jobs and services that are scaled down have them. */
+function liveLocations(
+  store: StoreView,
+  { id, spec }: Service,
+): { readonly nodeId: string; readonly slot: number; readonly used: readonly string[] }[] {
+  if (!isGlobal(spec)) {
+    const records = store.find('slotVolumes', 'serviceId', id).toSorted((a, b) => a.slot - b.slot)
+    return records.map((record) => {
+      // A volume that a user has removed or given up is no longer the slot's data.
+      const used = claimsOf(record).flatMap(({ name, choice }) => (choice === 'empty' ? [] : name))
+      return { nodeId: record.current.nodeId, slot: record.slot, used }
+    })
+  }
+  // A global service has no records, and its finished tasks may have been deleted.
+  const tasks = store.find('tasks', 'serviceId', id).filter(hasStarted)
+  const users = [
+    ...store.find('backups', 'serviceId', id),
+    ...tasks.map((task) => ({
+      ...task,
+      volumes: volumeNames(store, task, localMounts(task.spec)),
+    })),
+  ]
+  return [...Map.groupBy(users, ({ nodeId }) => nodeId)].map(([nodeId, onNode]) => {
+    return { nodeId, slot: 0, used: onNode.flatMap(({ volumes }) => volumes) }
+  })
+}

@@ -1,0 +1,196 @@
+/**
+ * Makes one backup: opens the repository, stages the data, uploads it and applies the retention.
+ * The repository comes first, so that no task is paused for a backup that cannot be stored.
+ */
+import { mkdir, realpath, rm, writeFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { admitDirectory, stateKey } from '../../api/backups/backup-checks.ts'
+import { STATE_NAME } from './interfaces.ts'
+import { SwarmError, errorText } from '../../base/errors.ts'
+import type { Logger } from '../../base/log.ts'
+import type { Random } from '../../base/random.ts'
+import type { SwarmMember } from '../../cluster/member.ts'
+import { decryptSecretContent } from '../../cluster/keys/task-secrets.ts'
+import { saveDefinitions } from '../../control/commands/backup.ts'
+import { parseCron } from '../../control/schedules/cron.ts'
+import { parseResticSettings, type ResticSettings } from '../../formats/restic-settings.ts'
+import { isAtOrBelow, readMountTable } from '../../host/mount-table.ts'
+import { encryptBackup } from '../../identity/backup-encryption.ts'
+import { backupLabelsOf, findBackupSecret } from '../../store/backup-secrets.ts'
+import { BACKUP_KEY_LABEL, BACKUP_LABEL, snapshotsToKeep } from '../../store/specs/backup-labels.ts'
+import { SWARM_STATE, type Backup } from '../../store/tables/backups.ts'
+import type { Secret } from '../../store/tables/secrets.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import type { RunResult } from './backup-schedule.ts'
+import { findLiveVolume } from './live-volume.ts'
+import { resolveDirectory, storageAt } from './repository-directory.ts'
+import { Repository } from './repository.ts'
+import { STATE_FILE, expiredSnapshots, tagsOf } from './snapshots.ts'
+import type { Snapshot, SnapshotContent } from './snapshots.ts'
+import { stageVolumes, type StagedCopy, type StagingComponents } from './staging.ts'
+
+/** Freeing space reads the whole repository's index and locks it, so it is done only this often. */
+const PRUNE_INTERVAL_MS = 24 * 3_600_000
+/** Other nodes may hold the lock now and then. A larger backlog of old snapshots is a problem. */
+const EXPIRED_SNAPSHOTS_MAX = 10
+
+export interface RunComponents extends StagingComponents {
+  /** This node's tasks, with states that may not have reached the store. */
+  readonly localTasks: () => readonly Task[]
+  readonly random: Random
+  readonly log: Logger
+  readonly paths: Readonly<Record<'dataDirectory' | 'staging' | 'cacheDirectory', string>>
+}
+
+export class BackupRunner {
+  readonly #components: RunComponents
+  readonly #member: SwarmMember
+  /** Secret ID → the monotonic time at which this node last pruned the repository. */
+  readonly #prunedMs = new Map<string, number>()
+
+  constructor(components: RunComponents, member: SwarmMember) {
+    this.#components = components
+    this.#member = member
+  }
+
+  async run(backup: Backup, signal: AbortSignal): Promise<RunResult> {
+    const { paths, clock, log } = this.#components
+    const { store, nodeId } = this.#member
+    const settings = this.#settings(backup)
+    const storage = await this.#checkLocation(backup, settings)
+    const repository = await Repository.open({ ...this.#components, ...paths, settings, signal })
+    const earlier =
+      (await repository.snapshots()) ?? (await this.#create(repository, backup, storage))
+    const hostname = store.get('nodes', nodeId)?.description.hostname ?? nodeId
+    const service = store.get('services', backup.serviceId)?.spec.Name ?? ''
+    const takenMs = Math.max(0, clock.wallMs())
+    await using cleanUp = new AsyncDisposableStack()
+    cleanUp.defer(() => rm(paths.staging, { recursive: true, force: true }))
+    await mkdir(paths.staging, { recursive: true, mode: 0o700 })
+    const isState = backup.serviceId === SWARM_STATE
+    const staged = isState ? await this.#stageState(settings) : await this.#stage(backup, signal)
+    const { directory, volumes, pausedMs } = staged
+    const content = { service, replica: backup.slot > 0 ? String(backup.slot) : hostname, volumes }
+    const tags = tagsOf(content, (earlier.at(-1)?.sequence ?? 0) + 1)
+    const names = isState ? [STATE_FILE] : backup.volumes
+    const snapshotId = await repository.upload({ directory, names, tags, hostname })
+    await cleanUp.disposeAsync()
+    log.info({ service, volumes: names, snapshot: snapshotId, pausedMs }, 'made a scheduled backup')
+    try {
+      await this.#applyRetention(repository, backup, { earlier, content })
+      return { snapshotId, takenMs }
+    } catch (error) {
+      return { snapshotId, takenMs, error: `cannot remove old snapshots: ${errorText(error)}` }
+    }
+  }
+
+  #settings(backup: Backup): ResticSettings {
+    const parsed = parseCron({ expression: backup.schedule, timezone: 'UTC' })
+    if (typeof parsed === 'string') throw cannotRun(`label ${BACKUP_LABEL} is invalid: ${parsed}`)
+    const secret = this.#member.store.get('secrets', backup.secretId)
+    if (secret === undefined) throw cannotRun("the repository's secret does not exist")
+    const content = grantedContent(this.#member, secret)
+    if (content !== undefined) return parseResticSettings(content, `secret ${secret.spec.Name}`)
+    throw new SwarmError('ABORTED', `this node has no key for secret ${secret.spec.Name} yet`)
+  }
+
+  /** @throws PERMISSION_DENIED, FAILED_PRECONDITION */
+  async #checkLocation(
+    { serviceId }: Backup,
+    { location }: ResticSettings,
+  ): Promise<ReturnType<typeof storageAt>> {
+    if (location.type !== 'directory') return 'share'
+    const { store } = this.#member
+    const path = await resolveDirectory(location.path)
+    const dataDirectory = await realpath(this.#components.paths.dataDirectory)
+    const service = store.get('services', serviceId)
+    if (service !== undefined) admitDirectory(store, service.spec, path)
+    if (isAtOrBelow(path, dataDirectory))
+      throw cannotRun("the repository must not be in the node's data directory")
+    return storageAt(await readMountTable(), { path, dataDirectory })
+  }
+
+  /**
+   * Two nodes that created one repository at the same time would damage it. A shared one is
+   * therefore left to the oldest of its backups whose node is up.
+   */
+  async #create(
+    repository: Repository,
+    { secretId }: Backup,
+    storage: ReturnType<typeof storageAt>,
+  ): Promise<Snapshot[]> {
+    const { store, nodeId } = this.#member
+    if (storage === 'system') {
+      throw cannotRun(
+        "the repository's directory has no repository, and is not on a disk of its own; " +
+          'mount the disk, or create the repository with `restic init`',
+      )
+    }
+    const creator = store
+      .list('backups')
+      .filter((other) => other.secretId === secretId)
+      .toSorted((a, b) => a.assignedIndex - b.assignedIndex || (a.id < b.id ? -1 : 1))
+      .map((other) => store.get('nodes', other.nodeId))
+      .find((node) => node?.status.state === 'ready')
+    if (storage === 'share' && creator !== undefined && creator.id !== nodeId) {
+      const message = `waiting for ${creator.description.hostname} to create the repository`
+      throw new SwarmError('ABORTED', message)
+    }
+    await repository.create()
+    return []
+  }
+
+  #stage(backup: Backup, signal: AbortSignal): Promise<StagedCopy> {
+    const { paths, volumes, localTasks } = this.#components
+    const sources = { volumes, localTasks, store: this.#member.store }
+    const findLive = (name: string) => findLiveVolume(sources, backup, name)
+    const request = { names: backup.volumes, directory: paths.staging, findLive, signal }
+    return stageVolumes(this.#components, request)
+  }
+
+  /** The state holds every secret, so it gets a key that only managers can read. */
+  async #stageState(settings: ResticSettings): Promise<StagedCopy> {
+    const { store } = this.#member.context
+    const directory = this.#components.paths.staging
+    const secret = findBackupSecret(store, store.cluster()?.spec.Labels, BACKUP_KEY_LABEL)
+    if (secret === undefined) throw cannotRun('the secret with the backup key does not exist')
+    const key = stateKey(secret, settings)
+    const { ciphertext } = encryptBackup(this.#components, saveDefinitions(store), key)
+    await writeFile(join(directory, STATE_FILE), ciphertext, { mode: 0o600 })
+    const state = { name: STATE_NAME, id: store.cluster()?.id ?? '', sizeBytes: ciphertext.length }
+    return { directory, volumes: [state], pausedMs: 0 }
+  }
+
+  async #applyRetention(
+    repository: Repository,
+    { serviceId, secretId }: Backup,
+    { earlier, content }: { earlier: readonly Snapshot[]; content: SnapshotContent },
+  ): Promise<void> {
+    const keep = snapshotsToKeep(backupLabelsOf(this.#member.store, serviceId))
+    const ids = expiredSnapshots(earlier, content, keep).map(({ id }) => id)
+    if (ids.length === 0) return
+    const nowMs = this.#components.clock.monotonicMs()
+    const prunes = nowMs - (this.#prunedMs.get(secretId) ?? -Infinity) >= PRUNE_INTERVAL_MS
+    const isDone = await repository.maybeForget(ids, { prunes })
+    if (isDone && prunes) this.#prunedMs.set(secretId, nowMs)
+    if (!isDone && ids.length > EXPIRED_SNAPSHOTS_MAX)
+      throw cannotRun('the repository stays locked')
+  }
+}
+
+/** Decrypts a secret with the key that one of this node's backups carries, if any does. */
+export function grantedContent(
+  { store, nodeId, keys }: SwarmMember,
+  secret: Secret,
+): Uint8Array | undefined {
+  const backup = store.find('backups', 'nodeId', nodeId).find(({ secretId, secretKey }) => {
+    return secretId === secret.id && secretKey !== ''
+  })
+  if (backup === undefined) return undefined
+  const secretKeys = { [secret.id]: backup.secretKey }
+  return decryptSecretContent({ id: backup.id, secretKeys }, secret, keys)
+}
+
+function cannotRun(reason: string): SwarmError {
+  return new SwarmError('FAILED_PRECONDITION', reason)
+}

@@ -1,0 +1,214 @@
+/** Tests the assignments, a node's schedule and the problems together, on a real store. */
+import { mkdtemp, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test from 'ava'
+import type { ExecutionContext } from 'ava'
+import { backupProblems } from '../../api/problems/backup-problems.ts'
+import { SwarmError } from '../../base/errors.ts'
+import { silentLogger } from '../../base/log.ts'
+import { seededRandom } from '../../base/random.ts'
+import { ManualClock } from '../../control/testing/manual-clock.ts'
+import { LATEST_FORMAT } from '../../store/format.ts'
+import { firstVersion } from '../../store/specs/volume-version.ts'
+import { Store } from '../../store/store.ts'
+import { SWARM_STATE } from '../../store/tables/backups.ts'
+import type { Node } from '../../store/tables/nodes.ts'
+import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import * as fixtures from '../../store/testing/fixtures.ts'
+import type { Action } from '../../store/transactions/transaction.ts'
+import { createOptionsCipher } from '../../volumes/option-encryption.ts'
+import { VolumeStore } from '../../volumes/volume-store.ts'
+import { assignBackups } from './assignments.ts'
+import { BackupSchedule } from './backup-schedule.ts'
+import { findLiveVolume } from './live-volume.ts'
+
+const MINUTE_MS = 60_000
+const HOUR_MS = 60 * MINUTE_MS
+const Labels = { 'skein.backup': '@hourly', 'skein.backup.repository': 'repo' }
+
+/** The service `db` is scaled to 0, and its volume is on `n1`. */
+async function startWorld(t: ExecutionContext) {
+  const directory = await mkdtemp(join(tmpdir(), 'skein-backups-'))
+  t.teardown(() => rm(directory, { recursive: true }))
+  const [store, clock] = [new Store(), new ManualClock()]
+  const write = (...actions: readonly Action[]): void => fixtures.writeTo(store, ...actions)
+  const cluster = fixtures.clusterDraft({
+    format: LATEST_FORMAT,
+    spec: { Name: 'default', Labels },
+  })
+  const secret = { id: 'v1', spec: { Name: 'repo' }, keyId: 'k', box: new Uint8Array(1) }
+  write({ type: 'create', table: 'cluster', object: cluster })
+  write({ type: 'create', table: 'secrets', object: secret })
+  const Mounts = [{ Type: 'volume', Source: 'db{{.Task.Slot}}', Target: '/data' } as const]
+  const TaskTemplate = { ContainerSpec: { Image: 'db:1', Mounts } }
+  const spec = fixtures.serviceSpec('db', 0, { Labels, TaskTemplate })
+  const manager = { spec: { Role: 'manager', Availability: 'active' } } as const
+  const current = { nodeId: 'n1', hostname: 'n1', volumes: ['db1'] }
+  const record = { id: 'r', serviceId: 'db', slot: 1, current, abandoned: [] }
+  write(
+    { type: 'create', table: 'nodes', object: fixtures.nodeDraft('n1', manager) },
+    { type: 'create', table: 'nodes', object: fixtures.nodeDraft('n2', manager) },
+    { type: 'create', table: 'services', object: fixtures.serviceDraft('db', spec) },
+    { type: 'create', table: 'slotVolumes', object: record },
+  )
+  const world = {
+    ...{ store, clock, write, record, secret, directory },
+    runs: 0,
+    hasLeader: true,
+    failure: undefined as SwarmError | undefined,
+    assign(id = 'db', leaderId = 'n2'): void {
+      const context = { store, leaderId, nowMs: clock.wallMs() }
+      const plan = () => assignBackups({ ...context, grant: (key, to) => `${key.id} ${to}` }, id)
+      write(...plan())
+      t.deepEqual(plan(), [], 'the assignments must be stable')
+    },
+    setState(id: string, state: Node['status']['state']): void {
+      const { meta, ...node } = store.get('nodes', id) ?? t.fail(id)
+      const object = { ...node, status: { ...node.status, state } }
+      write({ type: 'update', table: 'nodes', object, version: meta.version })
+    },
+    problems: () => backupProblems(store, clock.wallMs()).map((p) => `${p.Kind}: ${p.Reason}`),
+    /** Runs the node for a while. Each call stands for a new daemon. */
+    async runNode(durationMs: number): Promise<void> {
+      const propose = (actions: readonly Action[]) => {
+        if (!world.hasLeader) return Promise.reject(new SwarmError('NO_LEADER', 'no leader'))
+        write(...actions)
+        return Promise.resolve({ index: store.index })
+      }
+      const run = () => {
+        const result = { snapshotId: `s${++world.runs}`, takenMs: clock.wallMs() }
+        return world.failure ? Promise.reject(world.failure) : Promise.resolve(result)
+      }
+      const base = { store, clock, random: seededRandom(1), log: silentLogger, nodeId: 'n1' }
+      const components = { ...base, run, proposer: { propose } }
+      await using schedule = await BackupSchedule.open(components, join(directory, 'outcomes'))
+      for (let elapsedMs = 0; elapsedMs < durationMs; elapsedMs += MINUTE_MS / 2) {
+        await schedule.settled()
+        await clock.advance(MINUTE_MS / 2)
+      }
+    },
+  }
+  world.assign()
+  return world
+}
+
+test('a node keeps the schedule without a leader, and makes up missed times once', async (t) => {
+  const world = await startWorld(t)
+  const { store, clock } = world
+  world.hasLeader = false
+  await world.runNode(65 * MINUTE_MS)
+  t.is(world.runs, 2)
+  await world.runNode(MINUTE_MS)
+  t.is(world.runs, 2, 'a restart does not repeat a backup')
+  await clock.advance(5 * HOUR_MS)
+  world.hasLeader = true
+  await world.runNode(MINUTE_MS)
+  t.is(world.runs, 3)
+  t.like(store.list('backups'), [{ volumes: ['db1'], status: { last: { snapshotId: 's3' } } }])
+  const { index } = store
+  await world.runNode(30 * MINUTE_MS)
+  t.deepEqual([store.index, clock.pending, world.problems()], [index, 0, []])
+})
+
+test('a failure is written once, and is a problem until a backup succeeds', async (t) => {
+  const world = await startWorld(t)
+  const { index } = world.store
+  world.failure = new SwarmError('FAILED_PRECONDITION', 'restic is not installed')
+  await world.runNode(5 * MINUTE_MS)
+  t.true(world.runs > 3)
+  t.is(world.store.index, index + 1)
+  t.regex(
+    world.problems().join(),
+    /^backup-failing: .*db1.* restic is not installed; it has no snap/,
+  )
+  world.failure = undefined
+  await world.runNode(MINUTE_MS)
+  t.deepEqual(world.problems(), [])
+})
+
+test('a backup becomes overdue without any write by its node or a leader', async (t) => {
+  const world = await startWorld(t)
+  await world.runNode(MINUTE_MS)
+  await world.clock.advance(HOUR_MS)
+  t.deepEqual(world.problems(), [])
+  world.setState('n1', 'down')
+  t.regex(
+    world.problems().join(),
+    /^backup-overdue: .* due at 2026-01-01 01:00 UTC, but the node is down/,
+  )
+  world.setState('n1', 'ready')
+  await world.clock.advance(HOUR_MS)
+  t.regex(world.problems().join(), /^backup-overdue: .*has not reported it/)
+  t.regex(backupProblems(world.store, 0)[0]?.Reason ?? '', /in the future/)
+})
+
+test('a backup follows the live volume and the current version of its secret', async (t) => {
+  const world = await startWorld(t)
+  const { store, write, record, secret } = world
+  await world.runNode(MINUTE_MS)
+  write(
+    { type: 'remove', table: 'secrets', id: 'v1' },
+    { type: 'create', table: 'secrets', object: { ...secret, id: 'v2' } },
+  )
+  world.assign()
+  await world.runNode(MINUTE_MS)
+  t.is(world.runs, 2, 'a new secret is tried immediately')
+  const moved = { ...record, current: { ...record.current, nodeId: 'n2' } }
+  const version = store.get('slotVolumes', 'r')?.meta.version ?? 0
+  write({ type: 'update', table: 'slotVolumes', object: moved, version })
+  world.assign()
+  const [backup, ...others] = store.list('backups')
+  t.deepEqual([backup?.secretKey, others], ['v2 n2', []])
+  const status = { dueMs: 1, overdueMs: 1 }
+  write({ type: 'observeBackup', id: backup?.id ?? '', nodeId: 'n1', status })
+  t.deepEqual(store.list('backups'), [backup], 'another node cannot report on it')
+  write({ type: 'remove', table: 'services', id: 'db' })
+  world.assign()
+  t.deepEqual(store.list('backups'), [])
+})
+
+test("the state's backup changes its manager only when that one is down", async (t) => {
+  const world = await startWorld(t)
+  const nodeAfter = (leaderId: string): string | undefined => {
+    world.assign(SWARM_STATE, leaderId)
+    return world.store.find('backups', 'serviceId', SWARM_STATE)[0]?.nodeId
+  }
+  t.deepEqual([nodeAfter('n1'), nodeAfter('n2')], ['n1', 'n1'])
+  world.setState('n1', 'down')
+  t.is(nodeAfter('n2'), 'n2')
+})
+
+test('only the volume that the slot claims is backed up, and not while a task waits', async (t) => {
+  const world = await startWorld(t)
+  const { store, clock, write, record, directory } = world
+  const base = { clock, random: seededRandom(2), log: silentLogger }
+  const seal = createOptionsCipher(base, directory)
+  const volumes = await VolumeStore.open({ ...base, seal }, directory)
+  const claim = (...claims: NonNullable<SlotVolumes['claims']>): void => {
+    const version = store.get('slotVolumes', 'r')?.meta.version ?? 0
+    write({ type: 'update', table: 'slotVolumes', object: { ...record, claims }, version })
+    world.assign()
+  }
+  const find = (...tasks: readonly Task[]) => {
+    const backup = store.list('backups')[0] ?? t.fail('no backup')
+    return findLiveVolume({ store, volumes, localTasks: () => tasks }, backup, 'db1')
+  }
+  const version = firstVersion('original')
+  claim({ name: 'db1', version })
+  await t.throwsAsync(find(), { message: /is missing/ })
+  await volumes.create({ name: 'db1' })
+  await t.throwsAsync(find(), { message: /has a different volume named db1/ })
+  await volumes.identities.write('db1', { version, state: 'live' })
+  t.like(await find(), { id: 'original' })
+  const { status, ...task } = fixtures.taskDraft('t')
+  const { meta } = store.cluster() ?? t.fail('no swarm')
+  const waiting = { ...task, meta, status: { ...status, missingVolumes: ['db1'] } }
+  await t.throwsAsync(find(waiting), { message: /task is waiting for/ })
+  await volumes.copies.mark('db1', { nodeId: 'n2', copiedAt: '', fingerprint: '' })
+  await volumes.identities.write('db1', { version, state: 'copy', otherNodeId: 'n2' })
+  await t.throwsAsync(find(), { message: /only a copy/ })
+  claim()
+  t.deepEqual(store.list('backups'), [], 'a volume that a user has removed needs no backup')
+})

@@ -1,0 +1,183 @@
+/**
+ * Runs restic. Its settings are passed in the environment and in unlinked files in memory, so none
+ * of them appears in an argument or on a disk, and they are removed from its error messages.
+ */
+import { spawn } from 'node:child_process'
+import { readFile } from 'node:fs/promises'
+import { text } from 'node:stream/consumers'
+import { SwarmError } from '../../base/errors.ts'
+import { truncate } from '../../base/wording.ts'
+import type { RepositoryLocation, ResticSettings } from '../../formats/restic-settings.ts'
+import { openUnlinkedFile } from '../../host/files/unlinked-file.ts'
+import { findTool } from '../../host/find-tool.ts'
+import { installCommandFor, isOlder } from '../../host/requirements/installed.ts'
+import { PROGRAMS, type HostProgram } from '../../host/requirements/programs.ts'
+import { runTool, toolEnvironment } from '../../host/run-command.ts'
+import type { Clock } from '../../base/clock.ts'
+
+const MEMORY_DIRECTORY = '/dev/shm'
+/** After SIGINT, restic has this long to remove its lock. */
+const STOP_GRACE_MS = 3_000
+/** Only the end of the error output is kept, because restic may complain about every file. */
+const ERRORS_LENGTH_MAX = 16_384
+const MESSAGE_LENGTH_MAX = 400
+/** Hiding a shorter value would garble the message, and thereby reveal the value. */
+const HIDDEN_LENGTH_MIN = 5
+
+export interface ResticResult {
+  readonly isOk: boolean
+  readonly output: string
+  readonly errors: string
+}
+
+export interface ResticOptions {
+  readonly signal: AbortSignal
+  /** The working directory. */
+  readonly directory: string
+  readonly cacheDirectory: string
+  /** Stops restic after this many of its own retries. From 0.17 on, they last for 15 minutes. */
+  readonly retriesMax?: number
+}
+
+/** @throws FAILED_PRECONDITION if restic is missing or too old */
+export async function resticVersion(): Promise<string> {
+  const output = await runTool([requireProgram(PROGRAMS.restic), 'version'])
+  const [version = '0'] = /\d+(?:\.\d+)+/.exec(output) ?? []
+  if (!isOlder(version, PROGRAMS.restic.minimum)) return version
+  const message = `restic ${version} is too old; install ${PROGRAMS.restic.minimum} or later`
+  throw new SwarmError('FAILED_PRECONDITION', message)
+}
+
+/** Resolves once restic has exited, whatever its exit code. @throws the reason of the signal */
+export async function runRestic(
+  { clock, settings }: { readonly clock: Clock; readonly settings: ResticSettings },
+  args: readonly string[],
+  { signal, directory, cacheDirectory, retriesMax = Infinity }: ResticOptions,
+): Promise<ResticResult> {
+  await using files = new AsyncDisposableStack()
+  const store = async (content: string): Promise<string> => {
+    const file = files.use(await openUnlinkedFile(MEMORY_DIRECTORY))
+    await file.writeFile(content)
+    return `/proc/${process.pid}/fd/${file.fd}`
+  }
+  // restic can exit before it has passed on the messages of ssh.
+  const sshLog = settings.location.type === 'sftp' ? await store('') : ''
+  const options = await connectionOptions(settings.location, store, sshLog)
+  // A restic that outlived the daemon would read a staging copy that the next daemon deletes.
+  const guard = findTool('setpriv') === undefined ? [] : ['setpriv', '--pdeathsig', 'INT']
+  const [file = '', ...rest] = [...guard, requireProgram(PROGRAMS.restic), ...options, ...args]
+  const directories = { RESTIC_CACHE_DIR: cacheDirectory, TMPDIR: cacheDirectory }
+  const env = { ...toolEnvironment(), ...settings.variables, ...directories }
+  signal.throwIfAborted()
+  const child = spawn(file, rest, { cwd: directory, env, stdio: ['ignore', 'pipe', 'pipe'] })
+  const stop = (): void => {
+    child.kill('SIGINT')
+    const timer = clock.after(STOP_GRACE_MS, () => child.kill('SIGKILL'))
+    child.once('close', () => timer.cancel())
+  }
+  signal.addEventListener('abort', stop, { once: true })
+  files.defer(() => signal.removeEventListener('abort', stop))
+  let errors = ''
+  child.stderr.setEncoding('utf8').on('data', (chunk: string) => {
+    errors = `${errors}${chunk}`.slice(-ERRORS_LENGTH_MAX)
+    if (!child.killed && errors.split(', retrying after ').length > retriesMax) stop()
+  })
+  const exit = new Promise((resolve, reject) => child.once('close', resolve).once('error', reject))
+  const [output, code] = await Promise.all([text(child.stdout), exit])
+  signal.throwIfAborted()
+  if (child.signalCode !== null && !child.killed) errors = `it was killed by ${child.signalCode}`
+  const sshErrors = sshLog === '' ? '' : await readFile(sshLog, 'utf8')
+  return { isOk: code === 0, output, errors: `${sshErrors}${withoutJson(errors)}` }
+}
+
+/** With `--json`, newer releases print their errors as objects. */
+function withoutJson(errors: string): string {
+  return errors.replaceAll(/^\{.*"message":"((?:[^"\\]|\\.)*)".*$/gm, (_line, message: string) => {
+    return String(JSON.parse(`"${message}"`))
+  })
+}
+
+/** Failures that restic or ssh word obscurely, with their causes. */
+const KNOWN_FAILURES: readonly (readonly [RegExp, string])[] = [
+  [/wrong password or no key found/, 'RESTIC_PASSWORD does not open the repository'],
+  [
+    /Host key verification failed/,
+    "the SFTP server's host key is not among the known hosts in the repository's settings",
+  ],
+  [/Load key .*(?:invalid format|libcrypto)/, 'the SSH private key is damaged'],
+  [
+    /Permission denied \(.*publickey/,
+    'the SFTP server does not accept the user or the private key',
+  ],
+  [/Access Key Id you provided does not exist/i, 'the S3 server does not know AWS_ACCESS_KEY_ID'],
+  [/signature we calculated does not match/, 'the S3 server rejects AWS_SECRET_ACCESS_KEY'],
+  [
+    /x509: certificate signed by unknown authority/,
+    "the S3 server's certificate is not trusted; append its CA's certificate to the settings",
+  ],
+]
+
+/** Explains a failure in one line that has none of the settings' values. */
+export function failureText(errors: string, { variables, location }: ResticSettings): string {
+  const known = KNOWN_FAILURES.find(([pattern]) => pattern.test(errors))
+  if (known !== undefined) return known[1]
+  const { RESTIC_REPOSITORY: repository = '' } = variables
+  const path = /^(?:sftp:(?:\/\/[^/]*\/|[^:]*:)|s3:(?:https?:\/\/)?[^/]*\/|local:)?(.*?)\/*$/s
+  const values: (readonly [string, string])[] = [
+    ...Object.entries(variables),
+    ['PATH', path.exec(repository)?.[1] ?? ''],
+    ['HOST', location.type === 'sftp' ? location.host : ''],
+    ['HOST', /^s3:(?:https?:\/\/)?([^/:]*)/.exec(repository)?.[1] ?? ''],
+  ]
+  const hidden = values
+    .filter(([, value]) => value.length >= HIDDEN_LENGTH_MIN)
+    .toSorted(([, a], [, b]) => b.length - a.length)
+    .reduce((message, [name, value]) => message.replaceAll(value, `<${name}>`), errors)
+  // Retries, stack traces and hints add nothing to the cause.
+  const lines = hidden
+    .split('\n')
+    .filter((line) => !/^(?:\s|$|Is there a repo|<RESTIC_REPO|[\w./-]+\.[\w(]\S*$)/.test(line))
+    .map((line) => line.replace(/^(?:Fatal|subprocess \S+): /, '').trim())
+    .filter((line) => !/signal interrupt received|context canceled/.test(line))
+    .map((line) => line.replace(/, retrying after \S+:/, ':'))
+  const message = [...new Set(lines)].slice(-3).join('; ') || 'it gave no reason'
+  return `restic failed: ${truncate(message, MESSAGE_LENGTH_MAX)}`
+}
+
+/** `store` puts text in a file, and returns the file's path. */
+async function connectionOptions(
+  location: RepositoryLocation,
+  store: (content: string) => Promise<string>,
+  sshLog: string,
+): Promise<string[]> {
+  if (location.type === 'directory') return []
+  if (location.type === 's3')
+    return location.certificates === '' ? [] : ['--cacert', await store(location.certificates)]
+  const configuration = [
+    `HostName ${location.host}`,
+    `Port ${location.port}`,
+    `User ${location.user}`,
+    `IdentityFile ${await store(location.privateKey)}`,
+    `UserKnownHostsFile ${await store(`${location.knownHosts}\n`)}`,
+    'GlobalKnownHostsFile /dev/null',
+    'StrictHostKeyChecking yes',
+    'UpdateHostKeys no',
+    'CheckHostIP no',
+    'IdentitiesOnly yes',
+    'BatchMode yes',
+    'ConnectTimeout 30',
+    'ServerAliveInterval 30',
+    'ServerAliveCountMax 10',
+  ]
+  const file = await store(`${configuration.join('\n')}\n`)
+  const command = `${requireProgram(PROGRAMS.ssh)} -F ${file} -E ${sshLog} repository -s sftp`
+  return ['-o', `sftp.command=${command}`]
+}
+
+function requireProgram(program: HostProgram): string {
+  const [name = ''] = program.files
+  const path = findTool(name)
+  if (path !== undefined) return path
+  const message = `${name} is not installed on this node; run ${installCommandFor(program)}`
+  throw new SwarmError('FAILED_PRECONDITION', message)
+}

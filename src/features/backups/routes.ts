@@ -1,0 +1,137 @@
+/**
+ * `/skein/snapshots`: lists and restores the snapshots of scheduled backups. A request can carry
+ * the repository's settings, so every route is a POST and needs `change` access.
+ */
+import { Readable } from 'node:stream'
+import * as z from 'zod'
+import { SwarmError } from '../../base/errors.ts'
+import { localMounts } from '../../control/volumes/task-volumes.ts'
+import { parseResticSettings } from '../../formats/restic-settings.ts'
+import { backupLabelsOf, findBackupSecret } from '../../store/backup-secrets.ts'
+import { SWARM_STATE } from '../../store/tables/backups.ts'
+import { CONTENT, type Secret } from '../../store/tables/secrets.ts'
+import type { StoreView } from '../../store/view.ts'
+import { auditVolumeRequest } from '../../api/access/audit-event.ts'
+import { decode } from '../../api/http/decode.ts'
+import { json, type Reply } from '../../api/http/reply.ts'
+import { jsonBody, parameter, type ApiRequest } from '../../api/http/request.ts'
+import { route, type Route } from '../../api/http/router.ts'
+import { findRequestedNode, relayToNode } from '../../api/nodes/node-requests.ts'
+import type { ApiComponents } from '../../api/ports.ts'
+import { STATE_NAME, type SnapshotRequest, type Snapshots } from './interfaces.ts'
+
+const bodySchema = z.looseObject({
+  /** The content of a settings file, in base64. It takes precedence over `Secret`. */
+  Settings: z.base64().optional(),
+  Secret: z.string().optional(),
+  /** The node that runs restic. The default is this one. */
+  Node: z.string().optional(),
+  Volume: z.string().optional(),
+  Snapshot: z.string().default('latest'),
+})
+
+type Body = z.infer<typeof bodySchema>
+type Operation = (snapshots: Snapshots, request: SnapshotRequest, body: Body) => Promise<object>
+
+export function snapshotRoutes(components: ApiComponents): readonly Route[] {
+  return [
+    route('POST', '/skein/snapshots/list', 'change', (request) =>
+      serve(components, request, {
+        operation: async (snapshots, repository, { Volume }) => {
+          const all = await snapshots.list(repository)
+          return all.filter((snapshot) => Volume === undefined || snapshot.Volume === Volume)
+        },
+      }),
+    ),
+    route('POST', '/skein/snapshots/state', 'change', (request) =>
+      serve(components, request, {
+        volume: STATE_NAME,
+        operation: (snapshots, repository, body) => snapshots.readState(repository, body.Snapshot),
+      }),
+    ),
+    route('POST', '/skein/snapshots/volumes/{name}/restore', 'change', (request) => {
+      const volume = parameter(request, 'name')
+      return serve(components, request, {
+        volume,
+        operation: (snapshots, repository, { Snapshot }) =>
+          snapshots.restore(repository, volume, Snapshot),
+      })
+    }),
+  ]
+}
+
+async function serve(
+  components: ApiComponents,
+  request: ApiRequest,
+  { volume, operation }: { readonly volume?: string; readonly operation: Operation },
+): Promise<Reply> {
+  const snapshots = await components.snapshots?.()
+  if (snapshots === undefined) throw new SwarmError('UNIMPLEMENTED', 'snapshots: not supported')
+  const { Node: reference, ...body } = decode(bodySchema, await jsonBody(request))
+  const { content, subject } = findSettings(components, snapshots, {
+    ...body,
+    Volume: volume ?? body.Volume,
+  })
+  const settings = parseResticSettings(content, subject)
+  const node = reference === undefined ? undefined : findRequestedNode(components, reference)
+  const { signal, method, path, caller = { user: '', access: 'change' } } = request
+  const relayed = { ...body, Settings: Buffer.from(content).toString('base64') }
+  const bytes = Buffer.from(JSON.stringify(relayed))
+  const headers = { 'content-type': 'application/json', 'content-length': String(bytes.length) }
+  const remote = { method, path, headers, caller, signal, body: Readable.from([bytes]) }
+  const reply =
+    node === undefined || node.id === components.context()?.nodeId
+      ? json(await operation(snapshots, { settings, signal }, body))
+      : await relayToNode(components, node, remote)
+  const hasFailed = 'status' in reply && reply.status >= 400
+  if (node !== undefined && !hasFailed) auditVolumeRequest(components, node.id, request)
+  return reply
+}
+
+/** @throws NOT_FOUND, INVALID_ARGUMENT, NOT_MANAGER */
+function findSettings(
+  components: ApiComponents,
+  snapshots: Snapshots,
+  { Settings, Secret: name, Volume }: Body,
+): { readonly content: Uint8Array; readonly subject: string } {
+  if (Settings !== undefined)
+    return { content: Buffer.from(Settings, 'base64'), subject: 'the repository file' }
+  const store = components.context()?.store
+  if (store === undefined) throw unknownRepository('this node is not part of a swarm')
+  const secret =
+    name === undefined ? configuredSecret(store, Volume) : store.find('secrets', 'name', name)[0]
+  if (secret === undefined) throw new SwarmError('NOT_FOUND', `secret ${name} not found`)
+  const subject = `secret ${secret.spec.Name}`
+  const content = secret[CONTENT] ?? snapshots.grantedContent(secret)
+  if (content !== undefined) return { content, subject }
+  const advice = 'run the command on a manager with --node, or pass --repository-file FILE'
+  throw new SwarmError('NOT_MANAGER', `${subject}: this node cannot read it; ${advice}`)
+}
+
+/** Finds the repository of a volume's backups, or else the only one that the swarm uses. */
+function configuredSecret(store: StoreView, volume: string | undefined): Secret {
+  const secretsOf = (ids: readonly string[]): Secret[] => {
+    const found = ids.flatMap((id) => findBackupSecret(store, backupLabelsOf(store, id)) ?? [])
+    return [...new Map(found.map((secret) => [secret.id, secret])).values()]
+  }
+  const services = store.list('services')
+  const users = services.filter(({ id, spec, awaitedVolumes = [] }) => {
+    const expanded = [...store.find('backups', 'serviceId', id), ...awaitedVolumes]
+    return (
+      expanded.some(({ volumes }) => volumes.includes(volume ?? '')) ||
+      localMounts(spec.TaskTemplate).some(({ Source }) => Source === volume)
+    )
+  })
+  const own = secretsOf(volume === STATE_NAME ? [SWARM_STATE] : users.map(({ id }) => id))
+  const secrets = own.length > 0 ? own : secretsOf([SWARM_STATE, ...services.map(({ id }) => id)])
+  const [secret, other] = secrets
+  if (secret === undefined) throw unknownRepository('this swarm has no scheduled backups')
+  if (other === undefined) return secret
+  const names = secrets.map(({ spec }) => spec.Name).toSorted()
+  throw unknownRepository(`there are several repositories (${names.join(', ')})`)
+}
+
+function unknownRepository(reason: string): SwarmError {
+  const advice = 'name the repository with --repository SECRET or --repository-file FILE'
+  return new SwarmError('INVALID_ARGUMENT', `${reason}; ${advice}`)
+}

@@ -1,0 +1,114 @@
+/** Lists and restores snapshots. It needs only the repository's settings, and not a swarm. */
+import { lstat, mkdtemp, readFile, rename, rm } from 'node:fs/promises'
+import { join } from 'node:path'
+import { STATE_NAME } from './interfaces.ts'
+import type { RestoreJson, SnapshotJson, SnapshotRequest } from './interfaces.ts'
+import { delay, type Clock } from '../../base/clock.ts'
+import { SwarmError } from '../../base/errors.ts'
+import type { Random } from '../../base/random.ts'
+import { sizeText } from '../../formats/size-text.ts'
+import { bytesAboveReserve } from '../../host/disk-space.ts'
+import { listTree } from '../volume-copies/tree-listing.ts'
+import type { VolumeStore } from '../../volumes/volume-store.ts'
+import { Repository } from './repository.ts'
+import { STATE_FILE, chooseSnapshot, snapshotRows, type Snapshot } from './snapshots.ts'
+
+/** restic knows nothing of the disk reserve, so the free space is checked while it writes. */
+const SPACE_CHECK_MS = 200
+
+interface Components {
+  readonly clock: Clock
+  readonly random: Random
+  readonly volumes: VolumeStore
+  readonly cacheDirectory: string
+}
+
+export class SnapshotReader {
+  readonly #components: Components
+
+  constructor(components: Components) {
+    this.#components = components
+  }
+
+  async list(request: SnapshotRequest): Promise<SnapshotJson[]> {
+    return snapshotRows((await this.#open(request)).snapshots)
+  }
+
+  /** The volume's previous files are kept under another name. On failure, nothing changes. */
+  async restore(request: SnapshotRequest, name: string, reference: string): Promise<RestoreJson> {
+    const fill = async (directory: string, id: string): Promise<void> => {
+      await this.#extract(request, { id, name, directory })
+      // restic has created the volume's directory inside the one that it has to replace.
+      const outer = `${directory}~`
+      await rename(directory, outer)
+      await using cleanUp = new AsyncDisposableStack()
+      cleanUp.defer(() => rm(outer, { recursive: true }))
+      await rename(join(outer, name), directory)
+      // Any node with the password can write to the repository.
+      if ((await lstat(directory)).isDirectory() && (await listTree(directory)).skippedFiles === 0)
+        return
+      const problem = 'has device files or no directory, so Skein did not make it'
+      throw new SwarmError('FAILED_PRECONDITION', `the snapshot of volume ${name} ${problem}`)
+    }
+    const { volumes } = this.#components
+    const { repository, snapshots } = await this.#open(request)
+    const chosen = chooseSnapshot(snapshots, name, reference)
+    const { ID: id, Size: size } = chosen.Snapshot
+    if (!repository.restoresHoles && size > (await bytesAboveReserve(volumes.copies.root)))
+      throw noSpaceError(`the snapshot needs ${sizeText(size)}`)
+    const options = { keepsOld: true }
+    const KeptAs = await volumes.replace(name, (directory) => fill(directory, id), options)
+    return { ...chosen, KeptAs }
+  }
+
+  async readState(request: SnapshotRequest, reference: string): Promise<RestoreJson> {
+    const chosen = chooseSnapshot((await this.#open(request)).snapshots, STATE_NAME, reference)
+    const directory = await mkdtemp(join(this.#components.cacheDirectory, 'state-'))
+    try {
+      await this.#extract(request, { id: chosen.Snapshot.ID, name: STATE_FILE, directory })
+      const path = join(directory, STATE_FILE)
+      if ((await lstat(path)).isFile()) return { ...chosen, Data: await readFile(path, 'base64') }
+      throw new SwarmError('FAILED_PRECONDITION', `the snapshot has no file ${STATE_FILE}`)
+    } finally {
+      await rm(directory, { recursive: true, force: true })
+    }
+  }
+
+  async #open(
+    request: SnapshotRequest,
+  ): Promise<{ readonly repository: Repository; readonly snapshots: readonly Snapshot[] }> {
+    const repository = await Repository.open({ ...this.#components, ...request })
+    const snapshots = await repository.snapshots()
+    if (snapshots !== undefined) return { repository, snapshots }
+    const advice =
+      request.settings.location.type === 'directory'
+        ? 'mount its disk, or use --node for the node that has it'
+        : 'check its path, or wait for the first backup'
+    throw new SwarmError('NOT_FOUND', `there is no repository at RESTIC_REPOSITORY; ${advice}`)
+  }
+
+  async #extract(
+    request: SnapshotRequest,
+    { id, name, directory }: Readonly<Record<'id' | 'name' | 'directory', string>>,
+  ): Promise<void> {
+    const stop = new AbortController()
+    const signal = AbortSignal.any([stop.signal, request.signal])
+    const repository = await Repository.open({ ...this.#components, ...request, signal })
+    const watch = async (): Promise<never> => {
+      while ((await bytesAboveReserve(directory)) >= 0)
+        await delay(this.#components.clock, SPACE_CHECK_MS, signal)
+      throw noSpaceError('the restore was stopped')
+    }
+    const work = [repository.extract(id, name, directory), watch()]
+    try {
+      await Promise.race(work)
+    } finally {
+      stop.abort()
+      await Promise.allSettled(work)
+    }
+  }
+}
+
+function noSpaceError(detail: string): SwarmError {
+  return new SwarmError('STORAGE_FULL', `not enough disk space: ${detail}`)
+}

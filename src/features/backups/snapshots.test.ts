@@ -1,0 +1,106 @@
+import test from 'ava'
+import { parseMountTable } from '../../host/mount-table.ts'
+import { storageAt } from './repository-directory.ts'
+import { failureText } from './restic.ts'
+import { chooseSnapshot, expiredSnapshots, parseSnapshots, tagsOf } from './snapshots.ts'
+import type { Snapshot, SnapshotContent } from './snapshots.ts'
+
+/** `volumes` maps names to IDs. */
+function content(volumes: Record<string, string>, owner = 'db.1'): SnapshotContent {
+  const [service = '', replica = ''] = owner.split('.')
+  const saved = Object.entries(volumes).map(([name, id]) => ({ name, id, sizeBytes: 1_000 }))
+  return { service, replica, volumes: saved }
+}
+
+/** The snapshots get the IDs `a0`, `a1` and so on, changing hosts, and times that run backwards. */
+function repository(...contents: readonly SnapshotContent[]): Snapshot[] {
+  const listed = contents.map((saved, index) => {
+    const time = new Date(1e12 - index * 1e6).toISOString()
+    return { id: `a${index}`, time, hostname: `n${index}`, tags: tagsOf(saved, index + 1) }
+  })
+  const foreign = { id: 'ff', time: '2030-01-01T00:00:00Z' }
+  return parseSnapshots(JSON.stringify([foreign, ...listed.toReversed()]))
+}
+
+test('retention counts by volume ID and sequence, whatever the hosts and clocks', (t) => {
+  const [lost, fresh] = [content({ db: 'lost' }), content({ db: 'fresh' })]
+  const other = content({ db: 'fresh' }, 'report.1')
+  const snapshots = repository(lost, lost, lost, other, fresh, fresh, fresh)
+  const expired = (keep: number) => expiredSnapshots(snapshots, fresh, keep).map(({ id }) => id)
+  t.deepEqual([expired(4), expired(2), expired(1)], [[], ['a5', 'a4'], ['a6', 'a5', 'a4']])
+})
+
+test('a snapshot stays while any of its volumes needs it', (t) => {
+  const [both, next] = [content({ db: 'lost', log: 'log' }), content({ db: 'fresh', log: 'log' })]
+  const expired = expiredSnapshots(repository(both, both, next), next, 1).map(({ id }) => id)
+  t.deepEqual(expired, ['a2', 'a0'])
+})
+
+test('latest is the last backup, and mentions an earlier volume of that name', (t) => {
+  const snapshots = repository(
+    content({ db: 'lost' }),
+    content({ db: 'fresh' }),
+    content({ x: 'x' }),
+  )
+  const { Snapshot, Warnings } = chooseSnapshot(snapshots, 'db', 'latest')
+  t.is(Snapshot.ID, 'a1')
+  t.regex(Warnings.join(), /earlier volume.* a0 \(1kB\)/)
+  t.like(chooseSnapshot(snapshots, 'db', 'a0'), { Snapshot: { VolumeID: 'lost' } })
+  t.throws(() => chooseSnapshot(snapshots, 'db', 'a2'), { code: 'NOT_FOUND' })
+  t.throws(() => chooseSnapshot(snapshots, 'db', ''), { code: 'NOT_FOUND' })
+  t.throws(() => chooseSnapshot(snapshots, 'db', 'a'), { message: /several snapshots/ })
+})
+
+test('latest is refused if replicas have different volumes of one name', (t) => {
+  const snapshots = repository(content({ db: 'one' }), content({ db: 'two' }, 'db.2'))
+  t.throws(() => chooseSnapshot(snapshots, 'db', 'latest'), {
+    message: /a0 for db.1 or a1 for db.2/,
+  })
+  const shared = repository(content({ db: 'one' }), content({ db: 'one' }, 'report.1'))
+  t.is(chooseSnapshot(shared, 'db', 'latest').Snapshot.ID, 'a1')
+})
+
+test('the mount point of a missing disk counts as system storage', (t) => {
+  const table = parseMountTable(
+    [
+      '1 0 8:1 / / rw - ext4 /dev/sda1 rw',
+      '2 1 8:2 / /var rw - ext4 /dev/sda2 rw',
+      '3 1 0:5 / /run rw - tmpfs tmpfs rw',
+      '4 1 8:17 / /mnt/usb rw - ext4 /dev/sdb1 rw',
+      '5 1 0:50 / /mnt/nas rw - nfs4 nas:/export rw',
+      '6 1 0:51 / /mnt/auto rw - autofs systemd-1 rw',
+    ].join('\n'),
+  )
+  const at = (path: string) => storageAt(table, { path, dataDirectory: '/var/lib/skein' })
+  for (const path of ['/mnt/usb2/r', '/var/backups', '/run/media/usb', '/mnt/auto/r'])
+    t.is(at(path), 'system', path)
+  t.deepEqual([at('/mnt/usb/r'), at('/mnt/nas')], ['disk', 'share'])
+})
+
+test("restic's errors lose the repository's settings", (t) => {
+  const variables = { RESTIC_REPOSITORY: 's3:https://s3.test/bucket', RESTIC_PASSWORD: 'hunter2' }
+  const errors =
+    'Fatal: Get "https://s3.test/bucket/config": refused hunter2\n' +
+    'Is there a repository at the following location?\ns3:https://s3.test/bucket\n'
+  t.is(
+    failureText(errors, { variables, location: { type: 's3', certificates: '' } }),
+    'restic failed: Get "https://<HOST>/<PATH>/config": refused <RESTIC_PASSWORD>',
+  )
+})
+
+test('a node that is cut off neither pushes out nor hides the snapshots after a failover', (t) => {
+  const on = (...branches: string[]): SnapshotContent => {
+    const { volumes, ...owner } = content({ db: 'same' })
+    return { ...owner, volumes: volumes.map((volume) => ({ ...volume, branches })) }
+  }
+  const [old, next] = [on('a'), on('a', 'b')]
+  const snapshots = repository(old, next, old, next, old)
+  const expired = (saved: SnapshotContent) =>
+    expiredSnapshots(snapshots, saved, 2).map(({ id }) => id)
+  t.deepEqual(expired(old), ['a2', 'a0'])
+  t.deepEqual(expired(next), ['a1', 'a0'])
+  t.throws(() => chooseSnapshot(snapshots, 'db', 'latest'), {
+    message: /a3 from n3 or a4 from n4$/,
+  })
+  t.is(chooseSnapshot(snapshots.slice(0, -1), 'db', 'latest').Snapshot.ID, 'a3')
+})

@@ -1,0 +1,207 @@
+/**
+ * The tags that describe a snapshot, and the choices that are made from them. A snapshot has one
+ * directory for each volume of a task. Clocks may be wrong, so snapshots are ordered by a sequence
+ * number, which is higher than any that the repository had when the backup began.
+ */
+import * as z from 'zod'
+import { STATE_NAME, type SnapshotJson } from './interfaces.ts'
+import { SwarmError } from '../../base/errors.ts'
+import { sizeText } from '../../formats/size-text.ts'
+import { ANCESTORS_MAX } from '../../store/specs/volume-version.ts'
+
+export const SHORT_ID_LENGTH = 8
+/** The only file in a snapshot of the swarm's state. It has the format of `swarm backup`. */
+export const STATE_FILE = 'swarm.backup'
+
+export interface SavedVolume {
+  /** {@link STATE_NAME} for the swarm's state, whose `id` is that of the swarm. */
+  readonly name: string
+  readonly id: string
+  readonly sizeBytes: number
+  /** The volume's branch, after those that led to it (`store/specs/volume-version.ts`). */
+  readonly branches?: readonly string[] | undefined
+}
+
+/** `service` and `replica` are empty for the swarm's state. */
+export interface SnapshotContent {
+  readonly service: string
+  readonly replica: string
+  readonly volumes: readonly SavedVolume[]
+}
+
+export interface Snapshot extends SnapshotContent {
+  readonly id: string
+  readonly sequence: number
+  readonly time: string
+  readonly hostname: string
+}
+
+const listSchema = z
+  .array(
+    z.object({
+      id: z.hex(),
+      time: z.string(),
+      hostname: z.string().default(''),
+      tags: z.array(z.string()).default([]),
+    }),
+  )
+  .nullable()
+
+export function tagsOf({ service, replica, volumes }: SnapshotContent, sequence: number): string[] {
+  return [
+    `sequence=${sequence}`,
+    ...(service === '' ? [] : [`service=${service}`, `replica=${encodeURIComponent(replica)}`]),
+    ...volumes.flatMap(({ name, id, sizeBytes, branches = [] }) => {
+      if (name === STATE_NAME) return ['swarm-state', `skein=:${id}:${sizeBytes}`]
+      return [`volume=${name}`, [`skein=${name}`, id, sizeBytes, ...branches].join(':')]
+    }),
+  ]
+}
+
+/** Parses the output of `restic snapshots --json`, oldest first. Skips those of other programs. */
+export function parseSnapshots(output: string): Snapshot[] {
+  const snapshots = (listSchema.parse(JSON.parse(output)) ?? []).map(({ tags, ...snapshot }) => {
+    const valueOf = (key: string): string => new URLSearchParams(tags.join('&')).get(key) ?? ''
+    const volumes = tags.flatMap((tag) => {
+      const [, name, id, size, rest] = /^skein=([\w.-]*):(\w+):(\d+)((?::\w+)*)$/.exec(tag) ?? []
+      if (id === undefined) return []
+      const branches = rest?.split(':').slice(1)
+      return { name: name || STATE_NAME, id, sizeBytes: Number(size), branches }
+    })
+    const sequence = /^\d{1,15}$/.test(valueOf('sequence')) ? Number(valueOf('sequence')) : 0
+    const owner = { service: valueOf('service'), replica: valueOf('replica') }
+    return { ...snapshot, ...owner, sequence, volumes }
+  })
+  return snapshots
+    .filter(({ volumes }) => volumes.length > 0)
+    .toSorted((a, b) => a.sequence - b.sequence || Date.parse(a.time) - Date.parse(b.time))
+}
+
+/**
+ * Returns the earlier snapshots that a service no longer needs after a backup of `content`. The
+ * count applies to each volume ID, so a new volume never pushes out the snapshots of a lost one.
+ */
+export function expiredSnapshots(
+  earlier: readonly Snapshot[],
+  content: SnapshotContent,
+  keep: number,
+): Snapshot[] {
+  const own = earlier.filter((snapshot, position) => {
+    return (
+      snapshot.service === content.service && leadsTo(content, snapshot, earlier.slice(0, position))
+    )
+  })
+  const counts = new Map(content.volumes.map(({ id }) => [id, 1]))
+  return own.toReversed().filter(({ volumes }) => {
+    for (const { id } of volumes) counts.set(id, (counts.get(id) ?? 0) + 1)
+    const isRelated = volumes.some(({ id }) => content.volumes.some((other) => other.id === id))
+    return isRelated && volumes.every(({ id }) => (counts.get(id) ?? 0) > keep)
+  })
+}
+
+/**
+ * Whether the snapshot belongs to the history of `content`. A node that is cut off still backs up
+ * its branch after a failover has started another, and neither may push out the other's snapshots.
+ */
+function leadsTo(
+  content: SnapshotContent,
+  snapshot: Snapshot,
+  before: readonly Snapshot[],
+): boolean {
+  return snapshot.volumes.every((saved) => {
+    const { branches = [] } = content.volumes.find(({ id }) => id === saved.id) ?? {}
+    const branch = saved.branches?.at(-1)
+    if (branch === undefined || branches.length === 0 || branch === branches.at(-1)) return true
+    // A branch that is too old to be remembered can only be an ancestor.
+    const isAncestor =
+      branches.includes(branch) ||
+      (branches.length > ANCESTORS_MAX && !continues(saved, branches.at(-1)))
+    return isAncestor && successorOf(saved, before) === undefined
+  })
+}
+
+/** Whether the volume's branch has been started from `branch`, directly or not. */
+function continues({ branches = [] }: SavedVolume, branch: string | undefined): boolean {
+  return branch !== undefined && branches.slice(0, -1).includes(branch)
+}
+
+/** Returns the last of the snapshots whose volume has branched off from that of `saved`. */
+function successorOf(saved: SavedVolume, snapshots: readonly Snapshot[]): Snapshot | undefined {
+  return snapshots.findLast(({ volumes }) => {
+    return volumes.some(
+      (other) => other.id === saved.id && continues(other, saved.branches?.at(-1)),
+    )
+  })
+}
+
+/** @throws INVALID_ARGUMENT if two nodes have backed up the volume side by side */
+function assertOneBranch(snapshots: readonly Snapshot[], chosen: SnapshotJson): void {
+  const saved = snapshots
+    .find(({ id }) => id === chosen.ID)
+    ?.volumes.find(({ name }) => name === chosen.Volume)
+  const other = saved && successorOf(saved, snapshots)
+  if (other === undefined) return
+  const message =
+    `volume ${chosen.Volume} was still backed up on ${chosen.Node} after it had failed over to ` +
+    `${other.hostname}; choose a snapshot by its ID, such as ${other.id.slice(0, SHORT_ID_LENGTH)} ` +
+    `from ${other.hostname} or ${shortId(chosen)} from ${chosen.Node}`
+  throw new SwarmError('INVALID_ARGUMENT', message)
+}
+
+export function snapshotRows(snapshots: readonly Snapshot[]): SnapshotJson[] {
+  return snapshots.flatMap(({ id: ID, time: Time, volumes, ...snapshot }) => {
+    const owner = { Service: snapshot.service, Replica: snapshot.replica, Node: snapshot.hostname }
+    return volumes.map(({ name, id, sizeBytes }) => {
+      return { ID, Time, Volume: name, VolumeID: id, Size: sizeBytes, ...owner }
+    })
+  })
+}
+
+/** Resolves `latest` or a prefix of an ID. @throws NOT_FOUND, INVALID_ARGUMENT */
+export function chooseSnapshot(
+  snapshots: readonly Snapshot[],
+  volume: string,
+  reference: string,
+): { readonly Snapshot: SnapshotJson; readonly Warnings: string[] } {
+  const subject = volume === STATE_NAME ? "the swarm's state" : `volume ${volume}`
+  const rows = snapshotRows(snapshots).filter(({ Volume }) => Volume === volume)
+  const isLatest = reference === 'latest'
+  const matches = isLatest ? rows : rows.filter(({ ID }) => reference && ID.startsWith(reference))
+  const chosen = matches.at(-1)
+  if (chosen === undefined) {
+    const problem = `there is no snapshot ${isLatest ? '' : `"${reference}" `}of ${subject}`
+    throw new SwarmError('NOT_FOUND', `${problem}; list them with: skein volume snapshots`)
+  }
+  if (!isLatest) {
+    if (matches.length === 1) return { Snapshot: chosen, Warnings: [] }
+    throw new SwarmError('INVALID_ARGUMENT', `several snapshots begin with "${reference}"`)
+  }
+  assertOneBranch(snapshots, chosen)
+  // Replicas can have different volumes of the same name, and no clock says which one is meant.
+  const others = rows.filter(({ VolumeID }) => VolumeID !== chosen.VolumeID)
+  const sibling = others.findLast((row) => {
+    return row.Service !== chosen.Service || row.Replica !== chosen.Replica
+  })
+  const isShared = (row: SnapshotJson): boolean =>
+    rows.some((other) => other.VolumeID === chosen.VolumeID && ownerOf(other) === ownerOf(row))
+  if (sibling !== undefined && !isShared(sibling)) {
+    const choices = [sibling, chosen].map((row) => `${shortId(row)} for ${ownerOf(row)}`)
+    const advice = `choose a snapshot by its ID, such as ${choices.join(' or ')}`
+    throw new SwarmError('INVALID_ARGUMENT', `several replicas have a ${subject}; ${advice}`)
+  }
+  const earlier = others.at(-1)
+  if (earlier === undefined) return { Snapshot: chosen, Warnings: [] }
+  const kind = volume === STATE_NAME ? 'another swarm' : 'an earlier volume of this name'
+  const warning =
+    `the repository also has snapshots of ${kind}; if you meant that one, ` +
+    `its last snapshot is ${shortId(earlier)} (${sizeText(earlier.Size)})`
+  return { Snapshot: chosen, Warnings: [warning] }
+}
+
+function ownerOf({ Service, Replica }: SnapshotJson): string {
+  return `${Service}.${Replica}`
+}
+
+function shortId({ ID }: SnapshotJson): string {
+  return ID.slice(0, SHORT_ID_LENGTH)
+}

@@ -1,0 +1,90 @@
+/** Makes a local copy of a task's volumes as they were at one moment. */
+import { mkdir } from 'node:fs/promises'
+import { join } from 'node:path'
+import type { Clock } from '../../base/clock.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { sizeText } from '../../formats/size-text.ts'
+import { bytesAboveReserve } from '../../host/disk-space.ts'
+import { DiskReserve } from '../../image/storage/disk-reserve.ts'
+import type { SenderComponents } from '../volume-copies/copy-sender.ts'
+import { totalBytes } from '../volume-copies/manifest.ts'
+import type { LiveVolume } from './live-volume.ts'
+import type { SavedVolume } from './snapshots.ts'
+import { StagedVolume } from './staged-volume.ts'
+
+/** Passes before the pause. They end early once one of them finds little that has changed. */
+const PASSES_MAX = 3
+const SMALL_CHANGE_BYTES = 16 << 20
+
+export interface StagingComponents extends Pick<SenderComponents, 'volumes' | 'pauses'> {
+  readonly clock: Clock
+}
+
+interface StagingRequest {
+  readonly names: readonly string[]
+  /** An empty directory. */
+  readonly directory: string
+  /** Returns a volume and its ID, or throws if the volume must not be backed up. */
+  readonly findLive: (name: string) => Promise<LiveVolume>
+  readonly signal: AbortSignal
+}
+
+export interface StagedCopy {
+  /** Has one subdirectory for each volume. */
+  readonly directory: string
+  readonly volumes: readonly SavedVolume[]
+  readonly pausedMs: number
+}
+
+/** @throws STORAGE_FULL; ABORTED if a container started or stopped, or a volume was replaced */
+export async function stageVolumes(
+  components: StagingComponents,
+  request: StagingRequest,
+): Promise<StagedCopy> {
+  const { clock, volumes } = components
+  const { names, directory, signal } = request
+  const live = await volumes.exclusively(names, () => Promise.all(names.map(request.findLive)))
+  const sizes = await Promise.all(live.map(({ volume }) => volumes.spaceUsedBy(volume)))
+  const neededBytes = sizes.reduce((sum, size) => sum + size, 0)
+  if (neededBytes > (await bytesAboveReserve(directory))) throw noSpaceError(neededBytes)
+  const reserve = new DiskReserve(directory)
+  const claimSpace = (bytes: number): Promise<void> =>
+    reserve.consume(bytes).catch((error: unknown) => {
+      throw isSwarmError(error, 'STORAGE_FULL') ? noSpaceError(neededBytes) : error
+    })
+  const copies = await Promise.all(
+    live.map(async ({ volume: { name, mountpoint: source }, id, branches }) => {
+      const options = { source, pool: join(directory, 'pools', name), claimSpace }
+      return { name, id, branches, staged: await StagedVolume.open(clock, options) }
+    }),
+  )
+  const passAll = async (isUrgent: boolean): Promise<number> => {
+    let changedBytes = 0
+    for (const { staged } of copies) changedBytes += await staged.pass({ signal, isUrgent })
+    return changedBytes
+  }
+  for (let pass = 0; pass < PASSES_MAX; pass++) {
+    if ((await passAll(false)) < SMALL_CHANGE_BYTES) break
+  }
+  const pausedMs = await volumes.exclusively(names, async () => {
+    for (const { name, id } of copies) {
+      if ((await request.findLive(name)).id === id) continue
+      throw new SwarmError('ABORTED', `volume ${name} was replaced during the backup`)
+    }
+    const startMs = clock.monotonicMs()
+    const count = await components.pauses.whilePaused(names, async () => void (await passAll(true)))
+    return count === 0 ? 0 : Math.ceil(clock.monotonicMs() - startMs)
+  })
+  const trees = join(directory, 'volumes')
+  await mkdir(trees)
+  for (const { name, staged } of copies) await staged.buildTree(join(trees, name), signal)
+  const saved = copies.map(({ name, id, branches, staged }) => {
+    return { name, id, branches, sizeBytes: totalBytes(staged.entries) }
+  })
+  return { directory: trees, volumes: saved, pausedMs }
+}
+
+function noSpaceError(bytes: number): SwarmError {
+  const message = `not enough disk space for a temporary copy of ${sizeText(bytes)}`
+  return new SwarmError('STORAGE_FULL', message)
+}

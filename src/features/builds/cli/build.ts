@@ -1,0 +1,112 @@
+/** `skein image build` */
+import { rm, writeFile } from 'node:fs/promises'
+import { describeFileError, readBytes } from '../../../compose/source-text.ts'
+import { directoryContext, streamContext, type BuildContext } from './build-context.ts'
+import { ImageBuilder } from './image-builder.ts'
+import type { BuildOptions } from '../../../cli/client/build-api.ts'
+import { parseUlimit } from '../../../cli/flags/container-flags.ts'
+import type { Arguments } from '../../../cli/parser/arguments.ts'
+import { CommandError, EXIT_INVALID_FLAG, QUIET_FLAG } from '../../../cli/parser/command.ts'
+import type { Command, CommandContext } from '../../../cli/parser/command.ts'
+import { openInput } from '../../../cli/commands/image/image.ts'
+
+export const build: Command = {
+  usage: '[OPTIONS] PATH | -',
+  short: 'Build an image from a Dockerfile',
+  minimum: 1,
+  maximum: 1,
+  flags: [
+    { name: 'add-host', kind: 'list', help: 'Add a host-to-IP mapping for RUN (HOST:IP)' },
+    {
+      name: 'build-arg',
+      kind: 'list',
+      help: 'Set a build argument (NAME=VALUE, or NAME to take the value from the environment)',
+    },
+    {
+      name: 'file',
+      short: 'f',
+      kind: 'string',
+      help: 'Path to the Dockerfile, or "-" to read from stdin (default "PATH/Dockerfile")',
+    },
+    { name: 'iidfile', kind: 'string', help: 'Write the image ID to this file' },
+    { name: 'label', kind: 'list', help: 'Set a label on the image (NAME=VALUE)' },
+    { name: 'network', kind: 'string', help: 'Networking mode for RUN instructions' },
+    { name: 'no-cache', kind: 'boolean', help: 'Do not use the build cache' },
+    {
+      name: 'platform',
+      kind: 'list',
+      help: 'Platforms to build for, such as linux/amd64,linux/arm64',
+    },
+    { name: 'pull', kind: 'boolean', help: 'Always try to pull newer versions of the base images' },
+    { ...QUIET_FLAG, help: 'Print only the image ID, or the output if the build fails' },
+    { name: 'shm-size', kind: 'bytes', help: 'Size of /dev/shm for RUN instructions' },
+    { name: 'tag', short: 't', kind: 'list', help: 'Name of the image (NAME[:TAG])' },
+    { name: 'target', kind: 'string', help: 'Stage of the Dockerfile to build' },
+    { name: 'ulimit', kind: 'list', help: 'Set a ulimit for RUN instructions (NAME=SOFT[:HARD])' },
+  ],
+  async run(context, args) {
+    const options = parseBuildOptions(context, args)
+    const source = await openContext(args)
+    const quiet = args.flag('quiet')
+    const idFile = args.text('iidfile')
+    // An ID from an earlier build must not survive a failure.
+    if (idFile !== undefined) await checkIdFile(idFile, rm(idFile, { force: true }))
+    const id = await new ImageBuilder(context, { quiet }).build(source, options)
+    if (quiet) context.console.write(`${id}\n`)
+    if (idFile !== undefined) await checkIdFile(idFile, writeFile(idFile, id))
+    return 0
+  },
+}
+
+function parseBuildOptions({ environment }: CommandContext, args: Arguments): BuildOptions {
+  return {
+    tags: args.list('tag'),
+    args: parsePairs(args, 'build-arg', (name) => environment[name]),
+    labels: parsePairs(args, 'label', () => ''),
+    platforms: args.list('platform').flatMap((text) => text.split(',').map((item) => item.trim())),
+    extraHosts: args.list('add-host').map((entry) => entry.replace(/^([^:=]+)=/, '$1:')),
+    target: args.text('target'),
+    network: args.text('network'),
+    sharedMemoryBytes: args.number('shm-size', 'bytes'),
+    ulimits: args.list('ulimit').map(parseUlimit),
+    noCache: args.flag('no-cache'),
+    pull: args.flag('pull'),
+  }
+}
+
+/** Parses `NAME=VALUE` flags. A bare name is left out unless `fallback` has a value for it. */
+function parsePairs(
+  args: Arguments,
+  flag: string,
+  fallback: (name: string) => string | undefined,
+): Record<string, string> {
+  const pairs = args.list(flag).flatMap((text) => {
+    const [name = '', ...rest] = text.split('=')
+    if (name === '') {
+      const message = `invalid argument "${text}" for "--${flag}" flag: the name is missing`
+      throw new CommandError(message, { exitCode: EXIT_INVALID_FLAG, showUsage: true })
+    }
+    const value = rest.length === 0 ? fallback(name) : rest.join('=')
+    return value === undefined ? [] : [[name, value] as const]
+  })
+  return Object.fromEntries(pairs)
+}
+
+async function openContext(args: Arguments): Promise<BuildContext> {
+  const [path = ''] = args.positionals
+  const file = args.text('file')
+  if (path !== '-') return directoryContext(path, file === '-' ? readBytes(file) : file)
+  if (file === '-') {
+    throw new CommandError('stdin cannot supply both the build context and the Dockerfile')
+  }
+  return streamContext(await openInput('build', path), file)
+}
+
+async function checkIdFile(path: string, operation: Promise<void>): Promise<void> {
+  try {
+    await operation
+  } catch (error) {
+    const reason = describeFileError(error as NodeJS.ErrnoException)
+    throw new CommandError(`cannot write the image ID to ${path}: ${reason}`)
+  }
+}

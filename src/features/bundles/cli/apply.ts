@@ -1,0 +1,188 @@
+/**
+ * `skein bundle apply`. After the plan, it imports the images, records the bundle with its trust
+ * metadata, deploys the stack and rolls out the release. Every step can be repeated.
+ */
+import { indentedMessage, printableLine } from '../../../base/printable.ts'
+import { nameList } from '../../../base/wording.ts'
+import { importImages } from '../file/import-images.ts'
+import { bundleName, openBundle, type Bundle } from '../manifest.ts'
+import { errorWithFileNames } from '../template/bundle-paths.ts'
+import { SwarmApi, filterQuery } from '../../../client/swarm-api.ts'
+import { nameInSwarm } from '../../../compose/stack-names.ts'
+import type { DeployContext } from '../../../stack/deploy-context.ts'
+import { Deployment } from '../../../stack/deployment.ts'
+import { stackFilters } from '../../../stack/objects.ts'
+import { changeLines } from '../../../stack/prediction-text.ts'
+import { DRY_RUN_FLAGS, EXIT_CHANGED, rejectFormat } from '../../../cli/dry-run/flags.ts'
+import type { Arguments } from '../../../cli/parser/arguments.ts'
+import type { Command, CommandContext, Flag } from '../../../cli/parser/command.ts'
+import { TIMEOUT_FLAG, progressTimeoutMs } from '../../../cli/progress-timeout.ts'
+import { waitForServices } from '../../../cli/stack/progress.ts'
+import { printObject } from '../../../cli/commands/inspect.ts'
+import { rollOut } from './included-release.ts'
+import { planBundle, type BundlePlan } from './plan.ts'
+import { withProgress } from './progress.ts'
+import { SITE_FLAGS } from './site.ts'
+
+type Context = CommandContext & DeployContext
+
+const FLAGS: readonly Flag[] = [
+  {
+    name: 'allow-older',
+    kind: 'boolean',
+    help: 'Go back to a bundle that is older than the one applied here',
+  },
+  {
+    name: 'detach',
+    short: 'd',
+    kind: 'boolean',
+    help: 'Exit immediately instead of waiting for the services to converge',
+  },
+  { name: 'prune', kind: 'boolean', help: 'Prune services that are no longer in the stack' },
+  { name: 'quiet', short: 'q', kind: 'boolean', help: 'Suppress the plan and progress output' },
+  {
+    name: 'root',
+    kind: 'string',
+    value: 'path',
+    help: 'Make a swarm without a trust repository trust this root.json',
+  },
+  { name: 'skip-release', kind: 'boolean', help: 'Do not roll out an included release of Skein' },
+  TIMEOUT_FLAG,
+  ...SITE_FLAGS,
+  ...DRY_RUN_FLAGS,
+]
+
+export const apply: Command = {
+  usage: '[OPTIONS] BUNDLE',
+  short: "Verify a bundle, and deploy its stack with this site's variables",
+  minimum: 1,
+  maximum: 1,
+  isLongLived: true,
+  flags: FLAGS,
+  async run(command, args) {
+    if (!args.flag('dry-run')) rejectFormat(args)
+    const timeoutMs = progressTimeoutMs(args)
+    const context = withReporting(command)
+    try {
+      const bundle = await openBundle(args.positionals[0] ?? '')
+      const plan = await planBundle(context, args, bundle)
+      for (const warning of plan.prediction.Warnings) context.warn(indentedMessage(warning))
+      if (!args.flag('prune')) await warnAboutLeftovers(context, plan)
+      if (args.flag('dry-run')) return await showDryRun(context, args, { bundle, plan })
+      if (!args.flag('quiet')) context.print(planText(bundle, plan))
+      return await carryOut(context, { bundle, plan, timeoutMs, quiet: args.flag('quiet') })
+    } catch (error) {
+      throw errorWithFileNames(error)
+    }
+  },
+}
+
+/** The rehearsal and the deployment find the same warnings, which are printed once. */
+function withReporting(context: CommandContext): Context {
+  const printed = new Set<string>()
+  return {
+    ...context,
+    print: (line) => context.console.write(`${line}\n`),
+    warn(text) {
+      if (!printed.has(text)) context.console.writeError(`${text}\n`)
+      printed.add(text)
+    },
+  }
+}
+
+interface Application {
+  readonly bundle: Bundle
+  readonly plan: BundlePlan
+}
+
+async function carryOut(
+  context: Context,
+  { bundle, plan, ...waiting }: Application & Parameters<typeof waitForServices>[3],
+): Promise<number> {
+  const { client } = context
+  const { content, base, name } = bundle.manifest
+  const { options, release } = plan
+  if (plan.images.length > 0) {
+    const warnings = await withProgress(context, waiting, (onProgress) =>
+      importImages(
+        { client, file: bundle.file, content },
+        { base: base && bundleName(base), onProgress },
+      ),
+    )
+    for (const warning of warnings) context.warn(warning)
+  }
+  await client.call('POST', '/skein/bundles', { body: plan.offer })
+  // Even an update that changes nothing would replace a service's previous spec.
+  const ids = plan.prediction.Changed
+    ? await new Deployment(context, plan.loaded, options).run()
+    : plan.serviceIds
+  const exitCode =
+    options.detach || ids.length === 0 ? 0 : await waitForServices(context, name, ids, waiting)
+  if (release === undefined) return exitCode
+  if (exitCode === 0) return await rollOut(context, release, options)
+  context.warn(`Skein ${release.version} was not rolled out, because the stack has not converged.`)
+  return exitCode
+}
+
+async function warnAboutLeftovers(
+  context: Context,
+  { loaded, options }: BundlePlan,
+): Promise<void> {
+  const keys = Object.keys(loaded.stack.services)
+  const declared = new Set(keys.map((key) => nameInSwarm(options.name, key)))
+  const query = filterQuery(stackFilters(options.name))
+  const leftovers = (await new SwarmApi(context.client).services(query))
+    .map(({ Spec }) => Spec.Name)
+    .filter((name) => !declared.has(name))
+  if (leftovers.length === 0) return
+  context.warn(
+    `No longer in the stack: ${nameList(leftovers, 10)}. Add --prune to remove such services.`,
+  )
+}
+
+async function showDryRun(
+  context: Context,
+  args: Arguments,
+  { bundle, plan }: Application,
+): Promise<number> {
+  const { name: Name, version: Version } = bundle.manifest
+  const Changed = isChanged(bundle, plan)
+  const json = {
+    ...plan.prediction,
+    Changed,
+    Bundle: { Name, Version, Digest: bundle.digest, Applied: plan.check.Applied },
+    Images: plan.images,
+    Release: plan.release?.version ?? null,
+  }
+  if (!(await printObject(context, args, json))) {
+    context.print(planText(bundle, plan))
+    if (Changed) context.print('This was a dry run; nothing was changed.')
+  }
+  return Changed ? EXIT_CHANGED : 0
+}
+
+function isChanged(bundle: Bundle, plan: BundlePlan): boolean {
+  return plan.check.Applied?.Digest !== bundle.digest || stepLines(plan).length > 0
+}
+
+function stepLines({ check, images, prediction, release }: BundlePlan): string[] {
+  const [before, after] = check.TrustVersions
+  const trust =
+    before === 0 ? 'Trust the given root' : `Update the trust repository to version ${after}`
+  return [
+    ...(before === after ? [] : [trust]),
+    ...images.map((image) => `Import image ${image}`),
+    ...changeLines(prediction),
+    ...(release === undefined ? [] : [`Upgrade the nodes to Skein ${release.version}`]),
+  ]
+}
+
+function planText(bundle: Bundle, plan: BundlePlan): string {
+  const { Applied: applied } = plan.check
+  const subject = `Bundle ${bundleName(bundle.manifest)}`
+  if (!isChanged(bundle, plan)) return `${subject} is already applied. No changes.`
+  const isReplacement = applied !== null && applied.Digest !== bundle.digest
+  const replaced = isReplacement ? `, and replaces version ${applied.Version}` : ''
+  const heading = `${subject} is verified${replaced}.`
+  return [heading, ...stepLines(plan).map((line) => `  ${printableLine(line)}`)].join('\n')
+}

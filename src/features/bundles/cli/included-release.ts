@@ -1,0 +1,113 @@
+/** Decides what to do with the release in a bundle, and rolls it out. */
+import type { BundleCheckJson } from '../routes.ts'
+import { repositoryFiles } from '../../trust/api-types.ts'
+import { openFiles } from '../file/packed-files.ts'
+import { bundleName, type Bundle } from '../manifest.ts'
+import { ApiError, type ApiClient } from '../../../client/connection.ts'
+import type { NodeJson } from '../../../client/swarm-json.ts'
+import { compareVersions, isVersion } from '../../../formats/semver.ts'
+import { normalisePlatform } from '../../../image/oci/platform.ts'
+import { executableName, releaseProblem } from '../../../trust/tuf/releases.ts'
+import { verifyRepository } from '../../../trust/tuf/repository.ts'
+import type { CommandContext } from '../../../cli/parser/command.ts'
+import {
+  planRollout,
+  startRollout,
+  type RolloutRelease,
+} from '../../releases/cli/release-rollout.ts'
+import { watchRollout } from '../../releases/cli/watch-rollout.ts'
+
+export interface ReleasePlan {
+  /** Undefined if there is nothing to roll out. */
+  readonly release?: RolloutRelease
+  readonly notes: readonly string[]
+  readonly problems: readonly string[]
+}
+
+interface Swarm {
+  readonly client: ApiClient
+  readonly nodes: readonly NodeJson[]
+  readonly check: BundleCheckJson
+}
+
+const SKIP_ADVICE = 'to apply only the stack, add --skip-release'
+
+/** Changes nothing. The manager itself can plan a rollout only once it has the signatures. */
+export async function planRelease(bundle: Bundle, swarm: Swarm): Promise<ReleasePlan> {
+  const { release: version, content, base } = bundle.manifest
+  if (version === undefined) return { notes: [], problems: [] }
+  const { client, nodes, check } = swarm
+  const running = await managerVersion(swarm)
+  const isOlder = (other = ''): boolean => !isVersion(other) || compareVersions(other, version) < 0
+  const isBehind = nodes.some(({ Description }) => isOlder(Description.Engine.EngineVersion))
+  if (!isBehind || (isVersion(running) && compareVersions(running, version) > 0)) {
+    const note = `Skipping the bundle's release ${version}: the swarm already runs ${running}.`
+    return { notes: [note], problems: [] }
+  }
+  const needed = new Set(nodes.map(architectureOf))
+  const files = (await openFiles(bundle.file, content))
+    .filter(({ name }) => needed.has(name))
+    .map((file) => ({ ...file, version, architecture: file.name }))
+  const { catalogue } = verifyRepository(repositoryFiles(check.Repository))
+  const problems = files.flatMap((file) => releaseProblem(catalogue, file) ?? [])
+  if (files.length === 0) problems.push(`release ${version} has no executable for these nodes`)
+  for (const file of files) {
+    if (base === undefined || file.source.held === undefined) continue
+    // The manager fetches a base that it lacks from a node that runs it.
+    const isRunning = nodes.some(
+      (node) =>
+        architectureOf(node) === file.architecture &&
+        node.Description.Engine.EngineVersion === base.release,
+    )
+    if (isRunning) continue
+    if ((await hasAll(client, [file.digest])) || (await hasAll(client, file.bases))) continue
+    problems.push(
+      `${executableName(file)} builds on the release in bundle ${bundleName(base)}, which this ` +
+        'swarm lacks; use a bundle that was created without --since',
+    )
+  }
+  return {
+    release: { version, files },
+    notes: [],
+    problems: problems.map((problem) => `${problem}; ${SKIP_ADVICE}`),
+  }
+}
+
+/** `/version` reports the version of Docker that Skein is compatible with, and not its own. */
+async function managerVersion({ client, nodes }: Swarm): Promise<string> {
+  const info = (await client.get('/info')) as { readonly Swarm: { readonly NodeID: string } }
+  return nodes.find(({ ID }) => ID === info.Swarm.NodeID)?.Description.Engine.EngineVersion ?? ''
+}
+
+function architectureOf({ Description: { Platform } }: NodeJson): string {
+  const { architecture } = normalisePlatform({
+    os: Platform.OS,
+    architecture: Platform.Architecture,
+  })
+  return architecture === 'amd64' ? 'x64' : architecture
+}
+
+async function hasAll(client: ApiClient, digests: readonly string[]): Promise<boolean> {
+  try {
+    for (const digest of digests) await client.get(`/skein/executables/${digest}`)
+    return true
+  } catch (error) {
+    if (error instanceof ApiError && error.status === 404) return false
+    throw error
+  }
+}
+
+/** Resolves to the exit code. */
+export async function rollOut(
+  context: CommandContext,
+  release: RolloutRelease,
+  { detach }: { readonly detach: boolean },
+): Promise<number> {
+  const plan = await planRollout(context.client, release)
+  for (const warning of plan.Warnings) context.console.writeError(`WARNING: ${warning}\n`)
+  await startRollout(context, { plan, release })
+  if (!plan.Changes && !plan.Exists) return 0
+  if (!detach) return await watchRollout(context)
+  context.console.write('To follow the upgrade, run: skein swarm upgrade --watch\n')
+  return 0
+}

@@ -1,0 +1,186 @@
+/**
+ * Verifies a bundle and works out what applying it would do, without changing anything. Whatever
+ * the site lacks is reported in one error, because each attempt may cost a trip.
+ */
+import type { BundleCheckJson, BundleOfferJson } from '../routes.ts'
+import type { PredictionJson } from '../../../api/dry-run/prediction-json.ts'
+import { repositoryJson } from '../../trust/api-types.ts'
+import { isSwarmError } from '../../../base/errors.ts'
+import { verifyContent } from '../file/content.ts'
+import { checkImages } from '../file/import-images.ts'
+import { bundleName, type Bundle } from '../manifest.ts'
+import { checkPlatforms, missingImages, withBundledImage } from '../stack-images.ts'
+import { withFileNames } from '../template/bundle-paths.ts'
+import { loadSiteStack } from '../template/site-stack.ts'
+import { ApiError } from '../../../client/connection.ts'
+import { SwarmApi } from '../../../client/swarm-api.ts'
+import type { LoadedStack } from '../../../compose/load.ts'
+import type { DeployContext } from '../../../stack/deploy-context.ts'
+import { Deployment, type DeployOptions } from '../../../stack/deployment.ts'
+import { StackPlan } from '../../../stack/plan.ts'
+import { RecordingClient } from '../../../stack/recording-client.ts'
+import { NOTHING_DEPLOYED } from '../../../stack/validation.ts'
+import type { Arguments } from '../../../cli/parser/arguments.ts'
+import { CommandError, type CommandContext } from '../../../cli/parser/command.ts'
+import { readRoot } from '../../trust/cli/init.ts'
+import { planRelease, type ReleasePlan } from './included-release.ts'
+import { withProgress } from './progress.ts'
+import { readSite } from './site.ts'
+
+export interface BundlePlan {
+  readonly offer: BundleOfferJson
+  readonly check: BundleCheckJson
+  readonly loaded: LoadedStack
+  readonly options: DeployOptions
+  /** The images that the manager lacks, or whose names will move. */
+  readonly images: readonly string[]
+  readonly prediction: PredictionJson
+  /** The IDs of the stack's services, which are empty for those that do not exist yet. */
+  readonly serviceIds: readonly string[]
+  readonly release: ReleasePlan['release']
+}
+
+type Context = CommandContext & Pick<DeployContext, 'warn'>
+
+/** @throws CommandError, ApiError, INVALID_ARGUMENT */
+export async function planBundle(
+  context: Context,
+  args: Arguments,
+  bundle: Bundle,
+): Promise<BundlePlan> {
+  const { client } = context
+  const { name, template, content } = bundle.manifest
+  const { offer, check } = await verify(context, args, bundle)
+  const api = new SwarmApi(client)
+  const nodes = await api.nodes()
+  const { site, problems: fileProblems } = await readSite(context, args)
+  const { loaded, isComplete, ...stack } = loadSiteStack(name, template, site)
+  const { release, ...included }: ReleasePlan = args.flag('skip-release')
+    ? { notes: [], problems: [] }
+    : await planRelease(bundle, { client, nodes, check })
+  const platforms = checkPlatforms(content, nodes)
+  for (const notice of [...stack.notices, ...included.notes, ...platforms.warnings])
+    context.warn(notice)
+  const problems = [
+    ...fileProblems,
+    ...stack.problems,
+    ...missingImages(loaded.stack, content),
+    ...platforms.problems,
+    ...included.problems,
+  ]
+  const images = await collect(problems, () => changedImages(context, bundle))
+  const options: DeployOptions = {
+    name,
+    prune: args.flag('prune'),
+    detach: args.flag('detach'),
+    isDryRun: false,
+    // Resolving a tag could contact a registry.
+    resolveImage: 'never',
+    pin: (spec) => withBundledImage(spec, content),
+    rotatesFiles: true,
+  }
+  if (!isComplete) problems.push(...(await missingExternals(api, loaded, bundle)))
+  const rehearsal = isComplete
+    ? await collect(problems, () => rehearse(context, { offer, loaded, options }))
+    : undefined
+  if (problems.length === 0 && images !== undefined && rehearsal !== undefined) {
+    return { offer, check, loaded, options, images, release, ...rehearsal }
+  }
+  const lines = [...new Set(problems)].map((problem) => `  ${withFileNames(problem)}`)
+  const heading = `Bundle ${bundleName(bundle.manifest)} cannot be applied:`
+  throw new CommandError([heading, ...lines, 'Nothing was changed.'].join('\n'))
+}
+
+/** The manager checks the manifest, whose digests then vouch for the content. */
+async function verify(
+  context: Context,
+  args: Arguments,
+  bundle: Bundle,
+): Promise<Pick<BundlePlan, 'offer' | 'check'>> {
+  const rootFile = args.text('root')
+  const offer = {
+    Manifest: bundle.text,
+    Repository: repositoryJson(bundle.repository.files),
+    Root: rootFile === undefined ? undefined : await readRoot(rootFile),
+    AllowOlder: args.flag('allow-older'),
+  }
+  const response = await context.client.call('POST', '/skein/bundles/check', { body: offer })
+  const check = response as BundleCheckJson
+  for (const warning of check.Warnings) context.warn(warning)
+  await withProgress(context, { quiet: args.flag('quiet') || args.has('format') }, (onProgress) =>
+    verifyContent(bundle.file, bundle.manifest.content, { onProgress }),
+  )
+  return { offer, check }
+}
+
+/** Returns the result of `action`, or adds the reasons why it failed to `problems`. */
+async function collect<T>(problems: string[], action: () => Promise<T>): Promise<T | undefined> {
+  try {
+    return await action()
+  } catch (error) {
+    if (!isSwarmError(error) && !(error instanceof ApiError)) throw error
+    problems.push(...error.message.split('\n').filter((line) => line !== NOTHING_DEPLOYED))
+    return undefined
+  }
+}
+
+async function changedImages({ client }: Context, { file, manifest }: Bundle): Promise<string[]> {
+  const { content, base } = manifest
+  const plan = await checkImages({ client, file, content }, { base: base && bundleName(base) })
+  return plan.images.filter(({ isCurrent }) => !isCurrent).map(({ reference }) => reference)
+}
+
+/** Deploys to a copy of the store that has the bundle's signatures, which a policy may need. */
+async function rehearse(
+  context: Context,
+  { offer, loaded, options }: Pick<BundlePlan, 'offer' | 'loaded' | 'options'>,
+): Promise<Pick<BundlePlan, 'prediction' | 'serviceIds'>> {
+  const client = new RecordingClient(context.client)
+  await client.call('POST', '/skein/bundles', { body: offer })
+  const silent = { ...context, client, print: () => undefined }
+  const serviceIds = await new Deployment(silent, loaded, {
+    ...options,
+    detach: true,
+    isDryRun: true,
+  }).run()
+  return { prediction: withPlainRotations(await client.predict()), serviceIds }
+}
+
+/** A rotation renames, creates and removes versions. The plan shows it as one update. */
+function withPlainRotations(prediction: PredictionJson): PredictionJson {
+  const rotations = prediction.Objects.flatMap(({ Kind, Name: retired, Fields }) => {
+    const Name = Fields.find(({ Field }) => Field === 'Name')?.Before
+    if (typeof Name !== 'string' || !retired.startsWith(`${Name}.v`)) return []
+    const change = { Field: 'Data', Before: '(old content)', After: '(new content)' }
+    return { Action: 'update', Kind, Name, Fields: [change] } as const
+  })
+  const others = prediction.Objects.filter(({ Kind, Name }) => {
+    const names = new Set([Name, Name.replace(/\.v\d+$/, '')])
+    return !rotations.some((rotation) => rotation.Kind === Kind && names.has(rotation.Name))
+  })
+  return { ...prediction, Objects: [...rotations, ...others] }
+}
+
+/** The daemon cannot validate a stack that lacks a variable, but these can be looked up. */
+async function missingExternals(
+  api: SwarmApi,
+  loaded: LoadedStack,
+  { manifest: { name, template } }: Bundle,
+): Promise<string[]> {
+  const { unusable } = await StackPlan.create(api, loaded, { name, prune: false })
+  const missing = [
+    ...template.secrets
+      .filter((item) => unusable.secrets.has(item.name))
+      .map((item) => `secret ${item.name}`),
+    ...template.externals
+      .filter(({ kind, name: item }) => {
+        return kind === 'network'
+          ? unusable.networks.has(item)
+          : kind === 'config' && unusable.configs.has(item)
+      })
+      .map((item) => `${item.kind} ${item.name}`),
+  ]
+  return missing
+    .filter((item) => !item.includes('$'))
+    .map((item) => `${item} is missing; create it first`)
+}

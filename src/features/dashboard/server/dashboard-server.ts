@@ -1,0 +1,181 @@
+/**
+ * The dashboard's web server, which runs in `skein ui` and in a daemon with `--ui-addr`. It is a
+ * client of the API and nothing more. docs/reference/dashboard.md describes its routes.
+ *
+ * Invariants: `Host` and `Origin` are checked before anything else; only the page, its bundles and
+ * signing in work without a session; every change goes through `Session.writer`.
+ */
+import type { IncomingMessage, Server, ServerOptions } from 'node:http'
+import type { Duplex } from 'node:stream'
+import * as z from 'zod'
+import { HttpServer } from '../../../api/http/http-server.ts'
+import { empty, errorJson, json, type Reply } from '../../../api/http/reply.ts'
+import { Router, route, type Match } from '../../../api/http/router.ts'
+import { SwarmError } from '../../../base/errors.ts'
+import { proxyRead, proxyStack, streamRead, type SessionRequest } from './api-proxy.ts'
+import { PAGE_NAME, type Assets } from './assets.ts'
+import { SECURITY_HEADERS, assertSameSite, type Site } from './browser-policy.ts'
+import { toFailure } from './failures.ts'
+import { readMessage } from './messages.ts'
+import { actionSchema, performAction } from './perform-action.ts'
+import { Sessions, type Identity, type SessionComponents } from './sessions.ts'
+import { runShell } from './shell.ts'
+import { WebSockets, offeredToken, type Channel } from './web-sockets.ts'
+
+/** Further connections are closed. */
+const CONNECTIONS_MAX = 256
+
+/** The request timeout leaves time for a stack file on a slow link. */
+export const HTTP_OPTIONS: ServerOptions = {
+  headersTimeout: 20_000,
+  requestTimeout: 120_000,
+  keepAliveTimeout: 60_000,
+  shouldUpgradeCallback: ({ headers }) => headers.upgrade?.toLowerCase() === 'websocket',
+}
+
+/** The paths that require a session. Any other path is a view or a bundle. */
+const PRIVATE_PATH = /^\/(?:session$|actions$|(?:api|stream|shell)\/)/
+
+const signInSchema = z.object({ Key: z.string() })
+
+export interface DashboardComponents extends SessionComponents {
+  readonly assets: Assets
+  readonly site: Site
+}
+
+type Handler<T> = (request: SessionRequest, parameters: Match['parameters']) => T | Promise<T>
+
+const ROUTES = new Router<Handler<Reply>>([
+  route('GET', '/session', 'read', ({ session }) => json(describe(session.identity))),
+  route('DELETE', '/session', 'read', ({ session }) => {
+    session.end()
+    return empty(204)
+  }),
+  route('GET', '/api/{path*}', 'read', proxyRead),
+  route('POST', '/actions', 'change', async ({ session, message }) =>
+    json(await performAction(session, await readMessage(actionSchema, message))),
+  ),
+  ...(['plan', 'deploy'] as const).map((step) =>
+    route<Handler<Reply>>(
+      'POST',
+      `/api/skein/stacks/{name}/${step}`,
+      'change',
+      (request, { name }) => proxyStack(request, name ?? '', step),
+    ),
+  ),
+])
+
+/** A handler resolves to the last message to send, if any. */
+const SOCKET_ROUTES = new Router<
+  (channel: Channel, ...request: Parameters<Handler<unknown>>) => Promise<object | undefined>
+>([
+  route('GET', '/stream/{path*}', 'read', async (channel, request) => {
+    await channel.sendAll(streamRead(request), request.signal)
+    return undefined
+  }),
+  route('GET', '/shell/{id}', 'change', (channel, request, { id = '' }) =>
+    runShell(channel, request, id),
+  ),
+])
+
+/** Serves the dashboard on `listener`, which must have been created with `HTTP_OPTIONS`. */
+export function createDashboardServer(
+  components: DashboardComponents,
+  listener: Server,
+): HttpServer {
+  listener.maxConnections = CONNECTIONS_MAX
+  return new HttpServer(components, new DashboardHandler(components), listener)
+}
+
+class DashboardHandler {
+  readonly #components: DashboardComponents
+  readonly #sessions: Sessions
+  readonly #sockets: WebSockets
+
+  constructor(components: DashboardComponents) {
+    this.#components = components
+    this.#sessions = new Sessions(components)
+    this.#sockets = new WebSockets(components.clock)
+  }
+
+  headers(): Readonly<Record<string, string>> {
+    return SECURITY_HEADERS
+  }
+
+  async handle(message: IncomingMessage, requestSignal: AbortSignal): Promise<Reply> {
+    const { method = 'GET', headers } = message
+    const target = splitUrl(message)
+    let signal = requestSignal
+    try {
+      assertSameSite(this.#components.site, headers)
+      if (!PRIVATE_PATH.test(target.path)) return this.#serveFile(message, target.path)
+      if (method === 'POST' && target.path === '/session') return await this.#signIn(message)
+      const [, token = ''] = /^Bearer +(\S+)$/i.exec(headers.authorization ?? '') ?? []
+      const session = this.#sessions.find(token, message.socket.remoteAddress)
+      signal = AbortSignal.any([signal, session.signal])
+      const { handler, parameters } = ROUTES.match(method, target.path) ?? noSuchRoute()
+      return await handler({ ...target, session, message, signal }, parameters)
+    } catch (error) {
+      const { status, message: text } = toFailure(error, signal, this.#components.log)
+      if (PRIVATE_PATH.test(target.path)) return errorJson(status, text)
+      return { type: 'text', status, text: `${text}\n` }
+    }
+  }
+
+  /**
+   * Refuses only foreign pages with an HTTP status. Other errors are sent through the WebSocket,
+   * because a page cannot see why its handshake failed.
+   */
+  upgrade(message: IncomingMessage, connection: Duplex, signal: AbortSignal): Reply | undefined {
+    try {
+      assertSameSite(this.#components.site, message.headers)
+    } catch (error) {
+      const { status, message: text } = toFailure(error, signal, this.#components.log)
+      return errorJson(status, text)
+    }
+    this.#sockets.accept(message, connection, (channel) => {
+      void this.#serveSocket(channel, message, AbortSignal.any([signal, channel.closed]))
+    })
+    return undefined
+  }
+
+  async #serveSocket(channel: Channel, message: IncomingMessage, open: AbortSignal): Promise<void> {
+    const target = splitUrl(message)
+    let signal = open
+    try {
+      const session = this.#sessions.find(offeredToken(message) ?? '', message.socket.remoteAddress)
+      session.addSocket(channel.closed)
+      signal = AbortSignal.any([signal, session.signal])
+      const { handler, parameters } = SOCKET_ROUTES.match('GET', target.path) ?? noSuchRoute()
+      const request = { ...target, session, message, signal }
+      channel.close('done', await handler(channel, request, parameters))
+    } catch (error) {
+      channel.close('failed', toFailure(error, signal, this.#components.log))
+    }
+  }
+
+  #serveFile({ method, headers }: IncomingMessage, path: string): Reply {
+    if (method !== 'GET' && method !== 'HEAD') noSuchRoute()
+    const [, name = PAGE_NAME] = /^\/assets\/(.*)$/.exec(path) ?? []
+    return this.#components.assets.reply(name, headers)
+  }
+
+  async #signIn(message: IncomingMessage): Promise<Reply> {
+    const { Key: key } = await readMessage(signInSchema, message)
+    const { token, identity } = this.#sessions.start(key.trim(), message.socket.remoteAddress)
+    return json({ Token: token, ...describe(identity) })
+  }
+}
+
+function describe({ role, user }: Identity): object {
+  return { Role: role, User: user }
+}
+
+function splitUrl({ url = '/' }: IncomingMessage): Pick<SessionRequest, 'path' | 'query'> {
+  const [path = '/'] = url.split('?', 1)
+  return { path, query: new URLSearchParams(url.slice(path.length)) }
+}
+
+function noSuchRoute(): never {
+  throw new SwarmError('NOT_FOUND', 'the dashboard does not support this request')
+}

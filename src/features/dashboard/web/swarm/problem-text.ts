@@ -1,0 +1,60 @@
+/** Turns problems into sentences. The list itself comes from the daemon, as for `skein status`. */
+import type { Problem, ProblemKind } from '../../../../api/problems/problem.ts'
+
+const HEADLINES: Readonly<Record<ProblemKind, (subject: string, state: string) => string>> = {
+  'node-error': (node, state) => {
+    if (state === 'inactive') return `${node} is not part of a swarm`
+    return state === 'locked' ? `${node} is locked` : `${node} cannot take part in the swarm`
+  },
+  'quorum-lost': () => 'The managers have lost quorum',
+  'quorum-at-risk': () => 'The swarm cannot afford to lose a manager',
+  'no-leader': () => 'The swarm has no leader',
+  'node-down': (node, state) => `Node ${node} is ${state === 'down' ? state : 'not ready'}`,
+  'node-refuses-tasks': (node) => `Node ${node} refuses tasks`,
+  'node-unavailable': (node, state) =>
+    `Node ${node} is ${state === 'drain' ? 'drained' : 'paused'}`,
+  'node-limited': (node) => `Node ${node} lacks something that its services need`,
+  'disk-nearly-full': (node) => `The disk of ${node} is nearly full`,
+  'tpm-unlock-failing': (node) => `Manager ${node} may stay locked after a restart`,
+  'identity-invalid': (node) => `Tasks on ${node} have no valid identity`,
+  'last-image-copy': (image, state) => `Image ${image} is ${state}`,
+  'trust-expiry': (_subject, state) =>
+    `The trust repository ${state === 'expired' ? 'has expired' : 'expires soon'}`,
+  'upgrade-stopped': (upgrade) => `The ${upgrade} has stopped`,
+  'volume-missing': (service) => `The data of ${service} is missing`,
+  'volume-diverged': (service) => `Another node has writes that ${service} lacks`,
+  'volume-split': (service) => `Service ${service} does not see the files of a shared volume`,
+  'volume-moved': (service) => `Service ${service} has moved without its latest data`,
+  'volume-move-stuck': (service) => `The volumes of ${service} cannot be moved`,
+  'volume-copy-failing': (service) => `The volumes of ${service} are not being copied`,
+  'backup-failing': (subject) => `The backup of ${subject} is failing`,
+  'backup-overdue': (subject) => `The backup of ${subject} is overdue`,
+  'service-held': (service) => `Service ${service} is waiting for its data`,
+  'rollout-failed': (service) => `The update of ${service} has failed`,
+  'job-failed': (job) => `Job ${job} has failed`,
+  'schedule-blocked': (job) => `Job ${job} is not running on schedule`,
+  'policy-violation': (service, state) => `Service ${service} ${state}`,
+  'crash-loop': (service) => `Service ${service} keeps crashing`,
+  'replicas-missing': (service, state) =>
+    `Service ${service} has ${state.replace('/', ' of ')} ${state.endsWith('/1') ? 'replica' : 'replicas'} running`,
+  'task-problem': (service) => `A task of ${service} has a problem`,
+  'rebalance-paused': (service) => `Rebalancing of ${service} is paused`,
+}
+
+export function problemHeadline({
+  Kind,
+  Subject,
+  State,
+}: Pick<Problem, 'Kind' | 'Subject' | 'State'>): string {
+  // A newer daemon may report kinds that this page does not know.
+  const headline = HEADLINES[Kind] as (typeof HEADLINES)[ProblemKind] | undefined
+  return headline?.(Subject, State) ?? `${Subject}: ${State}`
+}
+
+/** A command runs to the end of its clause. Punctuation inside quotes does not end it. */
+const COMMAND = /(\bskein (?:'[^']*'|[^'])*?)(?=[,;] |\)| \(| (?:on|there|and|or|to) |$)/
+
+/** Splits advice into prose, at even indexes, and commands, at odd ones. */
+export function adviceParts(advice: string): readonly string[] {
+  return advice.split(COMMAND)
+}

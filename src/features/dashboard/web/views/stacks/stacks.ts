@@ -1,0 +1,53 @@
+/** Groups the services of the change stream into stacks. */
+import type { ServiceSummary } from '../../../../../api/changes/change-json.ts'
+import { byName } from '../../../../../base/wording.ts'
+import { serviceLabel, type StateLabel } from '../../swarm/states.ts'
+import type { SwarmState } from '../../swarm/swarm-state.ts'
+
+/** A stack's name cannot start with an underscore, so this path never hides one. */
+export const DEPLOY_PATH = '/stacks/_deploy'
+
+export interface Stack {
+  readonly name: string
+  readonly services: readonly ServiceSummary[]
+  readonly label: StateLabel
+}
+
+export function stacksOf(swarm: SwarmState): Stack[] {
+  const members = [...swarm.services.values()]
+    .filter((service) => service.Stack !== '')
+    .toSorted((a, b) => byName(a.Name, b.Name))
+  return [...Map.groupBy(members, (service) => service.Stack)]
+    .map(([name, services]) => {
+      const label = stackLabel(services.map((service) => serviceLabel(service, swarm)))
+      return { name, services, label }
+    })
+    .toSorted((a, b) => byName(a.name, b.name))
+}
+
+/** Sums up the states of a stack's services. It is down only if none of them works. */
+export function stackLabel(labels: readonly StateLabel[]): StateLabel {
+  const active = labels.filter(({ tone }) => tone !== 'idle')
+  if (active.length === 0) return { tone: 'idle', text: 'idle' }
+  if (active.every(({ tone }) => tone === 'bad')) return { tone: 'bad', text: 'down' }
+  if (active.some(({ tone }) => tone === 'bad' || tone === 'warning')) {
+    return { tone: 'warning', text: 'degraded' }
+  }
+  return active.find(({ tone }) => tone === 'busy') ?? { tone: 'good', text: 'healthy' }
+}
+
+/** Returns the running and the desired number of tasks: `2/3`. */
+export function taskCounts(services: readonly ServiceSummary[]): string {
+  const total = (count: 'RunningTasks' | 'DesiredTasks'): number =>
+    services.reduce((sum, service) => sum + service[count], 0)
+  return `${total('RunningTasks')}/${total('DesiredTasks')}`
+}
+
+export function portsText(services: readonly ServiceSummary[]): string {
+  const ports = services.flatMap(({ Ports }) => Ports).filter(({ Published }) => Published > 0)
+  return ports.map(({ Published, Protocol }) => `${Published}/${Protocol}`).join(', ')
+}
+
+export function lastUpdateMs(services: readonly ServiceSummary[]): number {
+  return Math.max(...services.map(({ UpdatedAt }) => Date.parse(UpdatedAt)))
+}

@@ -1,0 +1,74 @@
+/** `/volumes`: the volumes of the node that serves the dashboard. */
+import type { JSX } from 'preact'
+import { Empty } from '../../components/notices.tsx'
+import { Table, type Column } from '../../components/table.tsx'
+import type { VolumeJson } from '../../../../../client/swarm-json.ts'
+import { useSwarm } from '../../dashboard-context.ts'
+import {
+  TablePage,
+  both,
+  labelColumns,
+  timeColumn,
+  useListing,
+  usersColumn,
+} from './table-page.tsx'
+import type { Labels, User } from './table-page.tsx'
+
+const SERVICE_LABEL = 'com.docker.swarm.service.name'
+
+interface Volume extends VolumeJson {
+  readonly CreatedAt: string
+  readonly Options: Labels
+}
+
+interface Container {
+  readonly Names: readonly string[]
+  readonly Labels: Labels
+  readonly Mounts: readonly { readonly Name?: string }[] | null
+}
+
+export function Volumes(): JSX.Element {
+  const { Name: node } = useSwarm().source
+  // A volume's name may come from a template, so its users are found among containers, not specs.
+  const resource = both(
+    useListing<{ readonly Volumes: readonly Volume[] }>('/volumes', ['volume']),
+    useListing<readonly Container[]>('/containers/json?all=1', ['volume', 'container']),
+  )
+  const columns = (containers: readonly Container[]): Column<Volume>[] => [
+    { title: 'Name', value: ({ Name }) => Name },
+    { title: 'Storage', value: ({ Options }) => storageText(Options, node) },
+    usersColumn('Used by', ({ Name }) =>
+      containers.filter(({ Mounts }) => Mounts?.some((mount) => mount.Name === Name)).map(userOf),
+    ),
+    ...labelColumns<Volume>((volume) => volume.Labels),
+    timeColumn('Created', ({ CreatedAt }) => CreatedAt),
+  ]
+  const subtitle = `These volumes are on ${node}. Other nodes list theirs in their own dashboards.`
+  return (
+    <TablePage title="Volumes" subtitle={subtitle} command="skein volume ls" resource={resource}>
+      {([{ Volumes: rows }, containers]) => (
+        <Table
+          isMain
+          label="Volumes"
+          columns={columns(containers)}
+          rows={rows}
+          keyOf={({ Name }) => Name}
+          empty={
+            <Empty title={`There are no volumes on ${node}`} command="skein volume create NAME" />
+          }
+        />
+      )}
+    </TablePage>
+  )
+}
+
+function storageText(options: Labels, node: string): string {
+  const { type = '', device = '' } = options ?? {}
+  if (type === '' && device === '') return `disk of ${node}`
+  return [...new Set([type === 'none' ? 'bind' : type, device])].join(' ')
+}
+
+function userOf({ Names: [name = ''], Labels: labels }: Container): User {
+  const service = labels?.[SERVICE_LABEL]
+  return { name: service ?? name.slice(1), isService: service !== undefined }
+}

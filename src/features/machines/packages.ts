@@ -1,0 +1,90 @@
+/** Installs the system packages that the daemon needs. */
+import { nameList } from '../../base/wording.ts'
+import {
+  ALL_PROGRAMS,
+  PACKAGE_MANAGERS,
+  missingPrograms,
+  packageManagerOf,
+  packageNames,
+} from '../../host/requirements/programs.ts'
+import type { HasFile, PackageManager } from '../../host/requirements/programs.ts'
+import { CommandError } from '../../cli/parser/command.ts'
+import type { Reporter } from './progress.ts'
+import type { RemoteShell } from './remote-shell.ts'
+
+/** A new machine often runs unattended upgrades, which hold the package manager's lock. */
+const LOCK_TIMEOUT_SECONDS = 600
+
+/**
+ * apt's own lock timeout does not cover `update` or dpkg, so `unlocked` retries instead. A dpkg
+ * that was interrupted must be resumed first.
+ */
+const APT_PROLOGUE = `export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
+unlocked() {
+  waited=0
+  until messages=$("$@" 2>&1 </dev/null); do
+    case $messages in
+      *'Could not get lock'* | *'locked by another process'*) ;;
+      *) echo "$messages" >&2; return 1 ;;
+    esac
+    [ $((waited += 2)) -lt ${LOCK_TIMEOUT_SECONDS} ] || { echo "$messages" >&2; return 1; }
+    sleep 2
+  done
+}
+[ -z "$(ls /var/lib/dpkg/updates)" ] || unlocked dpkg --force-confold --configure -a`
+
+export function aptScript(command: string): string {
+  return `${APT_PROLOGUE}\nunlocked apt-get -qq ${command}`
+}
+
+const INSTALL_COMMANDS: Readonly<Record<PackageManager, string>> = {
+  // One broken repository need not matter, so only `install` decides whether this fails.
+  apt: `${aptScript('update')} || :
+unlocked apt-get -qq install --no-install-recommends --no-remove`,
+  dnf: 'dnf --quiet --assumeyes install',
+  zypper: `ZYPP_LOCK_TIMEOUT=${LOCK_TIMEOUT_SECONDS} zypper --quiet --non-interactive install`,
+}
+
+type Shell = Pick<RemoteShell, 'run' | 'attempt'>
+
+/** @throws CommandError if a required package cannot be installed */
+export async function installPackages(shell: Shell, reporter: Reporter): Promise<void> {
+  const has = await findFiles(shell)
+  const manager = packageManagerOf(has)
+  const required = packageNames(missingPrograms(has, 'containers', 'required'), manager)
+  if (manager === undefined) {
+    if (required.length === 0) return
+    throw new CommandError(
+      `found neither apt, dnf nor zypper; install ${nameList(required, Infinity)} on the machine, ` +
+        'and run the command again',
+    )
+  }
+  const begin = (names: readonly string[]): string => {
+    reporter.step(`Installing ${nameList(names, Infinity)}`)
+    reporter.status(`Waiting for ${manager}`)
+    return `${INSTALL_COMMANDS[manager]} ${names.join(' ')}`
+  }
+  if (required.length > 0) {
+    await shell.run(`install ${nameList(required, Infinity)}`, begin(required))
+  }
+  // A machine without access to its repositories can do without these.
+  for (const program of missingPrograms(has, 'recommended')) {
+    const names = packageNames([program], manager)
+    const { exitCode, errors } = await shell.attempt(begin(names))
+    if (exitCode === 0) continue
+    reporter.warn(`cannot install ${nameList(names)}, needed for ${program.purpose}: ${errors}`)
+  }
+}
+
+/** Looks for every file that the table of programs mentions, in one round trip. */
+async function findFiles(shell: Shell): Promise<HasFile> {
+  const files = [
+    ...ALL_PROGRAMS.flatMap((program) => program.files.concat(program.onlyIf ?? [])),
+    ...PACKAGE_MANAGERS.map(([, command]) => command),
+  ]
+  const script = `for file in ${files.join(' ')}; do
+  case $file in /*) [ -e $file ] ;; *) command -v $file >/dev/null ;; esac && echo $file || :
+done`
+  const found = new Set((await shell.run('look for programs', script)).split('\n'))
+  return (file) => found.has(file)
+}

@@ -1,0 +1,41 @@
+/** cAdvisor's labels for a container's series. */
+import { containerLabels } from '../../../api/containers/container-filters.ts'
+import type { NodeContainer } from '../../../api/containers/container-ports.ts'
+import type { Labels } from './collector.ts'
+
+export const STACK_LABEL = 'com.docker.stack.namespace'
+
+/** Any other label could hold a secret. */
+const EXPORTED_LABELS = [
+  'com.docker.swarm.service.name',
+  'com.docker.swarm.task.name',
+  'com.docker.swarm.task.id',
+  'com.docker.swarm.node.id',
+  STACK_LABEL,
+]
+
+/** The label sets of one container. They are reused, so that each is formatted only once. */
+export class ContainerLabels {
+  readonly name: string
+  readonly common: Labels
+  readonly cpu: Labels
+  readonly #interfaces = new Map<string, Labels>()
+
+  constructor({ id, name, task }: NodeContainer) {
+    const labels = containerLabels(task)
+    const exported = EXPORTED_LABELS.flatMap((key): [string, string][] => {
+      const value = labels[key] ?? ''
+      return value === '' ? [] : [[`container_label_${key.replaceAll('.', '_')}`, value]]
+    })
+    const image = task.spec.ContainerSpec.Image.replace(/(?<=:[^/@]+)@.*$/, '')
+    this.name = name
+    this.common = { id: `/docker/${id}`, name, image, ...Object.fromEntries(exported) }
+    this.cpu = { ...this.common, cpu: 'total' }
+  }
+
+  forInterface(name: string): Labels {
+    const labels = this.#interfaces.get(name) ?? { ...this.common, interface: name }
+    this.#interfaces.set(name, labels)
+    return labels
+  }
+}

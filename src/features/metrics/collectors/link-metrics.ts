@@ -1,0 +1,64 @@
+/** The mesh's links, from what the node already knows. A scrape sends nothing over them. */
+import type { PeerState } from '../../../mesh/ports.ts'
+import type { TcpStats } from '../../../mesh/transport/tcp-options.ts'
+import { collector, counter, gauge, sample, seconds } from './collector.ts'
+import type { Labels, MetricSources } from './collector.ts'
+
+interface Link {
+  readonly labels: Labels
+  readonly peer: PeerState
+  readonly tcp: TcpStats | undefined
+}
+
+function readLinks(sources: MetricSources): readonly Link[] | undefined {
+  const member = sources.member()
+  return member?.mesh
+    .peers()
+    .filter(({ link }) => link !== 'none')
+    .map((peer) => {
+      const { nodeId } = peer
+      const name = member.store.get('nodes', nodeId)?.description.hostname ?? nodeId
+      return { labels: { peer: name, peer_id: nodeId }, peer, tcp: member.mesh.measure(nodeId) }
+    })
+}
+
+function whileUp(select: (link: Link) => number | undefined) {
+  return (links: readonly Link[]) =>
+    links.filter(({ peer }) => peer.link === 'up').map((link) => sample(link.labels, select(link)))
+}
+
+export const linkMetrics = collector('links', readLinks, [
+  gauge('skein_link_up', '1 if the link is up, and 0 while connecting.', (links) =>
+    links.map(({ labels, peer }) => sample(labels, Number(peer.link === 'up'))),
+  ),
+  gauge(
+    'skein_link_relayed',
+    '1 if another node relays the link, and 0 if it is direct.',
+    whileUp(({ peer }) => Number(peer.via !== undefined)),
+  ),
+  gauge(
+    'skein_link_rtt_seconds',
+    'Smoothed round-trip time.',
+    whileUp(({ peer, tcp }) => seconds(tcp?.rttMs ?? peer.rttMs, 1e3)),
+  ),
+  counter(
+    'skein_link_sent_bytes_total',
+    'Bytes sent on the current connection.',
+    whileUp(({ tcp }) => tcp?.sentBytes),
+  ),
+  counter(
+    'skein_link_received_bytes_total',
+    'Bytes received on the current connection.',
+    whileUp(({ tcp }) => tcp?.receivedBytes),
+  ),
+  counter(
+    'skein_link_sent_packets_total',
+    'Data packets sent on the current connection.',
+    whileUp(({ tcp }) => tcp?.sentPackets),
+  ),
+  counter(
+    'skein_link_retransmitted_packets_total',
+    'Packets retransmitted on the current connection.',
+    whileUp(({ tcp }) => tcp?.repeatedPackets),
+  ),
+])

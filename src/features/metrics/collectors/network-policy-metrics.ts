@@ -1,0 +1,28 @@
+/** The packets that the policy's network rules have refused on this node. */
+import type { RuleCount } from '../../../network/policy/policy-reconciler.ts'
+import type { RuleMode } from '../../../store/tables/policy.ts'
+import { collector, counter, sample, type MetricSources } from './collector.ts'
+
+function packets(wanted: RuleMode) {
+  return (counts: readonly RuleCount[]) =>
+    counts
+      .filter(({ mode }) => mode === wanted)
+      .map(({ rule, direction, packets: count }) =>
+        sample({ rule, direction: direction === 'from' ? 'incoming' : 'outgoing' }, count),
+      )
+}
+
+const readCounts = (sources: MetricSources) => sources.ruleCounts()
+
+export const networkPolicyMetrics = collector('network_policy', readCounts, [
+  counter(
+    'skein_network_policy_dropped_packets_total',
+    'Packets that an enforced network rule has refused.',
+    packets('enforce'),
+  ),
+  counter(
+    'skein_network_policy_warned_packets_total',
+    'Packets that a network rule would have refused if it were enforced.',
+    packets('warn'),
+  ),
+])

@@ -1,0 +1,141 @@
+/** Docker's `swarm_*` metrics, and the swarm's services, scheduler and problems. */
+import { listProblems } from '../../../api/problems/list-problems.ts'
+import { PROBLEM_KINDS } from '../../../api/problems/problem.ts'
+import { serviceCounts } from '../../../control/commands/commands.ts'
+import { isJob } from '../../../control/orchestrator/service-mode.ts'
+import {
+  TASK_STATES,
+  compareTaskStates,
+  isTerminal,
+  type Task,
+} from '../../../store/tables/tasks.ts'
+import { collector, countsBy, gauge, sample, type MetricSources } from './collector.ts'
+import { STACK_LABEL } from './container-labels.ts'
+
+/** Docker's states. A Skein node is never `disconnected`. */
+const NODE_STATES = ['ready', 'down', 'disconnected', 'unknown']
+
+const ROLLOUT_STEP_MS = 60_000
+
+function readMembership({ api }: MetricSources) {
+  const context = api.context()
+  const clusterId = context?.store.cluster()?.id
+  const node = context?.store.get('nodes', context.nodeId)
+  const isManager = api.swarm.status().controlAvailable
+  return { isManager, own: node && clusterId !== undefined ? [{ node, clusterId }] : [] }
+}
+
+export const membershipMetrics = collector('membership', readMembership, [
+  gauge('swarm_node_info', 'The IDs of the swarm and this node.', ({ own }) =>
+    own.map(({ node, clusterId }) => sample({ swarm_id: clusterId, node_id: node.id }, 1)),
+  ),
+  gauge('swarm_node_manager', '1 on a manager, otherwise 0.', ({ isManager }) => Number(isManager)),
+  gauge('node_meta', "This node's ID and name, which Swarm dashboards join on.", ({ own }) =>
+    own.map(({ node: { id, description } }) => {
+      const labels = { node_id: id, node_name: description.hostname }
+      return sample({ ...labels, container_label_com_docker_swarm_node_id: id }, 1)
+    }),
+  ),
+  gauge('skein_node_info', 'The ID, name and role of this node.', ({ own, isManager }) =>
+    own.map(({ node }) => {
+      const role = isManager ? 'manager' : 'worker'
+      return sample({ node_id: node.id, node_name: node.description.hostname, role }, 1)
+    }),
+  ),
+])
+
+/** Leaves out a replica that a rollout is replacing, unless that is taking too long. */
+async function readProblems({ api }: MetricSources) {
+  const problems = await listProblems(api)
+  return problems.filter(({ AwaitedTask, Since = '' }) => {
+    return AwaitedTask === undefined || !(api.clock.wallMs() - Date.parse(Since) < ROLLOUT_STEP_MS)
+  })
+}
+
+export const problemMetrics = collector('problems', readProblems, [
+  gauge('skein_problems', 'Problems that "skein status" reports, by kind.', (problems) => {
+    const kinds = problems.filter(({ Intended }) => Intended !== true).map(({ Kind }) => Kind)
+    return countsBy('kind', PROBLEM_KINDS, kinds)
+  }),
+])
+
+function readManager(sources: MetricSources) {
+  const { swarm, clock } = sources.api
+  const member = sources.member()
+  const { controlAvailable, failure } = swarm.status()
+  // The replica of a node that no longer takes part in the swarm is stale.
+  if (member === undefined || !controlAvailable || failure !== undefined) return undefined
+  const { store, nodeId } = member
+  const tasks = store.list('tasks')
+  const services = store.list('services')
+  const replicas = services
+    .filter(({ spec }) => !isJob(spec))
+    .map((service) => {
+      const { Name: name, Labels: labels } = service.spec
+      const stack = labels?.[STACK_LABEL] ?? ''
+      return {
+        labels: { service: name, ...(stack !== '' && { stack }) },
+        ...serviceCounts(store, service),
+      }
+    })
+  const isLeader = swarm.leaderId() === nodeId
+  const waiting = tasks.filter(isWaiting)
+  return { store, tasks, services, replicas, isLeader, waiting, nowMs: clock.wallMs() }
+}
+
+function isWaiting({ status, desiredState }: Task): boolean {
+  return compareTaskStates(status.state, 'assigned') < 0 && !isTerminal(desiredState)
+}
+
+export const managerMetrics = collector('manager', readManager, [
+  gauge('swarm_manager_leader', '1 on the leader, otherwise 0.', ({ isLeader }) =>
+    Number(isLeader),
+  ),
+  gauge('swarm_manager_nodes', 'Nodes in each state.', ({ store }) => {
+    const states = store.list('nodes').map(({ status }) => status.state)
+    return countsBy('state', NODE_STATES, states)
+  }),
+  gauge('swarm_manager_services_total', 'Number of services.', ({ services }) => services.length),
+  gauge('swarm_manager_tasks_total', 'Tasks in each state.', ({ tasks }) => {
+    const states = tasks.map(({ status }) => status.state)
+    return countsBy('state', TASK_STATES, states)
+  }),
+  gauge(
+    'swarm_manager_networks_total',
+    'Number of swarm networks.',
+    ({ store }) => store.list('networks').length,
+  ),
+  gauge(
+    'swarm_manager_secrets_total',
+    'Number of secrets.',
+    ({ store }) => store.list('secrets').length,
+  ),
+  gauge(
+    'swarm_manager_configs_total',
+    'Number of configs.',
+    ({ store }) => store.list('configs').length,
+  ),
+  gauge('skein_service_replicas_desired', 'Tasks that should be running.', ({ replicas }) =>
+    replicas.map(({ labels, desiredTasks }) => sample(labels, desiredTasks)),
+  ),
+  gauge('skein_service_replicas_running', 'Tasks that are running.', ({ replicas }) =>
+    replicas.map(({ labels, runningTasks }) => sample(labels, runningTasks)),
+  ),
+  gauge(
+    'skein_scheduler_pending_tasks',
+    'Tasks that are waiting for a node.',
+    ({ waiting }) => waiting.length,
+  ),
+  gauge(
+    'skein_scheduler_unschedulable_tasks',
+    'Waiting tasks for which the scheduler has found no suitable node.',
+    ({ waiting }) => waiting.filter(({ status }) => status.err !== undefined).length,
+  ),
+  gauge(
+    'skein_scheduler_longest_wait_seconds',
+    'Age of the oldest waiting task, or 0 if there is none.',
+    ({ waiting, nowMs }) =>
+      waiting.reduce((age, { meta }) => Math.max(age, nowMs - Date.parse(meta.createdAt)), 0) /
+      1000,
+  ),
+])

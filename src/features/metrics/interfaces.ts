@@ -1,0 +1,21 @@
+/** The API's interface to the metrics. Implemented by `monitoring/`. */
+import type { PortStatus } from '../../api/http/port-settings.ts'
+export interface Metrics {
+  /**
+   * Passes this node's metrics, in Prometheus's text format, to `encode` and returns its result.
+   * The next scrape reuses the buffer, so `encode` must compress or copy it before it returns.
+   */
+  scrape(encode: (text: Uint8Array) => Uint8Array): Promise<Uint8Array>
+  /**
+   * Fetches another node's metrics through the mesh. Only a manager may call this.
+   * @throws UNAVAILABLE, TIMED_OUT, RESOURCE_EXHAUSTED, UNIMPLEMENTED if the node is too old
+   */
+  scrapeNode(nodeId: string, options: NodeScrapeOptions): Promise<Uint8Array>
+  /** Undefined unless the daemon runs with `--metrics-addr`. */
+  readonly endpoint?: PortStatus | undefined
+}
+
+export interface NodeScrapeOptions {
+  readonly signal: AbortSignal
+  readonly timeoutMs: number
+}

@@ -1,0 +1,118 @@
+/** `/skein/policy`, a Skein extension: reads, replaces and checks the swarm's policy. */
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { PathError, formatPath } from '../../formats/value-path.ts'
+import { parsePolicy } from '../../policy/document/parse-policy.ts'
+import { policyDocument } from '../../policy/document/policy-document.ts'
+import { isTarget } from '../../policy/network/restrictions.ts'
+import { serviceWorkload } from '../../policy/workload.ts'
+import { networkViolations } from '../../policy/network/violations.ts'
+import { changedRules, type RuleChange } from '../../store/audit/policy-changes.ts'
+import { requiredFormat } from '../../store/features.ts'
+import { POLICY_ID, type Policy, type PolicySpec } from '../../store/tables/policy.ts'
+import type { Action } from '../../store/transactions/transaction.ts'
+import type { StoreView } from '../../store/view.ts'
+import { requireManager, requireWriter } from '../../api/access/manager.ts'
+import { json, type Reply } from '../../api/http/reply.ts'
+import { jsonBody, type ApiRequest } from '../../api/http/request.ts'
+import { route, type Route } from '../../api/http/router.ts'
+import type { ApiComponents } from '../../api/ports.ts'
+import { checkPolicy } from '../../api/policy/policy-check.ts'
+import type { PolicyChangeJson, PolicyCheckJson, PolicyJson } from './api-types.ts'
+
+/** A part number that `Writer.change` does not use, because it counts from 0. */
+const BARRIER_PART = -1
+
+export function policyRoutes(components: ApiComponents): readonly Route[] {
+  return [
+    route('GET', '/skein/policy', 'read', () => show(components)),
+    route('POST', '/skein/policy', 'change', async (request) =>
+      replace(components, request, await postedPolicy(request)),
+    ),
+    route('DELETE', '/skein/policy', 'change', (request) => replace(components, request)),
+    route('GET', '/skein/policy/check', 'read', (request) => checkCurrent(components, request)),
+    route('POST', '/skein/policy/check', 'change', (request) => checkPosted(components, request)),
+  ]
+}
+
+function show(components: ApiComponents): Reply {
+  const policy = requireManager(components).store.get('policies', POLICY_ID)
+  return json({ Policy: policy ? policyDocument(policy.spec) : null } satisfies PolicyJson)
+}
+
+async function checkCurrent(components: ApiComponents, { signal }: ApiRequest): Promise<Reply> {
+  const policy = requireManager(components).store.get('policies', POLICY_ID)
+  if (policy !== undefined) return json(await checkPolicy(components, policy.spec, signal))
+  const Warnings = ['the swarm has no policy; to check a file, run: skein policy check FILE']
+  return json({ Violations: [], Warnings } satisfies PolicyCheckJson)
+}
+
+async function checkPosted(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  return json(await checkPolicy(components, await postedPolicy(request), request.signal))
+}
+
+async function postedPolicy(request: ApiRequest): Promise<PolicySpec> {
+  const document = await jsonBody(request)
+  try {
+    return parsePolicy(document)
+  } catch (error) {
+    if (!(error instanceof PathError)) throw error
+    const subject = formatPath(error.path) || 'request body'
+    throw new SwarmError('INVALID_ARGUMENT', `${subject}: ${error.message}`)
+  }
+}
+
+/** Replaces the whole policy, or removes it. Of two concurrent requests, the later one wins. */
+async function replace(
+  components: ApiComponents,
+  request: ApiRequest,
+  spec?: PolicySpec,
+): Promise<Reply> {
+  const options = spec === undefined ? {} : { minimumFormat: requiredFormat('policy') }
+  const { store, propose, change } = requireWriter(components, request, options)
+  // An empty transaction brings this replica up to date. Without it, a manager that is cut off
+  // could answer that nothing needs to change, although the swarm has another policy by now.
+  await propose([], BARRIER_PART)
+  let changes: readonly RuleChange[] = []
+  const derive = (): readonly Action[] => {
+    const current = store.get('policies', POLICY_ID)
+    changes = changedRules(current?.spec, spec)
+    if (spec !== undefined) assertEnforceable(store, spec, changes)
+    return changes.length === 0 ? [] : [writeAction(current, spec)]
+  }
+  await change(derive).catch(async (error: unknown) => {
+    // Another request has created or removed the policy in the meantime.
+    if (!isSwarmError(error, 'ALREADY_EXISTS') && !isSwarmError(error, 'NOT_FOUND')) throw error
+    await change(derive)
+  })
+  const Changes = changes.map(({ rule, change: text }) => ({ Rule: rule, Change: text }))
+  const found = spec && (await checkPolicy(components, spec, request.signal))
+  return json({ Changes, Violations: [], Warnings: [], ...found } satisfies PolicyChangeJson)
+}
+
+/** @throws FAILED_PRECONDITION if a new or changed rule is for traffic that cannot be filtered */
+function assertEnforceable(
+  store: StoreView,
+  spec: PolicySpec,
+  changes: readonly RuleChange[],
+): void {
+  const changed = new Set(changes.map(({ rule }) => rule))
+  const rules = spec.network.filter(({ name }) => changed.has(`network.${name}`))
+  const problems = store.list('services').flatMap(({ spec: service }) =>
+    rules.flatMap((rule) =>
+      networkViolations(store, [rule], service)
+        .filter(({ mode }) => mode === 'enforce' || isTarget(rule, serviceWorkload(service)))
+        .map(({ reason }) => `network.${rule.name}: service "${service.Name}": ${reason}`),
+    ),
+  )
+  if (problems.length === 0) return
+  const message = ['the policy was not applied:', ...problems].join('\n')
+  throw new SwarmError('FAILED_PRECONDITION', message)
+}
+
+function writeAction(current: Policy | undefined, spec: PolicySpec | undefined): Action {
+  const table = 'policies'
+  if (spec === undefined) return { type: 'remove', table, id: POLICY_ID }
+  const object = { id: POLICY_ID, spec }
+  if (current === undefined) return { type: 'create', table, object }
+  return { type: 'update', table, object, version: current.meta.version }
+}

@@ -1,0 +1,66 @@
+/** `/skein/executables`, a Skein extension: uploads an executable of a signed release. */
+import { SwarmError } from '../../base/errors.ts'
+import { isDigest, type Digest } from '../../image/oci/digest.ts'
+import { assertReleaseAccepted } from '../../trust/tuf/releases.ts'
+import { requireManager } from '../../api/access/manager.ts'
+import { empty, json } from '../../api/http/reply.ts'
+import { parameter, readBody, type ApiRequest } from '../../api/http/request.ts'
+import { route, type Route } from '../../api/http/router.ts'
+import type { ApiComponents } from '../../api/ports.ts'
+import type { ExecutableUploads, UploadJson } from './upload-interfaces.ts'
+
+const BASES_MAX = 8
+
+export function executableRoutes(components: ApiComponents): readonly Route[] {
+  return [
+    // It needs write access, because it makes the node index its executables.
+    route('GET', '/skein/executables/{digest}', 'change', async (request) => {
+      const digest = parameter(request, 'digest')
+      const uploads = await components.executableUploads?.()
+      if (isDigest(digest) && uploads?.has(digest) === true) return empty(204)
+      throw new SwarmError('NOT_FOUND', `executable ${digest} is not on this node`)
+    }),
+    route('POST', '/skein/executables/{digest}/index', 'change', async (request) => {
+      const { digest, uploads } = await admit(components, request)
+      const index = await readBody(request.body)
+      for (const base of basesOf(request)) await uploads.fetchBase(base, request.signal)
+      const held = await uploads.begin(digest, index)
+      const Held = held === undefined ? null : Buffer.from(held).toString('base64')
+      return json({ Held } satisfies UploadJson)
+    }),
+    route('POST', '/skein/executables/{digest}/chunks', 'change', async (request) => {
+      const { digest, uploads } = await admit(components, request)
+      await uploads.finish(digest, request.body)
+      return empty(204)
+    }),
+  ]
+}
+
+function basesOf({ query }: ApiRequest): readonly Digest[] {
+  const bases = query.getAll('base')
+  if (bases.length <= BASES_MAX && bases.every(isDigest)) return bases
+  const message = `executable: base must be a SHA-256 digest, at most ${BASES_MAX} times`
+  throw new SwarmError('INVALID_ARGUMENT', message)
+}
+
+/** Nothing is stored unless it is signed. */
+async function admit(
+  components: ApiComponents,
+  request: ApiRequest,
+): Promise<{ readonly digest: Digest; readonly uploads: ExecutableUploads }> {
+  const { store } = requireManager(components)
+  const digest = parameter(request, 'digest')
+  const [version, architecture] = [request.query.get('version'), request.query.get('architecture')]
+  if (!isDigest(digest) || version === null || architecture === null) {
+    const message = 'executable: a SHA-256 digest, a version and an architecture are required'
+    throw new SwarmError('INVALID_ARGUMENT', message)
+  }
+  assertReleaseAccepted(
+    store,
+    { version, digests: { [architecture]: digest } },
+    { nowMs: components.clock.wallMs(), runningVersion: components.describe().engineVersion },
+  )
+  const uploads = await components.executableUploads?.()
+  if (uploads !== undefined) return { digest, uploads }
+  throw new SwarmError('UNIMPLEMENTED', 'executable: this node does not store releases')
+}

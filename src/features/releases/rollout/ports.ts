@@ -1,0 +1,30 @@
+/** The dependencies of a rollout. */
+import type { Clock } from '../../../base/clock.ts'
+import type { Logger } from '../../../base/log.ts'
+import type { Random } from '../../../base/random.ts'
+import type { SwarmRaft } from '../../../cluster/swarm-raft.ts'
+import type { MemberFormats } from '../../../cluster/upgrade/member-formats.ts'
+import type { Mesh } from '../../../mesh/ports.ts'
+import type { Proposer } from '../../../store/transactions/transaction.ts'
+import type { StoreView } from '../../../store/view.ts'
+import type { NodeReleases } from '../node-releases.ts'
+
+export interface RolloutMember {
+  readonly nodeId: string
+  readonly store: StoreView
+  readonly proposer: Proposer
+  readonly raft: Pick<
+    SwarmRaft,
+    'leader' | 'barrier' | 'configuration' | 'progressOf' | 'transferLeadership'
+  >
+  readonly mesh: Pick<Mesh, 'peer' | 'onPeer' | 'request'>
+  readonly formats: Pick<MemberFormats, 'isBehind' | 'lacking'>
+}
+
+export interface RolloutComponents {
+  readonly member: RolloutMember
+  readonly releases: Pick<NodeReleases, 'status' | 'prepare' | 'switchTo' | 'has'>
+  readonly clock: Clock
+  readonly random: Random
+  readonly log: Logger
+}

@@ -1,0 +1,50 @@
+/** `/skein/rollout`, a Skein extension: upgrades the nodes to a release of Skein. */
+import * as z from 'zod'
+import { SwarmError } from '../../base/errors.ts'
+import { isVersion } from '../../formats/semver.ts'
+import { requireManager, requireWriter } from '../../api/access/manager.ts'
+import { decode } from '../../api/http/decode.ts'
+import { empty, json } from '../../api/http/reply.ts'
+import { jsonBody } from '../../api/http/request.ts'
+import { route, type Route } from '../../api/http/router.ts'
+import type { ApiComponents } from '../../api/ports.ts'
+import type { Rollouts } from './interfaces.ts'
+
+const requestBody = z.looseObject({
+  Release: z
+    .looseObject({
+      Version: z.string().refine(isVersion, 'is not a version'),
+      Digests: z.record(z.string(), z.string()),
+    })
+    .optional(),
+  Retry: z.boolean().optional(),
+  Skip: z.array(z.string()).optional(),
+  TrialTimeoutMs: z.int().optional(),
+  MonitorMs: z.int().optional(),
+})
+
+export function rolloutRoutes(components: ApiComponents): readonly Route[] {
+  const rollouts = async (): Promise<Rollouts> => {
+    requireManager(components)
+    if (components.rollouts !== undefined) return await components.rollouts()
+    throw new SwarmError('UNIMPLEMENTED', 'this daemon cannot roll out releases')
+  }
+  return [
+    route('GET', '/skein/rollout', 'read', async ({ signal }) =>
+      json({ Rollout: (await (await rollouts()).progress(signal)) ?? null }),
+    ),
+    route('POST', '/skein/rollout/plan', 'change', async (request) => {
+      const body = decode(requestBody, await jsonBody(request))
+      return json(await (await rollouts()).plan(body, request.signal))
+    }),
+    route('POST', '/skein/rollout', 'change', async (request) => {
+      const body = decode(requestBody, await jsonBody(request))
+      await (await rollouts()).start(body, requireWriter(components, request), request.signal)
+      return empty()
+    }),
+    route('POST', '/skein/rollout/cancel', 'change', async (request) => {
+      await (await rollouts()).cancel(requireWriter(components, request))
+      return empty()
+    }),
+  ]
+}

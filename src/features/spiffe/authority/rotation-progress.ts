@@ -1,0 +1,60 @@
+/** Finds the nodes that a rotation is waiting for. */
+import { isSwarmError } from '../../../base/errors.ts'
+import type { Mesh } from '../../../mesh/ports.ts'
+import { isRecord } from '../../../store/plain-value.ts'
+import { readAuthority, signerOf } from '../../../store/spiffe-authority.ts'
+import { isTerminal } from '../../../store/tables/tasks.ts'
+import type { StoreView } from '../../../store/view.ts'
+import { PROGRESS_METHOD } from '../protocol.ts'
+import { isIssuedBy } from '../trust-bundle.ts'
+
+const PROGRESS_TIMEOUT_MS = 2_000
+
+export interface ProgressComponents {
+  readonly store: StoreView
+  /** Sends a request to any node, including this one. */
+  readonly request: Mesh['request']
+}
+
+/** Returns the nodes that run a task with an identity, or are about to. */
+export function nodesWithIdentities(store: StoreView): readonly string[] {
+  const hasIdentity = (nodeId: string): boolean =>
+    store.find('tasks', 'nodeId', nodeId).some(({ spec, status }) => {
+      return spec.RunOptions?.identity !== undefined && !isTerminal(status.state)
+    })
+  return store.list('nodes').flatMap(({ id }) => (hasIdentity(id) ? [id] : []))
+}
+
+/** Returns those of `nodeIds` that do not confirm that they are up to date. */
+export async function laggingNodes(
+  { store, request }: ProgressComponents,
+  nodeIds: readonly string[],
+): Promise<readonly string[]> {
+  const body = { version: readAuthority(store)?.meta.version ?? 0 }
+  const confirms = async (id: string): Promise<boolean> => {
+    try {
+      return (await request(id, PROGRESS_METHOD, body, { timeoutMs: PROGRESS_TIMEOUT_MS })) === true
+    } catch (error) {
+      if (isSwarmError(error)) return false
+      throw error
+    }
+  }
+  const answers = await Promise.all(nodeIds.map(confirms))
+  return nodeIds.filter((_id, position) => answers[position] !== true)
+}
+
+/**
+ * Answers the request of {@link laggingNodes}: whether this node has that version of the bundle,
+ * and all its certificates are from the root that signs.
+ */
+export function isUpToDate(
+  store: StoreView,
+  body: unknown,
+  certificates: readonly Uint8Array[],
+): boolean {
+  const authority = readAuthority(store)
+  const signer = authority && signerOf(authority)
+  if (authority === undefined || signer === undefined || !isRecord(body)) return false
+  if (typeof body['version'] !== 'number' || authority.meta.version < body['version']) return false
+  return certificates.every((certificate) => isIssuedBy(certificate, signer.certificate))
+}

@@ -1,0 +1,23 @@
+/** Reads the trust bundle from the replica. It changes with the `identityAuthority` table. */
+import { X509Certificate } from 'node:crypto'
+import { readAuthority, signerOf, tokenJwk } from '../../store/spiffe-authority.ts'
+import type { StoreView } from '../../store/view.ts'
+import type { TrustBundle } from './protocol.ts'
+
+/** Returns undefined until the leader has created the authority. */
+export function readTrustBundle(store: Pick<StoreView, 'get'>): TrustBundle | undefined {
+  const authority = readAuthority(store)
+  const signer = authority && signerOf(authority)
+  if (authority === undefined || signer === undefined) return undefined
+  const roots = [...authority.roots.filter((root) => root !== signer), signer]
+  return {
+    trustDomain: authority.spec.trustDomain,
+    roots: roots.map(({ certificate }) => certificate),
+    jwks: JSON.stringify({ keys: roots.map(tokenJwk) }),
+  }
+}
+
+/** Checks the signature of a certificate, but not its dates. Both arguments are DER-encoded. */
+export function isIssuedBy(certificate: Uint8Array, root: Uint8Array): boolean {
+  return new X509Certificate(certificate).verify(new X509Certificate(root).publicKey)
+}

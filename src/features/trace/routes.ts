@@ -1,0 +1,69 @@
+/** Streams a trace as JSON lines. It requires full access, because arguments can hold secrets. */
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { isTerminal, type Task } from '../../store/tables/tasks.ts'
+import type { StoreView } from '../../store/view.ts'
+import { requireManager } from '../../api/access/manager.ts'
+import { errorLine, jsonLine } from '../../api/http/progress-stream.ts'
+import { parameter } from '../../api/http/request.ts'
+import { route, type Route } from '../../api/http/router.ts'
+import { findService, findTask } from '../../api/lookup.ts'
+import type { ApiComponents } from '../../api/ports.ts'
+import type { TraceRecord, TraceTarget } from './api-types.ts'
+
+export function traceRoutes(components: ApiComponents): readonly Route[] {
+  return [
+    route('GET', '/skein/trace/{target}', 'change', (request) => {
+      const { store } = requireManager(components)
+      const target = findTraceTarget(store, parameter(request, 'target'))
+      if (components.tracer === undefined) {
+        throw new SwarmError('UNIMPLEMENTED', 'trace: not available on this node')
+      }
+      const chunks = encode(components.tracer.trace(target, request.signal))
+      return { type: 'stream', status: 200, contentType: 'application/json', chunks }
+    }),
+  ]
+}
+
+async function* encode(records: AsyncIterable<TraceRecord>): AsyncGenerator<string> {
+  try {
+    for await (const record of records) yield jsonLine(record)
+  } catch (error) {
+    if (!isSwarmError(error)) throw error
+    yield errorLine(error)
+  }
+}
+
+/** @throws NOT_FOUND, INVALID_ARGUMENT when ambiguous, FAILED_PRECONDITION if the task has ended */
+function findTraceTarget(store: StoreView, reference: string): TraceTarget {
+  const service = unlessNotFound(() => findService(store, reference))
+  if (service !== undefined) return { serviceId: service.id }
+  const task = unlessNotFound(() => findTask(store, reference)) ?? latestInSlot(store, reference)
+  if (task === undefined) {
+    throw new SwarmError('NOT_FOUND', `no such task or service: ${reference}`)
+  }
+  if (!isTerminal(task.status.state)) return { taskId: task.id }
+  throw new SwarmError(
+    'FAILED_PRECONDITION',
+    `task ${reference} has ended; to see its replacements, run: skein trace ${task.serviceName}`,
+  )
+}
+
+/** Resolves `web.1`, or `web.<node id>` for a global service. */
+function latestInSlot(store: StoreView, reference: string): Task | undefined {
+  const [, name = '', slot] = /^(.+)\.(\w+)$/.exec(reference) ?? []
+  const tasks = store
+    .find('services', 'name', name)
+    .flatMap(({ id }) => store.find('tasks', 'serviceId', id))
+    .filter((task) => (task.slot > 0 ? String(task.slot) : task.nodeId) === slot)
+    .toSorted((a, b) => b.meta.createdVersion - a.meta.createdVersion)
+  return tasks.find((task) => !isTerminal(task.status.state)) ?? tasks[0]
+}
+
+function unlessNotFound<T>(find: () => T): T | undefined {
+  try {
+    return find()
+  } catch (error) {
+    if (isSwarmError(error, 'NOT_FOUND')) return undefined
+    throw error
+  }
+}

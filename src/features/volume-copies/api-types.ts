@@ -1,0 +1,27 @@
+/** The lines that `POST /skein/volumes/{name}/copy` responds with. */
+import type { CopyProgress } from './interfaces.ts'
+
+export interface CopyProgressJson {
+  readonly Phase: CopyProgress['phase']
+  readonly DoneBytes: number
+  /** 0 if it is not known. */
+  readonly TotalBytes: number
+}
+
+export interface CopySummaryJson {
+  readonly SizeBytes: number
+  readonly SentBytes: number
+  readonly PausedMs: number
+  /** The new name of the destination's previous volume, if it was kept. */
+  readonly KeptAs?: string | undefined
+  readonly Warnings: readonly string[]
+}
+
+/** A line has one of these fields. The last line has `Summary` or `error`. */
+export interface CopyLineJson {
+  readonly Progress?: CopyProgressJson
+  /** Why the transfer stopped. The daemon keeps trying to resume it. */
+  readonly Interrupted?: string
+  readonly Summary?: CopySummaryJson
+  readonly error?: string
+}

@@ -1,0 +1,172 @@
+/** The destination's session of a copy. */
+import { wallTimeText } from '../../base/clock.ts'
+import { SwarmError } from '../../base/errors.ts'
+import { syncFileSystems } from '../../host/files/durable-directory.ts'
+import type { Digest } from '../../image/oci/digest.ts'
+import type { Mesh } from '../../mesh/ports.ts'
+import { COPY_METHODS } from './methods.ts'
+import type { PlannedPack } from './chunk-plan.ts'
+import type { IncomingLocks } from './incoming-locks.ts'
+import { IncomingVolume, assertSpace, type IncomingComponents } from './incoming-volume.ts'
+import { install, type Installation } from './install-journal.ts'
+import { decodeMessage } from './messages.ts'
+import type { Message, ReceiveStep, Snapshot, Step, StepContext } from './messages.ts'
+
+/** Allows the source to read a pack of small files from a slow memory card. */
+const PACK_TIMEOUT_MS = 120_000
+
+export interface ReceiverComponents extends IncomingComponents {
+  readonly mesh: Pick<Mesh, 'request'>
+  readonly locks: IncomingLocks
+}
+
+export class CopyReceiver implements AsyncDisposable {
+  readonly #components: ReceiverComponents
+  readonly #id: string
+  readonly #request: ReceiveStep
+  readonly #resources = new AsyncDisposableStack()
+  readonly #incoming: IncomingVolume[] = []
+  #nextStep: Step['type'] | undefined = 'receive'
+  #isFirstFetch = true
+  #sentBytes = 0
+  #onBytes: ((bytes: number) => void) | undefined
+
+  constructor(components: ReceiverComponents, id: string, request: ReceiveStep) {
+    this.#components = components
+    this.#id = id
+    this.#request = request
+  }
+
+  async run(step: Step, context: StepContext): Promise<unknown> {
+    if (step.type !== this.#nextStep)
+      throw new SwarmError('INVALID_ARGUMENT', `copy: step "${step.type}" is out of order`)
+    this.#nextStep = undefined
+    const [result, next] = await this.#run(step, context)
+    this.#nextStep = next
+    return result
+  }
+
+  [Symbol.asyncDispose](): Promise<void> {
+    return this.#resources.disposeAsync()
+  }
+
+  /** Returns the step's result, and the step that may follow it. */
+  async #run(step: Step, context: StepContext): Promise<[unknown, Step['type']?]> {
+    if (step.type === 'receive') return [await this.#open(context.signal), 'index']
+    if (step.type === 'index') return [await this.#index(context), 'fetch']
+    if (step.type === 'fetch')
+      return [await this.#fetch(step, context), step.isFinal ? 'build' : 'fetch']
+    if (step.type === 'build') return [await this.#build(context), 'install']
+    return [await this.#install(step.type === 'install' ? step.snapshots : [], context.signal)]
+  }
+
+  async #open(signal: AbortSignal): Promise<null> {
+    const { volumes: names } = this.#request
+    for (const name of names.toSorted())
+      this.#resources.use(await this.#components.locks.acquire(name, signal))
+    const onBytes = (bytes: number): void => {
+      this.#sentBytes += bytes
+      this.#onBytes?.(bytes)
+    }
+    for (const [index, name] of names.entries()) {
+      const announced = this.#request.versions?.[index] ?? undefined
+      const options = { ...this.#request, announced, onBytes }
+      const incoming = new IncomingVolume(this.#components, name, options)
+      this.#incoming.push(this.#resources.use(incoming))
+      await incoming.open()
+    }
+    return null
+  }
+
+  async #index(context: StepContext): Promise<null> {
+    for (const incoming of this.#incoming) await incoming.index(context)
+    return null
+  }
+
+  async #fetch(
+    { manifests, isFinal }: { readonly manifests: readonly Digest[]; readonly isFinal: boolean },
+    context: StepContext,
+  ): Promise<Message<'fetchResult'>> {
+    const { signal, progress } = context
+    const packs: (readonly [IncomingVolume, PlannedPack])[] = []
+    for (const [index, incoming] of this.#incoming.entries()) {
+      const digest = manifests[index]
+      if (digest === undefined) throw new SwarmError('INVALID_ARGUMENT', 'a volume is missing')
+      await incoming.fetchManifest(digest, signal)
+      if (isFinal) incoming.checkFinalManifest()
+      for (const pack of await incoming.missingPacks()) packs.push([incoming, pack])
+      // A later manifest may rely on any chunk of an earlier one from the same attempt.
+      if (this.#isFirstFetch) await incoming.dropUnneeded()
+    }
+    this.#isFirstFetch = false
+    const chunkBytes = packs.reduce((sum, [, { sizeBytes }]) => sum + sizeBytes, 0)
+    await assertSpace(this.#components.volumes.copies.root, chunkBytes)
+    progress.totalBytes = chunkBytes
+    for (const [incoming, pack] of packs) await this.#fetchPack(incoming, pack, context)
+    if (isFinal && packs.length > 0) await this.#assertComplete()
+    return { chunkBytes, sentBytes: this.#sentBytes }
+  }
+
+  async #fetchPack(
+    incoming: IncomingVolume,
+    { parts, sizeBytes }: PlannedPack,
+    { signal, progress }: StepContext,
+  ): Promise<void> {
+    const request = { id: this.#id, volume: incoming.name, parts }
+    const options = { signal, timeoutMs: PACK_TIMEOUT_MS }
+    const { mesh } = this.#components
+    const response = await mesh.request(
+      this.#request.fromNodeId,
+      COPY_METHODS.pack,
+      request,
+      options,
+    )
+    const digest = decodeMessage('packResponse', response)
+    const endBytes = progress.doneBytes + sizeBytes
+    this.#onBytes = (bytes) => {
+      progress.doneBytes = Math.min(endBytes, progress.doneBytes + bytes)
+    }
+    if (digest !== null) await incoming.fetchPack(digest, signal)
+    progress.doneBytes = endBytes
+  }
+
+  async #assertComplete(): Promise<void> {
+    for (const incoming of this.#incoming) {
+      if ((await incoming.missingPacks()).length === 0) continue
+      const message = `volume ${incoming.name} changed on the source during the copy; try again`
+      throw new SwarmError('ABORTED', message)
+    }
+  }
+
+  async #build(context: StepContext): Promise<null> {
+    const changed = this.#incoming.filter(({ isUpToDate }) => !isUpToDate)
+    const sizeBytes = changed.reduce((sum, incoming) => sum + incoming.sizeBytes, 0)
+    context.progress.totalBytes = Math.min(sizeBytes, Number.MAX_SAFE_INTEGER)
+    for (const incoming of changed) await incoming.build(context)
+    // Files that happen to equal the snapshot may not be on disk yet, unless they are a copy.
+    if (changed.length > 0 || this.#incoming.some(({ wasCopy }) => !wasCopy))
+      await syncFileSystems([this.#components.volumes.copies.root])
+    return null
+  }
+
+  #install(
+    snapshots: readonly (Snapshot | null)[] | undefined,
+    signal: AbortSignal,
+  ): Promise<Message<'installResult'>> {
+    const { clock, volumes } = this.#components
+    return volumes.exclusively(this.#request.volumes, async () => {
+      for (const [index, incoming] of this.#incoming.entries())
+        await incoming.accept(snapshots?.[index] ?? undefined)
+      signal.throwIfAborted()
+      const copy = { nodeId: this.#request.fromNodeId, copiedAt: wallTimeText(clock.wallMs()) }
+      const installations: Installation[] = []
+      for (const incoming of this.#incoming)
+        if (!incoming.isUpToDate) installations.push(await incoming.installation(copy))
+      if (installations.length > 0) await install(volumes.copies, installations)
+      for (const incoming of this.#incoming) await incoming.finish(copy)
+      const keptAs = installations.flatMap(({ kept }) => kept?.name ?? [])
+      for (const name of keptAs) await volumes.identities.read(name)
+      return { keptAs }
+    })
+  }
+}

@@ -1,0 +1,64 @@
+/** Lets one copy at a time receive a volume, and deletes the data of copies that never resume. */
+import { existsSync } from 'node:fs'
+import { rm } from 'node:fs/promises'
+import type { Clock, Timer } from '../../base/clock.ts'
+import type { Logger } from '../../base/log.ts'
+import { Semaphore } from '../../base/semaphore.ts'
+import type { CopyState } from '../../volumes/copy-state.ts'
+
+/** How long received data is kept after the last attempt, or after the daemon starts. */
+export const RESUMABLE_MS = 24 * 60 * 60_000
+
+interface Components {
+  readonly clock: Clock
+  readonly log: Logger
+  readonly copies: CopyState
+}
+
+export class IncomingLocks implements Disposable {
+  readonly #components: Components
+  readonly #locks = new Map<string, Semaphore>()
+  readonly #timers = new Map<string, Timer>()
+
+  constructor(components: Components) {
+    this.#components = components
+  }
+
+  /** Waits until no other copy is receiving the volume. */
+  async acquire(name: string, signal?: AbortSignal): Promise<Disposable> {
+    const lock = this.#locks.get(name) ?? new Semaphore(1)
+    this.#locks.set(name, lock)
+    const slot = await lock.take(signal)
+    this.#timers.get(name)?.cancel()
+    this.#timers.delete(name)
+    return {
+      [Symbol.dispose]: () => {
+        this.expireLater(name)
+        slot[Symbol.dispose]()
+      },
+    }
+  }
+
+  expireLater(name: string): void {
+    const { clock, log, copies } = this.#components
+    if (this.#timers.has(name) || !existsSync(copies.path(name, 'incoming'))) return
+    const timer = clock.after(RESUMABLE_MS, () => {
+      this.#expire(name).catch((error: unknown) => {
+        log.warn({ volume: name, err: error }, 'could not delete an abandoned copy')
+      })
+    })
+    this.#timers.set(name, timer)
+  }
+
+  [Symbol.dispose](): void {
+    for (const timer of this.#timers.values()) timer.cancel()
+  }
+
+  async #expire(name: string): Promise<void> {
+    const { copies } = this.#components
+    using held = new DisposableStack()
+    held.use(await this.acquire(name))
+    await copies.beforeRead(name)
+    await rm(copies.path(name, 'incoming'), { recursive: true, force: true })
+  }
+}

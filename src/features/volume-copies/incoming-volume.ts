@@ -1,0 +1,308 @@
+/** One volume on the destination of a copy: its existing files, and the data that has arrived. */
+import { lstat, rm } from 'node:fs/promises'
+import { join } from 'node:path'
+import { isDeepStrictEqual } from 'node:util'
+import { assert } from '../../base/assert.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { sizeText } from '../../formats/size-text.ts'
+import { bytesAboveReserve } from '../../host/disk-space.ts'
+import type { ChunkSource } from '../../image/chunks/local-chunks.ts'
+import type { ExchangeComponents } from '../../image/chunks/transfer/download-peers.ts'
+import type { Digest } from '../../image/oci/digest.ts'
+import { DiskReserve } from '../../image/storage/disk-reserve.ts'
+import type { Volume, VolumeCopy } from '../../store/specs/local-volume.ts'
+import type { VolumeVersion } from '../../store/specs/volume-version.ts'
+import { saveIdentities, type Identity } from '../../volumes/identity-file.ts'
+import { mountsIn } from '../../volumes/volume-mount.ts'
+import type { VolumeStore } from '../../volumes/volume-store.ts'
+import { ChunkPlan, type PlannedPack } from './chunk-plan.ts'
+import type { FilePatch } from './file-patches.ts'
+import { stagingPaths, type Installation } from './install-journal.ts'
+import { decodeManifest, encodeManifest, totalBytes } from './manifest.ts'
+import type { Entry, Manifest } from './manifest.ts'
+import { layerOfBytes } from './memory-layer.ts'
+import type { ReceiveStep, Snapshot, StepContext } from './messages.ts'
+import { ReceivedChunks } from './received-chunks.ts'
+import { emptySourceProblem, replacementProblem, type ReplacedVolume } from './replacement-rule.ts'
+import { SourceLink } from './source-link.ts'
+import { buildTree } from './tree-builder.ts'
+import { treeFingerprint } from './tree-listing.ts'
+import { VolumeScanner } from './volume-scanner.ts'
+
+export interface IncomingComponents extends ExchangeComponents {
+  readonly volumes: VolumeStore
+}
+
+interface IncomingOptions extends Pick<ReceiveStep, 'fromNodeId' | 'existing' | 'identifies'> {
+  /** The source's version when the copy began. */
+  readonly announced: VolumeVersion | undefined
+  readonly onBytes: (bytes: number) => void
+}
+
+/** The volume as it was when the copy began. */
+interface ExistingVolume extends ReplacedVolume {
+  readonly volume: Volume
+  readonly fingerprint: string
+  /** Whether this is only an empty directory, which has taken the place of a volume. */
+  readonly isVacant: boolean
+}
+
+export class IncomingVolume implements AsyncDisposable {
+  readonly name: string
+  readonly #components: IncomingComponents
+  readonly #options: IncomingOptions
+  readonly #paths: ReturnType<typeof stagingPaths>
+  readonly #reserve: DiskReserve
+  readonly #link: SourceLink
+  #wasUsed = (): boolean => false
+  #existing: ExistingVolume | undefined
+  #old: { readonly entries: readonly Entry[]; readonly layer: ChunkSource } | undefined
+  #new: { readonly manifest: Manifest; readonly layer: ChunkSource } | undefined
+  #received: ReceivedChunks | undefined
+  #plan: ChunkPlan | undefined
+  #patches: readonly FilePatch[] = []
+  /** Whether the existing volume is set aside, unless it equals the snapshot. */
+  #keeps = false
+  #identity: Identity | undefined
+
+  constructor(components: IncomingComponents, name: string, options: IncomingOptions) {
+    const { copies } = components.volumes
+    this.name = name
+    this.#components = components
+    this.#options = options
+    this.#paths = stagingPaths(copies, name)
+    this.#reserve = new DiskReserve(copies.root)
+    this.#link = new SourceLink(components, {
+      nodeId: options.fromNodeId,
+      directory: copies.path(name, 'incoming'),
+      reserve: this.#reserve,
+      onBytes: options.onBytes,
+    })
+  }
+
+  /** Whether the existing volume already equals the snapshot. */
+  get isUpToDate(): boolean {
+    return this.#old !== undefined && this.#old.layer.indexDigest === this.#new?.layer.indexDigest
+  }
+
+  get wasCopy(): boolean {
+    return this.#existing?.isCopy === true
+  }
+
+  get sizeBytes(): number {
+    return totalBytes(this.#new?.manifest.entries ?? [])
+  }
+
+  /** Checks that the volume may be replaced. @throws ALREADY_EXISTS, FAILED_PRECONDITION */
+  async open(): Promise<void> {
+    const { name } = this
+    const { volumes } = this.#components
+    await volumes.exclusively([name], async () => {
+      await volumes.copies.beforeRead(name)
+      await this.#removeStaged()
+      this.#existing = await this.#examine()
+      this.#wasUsed = volumes.copies.watch(name)
+    })
+    this.#onProblem(this.#problemWith(this.#options.announced))
+  }
+
+  /** Finds the chunks that this node already has. */
+  async index({ signal }: StepContext): Promise<void> {
+    const directory = join(this.#components.volumes.copies.path(this.name, 'incoming'), 'received')
+    this.#received = await ReceivedChunks.open(directory, this.#reserve)
+    await this.#link.salvage(this.#received)
+    if (this.#existing === undefined) return
+    const scanner = await this.#openScanner()
+    const { entries } = await scanner.scan({ signal })
+    await scanner.save()
+    const { labels } = this.#existing.volume
+    this.#old = { entries, layer: await layerOfBytes(await encodeManifest({ labels, entries })) }
+  }
+
+  async fetchManifest(digest: Digest, signal: AbortSignal): Promise<void> {
+    if (digest === this.#new?.layer.indexDigest) return
+    const similar = [this.#new?.layer, this.#old?.layer].filter((layer) => layer !== undefined)
+    const bytes = await this.#link.manifest(digest, similar, signal)
+    this.#new = { manifest: await decodeManifest(bytes), layer: await layerOfBytes(bytes) }
+  }
+
+  /** @throws ALREADY_EXISTS */
+  checkFinalManifest(): void {
+    if (this.#old === undefined || this.#existing?.version !== undefined) return
+    this.#onProblem(emptySourceProblem(this.#old.entries, required(this.#new).manifest.entries))
+  }
+
+  /** Returns the chunks that the last manifest needs and this node lacks. */
+  async missingPacks(): Promise<readonly PlannedPack[]> {
+    const { entries } = required(this.#new).manifest
+    const received = required(this.#received)
+    this.#plan = await ChunkPlan.create({ entries, oldEntries: this.#old?.entries ?? [] }, received)
+    return this.#plan.packs
+  }
+
+  /** Deletes what earlier attempts received and the last manifest does not need. */
+  dropUnneeded(): Promise<void> {
+    return required(this.#received).dropUnneeded()
+  }
+
+  fetchPack(digest: Digest, signal: AbortSignal): Promise<void> {
+    return this.#link.pack(digest, required(this.#received), signal)
+  }
+
+  async build(context: StepContext): Promise<void> {
+    if (this.isUpToDate) return
+    const plan = required(this.#plan)
+    const claimSpace = (bytes: number): Promise<void> => this.#claimSpace(bytes)
+    const options = { ...context, plan, paths: this.#paths, reusesFiles: !this.#keeps, claimSpace }
+    try {
+      this.#patches = await buildTree(required(this.#new).manifest.entries, options)
+    } catch (error) {
+      // The next attempt must read the existing files again.
+      if (isSwarmError(error, 'STORAGE_CORRUPT')) await rm(this.#scanFile, { force: true })
+      throw error
+    }
+    // The patches may make files longer.
+    const patchBytes = this.#patches.reduce((sum, patch) => sum + patch.patchBytes, 0)
+    if (patchBytes > (await bytesAboveReserve(this.#paths.tree))) await this.dropUnneeded()
+    await assertSpace(this.#paths.tree, patchBytes)
+  }
+
+  /**
+   * Checks again that the snapshot may be installed. Call while holding the volume exclusively.
+   * @throws ABORTED, FAILED_PRECONDITION
+   */
+  async accept(snapshot: Snapshot | undefined): Promise<void> {
+    const { fingerprint } = this.#existing ?? {}
+    this.#existing = await this.#examine()
+    if (this.#wasUsed() || fingerprint !== this.#existing?.fingerprint) {
+      const message = `volume ${this.name} was used or changed during the copy, so it was kept`
+      throw new SwarmError('ABORTED', message)
+    }
+    const problem = this.#problemWith(snapshot?.version)
+    if (problem !== undefined && !this.#keeps && this.#options.existing !== 'replace')
+      throw new SwarmError('ABORTED', `volume ${this.name} was kept, because it ${problem}`)
+    const hasIdentity = this.#identifies || this.#components.volumes.identities.hasFile(this.name)
+    if (snapshot !== undefined && hasIdentity)
+      this.#identity = { ...snapshot, state: 'copy', otherNodeId: this.#options.fromNodeId }
+  }
+
+  async installation(copy: VolumeCopy): Promise<Installation> {
+    const { identities, replacements } = this.#components.volumes
+    const { labels } = required(this.#new).manifest
+    const old = this.#existing?.volume
+    const isRecorded = old !== undefined && isDeepStrictEqual(old.labels, labels)
+    return {
+      name: this.name,
+      copy,
+      patches: this.#patches,
+      record: isRecorded ? undefined : { labels },
+      kept: this.#keeps ? await replacements.planKept(required(old)) : undefined,
+      identities: (await identities.planSwap(this.name, this.#paths.tree, this.#identity)).next,
+    }
+  }
+
+  /** Call while still holding the volume, after it was installed or found to be up to date. */
+  async finish(copy: VolumeCopy): Promise<void> {
+    const { copies, identities } = this.#components.volumes
+    const { name } = this
+    if (this.isUpToDate) {
+      await copies.mark(name, { ...copy, fingerprint: required(this.#existing).fingerprint })
+      if (this.#identity === undefined) await saveIdentities(copies.path(name, 'identity'), [])
+      else await identities.write(name, this.#identity)
+      await rm(copies.path(name, 'incoming'), { recursive: true, force: true })
+    }
+    await (this.#identifies ? identities.ensure(name) : identities.read(name))
+    if (this.isUpToDate) return
+    const scanner = await this.#openScanner()
+    await scanner.assume(required(this.#new).manifest.entries)
+    await scanner.save()
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.#received?.[Symbol.asyncDispose]()
+    // An installation that has been committed still needs the staged files.
+    await this.#components.volumes.copies.beforeRead(this.name)
+    await this.#removeStaged()
+  }
+
+  get #identifies(): boolean {
+    return this.#options.identifies === true || this.#components.volumes.identities.isEnabled
+  }
+
+  get #scanFile(): string {
+    return this.#components.volumes.copies.path(this.name, 'scan')
+  }
+
+  #openScanner(): Promise<VolumeScanner> {
+    const paths = { root: this.#paths.volume, scanFile: this.#scanFile }
+    return VolumeScanner.open(this.#components.clock, paths)
+  }
+
+  /** Call while holding the volume exclusively. @throws FAILED_PRECONDITION */
+  async #examine(): Promise<ExistingVolume | undefined> {
+    const { name } = this
+    const { volumes } = this.#components
+    const { identities, copies } = volumes
+    const found = await volumes.find(name)
+    if (found === undefined) return undefined
+    await this.#assertReplaceable(found)
+    const fingerprint = await treeFingerprint(found.mountpoint)
+    const identity = await (this.#identifies ? identities.ensure(name) : identities.read(name))
+    const isVacant = identity === undefined && identities.hasFile(name)
+    if (!isVacant) await copies.checkMarker(name, fingerprint)
+    const version = (await identities.read(name))?.version
+    const isCopy = !isVacant && (await volumes.find(name))?.copy !== undefined
+    return { volume: found, fingerprint, version, isCopy, isVacant }
+  }
+
+  #problemWith(source: VolumeVersion | undefined): string | undefined {
+    const existing = this.#existing
+    return existing?.isVacant === false ? replacementProblem(existing, source) : undefined
+  }
+
+  /** Applies the request's choice for other data. @throws ALREADY_EXISTS */
+  #onProblem(problem: string | undefined): void {
+    if (problem === undefined) return
+    if (this.#options.existing === 'refuse')
+      throw new SwarmError('ALREADY_EXISTS', `volume ${this.name} exists, and ${problem}`)
+    this.#keeps = this.#options.existing === 'keep'
+  }
+
+  /** On a small disk, the received chunks make way for the files that are built from them. */
+  async #claimSpace(bytes: number): Promise<void> {
+    try {
+      await this.#reserve.consume(bytes)
+    } catch (error) {
+      if (!isSwarmError(error, 'STORAGE_FULL')) throw error
+      await this.dropUnneeded()
+      await this.#reserve.consume(bytes)
+    }
+  }
+
+  async #assertReplaceable(volume: Volume): Promise<void> {
+    const { name, mountpoint } = volume
+    await this.#components.volumes.assertReplaceable(volume)
+    const isLink = (await lstat(mountpoint)).isSymbolicLink()
+    if (!isLink && (await mountsIn(mountpoint)).length === 0) return
+    const message = `volume ${name}: ${mountpoint} is a symbolic link or contains a mount point`
+    throw new SwarmError('FAILED_PRECONDITION', message)
+  }
+
+  async #removeStaged(): Promise<void> {
+    const { tree, patches, discarded } = this.#paths
+    for (const path of [tree, patches, discarded]) await rm(path, { recursive: true, force: true })
+  }
+}
+
+/** @throws STORAGE_FULL */
+export async function assertSpace(directory: string, bytes: number): Promise<void> {
+  const free = Math.max(0, await bytesAboveReserve(directory))
+  if (bytes <= free) return
+  const detail = `the copy needs ${sizeText(bytes)}, and ${sizeText(free)} is free`
+  throw new SwarmError('STORAGE_FULL', `not enough disk space: ${detail}`)
+}
+
+function required<T>(value: T | undefined): T {
+  assert(value !== undefined, 'the receiver runs the steps of a copy in order')
+  return value
+}

@@ -1,0 +1,106 @@
+/**
+ * Installs the volumes of a copy together, atomically and durably. Writing the journal is the
+ * commit: before it nothing has changed, and after it every step can be repeated until it succeeds.
+ * The volumes cannot be used in between (`copy-state.ts`).
+ */
+import { existsSync } from 'node:fs'
+import { rm } from 'node:fs/promises'
+import { join } from 'node:path'
+import { at } from '../../base/assert.ts'
+import { writeFileDurably } from '../../base/durable-file.ts'
+import { readJsonFile } from '../../base/json-file.ts'
+import {
+  makeDirectoryDurably,
+  removeDurably,
+  renameDurably,
+  syncFileSystems,
+} from '../../host/files/durable-directory.ts'
+import type { Volume, VolumeCopy } from '../../store/specs/local-volume.ts'
+import type { CopyState, KeptVolume } from '../../volumes/copy-state.ts'
+import { saveIdentities, type IdentityEntry } from '../../volumes/identity-file.ts'
+import { applyPatches, type FilePatch } from './file-patches.ts'
+import { treeFingerprint } from './tree-listing.ts'
+
+export interface Installation {
+  readonly name: string
+  readonly copy: VolumeCopy
+  readonly patches: readonly FilePatch[]
+  /** Set if the volume is new or its labels have changed. */
+  readonly record?: Pick<Volume, 'labels'> | undefined
+  /** Set if the existing volume is kept under another name. */
+  readonly kept?: KeptVolume | undefined
+  /** The new content of the identity file. */
+  readonly identities?: readonly IdentityEntry[]
+}
+
+/** Returns the paths of a volume and of the parts of its new copy. */
+export function stagingPaths(
+  state: CopyState,
+  name: string,
+): Readonly<Record<'volume' | 'tree' | 'patches' | 'discarded', string>> {
+  const incoming = state.path(name, 'incoming')
+  return {
+    volume: join(state.root, name),
+    tree: join(incoming, 'tree'),
+    patches: join(incoming, 'patches'),
+    discarded: join(incoming, 'discarded'),
+  }
+}
+
+/** The trees and patches must be on disk, and the caller must hold the volumes exclusively. */
+export async function install(
+  state: CopyState,
+  installations: readonly Installation[],
+): Promise<void> {
+  await makeDirectoryDurably(state.journals, 0o700)
+  const path = join(state.journals, `${at(installations, 0).name}.json`)
+  try {
+    await writeFileDurably(path, Buffer.from(JSON.stringify(installations)))
+  } catch (error) {
+    // The caller deletes the staged files, so the journal must not be replayed.
+    await rm(path, { force: true })
+    throw error
+  }
+  await finishAll(state, path, installations)
+}
+
+export async function replayJournal(state: CopyState, path: string): Promise<void> {
+  // Anything else is the temporary file of a journal that was never committed.
+  if (!path.endsWith('.json')) return await rm(path)
+  // The cast is safe because only this module writes the file.
+  await finishAll(state, path, (await readJsonFile(path)) as readonly Installation[])
+}
+
+async function finishAll(
+  state: CopyState,
+  journal: string,
+  installations: readonly Installation[],
+): Promise<void> {
+  const names = installations.map(({ name }) => name)
+  await state.install(names, async () => {
+    for (const installation of installations) await finish(state, installation)
+    await removeDurably(journal)
+  })
+  for (const name of names) await rm(state.path(name, 'incoming'), { recursive: true, force: true })
+}
+
+async function finish(state: CopyState, installation: Installation): Promise<void> {
+  const { name, copy, patches, record, kept, identities = [] } = installation
+  const paths = stagingPaths(state, name)
+  if (kept !== undefined) await state.saveKept(kept)
+  if (existsSync(paths.tree)) {
+    const aside = kept === undefined ? paths.discarded : join(state.root, kept.name)
+    if (existsSync(paths.volume) && !existsSync(aside)) await renameDurably(paths.volume, aside)
+    await renameDurably(paths.tree, paths.volume)
+  }
+  if (kept !== undefined) await state.saveRecord(kept.name, kept.labels)
+  if (record !== undefined) await state.saveRecord(name, record.labels)
+  if (patches.length > 0) {
+    await applyPatches(paths.volume, patches, paths.patches)
+    await syncFileSystems([paths.volume])
+  }
+  // Otherwise the next container would copy its image's files over the volume.
+  await removeDurably(join(state.root, '.unfinished', name))
+  await state.mark(name, { ...copy, fingerprint: await treeFingerprint(paths.volume) })
+  await saveIdentities(state.path(name, 'identity'), identities)
+}
