@@ -48,17 +48,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     'runtime/operations/process-session.ts',
     'control',
   ],
-  volumes: [
-    'base',
-    'formats',
-    'host',
-    'identity',
-    'store',
-    'mesh/ports.ts',
-    'image',
-    'runtime',
-    'api/volumes/copy-ports.ts',
-  ],
+  volumes: ['base', 'formats', 'host', 'identity', 'store', 'mesh/ports.ts', 'image', 'runtime'],
   cluster: [
     'raft',
     'base',
@@ -70,10 +60,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     'control',
     'api/ports.ts',
   ],
-  spiffe: ['base', 'formats', 'host', 'identity', 'store', 'mesh', 'runtime', 'agent', 'cluster'],
-  release: ['base', 'formats', 'host', 'store', 'mesh', 'image', 'trust', 'api', 'cluster'],
   logs: ['base', 'store', 'mesh', 'runtime', 'agent', 'api/ports.ts', 'api/services/log-ports.ts'],
-  trace: ['base', 'host', 'store', 'mesh', 'agent', 'api/services/trace-ports.ts', 'logs'],
   containers: [
     'base',
     'formats',
@@ -92,38 +79,9 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     'api',
     'logs',
   ],
-  backups: [
-    'base',
-    'formats',
-    'host',
-    'identity',
-    'store',
-    'image/storage',
-    'control',
-    'api',
-    'volumes',
-    'cluster',
-  ],
   compose: ['base', 'formats', 'store/specs'],
   client: ['base', 'store/specs', 'api'],
   stack: ['base', 'formats', 'store/specs', 'api', 'compose', 'client'],
-  bundle: ['base', 'formats', 'store', 'image', 'trust', 'compose', 'client'],
-  builder: [
-    'base',
-    'formats/wasm-platform.ts',
-    'host',
-    'image',
-    'runtime/classes/runtimes.ts',
-    'runtime/confinement.ts',
-    'runtime/oci/host-limits.ts',
-    'runtime/oci/overlay.ts',
-    'runtime/oci/security/seccomp.ts',
-    'runtime/oci/security/selinux.ts',
-    'api/build/ports.ts',
-    'containers/tar-in.ts',
-    'compose/ignore-rules.ts',
-    'compose/source-text.ts',
-  ],
   monitoring: [
     'raft',
     'base',
@@ -138,18 +96,6 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     'control',
     'api',
     'cluster',
-    'spiffe/workload/node-identities.ts',
-  ],
-  dashboard: [
-    'base',
-    'formats',
-    'host',
-    'store/specs',
-    'api',
-    'compose/decode-source.ts',
-    'compose/variable-files.ts',
-    'client',
-    'stack/prediction-text.ts',
   ],
   // The composition root, with the adapters that connect the folders above.
   daemon: [
@@ -169,17 +115,11 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     'cluster',
     'trust',
     'policy',
-    'spiffe',
-    'release',
     'logs',
-    'trace',
     'containers',
-    'backups',
-    'builder',
     'monitoring',
     'client',
     'stack',
-    'dashboard',
   ],
   cli: [
     'control/volumes/task-volumes.ts',
@@ -194,13 +134,9 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     'store/specs',
     'policy/document',
     'api',
-    'release',
     'compose',
     'client',
     'stack',
-    'release/installation/launcher.ts',
-    'bundle',
-    'dashboard',
     'daemon',
   ],
 }
@@ -228,7 +164,7 @@ const BANNED: readonly Ban[] = [
   },
   {
     where:
-      /^src\/(?!raft\/base\/|daemon\/daemon\.ts|daemon\/doctor\/doctor\.ts|cli\/|.*\.test\.ts|.*\/testing\/|.*\/crash-writer\.ts)/,
+      /^src\/(?!raft\/base\/|features\/(?:machines|[\w-]+\/cli)\/|daemon\/daemon\.ts|daemon\/doctor\/doctor\.ts|cli\/|.*\.test\.ts|.*\/testing\/|.*\/crash-writer\.ts)/,
     what: /\b(?:systemClock|systemRandom)\b/,
     instead: 'accept clock and random as components; only daemon/daemon.ts may use the system ones',
   },
@@ -260,7 +196,7 @@ const BANNED: readonly Ban[] = [
     instead: 'network/plane may import ipvs, nftables and nft, but they may not import it',
   },
   {
-    where: /^src\/(?!cli\/|.*\.test\.ts)/,
+    where: /^src\/(?!cli\/|features\/(?:machines|[\w-]+\/cli)\/|.*\.test\.ts)/,
     what: /\bconsole\./,
     instead: 'use the logger (in cli/, `console` is the terminal that the command was given)',
   },
@@ -298,6 +234,8 @@ function* checkFile(path: string, text: string): Generator<Finding> {
 }
 
 function* checkImport(path: string, target: string): Generator<Finding> {
+  // Features may import the whole core, and `featureImportProblem` covers imports of features.
+  if (featureOf(target) !== undefined) return
   const layer = path.split('/')[1] ?? ''
   const allowed = LAYERS[layer]
   if (allowed === undefined) return
@@ -325,11 +263,50 @@ test('every folder has an import rule, and no rule points upwards', (t) => {
   const folders = Object.keys(LAYERS)
   const entries = readdirSync('src', { withFileTypes: true })
   const onDisk = entries.filter((entry) => entry.isDirectory()).map(({ name }) => name)
-  t.deepEqual(folders.toSorted(), onDisk.toSorted())
+  t.deepEqual([...folders, 'features'].toSorted(), onDisk.toSorted())
   for (const [index, folder] of folders.entries()) {
     const below = folders.slice(0, index)
     const upwards = LAYERS[folder]?.filter((path) => !below.includes(path.split('/')[0] ?? ''))
     t.deepEqual(upwards, [], folder)
+  }
+})
+
+/** The two lists, and the file of a feature that each of them imports. */
+const FEATURE_LISTS: Readonly<Record<string, string>> = {
+  'src/daemon/features.ts': 'feature.ts',
+  'src/cli/features.ts': 'commands.ts',
+}
+
+function featureOf(path: string): string | undefined {
+  return /^src\/features\/([^/]+)\//.exec(path)?.[1]
+}
+
+/** A feature may call another one's routes like any other client, so it may import their types. */
+function featureImportProblem(path: string, target: string): string | undefined {
+  const feature = featureOf(target)
+  if (feature === undefined || feature === featureOf(path)) return undefined
+  const allowed = featureOf(path) === undefined ? FEATURE_LISTS[path] : 'api-types.ts'
+  if (target === `src/features/${feature}/${allowed}`) return undefined
+  return `${path} may not import ${target}; move the shared code into the core`
+}
+
+test('only the two lists import features', (t) => {
+  const paths = globSync('src/**/*.{ts,tsx}', { exclude: ['**/*.test.ts', '**/testing'] })
+  const problems = paths.flatMap((path) =>
+    importedFiles(path, readFileSync(path, 'utf8')).flatMap(
+      (target) => featureImportProblem(path, target) ?? [],
+    ),
+  )
+  t.deepEqual(problems, [])
+  t.truthy(featureImportProblem('src/api/routes.ts', 'src/features/alerts/api-types.ts'))
+  t.truthy(featureImportProblem('src/cli/features.ts', 'src/features/alerts/feature.ts'))
+  t.truthy(featureImportProblem('src/features/trace/routes.ts', 'src/features/alerts/outbox.ts'))
+})
+
+test('every feature is in the lists', (t) => {
+  for (const [list, file] of Object.entries(FEATURE_LISTS)) {
+    const listed = importedFiles(list, readFileSync(list, 'utf8'))
+    t.deepEqual(listed.toSorted(), globSync(`src/features/*/${file}`).toSorted(), list)
   }
 })
 

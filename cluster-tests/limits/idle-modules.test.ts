@@ -17,68 +17,44 @@ const LOADED_ON_DEMAND = [
   'node_modules/yaml/',
   'src/agent/devices/',
   'src/api/admission/',
-  'src/api/alerts/',
   'src/api/backups/',
-  'src/api/build/',
-  'src/api/bundles/',
   'src/api/changes/',
   'src/api/containers/exec.ts',
   'src/api/containers/schemas/',
-  'src/api/dashboard/',
   'src/api/dry-run/',
   'src/api/http/network-port.ts',
-  'src/api/identity/',
   'src/api/images/image-routes.ts',
-  'src/api/metrics/',
   'src/api/networks/',
   'src/api/policy/',
   'src/api/problems/',
   'src/api/registry/blobs.ts',
   'src/api/registry/manifests.ts',
-  'src/api/rollout/',
   'src/api/secrets/',
   'src/api/services/service-schema.ts',
-  'src/features/trace/routes.ts',
   'src/api/stacks/',
   'src/api/stats/stats-routes.ts',
   'src/api/swarm/',
-  'src/api/trust/',
-  'src/api/executables/',
-  'src/features/releases/',
-  'src/features/releases/node-releases.ts',
-  'src/features/releases/release-store.ts',
-  'src/features/releases/rollout/',
-  'src/features/releases/trial-monitor.ts',
   'src/api/volumes/',
-  'src/features/volume-copies/',
-  'src/features/backups/',
-  'src/features/builds/node-builder.ts',
   // The CLI's entry point, which also starts the daemon, always loads `client/connection.ts`.
   'src/client/node-changes.ts',
   'src/client/service-changes.ts',
   'src/client/swarm-api.ts',
   'src/cluster/tpm/',
   'src/compose/schema.ts',
-  'src/features/dashboard/',
   'src/control/autoscaling/',
   'src/control/explain/',
   'src/control/prediction/',
   'src/control/schedules/',
   'src/control/volumes/transfers/',
   'src/daemon/adapters/admission/task-checks.ts',
-  'src/features/volume-copies/node-checks/',
   'src/daemon/doctor/',
   'src/daemon/install/',
-  'src/features/releases/installation/',
   'src/image/oci/cosign-signature.ts',
   'src/image/packs/',
   'src/image/registry/transport/http-transport.ts',
   'src/image/signatures/',
-  'src/features/alerts/',
-  'src/features/metrics/collectors/',
   'src/network/policy/',
   'src/policy/network/violations.ts',
-  'src/features/metrics/serving/',
   'src/monitoring/survey/',
   'src/policy/admission/rules.ts',
   'src/policy/admission/signatures.ts',
@@ -89,13 +65,13 @@ const LOADED_ON_DEMAND = [
   'src/runtime/wasm/',
   'src/runtime/oci/registered-runtime.ts',
   'src/runtime/sandbox/',
-  'src/features/spiffe/authority/',
-  'src/features/spiffe/workload/',
   'src/stack/posted/',
-  'src/features/trace/',
   'src/trust/tuf/',
   'src/trust/cosign/',
 ]
+
+/** The files of features that an idle manager must not load: all but their declarations. */
+const FEATURE_CODE = /src\/features\/[\w-]+\/(?!(?:feature|commands|methods)\.ts)\S+/g
 
 /** Makes the daemon log the URL of every module that it loads. */
 const HOOK = `import { registerHooks } from 'node:module'
@@ -116,7 +92,8 @@ test('an idle manager does not load optional subsystems until they are used', as
   await daemon.restart()
   const loaded = (): string[] => {
     const log = daemon.log().slice(logStart)
-    return LOADED_ON_DEMAND.filter((path) => log.includes(`/${path}`))
+    const core = LOADED_ON_DEMAND.filter((path) => log.includes(`/${path}`))
+    return [...core, ...(log.match(FEATURE_CODE) ?? [])]
   }
   t.deepEqual(loaded(), [])
 

@@ -13,7 +13,7 @@ const NEEDS_OWN_PROCESS = /^(?:(?:export )?(?:const|let) .*= \(?)?await |\.(?:be
 
 /** Returns the group of a file. ava shows this name before the title of each test. */
 export function groupName(path: string, source: string): string {
-  const name = path.replace(/^src\//, '').replace(/\.test\.ts$/, '')
+  const name = path.replace(/^src\/(?:features\/)?/, '').replace(/\.test\.ts$/, '')
   return NEEDS_OWN_PROCESS.test(source) ? name : name.replace(/\/.*/, '')
 }
 

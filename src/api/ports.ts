@@ -4,7 +4,6 @@
  */
 import type { Duplex } from 'node:stream'
 import type { Clock } from '../base/clock.ts'
-import type { Builder } from '../features/builds/interfaces.ts'
 import type { Stacks } from './stacks/ports.ts'
 import type { AutoscalingStatus } from '../control/autoscaling/ports.ts'
 import type { FailureCounts } from '../control/observations.ts'
@@ -22,23 +21,16 @@ import type { ContainerLifecycle, StopOptions } from '../runtime/standalone-cont
 import type { ClusterSpec } from '../store/specs/cluster-spec.ts'
 import type { Proposer } from '../store/transactions/transaction.ts'
 import type { Commit, StoreView } from '../store/view.ts'
-import type { ExecutableUploads } from '../features/releases/upload-interfaces.ts'
-import type { Alerts } from '../features/alerts/interfaces.ts'
-import type { Snapshots } from '../features/backups/interfaces.ts'
-import type { Rollouts } from '../features/releases/interfaces.ts'
-import type { Dashboard } from '../features/dashboard/interfaces.ts'
-import type { Metrics } from '../features/metrics/interfaces.ts'
 import type { NodeRevocation } from './nodes/node-revocation.ts'
 import type { NodeSurvey } from './nodes/ports.ts'
 import type { SwarmUsage } from './stats/ports.ts'
 import type { Caller, Callers } from './access/callers.ts'
 import type { RemoteContainers } from './containers/remote-containers.ts'
 import type { LogOptions, LogRecord } from './services/log-ports.ts'
-import type { Tracer } from '../features/trace/api-types.ts'
 import type { ContainerOperations, NodeContainers } from './containers/container-ports.ts'
 import type { ContainerInspector } from './containers/inspector-ports.ts'
-import type { VolumeCopier } from '../features/volume-copies/interfaces.ts'
 import type { SwarmStatus } from './swarm-status.ts'
+import type { ApiFeature } from './feature.ts'
 
 export type { SwarmStatus, TpmStatus } from './swarm-status.ts'
 
@@ -274,6 +266,7 @@ export interface RegistryEndpoint {
 
 /** Dependencies of the API server. */
 export interface ApiComponents {
+  readonly features: readonly ApiFeature[]
   readonly swarm: SwarmControl
   context(): SwarmContext | undefined
   /**
@@ -286,17 +279,12 @@ export interface ApiComponents {
   readonly volumes: NodeVolumes
   /** If omitted, volumes cannot be backed up. */
   readonly volumeFiles?: VolumeFiles
-  readonly volumeCopier?: VolumeCopier
   /** If omitted, `tag`, `inspect`, `history`, `save` and `prune` return 501. */
   readonly imageCommands?: ImageCommands
   /** If omitted, images cannot be put into bundles or taken from them. */
   readonly imagePacks?: () => Promise<ImagePacks>
-  /** If omitted, `build` returns 501 and the build cache is empty. */
-  readonly builder?: Builder
   /** If omitted, posting a stack file returns 501. */
   readonly stacks?: Stacks
-  /** If omitted, releases cannot be uploaded. */
-  readonly executableUploads?: () => Promise<ExecutableUploads>
   /** If omitted, `pull` returns 501. */
   readonly registries?: RegistryImages
   /** Undefined if the registry endpoint is disabled. */
@@ -305,23 +293,10 @@ export interface ApiComponents {
   readonly usage?: SwarmUsage
   /** Loads the reader of the nodes' links and storage. The result is undefined outside a swarm. */
   readonly survey?: () => Promise<NodeSurvey | undefined>
-  /** If omitted, `/metrics` returns 501. */
-  readonly metrics?: Metrics
-  /** If omitted, there are no dashboard tokens. */
-  readonly dashboard?: Dashboard
-  /** If omitted, the snapshots of scheduled backups cannot be listed or restored. */
-  readonly snapshots?: () => Promise<Snapshots>
-  /** If omitted, alerts cannot be tested. */
-  readonly alerts?: Alerts
-  /** If omitted, releases cannot be rolled out. */
-  readonly rollouts?: () => Promise<Rollouts>
   /** Records policy violations in the audit log. A dry run has none. */
   readonly refusals?: Refusals | undefined
   /** If omitted, the log endpoints return 501. */
   readonly logs?: LogReader
-  readonly tracer?: Tracer
-  /** Finds the IDs of the nodes that a rotation of the SPIFFE authority is waiting for. */
-  readonly identities?: { laggingNodes(): Promise<readonly string[]> }
   /** Describes this node. Works outside a swarm too. */
   describe(): NodeDescription
   readonly containers: NodeContainers

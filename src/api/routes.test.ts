@@ -4,7 +4,7 @@ import type { ExecutionContext } from 'ava'
 import type { Caller } from './access/callers.ts'
 import type { Route } from './http/router.ts'
 import type { ApiComponents } from './ports.ts'
-import { API_ROUTES, RouteTable, allRoutes } from './routes.ts'
+import { RouteTable, allRoutes, apiRoutes } from './routes.ts'
 import { send } from './testing/client.ts'
 import { startFixture } from './testing/fixture.ts'
 import { READER_ROUTES } from './testing/reader-routes.ts'
@@ -76,7 +76,7 @@ test('users without any access are denied every route, including unknown paths',
 
 test('every route belongs to one of the areas that load its group', async (t) => {
   const { components } = await startRouteFixture(t, 'read')
-  for (const group of API_ROUTES) {
+  for (const group of apiRoutes(components)) {
     const table = new RouteTable(components, [group])
     for (const { method, pattern } of (await group.load())(components)) {
       t.truthy(await table.match(method, examplePath(pattern)), `${method} ${pattern}`)

@@ -6,20 +6,12 @@ import { Lazy } from '../base/lazy.ts'
 import { withDataKey } from './access/data-key.ts'
 import { Router, type Match, type Route } from './http/router.ts'
 import type { ApiComponents } from './ports.ts'
+import type { ApiFeature, RouteGroup } from './feature.ts'
 
-export interface RouteGroup {
-  /**
-   * The first segment of each route's path, or the first two if it starts with `/skein/`. If
-   * omitted, the group is tried for every path.
-   */
-  readonly areas?: readonly string[]
-  readonly needsDataKey?: boolean
-  /** Nothing is called until a request arrives, so a group cannot subscribe to earlier changes. */
-  readonly load: () => Promise<(components: ApiComponents) => readonly Route[]>
-}
+export type ApiRouteGroup = RouteGroup<ApiComponents>
 
 /** The container list and the operations on one container, which managers relay to other nodes. */
-export const CONTAINER_ROUTES: readonly RouteGroup[] = [
+const CONTAINER_ROUTES: readonly ApiRouteGroup[] = [
   {
     areas: ['containers'],
     load: async () => (await import('./containers/container-routes.ts')).containerRoutes,
@@ -51,7 +43,7 @@ export const CONTAINER_ROUTES: readonly RouteGroup[] = [
 ]
 
 /** The groups with routes for a volume on any node (`volumes/any-node.ts`). */
-export const VOLUME_ROUTES: readonly RouteGroup[] = [
+const VOLUME_ROUTES: readonly ApiRouteGroup[] = [
   {
     areas: ['volumes', 'skein/nodes'],
     load: async () => (await import('./volumes/volume-routes.ts')).volumeRoutes,
@@ -64,14 +56,9 @@ export const VOLUME_ROUTES: readonly RouteGroup[] = [
     areas: ['skein/volumes', 'skein/nodes'],
     load: async () => (await import('./volumes/location-routes.ts')).volumeLocationRoutes,
   },
-  {
-    areas: ['skein/snapshots'],
-    load: async () => (await import('../features/backups/routes.ts')).snapshotRoutes,
-  },
 ]
 
-/** Every endpoint of the API. */
-export const API_ROUTES: readonly RouteGroup[] = [
+const CORE_ROUTES: readonly ApiRouteGroup[] = [
   { areas: ['_ping'], load: async () => (await import('./system/ping.ts')).pingRoutes },
   {
     areas: ['version', 'info', 'skein/ports'],
@@ -115,16 +102,8 @@ export const API_ROUTES: readonly RouteGroup[] = [
     load: async () => (await import('./services/log-routes.ts')).logRoutes,
   },
   {
-    areas: ['skein/trace'],
-    load: async () => (await import('../features/trace/routes.ts')).traceRoutes,
-  },
-  {
     areas: ['images', 'distribution'],
     load: async () => (await import('./images/image-routes.ts')).imageRoutes,
-  },
-  {
-    areas: ['build'],
-    load: async () => (await import('../features/builds/routes.ts')).buildRoutes,
   },
   {
     areas: ['skein/images'],
@@ -169,10 +148,6 @@ export const API_ROUTES: readonly RouteGroup[] = [
     load: async () => (await import('./stacks/stack-routes.ts')).stackRoutes,
   },
   ...VOLUME_ROUTES,
-  {
-    areas: ['skein/volumes'],
-    load: async () => (await import('../features/volume-copies/routes.ts')).volumeCopyRoutes,
-  },
   ...CONTAINER_ROUTES,
   {
     areas: ['containers'],
@@ -184,17 +159,9 @@ export const API_ROUTES: readonly RouteGroup[] = [
     load: async () => (await import('./swarm/audit-routes.ts')).auditRoutes,
   },
   {
-    areas: ['skein/policy'],
-    load: async () => (await import('../features/policy/routes.ts')).policyRoutes,
-  },
-  {
     areas: ['skein/backup', 'skein/services'],
     needsDataKey: true,
     load: async () => (await import('./swarm/backup-routes.ts')).backupRoutes,
-  },
-  {
-    areas: ['metrics', 'healthz', 'readyz', 'skein/metrics'],
-    load: async () => (await import('../features/metrics/routes.ts')).metricsRoutes,
   },
   {
     areas: ['skein/stats'],
@@ -208,43 +175,39 @@ export const API_ROUTES: readonly RouteGroup[] = [
     areas: ['skein/changes'],
     load: async () => (await import('./changes/change-routes.ts')).changeRoutes,
   },
-  {
-    areas: ['skein/alerts'],
-    needsDataKey: true,
-    load: async () => (await import('../features/alerts/routes.ts')).alertRoutes,
-  },
-  {
-    areas: ['skein/trust'],
-    load: async () => (await import('../features/trust/routes.ts')).trustRoutes,
-  },
-  {
-    areas: ['skein/executables'],
-    load: async () => (await import('../features/releases/executable-routes.ts')).executableRoutes,
-  },
-  {
-    areas: ['skein/rollout'],
-    load: async () => (await import('../features/releases/routes.ts')).rolloutRoutes,
-  },
-  {
-    areas: ['skein/bundles'],
-    load: async () => (await import('../features/bundles/routes.ts')).bundleRoutes,
-  },
-  {
-    areas: ['skein/identity'],
-    load: async () => (await import('../features/spiffe/routes.ts')).identityRoutes,
-  },
-  {
-    areas: ['skein/ui'],
-    load: async () => (await import('../features/dashboard/routes.ts')).dashboardRoutes,
-  },
-  { load: async () => (await import('./system/unsupported.ts')).unsupportedRoutes },
 ]
+
+/** Returns every endpoint of the API. */
+export function apiRoutes({ features }: Pick<ApiComponents, 'features'>): readonly ApiRouteGroup[] {
+  return [
+    ...CORE_ROUTES,
+    ...features.flatMap(featureRoutes),
+    { load: async () => (await import('./system/unsupported.ts')).unsupportedRoutes },
+  ]
+}
+
+/** Returns the endpoints that managers may call on this node through the mesh. */
+export function relayedRoutes({ features }: ApiComponents): readonly ApiRouteGroup[] {
+  const relayed = features.flatMap(featureRoutes).filter(({ isRelayed }) => isRelayed)
+  return [...CONTAINER_ROUTES, ...VOLUME_ROUTES, ...relayed]
+}
+
+function featureRoutes({ routes = [], components: own }: ApiFeature): ApiRouteGroup[] {
+  return routes.map((group) => ({
+    ...group,
+    load: async () => {
+      const create = await group.load()
+      // The feature's own type has checked that its components are those that its routes need.
+      return (components) => create({ ...components, ...own } as never)
+    },
+  }))
+}
 
 /** Matches requests against groups of routes, which it loads on demand. */
 export class RouteTable {
-  readonly #groups: readonly (Pick<RouteGroup, 'areas'> & { readonly router: Lazy<Router> })[]
+  readonly #groups: readonly (Pick<ApiRouteGroup, 'areas'> & { readonly router: Lazy<Router> })[]
 
-  constructor(components: ApiComponents, groups: readonly RouteGroup[]) {
+  constructor(components: ApiComponents, groups: readonly ApiRouteGroup[]) {
     this.#groups = groups.map((group) => ({
       ...group,
       router: new Lazy(async () => new Router(await loadGroup(components, group))),
@@ -264,10 +227,15 @@ export class RouteTable {
 
 /** Loads every endpoint of the API. */
 export async function allRoutes(components: ApiComponents): Promise<readonly Route[]> {
-  return (await Promise.all(API_ROUTES.map((group) => loadGroup(components, group)))).flat()
+  return (
+    await Promise.all(apiRoutes(components).map((group) => loadGroup(components, group)))
+  ).flat()
 }
 
-async function loadGroup(components: ApiComponents, group: RouteGroup): Promise<readonly Route[]> {
+async function loadGroup(
+  components: ApiComponents,
+  group: ApiRouteGroup,
+): Promise<readonly Route[]> {
   const routes = (await group.load())(components)
   return group.needsDataKey === true ? withDataKey(components, routes) : routes
 }

@@ -20,14 +20,13 @@ import { redactRelayedReply, redactReply } from './access/reader-view.ts'
 import { errorReply, type Reply } from './http/reply.ts'
 import { drainableBody, type ApiRequest } from './http/request.ts'
 import type { Match } from './http/router.ts'
-import { API_ROUTES, CONTAINER_ROUTES, RouteTable, VOLUME_ROUTES } from './routes.ts'
-import type { RouteGroup } from './routes.ts'
 import { swarmEvent } from './system/swarm-events.ts'
 import { toHttpError } from './http/status.ts'
 import { openSocket, type SocketKeeper } from './http/socket.ts'
 import { findRequestedNode, relayToNode } from './nodes/node-requests.ts'
 import { auditContainerRequest, auditVolumeRequest } from './access/audit-event.ts'
 import { API_VERSION_MAX, expectsJsonErrors, splitVersion } from './http/version.ts'
+import { RouteTable, apiRoutes, relayedRoutes, type ApiRouteGroup } from './routes.ts'
 
 /** Header with a client-chosen request ID, which makes a retried write take effect only once. */
 const REQUEST_ID_HEADER = 'skein-request-id'
@@ -64,7 +63,7 @@ export async function createApiServer(
     if (commit.type === 'restored') return
     for (const event of commit.changes.map(swarmEvent)) if (event) components.events.emit(event)
   })
-  const server = new DockerApiServer(components, API_ROUTES, options.socketPath)
+  const server = new DockerApiServer(components, apiRoutes(components), options.socketPath)
   await server.listen(options.keeper)
   return server
 }
@@ -75,7 +74,7 @@ export class ContainerApiServer implements AsyncDisposable {
 
   constructor(components: ApiComponents) {
     const { remoteContainers: _remote, ...localComponents } = components
-    this.#server = new DockerApiServer(localComponents, [...CONTAINER_ROUTES, ...VOLUME_ROUTES], '')
+    this.#server = new DockerApiServer(localComponents, relayedRoutes(components), '')
   }
 
   /**
@@ -100,7 +99,7 @@ class DockerApiServer implements ApiServer {
   /** The callers on connections that did not arrive through the socket. */
   readonly #callers = new WeakMap<Duplex, Caller>()
 
-  constructor(components: ApiComponents, routes: readonly RouteGroup[], socketPath: string) {
+  constructor(components: ApiComponents, routes: readonly ApiRouteGroup[], socketPath: string) {
     this.#components = components
     this.socketPath = socketPath
     this.#serverName = `Skein/${components.describe().engineVersion} (linux)`

@@ -1,47 +1,27 @@
 /** The command tree. Each entry loads its module only when the command is run. */
+import { assert } from '../base/assert.ts'
+import type { CliFeature } from './feature.ts'
+import * as features from './features.ts'
 import { findEntry, type Entry, type Group } from './parser/entry.ts'
-import { alert } from '../features/alerts/commands.ts'
-import { bundle } from '../features/bundles/commands.ts'
-import { identity } from '../features/spiffe/commands.ts'
-import { machine } from '../features/machines/commands.ts'
-import {
-  builder,
-  context,
-  image,
-  network,
-  registry,
-  system,
-  volume,
-} from './groups/node-commands.ts'
-import { policy } from '../features/policy/commands.ts'
+import { context, image, network, registry, system, volume } from './groups/node-commands.ts'
 import { secretOrConfigGroup, node, service, stack, swarm } from './groups/swarm-commands.ts'
-import { trust } from '../features/trust/commands.ts'
 
-/** Command groups, such as `skein service`. */
-export const GROUPS: Readonly<Record<string, Group>> = {
-  alert,
-  builder,
-  bundle,
+const CORE_GROUPS: Readonly<Record<string, Group>> = {
   config: secretOrConfigGroup('config'),
   context,
-  identity,
   image,
-  machine,
   network,
   node,
-  policy,
   registry,
   secret: secretOrConfigGroup('secret'),
   service,
   stack,
   swarm,
   system,
-  trust,
   volume,
 }
 
-/** Top-level commands, such as `skein ps`. */
-export const COMMANDS: Readonly<Record<string, Entry>> = {
+const CORE_COMMANDS: Readonly<Record<string, Entry>> = {
   __complete: {
     short: 'Complete a command line',
     isHidden: true,
@@ -54,10 +34,6 @@ export const COMMANDS: Readonly<Record<string, Entry>> = {
   audit: {
     short: 'Show the audit log of changes to the swarm',
     load: async () => (await import('./commands/swarm/audit.ts')).audit,
-  },
-  build: {
-    short: 'Build an image from a Dockerfile',
-    load: async () => (await import('../features/builds/cli/build.ts')).build,
   },
   completion: {
     short: 'Generate a shell completion script',
@@ -175,20 +151,6 @@ export const COMMANDS: Readonly<Record<string, Entry>> = {
     short: 'Create a tag TARGET_IMAGE that refers to SOURCE_IMAGE',
     load: async () => (await import('./commands/image/image-inspect.ts')).tag,
   },
-  trace: {
-    short: 'Stream the programs, connections and OOM kills of a service or task',
-    load: async () => (await import('../features/trace/cli/trace.ts')).trace,
-  },
-  ui: {
-    short: 'Serve the web dashboard and print a link to it',
-    load: async () => (await import('../features/dashboard/cli/ui.ts')).ui,
-    subcommands: {
-      token: {
-        short: 'Create, list or revoke tokens for a dashboard that is served with --ui-addr',
-        load: async () => (await import('../features/dashboard/cli/ui-token.ts')).token,
-      },
-    },
-  },
   version: {
     short: 'Show the Skein version information',
     load: async () => (await import('./commands/system/version.ts')).version,
@@ -197,6 +159,32 @@ export const COMMANDS: Readonly<Record<string, Entry>> = {
     short: 'Wait for one or more containers to exit, and print their exit codes',
     load: async () => (await import('./commands/container/lifecycle.ts')).wait,
   },
+}
+
+const FEATURES: readonly CliFeature[] = Object.values(features)
+
+/** Top-level commands, such as `skein ps`. */
+export const COMMANDS = withFeatures(CORE_COMMANDS, ({ commands }) => commands)
+
+/** Command groups, such as `skein service`. */
+export const GROUPS: Readonly<Record<string, Group>> = Object.fromEntries(
+  Object.entries(withFeatures(CORE_GROUPS, ({ groups }) => groups)).map(([name, group]) => {
+    const entries = withFeatures(group.entries, ({ subcommands }) => subcommands?.[name])
+    return [name, { ...group, entries }]
+  }),
+)
+
+/** Adds the features' entries to `core`, in alphabetical order. */
+function withFeatures<T>(
+  core: Readonly<Record<string, T>>,
+  select: (feature: CliFeature) => Readonly<Record<string, T>> | undefined,
+): Readonly<Record<string, T>> {
+  const added = FEATURES.flatMap((feature) => Object.entries(select(feature) ?? {}))
+  if (added.length === 0) return core
+  const all = [...Object.entries(core), ...added].toSorted(([a], [b]) => (a < b ? -1 : 1))
+  const duplicate = all.find(([name], index) => name === all[index + 1]?.[0])
+  assert(duplicate === undefined, `two commands are named ${duplicate?.[0]}`)
+  return Object.fromEntries(all)
 }
 
 /** Returns a group, or the subcommands of a top-level command as a group. */

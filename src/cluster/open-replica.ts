@@ -31,7 +31,7 @@ export interface ReplicaComponents {
   /** Must already be listening. It is closed with the member. */
   readonly mesh: MeshHost
   /** Set while this node's release is on trial. */
-  readonly formatLimit?: FormatLimit | undefined
+  readonly formatLimit?: () => FormatLimit | undefined
   /** Returns the Raft stores. Defaults to those on disk, which simulations replace. */
   readonly raftStores?: typeof raftStores
 }
@@ -80,7 +80,7 @@ export async function openReplica(
   const histories = new HistoryWatch({ store, formats, clock, term })
   const overMesh = new RaftTransport({ mesh, log, relay: siteRelay })
   const transport = new AuthorityGate({
-    transport: new FormatGate(overMesh, formats, components.formatLimit),
+    transport: new FormatGate(overMesh, formats, components.formatLimit?.()),
     proofs,
     formats,
     histories,

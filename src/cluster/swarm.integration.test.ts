@@ -66,7 +66,7 @@ class Fixture {
 
   open(): Promise<Swarm<AttachedServices>> {
     const { description } = nodeDraft('self')
-    return Swarm.open<AttachedServices>(
+    return new Swarm<AttachedServices>(
       {
         clock: systemClock,
         random: systemRandom,
@@ -96,7 +96,7 @@ class Fixture {
         listenAddress: `127.0.0.1:${this.port}`,
         advertiseAddress: '',
       },
-    )
+    ).resume()
   }
 
   /** Initialises a swarm, shuts it down and returns the node ID. */

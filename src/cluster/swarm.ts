@@ -107,7 +107,7 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
   /** The clean-up that started when the swarm removed this node. */
   #removal: Promise<void> | undefined
 
-  private constructor(components: SwarmComponents<A>, options: SwarmOptions) {
+  constructor(components: SwarmComponents<A>, options: SwarmOptions) {
     this.#components = components
     this.#options = options
     this.#unlocker = new Unlocker(components, { ...options, directory: this.#directory })
@@ -124,13 +124,9 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
   }
 
   /** Resumes the membership in the data directory, if there is one. */
-  static async open<A extends AttachedServices>(
-    components: SwarmComponents<A>,
-    options: SwarmOptions,
-  ): Promise<Swarm<A>> {
-    const swarm = new Swarm(components, options)
-    await swarm.#resume(components.log)
-    return swarm
+  async resume(): Promise<this> {
+    await this.#resume(this.#components.log)
+    return this
   }
 
   get member(): SwarmMember | undefined {

@@ -13,16 +13,19 @@ import { EventLog } from '../base/event-log.ts'
 import { keepReleasingMemory } from '../host/release-memory.ts'
 import { tuneV8 } from '../host/v8-flags.ts'
 import { readCgroupInfo } from '../runtime/oci/cgroup-info.ts'
+import type { AnyFeature, OpenFeature } from './feature.ts'
+import * as featureList from './features.ts'
 import type { DaemonOptions } from './options.ts'
 import { NodeLimitations } from './system/limitations.ts'
 import { openLog } from './system/open-log.ts'
 import { reportReady } from './system/report-ready.ts'
-import { openApi } from './wiring/api.ts'
+import { buildApiComponents, openApi } from './wiring/api.ts'
 import { openEngine } from './wiring/engine.ts'
 import { ForwardRefs } from './wiring/forward-refs.ts'
 import { openHost } from './wiring/host.ts'
-import { ReleaseWiring } from '../features/releases/release-wiring.ts'
-import { openSwarm } from './wiring/swarm.ts'
+import { openSwarm, resumeSwarm } from './wiring/swarm.ts'
+
+const FEATURES: readonly AnyFeature[] = Object.values(featureList)
 
 /** How long a leaked handle or timer may keep the process alive after shutdown. */
 const EXIT_TIMEOUT_MS = 2_000
@@ -71,14 +74,17 @@ async function startNode(options: DaemonOptions, log: Logger): Promise<AsyncDisp
   const host = await openHost(startup)
   // Volumes, node-local networks, the executor, images and standalone containers.
   const engine = await openEngine(startup, host)
-  // The trial of a new release, if this is one.
-  const upgrades = new ReleaseWiring(startup)
-  const formatLimit = await upgrades.readTrial()
+  const features: (AnyFeature & Partial<OpenFeature>)[] = []
+  const formatLimit = () => features.find((feature) => feature.formatLimit)?.formatLimit
+  const node = await openSwarm(startup, host, engine, formatLimit)
+  const api = buildApiComponents(startup, node, features)
+  // The optional features, which register their mesh methods and loops.
+  const core = { ...startup, ...node, api, whileMember: node.hooks.whileMember }
+  for (const feature of FEATURES) features.push({ ...feature, ...(await feature.open?.(core)) })
   // The mesh, Raft and the store, then the agent, overlay networks and service logs.
-  const node = { host, engine, ...(await openSwarm(startup, host, engine, formatLimit)) }
-  // Monitoring, the registry endpoint and the Docker-compatible API.
-  await openApi(startup, { ...node, releases: upgrades.serve(node) })
-  upgrades.finish(node)
+  await resumeSwarm(startup, node)
+  // The registry endpoint and the Docker-compatible API.
+  await openApi(startup, node, api, features)
 
   if (host.native.type === 'loaded') started.use(keepReleasingMemory(host.native.native))
   return started.move()

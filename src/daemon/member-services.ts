@@ -50,7 +50,7 @@ import { MeshPeerLinks } from './adapters/network/peer-links.ts'
 import { LazyAuthority } from '../features/spiffe/lazy-authority.ts'
 import { LazyIdentities } from '../features/spiffe/lazy-identities.ts'
 import { LazyRefusals } from './adapters/lazy-refusals.ts'
-import { LazyTracer } from '../features/trace/feature.ts'
+import { LazyTracer } from '../features/trace/lazy-tracer.ts'
 import { createStartGate, reportVolumes } from './adapters/swarm-volumes.ts'
 import type { MemberHooks } from './member-hooks.ts'
 

@@ -20,3 +20,13 @@ export interface PortStatus {
   /** If the port is not open, explains why and what to do. */
   readonly problem: string | undefined
 }
+
+/** Returns the rows that describe a port in `GET /info`. */
+export function portStatus(name: string, port: PortStatus | undefined): readonly string[][] {
+  if (port === undefined) return []
+  if (port.problem === undefined) return [[name, port.url]]
+  return [
+    [name, 'not reachable'],
+    [`${name} Reason`, port.problem],
+  ]
+}

@@ -86,7 +86,7 @@ async function choose(components: ApiComponents, request: ApiRequest): Promise<R
 
 /** Asks the node, because it reports only volumes that have an identity. */
 async function assertOnNode(
-  { volumeCopier }: ApiComponents,
+  { features }: ApiComponents,
   actions: readonly Action[],
   node: Node,
   { signal }: ApiRequest,
@@ -97,7 +97,8 @@ async function assertOnNode(
       : []
   })
   const names = [...new Set(claims.flatMap(({ name, choice }) => (choice ? name : [])))]
-  const states = (await volumeCopier?.inspect(node.id, names, { signal })) ?? []
+  const inspect = features.find((feature) => feature.inspectVolumes)?.inspectVolumes
+  const states = (await inspect?.(node.id, names, { signal })) ?? []
   const missing = names.filter((_, position) => states[position] === 'missing')
   if (missing.length === 0) return
   const advice = 'restore it there first, or see: skein volume ls --all-nodes'

@@ -1,6 +1,5 @@
 /** `GET /system/df`: the disk usage of this node's images, containers, volumes and build cache. */
 import { SwarmError } from '../../base/errors.ts'
-import { buildCacheUsage } from '../../features/builds/cache-routes.ts'
 import { imageJson, namesJson } from '../images/image-json.ts'
 import { measureImages } from '../images/image-usage.ts'
 import { volumesUsage } from '../volumes/volume-json.ts'
@@ -36,7 +35,10 @@ async function diskUsage(
     Containers: includes('container') ? await withSizesJson(components, containers, signal) : null,
     Volumes: includes('volume') ? await volumesUsage(components.volumes) : null,
     ...(includes('build-cache')
-      ? await buildCacheUsage(components)
+      ? ((await components.features.find((feature) => feature.buildCache)?.buildCache?.()) ?? {
+          BuildCache: null,
+          BuilderSize: 0,
+        })
       : { BuildCache: null, BuilderSize: 0 }),
   })
 }

@@ -14,7 +14,6 @@ import { stateOf } from '../containers/container-filters.ts'
 import type { ListedContainer } from '../containers/container-list-json.ts'
 import { lastCopyWarnings } from '../images/image-locations.ts'
 import type { StoreView } from '../../store/view.ts'
-import type { PortStatus } from '../http/port-settings.ts'
 import type { ApiComponents } from '../ports.ts'
 import { CERTIFICATE_EXPIRY_NS, clusterJson } from '../swarm/swarm-json.ts'
 import { builtinRuntimeName, runtimeNameFor } from '../../store/tables/node-runtimes.ts'
@@ -48,8 +47,8 @@ export function infoJson(
       ['Balancer Reason', description.balancer.reason],
       ...keeperStatus(components),
       ...registryStatus(components),
-      ...portStatus('Metrics', components.metrics?.endpoint),
-      ...dashboardStatus(components),
+      // Scripts may rely on the order of the rows, in which Metrics precedes Dashboard.
+      ...components.features.toReversed().flatMap(({ info }) => info?.() ?? []),
       ...imageRates(components),
       ...offlineStatus(components),
       ...volumeStatus(components),
@@ -111,22 +110,6 @@ function registryStatus({ registryEndpoint: endpoint }: ApiComponents): readonly
     ['Registry', 'not reachable'],
     ['Registry Reason', endpoint.problem],
   ]
-}
-
-function portStatus(name: string, port: PortStatus | undefined): readonly string[][] {
-  if (port === undefined) return []
-  if (port.problem === undefined) return [[name, port.url]]
-  return [
-    [name, 'not reachable'],
-    [`${name} Reason`, port.problem],
-  ]
-}
-
-function dashboardStatus({ dashboard }: ApiComponents): readonly string[][] {
-  const endpoint = dashboard?.endpoint()
-  const fingerprint = endpoint?.fingerprint
-  const certificate = fingerprint === undefined ? [] : [['Dashboard Fingerprint', fingerprint]]
-  return [...portStatus('Dashboard', endpoint), ...certificate]
 }
 
 function imageRates({ imageRates: rates = [] }: ApiComponents): readonly string[][] {

@@ -31,6 +31,7 @@ import type {
   SwarmStatus,
   SwarmUpgrade,
 } from '../ports.ts'
+import * as features from '../../daemon/features.ts'
 import { createApiServer } from '../server.ts'
 import { MemoryImages } from './memory-images.ts'
 import { startSimpleOrchestrator } from './simple-orchestrator.ts'
@@ -305,8 +306,13 @@ export interface ApiFixture {
   close(): Promise<void>
 }
 
-/** Starts a server on a socket in a temporary directory. */
-export async function startFixture(extra: Partial<ApiComponents> = {}): Promise<ApiFixture> {
+/**
+ * Starts a server on a socket in a temporary directory. It has the routes of every feature, but
+ * opens no feature, so `extra` must include the components of those that the test calls.
+ */
+export async function startFixture(
+  extra: Partial<ApiComponents> & Readonly<Record<string, unknown>> = {},
+): Promise<ApiFixture> {
   const directory = await mkdtemp(join(tmpdir(), 'skein-api-'))
   const socketPath = join(directory, 'skein.sock')
   const swarm = new LocalSwarm()
@@ -314,6 +320,7 @@ export async function startFixture(extra: Partial<ApiComponents> = {}): Promise<
   const base = { clock: systemClock, log: silentLogger, events: new EventLog(systemClock) }
   const components: ApiComponents = {
     ...base,
+    features: Object.values(features),
     swarm,
     context: () => {
       const { state, nodeId } = swarm.status()

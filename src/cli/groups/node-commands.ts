@@ -1,23 +1,9 @@
 /** Command groups for a node's resources and for the CLI's own settings. */
 import type { Group } from '../parser/entry.ts'
 
-export const builder: Group = {
-  short: 'Manage builds',
-  entries: {
-    prune: {
-      short: 'Remove the build cache of this node',
-      load: async () => (await import('../../features/builds/cli/prune.ts')).prune,
-    },
-  },
-}
-
 export const image: Group = {
   short: 'Manage images',
   entries: {
-    build: {
-      short: 'Build an image from a Dockerfile',
-      load: async () => (await import('../../features/builds/cli/build.ts')).build,
-    },
     history: {
       short: 'Show the history of an image',
       load: async () => (await import('../commands/image/image-inspect.ts')).history,
@@ -110,11 +96,6 @@ export const volume: Group = {
       short: 'Back up a volume to a tar archive',
       load: async () => (await import('../commands/volume-backup.ts')).backup,
     },
-    copy: {
-      short: 'Copy a volume to another node',
-      aliases: ['cp'],
-      load: async () => (await import('../../features/volume-copies/cli/copy.ts')).copy,
-    },
     create: {
       short: 'Create a volume on this node',
       load: async () => (await import('../commands/volume.ts')).create,
@@ -140,10 +121,6 @@ export const volume: Group = {
       short: 'Remove one or more volumes and their contents',
       aliases: ['remove'],
       load: async () => (await import('../commands/volume.ts')).remove,
-    },
-    snapshots: {
-      short: 'List the snapshots of scheduled backups',
-      load: async () => (await import('../../features/backups/cli/snapshots.ts')).snapshots,
     },
   },
 }

@@ -44,10 +44,6 @@ export const swarm: Group = {
       short: 'Update the swarm',
       load: async () => (await import('../commands/swarm/swarm-lock.ts')).update,
     },
-    upgrade: {
-      short: 'Upgrade the nodes to a release, or enable its features',
-      load: async () => (await import('../../features/releases/cli/upgrade.ts')).upgrade,
-    },
   },
 }
 

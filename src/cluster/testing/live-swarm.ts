@@ -61,7 +61,7 @@ export class LiveNode {
     // Seeded, so that two forced clusters never pick the same history.
     const seeded = seededRandom(this.name.charCodeAt(0))
     const integer = (bound: number): number => seeded.integer(bound)
-    this.#swarm = await Swarm.open<AttachedServices>(
+    this.#swarm = await new Swarm<AttachedServices>(
       {
         clock: systemClock,
         random: { integer, bytes: (length) => systemRandom.bytes(length) },
@@ -73,7 +73,7 @@ export class LiveNode {
         assertSpace: () => Promise.resolve(),
       },
       { dataDirectory: this.#directory, listenAddress: this.address, advertiseAddress: '' },
-    )
+    ).resume()
   }
 
   async stop(): Promise<void> {

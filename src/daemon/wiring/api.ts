@@ -1,11 +1,9 @@
-/** The last start-up step: monitoring, the registry endpoint and the Docker-compatible API. */
+/** The last start-up step: the registry endpoint and the Docker-compatible API. */
 import type { ApiComponents, LogReader } from '../../api/ports.ts'
-import type { Tracer } from '../../features/trace/api-types.ts'
 import { startRegistryServer, type RegistryServer } from '../../api/registry/registry-server.ts'
 import { ContainerApiServer, createApiServer } from '../../api/server.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
-import { LazyBuilder } from '../../features/builds/lazy-builder.ts'
 import { AllContainers, taskContainers } from '../../containers/all-containers.ts'
 import { NodeContainerInspector } from '../../containers/container-inspector.ts'
 import { NodeContainerOperations } from '../../containers/container-operations.ts'
@@ -18,74 +16,49 @@ import { createCallerIdentifier, grantSocketAccess } from '../adapters/access/ca
 import { createLocalCallers } from '../adapters/access/local-callers.ts'
 import type { DaemonOptions } from '../options.ts'
 import { DOCKER_SOCKET, linkDockerSocket } from '../system/docker-socket.ts'
-import { openAlerts } from '../../features/alerts/feature.ts'
-import { openAutoscaling } from '../../features/autoscaling/feature.ts'
-import { openBackups } from '../../features/backups/feature.ts'
-import { NodeDashboard } from '../../features/dashboard/feature.ts'
-import { openMetrics } from '../../features/metrics/feature.ts'
-import type { NodeComponents } from './node.ts'
-import { openRollouts } from '../../features/releases/member-rollout.ts'
+import { nodeDescriber, type RunningNode } from './swarm.ts'
 import type { Startup } from './startup.ts'
 import { openSurvey } from './survey.ts'
-import { nodeDescriber, type Cluster } from './swarm.ts'
 import { openUsage } from './usage.ts'
-import { openVolumeCopies } from '../../features/volume-copies/feature.ts'
+import type { FeatureNode, OpenFeature } from '../feature.ts'
 
 interface LocalOperations {
   readonly operations: NodeContainerOperations
 }
 
 /** Starts serving registry clients, requests relayed by managers, and the API socket. */
-export async function openApi(startup: Startup, node: NodeComponents): Promise<void> {
+export async function openApi(
+  startup: Startup,
+  node: RunningNode,
+  api: ApiComponents,
+  features: readonly Partial<OpenFeature>[],
+): Promise<void> {
   const { options, base, started, refs } = startup
   const { host, engine, relayListener } = node
   const callers = createCallerIdentifier(host.native, options.socketPath)
-  const api = buildApiComponents(startup, node)
-  const volumeCopier = await openVolumeCopies(startup, node, api)
-  const snapshots = openBackups(startup, node, api)
-  const shared = { ...api, snapshots, volumeCopier, callers, keeper: host.keeperStatus }
+  const shared = { ...api, callers, keeper: host.keeperStatus }
 
   const registryEndpoint = await openRegistry(shared, options, node)
   if (registryEndpoint !== undefined) started.use(registryEndpoint)
 
-  const builder = started.use(
-    new LazyBuilder(
-      { ...base, store: engine.images, runtimes: engine.runtimes },
-      options.dataDirectory,
-    ),
-  )
   const stacks = started.use(new LazyStacks(base))
-  const monitoring = await openMonitoring(startup, node, shared)
-  const dashboard = new NodeDashboard(startup)
-  const components = { ...shared, ...monitoring, dashboard, registryEndpoint, builder, stacks }
+  const components = { ...shared, registryEndpoint, stacks }
   refs.containerServer.set(started.use(new ContainerApiServer(components)))
   // The listener is registered after its server and is therefore disposed of first, which resets
   // relayed requests before the server closes.
   started.use(relayListener)
 
   const server = started.use(await createApiServer(components, { ...options, keeper: host.keeper }))
-  await dashboard.serve(components.describe().hostname, (caller) => server.connect(caller))
+  for (const { onListening } of features) await onListening?.((caller) => server.connect(caller))
   if (callers !== undefined) await grantSocketAccess(options.socketPath)
   if (options.dockerSocket === true) await openDockerSocket(base.log, options)
   engine.apiSocket.onListening()
 }
 
-async function openMonitoring(
-  startup: Startup,
-  node: NodeComponents,
-  api: ApiComponents,
-): Promise<Pick<ApiComponents, 'usage' | 'alerts' | 'metrics' | 'survey'>> {
-  const usage = openUsage(startup, node, api)
-  openAutoscaling(startup, node, usage)
-  const alerts = openAlerts(startup, node, api)
-  const survey = openSurvey(node, api)
-  return { usage, alerts, survey, metrics: await openMetrics(startup, node, { ...api, alerts }) }
-}
-
 async function openRegistry(
   components: ApiComponents,
   { registryListen, socketPath }: DaemonOptions,
-  { host, engine }: NodeComponents,
+  { host, engine }: RunningNode,
 ): Promise<RegistryServer | undefined> {
   if (registryListen === undefined) return undefined
   const { endpoint } = engine.images
@@ -100,10 +73,11 @@ async function openDockerSocket(log: Logger, { socketPath }: DaemonOptions): Pro
   else log.warn({ path, reason }, 'could not link the Docker socket to this node')
 }
 
-function buildApiComponents(
+export function buildApiComponents(
   startup: Startup,
-  node: NodeComponents,
-): ApiComponents & LocalOperations {
+  node: RunningNode,
+  features: ApiComponents['features'],
+): FeatureNode['api'] {
   const { options, base } = startup
   const { host, engine, swarm } = node
   const { images, volumes, localNetworks } = engine
@@ -114,7 +88,8 @@ function buildApiComponents(
       ...host.kernel.problems,
     ]),
   ]
-  return {
+  const api: ApiComponents & LocalOperations = {
+    features,
     ...base,
     ...buildContainerComponents({ options, base }, node),
     swarm,
@@ -123,16 +98,10 @@ function buildApiComponents(
     registries: images,
     imageCommands: images.commands,
     imagePacks: () => images.packs.get(),
-    rollouts: openRollouts(base, node),
     dataDirectory: options.dataDirectory,
     describe: nodeDescriber(startup, host, engine),
     logs: { read: (...request) => memberLogs(node).read(...request) },
-    tracer: { trace: (...request) => memberTracer(node).trace(...request) },
     refusals: { record: (refusal) => swarm.attachment?.refusals.record(refusal) },
-    identities: {
-      laggingNodes: async () => (await swarm.attachment?.authority.laggingNodes()) ?? [],
-    },
-    executableUploads: async () => (await (await node.releases.get()).upgrade.store()).uploads,
     context: () => swarm.member?.context,
     onCommit: (listener) => swarm.onCommit(listener),
     imageRates: (options.imageRates ?? []).map(({ text }) => text),
@@ -149,12 +118,13 @@ function buildApiComponents(
     overlayPathTo: (nodeId) => swarm.attachment?.overlayPathTo(nodeId),
     stopTask: async (...request) => await swarm.attachment?.agent.stopContainer(...request),
   }
+  return { ...api, usage: openUsage(startup, node, api), survey: openSurvey(node, api) }
 }
 
 /** The components behind the container routes, which serve tasks and standalone containers. */
 function buildContainerComponents(
   { options, base }: Pick<Startup, 'options' | 'base'>,
-  { engine, swarm }: NodeComponents,
+  { engine, swarm }: RunningNode,
 ): Pick<
   ApiComponents,
   'containers' | 'lifecycle' | 'remoteContainers' | 'operations' | 'inspector' | 'volumeFiles'
@@ -190,12 +160,7 @@ function buildContainerComponents(
   }
 }
 
-function memberTracer({ swarm }: Cluster): Tracer {
-  if (swarm.attachment !== undefined) return swarm.attachment.tracer
-  throw new SwarmError('NOT_SWARM_MEMBER', 'trace: this node is not part of a swarm')
-}
-
-function memberLogs({ swarm }: Cluster): LogReader {
+function memberLogs({ swarm }: RunningNode): LogReader {
   if (swarm.attachment !== undefined) return swarm.attachment.logs
   throw new SwarmError('NOT_SWARM_MEMBER', 'logs: this node is not part of a swarm')
 }

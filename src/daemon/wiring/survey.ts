@@ -3,23 +3,21 @@ import type { ApiComponents } from '../../api/ports.ts'
 import { Lazy } from '../../base/lazy.ts'
 import { SURVEY_METHOD } from '../../monitoring/survey-method.ts'
 import type { MeshSurvey } from '../../monitoring/survey/mesh-survey.ts'
-import type { NodeComponents } from './node.ts'
+import type { RunningNode } from './swarm.ts'
 
 export function openSurvey(
-  { hooks }: NodeComponents,
+  { hooks }: RunningNode,
   { images, dataDirectory, clock }: ApiComponents,
 ): NonNullable<ApiComponents['survey']> {
   let current: Lazy<MeshSurvey> | undefined
-  hooks.add(({ nodeId, store, mesh }) => {
+  hooks.whileMember(({ nodeId, store, mesh }, running) => {
     const survey = new Lazy(async () => {
       const module = await import('../../monitoring/survey/mesh-survey.ts')
       return new module.MeshSurvey({ nodeId, store, mesh, images, dataDirectory, clock })
     })
     mesh.handle(SURVEY_METHOD, async (body, from) => await (await survey.get()).answer(body, from))
     current = survey
-    const membership = new AsyncDisposableStack()
-    membership.defer(() => void (current = undefined))
-    return membership
+    running.defer(() => void (current = undefined))
   })
   return async () => await current?.get()
 }

@@ -22,25 +22,28 @@ import type { Engine } from './engine.ts'
 import type { Host } from './host.ts'
 import type { Startup } from './startup.ts'
 
-export interface Cluster {
+/** The components that run this node's tasks. */
+export interface RunningNode {
+  readonly host: Host
+  readonly engine: Engine
   readonly swarm: Swarm<MemberServices>
   readonly relayListener: RelayListener
   readonly hooks: MemberHooks
 }
 
-/** Resumes the membership stored in the data directory, if there is one. */
+/** Builds the swarm's components. They do nothing until {@link resumeSwarm} is called. */
 export async function openSwarm(
   startup: Startup,
   host: Host,
   engine: Engine,
-  formatLimit: FormatLimit | undefined,
-): Promise<Cluster> {
+  formatLimit: () => FormatLimit | undefined,
+): Promise<RunningNode> {
   const { options, base, started, refs } = startup
   const { dataDirectory } = options
   const { membership, kernel, keeper, deadlines, addressWatch } = host
   const relayListener = new RelayListener(refs.containerServer.get)
   const hooks = new MemberHooks()
-  hooks.add(({ store }) => engine.devices.follow(store))
+  hooks.whileMember(({ store }, running) => running.use(engine.devices.follow(store)))
   const memberComponents = {
     ...base,
     ...engine,
@@ -53,15 +56,13 @@ export async function openSwarm(
   }
   const tpm = await openTpm(startup)
   const describe = nodeDescriber(startup, host, engine, tpm)
-  // `describe` is first called before `swarm` is assigned.
-  let getIdentityProblem: (() => string | undefined) | undefined = undefined
-  const swarm = await Swarm.open<MemberServices>(
+  const swarm: Swarm<MemberServices> = new Swarm<MemberServices>(
     {
       ...base,
       tpm,
       formatLimit,
       describe: (stored?: NodeDescription) => {
-        const identityProblem = getIdentityProblem?.()
+        const identityProblem = swarm.attachment?.identities.defects()
         return identityProblem ? { ...describe(stored), identityProblem } : describe(stored)
       },
       onHostChange: (listener) => onHostChange({ ...base, ...host, ...engine, tpm }, listener),
@@ -82,15 +83,22 @@ export async function openSwarm(
       assertSpace: () => assertFreeSpace(dataDirectory),
     },
     options,
-  ).finally(() => engine.overlays.onOpened())
+  )
   started.defer(() => swarm.close())
   // The API socket is registered after the swarm and is therefore disposed of first, which releases
   // waiting tasks before the swarm closes.
   started.use(engine.apiSocket)
+  return { host, engine, swarm, relayListener, hooks }
+}
+
+/** Resumes the membership stored in the data directory, if there is one. */
+export async function resumeSwarm(
+  { refs }: Startup,
+  { swarm, host, engine }: RunningNode,
+): Promise<void> {
+  await swarm.resume().finally(() => engine.overlays.onOpened())
   refs.swarm.set(swarm)
-  getIdentityProblem = () => swarm.attachment?.identities.defects()
   if (swarm.status().state === 'inactive') await removeSwarmLeftovers(host, engine)
-  return { swarm, relayListener, hooks }
 }
 
 async function openTpm({ base, options }: Startup): Promise<TpmUnlock | undefined> {

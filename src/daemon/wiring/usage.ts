@@ -5,12 +5,12 @@ import { assert } from '../../base/assert.ts'
 import { LocalUsage } from '../../monitoring/usage/local-usage.ts'
 import { MeshUsage } from '../../monitoring/usage/mesh-usage.ts'
 import { UsageRecorder } from '../../monitoring/usage/recorder.ts'
-import type { NodeComponents } from './node.ts'
+import type { RunningNode } from './swarm.ts'
 import type { Startup } from './startup.ts'
 
 export function openUsage(
   { options, base, started }: Startup,
-  { swarm, hooks }: NodeComponents,
+  { swarm, hooks }: RunningNode,
   { containers, operations }: ApiComponents,
 ): SwarmUsage {
   assert(operations !== undefined, 'the daemon provides container operations')
@@ -18,9 +18,6 @@ export function openUsage(
   const recorder =
     options.statsHistory === false ? undefined : started.use(new UsageRecorder({ ...base, local }))
   const usage = new MeshUsage({ local, history: recorder?.history, member: () => swarm.member })
-  hooks.add((member) => {
-    usage.serve(member)
-    return undefined
-  })
+  hooks.whileMember((member) => usage.serve(member))
   return usage
 }

@@ -1,6 +1,6 @@
 /** Runs the alerts while this node is a manager and the swarm has a webhook. */
 import { join } from 'node:path'
-import type { Alerts } from './interfaces.ts'
+import type { Alerts, AlertComponents } from './interfaces.ts'
 import type { ApiComponents } from '../../api/ports.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { LatestTask } from '../../base/latest-task.ts'
@@ -8,18 +8,27 @@ import type { SwarmMember } from '../../cluster/member.ts'
 import type { Mesh } from '../../mesh/ports.ts'
 import type { MemberAlerts } from './member-alerts.ts'
 import type { Change, StoreView } from '../../store/view.ts'
-import type { NodeComponents } from '../../daemon/wiring/node.ts'
-import type { Startup } from '../../daemon/wiring/startup.ts'
+import type { Feature } from '../../daemon/feature.ts'
 
-export function openAlerts(startup: Startup, node: NodeComponents, api: ApiComponents): Alerts {
-  const outboxPath = join(startup.options.dataDirectory, 'swarm', 'alerts.json')
-  let current: AlertSwitch | undefined
-  node.hooks.add((member) => (current = new AlertSwitch(api, member, outboxPath)))
-  const running = async (): Promise<MemberAlerts> => await (current?.running() ?? notRunning())
-  return {
-    test: async (webhookId, signal) => await (await running()).test(webhookId, signal),
-    states: async (signal) => await (await running()).states(signal),
-  }
+export const alerts: Feature<AlertComponents> = {
+  routes: [
+    {
+      areas: ['skein/alerts'],
+      needsDataKey: true,
+      load: async () => (await import('./routes.ts')).alertRoutes,
+    },
+  ],
+  open({ options, api, whileMember }) {
+    const outboxPath = join(options.dataDirectory, 'swarm', 'alerts.json')
+    const current = whileMember((member, running) =>
+      running.use(new AlertSwitch(api, member, outboxPath)),
+    )
+    const sender: Alerts = {
+      test: async (webhookId, signal) => await (await current().running()).test(webhookId, signal),
+      states: async (signal) => await (await current().running()).states(signal),
+    }
+    return { components: { alerts: sender } }
+  },
 }
 
 /** Loads and starts a member's alerts when they are needed, and stops them when they are not. */

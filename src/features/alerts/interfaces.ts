@@ -24,3 +24,7 @@ export interface Alerts {
   /** Returns the state of each webhook, by ID. */
   states(signal: AbortSignal): Promise<ReadonlyMap<string, DeliveryState>>
 }
+
+export interface AlertComponents {
+  readonly alerts?: Alerts
+}

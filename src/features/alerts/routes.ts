@@ -12,7 +12,7 @@ import { route, type Route } from '../../api/http/router.ts'
 import { findWebhook } from '../../api/lookup.ts'
 import type { ApiComponents } from '../../api/ports.ts'
 import type { AlertJson, WebhookWithAlertsJson } from './api-types.ts'
-import type { DeliveryState } from './interfaces.ts'
+import type { DeliveryState, AlertComponents } from './interfaces.ts'
 import { endpointOf, guessType, maskUrl, parseWebhookUrl } from './webhook-url.ts'
 
 const NS_PER_MS = 1e6
@@ -39,7 +39,7 @@ const createBody = z.looseObject({
     .optional(),
 })
 
-export function alertRoutes(components: ApiComponents): readonly Route[] {
+export function alertRoutes(components: ApiComponents & AlertComponents): readonly Route[] {
   return [
     route('GET', '/skein/alerts', 'read', (request) => list(components, request)),
     route('POST', '/skein/alerts', 'change', (request) => add(components, request)),
@@ -48,7 +48,10 @@ export function alertRoutes(components: ApiComponents): readonly Route[] {
   ]
 }
 
-async function list(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function list(
+  components: ApiComponents & AlertComponents,
+  request: ApiRequest,
+): Promise<Reply> {
   const webhooks = requireManager(components).store.list('webhooks')
   const states = webhooks.length === 0 ? undefined : await components.alerts?.states(request.signal)
   return json(
@@ -85,7 +88,10 @@ function alertJson(alert: DeliveryState['firing'][number]): AlertJson {
   }
 }
 
-async function add(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function add(
+  components: ApiComponents & AlertComponents,
+  request: ApiRequest,
+): Promise<Reply> {
   const { store, propose } = requireWriter(components, request)
   const body = decode(createBody, await jsonBody(request))
   const parsed = parseWebhookUrl(body.URL)
@@ -114,7 +120,10 @@ function unusedName(type: string, webhooks: readonly Webhook[]): string {
   return name
 }
 
-async function test(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function test(
+  components: ApiComponents & AlertComponents,
+  request: ApiRequest,
+): Promise<Reply> {
   const { store } = requireManager(components)
   const { id, spec } = findWebhook(store, parameter(request, 'id'))
   if (components.alerts === undefined) {
@@ -128,7 +137,10 @@ async function test(components: ApiComponents, request: ApiRequest): Promise<Rep
 }
 
 /** The leader removes the webhook's alerts afterwards. */
-async function remove(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function remove(
+  components: ApiComponents & AlertComponents,
+  request: ApiRequest,
+): Promise<Reply> {
   const { store, propose } = requireWriter(components, request)
   const { id } = findWebhook(store, parameter(request, 'id'))
   await propose([{ type: 'remove', table: 'webhooks', id }])

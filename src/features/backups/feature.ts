@@ -1,24 +1,35 @@
 /** Loads scheduled backups once a member has a part in them, and snapshots on first use. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import type { Snapshots } from './interfaces.ts'
-import type { ApiComponents } from '../../api/ports.ts'
+import type { Snapshots, SnapshotComponents } from './interfaces.ts'
 import type { RunComponents } from './backup-run.ts'
 import { LatestTask } from '../../base/latest-task.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
-import type { NodeContainerOperations } from '../../containers/container-operations.ts'
 import { VolumePauses } from '../../containers/volume-pauses.ts'
 import { backupSchedule } from '../../store/specs/backup-labels.ts'
 import type { Labels } from '../../store/specs/spec.ts'
 import type { Change } from '../../store/view.ts'
-import type { NodeComponents } from '../../daemon/wiring/node.ts'
-import type { Startup } from '../../daemon/wiring/startup.ts'
+import type { Feature, FeatureNode } from '../../daemon/feature.ts'
 
-export function openBackups(
-  { base, options: { dataDirectory } }: Startup,
-  { engine: { volumes }, swarm, hooks }: NodeComponents,
-  api: Pick<ApiComponents, 'containers'> & { readonly operations: NodeContainerOperations },
-): () => Promise<Snapshots> {
+export const backups: Feature<SnapshotComponents> = {
+  routes: [
+    {
+      areas: ['skein/snapshots'],
+      isRelayed: true,
+      load: async () => (await import('./routes.ts')).snapshotRoutes,
+    },
+  ],
+  open: (node) => ({ components: { snapshots: openBackups(node) } }),
+}
+
+function openBackups({
+  base,
+  options: { dataDirectory },
+  engine: { volumes },
+  swarm,
+  api,
+  whileMember,
+}: FeatureNode): () => Promise<Snapshots> {
   const directory = join(volumes.copies.root, '.backups')
   const [staging, cacheDirectory] = [join(directory, 'staging'), join(directory, 'cache')]
   const components: RunComponents = {
@@ -28,7 +39,7 @@ export function openBackups(
     localTasks: () => api.containers.list().map(({ task }) => task),
     paths: { dataDirectory, staging, cacheDirectory },
   }
-  hooks.add((member) => loadWhenNeeded(components, member))
+  whileMember((member, running) => running.use(loadWhenNeeded(components, member)))
   return async () => {
     const { openSnapshots } = await import('./member-backups.ts')
     return openSnapshots(components, () => swarm.member)

@@ -43,3 +43,7 @@ export interface Snapshots {
   /** Returns the content of a secret for which one of this node's backups has the key. */
   grantedContent(secret: Secret): Uint8Array | undefined
 }
+
+export interface SnapshotComponents {
+  readonly snapshots?: () => Promise<Snapshots>
+}

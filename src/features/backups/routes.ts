@@ -19,6 +19,7 @@ import { route, type Route } from '../../api/http/router.ts'
 import { findRequestedNode, relayToNode } from '../../api/nodes/node-requests.ts'
 import type { ApiComponents } from '../../api/ports.ts'
 import { STATE_NAME, type SnapshotRequest, type Snapshots } from './interfaces.ts'
+import type { SnapshotComponents } from './interfaces.ts'
 
 const bodySchema = z.looseObject({
   /** The content of a settings file, in base64. It takes precedence over `Secret`. */
@@ -33,7 +34,7 @@ const bodySchema = z.looseObject({
 type Body = z.infer<typeof bodySchema>
 type Operation = (snapshots: Snapshots, request: SnapshotRequest, body: Body) => Promise<object>
 
-export function snapshotRoutes(components: ApiComponents): readonly Route[] {
+export function snapshotRoutes(components: ApiComponents & SnapshotComponents): readonly Route[] {
   return [
     route('POST', '/skein/snapshots/list', 'change', (request) =>
       serve(components, request, {
@@ -61,7 +62,7 @@ export function snapshotRoutes(components: ApiComponents): readonly Route[] {
 }
 
 async function serve(
-  components: ApiComponents,
+  components: ApiComponents & SnapshotComponents,
   request: ApiRequest,
   { volume, operation }: { readonly volume?: string; readonly operation: Operation },
 ): Promise<Reply> {
@@ -90,7 +91,7 @@ async function serve(
 
 /** @throws NOT_FOUND, INVALID_ARGUMENT, NOT_MANAGER */
 function findSettings(
-  components: ApiComponents,
+  components: ApiComponents & SnapshotComponents,
   snapshots: Snapshots,
   { Settings, Secret: name, Volume }: Body,
 ): { readonly content: Uint8Array; readonly subject: string } {

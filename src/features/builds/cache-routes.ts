@@ -1,6 +1,6 @@
 /** The build cache in `GET /system/df`, and `POST /build/prune`. */
 import { SwarmError } from '../../base/errors.ts'
-import type { CacheRecord } from './interfaces.ts'
+import type { CacheRecord, BuilderComponents } from './interfaces.ts'
 import { Filters } from '../../api/http/filters.ts'
 import { prunePredicate } from '../../api/http/prune-filters.ts'
 import { json, type Reply } from '../../api/http/reply.ts'
@@ -12,7 +12,9 @@ import { pruneEvent } from '../../api/system/local-events.ts'
 const FILTERS = ['until', 'unused-for', 'id', 'type', 'description', 'label', 'label!']
 
 /** Returns the build cache's fields of `GET /system/df`. */
-export async function buildCacheUsage({ builder }: ApiComponents): Promise<object> {
+export async function buildCacheUsage({
+  builder,
+}: ApiComponents & BuilderComponents): Promise<object> {
   const records = (await builder?.cacheRecords()) ?? []
   return {
     BuildCache: records.length === 0 ? null : records.map(recordJson),
@@ -22,7 +24,7 @@ export async function buildCacheUsage({ builder }: ApiComponents): Promise<objec
 
 /** Images never depend on the cache, so every record is unused and `all` makes no difference. */
 export async function pruneBuildCache(
-  components: ApiComponents,
+  components: ApiComponents & BuilderComponents,
   request: ApiRequest,
 ): Promise<Reply> {
   const { query, signal } = request

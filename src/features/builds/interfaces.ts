@@ -113,3 +113,7 @@ export interface Builder {
   /** Waits for the running build, then removes records from the cache and returns them. */
   pruneCache(pruning: CachePruning): Promise<readonly CacheRecord[]>
 }
+
+export interface BuilderComponents {
+  readonly builder?: Builder
+}

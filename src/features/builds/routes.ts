@@ -1,7 +1,7 @@
 /** `POST /build`, which answers like dockerd's classic builder, and `POST /build/prune`. */
 import { SwarmError } from '../../base/errors.ts'
 import { localAdmission } from '../../api/admission/gates.ts'
-import type { Builder } from './interfaces.ts'
+import type { Builder, BuilderComponents } from './interfaces.ts'
 import { progressJson, jsonStream, type JsonLines } from '../../api/http/progress-stream.ts'
 import type { Reply } from '../../api/http/reply.ts'
 import { flag, type ApiRequest } from '../../api/http/request.ts'
@@ -13,14 +13,17 @@ import { pruneBuildCache } from './cache-routes.ts'
 const BACKLOG_BYTES_MAX = 4 * 1024 ** 2
 const SHORT_ID = /(?<=^sha256:)\w{12}/
 
-export function buildRoutes(components: ApiComponents): readonly Route[] {
+export function buildRoutes(components: ApiComponents & BuilderComponents): readonly Route[] {
   return [
     route('POST', '/build', 'change', (request) => build(components, request)),
     route('POST', '/build/prune', 'change', (request) => pruneBuildCache(components, request)),
   ]
 }
 
-async function build(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function build(
+  components: ApiComponents & BuilderComponents,
+  request: ApiRequest,
+): Promise<Reply> {
   const builder = requireBuilder(components)
   const { buildWarnings, decodeBuildOptions, decodeRegistryConfig } =
     await import('./build-query.ts')
@@ -100,7 +103,7 @@ function warningJson(text: string): object {
   return { stream: `[Warning] ${text}\n` }
 }
 
-function requireBuilder({ builder }: ApiComponents): Builder {
+function requireBuilder({ builder }: ApiComponents & BuilderComponents): Builder {
   if (builder !== undefined) return builder
   const advice = 'build elsewhere and run: docker save IMAGE | skein image load'
   throw new SwarmError('UNIMPLEMENTED', `build: this node does not build images; ${advice}`)

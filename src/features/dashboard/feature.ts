@@ -1,39 +1,43 @@
 /** Serves the dashboard on the port of `--ui-addr`. Without that flag, none of it is loaded. */
-import type { Duplex } from 'node:stream'
-import type { Caller } from '../../api/access/callers.ts'
-import type { Dashboard, DashboardEndpoint } from './interfaces.ts'
-import type { DashboardTokens } from './tokens.ts'
+import type { DashboardEndpoint, DashboardComponents } from './interfaces.ts'
 import { Lazy } from '../../base/lazy.ts'
-import type { Startup } from '../../daemon/wiring/startup.ts'
+import { portStatus } from '../../api/http/port-settings.ts'
+import type { Feature } from '../../daemon/feature.ts'
 
-export class NodeDashboard implements Dashboard {
-  readonly #startup: Startup
-  readonly #tokens: Lazy<DashboardTokens>
-  #endpoint: DashboardEndpoint | undefined
-
-  constructor(startup: Startup) {
-    this.#startup = startup
-    this.#tokens = new Lazy(async () => {
-      const module = await import('./tokens.ts')
-      return module.DashboardTokens.open(startup.base, startup.options.dataDirectory)
-    })
-  }
-
-  tokens(): Promise<DashboardTokens> {
-    return this.#tokens.get()
-  }
-
-  endpoint(): DashboardEndpoint | undefined {
-    return this.#endpoint
-  }
-
-  /** Opens the port. The dashboard is a client of the API, so it starts later and stops earlier. */
-  async serve(nodeName: string, connect: (caller: Caller) => Duplex): Promise<void> {
-    const { options, base, started } = this.#startup
-    const { dataDirectory, uiPort } = options
-    if (uiPort === undefined) return
-    const { openDashboardPort } = await import('./server/dashboard-port.ts')
-    const components = { ...base, dataDirectory, nodeName, connect, tokens: () => this.tokens() }
-    this.#endpoint = started.use(await openDashboardPort(components, uiPort))
-  }
+export const dashboard: Feature<DashboardComponents> = {
+  routes: [
+    {
+      areas: ['skein/ui'],
+      load: async () => (await import('./routes.ts')).dashboardRoutes,
+    },
+  ],
+  open({ base, started, api, options: { dataDirectory, uiPort } }) {
+    const store = new Lazy(async () =>
+      (await import('./tokens.ts')).DashboardTokens.open(base, dataDirectory),
+    )
+    const tokens = () => store.get()
+    let endpoint: DashboardEndpoint | undefined
+    return {
+      components: { dashboard: { tokens, endpoint: () => endpoint } },
+      info: () => [
+        ...portStatus('Dashboard', endpoint),
+        ...(endpoint?.fingerprint === undefined
+          ? []
+          : [['Dashboard Fingerprint', endpoint.fingerprint]]),
+      ],
+      // The dashboard is a client of the API, so it starts later and stops earlier.
+      async onListening(connect) {
+        if (uiPort === undefined) return
+        const { openDashboardPort } = await import('./server/dashboard-port.ts')
+        const components = {
+          ...base,
+          dataDirectory,
+          nodeName: api.describe().hostname,
+          connect,
+          tokens,
+        }
+        endpoint = started.use(await openDashboardPort(components, uiPort))
+      },
+    }
+  },
 }

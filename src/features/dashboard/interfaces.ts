@@ -21,3 +21,7 @@ export interface DashboardEndpoint extends PortStatus {
   /** The certificate's SHA-256 fingerprint. Undefined if the certificate cannot be read. */
   readonly fingerprint: string | undefined
 }
+
+export interface DashboardComponents {
+  readonly dashboard?: Dashboard
+}

@@ -8,6 +8,7 @@ import { route, type Route } from '../../api/http/router.ts'
 import type { ApiComponents } from '../../api/ports.ts'
 import { ROLES, type Role } from './credentials.ts'
 import type { DashboardTokens, TokenRecord } from './tokens.ts'
+import type { DashboardComponents } from './interfaces.ts'
 
 /** The response to `GET /skein/ui/caller`. `User` is empty if the daemon cannot identify users. */
 export interface CallerJson {
@@ -37,7 +38,7 @@ const createBody = z.object({
   Role: z.enum(ROLES).default('read-only'),
 })
 
-export function dashboardRoutes(components: ApiComponents): readonly Route[] {
+export function dashboardRoutes(components: ApiComponents & DashboardComponents): readonly Route[] {
   return [
     route('GET', '/skein/ui/caller', 'read', ({ caller }) => {
       const role = caller?.access === 'read' ? 'read-only' : 'full'
@@ -51,7 +52,10 @@ export function dashboardRoutes(components: ApiComponents): readonly Route[] {
   ]
 }
 
-async function create(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function create(
+  components: ApiComponents & DashboardComponents,
+  request: ApiRequest,
+): Promise<Reply> {
   const { Name: name, Role: role } = decode(createBody, await jsonBody(request))
   const endpoint = components.dashboard?.endpoint()
   if (endpoint === undefined) {
@@ -75,14 +79,17 @@ async function create(components: ApiComponents, request: ApiRequest): Promise<R
   return json(body, 201)
 }
 
-async function revoke(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function revoke(
+  components: ApiComponents & DashboardComponents,
+  request: ApiRequest,
+): Promise<Reply> {
   const name = parameter(request, 'name')
   await (await openTokens(components)).revoke(name)
   components.log.info({ name, user: request.requester.user }, 'revoked a dashboard token')
   return empty(204)
 }
 
-function openTokens({ dashboard }: ApiComponents): Promise<DashboardTokens> {
+function openTokens({ dashboard }: ApiComponents & DashboardComponents): Promise<DashboardTokens> {
   if (dashboard !== undefined) return dashboard.tokens()
   throw new SwarmError('UNIMPLEMENTED', 'dashboard: this node does not keep tokens')
 }

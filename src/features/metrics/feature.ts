@@ -1,27 +1,31 @@
 /** Serves this node's metrics to the API, to managers, and on the port of `--metrics-addr`. */
-import type { Metrics } from './interfaces.ts'
-import type { ApiComponents } from '../../api/ports.ts'
+import type { Metrics, MetricsComponents } from './interfaces.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { METRICS_STREAM } from './methods.ts'
 import { createScraper } from './metric-sources.ts'
-import type { NodeComponents } from '../../daemon/wiring/node.ts'
-import type { Startup } from '../../daemon/wiring/startup.ts'
+import { portStatus, type PortStatus } from '../../api/http/port-settings.ts'
+import type { Feature, FeatureNode, OpenFeature } from '../../daemon/feature.ts'
 
-export async function openMetrics(
-  startup: Startup,
-  node: NodeComponents,
-  api: ApiComponents,
-): Promise<Metrics> {
-  const { options, base, started } = startup
-  const scrape = createScraper(startup, node, api)
-  node.hooks.add(({ mesh, store }) => {
+export const metrics: Feature<MetricsComponents> = {
+  routes: [
+    {
+      areas: ['metrics', 'healthz', 'readyz', 'skein/metrics'],
+      load: async () => (await import('./routes.ts')).metricsRoutes,
+    },
+  ],
+  open,
+}
+
+function open(node: FeatureNode): OpenFeature<MetricsComponents> {
+  const { options, base, started, api } = node
+  const scrape = createScraper(node)
+  node.whileMember(({ mesh, store }) => {
     mesh.handleStream(METRICS_STREAM, async (_header, stream) => {
       const { sendMetrics } = await import('./serving/mesh-metrics.ts')
       await sendMetrics({ store, scrape }, stream)
     })
-    return undefined
   })
-  const metrics: Metrics = {
+  const source: Metrics = {
     scrape,
     async scrapeNode(nodeId, request) {
       const { fetchMetrics } = await import('./serving/mesh-metrics.ts')
@@ -31,8 +35,15 @@ export async function openMetrics(
       return await fetchMetrics({ mesh, store, clock: base.clock }, nodeId, request)
     },
   }
-  if (options.metricsPort === undefined) return metrics
-  const { openMetricsPort } = await import('./serving/metrics-port.ts')
-  const endpoint = started.use(await openMetricsPort({ ...api, metrics }, options.metricsPort))
-  return { ...metrics, endpoint }
+  const components = { metrics: source }
+  let endpoint: PortStatus | undefined
+  return {
+    components,
+    info: () => portStatus('Metrics', endpoint),
+    async onListening() {
+      if (options.metricsPort === undefined) return
+      const { openMetricsPort } = await import('./serving/metrics-port.ts')
+      endpoint = started.use(await openMetricsPort({ ...api, ...components }, options.metricsPort))
+    },
+  }
 }

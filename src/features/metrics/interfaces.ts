@@ -1,5 +1,4 @@
 /** The API's interface to the metrics. Implemented by `monitoring/`. */
-import type { PortStatus } from '../../api/http/port-settings.ts'
 export interface Metrics {
   /**
    * Passes this node's metrics, in Prometheus's text format, to `encode` and returns its result.
@@ -11,11 +10,13 @@ export interface Metrics {
    * @throws UNAVAILABLE, TIMED_OUT, RESOURCE_EXHAUSTED, UNIMPLEMENTED if the node is too old
    */
   scrapeNode(nodeId: string, options: NodeScrapeOptions): Promise<Uint8Array>
-  /** Undefined unless the daemon runs with `--metrics-addr`. */
-  readonly endpoint?: PortStatus | undefined
 }
 
 export interface NodeScrapeOptions {
   readonly signal: AbortSignal
   readonly timeoutMs: number
+}
+
+export interface MetricsComponents {
+  readonly metrics?: Metrics
 }

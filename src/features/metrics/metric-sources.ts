@@ -1,17 +1,11 @@
 import type { Metrics } from './interfaces.ts'
-import type { ApiComponents } from '../../api/ports.ts'
 import { Lazy } from '../../base/lazy.ts'
 import { countEvents } from './event-counts.ts'
 import type { MetricSources } from './collectors/collector.ts'
-import type { NodeComponents } from '../../daemon/wiring/node.ts'
-import type { Startup } from '../../daemon/wiring/startup.ts'
+import type { FeatureNode } from '../../daemon/feature.ts'
 
 /** Returns a function that renders this node's metrics. Its first call loads the collectors. */
-export function createScraper(
-  { base }: Startup,
-  { swarm, engine }: NodeComponents,
-  api: ApiComponents,
-): Metrics['scrape'] {
+export function createScraper({ base, swarm, engine, api }: FeatureNode): Metrics['scrape'] {
   const sources: Omit<MetricSources, 'hostTraffic'> = {
     api,
     eventCounts: countEvents(base.events),

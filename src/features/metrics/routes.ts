@@ -10,7 +10,7 @@ import type { ApiRequest } from '../../api/http/request.ts'
 import { route, type Route } from '../../api/http/router.ts'
 import { findNode } from '../../api/lookup.ts'
 import type { ApiComponents } from '../../api/ports.ts'
-import type { Metrics } from './interfaces.ts'
+import type { Metrics, MetricsComponents } from './interfaces.ts'
 import { readinessReply } from './readiness.ts'
 import { NODE_METRICS_PATH, scrapeTargets } from './scrape-targets.ts'
 
@@ -28,7 +28,9 @@ const TIMEOUT_MAX_MS = 300_000
 /** The share of the client's timeout that a node gets. The rest is left for sending the reply. */
 const NODE_TIMEOUT_SHARE = 0.9
 
-export function metricsRoutes(components: ApiComponents): readonly Route<MetricsHandler>[] {
+export function metricsRoutes(
+  components: ApiComponents & MetricsComponents,
+): readonly Route<MetricsHandler>[] {
   const get = (pattern: string, handler: MetricsHandler): Route<MetricsHandler> =>
     route('GET', pattern, 'read', handler)
   return [
@@ -46,13 +48,13 @@ export function metricsRoutes(components: ApiComponents): readonly Route<Metrics
   ]
 }
 
-function requireMetrics({ metrics }: ApiComponents): Metrics {
+function requireMetrics({ metrics }: ApiComponents & MetricsComponents): Metrics {
   if (metrics !== undefined) return metrics
   throw new SwarmError('UNIMPLEMENTED', 'metrics: not available on this node')
 }
 
 async function scrapeNode(
-  components: ApiComponents,
+  components: ApiComponents & MetricsComponents,
   request: MetricsRequest,
   encode: (text: Uint8Array) => Uint8Array,
 ): Promise<Uint8Array> {

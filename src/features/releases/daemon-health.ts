@@ -8,7 +8,7 @@ import { readUnlockKey } from '../../identity/unlock-key.ts'
 import { isSlowPathNote } from '../../network/plane/desired-peers.ts'
 import type { TrialPlan } from './trial-plan.ts'
 import type { DaemonOptions } from '../../daemon/options.ts'
-import type { RunningNode } from '../../daemon/wiring/node.ts'
+import type { RunningNode } from '../../daemon/wiring/swarm.ts'
 
 /** Timeout for the leader's and the API's responses. */
 const CHECK_TIMEOUT_MS = 30_000

@@ -8,10 +8,11 @@ import { parameter, readBody, type ApiRequest } from '../../api/http/request.ts'
 import { route, type Route } from '../../api/http/router.ts'
 import type { ApiComponents } from '../../api/ports.ts'
 import type { ExecutableUploads, UploadJson } from './upload-interfaces.ts'
+import type { ReleaseComponents } from './interfaces.ts'
 
 const BASES_MAX = 8
 
-export function executableRoutes(components: ApiComponents): readonly Route[] {
+export function executableRoutes(components: ApiComponents & ReleaseComponents): readonly Route[] {
   return [
     // It needs write access, because it makes the node index its executables.
     route('GET', '/skein/executables/{digest}', 'change', async (request) => {
@@ -45,7 +46,7 @@ function basesOf({ query }: ApiRequest): readonly Digest[] {
 
 /** Nothing is stored unless it is signed. */
 async function admit(
-  components: ApiComponents,
+  components: ApiComponents & ReleaseComponents,
   request: ApiRequest,
 ): Promise<{ readonly digest: Digest; readonly uploads: ExecutableUploads }> {
   const { store } = requireManager(components)

@@ -1,5 +1,6 @@
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { RolloutJson, RolloutPlanJson, RolloutRequestJson } from './api-types.ts'
+import type { ExecutableUploads } from './upload-interfaces.ts'
 
 /** Proposes changes on behalf of the requester. */
 export interface RolloutWriter {
@@ -16,4 +17,9 @@ export interface Rollouts {
   start(request: RolloutRequestJson, writer: RolloutWriter, signal: AbortSignal): Promise<void>
   /** @throws NOT_FOUND */
   cancel(writer: RolloutWriter): Promise<void>
+}
+
+export interface ReleaseComponents {
+  readonly rollouts?: () => Promise<Rollouts>
+  readonly executableUploads?: () => Promise<ExecutableUploads>
 }

@@ -4,7 +4,6 @@
  */
 import type { Rollouts } from './interfaces.ts'
 import type { RolloutJson } from './api-types.ts'
-import { SwarmError } from '../../base/errors.ts'
 import { LatestTask } from '../../base/latest-task.ts'
 import { LeaderQuery } from '../../cluster/leader-query.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
@@ -14,20 +13,22 @@ import type { RolloutLoop } from './rollout/rollout-loop.ts'
 import { isRecord } from '../../store/plain-value.ts'
 import { ROLLOUT_ID, digestsToKeep, isAtLeast } from '../../store/tables/release-rollout.ts'
 import type { Change } from '../../store/view.ts'
-import type { NodeComponents } from '../../daemon/wiring/node.ts'
-import type { Startup } from '../../daemon/wiring/startup.ts'
+import type { Lazy } from '../../base/lazy.ts'
+import type { NodeReleases } from './node-releases.ts'
+import type { FeatureNode } from '../../daemon/feature.ts'
 
-type Components = Pick<RolloutComponents, 'clock' | 'random' | 'log'> &
-  Pick<NodeComponents, 'releases'>
+type Components = Pick<RolloutComponents, 'clock' | 'random' | 'log'> & {
+  readonly releases: Lazy<NodeReleases>
+}
 
-export function openRollouts(base: Startup['base'], node: NodeComponents): () => Promise<Rollouts> {
-  let current: MemberRollout | undefined
-  const components = { ...base, releases: node.releases }
-  node.hooks.add((member) => (current = new MemberRollout(components, member)))
-  return async () => {
-    if (current !== undefined) return await current.commands()
-    throw new SwarmError('NOT_SWARM_MEMBER', 'this node is not part of a swarm')
-  }
+export function openRollouts(
+  { base, whileMember }: FeatureNode,
+  releases: Lazy<NodeReleases>,
+): () => Promise<Rollouts> {
+  const current = whileMember((member, running) =>
+    running.use(new MemberRollout({ ...base, releases }, member)),
+  )
+  return async () => await current().commands()
 }
 
 class MemberRollout {

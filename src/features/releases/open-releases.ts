@@ -7,9 +7,9 @@ import type { Installation } from './installation.ts'
 import { NodeReleases } from './node-releases.ts'
 import { NodeUpgrade } from './node-upgrade.ts'
 import type { ReleaseStore } from './release-store.ts'
-import type { RunningNode } from '../../daemon/wiring/node.ts'
-import type { Startup } from '../../daemon/wiring/startup.ts'
+import type { RunningNode } from '../../daemon/wiring/swarm.ts'
 import { hostProblems, lockObstacle } from './daemon-health.ts'
+import type { FeatureNode } from '../../daemon/feature.ts'
 
 /** Time for the response to `release.switch` to leave before the daemon stops. */
 const EXIT_DELAY_MS = 100
@@ -23,7 +23,7 @@ interface ReleaseParts {
 }
 
 export function openNodeReleases(
-  { base, options }: Startup,
+  { base, options }: FeatureNode,
   node: RunningNode,
   { directory, installation, openStore, signal }: ReleaseParts,
 ): NodeReleases {

@@ -12,8 +12,8 @@ import { RELEASE_METHODS } from './methods.ts'
 import type { NodeReleases } from './node-releases.ts'
 import type { ReleaseStore } from './release-store.ts'
 import type { TrialPlan } from './trial-plan.ts'
-import type { RunningNode } from '../../daemon/wiring/node.ts'
-import type { Startup } from '../../daemon/wiring/startup.ts'
+import type { RunningNode } from '../../daemon/wiring/swarm.ts'
+import type { FeatureNode } from '../../daemon/feature.ts'
 
 interface RunningTrial {
   readonly plan: TrialPlan | undefined
@@ -22,7 +22,7 @@ interface RunningTrial {
 
 /** Has three steps: before the swarm is opened, after that, and once the API is listening. */
 export class ReleaseWiring {
-  readonly #startup: Startup
+  readonly #startup: FeatureNode
   readonly #directory: string
   readonly #stop = new AbortController()
   readonly #installation = new Lazy<Installation>(async () => {
@@ -32,7 +32,7 @@ export class ReleaseWiring {
   #trial: RunningTrial | undefined
   #store: Lazy<ReleaseStore> | undefined
 
-  constructor(startup: Startup) {
+  constructor(startup: FeatureNode) {
     this.#startup = startup
     this.#directory = join(startup.options.dataDirectory, 'executables')
   }
@@ -71,11 +71,10 @@ export class ReleaseWiring {
       const installation = await this.#installation.get()
       return openNodeReleases(this.#startup, node, { directory, installation, openStore, signal })
     })
-    node.hooks.add(({ mesh }) => {
+    node.hooks.whileMember(({ mesh }) => {
       for (const method of RELEASE_METHODS) {
         mesh.handle(method, async (body, from) => (await releases.get()).handle(method, body, from))
       }
-      return undefined
     })
     this.#store = store
     started.defer(async () => await (await store.peek())?.[Symbol.asyncDispose]())

@@ -8,7 +8,7 @@ import { empty, json } from '../../api/http/reply.ts'
 import { jsonBody } from '../../api/http/request.ts'
 import { route, type Route } from '../../api/http/router.ts'
 import type { ApiComponents } from '../../api/ports.ts'
-import type { Rollouts } from './interfaces.ts'
+import type { Rollouts, ReleaseComponents } from './interfaces.ts'
 
 const requestBody = z.looseObject({
   Release: z
@@ -23,7 +23,7 @@ const requestBody = z.looseObject({
   MonitorMs: z.int().optional(),
 })
 
-export function rolloutRoutes(components: ApiComponents): readonly Route[] {
+export function rolloutRoutes(components: ApiComponents & ReleaseComponents): readonly Route[] {
   const rollouts = async (): Promise<Rollouts> => {
     requireManager(components)
     if (components.rollouts !== undefined) return await components.rollouts()

@@ -54,7 +54,7 @@ const updateBody = z.strictObject({
     .optional(),
 })
 
-export function identityRoutes(components: ApiComponents): readonly Route[] {
+export function identityRoutes(components: ApiComponents & IdentityComponents): readonly Route[] {
   return [
     route('GET', '/skein/identity', 'read', () => show(components)),
     route('GET', '/skein/identity/bundle', 'read', () => bundle(components)),
@@ -71,7 +71,7 @@ function normaliseTrustDomain(text: string): string {
     .replaceAll(/^spiffe:\/\/|\/$/g, '')
 }
 
-async function show(components: ApiComponents): Promise<Reply> {
+async function show(components: ApiComponents & IdentityComponents): Promise<Reply> {
   const { store } = requireManager(components)
   const { trustDomain, lifetimeMs } = identitySettings(store)
   const authority = readAuthority(store)
@@ -103,7 +103,7 @@ function rootJson(
   return { ID: id, State: id === signerId ? 'signing' : otherState, Fingerprint }
 }
 
-function bundle(components: ApiComponents): Reply {
+function bundle(components: ApiComponents & IdentityComponents): Reply {
   const { roots, meta } = expectAuthority(requireManager(components).store)
   const certificateKeys = roots.map(({ certificate }) => ({
     use: 'x509-svid',
@@ -118,7 +118,10 @@ function bundle(components: ApiComponents): Reply {
 }
 
 /** Creates the authority if necessary, so that its bundle can be handed out in advance. */
-async function update(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function update(
+  components: ApiComponents & IdentityComponents,
+  request: ApiRequest,
+): Promise<Reply> {
   const { store, change } = requireWriter(components, request)
   const { TrustDomain, Lifetime } = decode(updateBody, await jsonBody(request))
   const lifetimeMs = Lifetime === undefined ? undefined : Math.round(Lifetime / NS_PER_MS)
@@ -128,7 +131,10 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
   return await show(components)
 }
 
-async function rotate(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function rotate(
+  components: ApiComponents & IdentityComponents,
+  request: ApiRequest,
+): Promise<Reply> {
   const { store, change } = requireWriter(components, request)
   expectAuthority(store)
   if (flag(request, 'force')) {
@@ -152,4 +158,8 @@ function expectAuthority(store: StoreView): IdentityAuthority {
     'the swarm has no identity authority yet. Give a service the label skein.identity=on, or run: ' +
       'skein identity update --trust-domain NAME',
   )
+}
+
+export interface IdentityComponents {
+  readonly identities?: { laggingNodes(): Promise<readonly string[]> }
 }

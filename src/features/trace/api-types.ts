@@ -74,3 +74,7 @@ export interface Tracer {
    */
   trace(target: TraceTarget, signal: AbortSignal): AsyncIterable<TraceRecord>
 }
+
+export interface TraceComponents {
+  readonly tracer?: Tracer
+}

@@ -8,9 +8,9 @@ import { parameter } from '../../api/http/request.ts'
 import { route, type Route } from '../../api/http/router.ts'
 import { findService, findTask } from '../../api/lookup.ts'
 import type { ApiComponents } from '../../api/ports.ts'
-import type { TraceRecord, TraceTarget } from './api-types.ts'
+import type { TraceRecord, TraceTarget, TraceComponents } from './api-types.ts'
 
-export function traceRoutes(components: ApiComponents): readonly Route[] {
+export function traceRoutes(components: ApiComponents & TraceComponents): readonly Route[] {
   return [
     route('GET', '/skein/trace/{target}', 'change', (request) => {
       const { store } = requireManager(components)

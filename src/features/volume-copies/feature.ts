@@ -1,29 +1,33 @@
 /** Lets managers copy volumes between nodes. The code is loaded by the first copy. */
-import type { ApiComponents } from '../../api/ports.ts'
-import type { VolumeCopier } from './interfaces.ts'
+import type { VolumeCopier, CopierComponents } from './interfaces.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { Lazy } from '../../base/lazy.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
-import type { NodeContainerOperations } from '../../containers/container-operations.ts'
 import { VolumePauses } from '../../containers/volume-pauses.ts'
 import { lazyChannel } from '../../image/peers/channel.ts'
 import type { NodeCopies } from './node-copies.ts'
 import { COPY_METHODS } from './methods.ts'
 import { serveNodeChecks } from './node-checks.ts'
-import type { NodeComponents } from '../../daemon/wiring/node.ts'
-import type { Startup } from '../../daemon/wiring/startup.ts'
+import type { Feature, FeatureNode } from '../../daemon/feature.ts'
 
-type ContainerComponents = Pick<ApiComponents, 'containers'> & {
-  readonly operations: NodeContainerOperations
+export const volumeCopies: Feature<CopierComponents> = {
+  routes: [
+    {
+      areas: ['skein/volumes'],
+      load: async () => (await import('./routes.ts')).volumeCopyRoutes,
+    },
+  ],
+  async open(node) {
+    const volumeCopier = await openVolumeCopies(node)
+    return {
+      components: { volumeCopier },
+      inspectVolumes: (...request) => volumeCopier.inspect(...request),
+    }
+  },
 }
 
-export async function openVolumeCopies(
-  startup: Startup,
-  node: NodeComponents,
-  containers: ContainerComponents,
-): Promise<VolumeCopier> {
-  const { base, started } = startup
-  const { engine, swarm, hooks } = node
+async function openVolumeCopies(node: FeatureNode): Promise<VolumeCopier> {
+  const { base, started, engine, swarm, api, whileMember } = node
   const { volumes, imagePeers } = engine
   const member = (): SwarmMember => {
     if (swarm.member !== undefined) return swarm.member
@@ -36,14 +40,14 @@ export async function openVolumeCopies(
       peers,
       volumes,
       access: { index: 0 },
-      pauses: new VolumePauses({ ...containers, volumes }, 'copy'),
+      pauses: new VolumePauses({ ...api, volumes }, 'copy'),
       mesh: { request: (...request) => member().mesh.request(...request) },
       waitForIndex: (...request) => member().store.waitForIndex(...request),
       isManager: (nodeId) => member().store.get('nodes', nodeId)?.spec.Role === 'manager',
     })
   })
   started.defer(async () => await (await copies.peek())?.[Symbol.asyncDispose]())
-  hooks.add((current) => serve(current, copies))
+  whileMember((current, running) => running.use(serve(current, copies)))
   // The data of an interrupted copy must expire even if no other copy follows.
   if ((await volumes.copies.incomingVolumes()).length > 0) await copies.get()
 
@@ -64,10 +68,9 @@ export async function openVolumeCopies(
     copy: async (...request) => await (await copier.get()).copy(...request),
     inspect: async (...request) => await (await copier.get()).inspect(...request),
   }
-  hooks.add((current) => {
-    const checks = serveNodeChecks(startup, node, { ...containers, member: current })
+  whileMember((current) => {
+    const checks = serveNodeChecks(node, current)
     current.copyVolumesWith({ ...lazy, checks })
-    return undefined
   })
   return lazy
 }

@@ -64,3 +64,7 @@ export interface VolumeCopier {
     options: { readonly signal: AbortSignal; readonly sourceNodeIds?: readonly string[] },
   ): Promise<readonly ('copy' | 'other' | 'missing')[]>
 }
+
+export interface CopierComponents {
+  readonly volumeCopier?: VolumeCopier
+}

@@ -1,19 +1,16 @@
 /** Lets managers ask nodes whether they could run a task. The code is loaded by the first check. */
-import type { ApiComponents } from '../../api/ports.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { Lazy } from '../../base/lazy.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
 import type { NodeChecks } from '../../control/node-checks.ts'
-import type { NodeComponents } from '../../daemon/wiring/node.ts'
-import type { Startup } from '../../daemon/wiring/startup.ts'
+import type { FeatureNode } from '../../daemon/feature.ts'
 
 const CHECK_METHOD = 'node.check'
 
 /** Serves other managers' checks, and returns the means for this node's own. */
 export function serveNodeChecks(
-  { base }: Startup,
-  { engine, swarm }: NodeComponents,
-  { containers, member }: Pick<ApiComponents, 'containers'> & { readonly member: SwarmMember },
+  { base, engine, swarm, api: { containers } }: FeatureNode,
+  member: SwarmMember,
 ): NodeChecks {
   const { mesh } = member
   const checks = new Lazy(async () => {

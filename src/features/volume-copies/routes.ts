@@ -11,6 +11,7 @@ import { findNode } from '../../api/lookup.ts'
 import type { ApiComponents } from '../../api/ports.ts'
 import type { CopyLineJson } from './api-types.ts'
 import type { CopyProgress, CopyRequest, CopyResult, VolumeCopier } from './interfaces.ts'
+import type { CopierComponents } from './interfaces.ts'
 
 /** An interrupted copy is retried for this long, or longer if data arrives. */
 const RESUME_TIMEOUT_MS = 5 * 60_000
@@ -23,7 +24,7 @@ interface Output {
   readonly write: (line: CopyLineJson) => void
 }
 
-export function volumeCopyRoutes(components: ApiComponents): readonly Route[] {
+export function volumeCopyRoutes(components: ApiComponents & CopierComponents): readonly Route[] {
   const { volumeCopier: copier, clock } = components
   if (copier === undefined) return []
   return [
@@ -47,7 +48,10 @@ export function volumeCopyRoutes(components: ApiComponents): readonly Route[] {
 }
 
 /** @throws NOT_MANAGER, NOT_FOUND, INVALID_ARGUMENT, UNAVAILABLE */
-function parseRequest(components: ApiComponents, request: ApiRequest): CopyRequest {
+function parseRequest(
+  components: ApiComponents & CopierComponents,
+  request: ApiRequest,
+): CopyRequest {
   const { store } = requireManager(components)
   const nodeIdOf = (name: string): string => {
     const reference = request.query.get(name) ?? ''
@@ -99,7 +103,7 @@ function skippedWarning({ skippedFiles }: CopyResult): string[] {
 
 /** Tells the scheduler about the copy. Returns a warning if that fails. */
 async function record(
-  components: ApiComponents,
+  components: ApiComponents & CopierComponents,
   request: CopyRequest,
   result: CopyResult,
   signal: AbortSignal,

@@ -67,7 +67,7 @@ export class SimulatedNode {
     await disk.mount(this.#process)
     const addresses = { listenAddress: `${this.ip}:2377`, advertiseAddress: '' }
     const options = { ...addresses, dataDirectory: disk.directory }
-    this.#swarm = await Swarm.open(this.#swarmComponents(this.#process), options)
+    this.#swarm = await new Swarm(this.#swarmComponents(this.#process), options).resume()
     const { failure } = this.#swarm.status()
     if (failure !== undefined) throw failure
   }
@@ -90,7 +90,9 @@ export class SimulatedNode {
     await this.swarm.join({ ...REQUEST, remoteAddresses: [manager.ip], token: tokens[role] })
   }
 
-  #swarmComponents(process: SimulatedProcess): Parameters<typeof Swarm.open<SimulatedAgent>>[0] {
+  #swarmComponents(
+    process: SimulatedProcess,
+  ): ConstructorParameters<typeof Swarm<SimulatedAgent>>[0] {
     const { network, disk, random, log, observer } = this.#components
     const description = { ...nodeDraft('').description, hostname: this.name }
     const basics = { clock: process, random, log }

@@ -5,8 +5,8 @@ import {
   MESSAGE_BYTES_MAX,
   catalogueSchema,
   decodeMessage,
+  type Catalogue,
 } from '../../../image/packs/catalogue.ts'
-import type { Catalogue } from '../../../image/packs/catalogue.ts'
 import type { BundleFile } from './bundle-file.ts'
 import { damaged } from './file-errors.ts'
 import { digestSchema, sectionSchema } from './part-format.ts'

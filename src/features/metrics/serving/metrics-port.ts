@@ -4,12 +4,13 @@ import { NetworkPort } from '../../../api/http/network-port.ts'
 import type { ApiComponents } from '../../../api/ports.ts'
 import { MetricsServer } from './metrics-server.ts'
 import type { MetricsPortOptions } from './port-options.ts'
+import type { MetricsComponents } from '../interfaces.ts'
 
 /** Attempts are not rate-limited, so a token must be too long to guess. */
 const TOKEN = /^[!-~]{16,1024}$/
 
 export function openMetricsPort(
-  components: ApiComponents,
+  components: ApiComponents & MetricsComponents,
   options: MetricsPortOptions,
 ): Promise<NetworkPort> {
   const { tokenFile, tls: files } = options

@@ -15,6 +15,7 @@ import { firstMissing, testRequiring } from '../../../base/testing/needs.ts'
 import { until } from '../../../base/testing/until.ts'
 import { openMetricsPort } from './metrics-port.ts'
 import type { MetricsPortOptions } from './port-options.ts'
+import type { Metrics } from '../interfaces.ts'
 
 const HOST = '127.54.0.1'
 const TOKEN = '0123456789abcdef0123456789abcdef'
@@ -62,7 +63,8 @@ async function freePort(): Promise<number> {
 async function start(t: ExecutionContext, options: Partial<MetricsPortOptions> = {}) {
   const fixture = await startFixture({
     metrics: {
-      scrape: (encode) => Promise.resolve(encode(Buffer.from('local 1\n'))),
+      scrape: (encode: Parameters<Metrics['scrape']>[0]) =>
+        Promise.resolve(encode(Buffer.from('local 1\n'))),
       scrapeNode: () => t.fail('no such node'),
     },
   })

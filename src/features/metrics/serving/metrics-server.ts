@@ -12,6 +12,7 @@ import { SwarmError, isSwarmError } from '../../../base/errors.ts'
 import { printableLine } from '../../../base/printable.ts'
 import { PortAccess } from './port-access.ts'
 import type { MetricsPortOptions } from './port-options.ts'
+import type { MetricsComponents } from '../interfaces.ts'
 
 /** Further connections are closed. Prometheus may open one for each node of the swarm. */
 const CONNECTIONS_MAX = 512
@@ -34,11 +35,15 @@ interface Credentials {
 
 export class MetricsServer {
   readonly http: HttpServer
-  readonly #components: ApiComponents
+  readonly #components: ApiComponents & MetricsComponents
   readonly #access: PortAccess
   readonly #router: Router<MetricsHandler>
 
-  constructor(components: ApiComponents, options: MetricsPortOptions, { token, tls }: Credentials) {
+  constructor(
+    components: ApiComponents & MetricsComponents,
+    options: MetricsPortOptions,
+    { token, tls }: Credentials,
+  ) {
     this.#components = components
     this.#access = new PortAccess(options, token)
     this.#router = new Router(metricsRoutes(components))

@@ -1,6 +1,5 @@
 /** Describes a rollout, its plan and its outcome. */
-import type { NodePhase, NodeProgressJson } from '../api-types.ts'
-import type { RolloutJson, RolloutPlanJson } from '../api-types.ts'
+import type { NodePhase, NodeProgressJson, RolloutJson, RolloutPlanJson } from '../api-types.ts'
 import { printableLine } from '../../../base/printable.ts'
 import { nameList, pluralise } from '../../../base/wording.ts'
 import { writeTemplateResult } from '../../../cli/output/safe-console.ts'

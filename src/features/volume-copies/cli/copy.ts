@@ -1,6 +1,5 @@
 /** `skein volume copy` */
-import type { CopyLineJson, CopyProgressJson } from '../api-types.ts'
-import type { CopySummaryJson } from '../api-types.ts'
+import type { CopyLineJson, CopyProgressJson, CopySummaryJson } from '../api-types.ts'
 import { ApiError, ConnectionError } from '../../../client/connection.ts'
 import { sizeText } from '../../../cli/output/human.ts'
 import type { Arguments } from '../../../cli/parser/arguments.ts'

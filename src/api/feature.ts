@@ -1,0 +1,36 @@
+/** What an optional feature adds to the API. `daemon/feature.ts` has the rest of the contract. */
+import type { VolumeTransfers } from '../control/volumes/transfers/ports.ts'
+import type { Route } from './http/router.ts'
+
+/** Routes that are loaded together, and whose handlers need `Components`. */
+export interface RouteGroup<Components> {
+  /**
+   * The first segment of each route's path, or the first two if it starts with `/skein/`. If
+   * omitted, the group is tried for every path.
+   */
+  readonly areas?: readonly string[]
+  /** Makes requests wait until a new manager can decrypt specs. */
+  readonly needsDataKey?: boolean
+  /** Also serves the routes to managers that relay a request to this node. */
+  readonly isRelayed?: boolean
+  /** Nothing is called until a request arrives, so a group cannot subscribe to earlier changes. */
+  readonly load: () => Promise<(components: Components) => readonly Route[]>
+}
+
+/** The parts of a feature that exist without a running node. */
+export interface ApiDeclarations<Components> {
+  readonly routes?: readonly RouteGroup<Components>[]
+}
+
+/** The parts that a feature provides once it is open. */
+export interface ApiParts<Own> {
+  /** The feature's routes receive these along with the API's own components. */
+  readonly components: Own
+  /** Rows for `DriverStatus` in `GET /info`. */
+  readonly info?: () => readonly string[][]
+  /** The build cache's part of `GET /system/df`. */
+  readonly buildCache?: () => Promise<object>
+  readonly inspectVolumes?: VolumeTransfers['inspect']
+}
+
+export type ApiFeature = ApiDeclarations<never> & Partial<ApiParts<object>>

@@ -1,0 +1,13 @@
+/** The optional features that have commands. Each export is a `CliFeature`. */
+export { alerts } from '../features/alerts/commands.ts'
+export { backups } from '../features/backups/commands.ts'
+export { builds } from '../features/builds/commands.ts'
+export { bundles } from '../features/bundles/commands.ts'
+export { dashboard } from '../features/dashboard/commands.ts'
+export { machines } from '../features/machines/commands.ts'
+export { policy } from '../features/policy/commands.ts'
+export { releases } from '../features/releases/commands.ts'
+export { spiffe } from '../features/spiffe/commands.ts'
+export { trace } from '../features/trace/commands.ts'
+export { trust } from '../features/trust/commands.ts'
+export { volumeCopies } from '../features/volume-copies/commands.ts'

@@ -1,0 +1,39 @@
+/**
+ * How an optional feature plugs into the daemon. Its `feature.ts` is always loaded, so it must
+ * import the code that does the work lazily.
+ */
+import type { Duplex } from 'node:stream'
+import type { Caller } from '../api/access/callers.ts'
+import type { ApiDeclarations, ApiParts } from '../api/feature.ts'
+import type { ApiComponents } from '../api/ports.ts'
+import type { FormatLimit } from '../cluster/upgrade/format-limit.ts'
+import type { NodeContainerOperations } from '../containers/container-operations.ts'
+import type { SwarmUsage } from '../api/stats/ports.ts'
+import type { MemberHooks } from './member-hooks.ts'
+import type { RunningNode } from './wiring/swarm.ts'
+import type { Startup } from './wiring/startup.ts'
+
+/** `Own` holds the components that the feature builds for its routes. */
+export interface Feature<Own extends object = object> extends ApiDeclarations<ApiComponents & Own> {
+  /** Runs once when the daemon starts, before the node resumes its membership. */
+  readonly open?: (node: FeatureNode) => OpenFeature<Own> | Promise<OpenFeature<Own>>
+}
+
+/** The core of the daemon, as a feature sees it. */
+export interface FeatureNode extends Omit<Startup, 'refs'>, RunningNode {
+  readonly api: ApiComponents & {
+    readonly operations: NodeContainerOperations
+    readonly usage: SwarmUsage
+  }
+  readonly whileMember: MemberHooks['whileMember']
+}
+
+export interface OpenFeature<Own extends object = object> extends ApiParts<Own> {
+  /** Keeps this node from accepting log entries in a newer format. */
+  readonly formatLimit?: FormatLimit | undefined
+  /** Runs once the API is listening. `connect` opens a connection to it. */
+  readonly onListening?: (connect: (caller: Caller) => Duplex) => void | Promise<void>
+}
+
+/** A feature with any components of its own. */
+export type AnyFeature = ApiDeclarations<never> & Pick<Feature, 'open'>

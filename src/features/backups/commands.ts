@@ -1,0 +1,12 @@
+import type { CliFeature } from '../../cli/feature.ts'
+
+export const backups: CliFeature = {
+  subcommands: {
+    volume: {
+      snapshots: {
+        short: 'List the snapshots of scheduled backups',
+        load: async () => (await import('./cli/snapshots.ts')).snapshots,
+      },
+    },
+  },
+}

@@ -1,0 +1,11 @@
+/** Serves and updates the swarm's TUF repository. */
+import type { Feature } from '../../daemon/feature.ts'
+
+export const trust: Feature = {
+  routes: [
+    {
+      areas: ['skein/trust'],
+      load: async () => (await import('./routes.ts')).trustRoutes,
+    },
+  ],
+}
