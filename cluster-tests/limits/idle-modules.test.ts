@@ -22,7 +22,7 @@ const LOADED_ON_DEMAND = [
   'src/api/containers/exec.ts',
   'src/api/containers/schemas/',
   'src/api/dry-run/',
-  'src/api/http/network-port.ts',
+  'src/http/network-port.ts',
   'src/api/images/image-routes.ts',
   'src/api/networks/',
   'src/api/policy/',

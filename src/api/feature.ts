@@ -1,6 +1,6 @@
 /** What an optional feature adds to the API. `daemon/feature.ts` has the rest of the contract. */
 import type { VolumeTransfers } from '../control/volumes/transfers/ports.ts'
-import type { Route } from './http/router.ts'
+import type { Route } from '../http/router.ts'
 
 /** Routes that are loaded together, and whose handlers need `Components`. */
 export interface RouteGroup<Components> {

@@ -12,7 +12,7 @@ import type { Service } from '../store/tables/services.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import type { Webhook } from '../store/tables/webhooks.ts'
 import type { StoreView } from '../store/view.ts'
-import { withDockerSlot } from './services/task-slots.ts'
+import { hasFullName } from '../store/task-names.ts'
 
 /** @throws NOT_FOUND, INVALID_ARGUMENT when ambiguous */
 export function findNode(store: StoreView, reference: string): Node {
@@ -81,16 +81,6 @@ export function findWebhook(store: StoreView, reference: string): Webhook {
     reference,
     named.length > 0 ? named : findByIdPrefix(store, 'webhooks', reference),
   )
-}
-
-/** Returns Docker's name for a task: `web.1.<id>`, or `web.<node id>.<id>` if it has no slot. */
-export function taskName(task: Task): string {
-  return `${task.serviceName}.${task.slot > 0 ? task.slot : task.nodeId}.${task.id}`
-}
-
-/** Whether `name` is the task's name, with either Skein's or Docker's slot number. */
-export function hasFullName(task: Task, name: string): boolean {
-  return name === taskName(task) || name === taskName(withDockerSlot(task))
 }
 
 function findByIdPrefix<T extends TableName>(

@@ -1,8 +1,8 @@
 /** Checks the access level that each route requires, using a real server. */
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
-import type { Caller } from './access/callers.ts'
-import type { Route } from './http/router.ts'
+import type { Caller } from '../http/callers.ts'
+import type { Route } from '../http/router.ts'
 import type { ApiComponents } from './ports.ts'
 import { RouteTable, allRoutes, apiRoutes } from './routes.ts'
 import { send } from './testing/client.ts'

@@ -4,7 +4,7 @@
  */
 import { Lazy } from '../base/lazy.ts'
 import { withDataKey } from './access/data-key.ts'
-import { Router, type Match, type Route } from './http/router.ts'
+import { Router, type Match, type Route } from '../http/router.ts'
 import type { ApiComponents } from './ports.ts'
 import type { ApiFeature, RouteGroup } from './feature.ts'
 

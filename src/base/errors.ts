@@ -1,7 +1,7 @@
 /**
  * Operational errors: everything that can go wrong without a bug. Callers compare `code`, never
  * messages. A message begins with its subject (`service "web": name is taken`). A table in
- * `src/api/http/status.ts` maps codes to HTTP statuses. The codes include those of raft-ts, whose
+ * `src/http/status.ts` maps codes to HTTP statuses. The codes include those of raft-ts, whose
  * errors also count as instances of `SwarmError`.
  */
 import { RAFT_ERROR_CODES, RaftError } from '../raft/base/errors.ts'

@@ -6,7 +6,7 @@ import type { Agent, IncomingMessage, RequestOptions } from 'node:http'
 import type { Duplex, Readable } from 'node:stream'
 import { indentedMessage } from '../base/printable.ts'
 import { IDENTIFIER_BYTES, IDENTIFIER_DIGITS, base36 } from '../base/identifiers.ts'
-import { parseJson } from '../api/http/go-json.ts'
+import { parseJson } from '../http/go-json.ts'
 
 /**
  * An `import` statement would evaluate every export of `node:http`. Some of those load a whole

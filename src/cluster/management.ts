@@ -1,5 +1,6 @@
 /** Manager operations on the swarm itself: its settings, keys, tokens and upgrades. */
-import type { NodeRevocation, SwarmManagement, SwarmUpgrade } from '../api/ports.ts'
+import type { NodeRevocation } from './roles/node-revocation.ts'
+import type { SwarmManagement, SwarmUpgrade } from './interfaces.ts'
 import { decryptBackup } from '../identity/backup-encryption.ts'
 import { updateCluster } from '../control/commands/commands.ts'
 import type { Requester } from '../identity/requester.ts'

@@ -9,7 +9,7 @@
  * Connecting last ensures that every handler is registered before a request arrives. Shutdown runs
  * in the reverse order.
  */
-import type { SwarmContext } from '../api/ports.ts'
+import type { SwarmContext } from './interfaces.ts'
 import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import type { TaskUsage } from '../control/autoscaling/ports.ts'

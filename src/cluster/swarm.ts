@@ -27,8 +27,8 @@ import type {
   LinkReport,
   ReplicaFreshness,
   SwarmControl,
-  SwarmStatus,
-} from '../api/ports.ts'
+} from './interfaces.ts'
+import type { SwarmStatus } from './swarm-status.ts'
 import { SwarmError, errorText } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import { parseUnlockKey } from '../identity/unlock-key.ts'

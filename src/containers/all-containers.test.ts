@@ -1,5 +1,5 @@
 import test from 'ava'
-import type { NodeContainer } from '../api/containers/container-ports.ts'
+import type { NodeContainer } from './interfaces.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import { taskDraft } from '../store/testing/fixtures.ts'
 import { AllContainers, taskContainers } from './all-containers.ts'

@@ -1,6 +1,6 @@
 /** Lists and looks up all containers on this node, both standalone ones and those of tasks. */
-import type { NodeContainer, NodeContainers } from '../api/containers/container-ports.ts'
-import { taskName } from '../api/lookup.ts'
+import type { NodeContainer, NodeContainers } from './interfaces.ts'
+import { taskName } from '../store/task-names.ts'
 import { at } from '../base/assert.ts'
 import { SwarmError } from '../base/errors.ts'
 import type { Task } from '../store/tables/tasks.ts'

@@ -11,9 +11,9 @@
  * they all are. `die` must not be emitted before then.
  */
 import type { RunObserver } from '../agent/run-observer.ts'
-import type { NodeContainer } from '../api/containers/container-ports.ts'
-import { taskName } from '../api/lookup.ts'
-import { containerEvent, execAction } from '../api/system/local-events.ts'
+import type { NodeContainer } from './interfaces.ts'
+import { taskName } from '../store/task-names.ts'
+import { containerEvent, execAction } from './local-events.ts'
 import type { EventAttributes, EventSink } from '../base/event-log.ts'
 import type { Random } from '../base/random.ts'
 import type { TaskExit } from '../runtime/executor.ts'

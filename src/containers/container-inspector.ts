@@ -1,9 +1,9 @@
 /** Reads the details and sizes of this node's containers from their directories. */
 import { join } from 'node:path'
 import { resolveSettings, type TaskContext } from '../agent/task-plan.ts'
-import { isUp } from '../api/containers/container-filters.ts'
-import type { NodeContainer } from '../api/containers/container-ports.ts'
-import type { ContainerDetails, ContainerInspector } from '../api/containers/inspector-ports.ts'
+import { isUp } from './container-state.ts'
+import type { NodeContainer } from './interfaces.ts'
+import type { ContainerDetails, ContainerInspector } from './inspector-interfaces.ts'
 import { wallTimeText } from '../base/clock.ts'
 import { isSwarmError } from '../base/errors.ts'
 import { treeSize } from '../host/files/tree-size.ts'

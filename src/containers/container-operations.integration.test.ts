@@ -12,7 +12,7 @@ import { startTask, untilOutput } from '../runtime/testing/executor-conformance.
 import { runtimesOf, chooseTestExecutor } from '../runtime/testing/executors.ts'
 import { buildTestImage, makeRootfs, singleImageStore } from '../runtime/testing/rootfs.ts'
 import type { PlanOptions } from '../runtime/testing/test-plans.ts'
-import type { NodeContainer } from '../api/containers/container-ports.ts'
+import type { NodeContainer } from './interfaces.ts'
 import { systemClock } from '../base/clock.ts'
 import { EventLog } from '../base/event-log.ts'
 import { silentLogger } from '../base/log.ts'

@@ -8,7 +8,7 @@ import type { StandaloneContainers } from './standalone/standalone-containers.ts
 import type { OpenRoot } from './standalone/stopped-rootfs.ts'
 import { requireCapability, type Runtimes } from '../runtime/classes/runtimes.ts'
 import type { Capabilities, ProcessTable, WritableLayer } from '../runtime/capabilities.ts'
-import { isUp } from '../api/containers/container-filters.ts'
+import { isUp } from './container-state.ts'
 import type {
   ContainerFile,
   ContainerLayer,
@@ -16,8 +16,8 @@ import type {
   FileChange,
   NodeContainer,
   NodeContainers,
-} from '../api/containers/container-ports.ts'
-import type { LogOptions, LogRecord } from '../api/services/log-ports.ts'
+} from './interfaces.ts'
+import type { LogOptions, LogRecord } from '../logs/interfaces.ts'
 import { wallTimeText, type Clock } from '../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
 import type {
@@ -39,7 +39,7 @@ import { listProcesses } from './process-table.ts'
 import { syncRoot } from './root-sync.ts'
 import { statInRoot, packPath, packRoot } from './tar-out.ts'
 import { unpackInRoot } from './tar-in.ts'
-import { containerEvent } from '../api/system/local-events.ts'
+import { containerEvent } from './local-events.ts'
 
 export interface ContainerOperationsComponents {
   readonly runtimes: Runtimes

@@ -2,12 +2,8 @@
  * Implements the conditions of `docker wait`. A wait ends only when `inspect` shows the exit, so
  * that the client can inspect, remove or start the container straight away.
  */
-import { exitCodeOf, isUp } from '../api/containers/container-filters.ts'
-import type {
-  ContainerOperations,
-  NodeContainer,
-  NodeContainers,
-} from '../api/containers/container-ports.ts'
+import { exitCodeOf, isUp } from './container-state.ts'
+import type { ContainerOperations, NodeContainer, NodeContainers } from './interfaces.ts'
 import { delay, type Clock } from '../base/clock.ts'
 import { isSwarmError } from '../base/errors.ts'
 import type { EventLog } from '../base/event-log.ts'

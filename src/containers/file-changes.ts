@@ -5,7 +5,7 @@
  */
 import { existsSync, type Stats } from 'node:fs'
 import { dirname } from 'node:path'
-import type { FileChange } from '../api/containers/container-ports.ts'
+import type { FileChange } from './interfaces.ts'
 import { SwarmError } from '../base/errors.ts'
 import { Directory, fromByteString } from '../host/files/rooted-files.ts'
 

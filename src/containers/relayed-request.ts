@@ -7,15 +7,15 @@
 import type { IncomingMessage } from 'node:http'
 import { Readable, type Duplex } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
-import type { RemoteRequest } from '../api/containers/remote-containers.ts'
-import type { Reply } from '../api/http/reply.ts'
-import { readBody } from '../api/http/request.ts'
-import { FRAMED_HEADER, FRAMED_TYPE, completeFrames } from '../api/http/stream-frames.ts'
+import type { RemoteRequest } from './remote-containers.ts'
+import type { Reply } from '../http/reply.ts'
+import { readBody } from '../http/request.ts'
+import { FRAMED_HEADER, FRAMED_TYPE, completeFrames } from '../http/stream-frames.ts'
 import { SwarmError, isSwarmError } from '../base/errors.ts'
 import type { Duplex as MeshStream } from '../mesh/ports.ts'
 import { toDuplex } from '../network/userspace/remote-stream.ts'
 
-/** Loaded without `import`, for the reason given in `api/http/http-server.ts`. */
+/** Loaded without `import`, for the reason given in `http/http-server.ts`. */
 const { request: httpRequest } = process.getBuiltinModule('node:http')
 
 /** The response of a node that lacks a route, which the relaying manager has. */

@@ -1,6 +1,6 @@
 /** Packs files of a container into a tar archive, for `cp` and `export`. */
 import { basename } from 'node:path'
-import type { ContainerFile } from '../api/containers/container-ports.ts'
+import type { ContainerFile } from './interfaces.ts'
 import { SwarmError } from '../base/errors.ts'
 import {
   Directory,

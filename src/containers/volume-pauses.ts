@@ -1,6 +1,6 @@
 /** Pauses the containers that use some volumes, so that a backup or a copy sees one moment. */
-import { stateOf } from '../api/containers/container-filters.ts'
-import type { NodeContainer, NodeContainers } from '../api/containers/container-ports.ts'
+import { stateOf } from './container-state.ts'
+import type { NodeContainer, NodeContainers } from './interfaces.ts'
 import { SwarmError, isSwarmError } from '../base/errors.ts'
 import type { NodeVolumes } from '../store/specs/local-volume.ts'
 import type { NodeContainerOperations } from './container-operations.ts'

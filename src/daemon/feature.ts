@@ -3,12 +3,12 @@
  * import the code that does the work lazily.
  */
 import type { Duplex } from 'node:stream'
-import type { Caller } from '../api/access/callers.ts'
+import type { Caller } from '../http/callers.ts'
 import type { ApiDeclarations, ApiParts } from '../api/feature.ts'
 import type { ApiComponents } from '../api/ports.ts'
 import type { FormatLimit } from '../cluster/upgrade/format-limit.ts'
 import type { NodeContainerOperations } from '../containers/container-operations.ts'
-import type { SwarmUsage } from '../api/stats/ports.ts'
+import type { SwarmUsage } from '../monitoring/usage/interfaces.ts'
 import type { MemberHooks } from './member-hooks.ts'
 import type { RunningNode } from './wiring/swarm.ts'
 import type { Startup } from './wiring/startup.ts'

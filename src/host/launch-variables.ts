@@ -1,4 +1,4 @@
-/** The variables that the launcher (`features/releases/installation/launcher.ts`) sets for the daemon. */
+/** The variables that the launcher sets for the daemon. */
 
 /** The path of the executable that the launcher looks after. */
 export const LAUNCHED_VARIABLE = 'SKEIN_LAUNCHED'

@@ -9,8 +9,7 @@
  * near the gap may be repeated.
  */
 import type { LogLine } from '../runtime/output/task-log.ts'
-import type { LogOptions, LogRecord } from '../api/services/log-ports.ts'
-import type { LogReader, LogTarget } from '../api/ports.ts'
+import type { LogOptions, LogRecord, LogReader, LogTarget } from './interfaces.ts'
 import { delay, wallTimeText, type Clock } from '../base/clock.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import { SwarmError, errorText, isSwarmError, type ErrorCode } from '../base/errors.ts'

@@ -1,6 +1,6 @@
 /**
  * Reads and changes the SPIFFE authority. Any manager can mark its roots as retiring, in the same
- * transaction as the reason for it. The leader then replaces them (`features/spiffe/authority/rotation.ts`).
+ * transaction as the reason for it. The leader then replaces them (`features/spiffe/`).
  */
 import type { Clock } from '../base/clock.ts'
 import { identifierFrom } from '../base/identifiers.ts'

@@ -9,7 +9,7 @@ import { isSwarmError } from '../../base/errors.ts'
 import { features } from '../../store/features.ts'
 import { VOLUME_NAME } from '../../store/specs/local-volume.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
-import { parameter, type ApiRequest } from '../http/request.ts'
+import { parameter, type ApiRequest } from '../../http/request.ts'
 import type { ApiComponents } from '../ports.ts'
 
 /** Routes that change something in a container or can reveal its secrets. */

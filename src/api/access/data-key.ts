@@ -9,8 +9,9 @@ import { isSwarmError } from '../../base/errors.ts'
 import { features } from '../../store/features.ts'
 import { noDataKeyError } from '../../store/tables/manager-keys.ts'
 import { requireManager } from './manager.ts'
-import type { ApiComponents, SwarmContext } from '../ports.ts'
-import type { Route } from '../http/router.ts'
+import type { ApiComponents } from '../ports.ts'
+import type { SwarmContext } from '../../cluster/interfaces.ts'
+import type { Route } from '../../http/router.ts'
 
 /** If there is a leader, the key arrives one or two log entries after the promotion. */
 export const DATA_KEY_TIMEOUT_MS = 10_000

@@ -8,9 +8,10 @@ import { identifierFrom } from '../../base/identifiers.ts'
 import { proposeContended } from '../../store/transactions/contended-proposal.ts'
 import type { Action, ProposeOptions, Proposer } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
-import type { ApiComponents, SwarmContext } from '../ports.ts'
-import type { ApiRequest } from '../http/request.ts'
-import { NOT_IN_SWARM_TEXT, WORKER_TEXT } from '../http/status.ts'
+import type { ApiComponents } from '../ports.ts'
+import type { SwarmContext } from '../../cluster/interfaces.ts'
+import type { ApiRequest } from '../../http/request.ts'
+import { NOT_IN_SWARM_TEXT, WORKER_TEXT } from '../../http/status.ts'
 
 /**
  * Returns the replica for reading.

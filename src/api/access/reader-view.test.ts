@@ -5,8 +5,8 @@ import test from 'ava'
 import { toolEnvironment } from '../../host/run-command.ts'
 import { testRequiring } from '../../base/testing/needs.ts'
 import { SYSTEM_PATH } from '../../base/testing/system-path.ts'
-import { json } from '../http/reply.ts'
-import { HIDDEN } from './callers.ts'
+import { json } from '../../http/reply.ts'
+import { HIDDEN } from '../../http/callers.ts'
 import { assertSafePsArguments, redactRelayedReply, redactReply } from './reader-view.ts'
 
 const ALLOWED = ['-e', '-ef', '-eF', '-el', '-elf', '-eLf', '-efww', 'aux', '-aux', 'ax ww']

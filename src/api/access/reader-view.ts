@@ -6,9 +6,9 @@ import { Readable } from 'node:stream'
 import { SwarmError } from '../../base/errors.ts'
 import type { LoggedEvent } from '../../base/event-log.ts'
 import { withoutPasswords } from '../../store/specs/local-volume.ts'
-import { FULL_ACCESS_GROUP, HIDDEN, type Caller } from './callers.ts'
-import { json, type Reply } from '../http/reply.ts'
-import { readBody } from '../http/request.ts'
+import { FULL_ACCESS_GROUP, HIDDEN, type Caller } from '../../http/callers.ts'
+import { json, type Reply } from '../../http/reply.ts'
+import { readBody } from '../../http/request.ts'
 
 /** The values in a build step: `ENV KEY=…`, `ENV KEY …`, `RUN |1 KEY=… make`. */
 const BUILD_STEP_VALUES = /(=|\bENV\s+[^\s=]+\s)[^]*/i

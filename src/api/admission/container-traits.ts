@@ -2,7 +2,7 @@
 import { taskTraits, type TaskSettings } from '../../policy/admission/task-traits.ts'
 import type { Trait } from '../../policy/admission/traits.ts'
 import type { ContainerCreateRequest } from '../../runtime/standalone-container.ts'
-import type { NodeContainers } from '../containers/container-ports.ts'
+import type { NodeContainers } from '../../containers/interfaces.ts'
 
 type ContainerSettings = Pick<ContainerCreateRequest, 'spec' | 'local' | 'network'>
 

@@ -6,7 +6,7 @@ import { isSwarmError } from '../../base/errors.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { requireManager } from '../access/manager.ts'
-import { readBody } from '../http/request.ts'
+import { readBody } from '../../http/request.ts'
 import type { ApiComponents } from '../ports.ts'
 
 const INSPECT_TIMEOUT_MS = 3000

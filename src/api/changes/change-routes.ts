@@ -1,6 +1,6 @@
 /** `GET /skein/changes`, which every node answers, whether or not it is in a swarm. */
-import { flag, type ApiRequest } from '../http/request.ts'
-import { route, type Route } from '../http/router.ts'
+import { flag, type ApiRequest } from '../../http/request.ts'
+import { route, type Route } from '../../http/router.ts'
 import type { ApiComponents } from '../ports.ts'
 import { loadPolicyChecks } from '../problems/policy-problems.ts'
 import { changeStreams } from './change-feed.ts'

@@ -6,7 +6,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { isGlobal } from '../../control/orchestrator/service-mode.ts'
 import type { Tables } from '../../store/tables.ts'
 import type { Change, StoreView } from '../../store/view.ts'
-import type { SwarmControl } from '../ports.ts'
+import type { SwarmControl } from '../../cluster/interfaces.ts'
 import type { NodeSummary, ServiceSummary, TaskSummary } from './change-json.ts'
 import { nodeSummary, serviceSummary, taskSummary } from './summaries.ts'
 

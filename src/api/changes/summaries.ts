@@ -11,7 +11,7 @@ import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { nodeStatusJson } from '../nodes/node-json.ts'
-import type { SwarmControl } from '../ports.ts'
+import type { SwarmControl } from '../../cluster/interfaces.ts'
 import { reportedDesiredState } from '../services/task-json.ts'
 import type { NodeSummary, ServiceSummary, TaskSummary } from './change-json.ts'
 

@@ -1,9 +1,9 @@
 /** Builds a container's `Config`: its own settings, completed with the defaults of its image. */
 import type { ImageDetails, ImageSettings } from '../../image/ports.ts'
 import type { ContainerSpec } from '../../store/specs/spec.ts'
-import { containerLabels } from './container-filters.ts'
-import type { NodeContainer } from './container-ports.ts'
-import type { ContainerDetails } from './inspector-ports.ts'
+import { containerLabels } from '../../containers/container-state.ts'
+import type { NodeContainer } from '../../containers/interfaces.ts'
+import type { ContainerDetails } from '../../containers/inspector-interfaces.ts'
 import { exposedPorts } from './port-json.ts'
 
 /** `image` is undefined if the node no longer has it. */

@@ -2,12 +2,16 @@
 import { wallTimeText } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { EventSink } from '../../base/event-log.ts'
-import type { ContainerFile, ContainerOperations, NodeContainer } from './container-ports.ts'
+import type {
+  ContainerFile,
+  ContainerOperations,
+  NodeContainer,
+} from '../../containers/interfaces.ts'
 import type { ApiComponents } from '../ports.ts'
-import { empty, type Reply } from '../http/reply.ts'
-import { flag, parameter, type ApiRequest } from '../http/request.ts'
-import { route, type Route } from '../http/router.ts'
-import { containerEvent } from '../system/local-events.ts'
+import { empty, type Reply } from '../../http/reply.ts'
+import { flag, parameter, type ApiRequest } from '../../http/request.ts'
+import { route, type Route } from '../../http/router.ts'
+import { containerEvent } from '../../containers/local-events.ts'
 
 const TAR = 'application/x-tar'
 

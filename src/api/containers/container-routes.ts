@@ -1,16 +1,16 @@
 /** Lists and inspects the containers on this node (`docker ps`, `docker inspect`). */
 import { isSwarmError } from '../../base/errors.ts'
 import type { ImageDetails } from '../../image/ports.ts'
-import { isUp } from './container-filters.ts'
+import { isUp } from '../../containers/container-state.ts'
 import { containerInspectJson } from './container-json.ts'
 import { containerListJson, type ListedContainer } from './container-list-json.ts'
 import { CONTAINER_FILTERS, containerPredicate } from './list-filters.ts'
-import { Filters } from '../http/filters.ts'
-import type { NodeContainer } from './container-ports.ts'
+import { Filters } from '../../http/filters.ts'
+import type { NodeContainer } from '../../containers/interfaces.ts'
 import type { ApiComponents } from '../ports.ts'
-import { json, type Reply } from '../http/reply.ts'
-import { flag, parameter, type ApiRequest } from '../http/request.ts'
-import { route, type Route } from '../http/router.ts'
+import { json, type Reply } from '../../http/reply.ts'
+import { flag, parameter, type ApiRequest } from '../../http/request.ts'
+import { route, type Route } from '../../http/router.ts'
 
 export function containerRoutes(components: ApiComponents): readonly Route[] {
   return [

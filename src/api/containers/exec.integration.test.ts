@@ -14,7 +14,7 @@ import { HostOperations } from '../../containers/testing/host-operations.ts'
 import type { ExecProcess } from '../../runtime/operations/process-session.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { taskDraft } from '../../store/testing/fixtures.ts'
-import type { ContainerOperations, NodeContainer } from './container-ports.ts'
+import type { ContainerOperations, NodeContainer } from '../../containers/interfaces.ts'
 import { startFixture } from '../testing/fixture.ts'
 
 interface ExecJson {

@@ -2,7 +2,7 @@
 import { join } from 'node:path'
 import type { MountSpec } from '../../store/specs/spec.ts'
 import type { ApiComponents } from '../ports.ts'
-import type { NodeContainer } from './container-ports.ts'
+import type { NodeContainer } from '../../containers/interfaces.ts'
 
 /** Docker reports this mode for named volumes, whose SELinux label all containers share. */
 const VOLUME_MODE = 'z'

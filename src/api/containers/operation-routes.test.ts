@@ -5,7 +5,7 @@ import { HostOperations } from '../../containers/testing/host-operations.ts'
 import type { ContainerLifecycle } from '../../runtime/standalone-container.ts'
 import { taskDraft } from '../../store/testing/fixtures.ts'
 import { startFixture } from '../testing/fixture.ts'
-import type { NodeContainer } from './container-ports.ts'
+import type { NodeContainer } from '../../containers/interfaces.ts'
 
 test('only a signal that asks a restarting container to stop ends its restarts', async (t) => {
   const container = {

@@ -2,7 +2,7 @@
 import type { ImageDetails } from '../../image/ports.ts'
 import type { HostPortRequest } from '../../network/local/local-network.ts'
 import { isTerminal, type Task } from '../../store/tables/tasks.ts'
-import type { NodeContainer } from './container-ports.ts'
+import type { NodeContainer } from '../../containers/interfaces.ts'
 
 /** A port in `GET /containers/json`. Only published ports have an address and a public port. */
 export interface PortJson {

@@ -1,7 +1,7 @@
 /** Checks that a container can run or connect to a process. */
-import { errorJson, type Reply } from '../http/reply.ts'
-import { isUp } from './container-filters.ts'
-import type { ContainerOperations, NodeContainer } from './container-ports.ts'
+import { errorJson, type Reply } from '../../http/reply.ts'
+import { isUp } from '../../containers/container-state.ts'
+import type { ContainerOperations, NodeContainer } from '../../containers/interfaces.ts'
 
 /** Returns Docker's 409 response if the container is stopped, restarting or paused. */
 export async function rejectUnlessRunning(

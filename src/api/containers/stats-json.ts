@@ -1,7 +1,7 @@
 /** Converts a container's resource usage to the format of `GET /containers/{id}/stats`. */
 import { totalmem } from 'node:os'
 import type { ContainerUsage, TrafficCount } from '../../runtime/operations/process-session.ts'
-import type { NodeContainer } from './container-ports.ts'
+import type { NodeContainer } from '../../containers/interfaces.ts'
 
 /** One measurement. Clients compute percentages from two consecutive samples. */
 export interface UsageSample {

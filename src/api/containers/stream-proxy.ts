@@ -7,7 +7,7 @@
 import type { Duplex, Readable } from 'node:stream'
 import type { ProcessSession } from '../../runtime/operations/process-session.ts'
 import { withoutDetachKeys } from './detach-keys.ts'
-import { FRAME_STREAMS, frame } from '../http/stream-frames.ts'
+import { FRAME_STREAMS, frame } from '../../http/stream-frames.ts'
 
 /** Selects the streams to connect. */
 interface ProxyOptions {

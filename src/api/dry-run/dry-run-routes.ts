@@ -1,5 +1,5 @@
 /** The routes behind `--dry-run`, and behind the validation that precedes `stack deploy`. */
-import { route, type Route } from '../http/router.ts'
+import { route, type Route } from '../../http/router.ts'
 import type { ApiComponents } from '../ports.ts'
 
 /**

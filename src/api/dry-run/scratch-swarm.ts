@@ -8,7 +8,8 @@ import type { ForkedStore } from '../../control/prediction/forked-store.ts'
 import type { LocalNetworks } from '../../network/local/local-network.ts'
 import type { TableName } from '../../store/tables.ts'
 import { requireManager } from '../access/manager.ts'
-import type { ApiComponents, SwarmContext } from '../ports.ts'
+import type { ApiComponents } from '../ports.ts'
+import type { SwarmContext } from '../../cluster/interfaces.ts'
 
 export class ScratchSwarm {
   readonly store: ForkedStore

@@ -2,7 +2,7 @@
 import type { ImageDetails, ImageSummary } from '../../image/ports.ts'
 import type { CatalogueImage } from './catalogue-json.ts'
 import { countLiveCopies, type ImageLocation } from './image-locations.ts'
-import { fieldsUntil } from '../http/version.ts'
+import { fieldsUntil } from '../../http/version.ts'
 import { goArchitecture } from '../system/version-json.ts'
 
 /** Shortens `docker.io/library/web:1` to the familiar form `web:1`. */

@@ -10,9 +10,9 @@ import type { Node } from '../../store/tables/nodes.ts'
 import { resolveReference, pinTemplate } from '../services/image-pin.ts'
 import { requireManager } from '../access/manager.ts'
 import type { ApiComponents } from '../ports.ts'
-import { json, type Reply } from '../http/reply.ts'
-import type { ApiRequest } from '../http/request.ts'
-import { route, type Route } from '../http/router.ts'
+import { json, type Reply } from '../../http/reply.ts'
+import type { ApiRequest } from '../../http/request.ts'
+import { route, type Route } from '../../http/router.ts'
 
 export function imagePlanRoutes(components: ApiComponents): readonly Route[] {
   return [route('GET', '/skein/images/plan', 'read', (request) => plan(components, request))]

@@ -4,9 +4,9 @@
  */
 import { SwarmError } from '../../base/errors.ts'
 import type { ImagePacks, ImportOptions } from '../../image/packs/ports.ts'
-import { json } from '../http/reply.ts'
-import type { ApiRequest } from '../http/request.ts'
-import { route, type Route } from '../http/router.ts'
+import { json } from '../../http/reply.ts'
+import type { ApiRequest } from '../../http/request.ts'
+import { route, type Route } from '../../http/router.ts'
 import type { ApiComponents } from '../ports.ts'
 import { lookupForNewImage } from '../services/image-lookup.ts'
 import { decodeRegistryAuth } from './registry-auth.ts'

@@ -18,11 +18,11 @@ import { lookupForNewImage } from '../services/image-lookup.ts'
 import { resolveReference, pinTemplate } from '../services/image-pin.ts'
 import { requireManager, requireWriter, type Writer } from '../access/manager.ts'
 import type { ApiComponents } from '../ports.ts'
-import { json, type Reply } from '../http/reply.ts'
-import { jsonBody, type ApiRequest } from '../http/request.ts'
-import { route, type Route } from '../http/router.ts'
-import { decode } from '../http/decode.ts'
-import { stringList } from '../http/schema-fields.ts'
+import { json, type Reply } from '../../http/reply.ts'
+import { jsonBody, type ApiRequest } from '../../http/request.ts'
+import { route, type Route } from '../../http/router.ts'
+import { decode } from '../../http/decode.ts'
+import { stringList } from '../../http/schema-fields.ts'
 
 const prefetchBody = z.looseObject({
   Image: z.string().min(1),

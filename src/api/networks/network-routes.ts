@@ -27,14 +27,14 @@ import {
   membersJson,
 } from './local-network-json.ts'
 import { isCustom, networkList, swarmPredefinedNetworks, type NetworkJson } from './network-json.ts'
-import { Filters } from '../http/filters.ts'
+import { Filters } from '../../http/filters.ts'
 import { taskEndpoints } from '../containers/network-settings-json.ts'
 import { requireWriter } from '../access/manager.ts'
-import { PRUNE_FILTERS, prunePredicate } from '../http/prune-filters.ts'
+import { PRUNE_FILTERS, prunePredicate } from '../../http/prune-filters.ts'
 import type { ApiComponents } from '../ports.ts'
-import { empty, json, type Reply } from '../http/reply.ts'
-import { flag, jsonBody, parameter, type ApiRequest } from '../http/request.ts'
-import { route, type Route } from '../http/router.ts'
+import { empty, json, type Reply } from '../../http/reply.ts'
+import { flag, jsonBody, parameter, type ApiRequest } from '../../http/request.ts'
+import { route, type Route } from '../../http/router.ts'
 import { decodeNetworkSpec } from './network-schema.ts'
 import {
   changeConnection,
@@ -43,7 +43,7 @@ import {
   pruneLocal,
   isUsableByServices,
 } from './local-network-routes.ts'
-import { pruneEvent } from '../system/local-events.ts'
+import { pruneEvent } from '../../containers/local-events.ts'
 
 const NETWORK_FILTERS = ['id', 'name', 'driver', 'scope', 'type', 'label', 'dangling'] as const
 

@@ -6,8 +6,8 @@ import * as z from 'zod'
 import { SwarmError } from '../../base/errors.ts'
 import type { NetworkSpec } from '../../store/specs/spec.ts'
 import { endpointSettings } from '../containers/schemas/container-body.ts'
-import { decode } from '../http/decode.ts'
-import { labels } from '../http/schema-fields.ts'
+import { decode } from '../../http/decode.ts'
+import { labels } from '../../http/schema-fields.ts'
 
 const text = z.string()
 const flag = z.boolean()

@@ -4,11 +4,12 @@
 import { SwarmError } from '../../base/errors.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import { findNode } from '../lookup.ts'
-import type { ApiComponents, LinkReport } from '../ports.ts'
-import { json, type Reply } from '../http/reply.ts'
-import type { ApiRequest } from '../http/request.ts'
-import { route, type Route } from '../http/router.ts'
-import { NOT_IN_SWARM_TEXT } from '../http/status.ts'
+import type { ApiComponents } from '../ports.ts'
+import type { LinkReport } from '../../cluster/interfaces.ts'
+import { json, type Reply } from '../../http/reply.ts'
+import type { ApiRequest } from '../../http/request.ts'
+import { route, type Route } from '../../http/router.ts'
+import { NOT_IN_SWARM_TEXT } from '../../http/status.ts'
 
 export function linkRoutes(components: ApiComponents): readonly Route[] {
   return [route('GET', '/skein/links', 'read', (request) => list(components, request))]

@@ -3,7 +3,7 @@ import { withoutUndefined } from '../../base/without-undefined.ts'
 import { isMetered } from '../../store/specs/node-labels.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { NodeResponse } from '../stats/stats-scope.ts'
-import type { Aged, LinkReading } from './ports.ts'
+import type { Aged, LinkReading } from '../../monitoring/survey/interfaces.ts'
 import type { MeshLink } from './survey-json.ts'
 
 interface LinkEnd extends LinkReading {

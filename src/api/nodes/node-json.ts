@@ -9,7 +9,7 @@ import type { GenericResource } from '../../store/specs/generic-resources.ts'
 import type { Cluster } from '../../store/tables/cluster.ts'
 import { isStillManager, type Node, type NodeDescription } from '../../store/tables/nodes.ts'
 import { versionOfSpec } from '../../store/specs/spec-version.ts'
-import type { LinkState, SwarmControl } from '../ports.ts'
+import type { LinkState, SwarmControl } from '../../cluster/interfaces.ts'
 import { PLUGINS } from '../system/plugins.ts'
 
 /** The information needed to format a node, besides its record. */

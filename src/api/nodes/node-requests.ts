@@ -2,8 +2,8 @@
 import { SwarmError } from '../../base/errors.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import { requireManager } from '../access/manager.ts'
-import type { RemoteRequest } from '../containers/remote-containers.ts'
-import type { Reply } from '../http/reply.ts'
+import type { RemoteRequest } from '../../containers/remote-containers.ts'
+import type { Reply } from '../../http/reply.ts'
 import { findNode } from '../lookup.ts'
 import type { ApiComponents } from '../ports.ts'
 

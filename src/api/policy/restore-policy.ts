@@ -4,7 +4,7 @@ import { identifierFrom } from '../../base/identifiers.ts'
 import { POLICY_ID, type PolicySpec } from '../../store/tables/policy.ts'
 import type { StoreView } from '../../store/view.ts'
 import { requireWriter } from '../access/manager.ts'
-import type { ApiRequest } from '../http/request.ts'
+import type { ApiRequest } from '../../http/request.ts'
 import type { ApiComponents } from '../ports.ts'
 import { loadPolicyChecks, policyProblems } from '../problems/policy-problems.ts'
 

@@ -1,6 +1,6 @@
 /** `GET /skein/status`, which every node answers, whether or not it is in a swarm. */
-import { json } from '../http/reply.ts'
-import { route, type Route } from '../http/router.ts'
+import { json } from '../../http/reply.ts'
+import { route, type Route } from '../../http/router.ts'
 import type { ApiComponents } from '../ports.ts'
 import { statusReport } from './list-problems.ts'
 import { loadPolicyChecks } from './policy-problems.ts'

@@ -11,7 +11,7 @@
  */
 import type { IncomingMessage } from 'node:http'
 import { SwarmError } from '../../base/errors.ts'
-import { FULL_ACCESS_GROUP, type LocalCallers } from '../access/callers.ts'
+import { FULL_ACCESS_GROUP, type LocalCallers } from '../../http/callers.ts'
 import type { RegistryPasswords } from './passwords.ts'
 
 /** The token for clients without a password. */

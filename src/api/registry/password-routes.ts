@@ -5,9 +5,9 @@
 import * as z from 'zod'
 import { SwarmError } from '../../base/errors.ts'
 import type { ApiComponents } from '../ports.ts'
-import { json, type Reply } from '../http/reply.ts'
-import { jsonBody, type ApiRequest } from '../http/request.ts'
-import { route, type Route } from '../http/router.ts'
+import { json, type Reply } from '../../http/reply.ts'
+import { jsonBody, type ApiRequest } from '../../http/request.ts'
+import { route, type Route } from '../../http/router.ts'
 
 const bodySchema = z.object({ User: z.string().default(''), Rotate: z.boolean().default(false) })
 

@@ -2,9 +2,9 @@
 import type { IncomingHttpHeaders } from 'node:http'
 import type { Requester } from '../../identity/requester.ts'
 import type { EndpointImages } from '../../image/endpoint/ports.ts'
-import type { LocalCallers } from '../access/callers.ts'
+import type { LocalCallers } from '../../http/callers.ts'
 import type { ApiComponents } from '../ports.ts'
-import type { Reply } from '../http/reply.ts'
+import type { Reply } from '../../http/reply.ts'
 
 export type RegistryComponents = Pick<
   ApiComponents,

@@ -16,7 +16,7 @@ import { Layout, json, temporaryDirectory } from '../../image/testing/image-fixt
 import type { Blob } from '../../image/testing/image-fixtures.ts'
 import { appLayer, baseLayer, load, open } from '../../image/testing/store-helpers.ts'
 import { dockerArchive } from '../../image/testing/image-fixtures.ts'
-import type { Caller } from '../access/callers.ts'
+import type { Caller } from '../../http/callers.ts'
 import { createService, startManagerFixture } from '../testing/manager-steps.ts'
 import { startRegistryServer, type RegistryServer } from './registry-server.ts'
 

@@ -3,8 +3,8 @@
  * an error message only if the status is below 500.
  */
 import { SwarmError, errorText, isSwarmError, type ErrorCode } from '../../base/errors.ts'
-import type { Reply } from '../http/reply.ts'
-import { HTTP_STATUS } from '../http/status.ts'
+import type { Reply } from '../../http/reply.ts'
+import { HTTP_STATUS } from '../../http/status.ts'
 
 type Headers = Readonly<Record<string, string | number>>
 

@@ -20,7 +20,7 @@ import type { StoreView } from '../../store/view.ts'
 import { requireManager, requireWriter } from '../access/manager.ts'
 import { serviceAdmission } from '../admission/gates.ts'
 import { checkRotatedSecret } from '../backups/backup-checks.ts'
-import type { ApiRequest } from '../http/request.ts'
+import type { ApiRequest } from '../../http/request.ts'
 import type { ApiComponents } from '../ports.ts'
 
 /** Makes `secret create` and `config create` rotate an object that exists. It is not stored. */

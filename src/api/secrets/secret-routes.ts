@@ -9,13 +9,13 @@ import {
   type FileTable,
 } from '../../control/commands/secret-commands.ts'
 import { secretOrConfigJson } from './secret-json.ts'
-import { Filters } from '../http/filters.ts'
+import { Filters } from '../../http/filters.ts'
 import { findSecretOrConfig } from '../lookup.ts'
 import { requireManager, requireWriter } from '../access/manager.ts'
 import type { ApiComponents } from '../ports.ts'
-import { empty, json, type Reply } from '../http/reply.ts'
-import { flag, jsonBody, parameter, versionParameter, type ApiRequest } from '../http/request.ts'
-import { route, type Route } from '../http/router.ts'
+import { empty, json, type Reply } from '../../http/reply.ts'
+import { flag, jsonBody, parameter, versionParameter, type ApiRequest } from '../../http/request.ts'
+import { route, type Route } from '../../http/router.ts'
 import { deployContent, isSupersededContent, rotate, takeRotateLabel } from './rotation.ts'
 import { decodeRotation, decodeSecretOrConfig } from './secret-schema.ts'
 

@@ -5,8 +5,8 @@
 import * as z from 'zod'
 import { SwarmError } from '../../base/errors.ts'
 import type { FileSpec } from '../../control/commands/secret-commands.ts'
-import { decode } from '../http/decode.ts'
-import { driver, labels } from '../http/schema-fields.ts'
+import { decode } from '../../http/decode.ts'
+import { driver, labels } from '../../http/schema-fields.ts'
 
 const text = z.string()
 

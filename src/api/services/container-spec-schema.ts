@@ -10,7 +10,7 @@ import {
   labels,
   stringList,
   nonNegativeInt,
-} from '../http/schema-fields.ts'
+} from '../../http/schema-fields.ts'
 
 const text = z.string()
 const flag = z.boolean()

@@ -8,7 +8,7 @@ import { AUTOSCALE_LABEL } from '../../store/specs/autoscale-policy.ts'
 import type { AutoscalePolicy, ScaledResource } from '../../store/specs/autoscale-policy.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
-import type { SwarmContext } from '../ports.ts'
+import type { SwarmContext } from '../../cluster/interfaces.ts'
 import { loadJson, scalingJson, type LoadJson, type ScalingJson } from './scaling-json.ts'
 
 /** Number of decisions that an explanation lists. The audit log has more. */

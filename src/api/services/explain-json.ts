@@ -5,7 +5,7 @@ import { slotName } from '../../control/explain/node-load.ts'
 import type { Verdict } from '../../control/explain/verdicts.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
-import { taskName } from '../lookup.ts'
+import { taskName } from '../../store/task-names.ts'
 import type { AutoscalingJson } from './explain-autoscaling.ts'
 
 export interface ExplanationJson {

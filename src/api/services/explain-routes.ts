@@ -1,5 +1,5 @@
 /** `GET /skein/explain?name=SERVICE|TASK`, a Skein extension. Any manager can answer it. */
-import { route, type Route } from '../http/router.ts'
+import { route, type Route } from '../../http/router.ts'
 import type { ApiComponents } from '../ports.ts'
 
 export function explainRoutes(components: ApiComponents): readonly Route[] {

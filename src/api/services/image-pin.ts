@@ -12,7 +12,7 @@ import type { LookupOptions, ResolvedImage, ShortNameLookup } from '../../image/
 import { features, requiredRelease } from '../../store/features.ts'
 import { CREDENTIALS, type ServiceSpec, type TaskSpec } from '../../store/specs/spec.ts'
 import type { ApiComponents } from '../ports.ts'
-import { flag, type ApiRequest } from '../http/request.ts'
+import { flag, type ApiRequest } from '../../http/request.ts'
 import { decodeRegistryAuth } from '../images/registry-auth.ts'
 
 /** Timeout for resolving an image. If it expires, each node resolves the image itself. */

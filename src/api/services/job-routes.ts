@@ -7,9 +7,9 @@ import { VOLUME_COPY_LABEL, invalidLabels } from '../../store/specs/service-labe
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { requireWriter } from '../access/manager.ts'
 import { serviceAdmission } from '../admission/gates.ts'
-import { json } from '../http/reply.ts'
-import { flag, parameter } from '../http/request.ts'
-import { route, type Route } from '../http/router.ts'
+import { json } from '../../http/reply.ts'
+import { flag, parameter } from '../../http/request.ts'
+import { route, type Route } from '../../http/router.ts'
 import { findService } from '../lookup.ts'
 import type { ApiComponents } from '../ports.ts'
 

@@ -2,9 +2,9 @@
 import { rollbackSpec } from '../../control/orchestrator/autoscaled-count.ts'
 import { requireManager } from '../access/manager.ts'
 import { serviceSpecChanges, type FieldChange } from '../dry-run/spec-changes.ts'
-import { json } from '../http/reply.ts'
-import { parameter } from '../http/request.ts'
-import { route, type Route } from '../http/router.ts'
+import { json } from '../../http/reply.ts'
+import { parameter } from '../../http/request.ts'
+import { route, type Route } from '../../http/router.ts'
 import { findService } from '../lookup.ts'
 import type { ApiComponents } from '../ports.ts'
 

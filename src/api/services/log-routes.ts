@@ -7,12 +7,12 @@ import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
 import { findService, findTask } from '../lookup.ts'
 import { requireManager } from '../access/manager.ts'
-import type { LogOptions, LogRecord } from './log-ports.ts'
-import type { ApiComponents, LogTarget } from '../ports.ts'
-import type { Reply } from '../http/reply.ts'
-import { flag, timeParameter, parameter, type ApiRequest } from '../http/request.ts'
-import { route, type Route } from '../http/router.ts'
-import { FRAME_STREAMS, frame, streamType } from '../http/stream-frames.ts'
+import type { LogOptions, LogRecord, LogTarget } from '../../logs/interfaces.ts'
+import type { ApiComponents } from '../ports.ts'
+import type { Reply } from '../../http/reply.ts'
+import { flag, timeParameter, parameter, type ApiRequest } from '../../http/request.ts'
+import { route, type Route } from '../../http/router.ts'
+import { FRAME_STREAMS, frame, streamType } from '../../http/stream-frames.ts'
 
 export function logRoutes(components: ApiComponents): readonly Route[] {
   return [

@@ -9,7 +9,7 @@ import { CREDENTIALS, type ServiceSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
 import { decodeRegistryAuth } from '../images/registry-auth.ts'
-import type { ApiRequest } from '../http/request.ts'
+import type { ApiRequest } from '../../http/request.ts'
 
 /** Adds the request's credentials, if any, to `spec`. @throws INVALID_ARGUMENT */
 export function withRequestCredentials(

@@ -6,7 +6,7 @@ import * as z from 'zod'
 import { SwarmError } from '../../base/errors.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { containerSpec } from './container-spec-schema.ts'
-import { decode } from '../http/decode.ts'
+import { decode } from '../../http/decode.ts'
 import {
   anyCase,
   counter,
@@ -15,7 +15,7 @@ import {
   labels,
   stringList,
   nonNegativeInt,
-} from '../http/schema-fields.ts'
+} from '../../http/schema-fields.ts'
 
 const text = z.string()
 const port = z.int().min(0).max(65_535)

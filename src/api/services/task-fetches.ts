@@ -3,7 +3,8 @@ import { sizeText } from '../../formats/size-text.ts'
 import type { ImageFetch } from '../../image/ports.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
-import type { ApiComponents, SwarmContext } from '../ports.ts'
+import type { ApiComponents } from '../ports.ts'
+import type { SwarmContext } from '../../cluster/interfaces.ts'
 
 /** `SkeinImageFetch`, a Skein extension of a task. */
 export interface FetchJson {

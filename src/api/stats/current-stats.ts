@@ -1,6 +1,6 @@
 /** The current usage of services, tasks or nodes, from two consecutive readings of each node. */
-import { figuresBetween, mapFigures } from './figures.ts'
-import type { Figures, NodeReading } from './ports.ts'
+import { figuresBetween, mapFigures } from '../../monitoring/usage/figures.ts'
+import type { Figures, NodeReading } from '../../monitoring/usage/interfaces.ts'
 import type { NodeResponse, RowSubject, StatsScope } from './stats-scope.ts'
 
 export interface StatsRow extends RowSubject, Figures {

@@ -3,9 +3,15 @@
  * wall clocks do not matter, and a point's time is accurate only to one step.
  */
 import { SwarmError } from '../../base/errors.ts'
-import { mapFigures, mapTotals, roundFigure } from './figures.ts'
-import { FIGURES, RESOLUTIONS } from './ports.ts'
-import type { Figures, HistoryQuery, NodeHistory, Series, Totals } from './ports.ts'
+import { mapFigures, mapTotals, roundFigure } from '../../monitoring/usage/figures.ts'
+import { FIGURES, RESOLUTIONS } from '../../monitoring/usage/interfaces.ts'
+import type {
+  Figures,
+  HistoryQuery,
+  NodeHistory,
+  Series,
+  Totals,
+} from '../../monitoring/usage/interfaces.ts'
 import type { NodeResponse, RowSubject, ScopedNode, StatsScope } from './stats-scope.ts'
 
 /** A figure's points, oldest first. A point is null if no node has a sample for it. */

@@ -1,14 +1,14 @@
 /** `GET /skein/stats`, a Skein extension: the resource usage of the whole swarm. */
 import { delay, wallTimeText } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
-import { json, type Reply } from '../http/reply.ts'
-import { flag, type ApiRequest } from '../http/request.ts'
-import { route, type Route } from '../http/router.ts'
+import { json, type Reply } from '../../http/reply.ts'
+import { flag, type ApiRequest } from '../../http/request.ts'
+import { route, type Route } from '../../http/router.ts'
 import type { ApiComponents } from '../ports.ts'
 import { statsRows, type StatsFrame } from './current-stats.ts'
-import { mapFigures, roundFigure } from './figures.ts'
+import { mapFigures, roundFigure } from '../../monitoring/usage/figures.ts'
 import { historyRows, resolutionFor, type StatsHistory } from './past-stats.ts'
-import type { SwarmUsage } from './ports.ts'
+import type { SwarmUsage } from '../../monitoring/usage/interfaces.ts'
 import { StatsScope } from './stats-scope.ts'
 
 /** The first frame of a stream arrives sooner than the others. */

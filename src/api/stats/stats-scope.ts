@@ -3,11 +3,11 @@ import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import { Semaphore } from '../../base/semaphore.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
-import type { ApiRequest } from '../http/request.ts'
-import { NOT_IN_SWARM_TEXT } from '../http/status.ts'
+import type { ApiRequest } from '../../http/request.ts'
+import { NOT_IN_SWARM_TEXT } from '../../http/status.ts'
 import { findNode, findService } from '../lookup.ts'
 import type { ApiComponents } from '../ports.ts'
-import { GROUPINGS, type Grouping } from './ports.ts'
+import { GROUPINGS, type Grouping } from '../../monitoring/usage/interfaces.ts'
 
 /** Maximum number of concurrent requests to nodes. Further requests are queued. */
 const REQUESTS_MAX = 64

@@ -27,10 +27,10 @@ import { findNode, findService } from '../lookup.ts'
 import { requireManager, requireWriter, type Writer } from '../access/manager.ts'
 import { restorePolicy, violationNotes } from '../policy/restore-policy.ts'
 import type { ApiComponents } from '../ports.ts'
-import { empty, json, type Reply } from '../http/reply.ts'
-import { jsonBody, parameter, readBody, type ApiRequest } from '../http/request.ts'
-import { route, type Route } from '../http/router.ts'
-import { decode } from '../http/decode.ts'
+import { empty, json, type Reply } from '../../http/reply.ts'
+import { jsonBody, parameter, readBody, type ApiRequest } from '../../http/request.ts'
+import { route, type Route } from '../../http/router.ts'
+import { decode } from '../../http/decode.ts'
 
 /**
  * Maximum size of a backup. A few hundred services with their secrets and configs need a few MB.

@@ -9,10 +9,11 @@ import { features, requiredFormat } from '../../store/features.ts'
 import { changesBackups } from '../../store/specs/backup-labels.ts'
 import { DATA_PATH_PORT, swarmJson, withDefaults } from './swarm-json.ts'
 import { requireManager, requireWriter } from '../access/manager.ts'
-import type { ApiComponents, InitRequest } from '../ports.ts'
-import { empty, json, errorJson, type Reply } from '../http/reply.ts'
-import { flag, jsonBody, versionParameter, type ApiRequest } from '../http/request.ts'
-import { route, type Route } from '../http/router.ts'
+import type { ApiComponents } from '../ports.ts'
+import type { InitRequest } from '../../cluster/interfaces.ts'
+import { empty, json, errorJson, type Reply } from '../../http/reply.ts'
+import { flag, jsonBody, versionParameter, type ApiRequest } from '../../http/request.ts'
+import { route, type Route } from '../../http/router.ts'
 import {
   decodeClusterSpec,
   decodeInit,

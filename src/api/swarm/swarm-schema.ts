@@ -5,7 +5,7 @@
 import * as z from 'zod'
 import type { ClusterSpec } from '../../store/specs/cluster-spec.ts'
 import type { NodeSpec } from '../../store/specs/spec.ts'
-import { decode } from '../http/decode.ts'
+import { decode } from '../../http/decode.ts'
 import {
   anyCase,
   driver,
@@ -13,7 +13,7 @@ import {
   labels,
   stringList,
   nonNegativeInt,
-} from '../http/schema-fields.ts'
+} from '../../http/schema-fields.ts'
 
 const text = z.string()
 const availability = anyCase(['', 'active', 'pause', 'drain']).default('')

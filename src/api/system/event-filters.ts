@@ -1,6 +1,6 @@
 /** The filters of `GET /events`, which select the same events as dockerd's. */
 import type { NodeEvent } from '../../base/event-log.ts'
-import type { Filters } from '../http/filters.ts'
+import type { Filters } from '../../http/filters.ts'
 
 /**
  * Filters that match a prefix of an object's ID or name. As in Docker, they do not check the

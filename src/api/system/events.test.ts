@@ -1,7 +1,7 @@
 import test from 'ava'
 import { systemClock } from '../../base/clock.ts'
 import { EventLog, type NodeEvent } from '../../base/event-log.ts'
-import type { Caller } from '../access/callers.ts'
+import type { Caller } from '../../http/callers.ts'
 import { send } from '../testing/client.ts'
 import { startFixture } from '../testing/fixture.ts'
 import type { DockerEvent } from './event-json.ts'

@@ -1,6 +1,6 @@
 /** `GET /_ping`, which clients send first and which monitors poll. */
-import { route, type Route } from '../http/router.ts'
-import type { Reply } from '../http/reply.ts'
+import { route, type Route } from '../../http/router.ts'
+import type { Reply } from '../../http/reply.ts'
 import type { ApiComponents } from '../ports.ts'
 
 export function pingRoutes(components: ApiComponents): readonly Route[] {

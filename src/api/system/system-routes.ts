@@ -3,8 +3,8 @@ import { infoJson } from './info-json.ts'
 import { versionJson } from './version-json.ts'
 import { DATA_PATH_PORT } from '../swarm/swarm-json.ts'
 import type { ApiComponents } from '../ports.ts'
-import { json } from '../http/reply.ts'
-import { route, type Route } from '../http/router.ts'
+import { json } from '../../http/reply.ts'
+import { route, type Route } from '../../http/router.ts'
 import { listContainers } from '../containers/container-routes.ts'
 
 export function systemRoutes(components: ApiComponents): readonly Route[] {

@@ -1,5 +1,5 @@
 /** Describes the state of `--unlock-tpm` for `GET /info` and `skein doctor`. */
-import type { SwarmStatus } from '../ports.ts'
+import type { SwarmStatus } from '../../cluster/swarm-status.ts'
 
 export interface TpmJson {
   readonly State: 'unused' | 'sealing' | 'sealed' | 'failed' | 'locked'

@@ -3,9 +3,9 @@
  * they are not mistaken for a mistyped path (404 `page not found`).
  */
 import { SwarmError } from '../../base/errors.ts'
-import { json } from '../http/reply.ts'
-import { parameter, type ApiRequest } from '../http/request.ts'
-import { route, type Route } from '../http/router.ts'
+import { json } from '../../http/reply.ts'
+import { parameter, type ApiRequest } from '../../http/request.ts'
+import { route, type Route } from '../../http/router.ts'
 
 const METHODS = ['GET', 'POST', 'PUT', 'DELETE'] as const
 

@@ -1,7 +1,7 @@
 /** Builds the response of `GET /version`. Source: `npm run compare`, 000. */
 import { release } from 'node:os'
 import type { NodeDescription } from '../../store/tables/nodes.ts'
-import { API_VERSION_MAX, API_VERSION_MIN, DOCKER_VERSION } from '../http/version.ts'
+import { API_VERSION_MAX, API_VERSION_MIN, DOCKER_VERSION } from '../../http/version.ts'
 
 /** Returns Go's name for an architecture, which images and `docker version` use. */
 export function goArchitecture(architecture: string): string {

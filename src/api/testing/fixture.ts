@@ -21,16 +21,16 @@ import type { NodeDescription } from '../../store/tables/nodes.ts'
 import { LATEST_FORMAT } from '../../store/format.ts'
 import { Store } from '../../store/store.ts'
 import type { Action, ProposeOptions, Proposer } from '../../store/transactions/transaction.ts'
+import type { ApiComponents } from '../ports.ts'
+import type { NodeRevocation } from '../../cluster/roles/node-revocation.ts'
+import type { SwarmStatus } from '../../cluster/swarm-status.ts'
 import type {
-  ApiComponents,
   InitRequest,
-  NodeRevocation,
   ReplicaFreshness,
   SwarmControl,
   SwarmManagement,
-  SwarmStatus,
   SwarmUpgrade,
-} from '../ports.ts'
+} from '../../cluster/interfaces.ts'
 import * as features from '../../daemon/features.ts'
 import { createApiServer } from '../server.ts'
 import { MemoryImages } from './memory-images.ts'

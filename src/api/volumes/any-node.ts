@@ -5,7 +5,7 @@
  * The node is in the path, because an older daemon would ignore a query parameter and act on its
  * own volume.
  */
-import type { Route } from '../http/router.ts'
+import type { Route } from '../../http/router.ts'
 
 /**
  * Returns the route and its counterpart for any node. The route's group must have the area

@@ -1,9 +1,9 @@
 /** `/skein/volumes/{name}/files`: saves a volume as a tar archive, or restores it from one. */
 import type { ApiComponents } from '../ports.ts'
 import { onAnyNode } from './any-node.ts'
-import { empty, json } from '../http/reply.ts'
-import { flag, parameter } from '../http/request.ts'
-import { route, type Route } from '../http/router.ts'
+import { empty, json } from '../../http/reply.ts'
+import { flag, parameter } from '../../http/request.ts'
+import { route, type Route } from '../../http/router.ts'
 
 /**
  * Both routes require `change` access. Read-only users must not download a volume, because its

@@ -1,7 +1,7 @@
 /** The routes that say which nodes have a volume, and which of them has the live data. */
-import { json } from '../http/reply.ts'
-import { flag, parameter } from '../http/request.ts'
-import { route, type Route } from '../http/router.ts'
+import { json } from '../../http/reply.ts'
+import { flag, parameter } from '../../http/request.ts'
+import { route, type Route } from '../../http/router.ts'
 import type { ApiComponents } from '../ports.ts'
 import { onAnyNode } from './any-node.ts'
 import type { LocationsJson } from './location-json.ts'

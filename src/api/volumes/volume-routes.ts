@@ -10,15 +10,15 @@ import {
 import { neededByServices } from '../../control/volumes/needed-volumes.ts'
 import { onAnyNode } from './any-node.ts'
 import { isStoredLocally, volumeJson } from './volume-json.ts'
-import { Filters } from '../http/filters.ts'
+import { Filters } from '../../http/filters.ts'
 import type { ApiComponents } from '../ports.ts'
-import { prunePredicate } from '../http/prune-filters.ts'
-import { empty, json, errorJson, type Reply } from '../http/reply.ts'
-import { flag, jsonBody, parameter, type ApiRequest } from '../http/request.ts'
-import { route, type Route } from '../http/router.ts'
+import { prunePredicate } from '../../http/prune-filters.ts'
+import { empty, json, errorJson, type Reply } from '../../http/reply.ts'
+import { flag, jsonBody, parameter, type ApiRequest } from '../../http/request.ts'
+import { route, type Route } from '../../http/router.ts'
 import { decodeVolumeRequest } from './volume-schema.ts'
-import { compareVersions } from '../http/version.ts'
-import { pruneEvent } from '../system/local-events.ts'
+import { compareVersions } from '../../http/version.ts'
+import { pruneEvent } from '../../containers/local-events.ts'
 
 const VOLUME_FILTERS = ['dangling', 'driver', 'label', 'name'] as const
 const PRUNE_FILTERS = ['all', 'label', 'label!'] as const

@@ -2,8 +2,8 @@
 import * as z from 'zod'
 import { SwarmError } from '../../base/errors.ts'
 import type { VolumeRequest } from '../../store/specs/local-volume.ts'
-import { decode } from '../http/decode.ts'
-import { labels } from '../http/schema-fields.ts'
+import { decode } from '../../http/decode.ts'
+import { labels } from '../../http/schema-fields.ts'
 
 /** `POST /volumes/create`. */
 export const volumeBody = z

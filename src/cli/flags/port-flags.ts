@@ -1,6 +1,6 @@
 /** Parsers that the flags of the metrics port and of the dashboard's port share. */
 import { isIP } from 'node:net'
-import type { ListenAddress, TlsFiles } from '../../api/http/port-settings.ts'
+import type { ListenAddress, TlsFiles } from '../../http/port-settings.ts'
 import { CommandError, EXIT_INVALID_FLAG, invalidFlag } from '../parser/command.ts'
 import { PORT_MAX } from './daemon-values.ts'
 

@@ -3,7 +3,7 @@
  * only voter, and the first transaction writes the cluster object and this node's record. The
  * membership file is written last, and keeps the node in the cluster across restarts.
  */
-import type { InitRequest } from '../../api/ports.ts'
+import type { InitRequest } from '../interfaces.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
 import type { Requester } from '../../identity/requester.ts'
 import { onBehalfOf } from '../../store/transactions/transaction.ts'

@@ -4,7 +4,7 @@
  * keep a record for a node that never connected, which shows as down and can be removed like any
  * dead node.
  */
-import type { JoinRequest } from '../../api/ports.ts'
+import type { JoinRequest } from '../interfaces.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
 import { deadline, rejectOnAbort } from '../../base/deadline.ts'
 import { SwarmError } from '../../base/errors.ts'

@@ -1,6 +1,6 @@
 /** Finds the unlock key when a manager resumes with an encrypted node key. */
 import { join } from 'node:path'
-import type { SwarmStatus } from '../../api/ports.ts'
+import type { SwarmStatus } from '../swarm-status.ts'
 import { SwarmError, errorText } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import { readUnlockKeyTest } from '../../identity/node-key.ts'

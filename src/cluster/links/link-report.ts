@@ -1,5 +1,5 @@
 /** Reports how this node reaches the others. The links are measured on demand. */
-import type { LinkReport } from '../../api/ports.ts'
+import type { LinkReport } from '../interfaces.ts'
 import type { Clock } from '../../base/clock.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import { isSwarmError } from '../../base/errors.ts'

@@ -3,7 +3,7 @@
  * up and Raft's heartbeats are rare, so they would otherwise report it as their leader for another
  * minute or more. The notice is best effort, and affects only what the API shows.
  */
-import type { ReplicaFreshness } from '../../api/ports.ts'
+import type { ReplicaFreshness } from '../interfaces.ts'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { Mesh } from '../../mesh/ports.ts'

@@ -1,6 +1,6 @@
 /** Tests commands that remove managers or force a new cluster, on real members with real links. */
 import test from 'ava'
-import { toHttpError } from '../../api/http/status.ts'
+import { toHttpError } from '../../http/status.ts'
 import { until } from '../../base/testing/until.ts'
 import { liveSwarm, type LiveNode } from '../testing/live-swarm.ts'
 import { votersOf } from './votes.ts'

@@ -4,7 +4,7 @@
  * and tokens that it knew are replaced. Without the `managerKeys` feature, only the join tokens are
  * replaced. The same transaction retires the SPIFFE roots, so any leader can finish their rotation.
  */
-import type { NodeRevocation } from '../../api/ports.ts'
+import type { NodeRevocation } from './node-revocation.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { distrustVolumes } from '../../control/volumes/volume-choices.ts'
 import { features } from '../../store/features.ts'

@@ -8,7 +8,7 @@
  */
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
-import type { TpmStatus } from '../../api/ports.ts'
+import type { TpmStatus } from '../swarm-status.ts'
 import { backoffMs } from '../../base/backoff.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
 import { SwarmError, errorText } from '../../base/errors.ts'

@@ -2,7 +2,7 @@
  * `swarm upgrade`: makes the swarm use the newest format, even if some nodes cannot read it. Any
  * manager accepts the command, and the leader decides (`format-switch.ts`).
  */
-import type { SwarmUpgrade } from '../../api/ports.ts'
+import type { SwarmUpgrade } from '../interfaces.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { Mesh } from '../../mesh/ports.ts'
 import { parseRequester, type Origin } from '../../store/audit/audit-event.ts'

@@ -3,7 +3,7 @@
  * host.
  */
 import { startExecProcess } from '../../runtime/operations/exec-process.ts'
-import type { ContainerOperations } from '../../api/containers/container-ports.ts'
+import type { ContainerOperations } from '../interfaces.ts'
 import { systemClock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { ExecProcess, ExecProcessRequest } from '../../runtime/operations/process-session.ts'

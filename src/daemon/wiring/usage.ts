@@ -1,6 +1,6 @@
 /** Measures resource usage for `skein stats` and autoscaling, and starts recording its history. */
 import type { ApiComponents } from '../../api/ports.ts'
-import type { SwarmUsage } from '../../api/stats/ports.ts'
+import type { SwarmUsage } from '../../monitoring/usage/interfaces.ts'
 import { assert } from '../../base/assert.ts'
 import { LocalUsage } from '../../monitoring/usage/local-usage.ts'
 import { MeshUsage } from '../../monitoring/usage/mesh-usage.ts'

@@ -1,7 +1,7 @@
 /** Checks and describes webhook URLs. A URL is a secret, so no error quotes it. */
 import { SwarmError } from '../../base/errors.ts'
 import type { WebhookType } from '../../store/tables/webhooks.ts'
-import { HIDDEN } from '../../api/access/callers.ts'
+import { HIDDEN } from '../../http/callers.ts'
 
 const URL_LENGTH_MAX = 2_048
 const ALERTMANAGER_PATH = '/api/v2/alerts'

@@ -1,12 +1,12 @@
 /** The build cache in `GET /system/df`, and `POST /build/prune`. */
 import { SwarmError } from '../../base/errors.ts'
 import type { CacheRecord, BuilderComponents } from './interfaces.ts'
-import { Filters } from '../../api/http/filters.ts'
-import { prunePredicate } from '../../api/http/prune-filters.ts'
-import { json, type Reply } from '../../api/http/reply.ts'
-import type { ApiRequest } from '../../api/http/request.ts'
+import { Filters } from '../../http/filters.ts'
+import { prunePredicate } from '../../http/prune-filters.ts'
+import { json, type Reply } from '../../http/reply.ts'
+import type { ApiRequest } from '../../http/request.ts'
 import type { ApiComponents } from '../../api/ports.ts'
-import { pruneEvent } from '../../api/system/local-events.ts'
+import { pruneEvent } from '../../containers/local-events.ts'
 
 /** `docker system prune` passes on its label filters, which no record matches. */
 const FILTERS = ['until', 'unused-for', 'id', 'type', 'description', 'label', 'label!']

@@ -1,5 +1,5 @@
 import test from 'ava'
-import type { ApiRequest } from '../../api/http/request.ts'
+import type { ApiRequest } from '../../http/request.ts'
 import { buildWarnings, decodeBuildOptions, decodeRegistryConfig } from './build-query.ts'
 
 function request(query: string): ApiRequest {

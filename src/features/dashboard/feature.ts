@@ -1,7 +1,7 @@
 /** Serves the dashboard on the port of `--ui-addr`. Without that flag, none of it is loaded. */
 import type { DashboardEndpoint, DashboardComponents } from './interfaces.ts'
 import { Lazy } from '../../base/lazy.ts'
-import { portStatus } from '../../api/http/port-settings.ts'
+import { portStatus } from '../../http/port-settings.ts'
 import type { Feature } from '../../daemon/feature.ts'
 
 export const dashboard: Feature<DashboardComponents> = {

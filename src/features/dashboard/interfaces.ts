@@ -1,5 +1,5 @@
 /** What the API needs to know about the dashboard that this node serves. */
-import type { ListenAddress, PortStatus, TlsFiles } from '../../api/http/port-settings.ts'
+import type { ListenAddress, PortStatus, TlsFiles } from '../../http/port-settings.ts'
 import type { DashboardTokens } from './tokens.ts'
 
 /** The settings of `--ui-addr`. */

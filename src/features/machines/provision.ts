@@ -2,7 +2,7 @@
  * The steps that `machine init` and `machine add` share. Each step looks at the machine first and
  * skips what is already done, so a command can be run again after an interruption.
  */
-import { FULL_ACCESS_GROUP } from '../../api/access/callers.ts'
+import { FULL_ACCESS_GROUP } from '../../http/callers.ts'
 import { printableData } from '../../base/printable.ts'
 import { pluralise, shellWord } from '../../base/wording.ts'
 import type { InfoJson } from '../../client/swarm-json.ts'

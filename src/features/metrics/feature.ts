@@ -3,7 +3,7 @@ import type { Metrics, MetricsComponents } from './interfaces.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { METRICS_STREAM } from './methods.ts'
 import { createScraper } from './metric-sources.ts'
-import { portStatus, type PortStatus } from '../../api/http/port-settings.ts'
+import { portStatus, type PortStatus } from '../../http/port-settings.ts'
 import type { Feature, FeatureNode, OpenFeature } from '../../daemon/feature.ts'
 
 export const metrics: Feature<MetricsComponents> = {

@@ -4,7 +4,7 @@
  * load balancer would take a whole site out of service when its uplink fails.
  */
 import { printableLine } from '../../base/printable.ts'
-import type { Reply } from '../../api/http/reply.ts'
+import type { Reply } from '../../http/reply.ts'
 import { taskRestriction } from '../../api/nodes/node-json.ts'
 import { usableRuntimes } from '../../api/nodes/runtime-labels.ts'
 import type { ApiComponents } from '../../api/ports.ts'

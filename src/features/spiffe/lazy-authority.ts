@@ -1,5 +1,5 @@
 /**
- * Connects `src/features/spiffe/authority/` to the mesh. It loads the client when a task needs an identity,
+ * Connects `authority/` to the mesh. It loads the client when a task needs an identity,
  * the issuer when a manager is asked for one, and the rotation on a leader whose swarm uses them.
  */
 import type { Clock } from '../../base/clock.ts'

@@ -1,4 +1,4 @@
-/** Connects `src/features/spiffe/workload/` to the agent, and loads it when a task needs an identity. */
+/** Connects `workload/` to the agent, and loads it when a task needs an identity. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { TaskHook, TaskWait } from '../../agent/task-hooks.ts'

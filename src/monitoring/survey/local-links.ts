@@ -5,7 +5,7 @@
  * reading can therefore leave a checkpoint, and later readings count from the last checkpoint but
  * one. While someone keeps asking, the loss covers the last few minutes, and no timer is needed.
  */
-import type { LinkReading, PacketCounts } from '../../api/nodes/ports.ts'
+import type { LinkReading, PacketCounts } from './interfaces.ts'
 import type { Clock } from '../../base/clock.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { MeshHost } from '../../mesh/mesh.ts'

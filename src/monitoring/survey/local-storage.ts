@@ -1,5 +1,5 @@
 /** Reads this node's disk space, its images and the images that it is fetching. */
-import type { StorageReading } from '../../api/nodes/ports.ts'
+import type { StorageReading } from './interfaces.ts'
 import { diskUsage } from '../../host/disk-space.ts'
 import type { Images } from '../../image/ports.ts'
 import { IMAGES_MAX, NAMES_MAX, TRANSFERS_MAX } from './survey-messages.ts'

@@ -3,7 +3,7 @@
  * asking, and only over a link that is already up. Each response or failure is reused for a while,
  * so the traffic does not depend on how many clients there are or how often they poll.
  */
-import type { Aged, LinkReading, NodeSurvey, StorageReading } from '../../api/nodes/ports.ts'
+import type { Aged, LinkReading, NodeSurvey, StorageReading } from './interfaces.ts'
 import { BoundedMap } from '../../base/bounded-map.ts'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'

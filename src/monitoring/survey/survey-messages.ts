@@ -1,7 +1,7 @@
 /** Validates the mesh messages of a survey. A worker's response is not trusted. */
 import { createHash } from 'node:crypto'
 import * as z from 'zod'
-import type { LinkReading, StorageReading, StoredImage } from '../../api/nodes/ports.ts'
+import type { LinkReading, StorageReading, StoredImage } from './interfaces.ts'
 import { SwarmError } from '../../base/errors.ts'
 
 /** A node with more images lists the largest ones. */

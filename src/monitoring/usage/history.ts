@@ -6,10 +6,10 @@
  * took in that time. A task that ran for half of the time therefore counts half, and the series of
  * a service's tasks can simply be added.
  */
-import { figuresBetween, mapTotals } from '../../api/stats/figures.ts'
-import { FIGURES, RESOLUTIONS, TOTALS } from '../../api/stats/ports.ts'
-import type { Figures, HistoryQuery, NodeHistory } from '../../api/stats/ports.ts'
-import type { NodeReading, Series } from '../../api/stats/ports.ts'
+import { figuresBetween, mapTotals } from './figures.ts'
+import { FIGURES, RESOLUTIONS, TOTALS } from './interfaces.ts'
+import type { Figures, HistoryQuery, NodeHistory } from './interfaces.ts'
+import type { NodeReading, Series } from './interfaces.ts'
 
 /**
  * Each series takes 5 kB, and all of them must fit into one mesh message. At the limit, a new

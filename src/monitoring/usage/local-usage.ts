@@ -1,11 +1,11 @@
 /** Measures this machine and its running containers. */
-import { isUp } from '../../api/containers/container-filters.ts'
+import { isUp } from '../../containers/container-state.ts'
 import type {
   ContainerOperations,
   NodeContainer,
   NodeContainers,
-} from '../../api/containers/container-ports.ts'
-import type { ContainerReading, HostReading, NodeReading } from '../../api/stats/ports.ts'
+} from '../../containers/interfaces.ts'
+import type { ContainerReading, HostReading, NodeReading } from './interfaces.ts'
 import type { Clock } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
 import { diskUsage } from '../../host/disk-space.ts'

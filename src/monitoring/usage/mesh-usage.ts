@@ -2,8 +2,8 @@
  * Lets managers measure any node. Measurements cross the mesh only when a manager asks for them,
  * and never enter the Raft log.
  */
-import type { HistoryQuery, NodeHistory, NodeReading } from '../../api/stats/ports.ts'
-import type { ReadingOptions, SwarmUsage } from '../../api/stats/ports.ts'
+import type { HistoryQuery, NodeHistory, NodeReading } from './interfaces.ts'
+import type { ReadingOptions, SwarmUsage } from './interfaces.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import type { Mesh } from '../../mesh/ports.ts'
 import type { StoreView } from '../../store/view.ts'

@@ -1,5 +1,5 @@
 /** Samples this node's resource usage once a minute for its history. */
-import type { NodeReading } from '../../api/stats/ports.ts'
+import type { NodeReading } from './interfaces.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
 import type { Logger } from '../../base/log.ts'
 import { SAMPLE_INTERVAL_MS, UsageHistory } from './history.ts'

@@ -1,6 +1,6 @@
 /** Validates the mesh messages that carry measurements. A worker's response is not trusted. */
-import { FIGURES, GROUPINGS, RESOLUTIONS, TOTALS } from '../../api/stats/ports.ts'
-import type { HistoryQuery, NodeHistory, NodeReading, Series } from '../../api/stats/ports.ts'
+import { FIGURES, GROUPINGS, RESOLUTIONS, TOTALS } from './interfaces.ts'
+import type { HistoryQuery, NodeHistory, NodeReading, Series } from './interfaces.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { byteArray, fields, identifier, listOf } from '../../store/transactions/shape.ts'
 import { maybe, natural, oneOf, text } from '../../store/transactions/shape.ts'

@@ -10,7 +10,7 @@
  */
 import * as z from 'zod'
 import { healthcheck, mount, ulimit } from '../../services/container-spec-schema.ts'
-import { integer, labels, stringList } from '../../http/schema-fields.ts'
+import { integer, labels, stringList } from '../../../http/schema-fields.ts'
 
 const text = z.string()
 const flag = z.boolean()

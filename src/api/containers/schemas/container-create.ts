@@ -23,7 +23,7 @@ import {
   parseSecurityOptions,
   parseRestartPolicy,
 } from './container-validation.ts'
-import { decode } from '../../http/decode.ts'
+import { decode } from '../../../http/decode.ts'
 
 /** @throws INVALID_ARGUMENT, or UNIMPLEMENTED for features that Skein does not support */
 export function decodeContainerCreate(value: unknown, name: string): ContainerCreateRequest {

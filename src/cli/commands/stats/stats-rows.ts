@@ -1,7 +1,7 @@
 /** The columns of `skein stats`, and the formatting of their cells. */
 import type { StatsRow } from '../../../api/stats/current-stats.ts'
 import type { HistoryRow, Points } from '../../../api/stats/past-stats.ts'
-import type { Grouping } from '../../../api/stats/ports.ts'
+import type { Grouping } from '../../../monitoring/usage/interfaces.ts'
 import type { RowSubject } from '../../../api/stats/stats-scope.ts'
 import { memoryText, sizeText } from '../../output/human.ts'
 import type { Row } from '../../output/table.ts'

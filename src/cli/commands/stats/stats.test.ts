@@ -1,7 +1,7 @@
 import { stripVTControlCharacters } from 'node:util'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
-import type { NodeReading, SwarmUsage } from '../../../api/stats/ports.ts'
+import type { NodeReading, SwarmUsage } from '../../../monitoring/usage/interfaces.ts'
 import { defined } from '../../../base/assert.ts'
 import { SwarmError } from '../../../base/errors.ts'
 import { UsageHistory } from '../../../monitoring/usage/history.ts'

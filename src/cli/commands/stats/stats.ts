@@ -1,7 +1,7 @@
 /** `skein stats` shows the resource usage of the whole swarm, live or over the last day. */
 import type { StatsFrame } from '../../../api/stats/current-stats.ts'
 import type { Points, StatsHistory } from '../../../api/stats/past-stats.ts'
-import { GROUPINGS, type Grouping } from '../../../api/stats/ports.ts'
+import { GROUPINGS, type Grouping } from '../../../monitoring/usage/interfaces.ts'
 import type { RowSubject } from '../../../api/stats/stats-scope.ts'
 import { hasErrno } from '../../../base/errors.ts'
 import { readJsonLines, type Query } from '../../../client/connection.ts'

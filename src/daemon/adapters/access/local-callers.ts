@@ -8,7 +8,7 @@
  */
 import { readFile, stat } from 'node:fs/promises'
 import type { Socket } from 'node:net'
-import type { Caller, LocalCallers } from '../../../api/access/callers.ts'
+import type { Caller, LocalCallers } from '../../../http/callers.ts'
 import { isNetlinkError } from '../../../network/netlink/netlink-error.ts'
 import type { Native, NativeLoad } from '../../../host/addon.ts'
 import { getConnectionOwner, decodeConnection } from '../../../network/netlink/sock-diag.ts'

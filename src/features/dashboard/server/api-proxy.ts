@@ -1,9 +1,9 @@
 /** Passes the browser's reads, and its requests to plan or deploy a stack, on to the API. */
 import type { IncomingMessage } from 'node:http'
 import { Readable } from 'node:stream'
-import { ACCESS_HEADER } from '../../../api/access/callers.ts'
-import type { Reply } from '../../../api/http/reply.ts'
-import { drainableBody, readBody } from '../../../api/http/request.ts'
+import { ACCESS_HEADER } from '../../../http/callers.ts'
+import type { Reply } from '../../../http/reply.ts'
+import { drainableBody, readBody } from '../../../http/request.ts'
 import type { Query } from '../../../client/connection.ts'
 import type { Session } from './sessions.ts'
 

@@ -2,7 +2,7 @@
 import type { IncomingHttpHeaders } from 'node:http'
 import { extname } from 'node:path'
 import { gunzipSync } from 'node:zlib'
-import type { Reply } from '../../../api/http/reply.ts'
+import type { Reply } from '../../../http/reply.ts'
 import { SwarmError } from '../../../base/errors.ts'
 import { hasErrno } from '../../../base/json-file.ts'
 import { programBytes } from '../../../host/program-files.ts'

@@ -1,6 +1,6 @@
 /** Keeps other web pages from using the dashboard, and its own pages from running foreign code. */
 import type { IncomingHttpHeaders } from 'node:http'
-import { hostOfHeader, isAddressOrLocalhost } from '../../../api/http/host-header.ts'
+import { hostOfHeader, isAddressOrLocalhost } from '../../../http/host-header.ts'
 import { SwarmError } from '../../../base/errors.ts'
 
 const CONTENT_SECURITY_POLICY = [

@@ -1,6 +1,6 @@
 /** Turns errors into the status and message that the browser receives. */
 import { redactError } from '../../../api/access/reader-view.ts'
-import { toHttpError } from '../../../api/http/status.ts'
+import { toHttpError } from '../../../http/status.ts'
 import { AssertionError } from '../../../base/assert.ts'
 import { CommandError } from '../../../base/command-error.ts'
 import { errorText, isSwarmError } from '../../../base/errors.ts'

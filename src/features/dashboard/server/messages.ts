@@ -1,7 +1,7 @@
 /** Parses and validates the JSON that browsers send. */
 import type { IncomingMessage } from 'node:http'
 import type { ZodType, output } from 'zod'
-import { drainableBody, readBody } from '../../../api/http/request.ts'
+import { drainableBody, readBody } from '../../../http/request.ts'
 import { SwarmError } from '../../../base/errors.ts'
 
 /** A larger body is refused. Stack files do not pass through here. */

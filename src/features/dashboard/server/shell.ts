@@ -1,7 +1,7 @@
 /** Connects a terminal in the browser to a command in a container, like `skein exec -it`. */
 import { addAbortSignal, type Duplex } from 'node:stream'
 import * as z from 'zod'
-import { decode } from '../../../api/http/decode.ts'
+import { decode } from '../../../http/decode.ts'
 import { SwarmError } from '../../../base/errors.ts'
 import { ApiError, ConnectionError, type ApiClient } from '../../../client/connection.ts'
 import type { SessionRequest } from './api-proxy.ts'

@@ -1,6 +1,6 @@
 /** cAdvisor's labels for a container's series. */
-import { containerLabels } from '../../../api/containers/container-filters.ts'
-import type { NodeContainer } from '../../../api/containers/container-ports.ts'
+import { containerLabels } from '../../../containers/container-state.ts'
+import type { NodeContainer } from '../../../containers/interfaces.ts'
 import type { Labels } from './collector.ts'
 
 export const STACK_LABEL = 'com.docker.stack.namespace'

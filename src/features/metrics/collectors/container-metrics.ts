@@ -1,6 +1,6 @@
 /** The containers' resource usage under cAdvisor's names, and their states under Docker's. */
-import { stateOf } from '../../../api/containers/container-filters.ts'
-import type { NodeContainer } from '../../../api/containers/container-ports.ts'
+import { stateOf } from '../../../containers/container-state.ts'
+import type { NodeContainer } from '../../../containers/interfaces.ts'
 import { isSwarmError } from '../../../base/errors.ts'
 import { vethName } from '../../../host/kernel-names.ts'
 import type { ContainerUsage, NetworkUsage } from '../../../runtime/operations/process-session.ts'

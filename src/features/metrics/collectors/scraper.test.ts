@@ -1,5 +1,5 @@
 import test from 'ava'
-import type { NodeContainer } from '../../../api/containers/container-ports.ts'
+import type { NodeContainer } from '../../../containers/interfaces.ts'
 import { SwarmError } from '../../../base/errors.ts'
 import { silentLogger } from '../../../base/log.ts'
 import { RaftMetrics } from '../../../cluster/raft-metrics.ts'

@@ -1,6 +1,6 @@
 /** Opens the port of `--metrics-addr`. */
-import { readOption, readTlsOptions } from '../../../api/http/credential-files.ts'
-import { NetworkPort } from '../../../api/http/network-port.ts'
+import { readOption, readTlsOptions } from '../../../http/credential-files.ts'
+import { NetworkPort } from '../../../http/network-port.ts'
 import type { ApiComponents } from '../../../api/ports.ts'
 import { MetricsServer } from './metrics-server.ts'
 import type { MetricsPortOptions } from './port-options.ts'

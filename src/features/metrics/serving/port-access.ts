@@ -1,8 +1,8 @@
 /** Decides which requests the metrics port answers. TLS has already checked client certificates. */
 import { createHash, timingSafeEqual } from 'node:crypto'
 import type { IncomingHttpHeaders } from 'node:http'
-import { hostOfHeader, isAddressOrLocalhost } from '../../../api/http/host-header.ts'
-import type { Reply } from '../../../api/http/reply.ts'
+import { hostOfHeader, isAddressOrLocalhost } from '../../../http/host-header.ts'
+import type { Reply } from '../../../http/reply.ts'
 import type { MetricsPortOptions } from './port-options.ts'
 
 /** Load balancers often cannot send a token, and these reply with a single word. */

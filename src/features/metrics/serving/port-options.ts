@@ -1,5 +1,5 @@
 /** The settings of the metrics port. */
-import type { ListenAddress, TlsFiles } from '../../../api/http/port-settings.ts'
+import type { ListenAddress, TlsFiles } from '../../../http/port-settings.ts'
 
 export interface MetricsPortOptions extends ListenAddress {
   /** Whether only programs on this machine can connect. */

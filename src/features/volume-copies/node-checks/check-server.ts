@@ -1,7 +1,7 @@
 /** Answers a manager's checks. A check changes nothing here, except that it fetches an image. */
 import { existsSync } from 'node:fs'
 import { selectExecutor } from '../../../agent/task-plan.ts'
-import type { NodeContainers } from '../../../api/containers/container-ports.ts'
+import type { NodeContainers } from '../../../containers/interfaces.ts'
 import { decodeRegistryAuth } from '../../../api/images/registry-auth.ts'
 import { SwarmError, errorText, isSwarmError } from '../../../base/errors.ts'
 import type { SwarmMember } from '../../../cluster/member.ts'

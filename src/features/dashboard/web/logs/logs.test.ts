@@ -1,5 +1,5 @@
 import test from 'ava'
-import { frame } from '../../../../api/http/stream-frames.ts'
+import { frame } from '../../../../http/stream-frames.ts'
 import { CHARACTERS_MAX, LINES_MAX, LogBuffer, visibleText } from './log-buffer.ts'
 import { LogDecoder, RECORD_BYTES_MAX, type LogRecord } from './log-decoder.ts'
 import { LogPositions } from './log-positions.ts'

@@ -5,7 +5,7 @@
  *
  * Source: moby `daemon/cluster/errors.go`; `npm run compare`: 003, 208, 223, 282, 605-614.
  */
-import { isSwarmError, errorText, type ErrorCode } from '../../base/errors.ts'
+import { isSwarmError, errorText, type ErrorCode } from '../base/errors.ts'
 
 export const HTTP_STATUS: Readonly<Record<ErrorCode, number>> = {
   INVALID_ARGUMENT: 400,

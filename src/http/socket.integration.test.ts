@@ -6,11 +6,11 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { spawn } from 'node:child_process'
 import test from 'ava'
-import { isSwarmError } from '../../base/errors.ts'
-import { startFixture } from '../testing/fixture.ts'
-import { createApiServer } from '../server.ts'
-import { open, send } from '../testing/client.ts'
-import { startManagerFixture, withTimeout } from '../testing/manager-steps.ts'
+import { isSwarmError } from '../base/errors.ts'
+import { startFixture } from '../api/testing/fixture.ts'
+import { createApiServer } from '../api/server.ts'
+import { open, send } from '../api/testing/client.ts'
+import { startManagerFixture, withTimeout } from '../api/testing/manager-steps.ts'
 
 test('the socket has mode 0660', async (t) => {
   const fixture = await startFixture()

@@ -4,8 +4,8 @@
  * as a line in the stream.
  */
 import { PassThrough } from 'node:stream'
-import { errorText } from '../../base/errors.ts'
-import type { ProgressHandler, TransferProgress } from '../../image/ports.ts'
+import { errorText } from '../base/errors.ts'
+import type { ProgressHandler, TransferProgress } from '../image/ports.ts'
 import type { Reply } from './reply.ts'
 
 /** A client with more unread output than this counts as slow. */

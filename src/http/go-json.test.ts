@@ -3,12 +3,12 @@ import { globSync } from 'node:fs'
 import test from 'ava'
 import * as fc from 'fast-check'
 import * as z from 'zod'
-import { at } from '../../base/assert.ts'
-import { SwarmError } from '../../base/errors.ts'
+import { at } from '../base/assert.ts'
+import { SwarmError } from '../base/errors.ts'
 import { decode } from './decode.ts'
 import { parseJson, readAsGo } from './go-json.ts'
-import { decodeNetworkSpec } from '../networks/network-schema.ts'
-import { decodeServiceSpec } from '../services/service-schema.ts'
+import { decodeNetworkSpec } from '../api/networks/network-schema.ts'
+import { decodeServiceSpec } from '../api/services/service-schema.ts'
 
 /** A value as the schema spells it, and the same value with its field names in arbitrary case. */
 interface Spelling {

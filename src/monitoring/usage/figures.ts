@@ -1,5 +1,5 @@
 /** Computes the figures that `skein stats` shows. */
-import { FIGURES, TOTALS, type Figures, type Totals, type UsageCounters } from './ports.ts'
+import { FIGURES, TOTALS, type Figures, type Totals, type UsageCounters } from './interfaces.ts'
 
 const NS_PER_MS = 1e6
 

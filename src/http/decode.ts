@@ -1,6 +1,6 @@
 /** Decodes request bodies. zod checks the types where requests enter the daemon. */
 import type { ZodType, output } from 'zod'
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError } from '../base/errors.ts'
 import { readAsGo } from './go-json.ts'
 
 /**

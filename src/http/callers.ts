@@ -4,7 +4,7 @@
  * access.
  */
 import type { Socket } from 'node:net'
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError } from '../base/errors.ts'
 
 /** Members of this group have full access. Members of `READER_GROUP` have read-only access. */
 export const FULL_ACCESS_GROUP = 'skein'

@@ -1,7 +1,7 @@
 /** The details and sizes of containers. Implemented by `containers/container-inspector.ts`. */
-import type { LimitKind } from '../../runtime/standalone-container.ts'
-import type { MountSpec } from '../../store/specs/spec.ts'
-import type { NodeContainer } from './container-ports.ts'
+import type { LimitKind } from '../runtime/standalone-container.ts'
+import type { MountSpec } from '../store/specs/spec.ts'
+import type { NodeContainer } from './interfaces.ts'
 
 /** Paths on the host. A path is undefined while its file does not exist. */
 interface ContainerPaths {

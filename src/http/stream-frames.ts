@@ -3,7 +3,7 @@
  * three zero bytes and the payload length. A terminal has only one stream, which is sent unframed.
  * Source: Docker Engine API, "Stream format".
  */
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError } from '../base/errors.ts'
 import type { ApiRequest } from './request.ts'
 import { compareVersions } from './version.ts'
 

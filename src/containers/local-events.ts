@@ -1,7 +1,7 @@
 /** Builds the events of this node's containers, and those of the `prune` commands. */
-import type { EventAttributes, NodeEvent } from '../../base/event-log.ts'
-import { containerLabels } from '../containers/container-filters.ts'
-import type { NodeContainer } from '../containers/container-ports.ts'
+import type { EventAttributes, NodeEvent } from '../base/event-log.ts'
+import { containerLabels } from './container-state.ts'
+import type { NodeContainer } from './interfaces.ts'
 
 /** Every container event carries the container's labels, image and name. */
 export function containerEvent(

@@ -1,6 +1,6 @@
 /** Docker's `prune` filters, which are the same for every kind of object. */
-import { SwarmError } from '../../base/errors.ts'
-import { parseTimestamp } from '../../formats/quantity.ts'
+import { SwarmError } from '../base/errors.ts'
+import { parseTimestamp } from '../formats/quantity.ts'
 import type { Filters } from './filters.ts'
 
 export const PRUNE_FILTERS = ['label', 'label!', 'until'] as const

@@ -1,6 +1,6 @@
 /** Access to containers on other swarm nodes. Implemented by `containers/container-relay.ts`. */
 import type { Readable } from 'node:stream'
-import type { Caller } from '../access/callers.ts'
+import type { Caller } from '../http/callers.ts'
 import type { Reply } from '../http/reply.ts'
 
 /** A client request to forward unchanged to the node that can handle it. */

@@ -4,7 +4,7 @@
  * Source: Docker Engine API, `filters`; recordings 230, 613 and 614 of `npm run compare`.
  */
 import * as z from 'zod'
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError } from '../base/errors.ts'
 import { readAsGo } from './go-json.ts'
 
 /** Maximum length of the parameter. A longer one is rejected with INVALID_ARGUMENT. */

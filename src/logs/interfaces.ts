@@ -23,3 +23,11 @@ export interface LogRecord {
   /** Includes the trailing newline, if there was one. */
   readonly line: Uint8Array
 }
+
+/** Selects the logs to read: those of all tasks of a service, or those of one task. */
+export type LogTarget = { readonly serviceId: string } | { readonly taskId: string }
+
+/** Reads logs from any node in the swarm. */
+export interface LogReader {
+  read(target: LogTarget, options: LogOptions): AsyncIterable<LogRecord>
+}

@@ -4,11 +4,12 @@
  * keeps retrying: an optional port must not keep an unattended node from starting.
  */
 import type { Socket } from 'node:net'
-import type { Clock } from '../../base/clock.ts'
-import { errorText, isSwarmError, systemErrorCode } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
-import type { Random } from '../../base/random.ts'
-import { RetryLoop } from '../../base/retry-loop.ts'
+import type { Clock } from '../base/clock.ts'
+import { errorText, isSwarmError } from '../base/errors.ts'
+import { systemErrorCode } from '../base/errors.ts'
+import type { Logger } from '../base/log.ts'
+import type { Random } from '../base/random.ts'
+import { RetryLoop } from '../base/retry-loop.ts'
 import type { HttpServer } from './http-server.ts'
 import type { ListenAddress, PortStatus } from './port-settings.ts'
 

@@ -1,9 +1,9 @@
 /** The state and labels by which containers are selected, for standalone containers and tasks. */
-import type { ImageDetails } from '../../image/ports.ts'
-import type { ContainerStatus } from '../../runtime/standalone-container.ts'
-import { isTerminal, type Task } from '../../store/tables/tasks.ts'
-import type { NodeContainer } from './container-ports.ts'
-import { taskName } from '../lookup.ts'
+import type { ImageDetails } from '../image/ports.ts'
+import type { ContainerStatus } from '../runtime/standalone-container.ts'
+import { isTerminal, type Task } from '../store/tables/tasks.ts'
+import type { NodeContainer } from './interfaces.ts'
+import { taskName } from '../store/task-names.ts'
 
 /** Reports whether a container is running or waiting to restart. */
 export function isUp({ local, task }: NodeContainer): boolean {

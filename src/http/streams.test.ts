@@ -2,11 +2,11 @@
 import { once } from 'node:events'
 import { text as wholeText } from 'node:stream/consumers'
 import test from 'ava'
-import { startFixture } from '../testing/fixture.ts'
-import { parseDetachKeys, withoutDetachKeys } from '../containers/detach-keys.ts'
-import type { LogRecord } from '../services/log-ports.ts'
-import { open, send } from '../testing/client.ts'
-import { startManagerFixture, createService, withTimeout } from '../testing/manager-steps.ts'
+import { startFixture } from '../api/testing/fixture.ts'
+import { parseDetachKeys, withoutDetachKeys } from '../api/containers/detach-keys.ts'
+import type { LogRecord } from '../logs/interfaces.ts'
+import { open, send } from '../api/testing/client.ts'
+import { startManagerFixture, createService, withTimeout } from '../api/testing/manager-steps.ts'
 
 test('filtered events are streamed as they are committed, until the client disconnects', async (t) => {
   const fixture = await startManagerFixture()

@@ -2,7 +2,7 @@
  * Skein serves Docker API versions 1.12 to 1.50 with one set of handlers. A path without a version
  * gets the newest. Source: Docker Engine API, "Versioning".
  */
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError } from '../base/errors.ts'
 
 /** The newest supported version. The docker CLI negotiates down to it. */
 export const API_VERSION_MAX = '1.50'

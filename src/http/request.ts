@@ -4,10 +4,10 @@
  */
 import type { IncomingHttpHeaders } from 'node:http'
 import type { Readable } from 'node:stream'
-import { SwarmError } from '../../base/errors.ts'
-import type { Requester } from '../../identity/requester.ts'
+import { SwarmError } from '../base/errors.ts'
+import type { Requester } from '../identity/requester.ts'
 import { parseJson } from './go-json.ts'
-import type { Caller } from '../access/callers.ts'
+import type { Caller } from './callers.ts'
 
 /**
  * Maximum size of a JSON body; larger bodies are rejected with INVALID_ARGUMENT. For comparison, a

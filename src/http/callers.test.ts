@@ -1,6 +1,6 @@
 import test from 'ava'
-import { ApiClient } from '../../client/connection.ts'
-import { createService, startManagerFixture } from '../testing/manager-steps.ts'
+import { ApiClient } from '../client/connection.ts'
+import { createService, startManagerFixture } from '../api/testing/manager-steps.ts'
 import { ACCESS_HEADER } from './callers.ts'
 
 const TEMPLATE = { ContainerSpec: { Image: 'web:1', Env: ['PASSWORD=hunter2'] } }

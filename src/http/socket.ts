@@ -6,7 +6,7 @@ import { lstat, mkdir, unlink } from 'node:fs/promises'
 import type { Server } from 'node:http'
 import { connect } from 'node:net'
 import { dirname, resolve } from 'node:path'
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError } from '../base/errors.ts'
 
 /** Owner and group may connect. */
 const SOCKET_UMASK = 0o117

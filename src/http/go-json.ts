@@ -8,7 +8,7 @@
  * Source: `encoding/json/decode.go`, `fold.go`.
  */
 import type { z } from 'zod'
-import { isRecord, type PlainRecord } from '../../store/plain-value.ts'
+import { isRecord, type PlainRecord } from '../store/plain-value.ts'
 
 type Schema = z.core.$ZodType
 type Definition = z.core.$ZodTypes['_zod']['def']

@@ -3,7 +3,7 @@
  * everything up to the next literal (image names contain slashes). The first match wins, so tables
  * list specific routes before general ones.
  */
-import type { Access } from '../access/callers.ts'
+import type { Access } from './callers.ts'
 import type { Reply } from './reply.ts'
 import type { ApiRequest } from './request.ts'
 

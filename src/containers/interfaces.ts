@@ -5,10 +5,10 @@ import type {
   ExecProcessRequest,
   ProcessSession,
   TerminalSize,
-} from '../../runtime/operations/process-session.ts'
-import type { StandaloneContainerState } from '../../runtime/standalone-container.ts'
-import type { Task } from '../../store/tables/tasks.ts'
-import type { LogOptions, LogRecord } from '../services/log-ports.ts'
+} from '../runtime/operations/process-session.ts'
+import type { StandaloneContainerState } from '../runtime/standalone-container.ts'
+import type { Task } from '../store/tables/tasks.ts'
+import type { LogOptions, LogRecord } from '../logs/interfaces.ts'
 
 /** A container on this node: either a service task's or a standalone one from `docker run`. */
 export interface NodeContainer {

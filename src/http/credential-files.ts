@@ -2,7 +2,7 @@
 import { X509Certificate, createPrivateKey } from 'node:crypto'
 import { readFile, stat } from 'node:fs/promises'
 import type { TlsOptions } from 'node:tls'
-import { SwarmError, errorText } from '../../base/errors.ts'
+import { SwarmError, errorText } from '../base/errors.ts'
 import type { TlsFiles } from './port-settings.ts'
 
 /** Larger files are rejected. A bundle of all public authorities is about 250 KB. */
