@@ -4,7 +4,7 @@ import { copyFileSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Program } from '../../scripts/daemon-process.ts'
-import { LAUNCHER } from '../../src/features/releases/installation/launcher.ts'
+import { LAUNCHER } from '../../src/setup/trials/launcher.ts'
 
 export interface LaunchedProgram extends Program {
   /** The daemon's own copy of the executable, which an upgrade replaces. */

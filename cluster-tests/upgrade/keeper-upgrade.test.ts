@@ -12,7 +12,7 @@ import { silentLogger } from '../../src/base/log.ts'
 import { firstMissing, testUnless } from '../../src/base/testing/needs.ts'
 import { sendQuery, data } from '../../src/network/dns/testing/fixture.ts'
 import { loadNative } from '../../src/host/addon.ts'
-import { lockDataDirectory } from '../../src/daemon/data-directory/data-lock.ts'
+import { lockDataDirectory } from '../../src/setup/data-directory/data-lock.ts'
 import { Keeper, connectToKeeper, stopKeeper } from '../../src/host/keeper/keeper.ts'
 import {
   CALLER,

@@ -119,7 +119,7 @@ const CORE_ROUTES: readonly ApiRouteGroup[] = [
   },
   {
     areas: ['skein/packs'],
-    load: async () => (await import('./images/pack-routes.ts')).packRoutes,
+    load: async () => (await import('../features/bundles/pack-routes.ts')).packRoutes,
   },
   {
     areas: ['auth', 'images'],

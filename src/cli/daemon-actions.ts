@@ -3,12 +3,12 @@ import { resolve } from 'node:path'
 import { systemClock } from '../base/clock.ts'
 import { readTextFile } from '../base/json-file.ts'
 import { systemRandom } from '../base/random.ts'
-import { SETTINGS_PATH } from '../daemon/install/paths.ts'
-import { assertRootWithSystemd } from '../daemon/install/prerequisites.ts'
-import { parseSettings, settingsTemplate } from '../daemon/install/settings-file.ts'
-import { variableName, withSettings } from '../daemon/install/settings-file.ts'
-import type { Settings } from '../daemon/install/settings-file.ts'
-import type { DaemonOptions } from '../daemon/options.ts'
+import { SETTINGS_PATH } from '../setup/install/paths.ts'
+import { assertRootWithSystemd } from '../setup/install/prerequisites.ts'
+import { parseSettings, settingsTemplate } from '../setup/install/settings-file.ts'
+import { variableName, withSettings } from '../setup/install/settings-file.ts'
+import type { Settings } from '../setup/install/settings-file.ts'
+import type { DaemonOptions } from '../setup/daemon-options.ts'
 import { checkRuntimeOptions } from '../runtime/classes/runtime-definition.ts'
 import { assertPurgeTarget, hostFlag } from './client/hosts.ts'
 import { ACTION_FLAGS } from './flags/daemon-actions.ts'
@@ -56,7 +56,7 @@ async function runInstall(invocation: Invocation): Promise<void> {
   const options = serviceOptions(invocation, parseSettings(settingsText))
   assertRootWithSystemd('--install')
   await checkRuntimeOptions(options.runtimes)
-  const { install } = await import('../daemon/install/install.ts')
+  const { install } = await import('../setup/install/install.ts')
   await install({ settingsText, options, isForced: args.flag('force') }, (line) =>
     context.console.write(`${line}\n`),
   )
@@ -73,9 +73,9 @@ async function runUninstall(invocation: Invocation): Promise<void> {
   )
   const options = serviceOptions(invocation, { SKEIN_DATA_DIR, SKEIN_SOCKET, SKEIN_LISTEN_ADDR })
   if (args.flag('purge')) {
-    await (await import('../daemon/purge.ts')).assertDataDirectory(options.dataDirectory)
+    await (await import('../setup/purge.ts')).assertDataDirectory(options.dataDirectory)
   }
-  const { uninstall } = await import('../daemon/install/uninstall.ts')
+  const { uninstall } = await import('../setup/install/uninstall.ts')
   await uninstall(
     { ...options, purge: args.flag('purge') ? () => purge(options) : undefined },
     (line) => context.console.write(`${line}\n`),
@@ -100,8 +100,8 @@ async function runPurge({ context, args, parse }: Invocation): Promise<void> {
  * machine may be busy or slow.
  */
 async function purge(options: DaemonOptions): Promise<void> {
-  const { openLog } = await import('../daemon/system/open-log.ts')
-  const { purgeNode } = await import('../daemon/purge.ts')
+  const { openLog } = await import('../setup/system/open-log.ts')
+  const { purgeNode } = await import('../setup/purge.ts')
   const log = openLog(options)
   await purgeNode({ clock: systemClock, random: systemRandom, log }, options)
 }
@@ -112,8 +112,8 @@ async function runStopTasks({ context, args, parse }: Invocation): Promise<void>
     throw usageError(`--stop-tasks cannot be used with ${selector}; run it on the node itself`)
   }
   const options = parse(args, context.environment)
-  const { openLog } = await import('../daemon/system/open-log.ts')
-  const { stopTasks } = await import('../daemon/stop-tasks.ts')
+  const { openLog } = await import('../setup/system/open-log.ts')
+  const { stopTasks } = await import('../setup/stop-tasks.ts')
   const components = { clock: systemClock, random: systemRandom, log: openLog(options) }
   try {
     await stopTasks(components, options.dataDirectory)
@@ -125,7 +125,7 @@ async function runStopTasks({ context, args, parse }: Invocation): Promise<void>
 
 async function printLauncher(invocation: Invocation): Promise<void> {
   assertNoOptions(invocation, '--print-launcher')
-  const { LAUNCHER } = await import('../features/releases/installation/launcher.ts')
+  const { LAUNCHER } = await import('../setup/trials/launcher.ts')
   invocation.context.console.write(LAUNCHER, 'verbatim')
 }
 

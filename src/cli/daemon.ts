@@ -22,9 +22,9 @@ import {
   REGISTRY_NETWORK,
   SOCKET_NAME,
   SOCKET_PATH_DEFAULT,
-} from '../daemon/options.ts'
-import type { DaemonOptions, NetworkRate } from '../daemon/options.ts'
-import { noteFailedStart } from '../daemon/system/failed-trial.ts'
+} from '../setup/daemon-options.ts'
+import type { DaemonOptions, NetworkRate } from '../setup/daemon-options.ts'
+import { noteFailedStart } from '../setup/trials/failed-trial.ts'
 import { defaultDataDirectory } from './default-paths.ts'
 import { ADDRESS_POOL_RULE, parseAddressPools } from './flags/address-pools.ts'
 import { ACTION_FLAGS } from './flags/daemon-actions.ts'

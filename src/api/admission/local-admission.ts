@@ -23,7 +23,7 @@ import type { BuildGate, BuildOptions } from '../../features/builds/interfaces.t
 import type { NodeContainer } from '../../containers/interfaces.ts'
 import type { ApiRequest } from '../../http/request.ts'
 import type { ApiComponents } from '../ports.ts'
-import { runStepTraits } from './build-traits.ts'
+import { runStepTraits } from '../../features/builds/build-traits.ts'
 import { settingsOf, standaloneTraits } from './container-traits.ts'
 
 /** Serves one request. All checks throw PERMISSION_DENIED to refuse it. */

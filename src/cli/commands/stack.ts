@@ -18,7 +18,7 @@ import { registryAuthHeader } from '../client/docker-credentials.ts'
 import { parseFilters } from '../flags/filters.ts'
 import { byName } from '../output/human.ts'
 import { TIMEOUT_FLAG, progressTimeoutMs } from '../progress-timeout.ts'
-import type { StackBuilds } from '../stack/builds.ts'
+import type { StackBuilds } from '../../features/builds/cli/stack-builds.ts'
 import type { DeployContext } from '../../stack/deploy-context.ts'
 import { Deployment, type DeployOptions } from '../../stack/deployment.ts'
 import { checkStackName, stackFilters } from '../../stack/objects.ts'
@@ -123,7 +123,7 @@ async function prepareBuilds(
   loaded: LoadedStack,
   args: Arguments,
 ): Promise<StackBuilds> {
-  const builds = await import('../stack/builds.ts')
+  const builds = await import('../../features/builds/cli/stack-builds.ts')
   return new builds.StackBuilds(context, loaded, { quiet: args.flag('quiet') })
 }
 

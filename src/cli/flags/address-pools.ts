@@ -1,6 +1,6 @@
 /** Parses `skein daemon --default-address-pool`, which has the syntax of dockerd's flag. */
 import { ADDRESS_BITS, formatIpBlock, parseIpBlock } from '../../base/ip-block.ts'
-import type { DaemonOptions } from '../../daemon/options.ts'
+import type { DaemonOptions } from '../../setup/daemon-options.ts'
 
 type AddressPools = NonNullable<DaemonOptions['addressPools']>
 

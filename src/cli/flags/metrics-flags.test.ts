@@ -1,6 +1,6 @@
 import test from 'ava'
 import { daemon, daemonOptions } from '../daemon.ts'
-import type { DaemonOptions } from '../../daemon/options.ts'
+import type { DaemonOptions } from '../../setup/daemon-options.ts'
 import { parseArguments } from '../parser/parse-arguments.ts'
 
 const TLS = '--metrics-tls-cert c.pem --metrics-tls-key k.pem'

@@ -1,5 +1,5 @@
 /** The flags of `skein daemon` that open and protect the metrics port. */
-import type { DaemonOptions } from '../../daemon/options.ts'
+import type { DaemonOptions } from '../../setup/daemon-options.ts'
 import { invalidFlag, type Flag } from '../parser/command.ts'
 import { parseBoolean } from './daemon-values.ts'
 import { missingFlag, parseAddress, parseTls, type ReadOption } from './port-flags.ts'

@@ -1,5 +1,5 @@
 /** The flags of `skein daemon` that let a locked manager start without an operator. */
-import type { DaemonOptions } from '../../daemon/options.ts'
+import type { DaemonOptions } from '../../setup/daemon-options.ts'
 import { invalidFlag, type Flag } from '../parser/command.ts'
 import { parseBoolean } from './daemon-values.ts'
 import { missingFlag, type ReadOption } from './port-flags.ts'

@@ -8,11 +8,11 @@ import { AddressWatch } from '../../network/address-watch.ts'
 import { TaskDeadlines } from '../../runtime/task-deadlines.ts'
 import { LatestMembership } from '../adapters/latest-membership.ts'
 import { HostKernel } from '../adapters/network/host-kernel.ts'
-import { lockDataDirectory } from '../data-directory/data-lock.ts'
-import { adoptDataDirectory } from '../data-directory/data-version.ts'
-import { assertFreeSpace } from '../data-directory/free-space.ts'
-import { hostAddresses } from '../system/describe.ts'
-import { isServiceUnit } from '../system/service-unit.ts'
+import { lockDataDirectory } from '../../setup/data-directory/data-lock.ts'
+import { adoptDataDirectory } from '../../setup/data-directory/data-version.ts'
+import { assertFreeSpace } from '../../setup/data-directory/free-space.ts'
+import { hostAddresses } from '../../setup/system/describe.ts'
+import { isServiceUnit } from '../../setup/system/service-unit.ts'
 import type { Startup } from './startup.ts'
 
 export interface Host {
@@ -36,7 +36,7 @@ export async function openHost({ options, base, started, refs }: Startup): Promi
   started.defer(() => lock.release())
   await adoptDataDirectory(dataDirectory, { isOnTrial: wasStartedOnTrial() })
   if (await isServiceUnit()) {
-    const { startShutdownUnit } = await import('../system/shutdown-unit.ts')
+    const { startShutdownUnit } = await import('../../setup/system/shutdown-unit.ts')
     await startShutdownUnit(base.log, dataDirectory)
   }
   await assertFreeSpace(dataDirectory)

@@ -2,8 +2,8 @@ import type { Clock } from '../../base/clock.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import type { EventLog } from '../../base/event-log.ts'
-import type { DaemonOptions } from '../options.ts'
-import type { NodeLimitations } from '../system/limitations.ts'
+import type { DaemonOptions } from '../../setup/daemon-options.ts'
+import type { NodeLimitations } from '../../setup/system/limitations.ts'
 import type { ForwardRefs } from './forward-refs.ts'
 
 /** The context shared by all start-up steps. */

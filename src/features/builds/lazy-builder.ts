@@ -56,7 +56,7 @@ export class LazyBuilder implements Builder, AsyncDisposable {
 
   async #open(): Promise<NodeBuilder> {
     const { NodeBuilder } = await import('./node-builder.ts')
-    const { BuildImages } = await import('../../image/build-images.ts')
+    const { BuildImages } = await import('./build-images.ts')
     const images = new BuildImages(this.#components.store.commands.components)
     return await NodeBuilder.open({ ...this.#components, images }, this.#directory)
   }

@@ -12,7 +12,7 @@ import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import { hasErrno } from '../../base/json-file.ts'
 import type { Logger } from '../../base/log.ts'
 import { Semaphore } from '../../base/semaphore.ts'
-import type { PlainImage } from '../../image/build-images.ts'
+import type { PlainImage } from './build-images.ts'
 import { isWasmArchitecture } from '../../formats/wasm-platform.ts'
 import {
   formatPlatform,

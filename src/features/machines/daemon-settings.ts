@@ -1,6 +1,6 @@
 /** The options of a machine's daemon: those that the user gives, and those that it runs with. */
-import { variableName } from '../../daemon/install/settings-file.ts'
-import type { DaemonOptions } from '../../daemon/options.ts'
+import { variableName } from '../../setup/install/settings-file.ts'
+import type { DaemonOptions } from '../../setup/daemon-options.ts'
 import { daemon, daemonOptions } from '../../cli/daemon.ts'
 import { ACTION_FLAGS } from '../../cli/flags/daemon-actions.ts'
 import type { Arguments } from '../../cli/parser/arguments.ts'

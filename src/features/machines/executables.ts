@@ -3,7 +3,7 @@ import { existsSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { isSea } from 'node:sea'
 import { packagePath, packageVersion } from '../../host/program-files.ts'
-import { readRelease, type ReleaseFile, type ReleaseFiles } from '../releases/release-files.ts'
+import { readRelease, type ReleaseFile, type ReleaseFiles } from '../../setup/release-files.ts'
 import { CommandError, type Flag } from '../../cli/parser/command.ts'
 
 export type Architecture = ReleaseFile['architecture']

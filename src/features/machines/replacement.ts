@@ -5,7 +5,7 @@
  * writes. It runs as a transient systemd unit, and so finishes even if the SSH connection is cut.
  */
 import { shellWord } from '../../base/wording.ts'
-import { INSTALLED_FILES } from '../../daemon/install/paths.ts'
+import { INSTALLED_FILES } from '../../setup/install/paths.ts'
 import { CommandError } from '../../cli/parser/command.ts'
 import type { Machine, MachineState } from './machine.ts'
 import { VARIABLES_DROP_IN, installCommand, setUnitAside } from './units.ts'

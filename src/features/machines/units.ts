@@ -4,8 +4,8 @@
  */
 import { dirname } from 'node:path'
 import { shellWord } from '../../base/wording.ts'
-import { LOCAL_PATHS } from '../../daemon/install/paths.ts'
-import { UNIT_MARKER } from '../../daemon/install/unit.ts'
+import { LOCAL_PATHS } from '../../setup/install/paths.ts'
+import { UNIT_MARKER } from '../../setup/install/unit.ts'
 import type { MachineState } from './machine.ts'
 
 const { unit: UNIT } = LOCAL_PATHS

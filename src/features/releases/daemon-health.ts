@@ -7,7 +7,7 @@ import type { FormatLimit } from '../../cluster/upgrade/format-limit.ts'
 import { readUnlockKey } from '../../identity/unlock-key.ts'
 import { isSlowPathNote } from '../../network/plane/desired-peers.ts'
 import type { TrialPlan } from './trial-plan.ts'
-import type { DaemonOptions } from '../../daemon/options.ts'
+import type { DaemonOptions } from '../../setup/daemon-options.ts'
 import type { RunningNode } from '../../daemon/wiring/swarm.ts'
 
 /** Timeout for the leader's and the API's responses. */

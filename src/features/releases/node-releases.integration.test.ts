@@ -2,7 +2,7 @@
 import test from 'ava'
 import { silentLogger } from '../../base/log.ts'
 import { liveSwarm, type LiveNode } from '../../cluster/testing/live-swarm.ts'
-import { openInstallation } from './installation/local-installation.ts'
+import { openInstallation } from '../../setup/trials/local-installation.ts'
 import { RELEASE_METHODS } from './methods.ts'
 import { NodeReleases } from './node-releases.ts'
 import { NodeUpgrade } from './node-upgrade.ts'

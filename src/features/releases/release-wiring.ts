@@ -7,7 +7,7 @@ import { Lazy } from '../../base/lazy.ts'
 import type { FormatLimit } from '../../cluster/upgrade/format-limit.ts'
 import { wasStartedOnTrial } from '../../host/launch-variables.ts'
 import { lazyChannel } from '../../image/peers/channel.ts'
-import type { Installation } from './installation.ts'
+import type { Installation } from '../../setup/trials/installation.ts'
 import { RELEASE_METHODS } from './methods.ts'
 import type { NodeReleases } from './node-releases.ts'
 import type { ReleaseStore } from './release-store.ts'
@@ -26,7 +26,7 @@ export class ReleaseWiring {
   readonly #directory: string
   readonly #stop = new AbortController()
   readonly #installation = new Lazy<Installation>(async () => {
-    const { openInstallation } = await import('./installation/local-installation.ts')
+    const { openInstallation } = await import('../../setup/trials/local-installation.ts')
     return await openInstallation()
   })
   #trial: RunningTrial | undefined

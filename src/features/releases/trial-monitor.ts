@@ -6,7 +6,7 @@
 import { delay, type Clock } from '../../base/clock.ts'
 import { errorText } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
-import type { Installation } from './installation.ts'
+import type { Installation } from '../../setup/trials/installation.ts'
 
 const CHECK_INTERVAL_MS = 250
 const STABLE_MS_DEFAULT = 10_000

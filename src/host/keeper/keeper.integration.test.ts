@@ -39,7 +39,7 @@ import {
 import { loadNative } from '../addon.ts'
 import { toIpv6Address } from '../../store/ipv6.ts'
 import { taskDraft, writeTo } from '../../store/testing/fixtures.ts'
-import { lockDataDirectory } from '../../daemon/data-directory/data-lock.ts'
+import { lockDataDirectory } from '../../setup/data-directory/data-lock.ts'
 import { Keeper, connectToKeeper, stopKeeper } from './keeper.ts'
 import { CALLER, WEB_ADDRESS, fillForwardingSlots, loadNames } from '../testing/keeper-steps.ts'
 

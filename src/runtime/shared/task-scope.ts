@@ -2,7 +2,7 @@
  * Runs tasks as systemd units. Each task has its own scope, which contains its monitor and its
  * container, so stopping or restarting the daemon's unit does not affect the task. At shutdown,
  * systemd stops the daemon first, so that it cannot start replacements. The tasks are then stopped
- * by `daemon/system/shutdown-unit.ts`, and systemd sends SIGTERM to whatever is left in a scope.
+ * by `setup/system/shutdown-unit.ts`, and systemd sends SIGTERM to whatever is left in a scope.
  *
  * Scopes are used only with cgroup v2, where a group holds either processes or other groups. The
  * scope's subtree is delegated to us (`Delegate=`, systemd.resource-control(5)), and the monitor

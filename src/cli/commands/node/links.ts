@@ -2,7 +2,7 @@
  * `skein node ls --links` and `skein doctor NODE`, which show how this node is connected to the
  * others.
  */
-import type { Finding } from '../../../daemon/doctor/doctor.ts'
+import type { Finding } from '../../../setup/doctor/doctor.ts'
 import type { Arguments } from '../../parser/arguments.ts'
 import type { CommandContext } from '../../parser/command.ts'
 import { byName, sizeText } from '../../output/human.ts'

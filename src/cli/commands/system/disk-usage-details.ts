@@ -1,5 +1,5 @@
 /** `skein system df --verbose` prints one table for each kind of object, with Docker's columns. */
-import type { DiskUsageJson } from '../../client/build-api.ts'
+import type { DiskUsageJson } from '../../../features/builds/cli/build-api.ts'
 import { agoText, imageText, shortId, sizeText, truncate } from '../../output/human.ts'
 import { tableText, type Row } from '../../output/table.ts'
 import type { Arguments } from '../../parser/arguments.ts'

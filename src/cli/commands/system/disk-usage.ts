@@ -1,5 +1,5 @@
 /** `skein system df` */
-import { BuildApi, type DiskUsageJson } from '../../client/build-api.ts'
+import { BuildApi, type DiskUsageJson } from '../../../features/builds/cli/build-api.ts'
 import { sizeText } from '../../output/human.ts'
 import { printRows, type Row } from '../../output/table.ts'
 import { FORMAT_FLAG, type Command } from '../../parser/command.ts'

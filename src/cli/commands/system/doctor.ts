@@ -4,8 +4,8 @@ import { daemonOptions } from '../../daemon.ts'
 import type { Arguments } from '../../parser/arguments.ts'
 import { CommandError, OBJECT_FORMAT_FLAG } from '../../parser/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
-import type { Finding } from '../../../daemon/doctor/doctor.ts'
-import type { RunningDaemon } from '../../../daemon/doctor/network-checks.ts'
+import type { Finding } from '../../../setup/doctor/doctor.ts'
+import type { RunningDaemon } from '../../../setup/doctor/network-checks.ts'
 import { ApiError, ConnectionError } from '../../../client/connection.ts'
 import { hostFlag } from '../../client/hosts.ts'
 import type { InfoJson } from '../../../client/swarm-json.ts'
@@ -61,7 +61,7 @@ export const doctor: Command = {
         dataDirectory: daemon?.dataDirectory ?? defaultDataDirectory(environment),
       },
     )
-    const { runDoctorChecks } = await import('../../../daemon/doctor/doctor.ts')
+    const { runDoctorChecks } = await import('../../../setup/doctor/doctor.ts')
     const findings = await runDoctorChecks({ ...options, daemon, daemonTpm: daemon?.tpm })
     return printFindings(context, args, findings)
   },
@@ -116,7 +116,7 @@ async function printFindings(
   args: Arguments,
   findings: readonly Finding[],
 ): Promise<number> {
-  const { worstLevel } = await import('../../../daemon/doctor/doctor.ts')
+  const { worstLevel } = await import('../../../setup/doctor/doctor.ts')
   const level = worstLevel(findings)
   const exitCode = level === 'fail' ? 1 : 0
   if (await printObject(context, args, { level, findings })) return exitCode

@@ -11,7 +11,7 @@ import { FULL_ACCESS_GROUP, READER_GROUP } from '../../../http/callers.ts'
 import type { Caller, Callers } from '../../../http/callers.ts'
 import { descriptorOf } from '../../../host/socket-descriptor.ts'
 import { parseGroups, parsePasswd } from '../../../formats/user-database.ts'
-import { SOCKET_PATH_DEFAULT } from '../../options.ts'
+import { SOCKET_PATH_DEFAULT } from '../../../setup/daemon-options.ts'
 import type { Native, NativeLoad } from '../../../host/addon.ts'
 
 /** The `loginuid` of a process that does not belong to a login session. */

@@ -6,7 +6,11 @@
 import { BlockList, isIP } from 'node:net'
 import type { Clock } from '../../../base/clock.ts'
 import { RateLimit } from '../../../base/rate-limit.ts'
-import { IMAGE_RATE_MIN, REGISTRY_NETWORK, type NetworkRate } from '../../options.ts'
+import {
+  IMAGE_RATE_MIN,
+  REGISTRY_NETWORK,
+  type NetworkRate,
+} from '../../../setup/daemon-options.ts'
 import type { Fetcher, HttpRequest } from '../../../image/registry/transport/fetcher.ts'
 
 /** Undefined means unlimited. */

@@ -15,7 +15,7 @@ import { createGunzip } from 'node:zlib'
 import * as z from 'zod'
 import { SwarmError, errorText } from '../../../base/errors.ts'
 import { readJsonFile } from '../../../base/json-file.ts'
-import type { PlainLayer } from '../../../image/build-images.ts'
+import type { PlainLayer } from '../build-images.ts'
 import { isDigest, type Digest } from '../../../image/oci/digest.ts'
 
 export type StorageDriver = 'overlay' | 'vfs'

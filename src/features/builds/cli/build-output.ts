@@ -1,6 +1,6 @@
 /** Prints the progress of a build. */
 import { stripVTControlCharacters } from 'node:util'
-import type { BuildMessage } from '../../../cli/client/build-api.ts'
+import type { BuildMessage } from './build-api.ts'
 import { TransferScreen } from '../../../cli/commands/image/image-transfer.ts'
 import { printableData } from '../../../base/printable.ts'
 import { Canvas } from '../../../cli/output/canvas.ts'

@@ -1,7 +1,7 @@
 /** Runs a build on the daemon, for `skein build` and `skein stack deploy --build`. */
 import { Readable, pipeline } from 'node:stream'
 import { constants, createGzip } from 'node:zlib'
-import { BuildApi, type BuildMessage, type BuildOptions } from '../../../cli/client/build-api.ts'
+import { BuildApi, type BuildMessage, type BuildOptions } from './build-api.ts'
 import { registryConfigHeader } from '../../../cli/client/docker-credentials.ts'
 import { CommandError, type CommandContext } from '../../../cli/parser/command.ts'
 import type { BuildContext } from './build-context.ts'

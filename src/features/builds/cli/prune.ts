@@ -1,5 +1,5 @@
 /** `skein builder prune` */
-import { BuildApi } from '../../../cli/client/build-api.ts'
+import { BuildApi } from './build-api.ts'
 import { filterQuery } from '../../../client/swarm-api.ts'
 import { parseFilters } from '../../../cli/flags/filters.ts'
 import { sizeText } from '../../../cli/output/human.ts'

@@ -112,7 +112,7 @@ async function rollOut(context: CommandContext, args: Arguments): Promise<number
   const { client, console } = context
   const path = args.text('release')
   if (path === '') throw invalidFlag('release', path, 'it must name a file or a directory')
-  const { readRelease } = await import('../release-files.ts')
+  const { readRelease } = await import('../../../setup/release-files.ts')
   const release = path === undefined ? undefined : await readRelease(path)
   const options = rolloutOptions(args)
   const plan = await planRollout(client, release, options)

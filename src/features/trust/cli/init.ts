@@ -7,9 +7,14 @@ import { extendRoots } from '../../../trust/tuf/root-chain.ts'
 import { signRoot } from '../../../trust/tuf/signing.ts'
 import type { Arguments } from '../../../cli/parser/arguments.ts'
 import { CommandError, type Command, type CommandContext } from '../../../cli/parser/command.ts'
-import { DIRECTORY_FLAG, ENCRYPT_FLAG, SIGNING_FLAGS, YEAR_SECONDS } from './flags.ts'
-import { Publisher, fetchFiles } from './publisher.ts'
-import { readText } from './trust-directory.ts'
+import {
+  DIRECTORY_FLAG,
+  ENCRYPT_FLAG,
+  SIGNING_FLAGS,
+  YEAR_SECONDS,
+} from '../../../cli/signing/flags.ts'
+import { Publisher, fetchFiles } from '../../../cli/signing/publisher.ts'
+import { readText } from '../../../cli/signing/trust-directory.ts'
 import {
   NEW_ROOT_FLAGS,
   generateRootKeys,

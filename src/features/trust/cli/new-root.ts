@@ -2,8 +2,8 @@
 import { generateKey, type SigningKey } from '../../../trust/tuf/keys.ts'
 import type { Arguments } from '../../../cli/parser/arguments.ts'
 import { invalidFlag, type CommandContext, type Flag } from '../../../cli/parser/command.ts'
-import { ENCRYPT_FLAG, YEAR_SECONDS, lifetimeFlag } from './flags.ts'
-import type { KeyRing } from './key-ring.ts'
+import { ENCRYPT_FLAG, YEAR_SECONDS, lifetimeFlag } from '../../../cli/signing/flags.ts'
+import type { KeyRing } from '../../../cli/signing/key-ring.ts'
 
 const ROOT_KEYS_MAX = 16
 const ROOT_LIFETIME_SECONDS = 10 * YEAR_SECONDS

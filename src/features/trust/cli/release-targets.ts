@@ -1,7 +1,7 @@
 /** Finds what `--release`, and names such as `bundles/shop`, refer to in the trust repository. */
 import { existsSync } from 'node:fs'
 import { isVersion } from '../../../formats/semver.ts'
-import { readRelease, type ReleaseFile } from '../../releases/release-files.ts'
+import { readRelease, type ReleaseFile } from '../../../setup/release-files.ts'
 import type { Catalogue } from '../../../trust/tuf/catalogue.ts'
 import { releasePath, signedReleasePaths } from '../../../trust/tuf/releases.ts'
 import type { Arguments } from '../../../cli/parser/arguments.ts'

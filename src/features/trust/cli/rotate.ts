@@ -9,10 +9,10 @@ import type { ListedKey, RootDefinition } from '../../../trust/tuf/signing.ts'
 import type { Arguments } from '../../../cli/parser/arguments.ts'
 import { CommandError, invalidFlag } from '../../../cli/parser/command.ts'
 import type { Command, CommandContext } from '../../../cli/parser/command.ts'
-import { ORPHANED_FLAG, SIGNING_FLAGS } from './flags.ts'
-import type { KeyRing } from './key-ring.ts'
-import { Publisher, fetchRepository } from './publisher.ts'
-import { readText } from './trust-directory.ts'
+import { ORPHANED_FLAG, SIGNING_FLAGS } from '../../../cli/signing/flags.ts'
+import type { KeyRing } from '../../../cli/signing/key-ring.ts'
+import { Publisher, fetchRepository } from '../../../cli/signing/publisher.ts'
+import { readText } from '../../../cli/signing/trust-directory.ts'
 import {
   NEW_ROOT_FLAGS,
   generateRootKeys,

@@ -12,7 +12,7 @@ import { agoText, byName } from '../../../cli/output/human.ts'
 import { isTable, printRows } from '../../../cli/output/table.ts'
 import { FORMAT_FLAG, NO_TRUNC_FLAG, QUIET_FLAG } from '../../../cli/parser/command.ts'
 import type { Command, CommandContext } from '../../../cli/parser/command.ts'
-import { fetchRepository } from './publisher.ts'
+import { fetchRepository } from '../../../cli/signing/publisher.ts'
 import { RELEASE_PATH_FLAG, assertHasTargets, pathOf, readReleases } from './release-targets.ts'
 
 export const list: Command = {

@@ -10,8 +10,8 @@ import { timeText } from '../../../trust/tuf/repository.ts'
 import { registryAuthHeader } from '../../../cli/client/docker-credentials.ts'
 import { CommandError, invalidFlag } from '../../../cli/parser/command.ts'
 import type { Command, CommandContext } from '../../../cli/parser/command.ts'
-import { ORPHANED_FLAG, SIGNING_FLAGS } from './flags.ts'
-import { Publisher, fetchRepository } from './publisher.ts'
+import { ORPHANED_FLAG, SIGNING_FLAGS } from '../../../cli/signing/flags.ts'
+import { Publisher, fetchRepository } from '../../../cli/signing/publisher.ts'
 import {
   RELEASE_PATH_FLAG,
   RELEASE_VERSION_FLAG,

@@ -11,9 +11,9 @@ import { isSignerTrusted, parseRoot, verifyRepository } from '../../../trust/tuf
 import type { Repository } from '../../../trust/tuf/repository.ts'
 import { extendRoots } from '../../../trust/tuf/root-chain.ts'
 import { CommandError, type Command } from '../../../cli/parser/command.ts'
-import { fetchFiles, fetchRepository } from './publisher.ts'
+import { fetchFiles, fetchRepository } from '../../../cli/signing/publisher.ts'
 import { isListedPath } from './release-targets.ts'
-import { readText } from './trust-directory.ts'
+import { readText } from '../../../cli/signing/trust-directory.ts'
 
 export const exportRepository: Command = {
   usage: 'DIRECTORY',

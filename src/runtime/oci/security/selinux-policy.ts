@@ -8,7 +8,7 @@ import { hasSelinux, readSelinuxLabels } from './selinux.ts'
 /** The reference policy gives crun this label. Fedora's policy does not have it. */
 export const REFERENCE_POLICY_LABEL = 'system_u:object_r:container_engine_exec_t:s0'
 
-/** The daemon's label, on hosts that have the module in `daemon/install/selinux-module.ts`. */
+/** The daemon's label, on hosts that have the module in `setup/install/selinux-module.ts`. */
 export const DAEMON_LABEL = 'system_u:system_r:skein_t:s0'
 
 export const NO_CONTAINER_POLICY: Limitation = {

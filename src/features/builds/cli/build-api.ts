@@ -1,0 +1,143 @@
+/** Typed wrappers for the API calls about builds and disk usage, like those in `swarm-api.ts`. */
+import type { Readable } from 'node:stream'
+import type { ContainerSpec, Labels } from '../../../store/specs/spec.ts'
+import { ConnectionError } from '../../../client/connection.ts'
+import type { ApiClient, CallOptions, Query } from '../../../client/connection.ts'
+import type { ContainerJson } from '../../../client/swarm-json.ts'
+
+/** The settings of a build, apart from its context and Dockerfile. */
+export interface BuildOptions {
+  readonly tags: readonly string[]
+  readonly args: Readonly<Record<string, string>>
+  readonly labels: Labels
+  /** Empty for the platform of the daemon's node. */
+  readonly platforms: readonly string[]
+  /** Entries of the form `NAME:ADDRESS`. */
+  readonly extraHosts: readonly string[]
+  readonly target: string | undefined
+  readonly network: string | undefined
+  /** The size of `/dev/shm` in RUN steps. */
+  readonly sharedMemoryBytes: number | undefined
+  readonly ulimits: NonNullable<ContainerSpec['Ulimits']>
+  readonly noCache: boolean
+  readonly pull: boolean
+}
+
+/** One line of the response to `POST /build`. */
+export interface BuildMessage {
+  /** Output of the build, which may end in the middle of a line. */
+  readonly stream?: string
+  /** Progress of the pull of a base image. */
+  readonly status?: string
+  readonly aux?: { readonly ID?: string }
+  readonly error?: string
+  readonly errorDetail?: { readonly message?: string }
+}
+
+/** The response to `GET /system/df`. Sizes are in bytes, and -1 means unknown. */
+export interface DiskUsageJson {
+  readonly LayersSize: number
+  readonly Images: readonly ImageUsageJson[] | null
+  readonly Containers: readonly ContainerUsageJson[] | null
+  readonly Volumes: readonly VolumeUsageJson[] | null
+  readonly BuildCache: readonly CacheUsageJson[] | null
+}
+
+interface ImageUsageJson {
+  readonly Id: string
+  readonly RepoTags: readonly string[] | null
+  /** Unix time in seconds. */
+  readonly Created: number
+  readonly Size: number
+  readonly SharedSize: number
+  readonly Containers: number
+}
+
+interface ContainerUsageJson extends ContainerJson {
+  readonly Mounts: readonly { readonly Type: string }[]
+  readonly SizeRw?: number
+}
+
+interface VolumeUsageJson {
+  readonly Name: string
+  readonly UsageData?: { readonly Size: number; readonly RefCount: number }
+}
+
+interface CacheUsageJson {
+  readonly ID: string
+  readonly Type: string
+  readonly Size: number
+  readonly InUse: boolean
+  readonly Shared: boolean
+  readonly CreatedAt: string
+  readonly LastUsedAt: string
+  readonly UsageCount: number
+}
+
+interface PruneJson {
+  readonly CachesDeleted: readonly string[] | null
+  readonly SpaceReclaimed: number
+}
+
+export class BuildApi {
+  readonly #client: ApiClient
+
+  constructor(client: ApiClient) {
+    this.#client = client
+  }
+
+  /**
+   * Sends a build context, which is a tar archive.
+   * @yields the daemon's messages as they arrive
+   * @throws ApiError, ConnectionError
+   */
+  async *build(
+    archive: Readable,
+    options: BuildOptions & { readonly dockerfile: string | undefined },
+    { signal, headers }: Pick<CallOptions, 'signal' | 'headers'>,
+  ): AsyncGenerator<BuildMessage> {
+    const query = {
+      t: options.tags,
+      dockerfile: options.dockerfile,
+      buildargs: JSON.stringify(options.args),
+      labels: JSON.stringify(options.labels),
+      platform: options.platforms.length === 0 ? undefined : options.platforms.join(','),
+      extrahosts: options.extraHosts,
+      target: options.target,
+      networkmode: options.network,
+      shmsize: options.sharedMemoryBytes?.toString(),
+      ulimits: options.ulimits.length === 0 ? undefined : JSON.stringify(options.ulimits),
+      nocache: options.noCache ? '1' : undefined,
+      pull: options.pull ? '1' : undefined,
+    }
+    const call = { query, signal, headers: { ...headers, 'Content-Type': 'application/x-tar' } }
+    try {
+      yield* this.#client.upload('/build', archive, call) as AsyncGenerator<BuildMessage>
+    } catch (error) {
+      if ((error as NodeJS.ErrnoException).code !== 'ECONNRESET') throw error
+      const message = `lost the connection to ${this.#client.host} during the build`
+      throw new ConnectionError(message, { cause: error })
+    }
+  }
+
+  /** Returns the digests under which this node has an image. */
+  async localDigests(image: string): Promise<readonly string[]> {
+    const response = await this.#client.get(`/images/${encodeURIComponent(image)}/json`)
+    const { RepoDigests: references } = response as { readonly RepoDigests: readonly string[] }
+    return references.map((reference) => reference.replace(/^.*@/, ''))
+  }
+
+  /** Returns the digest that a service would get for this image name. */
+  async resolveDigest(name: string): Promise<string> {
+    const response = await this.#client.get(`/distribution/${encodeURIComponent(name)}/json`)
+    return (response as { readonly Descriptor: { readonly digest: string } }).Descriptor.digest
+  }
+
+  async pruneCache(query: Query): Promise<PruneJson> {
+    return (await this.#client.call('POST', '/build/prune', { query })) as PruneJson
+  }
+
+  async diskUsage(): Promise<DiskUsageJson> {
+    return (await this.#client.get('/system/df')) as DiskUsageJson
+  }
+}

@@ -1,0 +1,129 @@
+/**
+ * Builds the images of a stack. Every build is prepared before the first one starts, so a mistake
+ * in the last service does not cost the time of the builds before it.
+ */
+import { isDeepStrictEqual } from 'node:util'
+import { isSwarmError } from '../../../base/errors.ts'
+import { serviceBuilds, type ServiceBuild } from '../../../compose/builds.ts'
+import type { LoadedStack } from '../../../compose/load.ts'
+import { taggedImage } from '../../../compose/specs/container-spec.ts'
+import type { ImageBuilds } from '../../../stack/deploy-context.ts'
+import { directoryContext, type BuildContext } from './build-context.ts'
+import { EXIT_INTERRUPTED, ImageBuilder } from './image-builder.ts'
+import { BuildApi } from './build-api.ts'
+import { ApiError } from '../../../client/connection.ts'
+import { CommandError, type CommandContext } from '../../../cli/parser/command.ts'
+
+/** One build, and the services that share it. */
+interface Job {
+  readonly services: [ServiceBuild, ...ServiceBuild[]]
+  readonly source: BuildContext
+}
+
+/** The builds of one deployment. */
+export class StackBuilds implements ImageBuilds {
+  readonly #context: CommandContext
+  readonly #loaded: LoadedStack
+  readonly #quiet: boolean
+  readonly #jobs: Job[] = []
+  /** The digests of the images that have been built, by name. */
+  readonly #digests = new Map<string, readonly string[]>()
+
+  /** @throws INVALID_ARGUMENT with file and line */
+  constructor(context: CommandContext, loaded: LoadedStack, options: { readonly quiet: boolean }) {
+    this.#context = context
+    this.#loaded = loaded
+    this.#quiet = options.quiet
+    const builds = loaded.withLocation(() => serviceBuilds(loaded))
+    for (const build of builds) this.#add(build)
+    if (builds.length === 0) this.#warn('Nothing to build: no service has a "build" section.')
+    const ignored = builds.flatMap(({ service, ignored: names }) =>
+      names.map((name) => `${name} (${service})`),
+    )
+    if (ignored.length > 0) this.#warn(`Ignoring unsupported build options: ${ignored.join(', ')}`)
+  }
+
+  /** @throws CommandError if a build fails */
+  async run(): Promise<void> {
+    if (this.#jobs.length === 0) return
+    const builder = new ImageBuilder(this.#context, { quiet: this.#quiet })
+    for (const { services, source } of this.#jobs) {
+      const names = services.map(({ service }) => service).join(', ')
+      const tags = [...new Set(services.flatMap(imageNames))]
+      this.#context.console.write(`Building ${names}\n`)
+      const id = await builder
+        .build(source, { ...services[0].recipe, tags })
+        .catch((error: unknown) => Promise.reject(buildFailure(error, names)))
+      const digests = await new BuildApi(this.#context.client).localDigests(id)
+      for (const tag of tags) this.#digests.set(tag, digests)
+    }
+  }
+
+  /** Says what a dry run assumes instead of building. */
+  skip(): void {
+    const names = this.#jobs.flatMap(({ services }) => services.map(({ service }) => service))
+    if (names.length === 0) return
+    this.#warn(`A dry run builds nothing. It assumes new images for ${names.join(', ')}.`)
+  }
+
+  /** Whether this deployment builds an image with this name. */
+  includes(image: string): boolean {
+    return this.#jobs.some(({ services }) => services.flatMap(imageNames).includes(image))
+  }
+
+  /**
+   * Checks that a name still refers to the image that was built. The service is then deployed by
+   * name, because the daemon records the image's platforms only when it resolves the name itself.
+   * @throws CommandError
+   */
+  async checkUnchanged(image: string): Promise<void> {
+    if (!this.#digests.has(image)) return
+    const digest = await new BuildApi(this.#context.client).resolveDigest(image)
+    if (this.#digests.get(image)?.includes(digest) === true) return
+    throw new CommandError(
+      `image ${image} was replaced after it was built, probably by another build or deployment. ` +
+        'Run this command again.',
+    )
+  }
+
+  #add(build: ServiceBuild): void {
+    const path = ['services', build.service, 'build']
+    const shared = this.#jobs.find(({ services }) =>
+      isDeepStrictEqual(services[0].recipe, build.recipe),
+    )
+    const others = this.#jobs.filter((job) => job !== shared).flatMap(({ services }) => services)
+    for (const name of imageNames(build)) {
+      const rival = others.find((other) => imageNames(other).includes(name))
+      if (rival === undefined) continue
+      const message = `service ${rival.service} builds a different image that is also named ${name}`
+      throw this.#loaded.errorAt(path, `${message}; give each image its own name`)
+    }
+    if (shared !== undefined) {
+      shared.services.push(build)
+      return
+    }
+    try {
+      const { context, dockerfile } = build.recipe
+      this.#jobs.push({ services: [build], source: directoryContext(context, dockerfile) })
+    } catch (error) {
+      if (!(error instanceof CommandError) && !isSwarmError(error)) throw error
+      throw this.#loaded.errorAt(path, error.message)
+    }
+  }
+
+  #warn(message: string): void {
+    this.#context.console.writeError(`${message}\n`)
+  }
+}
+
+function imageNames({ image, tags }: ServiceBuild): string[] {
+  return [image, ...tags].map(taggedImage)
+}
+
+function buildFailure(error: unknown, services: string): unknown {
+  if (!(error instanceof CommandError) && !(error instanceof ApiError)) return error
+  if (error instanceof CommandError && error.exitCode === EXIT_INTERRUPTED) {
+    return new CommandError(`${error.message} Nothing was deployed.`, error)
+  }
+  return new CommandError(`${error.message}\nFailed to build ${services}. Nothing was deployed.`)
+}

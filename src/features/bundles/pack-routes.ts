@@ -1,0 +1,49 @@
+/**
+ * `/skein/packs/*`, a Skein extension: exports and imports images as chunks, for bundles. These
+ * routes can do what `save` and `load` can, so they need the same access.
+ */
+import { SwarmError } from '../../base/errors.ts'
+import type { ImagePacks, ImportOptions } from '../../image/packs/ports.ts'
+import { json } from '../../http/reply.ts'
+import type { ApiRequest } from '../../http/request.ts'
+import { route, type Route } from '../../http/router.ts'
+import type { ApiComponents } from '../../api/ports.ts'
+import { lookupForNewImage } from '../../api/services/image-lookup.ts'
+import { decodeRegistryAuth } from '../../api/images/registry-auth.ts'
+
+export function packRoutes(components: ApiComponents): readonly Route[] {
+  const packs = (): Promise<ImagePacks> => {
+    if (components.imagePacks !== undefined) return components.imagePacks()
+    throw new SwarmError('UNIMPLEMENTED', 'images: this node does not support bundles')
+  }
+  return [
+    route('POST', '/skein/packs/prepare', 'change', async ({ query, signal, registryAuth }) => {
+      const options = {
+        platforms: query.getAll('platform'),
+        credentials: decodeRegistryAuth(registryAuth),
+        lookup: lookupForNewImage(components),
+        signal,
+      }
+      return json(await (await packs()).prepare(query.get('image') ?? '', options))
+    }),
+    route('POST', '/skein/packs/export', 'change', async ({ body }) => {
+      const chunks = await (await packs()).export(body)
+      return { type: 'stream', status: 200, contentType: 'application/octet-stream', chunks }
+    }),
+    route('POST', '/skein/packs/check', 'change', async (request) =>
+      json(await (await packs()).check(request.body, importOptions(request))),
+    ),
+    route('POST', '/skein/packs/import', 'change', async (request) => {
+      const options = { ...importOptions(request), requester: request.requester }
+      return json({ warnings: await (await packs()).import(request.body, options) })
+    }),
+  ]
+}
+
+function importOptions({ query, signal }: ApiRequest): ImportOptions {
+  const size = query.get('frameBytes') ?? ''
+  if (!/^\d{1,15}$/.test(size)) {
+    throw new SwarmError('INVALID_ARGUMENT', `frameBytes: "${size}" is not a number of bytes`)
+  }
+  return { base: query.get('base') || undefined, frameBytes: Number(size), signal }
+}

@@ -1,0 +1,79 @@
+/**
+ * Implements `skein doctor`, which reports what this host supports and what will cause problems. It
+ * needs no daemon and makes no permanent changes. Checks are independent: if one cannot run, it
+ * reports that and the rest continue.
+ */
+import { errorText } from '../../base/errors.ts'
+import { systemClock, type Clock } from '../../base/clock.ts'
+import { backupCheck } from '../../features/backups/doctor-check.ts'
+import { buildCheck } from '../../features/builds/doctor-check.ts'
+import { fail, warn, worstLevel, type Check, type Finding } from './finding.ts'
+import { hostChecks } from './host-checks.ts'
+import { keeperCheck } from './keeper-check.ts'
+import { kernelOptionsCheck } from './kernel-options-check.ts'
+import { networkChecks, type NetworkOptions } from './network-checks.ts'
+import { programChecks } from './program-checks.ts'
+import { selinuxCheck } from './selinux-check.ts'
+import { storageChecks } from './storage-checks.ts'
+import { tpmCheck, type TpmCheckOptions } from './tpm-check.ts'
+import { traceCheck } from '../../features/trace/doctor-check.ts'
+import { upgradeCheck } from './upgrade-check.ts'
+
+interface DoctorOptions extends NetworkOptions, TpmCheckOptions {
+  readonly dataDirectory: string
+}
+
+/** Timeout for a single check. */
+const CHECK_TIMEOUT_MS = 20_000
+
+/** Runs all checks and returns their findings in a fixed order. */
+export async function runDoctorChecks(
+  options: DoctorOptions,
+  clock: Clock = systemClock,
+): Promise<readonly Finding[]> {
+  const checks = [
+    ...hostChecks({ clock }),
+    kernelOptionsCheck(),
+    ...programChecks(),
+    selinuxCheck,
+    ...storageChecks({ clock }, options),
+    ...networkChecks(options),
+    keeperCheck(options.dataDirectory),
+    upgradeCheck(options.dataDirectory),
+    buildCheck,
+    backupCheck,
+    traceCheck(clock),
+    tpmCheck(clock, options),
+  ]
+  const findings: Finding[] = []
+  // Run the checks one at a time, so that none of them skews the disk latency measurement.
+  for (const check of checks) findings.push(...(await runCheck(check, clock)))
+  return findings
+}
+
+export { worstLevel }
+export type { Finding }
+
+async function runCheck(check: Check, clock: Clock): Promise<readonly Finding[]> {
+  const timeout = Promise.withResolvers<readonly Finding[]>()
+  const timer = clock.after(CHECK_TIMEOUT_MS, () =>
+    timeout.resolve([
+      fail(check.name, 'the check timed out after 20 s', 'check the kernel log (dmesg)'),
+    ]),
+  )
+  const run = async (): Promise<readonly Finding[]> => {
+    try {
+      const found = await check.run()
+      return Array.isArray(found) ? (found as readonly Finding[]) : [found as Finding]
+    } catch (error) {
+      const advice =
+        process.getuid?.() === 0 ? 'check this yourself on the host' : 'run skein doctor as root'
+      return [warn(check.name, `could not check: ${errorText(error)}`, advice)]
+    }
+  }
+  try {
+    return await Promise.race([run(), timeout.promise])
+  } finally {
+    timer.cancel()
+  }
+}

@@ -1,0 +1,40 @@
+/** Creates the daemon's logger. */
+import { pino } from 'pino'
+import type { Logger } from '../../base/log.ts'
+import type { DaemonOptions } from '../daemon-options.ts'
+import { textLogStream } from './log-text.ts'
+import { errorText, isSwarmError } from '../../base/errors.ts'
+
+export function openLog({
+  logLevel,
+  logFormat,
+}: Pick<DaemonOptions, 'logLevel' | 'logFormat'>): Logger {
+  const settings = {
+    level: logLevel,
+    base: null,
+    timestamp: pino.stdTimeFunctions.isoTime,
+    formatters: { log: describeError },
+  }
+  return logFormat === 'json' ? pino(settings) : pino(settings, textLogStream())
+}
+
+/** The errors that a mistake in the program causes. */
+const BUG_NAMES = new Set(['AssertionError', 'RangeError', 'ReferenceError', 'TypeError'])
+
+/**
+ * Callers log whatever they caught as `err`. It is written as its message and causes, followed by
+ * the code of an operational error, and by the stack if the error looks like a bug.
+ */
+export function describeError(fields: Record<string, unknown>): Record<string, unknown> {
+  const { err } = fields
+  if (!(err instanceof Error)) return fields
+  const errorCode = isSwarmError(err) ? err.code : undefined
+  const isUnclassified = err.constructor === Error && !('code' in err || 'errno' in err)
+  const stack = findBug(err)?.stack ?? (isUnclassified ? err.stack : undefined)
+  return { ...fields, err: errorText(err), errorCode, stack }
+}
+
+function findBug(error: unknown): Error | undefined {
+  if (!(error instanceof Error)) return undefined
+  return BUG_NAMES.has(error.name) ? error : findBug(error.cause)
+}
