@@ -11,8 +11,7 @@ import { taskNameservers } from './nameservers.ts'
 import type { Runtimes } from '../runtime/classes/runtimes.ts'
 import type { TaskPlan } from '../runtime/executor.ts'
 import type { TaskRecord } from '../runtime/task-directory.ts'
-import { buildPlan, selectExecutor, taskNetworking } from './task-plan.ts'
-import type { TaskContext } from './task-plan.ts'
+import { buildPlan, selectExecutor, taskNetworking, type TaskContext } from './task-plan.ts'
 
 export interface PlannerComponents {
   readonly store: StoreView

@@ -7,8 +7,7 @@
  */
 import { rejectOnAbort } from '../base/deadline.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
-import { compareTaskStates, isTerminal } from '../store/tables/tasks.ts'
-import type { Task, TaskStatus } from '../store/tables/tasks.ts'
+import { compareTaskStates, isTerminal, type Task, type TaskStatus } from '../store/tables/tasks.ts'
 import type { TaskRecord } from '../runtime/task-directory.ts'
 import type { RunObserver } from './run-observer.ts'
 import type { RestartState, RunnerComponents } from './runner-components.ts'

@@ -5,8 +5,7 @@
  */
 import type { Socket } from 'node:net'
 import type { Clock } from '../base/clock.ts'
-import { errorText, isSwarmError } from '../base/errors.ts'
-import { systemErrorCode } from '../base/errors.ts'
+import { errorText, isSwarmError, systemErrorCode } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import type { Random } from '../base/random.ts'
 import { RetryLoop } from '../base/retry-loop.ts'

@@ -4,8 +4,7 @@
  */
 import { open, readdir, stat, type FileHandle } from 'node:fs/promises'
 import { join } from 'node:path'
-import { SwarmError, errorText } from '../base/errors.ts'
-import { hasErrno } from '../base/errors.ts'
+import { SwarmError, errorText, hasErrno } from '../base/errors.ts'
 import { isVersion } from '../formats/semver.ts'
 import { PlainFile } from '../image/chunks/plain-file.ts'
 import type { Digest } from '../image/oci/digest.ts'

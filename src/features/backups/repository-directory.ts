@@ -1,7 +1,7 @@
 /** Examines the directory of a repository on this host. */
 import { realpath } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
-import { hasErrno } from '../../base/json-file.ts'
+import { hasErrno } from '../../base/errors.ts'
 import { findMount, type MountEntry } from '../../host/mount-table.ts'
 
 const IN_MEMORY = /^(?:tmpfs|devtmpfs|ramfs|autofs)$/

@@ -4,8 +4,7 @@
  */
 import { readFile, rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import { hasErrno } from '../../base/json-file.ts'
+import { SwarmError, isSwarmError, hasErrno } from '../../base/errors.ts'
 import { SerialQueues } from '../../base/serial-queue.ts'
 import { runBytes } from '../../image/chunks/chunk-file.ts'
 import { decodeIndex, tarSizeBytes } from '../../image/chunks/layer-index.ts'

@@ -1,7 +1,7 @@
 /** Finds out how a daemon was installed and started, and whether it can replace its executable. */
 import { access, constants, readFile, readlink } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import { hasErrno } from '../../base/json-file.ts'
+import { hasErrno } from '../../base/errors.ts'
 import { LAUNCHED_VARIABLE } from '../../host/launch-variables.ts'
 import { isSameFile, isTrialRunning, trialFiles } from './trial-files.ts'
 

@@ -2,7 +2,7 @@
 import { hash } from 'node:crypto'
 import { readdir, rmdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import { hasErrno } from '../../../base/json-file.ts'
+import { hasErrno } from '../../../base/errors.ts'
 
 const CGROUP_ROOT = '/sys/fs/cgroup'
 

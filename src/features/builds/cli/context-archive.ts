@@ -16,7 +16,7 @@ import {
   type Stats,
 } from 'node:fs'
 import { join } from 'node:path'
-import { hasErrno } from '../../../base/json-file.ts'
+import { hasErrno } from '../../../base/errors.ts'
 import { describeFileError } from '../../../compose/source-text.ts'
 import {
   tarEnd,

@@ -1,7 +1,6 @@
 /** Turns file system errors into messages for the user who named the file. */
 import { getSystemErrorMessage } from 'node:util'
-import { SwarmError } from '../../../base/errors.ts'
-import { systemErrorCode } from '../../../base/errors.ts'
+import { SwarmError, systemErrorCode } from '../../../base/errors.ts'
 
 /** The error for a file that is not what its writer wrote. */
 export function damaged(path: string, problem: string): SwarmError {

@@ -1,7 +1,6 @@
 /** Writes the content of a bundle: a pack of images from a daemon, and a pack of local files. */
 import { Readable } from 'node:stream'
-import { SwarmError } from '../../../base/errors.ts'
-import { hasErrno } from '../../../base/errors.ts'
+import { SwarmError, hasErrno } from '../../../base/errors.ts'
 import type { ApiClient } from '../../../client/connection.ts'
 import { PlainFile } from '../../../image/chunks/plain-file.ts'
 import {

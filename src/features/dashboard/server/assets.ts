@@ -3,8 +3,7 @@ import type { IncomingHttpHeaders } from 'node:http'
 import { extname } from 'node:path'
 import { gunzipSync } from 'node:zlib'
 import type { Reply } from '../../../http/reply.ts'
-import { SwarmError } from '../../../base/errors.ts'
-import { hasErrno } from '../../../base/json-file.ts'
+import { SwarmError, hasErrno } from '../../../base/errors.ts'
 import { programBytes } from '../../../host/program-files.ts'
 
 /** Relative to the package root. */
