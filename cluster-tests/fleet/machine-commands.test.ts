@@ -65,9 +65,9 @@ test('the first guide works as typed, and the machines can be removed again', as
   await skein('node demote node3')
   t.regex(await errorOf('machine rm node2'), /the only manager/)
   t.regex(await errorOf('machine rm --gone node3'), /not down/)
-  await until(async () => !(await skein('node ls')).includes('Reachable'), 'the demotion')
+  await until('the demotion', async () => !(await skein('node ls')).includes('Reachable'))
   await fleet.machine(2).cutPower()
-  await until(async () => (await skein('machine ls')).includes('Down'), 'node3 to be down')
+  await until('node3 to be down', async () => (await skein('machine ls')).includes('Down'))
   await skein('machine rm --gone node3')
   t.regex(
     await skein('machine rm --purge --yes node2'),
@@ -103,8 +103,8 @@ test('awkward machines are added, and a failure affects only its own machine', a
 
   const adding = laptop.spawn('skein', 'machine', 'add', 'admin@m2')
   await until(
-    async () => (await second.try('find /var/cache/skein -size +2M | grep partial')).status === 0,
     'the upload',
+    async () => (await second.try('find /var/cache/skein -size +2M | grep partial')).status === 0,
   )
   adding.kill('SIGINT')
   await once(adding, 'close')

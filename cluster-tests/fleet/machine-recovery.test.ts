@@ -19,10 +19,10 @@ function waitOn(machine: Machine, condition: string): Promise<string> {
 }
 
 async function untilOutput(read: () => Promise<string>, pattern: RegExp): Promise<void> {
-  await until(async () => {
+  await until(`output that matches ${pattern}`, async () => {
     await sleep(300)
     return pattern.test(await read())
-  }, `output that matches ${pattern}`)
+  })
 }
 
 test('"machine add" continues after a cut link, a killed daemon and a killed CLI', async (t) => {

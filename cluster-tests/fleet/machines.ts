@@ -5,8 +5,15 @@
  */
 import { execFile, spawn, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
-import { closeSync, mkdirSync, mkdtempSync, openSync, readFileSync, rmSync } from 'node:fs'
-import { writeFileSync } from 'node:fs'
+import {
+  closeSync,
+  mkdirSync,
+  mkdtempSync,
+  openSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
@@ -118,11 +125,11 @@ export class Machine {
     )
     closeSync(output)
     this.#process = child
-    await until(async () => {
+    await until(`sshd on ${this.name}`, async () => {
       if (child.exitCode !== null) throw new Error(`${this.name}: ${readFileSync(log, 'utf8')}`)
       await sleep(SSH_POLL_MS)
       return (await this.try('test ! -e /run/nologin')).status === 0
-    }, `sshd on ${this.name}`)
+    })
   }
 
   /** Kills the machine without a shutdown. Its disk is kept. */

@@ -72,7 +72,7 @@ async function checkHalfClose(context: CaseContext, silenceMs: number): Promise<
       second.end('response')
       assert.equal(await text(first), 'response')
     }
-    await until(() => minutesLeft().every((minutes) => minutes <= 2), 'the entries expire soon')
+    await until('the entries expire soon', () => minutesLeft().every((minutes) => minutes <= 2))
   })
 }
 

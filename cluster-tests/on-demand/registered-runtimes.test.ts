@@ -80,7 +80,7 @@ withGvisor('gVisor: no process of a check is left in the sandbox', async (t) => 
   const operations = requireCapability(fixture().executor, 'exec')
   const script = 'echo up; tail -f /dev/null & wait'
   const untilOnlyTask = (directory: string): Promise<void> =>
-    until(async () => (await programsIn(directory))?.join() === 'sh,tail', 'the check to end')
+    until('the check to end', async () => (await programsIn(directory))?.join() === 'sh,tail')
   const finished = await startUp(t, { script, check: 'sleep 600 & sleep 0.2' })
   const options = { timeoutMs: 600_000, signal: timeoutSignal() }
   t.is((await operations.check(finished, options)).exitCode, 0)
@@ -89,7 +89,7 @@ withGvisor('gVisor: no process of a check is left in the sandbox', async (t) => 
   const hanging = await startUp(t, { script, check: 'sleep 600 & sleep 600' })
   const cancel = new AbortController()
   const result = operations.check(hanging, { ...options, signal: cancel.signal })
-  await until(async () => (await programsIn(hanging))?.length === 4, 'the check to start')
+  await until('the check to start', async () => (await programsIn(hanging))?.length === 4)
   cancel.abort()
   t.is((await result).exitCode, undefined)
   await untilOnlyTask(hanging)
@@ -166,5 +166,5 @@ withGvisor('gVisor: killing the reported process, as a lease does, ends them all
   const pids = await requireCapability(executor, 'stats').processes(directory)
   t.true(pids.length > 2)
   await executor.signal(directory, 9)
-  await until(() => pids.every((pid) => identifyProcess(pid) === undefined), 'all to exit')
+  await until('all to exit', () => pids.every((pid) => identifyProcess(pid) === undefined))
 })

@@ -31,11 +31,11 @@ async function request(network: GuestNetwork, { address }: DebianGuest): Promise
 
 /** Waits until every replica answers through this node. */
 export async function untilServed(network: GuestNetwork, guest: DebianGuest): Promise<void> {
-  await until(async () => {
+  await until(`all replicas to answer through ${guest.name}`, async () => {
     // A round trip to the guest paces the attempts.
     await guest.run('true')
     return (await request(network, guest).catch(() => [])).length === REPLICAS
-  }, `all replicas to answer through ${guest.name}`)
+  })
 }
 
 export async function measure(network: GuestNetwork, guest: DebianGuest): Promise<typeof BALANCED> {
@@ -49,7 +49,7 @@ export async function measure(network: GuestNetwork, guest: DebianGuest): Promis
   const requestsPerReplica = await request(network, guest)
   const isCounted = async (): Promise<boolean> => (await countConnections()) - before >= REQUESTS
   // The kernel updates the counters of IPVS only every two seconds.
-  await until(isCounted, 'IPVS to count the requests')
+  await until('IPVS to count the requests', isCounted)
   return { requestsPerReplica, isCountedByIpvs: await isCounted() }
 }
 

@@ -40,7 +40,7 @@ taskTest('a restarted agent adopts running tasks without disturbing them', async
     'running',
     'balancers never see the task as starting again',
   )
-  await until(() => countTasks(fixture.agent).running === 1, 'adoption')
+  await until('adoption', () => countTasks(fixture.agent).running === 1)
   t.deepEqual(identifyProcess(status.container?.pid ?? 0), identity)
   t.deepEqual(fixture.cluster.task(id).status, status)
 })
@@ -53,7 +53,7 @@ taskTest('an exit while the agent was down is reported with its code', async (t)
   await fixture.agent.stop()
   const pid = status.container?.pid ?? 0
   await writeFile(`/proc/${pid}/root/tmp/go`, '')
-  await until(() => identifyProcess(pid) === undefined, 'the task to exit')
+  await until('the task to exit', () => identifyProcess(pid) === undefined)
   await fixture.restart()
   const failed = await fixture.cluster.untilState(id, 'failed')
   t.is(failed.status.err, 'task: non-zero exit (23)')
@@ -75,11 +75,11 @@ taskTest(
       const identity = await files.readProcess()
       assert(identity !== undefined, 'a running task has a process')
       await writeFile(`/proc/${identity.pid}/root/tmp/go`, '')
-      await until(async () => (await files.readExit()) !== undefined, 'the task to exit')
+      await until('the task to exit', async () => (await files.readExit()) !== undefined)
       await files.writeProcess({ ...identity, bootId: 'the last one' })
     }
     await fixture.restart()
-    await until(() => isTerminal(fixture.cluster.task(job).status.state), 'the job to finish')
+    await until('the job to finish', () => isTerminal(fixture.cluster.task(job).status.state))
     t.is(fixture.cluster.task(job).status.state, 'complete')
     t.is(fixture.cluster.store.get('tasks', successorTaskId(job)), undefined)
     await fixture.cluster.untilState(service, 'shutdown')
@@ -97,7 +97,7 @@ suite.containerTest(
     const monitor = Number(readFileSync(join(directory, 'monitor.pid'), 'utf8'))
     process.kill(monitor, 'SIGKILL')
     process.kill(status.container?.pid ?? 0, 'SIGKILL')
-    await until(() => identifyProcess(status.container?.pid ?? 0) === undefined, 'the task to exit')
+    await until('the task to exit', () => identifyProcess(status.container?.pid ?? 0) === undefined)
     await fixture.restart()
     const failed = await fixture.cluster.untilState(id, 'failed')
     t.regex(failed.status.err ?? '', /exit code unknown/)
@@ -115,18 +115,18 @@ taskTest(
     let current = id
     for (let round = 0; round < 3; round += 1) {
       const directory = join(fixture.dataDirectory, 'tasks', current)
-      await until(() => existsSync(join(directory, 'started')), `attempt ${round} to start`)
-      await until(() => countTasks(fixture.agent).running === 1, `attempt ${round} to be running`)
+      await until(`attempt ${round} to start`, () => existsSync(join(directory, 'started')))
+      await until(`attempt ${round} to be running`, () => countTasks(fixture.agent).running === 1)
       process.kill(Number(readFileSync(join(directory, 'pid'), 'utf8')), 'SIGKILL')
       current = successorTaskId(current)
     }
     const last = join(fixture.dataDirectory, 'tasks', current, 'started')
-    await until(() => existsSync(last), 'the last successor to start')
+    await until('the last successor to start', () => existsSync(last))
     t.is(fixture.cluster.store.list('tasks').length, 1)
     fixture.cluster.partitioned = false
     await until(
-      () => fixture.cluster.store.get('tasks', current) !== undefined,
       'the restarts to be reported',
+      () => fixture.cluster.store.get('tasks', current) !== undefined,
     )
     const task = await fixture.cluster.untilState(current, 'running')
     t.is(task.attempt, 3)
@@ -149,12 +149,12 @@ suite.containerTest(
     const id = await fixture.run({ script, ContainerSpec, RestartPolicy: RESTART_IMMEDIATELY })
     fixture.cluster.partitioned = true
     const chain = successorChain(id, UNREPORTED_RESTARTS_MAX)
-    await until(() => directories().length === chain.length && attempts() >= 7, 'seven attempts')
+    await until('seven attempts', () => directories().length === chain.length && attempts() >= 7)
     await fixture.restart()
-    await until(() => attempts() >= 9, 'nine attempts')
+    await until('nine attempts', () => attempts() >= 9)
     t.deepEqual(directories().toSorted(), chain.toSorted())
     await writeFile(join(fixture.dataDirectory, 'well'), '')
-    await until(() => existsSync(join(fixture.dataDirectory, 'recovered')), 'the task to recover')
+    await until('the task to recover', () => existsSync(join(fixture.dataDirectory, 'recovered')))
     fixture.cluster.partitioned = false
     await fixture.cluster.untilState(chain.at(-1) ?? '', 'running')
     t.deepEqual(
@@ -188,15 +188,15 @@ taskTest(
     fixture.cluster.partitioned = true
     process.kill(status.container?.pid ?? 0, 'SIGKILL')
     const directory = join(fixture.dataDirectory, 'tasks', successorTaskId(id))
-    await until(() => existsSync(join(directory, 'started')), 'successor')
-    await until(() => countTasks(fixture.agent).running === 1, 'the successor to be running')
+    await until('successor', () => existsSync(join(directory, 'started')))
+    await until('the successor to be running', () => countTasks(fixture.agent).running === 1)
     const identity = identifyProcess(Number(readFileSync(join(directory, 'pid'), 'utf8')))
     await fixture.restart()
-    await until(() => countTasks(fixture.agent).running === 1, 'adopted')
+    await until('adopted', () => countTasks(fixture.agent).running === 1)
     fixture.cluster.partitioned = false
     await until(
-      () => fixture.cluster.store.get('tasks', successorTaskId(id)) !== undefined,
       'the restart to be reported',
+      () => fixture.cluster.store.get('tasks', successorTaskId(id)) !== undefined,
     )
     const task = await fixture.cluster.untilState(successorTaskId(id), 'running')
     t.is(task.status.container?.pid, identity?.pid)
@@ -213,7 +213,7 @@ taskTest('a stale copy of the store does not cause a task to be removed', async 
   const staleCluster = new TestCluster()
   await staleCluster.bootstrap(suite.nodeId, suite.subnet)
   const staleFixture = await suite.createFixture(t, staleCluster, fixture.dataDirectory)
-  await until(() => countTasks(staleFixture.agent).running === 1, 'adoption')
+  await until('adoption', () => countTasks(staleFixture.agent).running === 1)
   t.deepEqual(identifyProcess(status.container?.pid ?? 0), identity)
   // Once the stale store has caught up with the task's record on disk and still lacks the task, the
   // task is removed.
@@ -221,8 +221,8 @@ taskTest('a stale copy of the store does not cause a task to be removed', async 
     staleCluster.store.skip(staleCluster.store.index + 1)
   staleCluster.store.load(staleCluster.store.image())
   await until(
-    () => !existsSync(join(fixture.dataDirectory, 'tasks', id)),
     'the task directory to be removed',
+    () => !existsSync(join(fixture.dataDirectory, 'tasks', id)),
   )
 })
 
@@ -264,10 +264,10 @@ for (const kind of ['auto', 'process'] as const) {
     const executor = await suite.chooseExecutor(dataDirectory, kind)
     const agent = await suite.start(cluster, dataDirectory, executor)
     t.teardown(() => agent.removeAll())
-    await until(() => countTasks(agent).running === 1, 'adoption')
+    await until('adoption', () => countTasks(agent).running === 1)
     t.deepEqual(identifyProcess(pid), identity)
     await writeFile(`/proc/${pid}/root/tmp/go`, '')
-    await until(() => countTasks(agent).running === 0, 'the task to exit')
+    await until('the task to exit', () => countTasks(agent).running === 0)
     const exits = join(dataDirectory, 'tasks', id, 'exits')
     t.true((await readdir(exits)).includes(id))
     t.is(Number(readFileSync(join(exits, id), 'utf8')), 31)
@@ -309,8 +309,8 @@ testRequiring('root', 'busybox', 'nobody').serial(
     // During an exec, the kernel shows an empty command line.
     const commandLine = (): string => readFileSync(`/proc/${pid}/cmdline`, 'utf8')
     await until(
-      () => commandLine() === ['sleep', '600', ''].join('\0'),
       'the task’s program to start',
+      () => commandLine() === ['sleep', '600', ''].join('\0'),
     )
     t.pass()
   },

@@ -27,7 +27,7 @@ taskTest('an assigned task is run, and its status identifies its container', asy
   t.is(status.container?.id, id)
   t.true(existsSync(`/proc/${status.container?.pid ?? 0}`))
   t.deepEqual(countTasks(fixture.agent), { running: 1, total: 1 })
-  await until(async () => (await readLogLines(fixture, id)).includes('hello'), 'the log')
+  await until('the log', async () => (await readLogLines(fixture, id)).includes('hello'))
   const [line] = await collect(fixture.agent.readLogs(id))
   t.regex(line?.time ?? '', /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}/)
 })
@@ -78,7 +78,7 @@ taskTest(
     t.false(existsSync(`/proc/${status.container?.pid ?? 0}`))
     t.true(existsSync(join(fixture.dataDirectory, 'tasks', id)))
     await fixture.cluster.propose([{ type: 'remove', table: 'tasks', id }])
-    await until(() => countTasks(fixture.agent).total === 0, 'the task to be forgotten')
+    await until('the task to be forgotten', () => countTasks(fixture.agent).total === 0)
     t.false(existsSync(join(fixture.dataDirectory, 'tasks', id)))
   },
 )
@@ -89,8 +89,8 @@ taskTest('a task removed while it runs is stopped and cleaned up', async (t) => 
   const { status } = await fixture.cluster.untilState(id, 'running')
   await fixture.cluster.propose([{ type: 'remove', table: 'tasks', id }])
   await until(
-    () => !existsSync(join(fixture.dataDirectory, 'tasks', id)),
     'the task directory to be removed',
+    () => !existsSync(join(fixture.dataDirectory, 'tasks', id)),
   )
   t.false(existsSync(`/proc/${status.container?.pid ?? 0}`))
 })
@@ -132,9 +132,8 @@ suite.containerTest(
     t.is(next.predecessor, id)
     t.is(next.attempt, 1)
     t.is(next.address, address)
-    await until(
-      async () => (await readLogLines(fixture, successor)).includes(`${address}/24`),
-      'address',
+    await until('address', async () =>
+      (await readLogLines(fixture, successor)).includes(`${address}/24`),
     )
     const ended = fixture.cluster.task(id)
     t.is(ended.status.err, 'task: non-zero exit (137)')
@@ -149,7 +148,7 @@ taskTest('a rejected restart stops the successor and leaves no trace of it', asy
   fixture.cluster.partitioned = true
   process.kill(status.container?.pid ?? 0, 'SIGKILL')
   const successor = join(fixture.dataDirectory, 'tasks', successorTaskId(id))
-  await until(() => existsSync(join(successor, 'started')), 'successor')
+  await until('successor', () => existsSync(join(successor, 'started')))
   // In the meantime, the other side of the partition has decided to shut the task down.
   const { meta, ...object } = fixture.cluster.task(id)
   const action = {
@@ -161,7 +160,7 @@ taskTest('a rejected restart stops the successor and leaves no trace of it', asy
   const transaction = { requestId: newIdentifier(systemRandom), at: '', actions: [action] }
   fixture.cluster.store.applyTransaction(transaction, fixture.cluster.store.index + 1)
   fixture.cluster.partitioned = false
-  await until(() => !existsSync(successor), 'the successor to be removed')
+  await until('the successor to be removed', () => !existsSync(successor))
   await fixture.cluster.untilState(id, 'failed')
   t.is(fixture.cluster.store.get('tasks', successorTaskId(id)), undefined)
 })
@@ -173,8 +172,8 @@ taskTest('a node that leaves reports how its last tasks ended', async (t) => {
   fixture.cluster.partitioned = true
   const removed = fixture.agent.removeAll()
   await until(
-    () => readdirSync(join(fixture.dataDirectory, 'tasks')).length === 0,
     'all tasks to be removed',
+    () => readdirSync(join(fixture.dataDirectory, 'tasks')).length === 0,
   )
   fixture.cluster.partitioned = false
   await removed

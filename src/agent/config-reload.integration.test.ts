@@ -59,7 +59,7 @@ suite.containerTest(
     const id = await fixture.run({ script, ContainerSpec, RestartPolicy: NEVER })
     const { status } = await fixture.cluster.untilState(id, 'running')
     const untilLogged = (line: string) =>
-      until(async () => (await readLogLines(fixture, id)).includes(line), line)
+      until(line, async () => (await readLogLines(fixture, id)).includes(line))
     await untilLogged('up')
     for (let round = 1; round <= 20; round += 1) {
       const version = await reload(fixture, id, `c${round % 2}`)

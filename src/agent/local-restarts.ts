@@ -26,7 +26,8 @@ import {
 } from '../store/specs/restart-policy.ts'
 import type { Proposer, RestartTaskAction } from '../store/transactions/transaction.ts'
 import { observe, truncateStatus } from './observations.ts'
-import { pause, retryDelayMs } from './status-reporter.ts'
+import { pause } from '../base/deadline.ts'
+import { retryDelayMs } from './status-reporter.ts'
 import type { TaskRecord } from '../runtime/task-directory.ts'
 
 /** A task that runs for less than this counts as having exited rapidly. */
@@ -236,9 +237,7 @@ export class RestartReporter {
 /** Whether the cluster rejected the proposal, as opposed to not responding. */
 function isRejection(error: unknown): boolean {
   return (
-    isSwarmError(error, 'FAILED_PRECONDITION') ||
-    isSwarmError(error, 'NOT_FOUND') ||
-    isSwarmError(error, 'PERMISSION_DENIED') ||
-    isSwarmError(error, 'INVALID_ARGUMENT')
+    isSwarmError(error, 'FAILED_PRECONDITION', 'NOT_FOUND') ||
+    isSwarmError(error, 'PERMISSION_DENIED', 'INVALID_ARGUMENT')
   )
 }

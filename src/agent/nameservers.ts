@@ -4,6 +4,7 @@
  */
 import { readTextFile } from '../base/json-file.ts'
 import type { Task } from '../store/tables/tasks.ts'
+import { isLoopbackAddress } from '../store/port-addresses.ts'
 
 /** Maximum number of name servers that a resolver uses (`MAXNS` in resolv.conf(5)). */
 const NAMESERVERS_MAX = 3
@@ -16,11 +17,7 @@ async function hostNameservers(path = '/etc/resolv.conf'): Promise<readonly stri
 /** Extracts the usable servers from the contents of a resolv.conf. */
 export function parseNameservers(text: string): readonly string[] {
   const servers = [...text.matchAll(/^\s*nameserver\s+(\S+)/gm)].map((match) => match[1] ?? '')
-  return servers.filter((server) => !isLoopback(server)).slice(0, NAMESERVERS_MAX)
-}
-
-function isLoopback(server: string): boolean {
-  return server.startsWith('127.') || server === '::1'
+  return servers.filter((server) => !isLoopbackAddress(server)).slice(0, NAMESERVERS_MAX)
 }
 
 /** Returns the node's resolver if it has one, or else the task's own name servers or the host's. */

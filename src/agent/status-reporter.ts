@@ -5,7 +5,7 @@
  * request ID while its content is unchanged, because the first attempt may still take effect.
  */
 import { backoffMs } from '../base/backoff.ts'
-import { delay, type Clock } from '../base/clock.ts'
+import type { Clock } from '../base/clock.ts'
 import { isSwarmError } from '../base/errors.ts'
 import { newIdentifier } from '../base/identifiers.ts'
 import type { Logger } from '../base/log.ts'
@@ -14,6 +14,7 @@ import type { TaskStatus } from '../store/tables/tasks.ts'
 import { TRANSACTION_ACTIONS_MAX } from '../store/transactions/transaction.ts'
 import type { ObserveTaskAction, Proposer } from '../store/transactions/transaction.ts'
 import { truncateStatus } from './observations.ts'
+import { pause } from '../base/deadline.ts'
 
 /** How long a report waits so that other reports can be batched with it. */
 const COALESCE_MS = 10
@@ -140,17 +141,6 @@ export class StatusReporter {
       this.#wake = finish
       signal.addEventListener('abort', finish, { once: true })
     })
-  }
-}
-
-/** Waits for `delayMs`. Returns false if `signal` aborted. */
-export async function pause(clock: Clock, delayMs: number, signal: AbortSignal): Promise<boolean> {
-  try {
-    await delay(clock, delayMs, signal)
-    return true
-  } catch (error) {
-    if (signal.aborted) return false
-    throw error
   }
 }
 

@@ -41,8 +41,7 @@ import { planRetryDelayMs, prepareWithRetry } from './plan-retries.ts'
 import { watchTask, type TaskProcess } from './task-watch.ts'
 import type { RunnerComponents } from './runner-components.ts'
 import type { TaskProgress } from './task-progress.ts'
-
-const NANOSECONDS_PER_MS = 1e6
+import { NS_PER_MS } from '../base/numbers.ts'
 
 /** The exit status of a task that was started but has left no trace on this node. */
 const LOST_EXIT: TaskExit = { exitCode: undefined, outOfMemory: false, isNodeShutdown: true }
@@ -173,7 +172,7 @@ export class TaskAttempt {
     await this.#progress.transition('accepted')
     await this.#components.predecessorReleased(this.#task, combinedSignal)
     const { delayNs = 0, isDelayedFirst = false } = this.#progress.record
-    const delayMs = delayNs / NANOSECONDS_PER_MS
+    const delayMs = delayNs / NS_PER_MS
     // If the predecessor never ran, wait before preparing. Otherwise a task that cannot be prepared
     // would be retried in a tight loop.
     if (isDelayedFirst) await this.#wait(delayMs, combinedSignal)

@@ -5,3 +5,6 @@ export * from '../raft/base/clock.ts'
 export function wallTimeText(wallMs: number): string {
   return new Date(wallMs).toISOString()
 }
+
+/** Go's zero time, which Docker's API uses for a time that is not set. */
+export const ZERO_TIME = '0001-01-01T00:00:00Z'

@@ -2,7 +2,7 @@
  * Deadlines on the injected clock, for calls that accept an `AbortSignal`. Every libp2p call gets
  * one, because libp2p's own timeouts are missing or cannot be extended.
  */
-import type { Clock, Timer } from './clock.ts'
+import { delay, type Clock, type Timer } from './clock.ts'
 import { SwarmError } from './errors.ts'
 
 /**
@@ -21,12 +21,23 @@ export function deadline(
   subject: string,
   parent?: AbortSignal,
 ): Deadline {
+  return abortAfter(clock, timeoutMs, parent, (hasExpired) =>
+    hasExpired ? timeoutError(subject, timeoutMs) : cancellationError(subject, parent),
+  )
+}
+
+/** Like {@link deadline}, but the caller chooses the signal's reason. */
+export function abortAfter(
+  clock: Clock,
+  timeoutMs: number,
+  parent: AbortSignal | undefined,
+  reason: (hasExpired: boolean) => unknown,
+): Deadline {
   const controller = new AbortController()
-  const start = (): Timer =>
-    clock.after(timeoutMs, () => controller.abort(timeoutError(subject, timeoutMs)))
+  const start = (): Timer => clock.after(timeoutMs, () => controller.abort(reason(true)))
   let timer = start()
   let isDisposed = false
-  const onParentAbort = (): void => controller.abort(cancellationError(subject, parent))
+  const onParentAbort = (): void => controller.abort(reason(false))
   if (parent?.aborted === true) onParentAbort()
   else parent?.addEventListener('abort', onParentAbort, { once: true })
   return {
@@ -88,4 +99,15 @@ export function cancellationError(subject: string, parent: AbortSignal | undefin
   return new SwarmError('ABORTED', `${subject}: cancelled by the caller`, {
     cause: parent?.reason as unknown,
   })
+}
+
+/** Waits for `delayMs`. Returns false if `signal` aborted. */
+export async function pause(clock: Clock, delayMs: number, signal?: AbortSignal): Promise<boolean> {
+  try {
+    await delay(clock, delayMs, signal)
+    return true
+  } catch (error) {
+    if (signal?.aborted === true) return false
+    throw error
+  }
 }

@@ -46,12 +46,27 @@ export class SwarmError extends RaftError<ErrorCode> {
   }
 }
 
-/** Whether `error` is a {@link SwarmError}, optionally with the given code. */
-export function isSwarmError(error: unknown, code?: ErrorCode): error is SwarmError {
-  return error instanceof SwarmError && (code === undefined || error.code === code)
+/** Whether `error` is a {@link SwarmError}, optionally with one of the given codes. */
+export function isSwarmError(error: unknown, ...codes: readonly ErrorCode[]): error is SwarmError {
+  return error instanceof SwarmError && (codes.length === 0 || codes.includes(error.code))
 }
 
 /** Whether `error` is a system error with one of these codes, such as `ENOENT`. */
 export function hasErrno(error: unknown, ...names: readonly string[]): boolean {
   return names.includes(systemErrorCode(error) ?? '')
+}
+
+/** Returns a rejection handler that turns these system errors into undefined. */
+export function ignoreErrno(...names: readonly string[]): (error: unknown) => undefined {
+  return (error) => {
+    if (!hasErrno(error, ...names)) throw error
+  }
+}
+
+export function invalidArgument(message: string): SwarmError {
+  return new SwarmError('INVALID_ARGUMENT', message)
+}
+
+export function preconditionError(message: string): SwarmError {
+  return new SwarmError('FAILED_PRECONDITION', message)
 }

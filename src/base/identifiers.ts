@@ -60,3 +60,7 @@ export function identifierFrom(kind: string, text: string): string {
   const hash = createHash('sha256').update(`skein ${kind}\0`).update(text).digest()
   return base36(hash.subarray(0, IDENTIFIER_BYTES), IDENTIFIER_DIGITS)
 }
+
+export function sha256Hex(text: string): string {
+  return createHash('sha256').update(text).digest('hex')
+}

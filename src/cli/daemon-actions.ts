@@ -5,16 +5,19 @@ import { readTextFile } from '../base/json-file.ts'
 import { systemRandom } from '../base/random.ts'
 import { SETTINGS_PATH } from '../setup/install/paths.ts'
 import { assertRootWithSystemd } from '../setup/install/prerequisites.ts'
-import { parseSettings, settingsTemplate } from '../setup/install/settings-file.ts'
-import { variableName, withSettings } from '../setup/install/settings-file.ts'
-import type { Settings } from '../setup/install/settings-file.ts'
+import {
+  parseSettings,
+  settingsTemplate,
+  variableName,
+  withSettings,
+  type Settings,
+} from '../setup/install/settings-file.ts'
 import type { DaemonOptions } from '../setup/daemon-options.ts'
 import { checkRuntimeOptions } from '../runtime/classes/runtime-definition.ts'
 import { assertPurgeTarget, hostFlag } from './client/hosts.ts'
 import { ACTION_FLAGS } from './flags/daemon-actions.ts'
 import { Arguments } from './parser/arguments.ts'
-import { CommandError, EXIT_INVALID_FLAG, invalidFlag } from './parser/command.ts'
-import type { CommandContext, Flag } from './parser/command.ts'
+import { invalidFlag, usageError, type CommandContext, type Flag } from './parser/command.ts'
 
 const EXIT_TIMEOUT_MS = 1_000
 
@@ -160,8 +163,4 @@ function assertLocal({ context, flags, args }: Invocation, action: string): void
 function assertNoOptions({ flags, args }: Invocation, action: string): void {
   const option = flags.find(({ name }) => args.has(name))
   if (option !== undefined) throw usageError(`${action} cannot be used with --${option.name}`)
-}
-
-function usageError(message: string): CommandError {
-  return new CommandError(message, { exitCode: EXIT_INVALID_FLAG, showUsage: true })
 }

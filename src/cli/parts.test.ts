@@ -12,16 +12,17 @@ import { CommandError, type Command } from './parser/command.ts'
 import { daemon, daemonOptions } from './daemon.ts'
 import type { DaemonOptions } from '../setup/daemon-options.ts'
 import { defaultDataDirectory, defaultSocketPath } from './default-paths.ts'
-import { agoText, durationText, imageText, memoryText, truncate, sizeText } from './output/human.ts'
-import { parseMount } from './flags/mount.ts'
-import { parsePublish } from './flags/publish.ts'
+import { agoText, imageText, memoryText, truncate, sizeText } from './output/human.ts'
 import {
+  durationText,
   parseBytes,
   parseCpus,
   parseDuration,
   parseTimestamp,
   parseUint,
 } from '../formats/quantity.ts'
+import { parseMount } from './flags/mount.ts'
+import { parsePublish } from './flags/publish.ts'
 import { tableText } from './output/table.ts'
 
 const COMMAND: Command = {

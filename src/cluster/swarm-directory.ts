@@ -16,7 +16,7 @@
  * one-time token.
  */
 import { existsSync } from 'node:fs'
-import { mkdir, readdir, rm } from 'node:fs/promises'
+import { mkdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { removeDurably } from '../host/files/durable-directory.ts'
 import { writeFileDurably } from '../base/durable-file.ts'
@@ -25,6 +25,7 @@ import type { Logger } from '../base/log.ts'
 import { erasingOldContent, readPrivateFile } from '../identity/key-file.ts'
 import { FileSnapshotStore, LevelLogStore, type Stores } from '../raft/index.ts'
 import { MEMBERSHIP_FILE } from './membership-file.ts'
+import { listDirectory } from '../base/json-file.ts'
 
 export const NODE_KEY_FILE = 'node.key'
 export const SEALED_KEY_FILE = 'unlock-key.tpm'
@@ -123,13 +124,4 @@ export async function removeSealedKey(directory: string): Promise<boolean> {
   if (!existsSync(path)) return false
   await erasingOldContent(path, () => removeDurably(path))
   return true
-}
-
-async function listDirectory(directory: string): Promise<readonly string[]> {
-  try {
-    return await readdir(directory)
-  } catch (error) {
-    if (error instanceof Error && 'code' in error && error.code === 'ENOENT') return []
-    throw error
-  }
 }

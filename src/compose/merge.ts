@@ -9,6 +9,7 @@ import { deviceTarget } from './device-fields.ts'
 import type { Path } from './errors.ts'
 import type { Mount, Port } from './short-forms.ts'
 import type { EnvironmentFile, FileReference } from './service-schema.ts'
+import { isRecord } from '../base/json.ts'
 
 type Mapping = Readonly<Record<string, unknown>>
 
@@ -80,7 +81,7 @@ export function mergeFiles<T extends Mapping>(earlier: T, later: T, cleared: rea
 function withoutPath(mapping: Mapping, [name = '', ...rest]: Path): Mapping {
   const { [name]: inner, ...others } = mapping
   if (inner === undefined || rest.length === 0) return others
-  return isMapping(inner) ? { ...mapping, [name]: withoutPath(inner, rest) } : mapping
+  return isRecord(inner) ? { ...mapping, [name]: withoutPath(inner, rest) } : mapping
 }
 
 function mergeMappings(earlier: Mapping, later: Mapping, path: readonly string[]): Mapping {
@@ -97,7 +98,7 @@ function mergeValues(earlier: unknown, later: unknown, path: readonly string[]):
   if (Array.isArray(earlier) && Array.isArray(later)) {
     return path[0] === 'networks' ? mergePools(earlier, later) : mergeLists(earlier, later, option)
   }
-  if (!isMapping(earlier) || !isMapping(later)) return later ?? earlier
+  if (!isRecord(earlier) || !isRecord(later)) return later ?? earlier
   // The short syntax of `depends_on` stands for the default condition.
   if (option.startsWith('depends_on.') && Object.keys(later).length === 0) return later
   // Logging options do not carry over to a different driver.
@@ -130,8 +131,4 @@ function mergePools(earlier: readonly Mapping[], later: readonly Mapping[]): rea
     const same = earlier.find(({ subnet }) => subnet === pool['subnet'])
     return mergeMappings(same ?? {}, pool, [])
   })
-}
-
-function isMapping(value: unknown): value is Mapping {
-  return typeof value === 'object' && value !== null && !Array.isArray(value)
 }

@@ -2,9 +2,7 @@
  * Names and labels the objects of a stack in the same way as Docker, so that Docker's tools
  * recognise them.
  */
-
-/** The label that holds the name of an object's stack. */
-export const NAMESPACE_LABEL = 'com.docker.stack.namespace'
+import { STACK_LABEL } from '../store/specs/spec.ts'
 
 /**
  * The label that holds the image as written in the stack file. The image in the spec is pinned to a
@@ -33,5 +31,5 @@ export function stackLabels(
   stack: string,
   labels: Readonly<Record<string, string>> = {},
 ): Record<string, string> {
-  return { ...labels, [NAMESPACE_LABEL]: stack }
+  return { ...labels, [STACK_LABEL]: stack }
 }

@@ -8,6 +8,7 @@ import { formatGoDuration } from '../formats/quantity.ts'
 import type { Stack } from './load.ts'
 import { parsePlainScalar } from './scalar.ts'
 import { stackFile } from './schema.ts'
+import { isRecord } from '../base/json.ts'
 
 type Mapping = Readonly<Record<string, unknown>>
 type Schema = z.core.$ZodType
@@ -79,7 +80,7 @@ function setStyle(node: Scalar): void {
 function toPrintable(schema: Schema, value: unknown, path: readonly string[] = []): unknown {
   const name = path.at(-1) ?? ''
   if (typeof value === 'number') return formatNumber(name, value)
-  if (!isMapping(value)) return value
+  if (!isRecord(value)) return value
   const definition = definitionOf(schema)
   if (definition.type === 'record') {
     const entries = Object.keys(value)
@@ -97,10 +98,6 @@ function toPrintable(schema: Schema, value: unknown, path: readonly string[] = [
   return Object.fromEntries(entries)
 }
 
-function isMapping(value: unknown): value is Mapping {
-  return typeof value === 'object' && value !== null && !Array.isArray(value)
-}
-
 /** Prints durations with a unit, and memory sizes as strings. */
 function formatNumber(name: string, value: number): string | number {
   if (DURATIONS.has(name)) return formatGoDuration(value)
@@ -109,7 +106,7 @@ function formatNumber(name: string, value: number): string | number {
 
 /** Adds the name to an external object, because external objects are printed with their names. */
 function withName(value: unknown, name: string): unknown {
-  return isMapping(value) && value['external'] === true ? { name, ...value } : value
+  return isRecord(value) && value['external'] === true ? { name, ...value } : value
 }
 
 /** Prints `depends_on` and `ulimits` in their short syntax where possible. */
@@ -117,13 +114,13 @@ function toShortForm(name: string, mapping: Mapping): unknown {
   const values = Object.values(mapping)
   if (
     name === 'depends_on' &&
-    values.every((value) => isMapping(value) && !Object.keys(value).length)
+    values.every((value) => isRecord(value) && !Object.keys(value).length)
   ) {
     return Object.keys(mapping)
   }
   if (name !== 'ulimits') return mapping
   const limits = Object.entries(mapping).map(([key, limit]) => {
-    return [key, isMapping(limit) && 'single' in limit ? limit['single'] : limit]
+    return [key, isRecord(limit) && 'single' in limit ? limit['single'] : limit]
   })
   return Object.fromEntries(limits)
 }
@@ -133,7 +130,7 @@ function isOmitted(parent: string, name: string, value: unknown): boolean {
   if (value === false) return name !== 'init'
   if (Array.isArray(value)) return value.length === 0 && name !== 'entrypoint'
   if (!OMITTED_IF_EMPTY.has(name) && !OMITTED_IF_EMPTY.has(`${parent}.${name}`)) return false
-  return value === 0 || (isMapping(value) && Object.keys(value).length === 0)
+  return value === 0 || (isRecord(value) && Object.keys(value).length === 0)
 }
 
 /** Returns the definition of a schema, skipping wrappers and transforms. */

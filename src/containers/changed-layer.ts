@@ -9,7 +9,7 @@
  * Sources: the kernel's `filesystems/overlayfs.rst`; OCI image-spec `layer.md`.
  */
 import { stat } from 'node:fs/promises'
-import { SwarmError, hasErrno } from '../base/errors.ts'
+import { SwarmError, hasErrno, ignoreErrno } from '../base/errors.ts'
 import {
   Directory,
   fromByteString,
@@ -165,7 +165,4 @@ async function deviceOf(path: string): Promise<number | undefined> {
 }
 
 /** Ignores a file that a running container has just removed. */
-function ignoreMissing(error: unknown): undefined {
-  if (hasErrno(error, 'ENOENT')) return undefined
-  throw error
-}
+const ignoreMissing = ignoreErrno('ENOENT')

@@ -23,7 +23,7 @@ import type { StoreView } from '../store/view.ts'
 import { namedVolumes } from '../volumes/volume-users.ts'
 
 /** Docker's exit code for a container whose exit was not observed. */
-const EXIT_CODE_LOST = 255
+export const EXIT_CODE_LOST = 255
 /** A health check without an exit code was killed, or could not be run. */
 const EXIT_CODE_KILLED = 137
 const EXEC_ID_BYTES = 32

@@ -9,9 +9,7 @@ import { isSwarmError } from '../base/errors.ts'
 import type { EventLog } from '../base/event-log.ts'
 import type { TaskExit } from '../runtime/executor.ts'
 import type { StandaloneContainers } from './standalone/standalone-containers.ts'
-
-/** Docker's exit code for a container whose exit was not observed. */
-const EXIT_CODE_LOST = 255
+import { EXIT_CODE_LOST } from './container-events.ts'
 
 /** How often to check whether the agent has noticed a task's exit, which is prompt. */
 const EXIT_POLL_MS = 10

@@ -137,7 +137,7 @@ export class ContainerPauses {
     } catch (error) {
       // A container that has exited, or that cannot be paused on this node, is not frozen.
       const codes = ['FAILED_PRECONDITION', 'UNAVAILABLE'] as const
-      if (!codes.some((code) => isSwarmError(error, code))) throw error
+      if (!isSwarmError(error, ...codes)) throw error
     }
     await rm(markerPath(directory), { force: true })
   }

@@ -9,7 +9,7 @@ import { stat, type FileHandle } from 'node:fs/promises'
 import { mountedStorageError, type VolumeStore } from '../volumes/volume-store.ts'
 import { bytesAboveReserve } from '../host/disk-space.ts'
 import { openUnlinkedFile } from '../host/files/unlinked-file.ts'
-import { SwarmError, hasErrno } from '../base/errors.ts'
+import { SwarmError, ignoreErrno } from '../base/errors.ts'
 import { isExternalVolume, type Volume, type VolumeFiles } from '../store/specs/local-volume.ts'
 import { decompress } from '../image/archives/decompression.ts'
 import type { NodeContainerOperations } from './container-operations.ts'
@@ -113,12 +113,7 @@ async function* withCheckedEnd(
 
 /** Returns the directory's inode number, or undefined if the directory no longer exists. */
 async function inodeOf(directory: string): Promise<number | undefined> {
-  try {
-    return (await stat(directory)).ino
-  } catch (error) {
-    if (hasErrno(error, 'ENOENT')) return undefined
-    throw error
-  }
+  return (await stat(directory).catch(ignoreErrno('ENOENT')))?.ino
 }
 
 async function* readBack(file: FileHandle): AsyncGenerator<Uint8Array> {

@@ -11,6 +11,7 @@ import { usedRanges } from './allocator/networks.ts'
 import type { Plan } from './plan.ts'
 import { isUnassigned } from './task-state.ts'
 import { freeSubnets } from './allocator/subnets.ts'
+import { NS_PER_MS } from '../base/numbers.ts'
 
 /**
  * Default time that a node may be unreachable before its tasks are replaced: two heartbeat periods
@@ -20,7 +21,6 @@ export const NODE_DOWN_GRACE_MS = 10_000
 const HEARTBEATS_MISSED_MAX = 2
 /** Minimum grace period, because detecting a lost link takes up to 2 s. */
 const NODE_DOWN_GRACE_MIN_MS = 2_000
-const NS_PER_MS = 1_000_000
 
 /**
  * Minimum grace period for a node whose daemon announced that it is stopping. It covers a restart

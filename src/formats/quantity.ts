@@ -92,3 +92,22 @@ export function formatGoDuration(ns: number): string {
   const seconds = (ns % 60e9) / 1e9
   return `${hours > 0 ? `${hours}h` : ''}${hours + minutes > 0 ? `${minutes}m` : ''}${seconds}s`
 }
+
+/** Formats a duration as Docker's go-units does: `About a minute`, `3 hours`, `2 weeks`. */
+export function durationText(durationMs: number): string {
+  const seconds = Math.floor(durationMs / 1000)
+  if (seconds < 1) return 'Less than a second'
+  if (seconds === 1) return '1 second'
+  if (seconds < 60) return `${seconds} seconds`
+  const minutes = Math.floor(seconds / 60)
+  if (minutes === 1) return 'About a minute'
+  if (minutes < 60) return `${minutes} minutes`
+  const hours = Math.round(seconds / 3600)
+  if (hours === 1) return 'About an hour'
+  if (hours < 48) return `${hours} hours`
+  const days = Math.floor(hours / 24)
+  if (hours < 24 * 14) return `${days} days`
+  if (hours < 24 * 60) return `${Math.floor(days / 7)} weeks`
+  if (hours < 24 * 365 * 2) return `${Math.floor(days / 30)} months`
+  return `${Math.floor(days / 365)} years`
+}

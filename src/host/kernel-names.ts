@@ -4,6 +4,7 @@
  * 0006), and several daemons on one host never collide.
  */
 import { createHash } from 'node:crypto'
+import { sha256Hex } from '../base/identifiers.ts'
 
 /** Number of ID digits in device and table names. Linux allows 15 characters in total. */
 const NODE_ID_DIGITS = 8
@@ -169,10 +170,6 @@ export function clusterVxlanId(clusterId: string): number {
 /** Builds a locally administered MAC address: `02:` followed by five bytes of a hash. */
 function localMac(text: string): string {
   return ['02', ...(sha256Hex(text).slice(0, 10).match(/../g) ?? [])].join(':')
-}
-
-function sha256Hex(text: string): string {
-  return createHash('sha256').update(text).digest('hex')
 }
 
 /**

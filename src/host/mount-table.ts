@@ -2,6 +2,8 @@
 import { readFileSync, realpathSync } from 'node:fs'
 import { readFile } from 'node:fs/promises'
 
+export const CGROUP_ROOT = '/sys/fs/cgroup'
+
 export interface MountEntry {
   /** The mount point, relative to the process's root. */
   readonly point: string

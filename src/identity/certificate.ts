@@ -7,7 +7,8 @@
 import { decode, encode } from 'msgpackr'
 import { errorText, SwarmError } from '../base/errors.ts'
 import { type SigningKey, verifySignature } from './ed25519.ts'
-import { isRecord, lengthPrefixed } from './fields.ts'
+import { isRecord } from '../base/json.ts'
+import { lengthPrefixed } from './fields.ts'
 
 const PURPOSE = 'skein manager certificate 1'
 

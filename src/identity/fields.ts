@@ -14,8 +14,3 @@ export function lengthPrefixed(fields: readonly (string | Uint8Array)[]): Uint8A
   }
   return Buffer.concat(parts)
 }
-
-/** Whether a decoded value is an object other than an array. */
-export function isRecord(value: unknown): value is Readonly<Record<string, unknown>> {
-  return typeof value === 'object' && value !== null && !Array.isArray(value)
-}

@@ -9,7 +9,7 @@
  */
 import { withoutUndefined } from '../base/without-undefined.ts'
 import { SwarmError } from '../base/errors.ts'
-import { isRecord } from './fields.ts'
+import { isRecord } from '../base/json.ts'
 import type { JoinRole } from './join-token.ts'
 
 /**

@@ -7,7 +7,8 @@
  * the swarm chose.
  */
 import { verifySignature, type SigningKey } from './ed25519.ts'
-import { isRecord, lengthPrefixed } from './fields.ts'
+import { isRecord } from '../base/json.ts'
+import { lengthPrefixed } from './fields.ts'
 
 const PURPOSE = 'skein root succession 1'
 

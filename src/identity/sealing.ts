@@ -13,7 +13,7 @@ import { assert } from '../base/assert.ts'
 import { writeFileDurably } from '../base/durable-file.ts'
 import { SwarmError } from '../base/errors.ts'
 import type { Random } from '../base/random.ts'
-import { isRecord } from './fields.ts'
+import { isRecord } from '../base/json.ts'
 import { readKeyFile } from './key-file.ts'
 import { decodeOneTimeSecrets, type OneTimeSecret } from './one-time-secrets.ts'
 

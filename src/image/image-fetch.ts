@@ -139,7 +139,7 @@ async function isIntact(content: ContentStore, digest: Digest): Promise<boolean>
     await content.document(digest)
     return true
   } catch (error) {
-    if (isSwarmError(error, 'STORAGE_CORRUPT') || isSwarmError(error, 'NOT_FOUND')) return false
+    if (isSwarmError(error, 'STORAGE_CORRUPT', 'NOT_FOUND')) return false
     throw error
   }
 }

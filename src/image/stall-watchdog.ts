@@ -1,6 +1,7 @@
 /** Aborts a request or download that has stopped making progress. */
 import type { Clock } from '../base/clock.ts'
 import { SwarmError } from '../base/errors.ts'
+import { abortAfter, type Deadline } from '../base/deadline.ts'
 
 /** Time without data after which a download switches to another source. */
 const STALL_TIMEOUT_MS = 15_000
@@ -11,57 +12,25 @@ const STALL_TIMEOUT_MS = 15_000
  */
 export const RESUME_TIMEOUT_MS = 15_000
 
-/** Aborts when there is no progress for `timeoutMs`, or when the parent signal aborts. */
-export class StallWatchdog implements Disposable {
-  readonly #clock: Clock
-  readonly #timeoutMs: number
-  readonly #subject: string
-  readonly #controller = new AbortController()
-  #timer: { cancel(): void }
-  #isDisposed = false
-  readonly #parentSignal: AbortSignal
-  readonly #onAbort = (): void => this.#controller.abort(this.#parentSignal.reason)
-
-  constructor(
-    clock: Clock,
-    parentSignal: AbortSignal,
-    { subject = 'peer', timeoutMs = STALL_TIMEOUT_MS } = {},
-  ) {
-    this.#clock = clock
-    this.#subject = subject
-    this.#parentSignal = parentSignal
-    this.#timeoutMs = timeoutMs
-    this.#timer = this.#start()
-    if (parentSignal.aborted) this.#onAbort()
-    parentSignal.addEventListener('abort', this.#onAbort, { once: true })
-  }
-
-  get signal(): AbortSignal {
-    return this.#controller.signal
-  }
-
+export interface StallWatchdog extends Deadline {
   /** Whether the signal was aborted for lack of progress, and not by the parent. */
-  get hasExpired(): boolean {
-    return this.signal.aborted && !this.#parentSignal.aborted
-  }
+  readonly hasExpired: boolean
+}
 
-  reset(): void {
-    if (this.#isDisposed) return
-    this.#timer.cancel()
-    this.#timer = this.#start()
-  }
-
-  [Symbol.dispose](): void {
-    this.#isDisposed = true
-    this.#timer.cancel()
-    this.#parentSignal.removeEventListener('abort', this.#onAbort)
-  }
-
-  #start(): { cancel(): void } {
-    return this.#clock.after(this.#timeoutMs, () =>
-      this.#controller.abort(
-        new SwarmError('TIMED_OUT', `${this.#subject}: timed out waiting for a response`),
-      ),
-    )
+/** Aborts when there is no progress for `timeoutMs`, or with the reason of the parent signal. */
+export function stallWatchdog(
+  clock: Clock,
+  parent: AbortSignal,
+  { subject = 'peer', timeoutMs = STALL_TIMEOUT_MS } = {},
+): StallWatchdog {
+  const message = `${subject}: timed out waiting for a response`
+  const limit = abortAfter(clock, timeoutMs, parent, (hasExpired) =>
+    hasExpired ? new SwarmError('TIMED_OUT', message) : parent.reason,
+  )
+  return {
+    ...limit,
+    get hasExpired() {
+      return limit.signal.aborted && !parent.aborted
+    },
   }
 }

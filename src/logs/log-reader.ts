@@ -10,7 +10,7 @@
  */
 import type { LogLine } from '../runtime/output/task-log.ts'
 import type { LogOptions, LogRecord, LogReader, LogTarget } from './interfaces.ts'
-import { delay, wallTimeText, type Clock } from '../base/clock.ts'
+import { wallTimeText, type Clock } from '../base/clock.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import { SwarmError, errorText, isSwarmError, type ErrorCode } from '../base/errors.ts'
 import type { Mesh } from '../mesh/ports.ts'
@@ -20,6 +20,7 @@ import type { Commit, StoreView } from '../store/view.ts'
 import { LogMerge } from './log-merge.ts'
 import { LOGS_METHOD, LOG_RECORD_BYTES_MAX, decodeLine, type LogRequest } from './log-protocol.ts'
 import { readLocalLog, type LocalLogs } from './log-server.ts'
+import { pause } from '../base/deadline.ts'
 
 /** Number of logs read concurrently when not following. Each one holds files open. */
 const READ_CONCURRENCY = 8
@@ -192,7 +193,7 @@ export class SwarmLogReader implements LogReader {
           return
         }
       }
-      if (!(await waitBeforeRetry(clock, options.signal))) return
+      if (!(await pause(clock, FOLLOW_RETRY_MS, options.signal))) return
     }
   }
 
@@ -272,16 +273,6 @@ export function affectsTarget(commit: Commit, target: LogTarget): boolean {
     if (change.table !== 'tasks') return false
     return (change.after ?? change.before)?.serviceId === target.serviceId
   })
-}
-
-async function waitBeforeRetry(clock: Clock, signal: AbortSignal): Promise<boolean> {
-  try {
-    await delay(clock, FOLLOW_RETRY_MS, signal)
-    return true
-  } catch (error) {
-    if (signal.aborted) return false
-    throw error
-  }
 }
 
 /** Converts a line of a task's log to the API's record. */

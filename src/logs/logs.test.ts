@@ -13,8 +13,13 @@ import type { MeshHost } from '../mesh/mesh.ts'
 import type { Duplex } from '../mesh/ports.ts'
 import { connectAll, waitUntilConnected, rejectionOf, loopbackMesh } from '../mesh/testing/swarm.ts'
 import { Store } from '../store/store.ts'
-import { nodeDraft, serviceDraft, serviceSpec, taskDraft } from '../store/testing/fixtures.ts'
-import { transactionOf } from '../store/testing/fixtures.ts'
+import {
+  nodeDraft,
+  serviceDraft,
+  serviceSpec,
+  taskDraft,
+  transactionOf,
+} from '../store/testing/fixtures.ts'
 import type { Action } from '../store/transactions/transaction.ts'
 import { BATCH_BYTES_MAX, BatchWriter } from './batch-writer.ts'
 import { LogMerge, MERGED_RECORDS_MAX } from './log-merge.ts'
@@ -215,12 +220,12 @@ test('a reader limits the tasks it follows, and a node limits the logs it serves
     addTask(cluster, `task${index}`, worker, logLine('one'))
   }
   const all = new LogCollector(manager, SERVICE, { follow: true })
-  await until(() => worker.logs.reading === SERVED_LOGS_MAX, 'all logs to be open')
+  await until('all logs to be open', () => worker.logs.reading === SERVED_LOGS_MAX)
   const another = new LogCollector(manager, { taskId: 'task0' })
   await t.throwsAsync(another.done, { message: /the limit of 256 open logs/ })
   addTask(cluster, 'last', manager, logLine('one'))
   await t.throwsAsync(all.done, { message: /cannot follow more than 256 tasks/ })
-  await until(() => worker.logs.reading === 0, 'all logs to be closed')
+  await until('all logs to be closed', () => worker.logs.reading === 0)
 })
 
 test('thousands of lines cross the mesh intact and in order', async (t) => {

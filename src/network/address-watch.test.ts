@@ -85,9 +85,9 @@ kernelTest('address and link events from the kernel trigger reports', async (t, 
   watch.onChange(() => reported.push(read().join(' ')))
   sandbox.run('ip addr add 192.0.2.2/24 dev e0; ip addr add 2001:db8::2/64 dev e0 nodad')
   const all = '192.0.2.1 192.0.2.2 2001:db8::2'
-  await until(() => reported.at(-1) === all, 'new addresses are reported')
+  await until('new addresses are reported', () => reported.at(-1) === all)
   sandbox.run('ip link set e0 down')
-  await until(() => reported.at(-1) === '', 'an interface going down is reported')
+  await until('an interface going down is reported', () => reported.at(-1) === '')
   const { length } = reported
   sandbox.run('ip link add e1 type bridge; ip link set e1 up; ip link del e1')
   await sleep(2 * COALESCE_MS)

@@ -41,16 +41,16 @@ test('traffic follows the store as replicas start and stop and the service is re
   fixture.service([port(published)])
   for (const peer of peers) fixture.process(peer, published)
   reconciler.start()
-  await until(() => reconciler.status().servers === 1, 'the port is listening')
+  await until('the port is listening', () => reconciler.status().servers === 1)
   t.deepEqual([...(await countResponses(published, 4)).values()], [2, 2])
   const old = await TestClient.open(published)
   const name = await old.request()
   fixture.update(name, { status: ended() })
-  await until(() => old.closed, 'the connection to the stopped task is closed')
+  await until('the connection to the stopped task is closed', () => old.closed)
   const other = name === 'a' ? 'b' : 'a'
   t.deepEqual(await countResponses(published, 4), new Map([[other, 4]]))
   fixture.write({ type: 'remove', table: 'services', id: 'web' })
-  await until(() => reconciler.status().servers === 0, 'no servers remain')
+  await until('no servers remain', () => reconciler.status().servers === 0)
   await t.throwsAsync(requestOnce(published))
 })
 
@@ -85,11 +85,11 @@ test('rapid commits are applied together, and irrelevant commits are skipped', a
   const components = { store: fixture.store, balancer, log: silentLogger, clock: systemClock }
   const reconciler = new NetworkReconciler(components, OPTIONS)
   reconciler.start()
-  await until(() => balancer.applied.length === 1, 'the first apply')
+  await until('the first apply', () => balancer.applied.length === 1)
   fixture.node('here')
   fixture.service([port(8080)])
   for (let i = 0; i < 50; i += 1) fixture.task(`task${i}`)
-  await until(() => balancer.applied.length === 2, 'the second apply')
+  await until('the second apply', () => balancer.applied.length === 2)
   t.is(balancer.applied[1]?.[0]?.backends.length, 50)
   fixture.write({ type: 'create', table: 'networks', object: { id: 'n', spec: { Name: 'n' } } })
   fixture.update('task7', { status: { ...running(), message: 'status repeated' } })
@@ -122,15 +122,14 @@ test('a failure is reported and retried until it clears', async (t) => {
   balancer.failures = [{ id: 'web/tcp/8080', message: 'port 8080: already in use' }]
   reconciler.start()
   fire(10)
-  await until(
-    () => timers.some((entry) => entry.delayMs === FAILURE_RETRY_MS),
-    'the retry is scheduled',
+  await until('the retry is scheduled', () =>
+    timers.some((entry) => entry.delayMs === FAILURE_RETRY_MS),
   )
   t.deepEqual(reconciler.status().failures, balancer.failures)
   balancer.failures = []
   fire(FAILURE_RETRY_MS)
   fire(10)
-  await until(() => reconciler.status().failures.length === 0, 'the failure has cleared')
+  await until('the failure has cleared', () => reconciler.status().failures.length === 0)
   t.deepEqual(timers, [])
   await reconciler.stop()
 })
@@ -154,15 +153,15 @@ test('a port on a subnet follows address changes that no event announces', async
   t.teardown(() => reconciler.stop())
   const untilServing = (expected: string): Promise<void> =>
     until(
+      expected,
       () =>
         reconciler
           .servers()
           .map(({ address }) => address)
           .join(' ') === expected,
-      expected,
     )
   reconciler.start()
-  await until(() => balancer.applied.length === 1, 'the first apply')
+  await until('the first apply', () => balancer.applied.length === 1)
   t.is(polls.size, 0, 'no timer runs until a port needs one')
   fixture.service([port(8080, { addresses: ['192.0.2.0/24'] })])
   await untilServing('192.0.2.1')

@@ -1,10 +1,8 @@
 /** Identifies what a policy rule is applied to, and describes how it breaks a rule. */
-import type { ServiceSpec } from '../store/specs/spec.ts'
+import { STACK_LABEL, type ServiceSpec } from '../store/specs/spec.ts'
 import type { RuleMode, Selector } from '../store/tables/policy.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import type { StoreView } from '../store/view.ts'
-
-const STACK_LABEL = 'com.docker.stack.namespace'
 
 export type Workload =
   | { readonly kind: 'service'; readonly name: string; readonly stack: string | undefined }

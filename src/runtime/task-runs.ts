@@ -3,13 +3,12 @@
  * the same files, so reading them involves no runtime.
  */
 import { existsSync } from 'node:fs'
-import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import { hasErrno } from '../base/errors.ts'
 import { isAlive } from '../host/process-identity.ts'
 import type { Executor, TaskExit } from './executor.ts'
 import { readBundle } from './oci/bundle.ts'
 import { TaskFiles } from './shared/task-files.ts'
+import { listDirectory } from '../base/json-file.ts'
 
 export { replaceNameservers } from './oci/container-files.ts'
 export { classifyExit, classifyUnwatchedExit } from './shared/exit-watch.ts'
@@ -95,12 +94,7 @@ export async function taskStorage(
 }
 
 async function hasEntries(directory: string): Promise<boolean> {
-  try {
-    return (await readdir(directory)).length > 0
-  } catch (error) {
-    if (hasErrno(error, 'ENOENT')) return false
-    throw error
-  }
+  return (await listDirectory(directory)).length > 0
 }
 
 function firstExisting(...paths: readonly string[]): string | undefined {

@@ -7,7 +7,7 @@ import { existsSync, statSync } from 'node:fs'
 import { mkdir, readFile, readdir, realpath, rm, rmdir } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { chooseExecutor } from '../runtime/choose-executor.ts'
-import { hasErrno, SwarmError, isSwarmError } from '../base/errors.ts'
+import { SwarmError, isSwarmError, ignoreErrno } from '../base/errors.ts'
 import type { Runtimes } from '../runtime/classes/runtimes.ts'
 import { withBuiltin } from '../runtime/open-runtimes.ts'
 import { VolumeStore } from '../volumes/volume-store.ts'
@@ -117,11 +117,7 @@ async function removeHostResources(components: Components, options: PurgeOptions
 export async function removeDataDirectory(path: string): Promise<void> {
   const names = (await readdir(path)).filter((name) => name !== LOCK_FILE)
   for (const name of [...names, LOCK_FILE]) await remove(join(path, name))
-  try {
-    await rmdir(path)
-  } catch (error) {
-    if (!hasErrno(error, 'EBUSY', 'ENOTDIR')) throw error
-  }
+  await rmdir(path).catch(ignoreErrno('EBUSY', 'ENOTDIR'))
 }
 
 /**
@@ -154,7 +150,7 @@ async function readNodeId(swarmDirectory: string): Promise<string> {
   try {
     return (await readMembership(swarmDirectory))?.nodeId ?? ''
   } catch (error) {
-    if (isSwarmError(error, 'STORAGE_CORRUPT') || isSwarmError(error, 'NEWER_FORMAT')) return ''
+    if (isSwarmError(error, 'STORAGE_CORRUPT', 'NEWER_FORMAT')) return ''
     throw error
   }
 }

@@ -2,7 +2,7 @@
  * Finds the objects that belong to a stack. They carry the stack's name in a label, whichever tool
  * created them.
  */
-import { NAMESPACE_LABEL } from '../compose/stack-names.ts'
+import { STACK_LABEL } from '../store/specs/spec.ts'
 import { CommandError } from '../base/command-error.ts'
 import { filterQuery, type SwarmApi } from '../client/swarm-api.ts'
 import type { SecretOrConfigJson, NetworkJson, ServiceJson } from '../client/swarm-json.ts'
@@ -22,7 +22,7 @@ type Filters = Readonly<Record<string, readonly string[]>>
 
 /** Returns the given filters plus a label filter that selects the stack's objects. */
 export function stackFilters(stack: string, others: Filters = {}): Filters {
-  return { ...others, label: [...(others['label'] ?? []), `${NAMESPACE_LABEL}=${stack}`] }
+  return { ...others, label: [...(others['label'] ?? []), `${STACK_LABEL}=${stack}`] }
 }
 
 export async function fetchStackObjects(api: SwarmApi, stack: string): Promise<StackObjects> {

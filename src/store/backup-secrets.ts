@@ -1,12 +1,10 @@
 /** Finds the secrets that the labels for backups name. A name always means the current version. */
 import { BACKUP_KEY_LABEL, BACKUP_REPOSITORY_LABEL } from './specs/backup-labels.ts'
 import { unquoted } from './specs/job-schedule.ts'
-import type { Labels } from './specs/spec.ts'
+import { STACK_LABEL, type Labels } from './specs/spec.ts'
 import { SWARM_STATE } from './tables/backups.ts'
 import type { Secret } from './tables/secrets.ts'
 import type { StoreView } from './view.ts'
-
-const STACK_LABEL = 'com.docker.stack.namespace'
 
 /** Returns the labels of a service, or those of the swarm for {@link SWARM_STATE}. */
 export function backupLabelsOf(store: StoreView, serviceId: string): Labels | undefined {

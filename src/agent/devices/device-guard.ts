@@ -13,7 +13,7 @@ import type { StopRequest } from '../../runtime/executor.ts'
 import type { PluggedDevice, TaskRecord } from '../../runtime/task-directory.ts'
 import { devicePaths, devicesText } from '../../store/tables/node-devices.ts'
 import type { TaskStatus } from '../../store/tables/tasks.ts'
-import { pause } from '../status-reporter.ts'
+import { pause } from '../../base/deadline.ts'
 import { stopOptions, type WatchComponents } from '../task-watch.ts'
 import { isNumberInUse, scanDevices } from './device-scan.ts'
 

@@ -38,7 +38,7 @@ async function firstLine(fixture: AgentFixture, id: string): Promise<string | un
   const exists = (): boolean => fixture.agent.tasks().some((task) => task.id === id)
   const hasOutput = async (): Promise<boolean> =>
     exists() && (await readLogLines(fixture, id).catch(() => [])).length > 0
-  await until(hasOutput, `output of ${id}`)
+  await until(`output of ${id}`, hasOutput)
   return (await readLogLines(fixture, id))[0]
 }
 
@@ -140,10 +140,10 @@ test.serial('a node reports only the devices that a service asks for', async (t)
   const devices = paths.map((path) => ({ source: path, target: path, access: 'r' }))
   const spec = serviceSpec('gps', 1, { TaskTemplate: taskSpec({ RunOptions: { devices } }) })
   await cluster.propose([{ type: 'create', table: 'services', object: serviceDraft('gps', spec) }])
-  await until(() => reports.describe().devices !== undefined, 'a report')
+  await until('a report', () => reports.describe().devices !== undefined)
   t.deepEqual(reports.describe(), { devices: ['/dev/null'] })
   await cluster.propose([{ type: 'remove', table: 'services', id: 'gps' }])
-  await until(() => reports.describe().devices === undefined, 'an empty report')
+  await until('an empty report', () => reports.describe().devices === undefined)
 })
 
 test.serial('a device is withdrawn only after it has been missing for a while', async (t) => {

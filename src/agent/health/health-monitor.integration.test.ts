@@ -93,7 +93,7 @@ async function startServer(): Promise<Server & { readonly port: number }> {
 test('a program that never listens counts as running after the deadline', async (t) => {
   const startedMs = fastClock.monotonicMs()
   const monitor = monitorPorts(t, [1])
-  await until(() => monitor.calls.length === 2, 'the deadline to pass')
+  await until('the deadline to pass', () => monitor.calls.length === 2)
   t.deepEqual(monitor.calls, ['waiting', 'ready'])
   t.regex(monitor.details[1]?.err ?? '', /^nothing listens on port 1 \(\$SKEIN_PORT_1\): /)
   t.regex(monitor.details[0]?.message ?? '', /waiting for it to listen on/)
@@ -106,7 +106,7 @@ test('the error is cleared when a program starts listening late', async (t) => {
   const { port } = server
   await new Promise((resolve) => server.close(resolve))
   const monitor = monitorPorts(t, [port])
-  await until(() => monitor.calls.length === 2, 'the deadline to pass')
+  await until('the deadline to pass', () => monitor.calls.length === 2)
   const lateServer = createServer()
   t.teardown(() => lateServer.close())
   await new Promise<void>((resolve) => lateServer.listen(port, () => resolve()))
@@ -121,8 +121,8 @@ test('once one port is open, the deadline for the others is shortened', async (t
   const noOpenPorts = monitorPorts(t, [1])
   const monitor = monitorPorts(t, [server.port, 1])
   await until(
-    () => monitor.calls.length === 2 || noOpenPorts.calls.length === 2,
     'a deadline to pass',
+    () => monitor.calls.length === 2 || noOpenPorts.calls.length === 2,
   )
   t.regex(monitor.details[1]?.message ?? '', /does not listen on 1\/tcp/)
   t.true(fastClock.monotonicMs() - startedMs >= REMAINING_PORTS_TIMEOUT_MS)
@@ -173,7 +173,7 @@ test('a check that fails because the container was paused meanwhile does not cou
     return wasPaused
   }
   const monitor = startMonitor(t, CHECK, check, { isFrozen })
-  await until(() => monitor.calls.includes('ready'), 'the task to be healthy')
+  await until('the task to be healthy', () => monitor.calls.includes('ready'))
   t.is(runs, HEALTH_DEFAULTS.retries + 1)
 })
 

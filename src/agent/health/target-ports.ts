@@ -7,7 +7,7 @@ import type { Clock } from '../../base/clock.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import { formatListenCondition, type ServedPort } from '../../runtime/health/readiness.ts'
 import type { Task, TaskStatus } from '../../store/tables/tasks.ts'
-import { pause } from '../status-reporter.ts'
+import { pause } from '../../base/deadline.ts'
 import { findMissingPorts, type OpenPortReader } from './listening.ts'
 
 /** Time that a program gets to open its ports after its first successful health check. */

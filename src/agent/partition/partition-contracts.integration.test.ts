@@ -123,10 +123,10 @@ class TestNode implements Leases {
 
   /** Waits for a condition, firing the timers that are due and then advancing by `stepMs`. */
   async until(condition: () => boolean, stepMs = 0): Promise<void> {
-    await until(async () => {
+    await until(condition.toString(), async () => {
       if (!condition()) await this.clock.advance(stepMs)
       return condition()
-    }, condition.toString())
+    })
   }
 
   /** Waits until a task runs and handles SIGTERM, and returns its PID. */

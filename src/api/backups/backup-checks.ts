@@ -1,5 +1,5 @@
 /** Checks the settings of scheduled backups, so that a mistake is refused before the first run. */
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError, invalidArgument } from '../../base/errors.ts'
 import { shellWord } from '../../base/wording.ts'
 import { driverOptions, localMounts } from '../../control/volumes/task-volumes.ts'
 import { decodeText, parseResticSettings } from '../../formats/restic-settings.ts'
@@ -48,7 +48,7 @@ export async function checkServiceBackups(
   })
   const rule = 'only named volumes without driver options are backed up'
   if (copied.length === 0 && isChanged)
-    throw invalid(`${subject}: label ${BACKUP_LABEL} needs a volume to back up; ${rule}`)
+    throw invalidArgument(`${subject}: label ${BACKUP_LABEL} needs a volume to back up; ${rule}`)
   const { location } = settings ?? {}
   return [
     ...(copied.length === 0 ? [`label ${BACKUP_LABEL} has no effect; ${rule}`] : []),
@@ -105,10 +105,12 @@ export function stateKey(secret: Secret, settings?: ResticSettings): string {
   const subject = `secret ${secret.spec.Name}`
   if (key.length < KEY_LENGTH_MIN || key.includes('\n')) {
     const rule = `a backup key must be one line of at least ${KEY_LENGTH_MIN} characters`
-    throw invalid(`${subject}: ${rule}; ${advice}`)
+    throw invalidArgument(`${subject}: ${rule}; ${advice}`)
   }
   if (key !== settings?.variables['RESTIC_PASSWORD']) return key
-  throw invalid(`${subject}: the backup key must differ from the repository's password; ${advice}`)
+  throw invalidArgument(
+    `${subject}: the backup key must differ from the repository's password; ${advice}`,
+  )
 }
 
 /** @throws INVALID_ARGUMENT */
@@ -120,14 +122,16 @@ async function checkLabels(
   for (const { label, accepts, expected } of BACKUP_LABELS) {
     const value = labels[label]
     if (value !== undefined && !accepts(value))
-      throw invalid(`${subject}: label ${label} "${value}" is not ${expected}`)
+      throw invalidArgument(`${subject}: label ${label} "${value}" is not ${expected}`)
   }
   const expression = backupSchedule(labels)
   if (expression !== undefined) {
     const { parseCron } = await import('../../control/schedules/cron.ts')
     const parsed = parseCron({ expression, timezone: 'UTC' })
     if (typeof parsed === 'string')
-      throw invalid(`${subject}: label ${BACKUP_LABEL} "${expression}" is invalid: ${parsed}`)
+      throw invalidArgument(
+        `${subject}: label ${BACKUP_LABEL} "${expression}" is invalid: ${parsed}`,
+      )
   }
   const secret = requireSecret(store, labels, { label: BACKUP_REPOSITORY_LABEL, subject })
   return secret && settingsIn(secret)
@@ -143,9 +147,9 @@ function requireSecret(
   const name = labels[label]
   if (secret !== undefined || (name ?? backupSchedule(labels)) === undefined) return secret
   const setting = subject === 'swarm' ? `--${STATE_BACKUP_FLAGS[label]}` : `label ${label}`
-  if (name === undefined) throw invalid(`${subject}: scheduled backups need ${setting}`)
+  if (name === undefined) throw invalidArgument(`${subject}: scheduled backups need ${setting}`)
   const advice = `create it with: skein secret create ${name} FILE`
-  throw invalid(`${subject}: ${setting}: secret ${name} not found; ${advice}`)
+  throw invalidArgument(`${subject}: ${setting}: secret ${name} not found; ${advice}`)
 }
 
 function settingsIn(secret: Secret): ResticSettings {
@@ -156,8 +160,4 @@ function contentOf({ spec, [CONTENT]: content }: Secret): Uint8Array {
   if (content !== undefined) return content
   const message = `secret ${spec.Name}: this manager does not have its key yet; try again`
   throw new SwarmError('UNAVAILABLE', message)
-}
-
-function invalid(message: string): SwarmError {
-  return new SwarmError('INVALID_ARGUMENT', message)
 }

@@ -14,8 +14,7 @@ import { nodeStatusJson } from '../nodes/node-json.ts'
 import type { SwarmControl } from '../../cluster/interfaces.ts'
 import { reportedDesiredState } from '../services/task-json.ts'
 import type { NodeSummary, ServiceSummary, TaskSummary } from './change-json.ts'
-
-const STACK_LABEL = 'com.docker.stack.namespace'
+import { STACK_LABEL } from '../../store/specs/spec.ts'
 
 const HEALTH_STATES: ReadonlySet<unknown> = new Set(['starting', 'healthy', 'unhealthy'])
 

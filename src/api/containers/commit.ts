@@ -16,7 +16,7 @@ import type { ApiComponents } from '../ports.ts'
 import type { ContainerOperations, NodeContainer } from '../../containers/interfaces.ts'
 import type { RemoteContainers } from '../../containers/remote-containers.ts'
 import { containerBody, type ContainerBody } from './schemas/container-body.ts'
-import { isEmpty } from './schemas/container-validation.ts'
+import { isEmpty } from '../../base/json.ts'
 import { containerEvent } from '../../containers/local-events.ts'
 
 const remoteReply = z.object({ Id: z.string().optional(), message: z.string().optional() })

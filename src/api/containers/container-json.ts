@@ -12,9 +12,7 @@ import type { ContainerDetails } from '../../containers/inspector-interfaces.ts'
 import { mountsJson } from './mount-json.ts'
 import { networkSettingsJson } from './network-settings-json.ts'
 import { portsOf } from './port-json.ts'
-
-/** Go's zero time, which stands for an unknown time. */
-const NO_TIME = '0001-01-01T00:00:00Z'
+import { ZERO_TIME } from '../../base/clock.ts'
 
 /** The exit code of a health check that timed out or could not be run. */
 const CHECK_NOT_RUN = -1
@@ -90,12 +88,12 @@ function stateJson(container: NodeContainer, { details, isPaused }: InspectConte
 
 function timesJson({ task, local }: NodeContainer, { startedAt }: ContainerDetails): object {
   if (local !== undefined) {
-    return { StartedAt: local.startedAt ?? NO_TIME, FinishedAt: local.finishedAt ?? NO_TIME }
+    return { StartedAt: local.startedAt ?? ZERO_TIME, FinishedAt: local.finishedAt ?? ZERO_TIME }
   }
   const { state, timestamp } = task.status
   return isTerminal(state)
-    ? { StartedAt: startedAt ?? NO_TIME, FinishedAt: timestamp }
-    : { StartedAt: startedAt ?? timestamp, FinishedAt: NO_TIME }
+    ? { StartedAt: startedAt ?? ZERO_TIME, FinishedAt: timestamp }
+    : { StartedAt: startedAt ?? timestamp, FinishedAt: ZERO_TIME }
 }
 
 function healthJson(container: NodeContainer, { health }: ContainerDetails): object | undefined {

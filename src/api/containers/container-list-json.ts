@@ -1,7 +1,7 @@
 /** Builds the entries of `GET /containers/json` (`docker ps`). */
 import type { ImageDetails } from '../../image/ports.ts'
 import type { ApiComponents } from '../ports.ts'
-import { elapsedText } from '../system/elapsed.ts'
+import { durationText } from '../../formats/quantity.ts'
 import { commandOf } from './config-json.ts'
 import { containerLabels, exitCodeOf, stateOf } from '../../containers/container-state.ts'
 import type { NodeContainer } from '../../containers/interfaces.ts'
@@ -50,7 +50,7 @@ function formatCommand([program = '', ...args]: readonly string[]): string {
 function formatStatus(container: ListedContainer, nowMs: number): string {
   const { timestamp, message } = container.task.status
   const { startedAt = timestamp, finishedAt = timestamp } = container.local ?? {}
-  const since = (time: string): string => elapsedText(nowMs - Date.parse(time))
+  const since = (time: string): string => durationText(nowMs - Date.parse(time))
   const exitCode = exitCodeOf(container)
   const state = stateOf(container)
   switch (state) {

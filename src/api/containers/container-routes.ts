@@ -115,8 +115,7 @@ async function inspectImage(
     return await imageCommands?.inspect(reference)
   } catch (error) {
     // The short ID has become ambiguous, or the image is being removed.
-    if (isSwarmError(error, 'INVALID_ARGUMENT') || isSwarmError(error, 'NOT_FOUND'))
-      return undefined
+    if (isSwarmError(error, 'INVALID_ARGUMENT', 'NOT_FOUND')) return undefined
     throw error
   }
 }

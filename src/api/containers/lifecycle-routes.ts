@@ -239,8 +239,7 @@ async function prune(
       freedBytes += size?.sizeBytes ?? 0
     } catch (error) {
       // The container was started or removed in the meantime.
-      const isExpected =
-        isSwarmError(error, 'FAILED_PRECONDITION') || isSwarmError(error, 'NOT_FOUND')
+      const isExpected = isSwarmError(error, 'FAILED_PRECONDITION', 'NOT_FOUND')
       if (!isExpected) throw error
     }
   }

@@ -2,6 +2,7 @@
 import { totalmem } from 'node:os'
 import type { ContainerUsage, TrafficCount } from '../../runtime/operations/process-session.ts'
 import type { NodeContainer } from '../../containers/interfaces.ts'
+import { ZERO_TIME } from '../../base/clock.ts'
 
 /** One measurement. Clients compute percentages from two consecutive samples. */
 export interface UsageSample {
@@ -14,8 +15,6 @@ export interface UsageSample {
   readonly processors: number
 }
 
-const NO_TIME = '0001-01-01T00:00:00Z'
-
 export function usageJson(
   { id, name }: NodeContainer,
   current: UsageSample,
@@ -25,8 +24,8 @@ export function usageJson(
   const common = {
     id,
     name: `/${name}`,
-    read: usage === undefined ? NO_TIME : at,
-    preread: previous?.at ?? NO_TIME,
+    read: usage === undefined ? ZERO_TIME : at,
+    preread: previous?.at ?? ZERO_TIME,
     num_procs: 0,
     storage_stats: {},
     cpu_stats: cpuJson(current),

@@ -1,6 +1,7 @@
 /** Measures this node's images. A layer counts once, however many images use it. */
 import type { ImageDetails } from '../../image/ports.ts'
 import type { ApiComponents } from '../ports.ts'
+import { totalBytes } from '../../base/numbers.ts'
 
 interface ImageUsage {
   readonly totalBytes: number
@@ -24,17 +25,13 @@ export async function measureImages({ images, imageCommands }: ApiComponents): P
     }
   }
   const sharedBytes = ({ id }: ImageDetails): number =>
-    sumSizes([...layers.values()].filter(({ users }) => users.size > 1 && users.has(id)))
+    totalBytes([...layers.values()].filter(({ users }) => users.size > 1 && users.has(id)))
   return {
-    totalBytes: sumSizes([...layers.values()]),
+    totalBytes: totalBytes([...layers.values()]),
     images: all.map((image) => ({
       ...image,
-      sizeBytes: sumSizes(image.layers),
+      sizeBytes: totalBytes(image.layers),
       sharedBytes: sharedBytes(image),
     })),
   }
-}
-
-function sumSizes(layers: readonly { readonly sizeBytes: number }[]): number {
-  return layers.reduce((total, { sizeBytes }) => total + sizeBytes, 0)
 }

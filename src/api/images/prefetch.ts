@@ -111,9 +111,5 @@ async function proposeAll(
  * Reports whether a proposal failed because an object was concurrently created, changed or removed.
  */
 function isContention(error: unknown): boolean {
-  return (
-    isSwarmError(error, 'OUT_OF_SEQUENCE') ||
-    isSwarmError(error, 'ALREADY_EXISTS') ||
-    isSwarmError(error, 'NOT_FOUND')
-  )
+  return isSwarmError(error, 'OUT_OF_SEQUENCE', 'ALREADY_EXISTS', 'NOT_FOUND')
 }

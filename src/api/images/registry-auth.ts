@@ -3,6 +3,7 @@ import * as z from 'zod'
 import { SwarmError } from '../../base/errors.ts'
 import type { RegistryCredentials } from '../../image/ports.ts'
 import { isRecord } from '../../store/plain-value.ts'
+import { tryParseJson } from '../../base/json.ts'
 
 const text = z.string().nullish()
 const headerSchema = z.object({
@@ -53,12 +54,4 @@ export function decodeServerAddress(json: unknown): string {
 function withLowerCaseKeys(json: unknown): unknown {
   if (!isRecord(json)) return json
   return Object.fromEntries(Object.entries(json).map(([key, value]) => [key.toLowerCase(), value]))
-}
-
-function tryParseJson(source: string): unknown {
-  try {
-    return JSON.parse(source)
-  } catch {
-    return undefined
-  }
 }

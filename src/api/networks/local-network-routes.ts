@@ -2,9 +2,9 @@
  * `/networks*` for node-local networks: decides which requests refer to them, and handles those.
  */
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import type { LocalNetworks } from '../../network/local/local-network.ts'
+import { COMPOSE_LABEL, type LocalNetworks } from '../../network/local/local-network.ts'
 import { MTU_OPTION } from '../../store/specs/network-options.ts'
-import type { NetworkSpec } from '../../store/specs/spec.ts'
+import { STACK_LABEL, type NetworkSpec } from '../../store/specs/spec.ts'
 import { localNetworkRequest } from './local-network-json.ts'
 import type { ApiComponents } from '../ports.ts'
 import type { Prunable } from '../../http/prune-filters.ts'
@@ -13,10 +13,6 @@ import { jsonBody, type ApiRequest } from '../../http/request.ts'
 import { decodeConnection } from './network-schema.ts'
 import { parseEndpointRequest } from '../containers/schemas/container-network.ts'
 
-/** The label that `stack deploy` sets. A stack's networks are meant for services. */
-const STACK_LABEL = 'com.docker.stack.namespace'
-/** The label that Compose sets. Since version 2, Compose sends an empty driver for `bridge`. */
-const COMPOSE_LABEL = 'com.docker.compose.project'
 const TESTCONTAINERS_LABEL = 'org.testcontainers'
 
 /**
@@ -81,8 +77,7 @@ export async function pruneLocal(
       removed.push(name)
     } catch (error) {
       // The network is predefined, or a concurrent request removed it or connected to it.
-      const isExpected =
-        isSwarmError(error, 'PERMISSION_DENIED') || isSwarmError(error, 'NOT_FOUND')
+      const isExpected = isSwarmError(error, 'PERMISSION_DENIED', 'NOT_FOUND')
       if (!isExpected && !isSwarmError(error, 'FAILED_PRECONDITION')) throw error
     }
   }

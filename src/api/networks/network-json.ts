@@ -20,6 +20,7 @@ import { toIpv6Address, deriveIpv6Prefix, toIpv6Range, isIpv6Network } from '../
 import type { Cluster } from '../../store/tables/cluster.ts'
 import type { Network } from '../../store/tables/networks.ts'
 import type { StoreView } from '../../store/view.ts'
+import { ZERO_TIME } from '../../base/clock.ts'
 
 /** One entry of `GET /networks`. */
 export interface NetworkJson {
@@ -33,9 +34,6 @@ export interface NetworkJson {
 
 /** Label of the swarm's predefined networks. */
 const PREDEFINED_LABEL = 'com.docker.swarm.predefined'
-
-/** Go's zero time. */
-const ZERO_TIME = '0001-01-01T00:00:00Z'
 
 /**
  * Lists the networks that a node shows, sorted by name. `store` is undefined outside a swarm.

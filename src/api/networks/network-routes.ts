@@ -148,7 +148,7 @@ async function create(components: ApiComponents, request: ApiRequest): Promise<R
     await propose(actions)
     return json({ Id: id, Warning: '' }, 201)
   } catch (error) {
-    const isLeaderless = isSwarmError(error, 'NO_LEADER') || isSwarmError(error, 'TIMED_OUT')
+    const isLeaderless = isSwarmError(error, 'NO_LEADER', 'TIMED_OUT')
     if (local === undefined || !isLeaderless) throw error
     // Create the network as a local copy of the proposed swarm network, because the proposal may
     // still take effect.

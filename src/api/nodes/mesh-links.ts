@@ -5,6 +5,7 @@ import type { StoreView } from '../../store/view.ts'
 import type { NodeResponse } from '../stats/stats-scope.ts'
 import type { Aged, LinkReading } from '../../monitoring/survey/interfaces.ts'
 import type { MeshLink } from './survey-json.ts'
+import { sum } from '../../base/numbers.ts'
 
 interface LinkEnd extends LinkReading {
   readonly pair: readonly [string, string]
@@ -61,8 +62,4 @@ function combine(store: Pick<StoreView, 'get'>, both: readonly LinkEnd[]): MeshL
 function wayOf({ isUp, via }: LinkReading): MeshLink['Way'] {
   if (!isUp) return 'none'
   return via === undefined ? 'direct' : 'relayed'
-}
-
-function sum(amounts: readonly number[]): number {
-  return amounts.reduce((total, amount) => total + amount, 0)
 }

@@ -4,6 +4,7 @@
  */
 import { restartDelayNs } from '../../store/specs/restart-policy.ts'
 import type { ServiceFacts, TaskFacts } from './facts.ts'
+import { NS_PER_MS } from '../../base/numbers.ts'
 
 /** Terminal task states, split into normal and abnormal ones. */
 const FINISHED_STATES = new Set(['complete', 'shutdown', 'remove'])
@@ -20,8 +21,6 @@ const CRASH_LIFETIME_MS_MAX = 5 * 60_000
 
 /** A crash loop ends once a task has run for this long, and twice as long as those that crashed. */
 const STABLE_UPTIME_MS_MIN = 30_000
-
-const NANOSECONDS_PER_MS = 1_000_000
 
 /** Returns a key that identifies the task's slot. */
 export function slotKey({ ServiceID, Slot, NodeID }: TaskFacts): string {
@@ -186,7 +185,7 @@ function lifetimeMs(task: TaskFacts, previous: TaskFacts | undefined): number {
   const isRestart =
     previous !== undefined && previous.NodeID === task.NodeID && hasCrashed(previous)
   const since = isRestart ? previous.Status.Timestamp : task.CreatedAt
-  const delayMs = restartDelayNs(task.Spec.RestartPolicy) / NANOSECONDS_PER_MS
+  const delayMs = restartDelayNs(task.Spec.RestartPolicy) / NS_PER_MS
   return Date.parse(task.Status.Timestamp) - Date.parse(since) - delayMs || 0
 }
 

@@ -3,13 +3,12 @@
  * They are stored in clear text so that they can be shown again, in `registry-passwords.json`,
  * which only root can read.
  */
-import { createHash } from 'node:crypto'
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import * as z from 'zod'
 import { writeFileDurably } from '../../base/durable-file.ts'
 import { SwarmError, asStorageError, hasErrno } from '../../base/errors.ts'
-import { newIdentifier } from '../../base/identifiers.ts'
+import { newIdentifier, sha256Hex } from '../../base/identifiers.ts'
 import type { Random } from '../../base/random.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 
@@ -91,16 +90,12 @@ export class RegistryPasswords {
 
   /** Returns the user to whom the password belongs. */
   findUser(password: string): string | undefined {
-    return this.#users.get(hashPassword(password))
+    return this.#users.get(sha256Hex(password))
   }
 
   #rebuildIndex(): void {
     this.#users = new Map(
-      [...this.#passwords].map(([user, password]) => [hashPassword(password), user]),
+      [...this.#passwords].map(([user, password]) => [sha256Hex(password), user]),
     )
   }
-}
-
-function hashPassword(password: string): string {
-  return createHash('sha256').update(password).digest('hex')
 }

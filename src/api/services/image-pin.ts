@@ -121,10 +121,8 @@ export async function resolveReference(
 /** Reports whether an error only means that the reference could not be resolved. */
 export function isUnresolvedError(error: unknown): boolean {
   return (
-    isSwarmError(error, 'NOT_FOUND') ||
-    isSwarmError(error, 'PERMISSION_DENIED') ||
-    isSwarmError(error, 'UNAVAILABLE') ||
-    isSwarmError(error, 'TIMED_OUT')
+    isSwarmError(error, 'NOT_FOUND', 'PERMISSION_DENIED') ||
+    isSwarmError(error, 'UNAVAILABLE', 'TIMED_OUT')
   )
 }
 

@@ -139,8 +139,7 @@ async function removeUnused(volumes: NodeVolumes, volume: Volume): Promise<numbe
     await volumes.remove(volume.name)
     return sizeBytes
   } catch (error) {
-    const isExpected =
-      isSwarmError(error, 'FAILED_PRECONDITION') || isSwarmError(error, 'NOT_FOUND')
+    const isExpected = isSwarmError(error, 'FAILED_PRECONDITION', 'NOT_FOUND')
     if (isExpected) return undefined
     throw error
   }

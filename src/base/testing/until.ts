@@ -9,11 +9,17 @@ import { systemClock, type Clock } from '../clock.ts'
 export const WAIT_TIMEOUT_MS = 300_000
 const POLL_MS = 5
 
-/** Resolves when `condition` holds. @throws if it times out */
+type Condition = () => boolean | Promise<boolean>
+
+/**
+ * Resolves when the condition holds. Unlike the `until` for daemons in `scripts/daemon-process.ts`,
+ * it fails as soon as the condition throws.
+ * @throws if it times out
+ */
 export async function until(
-  condition: () => boolean | Promise<boolean>,
-  description = condition.toString(),
+  ...args: [Condition] | [description: string, Condition]
 ): Promise<void> {
+  const [description, condition] = args.length === 2 ? args : [args[0].toString(), args[0]]
   const endMs = performance.now() + WAIT_TIMEOUT_MS
   while (!(await condition())) {
     if (performance.now() > endMs)

@@ -7,10 +7,11 @@ import { chown, mkdir, realpath, stat } from 'node:fs/promises'
 import { homedir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { writeFileDurably } from '../../base/durable-file.ts'
-import { errorText, hasErrno } from '../../base/errors.ts'
+import { errorText, hasErrno, ignoreErrno } from '../../base/errors.ts'
 import { decodeSource } from '../../compose/source-text.ts'
 import type { Environment } from '../flags/service-parts.ts'
 import { CommandError } from '../parser/command.ts'
+import { isRecord } from '../../base/json.ts'
 
 const DIRECTORY_MODE = 0o700
 
@@ -53,7 +54,7 @@ export function readConfig(path: string, purpose: 'lookup' | 'update'): DockerCo
     // The parser's message quotes the content around the mistake, which may be a password.
     throw new CommandError(`${path}: invalid JSON; repair or remove the file`)
   }
-  if (isObject(config) && isObject(config['auths'] ?? {})) return config
+  if (isRecord(config) && isRecord(config['auths'] ?? {})) return config
   throw new CommandError(`${path}: the content and its "auths" field must be JSON objects`)
 }
 
@@ -65,18 +66,11 @@ export function readConfig(path: string, purpose: 'lookup' | 'update'): DockerCo
 export async function writeConfig(path: string, config: DockerConfig): Promise<void> {
   try {
     await mkdir(dirname(path), { recursive: true, mode: DIRECTORY_MODE })
-    const existing = await realpath(path).catch((error: unknown) => {
-      if (hasErrno(error, 'ENOENT')) return undefined
-      throw error
-    })
+    const existing = await realpath(path).catch(ignoreErrno('ENOENT'))
     const owner = existing === undefined ? undefined : await stat(existing)
     await writeFileDurably(existing ?? path, Buffer.from(`${JSON.stringify(config, null, '\t')}\n`))
     if (owner !== undefined && process.geteuid?.() === 0) await chown(path, owner.uid, owner.gid)
   } catch (error) {
     throw new CommandError(`cannot write ${path}: ${errorText(error)}`, { cause: error })
   }
-}
-
-function isObject(value: unknown): value is Record<string, unknown> {
-  return typeof value === 'object' && value !== null && !Array.isArray(value)
 }

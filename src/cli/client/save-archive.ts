@@ -4,7 +4,7 @@ import { rename, rm, stat } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { syncPath } from '../../base/durable-file.ts'
-import { hasErrno } from '../../base/errors.ts'
+import { ignoreErrno } from '../../base/errors.ts'
 import { CommandError, type Console } from '../parser/command.ts'
 import { openErrorText } from '../commands/image/image.ts'
 
@@ -61,10 +61,6 @@ export async function writeAtomically(
 
 async function moveIntoPlace(from: string, to: string): Promise<void> {
   await rename(from, to)
-  try {
-    await syncPath(dirname(to))
-  } catch (error) {
-    // Write-only directories and those of some network file systems cannot be synced.
-    if (!hasErrno(error, 'EACCES', 'EINVAL', 'ENOTSUP')) throw error
-  }
+  // Write-only directories and those of some network file systems cannot be synced.
+  await syncPath(dirname(to)).catch(ignoreErrno('EACCES', 'EINVAL', 'ENOTSUP'))
 }

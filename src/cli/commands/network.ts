@@ -18,6 +18,7 @@ import { printRows } from '../output/table.ts'
 import { runForEach } from './run-for-each.ts'
 import { INSPECT_FLAGS, inspectAll } from './inspect.ts'
 import { PRUNE_FLAGS } from './prune-flags.ts'
+import { parsePairs } from '../flags/service-parts.ts'
 
 export const create: Command = {
   usage: '[OPTIONS] NETWORK',
@@ -159,7 +160,7 @@ function buildNetworkSpec(args: Arguments): NetworkSpec {
   const [name = ''] = args.positionals
   const driver = args.text('driver') ?? (args.text('scope') === 'local' ? 'bridge' : 'overlay')
   const subnets = parseSubnetFlags(args)
-  const options = parseKeyValues(args.list('opt'))
+  const options = parsePairs(args.list('opt'))
   // Services cannot use node-local networks, so a bridge is one only if its settings require that.
   const needsLocal = subnets.length > 0 || Object.keys(options).some((key) => key !== MTU_OPTION)
   const scope = args.text('scope') ?? (driver === 'bridge' && needsLocal ? 'local' : 'swarm')
@@ -174,17 +175,8 @@ function buildNetworkSpec(args: Arguments): NetworkSpec {
     ...(args.flag('ingress') ? { Ingress: true } : {}),
     Attachable: args.flag('attachable'),
     EnableIPv6: args.flag('ipv6'),
-    Labels: parseKeyValues(args.list('label')),
+    Labels: parsePairs(args.list('label')),
     Options: options,
     IPAM: { Driver: 'default', Config: subnets },
   }
-}
-
-function parseKeyValues(values: readonly string[]): Record<string, string> {
-  return Object.fromEntries(
-    values.map((text) => {
-      const [key = '', ...value] = text.split('=')
-      return [key, value.join('=')]
-    }),
-  )
 }

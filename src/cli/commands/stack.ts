@@ -2,16 +2,16 @@
 import { withBuiltImageNames } from '../../compose/builds.ts'
 import { loadStack, type LoadedStack } from '../../compose/load.ts'
 import { localFiles } from '../../compose/local-files.ts'
-import { NAMESPACE_LABEL } from '../../compose/stack-names.ts'
+import { STACK_LABEL } from '../../store/specs/spec.ts'
 import { formatStack } from '../../compose/stack-text.ts'
 import type { Arguments } from '../parser/arguments.ts'
 import {
   CommandError,
-  EXIT_INVALID_FLAG,
   FILTER_FLAG,
   FORMAT_FLAG,
   NO_TRUNC_FLAG,
   QUIET_FLAG,
+  usageError,
 } from '../parser/command.ts'
 import type { Command, CommandContext, Flag } from '../parser/command.ts'
 import { registryAuthHeader } from '../client/docker-credentials.ts'
@@ -133,10 +133,7 @@ function parseDeployOptions({ environment }: CommandContext, args: Arguments): D
   const resolveImage = RESOLVE_CHOICES.find((choice) => choice === text)
   if (resolveImage === undefined) {
     const message = `must be one of ${RESOLVE_CHOICES.join(', ')}`
-    throw new CommandError(`invalid argument "${text}" for "--resolve-image" flag: ${message}`, {
-      exitCode: EXIT_INVALID_FLAG,
-      showUsage: true,
-    })
+    throw usageError(`invalid argument "${text}" for "--resolve-image" flag: ${message}`)
   }
   return {
     name: checkStackName(args.positionals[0] ?? ''),
@@ -170,9 +167,9 @@ export const list: Command = {
   maximum: 0,
   flags: [FORMAT_FLAG],
   async run(context, args) {
-    const query = filterQuery({ label: [NAMESPACE_LABEL] })
+    const query = filterQuery({ label: [STACK_LABEL] })
     const services = await new SwarmApi(context.client).services(query)
-    const stacks = Map.groupBy(services, ({ Spec }) => Spec.Labels?.[NAMESPACE_LABEL] ?? '')
+    const stacks = Map.groupBy(services, ({ Spec }) => Spec.Labels?.[STACK_LABEL] ?? '')
     const rows = [...stacks]
       .toSorted(([a], [b]) => byName(a, b))
       .map(([Name, stackServices]) => ({ Name, Services: String(stackServices.length) }))

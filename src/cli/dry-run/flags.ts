@@ -1,6 +1,6 @@
 /** The flags and the exit code that all dry runs share. */
 import type { Arguments } from '../parser/arguments.ts'
-import { CommandError, EXIT_INVALID_FLAG, type Flag } from '../parser/command.ts'
+import { usageError, type Flag } from '../parser/command.ts'
 
 /** The exit code of a dry run that would change something. */
 export const EXIT_CHANGED = 10
@@ -22,5 +22,5 @@ export const DRY_RUN_FLAGS: readonly Flag[] = [
 export function rejectFormat(args: Arguments): void {
   if (!args.has('format')) return
   const message = '--format and --json can only be used with --dry-run'
-  throw new CommandError(message, { exitCode: EXIT_INVALID_FLAG, showUsage: true })
+  throw usageError(message)
 }

@@ -1,6 +1,6 @@
 /** Parses the repeatable `--filter key=value` flag. */
 import type { Arguments } from '../parser/arguments.ts'
-import { CommandError, EXIT_INVALID_FLAG } from '../parser/command.ts'
+import { usageError } from '../parser/command.ts'
 
 /**
  * Returns the filter values, grouped by key.
@@ -11,10 +11,9 @@ export function parseFilters(args: Arguments): Record<string, string[]> {
   for (const text of args.list('filter')) {
     const separator = text.indexOf('=')
     if (separator < 1) {
-      throw new CommandError(
+      throw usageError(
         `invalid argument "${text}" for "-f, --filter" flag: ` +
           'bad format of filter (expected name=value)',
-        { exitCode: EXIT_INVALID_FLAG, showUsage: true },
       )
     }
     const key = text.slice(0, separator).trim().toLowerCase()

@@ -6,7 +6,7 @@ import { isAbsolute, resolve } from 'node:path'
 import { parseBytes } from '../../formats/quantity.ts'
 import { IMAGE_MOUNT_PROBLEM } from '../../store/specs/mount-options.ts'
 import type { Labels, MountSpec } from '../../store/specs/spec.ts'
-import { CommandError, EXIT_INVALID_FLAG } from '../parser/command.ts'
+import { usageError } from '../parser/command.ts'
 import { parseCsvLine } from './csv.ts'
 
 type VolumeOptionsSpec = NonNullable<MountSpec['VolumeOptions']>
@@ -90,10 +90,7 @@ export function parseMount(text: string): MountSpec {
     return buildMount(text)
   } catch (error) {
     const reason = error instanceof Error ? error.message : String(error)
-    throw new CommandError(`invalid argument "${text}" for "--mount" flag: ${reason}`, {
-      exitCode: EXIT_INVALID_FLAG,
-      showUsage: true,
-    })
+    throw usageError(`invalid argument "${text}" for "--mount" flag: ${reason}`)
   }
 }
 

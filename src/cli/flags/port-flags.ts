@@ -1,7 +1,7 @@
 /** Parsers that the flags of the metrics port and of the dashboard's port share. */
 import { isIP } from 'node:net'
 import type { ListenAddress, TlsFiles } from '../../http/port-settings.ts'
-import { CommandError, EXIT_INVALID_FLAG, invalidFlag } from '../parser/command.ts'
+import { CommandError, invalidFlag, usageError } from '../parser/command.ts'
 import { PORT_MAX } from './daemon-values.ts'
 
 /** Returns the value of a flag or of its environment variable. */
@@ -29,8 +29,5 @@ export function parseTls(prefix: string, option: ReadOption): TlsFiles | undefin
 }
 
 export function missingFlag(name: string, required: string): CommandError {
-  return new CommandError(`--${name} requires ${required}`, {
-    exitCode: EXIT_INVALID_FLAG,
-    showUsage: true,
-  })
+  return usageError(`--${name} requires ${required}`)
 }

@@ -12,7 +12,7 @@ import type {
   RestartPolicy,
 } from '../../store/specs/spec.ts'
 import type { Arguments } from '../parser/arguments.ts'
-import { CommandError, EXIT_INVALID_FLAG } from '../parser/command.ts'
+import { CommandError, usageError } from '../parser/command.ts'
 
 /** The CLI's environment, from which `--env NAME` takes its value. */
 export type Environment = Readonly<Record<string, string | undefined>>
@@ -41,10 +41,7 @@ export function parseContainerSettings(args: Arguments): Partial<ContainerSpec> 
 export function parseEndpointMode(args: Arguments): 'vip' | 'dnsrr' | undefined {
   const mode = args.text('endpoint-mode')
   if (mode === undefined || mode === 'vip' || mode === 'dnsrr') return mode
-  throw new CommandError(
-    `invalid argument "${mode}" for "--endpoint-mode" flag: must be vip or dnsrr`,
-    { exitCode: EXIT_INVALID_FLAG, showUsage: true },
-  )
+  throw usageError(`invalid argument "${mode}" for "--endpoint-mode" flag: must be vip or dnsrr`)
 }
 
 /** Reads the `--limit-…` or `--reserve-…` flags. */
@@ -67,10 +64,7 @@ export function parseGenericResource(text: string): GenericResourceSpec {
     return { DiscreteResourceSpec: { Kind: kind, Value } }
   }
   const rule = 'must be KIND=NUMBER; a task cannot ask for a particular unit'
-  throw new CommandError(`invalid argument "${text}" for a generic resource: ${rule}`, {
-    exitCode: EXIT_INVALID_FLAG,
-    showUsage: true,
-  })
+  throw usageError(`invalid argument "${text}" for a generic resource: ${rule}`)
 }
 
 /**
@@ -88,9 +82,8 @@ export function parseRestartPolicy(args: Arguments): RestartPolicy {
 
 function parseRestartCondition(text: string | undefined): RestartPolicy['Condition'] | undefined {
   if (text === undefined || text === 'none' || text === 'on-failure' || text === 'any') return text
-  throw new CommandError(
+  throw usageError(
     `invalid argument "${text}" for "--restart-condition" flag: must be none, on-failure or any`,
-    { exitCode: EXIT_INVALID_FLAG, showUsage: true },
   )
 }
 

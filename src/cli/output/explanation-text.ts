@@ -13,7 +13,7 @@ import {
 } from '../../api/services/explain-wording.ts'
 import { nameList, pluralise } from '../../base/wording.ts'
 import { autoscalingLines } from './autoscaling-text.ts'
-import { byName } from './human.ts'
+import { byName, capitalize } from './human.ts'
 import { tableText, type Row } from './table.ts'
 
 /** Lists of nodes or reasons are complete up to this length. */
@@ -58,7 +58,7 @@ function waitLines(waits: readonly WaitJson[], layout: Layout): string[] {
       Node === '' || Name.endsWith(`.${Node}`) ? Name : `${Name} on ${Node}`,
     )
     return [
-      tasks.length === 0 ? capitalise(Reason) : `${names(tasks, layout)}: ${Reason}`,
+      tasks.length === 0 ? capitalize(Reason) : `${names(tasks, layout)}: ${Reason}`,
       ...(error === undefined ? [] : [`  Error: ${error}`]),
       ...(Advice === undefined ? [] : [`  → ${Advice}`]),
     ]
@@ -117,13 +117,9 @@ function suggestionLines(placement: PlacementJson): string[] {
   const { Waiting, Suggestions } = placement
   if (Suggestions.length === 0) return []
   const items = Suggestions.flatMap((suggestion, index) => [
-    `${index + 1}. ${capitalise(suggestion.Text)}${placesText(suggestion, Waiting)}`,
+    `${index + 1}. ${capitalize(suggestion.Text)}${placesText(suggestion, Waiting)}`,
     ...suggestion.Notes.map((note) => `   Note: ${note}`),
     ...suggestion.Commands.map((command) => `   $ ${command}`),
   ])
   return [`${suggestionsHeading(placement)}:`, ...items]
-}
-
-function capitalise(text: string): string {
-  return text.charAt(0).toUpperCase() + text.slice(1)
 }

@@ -1,8 +1,7 @@
 /** Describes a scheduled job's next run and its past ones. */
 import type { RunJson, ScheduleJson } from '../../api/services/schedule-json.ts'
-import { formatGoDuration } from '../../formats/quantity.ts'
+import { formatGoDuration, durationText } from '../../formats/quantity.ts'
 import { SCHEDULE_OFF } from '../../store/specs/job-schedule.ts'
-import { durationText } from './human.ts'
 
 const SECOND_MS = 1000
 

@@ -152,3 +152,7 @@ export const NO_TRUNC_FLAG: Flag = {
   kind: 'boolean',
   help: 'Do not truncate output',
 }
+
+export function usageError(message: string): CommandError {
+  return new CommandError(message, { exitCode: EXIT_INVALID_FLAG, showUsage: true })
+}

@@ -1,5 +1,5 @@
 /** Lists the names of the daemon's objects, for "did you mean" suggestions and shell completion. */
-import { NAMESPACE_LABEL } from '../../compose/stack-names.ts'
+import { STACK_LABEL } from '../../store/specs/spec.ts'
 import { ApiError, ConnectionError, type ApiClient } from '../../client/connection.ts'
 import { suggestionText } from '../../base/suggestions.ts'
 import { SwarmApi } from '../../client/swarm-api.ts'
@@ -16,7 +16,7 @@ const NAMES = {
   config: async (api: SwarmApi) =>
     (await api.secretsOrConfigs('configs')).map(({ Spec }) => Spec.Name),
   stack: async (api: SwarmApi) => {
-    const labels = (await api.services()).map(({ Spec }) => Spec.Labels?.[NAMESPACE_LABEL] ?? '')
+    const labels = (await api.services()).map(({ Spec }) => Spec.Labels?.[STACK_LABEL] ?? '')
     return [...new Set(labels.filter((name) => name !== ''))]
   },
   container: async (api: SwarmApi) =>

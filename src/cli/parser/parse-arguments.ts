@@ -5,7 +5,7 @@
  */
 import { parseArgs } from 'node:util'
 import { Arguments } from './arguments.ts'
-import { CommandError, EXIT_INVALID_FLAG, allFlags, type Command, type Flag } from './command.ts'
+import { CommandError, allFlags, usageError, type Command, type Flag } from './command.ts'
 import { QUANTITIES } from '../../formats/quantity.ts'
 import { suggestionText } from '../../base/suggestions.ts'
 
@@ -55,10 +55,7 @@ function expandJsonFlag(
   const hasFormat = flags.some(({ name }) => name === 'format')
   if (!hasFormat || values.get('json')?.at(-1) !== 'true') return values
   if (!values.has('format')) return new Map([...values, ['format', ['json']]])
-  throw new CommandError('--json and --format cannot be used together', {
-    exitCode: EXIT_INVALID_FLAG,
-    showUsage: true,
-  })
+  throw usageError('--json and --format cannot be used together')
 }
 
 /** @throws CommandError if there are too few or too many positional arguments */
@@ -125,7 +122,7 @@ function requireFlag(flags: readonly Flag[], token: OptionToken): Flag {
   const text = token.rawName.startsWith('--')
     ? `unknown flag: --${token.name}${suggestFlag(flags, token.name)}`
     : `unknown shorthand flag: '${token.name}' in -${token.name}`
-  throw new CommandError(text, { exitCode: EXIT_INVALID_FLAG, showUsage: true })
+  throw usageError(text)
 }
 
 function suggestFlag(flags: readonly Flag[], name: string): string {
@@ -139,10 +136,7 @@ function suggestFlag(flags: readonly Flag[], name: string): string {
 function parseValue(flag: Flag, token: OptionToken): string {
   if (flag.kind === 'boolean') return normalizeBoolean(flag, token.value)
   if (token.value === undefined) {
-    throw new CommandError(`flag needs an argument: ${token.rawName}`, {
-      exitCode: EXIT_INVALID_FLAG,
-      showUsage: true,
-    })
+    throw usageError(`flag needs an argument: ${token.rawName}`)
   }
   if (flag.kind !== 'string' && flag.kind !== 'list') checkQuantity(flag, token.value)
   return token.value
@@ -169,13 +163,7 @@ function normalizeBoolean(flag: Flag, value: string | undefined): string {
 
 function invalidValue(flag: Flag, value: string, reason: string): CommandError {
   const short = flag.short === undefined ? '' : `-${flag.short}, `
-  return new CommandError(
-    `invalid argument "${value}" for "${short}--${flag.name}" flag: ${reason}`,
-    {
-      exitCode: EXIT_INVALID_FLAG,
-      showUsage: true,
-    },
-  )
+  return usageError(`invalid argument "${value}" for "${short}--${flag.name}" flag: ${reason}`)
 }
 
 function argumentCountText(count: number): string {

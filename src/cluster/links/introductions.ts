@@ -5,7 +5,7 @@
  * replica has caught up.
  */
 import { SwarmError } from '../../base/errors.ts'
-import { isRecord } from '../../identity/fields.ts'
+import { isRecord } from '../../base/json.ts'
 import { nodeIdOf, publicKeyOf } from '../../identity/peer-id.ts'
 import type { Member } from '../../mesh/ports.ts'
 import type { StoreView } from '../../store/view.ts'

@@ -10,7 +10,7 @@ function revoke(by: LiveNode, node: LiveNode, options = { force: false }) {
 }
 
 async function untilReplicated(label: string, nodes: readonly LiveNode[]): Promise<void> {
-  await until(() => nodes.every((node) => node.labels.includes(label)), label)
+  await until(label, () => nodes.every((node) => node.labels.includes(label)))
 }
 
 test('nodes that rejoin a forced cluster with a longer log adopt its history', async (t) => {

@@ -134,11 +134,7 @@ function demote(
  * copies of the data key as roles change.
  */
 export function isKeyContention(error: unknown): boolean {
-  return (
-    isOutOfSequence(error) ||
-    isSwarmError(error, 'ALREADY_EXISTS') ||
-    isSwarmError(error, 'NOT_FOUND')
-  )
+  return isOutOfSequence(error) || isSwarmError(error, 'ALREADY_EXISTS', 'NOT_FOUND')
 }
 
 /**

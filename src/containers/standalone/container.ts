@@ -45,12 +45,8 @@ import { closeFiles, openFiles, type OpenRoot } from './stopped-rootfs.ts'
 import { describeStartFailure } from './start-error.ts'
 import { describeNetworks } from './event-networks.ts'
 import { volumeNames } from './container-volumes.ts'
-import { ContainerEvents, type EventComponents } from '../container-events.ts'
-
-const NANOSECONDS_PER_MS = 1e6
-
-/** Docker's exit code for a container that lost its monitor, for example in a power cut. */
-const EXIT_CODE_LOST = 255
+import { ContainerEvents, EXIT_CODE_LOST, type EventComponents } from '../container-events.ts'
+import { NS_PER_MS } from '../../base/numbers.ts'
 
 const INITIAL_STATE: Omit<ContainerState, 'bootId'> = {
   restartCount: 0,
@@ -384,7 +380,7 @@ export class StandaloneContainer {
       const restartCount = this.#state.restartCount + 1
       this.#state = { ...this.#state, delayMs, restartCount }
       this.#runner = undefined
-      record = { ...(await this.#newRun()), delayNs: delayMs * NANOSECONDS_PER_MS }
+      record = { ...(await this.#newRun()), delayNs: delayMs * NS_PER_MS }
       this.#components.onChange(this.id)
     }
     const startsAgain = this.#restartsInProgress > 0 && this.#state.isStopped

@@ -67,7 +67,7 @@ async function startNode(t: ExecutionContext) {
     },
     names: (): readonly string[] => node.containers.list().map(({ name }) => name),
     state: (): StandaloneContainerState => at(node.containers.list(), 0).local,
-    untilStatus: (status: string) => until(() => node.state().status === status, status),
+    untilStatus: (status: string) => until(status, () => node.state().status === status),
   }
   t.teardown(async () => {
     for (const { id } of node.containers.list()) await node.containers.remove(id, FORCED)
@@ -188,9 +188,9 @@ test('a container is restarted when a power cut lost the files of its run', asyn
     await cleanUpAttempt(directory)
   })
   await until(
+    'the end of the interrupted run',
     () =>
       ['running', 'exited'].includes(node.state().status) && node.state().finishedAt !== undefined,
-    'the end of the interrupted run',
   )
   t.is(node.state().restartCount, 1)
   await node.untilStatus('running')
@@ -206,7 +206,7 @@ test('a container that cannot start reports why, and is not retried', async (t) 
   const { signal } = new AbortController()
   const id = await node.containers.create(decodeContainerCreate(body, 'app'), { signal })
   await t.throwsAsync(node.containers.start(id), { message: /executable file not found/ })
-  await until(() => node.state().exitCode === 127, 'the container has exit code 127')
+  await until('the container has exit code 127', () => node.state().exitCode === 127)
   t.is(node.state().restartCount, 0)
 })
 

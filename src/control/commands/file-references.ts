@@ -2,7 +2,7 @@
  * Validates the secrets and configs that a service refers to, using Docker's messages. The
  * behaviour follows SwarmKit's `manager/controlapi/service.go`.
  */
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError, invalidArgument } from '../../base/errors.ts'
 import { ID_MAX, parseId } from '../../formats/user-database.ts'
 import { filePath, fileReferences, type FileReference } from '../../store/specs/file-references.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
@@ -64,8 +64,4 @@ function exists(store: StoreView, { kind, id, name }: FileReference): boolean {
 function missingName(store: StoreView, { kind, name }: FileReference): string {
   const isRotated = store.find(`${kind}s`, 'name', name).some(({ rotation }) => rotation)
   return isRotated ? `an earlier version of ${name}` : name
-}
-
-function invalidArgument(message: string): SwarmError {
-  return new SwarmError('INVALID_ARGUMENT', message)
 }

@@ -6,7 +6,7 @@
  */
 import { SwarmError } from '../../base/errors.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
-import type { ContainerSpec } from '../../store/specs/spec.ts'
+import { STACK_LABEL, type ContainerSpec } from '../../store/specs/spec.ts'
 import { versionName } from '../../store/tables/file-rotation.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
@@ -15,8 +15,6 @@ import type { StoreView } from '../../store/view.ts'
 import { shouldRun } from '../task-state.ts'
 import { hasContent, newFile, nounOf, rewriteFile } from './secret-commands.ts'
 import type { FileSpec, FileTable, StoredFile } from './secret-commands.ts'
-
-const STACK_LABEL = 'com.docker.stack.namespace'
 
 /** Maximum number of old versions that one rotation removes. The next one removes more. */
 const REMOVALS_MAX = 50

@@ -11,12 +11,11 @@ import { isTerminal, slotKey, type Task } from '../../store/tables/tasks.ts'
 import type { Commit, StoreView } from '../../store/view.ts'
 import { withTemplateDefaults } from '../orchestrator/task-template.ts'
 import { isUnassigned, shouldRun } from '../task-state.ts'
+import { NS_PER_MS } from '../../base/numbers.ts'
 
 /** The leader waits longer than a lease lasts, in case its clock is faster than the holder's. */
 const DRIFT_FRACTION = 0.02
 const MARGIN_MS = 500
-
-const NS_PER_MS = 1_000_000
 
 const GRANTED: LeaseAnswer = { type: 'granted' }
 

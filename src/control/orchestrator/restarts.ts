@@ -27,14 +27,13 @@ import { shouldFollowDevice } from './device-waits.ts'
 import type { ServiceContext } from './service-work.ts'
 import { hasStopped, isLost, isServing, maySurviveOutage, maybeCreateTask } from './slots.ts'
 import type { Slot } from '../indexes/slot-index.ts'
+import { NS_PER_MS } from '../../base/numbers.ts'
 
 /** How long a healthy node may take to restart its own task, on top of the policy's delay. */
 export const LEADER_RESTART_GRACE_MS = 15_000
 
 /** How long a replacement waits for its predecessor to stop (SwarmKit: 1 minute). */
 const OLD_TASK_WAIT_MS = 60_000
-
-const NANOSECONDS_PER_MS = 1_000_000
 
 /** Restarts or replaces the tasks of `slot` that should be running and are not. */
 export function restartInSlot(context: ServiceContext, slot: Slot): void {
@@ -79,7 +78,7 @@ function onEnded(context: ServiceContext, slot: Slot, task: Task): void {
     return
   }
   const rejected = task.status.state === 'rejected' || task.nodeId === ''
-  const delayMs = restartDelayNs(task.spec.RestartPolicy) / NANOSECONDS_PER_MS
+  const delayMs = restartDelayNs(task.spec.RestartPolicy) / NS_PER_MS
   const restartAtMs =
     observations.endedAtMs(task.id) + delayMs + (rejected ? 0 : LEADER_RESTART_GRACE_MS)
   if (restartAtMs > plan.context.nowMs) {

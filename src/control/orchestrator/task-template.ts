@@ -8,6 +8,7 @@ import { isDeepStrictEqual } from 'node:util'
 import { isRecord, type PlainRecord } from '../../store/plain-value.ts'
 import { RESTART_DELAY_DEFAULT_NS } from '../../store/specs/restart-policy.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
+import { isEmpty } from '../../base/json.ts'
 
 /** Default time between the stop signal and SIGKILL. */
 const STOP_GRACE_DEFAULT_NS = 10_000_000_000
@@ -97,9 +98,4 @@ function isEquivalent(a: unknown, b: unknown): boolean {
 function toFields(value: unknown): PlainRecord | undefined {
   if (value === undefined) return {}
   return isRecord(value) ? value : undefined
-}
-
-function isEmpty(value: unknown): boolean {
-  if (typeof value !== 'object' || value === null) return !value
-  return Object.keys(value).length === 0
 }

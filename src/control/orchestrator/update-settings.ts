@@ -1,11 +1,10 @@
 /** The settings of a rolling update or a rollback. */
 import type { UpdateConfig } from '../../store/specs/spec.ts'
 import { activeUpdateConfig, type Service } from '../../store/tables/services.ts'
+import { NS_PER_MS } from '../../base/numbers.ts'
 
 /** Default time for which a new task is monitored: 5 s. */
 const UPDATE_MONITOR_DEFAULT_MS = 5_000
-
-const NANOSECONDS_PER_MS = 1_000_000
 
 /** An update configuration with Docker's defaults filled in. */
 export interface UpdateSettings {
@@ -27,8 +26,8 @@ export function settingsOf(specified: UpdateConfig | undefined): UpdateSettings 
   const monitorNs = config.Monitor ?? 0
   return {
     parallelism: config.Parallelism ?? 0,
-    delayMs: (config.Delay ?? 0) / NANOSECONDS_PER_MS,
-    monitorMs: monitorNs > 0 ? monitorNs / NANOSECONDS_PER_MS : UPDATE_MONITOR_DEFAULT_MS,
+    delayMs: (config.Delay ?? 0) / NS_PER_MS,
+    monitorMs: monitorNs > 0 ? monitorNs / NS_PER_MS : UPDATE_MONITOR_DEFAULT_MS,
     maxFailureRatio: config.MaxFailureRatio ?? 0,
     failureAction: config.FailureAction ?? 'pause',
     order: config.Order ?? 'stop-first',

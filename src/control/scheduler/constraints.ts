@@ -3,7 +3,7 @@
  * ignores case, a missing label counts as empty, and an unknown key never matches. The behaviour
  * follows SwarmKit's `manager/constraint/constraint.go`.
  */
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError, invalidArgument } from '../../base/errors.ts'
 import { isInRange, parseIpv4, parseIpv4Range } from '../../base/ipv4.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 
@@ -52,10 +52,6 @@ function parseConstraint(text: string): Constraint {
   if (!KEY.test(key)) throw invalidArgument(`key '${key}' is invalid`)
   if (!VALUE.test(value)) throw invalidArgument(`value '${value}' is invalid`)
   return { key, operator, value }
-}
-
-function invalidArgument(message: string): SwarmError {
-  return new SwarmError('INVALID_ARGUMENT', message)
 }
 
 /** Whether `node` meets all of `constraints`. */

@@ -14,12 +14,10 @@ import type { ApiComponents } from '../../api/ports.ts'
 import type { AlertJson, WebhookWithAlertsJson } from './api-types.ts'
 import type { DeliveryState, AlertComponents } from './interfaces.ts'
 import { endpointOf, guessType, maskUrl, parseWebhookUrl } from './webhook-url.ts'
-
-const NS_PER_MS = 1e6
-const SECOND_NS = 1e9
+import { NS_PER_MS, NS_PER_SECOND } from '../../base/numbers.ts'
 
 /** Longer than a leader election, a daemon restart or the replacement of a task usually takes. */
-const DEFAULT_FOR_NS = 60 * SECOND_NS
+const DEFAULT_FOR_NS = 60 * NS_PER_SECOND
 
 const FOR_RULE = 'must be between 1s and 24h'
 const NAME_RULE =
@@ -34,8 +32,8 @@ const createBody = z.looseObject({
   Type: z.enum(WEBHOOK_TYPES, `must be one of ${WEBHOOK_TYPES.join(', ')}`).optional(),
   For: z
     .number()
-    .min(SECOND_NS, FOR_RULE)
-    .max(24 * 3_600 * SECOND_NS, FOR_RULE)
+    .min(NS_PER_SECOND, FOR_RULE)
+    .max(24 * 3_600 * NS_PER_SECOND, FOR_RULE)
     .optional(),
 })
 

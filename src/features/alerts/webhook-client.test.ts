@@ -186,7 +186,7 @@ async function startAlertmanager(t: ExecutionContext): Promise<string> {
   let log = ''
   child.stderr.on('data', (chunk: Buffer) => (log += chunk.toString()))
   const address = (): string | undefined => /Listening on.*address=(\S+)/.exec(log)?.[1]
-  await until(() => address() !== undefined, 'Alertmanager to listen')
+  await until('Alertmanager to listen', () => address() !== undefined)
   return `http://${address()}/api/v2/alerts`
 }
 

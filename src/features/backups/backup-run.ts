@@ -6,7 +6,7 @@ import { mkdir, realpath, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { admitDirectory, stateKey } from '../../api/backups/backup-checks.ts'
 import { STATE_NAME } from './interfaces.ts'
-import { SwarmError, errorText } from '../../base/errors.ts'
+import { SwarmError, errorText, preconditionError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
@@ -86,9 +86,10 @@ export class BackupRunner {
 
   #settings(backup: Backup): ResticSettings {
     const parsed = parseCron({ expression: backup.schedule, timezone: 'UTC' })
-    if (typeof parsed === 'string') throw cannotRun(`label ${BACKUP_LABEL} is invalid: ${parsed}`)
+    if (typeof parsed === 'string')
+      throw preconditionError(`label ${BACKUP_LABEL} is invalid: ${parsed}`)
     const secret = this.#member.store.get('secrets', backup.secretId)
-    if (secret === undefined) throw cannotRun("the repository's secret does not exist")
+    if (secret === undefined) throw preconditionError("the repository's secret does not exist")
     const content = grantedContent(this.#member, secret)
     if (content !== undefined) return parseResticSettings(content, `secret ${secret.spec.Name}`)
     throw new SwarmError('ABORTED', `this node has no key for secret ${secret.spec.Name} yet`)
@@ -106,7 +107,7 @@ export class BackupRunner {
     const service = store.get('services', serviceId)
     if (service !== undefined) admitDirectory(store, service.spec, path)
     if (isAtOrBelow(path, dataDirectory))
-      throw cannotRun("the repository must not be in the node's data directory")
+      throw preconditionError("the repository must not be in the node's data directory")
     return storageAt(await readMountTable(), { path, dataDirectory })
   }
 
@@ -121,7 +122,7 @@ export class BackupRunner {
   ): Promise<Snapshot[]> {
     const { store, nodeId } = this.#member
     if (storage === 'system') {
-      throw cannotRun(
+      throw preconditionError(
         "the repository's directory has no repository, and is not on a disk of its own; " +
           'mount the disk, or create the repository with `restic init`',
       )
@@ -153,7 +154,8 @@ export class BackupRunner {
     const { store } = this.#member.context
     const directory = this.#components.paths.staging
     const secret = findBackupSecret(store, store.cluster()?.spec.Labels, BACKUP_KEY_LABEL)
-    if (secret === undefined) throw cannotRun('the secret with the backup key does not exist')
+    if (secret === undefined)
+      throw preconditionError('the secret with the backup key does not exist')
     const key = stateKey(secret, settings)
     const { ciphertext } = encryptBackup(this.#components, saveDefinitions(store), key)
     await writeFile(join(directory, STATE_FILE), ciphertext, { mode: 0o600 })
@@ -174,7 +176,7 @@ export class BackupRunner {
     const isDone = await repository.maybeForget(ids, { prunes })
     if (isDone && prunes) this.#prunedMs.set(secretId, nowMs)
     if (!isDone && ids.length > EXPIRED_SNAPSHOTS_MAX)
-      throw cannotRun('the repository stays locked')
+      throw preconditionError('the repository stays locked')
   }
 }
 
@@ -189,8 +191,4 @@ export function grantedContent(
   if (backup === undefined) return undefined
   const secretKeys = { [secret.id]: backup.secretKey }
   return decryptSecretContent({ id: backup.id, secretKeys }, secret, keys)
-}
-
-function cannotRun(reason: string): SwarmError {
-  return new SwarmError('FAILED_PRECONDITION', reason)
 }

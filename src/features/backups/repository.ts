@@ -11,6 +11,7 @@ import { isOlder } from '../../host/requirements/installed.ts'
 import { failureText, resticVersion, runRestic } from './restic.ts'
 import type { ResticOptions, ResticResult } from './restic.ts'
 import { SHORT_ID_LENGTH, parseSnapshots, type Snapshot } from './snapshots.ts'
+import { NS_PER_SECOND } from '../../base/numbers.ts'
 
 /** Limits for a restic that hangs. The next attempt reuses most of an interrupted upload. */
 const QUERY_TIMEOUT_MS = 10 * 60_000
@@ -24,7 +25,6 @@ const UPLOAD_LOCK_ATTEMPTS = 30
 const FORGET_LOCK_ATTEMPTS = 3
 /** restic regards any lock as stale once it has not been refreshed for this long. */
 const LOCK_EXPIRY_SECONDS = 30 * 60
-const NANOSECONDS_PER_SECOND = 1e9
 
 const LOCKED = /repository is already locked/
 const ABSENT = /config.*(?:no such file|(?:file|specified (?:key|bucket)) does not exist)/
@@ -145,6 +145,6 @@ export class Repository {
  */
 function isFromLastBoot(errors: string): boolean {
   const [, age = '0s'] = /\((\S+) ago\)/.exec(errors) ?? []
-  const seconds = parseDuration(age) / NANOSECONDS_PER_SECOND
+  const seconds = parseDuration(age) / NS_PER_SECOND
   return seconds > uptime() && seconds < LOCK_EXPIRY_SECONDS
 }

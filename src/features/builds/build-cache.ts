@@ -19,6 +19,7 @@ import { runTool } from '../../host/run-command.ts'
 import type { Buildah } from './buildah/buildah.ts'
 import { lastInstruction } from './image-config.ts'
 import type { CachePruning, CacheRecord } from './interfaces.ts'
+import { totalBytes } from '../../base/numbers.ts'
 
 const CACHE_BYTES_MAX = 10 * 1024 ** 3
 /** The share of the space for replaceable data that the cache may take. */
@@ -230,10 +231,6 @@ async function diskUsage(path: Buffer): Promise<number> {
     sizeBytes += await diskUsage(Buffer.concat([path, Buffer.from('/'), name]))
   }
   return sizeBytes
-}
-
-function totalBytes(items: readonly { readonly sizeBytes: number }[]): number {
-  return items.reduce((total, { sizeBytes }) => total + sizeBytes, 0)
 }
 
 function statePath({ directory }: Buildah): string {

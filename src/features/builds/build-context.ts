@@ -72,8 +72,7 @@ export async function unpackContext(
     const rules = { noOverwriteDirNonDir: false, mayLackPadding: true }
     await unpackInRoot(directory, '/', { tar: chunks(), onEntry, ...rules })
   } catch (error) {
-    if (!isSwarmError(error, 'INVALID_ARGUMENT') && !isSwarmError(error, 'RESOURCE_EXHAUSTED'))
-      throw error
+    if (!isSwarmError(error, 'INVALID_ARGUMENT', 'RESOURCE_EXHAUSTED')) throw error
     throw new SwarmError('INVALID_ARGUMENT', `build context: ${errorText(error)}`, { cause: error })
   }
   const { path, text } = await readDockerfile(directory, dockerfile)

@@ -7,6 +7,7 @@ import { json, type Reply } from '../../http/reply.ts'
 import type { ApiRequest } from '../../http/request.ts'
 import type { ApiComponents } from '../../api/ports.ts'
 import { pruneEvent } from '../../containers/local-events.ts'
+import { totalBytes } from '../../base/numbers.ts'
 
 /** `docker system prune` passes on its label filters, which no record matches. */
 const FILTERS = ['until', 'unused-for', 'id', 'type', 'description', 'label', 'label!']
@@ -72,8 +73,4 @@ function recordJson(record: CacheRecord): object {
     LastUsedAt: new Date(record.lastUsedMs).toISOString(),
     UsageCount: record.usageCount,
   }
-}
-
-function totalBytes(records: readonly CacheRecord[]): number {
-  return records.reduce((total, { sizeBytes }) => total + sizeBytes, 0)
 }

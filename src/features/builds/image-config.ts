@@ -4,6 +4,7 @@ import type { Platform } from '../../image/oci/platform.ts'
 import { withoutCacheKeys } from './dockerfile/cache-keys.ts'
 import type { StageSettings } from './dockerfile/stages.ts'
 import { splitAssignment } from './dockerfile/variables.ts'
+import { encodeJson } from '../../base/json.ts'
 
 interface HistoryStep {
   readonly created?: string | undefined
@@ -39,7 +40,7 @@ export function withCompleteHistory(bytes: Uint8Array): Uint8Array {
   if (fits && recorded.every((step) => step.created !== undefined)) return bytes
   const steps = fits ? recorded : layers.map((): HistoryStep => ({}))
   const created = config.created ?? NO_DATE
-  return encode({ ...config, history: steps.map((step) => ({ created, ...step })) })
+  return encodeJson({ ...config, history: steps.map((step) => ({ created, ...step })) })
 }
 
 /**
@@ -52,7 +53,7 @@ export function finishConfig(
   labels: Readonly<Record<string, string>>,
 ): Uint8Array {
   const config = decode(bytes)
-  return encode({
+  return encodeJson({
     ...config,
     variant: undefined,
     ...platform,
@@ -89,8 +90,4 @@ export function lastInstruction(bytes: Uint8Array): string {
 /** The config comes from Buildah or from the image store, which has validated it. */
 function decode(bytes: Uint8Array): Config {
   return JSON.parse(Buffer.from(bytes).toString()) as Config
-}
-
-function encode(config: Config): Uint8Array {
-  return Buffer.from(JSON.stringify(config))
 }

@@ -3,9 +3,9 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { CommandError, invalidFlag, type CommandContext } from '../../cli/parser/command.ts'
 import type { Arguments } from '../../cli/parser/arguments.ts'
 import { EXIT_INTERRUPTED, type Reporter } from './progress.ts'
+import { NS_PER_MS } from '../../base/numbers.ts'
 
 const POLL_MS = 300
-const NANOSECONDS_PER_MS = 1e6
 
 /** The time limit for a node to settle after a change, which normally takes a few seconds. */
 const SETTLE_TIMEOUT_MS = 300_000
@@ -33,7 +33,7 @@ export async function waitUntilClear(
 export function timeoutFlagMs(args: Arguments, defaultMs: number): number {
   const nanoseconds = args.number('timeout', 'duration')
   if (nanoseconds === undefined) return defaultMs
-  if (nanoseconds > 0) return nanoseconds / NANOSECONDS_PER_MS
+  if (nanoseconds > 0) return nanoseconds / NS_PER_MS
   throw invalidFlag('timeout', args.text('timeout') ?? '', 'must be positive')
 }
 

@@ -81,7 +81,7 @@ async function replace(
   }
   await change(derive).catch(async (error: unknown) => {
     // Another request has created or removed the policy in the meantime.
-    if (!isSwarmError(error, 'ALREADY_EXISTS') && !isSwarmError(error, 'NOT_FOUND')) throw error
+    if (!isSwarmError(error, 'ALREADY_EXISTS', 'NOT_FOUND')) throw error
     await change(derive)
   })
   const Changes = changes.map(({ rule, change: text }) => ({ Rule: rule, Change: text }))

@@ -1,9 +1,9 @@
 /** Answers the managers' requests about releases, and sends them if this node is a manager. */
-import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { SwarmError, isSwarmError, preconditionError } from '../../base/errors.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
 import { isDigest } from '../../image/oci/digest.ts'
 import { TRUST_REPOSITORY_ID } from '../../store/tables/trust.ts'
-import { releaseError, type Release } from '../../trust/tuf/releases.ts'
+import type { Release } from '../../trust/tuf/releases.ts'
 import type { ReleaseMethod } from './methods.ts'
 import type { NodeUpgrade } from './node-upgrade.ts'
 import { decodeReleaseBody, type NodeStatus, type SwitchRequest } from './protocol.ts'
@@ -83,7 +83,7 @@ export class NodeReleases {
   #withMetadata({ version, digests }: Release): object {
     const metadata = this.#components.member().store.get('trust', TRUST_REPOSITORY_ID)?.files
     if (metadata !== undefined) return { version, digests, metadata }
-    throw releaseError(
+    throw preconditionError(
       `release ${version} is not signed, because the swarm has no trust repository`,
     )
   }

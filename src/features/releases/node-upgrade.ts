@@ -1,15 +1,18 @@
 /** This node's side of an upgrade: it verifies a release, fetches it, and restarts on trial. */
 import { relative } from 'node:path'
-import { errorText } from '../../base/errors.ts'
+import { errorText, preconditionError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 import { compareVersions } from '../../formats/semver.ts'
 import type { Digest } from '../../image/oci/digest.ts'
 import { LATEST_FORMAT } from '../../store/format.ts'
-import { releaseError } from '../../trust/tuf/releases.ts'
 import type { Installation } from '../../setup/trials/installation.ts'
-import { STORED_DIGESTS_MAX } from './protocol.ts'
-import type { NodeStatus, PrepareRequest, SwitchRequest } from './protocol.ts'
+import {
+  STORED_DIGESTS_MAX,
+  type NodeStatus,
+  type PrepareRequest,
+  type SwitchRequest,
+} from './protocol.ts'
 import type { ReleaseStore } from './release-store.ts'
 import { writeTrialPlan } from './trial-plan.ts'
 import { assertSigned, type Replica } from './verify-request.ts'
@@ -85,7 +88,7 @@ export class NodeUpgrade {
       const trial = await this.#components.installation.trial()
       if (trial?.attemptId === request.attemptId) return await this.status()
       if (trial?.state === 'running')
-        throw releaseError(`release ${trial.version} is still on trial`)
+        throw preconditionError(`release ${trial.version} is still on trial`)
       await this.#begin(request)
       this.#components.exit()
       return await this.status()
@@ -106,7 +109,7 @@ export class NodeUpgrade {
     const digest = await this.#verify(request)
     const { files } = await this.store()
     if (!files.stored().includes(digest)) {
-      throw releaseError(`release ${version} has not arrived on this node yet`)
+      throw preconditionError(`release ${version} has not arrived on this node yet`)
     }
     const path = files.pathOf(digest)
     const staged = relative(directory, path)
@@ -121,15 +124,15 @@ export class NodeUpgrade {
     const { version: running, architecture } = this.#options
     const order = compareVersions(version, running)
     if (order < 0)
-      throw releaseError(`release ${version} is older than ${running}, which the node runs`)
-    if (order === 0) throw releaseError(`the node already runs release ${running}`)
+      throw preconditionError(`release ${version} is older than ${running}, which the node runs`)
+    if (order === 0) throw preconditionError(`the node already runs release ${running}`)
     const digest = digests[architecture]
     if (digest === undefined) {
-      throw releaseError(`release ${version} has no executable for linux-${architecture}`)
+      throw preconditionError(`release ${version} has no executable for linux-${architecture}`)
     }
     assertSigned(this.#components.replica(), metadata, { version, architecture, digest })
     const obstacle = await this.#obstacle()
-    if (obstacle !== undefined) throw releaseError(obstacle)
+    if (obstacle !== undefined) throw preconditionError(obstacle)
     return digest
   }
 

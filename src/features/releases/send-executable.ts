@@ -31,17 +31,6 @@ export interface UploadProgress {
   readonly missingBytes: number
 }
 
-/**
- * Returns the numbers of the chunks that the manager lacks.
- * @throws ApiError if the manager refuses the release
- */
-export async function missingChunks(
-  client: UploadClient,
-  executable: ExecutableSource,
-): Promise<number[]> {
-  return (await offerIndex(client, executable)) ?? []
-}
-
 /** @throws ApiError; FAILED_PRECONDITION if neither side has one of the chunks */
 export async function sendExecutable(
   client: UploadClient,

@@ -2,10 +2,10 @@
  * A node's own check of a release, which uses no clock. The request carries the swarm's metadata,
  * because the replica of a node that was offline may be stale, and unable to catch up.
  */
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError, preconditionError } from '../../base/errors.ts'
 import type { RepositoryFiles } from '../../store/tables/trust.ts'
 import type { StoreView } from '../../store/view.ts'
-import { releaseError, releaseProblem, type Executable } from '../../trust/tuf/releases.ts'
+import { releaseProblem, type Executable } from '../../trust/tuf/releases.ts'
 import { readRepository, verifyRepository } from '../../trust/tuf/repository.ts'
 import { extendRoots } from '../../trust/tuf/root-chain.ts'
 import { revocationReason } from '../../trust/tuf/verify-image.ts'
@@ -24,14 +24,14 @@ export function assertSigned(
 ): void {
   const known = readRepository(store)
   // A stale node takes its first root from a manager, exactly as it would through the log.
-  if (known === undefined && isCurrent) throw releaseError('this node has no trust repository')
+  if (known === undefined && isCurrent) throw preconditionError('this node has no trust repository')
   const roots = chainFrom(known?.files.roots, metadata.roots)
   const offered = verifyRepository({ ...metadata, roots })
   const repository = known !== undefined && known.version >= offered.version ? known : offered
   // A stolen signing key cannot take back a revocation that this node has seen.
   const isRevoked = known && revocationReason(known.catalogue, executable.digest) !== undefined
   const problem = releaseProblem((isRevoked ? known : repository).catalogue, executable)
-  if (problem !== undefined) throw releaseError(problem)
+  if (problem !== undefined) throw preconditionError(problem)
 }
 
 function chainFrom(trusted: readonly string[] = [], offered: readonly string[]): string[] {

@@ -27,8 +27,7 @@ import { flag, jsonBody, type ApiRequest } from '../../http/request.ts'
 import { route, type Route } from '../../http/router.ts'
 import type { ApiComponents } from '../../api/ports.ts'
 import type { IdentityJson, SpiffeBundleJson } from './api-types.ts'
-
-const NS_PER_MS = 1e6
+import { NS_PER_MS } from '../../base/numbers.ts'
 
 const LIFETIME_RULE = 'must be between 10 seconds and 3650 days'
 

@@ -3,7 +3,7 @@ import { closeSync, existsSync, openSync } from 'node:fs'
 import { inflateSync } from 'node:zlib'
 import type { TraceEvent } from './api-types.ts'
 import type { Clock } from '../../base/clock.ts'
-import { SwarmError } from '../../base/errors.ts'
+import { preconditionError } from '../../base/errors.ts'
 import { BPF_OBJECT } from './bpf-object.ts'
 import { TASK_ID_BYTES, decodeRecord } from './kernel-records.ts'
 import { BpfObject } from './libbpf.ts'
@@ -78,16 +78,12 @@ function taskKey(taskId: string): Uint8Array {
 /** Checks for problems that libbpf would explain poorly. Returns the root of the cgroup v2 tree. */
 function checkHost(): string {
   if (process.arch !== 'x64' && process.arch !== 'arm64') {
-    throw unsupported(`this machine is ${process.arch}; tracing needs amd64 or arm64`)
+    throw preconditionError(`this machine is ${process.arch}; tracing needs amd64 or arm64`)
   }
   if (!existsSync('/sys/kernel/btf/vmlinux')) {
-    throw unsupported('the kernel has no BTF; install one that has CONFIG_DEBUG_INFO_BTF=y')
+    throw preconditionError('the kernel has no BTF; install one that has CONFIG_DEBUG_INFO_BTF=y')
   }
   const root = CGROUP2_ROOTS.find((path) => existsSync(`${path}/cgroup.controllers`))
   if (root !== undefined) return root
-  throw unsupported('cgroup v2 is not mounted; boot with systemd.unified_cgroup_hierarchy=1')
-}
-
-function unsupported(message: string): SwarmError {
-  return new SwarmError('FAILED_PRECONDITION', message)
+  throw preconditionError('cgroup v2 is not mounted; boot with systemd.unified_cgroup_hierarchy=1')
 }

@@ -3,16 +3,14 @@ import type { BigIntStats } from 'node:fs'
 import { lstat } from 'node:fs/promises'
 import { SwarmError, hasErrno } from '../../base/errors.ts'
 import { Directory, type FileLocation } from '../../host/files/rooted-files.ts'
-import { readLinkTarget } from '../../host/files/tree-reader.ts'
+import { readLinkTarget, ignoreVanished } from '../../host/files/tree-reader.ts'
 import { readXattrs } from '../../host/system-calls.ts'
 import { DEPTH_MAX, ENTRIES_MAX, ROOT_PATH, fingerprintOf, type Entry } from './manifest.ts'
 import type { Segment } from './segments.ts'
+import { SELINUX_LABEL } from '../../formats/tar/file-metadata.ts'
 
 /** Files that are looked up concurrently. A small batch leaves room in the thread pool. */
 const BATCH_FILES = 16
-
-/** SELinux labels depend on the node, so they are not copied. */
-const SELINUX_LABEL = 'security.selinux'
 
 export interface FoundFile {
   readonly location: FileLocation
@@ -143,6 +141,7 @@ function typeOf(stats: BigIntStats): Entry['type'] | undefined {
 /** Returns undefined if the file has vanished. */
 function xattrsOf({ directory, name }: FileLocation, attempts = 3): Entry['xattrs'] | undefined {
   try {
+    // SELinux labels depend on the node, so they are not copied.
     return [...readXattrs(directory.at(name))]
       .filter(([key]) => key !== SELINUX_LABEL)
       .toSorted(([a], [b]) => (a < b ? -1 : 1))
@@ -154,12 +153,6 @@ function xattrsOf({ directory, name }: FileLocation, attempts = 3): Entry['xattr
     if (hasErrno(error, 'ENOENT')) return undefined
     throw error
   }
-}
-
-/** readlink(2) fails with EINVAL if the file is no longer a link. */
-function ignoreVanished(error: unknown): undefined {
-  if (hasErrno(error, 'ENOENT', 'EINVAL')) return undefined
-  throw error
 }
 
 function tooLarge(what: string): SwarmError {

@@ -9,7 +9,7 @@ const SECOND_NS = 1_000_000_000n
 const FRACTION_DIGITS = 9
 
 /** SELinux labels depend on the node, so they are neither saved nor restored. */
-const SELINUX_LABEL = 'security.selinux'
+export const SELINUX_LABEL = 'security.selinux'
 
 export interface FileMetadata {
   /** Includes the ACLs. */

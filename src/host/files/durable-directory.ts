@@ -2,7 +2,7 @@
 import { mkdir, rename, rm } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { syncPath } from '../../base/durable-file.ts'
-import { hasErrno } from '../../base/errors.ts'
+import { ignoreErrno } from '../../base/errors.ts'
 import { runTool } from '../run-command.ts'
 
 /** Timeout for `sync`, long enough to write gigabytes to a slow memory card. */
@@ -27,11 +27,7 @@ export async function renameDurably(from: string, to: string): Promise<void> {
 /** Removes a file or a whole directory, if it exists. */
 export async function removeDurably(path: string): Promise<void> {
   await rm(path, { recursive: true, force: true })
-  try {
-    await syncPath(dirname(path))
-  } catch (error) {
-    if (!hasErrno(error, 'ENOENT')) throw error
-  }
+  await syncPath(dirname(path)).catch(ignoreErrno('ENOENT'))
 }
 
 /**

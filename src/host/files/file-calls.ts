@@ -6,7 +6,7 @@
 import fs from 'node:fs'
 import type { PathLike, Stats } from 'node:fs'
 import { promisify } from 'node:util'
-import { hasErrno } from '../../base/errors.ts'
+import { ignoreErrno } from '../../base/errors.ts'
 
 type Result<T = void> = T | Promise<T>
 
@@ -45,11 +45,7 @@ const write = promisify(fs.write)
 /** Calls that run in the thread pool. */
 export const pooledCalls: FileCalls = {
   descriptors: '/proc/self/fd',
-  lstat: (path) =>
-    fs.promises.lstat(path).catch((error: unknown) => {
-      if (hasErrno(error, 'ENOENT')) return undefined
-      throw error
-    }),
+  lstat: (path) => fs.promises.lstat(path).catch(ignoreErrno('ENOENT')),
   open: promisify(fs.open),
   close: promisify(fs.close),
   readdir: fs.promises.readdir,

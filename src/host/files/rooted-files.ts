@@ -14,7 +14,7 @@
 import { constants, type Stats } from 'node:fs'
 import { open, type FileHandle } from 'node:fs/promises'
 import { assert } from '../../base/assert.ts'
-import { SwarmError, isSwarmError, hasErrno } from '../../base/errors.ts'
+import { SwarmError, isSwarmError, hasErrno, ignoreErrno } from '../../base/errors.ts'
 import { pooledCalls, type FileCalls } from './file-calls.ts'
 
 /** Maximum number of links followed in one path, as in the kernel. */
@@ -284,18 +284,13 @@ export async function readTextInRoot(root: string, path: string): Promise<string
 
 /** A `catch` handler that turns a failure to resolve a path into undefined. */
 export function ignoreUnresolved(error: unknown): undefined {
-  if (isSwarmError(error, 'NOT_FOUND') || isSwarmError(error, 'INVALID_ARGUMENT')) return undefined
+  if (isSwarmError(error, 'NOT_FOUND', 'INVALID_ARGUMENT')) return undefined
   throw error
 }
 
 /** Opens a handle to the entry itself, whatever its type. Returns undefined if it is missing. */
 export async function pinEntry({ directory, name }: FileLocation): Promise<FileHandle | undefined> {
-  try {
-    return await open(directory.at(name), O_PATH | constants.O_NOFOLLOW)
-  } catch (error) {
-    if (hasErrno(error, 'ENOENT')) return undefined
-    throw error
-  }
+  return await open(directory.at(name), O_PATH | constants.O_NOFOLLOW).catch(ignoreErrno('ENOENT'))
 }
 
 /** Opens a regular file for reading. Returns undefined for any other type, without opening it. */

@@ -5,7 +5,7 @@
  */
 import type { Stats } from 'node:fs'
 import { lstat, type FileHandle } from 'node:fs/promises'
-import { hasErrno } from '../../base/errors.ts'
+import { ignoreErrno } from '../../base/errors.ts'
 import { openFile, type Directory, type FileLocation } from './rooted-files.ts'
 import type { TreeEntry } from './tree-writer.ts'
 
@@ -108,10 +108,7 @@ async function hardLinkKey({ directory, name, stats }: FileLocation): Promise<st
  * A `catch` handler that ignores a file that has vanished. readlink(2) fails with EINVAL if the
  * file is no longer a link.
  */
-function ignoreVanished(error: unknown): undefined {
-  if (hasErrno(error, 'ENOENT', 'EINVAL')) return undefined
-  throw error
-}
+export const ignoreVanished = ignoreErrno('ENOENT', 'EINVAL')
 
 function entryType(stats: Stats): TreeEntry['type'] | undefined {
   if (stats.isFile()) return 'file'

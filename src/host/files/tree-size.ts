@@ -1,7 +1,7 @@
 /** Measures a tree that programs may be changing, through descriptors (`rooted-files.ts`). */
 import type { Stats } from 'node:fs'
 import { opendir } from 'node:fs/promises'
-import { hasErrno } from '../../base/errors.ts'
+import { ignoreErrno } from '../../base/errors.ts'
 import { Directory } from './rooted-files.ts'
 
 /** Files that are looked up concurrently. A small batch leaves room in the thread pool. */
@@ -77,7 +77,4 @@ function countOnce({ size, nlink, dev, ino }: Stats, { linkedFiles }: Measuremen
   return size
 }
 
-function ignoreUnreachable(error: unknown): undefined {
-  if (hasErrno(error, 'ENOENT', 'EACCES')) return undefined
-  throw error
-}
+const ignoreUnreachable = ignoreErrno('ENOENT', 'EACCES')

@@ -11,10 +11,10 @@
  */
 import { constants } from 'node:fs'
 import { assert } from '../../base/assert.ts'
-import { SwarmError } from '../../base/errors.ts'
 import { ignoreUnresolved, fromByteString } from './rooted-files.ts'
 import type { Directory, OpenLocation, FileLocation } from './rooted-files.ts'
 import type { SpecialFile } from '../system-calls.ts'
+import { badTar } from '../../formats/tar/tar-error.ts'
 
 /** Linux's `NAME_MAX`. */
 const NAME_BYTES_MAX = 255
@@ -146,7 +146,7 @@ export class TreeWriter implements AsyncDisposable {
   /** Removes the file at a location, if any. @throws INVALID_ARGUMENT for the target itself */
   async remove({ directory, name, path, stats }: FileLocation): Promise<void> {
     if (stats === undefined) return
-    if (name === '.') throw badEntry('the root is not a directory')
+    if (name === '.') throw badTar('the root is not a directory')
     // The cached parent path may now resolve to a different directory.
     if (stats.isDirectory() || stats.isSymbolicLink()) this.#parentPath = undefined
     await directory.remove(name)
@@ -226,10 +226,10 @@ export class TreeWriter implements AsyncDisposable {
   async #link({ path, linkPath }: TreeEntry, location: FileLocation): Promise<void> {
     await using target = await findEntry(this.#root, linkPath, this.#rules.target)
     const subject = `hard link target ${fromByteString(linkPath)}`
-    if (target?.stats === undefined) throw badEntry(`${subject} does not exist`)
-    if (target.stats.isDirectory()) throw badEntry(`${subject} is a directory`)
+    if (target?.stats === undefined) throw badTar(`${subject} does not exist`)
+    if (target.stats.isDirectory()) throw badTar(`${subject} is a directory`)
     if (target.path === location.path)
-      throw badEntry(`hard link ${fromByteString(path)} points to itself`)
+      throw badTar(`hard link ${fromByteString(path)} points to itself`)
     await this.remove(location)
     await this.#root.calls.link(
       target.directory.at(target.name),
@@ -279,20 +279,16 @@ export function isWithin(path: string, directory: string): boolean {
 
 /** Splits an entry's path into components, resolving `.` and `..`. @throws INVALID_ARGUMENT */
 function splitEntryPath(path: string): string[] {
-  if (path.includes('\0')) throw badEntry('a path contains a NUL byte')
+  if (path.includes('\0')) throw badTar('a path contains a NUL byte')
   const names: string[] = []
   for (const name of path.split('/')) {
     if (name.length > NAME_BYTES_MAX) {
-      throw badEntry(`a path component is longer than ${NAME_BYTES_MAX} bytes`)
+      throw badTar(`a path component is longer than ${NAME_BYTES_MAX} bytes`)
     }
     if (name === '..') names.pop()
     else if (name !== '' && name !== '.') names.push(name)
   }
   return names
-}
-
-function badEntry(reason: string): SwarmError {
-  return new SwarmError('INVALID_ARGUMENT', `tar: ${reason}`)
 }
 
 /**

@@ -30,6 +30,7 @@ import { MEDIA_TYPES, decodeImageDocument } from '../oci/oci-document.ts'
 import type { Descriptor, ManifestDocument } from '../oci/oci-document.ts'
 import { familiarName } from '../oci/reference.ts'
 import { tarEnd, tarHeader, tarMember, tarPadding } from '../../formats/tar/tar-writer.ts'
+import { encodeJson } from '../../base/json.ts'
 
 /** An image to write to an archive. */
 export interface SavedImage {
@@ -154,8 +155,4 @@ async function* blobMember(content: BlobSource, digest: Digest): AsyncGenerator<
     throw new SwarmError('STORAGE_CORRUPT', `blob ${digest}: content does not match its digest`)
   }
   yield tarPadding(sizeBytes)
-}
-
-function encodeJson(value: unknown): Uint8Array {
-  return Buffer.from(JSON.stringify(value))
 }

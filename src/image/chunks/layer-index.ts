@@ -17,6 +17,7 @@
 import { SwarmError } from '../../base/errors.ts'
 import { CHUNK_BYTES } from './chunker.ts'
 import { VarintReader, encodeVarints } from './varint.ts'
+import { sum } from '../../base/numbers.ts'
 
 /** Must be incremented whenever the same tar would produce a different encoded index. */
 const VERSION = 1
@@ -100,12 +101,6 @@ export function uniqueChunkBytes(index: LayerIndex): number {
 function checkChunkSize(size: number): number {
   if (size > 0 && size <= CHUNK_BYTES.max) return size
   throw invalidIndex('invalid chunk size')
-}
-
-function sum(numbers: Iterable<number>): number {
-  let total = 0
-  for (const number of numbers) total += number
-  return total
 }
 
 function invalidIndex(reason: string): SwarmError {

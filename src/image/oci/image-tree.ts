@@ -15,6 +15,7 @@ import {
   decodeImageDocument,
   isWasmArtifact,
   mayReferenceImage,
+  invalid,
 } from './oci-document.ts'
 import type { ConfigDocument, Descriptor, ManifestDocument } from './oci-document.ts'
 import {
@@ -214,8 +215,4 @@ function checkLayers(
       throw invalid(subject, `layer ${layer.digest} has the wrong size`)
     }
   }
-}
-
-function invalid(subject: string, reason: string): SwarmError {
-  return new SwarmError('INVALID_ARGUMENT', `${subject}: ${reason}`)
 }

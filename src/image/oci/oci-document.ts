@@ -294,6 +294,6 @@ function checkLayer(layer: Descriptor, subject: string): void {
   checkMediaType(layer.mediaType, LAYER_TYPES, `${subject}: layer`)
 }
 
-function invalid(subject: string, reason: string): SwarmError {
+export function invalid(subject: string, reason: string): SwarmError {
   return new SwarmError('INVALID_ARGUMENT', `${subject}: ${reason}`)
 }

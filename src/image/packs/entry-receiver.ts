@@ -107,8 +107,7 @@ export class EntryReceiver {
         throw invalidPack(`blob ${digest} does not match its digest`)
       })
     } catch (cause) {
-      const isWrong =
-        isSwarmError(cause, 'INVALID_ARGUMENT') || isSwarmError(cause, 'STORAGE_CORRUPT')
+      const isWrong = isSwarmError(cause, 'INVALID_ARGUMENT', 'STORAGE_CORRUPT')
       if (!isWrong || (await partial.dropDamaged()) === 0) throw cause
       this.#suspects.add(digest)
       const problem = 'chunks that this node already had are damaged; apply the bundle again'

@@ -6,7 +6,7 @@ import type { Digest } from '../oci/digest.ts'
 import { forEachConcurrently } from '../for-each-concurrently.ts'
 import { nearestHolder } from './links.ts'
 import type { ImageCost, ImagePeers } from '../ports.ts'
-import { StallWatchdog } from '../stall-watchdog.ts'
+import { stallWatchdog } from '../stall-watchdog.ts'
 
 const MAX_CONCURRENT_NODES = 4
 /** Timeout for estimating the cost for one node. */
@@ -38,7 +38,7 @@ export async function estimateTransferCosts(
 ): Promise<readonly ImageCost[]> {
   const costs = new Map<string, ImageCost>()
   await forEachConcurrently(nodeIds, MAX_CONCURRENT_NODES, async (nodeId) => {
-    using watch = new StallWatchdog(clock, signal, { timeoutMs: NODE_TIMEOUT_MS, subject: 'node' })
+    using watch = stallWatchdog(clock, signal, { timeoutMs: NODE_TIMEOUT_MS, subject: 'node' })
     try {
       let bytes = 0
       for (const diffId of layers)

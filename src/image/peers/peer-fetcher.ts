@@ -29,7 +29,7 @@ import type { PeerResolution } from './peer-protocol.ts'
 import type { ImagePeers } from '../ports.ts'
 import type { ImageAccess } from '../swarm-ports.ts'
 import { abortError } from '../single-flight.ts'
-import { RESUME_TIMEOUT_MS, StallWatchdog } from '../stall-watchdog.ts'
+import { RESUME_TIMEOUT_MS, stallWatchdog } from '../stall-watchdog.ts'
 
 export interface FetcherComponents {
   readonly clock: Clock
@@ -369,7 +369,7 @@ export class PeerFetcher implements ImageSource {
     signal: AbortSignal,
   ): Promise<DownloadOutcome> {
     const { digest, blob, sizeBytes, failures } = download
-    using watch = new StallWatchdog(this.#components.clock, signal)
+    using watch = stallWatchdog(this.#components.clock, signal)
     let isWriting = false
     try {
       const { index } = this.#components.access
@@ -377,7 +377,7 @@ export class PeerFetcher implements ImageSource {
       const options = { signal: watch.signal }
       const chunks = this.#components.peers.download(peer, METHODS.blob, request, options)
       for await (const chunk of chunks) {
-        watch.reset()
+        watch.extend()
         if (blob.sizeBytes + chunk.length > sizeBytes) return 'oversized'
         isWriting = true
         await blob.append(chunk)
@@ -445,7 +445,7 @@ export class PeerFetcher implements ImageSource {
     body: object,
     options: { readonly signal: AbortSignal; readonly timeoutMs: number },
   ): Promise<unknown> {
-    using watch = new StallWatchdog(this.#components.clock, options.signal, options)
+    using watch = stallWatchdog(this.#components.clock, options.signal, options)
     return await this.#components.peers.request(peer, method, body, { signal: watch.signal })
   }
 }

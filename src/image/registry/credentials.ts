@@ -7,6 +7,7 @@ import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { RegistryCredentials } from '../ports.ts'
 import type { BearerChallenge, Challenge } from './challenges.ts'
+import { tryParseJson } from '../../base/json.ts'
 
 /** The lifetime of a token whose server does not state one. */
 const DEFAULT_LIFETIME_SECONDS = 60
@@ -140,12 +141,4 @@ function tokenRequest(
     url.searchParams.set('client_id', CLIENT_ID)
   }
   return { url, authorization: basicAuthorization(credentials) }
-}
-
-function tryParseJson(body: string): unknown {
-  try {
-    return JSON.parse(body)
-  } catch {
-    return undefined
-  }
 }

@@ -62,7 +62,7 @@ async function readStored(content: ContentStore, digest: Digest): Promise<Uint8A
   try {
     return await content.document(digest)
   } catch (error) {
-    if (isSwarmError(error, 'NOT_FOUND') || isSwarmError(error, 'STORAGE_CORRUPT')) return undefined
+    if (isSwarmError(error, 'NOT_FOUND', 'STORAGE_CORRUPT')) return undefined
     throw error
   }
 }

@@ -2,11 +2,15 @@
 import { isSwarmError, type SwarmError } from '../../base/errors.ts'
 import { MAX_DOCUMENT_BYTES } from '../storage/content-store.ts'
 import { isDigest, sha256, type Digest } from '../oci/digest.ts'
-import { StallWatchdog } from '../stall-watchdog.ts'
+import { stallWatchdog, type StallWatchdog } from '../stall-watchdog.ts'
 import { Failover } from './failover.ts'
 import { RegistrySession, discardBody } from './registry-session.ts'
-import type { ClientComponents, RegistryRequest, Reply } from './registry-session.ts'
-import type { RepositoryConfig } from './registry-session.ts'
+import type {
+  ClientComponents,
+  RegistryRequest,
+  Reply,
+  RepositoryConfig,
+} from './registry-session.ts'
 import type { RetryOptions } from './retry.ts'
 
 /** An index or manifest as returned by a registry. */
@@ -198,7 +202,7 @@ export class Repository {
   }
 
   #watchdog(signal: AbortSignal, timeoutMs = TIMEOUT_MS): StallWatchdog {
-    return new StallWatchdog(this.#components.clock, signal, { subject: this.host, timeoutMs })
+    return stallWatchdog(this.#components.clock, signal, { subject: this.host, timeoutMs })
   }
 }
 

@@ -15,8 +15,13 @@ import type { StallWatchdog } from '../stall-watchdog.ts'
 import { parseChallenge } from './challenges.ts'
 import { Authenticator, type TokenRequest } from './credentials.ts'
 import { isInsecure, type Endpoint, type RegistrySettings } from './endpoints.ts'
-import { connectionError, isCertificateError } from './registry-errors.ts'
-import { loginError, parseRetryAfter, responseError } from './registry-errors.ts'
+import {
+  connectionError,
+  isCertificateError,
+  loginError,
+  parseRetryAfter,
+  responseError,
+} from './registry-errors.ts'
 import { TransientError } from './retry.ts'
 import type { Fetcher, HttpRequest } from './transport/fetcher.ts'
 
@@ -122,7 +127,7 @@ export class RegistrySession {
   async *stream({ body }: Response, watch: StallWatchdog): AsyncGenerator<Uint8Array, void> {
     try {
       for await (const chunk of body ?? []) {
-        watch.reset()
+        watch.extend()
         yield chunk
       }
     } catch (error) {
@@ -229,7 +234,7 @@ export class RegistrySession {
     try {
       const response = await this.#components.fetch(url.href, request)
       this.#responders.add(url.host)
-      watch.reset()
+      watch.extend()
       return response
     } catch (error) {
       if (!this.#responders.has(new URL(origin).host)) this.#origin = undefined
@@ -270,7 +275,7 @@ export class RegistrySession {
       if (watch.signal.aborted || isMisconfigured) throw this.#toSwarmError(error, watch)
       return false
     } finally {
-      watch.reset()
+      watch.extend()
     }
   }
 
@@ -348,7 +353,7 @@ export function bytesBody(bytes: Uint8Array): RequestBody {
 
 async function* watched(body: RequestBody, watch: StallWatchdog): AsyncGenerator<Uint8Array, void> {
   for await (const chunk of body.read()) {
-    watch.reset()
+    watch.extend()
     yield chunk
   }
 }

@@ -40,7 +40,7 @@ export class RejectedLookups {
       this.#rejected.delete(key)
       return result
     } catch (error) {
-      if (isSwarmError(error, 'NOT_FOUND') || isSwarmError(error, 'PERMISSION_DENIED')) {
+      if (isSwarmError(error, 'NOT_FOUND', 'PERMISSION_DENIED')) {
         const count = last?.count ?? 0
         const retryAtMs = this.#clock.monotonicMs() + backoffMs(count, BACKOFF)
         this.#rejected.set(key, { error, count: count + 1, retryAtMs })

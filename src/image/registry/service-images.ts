@@ -313,7 +313,7 @@ export class ServiceImages {
 
 /** Whether the error means that no responding node has the image. */
 export function isMissing(error: unknown): error is SwarmError {
-  return isSwarmError(error, 'NOT_FOUND') || isSwarmError(error, 'UNAVAILABLE')
+  return isSwarmError(error, 'NOT_FOUND', 'UNAVAILABLE')
 }
 
 /** Adds the reason why no registry was asked to the error for a missing image. */

@@ -90,8 +90,7 @@ async function startUpload(
       return await repository.send(`blobs/uploads/?${query}`, request)
     } catch (error) {
       // The other repository may be missing, or the user may not be allowed to read it.
-      if (!isSwarmError(error, 'NOT_FOUND') && !isSwarmError(error, 'PERMISSION_DENIED'))
-        throw error
+      if (!isSwarmError(error, 'NOT_FOUND', 'PERMISSION_DENIED')) throw error
     }
   }
   return await repository.send('blobs/uploads/', request)

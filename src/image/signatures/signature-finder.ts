@@ -184,7 +184,7 @@ export class SignatureFinder {
 }
 
 function isTemporary(error: unknown): boolean {
-  return isSwarmError(error, 'UNAVAILABLE') || isSwarmError(error, 'TIMED_OUT')
+  return isSwarmError(error, 'UNAVAILABLE', 'TIMED_OUT')
 }
 
 function examine(search: Search, signatures: readonly ImageSignature[]): void {

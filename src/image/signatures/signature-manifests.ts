@@ -19,6 +19,7 @@ import {
 } from '../oci/cosign-signature.ts'
 import { digestHex, isDigest, sha256, type Digest } from '../oci/digest.ts'
 import { MEDIA_TYPES, SIGNATURE_TYPES, type Descriptor } from '../oci/oci-document.ts'
+import { encodeJson } from '../../base/json.ts'
 
 /** The most layers or referrers that are examined in one document. The newest ones come last. */
 const ENTRIES_MAX = 64
@@ -132,12 +133,12 @@ export function simpleArtifact(
 ): Artifact {
   const layers = [...existing, ...signatures.map(toLayer)]
   const rootfs = { type: 'layers', diff_ids: layers.map(({ digest }) => digest) }
-  const config = encode({ architecture: '', os: '', config: {}, rootfs })
+  const config = encodeJson({ architecture: '', os: '', config: {}, rootfs })
   return toArtifact({ config: describe(MEDIA_TYPES.config, config), layers }, config, signatures)
 }
 
 export function bundleArtifact(signature: ImageSignature, subject: Descriptor): Artifact {
-  const config = encode({})
+  const config = encodeJson({})
   const fields = {
     artifactType: SIGNATURE_TYPES.bundle,
     config: describe(EMPTY_TYPE, config),
@@ -159,7 +160,7 @@ export function referrersIndex(
     annotations: BUNDLE_ANNOTATIONS,
   }))
   const manifests = [...existing, ...added]
-  return encode({ schemaVersion: 2, mediaType: MEDIA_TYPES.index, manifests })
+  return encodeJson({ schemaVersion: 2, mediaType: MEDIA_TYPES.index, manifests })
 }
 
 export function describe(mediaType: string, bytes: Uint8Array): Descriptor {
@@ -173,7 +174,7 @@ function toArtifact(
 ): Artifact {
   const contents = new Set(signatures.map(({ content }) => content))
   return {
-    manifest: encode({ schemaVersion: 2, mediaType: MEDIA_TYPES.manifest, ...fields }),
+    manifest: encodeJson({ schemaVersion: 2, mediaType: MEDIA_TYPES.manifest, ...fields }),
     blobs: [config, ...[...contents].map((content) => Buffer.from(content))],
   }
 }
@@ -181,8 +182,4 @@ function toArtifact(
 function toLayer({ mediaType, content, annotations }: ImageSignature): Descriptor {
   const layer = describe(mediaType, Buffer.from(content))
   return Object.keys(annotations).length === 0 ? layer : { ...layer, annotations }
-}
-
-function encode(value: object): Uint8Array {
-  return Buffer.from(JSON.stringify(value))
 }

@@ -10,7 +10,7 @@
  */
 import type { Dirent, Stats } from 'node:fs'
 import { lstat, readdir, rm } from 'node:fs/promises'
-import { SwarmError, hasErrno } from '../../base/errors.ts'
+import { SwarmError, ignoreErrno } from '../../base/errors.ts'
 import { runCommand } from '../../host/run-command.ts'
 import type { LayerCopier } from '../ports.ts'
 import { abortError } from '../single-flight.ts'
@@ -109,12 +109,7 @@ function joinPath(root: string, path: string): Buffer {
 }
 
 async function lstatIfExists(path: Buffer): Promise<Stats | undefined> {
-  try {
-    return await lstat(path)
-  } catch (error) {
-    if (hasErrno(error, 'ENOENT')) return undefined
-    throw error
-  }
+  return await lstat(path).catch(ignoreErrno('ENOENT'))
 }
 
 /**

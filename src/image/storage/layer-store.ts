@@ -24,6 +24,7 @@ import { SingleFlight } from '../single-flight.ts'
 import { INDEX_FILES } from '../unpack/protocol.ts'
 import { unpackLayer, unpackMode } from '../unpack/layer-unpacker.ts'
 import type { LayerSource, UnpackLimits } from '../unpack/layer-unpacker.ts'
+import { tryParseJson } from '../../base/json.ts'
 
 interface LayerComponents {
   readonly clock: Clock
@@ -325,13 +326,5 @@ export class LayerStore {
 
   #temporaryName(): string {
     return Buffer.from(this.#components.random.bytes(TEMPORARY_NAME_BYTES)).toString('hex')
-  }
-}
-
-function tryParseJson(text: string): unknown {
-  try {
-    return JSON.parse(text)
-  } catch {
-    return undefined
   }
 }

@@ -9,8 +9,8 @@ import { isWasmArchitecture } from '../../formats/wasm-platform.ts'
 import type { ContentStore } from './content-store.ts'
 import { digestHex, isDigest, type Digest } from '../oci/digest.ts'
 import { imageForHost, readImageTree } from '../oci/image-tree.ts'
-import { inheritedAttributes } from './inherited-attributes.ts'
 import type { ImageTree, PlatformImage } from '../oci/image-tree.ts'
+import { inheritedAttributes } from './inherited-attributes.ts'
 import type { LayerStore } from './layer-store.ts'
 import type { Platform } from '../oci/platform.ts'
 import type { ConfigDocument } from '../oci/oci-document.ts'
@@ -18,6 +18,7 @@ import type { ImageDetails, ImageHistoryEntry, ImageSummary, ReadyImage } from '
 import { canonicalTag, familiarName, tryParseReference } from '../oci/reference.ts'
 import type { SignatureStore } from './signature-store.ts'
 import type { Tag, TagTable } from './tag-table.ts'
+import { ZERO_TIME } from '../../base/clock.ts'
 
 /** The storage components of the image store. */
 export interface ImageStorage {
@@ -42,8 +43,6 @@ export interface LocalImage {
   readonly aliases?: readonly Digest[]
 }
 
-/** The date shown when a config has none, as in Docker. */
-const NO_DATE = '0001-01-01T00:00:00Z'
 const ID_PATTERN = /^(?:sha256:)?[0-9a-f]{1,64}$/
 
 export class LocalImages {
@@ -70,7 +69,7 @@ export class LocalImages {
     try {
       return await this.tree(digest)
     } catch (error) {
-      if (isSwarmError(error, 'STORAGE_CORRUPT') || isSwarmError(error, 'NOT_FOUND')) {
+      if (isSwarmError(error, 'STORAGE_CORRUPT', 'NOT_FOUND')) {
         this.#log.warn({ image: digest, err: error }, 'image cannot be read')
         return undefined
       }
@@ -117,7 +116,7 @@ export class LocalImages {
       digest,
       tags: this.#storage.tags.namesOf(digest).map(familiarName),
       sizeBytes: this.#layerSizes(image).reduce((sum, size) => sum + size, 0),
-      createdAt: config.created ?? NO_DATE,
+      createdAt: config.created ?? ZERO_TIME,
       labels: config.config?.Labels ?? {},
       platform: image.platform,
     }
@@ -243,7 +242,7 @@ function buildHistory(config: ConfigDocument, sizes: readonly number[]): ImageHi
   let layer = 0
   return steps
     .map((step: (typeof recorded)[number]) => ({
-      createdAt: step.created ?? config.created ?? NO_DATE,
+      createdAt: step.created ?? config.created ?? ZERO_TIME,
       createdBy: step.created_by ?? '',
       comment: step.comment ?? '',
       sizeBytes: step.empty_layer === true ? 0 : (sizes[layer++] ?? 0),

@@ -326,9 +326,5 @@ function mapNotManager(error: unknown): unknown {
  * exchange, all of which a non-member can cause.
  */
 function countsAsFailure(error: unknown): boolean {
-  return (
-    isSwarmError(error, 'UNAUTHENTICATED') ||
-    isSwarmError(error, 'TIMED_OUT') ||
-    isSwarmError(error, 'UNAVAILABLE')
-  )
+  return isSwarmError(error, 'UNAUTHENTICATED', 'TIMED_OUT', 'UNAVAILABLE')
 }

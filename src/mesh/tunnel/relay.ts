@@ -57,7 +57,6 @@ export class Relay {
   readonly #components: RelayComponents
   readonly #limits: RelayLimits
   readonly #active = new Set<RelayedTunnel>()
-  #bytes = 0
 
   constructor(components: RelayComponents, limits: Partial<RelayLimits> = {}) {
     this.#components = components
@@ -67,11 +66,6 @@ export class Relay {
   /** Number of tunnels that currently run through this node. */
   get tunnels(): number {
     return this.#active.size
-  }
-
-  /** Total bytes relayed so far. */
-  get relayedBytes(): number {
-    return this.#bytes
   }
 
   /**
@@ -129,7 +123,6 @@ export class Relay {
 
   async #copy(from: Duplex, to: Duplex): Promise<void> {
     for await (const chunk of from.source) {
-      this.#bytes += chunk.length
       await to.write(chunk)
     }
     await to.end()

@@ -1,7 +1,6 @@
 /** Computes the figures that `skein stats` shows. */
 import { FIGURES, TOTALS, type Figures, type Totals, type UsageCounters } from './interfaces.ts'
-
-const NS_PER_MS = 1e6
+import { NS_PER_MS } from '../../base/numbers.ts'
 
 const ZERO: UsageCounters = {
   cpuNs: 0,

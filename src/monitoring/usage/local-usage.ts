@@ -10,8 +10,7 @@ import type { Clock } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
 import { diskUsage } from '../../host/disk-space.ts'
 import { HostUsage } from '../../host/host-usage.ts'
-
-const NS_PER_SECOND = 1e9
+import { NS_PER_SECOND } from '../../base/numbers.ts'
 
 interface Components {
   readonly containers: Pick<NodeContainers, 'list'>

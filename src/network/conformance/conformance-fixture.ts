@@ -51,7 +51,7 @@ export function buildServer(
 /** Resolves once the client sees that the driver has closed its connection. */
 export async function untilClosed({ topology }: Fixture, client: TestClient): Promise<void> {
   if (topology.driver === 'kernel') client.socket.write('who\n')
-  await until(() => client.closed, 'the connection is closed')
+  await until('the connection is closed', () => client.closed)
 }
 
 /** Time allowed for a connection made just before a change to reach its backend. */
@@ -101,7 +101,7 @@ export function startLoad(
   return {
     more(count) {
       const target = completed + count
-      return until(() => completed >= target, `${count} more requests`)
+      return until(`${count} more requests`, () => completed >= target)
     },
     async stop() {
       stopping.abort()

@@ -106,7 +106,7 @@ export function pause(ms: number): Promise<void> {
 /** Returns the value of `progress` once it stops changing. */
 export async function untilStalled(progress: () => number): Promise<number> {
   let last = -1
-  await until(() => progress() > 0, 'progress has started')
+  await until('progress has started', () => progress() > 0)
   while (progress() !== last) {
     last = progress()
     await pause(300)
@@ -253,8 +253,8 @@ export class TestClient {
     const before = this.text.length
     this.socket.write('who\n')
     await until(
-      () => this.text.includes('\n', before) || this.ended || this.closed,
       'a response arrives',
+      () => this.text.includes('\n', before) || this.ended || this.closed,
     )
     const response = this.text.slice(before)
     if (!response.endsWith('\n')) throw new Error('connection closed before the response arrived')
@@ -331,7 +331,7 @@ export async function datagramClient(
         response = String(datagram)
       })
       socket.send(text)
-      await until(() => response !== undefined, 'a datagram')
+      await until('a datagram', () => response !== undefined)
       return response ?? ''
     },
     send: (text) => socket.send(text),

@@ -117,7 +117,7 @@ const CASES: readonly Case[] = [
         for (const leaving of peers) {
           await set(peers.map((peer) => peer.backend(peer === leaving ? 0 : 1)))
           if (fixture.topology.driver === 'kernel') await pause(IN_FLIGHT_GRACE_MS)
-          await until(() => leaving.sockets.size === 0, 'the replica is drained')
+          await until('the replica is drained', () => leaving.sockets.size === 0)
           await set(peers.filter((peer) => peer !== leaving).map((peer) => peer.backend()))
           await clients.more(8)
           await set(peers.map((peer) => peer.backend()))
@@ -226,13 +226,13 @@ const CASES: readonly Case[] = [
         buildServer(fixture, ports[1], [lateCloser.backend()]),
       ])
       const first = await TestClient.open(ports[0], { from })
-      await until(() => first.ended, 'the replica half-closes')
+      await until('the replica half-closes', () => first.ended)
       first.socket.end(Buffer.alloc(100_000))
-      await until(() => received === 100_000, 'the remaining data arrives')
+      await until('the remaining data arrives', () => received === 100_000)
       const second = await TestClient.open(ports[1], { from })
       second.socket.end(Buffer.alloc(200_000))
-      await until(() => second.text === '200000\n', 'the response arrives after the half-close')
-      await until(() => first.closed && second.closed, 'both are closed')
+      await until('the response arrives after the half-close', () => second.text === '200000\n')
+      await until('both are closed', () => first.closed && second.closed)
       t.pass()
     },
   },
@@ -260,7 +260,7 @@ const CASES: readonly Case[] = [
       client.socket.on('data', (bytes: Buffer) => {
         received += bytes.length
       })
-      await until(() => received === total, 'all data arrives')
+      await until('all data arrives', () => received === total)
       client.socket.destroy()
     },
   },
@@ -278,12 +278,12 @@ const CASES: readonly Case[] = [
         clients.push(...opened)
       }
       const connected = (): number => peers.reduce((sum, peer) => sum + peer.sockets.size, 0)
-      await until(() => connected() === 1_000, 'every connection reaches a replica')
+      await until('every connection reaches a replica', () => connected() === 1_000)
       await pause(500)
       const responses = await Promise.all(clients.map((client) => client.request()))
       t.is(responses.length, 1_000)
       for (const client of clients) client.socket.destroy()
-      await until(() => connected() === 0, 'every backend connection is closed')
+      await until('every backend connection is closed', () => connected() === 0)
     },
   },
   {

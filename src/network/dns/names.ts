@@ -22,8 +22,7 @@ import { Claims } from './claims.ts'
 import { containerScopeId, containerNames, indexNetworkScopes } from './container-names.ts'
 import { hasStarted, mergeEntries, nameKey, buildServiceNames } from './service-names.ts'
 import type { NameEntry, ServiceNames, NameContext } from './service-names.ts'
-
-const STACK_LABEL = 'com.docker.stack.namespace'
+import { STACK_LABEL } from '../../store/specs/spec.ts'
 
 /** The inputs that names are derived from. */
 export interface NamesSources {

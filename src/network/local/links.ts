@@ -8,6 +8,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { ipBlock, ipFamily, type IpFamily } from '../../base/ip-block.ts'
 import { ipv4Range, isDefaultRoute } from '../../base/ipv4.ts'
 import { NAMESPACE_DIRECTORY, bridgeMac, namespaceName } from '../../host/kernel-names.ts'
+import type { NamespaceMaker } from '../../host/kernel-names.ts'
 import { createNamespace, removeNamespace } from '../namespaces.ts'
 import { decodeLink } from '../netlink/rtnetlink/link-reply.ts'
 import { dumpLinks, newLink, setBridgePort, setLink } from '../netlink/rtnetlink/link.ts'
@@ -28,9 +29,8 @@ import { writeSysctl } from '../netlink/sysctl.ts'
 import { deleteDevice, ensureDevice, findLink, disableLinkLocal } from '../plane/devices.ts'
 import { ensureSubnetRules } from '../plane/firewall/subnet-rules.ts'
 import type { TakenRange } from './addresses.ts'
-import type { NamespaceMaker } from '../../host/kernel-names.ts'
+import { DEFAULT_DESTINATION } from '../plane/routes.ts'
 
-const DEFAULT_DESTINATION = { ipv4: '0.0.0.0/0', ipv6: '::/0' } as const
 /** The kernel needs a link-local address to find the neighbours that it forwards packets to. */
 const BRIDGE_LINK_LOCAL = 'fe80::1/64'
 /** Wider IPv6 routes are default routes, or routes to all unique local addresses. */

@@ -29,7 +29,7 @@ for (const command of [
     t.true(await watch.mayHaveChanged(), 'nothing is known at first')
     t.false(await watch.mayHaveChanged())
     sandbox.run(command)
-    if (!command.startsWith('nft')) await until(() => closed.size > 0, 'the event')
+    if (!command.startsWith('nft')) await until('the event', () => closed.size > 0)
     t.true(await watch.mayHaveChanged())
     t.false(await watch.mayHaveChanged())
   })

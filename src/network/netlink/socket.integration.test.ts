@@ -37,7 +37,7 @@ kernelTest(
     )
     await socket.request(newLink({ name: 'e0' }, { kind: 'bridge' }))
     await socket.request(deleteLink('e0'))
-    await until(() => seen.includes('true e0'), 'the deletion is reported')
+    await until('the deletion is reported', () => seen.includes('true e0'))
     t.true(seen.indexOf('false e0') < seen.indexOf('true e0'))
     monitor.close()
     const { length } = seen
@@ -58,7 +58,7 @@ kernelTest('a slow reader is notified that events were lost', async (t, sandbox)
     setLink('e0', { mtu: 1300 + (index % 2) }),
   )
   t.deepEqual(await socket.batch(changes), [])
-  await until(() => errors.some((errno) => errno !== 0), 'an overrun is reported')
+  await until('an overrun is reported', () => errors.some((errno) => errno !== 0))
   t.true(
     errors.every((errno) => errno === 0 || errno === 105),
     `the only error is ENOBUFS: ${errors.join()}`,
@@ -228,7 +228,7 @@ kernelTest('terminating a busy worker closes its sockets and subscriptions', asy
     await new Promise((resolve, reject) => worker.once('message', resolve).once('error', reject))
     t.is(await worker.terminate(), 1)
   }
-  await until(() => countOpenDescriptors() <= descriptors + 4, 'the descriptors are closed')
+  await until('the descriptors are closed', () => countOpenDescriptors() <= descriptors + 4)
 })
 
 kernelTest(

@@ -255,7 +255,7 @@ kernelTest('the periodic check repairs a change made after several quiet minutes
   }
   const runCheck = async (): Promise<void> => {
     checks.pop()?.()
-    await until(() => checks.length > 0, 'the next check to be scheduled')
+    await until('the next check to be scheduled', () => checks.length > 0)
   }
   const balancer = await openDriver(topology(), { ...systemClock, after })
   await balancer.apply([vipServer([fakeBackend(0)])])

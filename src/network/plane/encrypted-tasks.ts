@@ -16,8 +16,8 @@ import { difference } from './difference.ts'
 import { addressInFamily, encryptedHop, enabledFamilies } from './families.ts'
 import type { ChangedAddresses } from './plane-derivation.ts'
 import type { IpFamily } from './plane-elements.ts'
+import { ADDRESS_BITS } from '../../base/ip-block.ts'
 import {
-  ADDRESS_BITS,
   RULE_PRIORITY,
   encryptedDevice,
   encryptedTable,

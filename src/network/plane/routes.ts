@@ -36,6 +36,7 @@ import type { IpFamily } from './plane-elements.ts'
 import { ipv4Number } from '../../base/ipv4.ts'
 import { encryptedMark, type DesiredDataPlane } from './desired-plane.ts'
 import type { DataPlanePeer } from './desired-peers.ts'
+import { ADDRESS_BITS } from '../../base/ip-block.ts'
 
 /**
  * The priority of our rules. They come before the rules of VPNs and network plugins, which would
@@ -44,9 +45,7 @@ import type { DataPlanePeer } from './desired-peers.ts'
  */
 export const RULE_PRIORITY = 5
 const LOOPBACK_LINK = 1
-const DEFAULT_DESTINATION = { ipv4: '0.0.0.0/0', ipv6: '::/0' } as const
-/** Prefix length of a single address. */
-export const ADDRESS_BITS = { ipv4: 32, ipv6: 128 } as const
+export const DEFAULT_DESTINATION = { ipv4: '0.0.0.0/0', ipv6: '::/0' } as const
 /** Every IPv6 route has a metric. This is the kernel's default. */
 const IPV6_METRIC = 1024
 

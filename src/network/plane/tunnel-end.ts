@@ -6,7 +6,8 @@
 import { deleteRoute } from '../netlink/rtnetlink/route.ts'
 import { TABLE_LOCAL } from '../netlink/rtnetlink/route-layout.ts'
 import type { NetlinkSocket } from '../netlink/socket.ts'
-import { ADDRESS_BITS, listRoutes, sendBatch, type RouteChanges } from './routes.ts'
+import { ADDRESS_BITS } from '../../base/ip-block.ts'
+import { listRoutes, sendBatch, type RouteChanges } from './routes.ts'
 import type { DesiredDataPlane } from './desired-plane.ts'
 
 /** The protocol number of routes that the kernel creates itself. */

@@ -74,7 +74,7 @@ test('responses buffered for slow clients are not mixed up', async (t) => {
   const letters = [...Buffer.from('abcdef')]
   const clients = await Promise.all(letters.map(() => connectClient(port)))
   for (const [index, socket] of clients.entries()) socket.write(Buffer.of(letters[index] ?? 0))
-  await until(() => responded === clients.length, 'all responses are being sent')
+  await until('all responses are being sent', () => responded === clients.length)
   await pause(300)
   const read = await Promise.all(
     clients.map((socket, index) => readAll(socket, letters[index] ?? 0)),
@@ -93,10 +93,10 @@ test('a client that half-closes first gets the full response and a clean close',
   })
   const socket = await connectClient(port)
   socket.end('request')
-  await until(() => sent === 1, 'the replica has seen the half-close')
+  await until('the replica has seen the half-close', () => sent === 1)
   await pause(100)
   t.deepEqual(await readAll(socket, 'z'.charCodeAt(0)), [BULK_BYTES, 0])
-  await until(() => balancer.connections === 0, 'the connection is closed')
+  await until('the connection is closed', () => balancer.connections === 0)
 })
 
 test('a half-closed connection waits for a slow response, but not for a dead client', async (t) => {
@@ -112,14 +112,14 @@ test('a half-closed connection waits for a slow response, but not for a dead cli
   const [alive, dead] = [await connectClient(port), await connectClient(port)]
   for (const [index, socket] of [alive, dead].entries()) {
     await once(socket.end('request'), 'finish')
-    await until(() => waiting.length > index, 'the replica has seen the half-close')
+    await until('the replica has seen the half-close', () => waiting.length > index)
   }
   await once(dead.resetAndDestroy(), 'close')
   await clock.advance(2 * 3_600_000)
-  await until(() => balancer.connections === 1, 'the dead client is dropped')
+  await until('the dead client is dropped', () => balancer.connections === 1)
   waiting[0]?.end('zz')
   t.deepEqual(await readAll(alive, 'z'.charCodeAt(0)), [2, 0])
-  await until(() => balancer.connections === 0, 'the connection is closed')
+  await until('the connection is closed', () => balancer.connections === 0)
   t.is(clock.pendingTimers, 0)
 })
 
@@ -133,7 +133,7 @@ test('a replica that half-closes first gets the rest of the client’s data and 
   await once(socket.resume(), 'end')
   socket.end(Buffer.alloc(BULK_BYTES, 'y'))
   t.deepEqual(await received.promise, [BULK_BYTES, 0])
-  await until(() => balancer.connections === 0, 'the connection is closed')
+  await until('the connection is closed', () => balancer.connections === 0)
 })
 
 test('a reset from the client is propagated to the replica, and vice versa', async (t) => {
@@ -147,15 +147,15 @@ test('a reset from the client is propagated to the replica, and vice versa', asy
   const first = await connectClient(port)
   await once(first, 'data')
   first.resetAndDestroy()
-  await until(() => ends.length > 0, 'the replica notices')
+  await until('the replica notices', () => ends.length > 0)
   t.deepEqual(ends, ['read ECONNRESET'])
   const second = await connectClient(port)
   second.on('error', (error) => ends.push(error.message)).resume()
-  await until(() => sockets.length === 2, 'the replica has the connection')
+  await until('the replica has the connection', () => sockets.length === 2)
   sockets[1]?.resetAndDestroy()
-  await until(() => ends.length > 1, 'the client notices')
+  await until('the client notices', () => ends.length > 1)
   t.deepEqual(ends.slice(1), ['read ECONNRESET'])
-  await until(() => balancer.connections === 0, 'both are closed')
+  await until('both are closed', () => balancer.connections === 0)
 })
 
 test('a replica that does not read applies backpressure, and later gets every byte', async (t) => {
@@ -175,8 +175,8 @@ test('a replica that does not read applies backpressure, and later gets every by
   if (replica === undefined) return t.fail()
   let received = 0
   replica.on('data', (bytes: Buffer) => (received += bytes.length)).resume()
-  await until(() => written >= 2 * BULK_BYTES && socket.writableLength === 0, 'everything is sent')
-  await until(() => received === socket.bytesWritten, 'everything is received')
+  await until('everything is sent', () => written >= 2 * BULK_BYTES && socket.writableLength === 0)
+  await until('everything is received', () => received === socket.bytesWritten)
   socket.destroy()
   return undefined
 })

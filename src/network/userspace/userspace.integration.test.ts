@@ -157,7 +157,7 @@ test('a client is reset when every replica refuses, after a bounded number of tr
   await t.throwsAsync(requestOnce(port))
   t.is(new Set(tried).size, 3)
   t.is(tried.length, 3)
-  await until(() => balancer.connections === 0, 'no connections remain')
+  await until('no connections remain', () => balancer.connections === 0)
 })
 
 /** Starts a relay between two in-memory streams and returns their outer ends. */
@@ -179,7 +179,7 @@ function startRelay(flushMs: number): {
 test('a complete response is delivered even if the replica is dropped', async (t) => {
   const { client, backend, drop, done } = startRelay(10_000)
   backend.end(Buffer.alloc(1_500))
-  await until(() => client.readableLength > 0, 'the client has data to read')
+  await until('the client has data to read', () => client.readableLength > 0)
   await pause(20)
   drop.abort()
   let received = 0
@@ -193,7 +193,7 @@ test('a complete response is delivered even if the replica is dropped', async (t
 test('an incomplete response is aborted when the replica is dropped', async (t) => {
   const { client, backend, drop, done } = startRelay(10_000)
   backend.write(Buffer.alloc(100))
-  await until(() => client.readableLength > 0, 'the client has data to read')
+  await until('the client has data to read', () => client.readableLength > 0)
   drop.abort()
   await done
   t.true(client.destroyed)
@@ -223,7 +223,7 @@ test('at the connection limit, a new client is reset and existing clients stay c
   await t.throwsAsync(requestOnce(port))
   for (const client of clients) t.is(await client.request(), 'a')
   clients[0]?.socket.destroy()
-  await until(() => balancer.connections === 1, 'a connection slot is free')
+  await until('a connection slot is free', () => balancer.connections === 1)
   t.is(await requestOnce(port), 'a')
 })
 
@@ -249,7 +249,7 @@ test('draining lets connections finish and counts those that do not', async (t) 
   await t.throwsAsync(requestOnce(port), undefined, 'new connections are refused')
   t.is(await first.request(), 'a', 'an existing connection still works')
   first.socket.end()
-  await until(() => balancer.connections === 1, 'the first connection has ended')
+  await until('the first connection has ended', () => balancer.connections === 1)
   limit.resolve()
   t.deepEqual(await draining, { open: 2, cut: 1 })
   second.socket.end()
@@ -290,10 +290,10 @@ test('an idle UDP session expires', async (t) => {
   await balancer.apply([virtualServer(port, backends, 'udp')])
   const client = createSocket('udp4')
   t.teardown(() => client.close())
-  await until(() => {
+  await until('a second session is used', () => {
     if (Math.floor(performance.now() / 5) % 40 === 0) client.send('x', port, LOOPBACK)
     return sources.size >= 2
-  }, 'a second session is used')
+  })
   t.pass()
 })
 
@@ -329,7 +329,7 @@ test('remote replicas share the load with local ones, and are dropped the same w
   const names = await Promise.all(clients.map((client) => client.request()))
   await balancer.apply([virtualServer(port, backends.slice(0, 1))])
   const far = clients[names.indexOf('far')]
-  await until(() => far?.closed === true, 'the remote connection is closed')
+  await until('the remote connection is closed', () => far?.closed === true)
   t.deepEqual(await countResponses(port, 4), new Map([['near', 4]]))
 })
 
@@ -343,7 +343,7 @@ test('a reset always closes the socket, even while a shutdown is pending', async
     await once(socket, 'connect')
     prepare(socket)
     resetSocket(socket)
-    await until(() => socket.closed, 'the socket is closed')
+    await until('the socket is closed', () => socket.closed)
     return true
   }
   t.true(await closesOnReset(() => {}))

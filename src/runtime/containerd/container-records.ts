@@ -21,11 +21,11 @@ import type { ContainerdClient, ProcessName } from './client.ts'
 import type { StreamPaths } from './fifos.ts'
 import { encode, ociDocument } from './messages.ts'
 import { ShimLauncher } from './shim-launcher.ts'
+import { SIGKILL } from '../shared/stop-process.ts'
 
 const OWNER_LABEL = 'skein.data-directory'
 const SWEEP_BACKOFF = { minMs: 500, maxMs: 30_000 }
 const KILL_TIMEOUT_MS = 10_000
-const SIGKILL = 9
 
 type RecordsContext = Pick<RuntimeContext, 'clock' | 'log' | 'dataDirectory'>
 

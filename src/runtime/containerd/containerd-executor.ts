@@ -43,8 +43,8 @@ import { ContainerRecords } from './container-records.ts'
 import { ContainerdOperations, type OperationsComponents } from './containerd-operations.ts'
 import { OutputRelay } from './output-relay.ts'
 import { TaskWatch } from './task-watch.ts'
+import { SIGKILL } from '../shared/stop-process.ts'
 
-const SIGKILL = 9
 const KILL: StopRequest = { signalName: 'SIGKILL', graceMs: 0 }
 
 export function openContainerd(

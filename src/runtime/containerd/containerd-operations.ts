@@ -33,8 +33,7 @@ import { ociDocument } from './messages.ts'
 import type { OutputRelay } from './output-relay.ts'
 import { checkThroughShim } from './shim-check.ts'
 import { ShimProcess } from './shim-process.ts'
-
-const SIGKILL = 9
+import { SIGKILL } from '../shared/stop-process.ts'
 
 /** Exists if the task's stdin ends when its first client's does. */
 const ENDS_INPUT_FILE = 'ends-input'

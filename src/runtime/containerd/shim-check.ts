@@ -12,12 +12,12 @@ import { tolerating } from './call-status.ts'
 import type { ContainerdClient } from './client.ts'
 import type { SessionComponents } from './exec-session.ts'
 import { INTERRUPTED, ShimProcess } from './shim-process.ts'
+import { SIGKILL } from '../shared/stop-process.ts'
 
 /** Every check has the same ID, which reveals one that outlived its daemon. */
 const EXEC_ID = 'health-check'
 const STREAMS = { hasInput: false, hasTerminal: false }
 const KILL_TIMEOUT_MS = 2_000
-const SIGKILL = 9
 
 export interface CheckComponents extends SessionComponents {
   readonly client: ContainerdClient

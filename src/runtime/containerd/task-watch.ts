@@ -9,7 +9,7 @@ import { join } from 'node:path'
 import { delay, type Clock } from '../../base/clock.ts'
 import { rejectOnAbort } from '../../base/deadline.ts'
 import { writeFileDurably } from '../../base/durable-file.ts'
-import { isSwarmError, hasErrno } from '../../base/errors.ts'
+import { isSwarmError, ignoreErrno } from '../../base/errors.ts'
 import { readJsonFile, readTextFile } from '../../base/json-file.ts'
 import { isAlive } from '../../host/process-identity.ts'
 import type { TaskExit, WaitOptions } from '../executor.ts'
@@ -18,11 +18,10 @@ import type { TaskFiles } from '../shared/task-files.ts'
 import type { ContainerdClient } from './client.ts'
 import { savedMemoryEvents, type OutputRelay } from './output-relay.ts'
 import { holdExecFifos } from './shim-process.ts'
+import { CGROUP_ROOT } from '../../host/mount-table.ts'
 
 /** The delay before a call is repeated after a lost connection. */
 const RETRY_MS = 1_000
-
-const CGROUP_ROOT = '/sys/fs/cgroup'
 
 export interface WatchComponents {
   readonly clock: Clock
@@ -76,12 +75,10 @@ export class TaskWatch {
     await this.#components.relay.drain(files.directory)
     if (await hasOomKills(files)) await this.#recordOutOfMemory()
     this.#cancelled.signal.throwIfAborted()
-    try {
-      await writeFileDurably(files.exit, Buffer.from(String(result.value ?? '')))
-    } catch (error) {
-      // A task must be able to end on a full disk, and after its directory has been deleted.
-      if (!hasErrno(error, 'ENOSPC', 'EDQUOT', 'ENOENT')) throw error
-    }
+    // A task must be able to end on a full disk, and after its directory has been deleted.
+    await writeFileDurably(files.exit, Buffer.from(String(result.value ?? ''))).catch(
+      ignoreErrno('ENOSPC', 'EDQUOT', 'ENOENT'),
+    )
     return { exitCode: result.value, outOfMemory: files.hasRunOutOfMemory() }
   }
 
@@ -134,10 +131,5 @@ async function hasOomKills({ directory }: TaskFiles): Promise<boolean> {
 
 /** Returns undefined if the cgroup is gone, even if it was removed after the file was opened. */
 async function readCounters(path: string): Promise<string | undefined> {
-  try {
-    return await readTextFile(path)
-  } catch (error) {
-    if (hasErrno(error, 'ENODEV')) return undefined
-    throw error
-  }
+  return await readTextFile(path).catch(ignoreErrno('ENODEV'))
 }

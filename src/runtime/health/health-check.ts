@@ -5,6 +5,7 @@
  */
 import type { ReadyImage } from '../../image/ports.ts'
 import type { HealthcheckSpec } from '../../store/specs/spec.ts'
+import { NS_PER_MS } from '../../base/numbers.ts'
 
 /** Docker's defaults. */
 export const HEALTH_DEFAULTS = {
@@ -20,8 +21,6 @@ export const HEALTH_DEFAULTS = {
  * image have not been validated.
  */
 const TIMER_MS_MAX = 2 ** 31 - 1
-
-const NANOSECONDS_PER_MS = 1e6
 
 /** The shell for `CMD-SHELL` checks if the image does not set SHELL. */
 const SHELL_DEFAULT = ['/bin/sh', '-c']
@@ -54,7 +53,7 @@ export function effectiveCheck(
   if (argv === undefined) return undefined
   const durationMs = (name: DurationName, fallback: number): number => {
     const ns = positiveOrUndefined(configured[name]) ?? positiveOrUndefined(inherited[name])
-    return ns === undefined ? fallback : Math.min(ns / NANOSECONDS_PER_MS, TIMER_MS_MAX)
+    return ns === undefined ? fallback : Math.min(ns / NS_PER_MS, TIMER_MS_MAX)
   }
   return {
     argv,

@@ -12,8 +12,8 @@ import { dirname, join } from 'node:path'
 import { hasErrno } from '../../base/errors.ts'
 import type { TaskPlan } from '../executor.ts'
 import { isSlice, scopeCgroup, sliceCgroup, sliceOf } from '../shared/task-scope.ts'
+import { CGROUP_ROOT } from '../../host/mount-table.ts'
 
-const CGROUP_ROOT = '/sys/fs/cgroup'
 /** Parent cgroup of containers that have no systemd scope. */
 const DEFAULT_PARENT = '/skein'
 /** The file in a container's directory that lists the directories to remove, one per line. */

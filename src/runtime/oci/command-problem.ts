@@ -78,7 +78,7 @@ async function statInContainer(
     await using location = await findInRoot(mount?.source ?? root, inside, { followsLast: true })
     return location.stats
   } catch (error) {
-    const isUnresolved = isSwarmError(error, 'NOT_FOUND') || isSwarmError(error, 'INVALID_ARGUMENT')
+    const isUnresolved = isSwarmError(error, 'NOT_FOUND', 'INVALID_ARGUMENT')
     if (isUnresolved || hasErrno(error, 'ENOENT', 'ENOTDIR', 'ENAMETOOLONG')) return undefined
     throw error
   }

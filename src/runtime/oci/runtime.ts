@@ -21,8 +21,7 @@ import { SwarmError, hasErrno } from '../../base/errors.ts'
 import { runCommand, runTool } from '../../host/run-command.ts'
 import { HIDE_UNIFIED_TREE } from '../../host/hybrid-cgroups.ts'
 import { findTool } from '../../host/find-tool.ts'
-
-const CGROUP_ROOT = '/sys/fs/cgroup'
+import { CGROUP_ROOT } from '../../host/mount-table.ts'
 
 /** A runtime and the settings for invoking it. */
 export interface OciRuntime {

@@ -1,8 +1,7 @@
 /** Locates a container's cgroups, in both version 1 and version 2. */
 import { join } from 'node:path'
 import { readTextFile } from '../../base/json-file.ts'
-
-const CGROUP_ROOT = '/sys/fs/cgroup'
+import { CGROUP_ROOT } from '../../host/mount-table.ts'
 
 /** A container's cgroup directories, keyed by controller. The key `unified` is version 2. */
 export type Cgroups = ReadonlyMap<string, string>

@@ -23,16 +23,16 @@ async function runUnread(t: ExecutionContext, script: string) {
 
 test('a slow client gets the command’s output after a background process is cut off', async (t) => {
   const { clock, output } = await runUnread(t, 'echo own; sleep 600 &')
-  await until(() => output.readableLength > 0, 'the output')
+  await until('the output', () => output.readableLength > 0)
   t.false(output.writableEnded)
   await clock.advance(2_000)
-  await until(() => output.writableEnded, 'the end of the output')
+  await until('the end of the output', () => output.writableEnded)
   t.is(await text(output), 'own\n')
 })
 
 test('a slow client gets the command’s output although a background process floods it', async (t) => {
   const { output } = await runUnread(t, 'echo own; cat /dev/zero &')
-  await until(() => !output.writable, 'the end of the output')
+  await until('the end of the output', () => !output.writable)
   t.is((await buffer(output)).toString('latin1', 0, 5), 'own\n\0')
 })
 

@@ -11,7 +11,8 @@ import { readExitIfDead } from '../shared/exit-watch.ts'
 import type { OpenReaders } from '../output/open-readers.ts'
 import { RawLog, RawReader } from '../output/raw-log.ts'
 import type { TaskFiles } from '../shared/task-files.ts'
-import { waitForNextPoll } from '../output/task-log.ts'
+import { FOLLOW_POLL_MS } from '../output/task-log.ts'
+import { pause } from '../../base/deadline.ts'
 
 interface FollowComponents {
   readonly clock: Clock
@@ -53,11 +54,11 @@ function followStream(
         if (chunk.type === 'gap') hasGap = true
         else yield chunk.bytes
       }
-      if (!isFinished) await waitForNextPoll(clock)
+      if (!isFinished) await pause(clock)
     }
     if (hasGap) throw incompleteOutputError()
   }
-  const stream = Readable.from(follow(), { objectMode: false })
+  const stream = Readable.from(follow(), FOLLOW_POLL_MS, { objectMode: false })
   // The empty error handler loses nothing: a reader that starts later finds the error in
   // `stream.errored`.
   return stream.on('error', () => {}).once('close', () => scope.dispose())

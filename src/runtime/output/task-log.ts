@@ -2,7 +2,7 @@
  * Reads a task's log as lines, across rotations. A follower polls: a few system calls
  * every `FOLLOW_POLL_MS` cost less than a wake-up for each line.
  */
-import { delay, type Clock } from '../../base/clock.ts'
+import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { ConmonReader } from './conmon-reader.ts'
 import { LineDecoder, type LogLine } from './line-decoder.ts'
@@ -10,11 +10,12 @@ import type { LogChunk, LogReader } from './log-file.ts'
 import { OpenReaders } from './open-readers.ts'
 import { RawLog, RawReader } from './raw-log.ts'
 import type { TaskFiles } from '../shared/task-files.ts'
+import { pause } from '../../base/deadline.ts'
 
 export type { LogLine }
 
 /** How often a followed log is polled. */
-const FOLLOW_POLL_MS = 100
+export const FOLLOW_POLL_MS = 100
 
 export interface LogQuery {
   readonly follow?: boolean
@@ -100,7 +101,7 @@ async function* readBatches(
   while (
     query.follow === true &&
     !isFinished &&
-    (await waitForNextPoll(components.clock, signal))
+    (await pause(components.clock, FOLLOW_POLL_MS, signal))
   ) {
     isFinished = await components.isFinished()
     for (const cursor of cursors) yield* read(cursor)
@@ -154,17 +155,6 @@ async function* slice(
   for await (const lines of batches) {
     yield lines.filter(isKept)
     offset += lines.length
-  }
-}
-
-/** Waits for one poll interval. Returns false if the signal has aborted. */
-export async function waitForNextPoll(clock: Clock, signal?: AbortSignal): Promise<boolean> {
-  try {
-    await delay(clock, FOLLOW_POLL_MS, signal)
-    return true
-  } catch (error) {
-    if (signal?.aborted === true) return false
-    throw error
   }
 }
 

@@ -17,7 +17,8 @@ import { ProcessFinder } from '../operations/processes.ts'
 import { notRunningError } from '../operations/running-process.ts'
 import type { TaskFiles } from '../shared/task-files.ts'
 import { isRealTime } from './gvisor-spec.ts'
-import { SIGKILL, resizeThroughConmon, signalSandbox } from './opaque-sandbox.ts'
+import { SIGKILL } from '../shared/stop-process.ts'
+import { resizeThroughConmon, signalSandbox } from './opaque-sandbox.ts'
 
 const DUMP_TIMEOUT_MS = 10_000
 

@@ -12,8 +12,7 @@ import { containerState, runtimeCommand, type OciRuntime } from '../oci/runtime.
 import type { TerminalSize } from '../operations/process-session.ts'
 import type { TaskFiles } from '../shared/task-files.ts'
 import { assertSupported, hostKernelRequests } from './unsupported.ts'
-
-export const SIGKILL = 9
+import { SIGKILL } from '../shared/stop-process.ts'
 
 export function opaqueSandbox(runtime: OciRuntime): Sandbox {
   return {

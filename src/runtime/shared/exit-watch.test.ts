@@ -40,7 +40,7 @@ async function watchSleeper(t: ExecutionContext, prepare?: (files: TaskFiles) =>
   }
   const abort = new AbortController()
   const exit = waitForExit(files, { ...systemClock, after }, abort.signal)
-  await until(() => getEventListeners(abort.signal, 'abort').length > 0, 'the wait to begin')
+  await until('the wait to begin', () => getEventListeners(abort.signal, 'abort').length > 0)
   return { child, files, delays, exit, abort }
 }
 
@@ -97,7 +97,7 @@ test('running out of memory is reported once, while the task is still running', 
   let reports = 0
   const exit = waitForExit(files, systemClock, timeoutSignal(), () => (reports += 1))
   await writeFile(join(files.exitDirectory, 'oom'), '')
-  await until(() => reports > 0, 'the report')
+  await until('the report', () => reports > 0)
   await writeFile(files.exit, '0')
   t.like(await exit, { outOfMemory: true })
   t.is(reports, 1)

@@ -6,21 +6,21 @@ import type { ContainerSpec } from '../../store/specs/spec.ts'
 import { waitForExit } from './exit-watch.ts'
 import type { TaskFiles } from './task-files.ts'
 import type { StopRequest } from '../executor.ts'
+import { NS_PER_MS } from '../../base/numbers.ts'
 
-const SIGKILL = 9
+export const SIGKILL = 9
 /** Default time between the stop signal and SIGKILL, as in Docker. */
 const GRACE_MS_DEFAULT = 10_000
-const NANOSECONDS_PER_MS = 1e6
 
 /** Returns the time that a task has to exit. As in Docker, a negative period means no limit. */
 export function stopGraceMs({ StopGracePeriod: graceNs }: ContainerSpec): number {
   if (graceNs === undefined) return GRACE_MS_DEFAULT
-  return graceNs < 0 ? Infinity : graceNs / NANOSECONDS_PER_MS
+  return graceNs < 0 ? Infinity : graceNs / NS_PER_MS
 }
 
 /** The inverse of `stopGraceMs`. A task's record is JSON, which cannot hold `Infinity`. */
 export function toGracePeriod(graceMs: number): number {
-  return (graceMs === Infinity ? -1_000 : graceMs) * NANOSECONDS_PER_MS
+  return (graceMs === Infinity ? -1_000 : graceMs) * NS_PER_MS
 }
 
 /** `send` delivers a signal and returns whether the process still existed. */

@@ -20,7 +20,7 @@
 import { existsSync } from 'node:fs'
 import { rm, stat, writeFile } from 'node:fs/promises'
 import { basename, join } from 'node:path'
-import { hasErrno } from '../../base/errors.ts'
+import { ignoreErrno } from '../../base/errors.ts'
 import { readJsonFile, readTextFile, writeJsonFile } from '../../base/json-file.ts'
 import type { TaskExit } from '../task-plan.ts'
 import { decodeProcessIdentity, type ProcessIdentity } from '../../host/process-identity.ts'
@@ -113,12 +113,7 @@ export class TaskFiles {
 
   /** Returns the wall time at which the process was started, or undefined if it was not. */
   async startedMs(): Promise<number | undefined> {
-    try {
-      return (await stat(this.#started)).mtimeMs
-    } catch (error) {
-      if (hasErrno(error, 'ENOENT')) return undefined
-      throw error
-    }
+    return (await stat(this.#started).catch(ignoreErrno('ENOENT')))?.mtimeMs
   }
 
   /** Deletes the state of the last run, so that the directory can be used for another. */

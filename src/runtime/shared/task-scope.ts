@@ -16,8 +16,7 @@ import { findTool } from '../../host/find-tool.ts'
 import { TASK_SLICE } from '../../host/unit-names.ts'
 import type { TaskPlan } from '../task-plan.ts'
 import { stopGraceMs } from './stop-process.ts'
-
-const CGROUPS = '/sys/fs/cgroup'
+import { CGROUP_ROOT } from '../../host/mount-table.ts'
 
 /** A standalone container is described by the ID that `ps` shows, because its name may change. */
 const SHORT_ID_DIGITS = 12
@@ -46,7 +45,7 @@ export async function probeScopes(id: string): Promise<boolean | string> {
   const isPossible =
     process.getuid?.() === 0 &&
     existsSync('/run/systemd/system') &&
-    existsSync(`${CGROUPS}/cgroup.controllers`) &&
+    existsSync(`${CGROUP_ROOT}/cgroup.controllers`) &&
     findTool('systemd-run') !== undefined
   if (!isPossible) return false
   try {
@@ -129,7 +128,7 @@ export function inScope(
     'sh',
     '-c',
     ENTER_CGROUP_SCRIPT,
-    `${CGROUPS}${scopeCgroup(taskId, slice)}/monitor`,
+    `${CGROUP_ROOT}${scopeCgroup(taskId, slice)}/monitor`,
     ...argv,
   ]
 }
@@ -147,7 +146,7 @@ function systemdRunHelp(): string {
 
 /** Stops a scope that an interrupted attempt left behind, so that its name can be reused. */
 export async function stopScope({ taskId, slice }: TaskScope): Promise<void> {
-  if (!existsSync(CGROUPS + scopeCgroup(taskId, slice))) return
+  if (!existsSync(CGROUP_ROOT + scopeCgroup(taskId, slice))) return
   const { code, stderr } = await runCommand(['systemctl', 'stop', unitName(taskId)])
   // The scope may have ended by itself in the meantime.
   if (code === 0 || stderr.includes('not loaded')) return

@@ -42,7 +42,7 @@ export function capabilityConformance(
     t.is(usage.memoryLimitBytes, 2 ** 28)
     const pause = requireCapability(executor, 'pause')
     await pause.setFrozen(directory, true)
-    await until(() => pause.isFrozen(directory), 'the task to be paused')
+    await until('the task to be paused', () => pause.isFrozen(directory))
     await executor.stop(directory, { signalName: 'SIGKILL', graceMs: 0 })
     t.is((await executor.wait(directory, { signal: timeoutSignal() })).exitCode, 137)
   })

@@ -240,8 +240,8 @@ function untilProcessesExit(marker: string): Promise<void> {
     }
   }
   return until(
-    () => !readdirSync('/proc').some(hasArgument),
     `all processes with the argument ${marker} to exit`,
+    () => !readdirSync('/proc').some(hasArgument),
   )
 }
 

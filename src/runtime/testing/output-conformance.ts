@@ -150,7 +150,7 @@ async function startAttached(
 /** Resolves when the stream's buffer is full, without consuming any of it. */
 async function untilFull(stream: Readable): Promise<void> {
   stream.read(0)
-  await until(() => stream.readableLength >= stream.readableHighWaterMark, 'a full buffer')
+  await until('a full buffer', () => stream.readableLength >= stream.readableHighWaterMark)
 }
 
 /**
@@ -160,7 +160,7 @@ async function untilFull(stream: Readable): Promise<void> {
 async function readAll(stream: Readable): Promise<Buffer> {
   const [bytes] = await Promise.all([
     buffer(stream),
-    until(() => !stream.readable, 'the end of the stream'),
+    until('the end of the stream', () => !stream.readable),
   ])
   return bytes
 }

@@ -6,7 +6,7 @@ import { realpath, stat } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { isSea } from 'node:sea'
 import { writeFileDurably } from '../../base/durable-file.ts'
-import { hasErrno } from '../../base/errors.ts'
+import { hasErrno, preconditionError } from '../../base/errors.ts'
 import { readTextFile } from '../../base/json-file.ts'
 import { makeDirectoryDurably } from '../../host/files/durable-directory.ts'
 import { packageVersion } from '../../host/program-files.ts'
@@ -28,7 +28,6 @@ import {
   assertPackages,
   assertOwnDirectory,
   isDebianPackageInstalled,
-  preconditionError,
 } from './prerequisites.ts'
 import {
   chooseProgram,

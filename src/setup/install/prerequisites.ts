@@ -1,7 +1,7 @@
 /** The checks that `--install` and `--uninstall` make before they change anything. */
 import { existsSync, readdirSync, statSync } from 'node:fs'
 import { join } from 'node:path'
-import { SwarmError } from '../../base/errors.ts'
+import { preconditionError } from '../../base/errors.ts'
 import { readTextFile } from '../../base/json-file.ts'
 import { findTool } from '../../host/find-tool.ts'
 import { hasFile, installCommandFor } from '../../host/requirements/installed.ts'
@@ -11,10 +11,6 @@ import { lockHolder } from '../data-directory/data-lock.ts'
 import { DATA_DIRECTORY_DEFAULT, type DaemonOptions } from '../daemon-options.ts'
 import { LOCAL_PATHS, SETTINGS_PATH } from './paths.ts'
 import { UNIT_NAME, findOptionsLine } from './unit.ts'
-
-export function preconditionError(message: string): SwarmError {
-  return new SwarmError('FAILED_PRECONDITION', message)
-}
 
 export function assertRootWithSystemd(flag: string): void {
   if (process.getuid?.() !== 0)

@@ -9,11 +9,8 @@ import { runCommand } from '../../host/run-command.ts'
 import { exists, trialFiles } from '../trials/trial-files.ts'
 import { backUpHandWrittenUnit, changeModule, type Report } from './install.ts'
 import { LOCAL_PATHS, SETTINGS_PATH } from './paths.ts'
-import {
-  assertNoOptionsInUnit,
-  isDebianPackageInstalled,
-  preconditionError,
-} from './prerequisites.ts'
+import { assertNoOptionsInUnit, isDebianPackageInstalled } from './prerequisites.ts'
+import { preconditionError } from '../../base/errors.ts'
 import { chooseProgram } from './program.ts'
 import { REMOVE_MODULE } from './selinux-module.ts'
 import { systemctl } from './service.ts'

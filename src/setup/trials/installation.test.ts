@@ -1,8 +1,19 @@
 /** Runs the launcher and the daemon's side of a trial against shell scripts as executables. */
 import { spawn, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
-import { existsSync, linkSync, mkdirSync, mkdtempSync, readFileSync, readdirSync } from 'node:fs'
-import { renameSync, rmSync, symlinkSync, truncateSync, writeFileSync } from 'node:fs'
+import {
+  existsSync,
+  linkSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  readdirSync,
+  renameSync,
+  rmSync,
+  symlinkSync,
+  truncateSync,
+  writeFileSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
@@ -196,7 +207,7 @@ test('a confirmation that overtakes the watchdog keeps the release and its daemo
   // The daemon closes its output, so that the pipe ends when the watchdog exits.
   await machine.begin('#!/bin/sh\nexec >&-\nread -r line\nexit 7\n', 1)
   const child = machine.spawn()
-  await until(() => existsSync(waiting), 'the rollback')
+  await until('the rollback', () => existsSync(waiting))
   await machine.daemon('2.0.0').confirm()
   writeFileSync(go, '')
   await outputOf(child)

@@ -1,6 +1,7 @@
 /** Parses a service's `skein.autoscale` label, such as `cpu:70%,min:2,max:10`. */
 import { parseDuration, parseUint } from '../../formats/quantity.ts'
 import { REPLICAS_MAX } from './replicas.ts'
+import { NS_PER_MS } from '../../base/numbers.ts'
 
 export const AUTOSCALE_LABEL = 'skein.autoscale'
 
@@ -31,7 +32,6 @@ const DEFAULTS = { min: 1, warmupMs: 30_000, downDelayMs: 300_000 }
 /** A task may use more than it has reserved, so a target may be above 100%. */
 const PERCENT_MAX = 1_000
 const HOUR_MS = 3_600_000
-const NS_PER_MS = 1_000_000
 const EXAMPLE = 'cpu:70%,min:2,max:10'
 
 interface Setting {

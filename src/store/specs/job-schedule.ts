@@ -4,6 +4,7 @@
  */
 import { parseDuration } from '../../formats/quantity.ts'
 import type { Labels, ServiceSpec, TaskSpec } from './spec.ts'
+import { NS_PER_MS } from '../../base/numbers.ts'
 
 export const SCHEDULE_LABEL = 'skein.schedule'
 export const TIMEZONE_LABEL = 'skein.schedule.timezone'
@@ -18,7 +19,6 @@ export const SCHEDULE_OFF = 'off'
 export const ON_TIME_MS = 60_000
 
 const OVERLAP_POLICIES = ['skip', 'queue', 'replace'] as const
-const NANOSECONDS_PER_MS = 1_000_000
 const EXPRESSION_LENGTH_MAX = 500
 
 export interface JobSchedule {
@@ -39,7 +39,7 @@ export function jobSchedule(labels: Labels = {}): JobSchedule {
   return {
     expression: cronExpression(labels[SCHEDULE_LABEL]),
     timezone: unquoted(labels[TIMEZONE_LABEL] ?? 'UTC'),
-    timeoutMs: parseDuration(valueOf(TIMEOUT_LABEL)) / NANOSECONDS_PER_MS || Infinity,
+    timeoutMs: parseDuration(valueOf(TIMEOUT_LABEL)) / NS_PER_MS || Infinity,
     overlap: OVERLAP_POLICIES.find((policy) => policy === valueOf(OVERLAP_LABEL)) ?? 'skip',
     latenessMsMax: parseLateness(valueOf(MISSED_LABEL)) ?? Infinity,
   }
@@ -111,7 +111,7 @@ function isTimezone(timeZone: string): boolean {
 
 function parseLateness(value: string): number | undefined {
   if (value === 'run') return Infinity
-  const latenessMs = value === 'skip' ? ON_TIME_MS : parseDuration(value) / NANOSECONDS_PER_MS
+  const latenessMs = value === 'skip' ? ON_TIME_MS : parseDuration(value) / NS_PER_MS
   return latenessMs >= ON_TIME_MS ? latenessMs : undefined
 }
 

@@ -4,6 +4,7 @@
  */
 import { parseDuration } from '../../formats/quantity.ts'
 import type { Labels } from './spec.ts'
+import { NS_PER_MS } from '../../base/numbers.ts'
 
 export const PARTITION_LABEL = 'skein.partition'
 
@@ -14,7 +15,6 @@ const LEASE_MAX_MS = 3_600_000
 /** Keeps the duration within the range of a timer, which is about 24 days. */
 const STOP_AFTER_MAX_MS = 7 * 24 * 3_600_000
 const LEASE_DEFAULT = '60s'
-const NS_PER_MS = 1_000_000
 
 /** Describes the label's values, for error messages. */
 export const PARTITION_VALUES =

@@ -12,11 +12,10 @@ import type { RestartPolicy } from './spec.ts'
 import type { Task, TaskStatus } from '../tables/tasks.ts'
 import type { Draft } from '../transactions/transaction.ts'
 import type { Features } from '../features.ts'
+import { NS_PER_MS } from '../../base/numbers.ts'
 
 /** Default delay before a replacement task runs: 5 s, in nanoseconds. */
 export const RESTART_DELAY_DEFAULT_NS = 5_000_000_000
-
-const NANOSECONDS_PER_MS = 1_000_000
 
 /** Returns the ID of the only task that may replace `taskId` in its slot through a restart. */
 export function successorTaskId(taskId: string): string {
@@ -121,5 +120,5 @@ function isOutOfAttempts(task: EndedTask): boolean {
   if (restarts === undefined) return attempt - interruptions >= maxAttempts
   if (restarts.length < maxAttempts) return false
   const sinceMs = Date.parse(status.timestamp) - Date.parse(restarts.at(-maxAttempts) ?? '')
-  return sinceMs >= 0 && sinceMs < windowNs / NANOSECONDS_PER_MS
+  return sinceMs >= 0 && sinceMs < windowNs / NS_PER_MS
 }

@@ -16,6 +16,9 @@ import type { HostAccess } from './device-options.ts'
  */
 export type Labels = Readonly<Record<string, string>>
 
+/** Names the stack that an object belongs to. */
+export const STACK_LABEL = 'com.docker.stack.namespace'
+
 export interface NodeSpec {
   readonly Name?: string
   readonly Labels?: Labels

@@ -3,9 +3,7 @@
  * gets `/NAME`. Joining the segments with an underscore gives back the service's name, which is
  * unique, so two services never share an ID. Source: spiffe/spiffe `standards/SPIFFE-ID.md`.
  */
-import type { ServiceSpec } from './spec.ts'
-
-const STACK_LABEL = 'com.docker.stack.namespace'
+import { STACK_LABEL, type ServiceSpec } from './spec.ts'
 
 type NamedService = Pick<ServiceSpec, 'Name' | 'Labels'>
 

@@ -1,6 +1,7 @@
 /** The labels that limit when a task may continue without its latest data. */
 import { parseDuration } from '../../formats/quantity.ts'
 import type { Labels } from './spec.ts'
+import { NS_PER_MS } from '../../base/numbers.ts'
 
 /** How long a task waits for the node that has its volumes before it starts elsewhere. */
 export const FAILOVER_DELAY_LABEL = 'skein.volumes.failover-delay'
@@ -11,7 +12,6 @@ export const COPY_AGE_LABEL = 'skein.volumes.max-copy-age'
 /** Keeps a delay within the range of a timer, which is about 24 days. */
 const DURATION_MAX_MS = 7 * 24 * 3_600_000
 const DURATION_MIN_MS = 1_000
-const NS_PER_MS = 1_000_000
 
 /** Describes the labels' values, for error messages. */
 export const FAILOVER_VALUES = 'a duration from 1s to 168h, such as "90s" or "2h"'

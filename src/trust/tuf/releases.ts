@@ -3,7 +3,7 @@
  * `releases/1.2.3/linux-x64`, so its signature covers its version and architecture. Unlike an
  * image, it is accepted only with the digest that the path was last signed for.
  */
-import { SwarmError } from '../../base/errors.ts'
+import { preconditionError } from '../../base/errors.ts'
 import { compareVersions } from '../../formats/semver.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { Catalogue } from './catalogue.ts'
@@ -71,13 +71,13 @@ export function assertReleaseAccepted(
   { nowMs, runningVersion }: { readonly nowMs: number; readonly runningVersion: string },
 ): void {
   if (compareVersions(version, runningVersion) < 0) {
-    throw releaseError(
+    throw preconditionError(
       `release ${version} is older than ${runningVersion}, which this manager runs`,
     )
   }
   const repository = readRepository(store)
   if (repository === undefined) {
-    throw releaseError(
+    throw preconditionError(
       `release ${version} is not signed, because the swarm has no trust repository; run ` +
         'skein trust init, and then skein trust sign --release PATH',
     )
@@ -85,11 +85,7 @@ export function assertReleaseAccepted(
   const problems = Object.entries(digests).map(([architecture, digest = '']) =>
     releaseProblem(repository.catalogue, { version, architecture, digest }),
   )
-  if (problems.length === 0) throw releaseError(`release ${version} has no executables`)
+  if (problems.length === 0) throw preconditionError(`release ${version} has no executables`)
   const problem = problems.find((text) => text !== undefined) ?? expiryProblem(repository, nowMs)
-  if (problem !== undefined) throw releaseError(problem)
-}
-
-export function releaseError(problem: string): SwarmError {
-  return new SwarmError('FAILED_PRECONDITION', problem)
+  if (problem !== undefined) throw preconditionError(problem)
 }

@@ -18,11 +18,11 @@ import { parseMounts } from './container-mounts.ts'
 import { parseNetworkMode } from './container-network.ts'
 import {
   assertSupported,
-  isEmpty,
   parseCgroupParent,
   parseSecurityOptions,
   parseRestartPolicy,
 } from './container-validation.ts'
+import { isEmpty } from '../../../base/json.ts'
 import { decode } from '../../../http/decode.ts'
 
 /** @throws INVALID_ARGUMENT, or UNIMPLEMENTED for features that Skein does not support */

@@ -13,7 +13,7 @@ import {
 import type { PlainRecord } from '../../../store/plain-value.ts'
 import type { TaskSpec } from '../../../store/specs/spec.ts'
 import type { HostConfig } from './container-body.ts'
-import { isEmpty } from './container-validation.ts'
+import { isEmpty } from '../../../base/json.ts'
 
 /** Each field with the kernel feature that it needs, and the two parts of its warning. */
 const REQUIREMENTS: readonly (readonly [keyof HostConfig, LimitKind, string, string])[] = [

@@ -1,13 +1,13 @@
 /** Combines `-v`, `--mount`, `--tmpfs` and anonymous volumes into one list of mounts. */
 import { existsSync } from 'node:fs'
 import { isAbsolute, resolve } from 'node:path'
-import { SwarmError } from '../../../base/errors.ts'
+import { SwarmError, invalidArgument } from '../../../base/errors.ts'
 import { parseBytes } from '../../../formats/quantity.ts'
 import { withoutUndefined } from '../../../base/without-undefined.ts'
 import { isDockerSocket, mountOptionProblem } from '../../../store/specs/mount-options.ts'
 import type { MountSpec } from '../../../store/specs/spec.ts'
 import type { ContainerBody, HostConfig } from './container-body.ts'
-import { isEmpty } from './container-validation.ts'
+import { isEmpty } from '../../../base/json.ts'
 
 const PROPAGATION = /^r?(?:private|shared|slave)$/
 /**
@@ -33,7 +33,7 @@ export function parseMounts(
   }
   const targets = explicit.map(({ Target: target }) => resolve('/', target))
   const duplicate = targets.find((path, index) => targets.indexOf(path) !== index)
-  if (duplicate !== undefined) throw invalidArgumentError(`Duplicate mount point: ${duplicate}`)
+  if (duplicate !== undefined) throw invalidArgument(`Duplicate mount point: ${duplicate}`)
   const anonymous = Object.keys(volumes).flatMap((spec): MountSpec[] => {
     // Old clients also put `-v` specifications here.
     const mount: MountSpec = spec.includes(':')
@@ -81,7 +81,7 @@ function parseVolumeSpec(spec: string): MountSpec {
   const target = second ?? first
   const source = second === undefined ? '' : first
   if (parts.length > 3 || !isAbsolute(target) || (second !== undefined && source === '')) {
-    throw invalidArgumentError(`invalid volume specification: '${spec}'`)
+    throw invalidArgument(`invalid volume specification: '${spec}'`)
   }
   const optionList = modes.split(',').filter((option) => option !== '')
   const propagation = optionList.find((option) => PROPAGATION.test(option))
@@ -91,7 +91,7 @@ function parseVolumeSpec(spec: string): MountSpec {
   const isReadOnly = others.includes('ro')
   const isNoCopy = others.includes('nocopy')
   if (others.some((option) => option !== 'ro' && option !== 'nocopy')) {
-    throw invalidArgumentError(`invalid mode: ${modes}`)
+    throw invalidArgument(`invalid mode: ${modes}`)
   }
   const common = { Target: target, Source: source, ...(isReadOnly ? { ReadOnly: true } : {}) }
   if (!isAbsolute(source)) {
@@ -100,7 +100,7 @@ function parseVolumeSpec(spec: string): MountSpec {
       return { ...common, Type: 'volume', ...VolumeOptions }
     }
     const reason = `${propagation} applies only to a bind mount of a host path`
-    throw invalidArgumentError(`invalid volume specification: '${spec}': ${reason}`)
+    throw invalidArgument(`invalid volume specification: '${spec}': ${reason}`)
   }
   const BindOptions = withoutUndefined({ Propagation: propagation, CreateMountpoint: true })
   return { ...common, Type: 'bind', BindOptions }
@@ -130,9 +130,5 @@ function splitTmpfsOption(option: string): readonly string[] {
 }
 
 function invalidMountError({ Type: type }: MountSpec, problem: string): SwarmError {
-  return invalidArgumentError(`invalid mount config for type "${type}": ${problem}`)
-}
-
-function invalidArgumentError(message: string): SwarmError {
-  return new SwarmError('INVALID_ARGUMENT', message)
+  return invalidArgument(`invalid mount config for type "${type}": ${problem}`)
 }

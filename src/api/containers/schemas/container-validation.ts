@@ -5,6 +5,7 @@ import type { ContainerRestartPolicy } from '../../../runtime/standalone-contain
 import { mergePrivileges, parseSecurityOption } from '../../../store/specs/security-options.ts'
 import type { Privileges } from '../../../store/specs/security-options.ts'
 import type { ContainerBody, HostConfig } from './container-body.ts'
+import { isEmpty } from '../../../base/json.ts'
 
 /** `HostConfig` fields that must be absent, empty or 0, with the error message for each. */
 const UNSUPPORTED_FIELDS: Readonly<Partial<Record<keyof HostConfig, string>>> = {
@@ -65,12 +66,6 @@ export function parseCgroupParent({ CgroupParent: parent = '' }: HostConfig): st
   const expected = 'use a path such as /jobs/nightly, or a systemd slice such as jobs.slice'
   const message = `CgroupParent: ${JSON.stringify(parent)} is not a valid cgroup: ${expected}`
   throw new SwarmError('INVALID_ARGUMENT', message)
-}
-
-/** Reports whether a field is unset: missing, false, 0 or empty. */
-export function isEmpty(value: unknown): boolean {
-  if (typeof value !== 'object' || value === null) return !value
-  return Object.keys(value).length === 0
 }
 
 /** @throws INVALID_ARGUMENT with Docker's message */

@@ -2,7 +2,7 @@
 import { once } from 'node:events'
 import type { Duplex } from 'node:stream'
 import { parseDetachKeys, withoutDetachKeys } from '../../../api/containers/detach-keys.ts'
-import { hasErrno } from '../../../base/errors.ts'
+import { ignoreErrno } from '../../../base/errors.ts'
 import type { AttachOptions, ContainerApi } from '../../client/container-api.ts'
 import { assertTerminal, attachSession } from '../../client/terminal-session.ts'
 import { CommandError } from '../../parser/command.ts'
@@ -63,13 +63,11 @@ async function relayStreams(
     process.stdin.pipe(withoutDetachKeys(parseDetachKeys(detachKeys ?? ''), onDetach)).resume()
   }
   const resize = (rows: number, columns: number): Promise<void> => container.resize(rows, columns)
-  try {
-    await attachSession(connection, { hasInput, hasTerminal, resize })
-  } catch (error) {
-    // A container may exit without reading all of its input. If the connection broke for another
-    // reason, waiting for the exit code reports it.
-    if (!hasErrno(error, 'EPIPE', 'ECONNRESET')) throw error
-  }
+  // A container may exit without reading all of its input. If the connection broke for another
+  // reason, waiting for the exit code reports it.
+  await attachSession(connection, { hasInput, hasTerminal, resize }).catch(
+    ignoreErrno('EPIPE', 'ECONNRESET'),
+  )
   return outcome
 }
 

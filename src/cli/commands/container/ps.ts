@@ -12,8 +12,16 @@ import {
 } from '../../parser/command.ts'
 import { fetchText } from '../../fetch-text.ts'
 import { parseFilters } from '../../flags/filters.ts'
-import { agoText, byName, capitalize, durationText } from '../../output/human.ts'
-import { imageText, labelsText, shortId, truncate } from '../../output/human.ts'
+import {
+  agoText,
+  byName,
+  capitalize,
+  imageText,
+  labelsText,
+  shortId,
+  truncate,
+} from '../../output/human.ts'
+import { durationText } from '../../../formats/quantity.ts'
 import { portsText } from '../../output/ports-text.ts'
 import { SwarmApi, ignoreNotManager } from '../../../client/swarm-api.ts'
 import type { ContainerJson, NodeJson, ServiceJson, TaskJson } from '../../../client/swarm-json.ts'

@@ -5,6 +5,7 @@ import type { Grouping } from '../../../monitoring/usage/interfaces.ts'
 import type { RowSubject } from '../../../api/stats/stats-scope.ts'
 import { memoryText, sizeText } from '../../output/human.ts'
 import type { Row } from '../../output/table.ts'
+import { sum } from '../../../base/numbers.ts'
 
 export type Columns = readonly (readonly [heading: string, field: string])[]
 
@@ -109,8 +110,4 @@ function known(points: Points): readonly number[] {
 
 function peak(points: Points): number {
   return known(points).reduce((highest, value) => Math.max(highest, value), 0)
-}
-
-function sum(values: readonly number[]): number {
-  return values.reduce((total, value) => total + value, 0)
 }

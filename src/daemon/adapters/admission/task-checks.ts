@@ -25,8 +25,7 @@ import { isRemapped } from '../../../store/specs/user-namespace.ts'
 import type { AdmissionRules } from '../../../store/tables/policy.ts'
 import { isOnHostNetwork, type Task } from '../../../store/tables/tasks.ts'
 import type { StoreView } from '../../../store/view.ts'
-
-const NANOSECONDS_PER_MS = 1e6
+import { NS_PER_MS } from '../../../base/numbers.ts'
 
 /** Beyond this many refused services, the oldest one gets another refusal without a delay. */
 const REFUSED_SERVICES_MAX = 1_000
@@ -129,7 +128,7 @@ export class TaskChecks {
     const workload = taskWorkload(store, task)
     const waitNs = RESTART_DELAY_DEFAULT_NS - restartDelayNs(task.spec.RestartPolicy)
     if (this.#refused.get(task.serviceId) === task.specVersion && waitNs > 0) {
-      await delay(clock, waitNs / NANOSECONDS_PER_MS, signal)
+      await delay(clock, waitNs / NS_PER_MS, signal)
     }
     this.#refused.set(task.serviceId, task.specVersion)
     refusals.record({ workload, violations })

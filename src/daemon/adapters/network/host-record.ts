@@ -8,7 +8,7 @@ import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { writeFileDurably } from '../../../base/durable-file.ts'
 import { SwarmError } from '../../../base/errors.ts'
-import { isRecord } from '../../../identity/fields.ts'
+import { isRecord } from '../../../base/json.ts'
 import { readPrivateFile } from '../../../identity/key-file.ts'
 import type { ChangedSetting, HostRecord, HostRecordStore } from '../../../network/host-settings.ts'
 

@@ -89,7 +89,7 @@ const imageDownloads: Traffic = async (t, { localMesh, remoteMesh, to }) => {
   await endless[Symbol.asyncIterator]().next()
   return async () => {
     t.is((await rejectionOf(buffer(endless))).code, 'UNAVAILABLE')
-    await until(() => sending === 0, 'the sender has closed its source')
+    await until('the sender has closed its source', () => sending === 0)
   }
 }
 
@@ -150,7 +150,7 @@ const serviceLogs: Traffic = async (t, { localMesh, remoteMesh, to }) => {
   await until(() => reading === 1)
   return async () => {
     t.is((await followed).code, 'UNAVAILABLE')
-    await until(() => reading === 0, 'the log is closed')
+    await until('the log is closed', () => reading === 0)
   }
 }
 
@@ -189,8 +189,8 @@ const balancedFlows: Traffic = async (t, { localMesh, remoteMesh, to }) => {
   finished.socket.end()
   await until(() => serving === 2)
   return async () => {
-    await until(() => open.socket.destroyed && balancer.connections === 0, 'the client is reset')
-    await until(() => serving === 0 && tcp.sockets.size === 0, 'the task is released')
+    await until('the client is reset', () => open.socket.destroyed && balancer.connections === 0)
+    await until('the task is released', () => serving === 0 && tcp.sockets.size === 0)
   }
 }
 
@@ -213,10 +213,10 @@ const packets: Traffic = async (t, { localMesh, remoteMesh, to }) => {
   await started.promise
   return async () => {
     t.is((await broken).code, 'UNAVAILABLE')
-    await until(() => {
+    await until('the lane tries a new stream', () => {
       queue.send(BLOCK)
       return opened > 1
-    }, 'the lane tries a new stream')
+    })
   }
 }
 

@@ -78,8 +78,8 @@ kernelTest('ports are read from the process’s own namespace', async (t, { nati
   t.teardown(() => child.kill('SIGKILL'))
   const query = { pid: child.pid ?? 0, condition: condition('8079/tcp'), viaLoopback: false }
   await until(
-    async () => (await findMissingPorts(query, openPorts)).length === 0,
     'the server is listening',
+    async () => (await findMissingPorts(query, openPorts)).length === 0,
   )
   t.deepEqual(await openPorts?.(query.pid, 'tcp'), [{ port: 8_079, isLoopback: false }])
   t.deepEqual(await openPorts?.(query.pid, 'udp'), [])

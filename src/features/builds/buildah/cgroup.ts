@@ -3,8 +3,7 @@ import { hash } from 'node:crypto'
 import { readdir, rmdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { hasErrno } from '../../../base/errors.ts'
-
-const CGROUP_ROOT = '/sys/fs/cgroup'
+import { CGROUP_ROOT } from '../../../host/mount-table.ts'
 
 /** `directory` is the builder's, which tells apart the daemons on one machine. */
 export function buildCgroup(directory: string): string {

@@ -6,7 +6,7 @@ import { ImageBuilder } from './image-builder.ts'
 import type { BuildOptions } from './build-api.ts'
 import { parseUlimit } from '../../../cli/flags/container-flags.ts'
 import type { Arguments } from '../../../cli/parser/arguments.ts'
-import { CommandError, EXIT_INVALID_FLAG, QUIET_FLAG } from '../../../cli/parser/command.ts'
+import { CommandError, QUIET_FLAG, usageError } from '../../../cli/parser/command.ts'
 import type { Command, CommandContext } from '../../../cli/parser/command.ts'
 import { openInput } from '../../../cli/commands/image/image.ts'
 
@@ -84,7 +84,7 @@ function parsePairs(
     const [name = '', ...rest] = text.split('=')
     if (name === '') {
       const message = `invalid argument "${text}" for "--${flag}" flag: the name is missing`
-      throw new CommandError(message, { exitCode: EXIT_INVALID_FLAG, showUsage: true })
+      throw usageError(message)
     }
     const value = rest.length === 0 ? fallback(name) : rest.join('=')
     return value === undefined ? [] : [[name, value] as const]

@@ -12,6 +12,7 @@ import { asFileError, damaged } from './file-errors.ts'
 import { HEAD_BYTES_MAX, basePath, bundleId, findParts, partPath } from './part-format.ts'
 import type { BundleHead, MemberName, Section } from './part-format.ts'
 import { readPart, readSlices, type Part, type Slice } from './part-reader.ts'
+import { totalBytes } from '../../../base/numbers.ts'
 
 export class BundleFile {
   /** The path without a part number. */
@@ -165,8 +166,4 @@ async function readHeadMember(name: string, slices: readonly Slice[]): Promise<U
 
 function slicesOf(parts: readonly Part[], name: MemberName): readonly Slice[] {
   return parts.flatMap(({ members }) => members.filter((member) => member.name === name))
-}
-
-function totalBytes(items: readonly { readonly sizeBytes: number }[]): number {
-  return items.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0)
 }

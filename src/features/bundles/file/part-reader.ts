@@ -5,9 +5,16 @@ import { SwarmError, isSwarmError } from '../../../base/errors.ts'
 import { BLOCK_BYTES } from '../../../formats/tar/tar-header.ts'
 import { tarEnd, tarHeader, tarPadding } from '../../../formats/tar/tar-writer.ts'
 import { asFileError, damaged } from './file-errors.ts'
-import { FILE_VERSION, LABEL_BYTES, LABEL_NAME, MEMBER_NAMES } from './part-format.ts'
-import { encodeLabel, labelSchema } from './part-format.ts'
+import {
+  FILE_VERSION,
+  LABEL_BYTES,
+  LABEL_NAME,
+  MEMBER_NAMES,
+  encodeLabel,
+  labelSchema,
+} from './part-format.ts'
 import type { Label, MemberName } from './part-format.ts'
+import { tryParseJson } from '../../../base/json.ts'
 
 /** Enough for a part of a terabyte. */
 const MEMBERS_MAX = 256
@@ -132,14 +139,6 @@ async function readAt(file: FileHandle, position: number, length: number): Promi
     filled += bytesRead
   }
   return bytes.subarray(0, filled)
-}
-
-function tryParseJson(text: string): unknown {
-  try {
-    return JSON.parse(text)
-  } catch {
-    return undefined
-  }
 }
 
 function notBundle(path: string, reason: string): SwarmError {

@@ -5,7 +5,7 @@ import { oneOf } from '../../../cli/flags/daemon-values.ts'
 import { agoText, byName } from '../../../cli/output/human.ts'
 import { printRows } from '../../../cli/output/table.ts'
 import type { Arguments } from '../../../cli/parser/arguments.ts'
-import { CommandError, EXIT_INVALID_FLAG, FORMAT_FLAG } from '../../../cli/parser/command.ts'
+import { FORMAT_FLAG, usageError } from '../../../cli/parser/command.ts'
 import type { Command, CommandContext } from '../../../cli/parser/command.ts'
 import { runForEach } from '../../../cli/commands/run-for-each.ts'
 
@@ -33,10 +33,10 @@ export const token: Command = {
   run(context, args) {
     const modes = ['list', 'revoke'].filter((name) => args.flag(name))
     if (modes.length + Number(args.has('role')) > 1) {
-      throw misuse('use only one of --list, --revoke and --role')
+      throw usageError('use only one of --list, --revoke and --role')
     }
     if (args.flag('list')) return list(context, args)
-    if (args.has('format')) throw misuse('--format and --json can only be used with --list')
+    if (args.has('format')) throw usageError('--format and --json can only be used with --list')
     return args.flag('revoke') ? revoke(context, args.positionals) : create(context, args)
   },
 }
@@ -44,10 +44,12 @@ export const token: Command = {
 async function create({ client, console }: CommandContext, args: Arguments): Promise<number> {
   const [name = '', ...others] = args.positionals
   if (others.length > 0 || VERBS.test(name)) {
-    throw misuse('to create a token, give only its name; to manage tokens, use --list or --revoke')
+    throw usageError(
+      'to create a token, give only its name; to manage tokens, use --list or --revoke',
+    )
   }
   if (!args.has('role') && ROLES.some((role) => role === name)) {
-    throw misuse(`"${name}" would be the token's name; to choose its role, use --role ${name}`)
+    throw usageError(`"${name}" would be the token's name; to choose its role, use --role ${name}`)
   }
   const body = { Name: name, Role: oneOf('role', args.text('role') ?? 'read-only', ROLES) }
   const created = (await client.call('POST', PATH, { body })) as NewTokenJson
@@ -72,7 +74,7 @@ async function create({ client, console }: CommandContext, args: Arguments): Pro
 }
 
 async function list(context: CommandContext, args: Arguments): Promise<number> {
-  if (args.positionals.length > 0) throw misuse('--list does not take a name')
+  if (args.positionals.length > 0) throw usageError('--list does not take a name')
   const tokens = (await context.client.get(PATH)) as readonly TokenJson[]
   const rows = tokens
     .toSorted((a, b) => byName(a.Name, b.Name))
@@ -91,13 +93,9 @@ async function list(context: CommandContext, args: Arguments): Promise<number> {
 }
 
 function revoke(context: CommandContext, names: readonly string[]): Promise<number> {
-  if (names.length === 0) throw misuse('--revoke requires the name of a token')
+  if (names.length === 0) throw usageError('--revoke requires the name of a token')
   return runForEach({ ...context, isDestructive: true }, names, async (name) => {
     await context.client.call('DELETE', `${PATH}/${encodeURIComponent(name)}`)
     return name
   })
-}
-
-function misuse(message: string): CommandError {
-  return new CommandError(message, { exitCode: EXIT_INVALID_FLAG, showUsage: true })
 }

@@ -2,8 +2,7 @@
 import { containerLabels } from '../../../containers/container-state.ts'
 import type { NodeContainer } from '../../../containers/interfaces.ts'
 import type { Labels } from './collector.ts'
-
-export const STACK_LABEL = 'com.docker.stack.namespace'
+import { STACK_LABEL } from '../../../store/specs/spec.ts'
 
 /** Any other label could hold a secret. */
 const EXPORTED_LABELS = [

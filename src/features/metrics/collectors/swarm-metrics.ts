@@ -10,7 +10,7 @@ import {
   type Task,
 } from '../../../store/tables/tasks.ts'
 import { collector, countsBy, gauge, sample, type MetricSources } from './collector.ts'
-import { STACK_LABEL } from './container-labels.ts'
+import { STACK_LABEL } from '../../../store/specs/spec.ts'
 
 /** Docker's states. A Skein node is never `disconnected`. */
 const NODE_STATES = ['ready', 'down', 'disconnected', 'unknown']

@@ -2,14 +2,14 @@
 import type { RolloutRequestJson } from '../api-types.ts'
 import { printableLine } from '../../../base/printable.ts'
 import type { Arguments } from '../../../cli/parser/arguments.ts'
-import { CommandError, EXIT_INVALID_FLAG, invalidFlag } from '../../../cli/parser/command.ts'
+import { invalidFlag, usageError } from '../../../cli/parser/command.ts'
 import type { Command, CommandContext } from '../../../cli/parser/command.ts'
 import { printWarnings } from '../../../cli/commands/print-warnings.ts'
 import { planRollout, startRollout } from './release-rollout.ts'
 import { outcomeOf, printRollout } from './rollout-text.ts'
 import { fetchRollout, watchRollout } from './watch-rollout.ts'
+import { NS_PER_MS } from '../../../base/numbers.ts'
 
-const NS_PER_MS = 1_000_000
 const EXIT_CHANGED = 10
 
 const START_FLAGS = ['release', 'retry', 'skip', 'trial-timeout', 'monitor', 'detach', 'dry-run']
@@ -102,10 +102,6 @@ function modeOf(args: Arguments): string | undefined {
   if (unused === undefined) return mode
   if (mode === undefined) throw usageError(`--${unused} needs --release or --retry`)
   throw usageError(`--${unused} cannot be used with --${mode}`)
-}
-
-function usageError(message: string): CommandError {
-  return new CommandError(message, { exitCode: EXIT_INVALID_FLAG, showUsage: true })
 }
 
 async function rollOut(context: CommandContext, args: Arguments): Promise<number> {

@@ -6,7 +6,7 @@ import { SwarmError, errorText, isSwarmError } from '../../../base/errors.ts'
 import type { Digest } from '../../oci/digest.ts'
 import { LINK_COST_MAX } from '../../peers/links.ts'
 import { abortError } from '../../single-flight.ts'
-import { RESUME_TIMEOUT_MS, StallWatchdog } from '../../stall-watchdog.ts'
+import { RESUME_TIMEOUT_MS, stallWatchdog, type StallWatchdog } from '../../stall-watchdog.ts'
 import type { LocalLayers } from '../local-chunks.ts'
 import { CHUNK_METHODS, URGENCY, type ChunksRequest } from './chunk-protocol.ts'
 import { ChunkSet } from '../chunk-set.ts'
@@ -228,7 +228,7 @@ export class ChunkDownload {
     let bytes = 0
     const request: ActiveRequest = { nodeId: peer.nodeId, runs: [] }
     this.#active.add(request)
-    using watchdog = new StallWatchdog(clock, signal)
+    using watchdog = stallWatchdog(clock, signal)
     try {
       const options = { signal: watchdog.signal }
       const source = peers.download(peer.nodeId, CHUNK_METHODS.chunks, query, options)
@@ -343,7 +343,7 @@ async function* withProgress(
   watchdog: StallWatchdog,
 ): AsyncGenerator<Uint8Array, void> {
   for await (const piece of source) {
-    watchdog.reset()
+    watchdog.extend()
     yield piece
   }
 }

@@ -6,7 +6,7 @@ import type { Digest } from '../../oci/digest.ts'
 import { linkCost } from '../../peers/links.ts'
 import type { ImagePeers } from '../../ports.ts'
 import { abortError } from '../../single-flight.ts'
-import { StallWatchdog } from '../../stall-watchdog.ts'
+import { stallWatchdog } from '../../stall-watchdog.ts'
 import type { ImageAccess } from '../../swarm-ports.ts'
 import { ChunkSet } from '../chunk-set.ts'
 import { CHUNK_METHODS, decodeChunkBody, type LayerResponse } from './chunk-protocol.ts'
@@ -130,7 +130,7 @@ export class DownloadPeers {
     const startMs = clock.monotonicMs()
     peer.lastPollMs = startMs
     let hasProgressed = false
-    using watchdog = new StallWatchdog(clock, signal, { timeoutMs: POLL_TIMEOUT_MS })
+    using watchdog = stallWatchdog(clock, signal, { timeoutMs: POLL_TIMEOUT_MS })
     try {
       const query = { diffId, index: access.index }
       const options = { signal: watchdog.signal }

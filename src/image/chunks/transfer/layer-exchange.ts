@@ -11,16 +11,16 @@
  *   reported it are banned.
  * - Frames shrink on slow or unreliable links, and downloaded chunks survive restarts.
  */
-import { readdir, rm } from 'node:fs/promises'
+import { rm } from 'node:fs/promises'
 import { BoundedMap } from '../../../base/bounded-map.ts'
-import { SwarmError, isSwarmError, hasErrno } from '../../../base/errors.ts'
+import { SwarmError, isSwarmError } from '../../../base/errors.ts'
 import type { LayerTransfer } from '../../fetch-progress.ts'
 import { digestHex, digestFromHex, sha256, type Digest } from '../../oci/digest.ts'
 import { MAX_CONCURRENT_DIALS, linkedPeers, locateHolders } from '../../peers/holder-search.ts'
 import { linkCost } from '../../peers/links.ts'
 import type { DiskReserve } from '../../storage/disk-reserve.ts'
 import { SingleFlight, abortError } from '../../single-flight.ts'
-import { StallWatchdog } from '../../stall-watchdog.ts'
+import { stallWatchdog } from '../../stall-watchdog.ts'
 import type { LayerSource } from '../../unpack/layer-unpacker.ts'
 import { PartialLayer } from './partial-layer.ts'
 import type { ChunkSource, LocalLayers } from '../local-chunks.ts'
@@ -32,6 +32,7 @@ import { FramePacker } from './frame-packer.ts'
 import { decompressAll } from './frame.ts'
 import { estimateLayerBytes, serveCostQueries } from './layer-costs.ts'
 import { decodeIndex, uniqueChunkBytes, type LayerIndex } from '../layer-index.ts'
+import { listDirectory } from '../../../base/json-file.ts'
 
 /** The store that receives fetched layers. */
 export interface LayerTarget extends LocalLayers {
@@ -209,8 +210,7 @@ export class LayerExchange {
       await this.#layers.ensure(source, signal)
       return true
     } catch (error) {
-      const isInvalid =
-        isSwarmError(error, 'INVALID_ARGUMENT') || isSwarmError(error, 'STORAGE_CORRUPT')
+      const isInvalid = isSwarmError(error, 'INVALID_ARGUMENT', 'STORAGE_CORRUPT')
       if (!isInvalid) throw error
       this.#components.log.warn(
         { layer: diffId, err: error },
@@ -258,7 +258,7 @@ export class LayerExchange {
     const { peers, access, clock, log } = this.#components
     const request = { diffId, index: access.index }
     const queries = nodeIds.map(async (nodeId) => {
-      using watchdog = new StallWatchdog(clock, signal, { timeoutMs: QUERY_TIMEOUT_MS })
+      using watchdog = stallWatchdog(clock, signal, { timeoutMs: QUERY_TIMEOUT_MS })
       try {
         const options = { signal: watchdog.signal }
         const response = await peers.request(nodeId, CHUNK_METHODS.layer, request, options)
@@ -288,13 +288,13 @@ export class LayerExchange {
     const { peers, access, clock, log } = this.#components
     const request = { diffId, indexDigest, index: access.index }
     for (const [nodeId] of holders) {
-      using watchdog = new StallWatchdog(clock, signal)
+      using watchdog = stallWatchdog(clock, signal)
       try {
         const pieces: Uint8Array[] = []
         let length = 0
         const options = { signal: watchdog.signal }
         for await (const piece of peers.download(nodeId, CHUNK_METHODS.index, request, options)) {
-          watchdog.reset()
+          watchdog.extend()
           pieces.push(piece)
           length += piece.length
           if (length > INDEX_BYTES_MAX)
@@ -319,13 +319,4 @@ function mostCommonIndex(responses: Iterable<NonNullable<LayerResponse>>): Diges
     counts.set(indexDigest, (counts.get(indexDigest) ?? 0) + 1)
   }
   return [...counts].toSorted(([, a], [, b]) => b - a)[0]?.[0]
-}
-
-export async function listDirectory(directory: string): Promise<readonly string[]> {
-  try {
-    return await readdir(directory)
-  } catch (error) {
-    if (hasErrno(error, 'ENOENT')) return []
-    throw error
-  }
 }

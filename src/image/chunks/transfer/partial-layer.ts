@@ -4,7 +4,7 @@
  */
 import { mkdir, readFile, rm } from 'node:fs/promises'
 import { writeFileDurably } from '../../../base/durable-file.ts'
-import { hasErrno } from '../../../base/errors.ts'
+import { ignoreErrno } from '../../../base/errors.ts'
 import { sha256, type Digest } from '../../oci/digest.ts'
 import type { DiskReserve } from '../../storage/disk-reserve.ts'
 import { ChunkFile } from '../chunk-file.ts'
@@ -185,10 +185,5 @@ interface IndexedFile {
 }
 
 async function readStoredIndex(directory: string): Promise<Uint8Array | undefined> {
-  try {
-    return await readFile(`${directory}/index`)
-  } catch (error) {
-    if (hasErrno(error, 'ENOENT')) return undefined
-    throw error
-  }
+  return await readFile(`${directory}/index`).catch(ignoreErrno('ENOENT'))
 }

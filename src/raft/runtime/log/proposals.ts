@@ -62,10 +62,6 @@ export class Proposals<R> {
     return call.promise
   }
 
-  get hasQueued(): boolean {
-    return this.#queued.length > 0
-  }
-
   /** Number of proposals in the log whose outcome is not known yet. */
   get waitingCount(): number {
     let count = 0

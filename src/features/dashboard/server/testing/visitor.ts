@@ -106,6 +106,6 @@ export class OpenSocket {
   }
 
   waitFor(text: string): Promise<void> {
-    return until(() => this.output.includes(text), `the output "${text}"`)
+    return until(`the output "${text}"`, () => this.output.includes(text))
   }
 }

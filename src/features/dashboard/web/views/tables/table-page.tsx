@@ -13,8 +13,7 @@ import type { Column } from '../../components/table.tsx'
 import { useDashboard, useIsManager } from '../../dashboard-context.ts'
 import { useSelection } from '../../observable.ts'
 import { Link, pathOf } from '../../router.tsx'
-
-const STACK_LABEL = 'com.docker.stack.namespace'
+import { STACK_LABEL } from '../../../../../store/specs/spec.ts'
 
 export type Labels = Readonly<Record<string, string>> | null | undefined
 
