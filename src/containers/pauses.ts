@@ -136,8 +136,7 @@ export class ContainerPauses {
       onChange?.(false)
     } catch (error) {
       // A container that has exited, or that cannot be paused on this node, is not frozen.
-      const codes = ['FAILED_PRECONDITION', 'UNAVAILABLE'] as const
-      if (!isSwarmError(error, ...codes)) throw error
+      if (!isSwarmError(error, 'FAILED_PRECONDITION', 'UNAVAILABLE')) throw error
     }
     await rm(markerPath(directory), { force: true })
   }

@@ -27,6 +27,7 @@ export function mayBeNodeLocal(
   const { Driver: driver = '', Scope: scope = '', Labels: labels = {} } = spec
   if (scope === 'swarm' || spec.Ingress === true || labels[STACK_LABEL] !== undefined) return false
   if (driver !== '') return driver === 'bridge'
+  // Since version 2, Compose sends an empty driver for `bridge`.
   return isDriverNull || !isInSwarm || COMPOSE_LABEL in labels
 }
 

@@ -122,9 +122,7 @@ export class Relay {
   }
 
   async #copy(from: Duplex, to: Duplex): Promise<void> {
-    for await (const chunk of from.source) {
-      await to.write(chunk)
-    }
+    for await (const chunk of from.source) await to.write(chunk)
     await to.end()
   }
 }

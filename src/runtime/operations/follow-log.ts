@@ -54,11 +54,11 @@ function followStream(
         if (chunk.type === 'gap') hasGap = true
         else yield chunk.bytes
       }
-      if (!isFinished) await pause(clock)
+      if (!isFinished) await pause(clock, FOLLOW_POLL_MS)
     }
     if (hasGap) throw incompleteOutputError()
   }
-  const stream = Readable.from(follow(), FOLLOW_POLL_MS, { objectMode: false })
+  const stream = Readable.from(follow(), { objectMode: false })
   // The empty error handler loses nothing: a reader that starts later finds the error in
   // `stream.errored`.
   return stream.on('error', () => {}).once('close', () => scope.dispose())
