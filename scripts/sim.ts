@@ -14,15 +14,15 @@ import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { availableParallelism } from 'node:os'
 import { performance } from 'node:perf_hooks'
 import { Worker } from 'node:worker_threads'
-import { MUTANTS, findMutant } from '../src/raft/sim/mutants/mutants.ts'
-import { installMutant } from '../src/raft/sim/mutants/mutation-loader.ts'
-import type { SeedOutcome, WorkerTask } from '../src/raft/sim/sim-worker.ts'
-import type { Script } from '../src/raft/sim/simulation.ts'
+import { MUTANTS, findMutant } from '../src/raft/testing/sim/mutants/mutants.ts'
+import { installMutant } from '../src/raft/testing/sim/mutants/mutation-loader.ts'
+import type { SeedOutcome, WorkerTask } from '../src/raft/testing/sim/sim-worker.ts'
+import type { Script } from '../src/raft/testing/sim/simulation.ts'
 import { exitWithUsage, HELP, parseCommandLine } from './usage.ts'
-import type { Mutant } from '../src/raft/sim/mutants/mutant.ts'
+import type { Mutant } from '../src/raft/testing/sim/mutants/mutant.ts'
 
-const WORKER = new URL('../src/raft/sim/sim-worker.ts', import.meta.url)
-const REGRESSIONS = new URL('../src/raft/sim/regressions/', import.meta.url)
+const WORKER = new URL('../src/raft/testing/sim/sim-worker.ts', import.meta.url)
+const REGRESSIONS = new URL('../src/raft/testing/sim/regressions/', import.meta.url)
 /** Default number of seeds to try for each mutation. */
 const MUTATION_SEEDS = 2000
 const PROGRESS_MS = 5000
@@ -117,9 +117,9 @@ function reproduceFlags(seed: number): string {
 
 /** Runs one script. If it fails, shrinks it and saves the result. */
 async function runScript(script: Script): Promise<void> {
-  const { simulate } = await import('../src/raft/sim/simulation.ts')
-  const { shrink } = await import('../src/raft/sim/shrink.ts')
-  const { describeFailure, writeTrace } = await import('../src/raft/sim/trace-file.ts')
+  const { simulate } = await import('../src/raft/testing/sim/simulation.ts')
+  const { shrink } = await import('../src/raft/testing/sim/shrink.ts')
+  const { describeFailure, writeTrace } = await import('../src/raft/testing/sim/trace-file.ts')
   const outcome = await simulate(script)
   print(JSON.stringify(outcome, undefined, 2))
   if (outcome.failure === undefined) return
@@ -196,8 +196,8 @@ async function main(): Promise<void> {
     const mutant = findMutant(values.mutation)
     if (mutant !== undefined) installMutant(mutant)
   }
-  const { buildScript } = await import('../src/raft/sim/simulation.ts')
-  const { readTrace } = await import('../src/raft/sim/trace-file.ts')
+  const { buildScript } = await import('../src/raft/testing/sim/simulation.ts')
+  const { readTrace } = await import('../src/raft/testing/sim/trace-file.ts')
   if (values.trace === undefined) return runScript(buildScript(Number(values.seed)))
   return runScript(readTrace(readFileSync(values.trace, 'utf8')))
 }

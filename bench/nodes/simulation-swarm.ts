@@ -9,7 +9,7 @@ import { machineIp } from '../../src/mesh/testing/simulation/simulated-meshes.ts
 import { SimulatedNetwork } from '../../src/mesh/testing/simulation/simulated-network.ts'
 import type { CpuCosts } from '../../src/mesh/testing/simulation/simulated-process.ts'
 import { Simulation } from '../../src/mesh/testing/simulation/simulation.ts'
-import { Rng } from '../../src/raft/sim/rng.ts'
+import { Rng } from '../../src/raft/testing/sim/rng.ts'
 
 export const MANAGERS = 3
 

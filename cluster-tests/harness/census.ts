@@ -4,7 +4,7 @@
  * address the replica saw, and how many requests were lost.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { TestHost } from '../../src/network/conformance/conformance-peers.ts'
+import type { TestHost } from '../../src/network/testing/conformance-peers.ts'
 import { UdpClient, querySpeaker } from './speaker.ts'
 
 /** Number of clients that `openFlows` opens per host. */

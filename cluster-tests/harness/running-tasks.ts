@@ -1,6 +1,6 @@
 /** Lists a service's running tasks and opens sockets in their network namespaces. */
 import { netnsHost } from '../../src/network/testing/netns-sockets.ts'
-import type { TestHost } from '../../src/network/conformance/conformance-peers.ts'
+import type { TestHost } from '../../src/network/testing/conformance-peers.ts'
 import { api, type Daemon } from '../../scripts/daemon-process.ts'
 import { runInside } from './hosts.ts'
 import type { TaskJson } from './swarm.ts'

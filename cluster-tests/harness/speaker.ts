@@ -10,7 +10,7 @@ import { isIPv6 } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { makeDemoImage } from '../../scripts/make-image.ts'
-import type { TestHost } from '../../src/network/conformance/conformance-peers.ts'
+import type { TestHost } from '../../src/network/testing/conformance-peers.ts'
 import { skeinOk, type Daemon } from '../../scripts/daemon-process.ts'
 
 /** The image tag. */

@@ -4,7 +4,7 @@
  * reported as a test here.
  */
 import { join } from 'node:path'
-import { conformanceTitles } from '../../src/network/conformance/conformance.ts'
+import { conformanceTitles } from '../../src/network/testing/conformance.ts'
 import { retryOnCrash } from '../guest/emulation-crash.ts'
 import type { GuestKind } from '../guest/guest-run.ts'
 import { guestTest } from '../guest/guest-test.ts'

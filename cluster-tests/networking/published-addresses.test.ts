@@ -8,7 +8,7 @@ import { createServer } from 'node:net'
 import test from 'ava'
 import { at } from '../../src/base/assert.ts'
 import { firstMissing, testUnless } from '../../src/base/testing/needs.ts'
-import type { TestHost } from '../../src/network/conformance/conformance-peers.ts'
+import type { TestHost } from '../../src/network/testing/conformance-peers.ts'
 import {
   bindInNetns,
   listenInNetns,

@@ -11,7 +11,7 @@ import {
   countResponses,
   freePort,
   pause,
-} from './conformance/conformance-peers.ts'
+} from './testing/conformance-peers.ts'
 import { ADDRESS_POLL_MS, NetworkReconciler } from './network.ts'
 import { FAILURE_RETRY_MS } from './store-follower.ts'
 import type { BalancerFailure, LoadBalancer, ServerChange, VirtualServer } from './ports.ts'

@@ -11,7 +11,7 @@ import {
   freePort,
   udpBackend,
   virtualServer,
-} from './conformance/conformance-peers.ts'
+} from './testing/conformance-peers.ts'
 import { DialServer, StreamDialer, decodeDialRequest } from './remote-dial.ts'
 import { encodeFrame, readFrames } from './userspace/datagram-frame.ts'
 import { ServiceFixture, port, running, ended, userspace } from './testing/service-fixture.ts'

@@ -14,7 +14,7 @@ import {
   requestOnce,
   datagramClient,
   pause,
-} from '../conformance/conformance-peers.ts'
+} from '../testing/conformance-peers.ts'
 import { decodeConnection, dumpConnections, isAnswered } from '../netlink/netfilter/conntrack.ts'
 import type { Native } from '../../host/addon.ts'
 import { NetlinkSocket } from '../netlink/socket.ts'

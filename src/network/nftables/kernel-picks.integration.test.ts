@@ -4,7 +4,7 @@
 import { execFileSync } from 'node:child_process'
 import { createSocket } from 'node:dgram'
 import { at } from '../../base/assert.ts'
-import { TestBackend, requestOnce, virtualServer } from '../conformance/conformance-peers.ts'
+import { TestBackend, requestOnce, virtualServer } from '../testing/conformance-peers.ts'
 import { affinityTable, clientSlot } from '../servers/affinity.ts'
 import { netnsHost } from '../testing/netns-sockets.ts'
 import type { NftablesBalancer } from './balancer.ts'

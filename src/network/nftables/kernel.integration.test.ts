@@ -16,8 +16,8 @@ import {
   freePort,
   udpBackend,
   virtualServer,
-} from '../conformance/conformance-peers.ts'
-import { testLoadBalancer } from '../conformance/conformance.ts'
+} from '../testing/conformance-peers.ts'
+import { testLoadBalancer } from '../testing/conformance.ts'
 import { missingKernelSupport } from '../netlink/testing/sandbox.ts'
 import type { Backend } from '../ports.ts'
 import { NODE_ADDRESS } from '../testing/kernel-topology.ts'

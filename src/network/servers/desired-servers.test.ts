@@ -2,7 +2,7 @@
 import test from 'ava'
 import { nodeDraft, serviceDraft, serviceSpec } from '../../store/testing/fixtures.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import { LOOPBACK } from '../conformance/conformance-peers.ts'
+import { LOOPBACK } from '../testing/conformance-peers.ts'
 import type { Backend } from '../ports.ts'
 import { desiredServers, type LinkState } from './desired-servers.ts'
 import { OPTIONS, ServiceFixture, fail, port, running, ended } from '../testing/service-fixture.ts'

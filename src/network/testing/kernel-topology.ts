@@ -13,7 +13,7 @@ import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { SYSTEM_PATH } from '../../base/testing/system-path.ts'
-import { NEIGHBOURS, type ClientHost, type Topology } from '../conformance/conformance-peers.ts'
+import { NEIGHBOURS, type ClientHost, type Topology } from './conformance-peers.ts'
 import type { Native } from '../../host/addon.ts'
 import { netnsHost } from './netns-sockets.ts'
 

@@ -9,7 +9,7 @@ import { closeSync, openSync } from 'node:fs'
 import { Socket, type Server } from 'node:net'
 import { promisify } from 'node:util'
 import koffi from 'koffi'
-import type { TestHost } from '../conformance/conformance-peers.ts'
+import type { TestHost } from './conformance-peers.ts'
 import { AF_INET6, addressBytes, addressText, familyOf } from '../netlink/rtnetlink/address.ts'
 
 const CLONE_NEWNET = 0x4000_0000

@@ -14,7 +14,7 @@ import type { Node } from '../../store/tables/nodes.ts'
 import type { AllocatedPort } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { Action, Draft } from '../../store/transactions/transaction.ts'
-import { LOOPBACK, type TestBackend } from '../conformance/conformance-peers.ts'
+import { LOOPBACK, type TestBackend } from './conformance-peers.ts'
 import { StreamDialer } from '../remote-dial.ts'
 import { UserspaceBalancer } from '../userspace/balancer.ts'
 

@@ -15,7 +15,7 @@ import {
   pause,
   untilStalled,
   virtualServer,
-} from '../conformance/conformance-peers.ts'
+} from '../testing/conformance-peers.ts'
 import { UserspaceBalancer } from './balancer.ts'
 
 /** More than all the buffers between two peers can hold. */

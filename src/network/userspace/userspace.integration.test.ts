@@ -21,8 +21,8 @@ import {
   freePort,
   pause,
   virtualServer,
-} from '../conformance/conformance-peers.ts'
-import { testLoadBalancer } from '../conformance/conformance.ts'
+} from '../testing/conformance-peers.ts'
+import { testLoadBalancer } from '../testing/conformance.ts'
 import type { Backend, RemoteDialer } from '../ports.ts'
 import { BackendSet } from './backend-set.ts'
 import { UserspaceBalancer, type UserspaceOptions } from './balancer.ts'

@@ -1,5 +1,5 @@
 /**
- * Covers the known bug families (`../sim/mutants/bug-families.ts`) that no other core test would
+ * Covers the known bug families (`../testing/sim/mutants/bug-families.ts`) that no other core test would
  * catch. `../testing/families.ts` maps each injected bug to the test that must fail.
  */
 import test from 'ava'

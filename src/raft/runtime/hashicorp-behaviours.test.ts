@@ -20,8 +20,8 @@ import {
   numberedCommands,
   others,
   writeAll,
-} from './membership/cluster-helpers.ts'
-import { MemoryCluster } from './in-memory/memory-cluster.ts'
+} from '../testing/cluster-helpers.ts'
+import { MemoryCluster } from '../testing/memory-cluster.ts'
 import { memberNumber } from './membership/member-numbers.ts'
 import { Raft } from './raft.ts'
 

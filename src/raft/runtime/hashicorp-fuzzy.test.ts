@@ -11,8 +11,8 @@ import {
   numberedCommands,
   others,
   writeAll,
-} from './membership/cluster-helpers.ts'
-import { MemoryCluster } from './in-memory/memory-cluster.ts'
+} from '../testing/cluster-helpers.ts'
+import { MemoryCluster } from '../testing/memory-cluster.ts'
 
 test('fuzzy: the leader and other members are partitioned repeatedly', async (t) => {
   await using cluster = await MemoryCluster.start(5, { seed: 11 })

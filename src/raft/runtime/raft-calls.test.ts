@@ -8,8 +8,8 @@ import {
   numberedCommands,
   others,
   source,
-} from './membership/cluster-helpers.ts'
-import { MemoryCluster } from './in-memory/memory-cluster.ts'
+} from '../testing/cluster-helpers.ts'
+import { MemoryCluster } from '../testing/memory-cluster.ts'
 
 test('a batch of commands is appended contiguously and in order', async (t) => {
   await using cluster = await MemoryCluster.start(3)

@@ -13,8 +13,8 @@ import {
   errorCodeOf,
   numberedCommands,
   others,
-} from './membership/cluster-helpers.ts'
-import { MemoryCluster } from './in-memory/memory-cluster.ts'
+} from '../testing/cluster-helpers.ts'
+import { MemoryCluster } from '../testing/memory-cluster.ts'
 import { Raft } from './raft.ts'
 
 for (const size of [1, 3, 5]) {

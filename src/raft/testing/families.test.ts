@@ -1,8 +1,8 @@
 import { existsSync, readFileSync } from 'node:fs'
 import test from 'ava'
-import { BUG_FAMILIES, type BugFamily } from '../sim/mutants/bug-families.ts'
-import { identifiersIn, renameIdentifiers } from '../sim/mutants/code-location.ts'
-import { applyPatch } from '../sim/mutants/mutation-loader.ts'
+import { BUG_FAMILIES, type BugFamily } from './sim/mutants/bug-families.ts'
+import { identifiersIn, renameIdentifiers } from './sim/mutants/code-location.ts'
+import { applyPatch } from './sim/mutants/mutation-loader.ts'
 import { familiesPage, getMutant, ALL_MUTANTS, MUTATION_CASES } from './families.ts'
 
 const read = (file: string): string => readFileSync(new URL(`../${file}`, import.meta.url), 'utf8')

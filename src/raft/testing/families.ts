@@ -1,14 +1,14 @@
 /**
- * Lists mutants for each bug family (`../sim/mutants/bug-families.ts`), with the test that must
+ * Lists mutants for each bug family (`sim/mutants/bug-families.ts`), with the test that must
  * fail for each. `scripts/raft-families.ts` installs the mutants and runs those tests, and
  * `families.test.ts` checks that everything named here still exists. If several tests detect a
  * mutant, only the test that was written for that bug is listed.
  */
 import { defined } from '../base/assert.ts'
-import { BUG_FAMILIES, byFamily } from '../sim/mutants/bug-families.ts'
-import { MUTANTS } from '../sim/mutants/mutants.ts'
+import { BUG_FAMILIES, byFamily } from './sim/mutants/bug-families.ts'
+import { MUTANTS } from './sim/mutants/mutants.ts'
 import { familyMutants } from './family-mutants.ts'
-import type { Mutant } from '../sim/mutants/mutant.ts'
+import type { Mutant } from './sim/mutants/mutant.ts'
 
 /** A mutant and the test that detects it. */
 export interface MutationCase {

@@ -1,13 +1,13 @@
 /**
- * Mutants for the bug families (`../sim/mutants/bug-families.ts`) that are not in the simulator's
- * list (`../sim/mutants/mutants.ts`). Most of them affect leases, LevelDB, a single branch, or
+ * Mutants for the bug families (`sim/mutants/bug-families.ts`) that are not in the simulator's
+ * list (`sim/mutants/mutants.ts`). Most of them affect leases, LevelDB, a single branch, or
  * something else that the simulator does not model.
  */
 import type { StorageAppendResponse } from '../core/message.ts'
 import type { Progress } from '../core/membership/progress.ts'
 import type { RaftLog } from '../core/log/raft-log.ts'
 import type { Raft } from '../core/raft.ts'
-import type { Mutant } from '../sim/mutants/mutant.ts'
+import type { Mutant } from './sim/mutants/mutant.ts'
 
 export const familyMutants: readonly Mutant[] = [
   {

@@ -13,7 +13,7 @@ import type { Random } from '../../../base/random.ts'
 import type { SimulatedProcess } from '../../../mesh/testing/simulation/simulated-process.ts'
 import type { Simulation } from '../../../mesh/testing/simulation/simulation.ts'
 import type { Stores } from '../../../raft/index.ts'
-import { SlowLogStore } from '../../../raft/runtime/in-memory/slow-log-store.ts'
+import { SlowLogStore } from '../../../raft/testing/slow-log-store.ts'
 import { MemoryLogStore, MemorySnapshotStore } from '../../../raft/testing.ts'
 
 const ROOT = '/simulated/'

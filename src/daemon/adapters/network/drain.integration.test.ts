@@ -24,7 +24,7 @@ import {
   loopbackMesh,
   pause,
 } from '../../../mesh/testing/swarm.ts'
-import { freePort } from '../../../network/conformance/conformance-peers.ts'
+import { freePort } from '../../../network/testing/conformance-peers.ts'
 import { ACK_TIMEOUT_MS, DrainBarrier } from '../../../network/drain/drain-barrier.ts'
 import { PROGRAMMED_METHOD, ProgressServer } from '../../../network/drain/drain-request.ts'
 import { NetworkReconciler } from '../../../network/network.ts'

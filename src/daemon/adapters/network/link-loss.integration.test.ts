@@ -22,7 +22,7 @@ import {
   freePort,
   udpBackend,
   virtualServer,
-} from '../../../network/conformance/conformance-peers.ts'
+} from '../../../network/testing/conformance-peers.ts'
 import { DIAL_METHOD, DialServer, StreamDialer } from '../../../network/remote-dial.ts'
 import {
   ServiceFixture,

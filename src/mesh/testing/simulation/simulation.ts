@@ -1,7 +1,7 @@
 /** Virtual time for simulations of whole nodes, on the event loop of the Raft simulator. */
 import { setImmediate } from 'node:timers'
 import type { Timer } from '../../../base/clock.ts'
-import { EventLoop } from '../../../raft/sim/environment/event-loop.ts'
+import { EventLoop } from '../../../raft/testing/sim/environment/event-loop.ts'
 
 /** Virtual time between two checks of a condition. */
 const POLL_INTERVAL_MS = 20

@@ -13,8 +13,8 @@ import {
   numberedCommands,
   others,
   writeAll,
-} from '../membership/cluster-helpers.ts'
-import { MemoryCluster } from '../in-memory/memory-cluster.ts'
+} from '../../testing/cluster-helpers.ts'
+import { MemoryCluster } from '../../testing/memory-cluster.ts'
 import type { Leadership } from './handover.ts'
 
 test('a leader that loses its quorum steps down within two election timeouts', async (t) => {

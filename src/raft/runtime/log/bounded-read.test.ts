@@ -1,7 +1,7 @@
 import test from 'ava'
-import { bytes, errorCodeOf, follower, others } from '../membership/cluster-helpers.ts'
+import { bytes, errorCodeOf, follower, others } from '../../testing/cluster-helpers.ts'
 import { BOUNDED_READS_IDLE_MS, Freshness } from '../reads/freshness.ts'
-import { MemoryCluster } from '../in-memory/memory-cluster.ts'
+import { MemoryCluster } from '../../testing/memory-cluster.ts'
 import type { Raft } from '../raft.ts'
 import { SimulatedClock } from '../in-memory/simulated-clock.ts'
 

@@ -9,9 +9,9 @@ import {
   runAndGetErrorCode,
   follower,
   others,
-} from '../membership/cluster-helpers.ts'
+} from '../../testing/cluster-helpers.ts'
 import { JsonMachine } from '../in-memory/json-machine.ts'
-import { MemoryCluster } from '../in-memory/memory-cluster.ts'
+import { MemoryCluster } from '../../testing/memory-cluster.ts'
 import { MemoryLogStore } from '../../storage/memory-log-store.ts'
 import { MemorySnapshotStore } from '../../storage/memory-snapshot-store.ts'
 import { Raft } from '../raft.ts'

@@ -1,8 +1,8 @@
 /* Adding, removing, promoting and demoting members. */
 import test from 'ava'
 import { at } from '../../base/assert.ts'
-import { errorCodeOf, others } from './cluster-helpers.ts'
-import { MemoryCluster } from '../in-memory/memory-cluster.ts'
+import { errorCodeOf, others } from '../../testing/cluster-helpers.ts'
+import { MemoryCluster } from '../../testing/memory-cluster.ts'
 
 test('an empty learner joins and is promoted, demoted and removed', async (t) => {
   await using cluster = await MemoryCluster.start(3)

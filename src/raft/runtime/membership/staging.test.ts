@@ -6,8 +6,8 @@ import {
   runAndGetErrorCode,
   numberedCommands,
   others,
-} from './cluster-helpers.ts'
-import { MemoryCluster } from '../in-memory/memory-cluster.ts'
+} from '../../testing/cluster-helpers.ts'
+import { MemoryCluster } from '../../testing/memory-cluster.ts'
 import type { Observation } from '../observability/observations.ts'
 
 test('a staged server is promoted once it has caught up, and progress is observable', async (t) => {

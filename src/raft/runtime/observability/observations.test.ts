@@ -2,8 +2,8 @@
 import test from 'ava'
 import { RaftError } from '../../base/errors.ts'
 import { MemoryLogStore } from '../../storage/memory-log-store.ts'
-import { bytes, errorCodeOf, collect, others } from '../membership/cluster-helpers.ts'
-import { MemoryCluster } from '../in-memory/memory-cluster.ts'
+import { bytes, errorCodeOf, collect, others } from '../../testing/cluster-helpers.ts'
+import { MemoryCluster } from '../../testing/memory-cluster.ts'
 
 test('observations report leaders, roles, members, lost contact and snapshots', async (t) => {
   await using cluster = await MemoryCluster.start(3)

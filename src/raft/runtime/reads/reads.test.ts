@@ -8,8 +8,8 @@ import {
   follower,
   numberedCommands,
   others,
-} from '../membership/cluster-helpers.ts'
-import { MemoryCluster } from '../in-memory/memory-cluster.ts'
+} from '../../testing/cluster-helpers.ts'
+import { MemoryCluster } from '../../testing/memory-cluster.ts'
 
 test('a linearizable read on any member sees all previously acknowledged writes', async (t) => {
   await using cluster = await MemoryCluster.start(3)

@@ -3,9 +3,9 @@ import test from 'ava'
 import { seededRandom } from '../../base/random.ts'
 import { MemoryLogStore } from '../../storage/memory-log-store.ts'
 import { MemorySnapshotStore } from '../../storage/memory-snapshot-store.ts'
-import { bytes, errorCodeOf, numberedCommands, others } from '../membership/cluster-helpers.ts'
+import { bytes, errorCodeOf, numberedCommands, others } from '../../testing/cluster-helpers.ts'
 import { forkCluster, historyOf } from './fork.ts'
-import { ListMachine, MemoryCluster } from '../in-memory/memory-cluster.ts'
+import { ListMachine, MemoryCluster } from '../../testing/memory-cluster.ts'
 import { Raft } from '../raft.ts'
 
 test('stopped stores report whether they have state, and their configuration', async (t) => {

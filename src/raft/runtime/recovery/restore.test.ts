@@ -9,8 +9,8 @@ import {
   numberedCommands,
   others,
   source,
-} from '../membership/cluster-helpers.ts'
-import { MemoryCluster } from '../in-memory/memory-cluster.ts'
+} from '../../testing/cluster-helpers.ts'
+import { MemoryCluster } from '../../testing/memory-cluster.ts'
 
 test('a restore replaces the state on every member, and writes continue after it', async (t) => {
   await using cluster = await MemoryCluster.start(3)

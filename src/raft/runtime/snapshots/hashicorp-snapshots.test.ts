@@ -13,8 +13,8 @@ import {
   numberedCommands,
   others,
   source,
-} from '../membership/cluster-helpers.ts'
-import { ListMachine, MemoryCluster } from '../in-memory/memory-cluster.ts'
+} from '../../testing/cluster-helpers.ts'
+import { ListMachine, MemoryCluster } from '../../testing/memory-cluster.ts'
 import { memberNumber } from '../membership/member-numbers.ts'
 import { Raft } from '../raft.ts'
 import { sampleTransfer } from '../../testing/sample-transfer.ts'

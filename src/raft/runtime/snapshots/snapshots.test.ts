@@ -8,9 +8,9 @@ import {
   SMALL_SNAPSHOTS as small,
   numberedCommands,
   others,
-} from '../membership/cluster-helpers.ts'
-import { MemoryCluster } from '../in-memory/memory-cluster.ts'
-import { SlowLogStore } from '../in-memory/slow-log-store.ts'
+} from '../../testing/cluster-helpers.ts'
+import { MemoryCluster } from '../../testing/memory-cluster.ts'
+import { SlowLogStore } from '../../testing/slow-log-store.ts'
 
 test('the log is compacted after snapshots, and a restart uses the latest one', async (t) => {
   await using cluster = await MemoryCluster.start(1, { raft: small })
