@@ -174,6 +174,13 @@ export const GROUPS: Readonly<Record<string, Group>> = Object.fromEntries(
   }),
 )
 
+/** Returns a hook of every feature that has it. */
+export function featureHooks<Name extends keyof CliFeature>(
+  name: Name,
+): NonNullable<CliFeature[Name]>[] {
+  return FEATURES.flatMap(({ [name]: hook }) => (hook === undefined ? [] : [hook]))
+}
+
 /** Adds the features' entries to `core`, in alphabetical order. */
 function withFeatures<T>(
   core: Readonly<Record<string, T>>,

@@ -18,6 +18,7 @@ import { assertPurgeTarget, hostFlag } from './client/hosts.ts'
 import { ACTION_FLAGS } from './flags/daemon-actions.ts'
 import { Arguments } from './parser/arguments.ts'
 import { invalidFlag, usageError, type CommandContext, type Flag } from './parser/command.ts'
+import { featureHooks } from './commands.ts'
 
 const EXIT_TIMEOUT_MS = 1_000
 
@@ -106,7 +107,10 @@ async function purge(options: DaemonOptions): Promise<void> {
   const { openLog } = await import('../setup/system/open-log.ts')
   const { purgeNode } = await import('../setup/purge.ts')
   const log = openLog(options)
-  await purgeNode({ clock: systemClock, random: systemRandom, log }, options)
+  await purgeNode(
+    { clock: systemClock, random: systemRandom, log, hooks: featureHooks('purge') },
+    options,
+  )
 }
 
 async function runStopTasks({ context, args, parse }: Invocation): Promise<void> {

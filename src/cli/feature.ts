@@ -1,4 +1,9 @@
 import type { Entry, Group } from './parser/entry.ts'
+import type { CommandContext } from './parser/command.ts'
+import type { LoadedStack } from '../compose/load.ts'
+import type { FeatureCheck } from '../setup/doctor/finding.ts'
+import type { RolloutRelease } from '../setup/release-files.ts'
+import type { ImageBuilds } from '../stack/deploy-context.ts'
 
 /**
  * What an optional feature adds to the CLI. Every run of `skein` loads it, so its file must import
@@ -11,4 +16,19 @@ export interface CliFeature {
   readonly groups?: Readonly<Record<string, Group>>
   /** Commands for existing groups, by the name of the group, such as `copy` in `volume`. */
   readonly subcommands?: Readonly<Record<string, Group['entries']>>
+  readonly doctorChecks?: readonly FeatureCheck[]
+  /** Removes the feature's resources outside the data directory, for `skein daemon --purge`. */
+  readonly purge?: (dataDirectory: string) => Promise<void>
+  /** Prepares the builds of `skein stack deploy --build`. */
+  readonly prepareBuilds?: (
+    context: CommandContext,
+    stack: LoadedStack,
+    options: { readonly quiet: boolean },
+  ) => Promise<ImageBuilds>
+  /** Upgrades the nodes to a release that another command supplies. Resolves to the exit code. */
+  readonly rollOut?: (
+    context: CommandContext,
+    release: RolloutRelease,
+    options: { readonly detach: boolean },
+  ) => Promise<number>
 }

@@ -12,8 +12,6 @@ import type { Runtimes } from '../runtime/classes/runtimes.ts'
 import { withBuiltin } from '../runtime/open-runtimes.ts'
 import { VolumeStore } from '../volumes/volume-store.ts'
 import { delay, type Clock } from '../base/clock.ts'
-import { removeBuildCgroup } from '../features/builds/buildah/cgroup.ts'
-import { buildDirectory } from '../features/builds/lazy-builder.ts'
 import { copyLayers } from '../image/storage/layer-copy.ts'
 import type { Logger } from '../base/log.ts'
 import type { Random } from '../base/random.ts'
@@ -44,6 +42,8 @@ interface Components {
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
+  /** Each one removes the resources of an optional feature. */
+  readonly hooks: readonly ((dataDirectory: string) => Promise<void>)[]
 }
 
 /** Identifies the daemon to purge. */
@@ -110,7 +110,7 @@ async function removeHostResources(components: Components, options: PurgeOptions
   const native = loadNative()
   await purgeLocalNetworks({ ...components, native, kernel, membership }, dataDirectory)
   await kernel.leave()
-  await removeBuildCgroup(buildDirectory(dataDirectory))
+  for (const hook of components.hooks) await hook(dataDirectory)
 }
 
 /** Removes the directory. A mount point or symlink is only emptied, as its owner may reuse it. */

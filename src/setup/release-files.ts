@@ -9,6 +9,19 @@ import { isVersion } from '../formats/semver.ts'
 import { PlainFile } from '../image/chunks/plain-file.ts'
 import type { Digest } from '../image/oci/digest.ts'
 import type { Architecture, Release } from '../trust/tuf/releases.ts'
+import type { ChunkSource } from '../image/chunks/local-chunks.ts'
+
+export interface RolloutRelease {
+  readonly version: string
+  readonly files: readonly {
+    readonly architecture: string
+    readonly digest: string
+    /** May be omitted if the manager already has the executable. */
+    readonly source?: ChunkSource
+    /** The earlier executables that have the chunks which `source` lacks. */
+    readonly bases?: readonly string[]
+  }[]
+}
 
 const ELF_MAGIC = '\u007FELF'
 const ELF_MACHINE_OFFSET = 18

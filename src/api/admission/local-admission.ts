@@ -6,7 +6,7 @@ import { enforcedPaths } from '../../policy/admission/node-mounts.ts'
 import { nodeViolations } from '../../policy/admission/node-violations.ts'
 import { enforce, isRefused } from '../../policy/admission/outcome.ts'
 import { ruleFor, traitViolations } from '../../policy/admission/rules.ts'
-import { checkSignature } from '../../policy/admission/signatures.ts'
+import { checkSignature, type ImageSetting } from '../../policy/admission/signatures.ts'
 import { taskTraits } from '../../policy/admission/task-traits.ts'
 import type { Trait } from '../../policy/admission/traits.ts'
 import { resolvedUserTraits } from '../../policy/admission/user-traits.ts'
@@ -19,12 +19,11 @@ import type {
 import { isRemapped } from '../../store/specs/user-namespace.ts'
 import type { AdmissionRules } from '../../store/tables/policy.ts'
 import type { StoreView } from '../../store/view.ts'
-import type { BuildGate, BuildOptions } from '../../features/builds/interfaces.ts'
 import type { NodeContainer } from '../../containers/interfaces.ts'
 import type { ApiRequest } from '../../http/request.ts'
 import type { ApiComponents } from '../ports.ts'
-import { runStepTraits } from '../../features/builds/build-traits.ts'
 import { settingsOf, standaloneTraits } from './container-traits.ts'
+import type { RegistryCredentials } from '../../image/ports.ts'
 
 /** Serves one request. All checks throw PERMISSION_DENIED to refuse it. */
 export class LocalAdmission implements ContainerGate {
@@ -76,7 +75,7 @@ export class LocalAdmission implements ContainerGate {
   checkLimits(before: ContainerCreateRequest, after: ContainerCreateRequest): void {
     const known = new Set(taskTraits(settingsOf(before)).map(({ field }) => field))
     const added = taskTraits(settingsOf(after)).filter(({ field }) => !known.has(field))
-    this.warnings.push(...this.#judgeTraits({ kind: 'container', name: after.name }, added))
+    this.warnings.push(...this.judgeTraits({ kind: 'container', name: after.name }, added))
   }
 
   /** Checks only what the process adds to its container's access. Returns the warnings. */
@@ -100,30 +99,23 @@ export class LocalAdmission implements ContainerGate {
         traits.push(...(await resolvedUserTraits({ field: 'User', user }, layers)))
       }
     }
-    return this.#judgeTraits(workload, traits)
+    return this.judgeTraits(workload, traits)
   }
 
-  buildGate({ tags, run }: BuildOptions): BuildGate {
-    const workload = { kind: 'build', name: tags[0] ?? '' } as const
+  async judgeSignature(
+    workload: Workload,
+    image: ImageSetting,
+    credentials: RegistryCredentials | undefined,
+  ): Promise<readonly string[]> {
+    const rule = ruleFor(this.#rules, 'signatures', workload)
+    if (rule === undefined) return []
     const sources = { store: this.#store, images: this.#components.images }
-    return {
-      admitName: ({ field, reference }) =>
-        this.#judgeTraits(workload, [{ type: 'image', field, reference }]),
-      admitImage: async ({ credentials, ...image }) => {
-        const rule = ruleFor(this.#rules, 'signatures', workload)
-        if (rule === undefined) return []
-        const { signal } = this.#request
-        const options = { acceptsSuperseded: false, lookup: 'hub', credentials, signal } as const
-        return this.#judge(
-          workload,
-          (await checkSignature(sources, rule, image, options)).violations,
-        )
-      },
-      admitRunSteps: (steps) => this.#judgeTraits(workload, runStepTraits(run, steps)),
-    }
+    const { signal } = this.#request
+    const options = { acceptsSuperseded: false, lookup: 'hub', credentials, signal } as const
+    return this.#judge(workload, (await checkSignature(sources, rule, image, options)).violations)
   }
 
-  #judgeTraits(workload: Workload, traits: readonly Trait[]): string[] {
+  judgeTraits(workload: Workload, traits: readonly Trait[]): string[] {
     return this.#judge(workload, traitViolations(this.#rules, workload, traits))
   }
 

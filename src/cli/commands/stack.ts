@@ -18,7 +18,6 @@ import { registryAuthHeader } from '../client/docker-credentials.ts'
 import { parseFilters } from '../flags/filters.ts'
 import { byName } from '../output/human.ts'
 import { TIMEOUT_FLAG, progressTimeoutMs } from '../progress-timeout.ts'
-import type { StackBuilds } from '../../features/builds/cli/stack-builds.ts'
 import type { DeployContext } from '../../stack/deploy-context.ts'
 import { Deployment, type DeployOptions } from '../../stack/deployment.ts'
 import { checkStackName, stackFilters } from '../../stack/objects.ts'
@@ -30,6 +29,8 @@ import { printRows } from '../output/table.ts'
 import { printServices } from './service/service-list.ts'
 import { TASK_FLAGS, printTasks } from './service/tasks.ts'
 import { withDryRun } from '../dry-run/command.ts'
+import { featureHooks } from '../commands.ts'
+import { at } from '../../base/assert.ts'
 
 const FILE_FLAG: Flag = {
   name: 'compose-file',
@@ -99,7 +100,8 @@ export const deploy: Command = withDryRun({
     const options = parseDeployOptions(context, args)
     const loaded = loadStackFiles(context, args)
     const named = { ...loaded, stack: withBuiltImageNames(loaded.stack, options.name) }
-    const builds = args.flag('build') ? await prepareBuilds(context, named, args) : undefined
+    const prepareBuilds = args.flag('build') ? at(featureHooks('prepareBuilds'), 0) : undefined
+    const builds = await prepareBuilds?.(context, named, { quiet: args.flag('quiet') })
     if (builds === undefined) await checkUnbuiltImages(context, loaded, named.stack)
     const ids = await new Deployment(deployContext(context), named, { ...options, builds }).run()
     if (options.detach || ids.length === 0) return 0
@@ -116,15 +118,6 @@ function deployContext(context: CommandContext): DeployContext {
     print: (line) => context.console.write(`${line}\n`),
     warn: (text) => context.console.writeError(`${text}\n`),
   }
-}
-
-async function prepareBuilds(
-  context: CommandContext,
-  loaded: LoadedStack,
-  args: Arguments,
-): Promise<StackBuilds> {
-  const builds = await import('../../features/builds/cli/stack-builds.ts')
-  return new builds.StackBuilds(context, loaded, { quiet: args.flag('quiet') })
 }
 
 /** @throws CommandError */

@@ -4,7 +4,7 @@
  */
 import { randomUUID } from 'node:crypto'
 import { existsSync } from 'node:fs'
-import { mkdir, readFile, rename, rm, stat } from 'node:fs/promises'
+import { mkdir, readFile, readdir, rename, rm, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import * as z from 'zod'
 import { syncPath, writeFileDurably } from '../../base/durable-file.ts'
@@ -16,6 +16,8 @@ import { extendRoots } from '../../trust/tuf/root-chain.ts'
 import { configDirectory } from '../client/contexts.ts'
 import type { Arguments } from '../parser/arguments.ts'
 import { CommandError, type CommandContext } from '../parser/command.ts'
+import { verifyRepository, verifyRoots, type Repository } from '../../trust/tuf/repository.ts'
+import { byName } from '../../base/wording.ts'
 
 /** Far larger than any key or metadata file. */
 const FILE_BYTES_MAX = 16 * 1024 * 1024
@@ -103,4 +105,25 @@ export async function writePrivateFile(path: string, text: string): Promise<void
   } catch (error) {
     throw new CommandError(`cannot write ${path}: ${errorText(error)}`, { cause: error })
   }
+}
+
+export async function readRoot(path: string): Promise<string> {
+  const text = await readText(path)
+  try {
+    verifyRoots([text])
+    return JSON.stringify(JSON.parse(text))
+  } catch {
+    throw new CommandError(`${path} is not a validly signed root.json`)
+  }
+}
+
+/** Returns an exported repository, verified against its own root. */
+export async function readExport(directory: string): Promise<Repository> {
+  const read = (name: string): Promise<string> => readText(join(directory, name))
+  const timestamp = await read('timestamp.json')
+  const names = (await readdir(directory)).filter((name) => /^\d+\.root\.json$/.test(name))
+  const roots = await Promise.all(names.toSorted(byName).map(read))
+  const snapshot = await read('snapshot.json')
+  const targets = await read('targets.json')
+  return verifyRepository({ roots, timestamp, snapshot, targets })
 }

@@ -9,4 +9,11 @@ export const backups: CliFeature = {
       },
     },
   },
+  doctorChecks: [
+    {
+      name: 'backups',
+      order: 2,
+      run: async (name) => (await import('./doctor-check.ts')).checkBackups(name),
+    },
+  ],
 }

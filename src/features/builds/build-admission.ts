@@ -1,8 +1,23 @@
-/** Lists the programs that a build would run, for the swarm's admission rules. */
-import type { RunStep } from './interfaces.ts'
+/** Applies the swarm's admission rules to a build's base images and RUN steps. */
+import type { BuildGate, BuildOptions, RunSettings, RunStep } from './interfaces.ts'
 import { splitWords } from './dockerfile/instructions.ts'
 import type { BuildPlan, Source } from './dockerfile/stages.ts'
 import { buildTriggers } from './image-config.ts'
+import type { Trait } from '../../policy/admission/traits.ts'
+import type { LocalAdmission } from '../../api/admission/local-admission.ts'
+
+const HOST_NETWORK = { type: 'host-network', subject: "a RUN step on the host's network" } as const
+
+export function buildGate(admission: LocalAdmission, { tags, run }: BuildOptions): BuildGate {
+  const workload = { kind: 'build', name: tags[0] ?? '' } as const
+  return {
+    admitName: ({ field, reference }) =>
+      admission.judgeTraits(workload, [{ type: 'image', field, reference }]),
+    admitImage: ({ credentials, ...image }) =>
+      admission.judgeSignature(workload, image, credentials),
+    admitRunSteps: (steps) => admission.judgeTraits(workload, runStepTraits(run, steps)),
+  }
+}
 
 /** The result includes the RUN steps that ONBUILD adds, from base images and from other stages. */
 export function runSteps(
@@ -26,4 +41,24 @@ export function runSteps(
       .filter(({ keyword }) => keyword === 'RUN')
       .map(({ line, flags }) => ({ field: `Dockerfile line ${line}`, flags }))
   })
+}
+
+/**
+ * Derives the traits of a build's RUN steps. The builder never gives them devices, capabilities or
+ * files of the node, and `root-user` does not apply because most steps need root.
+ */
+function runStepTraits(run: RunSettings, steps: readonly RunStep[]): Trait[] {
+  if (steps.length === 0) return []
+  const traits = steps.flatMap(({ field, flags }): Trait[] => {
+    const chosen = flags.findLast((flag) => /^--["'\\]*network/.test(flag)) ?? '--network=default'
+    if (chosen === '--network=none') return []
+    if (chosen !== '--network=default') return [{ ...HOST_NETWORK, field }]
+    const advice = 'build with --network none'
+    return run.network === 'host' ? [{ ...HOST_NETWORK, field: 'networkmode', advice }] : []
+  })
+  if (run.memoryBytes <= 0) traits.push({ type: 'missing-limit', field: 'memory', limit: 'memory' })
+  if (run.cpuQuotaMicroseconds <= 0) {
+    traits.push({ type: 'missing-limit', field: 'cpuquota', limit: 'cpus' })
+  }
+  return traits
 }

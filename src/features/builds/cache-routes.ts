@@ -1,6 +1,6 @@
 /** The build cache in `GET /system/df`, and `POST /build/prune`. */
 import { SwarmError } from '../../base/errors.ts'
-import type { CacheRecord, BuilderComponents } from './interfaces.ts'
+import type { Builder, CacheRecord, BuilderComponents } from './interfaces.ts'
 import { Filters } from '../../http/filters.ts'
 import { prunePredicate } from '../../http/prune-filters.ts'
 import { json, type Reply } from '../../http/reply.ts'
@@ -13,10 +13,8 @@ import { totalBytes } from '../../base/numbers.ts'
 const FILTERS = ['until', 'unused-for', 'id', 'type', 'description', 'label', 'label!']
 
 /** Returns the build cache's fields of `GET /system/df`. */
-export async function buildCacheUsage({
-  builder,
-}: ApiComponents & BuilderComponents): Promise<object> {
-  const records = (await builder?.cacheRecords()) ?? []
+export async function buildCacheUsage(builder: Builder): Promise<object> {
+  const records = await builder.cacheRecords()
   return {
     BuildCache: records.length === 0 ? null : records.map(recordJson),
     BuilderSize: totalBytes(records),
@@ -42,7 +40,7 @@ export async function pruneBuildCache(
     filters.some('type', (value) => value === type) &&
     filters.some('description', (value) => description.includes(value))
   const keepBytes = await bytesToKeep(query)
-  const removed = (await components.builder?.pruneCache({ matches, keepBytes, signal })) ?? []
+  const removed = await components.builder.pruneCache({ matches, keepBytes, signal })
   components.events.emit(pruneEvent('builder', totalBytes(removed)))
   return json({
     CachesDeleted: removed.length === 0 ? null : removed.map(({ id }) => id),

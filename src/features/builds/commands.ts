@@ -26,4 +26,18 @@ export const builds: CliFeature = {
       },
     },
   },
+  doctorChecks: [
+    {
+      name: 'builds',
+      order: 1,
+      run: async (name) => (await import('./doctor-check.ts')).checkBuilds(name),
+    },
+  ],
+  prepareBuilds: async (...args) =>
+    new (await import('./cli/stack-builds.ts')).StackBuilds(...args),
+  async purge(dataDirectory) {
+    const { buildDirectory } = await import('./feature.ts')
+    const { removeBuildCgroup } = await import('./buildah/cgroup.ts')
+    await removeBuildCgroup(buildDirectory(dataDirectory))
+  },
 }

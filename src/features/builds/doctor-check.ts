@@ -5,20 +5,16 @@ import { findBuildah } from './buildah/installation.ts'
 import { findTool } from '../../host/find-tool.ts'
 import { installCommandFor } from '../../host/requirements/installed.ts'
 import { PROGRAMS } from '../../host/requirements/programs.ts'
-import { pass, warn, type Check, type Finding } from '../../setup/doctor/finding.ts'
-
-const NAME = 'builds'
+import { pass, warn, type Finding } from '../../setup/doctor/finding.ts'
 
 /** QEMU's names for the architectures of common nodes, with Docker's. */
 const EMULATORS = { x86_64: 'amd64', aarch64: 'arm64', arm: 'arm', riscv64: 'riscv64' } as const
 
-export const buildCheck: Check = { name: NAME, run: checkBuilds }
-
-async function checkBuilds(): Promise<Finding> {
+export async function checkBuilds(check: string): Promise<Finding> {
   // Most nodes never build, so a missing Buildah is not worth a warning.
   if (findTool('buildah') === undefined) {
     const command = installCommandFor(PROGRAMS.buildah)
-    return pass(NAME, `Buildah is not installed; to build images here, run ${command}`)
+    return pass(check, `Buildah is not installed; to build images here, run ${command}`)
   }
   try {
     const { version } = await findBuildah()
@@ -27,11 +23,11 @@ async function checkBuilds(): Promise<Finding> {
       emulated.length === 0
         ? 'RUN steps for other platforms need qemu-user-static'
         : `RUN steps can also emulate ${emulated.map(([, name]) => name).join(', ')}`
-    return pass(NAME, `Buildah ${version}; ${others}`)
+    return pass(check, `Buildah ${version}; ${others}`)
   } catch (error) {
     if (!isSwarmError(error, 'FAILED_PRECONDITION')) throw error
     const [reason = '', ...advice] = errorText(error).replace('build: ', '').split('; ')
-    return warn(NAME, reason, advice.join('; '))
+    return warn(check, reason, advice.join('; '))
   }
 }
 

@@ -1,7 +1,9 @@
 /** Builds images with Buildah. */
-import { LazyBuilder } from './lazy-builder.ts'
-import type { BuilderComponents } from './interfaces.ts'
-import type { Feature } from '../../daemon/feature.ts'
+import { existsSync, readdirSync } from 'node:fs'
+import { join } from 'node:path'
+import { Lazy } from '../../base/lazy.ts'
+import type { Builder, BuilderComponents } from './interfaces.ts'
+import type { Feature, FeatureNode } from '../../daemon/feature.ts'
 
 export const builds: Feature<BuilderComponents> = {
   routes: [
@@ -10,14 +12,42 @@ export const builds: Feature<BuilderComponents> = {
       load: async () => (await import('./routes.ts')).buildRoutes,
     },
   ],
-  open({ base, options, started, api, engine: { images, runtimes } }) {
-    const builder = started.use(
-      new LazyBuilder({ ...base, store: images, runtimes }, options.dataDirectory),
-    )
+  open(node) {
+    const builder = openBuilder(node)
     return {
       components: { builder },
-      buildCache: async () =>
-        (await import('./cache-routes.ts')).buildCacheUsage({ ...api, builder }),
+      buildCache: async () => (await import('./cache-routes.ts')).buildCacheUsage(builder),
     }
   },
+}
+
+/** Returns the directory of the build cache and of the builds in progress. */
+export function buildDirectory(dataDirectory: string): string {
+  return join(dataDirectory, 'build')
+}
+
+function openBuilder({ base, options, started, engine }: FeatureNode): Builder {
+  const directory = buildDirectory(options.dataDirectory)
+  const builder = new Lazy(async () => {
+    const { NodeBuilder } = await import('./node-builder.ts')
+    const { BuildImages } = await import('./build-images.ts')
+    const { images: store, runtimes } = engine
+    const images = new BuildImages(store.commands.components)
+    return await NodeBuilder.open({ ...base, store, runtimes, images }, directory)
+  })
+  // The API server closes first, which cancels the builds.
+  started.defer(async () => await (await builder.peek())?.settled())
+  // If the previous daemon was killed during a build, opening the builder cleans up.
+  const work = join(directory, 'work')
+  if (existsSync(work) && readdirSync(work).length > 0) {
+    builder.get().catch((error: unknown) => {
+      base.log.warn({ err: error }, 'failed to clean up after an interrupted build')
+    })
+  }
+  return {
+    build: async (request) => (await builder.get()).build(request),
+    cacheRecords: async () => (existsSync(directory) ? (await builder.get()).cacheRecords() : []),
+    pruneCache: async (pruning) =>
+      existsSync(directory) ? (await builder.get()).pruneCache(pruning) : [],
+  }
 }

@@ -115,5 +115,5 @@ export interface Builder {
 }
 
 export interface BuilderComponents {
-  readonly builder?: Builder
+  readonly builder: Builder
 }

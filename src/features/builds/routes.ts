@@ -1,13 +1,14 @@
 /** `POST /build`, which answers like dockerd's classic builder, and `POST /build/prune`. */
-import { SwarmError } from '../../base/errors.ts'
 import { localAdmission } from '../../api/admission/gates.ts'
-import type { Builder, BuilderComponents } from './interfaces.ts'
+import type { BuilderComponents } from './interfaces.ts'
 import { progressJson, jsonStream, type JsonLines } from '../../http/progress-stream.ts'
 import type { Reply } from '../../http/reply.ts'
 import { flag, type ApiRequest } from '../../http/request.ts'
 import { route, type Route } from '../../http/router.ts'
 import type { ApiComponents } from '../../api/ports.ts'
 import { pruneBuildCache } from './cache-routes.ts'
+import { buildWarnings, decodeBuildOptions, decodeRegistryConfig } from './build-query.ts'
+import { buildGate } from './build-admission.ts'
 
 /** How much of the log is held for a slow client, or for a quiet build in case it fails. */
 const BACKLOG_BYTES_MAX = 4 * 1024 ** 2
@@ -24,18 +25,16 @@ async function build(
   components: ApiComponents & BuilderComponents,
   request: ApiRequest,
 ): Promise<Reply> {
-  const builder = requireBuilder(components)
-  const { buildWarnings, decodeBuildOptions, decodeRegistryConfig } =
-    await import('./build-query.ts')
   const { body: context, requester, signal } = request
   const options = decodeBuildOptions(request)
   const credentials = decodeRegistryConfig(request.registryConfig ?? '')
-  const gate = (await localAdmission(components, request))?.buildGate(options)
+  const admission = await localAdmission(components, request)
+  const gate = admission && buildGate(admission, options)
   const isQuiet = flag(request, 'q')
   return await jsonStream(async (lines) => {
     const log = new BuildOutput(lines, isQuiet, buildWarnings(request))
     try {
-      const { id, tags, warnings } = await builder.build({
+      const { id, tags, warnings } = await components.builder.build({
         ...options,
         gate,
         context,
@@ -101,10 +100,4 @@ class BuildOutput {
 
 function warningJson(text: string): object {
   return { stream: `[Warning] ${text}\n` }
-}
-
-function requireBuilder({ builder }: ApiComponents & BuilderComponents): Builder {
-  if (builder !== undefined) return builder
-  const advice = 'build elsewhere and run: docker save IMAGE | skein image load'
-  throw new SwarmError('UNIMPLEMENTED', `build: this node does not build images; ${advice}`)
 }

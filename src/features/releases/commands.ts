@@ -9,4 +9,5 @@ export const releases: CliFeature = {
       },
     },
   },
+  rollOut: async (...args) => (await import('./cli/release-rollout.ts')).rollOut(...args),
 }

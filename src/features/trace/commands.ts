@@ -7,4 +7,11 @@ export const trace: CliFeature = {
       load: async () => (await import('./cli/trace.ts')).trace,
     },
   },
+  doctorChecks: [
+    {
+      name: 'tracing',
+      order: 3,
+      run: async (name, clock) => (await import('./doctor-check.ts')).checkTracing(name, clock),
+    },
+  ],
 }

@@ -17,6 +17,7 @@ import { kernelOptionsCheck } from './kernel-options-check.ts'
 import { networkChecks } from './network-checks.ts'
 import { programChecks } from './program-checks.ts'
 import { storageChecks } from './storage-checks.ts'
+import { featureHooks } from '../../cli/commands.ts'
 
 async function findingsOf(checks: readonly Check[], name: string): Promise<Finding[]> {
   return [(await checks.find((candidate) => candidate.name === name)?.run()) ?? []].flat()
@@ -54,11 +55,17 @@ async function createTempDirectory(t: {
 
 test('the doctor runs every check and gives advice for each one that does not pass', async (t) => {
   const dataDirectory = join(await createTempDirectory(t), 'not', 'there')
-  const findings = await runDoctorChecks({ dataDirectory, listenAddress: '127.0.0.1:0' })
+  const featureChecks = featureHooks('doctorChecks').flat()
+  const findings = await runDoctorChecks({
+    dataDirectory,
+    listenAddress: '127.0.0.1:0',
+    featureChecks,
+  })
   const checks = findings.map((finding) => finding.check)
   for (const name of ['clock', 'data directory', 'disk latency', 'mesh port', 'control groups']) {
     t.true(checks.includes(name), name)
   }
+  t.regex(checks.join(), /upgrades,builds,backups,tracing/)
   for (const { check, level, advice } of findings)
     t.is(advice === undefined, level === 'pass', check)
 })

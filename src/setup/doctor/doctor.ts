@@ -5,9 +5,7 @@
  */
 import { errorText } from '../../base/errors.ts'
 import { systemClock, type Clock } from '../../base/clock.ts'
-import { backupCheck } from '../../features/backups/doctor-check.ts'
-import { buildCheck } from '../../features/builds/doctor-check.ts'
-import { fail, warn, worstLevel, type Check, type Finding } from './finding.ts'
+import { fail, warn, worstLevel, type Check, type FeatureCheck, type Finding } from './finding.ts'
 import { hostChecks } from './host-checks.ts'
 import { keeperCheck } from './keeper-check.ts'
 import { kernelOptionsCheck } from './kernel-options-check.ts'
@@ -16,11 +14,11 @@ import { programChecks } from './program-checks.ts'
 import { selinuxCheck } from './selinux-check.ts'
 import { storageChecks } from './storage-checks.ts'
 import { tpmCheck, type TpmCheckOptions } from './tpm-check.ts'
-import { traceCheck } from '../../features/trace/doctor-check.ts'
 import { upgradeCheck } from './upgrade-check.ts'
 
 interface DoctorOptions extends NetworkOptions, TpmCheckOptions {
   readonly dataDirectory: string
+  readonly featureChecks: readonly FeatureCheck[]
 }
 
 /** Timeout for a single check. */
@@ -40,9 +38,9 @@ export async function runDoctorChecks(
     ...networkChecks(options),
     keeperCheck(options.dataDirectory),
     upgradeCheck(options.dataDirectory),
-    buildCheck,
-    backupCheck,
-    traceCheck(clock),
+    ...options.featureChecks
+      .toSorted((a, b) => a.order - b.order)
+      .map((check) => ({ name: check.name, run: () => check.run(check.name, clock) })),
     tpmCheck(clock, options),
   ]
   const findings: Finding[] = []

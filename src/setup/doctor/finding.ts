@@ -1,4 +1,5 @@
 /** The types and constructors for the doctor's findings. */
+import type { Clock } from '../../base/clock.ts'
 
 /**
  * `fail` means Skein will not work. `warn` means it works, but with limitations or a risk of
@@ -21,6 +22,14 @@ export interface Finding {
 export interface Check {
   readonly name: string
   run(): Promise<Finding | readonly Finding[]>
+}
+
+/** The check of an optional feature. */
+export interface FeatureCheck {
+  readonly name: string
+  /** Among the features' checks, the report lists lower numbers first. */
+  readonly order: number
+  run(name: string, clock: Clock): Promise<Finding>
 }
 
 export function pass(check: string, message: string): Finding {

@@ -1,9 +1,8 @@
 /** `skein system df` */
-import { BuildApi, type DiskUsageJson } from '../../../features/builds/cli/build-api.ts'
 import { sizeText } from '../../output/human.ts'
 import { printRows, type Row } from '../../output/table.ts'
 import { FORMAT_FLAG, type Command } from '../../parser/command.ts'
-import { printDetails } from './disk-usage-details.ts'
+import { printDetails, type DiskUsageJson } from './disk-usage-details.ts'
 
 const COLUMNS = [
   ['TYPE', 'Type'],
@@ -34,7 +33,7 @@ export const diskUsage: Command = {
     },
   ],
   async run(context, args) {
-    const usage = await new BuildApi(context.client).diskUsage()
+    const usage = (await context.client.get('/system/df')) as DiskUsageJson
     if (args.flag('verbose')) await printDetails(context, args, usage)
     else await printRows(context, usageRows(usage), { args, identifier: 'Type', columns: COLUMNS })
     return 0

@@ -12,6 +12,7 @@ import type { InfoJson } from '../../../client/swarm-json.ts'
 import { printObject } from '../inspect.ts'
 import { checkLink } from '../node/links.ts'
 import { defaultDataDirectory, defaultSocketPath } from '../../default-paths.ts'
+import { featureHooks } from '../../commands.ts'
 
 const LEVEL_LABELS = { pass: 'ok  ', warn: 'WARN', fail: 'FAIL' } as const
 
@@ -62,7 +63,13 @@ export const doctor: Command = {
       },
     )
     const { runDoctorChecks } = await import('../../../setup/doctor/doctor.ts')
-    const findings = await runDoctorChecks({ ...options, daemon, daemonTpm: daemon?.tpm })
+    const featureChecks = featureHooks('doctorChecks').flat()
+    const findings = await runDoctorChecks({
+      ...options,
+      featureChecks,
+      daemon,
+      daemonTpm: daemon?.tpm,
+    })
     return printFindings(context, args, findings)
   },
 }

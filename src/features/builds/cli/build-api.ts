@@ -1,9 +1,8 @@
-/** Typed wrappers for the API calls about builds and disk usage, like those in `swarm-api.ts`. */
+/** Typed wrappers for the API calls about builds, like those in `swarm-api.ts`. */
 import type { Readable } from 'node:stream'
 import type { ContainerSpec, Labels } from '../../../store/specs/spec.ts'
 import { ConnectionError } from '../../../client/connection.ts'
 import type { ApiClient, CallOptions, Query } from '../../../client/connection.ts'
-import type { ContainerJson } from '../../../client/swarm-json.ts'
 
 /** The settings of a build, apart from its context and Dockerfile. */
 export interface BuildOptions {
@@ -32,46 +31,6 @@ export interface BuildMessage {
   readonly aux?: { readonly ID?: string }
   readonly error?: string
   readonly errorDetail?: { readonly message?: string }
-}
-
-/** The response to `GET /system/df`. Sizes are in bytes, and -1 means unknown. */
-export interface DiskUsageJson {
-  readonly LayersSize: number
-  readonly Images: readonly ImageUsageJson[] | null
-  readonly Containers: readonly ContainerUsageJson[] | null
-  readonly Volumes: readonly VolumeUsageJson[] | null
-  readonly BuildCache: readonly CacheUsageJson[] | null
-}
-
-interface ImageUsageJson {
-  readonly Id: string
-  readonly RepoTags: readonly string[] | null
-  /** Unix time in seconds. */
-  readonly Created: number
-  readonly Size: number
-  readonly SharedSize: number
-  readonly Containers: number
-}
-
-interface ContainerUsageJson extends ContainerJson {
-  readonly Mounts: readonly { readonly Type: string }[]
-  readonly SizeRw?: number
-}
-
-interface VolumeUsageJson {
-  readonly Name: string
-  readonly UsageData?: { readonly Size: number; readonly RefCount: number }
-}
-
-interface CacheUsageJson {
-  readonly ID: string
-  readonly Type: string
-  readonly Size: number
-  readonly InUse: boolean
-  readonly Shared: boolean
-  readonly CreatedAt: string
-  readonly LastUsedAt: string
-  readonly UsageCount: number
 }
 
 interface PruneJson {
@@ -135,9 +94,5 @@ export class BuildApi {
 
   async pruneCache(query: Query): Promise<PruneJson> {
     return (await this.#client.call('POST', '/build/prune', { query })) as PruneJson
-  }
-
-  async diskUsage(): Promise<DiskUsageJson> {
-    return (await this.#client.get('/system/df')) as DiskUsageJson
   }
 }

@@ -19,10 +19,11 @@ import type { Command, CommandContext, Flag } from '../../../cli/parser/command.
 import { TIMEOUT_FLAG, progressTimeoutMs } from '../../../cli/progress-timeout.ts'
 import { waitForServices } from '../../../cli/stack/progress.ts'
 import { printObject } from '../../../cli/commands/inspect.ts'
-import { rollOut } from './included-release.ts'
 import { planBundle, type BundlePlan } from './plan.ts'
 import { withProgress } from './progress.ts'
 import { SITE_FLAGS } from './site.ts'
+import { featureHooks } from '../../../cli/commands.ts'
+import { at } from '../../../base/assert.ts'
 
 type Context = CommandContext & DeployContext
 
@@ -119,7 +120,7 @@ async function carryOut(
   const exitCode =
     options.detach || ids.length === 0 ? 0 : await waitForServices(context, name, ids, waiting)
   if (release === undefined) return exitCode
-  if (exitCode === 0) return await rollOut(context, release, options)
+  if (exitCode === 0) return await at(featureHooks('rollOut'), 0)(context, release, options)
   context.warn(`Skein ${release.version} was not rolled out, because the stack has not converged.`)
   return exitCode
 }

@@ -9,13 +9,7 @@ import { compareVersions, isVersion } from '../../../formats/semver.ts'
 import { normalisePlatform } from '../../../image/oci/platform.ts'
 import { executableName, releaseProblem } from '../../../trust/tuf/releases.ts'
 import { verifyRepository } from '../../../trust/tuf/repository.ts'
-import type { CommandContext } from '../../../cli/parser/command.ts'
-import {
-  planRollout,
-  startRollout,
-  type RolloutRelease,
-} from '../../releases/cli/release-rollout.ts'
-import { watchRollout } from '../../releases/cli/watch-rollout.ts'
+import type { RolloutRelease } from '../../../setup/release-files.ts'
 
 export interface ReleasePlan {
   /** Undefined if there is nothing to roll out. */
@@ -95,19 +89,4 @@ async function hasAll(client: ApiClient, digests: readonly string[]): Promise<bo
     if (error instanceof ApiError && error.status === 404) return false
     throw error
   }
-}
-
-/** Resolves to the exit code. */
-export async function rollOut(
-  context: CommandContext,
-  release: RolloutRelease,
-  { detach }: { readonly detach: boolean },
-): Promise<number> {
-  const plan = await planRollout(context.client, release)
-  for (const warning of plan.Warnings) context.console.writeError(`WARNING: ${warning}\n`)
-  await startRollout(context, { plan, release })
-  if (!plan.Changes && !plan.Exists) return 0
-  if (!detach) return await watchRollout(context)
-  context.console.write('To follow the upgrade, run: skein swarm upgrade --watch\n')
-  return 0
 }

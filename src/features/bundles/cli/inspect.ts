@@ -17,8 +17,7 @@ import {
 } from '../../../cli/parser/command.ts'
 import { printObject } from '../../../cli/commands/inspect.ts'
 import { DIRECTORY_FLAG } from '../../../cli/signing/flags.ts'
-import { readRoot } from '../../trust/cli/init.ts'
-import { TrustDirectory } from '../../../cli/signing/trust-directory.ts'
+import { readRoot, TrustDirectory } from '../../../cli/signing/trust-directory.ts'
 import { withProgress } from './progress.ts'
 import { sharedRoots } from './signer.ts'
 

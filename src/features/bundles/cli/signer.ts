@@ -17,10 +17,8 @@ import { describeRoot } from '../../../trust/tuf/signing.ts'
 import type { Arguments } from '../../../cli/parser/arguments.ts'
 import { CommandError, type CommandContext } from '../../../cli/parser/command.ts'
 import { YEAR_SECONDS, lifetimeFlag } from '../../../cli/signing/flags.ts'
-import { readRoot } from '../../trust/cli/init.ts'
+import { readRoot, readExport, type LocalCopy } from '../../../cli/signing/trust-directory.ts'
 import { Publisher, fetchFiles } from '../../../cli/signing/publisher.ts'
-import { readExport } from '../../trust/cli/transfer.ts'
-import type { LocalCopy } from '../../../cli/signing/trust-directory.ts'
 
 /** A manifest without the fields that signing adds. */
 export type Draft = Omit<Manifest, 'version' | 'createdAt' | 'expiresAt'>

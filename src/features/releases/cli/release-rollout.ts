@@ -5,18 +5,8 @@ import { sizeText } from '../../../formats/size-text.ts'
 import type { ExecutableSource } from '../send-executable.ts'
 import { Canvas, progressBar } from '../../../cli/output/canvas.ts'
 import type { CommandContext } from '../../../cli/parser/command.ts'
-
-export interface RolloutRelease {
-  readonly version: string
-  readonly files: readonly {
-    readonly architecture: string
-    readonly digest: string
-    /** May be omitted if the manager already has the executable. */
-    readonly source?: ExecutableSource['source']
-    /** The earlier executables that have the chunks which `source` lacks. */
-    readonly bases?: readonly string[]
-  }[]
-}
+import { watchRollout } from './watch-rollout.ts'
+import type { RolloutRelease } from '../../../setup/release-files.ts'
 
 type Options = Omit<RolloutRequestJson, 'Release'>
 
@@ -81,4 +71,19 @@ async function upload(
   })
   if (console.isTerminal) canvas.draw([])
   console.write(`Uploaded ${name}: the manager lacked ${sizeText(sentBytes)} of it.\n`)
+}
+
+/** Resolves to the exit code. */
+export async function rollOut(
+  context: CommandContext,
+  release: RolloutRelease,
+  { detach }: { readonly detach: boolean },
+): Promise<number> {
+  const plan = await planRollout(context.client, release)
+  for (const warning of plan.Warnings) context.console.writeError(`WARNING: ${warning}\n`)
+  await startRollout(context, { plan, release })
+  if (!plan.Changes && !plan.Exists) return 0
+  if (!detach) return await watchRollout(context)
+  context.console.write('To follow the upgrade, run: skein swarm upgrade --watch\n')
+  return 0
 }

@@ -2,7 +2,6 @@
 import { ApiError } from '../../../client/connection.ts'
 import { emptyCatalogue } from '../../../trust/tuf/catalogue-changes.ts'
 import { generateKey } from '../../../trust/tuf/keys.ts'
-import { verifyRoots } from '../../../trust/tuf/repository.ts'
 import { extendRoots } from '../../../trust/tuf/root-chain.ts'
 import { signRoot } from '../../../trust/tuf/signing.ts'
 import type { Arguments } from '../../../cli/parser/arguments.ts'
@@ -14,7 +13,7 @@ import {
   YEAR_SECONDS,
 } from '../../../cli/signing/flags.ts'
 import { Publisher, fetchFiles } from '../../../cli/signing/publisher.ts'
-import { readText } from '../../../cli/signing/trust-directory.ts'
+import { readRoot } from '../../../cli/signing/trust-directory.ts'
 import {
   NEW_ROOT_FLAGS,
   generateRootKeys,
@@ -120,16 +119,6 @@ async function adoptRoot(context: CommandContext, args: Arguments, path: string)
   extendRoots(remote.roots, known)
   await publisher.directory.save({ ...local, roots: known })
   context.console.write(`The swarm uses this root, which is now in ${publisher.directory.path}.\n`)
-}
-
-export async function readRoot(path: string): Promise<string> {
-  const text = await readText(path)
-  try {
-    verifyRoots([text])
-    return JSON.stringify(JSON.parse(text))
-  } catch {
-    throw new CommandError(`${path} is not a validly signed root.json`)
-  }
 }
 
 function rejectFlags(args: Arguments, names: readonly string[], problem: string): void {

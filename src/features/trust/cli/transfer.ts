@@ -1,9 +1,9 @@
 /** `skein trust export`, `import` and `reset`, which handle the whole repository. */
-import { mkdir, readdir, writeFile } from 'node:fs/promises'
+import { mkdir, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { repositoryJson } from '../api-types.ts'
 import { errorText, isSwarmError } from '../../../base/errors.ts'
-import { byName, nameList, pluralise, shellWord } from '../../../base/wording.ts'
+import { nameList, pluralise, shellWord } from '../../../base/wording.ts'
 import { targetContent } from '../../../trust/tuf/catalogue.ts'
 import { emptyCatalogue, missingChanges } from '../../../trust/tuf/catalogue-changes.ts'
 import { displayName } from '../../../trust/tuf/image-paths.ts'
@@ -13,7 +13,7 @@ import { extendRoots } from '../../../trust/tuf/root-chain.ts'
 import { CommandError, type Command } from '../../../cli/parser/command.ts'
 import { fetchFiles, fetchRepository } from '../../../cli/signing/publisher.ts'
 import { isListedPath } from './release-targets.ts'
-import { readText } from '../../../cli/signing/trust-directory.ts'
+import { readExport } from '../../../cli/signing/trust-directory.ts'
 
 export const exportRepository: Command = {
   usage: 'DIRECTORY',
@@ -67,17 +67,6 @@ export const importRepository: Command = {
     context.console.write(`The swarm has version ${next.version}.\n`)
     return 0
   },
-}
-
-/** Returns an exported repository, verified against its own root. */
-export async function readExport(directory: string): Promise<Repository> {
-  const read = (name: string): Promise<string> => readText(join(directory, name))
-  const timestamp = await read('timestamp.json')
-  const names = (await readdir(directory)).filter((name) => /^\d+\.root\.json$/.test(name))
-  const roots = await Promise.all(names.toSorted(byName).map(read))
-  const snapshot = await read('snapshot.json')
-  const targets = await read('targets.json')
-  return verifyRepository({ roots, timestamp, snapshot, targets })
 }
 
 /** The manager lets a new root discard a removed key's changes, so the user has to confirm that. */
