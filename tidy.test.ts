@@ -83,8 +83,23 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   compose: ['base', 'formats', 'store/specs'],
   client: ['base', 'store/specs', 'http', 'api'],
   stack: ['base', 'formats', 'store/specs', 'http', 'api', 'compose', 'client'],
+  setup: [
+    'base',
+    'formats',
+    'host',
+    'store',
+    'image',
+    'network',
+    'runtime',
+    'agent',
+    'volumes',
+    'cluster',
+    'containers',
+    'api/system/tpm-json.ts',
+  ],
   // The composition root, with the adapters that connect the folders above.
   daemon: [
+    'setup',
     'base',
     'formats',
     'host',
@@ -126,6 +141,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     'compose',
     'client',
     'stack',
+    'setup',
     'daemon',
   ],
 }
@@ -153,7 +169,7 @@ const BANNED: readonly Ban[] = [
   },
   {
     where:
-      /^src\/(?!raft\/base\/|features\/(?:machines|[\w-]+\/cli)\/|daemon\/daemon\.ts|daemon\/doctor\/doctor\.ts|cli\/|.*\.test\.ts|.*\/testing\/|.*\/crash-writer\.ts)/,
+      /^src\/(?!raft\/base\/|features\/(?:machines|[\w-]+\/cli)\/|daemon\/daemon\.ts|setup\/doctor\/doctor\.ts|cli\/|.*\.test\.ts|.*\/testing\/|.*\/crash-writer\.ts)/,
     what: /\b(?:systemClock|systemRandom)\b/,
     instead: 'accept clock and random as components; only daemon/daemon.ts may use the system ones',
   },

@@ -13,6 +13,8 @@ export interface RouteGroup<Components> {
   readonly needsDataKey?: boolean
   /** Also serves the routes to managers that relay a request to this node. */
   readonly isRelayed?: boolean
+  /** The routes that a dry run may call, as `METHOD /pattern`. They may only change the store. */
+  readonly dryRunRoutes?: readonly string[]
   /** Nothing is called until a request arrives, so a group cannot subscribe to earlier changes. */
   readonly load: () => Promise<(components: Components) => readonly Route[]>
 }

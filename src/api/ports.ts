@@ -7,7 +7,6 @@ import type { Logger } from '../base/log.ts'
 import type { NodeVolumes, VolumeFiles } from '../store/specs/local-volume.ts'
 import type { Random } from '../base/random.ts'
 import type { EventLog } from '../base/event-log.ts'
-import type { ImagePacks } from '../image/packs/ports.ts'
 import type { ImageCommands, Images, RegistryImages, ImagePullPolicy } from '../image/ports.ts'
 import type { Refusals } from '../policy/refusals.ts'
 import type { NodeDescription } from '../store/tables/nodes.ts'
@@ -73,8 +72,6 @@ export interface ApiComponents {
   readonly volumeFiles?: VolumeFiles
   /** If omitted, `tag`, `inspect`, `history`, `save` and `prune` return 501. */
   readonly imageCommands?: ImageCommands
-  /** If omitted, images cannot be put into bundles or taken from them. */
-  readonly imagePacks?: () => Promise<ImagePacks>
   /** If omitted, posting a stack file returns 501. */
   readonly stacks?: Stacks
   /** If omitted, `pull` returns 501. */

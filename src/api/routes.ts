@@ -118,10 +118,6 @@ const CORE_ROUTES: readonly ApiRouteGroup[] = [
     load: async () => (await import('./images/prefetch.ts')).prefetchRoutes,
   },
   {
-    areas: ['skein/packs'],
-    load: async () => (await import('../features/bundles/pack-routes.ts')).packRoutes,
-  },
-  {
     areas: ['auth', 'images'],
     load: async () => (await import('./images/pull-push-routes.ts')).registryRoutes,
   },

@@ -49,8 +49,6 @@ test('unimplemented endpoints return 501, and unknown paths return 404', async (
     unimplemented.text,
     /does not implement this part of Docker's API: POST \/containers\/create/,
   )
-  const build = await send(fixture.socketPath, { method: 'POST', path: '/v1.44/build' })
-  t.regex(build.text, /does not build images.*skein image load/)
   t.is((await send(fixture.socketPath, { path: '/nonsense' })).status, 404)
 })
 

@@ -13,7 +13,7 @@ import type { ApiComponents } from '../ports.ts'
 import { deviceWarnings } from './device-warnings.ts'
 import { predictionJson, type PredictionJson } from './prediction-json.ts'
 import { ScratchSwarm } from './scratch-swarm.ts'
-import { StepRunner, readSteps, type DryRunProblem } from './steps.ts'
+import { StepRunner, loadStepRoutes, readSteps, type DryRunProblem } from './steps.ts'
 
 /** A rejected step is not an HTTP error, so a 404 always means that the daemon lacks this route. */
 export type DryRunJson = PredictionJson | { readonly Problem: DryRunProblem }
@@ -29,6 +29,7 @@ const INCOMPLETE =
 /** @throws NOT_MANAGER, NO_LEADER, INVALID_ARGUMENT */
 export async function dryRun(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const steps = await readSteps(request)
+  const routes = await loadStepRoutes(components)
   const { store, leaderFailures } = requireManager(components)
   // The real request would fail, and this replica may be out of date.
   if (components.swarm.leaderId() === undefined) throw new SwarmError('NO_LEADER', 'no leader')
@@ -38,7 +39,7 @@ export async function dryRun(components: ApiComponents, request: ApiRequest): Pr
   const sources = { clock, random, rejection: foreseenRefusal }
   const prediction = await Prediction.start(store, sources, { failures: failures ?? [], signal })
   const swarm = new ScratchSwarm(components, prediction.store)
-  const runner = new StepRunner(swarm, request)
+  const runner = new StepRunner(swarm, routes, request)
   const warnings: string[] = []
   for (const [index, step] of steps.entries()) {
     try {

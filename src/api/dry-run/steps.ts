@@ -9,25 +9,26 @@ import { versionOfSpec } from '../../store/specs/spec-version.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { TABLES, tableNames } from '../../store/tables.ts'
 import type { StoreView } from '../../store/view.ts'
-import { bundleRoutes } from '../../features/bundles/routes.ts'
 import { parseJson } from '../../http/go-json.ts'
 import { readBody, type ApiRequest } from '../../http/request.ts'
-import { Router, type Match } from '../../http/router.ts'
+import { Router, type Match, type Route } from '../../http/router.ts'
 import { networkRoutes } from '../networks/network-routes.ts'
 import { nodeRoutes } from '../nodes/node-routes.ts'
 import { secretAndConfigRoutes } from '../secrets/secret-routes.ts'
 import { serviceRoutes } from '../services/service-routes.ts'
 import { decodeServiceSpec } from '../services/service-schema.ts'
 import type { ScratchSwarm } from './scratch-swarm.ts'
+import { apiRoutes } from '../routes.ts'
+import type { ApiComponents } from '../ports.ts'
 
 /** Limits of one request, which holds all secrets and configs of a stack. Larger ones get a 400. */
 const BODY_BYTES_MAX = 64 * 1024 * 1024
 const STEPS_MAX = 5000
 
-const ROUTE_GROUPS = [serviceRoutes, nodeRoutes, networkRoutes, secretAndConfigRoutes, bundleRoutes]
+const ROUTE_GROUPS = [serviceRoutes, nodeRoutes, networkRoutes, secretAndConfigRoutes]
 
 /** The routes that a step may use. Their handlers must have no effect outside a `ScratchSwarm`. */
-const SUPPORTED_ROUTES: ReadonlySet<string> = new Set([
+const SUPPORTED_ROUTES = [
   'POST /services/create',
   'POST /services/{id}/update',
   'DELETE /services/{id}',
@@ -39,8 +40,7 @@ const SUPPORTED_ROUTES: ReadonlySet<string> = new Set([
   'POST /secrets/{id}/update',
   'POST /configs/create',
   'POST /configs/{id}/update',
-  'POST /skein/bundles',
-])
+]
 
 const stepSchema = z.object({
   Method: z.string(),
@@ -85,18 +85,28 @@ export async function readSteps(request: ApiRequest): Promise<readonly Step[]> {
   }
 }
 
+export type StepRoutes = (components: ApiComponents) => readonly Route[]
+
+/** Loads the routes that a step may use, including those of features. */
+export async function loadStepRoutes(real: ApiComponents): Promise<StepRoutes> {
+  const added = apiRoutes(real).filter(({ dryRunRoutes }) => dryRunRoutes !== undefined)
+  const groups = [...ROUTE_GROUPS, ...(await Promise.all(added.map(({ load }) => load())))]
+  const supported = [...SUPPORTED_ROUTES, ...added.flatMap(({ dryRunRoutes = [] }) => dryRunRoutes)]
+  return (components) =>
+    groups
+      .flatMap((group) => group(components))
+      .filter(({ method, pattern }) => supported.includes(`${method} ${pattern}`))
+}
+
 export class StepRunner {
   readonly #store: StoreView
   readonly #router: Router
   readonly #request: ApiRequest
 
-  constructor({ store, components }: ScratchSwarm, request: ApiRequest) {
+  constructor({ store, components }: ScratchSwarm, routes: StepRoutes, request: ApiRequest) {
     this.#store = store
     this.#request = request
-    const routes = ROUTE_GROUPS.flatMap((group) => group(components))
-    this.#router = new Router(
-      routes.filter(({ method, pattern }) => SUPPORTED_ROUTES.has(`${method} ${pattern}`)),
-    )
+    this.#router = new Router(routes(components))
   }
 
   /**

@@ -17,13 +17,15 @@ import type { ApiRequest } from '../../http/request.ts'
 import { toHttpError } from '../../http/status.ts'
 import type { ApiComponents } from '../ports.ts'
 import { ScratchSwarm } from './scratch-swarm.ts'
-import { StepRunner, readSteps, type DryRunProblem, type Step } from './steps.ts'
+import { StepRunner, loadStepRoutes, readSteps, type DryRunProblem, type Step } from './steps.ts'
+import type { StepRoutes } from './steps.ts'
 
 /** @throws NOT_MANAGER, INVALID_ARGUMENT */
 export async function validate(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const steps = await readSteps(request)
+  const routes = await loadStepRoutes(components)
   const store = await ForkedStore.of(imageOf(requireManager(components).store), components.clock)
-  const validator = new Validator(components, store, request)
+  const validator = new Validator(components, store, routes, request)
   const Problems: DryRunProblem[] = []
   for (const [index, step] of steps.entries()) {
     // No step waits for I/O, so a large stack would otherwise hold up Raft's heartbeats.
@@ -40,7 +42,12 @@ class Validator {
   readonly #runner: StepRunner
   #isAudited = false
 
-  constructor(components: ApiComponents, store: ForkedStore, request: ApiRequest) {
+  constructor(
+    components: ApiComponents,
+    store: ForkedStore,
+    routes: StepRoutes,
+    request: ApiRequest,
+  ) {
     this.#real = requireManager(components).store
     this.#swarm = new ScratchSwarm(components, store, {
       // A request that gets only warnings is sent afterwards, and records them then.
@@ -48,7 +55,7 @@ class Validator {
         if (this.#isAudited && isRefused(refusal.violations)) components.refusals?.record(refusal)
       },
     })
-    this.#runner = new StepRunner(this.#swarm, request)
+    this.#runner = new StepRunner(this.#swarm, routes, request)
   }
 
   async problemsOf(step: Step, index: number): Promise<DryRunProblem[]> {

@@ -98,7 +98,6 @@ export function buildApiComponents(
     volumes,
     registries: images,
     imageCommands: images.commands,
-    imagePacks: () => images.packs.get(),
     dataDirectory: options.dataDirectory,
     describe: nodeDescriber(startup, host, engine),
     logs: { read: (...request) => memberLogs(node).read(...request) },

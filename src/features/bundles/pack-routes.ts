@@ -11,11 +11,12 @@ import type { ApiComponents } from '../../api/ports.ts'
 import { lookupForNewImage } from '../../api/services/image-lookup.ts'
 import { decodeRegistryAuth } from '../../api/images/registry-auth.ts'
 
-export function packRoutes(components: ApiComponents): readonly Route[] {
-  const packs = (): Promise<ImagePacks> => {
-    if (components.imagePacks !== undefined) return components.imagePacks()
-    throw new SwarmError('UNIMPLEMENTED', 'images: this node does not support bundles')
-  }
+export interface PackComponents {
+  readonly imagePacks: () => Promise<ImagePacks>
+}
+
+export function packRoutes(components: ApiComponents & PackComponents): readonly Route[] {
+  const { imagePacks: packs } = components
   return [
     route('POST', '/skein/packs/prepare', 'change', async ({ query, signal, registryAuth }) => {
       const options = {
