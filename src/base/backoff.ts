@@ -1,6 +1,6 @@
 /** Exponential backoff. Callers that need jitter apply it to the result. */
 
-interface BackoffRange {
+export interface BackoffRange {
   /** The first delay. Must be positive. */
   readonly minMs: number
   readonly maxMs: number

@@ -9,6 +9,7 @@
  * Connecting last ensures that every handler is registered before a request arrives. Shutdown runs
  * in the reverse order.
  */
+import { LoopRunner } from '../store/loops/loop-runner.ts'
 import type { SwarmContext } from './interfaces.ts'
 import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
@@ -100,6 +101,7 @@ export class SwarmMember {
   readonly duplicates: DuplicateNotices
   readonly stepDowns: StepDownNotices
   readonly leases: MeshLeases
+  readonly loops: LoopRunner
   readonly #context: SwarmContext
   readonly #leadership: Leadership
   readonly #notices: OutageNotices
@@ -145,13 +147,14 @@ export class SwarmMember {
     const { proposer, sealedSpecs } = this
     const decrypted = new DecryptedStore(store, sealedSpecs)
     const shared = { raft, mesh, store, keys, formats, clock, random, log, proposer, sealedSpecs }
+    this.loops = new LoopRunner({ ...shared, onFailingChange: () => {} }, nodeId)
     this.#notices = new OutageNotices({ mesh, store })
     this.duplicates = new DuplicateNotices(shared)
     this.stepDowns = new StepDownNotices(shared, nodeId)
     const reachability = buildReachability({ ...shared, histories, notices: this.#notices }, nodeId)
     const usage: TaskUsage = { read: (...request) => this.#taskUsage().read(...request) }
     const sources = { reachability, decrypted, usage, transfers: () => this.#transfers }
-    this.#leadership = new Leadership({ ...shared, ...sources }, nodeId)
+    this.#leadership = new Leadership({ ...shared, ...sources, loops: this.loops }, nodeId)
     this.leases = new MeshLeases({ raft, mesh, leadership: this.#leadership }, nodeId)
     const queries = leaderQueries({ ...shared, leadership: this.#leadership }, nodeId)
     this.#context = { nodeId, store: decrypted, sealedStore: store, proposer, ...queries }
@@ -177,7 +180,6 @@ export class SwarmMember {
     serveUpgrades(this, mesh)
     servePathProbes(mesh)
     mesh.serveJoins(joinAuthority({ store, keys, proposer: this.proposer }, nodeId))
-    this.#leadership.start()
     raft.onFatal((error) => this.#onFatal(error))
   }
 
@@ -317,7 +319,7 @@ export class SwarmMember {
     await this.#connections?.discovery?.stop()
     await this.#connections?.links.stop()
     for (const follower of this.#replicaWatchers.toReversed()) await follower.stop()
-    await this.#leadership.stop()
+    await this.loops[Symbol.asyncDispose]()
     try {
       await this.raft.shutdown({ transfer: options.transfer })
     } catch (error) {

@@ -4,7 +4,7 @@ import { wallTimeText } from '../../base/clock.ts'
 import { defined } from '../../base/assert.ts'
 import { silentLogger } from '../../base/log.ts'
 import { limitationWarnings } from '../../control/commands/limitations.ts'
-import { CopyLoop } from '../../control/image-copies/copy-loop.ts'
+import { imageCopyLoop } from '../../control/image-copies/copy-loop.ts'
 import { FakeSwarm } from '../../control/testing/fake-swarm.ts'
 import { LATEST_FORMAT } from '../../store/format.ts'
 import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
@@ -13,6 +13,7 @@ import type { Limitation } from '../../store/tables/node-limitations.ts'
 import type { TaskStatus } from '../../store/tables/tasks.ts'
 import { nodeDraft, serviceSpec, taskSpec } from '../../store/testing/fixtures.ts'
 import { HIDDEN } from '../../http/callers.ts'
+import { testLoops } from '../../store/testing/loops.ts'
 import { redactError, redactReply } from '../access/reader-view.ts'
 import { json } from '../../http/reply.ts'
 import { statusReport } from './list-problems.ts'
@@ -367,8 +368,10 @@ const DIGEST = `sha256:${'a'.repeat(64)}`
 async function startWithImage(template: Partial<TaskSpec> = {}, nodeCount = 2) {
   const started = await start(nodeCount)
   const { swarm, create } = started
-  const { store, clock, random } = swarm
-  new CopyLoop({ store, proposer: swarm, clock, random, log: silentLogger }).start()
+  const { store, clock } = swarm
+  testLoops({ store, clock }).add(
+    imageCopyLoop({ store, proposer: swarm, clock, log: silentLogger }),
+  )
   const TaskTemplate = {
     ContainerSpec: { Image: `web:1@${DIGEST}` },
     Placement: { Constraints: ['node.id==n0'] },

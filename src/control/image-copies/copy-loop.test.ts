@@ -1,7 +1,6 @@
 import test from 'ava'
 import { SwarmError } from '../../base/errors.ts'
 import { silentLogger } from '../../base/log.ts'
-import { seededRandom } from '../../base/random.ts'
 import { Store } from '../../store/store.ts'
 import {
   clusterDraft,
@@ -11,8 +10,9 @@ import {
   taskDraft,
   writeTo,
 } from '../../store/testing/fixtures.ts'
+import { testLoops } from '../../store/testing/loops.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
-import { COPY_DEBOUNCE_MS, CopyLoop, LOST_AFTER_MS } from './copy-loop.ts'
+import { COPY_DEBOUNCE_MS, LOST_AFTER_MS, imageCopyLoop } from './copy-loop.ts'
 import { ManualClock } from '../testing/manual-clock.ts'
 
 const HOUR_MS = 60 * 60_000
@@ -23,7 +23,7 @@ class Leader implements AsyncDisposable {
   readonly clock = new ManualClock()
   entries = 0
   rejections = 0
-  readonly #loop: CopyLoop
+  readonly #loop: AsyncDisposable
 
   constructor(managers: number, format: number) {
     const spec = { Role: 'manager', Availability: 'active' } as const
@@ -50,14 +50,8 @@ class Leader implements AsyncDisposable {
       { type: 'create', table: 'services', object: serviceDraft('s', serviceSpec('web')) },
       { type: 'create', table: 'tasks', object: taskDraft('t', { serviceId: 's', nodeId: 'm1' }) },
     )
-    this.#loop = new CopyLoop({
-      store,
-      clock,
-      proposer,
-      random: seededRandom(1),
-      log: silentLogger,
-    })
-    this.#loop.start()
+    const components = { store, clock, proposer, log: silentLogger }
+    this.#loop = testLoops(components).add(imageCopyLoop(components))
   }
 
   holders(): readonly string[] {
@@ -80,7 +74,7 @@ class Leader implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    await this.#loop.stop()
+    await this.#loop[Symbol.asyncDispose]()
   }
 }
 

@@ -4,21 +4,17 @@
  * time to fetch their own images. Passes also run periodically, because a deadline can expire
  * without any change to the store.
  */
-import type { Clock, Timer } from '../../base/clock.ts'
-import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import type { Clock } from '../../base/clock.ts'
 import type { Logger } from '../../base/log.ts'
-import type { Random } from '../../base/random.ts'
-import { RetryLoop } from '../../base/retry-loop.ts'
 import { TimeSlices } from '../../base/time-slices.ts'
 import { features } from '../../store/features.ts'
+import type { Loop } from '../../store/loops/loop.ts'
 import type { Proposer } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { planCopies } from './copy-plan.ts'
 
 /** Delay between a change and the next planning pass. Later changes are batched into that pass. */
 export const COPY_DEBOUNCE_MS = 2_000
-
-const BACKOFF = { backoffMinMs: COPY_DEBOUNCE_MS, backoffMaxMs: 5_000 }
 
 /** Interval between passes when nothing changes. */
 const POLL_INTERVAL_MS = 60_000
@@ -33,82 +29,41 @@ interface Components {
   readonly store: StoreView
   readonly proposer: Proposer
   readonly clock: Clock
-  readonly random: Random
   readonly log: Logger
 }
 
-/** The loop that plans and proposes image copies while this node is the leader. */
-export class CopyLoop {
-  readonly #components: Components
-  readonly #loop: RetryLoop
-  readonly #stop = new AbortController()
-  /** Node ID → monotonic time at which this leader first saw the node down. */
-  readonly #downSinceMs = new Map<string, number>()
-  /** Whether anything changed since the last pass. */
-  #isDirty = false
-  #unsubscribe: () => void = () => {}
-  #timer: Timer | undefined
-
-  constructor(components: Components) {
-    this.#components = components
-    this.#loop = new RetryLoop(components, BACKOFF, {
-      isNeeded: () => this.#isDirty && !this.#stop.signal.aborted,
-      attempt: () => this.#attempt(),
-    })
+export function imageCopyLoop(components: Components): Loop {
+  return {
+    name: 'image copy planning',
+    runsOn: 'leader',
+    isCore: true,
+    wakesOn: () => true,
+    debounceMs: COPY_DEBOUNCE_MS,
+    backoff: { minMs: COPY_DEBOUNCE_MS, maxMs: 5_000 },
+    load: ({ signal }) => {
+      const downSinceMs = new Map<string, number>()
+      return { pass: () => proposeCopies(components, downSinceMs, signal) }
+    },
   }
+}
 
-  start(): void {
-    this.#unsubscribe = this.#components.store.onCommit(() => this.#schedulePass())
-    this.#poll()
+/** `downSinceMs` holds the monotonic time at which this leader first saw each node down. */
+async function proposeCopies(
+  { store, proposer, clock, log }: Components,
+  downSinceMs: Map<string, number>,
+  signal: AbortSignal,
+): Promise<number> {
+  const down = store.list('nodes').filter(({ status }) => status.state === 'down')
+  const ids = new Set(down.map(({ id }) => id))
+  for (const id of downSinceMs.keys()) if (!ids.has(id)) downSinceMs.delete(id)
+  for (const id of ids) if (!downSinceMs.has(id)) downSinceMs.set(id, clock.monotonicMs())
+  if (!features(store).imageCopies) return POLL_INTERVAL_MS
+  const isLost = (nodeId: string): boolean =>
+    clock.monotonicMs() - (downSinceMs.get(nodeId) ?? Infinity) >= LOST_AFTER_MS
+  const actions = await planCopies(store, { wallMs: clock.wallMs(), isLost }, new TimeSlices(clock))
+  if (actions.length > 0) {
+    await proposer.propose(actions, { signal })
+    log.info({ changes: actions.length }, 'planned image copies')
   }
-
-  async stop(): Promise<void> {
-    this.#unsubscribe()
-    this.#timer?.cancel()
-    this.#stop.abort(new SwarmError('NOT_LEADER', 'this node is no longer the leader'))
-    this.#loop.stop()
-    await this.#loop.settled()
-  }
-
-  #schedulePass(): void {
-    this.#isDirty = true
-    this.#loop.scheduleWithin(COPY_DEBOUNCE_MS)
-  }
-
-  #poll(): void {
-    this.#schedulePass()
-    this.#timer = this.#components.clock.after(POLL_INTERVAL_MS, () => this.#poll())
-  }
-
-  async #attempt(): Promise<void> {
-    const { store, proposer, clock, log } = this.#components
-    this.#isDirty = false
-    this.#trackDownNodes()
-    if (!features(store).imageCopies) return
-    const isLost = (nodeId: string): boolean => {
-      const sinceMs = this.#downSinceMs.get(nodeId) ?? Number.POSITIVE_INFINITY
-      return clock.monotonicMs() - sinceMs >= LOST_AFTER_MS
-    }
-    const context = { wallMs: clock.wallMs(), isLost }
-    const actions = await planCopies(store, context, new TimeSlices(clock))
-    if (actions.length === 0) return
-    try {
-      await proposer.propose(actions, { signal: this.#stop.signal })
-      log.info({ changes: actions.length }, 'planned image copies')
-    } catch (error) {
-      if (!isSwarmError(error)) throw error
-      this.#isDirty = true
-      log.debug({ err: error }, 'image copy plan failed; replanning')
-    }
-  }
-
-  #trackDownNodes(): void {
-    const { store, clock } = this.#components
-    const down = store.list('nodes').filter(({ status }) => status.state === 'down')
-    const ids = new Set(down.map(({ id }) => id))
-    for (const id of this.#downSinceMs.keys()) if (!ids.has(id)) this.#downSinceMs.delete(id)
-    for (const id of ids) {
-      if (!this.#downSinceMs.has(id)) this.#downSinceMs.set(id, clock.monotonicMs())
-    }
-  }
+  return POLL_INTERVAL_MS
 }

@@ -1,0 +1,88 @@
+/** The error policy of all loops: which failures are logged, reported in `status`, or fatal. */
+import { AssertionError } from '../../base/assert.ts'
+import type { Clock } from '../../base/clock.ts'
+import { errorText, isSwarmError, systemErrorCode } from '../../base/errors.ts'
+import type { Logger } from '../../base/log.ts'
+import type { Loop } from './loop.ts'
+
+/** A loop is reported once it has failed for this long without a successful pass. */
+export const LASTING_FAILURE_MS = 30_000
+
+export interface FailingLoop {
+  readonly name: string
+  readonly error: string
+}
+
+export interface FailureComponents {
+  readonly raft: { readonly leader: string | undefined }
+  readonly clock: Clock
+  readonly log: Logger
+  readonly onFailingChange: () => void
+}
+
+/** The consecutive failures of one loop. */
+export class LoopFailures {
+  readonly #components: FailureComponents
+  readonly #loop: Loop
+  #sinceMs: number | undefined
+  #loggedText: string | undefined
+  count = 0
+  /** It is replicated, so it keeps its first error instead of changing with every attempt. */
+  lasting: FailingLoop | undefined
+
+  constructor(components: FailureComponents, loop: Loop) {
+    this.#components = components
+    this.#loop = loop
+  }
+
+  add(error: unknown): void {
+    const { clock, log, onFailingChange } = this.#components
+    const { name } = this.#loop
+    this.count += 1
+    if (this.#isLeaderLoss(error)) {
+      this.#sinceMs = undefined
+      return log.debug({ loop: name, err: error }, 'a loop is waiting for a leader')
+    }
+    this.log(error)
+    this.#sinceMs ??= clock.monotonicMs()
+    if (this.lasting || clock.monotonicMs() - this.#sinceMs < LASTING_FAILURE_MS) return
+    this.lasting = { name, error: errorText(error) }
+    onFailingChange()
+  }
+
+  clear(): void {
+    this.count = 0
+    this.#sinceMs = this.#loggedText = undefined
+    if (this.lasting === undefined) return
+    this.lasting = undefined
+    this.#components.log.info({ loop: this.#loop.name }, 'a loop is no longer failing')
+    this.#components.onFailingChange()
+  }
+
+  /** Logs an error unless it repeats the last one. A core loop's assertion ends the process. */
+  log(error: unknown): void {
+    const { log } = this.#components
+    const fields = { loop: this.#loop.name, err: error }
+    if (errorText(error) === this.#loggedText) return
+    this.#loggedText = errorText(error)
+    if (isSwarmError(error, 'OUT_OF_SEQUENCE')) log.debug(fields, 'a loop lost a race; retrying')
+    else if (isOperatingError(error)) log.warn(fields, 'a loop failed; retrying')
+    else log.error(fields, 'a loop failed unexpectedly')
+    if (this.#loop.isCore !== true || !(error instanceof AssertionError)) return
+    queueMicrotask(() => {
+      throw error
+    })
+  }
+
+  /** `status` already reports a missing leader, and no loop can write without one. */
+  #isLeaderLoss(error: unknown): boolean {
+    if (!isSwarmError(error)) return false
+    if (['NOT_LEADER', 'NO_LEADER', 'SHUTTING_DOWN'].includes(error.code)) return true
+    const isUnanswered = error.code === 'TIMED_OUT' || error.code === 'UNAVAILABLE'
+    return isUnanswered && this.#components.raft.leader === undefined
+  }
+}
+
+export function isOperatingError(error: unknown): boolean {
+  return isSwarmError(error) || systemErrorCode(error) !== undefined
+}
