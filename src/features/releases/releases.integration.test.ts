@@ -304,7 +304,7 @@ test('a stale node follows rotated roots, but not another root or older metadata
   t.throws(replay, { message: /was revoked/ })
 })
 
-/** Records the calls. `installation/` has the tests of the real one. */
+/** Records the calls. `setup/trials/` has the tests of the real one. */
 class RecordedInstallation implements Installation {
   readonly executable = '/usr/bin/skein'
   readonly begun: StagedRelease[] = []

@@ -1,6 +1,7 @@
 /**
- * A pack holds images as chunks, for nodes that cannot fetch them (docs/internals/bundles.md). It
- * consists of a catalogue (`catalogue.ts`) and the frames that it announces (`pack-frames.ts`).
+ * A pack holds images as chunks, for nodes that cannot fetch them
+ * (docs/internals/features/bundles.md). It consists of a catalogue (`catalogue.ts`) and the frames
+ * that it announces (`pack-frames.ts`).
  */
 import type { Requester } from '../../identity/requester.ts'
 import type { LookupOptions } from '../ports.ts'

@@ -1,6 +1,6 @@
 /**
  * How this node's executable is replaced by a new release, and restored if that one fails.
- * `installation/local-installation.ts` implements it.
+ * `local-installation.ts` implements it.
  */
 
 /** A verified executable on this node's disk. */

@@ -1,6 +1,6 @@
 /**
- * The layout of a bundle file (docs/internals/bundles.md). A bundle has one or more parts, each of
- * which is a tar archive: a label, followed by slices of the content, the manifest and the
+ * The layout of a bundle file (docs/internals/features/bundles.md). A bundle has one or more parts,
+ * each of which is a tar archive: a label, followed by slices of the content, the manifest and the
  * signature. Every byte outside those slices has only one valid value, and readers check it.
  */
 import { readdir } from 'node:fs/promises'
