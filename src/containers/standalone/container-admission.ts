@@ -8,13 +8,13 @@ import type { ContainerDefinition } from './container-record.ts'
 
 /** Describes an existing container. Its own files, such as /etc/passwd, count as the top layer. */
 export function existingCandidate(
-  { name, wish }: ContainerDefinition,
+  { name, request }: ContainerDefinition,
   image: ReadyImage,
   directory: string,
 ): ContainerCandidate {
   const own = ['upper', 'root'].map((part) => join(directory, part)).filter(existsSync)
   const layerDirectories = [...image.layerDirectories, ...own]
-  return { request: { ...wish, name }, image: { ...image, layerDirectories }, isNew: false }
+  return { request: { ...request, name }, image: { ...image, layerDirectories }, isNew: false }
 }
 
 /**
@@ -24,9 +24,9 @@ export function existingCandidate(
  */
 export async function assertMountsConfined(
   volumes: NodeVolumes,
-  { name, wish, allowedPaths }: ContainerDefinition,
+  { name, request, allowedPaths }: ContainerDefinition,
 ): Promise<void> {
-  const { Mounts: mounts = [] } = wish.spec.ContainerSpec
+  const { Mounts: mounts = [] } = request.spec.ContainerSpec
   if (allowedPaths === undefined || mounts.length === 0) return
   const { escapedMounts } = await import('../../policy/admission/node-mounts.ts')
   const { enforce } = await import('../../policy/admission/outcome.ts')

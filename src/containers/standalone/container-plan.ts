@@ -18,7 +18,7 @@ const HOSTNAME_DIGITS = 12
 
 /** Returns the container's task in its initial state. */
 export function containerTask(definition: ContainerDefinition): Task {
-  const { id, createdAt, wish: request } = definition
+  const { id, createdAt, request } = definition
   const isOnHost = request.network.type === 'host'
   return {
     id,
@@ -51,7 +51,7 @@ interface RunContext {
 
 /** Builds the executor's plan. @throws INVALID_ARGUMENT if the container has no command */
 export function containerPlan(definition: ContainerDefinition, context: RunContext): TaskPlan {
-  const { wish: request } = definition
+  const { request } = definition
   const { ContainerSpec: container } = request.spec
   const { image, directory, networking, namespaces, hosts = [], env = [] } = context
   commandLine(image.config, container)
@@ -70,7 +70,7 @@ export function containerPlan(definition: ContainerDefinition, context: RunConte
   }
 }
 
-export function containerHostname({ id, wish: request }: ContainerDefinition): string {
+export function containerHostname({ id, request }: ContainerDefinition): string {
   const fallback = request.network.type === 'host' ? hostname() : id.slice(0, HOSTNAME_DIGITS)
   return request.spec.ContainerSpec.Hostname || fallback
 }

@@ -20,6 +20,7 @@ import type { ContainerCreateRequest, ImageDefaults } from '../../runtime/standa
 import { readJsonFile } from '../../base/json-file.ts'
 import { CONTAINER_FILE } from '../../runtime/shared/task-cleanup.ts'
 import type { TaskRecord } from '../../runtime/task-directory.ts'
+import { encodeJson, isRecord } from '../../base/json.ts'
 
 /** The record format version. Records of any other version are not read. */
 const RECORD_VERSION = 1
@@ -31,11 +32,8 @@ export interface ContainerDefinition {
   readonly name: string
   /** An RFC 3339 timestamp. */
   readonly createdAt: string
-  /**
-   * The create request, with a source filled in for every mount. The name `wish` is part of the
-   * on-disk format.
-   */
-  readonly wish: ContainerCreateRequest
+  /** The create request, with a source filled in for every mount. It is stored as `wish`. */
+  readonly request: ContainerCreateRequest
   /** A reference that still finds the image if its tag is moved later. */
   readonly image: string
   /** The Docker image ID. */
@@ -89,10 +87,11 @@ export class ContainerDirectories {
   }
 
   /** Writes the definition of a new container, or replaces that of an existing one. */
-  async writeDefinition(definition: ContainerDefinition): Promise<void> {
+  async writeDefinition({ request, ...definition }: ContainerDefinition): Promise<void> {
     const directory = this.path(definition.id)
     await makeDirectoryDurably(directory, 0o700)
-    await writeRecord(join(directory, CONTAINER_FILE), { version: RECORD_VERSION, ...definition })
+    const record = { version: RECORD_VERSION, ...definition, wish: request }
+    await writeRecord(join(directory, CONTAINER_FILE), record)
   }
 
   async writeState(id: string, state: ContainerState): Promise<void> {
@@ -127,11 +126,13 @@ export class ContainerDirectories {
 }
 
 function writeRecord(path: string, record: object): Promise<void> {
-  return writeFileDurably(path, Buffer.from(JSON.stringify(record)))
+  return writeFileDurably(path, encodeJson(record))
 }
 
 function decodeDefinition(value: unknown): ContainerDefinition | undefined {
-  if (typeof value !== 'object' || value === null) return undefined
-  if (!('version' in value) || value.version !== RECORD_VERSION) return undefined
-  return 'id' in value && 'wish' in value ? (value as unknown as ContainerDefinition) : undefined
+  if (!isRecord(value) || value['version'] !== RECORD_VERSION) return undefined
+  const { wish: request, ...rest } = value
+  return 'id' in rest && request !== undefined
+    ? ({ ...rest, request } as ContainerDefinition)
+    : undefined
 }

@@ -72,6 +72,6 @@ export async function removeUnusedVolumes(
 }
 
 /** Returns the names of the volumes that a container mounts. */
-export function volumeNames({ wish: request }: ContainerDefinition): readonly string[] {
+export function volumeNames({ request }: ContainerDefinition): readonly string[] {
   return namedVolumes(request.spec.ContainerSpec.Mounts).map(({ Source = '' }) => Source)
 }

@@ -78,7 +78,7 @@ export interface ContainerComponents extends EventComponents {
   onAutoRemove(id: string): Promise<void>
 }
 
-type Redefinition = Partial<Pick<ContainerDefinition, 'name' | 'wish' | 'allowedPaths'>>
+type Redefinition = Partial<Pick<ContainerDefinition, 'name' | 'request' | 'allowedPaths'>>
 
 /** A standalone container and the loop that runs it. */
 export class StandaloneContainer {
@@ -141,7 +141,7 @@ export class StandaloneContainer {
   }
 
   get snapshot(): StandaloneContainerState {
-    const { wish: request, imageId, command, defaults: image } = this.#definition
+    const { request, imageId, command, defaults: image } = this.#definition
     const { name: _name, spec: _spec, ...rest } = request
     const { startedAt, finishedAt, restartCount, isOutOfMemory } = this.#state
     const { networks, overlays } = this.#components
@@ -171,7 +171,7 @@ export class StandaloneContainer {
    */
   resume(): void {
     const { run, isStopped, bootId: boot } = this.#state
-    const { restart, isBrief: isAutoRemove } = this.#definition.wish
+    const { restart, isBrief: isAutoRemove } = this.#definition.request
     if (this.hasUnfinishedRun) this.#startLoop(run)
     else if (isAutoRemove && run !== undefined)
       this.#loop = this.#supervise(this.#components.onAutoRemove(this.id))
@@ -386,7 +386,7 @@ export class StandaloneContainer {
     const startsAgain = this.#restartsInProgress > 0 && this.#state.isStopped
     if (!startsAgain) await this.#components.overlays?.release(this.id)
     const shouldRemove =
-      this.#definition.wish.isBrief && this.#restartsInProgress === 0 && !this.#isRemoving
+      this.#definition.request.isBrief && this.#restartsInProgress === 0 && !this.#isRemoving
     if (shouldRemove) await this.#components.onAutoRemove(this.id)
   }
 
@@ -397,7 +397,7 @@ export class StandaloneContainer {
   async #detach(): Promise<void> {
     const { networks, log } = this.#components
     try {
-      if (this.#definition.wish.network.type === 'networks') await networks?.detach(this.id)
+      if (this.#definition.request.network.type === 'networks') await networks?.detach(this.id)
     } catch (error) {
       log.error({ err: error, container: this.id }, 'cannot detach a container from its networks')
     }
@@ -485,7 +485,7 @@ export class StandaloneContainer {
     // A failed manual start is not retried, because the user has to fix the cause first.
     if (isStopped || this.#isRemoving || (!hasRun && restartCount === 0)) return undefined
     const run = { exitCode, ranMs: runner.ranMs(), restartCount, delayMs }
-    return restartDelayMs(this.#definition.wish.restart, run)
+    return restartDelayMs(this.#definition.request.restart, run)
   }
 }
 

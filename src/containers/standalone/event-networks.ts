@@ -16,7 +16,7 @@ export function describeNetwork({ networks, overlays }: Components, id: string):
 
 export function describeNetworks(
   components: Components,
-  { wish: { network } }: ContainerDefinition,
+  { request: { network } }: ContainerDefinition,
 ): readonly EventNetwork[] {
   if (network.type === 'container') return []
   if (network.type !== 'networks') return [predefinedNetwork(network.type)]

@@ -40,9 +40,10 @@ export function linkEnvironment(containerName: string, link: ResolvedLink): stri
       `${name}_PROTO=${entry.protocol}`,
     ]
   })
-  const inherited = [...target.defaults.env, ...(target.wish.spec.ContainerSpec.Env ?? [])].filter(
-    (entry) => entry.includes('=') && !PRIVATE_VARIABLES.test(entry),
-  )
+  const inherited = [
+    ...target.defaults.env,
+    ...(target.request.spec.ContainerSpec.Env ?? []),
+  ].filter((entry) => entry.includes('=') && !PRIVATE_VARIABLES.test(entry))
   const latest = new Map(inherited.map((entry) => [entry.split('=')[0], entry]))
   return [
     ...ports.slice(0, 1).map((entry) => `PORT=${urlOf(entry)}`),
@@ -73,7 +74,7 @@ interface ExposedPort {
 }
 
 /** Returns the container's exposed ports, sorted by number and then by protocol. */
-function exposedPorts({ defaults, wish: request }: ContainerDefinition): ExposedPort[] {
+function exposedPorts({ defaults, request }: ContainerDefinition): ExposedPort[] {
   const all = [...defaults.exposedPorts, ...Object.keys(request.asked.config['ExposedPorts'] ?? {})]
   return [...new Set(all.map((text) => (text.includes('/') ? text : `${text}/tcp`)))]
     .map((text) => ({ port: Number.parseInt(text, 10), protocol: text.split('/')[1] ?? '' }))

@@ -1,15 +1,16 @@
 /** Connects standalone containers to their networks each time they start. */
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import { PREDEFINED_NETWORK, isSwarmEndpoint } from '../../network/local/local-network.ts'
-import type {
-  AttachedContainer,
-  ContainerLink,
-  EndpointRequest,
-  HostPortRequest,
-  JoiningContainer,
-  LocalNetworks,
+import {
+  PREDEFINED_NETWORK,
+  isSwarmEndpoint,
+  COMPOSE_LABEL,
+  type AttachedContainer,
+  type ContainerLink,
+  type EndpointRequest,
+  type HostPortRequest,
+  type JoiningContainer,
+  type LocalNetworks,
 } from '../../network/local/local-network.ts'
-import { COMPOSE_LABEL } from '../../network/local/local-network.ts'
 import type { ReadyImage } from '../../image/ports.ts'
 import type { ContainerNetworkMode, SharedNamespace } from '../../runtime/standalone-container.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
@@ -93,7 +94,7 @@ export class RunNetworks {
     readonly hosts?: readonly string[]
     readonly env?: readonly string[]
   }> {
-    const { network, local } = definition.wish
+    const { network, local } = definition.request
     const shared = {
       ...(await this.#sharedNamespace('pid', local.processes)),
       ...(await this.#sharedNamespace('ipc', local.ipc)),
@@ -177,7 +178,7 @@ export class RunNetworks {
   async connect(container: StandaloneContainer, request: EndpointRequest): Promise<void> {
     let connectedId: string | undefined
     await container.redefine(async (definition) => {
-      const { id, wish: requested } = definition
+      const { id, request: requested } = definition
       if (requested.network.type !== 'networks') {
         const kind = requested.network.type
         const message = `container ${id}: network mode "${kind}" allows no other networks`
@@ -198,7 +199,10 @@ export class RunNetworks {
         connectedId = endpoint.network
       }
       return {
-        wish: { ...requested, network: { ...requested.network, endpoints: [...others, endpoint] } },
+        request: {
+          ...requested,
+          network: { ...requested.network, endpoints: [...others, endpoint] },
+        },
       }
     })
     // A stopped container is connected when it starts.
@@ -208,7 +212,7 @@ export class RunNetworks {
 
   async disconnect(container: StandaloneContainer, networkId: string): Promise<void> {
     await container.redefine(async (definition) => {
-      const { id, wish: requested } = definition
+      const { id, request: requested } = definition
       const endpoints = requested.network.type === 'networks' ? requested.network.endpoints : []
       const others = endpoints.filter(({ network }) => network !== networkId)
       if (requested.network.type !== 'networks' || others.length === endpoints.length) {
@@ -219,7 +223,7 @@ export class RunNetworks {
         await this.#assertNotSandboxed(id, CHANGE_NETWORKS)
         await this.#detachEndpoint(definition, networkId)
       }
-      return { wish: { ...requested, network: { ...requested.network, endpoints: others } } }
+      return { request: { ...requested, network: { ...requested.network, endpoints: others } } }
     })
     container.events.emitNetwork('disconnect', describeNetwork(this.#components, networkId))
   }
@@ -363,7 +367,7 @@ function assertSwarmEndpoint(request: EndpointRequest): void {
 }
 
 function toJoiningContainer(
-  { id, name, wish: requested }: ContainerDefinition,
+  { id, name, request: requested }: ContainerDefinition,
   endpoints: readonly EndpointRequest[],
 ): JoiningContainer {
   const { Hostname: hostname, Labels: labels, DNSConfig: dns } = requested.spec.ContainerSpec

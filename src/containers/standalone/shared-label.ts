@@ -24,7 +24,7 @@ export function withSharedLabel(
   const [label, other = label] = namespaces.flatMap((shared) => {
     if (typeof shared !== 'object') return []
     const { task, definition } = find(shared.container)
-    const { process } = security.securityOf({ task, local: definition.wish.local }).labels ?? {}
+    const { process } = security.securityOf({ task, local: definition.request.local }).labels ?? {}
     const overrides = task.spec.ContainerSpec.Privileges?.SELinuxContext
     return process === undefined ? [] : { process, overrides }
   })

@@ -181,8 +181,8 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     return container.openRoot(buildFileAccessPlan(definition, { image, directory, withMounts }))
   }
 
-  #imageOf({ image, wish }: ContainerDefinition, signal: AbortSignal): Promise<ReadyImage> {
-    return this.#components.images.ensure(image, { signal, wantsWasm: usesWasm(wish.spec) })
+  #imageOf({ image, request }: ContainerDefinition, signal: AbortSignal): Promise<ReadyImage> {
+    return this.#components.images.ensure(image, { signal, wantsWasm: usesWasm(request.spec) })
   }
 
   async create(request: ContainerCreateRequest, options: CreateOptions): Promise<string> {
@@ -229,7 +229,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
       imageId: image,
       ownVolumes,
       createdAt: wallTimeText(clock.wallMs()),
-      wish: { ...request, spec, network: this.#networks.withExposed(network, config) },
+      request: { ...request, spec, network: this.#networks.withExposed(network, config) },
       command: commandLine(config, container),
       defaults: imageDefaults(config),
     }
@@ -320,17 +320,17 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
   async update(id: string, changes: ContainerChanges, gate?: ContainerGate): Promise<void> {
     const container = this.#get(id)
     await container.redefine(async (definition) => {
-      const request = applyChanges(definition.wish, changes)
+      const request = applyChanges(definition.request, changes)
       // A restart policy starts the container without asking, so it is admitted like a start.
       const isRestarted = (changes.restart?.name ?? 'no') !== 'no'
-      if (isRestarted) await gate?.admit(await this.#candidate({ ...definition, wish: request }))
-      else gate?.checkLimits(definition.wish, { ...request, name: definition.name })
+      if (isRestarted) await gate?.admit(await this.#candidate({ ...definition, request }))
+      else gate?.checkLimits(definition.request, { ...request, name: definition.name })
       if (container.isAlive && changesLimits(changes)) {
         const limits = { resources: request.spec.Resources, kernel: request.local.limits }
         const update = await this.#components.runtimes.require(this.directoryOf(id), 'update')
         await update.updateLimits(this.directoryOf(id), limits)
       }
-      return { wish: request }
+      return { request }
     })
     container.events.emit('update')
   }
@@ -405,7 +405,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     this.#assertCanRunContainers()
     const image = await this.#imageOf(definition, signal)
     await assertMountsConfined(this.#components.volumes, definition)
-    const create = await namespaceMakerFor(this.#components.runtimes, definition.wish)
+    const create = await namespaceMakerFor(this.#components.runtimes, definition.request)
     const networking = await this.#networks.attach(definition, create)
     const { events, task } = this.#get(definition.id)
     events.emitAttached(describeNetworks(this.#containerComponents, definition), task)

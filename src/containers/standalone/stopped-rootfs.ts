@@ -43,7 +43,7 @@ export function buildFileAccessPlan(
     readonly withMounts: boolean
   },
 ): TaskPlan {
-  const { Image, Mounts = [] } = definition.wish.spec.ContainerSpec
+  const { Image, Mounts = [] } = definition.request.spec.ContainerSpec
   const persistent = Mounts.filter(({ Type: type }) => withMounts && type !== 'tmpfs')
   const ContainerSpec = {
     Image,

@@ -31,7 +31,7 @@ export async function connectToBridge(
   const { allowsPeers, devicePrefix } = bridgeSettings(network)
   const { ipv4, ipv6 } = chooseAddresses({ network, members }, request)
   const addresses = ipv6 === undefined ? [ipv4] : [ipv4, ipv6]
-  const device = chooseDeviceName(request, container.places, devicePrefix)
+  const device = chooseDeviceName(request, container.endpoints, devicePrefix)
   // A container that was recreated from its `inspect` output keeps the MAC address that belongs to
   // its previous IP address.
   const derived = taskMac(toCidr(ipv4))

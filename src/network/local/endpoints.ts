@@ -59,15 +59,15 @@ export function externalEndpoints(endpoints: readonly DeviceEndpoint[]): DeviceE
 export function toPublishingContainer({
   id,
   name,
-  places,
+  endpoints,
 }: ConnectedContainer): PublishingContainer {
-  const external = externalEndpoints(places)
+  const external = externalEndpoints(endpoints)
   const ipv6Address = external.find(({ ipv6 }) => ipv6 !== undefined)?.ipv6?.address
   return { id, name, address: external[0]?.address, ipv6Address }
 }
 
 /** Returns a copy of the container with a new name. */
 export function withName(container: ConnectedContainer, name: string): ConnectedContainer {
-  const endpoints = container.places.map((endpoint) => ({ ...endpoint, containerName: name }))
-  return { ...container, name, places: endpoints }
+  const endpoints = container.endpoints.map((endpoint) => ({ ...endpoint, containerName: name }))
+  return { ...container, name, endpoints }
 }

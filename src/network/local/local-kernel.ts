@@ -192,7 +192,7 @@ export class LocalKernel {
     const problems = []
     for (const network of this.#configured.values()) {
       const names = [...containers.values()]
-        .filter(({ places }) => places.some((place) => place.network === network.id))
+        .filter(({ endpoints }) => endpoints.some((endpoint) => endpoint.network === network.id))
         .map(({ id }) => localVethName(id, network.id))
       const ports = { names, isIsolated: !bridgeSettings(network).allowsPeers }
       try {

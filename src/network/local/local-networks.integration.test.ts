@@ -40,9 +40,13 @@ test('names resolve only on a container’s own networks, and only for known con
   const names = new LocalNames(
     [{ ...FRONT, id: 'f', hasNames: true }, bridge],
     [
-      { id: `${'1'.repeat(12)}22`, name: 'shop-db-1', places: [endpoint('f', '1.1.1.1', ['db'])] },
-      { id: '3'.repeat(64), name: 'shop-db-2', places: [endpoint('f', '1.1.1.2', ['db'])] },
-      { id: '4'.repeat(64), name: 'alone', places: [endpoint('b', '2.2.2.2')] },
+      {
+        id: `${'1'.repeat(12)}22`,
+        name: 'shop-db-1',
+        endpoints: [endpoint('f', '1.1.1.1', ['db'])],
+      },
+      { id: '3'.repeat(64), name: 'shop-db-2', endpoints: [endpoint('f', '1.1.1.2', ['db'])] },
+      { id: '4'.repeat(64), name: 'alone', endpoints: [endpoint('b', '2.2.2.2')] },
     ],
   )
   const resolve = (from: string, name: string): readonly string[] | undefined => {
@@ -65,12 +69,12 @@ test('a name resolves on the networks of the caller’s Compose project first', 
   const networks = ['proxy', 'shop'].map((name) => {
     return { ...FRONT, id: name, name, labels: { [COMPOSE_LABEL]: name } }
   })
-  const places = [on('proxy', '1.1.1.1'), on('shop', '2.2.2.1')]
+  const endpoints = [on('proxy', '1.1.1.1'), on('shop', '2.2.2.1')]
   const resolveDb = (project: string | undefined): readonly string[] | undefined => {
     const names = new LocalNames(networks, [
-      { id: '1', name: 'web', project, places },
-      { id: '2', name: 'other', hostname: 'db', places: [on('proxy', '1.1.1.2')] },
-      { id: '3', name: 'own', hostname: 'db', places: [on('shop', '2.2.2.2')] },
+      { id: '1', name: 'web', project, endpoints },
+      { id: '2', name: 'other', hostname: 'db', endpoints: [on('proxy', '1.1.1.2')] },
+      { id: '3', name: 'own', hostname: 'db', endpoints: [on('shop', '2.2.2.2')] },
     ])
     const caller = names.callerAt('1.1.1.1')
     return caller && names.lookup(caller, 'db')?.addresses

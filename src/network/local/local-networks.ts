@@ -121,7 +121,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
     if (typeof drivers === 'string') return
     const { links } = drivers.kernel
     const files = new NetworkFiles(options.dataDirectory, components.log)
-    for (const { id, places: endpoints } of await files.containers()) {
+    for (const { id, endpoints } of await files.containers()) {
       for (const endpoint of endpoints) await links.remove(hostVethName(id, endpoint))
       await links.removeNamespace(id)
     }
@@ -195,13 +195,16 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
     return this.#enqueue(async () => {
       const drivers = this.#requireDrivers()
       const existing = this.#requireContainer(containerId)
-      if (existing.places.some(({ network }) => network === request.network)) {
+      if (existing.endpoints.some(({ network }) => network === request.network)) {
         const name = this.find(request.network)?.name ?? request.network
         const message = `container ${existing.name} is already on network ${name}`
         throw new SwarmError('FAILED_PRECONDITION', message)
       }
       const endpoint = await this.#addEndpoint(drivers, existing, request)
-      await this.#updateRouting(drivers, { ...existing, places: [...existing.places, endpoint] })
+      await this.#updateRouting(drivers, {
+        ...existing,
+        endpoints: [...existing.endpoints, endpoint],
+      })
       return endpoint
     })
   }
@@ -210,8 +213,8 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
     return this.#enqueue(async () => {
       const drivers = this.#requireDrivers()
       const existing = this.#requireContainer(containerId)
-      const endpoints = existing.places.filter(({ network }) => network !== networkId)
-      if (endpoints.length === existing.places.length) {
+      const endpoints = existing.endpoints.filter(({ network }) => network !== networkId)
+      if (endpoints.length === existing.endpoints.length) {
         const name = this.find(networkId)?.name ?? networkId
         throw new SwarmError('NOT_FOUND', `container ${existing.name} is not on network ${name}`)
       }
@@ -230,8 +233,8 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
   leaveSwarm(): Promise<void> {
     return this.#enqueue(async () => {
       for (const existing of this.#containers.values()) {
-        const nodeLocal = existing.places.filter((endpoint) => !isSwarmEndpoint(endpoint))
-        if (nodeLocal.length === existing.places.length) continue
+        const nodeLocal = existing.endpoints.filter((endpoint) => !isSwarmEndpoint(endpoint))
+        if (nodeLocal.length === existing.endpoints.length) continue
         await this.#retainEndpoints(this.#requireDrivers(), existing, nodeLocal)
       }
     }).catch((error: unknown) => this.#warn(error, 'could not disconnect from swarm networks'))
@@ -243,7 +246,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
   }
 
   endpointsOf(networkId: string): ReadonlyMap<string, NetworkMember> {
-    const found = [...this.#containers.values()].flatMap(({ id, places: endpoints }) =>
+    const found = [...this.#containers.values()].flatMap(({ id, endpoints }) =>
       endpoints
         .filter(({ network }) => network === networkId)
         .map((member) => [id, member] as const),
@@ -345,12 +348,12 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
 
   async #attach(drivers: Drivers, container: NetworkedContainer): Promise<AttachedContainer> {
     const { endpoints, ports, ...identity } = container
-    let connected: ConnectedContainer = { ...identity, places: [], ports: [] }
+    let connected: ConnectedContainer = { ...identity, endpoints: [], ports: [] }
     for (const request of endpoints) {
       const endpoint = await this.#addEndpoint(drivers, connected, request)
-      connected = { ...connected, places: [...connected.places, endpoint] }
+      connected = { ...connected, endpoints: [...connected.endpoints, endpoint] }
     }
-    const [external] = externalEndpoints(connected.places)
+    const [external] = externalEndpoints(connected.endpoints)
     const { bindAddress } = bridgeSettings((external && this.find(external.network)) ?? {})
     const bound = ports.map((port) => ({ ...port, hostAddress: port.hostAddress || bindAddress }))
     return await this.#updateRouting(drivers, { ...connected, ports: bound })
@@ -361,7 +364,8 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
     if (typeof this.#drivers === 'string') return
     const { kernel, ports } = this.#drivers
     await ports.unpublish(id)
-    for (const member of existing?.places ?? []) await kernel.links.remove(hostVethName(id, member))
+    for (const member of existing?.endpoints ?? [])
+      await kernel.links.remove(hostVethName(id, member))
     await kernel.links.removeNamespace(id)
     if (!this.#containers.delete(id)) return
     await this.#files.dropContainer(id)
@@ -374,12 +378,12 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
     existing: ConnectedContainer,
     endpoints: readonly DeviceEndpoint[],
   ): Promise<void> {
-    const unused = existing.places.filter(
+    const unused = existing.endpoints.filter(
       (old) => !endpoints.some(({ device }) => device === old.device),
     )
     for (const member of unused)
       await drivers.kernel.links.remove(hostVethName(existing.id, member))
-    await this.#updateRouting(drivers, { ...existing, places: endpoints })
+    await this.#updateRouting(drivers, { ...existing, endpoints })
   }
 
   /** Connects a container to one more network. */
@@ -390,7 +394,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
   ): Promise<DeviceEndpoint> {
     const { overlays } = this.#components
     if (overlays !== undefined && isSwarmEndpoint(request)) {
-      const { id, name, places: endpoints } = container
+      const { id, name, endpoints } = container
       const { aliases = [], gatewayPriority } = request
       const device = chooseDeviceName(request, endpoints)
       // Remove any veth pair left by a failed attempt, because its other end is in a deleted
@@ -413,7 +417,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
     container: ConnectedContainer,
   ): Promise<AttachedContainer> {
     const { kernel, ports } = drivers
-    const external = externalEndpoints(container.places)
+    const external = externalEndpoints(container.endpoints)
     const ipv6 = external.flatMap((entry) => (entry.ipv6 ? [{ ...entry, ...entry.ipv6 }] : []))
     for (const route of [external[0], ipv6[0]]) {
       if (route !== undefined) await kernel.links.setGateway(container.id, route)
@@ -430,7 +434,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
     return this.#describe(container)
   }
 
-  #describe({ id, places: endpoints, ports }: ConnectedContainer): AttachedContainer {
+  #describe({ id, endpoints, ports }: ConnectedContainer): AttachedContainer {
     const { kernel } = this.#requireDrivers()
     const networks = endpoints.flatMap(({ network }) => this.find(network) ?? [])
     const overlay = endpoints.find(isSwarmEndpoint)

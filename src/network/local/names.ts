@@ -20,7 +20,7 @@ const SHORT_ID_LENGTH = 12
 interface NamedContainer {
   readonly id: string
   readonly name: string
-  readonly places: readonly NetworkMember[]
+  readonly endpoints: readonly NetworkMember[]
   readonly hostname?: string | undefined
   readonly project?: string | undefined
   readonly nameservers?: readonly string[] | undefined
@@ -91,24 +91,24 @@ export class LocalNames implements KnownNames {
     return this.#networks.get(id)?.name.toLowerCase() ?? id
   }
 
-  #add({ id, name, hostname = name, project, places, nameservers }: NamedContainer): void {
-    const networks = places.flatMap((endpoint) => this.#networks.get(endpoint.network) ?? [])
+  #add({ id, name, hostname = name, project, endpoints, nameservers }: NamedContainer): void {
+    const networks = endpoints.flatMap((endpoint) => this.#networks.get(endpoint.network) ?? [])
     const named = networks.filter((network) => network.name !== PREDEFINED_NETWORK)
     const own = named.filter(
       ({ labels }) => project !== undefined && labels?.[COMPOSE_LABEL] === project,
     )
-    const swarmAddress = places.find(isSwarmEndpoint)?.address
+    const swarmAddress = endpoints.find(isSwarmEndpoint)?.address
     const networkIds = [...new Set([...own, ...named])].map((network) => network.id)
-    const hasLinks = places.some(({ network, links }) => links && networkIds.includes(network))
+    const hasLinks = endpoints.some(({ network, links }) => links && networkIds.includes(network))
     const caller = {
       taskId: id,
       networkIds: hasLinks ? [linkScope(id), ...networkIds] : networkIds,
       outside:
         networks.some(({ isInternal }) => isInternal !== true) ||
-        places.some((endpoint) => isSwarmEndpoint(endpoint) && endpoint.gateway !== ''),
+        endpoints.some((endpoint) => isSwarmEndpoint(endpoint) && endpoint.gateway !== ''),
       ...(nameservers === undefined || nameservers.length === 0 ? {} : { servers: nameservers }),
     }
-    for (const { network, address, ipv6, aliases = [] } of places) {
+    for (const { network, address, ipv6, aliases = [] } of endpoints) {
       this.#callers.set(address, caller)
       if (swarmAddress !== undefined) this.#swarmAddresses.set(address, swarmAddress)
       if (!caller.networkIds.includes(network)) continue
@@ -121,8 +121,8 @@ export class LocalNames implements KnownNames {
     }
   }
 
-  #addLinks({ id, places }: NamedContainer): void {
-    for (const { network, links = [] } of places) {
+  #addLinks({ id, endpoints }: NamedContainer): void {
+    for (const { network, links = [] } of endpoints) {
       for (const { name, alias } of links) {
         const found = this.#addresses.get(nameKey(network, name))
         if (found !== undefined) this.#addresses.set(nameKey(linkScope(id), alias), found)
@@ -142,7 +142,7 @@ export function withSwarmNames(
   containers: ReadonlyMap<string, NamedContainer>,
 ): KnownNames {
   const querySwarm = <T>({ taskId }: Caller, query: (caller: Caller) => T): T | undefined => {
-    const endpoint = containers.get(taskId)?.places.find(isSwarmEndpoint)
+    const endpoint = containers.get(taskId)?.endpoints.find(isSwarmEndpoint)
     const caller = endpoint && swarm.callerAt(endpoint.address)
     return caller && query(caller)
   }

@@ -18,11 +18,11 @@ export interface DeviceEndpoint extends NetworkMember {
   readonly device: string
 }
 
-/** A container that is connected to networks. `places` lists its endpoints. */
+/** A container that is connected to networks. Its endpoints are stored as `places`. */
 export interface ConnectedContainer {
   readonly id: string
   readonly name: string
-  readonly places: readonly DeviceEndpoint[]
+  readonly endpoints: readonly DeviceEndpoint[]
   readonly ports: readonly HostPortRequest[]
   readonly hostname?: string | undefined
   readonly project?: string | undefined
@@ -61,7 +61,7 @@ const networkSchema = storedNetworkSchema.transform((network): LocalNetwork => {
   return { ...network, subnets: network.subnets ?? [only] }
 })
 
-const containerSchema = z.object({
+const storedContainerSchema = z.object({
   id: text,
   name: text,
   hostname: text.optional(),
@@ -92,6 +92,10 @@ const containerSchema = z.object({
   ),
 })
 
+const containerSchema = storedContainerSchema.transform(
+  ({ places, ...container }): ConnectedContainer => ({ ...container, endpoints: places }),
+)
+
 /** Reads and writes the network files of a data directory. */
 export class NetworkFiles {
   readonly #networksDirectory: string
@@ -121,9 +125,10 @@ export class NetworkFiles {
     await writeFileDurably(filePath(this.#networksDirectory, network.id), content)
   }
 
-  async saveContainer(container: ConnectedContainer): Promise<void> {
+  async saveContainer({ endpoints, ...container }: ConnectedContainer): Promise<void> {
     await mkdir(this.#containersDirectory, { recursive: true, mode: 0o700 })
-    await writeJsonFile(filePath(this.#containersDirectory, container.id), container)
+    const stored = { ...container, places: endpoints }
+    await writeJsonFile(filePath(this.#containersDirectory, container.id), stored)
   }
 
   dropNetwork(id: string): Promise<void> {

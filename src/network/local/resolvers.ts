@@ -161,7 +161,7 @@ export class LocalResolvers {
 
 /** Prefers a node-local network, whose resolver also knows the container's swarm networks. */
 function findRoute(
-  { id, places: endpoints }: ConnectedContainer,
+  { id, endpoints }: ConnectedContainer,
   { kernel, networks }: ServedState,
 ): ResolverRoute | undefined {
   const endpoint = endpoints.find((member) => !isSwarmEndpoint(member)) ?? endpoints[0]

@@ -25,6 +25,7 @@ export interface ListenCondition {
 /** The condition that a task must meet before it counts as running. Stored in `task.json`. */
 export type Readiness =
   | { readonly type: 'check'; readonly check: HealthCheck }
+  // Other releases read the condition under the name `wish`.
   | { readonly type: 'listen'; readonly wish: ListenCondition }
 
 /** Returns the task's readiness condition, or undefined if there is nothing to wait for. */

@@ -156,7 +156,7 @@ export class AttachmentReporter {
     const [container, stored] = [placed.get(id), this.stored(id)]
     const detached = stored && { ...stored, networks: [] }
     if (container === undefined) return held.has(id) ? undefined : detached
-    const endpoints = container.places.filter(isSwarmEndpoint)
+    const endpoints = container.endpoints.filter(isSwarmEndpoint)
     const endpoint = this.#buildEndpoint({ ...container, endpoints }, endpoints[0]?.address ?? '')
     if (endpoint.networks.length === 0) return detached
     return isDeepStrictEqual(endpoint, stored) ? undefined : endpoint
