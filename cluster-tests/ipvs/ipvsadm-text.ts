@@ -1,7 +1,8 @@
 /** Formats a table as `ipvsadm -Sn` prints it, for an independent check of the kernel's state. */
-import type { ServiceKey, ServiceOptions } from '../../src/network/netlink/generic/ipvs.ts'
 import { endpointText } from '../../src/network/netlink/generic/ipvs.ts'
-import type { IpvsTable, TableDestination, TableService } from '../../src/network/ipvs/table.ts'
+import type { ServiceKey, ServiceOptions } from '../../src/network/netlink/generic/ipvs.ts'
+import type { IpvsTable } from '../../src/network/testing/ipvs-tables.ts'
+import type { TableDestination, TableService } from '../../src/network/ipvs/table.ts'
 import { shInNamespace } from './case.ts'
 
 const PROTOCOL_OPTION = { tcp: '-t', udp: '-u', sctp: '--sctp-service' } as const

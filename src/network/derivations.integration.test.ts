@@ -17,7 +17,8 @@ import {
   accessKey,
   largeSetUpdates,
 } from './plane/plane-elements.ts'
-import { buildDesiredDataPlane, type DesiredDataPlane } from './plane/desired-plane.ts'
+import { buildDesiredDataPlane, desiredServers } from './testing/full-derivation.ts'
+import type { DesiredDataPlane } from './plane/desired-plane.ts'
 import type { ServerChange, VirtualServer } from './ports.ts'
 import { applyChange } from './servers/server-change.ts'
 import { ServerDerivation } from './servers/server-derivation.ts'
@@ -31,7 +32,7 @@ import {
   type EventBatch,
 } from './testing/changing-cluster.ts'
 import { TimeSlices } from '../base/time-slices.ts'
-import { desiredServers, type LinkState } from './servers/desired-servers.ts'
+import type { LinkState } from './servers/desired-servers.ts'
 
 const OPTIONS = {
   nodeId: LOCAL_NODE,

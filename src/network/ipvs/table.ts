@@ -11,15 +11,15 @@
  * Values that the kernel adds itself (flags, the type of a plain tunnel) do not count as
  * differences. Source: `net/netfilter/ipvs/ip_vs_ctl.c`.
  */
-import type {
-  DestinationKey,
-  DestinationOptions,
-  DestinationTunnel,
-  Persistence,
-  ServiceKey,
-  ServiceOptions,
+import {
+  endpointText,
+  type DestinationKey,
+  type DestinationOptions,
+  type DestinationTunnel,
+  type Persistence,
+  type ServiceKey,
+  type ServiceOptions,
 } from '../netlink/generic/ipvs.ts'
-import { endpointText, serviceText } from '../netlink/generic/ipvs.ts'
 
 export interface TableDestination {
   readonly key: DestinationKey
@@ -32,9 +32,6 @@ export interface TableService {
   readonly options: ServiceOptions
   readonly destinations: ReadonlyMap<string, TableDestination>
 }
-
-/** Services keyed by `serviceText`. */
-export type IpvsTable = ReadonlyMap<string, TableService>
 
 /** One change to the kernel's table. */
 export type TableOperation =
@@ -55,25 +52,9 @@ export function tableService(
   return { key, options, destinations: byText }
 }
 
-export function buildTable(services: readonly TableService[]): Map<string, TableService> {
-  return new Map(services.map((service) => [serviceText(service.key), service]))
-}
-
 /** Returns a unique string for a destination key, such as `10.32.1.7:8080`. */
 export function destinationId(key: DestinationKey): string {
   return endpointText(key.address, key.port)
-}
-
-/** Returns the operations that turn `current` into `desired`. */
-export function tableDifference(current: IpvsTable, desired: IpvsTable): TableOperation[] {
-  const operations: TableOperation[] = []
-  for (const [text, service] of current) {
-    if (!desired.has(text)) operations.push(...serviceDifference(service, undefined))
-  }
-  for (const [text, service] of desired) {
-    operations.push(...serviceDifference(current.get(text), service))
-  }
-  return operations
 }
 
 /**

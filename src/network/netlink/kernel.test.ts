@@ -25,11 +25,11 @@ import {
   deleteRoute,
   dumpAddresses,
   dumpRoutes,
-  matchesFilter,
   newRoute,
   setAddress,
   setRoute,
 } from './rtnetlink/route.ts'
+import { matchesFilter } from './testing/replies.ts'
 import { decodeRule, deleteRule, dumpRules, newRule } from './rtnetlink/rule.ts'
 import { NetlinkSocket } from './socket.ts'
 import { readSysctl, writeSysctl } from './sysctl.ts'

@@ -30,7 +30,8 @@ import type { DataPlaneReport } from './plane.ts'
 import { formatElement, encodeElement } from '../nft/set-element.ts'
 import { FAILURE_RETRY_MS } from '../store-follower.ts'
 import { buildBaseRuleset } from './base-ruleset.ts'
-import { buildDesiredDataPlane, type DesiredDataPlane } from './desired-plane.ts'
+import { buildDesiredDataPlane } from '../testing/full-derivation.ts'
+import type { DesiredDataPlane } from './desired-plane.ts'
 
 /** A store with helpers that write to it. The local node's ID is `here`. */
 class Fixture {

@@ -111,31 +111,6 @@ export type DataPlaneBase = Omit<DesiredDataPlane, 'tasks' | 'networks' | 'encry
 /** The store's networks, keyed by ID. */
 export type Networks = ReadonlyMap<string, Network>
 
-/** Derives a node's desired data plane. Returns undefined until the node has a subnet. */
-export function buildDesiredDataPlane(inputs: DataPlaneInputs): DesiredDataPlane | undefined {
-  const base = buildDataPlaneBase(inputs)
-  if (base === undefined) return undefined
-  const networks = networksById(inputs.store)
-  const tasks = [
-    ...placedTasks(inputs),
-    ...inputs.store.list('attachments').flatMap((entry) => toPlacedTask(entry, networks) ?? []),
-  ]
-  const own = buildLocalTasks(
-    tasks.filter((task) => task.nodeId === inputs.nodeId),
-    base,
-    networks,
-  )
-  const encrypted = tasks
-    .flatMap((task) => taskMemberships(task, inputs.nodeId, networks))
-    .flatMap(([id, address]) => (id === ENCRYPTED_NETWORK_ID ? [address] : []))
-  return {
-    ...base,
-    tasks: own,
-    networks: buildNetworks(inputs, { tasks, own, networks }),
-    encrypted: new Set(encrypted),
-  }
-}
-
 /** Derives the {@link DataPlaneBase}. Returns undefined until the node has a subnet. */
 export function buildDataPlaneBase(inputs: DataPlaneInputs): DataPlaneBase | undefined {
   const { store, nodeId } = inputs
@@ -188,14 +163,6 @@ export function toPlacedTask(
   const { containerId: id, nodeId, address } = attachment
   const networks = attachment.networks.filter(({ networkId }) => known.has(networkId))
   return networks.length === 0 ? undefined : { id, nodeId, address, networks }
-}
-
-/** Returns the tasks that hold an overlay address. */
-function placedTasks({ store, nodeId, own }: DataPlaneInputs): readonly Task[] {
-  const known = store.list('tasks')
-  const all =
-    own === undefined ? known : [...known.filter((task) => task.nodeId !== nodeId), ...own]
-  return all.filter(isPlaced)
 }
 
 /** Whether a task holds an overlay address. */
@@ -259,31 +226,6 @@ function toDataPlaneTask(task: PlacedTask, subnet: string, networks: Networks): 
       ids.length === 0 ||
       ids.some((id) => id === DEFAULT_BRIDGE || networks.get(id)?.spec.Internal !== true),
   }
-}
-
-function buildNetworks(
-  { store, nodeId }: DataPlaneInputs,
-  context: {
-    readonly tasks: readonly PlacedTask[]
-    readonly own: readonly DataPlaneTask[]
-    readonly networks: Networks
-  },
-): DataPlaneNetwork[] {
-  const members = new Map<string, Set<string>>()
-  for (const id of new Set(context.own.flatMap((task) => task.networkIds)))
-    members.set(id, new Set())
-  const memberships = [
-    ...context.tasks.flatMap((task) => taskMemberships(task, nodeId, context.networks)),
-    ...store.list('services').flatMap(serviceMemberships),
-  ]
-  for (const [networkId, address] of memberships) members.get(networkId)?.add(address)
-  return [...members]
-    .toSorted(([a], [b]) => (a < b ? -1 : 1))
-    .map(([id, addresses]) => ({
-      id,
-      members: addresses,
-      hasIpv6: hasIpv6(context.networks.get(id)),
-    }))
 }
 
 /** Whether the network's members also have IPv6 addresses. */

@@ -4,7 +4,8 @@ import { nodeDraft, serviceDraft, serviceSpec } from '../../store/testing/fixtur
 import type { Task } from '../../store/tables/tasks.ts'
 import { LOOPBACK } from '../testing/conformance-peers.ts'
 import type { Backend } from '../ports.ts'
-import { desiredServers, type LinkState } from './desired-servers.ts'
+import { desiredServers } from '../testing/full-derivation.ts'
+import type { LinkState } from './desired-servers.ts'
 import { OPTIONS, ServiceFixture, fail, port, running, ended } from '../testing/service-fixture.ts'
 
 function backendsIn(fixture: ServiceFixture): string[] {

@@ -29,10 +29,10 @@ import {
   SCHEDULER_LABEL,
 } from '../../store/specs/service-labels.ts'
 import type { StoreView } from '../../store/view.ts'
+import { ANY_ADDRESS, addressFamily } from '../ports.ts'
 import type { Backend, Scheduler, VirtualServer } from '../ports.ts'
 import { buildIpv6PortServer, buildIpv6VirtualServer, type Ipv6Context } from './ipv6-servers.ts'
 import { overlayPath, type ReachabilityLookup } from '../underlay.ts'
-import { ANY_ADDRESS, addressFamily } from '../ports.ts'
 import { matchAddresses, ownLoopback } from '../../store/port-addresses.ts'
 
 /** Weight of a replica on this node or on a directly linked node. */
@@ -67,13 +67,6 @@ export interface NetworkInputs {
   readonly hasVirtualAddresses?: boolean
   /** Returns this host's addresses other than loopback. If omitted, it has none. */
   readonly hostAddresses?: () => readonly string[]
-}
-
-/** Returns the node's desired virtual servers, ordered by service ID and port. */
-export function desiredServers(inputs: NetworkInputs, options: NetworkOptions): VirtualServer[] {
-  return inputs.store
-    .list('services')
-    .flatMap((service) => serviceServers(inputs, service, options))
 }
 
 /** Returns the desired virtual servers of one service. */

@@ -15,7 +15,7 @@ import {
 import type { Action, Draft } from '../../store/transactions/transaction.ts'
 import { toIpv6Address, deriveIpv6Prefix } from '../../store/ipv6.ts'
 import type { VirtualServer } from '../ports.ts'
-import { desiredServers } from './desired-servers.ts'
+import { desiredServers } from '../testing/full-derivation.ts'
 
 const OPTIONS = { nodeId: 'here', listenAddress: '0.0.0.0', hasIpv6: true }
 const PREFIX = deriveIpv6Prefix(clusterDraft().id)

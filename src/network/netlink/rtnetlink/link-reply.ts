@@ -5,7 +5,7 @@ import { Attributes, required } from '../attributes.ts'
 import { hostOrder } from '../byte-order.ts'
 import type { BridgePortChanges, VxlanOptions } from './link.ts'
 import { headerView, type NetlinkMessage } from '../message.ts'
-import { BRIDGE_PORT, IFF_LOWER_UP, IFF_UP, IFLA, INFO, RTM, VXLAN } from './route-layout.ts'
+import { BRIDGE_PORT, IFF_LOWER_UP, IFF_UP, IFLA, INFO, VXLAN } from './route-layout.ts'
 
 const HEADER_BYTES = 16
 
@@ -39,11 +39,6 @@ export interface Link {
   readonly vxlan?: VxlanOptions
   readonly bridgePort?: Required<BridgePortChanges>
   readonly stats?: LinkStats
-}
-
-/** Whether a link event reports a deletion, as opposed to a creation or change. */
-export function isLinkDeletion(message: NetlinkMessage): boolean {
-  return message.type === RTM.deleteLink
 }
 
 /** @throws NetlinkError EBADMSG */

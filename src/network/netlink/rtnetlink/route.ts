@@ -61,7 +61,7 @@ export interface Route {
 }
 
 /** Selects routes. Omitted fields match everything. */
-interface RouteFilter {
+export interface RouteFilter {
   readonly family: 'ipv4' | 'ipv6'
   readonly table?: number
   readonly link?: number
@@ -115,7 +115,7 @@ export function deleteRoute(route: Route): NetlinkRequest {
 }
 
 /**
- * A `dump` request for routes. Old kernels ignore the filter, so apply {@link matchesFilter} to the
+ * A `dump` request for routes. Old kernels ignore the filter, so callers must also filter the
  * result. Fails with ENOENT if the IPv4 table does not exist.
  */
 export function dumpRoutes(filter: RouteFilter): NetlinkRequest {
@@ -136,14 +136,6 @@ export function dumpRoutes(filter: RouteFilter): NetlinkRequest {
       if (filter.link !== undefined) writer.u32(RTA.device, filter.link)
     },
   }
-}
-
-export function matchesFilter(route: Route, filter: RouteFilter): boolean {
-  return (
-    (filter.table === undefined || route.table === filter.table) &&
-    (filter.link === undefined || route.link === filter.link) &&
-    (filter.protocol === undefined || route.protocol === filter.protocol)
-  )
 }
 
 /** Decodes a route. The next hops of multipath routes are omitted. @throws EBADMSG */

@@ -4,8 +4,15 @@
  * client's address. The store is real, and each node's data plane is set up by the code under test.
  */
 import { execFile, execFileSync, spawn, type ChildProcess } from 'node:child_process'
-import { chmodSync, existsSync, mkdirSync, mkdtempSync, readdirSync } from 'node:fs'
-import { rmSync, writeFileSync } from 'node:fs'
+import {
+  chmodSync,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { PassThrough } from 'node:stream'
@@ -33,7 +40,8 @@ import { PacketCarrier } from '../../carrier/packet-carrier.ts'
 import type { RemoteConnection } from '../../ports.ts'
 import { DataPlane, type DataPlaneReport } from '../plane.ts'
 import { TaskLinks } from '../task-links.ts'
-import { buildDesiredDataPlane, type DesiredDataPlane } from '../desired-plane.ts'
+import { buildDesiredDataPlane } from '../../testing/full-derivation.ts'
+import type { DesiredDataPlane } from '../desired-plane.ts'
 
 /** Timeout after which an unanswered packet counts as lost. */
 const RESPONSE_TIMEOUT_SECONDS = 3
