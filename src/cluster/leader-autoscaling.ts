@@ -1,5 +1,5 @@
 /** Only the leader measures autoscaled services. Other managers ask it, for `skein explain`. */
-import type { AutoscalingStatus } from '../control/autoscaling/ports.ts'
+import type { AutoscalingStatus } from '../features/autoscaling/interfaces.ts'
 import { resourceLoads } from '../store/audit/scaling-decision.ts'
 import { fields, natural, text } from '../store/transactions/shape.ts'
 import { LeaderQuery, type QueryComponents } from './leader-query.ts'

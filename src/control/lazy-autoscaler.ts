@@ -3,8 +3,8 @@ import { LatestTask } from '../base/latest-task.ts'
 import { AUTOSCALE_LABEL } from '../store/specs/autoscale-policy.ts'
 import type { Service } from '../store/tables/services.ts'
 import type { Change } from '../store/view.ts'
-import type { AutoscaleComponents, AutoscaleLoop } from './autoscaling/autoscale-loop.ts'
-import type { AutoscalingStatus } from './autoscaling/ports.ts'
+import type { AutoscaleComponents, AutoscaleLoop } from '../features/autoscaling/autoscale-loop.ts'
+import type { AutoscalingStatus } from '../features/autoscaling/interfaces.ts'
 
 export class LazyAutoscaler {
   readonly #components: AutoscaleComponents
@@ -48,7 +48,7 @@ export class LazyAutoscaler {
       this.#loop = undefined
       return
     }
-    const { AutoscaleLoop } = await import('./autoscaling/autoscale-loop.ts')
+    const { AutoscaleLoop } = await import('../features/autoscaling/autoscale-loop.ts')
     this.#loop ??= new AutoscaleLoop(this.#components, this.#nodeId)
     this.#loop.watch(ids)
   }

@@ -1,7 +1,7 @@
 /** Loads and runs the schedule loop (`schedules/`) on the leader once any job has a schedule. */
 import { LatestTask } from '../base/latest-task.ts'
 import type { Change } from '../store/view.ts'
-import type { ScheduleComponents, ScheduleLoop } from './schedules/schedule-loop.ts'
+import type { ScheduleComponents, ScheduleLoop } from '../features/schedules/schedule-loop.ts'
 
 export class LazySchedules {
   readonly #components: ScheduleComponents
@@ -33,7 +33,7 @@ export class LazySchedules {
   async #maybeLoad(): Promise<void> {
     if (this.#loop !== undefined) return
     if (!this.#components.store.list('services').some((job) => job.scheduleStatus)) return
-    const { ScheduleLoop } = await import('./schedules/schedule-loop.ts')
+    const { ScheduleLoop } = await import('../features/schedules/schedule-loop.ts')
     this.#loop = new ScheduleLoop(this.#components)
   }
 }

@@ -126,7 +126,7 @@ async function checkLabels(
   }
   const expression = backupSchedule(labels)
   if (expression !== undefined) {
-    const { parseCron } = await import('../../control/schedules/cron.ts')
+    const { parseCron } = await import('../../formats/cron.ts')
     const parsed = parseCron({ expression, timezone: 'UTC' })
     if (typeof parsed === 'string')
       throw invalidArgument(

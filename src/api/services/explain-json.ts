@@ -6,7 +6,7 @@ import type { Verdict } from '../../control/explain/verdicts.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { taskName } from '../../store/task-names.ts'
-import type { AutoscalingJson } from './explain-autoscaling.ts'
+import type { AutoscalingJson } from '../../features/autoscaling/explanation.ts'
 
 export interface ExplanationJson {
   readonly Name: string

@@ -16,7 +16,7 @@ import { json, type Reply } from '../../http/reply.ts'
 import type { ApiRequest } from '../../http/request.ts'
 import { hasFullName, taskName } from '../../store/task-names.ts'
 import type { ApiComponents } from '../ports.ts'
-import { explainAutoscaling } from './explain-autoscaling.ts'
+import { explainAutoscaling } from '../../features/autoscaling/explanation.ts'
 import { explanationJson } from './explain-json.ts'
 
 const NO_LEADER_WARNING =

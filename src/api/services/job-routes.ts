@@ -39,7 +39,7 @@ export async function assertValidCron(spec: ServiceSpec, current?: ServiceSpec):
     const expression = cronExpression(spec.Labels?.[label])
     const isNew = expression !== cronExpression(current?.Labels?.[label])
     if (expression === SCHEDULE_OFF || !isNew || invalidLabels(spec.Labels).has(label)) continue
-    const { parseCron } = await import('../../control/schedules/cron.ts')
+    const { parseCron } = await import('../../formats/cron.ts')
     const parsed = parseCron({ expression, timezone: 'UTC' })
     if (typeof parsed !== 'string') continue
     const problem = `label ${label} "${expression}" is invalid: ${parsed}`

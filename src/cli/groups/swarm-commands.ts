@@ -138,7 +138,7 @@ export const service: Group = {
     },
     run: {
       short: 'Run a job now',
-      load: async () => (await import('../commands/service/service-run.ts')).run,
+      load: async () => (await import('../../features/schedules/cli/run.ts')).run,
     },
     scale: {
       short: 'Scale one or multiple replicated services',

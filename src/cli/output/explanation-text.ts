@@ -12,7 +12,7 @@ import {
   suggestionsHeading,
 } from '../../api/services/explain-wording.ts'
 import { nameList, pluralise } from '../../base/wording.ts'
-import { autoscalingLines } from './autoscaling-text.ts'
+import { autoscalingLines } from '../../features/autoscaling/cli/explanation-text.ts'
 import { byName, capitalize } from './human.ts'
 import { tableText, type Row } from './table.ts'
 

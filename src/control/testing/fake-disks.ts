@@ -7,7 +7,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { silentLogger } from '../../base/log.ts'
 import { includes } from '../../store/specs/volume-version.ts'
 import { isTerminal, type Task } from '../../store/tables/tasks.ts'
-import { LazyVolumeLoop } from '../lazy-volume-loop.ts'
+import { LazyVolumeLoop } from '../volumes/transfer-loop.ts'
 import type { Planner } from '../planner.ts'
 import { tasksMounting } from '../volumes/shared-volumes.ts'
 import type {

@@ -1,5 +1,5 @@
 /** Computes when a backup is due. */
-import { parseCron } from '../../control/schedules/cron.ts'
+import { parseCron } from '../../formats/cron.ts'
 import type { BackupStatus } from '../../store/tables/backups.ts'
 
 /** A backup may be late by one period of its schedule, within these limits. */

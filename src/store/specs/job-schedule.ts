@@ -1,6 +1,6 @@
 /**
  * The labels of a scheduled job. Only the outline of the cron expression is checked here, because
- * the parser is loaded on first use (`control/schedules/cron.ts`).
+ * the parser is loaded on first use (`formats/cron.ts`).
  */
 import { parseDuration } from '../../formats/quantity.ts'
 import type { Labels, ServiceSpec, TaskSpec } from './spec.ts'

@@ -37,7 +37,7 @@ export interface TimeSpan {
 export interface ScheduleStatus {
   /**
    * The periods whose scheduled times must not start another run, in order
-   * (`control/schedules/handled-times.ts`). Empty until the leader has seen the schedule.
+   * (`features/schedules/handled-times.ts`). Empty until the leader has seen the schedule.
    */
   readonly handled: readonly TimeSpan[]
   /** Oldest first. */

@@ -1,7 +1,7 @@
 /** Turns successive readings of a service's tasks into their current usage. */
 import type { ScaledResource } from '../../store/specs/autoscale-policy.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import type { TaskReading } from './ports.ts'
+import type { TaskReading } from './interfaces.ts'
 
 /** A node's readings by task ID, or the reason why it could not be measured. */
 export type NodeResult =

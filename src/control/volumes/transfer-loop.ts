@@ -1,10 +1,10 @@
 /** Loads and runs the volume loop (`volumes/transfers/`) on the leader once a slot needs it. */
-import { LatestTask } from '../base/latest-task.ts'
-import { copySchedule } from '../store/specs/service-labels.ts'
-import type { SlotVolumes } from '../store/tables/slot-volumes.ts'
-import { changedRecords, watchedCopies } from './volumes/copy-records.ts'
-import type { TransferComponents } from './volumes/transfers/ports.ts'
-import type { VolumeLoop } from './volumes/transfers/volume-loop.ts'
+import { LatestTask } from '../../base/latest-task.ts'
+import { copySchedule } from '../../store/specs/service-labels.ts'
+import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
+import { changedRecords, watchedCopies } from './copy-records.ts'
+import type { TransferComponents } from './transfers/ports.ts'
+import type { VolumeLoop } from './transfers/volume-loop.ts'
 
 export class LazyVolumeLoop {
   readonly #components: TransferComponents
@@ -52,7 +52,7 @@ export class LazyVolumeLoop {
   }
 
   async #load(): Promise<void> {
-    const { VolumeLoop } = await import('./volumes/transfers/volume-loop.ts')
+    const { VolumeLoop } = await import('./transfers/volume-loop.ts')
     this.#loop ??= new VolumeLoop(this.#components)
   }
 }

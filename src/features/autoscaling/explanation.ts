@@ -1,5 +1,5 @@
 /** The part of an explanation that describes a service's autoscaling. */
-import { measurementIntervalMs } from '../../control/autoscaling/interval.ts'
+import { measurementIntervalMs } from './interval.ts'
 import { autoscaleProblem, baselineOf } from '../../control/commands/autoscale-rules.ts'
 import type { Baseline } from '../../control/commands/autoscale-rules.ts'
 import { autoscalePolicyOf } from '../../control/orchestrator/autoscaled-count.ts'
@@ -9,7 +9,12 @@ import type { AutoscalePolicy, ScaledResource } from '../../store/specs/autoscal
 import type { Service } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { SwarmContext } from '../../cluster/interfaces.ts'
-import { loadJson, scalingJson, type LoadJson, type ScalingJson } from './scaling-json.ts'
+import {
+  loadJson,
+  scalingJson,
+  type LoadJson,
+  type ScalingJson,
+} from '../../api/services/scaling-json.ts'
 
 /** Number of decisions that an explanation lists. The audit log has more. */
 const DECISIONS_MAX = 10

@@ -1,7 +1,6 @@
 /** Computes the times of a cron expression. Croner is not allowed to set any timers. */
 import { Cron } from 'croner'
-import { errorText } from '../../base/errors.ts'
-import type { JobSchedule } from '../../store/specs/job-schedule.ts'
+import { errorText } from '../base/errors.ts'
 
 /** Any time will do to test whether an expression ever matches. */
 const PROBE_MS = Date.UTC(2026, 0, 1)
@@ -14,7 +13,10 @@ export type NextTime = (afterMs: number) => number
 export function parseCron({
   expression,
   timezone,
-}: Pick<JobSchedule, 'expression' | 'timezone'>): NextTime | string {
+}: {
+  readonly expression: string
+  readonly timezone: string
+}): NextTime | string {
   // Named zones load the time zone database, which costs memory.
   const zone = timezone.toUpperCase() === 'UTC' ? { utcOffset: 0 } : { timezone }
   try {

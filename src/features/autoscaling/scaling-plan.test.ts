@@ -3,7 +3,7 @@ import * as fc from 'fast-check'
 import { assert } from '../../base/assert.ts'
 import { parseAutoscalePolicy, type AutoscalePolicy } from '../../store/specs/autoscale-policy.ts'
 import { serviceSpec } from '../../store/testing/fixtures.ts'
-import { withTemplate } from '../testing/specs.ts'
+import { withTemplate } from '../../control/testing/specs.ts'
 import { planScaling, type LowLoad, type ScalingInput } from './scaling-plan.ts'
 import type { Replica } from './task-meter.ts'
 

@@ -14,8 +14,8 @@ import type { Service } from '../../store/tables/services.ts'
 import { isOutOfSequence } from '../../store/transactions/contended-proposal.ts'
 import type { Proposer } from '../../store/transactions/transaction.ts'
 import type { Commit, StoreView } from '../../store/view.ts'
-import { writeJobState, type JobState } from '../commands/job-commands.ts'
-import { parseCron } from './cron.ts'
+import { writeJobState, type JobState } from '../../control/commands/job-commands.ts'
+import { parseCron } from '../../formats/cron.ts'
 import { planSchedule, type ScheduleInput } from './schedule-plan.ts'
 
 /** Timers do not follow the wall clock, so it is read at least this often to notice a jump. */

@@ -1,9 +1,9 @@
 /** `skein service run` */
 import { SwarmApi } from '../../../client/swarm-api.ts'
-import type { Command } from '../../parser/command.ts'
-import { TIMEOUT_FLAG } from '../../progress-timeout.ts'
-import { waitForService } from '../../progress.ts'
-import { printWarnings } from '../print-warnings.ts'
+import type { Command } from '../../../cli/parser/command.ts'
+import { TIMEOUT_FLAG } from '../../../cli/progress-timeout.ts'
+import { waitForService } from '../../../cli/progress.ts'
+import { printWarnings } from '../../../cli/commands/print-warnings.ts'
 
 export const run: Command = {
   usage: '[OPTIONS] JOB',

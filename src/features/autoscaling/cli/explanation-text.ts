@@ -1,8 +1,8 @@
 /** Lays out the autoscaling section of `skein explain`. */
-import type { AutoscalingJson } from '../../api/services/explain-autoscaling.ts'
-import { measurementText, targetText } from '../../api/services/explain-wording.ts'
-import { pluralise } from '../../base/wording.ts'
-import { agoText } from './human.ts'
+import type { AutoscalingJson } from '../explanation.ts'
+import { measurementText, targetText } from '../../../api/services/explain-wording.ts'
+import { pluralise } from '../../../base/wording.ts'
+import { agoText } from '../../../cli/output/human.ts'
 
 export function autoscalingLines(autoscaling: AutoscalingJson, nowMs: number): string[] {
   const { Policy: policy, Measurement: measurement, Reason, Decisions } = autoscaling

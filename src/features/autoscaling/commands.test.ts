@@ -1,9 +1,9 @@
 /** Tests the commands on autoscaled services. The tests propose the autoscaler's decisions. */
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
-import { defined } from '../base/assert.ts'
-import { replicasOf } from '../control/orchestrator/service-mode.ts'
-import { manager, runInProcess } from './testing/skein.ts'
+import { defined } from '../../base/assert.ts'
+import { replicasOf } from '../../control/orchestrator/service-mode.ts'
+import { manager, runInProcess } from '../../cli/testing/skein.ts'
 
 const LABEL = 'skein.autoscale=cpu:70%,min:2,max:10'
 

@@ -11,9 +11,9 @@ import { activeRun, withRun, withRunEnded } from '../../store/tables/schedule-st
 import type { ScheduleStatus } from '../../store/tables/schedule-status.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
-import { startedRun, type JobState } from '../commands/job-commands.ts'
-import { hasStopped } from '../orchestrator/slots.ts'
-import { latestTime, type NextTime } from './cron.ts'
+import { startedRun, type JobState } from '../../control/commands/job-commands.ts'
+import { hasStopped } from '../../control/orchestrator/slots.ts'
+import { latestTime, type NextTime } from '../../formats/cron.ts'
 import { nextUnhandled, spanBefore, withSpan } from './handled-times.ts'
 import { runOutcome } from './run-outcome.ts'
 

@@ -3,11 +3,11 @@ import type { JobRun } from '../../store/tables/schedule-status.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
-import { slotKeyOf, type SlotKey } from '../indexes/slot-index.ts'
-import { isEligible } from '../orchestrator/global.ts'
-import { isGlobal, iterationOf, jobSize } from '../orchestrator/service-mode.ts'
-import { isLost } from '../orchestrator/slots.ts'
-import { byAge, shouldRun } from '../task-state.ts'
+import { slotKeyOf, type SlotKey } from '../../control/indexes/slot-index.ts'
+import { isEligible } from '../../control/orchestrator/global.ts'
+import { isGlobal, iterationOf, jobSize } from '../../control/orchestrator/service-mode.ts'
+import { isLost } from '../../control/orchestrator/slots.ts'
+import { byAge, shouldRun } from '../../control/task-state.ts'
 
 /** Returns undefined while any slot has work left. */
 export function runOutcome(

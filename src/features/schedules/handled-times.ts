@@ -10,7 +10,7 @@
  */
 import { at } from '../../base/assert.ts'
 import type { TimeSpan } from '../../store/tables/schedule-status.ts'
-import type { NextTime } from './cron.ts'
+import type { NextTime } from '../../formats/cron.ts'
 
 /** Above this number, the two spans with the shortest gap between them are joined. */
 export const SPANS_MAX = 8
