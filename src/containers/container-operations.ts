@@ -2,6 +2,7 @@
  * Implements container operations for both task containers and standalone containers, by calling
  * the executor with the container's directory.
  */
+import { access, constants } from 'node:fs/promises'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { StandaloneContainers } from './standalone/standalone-containers.ts'
@@ -19,7 +20,7 @@ import type {
 } from './interfaces.ts'
 import type { LogOptions, LogRecord } from '../logs/interfaces.ts'
 import { wallTimeText, type Clock } from '../base/clock.ts'
-import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
+import { SwarmError, errorText, isSwarmError, hasErrno } from '../base/errors.ts'
 import type {
   ContainerUsage,
   ExecProcess,
@@ -36,10 +37,11 @@ import { maybeFind, waitForStandalone, waitForTask } from './container-wait.ts'
 import { listFileChanges } from './file-changes.ts'
 import type { ContainerPauses, PauseListener } from './pauses.ts'
 import { listProcesses } from './process-table.ts'
-import { syncRoot } from './root-sync.ts'
 import { statInRoot, packPath, packRoot } from './tar-out.ts'
 import { unpackInRoot } from './tar-in.ts'
 import { containerEvent } from './local-events.ts'
+import { readMountTable } from '../host/mount-table.ts'
+import { syncFileSystems } from '../host/files/durable-directory.ts'
 
 export interface ContainerOperationsComponents {
   readonly runtimes: Runtimes
@@ -282,4 +284,34 @@ const IMAGE_TIMEOUT_MS = 10_000
 function cannotCommitError({ name }: NodeContainer, reason: string): SwarmError {
   const advice = 'use "docker export CONTAINER | docker import - IMAGE" instead'
   return new SwarmError('UNAVAILABLE', `container ${name}: cannot commit it: ${reason}; ${advice}`)
+}
+
+/**
+ * Makes files that were copied into a container survive a power cut.
+ *
+ * Flushes the file system of a container's root and those of its mounts, because an archive's paths
+ * and the container's symbolic links can lead into any of them.
+ * @throws RUNTIME_FAILED
+ */
+async function syncRoot(root: string): Promise<void> {
+  const [, pid] = /^\/proc\/(\d+)\/root$/.exec(root) ?? []
+  const directories = [root]
+  for (const { point } of pid === undefined ? [] : await readMountTable(pid)) {
+    const path = `${root}${point}/.`
+    if (!/^\/(proc|sys)(\/|$)/.test(point) && (await isReadable(path))) directories.push(path)
+  }
+  await syncFileSystems(directories)
+}
+
+/**
+ * Returns false for a mounted file, a mount hidden by another mount, or a share that denies access.
+ */
+async function isReadable(directory: string): Promise<boolean> {
+  try {
+    await access(directory, constants.R_OK)
+    return true
+  } catch (error) {
+    if (hasErrno(error, 'ENOTDIR', 'ENOENT', 'EACCES')) return false
+    throw error
+  }
 }

@@ -10,15 +10,18 @@ import type { SecretOrConfigBody } from '../compose/specs/object-specs.ts'
 import { buildServiceSpec } from '../compose/specs/service-spec.ts'
 import { nameInSwarm } from '../compose/stack-names.ts'
 import { startOrder } from '../compose/start-order.ts'
-import type { NetworkSpec, PortConfig, ServiceSpec } from '../store/specs/spec.ts'
+import type { NetworkSpec, PortConfig, ServiceSpec, ContainerSpec } from '../store/specs/spec.ts'
 import { ApiError } from '../client/connection.ts'
 import { filterQuery, type SwarmApi } from '../client/swarm-api.ts'
 import type { NetworkJson, SecretOrConfigJson, ServiceJson } from '../client/swarm-json.ts'
 import { differences, networkChanges } from './network-changes.ts'
 import { SECRET_AND_CONFIG_KINDS, fetchStackObjects } from './objects.ts'
 import { conflictsWith, portsOf, withoutPorts } from './port-moves.ts'
-import { runOptionNotices } from './run-option-notices.ts'
-import { ownersFirst } from './volume-order.ts'
+import { deviceOptions } from '../store/specs/device-options.ts'
+import { relabellingOf } from '../store/specs/relabel-options.ts'
+import { ORDINARY_RUNTIMES, RUNTIME_LABEL } from '../store/specs/run-options.ts'
+import { USERNS_LABEL } from '../store/specs/user-namespace.ts'
+import { VOLUMES_LABEL } from '../store/specs/service-labels.ts'
 
 type FileKind = (typeof SECRET_AND_CONFIG_KINDS)[number]
 
@@ -271,4 +274,66 @@ export class StackPlan {
 
 function templateOf({ Templating }: Pick<SecretOrConfigBody, 'Templating'>): string {
   return Templating?.Name ?? ''
+}
+
+/**
+ * Announces what a deployment newly grants to a service. `docker stack` and earlier releases ignore
+ * these keys, so a stack file may have had them for years without any effect.
+ */
+function runOptionNotices(next: ServiceSpec, current: ServiceSpec | undefined): string[] {
+  const before = new Set(current && grants(current))
+  return grants(next)
+    .filter((grant) => !before.has(grant))
+    .map((grant) => `Service ${next.Name} will ${grant}`)
+}
+
+function grants({ Labels: labels = {}, TaskTemplate: template }: ServiceSpec): string[] {
+  const { isPrivileged = false, devices = [], deviceRules = [] } = deviceOptions(labels)
+  const runtime = labels[RUNTIME_LABEL]
+  return [
+    ...(isPrivileged ? ['be privileged, with full access to its nodes'] : []),
+    ...devices.map(({ source }) => `get the device ${source}, and run only on nodes that have it`),
+    ...deviceRules.map((rule) => `be allowed to use the devices that match "${rule}"`),
+    ...(runtime === undefined ? [] : [runtimeGrant(runtime)]),
+    ...(labels[USERNS_LABEL] === 'host' ? ['run without a user namespace on every node'] : []),
+    ...selinuxGrants(template.ContainerSpec).map((grant) => `${grant} on nodes that use SELinux`),
+  ]
+}
+
+function selinuxGrants(container: ContainerSpec): string[] {
+  const { Disable: isDisabled, Type: type } = container.Privileges?.SELinuxContext ?? {}
+  return [
+    ...(isDisabled === true ? ['run unconfined'] : []),
+    ...(type ? [`run with the type ${type}`] : []),
+    ...Object.keys(relabellingOf(container)).map((path) => `relabel the files mounted at ${path}`),
+  ]
+}
+
+function runtimeGrant(runtime: string): string {
+  return ORDINARY_RUNTIMES.includes(runtime)
+    ? 'run only in ordinary containers, never in a sandbox'
+    : `run only on nodes that have the runtime "${runtime}"`
+}
+
+/**
+ * Orders the services of one stage so that a shared volume is created where it has to be.
+ *
+ * Of the services that share a volume, constrained ones come first, then labelled ones.
+ */
+function ownersFirst<T extends { readonly spec: ServiceSpec }>(steps: readonly T[]): T[] {
+  const rank = ({ spec }: T): number => {
+    const isShared = steps.some((other) => {
+      return other.spec !== spec && namesOf(other.spec).some((name) => namesOf(spec).includes(name))
+    })
+    if (!isShared) return 2
+    if ((spec.TaskTemplate.Placement?.Constraints ?? []).length > 0) return 0
+    return spec.Labels?.[VOLUMES_LABEL] === undefined ? 2 : 1
+  }
+  const ranks = new Map(steps.map((step) => [step, rank(step)]))
+  return steps.toSorted((a, b) => (ranks.get(a) ?? 0) - (ranks.get(b) ?? 0))
+}
+
+function namesOf({ TaskTemplate }: ServiceSpec): string[] {
+  const mounts = TaskTemplate.ContainerSpec.Mounts ?? []
+  return mounts.flatMap(({ Type, Source }) => (Type === 'volume' && Source ? Source : []))
 }

@@ -7,7 +7,6 @@ import { parseBytes } from '../../formats/quantity.ts'
 import { IMAGE_MOUNT_PROBLEM } from '../../store/specs/mount-options.ts'
 import type { Labels, MountSpec } from '../../store/specs/spec.ts'
 import { usageError } from '../parser/command.ts'
-import { parseCsvLine } from './csv.ts'
 
 type VolumeOptionsSpec = NonNullable<MountSpec['VolumeOptions']>
 type TmpfsOptionsSpec = NonNullable<MountSpec['TmpfsOptions']>
@@ -171,4 +170,20 @@ function parseBoolean(value: string): boolean {
   if (['true', '1', ''].includes(value)) return true
   if (['false', '0'].includes(value)) return false
   throw new Error(`"${value}" must be true or false`)
+}
+
+/**
+ * Splits a line into fields. A quoted field may contain commas: `a,"b=c,d"`. Returns undefined if
+ * the quotes are unbalanced.
+ */
+function parseCsvLine(line: string): readonly string[] | undefined {
+  const fields: string[] = []
+  const field = /(?:"((?:[^"]|"")*)"|([^",]*))(,|$)/y
+  for (;;) {
+    const match = field.exec(line)
+    if (match === null) return undefined
+    const [, quoted, bare = '', end] = match
+    fields.push(quoted?.replaceAll('""', '"') ?? bare)
+    if (end === '') return fields
+  }
 }

@@ -8,15 +8,29 @@ import { withoutUndefined } from '../../base/without-undefined.ts'
 import { hasSchedule } from '../../store/specs/job-schedule.ts'
 import { parseHostAddress, withPublications } from '../../store/specs/published-addresses.ts'
 import type { Publication } from '../../store/specs/published-addresses.ts'
-import type { ServiceSpec, TaskSpec, UpdateConfig } from '../../store/specs/spec.ts'
+import type { ServiceSpec, TaskSpec, UpdateConfig, Labels } from '../../store/specs/spec.ts'
 import { buildContainerSpec } from './container-spec.ts'
 import type { StackContext } from '../file-references.ts'
 import { networkNames } from './object-specs.ts'
-import { runOptionLabels } from './run-option-labels.ts'
 import { PathError, type Path } from '../errors.ts'
 import type { Service } from '../schema.ts'
 import { DEFAULT_NETWORK, IMAGE_LABEL, nameInSwarm, stackLabels } from '../stack-names.ts'
 import { withoutEmpty } from './without-empty.ts'
+import {
+  DEVICES_LABEL,
+  DEVICE_RULES_LABEL,
+  PRIVILEGED_LABEL,
+} from '../../store/specs/device-options.ts'
+import { RUNTIME_LABEL } from '../../store/specs/run-options.ts'
+import { USERNS_LABEL } from '../../store/specs/user-namespace.ts'
+
+const KEYS = [
+  ['devices', DEVICES_LABEL],
+  ['device_cgroup_rules', DEVICE_RULES_LABEL],
+  ['privileged', PRIVILEGED_LABEL],
+  ['runtime', RUNTIME_LABEL],
+  ['userns_mode', USERNS_LABEL],
+] as const
 
 type Deploy = NonNullable<Service['deploy']>
 
@@ -227,4 +241,23 @@ function buildPorts({ ports = [] }: Service, path: Path): readonly Publication[]
     return { port, ...parsed }
   })
   return publications.toSorted((a, b) => (a.port.PublishedPort ?? 0) - (b.port.PublishedPort ?? 0))
+}
+
+/**
+ * Converts the keys of a service that Docker's API has no fields for to `skein.*` labels.
+ * @throws PathError if `deploy.labels` gives one of the labels another value
+ */
+function runOptionLabels(service: Service, path: Path): Labels {
+  const labels: Record<string, string> = {}
+  for (const [key, label] of KEYS) {
+    const setting = service[key]
+    if (setting === undefined) continue
+    const value = [setting].flat().join(',')
+    if ((service.deploy?.labels?.[label] ?? value) !== value) {
+      throw new PathError([...path, key], `conflicts with ${label} in deploy.labels; remove one`)
+    }
+    // A label that changes nothing would still be refused by a swarm with older nodes.
+    if (setting !== false && value !== '') labels[label] = value
+  }
+  return labels
 }

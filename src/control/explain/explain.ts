@@ -28,9 +28,15 @@ import { readLoads, withoutTasks, type NodeLoad } from './node-load.ts'
 import { suggest } from './suggestions.ts'
 import { countPlaced, type Situation } from './trial.ts'
 import { judgeNodes, type Verdict } from './verdicts.ts'
-import { volumeNotes } from './volume-notes.ts'
 import { addressWait, allocationWait, serviceWaits, taskWait, type Wait } from './waits.ts'
 import { isBetweenRuns } from '../../store/tables/schedule-status.ts'
+import { completeCopies } from '../volumes/copy-records.ts'
+import { missingTrouble, waitingNote } from '../volumes/data-conflicts.ts'
+import { ageText, copyText } from '../volumes/move-text.ts'
+import { moveNotice } from '../volumes/volume-notices.ts'
+import { copyTrouble, moveTrouble } from '../volumes/volume-status.ts'
+
+type Note = Wait & { readonly tasks: readonly Task[] }
 
 /** The subject of an explanation: a whole service, or one of its tasks. */
 export interface Subject {
@@ -226,4 +232,34 @@ function taskSummary(plan: Plan, task: Task): string {
   const hostname = plan.get('nodes', task.nodeId)?.description.hostname ?? `node ${task.nodeId}`
   const isStale = !isTerminal(state) && hasStopped(plan, task)
   return `${isStale ? 'last seen ' : ''}${state} on ${hostname}`
+}
+
+/**
+ * Describes the state of the volumes of a service's slots: their copies, moves and origin.
+ *
+ * Returns the notes for the slots of `tasks`.
+ */
+function volumeNotes(plan: Plan, service: Service, tasks: readonly Task[]): Note[] {
+  const { store } = plan
+  const bySlot = Map.groupBy(tasks, ({ slot }) => slot)
+  const records = store.find('slotVolumes', 'serviceId', service.id)
+  return records
+    .toSorted((a, b) => a.slot - b.slot)
+    .flatMap((record) => {
+      const [task] = bySlot.get(record.slot) ?? []
+      if (task === undefined) return []
+      const origin = record.usedCopy && moveNotice(store, task)
+      const existing = completeCopies(record).filter(
+        ({ nodeId }) => store.get('nodes', nodeId) !== undefined,
+      )
+      const copies = existing.map(({ nodeId, takenMs }) => {
+        const age = ageText(Date.parse(plan.context.at) - takenMs)
+        return { reason: `${copyText(store, record, nodeId)} is ${age} old` }
+      })
+      const troubles = [missingTrouble, waitingNote, moveTrouble, copyTrouble].flatMap(
+        (find) => find(store, service, record) ?? [],
+      )
+      const notes = [...(origin ? [{ reason: origin.message }] : []), ...troubles, ...copies]
+      return notes.map((note) => ({ ...note, tasks: [task] }))
+    })
 }

@@ -5,13 +5,13 @@
  * - If the node rejected the task, a new one is created on any node, subject to the restart policy.
  * - If a healthy node has not created the successor within a grace period, the leader creates it.
  * - If the task waits for a device that another node has, it is replaced (`device-waits.ts`).
- * - So is a task that waits for data that another node has (`data-waits.ts`).
+ * - So is a task that waits for data that another node has.
  *
  * This module also starts a replacement once its predecessor has stopped. A task on a down node
  * keeps its desired state until its successor runs or its lease runs out, because the node may
  * return first. A task on a drained node keeps it while its volumes are first copied.
  */
-import { isTerminal, type Task } from '../../store/tables/tasks.ts'
+import { isTerminal, lacksData, type Task } from '../../store/tables/tasks.ts'
 import { features } from '../../store/features.ts'
 import {
   isInterrupted,
@@ -21,13 +21,18 @@ import {
   shouldRestart,
 } from '../../store/specs/restart-policy.ts'
 import { hasLeaseExpired } from '../leases/handover.ts'
-import { runsDuringMove } from '../volumes/volume-placement.ts'
-import { maybeGiveUpOnNode } from './data-waits.ts'
+import { runsDuringMove, findFailover } from '../volumes/volume-placement.ts'
 import { shouldFollowDevice } from './device-waits.ts'
 import type { ServiceContext } from './service-work.ts'
 import { hasStopped, isLost, isServing, maySurviveOutage, maybeCreateTask } from './slots.ts'
 import type { Slot } from '../indexes/slot-index.ts'
 import { NS_PER_MS } from '../../base/numbers.ts'
+import { slotVolumesId } from '../../store/tables/slot-volumes.ts'
+import { withFields, withoutCopies } from '../volumes/copy-records.ts'
+import { policyOf } from '../volumes/volume-policy.ts'
+
+/** A disk that is mounted late in the boot must not cause a failover. */
+export const MISSING_DATA_GRACE_MS = 60_000
 
 /** How long a healthy node may take to restart its own task, on top of the policy's delay. */
 export const LEADER_RESTART_GRACE_MS = 15_000
@@ -150,4 +155,31 @@ function maybeStart(context: ServiceContext, slot: Slot, task: Task): void {
  */
 function isNewestLive(slot: Slot, task: Task): boolean {
   return slot.live.at(-1)?.id === task.id
+}
+
+/**
+ * Replaces a task that its node holds back for lack of data, if it can do better elsewhere.
+ *
+ * Returns whether the task should be replaced, and if so records why.
+ */
+function maybeGiveUpOnNode(context: ServiceContext, task: Task): boolean {
+  const { plan, service, observations } = context
+  if (!lacksData(task)) return false
+  const record = plan.get('slotVolumes', slotVolumesId(task.serviceName, task.slot))
+  if (record === undefined) return false
+  const { current, move } = record
+  if (current.nodeId !== task.nodeId) {
+    if (move?.phase !== 'checked' || move.toNodeId !== task.nodeId) return true
+    const rest = withoutCopies(record, task.nodeId, current.volumes)
+    return plan.maybePut('slotVolumes', withFields(rest, { move: undefined }), 2)
+  }
+  if (record.copies === undefined) return false
+  const delayMs = Math.max(MISSING_DATA_GRACE_MS, policyOf(plan, service, record).failoverDelayMs)
+  const dueMs = observations.firstSeenMs(task.id) + delayMs
+  const { nowMs } = plan.context
+  const missing = { ...record, isMissing: true } as const
+  if (nowMs >= dueMs && findFailover(plan, task, missing) !== undefined)
+    return plan.maybePut('slotVolumes', missing, 2)
+  plan.requeueSlotAt(task, nowMs < dueMs ? dueMs : nowMs + MISSING_DATA_GRACE_MS)
+  return false
 }

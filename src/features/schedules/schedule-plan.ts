@@ -8,14 +8,18 @@ import { withoutUndefined } from '../../base/without-undefined.ts'
 import { formatGoDuration } from '../../formats/quantity.ts'
 import { ON_TIME_MS, type JobSchedule } from '../../store/specs/job-schedule.ts'
 import { activeRun, withRun, withRunEnded } from '../../store/tables/schedule-status.ts'
-import type { ScheduleStatus } from '../../store/tables/schedule-status.ts'
+import type { ScheduleStatus, JobRun } from '../../store/tables/schedule-status.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
 import { startedRun, type JobState } from '../../control/commands/job-commands.ts'
-import { hasStopped } from '../../control/orchestrator/slots.ts'
+import { hasStopped, isLost } from '../../control/orchestrator/slots.ts'
 import { latestTime, type NextTime } from '../../formats/cron.ts'
 import { nextUnhandled, spanBefore, withSpan } from './handled-times.ts'
-import { runOutcome } from './run-outcome.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import { slotKeyOf, type SlotKey } from '../../control/indexes/slot-index.ts'
+import { isEligible } from '../../control/orchestrator/global.ts'
+import { isGlobal, iterationOf, jobSize } from '../../control/orchestrator/service-mode.ts'
+import { byAge, shouldRun } from '../../control/task-state.ts'
 
 /** An earlier time predates this release, so it comes from a clock that has not been set. */
 const PLAUSIBLE_FROM_MS = Date.UTC(2025, 0, 1)
@@ -117,4 +121,56 @@ function withSkippedRun(status: ScheduleStatus, scheduledMs: number): ScheduleSt
   }
   const message = 'the previous run had not ended'
   return withRun(status, { state: 'skipped', scheduledMs, message, count: 1 })
+}
+
+/**
+ * Decides from a job's tasks whether its current run has ended, and how.
+ *
+ * Returns undefined while any slot has work left.
+ */
+function runOutcome(
+  store: StoreView,
+  service: Service,
+): Pick<JobRun, 'state' | 'message'> | undefined {
+  const all = store.find('tasks', 'serviceId', service.id)
+  const tasks = all.filter(({ jobIteration }) => jobIteration === iterationOf(service))
+  // A replicated job's task on a lost node is about to be replaced. A global job's never is.
+  const isUnfinished = (task: Task): boolean =>
+    shouldRun(task) && !(isGlobal(service.spec) && isLost(store, task))
+  if (tasks.some(isUnfinished)) return undefined
+  const slots = Map.groupBy(tasks, slotKeyOf)
+  if (!expectedSlots(store, service).every((key) => slots.has(key))) return undefined
+  if (slots.size === 0) {
+    const message = isGlobal(service.spec) ? 'no node is eligible' : 'the job has 0 replicas'
+    return { state: 'failed', message }
+  }
+  const failures = [...slots.values()]
+    .filter((slot) => !slot.some(({ status }) => status.state === 'complete'))
+    .flatMap((slot) => slot.toSorted(byAge).slice(-1))
+  const [first] = failures
+  if (first === undefined) return { state: 'completed' }
+  const count = slots.size === 1 ? '' : `${failures.length} of ${slots.size} tasks failed; `
+  return { state: 'failed', message: count + describeFailure(store, first) }
+}
+
+function expectedSlots(store: StoreView, service: Service): readonly SlotKey[] {
+  if (!isGlobal(service.spec)) {
+    return Array.from({ length: jobSize(service.spec).completions }, (_, index) => index + 1)
+  }
+  return store
+    .list('nodes')
+    .filter((node) => node.spec.Availability === 'active' && isEligible(store, service, node))
+    .map(({ id }) => id)
+}
+
+function describeFailure(store: StoreView, task: Task): string {
+  const { state, container } = task.status
+  const hostname = store.get('nodes', task.nodeId)?.description.hostname ?? 'a removed node'
+  const subject = `the task on ${hostname}`
+  if (state === 'failed' && container?.exitCode) {
+    return `${subject} exited with status ${container.exitCode}`
+  }
+  if (state === 'failed') return `${subject} failed`
+  if (state === 'rejected') return `${subject} was rejected`
+  return isLost(store, task) ? `${subject} was lost with its node` : `${subject} was stopped`
 }

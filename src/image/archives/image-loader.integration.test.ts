@@ -29,7 +29,7 @@ import {
   rejectionOf,
   listStoreFiles,
 } from '../testing/store-helpers.ts'
-import { decodeWithTool } from './tool-decoder.ts'
+import { decodeWithTool } from './decompression.ts'
 
 function checkToolInstalled(need: string): { need: string; reason: string } | undefined {
   const isInstalled = spawnSync(need, ['--version'], { input: '' }).error === undefined

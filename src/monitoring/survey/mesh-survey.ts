@@ -14,10 +14,18 @@ import type { StoreView } from '../../store/view.ts'
 import { SURVEY_METHOD } from '../survey-method.ts'
 import { assertManager, explainFailure } from '../usage/mesh-usage.ts'
 import { LocalLinks } from './local-links.ts'
-import { readStorage } from './local-storage.ts'
-import { decodeLinks, decodeRequest, decodeStorage } from './survey-messages.ts'
-import { encodeStorage, fingerprint } from './survey-messages.ts'
-import type { SurveyRequest } from './survey-messages.ts'
+import {
+  decodeLinks,
+  decodeRequest,
+  decodeStorage,
+  encodeStorage,
+  fingerprint,
+  IMAGES_MAX,
+  NAMES_MAX,
+  TRANSFERS_MAX,
+  type SurveyRequest,
+} from './survey-messages.ts'
+import { diskUsage } from '../../host/disk-space.ts'
 
 /** Allows for a satellite link, without letting one node hold up the others for long. */
 const TIMEOUT_MS = 3_000
@@ -120,5 +128,32 @@ export class MeshSurvey implements NodeSurvey {
     return this.#components.mesh
       .request(nodeId, SURVEY_METHOD, request, options)
       .catch((error: unknown) => explainFailure(error, request.topic))
+  }
+}
+
+/** Reads this node's disk space, its images and the images that it is fetching. */
+async function readStorage(
+  images: Pick<Images, 'list' | 'fetches'>,
+  dataDirectory: string,
+): Promise<StorageReading> {
+  const all = await images.list()
+  return {
+    disk: diskUsage(dataDirectory),
+    images: all
+      .toSorted((a, b) => b.sizeBytes - a.sizeBytes)
+      .slice(0, IMAGES_MAX)
+      .map(({ digest, tags, sizeBytes }) => ({
+        digest,
+        tags: tags.slice(0, NAMES_MAX),
+        sizeBytes,
+      })),
+    imageCount: all.length,
+    transfers: [...(images.fetches?.all() ?? [])]
+      .slice(0, TRANSFERS_MAX)
+      .map(([reference, fetch]) => ({
+        ...fetch,
+        reference,
+        nodeIds: fetch.nodeIds.slice(0, NAMES_MAX),
+      })),
   }
 }

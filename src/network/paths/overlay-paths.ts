@@ -7,7 +7,7 @@
  *
  * This class wraps the mesh's links, and reports a path change to their listeners as a link change.
  */
-import type { Clock } from '../../base/clock.ts'
+import type { Clock, Timer } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { PeerLinks } from '../network.ts'
@@ -15,8 +15,11 @@ import type { PeerRelays } from '../plane/plane-reconciler.ts'
 import type { DesiredDataPlane } from '../plane/desired-plane.ts'
 import type { LinkState } from '../servers/desired-servers.ts'
 import type { EchoSocket, EchoReply } from './echo-socket.ts'
-import { LinkChecks } from './link-checks.ts'
 import { OPEN_CHECK_MS, TunnelProber, type TunnelReachability } from './tunnel-prober.ts'
+
+/** At most this many checks start per `BATCH_MS`. */
+const BATCH_SIZE = 4
+const BATCH_MS = 4_000
 
 /** On a metered link, a tunnel is probed at most once in this many keepalive intervals. */
 const METERED_PROBE_INTERVALS = 8
@@ -245,5 +248,51 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
 
   #notify(): void {
     for (const listener of this.#listeners) listener()
+  }
+}
+
+/**
+ * Limits how quickly silent tunnels make this node open mesh links. On an overloaded host, all of a
+ * new node's tunnels are silent for a while, and a handshake with every peer would add to the load.
+ */
+class LinkChecks {
+  readonly #clock: Pick<Clock, 'after'>
+  readonly #check: (nodeId: string) => void
+  readonly #waiting = new Set<string>()
+  #started = 0
+  #timer: Timer | undefined
+
+  constructor(clock: Pick<Clock, 'after'>, check: (nodeId: string) => void) {
+    this.#clock = clock
+    this.#check = check
+  }
+
+  /** Checks the link to a node, now or when its turn comes. */
+  request(nodeId: string): void {
+    this.#waiting.add(nodeId)
+    this.#startWaiting()
+  }
+
+  cancel(nodeId: string): void {
+    this.#waiting.delete(nodeId)
+  }
+
+  close(): void {
+    this.#waiting.clear()
+    this.#timer?.cancel()
+  }
+
+  #startWaiting(): void {
+    for (const nodeId of this.#waiting) {
+      if (this.#started >= BATCH_SIZE) return
+      this.#started += 1
+      this.#waiting.delete(nodeId)
+      this.#timer ??= this.#clock.after(BATCH_MS, () => {
+        this.#timer = undefined
+        this.#started = 0
+        this.#startWaiting()
+      })
+      this.#check(nodeId)
+    }
   }
 }

@@ -2,6 +2,7 @@
  * Derives the entries of every overlay address incrementally. Unless the rules change, the cost of
  * a derivation depends only on the number of tasks that changed.
  */
+import { createHash } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
 import type { TimeSlices } from '../../base/time-slices.ts'
 import { networkRules } from '../../policy/network/restrictions.ts'
@@ -13,7 +14,6 @@ import { TaskSnapshot } from '../own-tasks.ts'
 import { isPlaced } from '../plane/desired-plane.ts'
 import { addressEntries, type AddressEntry, type Holder } from './address-elements.ts'
 import { toKernelRules, type KernelRule } from './ruleset.ts'
-import { ServiceNumbers } from './service-numbers.ts'
 
 export interface EntryChange {
   readonly address: string
@@ -209,4 +209,37 @@ function placedAddress(task: Task | undefined): string | undefined {
 function without(left: readonly AddressEntry[], right: readonly AddressEntry[]): AddressEntry[] {
   const known = new Set(right.map((entry) => JSON.stringify(entry)))
   return left.filter((entry) => !known.has(JSON.stringify(entry)))
+}
+
+/**
+ * Gives each service a unique 32-bit number. It is a hash of the service's ID unless
+ * that is taken, so a restarted daemon finds the same numbers in the kernel.
+ */
+class ServiceNumbers {
+  readonly #byService = new Map<string, { readonly number: number; references: number }>()
+  /** A packet without a mark has the number 0. */
+  readonly #used = new Set([0])
+
+  numberOf(serviceId: string): number {
+    return this.#byService.get(serviceId)?.number ?? 0
+  }
+
+  retain(serviceId: string): void {
+    const known = this.#byService.get(serviceId)
+    if (known !== undefined) {
+      known.references += 1
+      return
+    }
+    let number = createHash('sha256').update(serviceId).digest().readUInt32BE(0)
+    while (this.#used.has(number)) number = (number + 1) % 2 ** 32
+    this.#used.add(number)
+    this.#byService.set(serviceId, { number, references: 1 })
+  }
+
+  release(serviceId: string): void {
+    const known = this.#byService.get(serviceId)
+    if (known === undefined || --known.references > 0) return
+    this.#byService.delete(serviceId)
+    this.#used.delete(known.number)
+  }
 }

@@ -1,4 +1,5 @@
 /** The capabilities of containers that run under an OCI runtime. */
+import { writeFile } from 'node:fs/promises'
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
@@ -32,7 +33,10 @@ import type { CgroupInfo } from './cgroup-info.ts'
 import { checkContainer } from './check-container.ts'
 import { readProcessSection, runInContainer, type ExecComponents } from './oci-exec.ts'
 import { dropsSlowClients, keepClientsAttached } from './old-conmon.ts'
-import { updateContainerLimits } from './update-limits.ts'
+import { runTool } from '../../host/run-command.ts'
+import { findCgroups } from '../operations/cgroup.ts'
+import { cgroupResources } from './resources.ts'
+import { runtimeCommand, type OciRuntime } from './runtime.ts'
 
 interface OperationsComponents extends ExecComponents {
   readonly cgroups: CgroupInfo
@@ -172,4 +176,30 @@ export class OciOperations
 export function pausedError(id: string): SwarmError {
   const message = `Container ${id} is paused, unpause the container before exec`
   return new SwarmError('FAILED_PRECONDITION', message)
+}
+
+/**
+ * Changes the limits of a running container.
+ * @throws RUNTIME_FAILED
+ */
+async function updateContainerLimits(
+  { runtime, cgroups }: { readonly runtime: OciRuntime; readonly cgroups: CgroupInfo },
+  files: TaskFiles,
+  limits: TaskLimits,
+): Promise<void> {
+  const resources = cgroupResources(limits, cgroups)
+  if ((limits.resources?.Limits?.Pids ?? 0) < 0 && cgroups.limits.has('pids')) {
+    // runc would restore a limit that was removed behind its back, and crun 1.8 cannot remove one.
+    if (runtime.name === 'runc') resources.pids = { limit: -1 }
+    else await removePidsLimit(files)
+  }
+  const path = join(files.directory, 'limits.json')
+  await writeFile(path, JSON.stringify(resources))
+  await runTool(runtimeCommand(runtime, 'update', '--resources', path, files.id))
+}
+
+async function removePidsLimit(files: TaskFiles): Promise<void> {
+  const groups = await findCgroups((await runningProcess(files)).pid, files.id)
+  const directory = groups.get('pids') ?? groups.get('unified')
+  if (directory !== undefined) await writeFile(join(directory, 'pids.max'), 'max')
 }

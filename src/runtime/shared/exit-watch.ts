@@ -5,14 +5,15 @@
  * A running task needs no timer while inotify watches the file and the addon watches the process.
  * If either is unavailable, or once the process has exited, both are checked every `RESCAN_MS`.
  */
+import { readFile, readdir } from 'node:fs/promises'
 import { existsSync, watch, type FSWatcher } from 'node:fs'
 import { delay, type Clock, type Timer } from '../../base/clock.ts'
 import { SwarmError, hasErrno } from '../../base/errors.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { TaskExit } from '../task-plan.ts'
 import { maybeWatchExit } from '../../host/process-exit.ts'
-import { isAlive, predatesNodeRestart, type ProcessIdentity } from '../../host/process-identity.ts'
-import { findMonitor } from './find-monitor.ts'
+import { isAlive, predatesNodeRestart, identifyProcess } from '../../host/process-identity.ts'
+import type { ProcessIdentity } from '../../host/process-identity.ts'
 import { TaskFiles } from './task-files.ts'
 
 const RESCAN_MS = 5_000
@@ -185,5 +186,27 @@ class ExitWatcher implements Disposable {
   #onChange(): void {
     this.#changed = true
     this.#wake?.()
+  }
+}
+
+/**
+ * Finds a task's monitor by the argument that names its exit file or directory. This reads the
+ * command line of every process, so use it only when a monitor is overdue.
+ */
+async function findMonitor(files: TaskFiles): Promise<ProcessIdentity | undefined> {
+  const markers = new Set([`--exit-dir=${files.exitDirectory}`, files.exit])
+  for (const pid of (await readdir('/proc')).map(Number).filter(Number.isInteger)) {
+    if ((await readArguments(pid)).some((word) => markers.has(word))) return identifyProcess(pid)
+  }
+  return undefined
+}
+
+/** The read is asynchronous, because it blocks while the process is being swapped in. */
+async function readArguments(pid: number): Promise<readonly string[]> {
+  try {
+    return (await readFile(`/proc/${pid}/cmdline`, 'utf8')).split('\0')
+  } catch (error) {
+    if (hasErrno(error, 'ENOENT', 'ESRCH', 'EACCES', 'EPERM')) return []
+    throw error
   }
 }

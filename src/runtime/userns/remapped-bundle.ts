@@ -3,11 +3,11 @@
  * as populating volumes, uses the container's own IDs. The idmapped mounts are made here because
  * crun 1.8 and runc 1.1 cannot make them.
  */
-import { closeSync } from 'node:fs'
-import { chmod, chown, stat, writeFile } from 'node:fs/promises'
-import { dirname, join, resolve } from 'node:path'
+import { existsSync, closeSync } from 'node:fs'
+import { mkdir, rmdir, chmod, chown, stat, writeFile } from 'node:fs/promises'
+import { join, relative, dirname, resolve } from 'node:path'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
-import type { Mounter } from '../../host/mount.ts'
+import { MOUNT_OPTIONS_BYTES_MAX, type Mounter } from '../../host/mount.ts'
 import { makeNode } from '../../host/system-calls.ts'
 import { OPT_OUT_ADVICE } from '../../store/specs/user-namespace.ts'
 import type { TaskPlan } from '../executor.ts'
@@ -17,8 +17,18 @@ import { ROOT, idCount, withHostOwner, type IdMapping } from '../shared/id-mappi
 import { withImageVolumes, type OciMount } from '../shared/mounts.ts'
 import { privateNullPath } from '../shared/private-null.ts'
 import { openMountNamespace, pinCommonOwner } from './namespaces.ts'
-import { remapRoot, type RemapContext } from './remapped-root.ts'
 import { Staging } from './staging.ts'
+import { labelOption, lowerDirectories, overlayOptions } from '../oci/overlay.ts'
+import { bindMount } from './kernel-calls.ts'
+
+interface RemapContext {
+  readonly mounter: Mounter
+  readonly staging: Staging
+  /** Descriptor of the user namespace for idmapped mounts. */
+  readonly idmap: number
+  /** SELinux label for all files in the root. */
+  readonly label: string | undefined
+}
 
 const PING_GROUPS = 'net.ipv4.ping_group_range'
 
@@ -162,4 +172,39 @@ async function stageDevice(
   await chown(source, uid, gid)
   await chmod(source, fileMode)
   return { destination: path, type: 'bind', source, options: ['bind', 'rprivate'] }
+}
+
+/**
+ * Mounts a container's root again with shifted owners. The layers and the upper directory are both
+ * idmapped, so all files keep the container's own IDs on disk. Layers thus stay shared, and a
+ * stopped container's files do not depend on the mapping.
+ *
+ * Replaces the task's `rootfs`, which must not be in use. @throws UNAVAILABLE, RUNTIME_FAILED
+ */
+async function remapRoot(plan: TaskPlan, context: RemapContext): Promise<void> {
+  const { mounter, staging, idmap, label } = context
+  const target = join(plan.directory, 'rootfs')
+  // Without an upper directory, the root is a copy of the image.
+  if (!existsSync(join(plan.directory, 'upper')))
+    return bindMount({ source: target, target, idmap })
+
+  const layers: string[] = []
+  for (const source of lowerDirectories(plan)) layers.push(await staging.bind({ source, idmap }))
+  const directory = await staging.bind({ source: plan.directory, idmap })
+  await mounter.unmount(target)
+  // Removing the mount point also detaches the old overlay from other mount namespaces.
+  await rmdir(target)
+  await mkdir(target, { mode: 0o755 })
+
+  const request = { source: 'overlay', target, type: 'overlay' }
+  const options = overlayOptions(layers, directory) + labelOption(label)
+  if (Buffer.byteLength(options) <= MOUNT_OPTIONS_BYTES_MAX) {
+    await mounter.mount({ ...request, options })
+  } else {
+    const shorten = (path: string): string => relative(staging.path, path)
+    const short = overlayOptions(layers.map(shorten), shorten(directory)) + labelOption(label)
+    await mounter.mount({ ...request, options: short, cwd: staging.path })
+  }
+  // The overlay has its own copies of these mounts.
+  for (const path of [...layers, directory]) await mounter.unmount(path)
 }

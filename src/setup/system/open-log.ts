@@ -1,9 +1,16 @@
 /** Creates the daemon's logger. */
+import { Writable } from 'node:stream'
 import { pino } from 'pino'
 import type { Logger } from '../../base/log.ts'
 import type { DaemonOptions } from '../daemon-options.ts'
-import { textLogStream } from './log-text.ts'
 import { errorText, isSwarmError } from '../../base/errors.ts'
+
+const LEVELS: Readonly<Record<number, string>> = {
+  20: 'debug',
+  30: 'info ',
+  40: 'WARN ',
+  50: 'ERROR',
+}
 
 export function openLog({
   logLevel,
@@ -37,4 +44,25 @@ export function describeError(fields: Record<string, unknown>): Record<string, u
 function findBug(error: unknown): Error | undefined {
   if (!(error instanceof Error)) return undefined
   return BUG_NAMES.has(error.name) ? error : findBug(error.cause)
+}
+
+/** Converts pino's JSON lines to `time level message key=value …` on standard error. */
+function textLogStream(): Writable {
+  return new Writable({
+    write(chunk: Buffer, _encoding, done) {
+      process.stderr.write(formatLine(chunk.toString()), () => done())
+    },
+  })
+}
+
+function formatLine(json: string): string {
+  const { level, time, msg, ...fields } = JSON.parse(json) as Record<string, unknown>
+  const details = Object.entries(fields).map(([key, value]) => ` ${key}=${formatValue(value)}`)
+  const name = LEVELS[Number(level)] ?? String(level)
+  return `${String(time)} ${name} ${String(msg)}${details.join('')}\n`
+}
+
+function formatValue(value: unknown): string {
+  const text = typeof value === 'string' ? value : JSON.stringify(value)
+  return typeof value === 'string' && /[\s"=]/.test(text) ? JSON.stringify(text) : text
 }
