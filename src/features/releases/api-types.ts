@@ -61,3 +61,9 @@ export interface RolloutPlanJson {
   /** The rollout after the request. The nodes to upgrade come first, in their likely order. */
   readonly Rollout: RolloutJson
 }
+
+/** The response to an executable's index. */
+export interface UploadJson {
+  /** A bitmap of the chunks that need not be sent, in base64. Null if nothing has to be sent. */
+  readonly Held: string | null
+}

@@ -7,8 +7,9 @@ import { empty, json } from '../../http/reply.ts'
 import { parameter, readBody, type ApiRequest } from '../../http/request.ts'
 import { route, type Route } from '../../http/router.ts'
 import type { ApiComponents } from '../../api/ports.ts'
-import type { ExecutableUploads, UploadJson } from './upload-interfaces.ts'
-import type { ReleaseComponents } from './interfaces.ts'
+import type { UploadJson } from './api-types.ts'
+import type { ReleaseComponents } from './feature.ts'
+import type { Uploads } from './uploads.ts'
 
 const BASES_MAX = 8
 
@@ -17,8 +18,8 @@ export function executableRoutes(components: ApiComponents & ReleaseComponents):
     // It needs write access, because it makes the node index its executables.
     route('GET', '/skein/executables/{digest}', 'change', async (request) => {
       const digest = parameter(request, 'digest')
-      const uploads = await components.executableUploads?.()
-      if (isDigest(digest) && uploads?.has(digest) === true) return empty(204)
+      const uploads = await components.executableUploads()
+      if (isDigest(digest) && uploads.has(digest)) return empty(204)
       throw new SwarmError('NOT_FOUND', `executable ${digest} is not on this node`)
     }),
     route('POST', '/skein/executables/{digest}/index', 'change', async (request) => {
@@ -48,7 +49,7 @@ function basesOf({ query }: ApiRequest): readonly Digest[] {
 async function admit(
   components: ApiComponents & ReleaseComponents,
   request: ApiRequest,
-): Promise<{ readonly digest: Digest; readonly uploads: ExecutableUploads }> {
+): Promise<{ readonly digest: Digest; readonly uploads: Uploads }> {
   const { store } = requireManager(components)
   const digest = parameter(request, 'digest')
   const [version, architecture] = [request.query.get('version'), request.query.get('architecture')]
@@ -61,7 +62,5 @@ async function admit(
     { version, digests: { [architecture]: digest } },
     { nowMs: components.clock.wallMs(), runningVersion: components.describe().engineVersion },
   )
-  const uploads = await components.executableUploads?.()
-  if (uploads !== undefined) return { digest, uploads }
-  throw new SwarmError('UNIMPLEMENTED', 'executable: this node does not store releases')
+  return { digest, uploads: await components.executableUploads() }
 }

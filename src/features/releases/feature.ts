@@ -1,8 +1,36 @@
-/** Upgrades the nodes to signed releases, over the mesh. */
-import { openRollouts } from './member-rollout.ts'
-import { ReleaseWiring } from './release-wiring.ts'
-import type { ReleaseComponents } from './interfaces.ts'
-import type { Feature } from '../../daemon/feature.ts'
+/**
+ * Upgrades the nodes to signed releases, over the mesh. Nothing else is loaded until a manager
+ * asks, the swarm has a rollout or this release is on trial.
+ */
+import { readdir } from 'node:fs/promises'
+import { join } from 'node:path'
+import { isSea } from 'node:sea'
+import { rejectOnAbort } from '../../base/deadline.ts'
+import { SwarmError, hasErrno } from '../../base/errors.ts'
+import { isRecord } from '../../base/json.ts'
+import { Lazy } from '../../base/lazy.ts'
+import { LeaderQuery } from '../../cluster/leader-query.ts'
+import type { SwarmMember } from '../../cluster/member.ts'
+import type { Feature, FeatureNode } from '../../daemon/feature.ts'
+import { wasStartedOnTrial } from '../../host/launch-variables.ts'
+import { packageVersion } from '../../host/program-files.ts'
+import { lazyChannel } from '../../image/peers/channel.ts'
+import type { Loop } from '../../store/loops/loop.ts'
+import { ROLLOUT_ID, digestsToKeep, isAtLeast } from '../../store/tables/release-rollout.ts'
+import type { RolloutJson } from './api-types.ts'
+import { RELEASE_METHODS } from './methods.ts'
+import type { NodeReleases } from './node-releases.ts'
+import type { ReleaseParts } from './open-releases.ts'
+import type { ManagerRollouts } from './rollout/manager-rollouts.ts'
+import type { RolloutLoop } from './rollout/rollout-loop.ts'
+import type { Uploads } from './uploads.ts'
+import type { RolloutMember } from './rollout/ports.ts'
+
+export interface ReleaseComponents {
+  /** @throws NOT_SWARM_MEMBER */
+  readonly rollouts: () => Promise<ManagerRollouts>
+  readonly executableUploads: () => Promise<Uploads>
+}
 
 export const releases: Feature<ReleaseComponents> = {
   routes: [
@@ -16,14 +44,160 @@ export const releases: Feature<ReleaseComponents> = {
     },
   ],
   async open(node) {
-    const wiring = new ReleaseWiring(node)
-    const formatLimit = await wiring.readTrial()
-    const own = wiring.serve(node)
-    const executableUploads = async () => (await (await own.get()).upgrade.store()).uploads
+    const stop = new AbortController()
+    const parts = lazyParts(node, stop.signal)
+    const trial = wasStartedOnTrial()
+      ? await (await import('./running-trial.ts')).resumeTrial(node, parts)
+      : undefined
+    const own = new Lazy(async () =>
+      (await import('./open-releases.ts')).openNodeReleases(node, parts),
+    )
+    const rollouts = node.whileMember((member, running) => serve(node, own, member, running))
+    // The files of earlier upgrades are deleted only once this release is known to stay.
+    const finishUpgrade = async (): Promise<void> => {
+      if (trial !== undefined && !(await trial.run())) return
+      if ((await hasLeftovers(parts.directory)) && !stop.signal.aborted)
+        await (await parts.openStore()).collect()
+    }
     return {
-      components: { rollouts: openRollouts(node, own), executableUploads },
-      formatLimit,
-      onListening: () => wiring.finish(node),
+      components: {
+        rollouts: () => rollouts().get(),
+        executableUploads: async () => (await (await own.get()).upgrade.store()).uploads,
+      },
+      formatLimit: trial?.limit,
+      onListening() {
+        const done = finishUpgrade().catch((error: unknown) =>
+          node.base.log.error({ err: error }, 'could not finish an upgrade'),
+        )
+        node.started.defer(async () => {
+          stop.abort(new SwarmError('SHUTTING_DOWN', 'release: the daemon is stopping'))
+          await done
+        })
+      },
     }
   },
+}
+
+function lazyParts(
+  { base, options, engine, started }: FeatureNode,
+  signal: AbortSignal,
+): ReleaseParts {
+  const directory = join(options.dataDirectory, 'executables')
+  const store = lazyChannel(engine.imagePeers, 'release', async (peers) => {
+    const { ReleaseStore } = await import('./release-store.ts')
+    // Unlike its path, this is still the running file after the executable has been replaced.
+    const runningPath = isSea() ? '/proc/self/exe' : undefined
+    return await ReleaseStore.open({ ...base, peers }, { directory, runningPath })
+  })
+  started.defer(async () => await (await store.peek())?.[Symbol.asyncDispose]())
+  return {
+    directory,
+    signal,
+    installation: new Lazy(async () =>
+      (await import('../../setup/trials/local-installation.ts')).openInstallation(),
+    ),
+    async openStore() {
+      signal.throwIfAborted()
+      return await store.get()
+    },
+  }
+}
+
+/** Adds a member's mesh methods and loops. */
+function serve(
+  { base }: FeatureNode,
+  own: Lazy<NodeReleases>,
+  member: SwarmMember,
+  running: AsyncDisposableStack,
+): Lazy<ManagerRollouts> {
+  const { store, mesh, raft, loops, nodeId } = member
+  for (const method of RELEASE_METHODS) {
+    mesh.handle(method, async (body, from) => (await own.get()).handle(method, body, from))
+  }
+  running.use(loops.add(keepLoop(member, own)))
+  const components = async () => ({ ...base, member, releases: await own.get() })
+  const rollout = running.use(
+    loops.add(
+      rolloutLoop(member, async (context) => {
+        const { RolloutLoop } = await import('./rollout/rollout-loop.ts')
+        return new RolloutLoop(await components(), context)
+      }),
+    ),
+  )
+  const leader = new LeaderQuery({ store, mesh, raft, log: base.log }, nodeId, {
+    method: 'rollout.progress',
+    answer: (body) => {
+      if (isRecord(body) && body['recheck'] === true) rollout.body?.recheck()
+      return rollout.body?.progress()
+    },
+    decode: (reply) =>
+      isRecord(reply) && Array.isArray(reply['Nodes'])
+        ? (reply as unknown as RolloutJson)
+        : undefined,
+  })
+  return new Lazy(async () => {
+    const { ManagerRollouts } = await import('./rollout/manager-rollouts.ts')
+    return new ManagerRollouts({ ...(await components()), leader })
+  })
+}
+
+export function rolloutLoop(
+  member: RolloutMember,
+  load: Loop<RolloutLoop>['load'],
+): Loop<RolloutLoop> {
+  return {
+    name: 'release rollout',
+    runsOn: 'leader',
+    wakesOn: ['releaseRollouts', 'nodes', 'trust'],
+    subscribe: (wake) => member.mesh.onPeer(wake),
+    // A node's turn has a deadline, so a failed step is retried soon.
+    backoff: { minMs: 100, maxMs: 500 },
+    // The body remembers why nodes could not be upgraded, so it stays for the whole term.
+    isNeeded: (isRunning) => isRunning || hasWork(member),
+    load,
+  }
+}
+
+function hasWork({ store, formats }: RolloutMember): boolean {
+  const rollout = store.get('releaseRollouts', ROLLOUT_ID)
+  if (rollout === undefined) return false
+  if (rollout.turn !== undefined || (rollout.unconfirmed ?? []).length > 0) return true
+  if (rollout.state !== 'succeeded') return rollout.state !== 'cancelled'
+  return store.list('nodes').some(({ id, description }) => {
+    return !isAtLeast(description.engineVersion, rollout.version) || formats.isBehind(id)
+  })
+}
+
+/** Every manager keeps the executables, since it may be the leader when a node returns or joins. */
+function keepLoop(member: SwarmMember, own: Lazy<NodeReleases>): Loop {
+  let kept = ''
+  const wanted = (): readonly string[] => {
+    const rollout = member.store.get('releaseRollouts', ROLLOUT_ID)
+    return rollout && member.role === 'manager' ? digestsToKeep(rollout, packageVersion()) : []
+  }
+  return {
+    name: 'release storage',
+    // A demoted manager must stop keeping them.
+    runsOn: 'all',
+    wakesOn: ({ table, id }) => table === 'releaseRollouts' || id === member.nodeId,
+    isNeeded: () => wanted().join() !== kept,
+    load: ({ signal }) => ({
+      async pass() {
+        const digests = wanted()
+        // The first call indexes the executable, which must not hold up a shutdown.
+        await rejectOnAbort(signal, (await own.get()).keep(digests))
+        kept = digests.join()
+      },
+    }),
+  }
+}
+
+/** Whether any of the store's subdirectories has an entry. */
+async function hasLeftovers(directory: string): Promise<boolean> {
+  try {
+    return (await readdir(directory, { recursive: true })).some((path) => path.includes('/'))
+  } catch (error) {
+    if (hasErrno(error, 'ENOENT')) return false
+    throw error
+  }
 }

@@ -1,4 +1,4 @@
-/** Connects `release/` to the daemon. It is loaded by the first request about a release. */
+/** Connects this node's upgrades to the daemon. It is loaded by the first request about a release. */
 import type { Timer } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
@@ -7,27 +7,26 @@ import type { Installation } from '../../setup/trials/installation.ts'
 import { NodeReleases } from './node-releases.ts'
 import { NodeUpgrade } from './node-upgrade.ts'
 import type { ReleaseStore } from './release-store.ts'
-import type { RunningNode } from '../../daemon/wiring/swarm.ts'
 import { hostProblems, lockObstacle } from './daemon-health.ts'
 import type { FeatureNode } from '../../daemon/feature.ts'
+import type { Lazy } from '../../base/lazy.ts'
 
 /** Time for the response to `release.switch` to leave before the daemon stops. */
 const EXIT_DELAY_MS = 100
 
-interface ReleaseParts {
+export interface ReleaseParts {
   readonly directory: string
-  readonly installation: Installation
+  readonly installation: Lazy<Installation>
   readonly openStore: () => Promise<ReleaseStore>
   /** Aborts when the daemon stops. */
   readonly signal: AbortSignal
 }
 
-export function openNodeReleases(
-  { base, options }: FeatureNode,
-  node: RunningNode,
+export async function openNodeReleases(
+  node: FeatureNode,
   { directory, installation, openStore, signal }: ReleaseParts,
-): NodeReleases {
-  const { swarm } = node
+): Promise<NodeReleases> {
+  const { base, options, swarm } = node
   const member = (): SwarmMember => {
     if (swarm.member !== undefined) return swarm.member
     throw new SwarmError('NOT_SWARM_MEMBER', 'release: this node is not part of a swarm')
@@ -37,7 +36,7 @@ export function openNodeReleases(
   const upgrade = new NodeUpgrade(
     {
       log: base.log,
-      installation,
+      installation: await installation.get(),
       openStore,
       replica: () => ({ store: member().store, isCurrent: swarm.freshness().isCurrent }),
       restartObstacle: () => lockObstacle(node, options),

@@ -1,6 +1,5 @@
 /** `/skein/rollout`, a Skein extension: upgrades the nodes to a release of Skein. */
 import * as z from 'zod'
-import { SwarmError } from '../../base/errors.ts'
 import { isVersion } from '../../formats/semver.ts'
 import { requireManager, requireWriter } from '../../api/access/manager.ts'
 import { decode } from '../../http/decode.ts'
@@ -8,7 +7,7 @@ import { empty, json } from '../../http/reply.ts'
 import { jsonBody } from '../../http/request.ts'
 import { route, type Route } from '../../http/router.ts'
 import type { ApiComponents } from '../../api/ports.ts'
-import type { Rollouts, ReleaseComponents } from './interfaces.ts'
+import type { ReleaseComponents } from './feature.ts'
 
 const requestBody = z.looseObject({
   Release: z
@@ -24,10 +23,9 @@ const requestBody = z.looseObject({
 })
 
 export function rolloutRoutes(components: ApiComponents & ReleaseComponents): readonly Route[] {
-  const rollouts = async (): Promise<Rollouts> => {
+  const rollouts = () => {
     requireManager(components)
-    if (components.rollouts !== undefined) return await components.rollouts()
-    throw new SwarmError('UNIMPLEMENTED', 'this daemon cannot roll out releases')
+    return components.rollouts()
   }
   return [
     route('GET', '/skein/rollout', 'read', async ({ signal }) =>

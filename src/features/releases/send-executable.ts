@@ -1,6 +1,6 @@
 /** Uploads an executable to a manager, sending only the chunks that it lacks (`uploads.ts`). */
 import { Readable } from 'node:stream'
-import type { UploadJson } from './upload-interfaces.ts'
+import type { UploadJson } from './api-types.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { runBytes } from '../../image/chunks/chunk-file.ts'
 import { ChunkSet } from '../../image/chunks/chunk-set.ts'

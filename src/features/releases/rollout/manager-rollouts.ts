@@ -1,7 +1,6 @@
 /** Plans, starts, shows and cancels a rollout, on whichever manager receives the request. */
 import { isDeepStrictEqual } from 'node:util'
 import { findNode } from '../../../api/lookup.ts'
-import type { RolloutWriter, Rollouts } from '../interfaces.ts'
 import type { RolloutJson, RolloutPlanJson, RolloutRequestJson } from '../api-types.ts'
 import { SwarmError, errorText, isSwarmError } from '../../../base/errors.ts'
 import { nameList } from '../../../base/wording.ts'
@@ -20,17 +19,23 @@ import { NO_REPORT, rolloutJson, sortedByName, viewNodes } from './swarm-view.ts
 /** Skein's names of the architectures that nodes report. */
 const ARCHITECTURES: Readonly<Record<string, string>> = { x86_64: 'x64', aarch64: 'arm64' }
 
+/** Proposes changes on behalf of the requester. */
+interface RolloutWriter {
+  readonly change: (derive: () => readonly Action[]) => Promise<void>
+}
+
 interface Components extends RolloutComponents {
   readonly leader: Pick<LeaderQuery<RolloutJson>, 'fetch'>
 }
 
-export class ManagerRollouts implements Rollouts {
+export class ManagerRollouts {
   readonly #components: Components
 
   constructor(components: Components) {
     this.#components = components
   }
 
+  /** Resolves to undefined if the swarm has never had a rollout. */
   async progress(signal: AbortSignal): Promise<RolloutJson | undefined> {
     const { member, leader } = this.#components
     const live = this.#current() && (await leader.fetch(signal))
@@ -42,6 +47,7 @@ export class ManagerRollouts implements Rollouts {
     return rolloutJson(rollout, nodes, { leaderId, waiting })
   }
 
+  /** Changes nothing. @throws whatever `start` would refuse the request with */
   async plan(request: RolloutRequestJson, signal: AbortSignal): Promise<RolloutPlanJson> {
     const { member } = this.#components
     const { current, rollout, isContinued } = this.#resolve(request)
@@ -61,6 +67,7 @@ export class ManagerRollouts implements Rollouts {
     }
   }
 
+  /** @throws FAILED_PRECONDITION, INVALID_ARGUMENT, NOT_FOUND */
   async start(
     request: RolloutRequestJson,
     writer: RolloutWriter,

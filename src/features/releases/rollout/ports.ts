@@ -13,10 +13,7 @@ export interface RolloutMember {
   readonly nodeId: string
   readonly store: StoreView
   readonly proposer: Proposer
-  readonly raft: Pick<
-    SwarmRaft,
-    'leader' | 'barrier' | 'configuration' | 'progressOf' | 'transferLeadership'
-  >
+  readonly raft: Pick<SwarmRaft, 'leader' | 'configuration' | 'progressOf' | 'transferLeadership'>
   readonly mesh: Pick<Mesh, 'peer' | 'onPeer' | 'request'>
   readonly formats: Pick<MemberFormats, 'isBehind' | 'lacking'>
 }

@@ -15,6 +15,9 @@ import type { Action } from '../../../store/transactions/transaction.ts'
 import type { NodeStatus } from '../protocol.ts'
 import type { RolloutComponents, RolloutMember } from './ports.ts'
 import { RolloutLoop } from './rollout-loop.ts'
+import type { LoopHandle } from '../../../store/loops/loop.ts'
+import { FakeLeadership, testLoops } from '../../../store/testing/loops.ts'
+import { rolloutLoop } from '../feature.ts'
 
 const DIGEST = `sha256:${'a'.repeat(64)}` as const
 const FETCH = { version: '0.4.0', digest: DIGEST, state: 'ready', fraction: 1 } as const
@@ -36,10 +39,11 @@ class SimulatedSwarm implements AsyncDisposable {
   readonly #unlinked = new Set<string>()
   readonly #listeners = new Set<(peer: PeerState) => void>()
   readonly #random = seededRandom(1)
-  readonly #stopping: Promise<void>[] = []
+  readonly #leadership = new FakeLeadership()
+  readonly #loops = testLoops({ store: this.store, clock: this.clock, raft: this.#leadership })
   readonly #voters: readonly string[]
-  #loop: RolloutLoop | undefined
-  #leader = ''
+  readonly #loop: LoopHandle<RolloutLoop>
+  #leader = 'm1'
 
   constructor(ids: readonly string[]) {
     this.#voters = ids.filter((id) => id.startsWith('m'))
@@ -50,7 +54,12 @@ class SimulatedSwarm implements AsyncDisposable {
       ...ids.map((id) => create.node(nodeDraft(id))),
     )
     writeTo(this.store, { type: 'create', table: 'releaseRollouts', object: rolloutDraft() })
-    this.elect('m1')
+    const base = { clock: this.clock, random: this.#random, log: silentLogger }
+    const loop = rolloutLoop(this.#member(), (context) => {
+      const components = { ...base, member: this.#member(), releases: this.#releases() }
+      return new RolloutLoop(components, context, () => undefined)
+    })
+    this.#loop = this.#loops.add(loop)
   }
 
   get rollout() {
@@ -58,7 +67,7 @@ class SimulatedSwarm implements AsyncDisposable {
   }
 
   detailOf(nodeId: string): string | undefined {
-    return this.#loop?.progress()?.Nodes.find(({ ID }) => ID === nodeId)?.Detail
+    return this.#loop.body?.progress()?.Nodes.find(({ ID }) => ID === nodeId)?.Detail
   }
 
   /** Changes the rollout, as an operator's request would. */
@@ -77,15 +86,12 @@ class SimulatedSwarm implements AsyncDisposable {
 
   /** Starts a new term, with a loop that remembers nothing. */
   elect(nodeId = this.#voters.find((id) => id !== this.#leader && !this.#unlinked.has(id))): void {
-    if (this.#loop !== undefined) this.#stopping.push(this.#loop.stop())
     this.#leader = defined(nodeId, 'a voter that is up')
-    const base = { clock: this.clock, random: this.#random, log: silentLogger }
-    const components = { ...base, member: this.#member(), releases: this.#releases() }
-    this.#loop = new RolloutLoop(components, () => undefined)
+    this.#leadership.become('leader')
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    await Promise.all([...this.#stopping, this.#loop?.stop()])
+    await this.#loops[Symbol.asyncDispose]()
   }
 
   #peer(nodeId: string): PeerState {
@@ -103,7 +109,6 @@ class SimulatedSwarm implements AsyncDisposable {
     const raft = {
       leader: this.#leader,
       configuration: { servers, joint: false },
-      barrier: async () => this.store.index,
       progressOf: () => ({ behind: 0, recentActive: true, mode: 'replicate' }),
       transferLeadership: async (to: string) => this.elect(to),
     }

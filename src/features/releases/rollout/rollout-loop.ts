@@ -6,12 +6,11 @@
  */
 import type { RolloutJson } from '../api-types.ts'
 import { delay } from '../../../base/clock.ts'
-import { SwarmError, isSwarmError } from '../../../base/errors.ts'
 import { newIdentifier } from '../../../base/identifiers.ts'
 import { isMajorityUp, votersOf } from '../../../cluster/roles/votes.ts'
 import type { PeerState } from '../../../mesh/ports.ts'
 import { ROLLOUT_ID, type ReleaseRollout } from '../../../store/tables/release-rollout.ts'
-import type { Change, Commit, StoreView } from '../../../store/view.ts'
+import type { Change, StoreView } from '../../../store/view.ts'
 import { releaseProblem } from '../../../trust/tuf/releases.ts'
 import { readRepository } from '../../../trust/tuf/repository.ts'
 import type { Rollout } from './node-phase.ts'
@@ -19,6 +18,7 @@ import { NodeWatcher } from './node-watcher.ts'
 import { afterStep, nextStep, type Situation, type Step } from './planner.ts'
 import type { RolloutComponents } from './ports.ts'
 import { rolloutJson, sortedByName, viewNodes } from './swarm-view.ts'
+import type { LoopBody, LoopContext } from '../../../store/loops/loop.ts'
 
 /** The longest and the shortest time between passes while there is work. */
 const PASS_INTERVAL_MS = 500
@@ -30,31 +30,23 @@ const HANDOVER_TIMEOUT_MS = 10_000
 const AUDITED_STEPS: ReadonlySet<Step['type']> = new Set(['stop', 'resume', 'succeed'])
 
 /** One instance exists per leadership term. */
-export class RolloutLoop {
+export class RolloutLoop implements LoopBody {
   readonly #components: RolloutComponents
   readonly #checkTrust: typeof trustProblem
   readonly #watcher: NodeWatcher
-  readonly #stop = new AbortController()
-  readonly #unsubscribers: readonly (() => void)[]
-  readonly #running: Promise<void>
-  #woken = Promise.withResolvers<void>()
+  readonly #context: LoopContext
+  readonly #unsubscribe: () => void
   /** When this leader learned of the current turn, or first lost the link to its node. */
   #turnSinceMs: number
   #restartedAttempt: string | undefined
-  /** Whether the store contains everything that earlier leaders committed. */
-  #isCurrent = false
 
-  constructor(components: RolloutComponents, checkTrust = trustProblem) {
-    const { store, mesh } = components.member
+  constructor(components: RolloutComponents, context: LoopContext, checkTrust = trustProblem) {
+    this.#context = context
     this.#checkTrust = checkTrust
     this.#components = components
-    this.#watcher = new NodeWatcher(components, () => this.#woken.resolve())
+    this.#watcher = new NodeWatcher(components, () => context.requestPass())
     this.#turnSinceMs = components.clock.monotonicMs()
-    this.#unsubscribers = [
-      store.onCommit((commit) => this.#onCommit(commit)),
-      mesh.onPeer((peer) => this.#onPeer(peer)),
-    ]
-    this.#running = this.#run()
+    this.#unsubscribe = components.member.mesh.onPeer((peer) => this.#onPeer(peer))
   }
 
   progress(): RolloutJson | undefined {
@@ -73,43 +65,28 @@ export class RolloutLoop {
     for (const { id, phase } of stored ? this.#situation(stored).nodes : []) {
       if (phase === 'blocked') this.#watcher.forget(id)
     }
-    this.#woken.resolve()
+    this.#context.requestPass()
   }
 
   async stop(): Promise<void> {
-    for (const unsubscribe of this.#unsubscribers) unsubscribe()
-    this.#stop.abort(new SwarmError('NOT_LEADER', 'this node is no longer the leader'))
-    this.#woken.resolve()
-    await this.#running
+    this.#unsubscribe()
     await this.#watcher.stop()
   }
 
-  async #run(): Promise<void> {
-    const { clock, log } = this.#components
-    const { signal } = this.#stop
-    const isStopped = (): boolean => signal.aborted
-    while (!isStopped()) {
-      const woken = (this.#woken = Promise.withResolvers<void>())
-      let waitMs: number | undefined = PASS_INTERVAL_MS
-      try {
-        waitMs = await this.#pass()
-        await delay(clock, PASS_PAUSE_MS, signal)
-      } catch (error) {
-        if (isStopped()) return
-        if (!isSwarmError(error)) throw error
-        if (error.code !== 'OUT_OF_SEQUENCE')
-          log.warn({ err: error }, 'a step of the rollout failed, will retry')
-      }
-      const timer = waitMs === undefined ? undefined : clock.after(waitMs, woken.resolve)
-      await woken.promise
-      timer?.cancel()
-    }
+  markAll(): void {
+    this.#watcher.forgetAll()
   }
 
-  /** Returns when another pass is needed even if nothing changes. */
-  async #pass(): Promise<number | undefined> {
-    if (!this.#isCurrent) await this.#components.member.raft.barrier({ signal: this.#stop.signal })
-    this.#isCurrent = true
+  onChange(change: Change): void {
+    if (change.table === 'releaseRollouts') this.#onRollout(change.before, change.after)
+    if (change.table !== 'nodes') return
+    const { id, before, after } = change
+    if (after === undefined) this.#watcher.forget(id)
+    else if (before?.description.engineVersion !== after.description.engineVersion)
+      this.#watcher.forgetStatus(id)
+  }
+
+  async pass(): Promise<number | undefined> {
     const stored = this.#stored()
     if (stored === undefined || isOver(stored)) return undefined
     const situation = this.#situation(stored)
@@ -117,6 +94,7 @@ export class RolloutLoop {
     if (step.type === 'switch') await this.#switch(stored, step)
     const followed = situation.nodes.filter((node) => this.#watcher.follow(stored, node))
     await this.#decide(stored, step)
+    await delay(this.#components.clock, PASS_PAUSE_MS, this.#context.signal)
     return step.type !== 'idle' || followed.length > 0 ? PASS_INTERVAL_MS : undefined
   }
 
@@ -126,7 +104,7 @@ export class RolloutLoop {
     // A link that was just cut still appears to be up, so the other voters are probed.
     const needsMajority = voters.length > 2 && voters.includes(nodeId)
     if (needsMajority && !(await isMajorityUp(member, nodeId))) return
-    if (this.#stop.signal.aborted || this.#stored() !== rollout) return
+    if (this.#context.signal.aborted || this.#stored() !== rollout) return
     this.#watcher.switchOver(rollout, nodeId, attemptId)
   }
 
@@ -134,7 +112,7 @@ export class RolloutLoop {
     const { member, random, log } = this.#components
     const object = afterStep(rollout, step, () => newIdentifier(random))
     if (object === undefined) return
-    const { signal } = this.#stop
+    const { signal } = this.#context
     const origin = { user: '', command: 'swarm upgrade', nodeId: member.nodeId }
     await member.proposer.propose(
       [{ type: 'update', table: 'releaseRollouts', object, version: meta.version }],
@@ -174,25 +152,6 @@ export class RolloutLoop {
       this.#turnSinceMs = this.#components.clock.monotonicMs()
     }
     this.#watcher.forgetStatus(nodeId)
-    this.#woken.resolve()
-  }
-
-  #onCommit(commit: Commit): void {
-    if (commit.type === 'restored') {
-      this.#watcher.forgetAll()
-      this.#woken.resolve()
-    } else for (const change of commit.changes) this.#onChange(change)
-  }
-
-  #onChange(change: Change): void {
-    if (change.table === 'releaseRollouts') this.#onRollout(change.before, change.after)
-    else if (change.table === 'nodes') {
-      const { id, before, after } = change
-      if (after === undefined) this.#watcher.forget(id)
-      else if (before?.description.engineVersion !== after.description.engineVersion)
-        this.#watcher.forgetStatus(id)
-    } else if (change.table !== 'trust') return
-    this.#woken.resolve()
   }
 
   #onRollout(before: Rollout | undefined, after: Rollout | undefined): void {
