@@ -25,10 +25,17 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   store: ['raft', 'base', 'formats', 'identity/requester.ts'],
   mesh: ['raft', 'base', 'host', 'identity'],
   image: ['base', 'formats', 'host', 'identity/requester.ts'],
-  http: ['base', 'formats', 'identity/requester.ts', 'store/plain-value.ts', 'image/ports.ts'],
+  http: [
+    'base',
+    'formats',
+    'host',
+    'identity/requester.ts',
+    'store/plain-value.ts',
+    'image/ports.ts',
+  ],
   trust: ['base', 'formats', 'store', 'image/ports.ts', 'image/oci'],
   policy: ['base', 'formats', 'host', 'store', 'image/ports.ts', 'image/oci', 'trust'],
-  network: ['base', 'host', 'store', 'policy'],
+  network: ['base', 'host', 'identity/key-file.ts', 'store', 'policy'],
   runtime: ['base', 'formats', 'host', 'store', 'image/ports.ts', 'network/local/local-network.ts'],
   agent: ['base', 'formats', 'host', 'store', 'image/ports.ts', 'runtime'],
   control: ['base', 'formats', 'store', 'policy/network', 'policy/workload.ts'],
@@ -54,6 +61,23 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     'agent',
 
     'logs',
+  ],
+  // The jobs of a node that span subsystems which may not import each other.
+  node: [
+    'base',
+    'formats',
+    'host',
+    'store',
+    'mesh',
+    'image',
+    'http',
+    'trust',
+    'policy',
+    'network',
+    'runtime',
+    'agent',
+    'control',
+    'cluster',
   ],
   monitoring: ['base', 'formats', 'host', 'store', 'mesh', 'image', 'runtime', 'containers'],
   api: [
@@ -84,6 +108,8 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   client: ['base', 'store/specs', 'http', 'api'],
   stack: ['base', 'formats', 'store/specs', 'http', 'api', 'compose', 'client'],
   setup: [
+    'node',
+    'http/callers.ts',
     'base',
     'formats',
     'host',
@@ -97,8 +123,9 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     'containers',
     'api/system/tpm-json.ts',
   ],
-  // The composition root, with the adapters that connect the folders above.
+  // The composition root, which only wires the other folders together.
   daemon: [
+    'node',
     'setup',
     'base',
     'formats',
@@ -124,6 +151,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     'stack',
   ],
   cli: [
+    'image/peers/image-rates.ts',
     'monitoring/usage/interfaces.ts',
     'control/volumes/task-volumes.ts',
     'runtime/classes/runtime-definition.ts',

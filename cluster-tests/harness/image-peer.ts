@@ -9,8 +9,8 @@ import { systemRandom } from '../../src/base/random.ts'
 import { readMembership } from '../../src/cluster/membership-file.ts'
 import { addressesIn, openMember, openStartContext } from '../../src/cluster/join/start.ts'
 import { ImageStore } from '../../src/image/image-store.ts'
-import { ImageRates } from '../../src/daemon/adapters/image/image-rates.ts'
-import { MeshImagePeers } from '../../src/daemon/adapters/image/mesh-image-peers.ts'
+import { ImageRates } from '../../src/image/peers/image-rates.ts'
+import { MeshImagePeers } from '../../src/node/images/mesh-image-peers.ts'
 import { nodeDraft } from '../../src/store/testing/fixtures.ts'
 
 /** Opens an image store that connects to the swarm with the identity of a stopped daemon. */

@@ -46,7 +46,7 @@ const LOADED_ON_DEMAND = [
   'src/control/prediction/',
   'src/control/schedules/',
   'src/control/volumes/transfers/',
-  'src/daemon/adapters/admission/task-checks.ts',
+  'src/node/admission/task-checks.ts',
   'src/setup/doctor/',
   'src/setup/install/',
   'src/image/oci/cosign-signature.ts',

@@ -6,6 +6,7 @@ import type { TpmOptions } from '../cluster/tpm/tpm.ts'
 import type { MetricsPortOptions } from '../features/metrics/serving/port-options.ts'
 import type { AddressPool } from '../network/local/local-network.ts'
 import type { GenericResource } from '../store/specs/generic-resources.ts'
+import type { NetworkRate } from '../image/peers/image-rates.ts'
 
 export const LOG_LEVELS = ['debug', 'info', 'warn', 'error'] as const
 
@@ -17,24 +18,6 @@ export const BALANCERS = ['auto', 'ipvs', 'nftables', 'userspace'] as const
 
 /** Levels of task isolation from the host, strongest first. */
 export const ISOLATION_LEVELS = ['container', 'chroot', 'copy'] as const
-
-/** The pseudo-network that `--image-rate` uses for all registries, whatever their address. */
-export const REGISTRY_NETWORK = 'registry'
-
-/** Minimum rate in bytes per second. Any slower, and downloads would appear to have stalled. */
-export const IMAGE_RATE_MIN = 1_000
-
-/** Bandwidth limit for image transfers to and from a network. */
-export interface NetworkRate {
-  /**
-   * A CIDR such as `10.0.0.0/8`, an address, or {@link REGISTRY_NETWORK}. Empty for the default.
-   */
-  readonly network: string
-  /** Infinity means unlimited. */
-  readonly bytesPerSecond: number
-  /** The option as the user typed it. */
-  readonly text: string
-}
 
 /** The daemon's parsed options. */
 export interface DaemonOptions {
@@ -109,12 +92,6 @@ export const REGISTRY_LISTEN_DEFAULT = '127.0.0.1:5000'
 
 /** Default data directory of a daemon that runs as root. */
 export const DATA_DIRECTORY_DEFAULT = '/var/lib/skein'
-
-/**
- * The socket that clients use by default, and that a root daemon with the default data directory
- * listens on.
- */
-export const SOCKET_PATH_DEFAULT = '/run/skein/skein.sock'
 
 /** Name of the socket when it is inside the data directory. */
 export const SOCKET_NAME = 'skein.sock'

@@ -19,10 +19,10 @@ import { loadNative } from '../host/addon.ts'
 import { readMembership } from '../cluster/membership-file.ts'
 import { LOCK_FILE, lockDataDirectory, lockHolder } from './data-directory/data-lock.ts'
 import { unlinkDockerSocket } from './system/docker-socket.ts'
-import { HostKernel } from '../daemon/adapters/network/host-kernel.ts'
+import { HostKernel } from '../node/network/host-kernel.ts'
 import { stopKeeper } from '../host/keeper/keeper.ts'
-import { purgeLocalNetworks } from '../daemon/adapters/network/local-networks.ts'
-import { LatestMembership } from '../daemon/adapters/latest-membership.ts'
+import { purgeLocalNetworks } from '../node/network/local-networks.ts'
+import { LatestMembership } from '../node/latest-membership.ts'
 import { createOptionsCipher } from '../volumes/option-encryption.ts'
 
 /** How long to wait for the daemon to exit after SIGKILL. Freeing its memory can take a while. */

@@ -6,7 +6,7 @@
 import type { ContainerServer } from '../../containers/container-relay.ts'
 import type { StandaloneContainers } from '../../containers/standalone/standalone-containers.ts'
 import type { NodeLocalNetworks } from '../../network/local/local-networks.ts'
-import type { ImageSwarm } from '../adapters/image/required-images.ts'
+import type { ImageSwarm } from '../../node/images/required-images.ts'
 
 class ForwardRef<T> {
   #target: T | undefined

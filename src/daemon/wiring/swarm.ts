@@ -3,7 +3,7 @@
  * swarm.
  */
 import { join } from 'node:path'
-import { enforcesNetworkRules } from '../adapters/network/network-policy.ts'
+import { enforcesNetworkRules } from '../../node/network/network-policy.ts'
 import { Swarm } from '../../cluster/swarm.ts'
 import type { TpmUnlock } from '../../cluster/tpm/tpm-unlock.ts'
 import type { FormatLimit } from '../../cluster/upgrade/format-limit.ts'

@@ -6,13 +6,13 @@ import type { InfoJson } from '../../client/swarm-json.ts'
 import { shellWord } from '../../base/wording.ts'
 import { SETTINGS_PATH } from '../../setup/install/paths.ts'
 import { parseSettings, type Settings } from '../../setup/install/settings-file.ts'
-import { SOCKET_PATH_DEFAULT } from '../../setup/daemon-options.ts'
 import { LAUNCHED_VARIABLE } from '../../host/launch-variables.ts'
 import { CommandError, type CommandContext } from '../../cli/parser/command.ts'
 import { effectiveOptions, unitSettings, type DaemonInvocation } from './daemon-settings.ts'
 import type { Architecture } from './executables.ts'
 import type { Reporter } from './progress.ts'
 import { RemoteShell } from './remote-shell.ts'
+import { SOCKET_PATH_DEFAULT } from '../../http/callers.ts'
 
 const ARCHITECTURES: Readonly<Record<string, Architecture>> = {
   'Linux x86_64 64': 'x64',

@@ -16,11 +16,7 @@ import { LAUNCHER } from '../trials/launcher.ts'
 import { exists, isSameFile, isTrialRunning, trialFiles } from '../trials/trial-files.ts'
 import { hasSelinux } from '../../runtime/oci/security/selinux.ts'
 import { lockHolder } from '../data-directory/data-lock.ts'
-import {
-  DATA_DIRECTORY_DEFAULT,
-  SOCKET_PATH_DEFAULT,
-  type DaemonOptions,
-} from '../daemon-options.ts'
+import { DATA_DIRECTORY_DEFAULT, type DaemonOptions } from '../daemon-options.ts'
 import { LOCAL_PATHS, PACKAGE_PATHS, SETTINGS_PATH } from './paths.ts'
 import {
   assertNoDaemonByHand,
@@ -39,6 +35,7 @@ import { INSTALL_MODULE } from './selinux-module.ts'
 import { startUnit, systemctl, unitProperty } from './service.ts'
 import { parseSettings, type Settings } from './settings-file.ts'
 import { GROUPS, UNIT_MARKER, UNIT_NAME, systemdUnit } from './unit.ts'
+import { SOCKET_PATH_DEFAULT } from '../../http/callers.ts'
 
 /** Changing a module compiles the whole SELinux policy. */
 const MODULE_TIMEOUT_MS = 600_000

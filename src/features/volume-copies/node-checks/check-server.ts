@@ -15,7 +15,7 @@ import { expandMount, templateValues } from '../../../store/specs/task-templates
 import { assertRuntimeSuits, usesWasm } from '../../../store/specs/wasm-tasks.ts'
 import type { Task } from '../../../store/tables/tasks.ts'
 import type { VolumeStore } from '../../../volumes/volume-store.ts'
-import type { AdmissionHook } from '../../../daemon/adapters/admission/admission-hook.ts'
+import type { AdmissionHook } from '../../../node/admission/admission-hook.ts'
 import { CONTAINERS_MAX, decodeMessage, trialTask } from './check-messages.ts'
 import type { Message, TaskRequest } from './check-messages.ts'
 

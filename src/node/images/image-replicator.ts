@@ -1,0 +1,219 @@
+/**
+ * Fetches the image copies assigned to this node (`store/tables/image-copies.ts`), one at a time,
+ * and reports their state to the swarm.
+ *
+ *   wanted ──► fetched ──► present ──(checked periodically: a user may have removed it)
+ *      └─ no space ──► full ──► retried once the disk has more free space
+ */
+import { backoffMs } from '../../base/backoff.ts'
+import type { Clock, Timer } from '../../base/clock.ts'
+import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
+import type { Logger } from '../../base/log.ts'
+import { LatestTask } from '../../base/latest-task.ts'
+import { Lazy } from '../../base/lazy.ts'
+import type { Images, LookupOptions } from '../../image/ports.ts'
+import { features } from '../../store/features.ts'
+import { truncateReportText } from '../../store/report-limits.ts'
+import type { ImageCopy } from '../../store/tables/image-copies.ts'
+import { POLICY_ID } from '../../store/tables/policy.ts'
+import type { Proposer } from '../../store/transactions/transaction.ts'
+import type { StoreView } from '../../store/view.ts'
+
+/** Bounds of the exponential backoff after a failed fetch. */
+const RETRY_MIN_MS = 5_000
+const RETRY_MAX_MS = 10 * 60_000
+
+/** Delay before retrying a report that could not be delivered. */
+const REPORT_RETRY_MS = 5_000
+
+/** Interval between checks that an image is still present, in case a user removed it. */
+const CHECK_INTERVAL_MS = 60_000
+
+/** Interval between checks of a full disk. */
+const DISK_CHECK_INTERVAL_MS = 30_000
+
+/**
+ * How much space must be freed before retrying an image that did not fit. A failed attempt wastes a
+ * download, possibly over an expensive link.
+ */
+const SPACE_FREED_BYTES_MIN = 16 * 1024 ** 2
+
+const NO_LONGER_NEEDED = new SwarmError('ABORTED', 'image: this node no longer needs a copy')
+
+interface Components {
+  readonly store: StoreView
+  readonly proposer: Proposer
+  readonly images: Pick<Images, 'ensure' | 'find' | 'signatures'>
+  /** Returns the free space on the disk that holds the images. */
+  readonly freeBytes: () => Promise<number>
+  readonly clock: Clock
+  readonly log: Logger
+}
+
+type Outcome = Pick<ImageCopy, 'state' | 'message'>
+
+/** The result of the most recent check of a copy. */
+interface CheckResult {
+  /** Monotonic time of the next check. */
+  readonly nextCheckMs: number
+  readonly outcome: Outcome
+  /** Number of consecutive failures. */
+  readonly failures: number
+  /** Free disk space when this outcome first occurred. */
+  readonly freeBytes: number
+}
+
+export class ImageReplicator {
+  readonly #components: Components
+  readonly #nodeId: string
+  readonly #stop = new AbortController()
+  readonly #reconciler: LatestTask<'reconcile'>
+  readonly #results = new Map<string, CheckResult>()
+  readonly #signatures = new Lazy(
+    async () => new (await import('./signature-copies.ts')).SignatureCopies(this.#components),
+  )
+  /** The fetch in progress. It is aborted if the copy is no longer needed. */
+  #fetching: { readonly id: string; readonly controller: AbortController } | undefined
+  #unsubscribe: () => void = () => {}
+  #timer: Timer | undefined
+
+  constructor(components: Components, nodeId: string) {
+    this.#components = components
+    this.#nodeId = nodeId
+    this.#reconciler = new LatestTask<'reconcile'>(
+      () => this.#reconcile(),
+      (error) => {
+        if (this.#stop.signal.aborted) return
+        components.log.error({ err: error }, 'failed to maintain image copies')
+        this.#reconcileIn(RETRY_MAX_MS)
+      },
+    )
+  }
+
+  start(): void {
+    const { store } = this.#components
+    this.#unsubscribe = store.onCommit((commit) => {
+      const isRelevant =
+        commit.type === 'restored' || commit.changes.some(({ table }) => table === 'imageCopies')
+      if (!isRelevant) return
+      const { id = '', controller } = this.#fetching ?? {}
+      if (store.get('imageCopies', id) === undefined) controller?.abort(NO_LONGER_NEEDED)
+      this.#reconciler.request('reconcile')
+    })
+    this.#reconciler.request('reconcile')
+  }
+
+  async stop(): Promise<void> {
+    this.#unsubscribe()
+    this.#stop.abort(new SwarmError('SHUTTING_DOWN', 'images: node is stopping'))
+    await this.#reconciler.settled()
+    this.#timer?.cancel()
+  }
+
+  #reconcileIn(waitMs: number): void {
+    this.#timer?.cancel()
+    this.#timer = this.#components.clock.after(waitMs, () => this.#reconciler.request('reconcile'))
+  }
+
+  async #reconcile(): Promise<void> {
+    while (!this.#stop.signal.aborted) {
+      const [next] = this.#assignedCopies().toSorted(
+        (a, b) => this.#nextCheckMs(a) - this.#nextCheckMs(b),
+      )
+      if (next === undefined) return
+      const waitMs = this.#nextCheckMs(next) - this.#components.clock.monotonicMs()
+      if (waitMs > 0) {
+        this.#reconcileIn(waitMs)
+        return
+      }
+      await this.#check(next)
+    }
+  }
+
+  /** Returns this node's copies, and forgets the results for any others. */
+  #assignedCopies(): readonly ImageCopy[] {
+    const copies = this.#components.store.find('imageCopies', 'nodeId', this.#nodeId)
+    const ids = new Set(copies.map(({ id }) => id))
+    for (const id of this.#results.keys()) if (!ids.has(id)) this.#results.delete(id)
+    return copies
+  }
+
+  #nextCheckMs({ id }: ImageCopy): number {
+    return this.#results.get(id)?.nextCheckMs ?? 0
+  }
+
+  async #check(copy: ImageCopy): Promise<void> {
+    const { clock, store, freeBytes } = this.#components
+    const previous = this.#results.get(copy.id)
+    const outcome = (await this.#outcomeIfStillFull(previous)) ?? (await this.#fetch(copy))
+    if (store.get('imageCopies', copy.id) === undefined) return
+    const isReported = await this.#report(copy, outcome)
+    const failures = outcome.state === 'wanted' ? (previous?.failures ?? 0) + 1 : 0
+    const pauseMs = {
+      present: isReported ? CHECK_INTERVAL_MS : REPORT_RETRY_MS,
+      full: isReported ? DISK_CHECK_INTERVAL_MS : REPORT_RETRY_MS,
+      wanted: backoffMs(failures - 1, { minMs: RETRY_MIN_MS, maxMs: RETRY_MAX_MS }),
+    }[outcome.state]
+    const result = { outcome, failures, nextCheckMs: clock.monotonicMs() + pauseMs }
+    const isSame = outcome === previous?.outcome
+    this.#results.set(copy.id, {
+      ...result,
+      freeBytes: isSame ? previous.freeBytes : await freeBytes(),
+    })
+  }
+
+  /**
+   * Returns the previous outcome if the disk was full and not enough space has been freed since.
+   */
+  async #outcomeIfStillFull(previous: CheckResult | undefined): Promise<Outcome | undefined> {
+    if (previous?.outcome.state !== 'full') return undefined
+    const freed = (await this.#components.freeBytes()) - previous.freeBytes
+    return freed < SPACE_FREED_BYTES_MIN ? previous.outcome : undefined
+  }
+
+  async #fetch({ id, image, state }: ImageCopy): Promise<Outcome> {
+    const { images, log, store } = this.#components
+    const controller = new AbortController()
+    this.#fetching = { id, controller }
+    const signal = AbortSignal.any([this.#stop.signal, controller.signal])
+    try {
+      const isPresent = state === 'present' && (await images.find(image)) !== undefined
+      // With a digest, Docker Hub can only send the image that was chosen.
+      const mayUseHub = features(store).hubNames && image.includes('@')
+      const options: LookupOptions = { signal, lookup: mayUseHub ? 'hub' : undefined }
+      if (!isPresent) {
+        await images.ensure(image, options)
+        log.info({ image }, 'fetched image copy')
+      }
+      const keys = store.get('policies', POLICY_ID)?.spec.admission.signatures?.cosignKeys ?? []
+      if (keys.length > 0) await (await this.#signatures.get()).fetch(image, keys, options)
+      return { state: 'present', message: '' }
+    } catch (error) {
+      this.#stop.signal.throwIfAborted()
+      log.debug({ image, err: error }, 'cannot fetch image copy yet')
+      const isFull = isSwarmError(error, 'STORAGE_FULL')
+      return { state: isFull ? 'full' : 'wanted', message: truncateReportText(errorText(error)) }
+    } finally {
+      this.#fetching = undefined
+    }
+  }
+
+  /**
+   * Reports an outcome and returns whether the swarm has recorded it. Of several consecutive
+   * errors, only the first is reported.
+   */
+  async #report(copy: ImageCopy, { state, message }: Outcome): Promise<boolean> {
+    const { id, nodeId } = copy
+    if (copy.state === state && (copy.message === '') === (message === '')) return true
+    try {
+      const { signal } = this.#stop
+      const report = { type: 'observeCopy', id, nodeId, state, message } as const
+      await this.#components.proposer.propose([report], { signal })
+      return true
+    } catch (error) {
+      if (!isSwarmError(error)) throw error
+      this.#components.log.debug({ err: error }, 'cannot report image copy state yet')
+      return false
+    }
+  }
+}

@@ -1,0 +1,154 @@
+/**
+ * Tells the image store, which opens before this node is in a swarm, which images are required.
+ * - The swarm requires the images of all services, of their previous specs (for rollback), and of
+ *   all unfinished tasks. A possibly stale replica is never used, because pruning from an old list
+ *   could remove the only copy of an image that a new service needs.
+ * - A worker requires the images of its unfinished tasks and the copies assigned to it
+ *   (`store/tables/image-copies.ts`), and may not fetch any others. Older releases do not send
+ *   their store index and could be denied an image they need, so workers may fetch anything while
+ *   such a node is in the swarm.
+ */
+import { isSwarmError } from '../../base/errors.ts'
+import type { SwarmMember } from '../../cluster/member.ts'
+import type { Clock } from '../../base/clock.ts'
+import { deadline } from '../../base/deadline.ts'
+import type { ImageAccess } from '../../image/swarm-ports.ts'
+import type { RequiredReferences } from '../../image/gc/retention.ts'
+import { features } from '../../store/features.ts'
+import { compareTaskStates, isTerminal, type Task } from '../../store/tables/tasks.ts'
+import type { StoreView } from '../../store/view.ts'
+
+/** Timeout for the leader to confirm that this replica is up to date. */
+const READ_TIMEOUT_MS = 2_000
+
+/** How long a request waits for this replica to catch up. The peer gives up after 3 s. */
+const CATCH_UP_TIMEOUT_MS = 2_000
+
+/** The part of the swarm that image retention depends on. */
+export interface ImageSwarm {
+  readonly member:
+    | {
+        readonly nodeId: string
+        readonly store: StoreView
+        readonly raft: Pick<SwarmMember['raft'], 'leader' | 'read'>
+      }
+    | undefined
+  readonly attachment:
+    | { readonly agent: { tasks(): readonly Pick<Task, 'spec' | 'status' | 'desiredState'>[] } }
+    | undefined
+}
+
+interface StandaloneContainers {
+  list(): readonly { readonly local: { readonly imageId: string } }[]
+}
+
+/**
+ * The image store is opened before the swarm and the containers, so both functions return undefined
+ * early in start-up.
+ */
+interface RequiredImagesComponents {
+  readonly clock: Clock
+  readonly swarm: () => ImageSwarm | undefined
+  readonly standaloneContainers: () => StandaloneContainers | undefined
+}
+
+export class RequiredImages implements ImageAccess {
+  readonly #clock: Clock
+  readonly #swarm: () => ImageSwarm | undefined
+  readonly #standaloneContainers: () => StandaloneContainers | undefined
+
+  constructor({ clock, swarm, standaloneContainers }: RequiredImagesComponents) {
+    this.#clock = clock
+    this.#swarm = swarm
+    this.#standaloneContainers = standaloneContainers
+  }
+
+  get index(): number {
+    return this.#swarm()?.member?.store.index ?? 0
+  }
+
+  /**
+   * Whether layer blobs must be kept for peers whose release cannot transfer unpacked layers. True
+   * outside a swarm, because this node may later join one with older releases.
+   */
+  get needsBlobs(): boolean {
+    const store = this.#swarm()?.member?.store
+    return store === undefined || !features(store).layerTransfer
+  }
+
+  neededBy(nodeId: string): ReadonlySet<string> | undefined {
+    const store = this.#swarm()?.member?.store
+    // Requests can arrive while this node is still resuming its membership.
+    if (store === undefined) return new Set()
+    if (!features(store).restrictedImageAccess) return undefined
+    if (store.get('nodes', nodeId)?.spec.Role === 'manager') return undefined
+    return new Set([
+      ...unfinishedTaskImages(store.find('tasks', 'nodeId', nodeId)),
+      ...assignedCopies(store, nodeId),
+    ])
+  }
+
+  async waitForIndex(index: number): Promise<void> {
+    using limit = deadline(this.#clock, CATCH_UP_TIMEOUT_MS, 'replica')
+    try {
+      await this.#swarm()?.member?.store.waitForIndex(index, { signal: limit.signal })
+    } catch (error) {
+      if (!isSwarmError(error, 'TIMED_OUT')) throw error
+    }
+  }
+
+  /**
+   * Reads the references of the required images. Returns undefined outside a swarm, or if no leader
+   * confirms the read.
+   */
+  readonly read: RequiredReferences = async () => {
+    const { member, attachment } = this.#swarm() ?? {}
+    if (member?.raft.leader === undefined || attachment === undefined) return undefined
+    try {
+      const { store, nodeId } = member
+      return await member.raft.read(
+        // Include this node's own tasks and containers, which the swarm may not know about yet.
+        () => {
+          const required = requiredImages(store, attachment.agent.tasks())
+          const containers = this.#standaloneContainers()?.list() ?? []
+          const containerImages = containers.map(({ local }) => local.imageId)
+          return new Set([...required, ...assignedCopies(store, nodeId), ...containerImages])
+        },
+        { timeoutMs: READ_TIMEOUT_MS },
+      )
+    } catch (error) {
+      if (isSwarmError(error)) return undefined
+      throw error
+    }
+  }
+}
+
+/** Returns the references of the image copies assigned to a node. */
+function assignedCopies(store: StoreView, nodeId: string): readonly string[] {
+  return store.find('imageCopies', 'nodeId', nodeId).map(({ image }) => image)
+}
+
+/** Returns the references of the images that services or tasks require. */
+export function requiredImages(
+  store: Pick<StoreView, 'list'>,
+  ownTasks: readonly Pick<Task, 'spec' | 'status' | 'desiredState'>[],
+): Set<string> {
+  const references = new Set<string>()
+  for (const { spec, previousSpec } of store.list('services')) {
+    references.add(spec.TaskTemplate.ContainerSpec.Image)
+    if (previousSpec !== undefined) {
+      references.add(previousSpec.TaskTemplate.ContainerSpec.Image)
+    }
+  }
+  return new Set([...references, ...unfinishedTaskImages([...store.list('tasks'), ...ownTasks])])
+}
+
+/** Returns the image references of the tasks that are running or may run again. */
+function unfinishedTaskImages(
+  tasks: readonly Pick<Task, 'spec' | 'status' | 'desiredState'>[],
+): ReadonlySet<string> {
+  const isFinished = ({ status, desiredState }: (typeof tasks)[number]): boolean =>
+    isTerminal(status.state) && compareTaskStates(desiredState, 'running') > 0
+  const unfinished = tasks.filter((task) => !isFinished(task))
+  return new Set(unfinished.map(({ spec }) => spec.ContainerSpec.Image))
+}

@@ -1,0 +1,191 @@
+/**
+ * Keeps this node's attachments in the store (`store/tables/attachments.ts`) in sync with its
+ * containers. A container is connected only after its address is stored. All other changes are
+ * reported after the fact, and retried until a leader accepts them.
+ *
+ * A container keeps its attachment while its restart policy restarts it. A crash loop therefore
+ * writes nothing to the store, and after a reboot the container can start without a leader.
+ *
+ * Invariant: each container has at most one change in progress.
+ */
+import { isDeepStrictEqual } from 'node:util'
+import type { Clock } from '../../base/clock.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { formatIpv4, ipv4Number } from '../../base/ipv4.ts'
+import { isSwarmEndpoint, type JoiningContainer } from '../../network/local/local-network.ts'
+import type { Logger } from '../../base/log.ts'
+import type { Random } from '../../base/random.ts'
+import { RetryLoop } from '../../base/retry-loop.ts'
+import { NodeUsage } from '../../control/scheduler/node-usage.ts'
+import type { ConnectedContainer } from '../../network/local/network-files.ts'
+import { proposeContended } from '../../store/transactions/contended-proposal.ts'
+import { attachmentId, type ContainerEndpoint } from '../../store/tables/attachments.ts'
+import type { Action, Proposer } from '../../store/transactions/transaction.ts'
+import type { StoreView } from '../../store/view.ts'
+
+const RETRIES = { backoffMinMs: 500, backoffMaxMs: 10_000 }
+
+/** How long `docker stop` waits for the report, so that a following `network rm` succeeds. */
+const REPORT_WAIT_MS = 2_000
+
+export interface ReporterComponents {
+  readonly nodeId: string
+  readonly store: StoreView
+  readonly proposer: Proposer
+  readonly clock: Clock
+  readonly random: Random
+  readonly log: Logger
+  /** The containers that are currently connected to networks, by ID. */
+  readonly placed: ReadonlyMap<string, ConnectedContainer>
+  /** IDs of the containers that keep their address because they are running or will restart. */
+  readonly held: ReadonlySet<string>
+}
+
+export class AttachmentReporter {
+  readonly #components: ReporterComponents
+  readonly #stopping = new AbortController()
+  readonly #loop: RetryLoop
+  readonly #unsubscribe: () => void
+  /** The last queued change of each container that has one. These promises never reject. */
+  readonly #queues = new Map<string, Promise<unknown>>()
+  #lastAddress: number | undefined
+
+  constructor(components: ReporterComponents) {
+    this.#components = components
+    this.#loop = new RetryLoop(components, RETRIES, {
+      isNeeded: () => this.#outdatedContainerIds().length > 0,
+      attempt: async () => {
+        await Promise.all(this.#outdatedContainerIds().map((id) => this.#sendUpdate(id)))
+      },
+    })
+    this.#unsubscribe = components.store.onCommit((commit) => {
+      const isRelevant =
+        commit.type === 'restored' ||
+        commit.changes.some(({ table }) => table === 'attachments' || table === 'networks')
+      if (isRelevant) this.#loop.nudge()
+    })
+    this.#loop.nudge()
+  }
+
+  async stop(): Promise<void> {
+    this.#unsubscribe()
+    this.#loop.stop()
+    this.#stopping.abort(new SwarmError('SHUTTING_DOWN', 'networks: the node is stopping'))
+    await Promise.all(this.#queues.values())
+  }
+
+  /** Returns the container's attachment from the store. */
+  stored(containerId: string): ContainerEndpoint | undefined {
+    const { store, nodeId } = this.#components
+    const found = store.get('attachments', attachmentId({ nodeId, containerId }))
+    if (found === undefined) return undefined
+    const { id: _id, meta: _meta, ...endpoint } = found
+    return endpoint
+  }
+
+  /**
+   * Stores the container's attachment, then calls `connect`.
+   * @throws NO_LEADER or RESOURCE_EXHAUSTED, among others
+   */
+  claim<T>(readContainer: () => JoiningContainer, connect: () => Promise<T>): Promise<T> {
+    return this.#enqueue(readContainer().id, async () => {
+      await this.#claim(readContainer())
+      return await connect()
+    })
+  }
+
+  /**
+   * Reports any change to a container's attachment. Resolves once the change is stored, or after a
+   * short timeout.
+   */
+  async report(containerId: string): Promise<void> {
+    if (this.#pendingUpdate(containerId) === undefined) return
+    const timeout = Promise.withResolvers<void>()
+    const timer = this.#components.clock.after(REPORT_WAIT_MS, timeout.resolve)
+    await Promise.race([this.#sendUpdate(containerId), timeout.promise])
+    timer.cancel()
+  }
+
+  async #claim(container: JoiningContainer): Promise<void> {
+    const stored = this.stored(container.id)
+    if (isDeepStrictEqual(this.#buildEndpoint(container, stored?.address ?? ''), stored)) return
+    await proposeContended({ propose: (actions) => this.#propose(actions) }, () => {
+      const address = this.stored(container.id)?.address ?? this.#findFreeAddress()
+      return [{ type: 'attachContainer', ...this.#buildEndpoint(container, address) }]
+    })
+  }
+
+  #findFreeAddress(): string {
+    const { store, nodeId } = this.#components
+    const node = store.get('nodes', nodeId)
+    const usage = node && new NodeUsage(node)
+    for (const task of store.find('tasks', 'nodeId', nodeId)) usage?.add(task)
+    for (const { address } of store.find('attachments', 'nodeId', nodeId))
+      usage?.holdAddress(ipv4Number(address))
+    this.#lastAddress = usage?.freeAddress(this.#lastAddress)
+    if (this.#lastAddress !== undefined) return formatIpv4(this.#lastAddress)
+    const message = `node ${nodeId}: no free address for a container; stop containers or move tasks`
+    throw new SwarmError('RESOURCE_EXHAUSTED', message)
+  }
+
+  #buildEndpoint(container: JoiningContainer, address: string): ContainerEndpoint {
+    const { store, nodeId } = this.#components
+    const { id: containerId, name, hostname, endpoints, nameservers = [] } = container
+    const hostnames = hostname === undefined ? [] : [hostname]
+    const networks = endpoints
+      .filter(({ network }) => store.get('networks', network) !== undefined)
+      .map(({ network, aliases = [] }) => ({
+        networkId: network,
+        aliases: [...aliases, ...hostnames],
+      }))
+    return { nodeId, containerId, name, address, networks, nameservers }
+  }
+
+  #outdatedContainerIds(): string[] {
+    const { store, nodeId, placed } = this.#components
+    const stored = store
+      .find('attachments', 'nodeId', nodeId)
+      .map((attachment) => attachment.containerId)
+    const ids = new Set([...stored, ...placed.keys()])
+    return [...ids].filter((id) => this.#pendingUpdate(id) !== undefined)
+  }
+
+  /** Returns the attachment to write for a container, or undefined if the store is up to date. */
+  #pendingUpdate(id: string): ContainerEndpoint | undefined {
+    const { placed, held } = this.#components
+    const [container, stored] = [placed.get(id), this.stored(id)]
+    const detached = stored && { ...stored, networks: [] }
+    if (container === undefined) return held.has(id) ? undefined : detached
+    const endpoints = container.endpoints.filter(isSwarmEndpoint)
+    const endpoint = this.#buildEndpoint({ ...container, endpoints }, endpoints[0]?.address ?? '')
+    if (endpoint.networks.length === 0) return detached
+    return isDeepStrictEqual(endpoint, stored) ? undefined : endpoint
+  }
+
+  #sendUpdate(id: string): Promise<void> {
+    return this.#enqueue(id, async () => {
+      const update = this.#pendingUpdate(id)
+      try {
+        if (update !== undefined) await this.#propose([{ type: 'attachContainer', ...update }])
+      } catch (error) {
+        if (!isSwarmError(error)) throw error
+        const fields = { container: id, err: error }
+        this.#components.log.debug(fields, 'cannot report container networks yet')
+      }
+    })
+  }
+
+  #propose(actions: readonly Action[]): ReturnType<Proposer['propose']> {
+    return this.#components.proposer.propose(actions, { signal: this.#stopping.signal })
+  }
+
+  async #enqueue<T>(id: string, change: () => Promise<T>): Promise<T> {
+    const result = Promise.resolve(this.#queues.get(id)).then(change)
+    const queued = Promise.allSettled([result])
+    this.#queues.set(id, queued)
+    await queued
+    if (this.#queues.get(id) === queued) this.#queues.delete(id)
+    this.#loop.nudge()
+    return await result
+  }
+}

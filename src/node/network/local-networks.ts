@@ -1,0 +1,111 @@
+/** Wires the node-local networks to the host and the swarm. */
+import type { Clock } from '../../base/clock.ts'
+import type { Logger } from '../../base/log.ts'
+import type { Random } from '../../base/random.ts'
+import { NodeLocalNetworks } from '../../network/local/local-networks.ts'
+import type { LocalNetworksComponents } from '../../network/local/local-networks.ts'
+import type { LocalNetworksOptions } from '../../network/local/drivers.ts'
+import type { HostPort } from '../../network/local/published-ports.ts'
+import type { Native, NativeLoad } from '../../host/addon.ts'
+import type { Keeper } from '../../host/keeper/keeper.ts'
+import { isNetlinkError } from '../../network/netlink/netlink-error.ts'
+import { decodeOpenSocket, dumpOpenSockets } from '../../network/netlink/sock-diag.ts'
+import { NetlinkSocket } from '../../network/netlink/socket.ts'
+import type { StoreView } from '../../store/view.ts'
+import type { HostKernel } from './host-kernel.ts'
+import { ignoreProcErrors, findSocketOwner } from '../../host/socket-process.ts'
+import type { LatestMembership } from '../latest-membership.ts'
+import { readFile } from 'node:fs/promises'
+
+interface LocalNetworksDependencies extends Pick<LocalNetworksComponents, 'overlays'> {
+  readonly clock: Clock
+  readonly random: Random
+  readonly log: Logger
+  readonly native: NativeLoad
+  readonly kernel: HostKernel
+  readonly membership: LatestMembership
+  readonly keeper?: Keeper | undefined
+}
+
+/** Opens the networks. They stay usable when the node leaves a swarm. @throws STORAGE_FULL */
+export async function openLocalNetworks(
+  dependencies: LocalNetworksDependencies,
+  options: Pick<LocalNetworksOptions, 'dataDirectory' | 'addressPools'>,
+): Promise<NodeLocalNetworks> {
+  const networks = await NodeLocalNetworks.open(buildComponents(dependencies), options)
+  dependencies.keeper?.onReplaced(() => {
+    networks.repair().catch((error: unknown) => {
+      dependencies.log.warn({ err: error }, 'could not hand local networks to the new keeper')
+    })
+  })
+  return networks
+}
+
+/** Removes the networks' kernel state. Their containers must have stopped. */
+export async function purgeLocalNetworks(
+  dependencies: LocalNetworksDependencies,
+  dataDirectory: string,
+): Promise<void> {
+  await NodeLocalNetworks.purge(buildComponents(dependencies), { dataDirectory })
+}
+
+function buildComponents({
+  kernel,
+  membership,
+  native,
+  keeper,
+  ...rest
+}: LocalNetworksDependencies): LocalNetworksComponents {
+  return {
+    ...rest,
+    native,
+    repairs: kernel.repairs,
+    firewall: kernel.firewall,
+    keeper: () => keeper?.local(),
+    enableForwarding: (family) => kernel.enableForwarding(family),
+    onRulesLoaded: () => kernel.raiseHalfClosedTimeout(),
+    swarmRanges: () => [
+      ...membership.addressPools(),
+      ...(membership.store?.list('networks') ?? []).flatMap(({ subnet }) => subnet ?? []),
+    ],
+    holderOf: async (port) => {
+      const service = describeService(membership.store, port)
+      if (service !== undefined || native.type === 'absent') return service
+      return await describeListener(native.native, port)
+    },
+  }
+}
+
+/** Describes the service that publishes the port, if any. */
+function describeService(store: StoreView | undefined, port: HostPort): string | undefined {
+  const found = store
+    ?.list('services')
+    .find(({ endpoint }) =>
+      endpoint?.ports.some(
+        (entry) => entry.publishedPort === port.hostPort && entry.protocol === port.protocol,
+      ),
+    )
+  return found && `service ${found.spec.Name}`
+}
+
+/** Describes the process that is listening on the port, if this process is allowed to see it. */
+async function describeListener(native: Native, port: HostPort): Promise<string | undefined> {
+  const { protocol, hostPort } = port
+  if (protocol === 'sctp') return undefined
+  try {
+    await using socket = await NetlinkSocket.open(native, { protocol: 'diag' })
+    for (const family of ['ipv4', 'ipv6'] as const) {
+      const open = (await socket.dump(dumpOpenSockets({ protocol, family }))).map(decodeOpenSocket)
+      const found = open.find((entry) => entry.port === hostPort)
+      const pid = found && (await findSocketOwner(found.inode))
+      if (pid === undefined) continue
+      const name =
+        (await ignoreProcErrors(readFile(`/proc/${pid}/comm`, 'utf8')))?.trim() ?? 'a program'
+      return `${name} (process ${pid})`
+    }
+  } catch (error) {
+    if (!isNetlinkError(error)) throw error
+    // The kernel could not report the socket's owner.
+  }
+  return undefined
+}

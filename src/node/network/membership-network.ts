@@ -1,0 +1,416 @@
+/**
+ * This node's networking while it is in a swarm: the data plane, load balancers and DNS resolver,
+ * each of which is kept in sync with the store. Kernel features are optional, since published ports
+ * always work in userspace.
+ *
+ * Nothing in the kernel changes until the agent has loaded its tasks, and the kernel state stays in
+ * place on shutdown, so upgrading the daemon drops no packets. The state is removed when the node
+ * leaves the swarm.
+ */
+import type { Agent } from '../../agent/agent.ts'
+import type { Clock } from '../../base/clock.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import type { Logger } from '../../base/log.ts'
+import type { Random } from '../../base/random.ts'
+import type { BalancerReport } from '../../network/balancer-report.ts'
+import type { CarrierComponents, PacketCarrier } from '../../network/carrier/packet-carrier.ts'
+import { DnsService } from '../../network/dns/dns-service.ts'
+import type { KnownNames } from '../../network/dns/responder.ts'
+import { combineProgress, type AppliedProgress } from '../../network/drain/progress.ts'
+import type { DrainResult } from '../../network/servers/drain-connections.ts'
+import { LayeredBalancer } from '../../network/layered-balancer.ts'
+import { NetworkReconciler, type HostAddresses } from '../../network/network.ts'
+import { isLoopbackAddress, matchAddresses, ownLoopback } from '../../store/port-addresses.ts'
+import { toIpv6Address } from '../../store/ipv6.ts'
+import { gatewayOf } from '../../base/ipv4.ts'
+import type { DataPlane } from '../../network/plane/plane.ts'
+import { DataPlaneReconciler } from '../../network/plane/plane-reconciler.ts'
+import type { ReconciledDataPlane } from '../../network/plane/plane-reconciler.ts'
+import type { LoadBalancer, RemoteConnection, RemoteDialer } from '../../network/ports.ts'
+import type { RepairWatch } from '../../network/repair/kernel-repairs.ts'
+import { kernelNames } from '../../host/kernel-names.ts'
+import { overlayPath, withWireguard, type OverlayPath } from '../../network/underlay.ts'
+import { UserspaceBalancer } from '../../network/userspace/balancer.ts'
+import { OverlayPaths, type PathLinks } from '../../network/paths/overlay-paths.ts'
+import { WireguardPaths } from '../../network/wireguard/wireguard-paths.ts'
+import type { WireguardComponents } from '../../network/wireguard/wireguard-paths.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import type { StoreView } from '../../store/view.ts'
+import type { Keeper } from '../../host/keeper/keeper.ts'
+import type { KernelBalancer, HostKernel } from './host-kernel.ts'
+import type { FirewallNeeds } from '../../network/host-firewall/firewall-watch.ts'
+import { memberFirewallNeeds } from './firewall-needs.ts'
+import { NetworkPolicy } from './network-policy.ts'
+import type { TaskDataPlane } from './plane-task-networks.ts'
+
+export interface MembershipNetworkComponents {
+  readonly store: StoreView
+  readonly clock: Clock
+  readonly random: Random
+  readonly log: Logger
+  readonly kernel: HostKernel
+  /** This node's local view of its tasks. */
+  readonly ownTasks: Pick<Agent, 'tasks' | 'onChange'>
+  readonly dialer: RemoteDialer
+  readonly links: PathLinks
+  readonly addressWatch: HostAddresses
+  /** Opens a stream to another node's {@link MembershipNetwork.accept}. @throws UNAVAILABLE */
+  readonly openPackets: CarrierComponents['openStream']
+  readonly exchangeKeys: WireguardComponents['exchangeKeys']
+  /** Without a keeper, containers cannot resolve names while the daemon is down. */
+  readonly keeper?: Keeper | undefined
+}
+
+interface MembershipNetworkOptions {
+  readonly nodeId: string
+  readonly listenAddress: string
+  /** Whether published ports also listen on IPv6. */
+  readonly hasIpv6: boolean
+}
+
+interface KernelNetworking {
+  readonly plane: DataPlane
+  readonly carrier: PacketCarrier | undefined
+  readonly balancer: KernelBalancer
+  readonly reconciler: DataPlaneReconciler
+  readonly policy: NetworkPolicy
+  readonly paths: OverlayPaths
+  readonly wireguard: WireguardPaths
+}
+
+/** The running network components of this node's swarm membership. */
+export class MembershipNetwork {
+  readonly #components: MembershipNetworkComponents
+  readonly #options: MembershipNetworkOptions
+  readonly #balancer: LoadBalancer
+  readonly #userspace: UserspaceBalancer
+  readonly #kernel: KernelNetworking | undefined
+  readonly #network: NetworkReconciler
+  readonly #dns: DnsService | undefined
+  readonly #firewallNeeds: FirewallNeeds
+  /**
+   * The subnet whose gateway address the resolver was last told to listen on. `done` resolves once
+   * it has switched to that address, and never rejects.
+   */
+  #resolverMove: { readonly subnet: string | undefined; readonly done: Promise<unknown> } = {
+    subnet: undefined,
+    done: Promise.resolve(),
+  }
+  #unsubscribe: (() => void) | undefined
+  #watches: readonly RepairWatch[] = []
+
+  private constructor(
+    components: MembershipNetworkComponents,
+    options: MembershipNetworkOptions,
+    kernel: KernelNetworking | undefined,
+  ) {
+    const { kernel: host, ...shared } = components
+    this.#components = components
+    this.#options = options
+    this.#kernel = kernel
+    const userspace = UserspaceBalancer.create(shared, { reason: host.choice.reason })
+    this.#userspace = userspace
+    const { log } = components
+    this.#balancer =
+      kernel === undefined
+        ? userspace
+        : new LayeredBalancer({ kernel: kernel.balancer, userspace, log })
+    const routed = kernel !== undefined
+    const links = kernel?.paths ?? components.links
+    const onApplied = (): void => host.firewall?.onNeedsChanged()
+    this.#network = new NetworkReconciler(
+      { ...shared, balancer: this.#balancer, links, onApplied },
+      { ...options, routed },
+    )
+    this.#firewallNeeds = memberFirewallNeeds(this.#network, kernel?.reconciler, host)
+    this.#dns = kernel === undefined ? undefined : this.#createDns(kernel)
+  }
+
+  /** Opens the kernel components, falling back to userspace. See also {@link startServing}. */
+  static async start(
+    components: MembershipNetworkComponents,
+    options: MembershipNetworkOptions,
+  ): Promise<MembershipNetwork> {
+    const kernel = await openKernel(components, options)
+    const network = new MembershipNetwork(components, options, kernel)
+    if (kernel !== undefined)
+      network.#watches = await watchKernel(components.kernel, kernel, options)
+    const subnet = components.store.get('nodes', options.nodeId)?.subnet
+    if (kernel === undefined && subnet !== undefined)
+      await components.kernel.adoptSimpleBridge(options.nodeId, subnet)
+    // Nodes on loopback addresses share their host, as in a demo, and leave its firewall alone.
+    if (!isLoopbackAddress(options.listenAddress))
+      await components.kernel.firewall?.add(network.#firewallNeeds)
+    if (subnet !== undefined) await network.#dns?.prepare(gatewayOf(subnet))
+    return network
+  }
+
+  /**
+   * Starts programming the kernel, load balancing and serving DNS. Call it only once this node's
+   * tasks are known, because a container that is not among them loses its network access.
+   */
+  startServing(): void {
+    this.#kernel?.reconciler.start()
+    this.policy?.start()
+    this.#network.start()
+    this.#unsubscribe = this.#components.store.onCommit(() => this.#updateResolver())
+    this.#updateResolver()
+  }
+
+  /** Undefined if this node has no data plane. */
+  get policy(): NetworkPolicy | undefined {
+    return this.#kernel?.policy
+  }
+
+  /** @throws RUNTIME_FAILED if a port that the task publishes in host mode is in use */
+  async checkHostPorts({ ports }: Pick<Task, 'ports'>): Promise<void> {
+    for (const hostPort of ports) {
+      const { publishMode, protocol, publishedPort: port } = hostPort
+      if (publishMode !== 'host' || port === 0) continue
+      for (const address of this.#listenAddresses(hostPort)) {
+        const problem = await this.#userspace.tryPort({ protocol, address, port })
+        if (problem === undefined) continue
+        const advice = 'free the port or publish a different one'
+        throw new SwarmError('RUNTIME_FAILED', `${problem}; ${advice}`)
+      }
+    }
+  }
+
+  #listenAddresses(port: Task['ports'][number]): readonly string[] {
+    const { listenAddress } = this.#options
+    if (port.addresses === undefined) return [listenAddress]
+    return matchAddresses(port, [
+      ownLoopback(listenAddress),
+      ...this.#components.addressWatch.read(),
+    ])
+  }
+
+  /** Accepts packets that another node sends over the mesh. @throws UNAVAILABLE */
+  async accept(nodeId: string, stream: Pick<RemoteConnection, 'source'>): Promise<void> {
+    const { carrier, paths } = this.#kernel ?? {}
+    paths?.onMeshPackets(nodeId)
+    if (carrier !== undefined) return carrier.accept(nodeId, stream)
+    throw new SwarmError('UNAVAILABLE', 'packets: this node does not accept packets over the mesh')
+  }
+
+  /** Accepts another node's WireGuard key and returns ours, or an empty string if we have none. */
+  exchangeKeys(nodeId: string, key: unknown): string {
+    return this.#kernel?.wireguard.handleKeyExchange(nodeId, key) ?? ''
+  }
+
+  /**
+   * Returns the path from this node's containers to those of another node, or undefined if that
+   * node does not exist.
+   */
+  pathTo(nodeId: string): OverlayPath | undefined {
+    const { store } = this.#components
+    const [self, node] = [this.#options.nodeId, nodeId].map((id) => store.get('nodes', id))
+    if (self === undefined || node === undefined) return undefined
+    const { paths, wireguard } = this.#kernel ?? {}
+    if (paths === undefined) {
+      return { kind: 'none', reason: 'this node uses the userspace load balancer' }
+    }
+    const path = overlayPath(node, self, (id) => paths.reachabilityOf(id))
+    return wireguard?.isOpen(nodeId) === true ? withWireguard(path) : path
+  }
+
+  /** Returns human-readable descriptions of this node's network problems. */
+  problems(): readonly string[] {
+    const ports = this.#network.status().failures.map(({ message }) => message)
+    const { reconciler, policy } = this.#kernel ?? {}
+    return [...(reconciler?.problems ?? []), ...(policy?.problems ?? []), ...new Set(ports)]
+  }
+
+  async balancerReport(): Promise<BalancerReport> {
+    const kernelCounters = (await this.#kernel?.balancer.statistics?.()) ?? []
+    const { driver, failures } = this.#network.status()
+    const proxiedConnections = this.#userspace.connections
+    return {
+      driver,
+      failures,
+      servers: this.#network.servers(),
+      proxiedConnections,
+      kernelCounters,
+    }
+  }
+
+  /** Tracks the store index up to which the data plane and balancers are fully programmed. */
+  get programmed(): AppliedProgress {
+    const plane = this.#kernel === undefined ? [] : [this.#kernel.reconciler.progress]
+    return combineProgress([this.#network.progress, ...plane])
+  }
+
+  /** Returns the swarm's DNS names, or undefined if this node does not serve DNS. */
+  async names(): Promise<KnownNames | undefined> {
+    return await this.#dns?.currentNames()
+  }
+
+  /** Returns the resolver address for new containers, or undefined to use the host's servers. */
+  async resolver(): Promise<string | undefined> {
+    const subnet = this.#components.store.get('nodes', this.#options.nodeId)?.subnet
+    if (this.#dns === undefined || subnet === undefined) return undefined
+    await this.#kernel?.reconciler.ensure()
+    await this.#dns.listen(gatewayOf(subnet))
+    return this.#dns.address
+  }
+
+  /**
+   * Stops following the store. With `remove`, it also removes this node's kernel state. Returns the
+   * outcome of draining the proxied connections.
+   */
+  async stop(options: {
+    readonly remove: boolean
+    readonly drainMs: number
+  }): Promise<DrainResult> {
+    this.#unsubscribe?.()
+    for (const watch of this.#watches) watch.stop()
+    this.#components.kernel.firewall?.delete(this.#firewallNeeds)
+    await this.#resolverMove.done
+    await Promise.all([this.#network.stop(), this.#dns?.close({ permanently: options.remove })])
+    const drained = await this.#userspace.drain(options.drainMs)
+    const { networks } = this.#components.kernel
+    if (networks !== undefined) networks.plane = undefined
+    await this.policy?.stop()
+    this.#kernel?.paths.close()
+    await this.#kernel?.reconciler.stop()
+    this.#kernel?.wireguard.close()
+    if (options.remove) await this.#kernel?.balancer.remove()
+    await this.#balancer.close()
+    await this.#kernel?.plane[Symbol.asyncDispose]()
+    return drained
+  }
+
+  #updateResolver(): void {
+    const subnet = this.#components.store.get('nodes', this.#options.nodeId)?.subnet
+    if (this.#dns === undefined || subnet === this.#resolverMove.subnet) return
+    this.#resolverMove = { subnet, done: this.#startResolver() }
+  }
+
+  async #startResolver(): Promise<void> {
+    const { kernel, ownTasks } = this.#components
+    const resolver = await this.resolver()
+    if (resolver !== undefined) await kernel.networks?.adoptDns(ownTasks.tasks(), resolver)
+  }
+
+  #createDns(kernel: KernelNetworking): DnsService {
+    const { store, ownTasks, clock, random, log, keeper } = this.#components
+    const { nodeId } = this.#options
+    return new DnsService(
+      {
+        keeper,
+        store,
+        ownTasks,
+        clock,
+        random,
+        log,
+        ipv6Of: (address) => {
+          const prefix = kernel.reconciler.desired?.ipv6Prefix
+          return prefix === undefined ? undefined : toIpv6Address(prefix, address)
+        },
+      },
+      { nodeId, hasVirtualAddresses: true, routed: true },
+    )
+  }
+}
+
+/** Opens the kernel components. Returns undefined in userspace mode or if they cannot be opened. */
+async function openKernel(
+  components: MembershipNetworkComponents,
+  { nodeId }: MembershipNetworkOptions,
+): Promise<KernelNetworking | undefined> {
+  const { kernel, store, clock, log, ownTasks, links, exchangeKeys } = components
+  let plane: DataPlane | undefined
+  try {
+    const carrier = kernel.openCarrier(components.openPackets)
+    plane = await kernel.openPlane(nodeId, carrier)
+    const balancer = await kernel.openBalancer(nodeId)
+    if (plane === undefined || balancer === undefined) return undefined
+    const openEcho = kernel.openEcho.bind(kernel)
+    const paths = new OverlayPaths({ clock, log, links, openEcho })
+    const changed = (): void => reconciler.markDirty()
+    const wireguard = new WireguardPaths({ clock, log, links, openEcho, exchangeKeys, changed })
+    const policy = new NetworkPolicy({ store, clock, log, ownTasks, plane }, { nodeId })
+    const reconciler = new DataPlaneReconciler(
+      {
+        store,
+        plane: withFollowers({ paths, wireguard, policy }, plane, kernel),
+        clock,
+        log,
+        ownTasks,
+        relays: paths,
+      },
+      { nodeId },
+    )
+    const opened = { plane, carrier, balancer, reconciler, policy, paths, wireguard }
+    kernel.fallBack(undefined)
+    if (kernel.networks !== undefined) kernel.networks.plane = toTaskDataPlane(opened)
+    return opened
+  } catch (error) {
+    if (!isSwarmError(error)) throw error
+    log.error({ err: error }, 'cannot balance in the kernel; using userspace')
+    kernel.fallBack(error)
+    await plane?.[Symbol.asyncDispose]()
+    return undefined
+  }
+}
+
+/** Has the data plane and the network rules repaired when another program changes them. */
+async function watchKernel(
+  { repairs }: HostKernel,
+  { plane, reconciler, policy }: KernelNetworking,
+  { nodeId }: MembershipNetworkOptions,
+): Promise<readonly RepairWatch[]> {
+  if (repairs === undefined) return []
+  const { policyTable } = kernelNames(nodeId)
+  const subject = "the overlay's devices, routes or nftables rules"
+  return [
+    await repairs.watch({ subject, repair: () => reconciler.repair() }, plane.events),
+    await repairs.watch(
+      { subject: `the table ${policyTable}`, repair: () => policy.repair() },
+      {
+        sockets: plane.events.sockets,
+        isAffectedBy: (event) => event.type === 'table' && event.name === policyTable,
+      },
+    ),
+  ]
+}
+
+/** Wraps the data plane so that the components that depend on it learn of each applied state. */
+function withFollowers(
+  { paths, wireguard, policy }: Pick<KernelNetworking, 'paths' | 'wireguard' | 'policy'>,
+  plane: DataPlane,
+  { firewall }: HostKernel,
+): ReconciledDataPlane {
+  return {
+    apply: async (desired, touched) => {
+      const report = await plane.apply({ ...desired, wireguard: wireguard.peers }, touched)
+      policy.onPlaneApplied()
+      firewall?.onNeedsChanged()
+      if (plane.mtu !== undefined) paths.follow(desired, plane.mtu)
+      await wireguard.follow(desired, plane.tunnels)
+      return report
+    },
+    forget: () => plane.forget(),
+    forgetIfChanged: () => plane.forgetIfChanged(),
+  }
+}
+
+/** Adapts the data plane to the interface used for connecting tasks. */
+function toTaskDataPlane({ plane, reconciler, policy }: KernelNetworking): TaskDataPlane {
+  return {
+    ensure: async () => {
+      await reconciler.ensure()
+      await policy.ensure({ isRestricted: false })
+    },
+    guards: (taskId) => plane.guards(taskId),
+    get mtu() {
+      return plane.mtu
+    },
+    get encrypts() {
+      return plane.encrypts
+    },
+    get ipv6Prefix() {
+      return reconciler.desired?.ipv6Prefix
+    },
+  }
+}
