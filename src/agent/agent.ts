@@ -10,10 +10,7 @@
  * Stopping the agent does not stop any container.
  */
 import { existsSync } from 'node:fs'
-import type { Clock } from '../base/clock.ts'
 import { SwarmError } from '../base/errors.ts'
-import type { Logger } from '../base/log.ts'
-import type { Random } from '../base/random.ts'
 import { Semaphore } from '../base/semaphore.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import { compareTaskStates, isTerminal, type Task } from '../store/tables/tasks.ts'
@@ -37,6 +34,7 @@ import { VolumeLocks } from './volume-locks.ts'
 import { watchAssignments } from './assignments.ts'
 import { Successors } from './successors.ts'
 import { TaskPlanner, type PlannerComponents, type PlannerOptions } from './task-planner.ts'
+import type { BaseComponents } from '../base/components.ts'
 
 /**
  * Number of tasks that are prepared or started concurrently. More of them share each commit
@@ -44,15 +42,12 @@ import { TaskPlanner, type PlannerComponents, type PlannerOptions } from './task
  */
 export const START_CONCURRENCY_DEFAULT = 8
 
-interface AgentComponents extends PlannerComponents {
+interface AgentComponents extends BaseComponents, PlannerComponents {
   readonly proposer: Proposer
   /** Omit this if no load balancer routes connections to tasks. */
   readonly balancers?: Balancers
   readonly volumes?: TaskVolumes | undefined
   readonly contracts?: ContractSupport | undefined
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
   /** Reads a task's open ports. Defaults to reading them from /proc. */
   readonly openPorts?: OpenPortReader | undefined
   readonly checkHostPorts?: RunnerComponents['checkHostPorts']

@@ -3,26 +3,20 @@
  * watched and reported, and nothing is loaded until there is one.
  */
 import { isDeepStrictEqual } from 'node:util'
-import type { Clock } from '../base/clock.ts'
 import { LatestTask } from '../base/latest-task.ts'
-import type { Logger } from '../base/log.ts'
 import { devicePaths } from '../store/tables/node-devices.ts'
 import type { NodeDescription } from '../store/tables/nodes.ts'
 import type { Commit, StoreView } from '../store/view.ts'
 import type { DevicePoller } from './devices/device-poller.ts'
-
-interface Components {
-  readonly clock: Clock
-  readonly log: Logger
-}
+import type { ClockAndLog } from '../base/components.ts'
 
 export class DeviceReports {
-  readonly #components: Components
+  readonly #components: ClockAndLog
   readonly #listeners = new Set<() => void>()
   /** Undefined until the first check, so that a restart does not withdraw the stored list. */
   #present: readonly string[] | undefined
 
-  constructor(components: Components) {
+  constructor(components: ClockAndLog) {
     this.#components = components
   }
 

@@ -12,8 +12,6 @@
 import type { Clock } from '../base/clock.ts'
 import { isSwarmError } from '../base/errors.ts'
 import { newIdentifier } from '../base/identifiers.ts'
-import type { Logger } from '../base/log.ts'
-import type { Random } from '../base/random.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import type { Features } from '../store/features.ts'
 import { isTerminal, type Task, type TaskStatus } from '../store/tables/tasks.ts'
@@ -29,6 +27,7 @@ import { observe, truncateStatus } from './observations.ts'
 import { pause } from '../base/deadline.ts'
 import { retryDelayMs } from './status-reporter.ts'
 import type { TaskRecord } from '../runtime/task-directory.ts'
+import type { BaseComponents } from '../base/components.ts'
 
 /** A task that runs for less than this counts as having exited rapidly. */
 const RAPID_EXIT_MS = 1_000
@@ -115,11 +114,8 @@ export function isHistoryFull(
   return false
 }
 
-interface RestartComponents {
+interface RestartComponents extends BaseComponents {
   readonly proposer: Proposer
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
   /** Returns a local successor's record, or undefined if it is gone or already in the store. */
   pending(successorId: string): TaskRecord | undefined
   /** Called when the cluster rejects a successor. */

@@ -5,16 +5,15 @@
  * request ID while its content is unchanged, because the first attempt may still take effect.
  */
 import { backoffMs } from '../base/backoff.ts'
-import type { Clock } from '../base/clock.ts'
 import { isSwarmError } from '../base/errors.ts'
 import { newIdentifier } from '../base/identifiers.ts'
-import type { Logger } from '../base/log.ts'
 import type { Random } from '../base/random.ts'
 import type { TaskStatus } from '../store/tables/tasks.ts'
 import { TRANSACTION_ACTIONS_MAX } from '../store/transactions/transaction.ts'
 import type { ObserveTaskAction, Proposer } from '../store/transactions/transaction.ts'
 import { truncateStatus } from './observations.ts'
 import { pause } from '../base/deadline.ts'
+import type { BaseComponents } from '../base/components.ts'
 
 /** How long a report waits so that other reports can be batched with it. */
 const COALESCE_MS = 10
@@ -22,11 +21,8 @@ const COALESCE_MS = 10
 /** Delay after a failed proposal. */
 const RETRY_BACKOFF = { minMs: 100, maxMs: 5_000 }
 
-interface ReporterComponents {
+interface ReporterComponents extends BaseComponents {
   readonly proposer: Proposer
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
 }
 
 export class StatusReporter {

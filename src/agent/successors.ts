@@ -1,7 +1,4 @@
 /** Starts the successors of tasks that have exited, by the rules in `local-restarts.ts`. */
-import type { Clock } from '../base/clock.ts'
-import type { Logger } from '../base/log.ts'
-import type { Random } from '../base/random.ts'
 import { features } from '../store/features.ts'
 import { isTerminal, type Task } from '../store/tables/tasks.ts'
 import { successorTaskId } from '../store/specs/restart-policy.ts'
@@ -16,14 +13,12 @@ import {
 import type { TaskDirectories, TaskRecord } from '../runtime/task-directory.ts'
 import type { TaskRunner } from './task-runner.ts'
 import type { TaskRun } from './runner-components.ts'
+import type { BaseComponents } from '../base/components.ts'
 
-interface SuccessorComponents {
+interface SuccessorComponents extends BaseComponents {
   readonly store: StoreView
   readonly proposer: Proposer
   readonly directories: TaskDirectories
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
   runnerOf(taskId: string): TaskRunner | undefined
   launch(record: TaskRecord): void
   /** Reports a status that is not part of a restart. */

@@ -4,13 +4,12 @@
  * keeps retrying: an optional port must not keep an unattended node from starting.
  */
 import type { Socket } from 'node:net'
-import type { Clock } from '../base/clock.ts'
 import { errorText, isSwarmError, systemErrorCode } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
-import type { Random } from '../base/random.ts'
 import { RetryLoop } from '../base/retry-loop.ts'
 import type { HttpServer } from './http-server.ts'
 import type { ListenAddress, PortStatus } from './port-settings.ts'
+import type { BaseComponents } from '../base/components.ts'
 
 const RETRY_BACKOFF = { backoffMinMs: 1_000, backoffMaxMs: 30_000 }
 
@@ -18,12 +17,6 @@ const LISTEN_ERRORS: Readonly<Record<string, string>> = {
   EADDRINUSE: 'the address is in use by another program',
   EADDRNOTAVAIL: 'this machine does not have that address',
   EACCES: 'only root can use that port',
-}
-
-interface PortComponents {
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
 }
 
 interface PortOptions {
@@ -49,7 +42,7 @@ export class NetworkPort implements PortStatus, AsyncDisposable {
   #server: HttpServer | undefined
   #problem: string | undefined
 
-  private constructor(components: PortComponents, options: PortOptions) {
+  private constructor(components: BaseComponents, options: PortOptions) {
     this.url = portUrl(options.scheme, options.address.host ?? '::', options.address.port)
     this.#log = components.log
     this.#options = options
@@ -60,7 +53,7 @@ export class NetworkPort implements PortStatus, AsyncDisposable {
   }
 
   /** Resolves after the first attempt to listen. The retry loop makes any further ones. */
-  static async open(components: PortComponents, options: PortOptions): Promise<NetworkPort> {
+  static async open(components: BaseComponents, options: PortOptions): Promise<NetworkPort> {
     const port = new NetworkPort(components, options)
     await port.#attempt()
     port.#loop.failed()

@@ -4,9 +4,7 @@
  */
 import type { Requester } from '../identity/requester.ts'
 import { at } from '../base/assert.ts'
-import type { Clock } from '../base/clock.ts'
 import { SwarmError, isSwarmError } from '../base/errors.ts'
-import type { Logger } from '../base/log.ts'
 import { writeArchive, type SavedImage } from './archives/archive-writer.ts'
 import type { ReadWriteLock } from '../base/read-write-lock.ts'
 import type { Digest } from './oci/digest.ts'
@@ -23,11 +21,10 @@ import type { ImageEvents } from './image-events.ts'
 import type { PeerTransfer } from './peers/peer-transfer.ts'
 import { canonicalTag, familiarName, tryParseReference, parseReference } from './oci/reference.ts'
 import type { Retention } from './gc/retention.ts'
+import type { ClockAndLog } from '../base/components.ts'
 
 /** The image store's components and callbacks that the commands depend on. */
-export interface CommandComponents {
-  readonly clock: Clock
-  readonly log: Logger
+export interface CommandComponents extends ClockAndLog {
   readonly events: ImageEvents
   readonly names: SwarmNames
   readonly lookup: NameLookup

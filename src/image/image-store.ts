@@ -17,7 +17,6 @@ import type { Requester } from '../identity/requester.ts'
 import type { Clock } from '../base/clock.ts'
 import { SwarmError, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
-import type { Random } from '../base/random.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import type { EventSink } from '../base/event-log.ts'
 import { Lazy } from '../base/lazy.ts'
@@ -38,9 +37,20 @@ import type { ImagePacks } from './packs/ports.ts'
 import { PeerTransfer } from './peers/peer-transfer.ts'
 import { availablePlatforms } from './peers/peer-server.ts'
 import { hostPlatform, parsePlatform, type Platform } from './oci/platform.ts'
-import type { ImagePeers, ImagePlatform, ImageSummary, Images, ReadyImage } from './ports.ts'
-import type { RegistryImages, RegistryOptions, ResolvedImage, TransferOptions } from './ports.ts'
-import type { FoundSignatures, LookupOptions, SignatureQuery } from './ports.ts'
+import type {
+  ImagePeers,
+  ImagePlatform,
+  ImageSummary,
+  Images,
+  ReadyImage,
+  RegistryImages,
+  RegistryOptions,
+  ResolvedImage,
+  TransferOptions,
+  FoundSignatures,
+  LookupOptions,
+  SignatureQuery,
+} from './ports.ts'
 import { PullPolicy } from './pull-policy.ts'
 import { publishNames } from './publish-names.ts'
 import type { RegistrySettings } from './registry/endpoints.ts'
@@ -57,14 +67,12 @@ import { SignatureStore } from './storage/signature-store.ts'
 import { TagTable, type Tag } from './storage/tag-table.ts'
 import { DEFAULT_UNPACK_LIMITS, type UnpackLimits } from './unpack/layer-unpacker.ts'
 import { UnfinishedImages } from './storage/unfinished-images.ts'
+import type { BaseComponents } from '../base/components.ts'
 
 /**
  * Dependencies of the store. Without `peers`, the store only has the images loaded on this node.
  */
-export interface ImageComponents {
-  readonly clock: Clock
-  readonly log: Logger
-  readonly random: Random
+export interface ImageComponents extends BaseComponents {
   readonly peers?: ImagePeers | undefined
   /** If omitted, no events are emitted. */
   readonly events?: EventSink | undefined

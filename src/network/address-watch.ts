@@ -9,12 +9,12 @@
  * address is reported at most {@link CHANGES_MAX} times per {@link WINDOW_MS}, and once more when
  * the window ends. Without the netlink addon, nothing is reported.
  */
-import type { Clock, Timer } from '../base/clock.ts'
-import type { Logger } from '../base/log.ts'
+import type { Timer } from '../base/clock.ts'
 import { NetlinkMonitor } from './netlink/monitor.ts'
 import type { Native, NativeLoad } from '../host/addon.ts'
 import { isNetlinkError } from './netlink/netlink-error.ts'
 import { RTNLGRP } from './netlink/rtnetlink/route-layout.ts'
+import type { ClockAndLog } from '../base/components.ts'
 
 /** Delay between an event and the check. An interface coming up produces several events. */
 export const COALESCE_MS = 200
@@ -31,9 +31,7 @@ export const WINDOW_MS = 60_000
  */
 const GROUPS = [RTNLGRP.link, RTNLGRP.ipv4Address, RTNLGRP.ipv6Address]
 
-interface AddressWatchComponents {
-  readonly clock: Clock
-  readonly log: Logger
+interface AddressWatchComponents extends ClockAndLog {
   /** Returns the current addresses in a stable order. */
   readonly read: () => readonly string[]
 }

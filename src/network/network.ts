@@ -3,9 +3,8 @@
  * incremental changes caused by commits, local tasks, links and the host's addresses
  * (`server-derivation.ts`).
  */
-import type { Clock, Timer } from '../base/clock.ts'
+import type { Timer } from '../base/clock.ts'
 import { isSwarmError } from '../base/errors.ts'
-import type { Logger } from '../base/log.ts'
 import type { StoreView } from '../store/view.ts'
 import type { AddressWatch } from './address-watch.ts'
 import type { AppliedProgress } from './drain/progress.ts'
@@ -16,6 +15,7 @@ import { StoreFollower } from './store-follower.ts'
 import { TimeSlices } from '../base/time-slices.ts'
 import type { TunnelReachability } from './paths/tunnel-prober.ts'
 import type { LinkState, NetworkOptions } from './servers/desired-servers.ts'
+import type { ClockAndLog } from '../base/components.ts'
 
 /**
  * Interval between readings of the host's addresses while a port depends on them. Without the
@@ -35,11 +35,9 @@ export interface PeerLinks {
   onChange(listener: () => void): () => void
 }
 
-interface NetworkComponents {
+interface NetworkComponents extends ClockAndLog {
   readonly store: StoreView
   readonly balancer: LoadBalancer
-  readonly log: Logger
-  readonly clock: Clock
   /** If omitted, the state of this node's tasks is read from the store. */
   readonly ownTasks?: OwnTasks
   /** If omitted, every node is assumed to be reachable. */

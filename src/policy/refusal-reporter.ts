@@ -5,12 +5,10 @@
  * ID, so sending it again does not record it twice.
  */
 import { rm } from 'node:fs/promises'
-import { delay, wallTimeText, type Clock, type Timer } from '../base/clock.ts'
+import { delay, wallTimeText, type Timer } from '../base/clock.ts'
 import { newIdentifier } from '../base/identifiers.ts'
 import { readJsonFile, writeJsonFile } from '../base/json-file.ts'
 import { LatestTask } from '../base/latest-task.ts'
-import type { Logger } from '../base/log.ts'
-import type { Random } from '../base/random.ts'
 import { RetryLoop } from '../base/retry-loop.ts'
 import { TokenBuckets } from '../base/token-buckets.ts'
 import { truncate } from '../base/wording.ts'
@@ -25,6 +23,7 @@ import {
 import { fields, identifier, listOf } from '../store/transactions/shape.ts'
 import type { Proposer } from '../store/transactions/transaction.ts'
 import type { Refusal, Refusals } from './refusals.ts'
+import type { BaseComponents } from '../base/components.ts'
 
 /** The minimum time between two reports of one violation. */
 export const REPEAT_WINDOW_MS = 10 * 60_000
@@ -34,11 +33,8 @@ export const TRACKED_MAX = 100
 
 const BACKOFF = { backoffMinMs: 1_000, backoffMaxMs: 30_000 }
 
-export interface ReporterComponents {
+export interface ReporterComponents extends BaseComponents {
   readonly proposer: Proposer
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
 }
 
 interface Unsent {

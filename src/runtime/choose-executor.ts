@@ -8,10 +8,7 @@
  * as processes keep running and can still be restarted.
  */
 import { join } from 'node:path'
-import type { Clock } from '../base/clock.ts'
-import type { Logger } from '../base/log.ts'
 import { newIdentifier } from '../base/identifiers.ts'
-import type { Random } from '../base/random.ts'
 import type { LayerCopier } from '../image/ports.ts'
 import { BridgeTaskNetworks } from './bridge-task-networks.ts'
 import type { MountContext } from './shared/mounts.ts'
@@ -24,11 +21,9 @@ import { TaskDirectories } from './task-directory.ts'
 import { TaskFiles } from './shared/task-files.ts'
 import { probeScopes } from './shared/task-scope.ts'
 import type { ProcessOptions, ProcessTools } from './process/process-executor.ts'
+import type { BaseComponents } from '../base/components.ts'
 
-export interface ExecutorComponents {
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
+export interface ExecutorComponents extends BaseComponents {
   readonly copyLayers: LayerCopier
   /** Connects containers to the network. Defaults to a `BridgeTaskNetworks`. */
   readonly networks?: TaskNetworks

@@ -13,8 +13,6 @@ import { withBuiltin } from '../runtime/open-runtimes.ts'
 import { VolumeStore } from '../volumes/volume-store.ts'
 import { delay, type Clock } from '../base/clock.ts'
 import { copyLayers } from '../image/storage/layer-copy.ts'
-import type { Logger } from '../base/log.ts'
-import type { Random } from '../base/random.ts'
 import { loadNative } from '../host/addon.ts'
 import { readMembership } from '../cluster/membership-file.ts'
 import { LOCK_FILE, lockDataDirectory, lockHolder } from './data-directory/data-lock.ts'
@@ -24,6 +22,7 @@ import { stopKeeper } from '../host/keeper/keeper.ts'
 import { purgeLocalNetworks } from '../node/network/local-networks.ts'
 import { LatestMembership } from '../node/latest-membership.ts'
 import { createOptionsCipher } from '../volumes/option-encryption.ts'
+import type { BaseComponents } from '../base/components.ts'
 
 /** How long to wait for the daemon to exit after SIGKILL. Freeing its memory can take a while. */
 const KILL_TIMEOUT_MS = 30_000
@@ -38,10 +37,7 @@ const DATA_DIRECTORY_SIGNS = [
   'for-purge',
 ]
 
-interface Components {
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
+interface Components extends BaseComponents {
   /** Each one removes the resources of an optional feature. */
   readonly hooks: readonly ((dataDirectory: string) => Promise<void>)[]
 }

@@ -7,11 +7,8 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { stopOptions } from '../agent/task-watch.ts'
-import type { Clock } from '../base/clock.ts'
 import { deadline, rejectOnAbort } from '../base/deadline.ts'
 import { SwarmError } from '../base/errors.ts'
-import type { Logger } from '../base/log.ts'
-import type { Random } from '../base/random.ts'
 import { ContainerDirectories } from '../containers/standalone/container-record.ts'
 import { copyLayers } from '../image/storage/layer-copy.ts'
 import { stoppingExecutor } from '../runtime/choose-executor.ts'
@@ -19,15 +16,10 @@ import type { Runtimes } from '../runtime/classes/runtimes.ts'
 import { withBuiltin } from '../runtime/open-runtimes.ts'
 import { TaskDirectories, type TaskRecord } from '../runtime/task-directory.ts'
 import { isRunAlive, markInterrupted, readRun } from '../runtime/task-runs.ts'
+import type { BaseComponents } from '../base/components.ts'
 
 /** How long a task may take beyond its grace period, for example while a file server is down. */
 const KILL_TIMEOUT_MS = 30_000
-
-interface Components {
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
-}
 
 interface Run {
   readonly directory: string
@@ -35,7 +27,7 @@ interface Run {
 }
 
 /** Stops all tasks concurrently. @throws RUNTIME_FAILED after the others have stopped */
-export async function stopTasks(components: Components, dataDirectory: string): Promise<void> {
+export async function stopTasks(components: BaseComponents, dataDirectory: string): Promise<void> {
   const { log } = components
   const runs = await listRuns(dataDirectory)
   const options = { dataDirectory, swarm: { nodeId: () => '', addressPools: () => [] } }
@@ -72,7 +64,7 @@ async function listRuns(dataDirectory: string): Promise<Run[]> {
 }
 
 async function stopRun(
-  { clock, log, runtimes }: Components & { readonly runtimes: Runtimes },
+  { clock, log, runtimes }: BaseComponents & { readonly runtimes: Runtimes },
   { directory, record }: Run,
 ): Promise<void> {
   if (!(await isRunAlive(directory))) return

@@ -2,12 +2,13 @@
 import type { StackRequest, Stacks } from '../api/stacks/ports.ts'
 import type { DeployLineJson } from '../api/stacks/stack-json.ts'
 import { Lazy } from '../base/lazy.ts'
-import type { PostedStacks, PostedStacksComponents } from './posted/posted-stacks.ts'
+import type { PostedStacks } from './posted/posted-stacks.ts'
+import type { ClockAndLog } from '../base/components.ts'
 
 export class LazyStacks implements Stacks, AsyncDisposable {
   readonly #stacks: Lazy<PostedStacks>
 
-  constructor(components: PostedStacksComponents) {
+  constructor(components: ClockAndLog) {
     this.#stacks = new Lazy(async () => {
       return new (await import('./posted/posted-stacks.ts')).PostedStacks(components)
     })

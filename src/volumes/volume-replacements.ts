@@ -8,13 +8,11 @@
 import { existsSync } from 'node:fs'
 import { lstat, mkdir, readdir, rm } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import { wallTimeText, type Clock } from '../base/clock.ts'
+import { wallTimeText } from '../base/clock.ts'
 import { writeFileDurably } from '../base/durable-file.ts'
 import { SwarmError } from '../base/errors.ts'
 import { newIdentifier } from '../base/identifiers.ts'
 import { readTextFile } from '../base/json-file.ts'
-import type { Logger } from '../base/log.ts'
-import type { Random } from '../base/random.ts'
 import {
   makeDirectoryDurably,
   removeDurably,
@@ -28,6 +26,7 @@ import { directoryStamp, isEmpty, saveIdentities, type Identity } from './identi
 import type { VolumeDirectories } from './volume-directories.ts'
 import type { VolumeIdentities } from './volume-identities.ts'
 import { mountsIn } from './volume-mount.ts'
+import type { BaseComponents } from '../base/components.ts'
 
 /** Leaves room for the suffix of a kept volume's name. */
 const KEPT_PREFIX_LENGTH_MAX = 200
@@ -37,10 +36,7 @@ export interface ReplaceOptions {
   readonly keepsOld?: boolean
 }
 
-interface Components {
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
+interface Components extends BaseComponents {
   readonly directories: VolumeDirectories
   readonly copies: CopyState
   readonly identities: VolumeIdentities

@@ -5,9 +5,6 @@
  * feature.
  */
 import { isDeepStrictEqual } from 'node:util'
-import type { Clock } from '../base/clock.ts'
-import type { Logger } from '../base/log.ts'
-import type { Random } from '../base/random.ts'
 import { RetryLoop } from '../base/retry-loop.ts'
 import { features } from '../store/features.ts'
 import { REPORTED_VOLUMES_MAX } from '../store/report-limits.ts'
@@ -18,15 +15,13 @@ import type { Action, Proposer } from '../store/transactions/transaction.ts'
 import type { Commit, StoreView } from '../store/view.ts'
 import { reportOf, type FormerUse, type IdentitySwarm } from './volume-identities.ts'
 import type { VolumeStore } from './volume-store.ts'
+import type { BaseComponents } from '../base/components.ts'
 
 /** How long a report waits so that other reports can be batched with it. */
 const COALESCE_MS = 5
 const RETRY_BACKOFF = { backoffMinMs: 100, backoffMaxMs: 5_000 }
 
-export interface ReporterComponents {
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
+export interface ReporterComponents extends BaseComponents {
   readonly store: StoreView
   readonly proposer: Proposer
   readonly volumes: VolumeStore

@@ -9,7 +9,6 @@ import { randomBytes } from 'node:crypto'
 import { realpath, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
-import type { Clock } from '../base/clock.ts'
 import { makeDirectoryDurably } from '../host/files/durable-directory.ts'
 import { SwarmError } from '../base/errors.ts'
 import {
@@ -25,7 +24,6 @@ import { treeSize } from '../host/files/tree-size.ts'
 import { runCommand } from '../host/run-command.ts'
 import { SerialQueues } from '../base/serial-queue.ts'
 import type { MountSpec } from '../store/specs/spec.ts'
-import type { Random } from '../base/random.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import { isUnchangedCopy } from '../store/tables/volumes.ts'
 import type { EventSink } from '../base/event-log.ts'
@@ -36,15 +34,13 @@ import { VolumeIdentities, type Writer } from './volume-identities.ts'
 import { VolumeReplacements, type ReplaceOptions } from './volume-replacements.ts'
 import { VolumeMounter, mountsIn } from './volume-mount.ts'
 import { VolumeUsers, namedVolumes } from './volume-users.ts'
+import type { BaseComponents } from '../base/components.ts'
 
 const GENERATED_NAME_BYTES = 32
 /** Timeout for measuring a volume's size. */
 const SIZE_TIMEOUT_MS = 10 * 60_000
 
-interface Components {
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
+interface Components extends BaseComponents {
   readonly seal: OptionsCipher
   readonly mounter?: VolumeMounter
   /** If omitted, no events are emitted. */

@@ -1,9 +1,9 @@
 /** Keeps track of which of a set of device paths exist, for the node's description. */
-import type { Clock, Timer } from '../../base/clock.ts'
+import type { Timer } from '../../base/clock.ts'
 import { errorText } from '../../base/errors.ts'
 import { LatestTask } from '../../base/latest-task.ts'
-import type { Logger } from '../../base/log.ts'
 import { scanDevices } from './device-scan.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 const POLL_MS = 1_000
 
@@ -16,9 +16,7 @@ export const MISSING_AFTER_MS = 5_000
 /** Maximum number of listed paths. They then fill at most half of a node's report. */
 const LISTED_MAX = 128
 
-interface Components {
-  readonly clock: Clock
-  readonly log: Logger
+interface Components extends ClockAndLog {
   /** Receives the sorted paths after every check. */
   readonly onResult: (present: readonly string[]) => void
 }

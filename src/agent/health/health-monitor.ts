@@ -8,7 +8,6 @@
  * `CONCURRENT_CHECKS_MAX` slots, and waiting for a slot does not count against a check's timeout.
  */
 import { wallTimeText, type Clock } from '../../base/clock.ts'
-import type { Logger } from '../../base/log.ts'
 import type { Semaphore } from '../../base/semaphore.ts'
 import type { TaskStatus } from '../../store/tables/tasks.ts'
 import type { Runtimes } from '../../runtime/classes/runtimes.ts'
@@ -22,6 +21,7 @@ import { HealthState } from './health-state.ts'
 import { isConditionMet, findMissingPorts, type OpenPortReader } from './listening.ts'
 import { formatListenCondition } from '../../runtime/health/readiness.ts'
 import type { ListenCondition, Readiness, ServedPort } from '../../runtime/health/readiness.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 /** Maximum number of concurrent health checks on a node. Each uses one or two processes. */
 export const CONCURRENT_CHECKS_MAX = 16
@@ -49,10 +49,8 @@ const PAUSED_POLL_MS = 1_000
 /** Number of characters of a check's output that appear in the task's error. */
 const EXCERPT_LENGTH_MAX = 200
 
-export interface MonitorComponents {
+export interface MonitorComponents extends ClockAndLog {
   readonly runtimes: Pick<Runtimes, 'check' | 'isFrozen'>
-  readonly clock: Clock
-  readonly log: Logger
   /** `CONCURRENT_CHECKS_MAX` slots, shared by all tasks. */
   readonly checkSlots: Semaphore
   /** Reads a task's open ports. Defaults to reading them from /proc. */

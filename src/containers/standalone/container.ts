@@ -10,11 +10,10 @@
  * `start`, `stop` and `remove` change the desired state immediately, and a single loop reconciles
  * the container with it.
  */
-import { wallTimeText, type Clock } from '../../base/clock.ts'
+import { wallTimeText } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { isStopRequest } from '../../formats/signals.ts'
 import type { AttachableNetworks, LocalNetworks } from '../../network/local/local-network.ts'
-import type { Logger } from '../../base/log.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type {
@@ -47,6 +46,7 @@ import { describeNetworks } from './event-networks.ts'
 import { volumeNames } from './container-volumes.ts'
 import { ContainerEvents, EXIT_CODE_LOST, type EventComponents } from '../container-events.ts'
 import { NS_PER_MS } from '../../base/numbers.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 const INITIAL_STATE: Omit<ContainerState, 'bootId'> = {
   restartCount: 0,
@@ -57,13 +57,11 @@ const INITIAL_STATE: Omit<ContainerState, 'bootId'> = {
 }
 
 /** The dependencies that the node provides to each container. */
-export interface ContainerComponents extends EventComponents {
+export interface ContainerComponents extends ClockAndLog, EventComponents {
   readonly runtimes: Runtimes
   readonly directories: ContainerDirectories
   readonly networks: LocalNetworks | undefined
   readonly overlays: AttachableNetworks | undefined
-  readonly clock: Clock
-  readonly log: Logger
   /** Aborts when the daemon stops. Containers keep running. */
   readonly signal: AbortSignal
   /** The task runner's dependencies that all containers share. */

@@ -5,7 +5,7 @@
  * (`container.ts`).
  */
 import { isDeepStrictEqual } from 'node:util'
-import { wallTimeText, type Clock } from '../../base/clock.ts'
+import { wallTimeText } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type {
   AttachableNetworks,
@@ -13,8 +13,6 @@ import type {
   LocalNetworks,
 } from '../../network/local/local-network.ts'
 import type { NodeVolumes } from '../../store/specs/local-volume.ts'
-import type { Logger } from '../../base/log.ts'
-import type { Random } from '../../base/random.ts'
 import { ReadWriteLock } from '../../base/read-write-lock.ts'
 import { Semaphore } from '../../base/semaphore.ts'
 import type { EventSink } from '../../base/event-log.ts'
@@ -58,10 +56,11 @@ import { withRuntime } from './container-runtime.ts'
 import { RunNetworks } from './run-networks.ts'
 import { describeNetworks } from './event-networks.ts'
 import { namespaceMakerFor, withUserNamespace } from './container-userns.ts'
+import type { BaseComponents } from '../../base/components.ts'
 
 const ID_BYTES = 32
 
-interface StandaloneContainersComponents {
+interface StandaloneContainersComponents extends BaseComponents {
   readonly runtimes: Runtimes
   readonly images: Images
   readonly volumes: NodeVolumes & TaskVolumes & VolumeClaims
@@ -69,10 +68,7 @@ interface StandaloneContainersComponents {
   readonly networks?: LocalNetworks | undefined
   /** If omitted, containers cannot join swarm networks. */
   readonly overlays?: AttachableNetworks | undefined
-  readonly clock: Clock
-  readonly random: Random
   readonly events: EventSink
-  readonly log: Logger
   /** If omitted, open ports are read from `/proc`. */
   readonly openPorts?: OpenPortReader | undefined
 }

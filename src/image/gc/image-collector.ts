@@ -2,9 +2,8 @@
  * Schedules garbage collection (`garbage.ts`). It runs periodically, when the disk is full, after
  * images are removed, and after layers are unpacked and their blobs become redundant.
  */
-import { delay, type Clock } from '../../base/clock.ts'
+import { delay } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
 import type { ReadWriteLock } from '../../base/read-write-lock.ts'
 import type { Digest } from '../oci/digest.ts'
 import { collectGarbage, type PartialLayers } from './garbage.ts'
@@ -15,13 +14,12 @@ import type { ImageStorage, LocalImages } from '../storage/local-images.ts'
 import type { ImageAccess } from '../swarm-ports.ts'
 import type { Retention } from './retention.ts'
 import type { UnfinishedImages } from '../storage/unfinished-images.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 /** Interval between periodic collections. */
 export const COLLECTION_INTERVAL_MS = 10 * 60_000
 
-interface CollectorComponents {
-  readonly clock: Clock
-  readonly log: Logger
+interface CollectorComponents extends ClockAndLog {
   readonly parts: ImageStorage
   readonly local: LocalImages
   readonly lock: ReadWriteLock

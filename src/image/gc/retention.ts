@@ -7,14 +7,13 @@
  * - It was used within `RETENTION_MS`.
  * - The disk has enough free space.
  */
-import type { Clock } from '../../base/clock.ts'
 import { FREE_BYTES_MIN, freeBytes } from '../../host/disk-space.ts'
-import type { Logger } from '../../base/log.ts'
 import type { Digest } from '../oci/digest.ts'
 import type { ImageTree } from '../oci/image-tree.ts'
 import type { LocalImages } from '../storage/local-images.ts'
 import type { TagTable } from '../storage/tag-table.ts'
 import type { ImageEvents } from '../image-events.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 /**
  * How long an unused image is kept. One hour lets a service that is removed and recreated still
@@ -28,9 +27,7 @@ export const RETENTION_MS = 60 * 60_000
  */
 export type RequiredReferences = () => Promise<ReadonlySet<string> | undefined>
 
-interface RetentionComponents {
-  readonly clock: Clock
-  readonly log: Logger
+interface RetentionComponents extends ClockAndLog {
   readonly events: ImageEvents
   readonly tags: TagTable
   readonly local: LocalImages

@@ -7,14 +7,13 @@
  */
 import * as z from 'zod'
 import { BoundedMap } from '../../base/bounded-map.ts'
-import type { Clock } from '../../base/clock.ts'
 import { deadline } from '../../base/deadline.ts'
-import type { Logger } from '../../base/log.ts'
 import { FetchProgress } from '../fetch-progress.ts'
 import type { Digest } from '../oci/digest.ts'
 import type { ImageFetch, ImageFetches, ImagePeers } from '../ports.ts'
 import { bodyDecoder } from './peer-body.ts'
 import type { PeerFetcher } from './peer-fetcher.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 const METHOD = 'image.progress'
 /** Long enough for a satellite link. A listing waits this long for a node that does not answer. */
@@ -46,9 +45,7 @@ type Answer = ReadonlyMap<string, ImageFetch>
 
 const STARTING: ImageFetch = { doneBytes: 0, totalBytes: 0, nodeIds: [], registry: undefined }
 
-interface Components {
-  readonly clock: Clock
-  readonly log: Logger
+interface Components extends ClockAndLog {
   readonly peers: ImagePeers
   readonly fetcher: Pick<PeerFetcher, 'transferOf'>
 }

@@ -10,16 +10,14 @@
  * check its access as usual.
  */
 import { z } from 'zod'
-import type { Clock } from '../../base/clock.ts'
 import { deadline } from '../../base/deadline.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
-import type { Random } from '../../base/random.ts'
 import type { Digest } from '../oci/digest.ts'
 import type { ImagePeers } from '../ports.ts'
 import { abortError } from '../single-flight.ts'
 import { bodyDecoder } from './peer-body.ts'
 import { digestSchema, referenceSchema } from './peer-protocol.ts'
+import type { BaseComponents } from '../../base/components.ts'
 
 /** Names of the methods on the mesh. */
 export const SEARCH_METHODS = { locate: 'image.locate', has: 'image.has' } as const
@@ -51,10 +49,7 @@ export const decodeSearchBody = bodyDecoder({
 export type SearchTarget = z.infer<typeof locateRequest>
 export type LocateResponse = z.infer<typeof locateResponse>
 
-export interface SearchComponents {
-  readonly clock: Clock
-  readonly log: Logger
-  readonly random: Random
+export interface SearchComponents extends BaseComponents {
   readonly peers: ImagePeers
 }
 

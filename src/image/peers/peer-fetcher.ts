@@ -12,10 +12,8 @@
  * - A peer that stalls, or sends too much data or data that does not match the digest, is skipped
  *   for the rest of the blob. Only blobs with the expected digest and size are committed.
  */
-import { delay, type Clock } from '../../base/clock.ts'
+import { delay } from '../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
-import type { Random } from '../../base/random.ts'
 import type { ContentStore, StagedBlob } from '../storage/content-store.ts'
 import type { LayerExchange } from '../chunks/transfer/layer-exchange.ts'
 import { sha256, type Digest } from '../oci/digest.ts'
@@ -30,11 +28,9 @@ import type { ImagePeers } from '../ports.ts'
 import type { ImageAccess } from '../swarm-ports.ts'
 import { abortError } from '../single-flight.ts'
 import { RESUME_TIMEOUT_MS, stallWatchdog } from '../stall-watchdog.ts'
+import type { BaseComponents } from '../../base/components.ts'
 
-export interface FetcherComponents {
-  readonly clock: Clock
-  readonly log: Logger
-  readonly random: Random
+export interface FetcherComponents extends BaseComponents {
   readonly peers: ImagePeers
   readonly access: ImageAccess
   /** Receives the unchecked signatures that a peer has for a fetched document. */

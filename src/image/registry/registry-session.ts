@@ -5,10 +5,8 @@
  * host is answered anonymously, and a token goes only to the host that asked for it. Plain HTTP is
  * used only if both the registry and the target host are insecure (`endpoints.ts`).
  */
-import type { Clock } from '../../base/clock.ts'
 import { deadline, rejectOnAbort } from '../../base/deadline.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
 import type { RegistryCredentials } from '../ports.ts'
 import { abortError } from '../single-flight.ts'
 import type { StallWatchdog } from '../stall-watchdog.ts'
@@ -24,10 +22,9 @@ import {
 } from './registry-errors.ts'
 import { TransientError } from './retry.ts'
 import type { Fetcher, HttpRequest } from './transport/fetcher.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
-export interface ClientComponents {
-  readonly clock: Clock
-  readonly log: Logger
+export interface ClientComponents extends ClockAndLog {
   readonly fetch: Fetcher
 }
 

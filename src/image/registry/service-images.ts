@@ -13,10 +13,8 @@
 import assert from 'node:assert/strict'
 import { backoffMs } from '../../base/backoff.ts'
 import { deadline } from '../../base/deadline.ts'
-import { delay, type Clock } from '../../base/clock.ts'
+import { delay } from '../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
-import type { Random } from '../../base/random.ts'
 import { registryHost } from '../../formats/image-registry.ts'
 import type { Digest } from '../oci/digest.ts'
 import { fetchImage, notFound, type FetchContext } from '../image-fetch.ts'
@@ -34,6 +32,7 @@ import { PullArbiter } from './pull-arbiter.ts'
 import { RejectedLookups } from './rejected-lookups.ts'
 import { remotePlatforms, type Registries, type RemoteImage } from './registries.ts'
 import { RegistrySource } from './registry-source.ts'
+import type { BaseComponents } from '../../base/components.ts'
 
 /** Backoff while another node is pulling the image. */
 const MIN_BACKOFF_MS = 500
@@ -45,10 +44,7 @@ const REFRESH_TIMEOUT_MS = 2_000
 
 const NEVER_ABORTED = new AbortController().signal
 
-export interface ServiceImageComponents {
-  readonly clock: Clock
-  readonly log: Logger
-  readonly random: Random
+export interface ServiceImageComponents extends BaseComponents {
   /** Undefined if there are no other nodes. The same applies to {@link fetcher}. */
   readonly peers: ImagePeers | undefined
   readonly fetcher: PeerFetcher | undefined

@@ -4,10 +4,8 @@
  * A search ends only when it has found a trusted signature, and its failures are not remembered.
  * No response can therefore hide a valid signature, and one that is added later is found.
  */
-import type { Clock } from '../../base/clock.ts'
 import { deadline } from '../../base/deadline.ts'
 import { errorText, isSwarmError } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
 import type { ReadWriteLock } from '../../base/read-write-lock.ts'
 import type { Retention } from '../gc/retention.ts'
 import { SIGNATURES_MAX, isSameSignature, signaturesOf } from '../oci/cosign-signature.ts'
@@ -22,13 +20,12 @@ import type { ImageStorage } from '../storage/local-images.ts'
 import type { SignatureRank } from './ranking.ts'
 import { RegistrySignatures } from './registry-signatures.ts'
 import { countSignatures } from './signature-manifests.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 /** The time limit for each registry or mirror. `service create` waits for the search. */
 const REGISTRY_TIMEOUT_MS = 20_000
 
-export interface FinderComponents {
-  readonly clock: Clock
-  readonly log: Logger
+export interface FinderComponents extends ClockAndLog {
   readonly parts: Pick<ImageStorage, 'signatures'>
   readonly lock: ReadWriteLock
   readonly retention: Pick<Retention, 'onUse'>

@@ -13,10 +13,7 @@
 import { chmod, mkdir, readFile, readdir, rename, rm } from 'node:fs/promises'
 import * as z from 'zod'
 import { BoundedMap } from '../../base/bounded-map.ts'
-import type { Clock } from '../../base/clock.ts'
 import { SwarmError, asStorageError, systemErrorCode, hasErrno } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
-import type { Random } from '../../base/random.ts'
 import { digestHex, digestFromHex, isDigest, type Digest } from '../oci/digest.ts'
 import { syncPath, writeFileDurably } from '../../base/durable-file.ts'
 import { StoredLayer } from '../chunks/stored-layer.ts'
@@ -25,12 +22,7 @@ import { INDEX_FILES } from '../unpack/protocol.ts'
 import { unpackLayer, unpackMode } from '../unpack/layer-unpacker.ts'
 import type { LayerSource, UnpackLimits } from '../unpack/layer-unpacker.ts'
 import { tryParseJson } from '../../base/json.ts'
-
-interface LayerComponents {
-  readonly clock: Clock
-  readonly log: Logger
-  readonly random: Random
-}
+import type { BaseComponents } from '../../base/components.ts'
 
 const MARKER_NAME = 'layer.json'
 /**
@@ -64,7 +56,7 @@ type Marker = z.infer<typeof markerSchema>
 
 /** The unpacked layers of this node. */
 export class LayerStore {
-  readonly #components: LayerComponents
+  readonly #components: BaseComponents
   readonly #directory: string
   readonly #limits: UnpackLimits
   readonly #unpacks = new SingleFlight<void>()
@@ -78,7 +70,7 @@ export class LayerStore {
   /** Recently read indexed layers, least recently used first. */
   readonly #cache = new BoundedMap<Digest, Promise<StoredLayer>>(CACHED_LAYERS_MAX)
 
-  private constructor(components: LayerComponents, directory: string, limits: UnpackLimits) {
+  private constructor(components: BaseComponents, directory: string, limits: UnpackLimits) {
     this.#components = components
     this.#directory = `${directory}/layers`
     this.#limits = limits
@@ -86,7 +78,7 @@ export class LayerStore {
 
   /** Opens the store and deletes incomplete layers. */
   static async open(
-    components: LayerComponents,
+    components: BaseComponents,
     options: { readonly directory: string; readonly limits: UnpackLimits },
   ): Promise<LayerStore> {
     const store = new LayerStore(components, options.directory, options.limits)

@@ -7,10 +7,8 @@
  * The device persists while the daemon is down. Packets sent during that time are lost, as on a
  * failed link.
  */
-import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { ipv4Range, type Ipv4Range } from '../../base/ipv4.ts'
-import type { Logger } from '../../base/log.ts'
 import { nodeMac } from '../../host/kernel-names.ts'
 import type { Native, NativeSocket } from '../../host/addon.ts'
 import { fromNative } from '../netlink/netlink-error.ts'
@@ -27,14 +25,13 @@ import {
   type ClusterRanges,
 } from './packet-frame.ts'
 import { PacketQueue } from './packet-queue.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 /** Name of the mesh streams that carry packets. */
 export const PACKETS_METHOD = 'network.packets'
 
-export interface CarrierComponents {
+export interface CarrierComponents extends ClockAndLog {
   readonly native: Native
-  readonly clock: Clock
-  readonly log: Logger
   /**
    * Opens a stream that is served by `accept` on another node's carrier.
    * @throws UNAVAILABLE, among others

@@ -8,10 +8,8 @@
  * change is pushed to the keeper shortly after it happens, even if nobody queries the name.
  */
 import { closeSync } from 'node:fs'
-import type { Clock, Timer } from '../../base/clock.ts'
-import type { Logger } from '../../base/log.ts'
+import type { Timer } from '../../base/clock.ts'
 import { RESOLVER_PORT } from '../../base/resolver-port.ts'
-import type { Random } from '../../base/random.ts'
 import type { StoreView } from '../../store/view.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 import type { OwnTasks } from '../own-tasks.ts'
@@ -23,6 +21,7 @@ import { DNS_PORT } from './port-redirect.ts'
 import { ResolvConf } from './resolv-conf.ts'
 import { Resolver } from './resolver.ts'
 import { Upstream } from './upstream.ts'
+import type { BaseComponents } from '../../base/components.ts'
 
 /** Delay between attempts to listen. */
 export const LISTEN_RETRY_MS = 5_000
@@ -30,12 +29,9 @@ export const LISTEN_RETRY_MS = 5_000
 /** How long changes are collected before they are pushed to the keeper. */
 const KEEPER_SYNC_MS = 100
 
-interface DnsComponents {
+interface DnsComponents extends BaseComponents {
   readonly store: StoreView
   readonly ownTasks: OwnTasks
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
   /** Maps one of the swarm's IPv4 addresses to its IPv6 counterpart. Omitted without IPv6. */
   readonly ipv6Of?: (address: string) => string | undefined
   /** Without a keeper, queries go unanswered while the daemon is down. */

@@ -26,15 +26,15 @@
  *   balancers.
  * - A connection that was already in flight gets `GRACE_MS_MIN` to reach the task.
  */
-import { delay, type Clock } from '../../base/clock.ts'
+import { delay } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
 import type { StoreView } from '../../store/view.ts'
 import { HubProgressServer, confirmThroughHub } from './hub-progress.ts'
 import { PeerProgressTracker, REQUEST_RETRY_MS } from './peer-progress.ts'
 import type { DrainPeers, ProgressQuery } from './peer-progress.ts'
 import type { AppliedProgress } from './progress.ts'
 import { deadline, rejectOnAbort } from '../../base/deadline.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 /** Maximum time to wait for other nodes or for this node's own balancers. */
 export const ACK_TIMEOUT_MS = 3_000
@@ -60,10 +60,8 @@ const GRACE_FACTOR = 4
 /** Maximum number of nodes listed in a log line. */
 const LOGGED_NODES_MAX = 8
 
-export interface DrainComponents {
+export interface DrainComponents extends ClockAndLog {
   readonly store: Pick<StoreView, 'index'>
-  readonly clock: Clock
-  readonly log: Logger
   readonly peers: DrainPeers
   /** Returns the progress of this node's balancers, or undefined if they are not running. */
   readonly own: () => AppliedProgress | undefined

@@ -15,9 +15,8 @@
  */
 import { release } from 'node:os'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import type { Clock, Timer } from '../../base/clock.ts'
+import type { Timer } from '../../base/clock.ts'
 import { ipv4Range, isInRange } from '../../base/ipv4.ts'
-import type { Logger } from '../../base/log.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 import { HostSettings } from '../host-settings.ts'
 import type { Native } from '../../host/addon.ts'
@@ -25,8 +24,13 @@ import { serviceText, type ServiceKey } from '../netlink/generic/ipvs.ts'
 import { NetlinkSocket } from '../netlink/socket.ts'
 import type { FlushTarget } from '../nftables/difference.ts'
 import { flushFlows } from '../nftables/flows.ts'
-import type { BalancerFailure, LoadBalancer, ServerChange, VirtualServer } from '../ports.ts'
-import type { Scheduler } from '../ports.ts'
+import type {
+  BalancerFailure,
+  LoadBalancer,
+  ServerChange,
+  VirtualServer,
+  Scheduler,
+} from '../ports.ts'
 import type { KernelRepairs, RepairWatch } from '../repair/kernel-repairs.ts'
 import { diffServers } from '../servers/server-change.ts'
 import { nativeSettings } from '../setting-access.ts'
@@ -39,6 +43,7 @@ import { isPublishedMark, flipMarkFamily } from './placement.ts'
 import { TableReconciler, type Rejections } from './table-reconciler.ts'
 import { serverStatistics, type ServerStatistics } from './statistics.ts'
 import { DesiredPlacements } from './desired-placements.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 /** Interval between checks of the whole table. */
 const CHECK_INTERVAL_MS = 60_000
@@ -55,10 +60,8 @@ const PRIVATE_RANGES: readonly string[] = [
   '198.18.0.0/15',
 ]
 
-interface IpvsComponents {
+interface IpvsComponents extends ClockAndLog {
   readonly native: Native
-  readonly clock: Clock
-  readonly log: Logger
   readonly marks: PacketMarks
   /** If omitted, only the periodic check finds the changes of other programs. */
   readonly repairs?: KernelRepairs | undefined

@@ -4,12 +4,9 @@
  * If nftables is available, the kernel handles all other traffic, and its table outlives the
  * daemon.
  */
-import type { Clock } from '../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import { isIpv6Host } from '../../host/host-addresses.ts'
 import type { HostPortRequest } from './local-network.ts'
-import type { Logger } from '../../base/log.ts'
-import type { Random } from '../../base/random.ts'
 import type { LimitationReporter } from '../../store/tables/node-limitations.ts'
 import { LayeredBalancer } from '../layered-balancer.ts'
 import type { Native } from '../../host/addon.ts'
@@ -18,6 +15,7 @@ import { nftAdvice } from '../plane/capabilities.ts'
 import { ANY_ADDRESS, type LoadBalancer, type VirtualServer } from '../ports.ts'
 import type { KernelRepairs } from '../repair/kernel-repairs.ts'
 import { UserspaceBalancer } from '../userspace/balancer.ts'
+import type { BaseComponents } from '../../base/components.ts'
 
 /** The range for automatically assigned host ports. It matches Linux's ephemeral range. */
 const EPHEMERAL_PORTS = { first: 32_768, last: 60_999 } as const
@@ -41,11 +39,8 @@ export interface PublishingContainer {
   readonly ipv6Address?: string | undefined
 }
 
-export interface PublishedPortsComponents {
+export interface PublishedPortsComponents extends BaseComponents {
   readonly native: Native
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
   readonly limitations?: LimitationReporter | undefined
   /** If omitted, only the periodic check finds the changes of other programs. */
   readonly repairs?: KernelRepairs | undefined

@@ -3,12 +3,9 @@
  * that cannot listen is retried at the next change. Until then, containers use the host's name
  * servers. If there is a keeper, it holds the sockets and answers while the daemon is down.
  */
-import type { Clock } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
 import { gatewayOf } from '../../base/ipv4.ts'
-import type { Logger } from '../../base/log.ts'
 import { RESOLVER_PORT } from '../../base/resolver-port.ts'
-import type { Random } from '../../base/random.ts'
 import type { NativeLoad } from '../../host/addon.ts'
 import { KeeperTable, type NameKeeper } from '../dns/keeper-name-sync.ts'
 import { borrowSockets, dropSockets } from '../dns/keeper-sockets.ts'
@@ -23,14 +20,12 @@ import type { Drivers } from './drivers.ts'
 import { isSwarmEndpoint, type LocalNetwork } from './local-network.ts'
 import type { LocalNames } from './names.ts'
 import type { ConnectedContainer } from './network-files.ts'
+import type { BaseComponents } from '../../base/components.ts'
 
 /** Maximum number of servers that a container will use (`MAXNS` in resolv.conf(5)). */
 const SERVERS_MAX = 3
 
-export interface ResolversComponents {
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
+export interface ResolversComponents extends BaseComponents {
   readonly native: NativeLoad
   /** Returns the keeper, or undefined as long as there is none that can serve these networks. */
   readonly keeper?: () => NameKeeper | undefined

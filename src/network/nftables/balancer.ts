@@ -18,9 +18,8 @@
  *   lost backend never answered.
  */
 import { assert } from '../../base/assert.ts'
-import type { Clock, Timer } from '../../base/clock.ts'
+import type { Timer } from '../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 import type { Native } from '../../host/addon.ts'
 import { ChangeWatch } from '../netlink/change-watch.ts'
@@ -42,6 +41,7 @@ import { flushFlows } from './flows.ts'
 import { KernelTable, type Placements, type ReadPlacement } from './kernel-table.ts'
 import { formatFrontend, formatTarget, type Placement } from './placement.ts'
 import { DesiredFrontends } from './desired-frontends.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 /** Interval between comparisons of the kernel's table with the desired state. */
 const VERIFY_INTERVAL_MS = 60_000
@@ -49,10 +49,8 @@ const VERIFY_INTERVAL_MS = 60_000
 /** A sysctl that exists only if the kernel can track SCTP connections. */
 const SCTP_SETTING = 'net/netfilter/nf_conntrack_sctp_timeout_established'
 
-interface NftablesComponents {
+interface NftablesComponents extends ClockAndLog {
   readonly native: Native
-  readonly clock: Clock
-  readonly log: Logger
   /** If omitted, only the periodic check finds the changes of other programs. */
   readonly repairs?: KernelRepairs | undefined
 }

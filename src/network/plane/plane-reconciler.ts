@@ -3,9 +3,8 @@
  * compared with the desired state when `repair` is called, and once a minute if anything in the
  * host's network may have changed.
  */
-import type { Clock, Timer } from '../../base/clock.ts'
+import type { Timer } from '../../base/clock.ts'
 import { errorText } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { AppliedProgress } from '../drain/progress.ts'
 import type { OwnTasks } from '../own-tasks.ts'
@@ -15,6 +14,7 @@ import { TimeSlices } from '../../base/time-slices.ts'
 import { DataPlaneDerivation, type ChangedAddresses } from './plane-derivation.ts'
 import type { DataPlaneReport } from './plane.ts'
 import type { DesiredDataPlane } from './desired-plane.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 /** Interval between checks for changes in the kernel. */
 export const DATA_PLANE_VERIFY_MS = 60_000
@@ -27,11 +27,9 @@ export interface ReconciledDataPlane {
   forgetIfChanged?(): Promise<void>
 }
 
-interface DataPlaneComponents {
+interface DataPlaneComponents extends ClockAndLog {
   readonly store: StoreView
   readonly plane: ReconciledDataPlane
-  readonly clock: Clock
-  readonly log: Logger
   /** Defaults to this node's tasks in the store. */
   readonly ownTasks?: OwnTasks
   /** If omitted, every node is reached directly. */

@@ -2,9 +2,8 @@
  * Keeps the tables that enforce the policy's network rules in sync with the store and this node's
  * tasks. It runs only while there are such rules, and leaves the tables in place when it stops.
  */
-import type { Clock, Timer } from '../../base/clock.ts'
+import type { Timer } from '../../base/clock.ts'
 import { errorText } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
 import { TimeSlices } from '../../base/time-slices.ts'
 import { kernelNames, nftName, type KernelNames } from '../../host/kernel-names.ts'
 import { networkRules, type Direction } from '../../policy/network/restrictions.ts'
@@ -19,6 +18,7 @@ import { readCounters } from './counters.ts'
 import { PolicyDerivation } from './policy-derivation.ts'
 import { PolicyTable } from './policy-table.ts'
 import { counterName, toKernelRules } from './ruleset.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 /** Interval between checks for changes by other programs, in case an event was missed. */
 export const POLICY_VERIFY_MS = 60_000
@@ -36,10 +36,8 @@ export interface RuleCount {
   readonly packets: number
 }
 
-export interface PolicyComponents {
+export interface PolicyComponents extends ClockAndLog {
   readonly store: StoreView
-  readonly clock: Clock
-  readonly log: Logger
   readonly ownTasks: OwnTasks
   readonly target: NftTarget
   /** Returns the ranges that the data plane uses, or undefined if it is not set up. */

@@ -6,10 +6,10 @@
  * node reports the conflict until the state has been left alone for {@link QUIET_MS}.
  */
 import { backoffMs } from '../../base/backoff.ts'
-import type { Clock, Timer } from '../../base/clock.ts'
+import type { Timer } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
 import type { LimitationReporter } from '../../store/tables/node-limitations.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 /** Delay between an event and the check. A program usually makes several changes in a row. */
 export const SETTLE_MS = 100
@@ -26,9 +26,7 @@ export const QUIET_MS = 60_000
 /** Delay before a failed check is repeated. */
 export const RETRY = { minMs: 1_000, maxMs: 60_000 } as const
 
-export interface RepairComponents {
-  readonly clock: Clock
-  readonly log: Logger
+export interface RepairComponents extends ClockAndLog {
   readonly limitations?: LimitationReporter | undefined
 }
 

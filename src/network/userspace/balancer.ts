@@ -7,9 +7,6 @@
  * that cannot be opened fails only its own server, and is retried on every call.
  */
 import { SwarmError } from '../../base/errors.ts'
-import type { Clock } from '../../base/clock.ts'
-import type { Logger } from '../../base/log.ts'
-import type { Random } from '../../base/random.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 import { drainConnections, type DrainResult } from '../servers/drain-connections.ts'
 import type {
@@ -30,11 +27,9 @@ import type { UserspaceLimits } from './limits.ts'
 import { SelfDialDetector } from './self-dial.ts'
 import { TcpFrontend } from './tcp-frontend.ts'
 import { UdpFrontend } from './udp-frontend.ts'
+import type { BaseComponents } from '../../base/components.ts'
 
-interface UserspaceComponents {
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
+interface UserspaceComponents extends BaseComponents {
   readonly dialer: RemoteDialer
 }
 

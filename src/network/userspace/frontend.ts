@@ -2,14 +2,12 @@
  * The protocol-independent interface of a virtual server in the userspace driver, and its
  * dependencies.
  */
-import type { Clock } from '../../base/clock.ts'
-import type { Logger } from '../../base/log.ts'
-import type { Random } from '../../base/random.ts'
 import { isLoopbackAddress } from '../../store/port-addresses.ts'
 import type { VirtualServer } from '../ports.ts'
 import type { Scheduling } from './backend-set.ts'
 import type { DialResources } from './dial.ts'
 import type { ConnectionBudget, UserspaceLimits } from './limits.ts'
+import type { BaseComponents } from '../../base/components.ts'
 
 /** A listening port and its backends. */
 export interface Frontend {
@@ -27,10 +25,7 @@ export interface Frontend {
 }
 
 /** The state shared by all frontends of a driver. */
-export interface FrontendContext extends DialResources {
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
+export interface FrontendContext extends BaseComponents, DialResources {
   readonly limits: UserspaceLimits
   readonly scheduling: Scheduling
   readonly budget: ConnectionBudget

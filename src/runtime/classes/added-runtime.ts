@@ -3,12 +3,9 @@
  * tried again in the background, since containerd may simply have started after Skein.
  */
 import { join } from 'node:path'
-import type { Clock } from '../../base/clock.ts'
 import { deadline, rejectOnAbort } from '../../base/deadline.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { writeJsonFile } from '../../base/json-file.ts'
-import type { Logger } from '../../base/log.ts'
-import type { Random } from '../../base/random.ts'
 import { RetryLoop } from '../../base/retry-loop.ts'
 import { truncateReportText } from '../../store/report-limits.ts'
 import type { RuntimeReport } from '../../store/tables/nodes.ts'
@@ -17,6 +14,7 @@ import { formatProbeError, runProbe } from '../shared/probe-run.ts'
 import { RUNTIME_FILE } from '../shared/task-cleanup.ts'
 import type { RuntimeClass } from './runtime-class.ts'
 import type { RuntimeDefinition } from './runtime-definition.ts'
+import type { BaseComponents } from '../../base/components.ts'
 
 /** The directory in the data directory that holds each runtime's test task. */
 export const PROBES_DIRECTORY = 'runtimes'
@@ -33,10 +31,7 @@ const TRUST_MS = 60_000
 /** How long a stopping daemon waits for a test task. The next daemon removes what is left. */
 const CLOSE_TIMEOUT_MS = 5_000
 
-export interface AddedRuntimeComponents {
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
+export interface AddedRuntimeComponents extends BaseComponents {
   readonly dataDirectory: string
   readonly open: (definition: RuntimeDefinition) => Promise<RuntimeClass>
   /** Removes a task directory, whichever runtime it belongs to. */

@@ -3,11 +3,8 @@
  * A remapped test task runs at start-up if remapping is the default, and otherwise before the first
  * task that asks for it.
  */
-import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { Lazy } from '../../base/lazy.ts'
-import type { Logger } from '../../base/log.ts'
-import type { Random } from '../../base/random.ts'
 import { RetryLoop, type BackoffOptions } from '../../base/retry-loop.ts'
 import { isKernelAtLeast } from '../../host/kernel-version.ts'
 import { truncateReportText } from '../../store/report-limits.ts'
@@ -20,15 +17,13 @@ import type { Executor, TaskPlan } from '../executor.ts'
 import { settingsOf } from '../oci/standalone-spec.ts'
 import type { IdMapping } from '../shared/id-mapping.ts'
 import { formatProbeError, runProbe } from '../shared/probe-run.ts'
+import type { BaseComponents } from '../../base/components.ts'
 
 const RETRY_BACKOFF: BackoffOptions = { backoffMinMs: 10_000, backoffMaxMs: 600_000 }
 
 const OLD_KERNEL = 'idmapped image layers need Linux 5.19 or later'
 
-interface RemappingComponents {
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
+interface RemappingComponents extends BaseComponents {
   readonly builtin: () => Executor
   readonly probeDirectory: string
   /** Called when the description changes. */

@@ -1,14 +1,9 @@
 /** What the implementation of an added runtime is given, and what it returns. */
-import type { Clock } from '../../base/clock.ts'
-import type { Logger } from '../../base/log.ts'
-import type { Random } from '../../base/random.ts'
 import type { Executor } from '../executor.ts'
 import type { ContainerBundles } from '../oci/container-bundles.ts'
+import type { BaseComponents } from '../../base/components.ts'
 
-export interface RuntimeContext {
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
+export interface RuntimeContext extends BaseComponents {
   readonly dataDirectory: string
   /** The executor that the node chose for itself. All executors share its `logs`. */
   readonly builtin: Executor

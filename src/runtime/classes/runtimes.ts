@@ -7,11 +7,8 @@ import { existsSync } from 'node:fs'
 import { readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
-import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { readJsonFile } from '../../base/json-file.ts'
-import type { Logger } from '../../base/log.ts'
-import type { Random } from '../../base/random.ts'
 import { isRecord } from '../../store/plain-value.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
 import { builtinRuntimeName, resolveRuntimeName } from '../../store/tables/node-runtimes.ts'
@@ -35,11 +32,9 @@ import { RUNTIME_FILE } from '../shared/task-cleanup.ts'
 import { AddedRuntime, PROBES_DIRECTORY, type AddedRuntimeComponents } from './added-runtime.ts'
 import { Remapping } from './remapping.ts'
 import { WASM, type RuntimeDefinition, type RuntimeOptions } from './runtime-definition.ts'
+import type { BaseComponents } from '../../base/components.ts'
 
-export interface RuntimesComponents {
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
+export interface RuntimesComponents extends BaseComponents {
   readonly dataDirectory: string
   /** Returns the executor that the node chose for itself, which may change while it is `none`. */
   readonly builtin: () => Executor

@@ -11,8 +11,6 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Clock } from '../../base/clock.ts'
 import { IDENTIFIER_BYTES, IDENTIFIER_DIGITS, base36 } from '../../base/identifiers.ts'
-import type { Logger } from '../../base/log.ts'
-import type { Random } from '../../base/random.ts'
 import type { LayerCopier } from '../../image/ports.ts'
 import { findTool } from '../../host/find-tool.ts'
 import { hasErrno } from '../../base/errors.ts'
@@ -34,6 +32,7 @@ import type { OciRuntime } from './runtime.ts'
 import { seccompFilter, type SeccompFilter } from './security/seccomp.ts'
 import { NO_MODULE } from './security/selinux-policy.ts'
 import { ShOciMonitor } from './sh-oci-monitor.ts'
+import type { BaseComponents } from '../../base/components.ts'
 
 /** Directory for runtime state. It is on tmpfs on every distribution. */
 export const RUNTIME_STATE_ROOT = '/run/skein'
@@ -41,10 +40,7 @@ export const RUNTIME_STATE_ROOT = '/run/skein'
 /** Label suffix for candidates that run unconfined because confined containers fail to start. */
 const UNCONFINED = ' without AppArmor and SELinux'
 
-export interface ProbeComponents {
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
+export interface ProbeComponents extends BaseComponents {
   readonly network: TaskNetworks
   readonly copyLayers: LayerCopier
 }

@@ -1,13 +1,13 @@
 /** Keeps a task's log within its limits, whichever monitor writes it. */
 import { watch, type FSWatcher } from 'node:fs'
-import { delay, type Clock } from '../../base/clock.ts'
-import type { Logger } from '../../base/log.ts'
+import { delay } from '../../base/clock.ts'
 import { hasErrno } from '../../base/errors.ts'
 import type { TaskFiles } from '../shared/task-files.ts'
 import { ConmonRotation } from './conmon-rotation.ts'
 import type { LogLimits } from './log-limits.ts'
 import type { OpenReaders } from './open-readers.ts'
 import { RawLog, RawReader, RawRotation } from './raw-log.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 /** Time between two checks of a log that is being written. An idle log is not checked at all. */
 const CHECK_INTERVAL_MS = 50
@@ -15,9 +15,7 @@ const CHECK_INTERVAL_MS = 50
 /** Time between checks after a failure, and where inotify is not available. */
 const POLL_MS = 1_000
 
-interface RotationComponents {
-  readonly clock: Clock
-  readonly log: Logger
+interface RotationComponents extends ClockAndLog {
   readonly readers: OpenReaders
 }
 

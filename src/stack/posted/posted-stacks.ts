@@ -8,10 +8,8 @@ import { redactError } from '../../api/access/reader-view.ts'
 import type { StackRequest, Stacks } from '../../api/stacks/ports.ts'
 import type { StackPlanJson } from '../../api/stacks/plan-json.ts'
 import type { DeployLineJson } from '../../api/stacks/stack-json.ts'
-import type { Clock } from '../../base/clock.ts'
 import { CommandError } from '../../base/command-error.ts'
 import { SwarmError, errorText, isSwarmError, type ErrorCode } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
 import { Semaphore } from '../../base/semaphore.ts'
 import { ApiClient, ApiError } from '../../client/connection.ts'
 import type { LoadedStack } from '../../compose/load.ts'
@@ -20,11 +18,7 @@ import { Deployment } from '../deployment.ts'
 import { checkStackName } from '../objects.ts'
 import { RecordingClient } from '../recording-client.ts'
 import { loadInChild } from './loader-process.ts'
-
-export interface PostedStacksComponents {
-  readonly clock: Clock
-  readonly log: Logger
-}
+import type { ClockAndLog } from '../../base/components.ts'
 
 /** The codes that keep the status of a failed API request. Other statuses mean a bad stack. */
 const ERROR_CODES: Readonly<Record<number, ErrorCode>> = {
@@ -36,14 +30,14 @@ const ERROR_CODES: Readonly<Record<number, ErrorCode>> = {
 }
 
 export class PostedStacks implements Stacks {
-  readonly #components: PostedStacksComponents
+  readonly #components: ClockAndLog
   /** Files are loaded one at a time, so that requests cannot multiply the loader's memory limit. */
   readonly #loading = new Semaphore(1)
   /** The deployments in progress, by stack name. */
   readonly #deployments = new Map<string, Promise<void>>()
   readonly #closing = new AbortController()
 
-  constructor(components: PostedStacksComponents) {
+  constructor(components: ClockAndLog) {
     this.#components = components
   }
 

@@ -4,12 +4,9 @@
  * exchange them, so the origin node uploads little more than one copy.
  */
 import { BoundedMap } from '../../../base/bounded-map.ts'
-import type { Clock } from '../../../base/clock.ts'
 import { deadline } from '../../../base/deadline.ts'
 import { SwarmError } from '../../../base/errors.ts'
 import { Semaphore } from '../../../base/semaphore.ts'
-import type { Logger } from '../../../base/log.ts'
-import type { Random } from '../../../base/random.ts'
 import type { Digest } from '../../oci/digest.ts'
 import type { ImagePeers } from '../../ports.ts'
 import type { ChunkSource } from '../local-chunks.ts'
@@ -21,6 +18,7 @@ import { encodeHeader, compressChunks, type ChunkRun, type Frame } from './frame
 import type { FramePacker } from './frame-packer.ts'
 import type { LayerIndex } from '../layer-index.ts'
 import { SentChunks } from './sent-chunks.ts'
+import type { BaseComponents } from '../../../base/components.ts'
 
 /**
  * Maximum number of frames compressed concurrently. Compressing a frame uses one CPU core and three
@@ -42,10 +40,7 @@ const PIECE_BYTES = 16 << 10
 /** Maximum number of layers whose upload state is tracked. */
 const TRACKED_UPLOADS_MAX = 16
 
-export interface ServerComponents {
-  readonly clock: Clock
-  readonly log: Logger
-  readonly random: Random
+export interface ServerComponents extends BaseComponents {
   readonly peers: ImagePeers
   readonly packer: FramePacker
   /** Returns the complete or partial local copy of a layer. */

@@ -1,7 +1,4 @@
 /** Tracks the peers of one layer's download: which chunks they have, and which others they know. */
-import type { Clock } from '../../../base/clock.ts'
-import type { Logger } from '../../../base/log.ts'
-import type { Random } from '../../../base/random.ts'
 import type { Digest } from '../../oci/digest.ts'
 import { linkCost } from '../../peers/links.ts'
 import type { ImagePeers } from '../../ports.ts'
@@ -11,6 +8,7 @@ import type { ImageAccess } from '../../swarm-ports.ts'
 import { ChunkSet } from '../chunk-set.ts'
 import { CHUNK_METHODS, decodeChunkBody, type LayerResponse } from './chunk-protocol.ts'
 import type { PartialLayer } from './partial-layer.ts'
+import type { BaseComponents } from '../../../base/components.ts'
 
 /** Initial amount of content per request. */
 export const REQUEST_BYTES = 256 << 10
@@ -34,10 +32,7 @@ export const SMALL_DOWNLOAD_BYTES = 4 << 20
 /** A small download that takes longer than this is shared after all. */
 const UNSHARED_MS = 60_000
 
-export interface ExchangeComponents {
-  readonly clock: Clock
-  readonly log: Logger
-  readonly random: Random
+export interface ExchangeComponents extends BaseComponents {
   readonly peers: ImagePeers
   readonly access: Pick<ImageAccess, 'index'>
 }
