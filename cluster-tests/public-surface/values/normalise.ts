@@ -4,7 +4,7 @@ import type { Answers } from './scenario.ts'
 /** Fields that depend on the host or on timing. Only their types are kept. */
 const VARIABLE_FIELDS = [
   /\.(?:Index|PID|Pid|AgeMs|Health\.Log|Autoscaling\.Reason)$/,
-  /\.(?:TrustRoot|CertIssuerPublicKey|Fingerprint)$/,
+  /\.(?:TrustRoot|CertIssuerPublicKey|Fingerprint|Token)$/,
   /\.(?:Size|SizeBytes|DiskUsedBytes|DiskSizeBytes|NCPU|MemTotal|Description\.Resources\.\w+)$/,
   /\.(?:Arch|[Aa]rchitecture|GoVersion|KernelVersion|OperatingSystem|OSVersion)$/,
   /\.(?:MountLabel|ProcessLabel|AppArmorProfile|CgroupnsMode|HostConfig\.Runtime)$/,
@@ -18,10 +18,12 @@ const VARIABLE_FIELDS = [
 const OPTIONAL_FIELDS = [
   /\.(?:OomKillDisable|KernelMemoryTCP|[Vv]ariant)$/,
   /\/info body\.(?:Warnings|SecurityOptions)$/,
+  // Present if the dashboard has not been built.
+  /\/ui\/tokens \S+ body\.Warning$/,
 ]
 
-/** Kinds of problems that describe the host instead of the scenario. */
-const HOST_PROBLEMS = /^(?:node-limited|disk-nearly-full)$/
+/** Kinds of problems, warnings and masked paths that only some hosts have. They are left out. */
+const HOST_ITEMS = /^(?:node-limited|disk-nearly-full)$|^node n1: |\/thermal_throttle$/
 
 /** Lists whose order depends on random IDs or on timing. */
 const UNORDERED = /GET \/(?:services|tasks|containers\/json)(?:\?\S*)? body$/
@@ -31,7 +33,7 @@ const VARIABLE_TEXT: readonly (readonly [RegExp, string])[] = [
   [/2\d{3}-02-29T00:00:00\.000Z/g, '<leap day>'],
   [/2\d{3}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z/g, '<time>'],
   [/(?:less than a|about a|\d+) (?:second|minute|year)s?(?= ago| \(healthy|$)/gi, '<duration>'],
-  [/SWMTKN-1-\w{50}-\w{25}/g, '<token>'],
+  [/SWMTKN-1-\w{50}-\w{25}|(?<=#key=)\w{40}/g, '<token>'],
   [/\b[\da-f]{64}\b/g, '<hash>'],
   [/\b[\da-z]{25}\b/g, '<id>'],
   [/^[\da-f]{12}$/g, '<short hash>'],
@@ -96,7 +98,7 @@ function normaliseValue(path: string, value: unknown): unknown {
 
 function normaliseList(path: string, list: readonly unknown[]): unknown[] {
   const idOf = (item: unknown): string => String(isObject(item) && (item['ID'] ?? item['Id']))
-  const items = list.filter((item) => !(isObject(item) && HOST_PROBLEMS.test(String(item['Kind']))))
+  const items = list.filter((item) => !HOST_ITEMS.test(String(isObject(item) ? item['Kind'] : item)))
   if (UNORDERED.test(path)) items.sort((a, b) => (idOf(a) < idOf(b) ? -1 : 1))
   return items.map((item, index) => normaliseValue(`${path}[${index}]`, item))
 }

@@ -29,7 +29,8 @@ const OWN_NETWORK = ['unshare', '--net', 'sh', '-c', 'ip link set lo up && exec 
 /** Runs the scenario with the checkout at `root`. */
 export async function runScenario(root: string): Promise<Answers> {
   const program = { command: [process.execPath, cliMain(root)], flags: [] }
-  await using swarm = new TestSwarm(1, SUBNET, [{ program, wrapper: OWN_NETWORK }])
+  const env = { SKEIN_UI_ADDR: '127.0.0.1:9443' }
+  await using swarm = new TestSwarm(1, SUBNET, [{ program, env, wrapper: OWN_NETWORK }])
   const { socket } = swarm.node(0)
   using cli = new CliSession(root, {
     env: { HOME: swarm.directory, SKEIN_HOST: `unix://${socket}` },

@@ -40,3 +40,30 @@ test('the upgrade guide names every intended difference', (t) => {
     [],
   )
 })
+
+/** Values that changed after 0.2.0: the field, its recorded JSON, and its JSON in 0.2.0. */
+const PAST_CHANGES = [
+  ['output.Services', '4/4 converged', '4/4 as wanted'],
+  ['output.Swarm', 'n1 is not part of a swarm', 'n1 is in no swarm (inactive)'],
+  ['.Command', /sh -c '(echo \\"a b\\"; exec serve)'/g, 'sh -c $1'],
+  ['.Config.Hostname', '"Hostname":"<short id of web.1>"', '"Hostname":""'],
+  ['.HostConfig.Ulimits', '"Ulimits":[]', '"Ulimits":null'],
+  ['solo/json body.Config.Volumes', '"Volumes":null', '"Volumes":{}'],
+  ['.Mounts[0].Mode', '"Mode":"z"', '"Mode":""'],
+  ['ingress body.Containers', /"Containers":\{"<id.*?\}\}/g, '"Containers":{}'],
+] as const
+
+test('the comparison finds each kind of value that has changed in the past', (t) => {
+  for (const [field, after, before] of PAST_CHANGES) {
+    const earlier = normalise(JSON.parse(recording.replaceAll(after, before)) as Answers, '0.2.0')
+    const found = listDifferences(earlier, normalise(recorded, RELEASE))
+    t.true(found.some((line) => line.includes(field)), field)
+  }
+})
+
+test('the comparison allows a new field, but not a removed field or a new list item', (t) => {
+  t.deepEqual(listDifferences({ step: { a: 1, b: [] } }, { step: { b: [2], c: 3 } }), [
+    'step a: 1 -> undefined',
+    'step b[0]: undefined -> 2',
+  ])
+})

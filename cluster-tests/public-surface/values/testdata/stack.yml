@@ -6,5 +6,5 @@ services:
     ulimits: { nofile: 512 }
     deploy:
       replicas: 0
-      resources: { limits: { cpus: '0.5', memory: 64M } }
+      resources: { reservations: { cpus: '0.5', memory: 64M } }
       update_config: { order: start-first, delay: 3s }
