@@ -138,8 +138,13 @@ kernelTest('a port on 127.0.0.1 answers on each node, and on no other address', 
 
 kernelTest('a port on 127.0.0.1 stays private on a host that has route_localnet', async (t) => {
   hosts().run(CLIENT, 'ip', 'addr', 'del', '127.0.0.1/8', 'dev', 'lo')
+  t.teardown(() => {
+    hosts().run(CLIENT, 'ip', 'route', 'flush', '127.0.0.1')
+    hosts().run(CLIENT, 'ip', 'addr', 'add', '127.0.0.1/8', 'dev', 'lo')
+  })
   for (const host of [...NODES, CLIENT]) {
     hosts().run(host, 'sysctl', '-qw', 'net.ipv4.conf.all.route_localnet=1')
+    t.teardown(() => void hosts().run(host, 'sysctl', '-qw', 'net.ipv4.conf.all.route_localnet=0'))
   }
   for (const node of NODES) {
     hosts().run(CLIENT, 'ip', 'route', 'replace', '127.0.0.1', 'via', inSubnet(node))
@@ -199,6 +204,13 @@ kernelTest("a port follows a node's address, and a node without one is reported"
   t.regex(await skeinOk(manager(), 'service', 'ps', 'web'), /8094->80\/tcp \(no matching address\)/)
   t.notRegex(hosts().run(KERNEL, 'nft', 'list', 'ruleset'), /172\.31\.130\.1 \. tcp/)
   for (const node of NODES) changeAddress(node, 'add', inSubnet(node + 10))
+  t.teardown(async () => {
+    for (const node of NODES) {
+      changeAddress(node, 'del', inSubnet(node + 10))
+      changeAddress(node, 'add', inSubnet(node))
+      await untilServed(client(), inSubnet(node), PORT.subnet)
+    }
+  })
   for (const node of NODES) await untilServed(client(), inSubnet(node + 10), PORT.subnet)
 })
 
@@ -222,7 +234,7 @@ kernelTest('a port that was open on all addresses closes on the others', async (
   for (const node of NODES) {
     await until('the other address to close while the subnet is served', async () => {
       const query = (host: string) => querySpeaker(client(), { host, port })
-      const responses = [await query(inSubnet(node + 10)), await query(primary(node))]
+      const responses = [await query(inSubnet(node)), await query(primary(node))]
       return responses[0] === 'hello' && responses[1] === undefined
     })
   }
@@ -235,7 +247,7 @@ kernelTest('a port that was open on all addresses closes on the others', async (
 
 kernelTest('the restriction holds while the daemon is down', async (t) => {
   await manager().kill()
-  t.deepEqual(await reach(client(), inSubnet(KERNEL + 10), PORT.subnet), ['tcp', 'udp'])
+  t.deepEqual(await reach(client(), inSubnet(KERNEL), PORT.subnet), ['tcp', 'udp'])
   for (const port of [PORT.subnet, PORT.loopback]) {
     t.deepEqual(await reach(client(), primary(KERNEL), port, SILENCE_MS), [])
   }

@@ -17,7 +17,9 @@ import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 import { fetchIdentity } from '../harness/workload-api.ts'
 
 const oldRelease = earlierRelease('0.3.0')
-const mixedTest = testUnless('need' in oldRelease ? oldRelease : firstMissing('root', 'mounts', 'busybox'))
+const mixedTest = testUnless(
+  'need' in oldRelease ? oldRelease : firstMissing('root', 'mounts', 'busybox'),
+)
 
 const NAMES = ['n1', 'n2', 'n3']
 const CREATE = 'service create --detach --stop-grace-period=0s'
@@ -33,7 +35,9 @@ interface Fixture {
 }
 
 for (const isLeaderOld of [true, false]) {
-  const title = isLeaderOld ? 'current nodes work under a 0.3.0 leader' : '0.3.0 nodes work under a current leader'
+  const title = isLeaderOld
+    ? 'current nodes work under a 0.3.0 leader'
+    : '0.3.0 nodes work under a current leader'
   mixedTest(title, async (t) => {
     if ('need' in oldRelease) return
     const others = isLeaderOld ? {} : { program: oldRelease }
@@ -98,7 +102,7 @@ async function queryNodes({ t, skein }: Fixture, manager: Daemon): Promise<void>
   }
   for (const name of NAMES) {
     const metrics = await fetchMetrics(manager, 'identity', `/skein/metrics/nodes/${name}`)
-t.regex(metrics.toString(), /^skein_/m)
+    t.regex(metrics.toString(), /^skein_/m)
   }
 }
 

@@ -98,7 +98,9 @@ function normaliseValue(path: string, value: unknown): unknown {
 
 function normaliseList(path: string, list: readonly unknown[]): unknown[] {
   const idOf = (item: unknown): string => String(isObject(item) && (item['ID'] ?? item['Id']))
-  const items = list.filter((item) => !HOST_ITEMS.test(String(isObject(item) ? item['Kind'] : item)))
+  const items = list.filter(
+    (item) => !HOST_ITEMS.test(String(isObject(item) ? item['Kind'] : item)),
+  )
   if (UNORDERED.test(path)) items.sort((a, b) => (idOf(a) < idOf(b) ? -1 : 1))
   return items.map((item, index) => normaliseValue(`${path}[${index}]`, item))
 }

@@ -57,7 +57,10 @@ test('the comparison finds each kind of value that has changed in the past', (t)
   for (const [field, after, before] of PAST_CHANGES) {
     const earlier = normalise(JSON.parse(recording.replaceAll(after, before)) as Answers, '0.2.0')
     const found = listDifferences(earlier, normalise(recorded, RELEASE))
-    t.true(found.some((line) => line.includes(field)), field)
+    t.true(
+      found.some((line) => line.includes(field)),
+      field,
+    )
   }
 })
 

@@ -1,5 +1,5 @@
 /** Tests the doctor against this host and against fake hosts built from temporary files. */
-import { mkdir, mkdtemp, rm, writeFile } from 'node:fs/promises'
+import { mkdir, mkdtemp, rm, utimes, writeFile } from 'node:fs/promises'
 import { once } from 'node:events'
 import { createServer, type AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
@@ -73,11 +73,14 @@ test('the doctor runs every check and gives advice for each one that does not pa
 test('an implausible clock produces a warning', async (t) => {
   const clockAt = (wallMs: number): Clock => ({ ...systemClock, wallMs: () => wallMs })
   const levels: string[] = []
-  for (const wallMs of [0, Date.UTC(2026, 0, 2), Date.now()]) {
-    levels.push((await run(hostChecks({ clock: clockAt(wallMs) }), 'clock')).level)
+  const root = await createTempDirectory(t)
+  const modified = new Date('2026-06-01')
+  await utimes(root, modified, modified)
+  const paths = { proc: root, sys: root, etc: root }
+  for (const wallMs of [0, Date.UTC(2026, 0, 2), modified.getTime()]) {
+    levels.push((await run(hostChecks({ clock: clockAt(wallMs) }, paths), 'clock')).level)
   }
-  t.is(levels[0], 'warn')
-  t.is(levels[2], 'pass')
+  t.deepEqual(levels, ['warn', 'warn', 'pass'])
 })
 
 test('missing features are reported on a bare host', async (t) => {
