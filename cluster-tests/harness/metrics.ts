@@ -6,7 +6,11 @@ import type { Daemon } from '../../scripts/daemon-process.ts'
 import { Exposition } from '../../src/features/metrics/collectors/testing/exposition.ts'
 
 /** Returns the body as it was sent. */
-export async function fetchMetrics({ socket }: Daemon, encoding = 'identity', path = '/metrics'): Promise<Buffer> {
+export async function fetchMetrics(
+  { socket }: Daemon,
+  encoding = 'identity',
+  path = '/metrics',
+): Promise<Buffer> {
   const headers = { 'Accept-Encoding': encoding }
   const request = get({ socketPath: socket, path, headers })
   const [response] = (await once(request, 'response')) as [IncomingMessage]
