@@ -1,6 +1,9 @@
 /** What an optional feature adds to the API. `daemon/feature.ts` has the rest of the contract. */
 import type { VolumeTransfers } from '../control/volumes/transfers/ports.ts'
 import type { Route } from '../http/router.ts'
+import type { Service } from '../store/tables/services.ts'
+import type { StoreView } from '../store/view.ts'
+import type { ExplanationJson } from './services/explain-json.ts'
 
 /** Routes that are loaded together, and whose handlers need `Components`. */
 export interface RouteGroup<Components> {
@@ -32,6 +35,12 @@ export interface ApiParts<Own> {
   readonly info?: () => readonly string[][]
   /** The build cache's part of `GET /system/df`. */
   readonly buildCache?: () => Promise<object>
+  /** Further sections for `GET /skein/explain`. */
+  readonly explainService?: (
+    store: StoreView,
+    service: Service,
+    signal: AbortSignal,
+  ) => Promise<Partial<ExplanationJson>>
   readonly inspectVolumes?: VolumeTransfers['inspect']
 }
 

@@ -1,5 +1,4 @@
 /** The interfaces through which the API reads and controls this node's membership. */
-import type { AutoscalingStatus } from '../features/autoscaling/interfaces.ts'
 import type { FailureCounts } from '../control/observations.ts'
 import type { Requester } from '../identity/requester.ts'
 import type { ClusterSpec } from '../store/specs/cluster-spec.ts'
@@ -189,8 +188,4 @@ export interface SwarmContext {
    * if the leader cannot be asked.
    */
   readonly leaderFailures?: { fetch(signal: AbortSignal): Promise<FailureCounts | undefined> }
-  /** Fetches the leader's latest assessment of a service, if it has one and can be asked. */
-  readonly leaderAutoscaling?: {
-    fetch(signal: AbortSignal, serviceId: string): Promise<AutoscalingStatus | undefined>
-  }
 }

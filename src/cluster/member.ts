@@ -13,8 +13,6 @@ import { LoopRunner } from '../store/loops/loop-runner.ts'
 import type { SwarmContext } from './interfaces.ts'
 import { SwarmError, errorText, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
-import type { TaskUsage } from '../features/autoscaling/interfaces.ts'
-import type { VolumeTransfers } from '../control/volumes/transfers/ports.ts'
 import { formatHostPort, buildMultiaddr, parseHostPort } from '../mesh/addresses.ts'
 import type { MeshHost } from '../mesh/mesh.ts'
 import { servePathProbes } from '../mesh/links/path-probe.ts'
@@ -27,7 +25,7 @@ import type { Action } from '../store/transactions/transaction.ts'
 import type { StoreView } from '../store/view.ts'
 import { publishedAddresses, inferAddressOrigin } from './discovery/advertise.ts'
 import type { NodeAddresses } from './discovery/advertise.ts'
-import { ClearTextEraser } from './upgrade/clear-text.ts'
+import { clearTextLoop } from './upgrade/clear-text.ts'
 import type { ClusterKeys } from './keys/cluster-keys.ts'
 import { DataKeyExchange } from './upgrade/data-key-exchange.ts'
 import { Discovery, type SearchSettings } from './discovery/discovery.ts'
@@ -44,12 +42,10 @@ import type { Introductions } from './links/introductions.ts'
 import { joinAuthority } from './join/join-authority.ts'
 import { KeyLock, type NodeKeyFileState } from './keys/key-lock.ts'
 import { LEAVE_METHOD, handleLeaveRequest } from './join/leave-cluster.ts'
-import { autoscalingQuery } from './leader-autoscaling.ts'
 import { failuresQuery } from './leader-failures.ts'
-import type { QueryComponents } from './leader-query.ts'
 import { Leadership } from './leadership.ts'
 import { MeshLeases } from './mesh-leases.ts'
-import { SelfReport, type OnHostChange } from './self-report.ts'
+import { selfReportLoop, type OnHostChange } from './self-report.ts'
 import type { ManagerProofs } from './roles/manager-proofs.ts'
 import type { MemberFormats } from './upgrade/member-formats.ts'
 import { MemberLinks } from './links/member-links.ts'
@@ -60,7 +56,7 @@ import { openReplica } from './open-replica.ts'
 import type { Replica, ReplicaComponents, ReplicaOptions } from './open-replica.ts'
 import type { RaftMetrics } from './raft-metrics.ts'
 import { RaftProposer } from './raft-proposer.ts'
-import { RaftSettings } from './raft-settings.ts'
+import { raftSettingsLoop } from './raft-settings.ts'
 import { buildReachability } from './links/reachability.ts'
 import { RemovalWatch } from './join/removal.ts'
 import { outageError } from './resumption.ts'
@@ -103,17 +99,14 @@ export class SwarmMember {
   readonly leases: MeshLeases
   readonly loops: LoopRunner
   readonly #context: SwarmContext
-  readonly #leadership: Leadership
+  readonly leadership: Leadership
   readonly #notices: OutageNotices
-  #usage: TaskUsage | undefined
-  #transfers: VolumeTransfers | undefined
   #failure: SwarmError | undefined
   /** Resolves when a failed member has disconnected. */
   #disconnected: Promise<void> | undefined
   #closing: Promise<void> | undefined
   readonly #log: Logger
   readonly #directory: string
-  readonly #replicaWatchers: readonly { stop(): Promise<void> }[]
   readonly #keyLock: KeyLock
   readonly #removalWatch: RemovalWatch
   readonly #introducer: Introducer
@@ -147,33 +140,28 @@ export class SwarmMember {
     const { proposer, sealedSpecs } = this
     const decrypted = new DecryptedStore(store, sealedSpecs)
     const shared = { raft, mesh, store, keys, formats, clock, random, log, proposer, sealedSpecs }
-    this.loops = new LoopRunner({ ...shared, onFailingChange: () => {} }, nodeId)
+    const loops = new LoopRunner({ ...shared, onFailingChange: (): void => report.wake() }, nodeId)
+    this.loops = loops
     this.#notices = new OutageNotices({ mesh, store })
     this.duplicates = new DuplicateNotices(shared)
     this.stepDowns = new StepDownNotices(shared, nodeId)
     const reachability = buildReachability({ ...shared, histories, notices: this.#notices }, nodeId)
-    const usage: TaskUsage = { read: (...request) => this.#taskUsage().read(...request) }
-    const sources = { reachability, decrypted, usage, transfers: () => this.#transfers }
-    this.#leadership = new Leadership({ ...shared, ...sources, loops: this.loops }, nodeId)
-    this.leases = new MeshLeases({ raft, mesh, leadership: this.#leadership }, nodeId)
-    const queries = leaderQueries({ ...shared, leadership: this.#leadership }, nodeId)
-    this.#context = { nodeId, store: decrypted, sealedStore: store, proposer, ...queries }
+    this.leadership = new Leadership({ ...shared, reachability, loops }, nodeId)
+    this.leases = new MeshLeases({ raft, mesh, leadership: this.leadership }, nodeId)
+    const leaderFailures = failuresQuery({ ...shared, leadership: this.leadership }, nodeId)
+    this.#context = { nodeId, store: decrypted, sealedStore: store, proposer, leaderFailures }
     const reachedAt = (node: Node) =>
       publishedAddresses(inferAddressOrigin(options.addresses, node), node.advertiseHost)
-    const self = onHostChange === undefined ? { describe } : { describe, onHostChange }
     const onRemoved = (manager: string): void => this.#onRemoved?.(manager)
     this.#removalWatch = new RemovalWatch({ ...shared, proofs, introductions }, nodeId, onRemoved)
     this.#introducer = new Introducer({ ...shared, proofs }, nodeId)
     this.#keyLock = new KeyLock({ ...shared, tpm: components.tpm }, components.keyFile, nodeId)
-    this.#replicaWatchers = [
-      this.#removalWatch,
-      this.#introducer,
-      new DataKeyExchange(shared, nodeId),
-      new ClearTextEraser(shared, options.directory),
-      this.#keyLock,
-      new RaftSettings(shared),
-      new SelfReport({ ...shared, ...self }, { nodeId, reachedAt }),
-    ]
+    loops.add(new DataKeyExchange(shared, nodeId).loop)
+    loops.add(clearTextLoop(shared, options.directory))
+    loops.add(this.#keyLock.loop)
+    loops.add(raftSettingsLoop(raft, store))
+    const self = { store, proposer, loops, describe, onHostChange }
+    const report = loops.add(selfReportLoop(self, { nodeId, reachedAt }))
     const { search } = components
     this.#connect = () => connectMember({ ...shared, introductions, onHostChange, search }, options)
     mesh.handle(LEAVE_METHOD, (body, from) => handleLeaveRequest(this, from, body))
@@ -225,22 +213,7 @@ export class SwarmMember {
 
   /** Raises the swarm's format. Leader only. @throws NOT_LEADER, FAILED_PRECONDITION */
   readonly raiseFormat = (format: number, origin?: Origin): Promise<void> =>
-    this.#leadership.raiseFormat(format, origin)
-
-  /** Sets the autoscaler's source of measurements, which the daemon may build after the member. */
-  measureTasksWith(usage: TaskUsage): void {
-    this.#usage = usage
-  }
-
-  /** Gives the leader its means of copying volumes between nodes. */
-  copyVolumesWith(transfers: VolumeTransfers): void {
-    this.#transfers = transfers
-  }
-
-  #taskUsage(): TaskUsage {
-    if (this.#usage !== undefined) return this.#usage
-    throw new SwarmError('UNAVAILABLE', 'the leader is still starting')
-  }
+    this.leadership.raiseFormat(format, origin)
 
   /** The store and proposer that the API uses. */
   get context(): SwarmContext {
@@ -318,7 +291,8 @@ export class SwarmMember {
     this.proposer.close()
     await this.#connections?.discovery?.stop()
     await this.#connections?.links.stop()
-    for (const follower of this.#replicaWatchers.toReversed()) await follower.stop()
+    await this.#introducer.stop()
+    await this.#removalWatch.stop()
     await this.loops[Symbol.asyncDispose]()
     try {
       await this.raft.shutdown({ transfer: options.transfer })
@@ -354,13 +328,6 @@ export class SwarmMember {
     } catch (error) {
       this.#log.error({ err: error }, 'could not close the mesh')
     }
-  }
-}
-
-function leaderQueries(components: QueryComponents & { leadership: Leadership }, nodeId: string) {
-  return {
-    leaderFailures: failuresQuery(components, nodeId),
-    leaderAutoscaling: autoscalingQuery(components, nodeId),
   }
 }
 

@@ -4,6 +4,7 @@
  * defaults apply.
  */
 import type { Raft } from '../raft/index.ts'
+import type { Loop } from '../store/loops/loop.ts'
 import type { StoreView } from '../store/view.ts'
 
 const DOCKER_SNAPSHOT_INTERVAL = 10_000
@@ -13,42 +14,27 @@ const DOCKER_TRAILING_ENTRIES = 500
 type ReloadableRaft = Pick<Raft<unknown>, 'reloadableConfig' | 'reloadConfig'>
 
 /** Reconfigures Raft whenever the swarm's settings change. */
-export class RaftSettings {
-  readonly #raft: ReloadableRaft
-  readonly #store: StoreView
-  readonly #defaults: ReloadableRaft['reloadableConfig']
-  readonly #unsubscribe: () => void
-
-  constructor({ raft, store }: { readonly raft: ReloadableRaft; readonly store: StoreView }) {
-    this.#raft = raft
-    this.#store = store
-    this.#defaults = raft.reloadableConfig
-    this.#unsubscribe = store.onCommit((commit) => {
-      const isRelevant =
-        commit.type === 'restored' || commit.changes.some(({ table }) => table === 'cluster')
-      if (isRelevant) this.#apply()
-    })
-    this.#apply()
-  }
-
-  stop(): Promise<void> {
-    this.#unsubscribe()
-    return Promise.resolve()
-  }
-
-  #apply(): void {
+export function raftSettingsLoop(raft: ReloadableRaft, store: StoreView): Loop {
+  const { snapshotThreshold, trailingEntries } = raft.reloadableConfig
+  const pass = (): void => {
     const { SnapshotInterval: interval = 0, LogEntriesForSlowFollowers: trailing = 0 } =
-      this.#store.cluster()?.spec.Raft ?? {}
-    const { snapshotThreshold, trailingEntries } = this.#defaults
+      store.cluster()?.spec.Raft ?? {}
     const next = {
       snapshotThreshold: userValue(interval, DOCKER_SNAPSHOT_INTERVAL) ?? snapshotThreshold,
       trailingEntries: userValue(trailing, DOCKER_TRAILING_ENTRIES) ?? trailingEntries,
     }
-    const { reloadableConfig: current } = this.#raft
+    const { reloadableConfig: current } = raft
     const isSame =
       current.snapshotThreshold === next.snapshotThreshold &&
       current.trailingEntries === next.trailingEntries
-    if (!isSame) this.#raft.reloadConfig(next)
+    if (!isSame) raft.reloadConfig(next)
+  }
+  return {
+    name: 'Raft settings',
+    runsOn: 'all',
+    isCore: true,
+    wakesOn: ['cluster'],
+    load: () => ({ pass }),
   }
 }
 

@@ -1,13 +1,14 @@
 /** Tests for when a node reports its description and when it writes nothing. */
 import test from 'ava'
-import { silentLogger } from '../base/log.ts'
 import { ManualClock } from '../control/testing/manual-clock.ts'
+import type { LoopHandle } from '../store/loops/loop.ts'
 import { Store } from '../store/store.ts'
 import { nodeDraft, transactionOf } from '../store/testing/fixtures.ts'
+import { testLoops } from '../store/testing/loops.ts'
 import type { Action, Proposer } from '../store/transactions/transaction.ts'
-import { SelfReport } from './self-report.ts'
+import { selfReportLoop } from './self-report.ts'
 
-/** Creates a store with this node's record, and a `SelfReport` for a fake host. */
+/** Creates a store with this node's record, and the loop that reports a fake host. */
 function createFixture() {
   const clock = new ManualClock()
   const store = new Store()
@@ -25,12 +26,12 @@ function createFixture() {
     },
   }
   const host = { addresses: ['192.0.2.1'], notify: () => {}, isLow: (_wasLow: boolean) => false }
-  const report = new SelfReport(
+  const loops = testLoops({ store, clock, onFailingChange: () => report.wake() })
+  const loop = selfReportLoop(
     {
       store,
       proposer,
-      clock,
-      log: silentLogger,
+      loops,
       describe: (stored) => ({
         ...object.description,
         addresses: host.addresses,
@@ -45,9 +46,10 @@ function createFixture() {
     },
     { nodeId: 'self', reachedAt: () => object },
   )
+  const report: LoopHandle = loops.add(loop)
   const storedAddresses = (): readonly string[] | undefined =>
     store.get('nodes', 'self')?.description.addresses
-  return { clock, store, host, report, known: storedAddresses }
+  return { clock, store, loops, host, report, known: storedAddresses }
 }
 
 test('a host change is reported once, as soon as it is signalled', async (t) => {
@@ -64,7 +66,7 @@ test('a host change is reported once, as soon as it is signalled', async (t) => 
   await clock.advance(1)
   t.deepEqual(storedAddresses(), ['192.0.2.1', '192.0.2.2'])
   t.is(store.index, index + 1)
-  await report.stop()
+  await report[Symbol.asyncDispose]()
   host.addresses = []
   host.notify()
   await clock.advance(120_000)
@@ -81,7 +83,7 @@ test('a change that is not signalled is detected within a minute', async (t) => 
   t.deepEqual(storedAddresses(), ['192.0.2.9'])
   await clock.advance(600_000)
   t.is(store.index, index + 1, 'an idle cluster stays idle')
-  await report.stop()
+  await report[Symbol.asyncDispose]()
 })
 
 test('a condition with hysteresis continues from its stored state', async (t) => {
@@ -93,5 +95,24 @@ test('a condition with hysteresis continues from its stored state', async (t) =>
   await clock.advance(600_000)
   t.true(store.get('nodes', 'self')?.description.isLowOnDisk)
   t.is(store.index, index)
-  await report.stop()
+  await report[Symbol.asyncDispose]()
+})
+
+test('a loop that keeps failing is reported with one write, and withdrawn with another', async (t) => {
+  const { clock, store, loops } = createFixture()
+  await clock.advance(1)
+  const { index } = store
+  const reported = () => store.get('nodes', 'self')?.description.failingLoops
+  let isBroken = true
+  const pass = (): void => {
+    if (isBroken) throw new Error(`broken at ${clock.monotonicMs()}`)
+  }
+  loops.add({ name: 'trial', runsOn: 'all', wakesOn: ['nodes'], load: () => ({ pass }) })
+  await clock.advance(45_000)
+  t.like(reported(), [{ name: 'trial' }])
+  await clock.advance(600_000)
+  isBroken = false
+  await clock.advance(10_000)
+  t.is(reported(), undefined)
+  t.is(store.index, index + 2)
 })

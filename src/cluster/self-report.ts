@@ -6,17 +6,12 @@
  * cluster stays idle.
  */
 import { isDeepStrictEqual } from 'node:util'
-import { delay, type Clock, type Timer } from '../base/clock.ts'
-import { SwarmError, isSwarmError } from '../base/errors.ts'
-import type { Logger } from '../base/log.ts'
+import type { LoopRunner } from '../store/loops/loop-runner.ts'
+import type { Loop } from '../store/loops/loop.ts'
 import type { Node, NodeDescription } from '../store/tables/nodes.ts'
 import { truncateReportText } from '../store/report-limits.ts'
 import type { Proposer } from '../store/transactions/transaction.ts'
 import type { StoreView } from '../store/view.ts'
-import { LatestTask } from '../base/latest-task.ts'
-
-/** Delay before a rejected or unanswered report is retried. */
-const RETRY_MS = 1_000
 
 /** Interval between periodic checks of the host. */
 const POLL_INTERVAL_MS = 60_000
@@ -29,9 +24,8 @@ interface Components {
   readonly proposer: Proposer
   /** Receives the stored description, for conditions that depend on their previous state. */
   readonly describe: (stored: NodeDescription) => NodeDescription
-  readonly onHostChange?: OnHostChange
-  readonly clock: Clock
-  readonly log: Logger
+  readonly onHostChange?: OnHostChange | undefined
+  readonly loops: Pick<LoopRunner, 'failing'>
 }
 
 interface Identity {
@@ -40,79 +34,36 @@ interface Identity {
   readonly reachedAt: (node: Node) => Pick<Node, 'addresses' | 'advertiseHost'>
 }
 
-export class SelfReport {
-  readonly #components: Components
-  readonly #identity: Identity
-  readonly #unsubscribers: readonly (() => void)[]
-  readonly #stop = new AbortController()
-  readonly #reportTask: LatestTask<'report'>
-  #timer: Timer | undefined
-
-  constructor(components: Components, identity: Identity) {
-    this.#components = components
-    this.#identity = identity
-    this.#reportTask = new LatestTask<'report'>(
-      () => this.#report(),
-      (error) => {
-        if (this.#stop.signal.aborted) return
-        components.log.error({ err: error }, "could not report this node's description")
+export function selfReportLoop(components: Components, identity: Identity): Loop {
+  return {
+    name: 'node reports',
+    runsOn: 'all',
+    isCore: true,
+    wakesOn: ({ id }) => id === identity.nodeId,
+    subscribe: components.onHostChange,
+    backoff: { minMs: 1_000, maxMs: 1_000 },
+    load: ({ signal }) => ({
+      async pass() {
+        const action = pendingUpdate(components, identity)
+        if (action !== undefined) await components.proposer.propose([action], { signal })
+        return POLL_INTERVAL_MS
       },
-    )
-    const unsubscribeCommits = components.store.onCommit((commit) => {
-      const isRelevant =
-        commit.type === 'restored' || commit.changes.some((change) => change.id === identity.nodeId)
-      if (isRelevant) this.#reportTask.request('report')
-    })
-    const unsubscribeHost = components.onHostChange?.(() => this.#reportTask.request('report'))
-    this.#unsubscribers =
-      unsubscribeHost === undefined ? [unsubscribeCommits] : [unsubscribeCommits, unsubscribeHost]
-    this.#reportTask.request('report')
-    this.#schedulePoll()
+    }),
   }
+}
 
-  async stop(): Promise<void> {
-    for (const unsubscribe of this.#unsubscribers) unsubscribe()
-    this.#timer?.cancel()
-    this.#stop.abort(new SwarmError('SHUTTING_DOWN', 'self report: node is stopping'))
-    await this.#reportTask.settled()
+function pendingUpdate({ store, describe, loops }: Components, { nodeId, reachedAt }: Identity) {
+  const node = store.get('nodes', nodeId)
+  if (node === undefined) return undefined
+  const { addresses, advertiseHost } = reachedAt(node)
+  const failingLoops = loops.failing()
+  const description = {
+    ...truncateReasons(describe(node.description)),
+    ...(failingLoops.length > 0 && { failingLoops }),
   }
-
-  #schedulePoll(): void {
-    this.#timer = this.#components.clock.after(POLL_INTERVAL_MS, () => {
-      this.#reportTask.request('report')
-      this.#schedulePoll()
-    })
-  }
-
-  async #report(): Promise<void> {
-    const { proposer, clock, log } = this.#components
-    while (!this.#stop.signal.aborted) {
-      const action = this.#pendingUpdate()
-      if (action === undefined) return
-      try {
-        await proposer.propose([action], { signal: this.#stop.signal })
-      } catch (error) {
-        if (!isSwarmError(error)) throw error
-        log.debug({ err: error }, "cannot report this node's description to a leader yet")
-        await delay(clock, RETRY_MS, this.#stop.signal)
-      }
-    }
-  }
-
-  #pendingUpdate() {
-    const { nodeId, reachedAt } = this.#identity
-    const node = this.#components.store.get('nodes', nodeId)
-    if (node === undefined) return undefined
-    const { addresses, advertiseHost } = reachedAt(node)
-    const description = truncateReasons(this.#components.describe(node.description))
-    const stored = {
-      description: node.description,
-      addresses: node.addresses,
-      advertiseHost: node.advertiseHost,
-    }
-    if (isDeepStrictEqual(stored, { description, addresses, advertiseHost })) return undefined
-    return { type: 'observeNode', id: nodeId, description, addresses, advertiseHost } as const
-  }
+  const stored = [node.description, node.addresses, node.advertiseHost]
+  if (isDeepStrictEqual(stored, [description, addresses, advertiseHost])) return undefined
+  return { type: 'observeNode', id: nodeId, description, addresses, advertiseHost } as const
 }
 
 /**

@@ -6,7 +6,7 @@ import type { Verdict } from '../../control/explain/verdicts.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { taskName } from '../../store/task-names.ts'
-import type { AutoscalingJson } from '../../features/autoscaling/explanation.ts'
+import type { AutoscalingJson } from './scaling-json.ts'
 
 export interface ExplanationJson {
   readonly Name: string

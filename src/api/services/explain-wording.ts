@@ -1,7 +1,7 @@
 /** The phrases of an explanation that the CLI and the dashboard share. */
 import { pluralise } from '../../base/wording.ts'
 import { memoryText } from '../../formats/size-text.ts'
-import type { AutoscalingJson, PolicyJson } from '../../features/autoscaling/explanation.ts'
+import type { AutoscalingJson, PolicyJson } from './scaling-json.ts'
 import type { NodeVerdictJson, PlacementJson, SuggestionJson } from './explain-json.ts'
 
 const NANO_CPUS = 1_000_000_000

@@ -16,8 +16,7 @@ import { json, type Reply } from '../../http/reply.ts'
 import type { ApiRequest } from '../../http/request.ts'
 import { hasFullName, taskName } from '../../store/task-names.ts'
 import type { ApiComponents } from '../ports.ts'
-import { explainAutoscaling } from '../../features/autoscaling/explanation.ts'
-import { explanationJson } from './explain-json.ts'
+import { explanationJson, type ExplanationJson } from './explain-json.ts'
 
 const NO_LEADER_WARNING =
   'This manager cannot reach a leader. Nothing is scheduled without one, and this explanation ' +
@@ -31,8 +30,7 @@ export async function explainRequest(
   { query, signal }: ApiRequest,
 ): Promise<Reply> {
   const { clock, random, swarm } = components
-  const context = requireManager(components)
-  const { store, leaderFailures } = context
+  const { store, leaderFailures } = requireManager(components)
   const failures = await leaderFailures?.fetch(signal)
   const subject = findSubject(store, query.get('name') ?? '')
   const nowMs = clock.monotonicMs()
@@ -46,11 +44,10 @@ export async function explainRequest(
     ...limitationWarnings(store, subject.service.spec),
     ...portAddressWarnings(store, subject.service.spec),
   ]
-  const Autoscaling =
-    subject.task === undefined
-      ? await explainAutoscaling(context, subject.service, signal)
-      : undefined
-  return json({ ...explanationJson(store, subject, explanation), Autoscaling, Warnings })
+  const sections: Partial<ExplanationJson> = {}
+  for (const { explainService } of subject.task === undefined ? components.features : [])
+    Object.assign(sections, await explainService?.(store, subject.service, signal))
+  return json({ ...explanationJson(store, subject, explanation), ...sections, Warnings })
 }
 
 /**

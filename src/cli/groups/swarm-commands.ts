@@ -136,10 +136,6 @@ export const service: Group = {
       short: "Revert changes to a service's configuration",
       load: async () => (await import('../commands/service/service-update.ts')).rollback,
     },
-    run: {
-      short: 'Run a job now',
-      load: async () => (await import('../../features/schedules/cli/run.ts')).run,
-    },
     scale: {
       short: 'Scale one or multiple replicated services',
       load: async () => (await import('../commands/service/service-change.ts')).scale,

@@ -7,12 +7,13 @@
 import { isSwarmError, asStorageError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
+import { SerialQueue } from '../../base/serial-queue.ts'
 import { storeNodeKey } from '../../identity/node-key.ts'
+import type { Loop } from '../../store/loops/loop.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { SwarmRaft } from '../swarm-raft.ts'
 import type { TpmUnlock } from '../tpm/tpm-unlock.ts'
 import type { ClusterKeys } from './cluster-keys.ts'
-import { LatestTask } from '../../base/latest-task.ts'
 
 interface Components {
   readonly store: StoreView
@@ -36,30 +37,25 @@ export class KeyLock {
   readonly #components: Components
   readonly #nodeId: string
   readonly #key: NodeKeyFileState
-  readonly #unsubscribe: () => void
-  readonly #writeTask: LatestTask<Uint8Array | undefined>
+  readonly #writes = new SerialQueue()
   /** The unlock key that encrypts the file on disk. */
   #currentUnlockKey: Uint8Array | undefined
-  /** The unlock key of the last request. `unknown` before the first one, and after a failure. */
-  #requested: Uint8Array | 'unknown' | undefined = 'unknown'
-  /** The error from the last write, if it failed. The write is retried on the next commit. */
-  #failure: Error | undefined
+  /** The outcome of the last attempt. After a failure, the file may hold either version. */
+  #status: 'unchecked' | 'stored' | 'failed' = 'unchecked'
 
   constructor(components: Components, key: NodeKeyFileState, nodeId: string) {
     this.#components = components
     this.#nodeId = nodeId
     this.#key = key
     this.#currentUnlockKey = key.unlockKey
-    this.#writeTask = new LatestTask(
-      (unlockKey: Uint8Array | undefined) => this.#apply(unlockKey),
-      (error) => {
-        components.log.error({ err: error }, "could not lock or unlock this node's key")
-        this.#requested = 'unknown'
-        this.#failure = asStorageError("this node's key", error)
-      },
-    )
-    this.#unsubscribe = components.store.onCommit(() => this.#reconcile())
-    this.#reconcile()
+  }
+
+  readonly loop: Loop = {
+    name: 'autolock',
+    runsOn: 'all',
+    isCore: true,
+    wakesOn: ({ table, id }) => table === 'cluster' || id === this.#nodeId,
+    load: () => ({ pass: () => this.untilStored(), stop: () => this.#stop() }),
   }
 
   /** The unlock key that encrypts the file, if any. */
@@ -68,18 +64,20 @@ export class KeyLock {
   }
 
   /** Waits until the key file reflects the last commit. @throws the write's error if it failed */
-  async untilStored(): Promise<void> {
-    await this.#writeTask.settled()
-    if (this.#failure !== undefined) throw this.#failure
+  untilStored(): Promise<void> {
+    return this.#writes.run(() => this.#reconcile())
   }
 
-  async stop(): Promise<void> {
-    this.#unsubscribe()
-    await this.#writeTask.settled()
-    await this.#components.tpm?.suspend()
+  /** The operator may have only the newest unlock key, so a pending change is still written. */
+  async #stop(): Promise<void> {
+    try {
+      await this.untilStored()
+    } finally {
+      await this.#components.tpm?.suspend()
+    }
   }
 
-  #reconcile(): void {
+  async #reconcile(): Promise<void> {
     const { store } = this.#components
     const node = store.get('nodes', this.#nodeId)
     const cluster = store.cluster()
@@ -88,9 +86,14 @@ export class KeyLock {
     const desired =
       isAutolockOn && node.spec.Role === 'manager' ? this.#swarmUnlockKey() : undefined
     if (desired === 'unknown') return
-    if (this.#requested !== 'unknown' && isSameKey(desired, this.#requested)) return
-    this.#requested = desired
-    this.#writeTask.request(desired)
+    if (this.#status === 'stored' && isSameKey(desired, this.#currentUnlockKey)) return
+    try {
+      await this.#apply(desired)
+      this.#status = 'stored'
+    } catch (error) {
+      this.#status = 'failed'
+      throw asStorageError("this node's key", error)
+    }
   }
 
   /** Returns the swarm's unlock key, or `unknown` if this manager has no data key yet. */
@@ -112,14 +115,13 @@ export class KeyLock {
   }
 
   async #writeKeyFile(unlockKey: Uint8Array | undefined): Promise<void> {
-    if (this.#failure === undefined && isSameKey(unlockKey, this.#currentUnlockKey)) return
+    if (this.#status !== 'failed' && isSameKey(unlockKey, this.#currentUnlockKey)) return
     // Otherwise, after a power cut, the replica could come back without this change. The node would
     // then restore the previous unlock key, or store its own key in clear text again.
     await this.#components.raft.flushCommit()
     const { path, seed } = this.#key
     await storeNodeKey(this.#components, { path, unlockKey }, seed)
     this.#currentUnlockKey = unlockKey
-    this.#failure = undefined
     this.#components.log.info({ locked: unlockKey !== undefined }, "rewrote this node's key file")
   }
 }

@@ -10,11 +10,9 @@
  *   a key is unused                                         ─► remove it
  *   former data keys are unused                             ─► drop them
  */
-import type { Clock, Timer } from '../../base/clock.ts'
-import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
-import type { Random } from '../../base/random.ts'
-import { RetryLoop } from '../../base/retry-loop.ts'
+import type { Loop } from '../../store/loops/loop.ts'
 import { migrationStep } from '../upgrade/migrations.ts'
 import { mayEndSuspension } from '../upgrade/suspension.ts'
 import type { ResealingStep } from './resealing-step.ts'
@@ -22,13 +20,11 @@ import { features } from '../../store/features.ts'
 import { readAuthority, retireRoots } from '../../store/spiffe-authority.ts'
 import type { SealedKey } from '../../store/tables/keys.ts'
 import type { Action, Proposer } from '../../store/transactions/transaction.ts'
-import type { Change, Commit, StoreView } from '../../store/view.ts'
+import type { Change, StoreView } from '../../store/view.ts'
 import type { ClusterKeys } from './cluster-keys.ts'
 import { CONTENT_TABLES, hasSealedContent, keyIdsOf, templatesOf } from './sealed-specs.ts'
 import type { SealedSpecs } from './sealed-specs.ts'
 import { RESEAL_RETRY_MAX_MS, RESEAL_RETRY_MIN_MS } from '../limits.ts'
-
-const BACKOFF = { backoffMinMs: RESEAL_RETRY_MIN_MS, backoffMaxMs: RESEAL_RETRY_MAX_MS }
 
 /** Maximum number of keys that one transaction writes or removes. */
 const KEYS_PER_TRANSACTION = 100
@@ -41,79 +37,44 @@ interface Components {
   readonly proposer: Proposer
   readonly keys: ClusterKeys
   readonly sealedSpecs: SealedSpecs
-  readonly clock: Clock
-  readonly random: Random
   readonly log: Logger
 }
 
-/** The resealing loop. It runs only on the leader. */
-export class Resealing {
-  readonly #components: Components
-  readonly #loop: RetryLoop
-  readonly #stop = new AbortController()
-  #unsubscribe: () => void = () => {}
-  #cleanupTimer: Timer | undefined
-  /** Services whose sealed environment does not fit in a log entry. */
-  readonly #oversizedServices = new Set<string>()
-
-  constructor(components: Components) {
-    this.#components = components
-    this.#loop = new RetryLoop(components, BACKOFF, {
-      isNeeded: () =>
-        !this.#stop.signal.aborted && nextStep(components, this.#oversizedServices) !== undefined,
-      attempt: () => this.#attempt(),
-    })
-  }
-
-  start(): void {
-    const { store } = this.#components
-    this.#unsubscribe = store.onCommit((commit) => this.#onCommit(commit))
-    this.#loop.scheduleWithin(0)
-  }
-
-  async stop(): Promise<void> {
-    this.#unsubscribe()
-    this.#cleanupTimer?.cancel()
-    this.#stop.abort(new SwarmError('NOT_LEADER', 'this node is no longer the leader'))
-    this.#loop.stop()
-    await this.#loop.settled()
-  }
-
-  #onCommit(commit: Commit): void {
-    if (mayNeedResealing(this.#components, commit)) this.#loop.scheduleWithin(0)
-    if (commit.type === 'restored' || this.#cleanupTimer !== undefined) return
-    if (!commit.changes.some(mayReleaseKey)) return
-    this.#cleanupTimer = this.#components.clock.after(KEY_CLEANUP_DELAY_MS, () => {
-      this.#cleanupTimer = undefined
-      this.#loop.scheduleWithin(0)
-    })
-  }
-
-  async #attempt(): Promise<void> {
-    const { log } = this.#components
-    try {
-      for (;;) {
-        const step = nextStep(this.#components, this.#oversizedServices)
-        if (step === undefined) return
-        await this.#runStep(step)
+export function resealingLoop(components: Components): Loop {
+  return {
+    name: 'resealing of secrets',
+    runsOn: 'leader',
+    isCore: true,
+    wakesOn: (change) => mayNeedResealing(components, change),
+    debounceMs: 0,
+    backoff: { minMs: RESEAL_RETRY_MIN_MS, maxMs: RESEAL_RETRY_MAX_MS },
+    load: ({ signal, requestPass }) => {
+      const oversizedServices = new Set<string>()
+      return {
+        pass: () => reseal(components, oversizedServices, signal),
+        onChange: (change) => {
+          if (mayReleaseKey(change)) requestPass(KEY_CLEANUP_DELAY_MS)
+        },
       }
-    } catch (error) {
-      if (!isSwarmError(error)) throw error
-      if (this.#stop.signal.aborted) return
-      // A concurrent write changed one of the objects. Retry immediately with the new state.
-      if (isSwarmError(error, 'OUT_OF_SEQUENCE')) this.#loop.scheduleWithin(0)
-      else log.warn({ err: error }, 'could not reseal the swarm’s secrets yet')
-    }
+    },
   }
+}
 
-  async #runStep({ name, service, actions }: ResealingStep): Promise<void> {
-    const { proposer, log } = this.#components
+/** `oversizedServices` collects those whose sealed environment does not fit in a log entry. */
+async function reseal(
+  components: Components,
+  oversizedServices: Set<string>,
+  signal: AbortSignal,
+): Promise<void> {
+  const { proposer, log } = components
+  for (let step; (step = nextStep(components, oversizedServices)) !== undefined;) {
+    const { name, service, actions } = step
     try {
-      await proposer.propose(actions(), { signal: this.#stop.signal })
+      await proposer.propose(actions(), { signal })
       log.debug({ step: name }, 'completed a resealing step')
     } catch (error) {
       if (service === undefined || !isSwarmError(error, 'INVALID_ARGUMENT')) throw error
-      this.#oversizedServices.add(service)
+      oversizedServices.add(service)
       log.warn(
         { service, err: error },
         'could not encrypt a service environment; it remains in clear text',
@@ -123,19 +84,15 @@ export class Resealing {
 }
 
 /**
- * Whether a commit may have left something in clear text or under the wrong data key. Looking for
- * the next step reads every key and service, so ordinary commits must not trigger it.
+ * Whether a change may have left something in clear text or under the wrong data key. Looking for
+ * the next step reads every key and service, so ordinary changes must not trigger it.
  */
-function mayNeedResealing({ store, keys }: Components, commit: Commit): boolean {
-  if (commit.type === 'restored' || store.cluster()?.clearUntil === undefined) return true
-  const isOutdatedKey = ({ table, after }: Change): boolean => {
-    if (table !== 'keys' || after === undefined) return false
-    // Another manager may have sealed the key just before the data key changed.
-    return keys.dataKey(store) !== undefined && !keys.isCurrent(store, after)
-  }
-  return commit.changes.some(
-    (change) => affectsDataKey(change) || isOutdatedKey(change) || mayEndSuspension(change),
-  )
+function mayNeedResealing({ store, keys }: Components, change: Change): boolean {
+  if (store.cluster()?.clearUntil === undefined) return true
+  if (change.table !== 'keys' || change.after === undefined)
+    return affectsDataKey(change) || mayEndSuspension(change)
+  // Another manager may have sealed the key just before the data key changed.
+  return keys.dataKey(store) !== undefined && !keys.isCurrent(store, change.after)
 }
 
 /** Whether a change concerns the data key, or the set of nodes that may hold it. */

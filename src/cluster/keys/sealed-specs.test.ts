@@ -24,6 +24,7 @@ import {
   taskDraft,
   transactionOf,
 } from '../../store/testing/fixtures.ts'
+import { testLoops } from '../../store/testing/loops.ts'
 import { snapshotBytes } from '../../store/testing/replica.ts'
 import { CONTENT } from '../../store/tables/secrets.ts'
 import { versionOfSpec } from '../../store/specs/spec-version.ts'
@@ -39,7 +40,7 @@ import {
 import { SealedSpecs } from './sealed-specs.ts'
 import { raiseFormat } from '../upgrade/format-switch.ts'
 import { DecryptedStore } from './decrypted-store.ts'
-import { KEY_CLEANUP_DELAY_MS, Resealing, nextStep } from './resealing.ts'
+import { KEY_CLEANUP_DELAY_MS, nextStep, resealingLoop } from './resealing.ts'
 
 const PASSWORD = 'correct horse battery staple'
 const ENV = [`PASSWORD=${PASSWORD}`, 'A=1']
@@ -508,13 +509,13 @@ async function startResealing(t: ExecutionContext, swarm: TestCluster) {
     return Promise.resolve({ index: store.index })
   }
   const shared = { store, clock, random: systemRandom, log: silentLogger, proposer: { propose } }
-  const loop = new Resealing({
+  const loop = resealingLoop({
     ...shared,
     keys: swarm.keysOf('a'),
     sealedSpecs: swarm.sealedSpecs(),
   })
-  loop.start()
-  t.teardown(() => loop.stop())
+  const handle = testLoops(shared).add(loop)
+  t.teardown(() => handle[Symbol.asyncDispose]())
   await clock.advance(1)
   listed.length = 0
   return { clock, listed }

@@ -10,16 +10,18 @@
  */
 import { backoffMs } from '../../base/backoff.ts'
 import type { Clock } from '../../base/clock.ts'
-import { errorText, isSwarmError } from '../../base/errors.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
-import { SerialQueue } from '../../base/serial-queue.ts'
+import type { Loop, LoopContext } from '../../store/loops/loop.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Proposer, UpdateAction } from '../../store/transactions/transaction.ts'
-import type { StoreView } from '../../store/view.ts'
+import type { Change, StoreView } from '../../store/view.ts'
 import type { ClusterKeys } from '../keys/cluster-keys.ts'
 import { ROLE_CHANGE_TIMEOUT_MS, ROLE_RETRY_MIN_MS, ROLE_RETRY_MS } from '../limits.ts'
 import type { SwarmRaft } from '../swarm-raft.ts'
 import { nextRoleStep, roleSteps, targetNodeId, type Group, type RoleStep } from './role-steps.ts'
+
+const BACKOFF = { minMs: ROLE_RETRY_MIN_MS, maxMs: ROLE_RETRY_MS }
 
 /** The subset of Raft that changes membership. */
 export type RoleRaft = Pick<
@@ -39,6 +41,8 @@ interface Components {
   readonly proposer: Proposer
   /** Whether a member is disconnected or cannot read the log, and so cannot help to commit. */
   readonly isBehind: (nodeId: string) => boolean
+  /** Runs a step while the swarm's format cannot change. */
+  readonly exclusive: <T>(work: () => Promise<T>) => Promise<T>
   readonly keys: Pick<ClusterKeys, 'certify'>
   readonly clock: Clock
   readonly log: Logger
@@ -48,86 +52,66 @@ interface Components {
 interface Backoff {
   /** The step is not retried before this time, in monotonic milliseconds. */
   readonly untilMs: number
-  /** The error text, kept so that the same failure is logged only once. */
-  readonly reason: string
+  readonly error: SwarmError
 }
 
-/** The reconciliation loop. It runs only on the leader. */
-export class RoleReconciler {
-  readonly #components: Components
+export function roleLoop(components: Components, self: string): Loop {
+  return {
+    name: 'membership changes',
+    runsOn: 'leader',
+    isCore: true,
+    wakesOn: ['nodes'],
+    backoff: BACKOFF,
+    load: (context) => new RoleReconciler({ ...components, ...context }, self),
+  }
+}
+
+class RoleReconciler {
+  readonly #components: Components & LoopContext
   readonly #self: string
-  readonly #stop = new AbortController()
   /** Backoffs of failed steps that are still needed, by {@link keyOf}. */
   readonly #backoffs = new Map<string, Backoff>()
-  readonly #queue = new SerialQueue()
-  #running: Promise<void> | undefined
-  #wake: (() => void) | undefined
-  /** Whether the nodes have changed since the last check. */
-  #dirty = true
-  /** Consecutive waits that timed out without a change; each one doubles the next wait. */
+  /** Consecutive waits without a change; each one doubles the next wait. */
   #idleWaits = 0
 
-  constructor(components: Components, self: string) {
+  constructor(components: Components & LoopContext, self: string) {
     this.#components = components
     this.#self = self
   }
 
-  start(): void {
-    this.#running = this.#run()
+  onChange({ table }: Change): void {
+    if (table === 'nodes') this.#idleWaits = 0
   }
 
-  async stop(): Promise<void> {
-    this.#stop.abort(new Error('role reconciler: stopped'))
-    this.#wake?.()
-    await this.#running
-  }
-
-  async #run(): Promise<void> {
-    const unsubscribe = this.#components.store.onCommit((commit) => {
-      if (commit.type === 'restored' || commit.changes.some((change) => change.table === 'nodes')) {
-        this.#markDirty()
-      }
-    })
-    try {
-      while (!this.#stopped()) {
-        this.#dirty = false
-        const isPending = await this.#queue.run(() => this.#runNextStep())
-        if (isPending !== undefined) await this.#wait(isPending)
-      }
-    } finally {
-      unsubscribe()
-    }
-  }
-
-  /** Runs `operation` between two steps, so that the membership does not change while it runs. */
-  exclusive<T>(operation: () => Promise<T>): Promise<T> {
-    return this.#queue.run(operation)
+  /** @throws the error of a step that is held back, once the other steps have run */
+  async pass(): Promise<number> {
+    const { exclusive, clock, requestPass } = this.#components
+    const startMs = clock.monotonicMs()
+    let isPending: boolean | undefined
+    while (isPending === undefined) isPending = await exclusive(() => this.#runNextStep(startMs))
+    if (!isPending) return Infinity
+    const waitMs = backoffMs(this.#idleWaits++, BACKOFF)
+    const held = this.#backoffs.values().find(({ untilMs }) => untilMs > startMs)
+    if (held === undefined) return waitMs
+    requestPass(Math.min(waitMs, held.untilMs - clock.monotonicMs()))
+    throw held.error
   }
 
   /**
    * Runs one step and returns undefined. If no step may run now, returns whether any are waiting or
    * held back.
    */
-  async #runNextStep(): Promise<boolean | undefined> {
-    const { step, isPending } = this.#plan()
+  async #runNextStep(startMs: number): Promise<boolean | undefined> {
+    this.#components.signal.throwIfAborted()
+    const { step, isPending } = this.#plan(startMs)
     if (step === undefined) return isPending
     await this.#attempt(step)
     return undefined
   }
 
-  #stopped(): boolean {
-    return this.#stop.signal.aborted
-  }
-
-  #markDirty(): void {
-    this.#dirty = true
-    this.#idleWaits = 0
-    this.#wake?.()
-  }
-
-  /** Returns the step to run, and whether any steps are pending. */
-  #plan(): { readonly step: RoleStep | undefined; readonly isPending: boolean } {
-    const { raft, store, clock, isBehind } = this.#components
+  /** Returns the next step of the pass that began at `startMs`, and whether any are pending. */
+  #plan(startMs: number): { readonly step: RoleStep | undefined; readonly isPending: boolean } {
+    const { raft, store, isBehind } = this.#components
     const nodes = store.list('nodes')
     const group: Group = {
       servers: raft.configuration.servers,
@@ -136,29 +120,10 @@ export class RoleReconciler {
     }
     const pending = new Set(roleSteps(nodes, group).map(keyOf))
     for (const key of this.#backoffs.keys()) if (!pending.has(key)) this.#backoffs.delete(key)
-    const nowMs = clock.monotonicMs()
     const step = nextRoleStep(nodes, group, (candidate) => {
-      return (this.#backoffs.get(keyOf(candidate))?.untilMs ?? nowMs) > nowMs
+      return (this.#backoffs.get(keyOf(candidate))?.untilMs ?? startMs) > startMs
     })
     return { step, isPending: pending.size > 0 }
-  }
-
-  /**
-   * Waits until the nodes change. If steps are pending, the wait is limited to a backoff interval.
-   */
-  async #wait(isPending: boolean): Promise<void> {
-    if (this.#dirty || this.#stopped()) return
-    const woken = Promise.withResolvers<void>()
-    this.#wake = woken.resolve
-    const onTimeout = (): void => {
-      this.#idleWaits += 1
-      woken.resolve()
-    }
-    const pauseMs = backoffMs(this.#idleWaits, { minMs: ROLE_RETRY_MIN_MS, maxMs: ROLE_RETRY_MS })
-    const timer = isPending ? this.#components.clock.after(pauseMs, onTimeout) : undefined
-    await woken.promise
-    timer?.cancel()
-    this.#wake = undefined
   }
 
   async #attempt(step: RoleStep): Promise<void> {
@@ -167,27 +132,19 @@ export class RoleReconciler {
       this.#backoffs.delete(keyOf(step))
       this.#idleWaits = 0
     } catch (error) {
-      if (this.#stopped()) return
       if (!isSwarmError(error)) throw error
       // OUT_OF_SEQUENCE needs no backoff: a concurrent write changed the node's record, and this
       // replica already has the new version.
-      if (!isSwarmError(error, 'OUT_OF_SEQUENCE')) this.#backOff(step, errorText(error))
+      if (error.code === 'OUT_OF_SEQUENCE') return
+      this.#backoffs.set(keyOf(step), {
+        untilMs: this.#components.clock.monotonicMs() + ROLE_RETRY_MS,
+        error: new SwarmError(error.code, keyOf(step).trim(), { cause: error }),
+      })
     }
-  }
-
-  #backOff(step: RoleStep, reason: string): void {
-    const { clock, log } = this.#components
-    const key = keyOf(step)
-    if (this.#backoffs.get(key)?.reason !== reason) {
-      const fields = { step: step.type, node: targetNodeId(step), err: reason }
-      log.warn(fields, 'membership change failed, will retry')
-    }
-    this.#backoffs.set(key, { untilMs: clock.monotonicMs() + ROLE_RETRY_MS, reason })
   }
 
   async #runStep(step: RoleStep): Promise<void> {
-    const { raft, store, keys, proposer, log } = this.#components
-    const { signal } = this.#stop
+    const { raft, store, keys, proposer, log, signal } = this.#components
     const options = { signal, timeoutMs: ROLE_CHANGE_TIMEOUT_MS }
     switch (step.type) {
       case 'certify':

@@ -4,14 +4,16 @@
 import test from 'ava'
 import { SwarmError } from '../../base/errors.ts'
 import { silentLogger } from '../../base/log.ts'
+import { SerialQueue } from '../../base/serial-queue.ts'
 import type { MemberProgress, Server } from '../../raft/index.ts'
 import { SimulatedClock } from '../../raft/runtime/in-memory/simulated-clock.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import { Store } from '../../store/store.ts'
 import { nodeDraft } from '../../store/testing/fixtures.ts'
+import { testLoops } from '../../store/testing/loops.ts'
 import type { Action, Draft, UpdateAction } from '../../store/transactions/transaction.ts'
 import { ROLE_RETRY_MS } from '../limits.ts'
-import { RoleReconciler, type RoleRaft } from './role-reconciler.ts'
+import { roleLoop, type RoleRaft } from './role-reconciler.ts'
 import { nextRoleStep, roleSteps, targetNodeId, type Group } from './role-steps.ts'
 
 const META = { version: 5, createdVersion: 1, createdAt: '', updatedAt: '' }
@@ -189,7 +191,13 @@ function createFixture(members: string, nodes: readonly Draft<Node>[]) {
   const behind = new Set<string>()
   const isBehind = (id: string): boolean => behind.has(id)
   const components = { raft, store, proposer: { propose: write }, keys, isBehind, clock, log }
-  const reconciler = new RoleReconciler(components, 'a')
+  const [loops, queue] = [testLoops({ store, clock, log }), new SerialQueue()]
+  const exclusive = <T>(work: () => Promise<T>): Promise<T> => queue.run(work)
+  const reconciler = {
+    exclusive,
+    start: () => loops.add(roleLoop({ ...components, exclusive }, 'a')),
+    stop: () => loops[Symbol.asyncDispose](),
+  }
   return {
     store,
     raft,

@@ -19,8 +19,10 @@ import {
 import type { CommittedEntry, Server, StateMachine, Transport } from '../../raft/index.ts'
 import { encodeTransaction, readFormatByte } from '../../store/codec.ts'
 import { FIRST_FORMAT, LATEST_FORMAT, formatOf } from '../../store/format.ts'
+import type { LoopHandle } from '../../store/loops/loop.ts'
 import { StoreStateMachine } from '../../store/state-machine.ts'
 import { clusterDraft, nodeDraft, transactionOf } from '../../store/testing/fixtures.ts'
+import { testLoops } from '../../store/testing/loops.ts'
 import { create } from '../../store/testing/replica.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type {
@@ -31,7 +33,7 @@ import type {
 } from '../../store/transactions/transaction.ts'
 import { AuthorityGate } from '../roles/authority-gate.ts'
 import { FormatGate } from '../upgrade/format-gate.ts'
-import { FormatSwitch } from '../upgrade/format-switch.ts'
+import { formatLoop, type FormatSwitch } from '../upgrade/format-switch.ts'
 import { HistoryWatch } from '../links/history-watch.ts'
 import { ManagerProofs } from '../roles/manager-proofs.ts'
 import { MemberFormats } from '../upgrade/member-formats.ts'
@@ -72,7 +74,7 @@ export class MixedNode {
   raft: Raft<TransactionResult> | undefined
   old = new LegacyStateMachine()
   machine = this.old.inner
-  switch: FormatSwitch | undefined
+  switch: LoopHandle<FormatSwitch> | undefined
   histories: HistoryWatch | undefined
   /** The node's request handlers, by method. */
   handlers = new Map<string, Handler>()
@@ -170,14 +172,15 @@ export class MixedSwarm {
       { id, address: id, snapshotThreshold: 15, trailingEntries: 5 },
     )
     node.raft = raft
-    if (format === LATEST_FORMAT) raft.onLeadership(() => this.#onLeadership(node, formats))
+    if (format === LATEST_FORMAT) this.#addFormatLoop(node, formats)
     for (const listener of this.#listeners) listener()
   }
 
   async stopNode(id: string): Promise<void> {
     const node = this.node(id)
     const { raft } = node
-    if (node.switch !== undefined) await this.settled(node.switch.stop())
+    if (node.switch !== undefined)
+      await this.settled(Promise.resolve(node.switch[Symbol.asyncDispose]()))
     node.raft = undefined
     node.switch = undefined
     this.network.crash(id)
@@ -303,15 +306,9 @@ export class MixedSwarm {
     return new MemberFormats({ mesh, store }, self.id)
   }
 
-  #onLeadership(node: MixedNode, formats: MemberFormats): void {
+  #addFormatLoop(node: MixedNode, formats: MemberFormats): void {
     const { raft } = node
     if (raft === undefined) return
-    if (raft.role !== 'leader') {
-      void node.switch?.stop()
-      node.switch = undefined
-      return
-    }
-    if (node.switch !== undefined) return
     const propose: Proposer['propose'] = (actions, options) => {
       this.#requests += 1
       const transaction = transactionOf(`s${this.#requests}`, actions)
@@ -321,18 +318,17 @@ export class MixedSwarm {
         options,
       )
     }
-    node.switch = new FormatSwitch({
-      store: node.machine.store,
+    const { store } = node.machine
+    const loop = formatLoop({
+      store,
       mesh: { onPeer: (listener) => this.#onPeer(listener) },
       raft,
       proposer: { propose },
       formats,
       exclusive: (work) => work(),
-      clock: this.clock,
-      random: seededRandom(1),
       log: silentLogger,
     })
-    node.switch.start()
+    node.switch = testLoops({ store, raft, clock: this.clock }).add(loop)
   }
 
   #onPeer(listener: (peer: never) => void): () => void {
@@ -347,6 +343,6 @@ export async function makeLeader(swarm: MixedSwarm, id: string): Promise<FormatS
   await swarm.until(() => swarm.leader !== undefined, 'a leader')
   const { leader } = swarm
   if (leader?.id !== id) await swarm.settled(defined(leader?.raft, 'leader').transferLeadership(id))
-  await swarm.until(() => swarm.node(id).switch !== undefined, `${id} to lead`)
-  return defined(swarm.node(id).switch, 'switch')
+  await swarm.until(() => swarm.node(id).switch?.body !== undefined, `${id} to lead`)
+  return defined(swarm.node(id).switch?.body, 'switch')
 }

@@ -4,14 +4,13 @@
  * node removes its file. A manager only serves the key to nodes whose replicated role is manager;
  * the mesh authenticates the caller. Once the log holds the key for this node, the file is removed.
  */
-import { delay, type Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Mesh } from '../../mesh/ports.ts'
 import { features } from '../../store/features.ts'
+import type { Loop } from '../../store/loops/loop.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { ClusterKeys } from '../keys/cluster-keys.ts'
-import { LatestTask } from '../../base/latest-task.ts'
 
 const DATA_KEY_METHOD = 'cluster.dataKey'
 
@@ -22,7 +21,6 @@ interface Components {
   readonly store: StoreView
   readonly mesh: Mesh
   readonly keys: ClusterKeys
-  readonly clock: Clock
   readonly log: Logger
 }
 
@@ -38,37 +36,19 @@ export function dataKeyForNewManager(store: StoreView, keys: ClusterKeys): Uint8
 export class DataKeyExchange {
   readonly #components: Components
   readonly #nodeId: string
-  readonly #unsubscribe: () => void
-  readonly #stop = new AbortController()
-  readonly #task: LatestTask<FileAction>
-  #desired: FileAction = 'keep'
 
   constructor(components: Components, nodeId: string) {
     this.#components = components
     this.#nodeId = nodeId
-    this.#task = new LatestTask(
-      () => this.#run(),
-      (error) => {
-        if (this.#stop.signal.aborted) return
-        components.log.error({ err: error }, 'could not update the data key file')
-      },
-    )
     components.mesh.handle(DATA_KEY_METHOD, (_body, from) => Promise.resolve(this.#onRequest(from)))
-    this.#unsubscribe = components.store.onCommit(() => this.#reconcile())
-    this.#reconcile()
   }
 
-  async stop(): Promise<void> {
-    this.#unsubscribe()
-    this.#stop.abort(new SwarmError('SHUTTING_DOWN', 'data key: node is stopping'))
-    await this.#task.settled()
-  }
-
-  #reconcile(): void {
-    const desired = this.#plan()
-    if (desired === this.#desired) return
-    this.#desired = desired
-    this.#task.request(desired)
+  readonly loop: Loop = {
+    name: 'data key exchange',
+    runsOn: 'all',
+    isCore: true,
+    wakesOn: ({ table, id }) => table === 'cluster' || id === this.#nodeId,
+    load: ({ signal }) => ({ pass: () => this.#pass(signal) }),
   }
 
   /**
@@ -78,7 +58,7 @@ export class DataKeyExchange {
   #plan(): FileAction {
     const { store, keys } = this.#components
     const node = store.get('nodes', this.#nodeId)
-    if (node === undefined) return this.#desired
+    if (node === undefined) return 'keep'
     const isFileUnneeded =
       node.spec.Role === 'worker' || store.get('managerKeys', node.id) !== undefined
     if (keys.file.key !== undefined) return isFileUnneeded ? 'drop' : 'keep'
@@ -96,29 +76,26 @@ export class DataKeyExchange {
     throw new SwarmError('UNAVAILABLE', `node ${this.#nodeId} does not hold the data key`)
   }
 
-  async #run(): Promise<void> {
-    const { keys, clock, log } = this.#components
-    if (this.#desired === 'drop') await keys.file.remove()
-    while (this.#desired === 'fetch' && keys.file.key === undefined) {
-      const found = await this.#requestKey()
-      if (found === undefined) await delay(clock, RETRY_MS, this.#stop.signal)
-      else await keys.file.write(found)
-      log.debug({ received: found !== undefined }, 'requested the data key')
-    }
-    this.#reconcile()
+  async #pass(signal: AbortSignal): Promise<number> {
+    const { keys, log } = this.#components
+    if (this.#plan() === 'drop') await keys.file.remove()
+    if (this.#plan() !== 'fetch') return Infinity
+    const found = await this.#requestKey(signal)
+    log.debug({ received: found !== undefined }, 'requested the data key')
+    if (found !== undefined) await keys.file.write(found)
+    return RETRY_MS
   }
 
-  async #requestKey(): Promise<Uint8Array | undefined> {
+  async #requestKey(signal: AbortSignal): Promise<Uint8Array | undefined> {
     const { store, mesh, log } = this.#components
     const managers = store.list('nodes').filter((node) => node.spec.Role === 'manager')
     for (const manager of managers) {
       if (manager.id === this.#nodeId) continue
       try {
-        const signal = this.#stop.signal
         const key = await mesh.request(manager.id, DATA_KEY_METHOD, undefined, { signal })
         if (key instanceof Uint8Array) return key
       } catch (error) {
-        this.#stop.signal.throwIfAborted()
+        signal.throwIfAborted()
         log.debug({ peer: manager.id, err: error }, 'manager did not provide the data key')
       }
     }

@@ -6,22 +6,18 @@
  * be committed afterwards. The switch also waits for any change of voters to finish, and for the
  * rollout of a release (`suspension.ts`).
  */
-import type { Clock } from '../../base/clock.ts'
-import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { SwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
-import type { Random } from '../../base/random.ts'
-import { RetryLoop } from '../../base/retry-loop.ts'
 import type { Mesh } from '../../mesh/ports.ts'
 import type { Origin } from '../../store/audit/audit-event.ts'
 import { LATEST_FORMAT, formatOf, releaseOf } from '../../store/format.ts'
+import type { Loop } from '../../store/loops/loop.ts'
 import type { Proposer, RaiseFormatAction } from '../../store/transactions/transaction.ts'
-import type { Change, StoreView } from '../../store/view.ts'
+import type { StoreView } from '../../store/view.ts'
 import { FORMAT_RETRY_MAX_MS, FORMAT_RETRY_MIN_MS } from '../limits.ts'
 import type { MemberFormats } from './member-formats.ts'
 import { assertMayRaiseFormat, mayEndSuspension, suspendingRollout } from './suspension.ts'
 import type { SwarmRaft } from '../swarm-raft.ts'
-
-const BACKOFF = { backoffMinMs: FORMAT_RETRY_MIN_MS, backoffMaxMs: FORMAT_RETRY_MAX_MS }
 
 interface Components {
   readonly store: StoreView
@@ -31,8 +27,6 @@ interface Components {
   readonly formats: Pick<MemberFormats, 'canCommit' | 'lacking'>
   /** Runs `work` while Raft membership changes are blocked. */
   readonly exclusive: <T>(work: () => Promise<T>) => Promise<T>
-  readonly clock: Clock
-  readonly random: Random
   readonly log: Logger
 }
 
@@ -41,38 +35,30 @@ export function raiseFormat(cluster: string, format: number = LATEST_FORMAT): Ra
   return { type: 'raiseFormat', cluster, format, release: releaseOf(format) }
 }
 
-/** Runs only on the leader. */
+export function formatLoop(components: Components): Loop<FormatSwitch> {
+  return {
+    name: 'format upgrade',
+    runsOn: 'leader',
+    isCore: true,
+    wakesOn: (change) => change.table === 'nodes' || mayEndSuspension(change),
+    subscribe: (wake) => components.mesh.onPeer(wake),
+    backoff: { minMs: FORMAT_RETRY_MIN_MS, maxMs: FORMAT_RETRY_MAX_MS },
+    load: ({ signal }) => new FormatSwitch(components, signal),
+  }
+}
+
 export class FormatSwitch {
   readonly #components: Components
-  readonly #loop: RetryLoop
-  readonly #stop = new AbortController()
-  #unsubscribers: readonly (() => void)[] = []
+  readonly #signal: AbortSignal
 
-  constructor(components: Components) {
+  constructor(components: Components, signal: AbortSignal) {
     this.#components = components
-    this.#loop = new RetryLoop(components, BACKOFF, {
-      isNeeded: () => this.#targetFormat() !== undefined,
-      attempt: () => this.#attempt(),
-    })
+    this.#signal = signal
   }
 
-  start(): void {
-    const { store, mesh } = this.#components
-    const check = (): void => this.#loop.scheduleWithin(0)
-    this.#unsubscribers = [
-      mesh.onPeer(check),
-      store.onCommit((commit) => {
-        if (commit.type === 'restored' || commit.changes.some(isRelevant)) check()
-      }),
-    ]
-    check()
-  }
-
-  async stop(): Promise<void> {
-    for (const unsubscribe of this.#unsubscribers) unsubscribe()
-    this.#stop.abort(new SwarmError('NOT_LEADER', 'this node is no longer the leader'))
-    this.#loop.stop()
-    await this.#loop.settled()
+  async pass(): Promise<void> {
+    const format = this.#targetFormat()
+    if (format !== undefined) await this.raise(format)
   }
 
   /**
@@ -87,10 +73,7 @@ export class FormatSwitch {
       if (cluster === undefined || formatOf(store) >= format) return
       assertMayRaiseFormat(store, { force: true })
       this.#assertMajority(format)
-      await proposer.propose([raiseFormat(cluster.id, format)], {
-        signal: this.#stop.signal,
-        origin,
-      })
+      await proposer.propose([raiseFormat(cluster.id, format)], { signal: this.#signal, origin })
       log.info({ format: formatOf(store) }, 'raised the swarm format')
     })
   }
@@ -103,18 +86,6 @@ export class FormatSwitch {
       if (formats.lacking(format).length === 0) return format
     }
     return undefined
-  }
-
-  async #attempt(): Promise<void> {
-    const format = this.#targetFormat()
-    if (format === undefined) return
-    try {
-      await this.raise(format)
-    } catch (error) {
-      if (!isSwarmError(error)) throw error
-      if (this.#stop.signal.aborted) return
-      this.#components.log.warn({ err: error }, 'could not raise the swarm format yet')
-    }
   }
 
   #assertMajority(format: number): void {
@@ -137,8 +108,4 @@ export class FormatSwitch {
         `is required; upgrade or start more of them: ${names.toSorted().join(', ')}`,
     )
   }
-}
-
-function isRelevant(change: Change): boolean {
-  return change.table === 'nodes' || mayEndSuspension(change)
 }

@@ -133,7 +133,7 @@ async function applyEvent(swarm: MixedSwarm, event: Event, serial: number): Prom
       return
     case 'force':
       // It does not matter here whether the attempt succeeds, only what it does to the replicas.
-      await swarm.settled(Promise.allSettled([leader?.switch?.raise(NEW)]))
+      await swarm.settled(Promise.allSettled([leader?.switch?.body?.raise(NEW)]))
       return
     case 'write':
       await swarm.maybeWrite(create.service(`s${serial}`, `s${serial}`))

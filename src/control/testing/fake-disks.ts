@@ -5,9 +5,11 @@
 import { delay } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { silentLogger } from '../../base/log.ts'
+import type { LoopRunner } from '../../store/loops/loop-runner.ts'
 import { includes } from '../../store/specs/volume-version.ts'
 import { isTerminal, type Task } from '../../store/tables/tasks.ts'
-import { LazyVolumeLoop } from '../volumes/transfer-loop.ts'
+import { testLoops } from '../../store/testing/loops.ts'
+import { transferLoop } from '../volumes/transfer-loop.ts'
 import type { Planner } from '../planner.ts'
 import { tasksMounting } from '../volumes/shared-volumes.ts'
 import type {
@@ -35,7 +37,7 @@ export class FakeDisks implements VolumeTransfers {
   /** Describes each copy that has replaced a write. */
   readonly overwrites: string[] = []
   readonly #swarm: FakeSwarm
-  #leader: { readonly planner: Planner; readonly loop: LazyVolumeLoop } | undefined
+  #leader: { readonly planner: Planner; readonly loops: LoopRunner } | undefined
   readonly #stopping: Promise<void>[] = []
 
   constructor(swarm: FakeSwarm) {
@@ -166,19 +168,19 @@ export class FakeDisks implements VolumeTransfers {
     const { store, clock, control } = this.#swarm
     const { planner } = control
     if (planner === this.#leader?.planner) return
-    if (this.#leader !== undefined) this.#stopping.push(this.#leader.loop.stop())
+    if (this.#leader !== undefined) this.#stopping.push(this.#leader.loops[Symbol.asyncDispose]())
     this.#leader = undefined
     if (planner === undefined) return
-    const loop = new LazyVolumeLoop({
+    const loop = transferLoop({
       store,
       clock,
       proposer: this.#swarm,
       log: silentLogger,
-      transfers: () => this,
+      transfers: this,
       emptyPlan: () => control.planner?.emptyPlan(),
     })
-    this.#leader = { planner, loop }
-    loop.start()
+    this.#leader = { planner, loops: testLoops({ store, clock }) }
+    this.#leader.loops.add(loop)
   }
 }
 

@@ -6,12 +6,13 @@ import { silentLogger } from '../../base/log.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { serviceSpec } from '../../store/testing/fixtures.ts'
-import { LazyAutoscaler } from '../../control/lazy-autoscaler.ts'
 import { replicasOf } from '../../control/orchestrator/service-mode.ts'
 import { FakeSwarm } from '../../control/testing/fake-swarm.ts'
 import { ManualClock } from '../../control/testing/manual-clock.ts'
 import { withImage } from '../../control/testing/specs.ts'
+import { testLoops } from '../../store/testing/loops.ts'
 import { CONCURRENT_READS_MAX } from './autoscale-loop.ts'
+import { autoscaleLoop } from './feature.ts'
 import type { TaskUsage } from './interfaces.ts'
 
 const LABEL = 'cpu:50%,min:2,max:10,interval:1s,warmup:2s,down-delay:5s'
@@ -45,7 +46,7 @@ class ScaledSwarm extends FakeSwarm {
   }
 
   reason(id: string): string {
-    return this.autoscaler.status(id)?.reason ?? ''
+    return this.autoscaler.body?.status(id)?.reason ?? ''
   }
 
   async run(seconds: number): Promise<void> {
@@ -64,17 +65,15 @@ class ScaledSwarm extends FakeSwarm {
   }
 
   async changeLeader(): Promise<void> {
-    await this.autoscaler.stop()
+    await this.autoscaler[Symbol.asyncDispose]()
     this.autoscaler = this.#newAutoscaler()
   }
 
-  #newAutoscaler(): LazyAutoscaler {
+  #newAutoscaler() {
     const { store, autoscalerClock: clock } = this
     const usage: TaskUsage = { read: (...request) => this.#read(...request) }
     const components = { store, clock, usage, proposer: this, log: silentLogger }
-    const autoscaler = new LazyAutoscaler(components, 'n0')
-    autoscaler.start()
-    return autoscaler
+    return testLoops({ store, clock }).add(autoscaleLoop(components, 'n0'))
   }
 
   async #read(...[nodeId, { serviceIds, signal }]: Parameters<TaskUsage['read']>) {
@@ -236,7 +235,7 @@ test('concurrent requests to nodes are limited, and stopping cancels them', asyn
   swarm.add('web', 'cpu:50%,min:20,max:20,interval:1s')
   await swarm.run(3)
   t.is(swarm.reads.length, CONCURRENT_READS_MAX)
-  await swarm.autoscaler.stop()
+  await swarm.autoscaler[Symbol.asyncDispose]()
   await swarm.run(1)
   t.is(swarm.autoscalerClock.pending, 0)
 })

@@ -5,14 +5,14 @@
  * A service is due at each multiple of its interval. Services with the same interval are therefore
  * measured together, with one request to each of their nodes.
  */
-import type { Clock, Timer } from '../../base/clock.ts'
+import type { Clock } from '../../base/clock.ts'
 import { deadline } from '../../base/deadline.ts'
-import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import { LatestTask } from '../../base/latest-task.ts'
+import { isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import { Semaphore } from '../../base/semaphore.ts'
 import type { ScalingDecision } from '../../store/audit/scaling-decision.ts'
-import type { AutoscalePolicy } from '../../store/specs/autoscale-policy.ts'
+import type { LoopBody, LoopContext } from '../../store/loops/loop.ts'
+import { hasAutoscaleLabel, type AutoscalePolicy } from '../../store/specs/autoscale-policy.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { Proposer } from '../../store/transactions/transaction.ts'
@@ -43,39 +43,41 @@ export interface AutoscaleComponents {
 interface Watched {
   readonly meter: TaskMeter
   dueMs: number
+  /** Set if the last round failed. */
+  failure?: { readonly error: unknown } | undefined
   latest?: { readonly plan: ScalingPlan; readonly specVersion: number; readonly atMs: number }
 }
 
-export class AutoscaleLoop {
-  readonly #components: AutoscaleComponents
+export class AutoscaleLoop implements LoopBody {
+  readonly #components: AutoscaleComponents & LoopContext
   readonly #nodeId: string
   readonly #watched = new Map<string, Watched>()
   readonly #reads = new Semaphore(CONCURRENT_READS_MAX)
-  readonly #stop = new AbortController()
-  readonly #rounds: LatestTask<void>
-  #timer: Timer | undefined
 
-  constructor(components: AutoscaleComponents, nodeId: string) {
+  constructor(components: AutoscaleComponents & LoopContext, nodeId: string) {
     this.#components = components
     this.#nodeId = nodeId
-    this.#rounds = new LatestTask(
-      () => this.#runDueServices(),
-      (error) => {
-        if (this.#stop.signal.aborted) return
-        components.log.error({ err: error }, 'autoscaling failed')
-      },
-    )
   }
 
-  /** Follows the services that have the label. Call it again whenever one of them changes. */
-  watch(serviceIds: ReadonlySet<string>): void {
+  /** @throws the error of a service's last round, until a round with new measurements succeeds */
+  async pass(): Promise<void> {
+    const { clock, requestPass } = this.#components
+    this.#watchServices()
+    await this.#runDueServices()
+    const dueMs = this.#watched.values().reduce((min, next) => Math.min(min, next.dueMs), Infinity)
+    requestPass(dueMs - clock.monotonicMs())
+    for (const { failure } of this.#watched.values()) if (failure) throw failure.error
+  }
+
+  #watchServices(): void {
+    const services = this.#components.store.list('services').filter(hasAutoscaleLabel)
+    const serviceIds = new Set(services.map(({ id }) => id))
     for (const id of this.#watched.keys()) if (!serviceIds.has(id)) this.#watched.delete(id)
     for (const id of serviceIds) {
       const watched = this.#watched.get(id) ?? { meter: new TaskMeter(), dueMs: Infinity }
       watched.dueMs = Math.min(watched.dueMs, this.#nextDueMs(id))
       this.#watched.set(id, watched)
     }
-    this.#schedule()
   }
 
   /** Returns undefined until the service has been assessed. */
@@ -85,21 +87,6 @@ export class AutoscaleLoop {
     const { reason, loads, measured } = latest.plan
     const ageMs = Math.round(this.#components.clock.monotonicMs() - latest.atMs)
     return { reason, loads, measured, ageMs }
-  }
-
-  async stop(): Promise<void> {
-    this.#stop.abort(new SwarmError('ABORTED', 'autoscaling has stopped'))
-    this.#timer?.cancel()
-    await this.#rounds.settled()
-  }
-
-  #schedule(): void {
-    const { clock } = this.#components
-    this.#timer?.cancel()
-    const dueMs = this.#watched.values().reduce((min, next) => Math.min(min, next.dueMs), Infinity)
-    if (dueMs === Infinity || this.#stop.signal.aborted) return
-    const delayMs = Math.max(0, Math.ceil(dueMs - clock.monotonicMs()))
-    this.#timer = clock.after(delayMs, () => this.#rounds.request())
   }
 
   #nextDueMs(serviceId: string): number {
@@ -127,17 +114,19 @@ export class AutoscaleLoop {
   async #runDueServices(): Promise<void> {
     const startMs = this.#components.clock.monotonicMs()
     const due = [...this.#watched].filter(([, { dueMs }]) => dueMs <= startMs)
-    try {
-      const nodes = await this.#measure(due.map(([id]) => id))
-      for (const [id, watched] of due) {
-        this.#stop.signal.throwIfAborted()
+    const nodes = await this.#measure(due.map(([id]) => id))
+    for (const [id, watched] of due) {
+      this.#components.signal.throwIfAborted()
+      watched.failure = undefined
+      try {
         // The scheduled time is free of jitter, so a delay of N intervals takes exactly N rounds.
         await this.#assess(id, watched, { nowMs: watched.dueMs, nodes })
+      } catch (error) {
+        // If a user changed the service in the meantime, the decision is merely out of date.
+        if (!isSwarmError(error, 'OUT_OF_SEQUENCE')) watched.failure = { error }
       }
-    } finally {
-      for (const [id, watched] of due) watched.dueMs = this.#nextDueMs(id)
-      this.#schedule()
     }
+    for (const [id, watched] of due) watched.dueMs = this.#nextDueMs(id)
   }
 
   async #measure(serviceIds: readonly string[]): Promise<Round['nodes']> {
@@ -145,7 +134,7 @@ export class AutoscaleLoop {
     const running = tasks.filter(({ status }) => status.state === 'running')
     const reads = [...Map.groupBy(running, ({ nodeId }) => nodeId)].map(async ([nodeId, own]) => {
       const ids = [...new Set(own.map(({ serviceId }) => serviceId))]
-      const result = await this.#reads.run(this.#stop.signal, () => this.#read(nodeId, ids))
+      const result = await this.#reads.run(this.#components.signal, () => this.#read(nodeId, ids))
       return [nodeId, result] as const
     })
     return new Map(await Promise.all(reads))
@@ -157,7 +146,7 @@ export class AutoscaleLoop {
     const hostname = node?.description.hostname ?? nodeId
     if (node === undefined || node.status.state === 'down')
       return { hostname, error: 'the node is down' }
-    using timeout = deadline(clock, READ_TIMEOUT_MS, 'measurement', this.#stop.signal)
+    using timeout = deadline(clock, READ_TIMEOUT_MS, 'measurement', this.#components.signal)
     try {
       const { atMs, containers } = await usage.read(nodeId, { serviceIds, signal: timeout.signal })
       return { atMs, tasks: new Map(containers.map((reading) => [reading.id, reading])) }
@@ -188,13 +177,8 @@ export class AutoscaleLoop {
     const { proposer, log } = this.#components
     const origin = { user: '', command: 'autoscale', nodeId: this.#nodeId }
     const { from, to, reason } = decision
-    try {
-      const action = { type: 'scaleService', id, specVersion, decision } as const
-      await proposer.propose([action], { origin, signal: this.#stop.signal })
-      log.info({ service: spec.Name, from, to, reason }, 'autoscaled a service')
-    } catch (error) {
-      if (!isSwarmError(error)) throw error
-      log.warn({ service: spec.Name, from, to, err: error }, 'could not scale a service')
-    }
+    const action = { type: 'scaleService', id, specVersion, decision } as const
+    await proposer.propose([action], { origin, signal: this.#components.signal })
+    log.info({ service: spec.Name, from, to, reason }, 'autoscaled a service')
   }
 }

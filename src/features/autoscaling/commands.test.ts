@@ -1,14 +1,23 @@
 /** Tests the commands on autoscaled services. The tests propose the autoscaler's decisions. */
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
+import type { ApiFeature } from '../../api/feature.ts'
 import { defined } from '../../base/assert.ts'
 import { replicasOf } from '../../control/orchestrator/service-mode.ts'
 import { manager, runInProcess } from '../../cli/testing/skein.ts'
+import { explainAutoscaling } from './explanation.ts'
 
 const LABEL = 'skein.autoscale=cpu:70%,min:2,max:10'
 
+/** The feature with a leader that has not measured anything. */
+const UNMEASURED: ApiFeature = {
+  explainService: async (store, service) => ({
+    Autoscaling: await explainAutoscaling(store, service, () => Promise.resolve(undefined)),
+  }),
+}
+
 async function setUp(t: ExecutionContext) {
-  const fixture = await manager()
+  const fixture = await manager({ features: [UNMEASURED] })
   t.teardown(() => fixture.close())
   const { store, proposer } = fixture.swarm
   const type = (line: string, ...more: readonly string[]) =>

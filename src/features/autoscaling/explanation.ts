@@ -1,19 +1,17 @@
 /** The part of an explanation that describes a service's autoscaling. */
+import type { AutoscalingStatus } from './interfaces.ts'
 import { measurementIntervalMs } from './interval.ts'
 import { autoscaleProblem, baselineOf } from '../../control/commands/autoscale-rules.ts'
-import type { Baseline } from '../../control/commands/autoscale-rules.ts'
 import { autoscalePolicyOf } from '../../control/orchestrator/autoscaled-count.ts'
 import { requiredRelease } from '../../store/features.ts'
-import { AUTOSCALE_LABEL } from '../../store/specs/autoscale-policy.ts'
-import type { AutoscalePolicy, ScaledResource } from '../../store/specs/autoscale-policy.ts'
+import type { AutoscalePolicy } from '../../store/specs/autoscale-policy.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
-import type { SwarmContext } from '../../cluster/interfaces.ts'
 import {
   loadJson,
   scalingJson,
-  type LoadJson,
-  type ScalingJson,
+  type AutoscalingJson,
+  type PolicyJson,
 } from '../../api/services/scaling-json.ts'
 
 /** Number of decisions that an explanation lists. The audit log has more. */
@@ -22,43 +20,11 @@ const DECISIONS_MAX = 10
 const NOT_UPGRADED = `every node needs Skein ${requiredRelease('autoscaling')} or later`
 const NO_STATUS = 'the leader has not measured the service yet, or cannot be reached'
 
-export interface AutoscalingJson {
-  /** Absent if the label has no effect. */
-  readonly Policy?: PolicyJson
-  /** Why the service is or is not being scaled. */
-  readonly Reason: string
-  readonly Measurement?: {
-    readonly AgeSeconds: number
-    /** The number of replicas over which the loads are averaged. */
-    readonly Replicas: number
-    readonly Loads: readonly LoadJson[]
-  }
-  /** Oldest first. */
-  readonly Decisions: readonly (ScalingJson & { readonly Time: string })[]
-}
-
-export interface PolicyJson {
-  readonly Min: number
-  readonly Max: number
-  readonly Targets: readonly {
-    readonly Resource: ScaledResource
-    readonly Percent: number
-    readonly RelativeTo: Baseline['kind']
-    /** The usage that counts as 100%, in billionths of a core or in bytes. */
-    readonly Amount: number
-  }[]
-  readonly IntervalSeconds: number
-  readonly WarmupSeconds: number
-  readonly DownDelaySeconds: number
-}
-
-/** Resolves to undefined if the service does not have the label. */
 export async function explainAutoscaling(
-  { store, leaderAutoscaling }: Pick<SwarmContext, 'store' | 'leaderAutoscaling'>,
+  store: StoreView,
   service: Service,
-  signal: AbortSignal,
-): Promise<AutoscalingJson | undefined> {
-  if (service.spec.Labels?.[AUTOSCALE_LABEL] === undefined) return undefined
+  fetchStatus: () => Promise<AutoscalingStatus | undefined>,
+): Promise<AutoscalingJson> {
   const Decisions = recentDecisions(store, service.id)
   const policy = autoscalePolicyOf(store, service.spec)
   const problem = autoscaleProblem(service.spec)
@@ -66,7 +32,7 @@ export async function explainAutoscaling(
     return { Reason: problem ?? NOT_UPGRADED, Decisions }
   }
   const Policy = policyJson(store, service, policy)
-  const status = await leaderAutoscaling?.fetch(signal, service.id)
+  const status = await fetchStatus()
   const explanation = { Policy, Reason: status?.reason ?? NO_STATUS, Decisions }
   if (status === undefined || status.measured === 0) return explanation
   const Measurement = {

@@ -10,12 +10,16 @@ import { formatForLabels, invalidLabels } from '../../store/specs/service-labels
 import type { Labels, ServiceSpec } from '../../store/specs/spec.ts'
 import type { JobRun, TimeSpan } from '../../store/tables/schedule-status.ts'
 import { serviceSpec } from '../../store/testing/fixtures.ts'
+import { testLoops } from '../../store/testing/loops.ts'
 import type { Proposer } from '../../store/transactions/transaction.ts'
 import { runJob } from '../../control/commands/job-commands.ts'
 import { FakeSwarm } from '../../control/testing/fake-swarm.ts'
 import { parseCron } from '../../formats/cron.ts'
+import { scheduleLoop } from './feature.ts'
 import { SPANS_MAX, withSpan } from './handled-times.ts'
-import { ScheduleLoop } from './schedule-loop.ts'
+
+// Loaded in advance, so that the loop starts at the same virtual time in every run.
+await import('./schedule-loop.ts')
 
 const MINUTE_MS = 60_000
 const START = '2026-06-01T00:00:30Z'
@@ -29,7 +33,7 @@ class World {
   readonly started: string[] = []
   id = ''
   #offsetMs = 0
-  #loop: ScheduleLoop | undefined
+  #loop: AsyncDisposable | undefined
 
   static async create(t: ExecutionContext, labels: Labels, fields: Partial<ServiceSpec> = {}) {
     const world = new World()
@@ -68,14 +72,16 @@ class World {
     this.swarm.behaviours.set(Image, behaviour)
   }
 
-  startLoop(skewMs = 0, proposer: Proposer = this.swarm): ScheduleLoop {
+  startLoop(skewMs = 0, proposer: Proposer = this.swarm): AsyncDisposable {
     const { store, clock: manual } = this.swarm
     const clock = {
       monotonicMs: () => manual.monotonicMs(),
       after: manual.after.bind(manual),
       wallMs: () => this.wallMs + skewMs,
     }
-    return new ScheduleLoop({ store, proposer, clock, log: silentLogger })
+    return testLoops({ store, clock }).add(
+      scheduleLoop({ store, proposer, clock, log: silentLogger }),
+    )
   }
 
   setClock(time: string | number): void {
@@ -83,7 +89,7 @@ class World {
   }
 
   async depose(): Promise<void> {
-    await this.#loop?.stop()
+    await this.#loop?.[Symbol.asyncDispose]()
   }
 
   /** Replaces the leader with one whose clock shows `time`. */
@@ -207,7 +213,7 @@ test('no time runs twice with rival leaders, random jumps and lost responses', a
     trueMs += pick([0, 1, 1, 20]) * MINUTE_MS
     await world.elect(trueMs + pick([0, 0, -1, 2, -30, 45, 600, -2.9e7, 3e7]) * MINUTE_MS)
   }
-  await rival.stop()
+  await rival[Symbol.asyncDispose]()
   t.true(world.started.length > 20)
   t.deepEqual(world.started, [...new Set(world.started)])
   await world.elect('2026-06-09T00:00:30Z')

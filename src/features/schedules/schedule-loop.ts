@@ -4,24 +4,20 @@
  * gives a run its full time again.
  */
 import { isDeepStrictEqual } from 'node:util'
-import type { Clock, Timer } from '../../base/clock.ts'
-import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import { LatestTask } from '../../base/latest-task.ts'
+import type { Clock } from '../../base/clock.ts'
 import type { Logger } from '../../base/log.ts'
+import type { LoopBody, LoopContext } from '../../store/loops/loop.ts'
 import { SCHEDULE_OFF, jobSchedule } from '../../store/specs/job-schedule.ts'
 import { activeRun, type ScheduleStatus } from '../../store/tables/schedule-status.ts'
 import type { Service } from '../../store/tables/services.ts'
-import { isOutOfSequence } from '../../store/transactions/contended-proposal.ts'
 import type { Proposer } from '../../store/transactions/transaction.ts'
-import type { Commit, StoreView } from '../../store/view.ts'
+import type { Change, StoreView } from '../../store/view.ts'
 import { writeJobState, type JobState } from '../../control/commands/job-commands.ts'
 import { parseCron } from '../../formats/cron.ts'
 import { planSchedule, type ScheduleInput } from './schedule-plan.ts'
 
 /** Timers do not follow the wall clock, so it is read at least this often to notice a jump. */
 const CLOCK_CHECK_MS = 30_000
-
-const RETRY_MS = 1_000
 
 export interface ScheduleComponents {
   readonly store: StoreView
@@ -38,45 +34,24 @@ interface Watched {
   run?: { readonly iteration: number | undefined; readonly sinceMs: number }
 }
 
-/** Follows the store from construction until `stop` is called. */
-export class ScheduleLoop {
-  readonly #components: ScheduleComponents
+export class ScheduleLoop implements LoopBody {
+  readonly #components: ScheduleComponents & LoopContext
   readonly #watched = new Map<string, Watched>()
-  readonly #stop = new AbortController()
-  readonly #passes: LatestTask<void>
-  readonly #unsubscribe: () => void
-  #timer: Timer | undefined
 
-  constructor(components: ScheduleComponents) {
+  constructor(components: ScheduleComponents & LoopContext) {
     this.#components = components
-    this.#passes = new LatestTask(
-      () => this.#planDueJobs(),
-      (error) => components.log.error({ err: error }, 'could not plan scheduled jobs'),
-    )
-    this.#unsubscribe = components.store.onCommit((commit) => this.#onCommit(commit))
-    this.#markAll()
   }
 
-  async stop(): Promise<void> {
-    this.#unsubscribe()
-    this.#stop.abort(new SwarmError('ABORTED', 'leadership has ended'))
-    this.#timer?.cancel()
-    await this.#passes.settled()
-  }
-
-  #onCommit(commit: Commit): void {
-    if (commit.type === 'restored') return this.#markAll()
-    for (const { table, id, before, after } of commit.changes) {
-      if (table === 'services') this.#mark(id)
-      else if (table === 'nodes') for (const jobId of this.#watched.keys()) this.#mark(jobId)
-      else if (table === 'tasks') {
-        const { serviceId = '' } = after ?? before ?? {}
-        if (this.#watched.has(serviceId)) this.#mark(serviceId)
-      }
+  onChange({ table, id, before, after }: Change): void {
+    if (table === 'services') this.#mark(id)
+    else if (table === 'nodes') for (const jobId of this.#watched.keys()) this.#mark(jobId)
+    else if (table === 'tasks') {
+      const { serviceId = '' } = after ?? before ?? {}
+      if (this.#watched.has(serviceId)) this.#mark(serviceId)
     }
   }
 
-  #markAll(): void {
+  markAll(): void {
     for (const { id } of this.#components.store.list('services')) this.#mark(id)
   }
 
@@ -85,24 +60,21 @@ export class ScheduleLoop {
     if (watched !== undefined) watched.dueMs = 0
     else if (this.#components.store.get('services', id)?.scheduleStatus === undefined) return
     else this.#watched.set(id, { dueMs: 0 })
-    this.#passes.request()
+    this.#components.requestPass()
   }
 
-  async #planDueJobs(): Promise<void> {
-    const { clock } = this.#components
-    try {
-      for (const [id, watched] of this.#watched) {
-        if (this.#stop.signal.aborted) return
-        if (watched.dueMs <= clock.monotonicMs()) await this.#planJob(id, watched)
-      }
-    } finally {
-      this.#timer?.cancel()
-      const dueMs = this.#watched.values().reduce((min, job) => Math.min(min, job.dueMs), Infinity)
-      if (dueMs < Infinity && !this.#stop.signal.aborted) {
-        const delayMs = Math.max(0, Math.ceil(dueMs - clock.monotonicMs()))
-        this.#timer = clock.after(delayMs, () => this.#passes.request())
-      }
+  /** A job that cannot be planned stays due, and does not hold up the others. */
+  async pass(): Promise<number> {
+    const { clock, signal } = this.#components
+    const errors: unknown[] = []
+    for (const [id, watched] of this.#watched) {
+      signal.throwIfAborted()
+      if (watched.dueMs > clock.monotonicMs()) continue
+      await this.#planJob(id, watched).catch((error: unknown) => errors.push(error))
     }
+    if (errors.length > 0) throw errors[0]
+    const dueMs = this.#watched.values().reduce((min, job) => Math.min(min, job.dueMs), Infinity)
+    return dueMs - clock.monotonicMs()
   }
 
   async #planJob(id: string, watched: Watched): Promise<void> {
@@ -114,8 +86,6 @@ export class ScheduleLoop {
       return
     }
     const [nowMs, wallMs] = [clock.monotonicMs(), clock.wallMs()]
-    // This applies if planning or proposing fails. A commit marks the job again.
-    watched.dueMs = nowMs + RETRY_MS
     const { schedule, next } = parsedSchedule(watched, service)
     const runningMs = runningTimeMs(watched, status, nowMs)
     const state = planSchedule({ store, service, schedule, next, wallMs, runningMs }, status)
@@ -126,18 +96,11 @@ export class ScheduleLoop {
   }
 
   async #propose(service: Service, state: JobState): Promise<void> {
-    const { proposer, log } = this.#components
-    const { signal } = this.#stop
-    const fields = { service: service.spec.Name }
-    try {
-      await proposer.propose([writeJobState(service, state)], { signal })
-      if (state.jobStatus === undefined) return
-      log.info({ ...fields, iteration: state.jobStatus.iteration }, 'started a scheduled run')
-    } catch (error) {
-      if (signal.aborted || isOutOfSequence(error)) return
-      if (!isSwarmError(error)) throw error
-      log.warn({ ...fields, err: error }, 'could not update a scheduled job; retrying')
-    }
+    const { proposer, log, signal } = this.#components
+    await proposer.propose([writeJobState(service, state)], { signal })
+    if (state.jobStatus === undefined) return
+    const { iteration } = state.jobStatus
+    log.info({ service: service.spec.Name, iteration }, 'started a scheduled run')
   }
 }
 

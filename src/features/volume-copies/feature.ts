@@ -1,4 +1,5 @@
 /** Lets managers copy volumes between nodes. The code is loaded by the first copy. */
+import { transferLoop } from '../../control/volumes/transfer-loop.ts'
 import type { VolumeCopier, CopierComponents } from './interfaces.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { Lazy } from '../../base/lazy.ts'
@@ -68,9 +69,11 @@ async function openVolumeCopies(node: FeatureNode): Promise<VolumeCopier> {
     copy: async (...request) => await (await copier.get()).copy(...request),
     inspect: async (...request) => await (await copier.get()).inspect(...request),
   }
-  whileMember((current) => {
+  whileMember((current, running) => {
     const checks = serveNodeChecks(node, current)
-    current.copyVolumesWith({ ...lazy, checks })
+    const { store, proposer, loops, leadership } = current
+    const sources = { transfers: { ...lazy, checks }, emptyPlan: () => leadership.emptyPlan() }
+    running.use(loops.add(transferLoop({ ...base, ...sources, store, proposer })))
   })
   return lazy
 }

@@ -48,6 +48,8 @@ export class LoopDriver<Body extends LoopBody> implements LoopHandle<Body> {
   }
 
   get body(): Body | undefined {
+    // Raft's role can change shortly before its listeners are notified.
+    if (this.#tenure !== this.#components.tenure()) return undefined
     return this.#run?.abort.signal.aborted === false ? this.#run.body : undefined
   }
 
@@ -110,6 +112,7 @@ export class LoopDriver<Body extends LoopBody> implements LoopHandle<Body> {
   }
 
   async #step(): Promise<void> {
+    this.updateTenure()
     try {
       if (this.#run !== undefined && !this.#shouldKeepBody()) await this.#unload()
       if (this.#run === undefined) await this.#maybeLoad()

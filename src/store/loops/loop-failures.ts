@@ -3,15 +3,15 @@ import { AssertionError } from '../../base/assert.ts'
 import type { Clock } from '../../base/clock.ts'
 import { errorText, isSwarmError, systemErrorCode } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
+import { truncate } from '../../base/wording.ts'
+import type { FailingLoop } from '../tables/nodes.ts'
 import type { Loop } from './loop.ts'
 
 /** A loop is reported once it has failed for this long without a successful pass. */
 export const LASTING_FAILURE_MS = 30_000
 
-export interface FailingLoop {
-  readonly name: string
-  readonly error: string
-}
+/** All loops may fail at once, and a node's description has a size limit. */
+const ERROR_LENGTH_MAX = 400
 
 export interface FailureComponents {
   readonly raft: { readonly leader: string | undefined }
@@ -46,7 +46,7 @@ export class LoopFailures {
     this.log(error)
     this.#sinceMs ??= clock.monotonicMs()
     if (this.lasting || clock.monotonicMs() - this.#sinceMs < LASTING_FAILURE_MS) return
-    this.lasting = { name, error: errorText(error) }
+    this.lasting = { name, error: truncate(errorText(error), ERROR_LENGTH_MAX) }
     onFailingChange()
   }
 

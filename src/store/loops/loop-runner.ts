@@ -2,9 +2,9 @@
  * Runs a member's loops (`loop.ts`) according to its role. A new leader first applies everything
  * that earlier leaders committed (`barrier`), so that its loops see the complete state.
  */
+import type { FailingLoop } from '../tables/nodes.ts'
 import type { StoreView } from '../view.ts'
 import { LoopDriver, type DriverComponents } from './loop-driver.ts'
-import type { FailingLoop } from './loop-failures.ts'
 import type { Loop, LoopBody, LoopHandle, Loops } from './loop.ts'
 
 export interface LoopRaft {

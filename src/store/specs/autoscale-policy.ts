@@ -2,6 +2,7 @@
 import { parseDuration, parseUint } from '../../formats/quantity.ts'
 import { REPLICAS_MAX } from './replicas.ts'
 import { NS_PER_MS } from '../../base/numbers.ts'
+import type { ServiceSpec } from './spec.ts'
 
 export const AUTOSCALE_LABEL = 'skein.autoscale'
 
@@ -125,4 +126,8 @@ function parseSettings(value: string): ReadonlyMap<string, number> | string {
 /** Returns the count in the policy's range that is closest to `replicas`. */
 export function withinRange({ min, max }: AutoscalePolicy, replicas: number): number {
   return Math.min(max, Math.max(min, replicas))
+}
+
+export function hasAutoscaleLabel(service: { readonly spec: ServiceSpec } | undefined): boolean {
+  return service?.spec.Labels?.[AUTOSCALE_LABEL] !== undefined
 }

@@ -99,6 +99,20 @@ export interface NodeDescription {
   readonly identityProblem?: string
   /** What the node cannot do for its tasks. Read it with `limitationsOf`. */
   readonly limitations?: readonly Limitation[]
+  /** The node's loops that keep failing. Read it with {@link failingLoopsOf}. */
+  readonly failingLoops?: readonly FailingLoop[]
+}
+
+export interface FailingLoop {
+  readonly name: string
+  readonly error: string
+}
+
+const failingLoopList = listOf(fields({ name: text, error: text }))
+
+/** Older releases store the field unchecked, so it can only be checked when it is read. */
+export function failingLoopsOf({ failingLoops = [] }: NodeDescription): readonly FailingLoop[] {
+  return failingLoopList(failingLoops) === undefined ? failingLoops : []
 }
 
 /** A member of the swarm. Its `id` is derived from its key and never changes. */

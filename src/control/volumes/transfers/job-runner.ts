@@ -22,7 +22,7 @@ import { overlaps, tasksMounting } from '../shared-volumes.ts'
 import { formatVolumes, hasStarted } from '../task-volumes.ts'
 import { stepKey, type Job } from './job-finder.ts'
 import { MoveChecks } from './move-checks.ts'
-import type { TransferComponents, VolumeTransfers } from './ports.ts'
+import type { TransferComponents } from './ports.ts'
 
 /** A first copy that took longer is repeated, because it leaves many changes to the final one. */
 const QUICK_COPY_MS = 30_000
@@ -93,7 +93,7 @@ export class JobRunner {
     this.#assertSourceIsClaimed()
     const existing = this.#maySetAside() ? 'keep' : 'refuse'
     const containers = phase === 'final-copy' ? 'stopped' : 'pause'
-    const { ageMs, keptAs, sentBytes } = await this.#transfers().copy(
+    const { ageMs, keptAs, sentBytes } = await this.#components.transfers.copy(
       { ...route, existing, containers, markSource },
       { signal: this.#signal },
     )
@@ -155,7 +155,7 @@ export class JobRunner {
 
   #checks(step: MoveStep): MoveChecks {
     const { store } = this.#components
-    return new MoveChecks({ store, nodes: this.#transfers().checks }, step, this.#signal)
+    return new MoveChecks({ store, nodes: this.#components.transfers.checks }, step, this.#signal)
   }
 
   async #copyFinally(step: MoveStep): Promise<void> {
@@ -198,7 +198,7 @@ export class JobRunner {
       ...copies.filter((copy) => copy.nodeId === nodeId).map(({ sourceNodeId }) => sourceNodeId),
     ])
     const options = { signal: this.#signal, sourceNodeIds: [...new Set(sources)] }
-    const states = exists ? await this.#transfers().inspect(nodeId, volumes, options) : []
+    const states = exists ? await this.#components.transfers.inspect(nodeId, volumes, options) : []
     const lost = volumes.filter((_, position) => states[position] !== 'copy')
     if (lost.length === 0) return true
     log.warn({ nodeId, volumes: lost }, 'copies of volumes have been removed, used or replaced')
@@ -211,7 +211,7 @@ export class JobRunner {
     const { store, proposer } = this.#components
     const { records, fromNodeId, volumes } = this.#job
     const options = { signal: this.#signal }
-    const states = await this.#transfers().inspect(fromNodeId, volumes, options)
+    const states = await this.#components.transfers.inspect(fromNodeId, volumes, options)
     const isUnused = (record: SlotVolumes): boolean =>
       store.find('tasks', 'slot', slotKey(record)).length === 0
     if (states.some((state) => state !== 'missing') || !records.every(isUnused)) return false
@@ -241,11 +241,5 @@ export class JobRunner {
       },
     }
     await proposeContended(unlessEmpty, () => writeRecords(store, derive()))
-  }
-
-  #transfers(): VolumeTransfers {
-    const transfers = this.#components.transfers()
-    if (transfers !== undefined) return transfers
-    throw new SwarmError('UNAVAILABLE', 'the leader is still starting')
   }
 }

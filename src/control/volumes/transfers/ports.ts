@@ -34,8 +34,7 @@ export interface TransferComponents {
   readonly proposer: Proposer
   readonly clock: Clock
   readonly log: Logger
-  /** Returns undefined while the daemon is still starting. */
-  readonly transfers: () => VolumeTransfers | undefined
-  /** Returns a plan on the leader's indexes, or undefined once its term has ended. */
+  readonly transfers: VolumeTransfers
+  /** Returns a plan on the leader's indexes, or undefined while its planner is not running. */
   readonly emptyPlan: () => Plan | undefined
 }

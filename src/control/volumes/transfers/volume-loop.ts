@@ -7,12 +7,11 @@
 import { isDeepStrictEqual } from 'node:util'
 import { defined } from '../../../base/assert.ts'
 import { backoffMs } from '../../../base/backoff.ts'
-import type { Timer } from '../../../base/clock.ts'
 import { SwarmError } from '../../../base/errors.ts'
-import { LatestTask } from '../../../base/latest-task.ts'
+import type { LoopBody, LoopContext } from '../../../store/loops/loop.ts'
 import type { Node } from '../../../store/tables/nodes.ts'
 import type { Task } from '../../../store/tables/tasks.ts'
-import type { Change, Commit } from '../../../store/view.ts'
+import type { Change } from '../../../store/view.ts'
 import { isReleased } from '../../task-state.ts'
 import { changedRecords, type Route } from '../copy-records.ts'
 import { Destinations } from '../destinations.ts'
@@ -54,9 +53,8 @@ interface Entry {
   readonly abort: AbortController
 }
 
-/** Follows the store from construction until `stop` is called. */
-export class VolumeLoop {
-  readonly #components: TransferComponents
+export class VolumeLoop implements LoopBody {
+  readonly #components: TransferComponents & LoopContext
   /** By key. */
   readonly #entries = new Map<string, Entry>()
   /** The jobs that have not returned yet, including those that have been aborted. */
@@ -64,35 +62,17 @@ export class VolumeLoop {
   readonly #promises = new Set<Promise<void>>()
   /** Node ID → monotonic time at which to derive the jobs of its slots again. */
   readonly #reviewAtMs = new Map<string, number>()
-  readonly #passes: LatestTask<void>
-  readonly #unsubscribe: () => void
-  #timer: Timer | undefined
-  #isStopped = false
 
-  constructor(components: TransferComponents) {
+  constructor(components: TransferComponents & LoopContext) {
     this.#components = components
-    this.#passes = new LatestTask(
-      () => Promise.resolve(this.#pass()),
-      (error) => components.log.error({ err: error }, 'could not plan volume copies'),
-    )
-    this.#unsubscribe = components.store.onCommit((commit) => this.#onCommit(commit))
-    this.#markAll()
   }
 
   async stop(): Promise<void> {
-    this.#isStopped = true
-    this.#unsubscribe()
-    this.#timer?.cancel()
     for (const entry of this.#entries.values()) this.#drop(entry)
-    await Promise.all([this.#passes.settled(), ...this.#promises])
+    await Promise.all(this.#promises)
   }
 
-  #onCommit(commit: Commit): void {
-    if (commit.type === 'restored') this.#markAll()
-    else for (const change of commit.changes) this.#onChange(change)
-  }
-
-  #onChange(change: Change): void {
+  onChange(change: Change): void {
     const { table, id, before, after } = change
     for (const { current } of changedRecords(this.#components.store, change))
       this.#mark(current.nodeId)
@@ -117,7 +97,7 @@ export class VolumeLoop {
       if (!job.volumes.includes(before.name)) return false
       return failures > 0 || (job.phase === 'verifying' && job.toNodeId === before.nodeId)
     })
-    this.#passes.request()
+    this.#components.requestPass()
   }
 
   #retry(isAffected: (entry: Entry) => boolean): void {
@@ -137,17 +117,16 @@ export class VolumeLoop {
     this.#retry(({ failures }) => failures > 0)
   }
 
-  #markAll(): void {
+  markAll(): void {
     for (const { current } of this.#components.store.list('slotVolumes')) this.#mark(current.nodeId)
   }
 
   #mark(nodeId: string): void {
     this.#reviewAtMs.set(nodeId, 0)
-    this.#passes.request()
+    this.#components.requestPass()
   }
 
-  #pass(): void {
-    if (this.#isStopped) return
+  pass(): number {
     const { clock } = this.#components
     const nowMs = clock.monotonicMs()
     for (const [nodeId, atMs] of this.#reviewAtMs) if (atMs <= nowMs) this.#review(nodeId, nowMs)
@@ -163,9 +142,7 @@ export class VolumeLoop {
     const wakeMs = [...times, ...this.#reviewAtMs.values()]
       .filter((atMs) => atMs > nowMs)
       .reduce((a, b) => Math.min(a, b), Infinity)
-    this.#timer?.cancel()
-    if (wakeMs === Infinity) return
-    this.#timer = clock.after(Math.ceil(wakeMs - nowMs), () => this.#passes.request())
+    return wakeMs - nowMs
   }
 
   #review(nodeId: string, nowMs: number): void {
@@ -194,7 +171,9 @@ export class VolumeLoop {
 
   #maybeStart(entry: Entry): void {
     const plan = this.#components.emptyPlan()
-    if (plan === undefined || this.#running.has(entry) || this.#hasConflict(entry.job)) return
+    // The planner of this term may not have started yet.
+    if (plan === undefined) return this.#components.requestPass(REPEAT_MS)
+    if (this.#running.has(entry) || this.#hasConflict(entry.job)) return
     let { job } = entry
     let obstacle: string | undefined
     if (job.phase === 'scheduled') {

@@ -1,6 +1,6 @@
 /** `skein explain` for a service or a task: why it waits, where it can run, and what would help. */
 import type { JSX } from 'preact'
-import type { AutoscalingJson } from '../../../../autoscaling/explanation.ts'
+import type { AutoscalingJson } from '../../../../../api/services/scaling-json.ts'
 import type {
   ExplanationJson,
   NodeVerdictJson,

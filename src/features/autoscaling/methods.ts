@@ -1,8 +1,8 @@
 /** Only the leader measures autoscaled services. Other managers ask it, for `skein explain`. */
-import type { AutoscalingStatus } from '../features/autoscaling/interfaces.ts'
-import { resourceLoads } from '../store/audit/scaling-decision.ts'
-import { fields, natural, text } from '../store/transactions/shape.ts'
-import { LeaderQuery, type QueryComponents } from './leader-query.ts'
+import type { AutoscalingStatus } from './interfaces.ts'
+import { resourceLoads } from '../../store/audit/scaling-decision.ts'
+import { fields, natural, text } from '../../store/transactions/shape.ts'
+import { LeaderQuery, type QueryComponents } from '../../cluster/leader-query.ts'
 
 const statusShape = fields({
   reason: text,
@@ -12,7 +12,7 @@ const statusShape = fields({
 })
 
 interface Components extends QueryComponents {
-  readonly leadership: { autoscalingStatus(serviceId: string): AutoscalingStatus | undefined }
+  readonly status: (serviceId: string) => AutoscalingStatus | undefined
 }
 
 /** The body of the query is a service ID. */
@@ -20,10 +20,9 @@ export function autoscalingQuery(
   components: Components,
   nodeId: string,
 ): LeaderQuery<AutoscalingStatus> {
-  const { leadership } = components
   return new LeaderQuery(components, nodeId, {
     method: 'control.autoscaling',
-    answer: (id) => (typeof id === 'string' ? leadership.autoscalingStatus(id) : undefined),
+    answer: (id) => (typeof id === 'string' ? components.status(id) : undefined),
     decode: (reply) =>
       statusShape(reply) === undefined ? (reply as AutoscalingStatus) : undefined,
   })
