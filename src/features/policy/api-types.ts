@@ -1,5 +1,5 @@
 /** The responses of `/skein/policy`. */
-import type { PolicyDocument } from '../../policy/document/policy-document.ts'
+import type { PolicyDocument } from './document/policy-document.ts'
 
 export interface PolicyJson {
   /** The document, in the form in which it can be applied. Null if the swarm has no policy. */

@@ -1,8 +1,8 @@
 /** `/skein/policy`, a Skein extension: reads, replaces and checks the swarm's policy. */
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { PathError, formatPath } from '../../formats/value-path.ts'
-import { parsePolicy } from '../../policy/document/parse-policy.ts'
-import { policyDocument } from '../../policy/document/policy-document.ts'
+import { parsePolicy } from './document/parse-policy.ts'
+import { policyDocument } from './document/policy-document.ts'
 import { isTarget } from '../../policy/network/restrictions.ts'
 import { serviceWorkload } from '../../policy/workload.ts'
 import { networkViolations } from '../../policy/network/violations.ts'
@@ -16,7 +16,7 @@ import { json, type Reply } from '../../http/reply.ts'
 import { jsonBody, type ApiRequest } from '../../http/request.ts'
 import { route, type Route } from '../../http/router.ts'
 import type { ApiComponents } from '../../api/ports.ts'
-import { checkPolicy } from '../../api/policy/policy-check.ts'
+import { checkPolicy } from './policy-check.ts'
 import type { PolicyChangeJson, PolicyCheckJson, PolicyJson } from './api-types.ts'
 
 /** A part number that `Writer.change` does not use, because it counts from 0. */

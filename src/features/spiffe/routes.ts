@@ -7,7 +7,7 @@ import {
   planRotation,
   servicesWithIdentities,
   updateIdentitySettings,
-} from '../../control/commands/identity-commands.ts'
+} from './authority/changes.ts'
 import { isTrustDomain } from '../../store/specs/spiffe-id.ts'
 import {
   identitySettings,

@@ -4,8 +4,8 @@ import { isSwarmError } from '../../../base/errors.ts'
 import { lineOf, parseSource, type FileKind, type Tree } from '../../../compose/document.ts'
 import { PathError, formatPath, sourceError, type Path } from '../../../compose/errors.ts'
 import { readSource } from '../../../compose/source-text.ts'
-import { parsePolicy } from '../../../policy/document/parse-policy.ts'
-import { policyDocument, type PolicyDocument } from '../../../policy/document/policy-document.ts'
+import { parsePolicy } from '../document/parse-policy.ts'
+import { policyDocument, type PolicyDocument } from '../document/policy-document.ts'
 
 /** This leaves room for comments around the largest policy that the daemon stores. */
 const FILE_BYTES_MAX = 1024 * 1024

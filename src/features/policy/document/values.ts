@@ -2,10 +2,10 @@
  * Reads the values of a policy document. Every reader is strict, because a typo in a security
  * policy must not allow something silently. They throw a `PathError` that names the value.
  */
-import { findClosest } from '../../base/suggestions.ts'
-import { truncate } from '../../base/wording.ts'
-import { PathError, type Path } from '../../formats/value-path.ts'
-import { isRecord } from '../../store/plain-value.ts'
+import { findClosest } from '../../../base/suggestions.ts'
+import { truncate } from '../../../base/wording.ts'
+import { PathError, type Path } from '../../../formats/value-path.ts'
+import { isRecord } from '../../../store/plain-value.ts'
 
 /** Maximum number of entries in any list. */
 const LIST_ENTRIES_MAX = 256

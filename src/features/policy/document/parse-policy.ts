@@ -3,9 +3,9 @@
  * daemon runs it on whatever is posted to it.
  */
 import { posix } from 'node:path'
-import { withoutUndefined } from '../../base/without-undefined.ts'
-import { PathError, type Path } from '../../formats/value-path.ts'
-import { isRecord } from '../../store/plain-value.ts'
+import { withoutUndefined } from '../../../base/without-undefined.ts'
+import { PathError, type Path } from '../../../formats/value-path.ts'
+import { isRecord } from '../../../store/plain-value.ts'
 import type {
   AdmissionRules,
   CosignKey,
@@ -13,15 +13,15 @@ import type {
   PolicyRule,
   PolicySpec,
   Selector,
-} from '../../store/tables/policy.ts'
+} from '../../../store/tables/policy.ts'
 import { readCosignKey, type KeyFileReader } from './cosign-keys.ts'
 import { destinationText, readDestination } from './destinations.ts'
 import { invalidValue, listOf, oneOf, readBoolean, readMapping, readText, setOf } from './values.ts'
 import type { Reader } from './values.ts'
-import { findClosest } from '../../base/suggestions.ts'
-import { ALL_CAPABILITIES, capabilityName } from '../../formats/capabilities.ts'
-import { registryHost } from '../../formats/image-registry.ts'
-import { tryParseReference } from '../../image/oci/reference.ts'
+import { findClosest } from '../../../base/suggestions.ts'
+import { ALL_CAPABILITIES, capabilityName } from '../../../formats/capabilities.ts'
+import { registryHost } from '../../../formats/image-registry.ts'
+import { tryParseReference } from '../../../image/oci/reference.ts'
 
 const HUB_ALIASES = /^(?:index|registry-1)\.docker\.io$/
 

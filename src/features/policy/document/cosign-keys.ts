@@ -1,8 +1,8 @@
 /** Reads the public keys of the `signatures` rule. No error message quotes a key. */
 import { createHash, createPublicKey, type KeyObject } from 'node:crypto'
-import { PathError, type Path } from '../../formats/value-path.ts'
-import { isRecord } from '../../store/plain-value.ts'
-import type { CosignKey } from '../../store/tables/policy.ts'
+import { PathError, type Path } from '../../../formats/value-path.ts'
+import { isRecord } from '../../../store/plain-value.ts'
+import type { CosignKey } from '../../../store/tables/policy.ts'
 import { invalidValue, readMapping, readText } from './values.ts'
 
 /** Returns the text of the key file that the value at `path` names. */

@@ -1,7 +1,7 @@
 /** Converts stored rules back to the document that users write. */
-import { withoutUndefined } from '../../base/without-undefined.ts'
-import { documentKey } from '../../store/audit/policy-changes.ts'
-import type { PolicyRule, PolicySpec } from '../../store/tables/policy.ts'
+import { withoutUndefined } from '../../../base/without-undefined.ts'
+import { documentKey } from '../../../store/audit/policy-changes.ts'
+import type { PolicyRule, PolicySpec } from '../../../store/tables/policy.ts'
 import { destinationText } from './destinations.ts'
 
 export type PolicyDocument = Readonly<Record<string, unknown>>

@@ -1,16 +1,16 @@
 /** The changes that users can make to the SPIFFE authority. */
-import { SwarmError } from '../../base/errors.ts'
-import { withoutUndefined } from '../../base/without-undefined.ts'
-import { byName, nameList } from '../../base/wording.ts'
-import { spiffeId } from '../../store/specs/spiffe-id.ts'
+import { SwarmError } from '../../../base/errors.ts'
+import { withoutUndefined } from '../../../base/without-undefined.ts'
+import { byName, nameList } from '../../../base/wording.ts'
+import { spiffeId } from '../../../store/specs/spiffe-id.ts'
 import {
   identitySettings,
   readAuthority,
   retireRoots,
   writeAuthority,
-} from '../../store/spiffe-authority.ts'
-import type { Action } from '../../store/transactions/transaction.ts'
-import type { StoreView } from '../../store/view.ts'
+} from '../../../store/spiffe-authority.ts'
+import type { Action } from '../../../store/transactions/transaction.ts'
+import type { StoreView } from '../../../store/view.ts'
 
 /** Returns the services that have an identity, and their SPIFFE IDs. */
 export function servicesWithIdentities(

@@ -1,8 +1,8 @@
 /** Reads and writes a network rule's destinations: `ADDRESS[/BITS][:PORT[-PORT]][/PROTOCOL]`. */
-import { ADDRESS_BITS, formatIp, formatIpBlock, ipBlock } from '../../base/ip-block.ts'
-import { parseIp, parseIpBlock } from '../../base/ip-block.ts'
-import type { Path } from '../../formats/value-path.ts'
-import type { Destination } from '../../store/tables/policy.ts'
+import { ADDRESS_BITS, formatIp, formatIpBlock, ipBlock } from '../../../base/ip-block.ts'
+import { parseIp, parseIpBlock } from '../../../base/ip-block.ts'
+import type { Path } from '../../../formats/value-path.ts'
+import type { Destination } from '../../../store/tables/policy.ts'
 import { invalidValue, readText } from './values.ts'
 
 const PORT_MAX = 65_535
