@@ -137,7 +137,7 @@ async function printLauncher(invocation: Invocation): Promise<void> {
 }
 
 /** Converts the given flags to variables. Paths become absolute. @throws CommandError */
-export function flagsAsSettings(flags: readonly Flag[], args: Arguments): Settings {
+function flagsAsSettings(flags: readonly Flag[], args: Arguments): Settings {
   const given = flags.filter(({ name }) => args.has(name))
   return Object.fromEntries(given.map((flag) => [variableName(flag.name), savedValue(flag, args)]))
 }

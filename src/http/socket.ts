@@ -6,7 +6,7 @@ import { lstat, mkdir, unlink } from 'node:fs/promises'
 import type { Server } from 'node:http'
 import { connect } from 'node:net'
 import { dirname, resolve } from 'node:path'
-import { SwarmError } from '../base/errors.ts'
+import { SwarmError, hasErrno } from '../base/errors.ts'
 
 /** Owner and group may connect. */
 const SOCKET_UMASK = 0o117
@@ -94,7 +94,7 @@ async function lstatIfExists(path: string): Promise<Awaited<ReturnType<typeof ls
   try {
     return await lstat(path)
   } catch (error) {
-    if (error instanceof Error && 'code' in error && error.code === 'ENOENT') return undefined
+    if (hasErrno(error, 'ENOENT')) return undefined
     throw new SwarmError('FAILED_PRECONDITION', `socket ${path}: not accessible`, { cause: error })
   }
 }

@@ -94,7 +94,7 @@ export interface WritableLayer {
   readonly mountPoints: readonly string[]
 }
 
-export interface DiffCapability {
+interface DiffCapability {
   /** The task need not be running. */
   writableLayer(directory: string): Promise<WritableLayer>
 }

@@ -42,7 +42,7 @@ const OTHER_FORMATS: readonly (readonly [magic: string, problem: string])[] = [
   ['#!', 'is a script, as in a checkout or an npm install; use'],
 ]
 
-export interface ExecutableDescription {
+interface ExecutableDescription {
   readonly version: string
   readonly architecture: Architecture
 }
@@ -92,7 +92,7 @@ export function releaseOf({ version, files }: ReleaseFiles): Release {
 }
 
 /** @throws INVALID_ARGUMENT unless the file is a one-file executable of Skein */
-export async function describeExecutable(path: string): Promise<ExecutableDescription> {
+async function describeExecutable(path: string): Promise<ExecutableDescription> {
   const result = await inspect(path)
   if (typeof result === 'string') throw invalid(path, result)
   return result

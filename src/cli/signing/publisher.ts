@@ -40,7 +40,7 @@ const ATTEMPTS_MAX = 20
 /** Signatures may not fill the repository, so that there is always room for revocations. */
 const SIGNATURE_BYTES_MAX = 0.75 * REPOSITORY_BYTES_MAX
 
-export const NO_REPOSITORY = 'the swarm has no trust repository; create one with: skein trust init'
+const NO_REPOSITORY = 'the swarm has no trust repository; create one with: skein trust init'
 
 export interface Publication {
   /** Defaults to the copy in the trust directory. */

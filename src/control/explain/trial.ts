@@ -101,7 +101,7 @@ export function applyChanges(
 }
 
 /** Whether the changes start a rolling update of the tasks that are already running. */
-export function replacesTasks(changes: readonly Change[]): boolean {
+function replacesTasks(changes: readonly Change[]): boolean {
   return changes.some(({ type }) => type === 'reserve' || type === 'add-platform')
 }
 

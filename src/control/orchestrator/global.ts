@@ -62,7 +62,7 @@ export function isEligible(store: FormatSource, service: Service, node: Node): b
 }
 
 /** Whether the node accepts new tasks. */
-export function acceptsNewTasks(node: Node): boolean {
+function acceptsNewTasks(node: Node): boolean {
   return node.status.state === 'ready' && node.spec.Availability === 'active'
 }
 

@@ -35,7 +35,7 @@ import { isAvailable } from './node-stability.ts'
  * Maximum number of moves in a batch, whatever the parallelism, and in the status. It limits the
  * size of the service's record, which is written with every batch.
  */
-export const MOVES_MAX = 100
+const MOVES_MAX = 100
 
 /** Maximum number of nodes that a message names. */
 const NAMED_NODES_MAX = 3
@@ -44,7 +44,7 @@ const AWAITING_UPDATE = 'waiting for the update to complete'
 const AWAITING_REPLICAS = 'waiting for all replicas to be running and stable'
 
 /** Whether {@link planRebalance} has anything to consider for the service. */
-export function needsRebalancePlan(service: Service): boolean {
+function needsRebalancePlan(service: Service): boolean {
   return isWanted(service) || service.rebalanceStatus?.state === 'running'
 }
 

@@ -14,7 +14,7 @@ import type { Filter, TaskRequirements } from './filters.ts'
 import type { NodeUsage } from './node-usage.ts'
 
 /** Number of recent failures that makes a node the last choice (SwarmKit's `maxFailures`). */
-export const NODE_FAILURES_MAX = 5
+const NODE_FAILURES_MAX = 5
 
 /** The criteria for comparing nodes, most important first. Lower is better. */
 export interface Score {

@@ -7,7 +7,7 @@ import { NFT_PROGRAM } from '../run-nft.ts'
 export type PackageManager = 'apt' | 'dnf' | 'zypper'
 
 /** Releases that Skein accepts, but with which something goes wrong. */
-export interface KnownBug {
+interface KnownBug {
   readonly fixedIn: string
   readonly effect: string
   /** A distribution that has backported the fix, and the mark in the versions of its package. */

@@ -23,7 +23,7 @@ export interface PlanComponents extends CommandComponents {
   readonly isOnPeer: (digest: Digest, signal: AbortSignal) => Promise<boolean>
 }
 
-export interface PlannedImage extends PackedImage {
+interface PlannedImage extends PackedImage {
   /** The tree as it will be after the import. */
   readonly tree: ImageTree
   readonly isCurrent: boolean

@@ -26,7 +26,7 @@ export interface StoredImage {
   readonly sizeBytes: number
 }
 
-export interface ImageTransfer {
+interface ImageTransfer {
   readonly reference: string
   readonly doneBytes: number
   /** Zero until the manifest has arrived. */

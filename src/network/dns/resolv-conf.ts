@@ -5,6 +5,7 @@
  */
 import { readFile, stat } from 'node:fs/promises'
 import type { Clock } from '../../base/clock.ts'
+import { hasErrno } from '../../base/errors.ts'
 
 /** Maximum number of servers to use (`MAXNS`). */
 const SERVERS_MAX = 3
@@ -43,7 +44,7 @@ export class ResolvConf {
         this.#modifiedAtMs = mtimeMs
       }
     } catch (error) {
-      if ((error as NodeJS.ErrnoException).code !== 'ENOENT') throw error
+      if (!hasErrno(error, 'ENOENT')) throw error
       this.#servers = []
       this.#modifiedAtMs = undefined
     }

@@ -21,7 +21,7 @@ import { counterName, toKernelRules } from './ruleset.ts'
 import type { ClockAndLog } from '../../base/components.ts'
 
 /** Interval between checks for changes by other programs, in case an event was missed. */
-export const POLICY_VERIFY_MS = 60_000
+const POLICY_VERIFY_MS = 60_000
 
 /** This is normal at start-up. If it lasts, the data plane logs the cause. */
 const NO_OVERLAY = 'the overlay is not set up'

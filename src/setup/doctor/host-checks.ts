@@ -7,6 +7,7 @@ import { readCgroupInfo } from '../../runtime/oci/cgroup-info.ts'
 import { kernelLimitations } from '../../runtime/oci/unenforced-limits.ts'
 import { pass, warn, type Check, type Finding } from './finding.ts'
 import { NO_LEASES } from './keeper-check.ts'
+import { readTextFile } from '../../base/json-file.ts'
 
 /** No build of Skein predates this, so an earlier wall clock must be wrong. */
 const EARLIEST_MS = Date.UTC(2026, 0, 1)
@@ -99,14 +100,14 @@ const MEMORY_FILES = [
 /** Returns the memory limits of this process's control group and its ancestors. */
 async function readCgroupLimits({ proc, sys }: HostPaths): Promise<readonly MemoryLimit[]> {
   // `0::/a/b` in version 2, `4:memory:/a/b` in version 1.
-  const groups = (await readOptional(join(proc, 'self/cgroup'))) ?? ''
+  const groups = (await readTextFile(join(proc, 'self/cgroup'))) ?? ''
   const found: MemoryLimit[] = []
   for (const [, controllers, path = ''] of groups.matchAll(/^\d+:(|.*\bmemory\b.*?):(\/.*)$/gm)) {
     const files = MEMORY_FILES[controllers === '' ? 0 : 1]
     const root = join(sys, 'fs/cgroup', files.root)
     for (let group = path; group !== '/'; group = dirname(group)) {
       const read = async (file: string): Promise<string | undefined> =>
-        readOptional(join(root, group, file))
+        readTextFile(join(root, group, file))
       const limit = Number(await read(files.limit))
       // Skip the group if its limit is `max` or above physical memory, or if the file is missing.
       if (!(limit < totalmem())) continue
@@ -149,25 +150,16 @@ async function checkCgroups({ proc, sys }: HostPaths): Promise<readonly Finding[
 /** Containers share image layers using overlayfs. */
 async function checkLayers({ proc }: HostPaths): Promise<Finding> {
   const check = 'layers'
-  const fileSystems = (await readOptional(join(proc, 'filesystems'))) ?? ''
+  const fileSystems = (await readTextFile(join(proc, 'filesystems'))) ?? ''
   if (/\toverlay$/m.test(fileSystems)) return pass(check, 'the kernel supports overlayfs')
   const advice = 'run modprobe overlay, although the kernel usually loads it on demand'
   return warn(check, 'overlayfs is not loaded', advice)
 }
 
 async function checkNameServers({ etc }: HostPaths): Promise<Finding> {
-  const text = (await readOptional(join(etc, 'resolv.conf'))) ?? ''
+  const text = (await readTextFile(join(etc, 'resolv.conf'))) ?? ''
   const servers = [...text.matchAll(/^\s*nameserver\s+(\S+)/gm)].map((match) => match[1])
   if (servers.length > 0) return pass('name servers', servers.join(', '))
   const message = 'none configured: containers can resolve services, but not external names'
   return warn('name servers', message, 'add one to /etc/resolv.conf if the site has a DNS server')
-}
-
-async function readOptional(path: string): Promise<string | undefined> {
-  try {
-    return await readFile(path, 'utf8')
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code === 'ENOENT') return undefined
-    throw error
-  }
 }

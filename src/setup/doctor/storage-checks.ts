@@ -10,6 +10,7 @@ import { CLEAR_TEXT_FILE } from '../../cluster/upgrade/clear-text.ts'
 import { MEMBERSHIP_FILE } from '../../cluster/membership-file.ts'
 import { FREE_BYTES_MIN } from '../../host/disk-space.ts'
 import { fail, pass, warn, type Check, type Finding } from './finding.ts'
+import { hasErrno } from '../../base/errors.ts'
 
 /** Number and size of the timed writes. The size is one page of the log. */
 const SYNCS = 32
@@ -131,7 +132,7 @@ async function nearestExisting(directory: string): Promise<string> {
       await statfs(path)
       return path
     } catch (error) {
-      if ((error as NodeJS.ErrnoException).code !== 'ENOENT' || path === dirname(path)) throw error
+      if (!hasErrno(error, 'ENOENT') || path === dirname(path)) throw error
     }
   }
 }

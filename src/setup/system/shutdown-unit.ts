@@ -46,7 +46,7 @@ interface UnitOptions {
  * The command limits its own time, which depends on the tasks' grace periods. The unit cannot be
  * stopped or restarted by name, because an operator would not expect that to stop every container.
  */
-export function shutdownUnit({ executable, dataDirectory, searchPath }: UnitOptions): string {
+function shutdownUnit({ executable, dataDirectory, searchPath }: UnitOptions): string {
   const path = searchPath === undefined ? '' : `Environment=${quote(`PATH=${searchPath}`)}\n`
   return `[Unit]
 Description=Skein tasks

@@ -7,7 +7,7 @@ export const BACKUP_LABEL = 'skein.backup'
 /** Names the secret that describes the repository (`formats/restic-settings.ts`). */
 export const BACKUP_REPOSITORY_LABEL = 'skein.backup.repository'
 /** The number of snapshots to keep. */
-export const BACKUP_KEEP_LABEL = 'skein.backup.keep'
+const BACKUP_KEEP_LABEL = 'skein.backup.keep'
 /** Names the secret that encrypts the swarm's state. Only the swarm has this label. */
 export const BACKUP_KEY_LABEL = 'skein.backup.key'
 

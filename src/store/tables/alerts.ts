@@ -7,7 +7,7 @@ import type { StoredObject, TableDefinition } from '../table-definition.ts'
 import { requiredFormat } from '../features.ts'
 
 /** The beginning or end of an alert. */
-export interface AlertTransition {
+interface AlertTransition {
   /** The position in the webhook's queue. */
   readonly sequence: number
   /** RFC 3339 time, for display only. */

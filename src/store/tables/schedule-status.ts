@@ -71,7 +71,7 @@ export function isBetweenRuns(service: { readonly scheduleStatus?: ScheduleStatu
 }
 
 /** Returns the newest run that ended with a result of its own. */
-export function lastResult({ runs }: ScheduleStatus): JobRun | undefined {
+function lastResult({ runs }: ScheduleStatus): JobRun | undefined {
   return runs.findLast(({ state }) => ['completed', 'failed', 'timed-out'].includes(state))
 }
 

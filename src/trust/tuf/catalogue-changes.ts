@@ -10,7 +10,7 @@ import type { Catalogue, Entry } from './catalogue.ts'
 export const ENTRIES_MAX = 1_000
 
 /** Earlier digests that are remembered for a path. The oldest becomes unsigned. */
-export const SUPERSEDED_MAX = 32
+const SUPERSEDED_MAX = 32
 
 /** Removals that are remembered. A stale copy can bring back a path whose removal was dropped. */
 const REMOVALS_MAX = 1_000

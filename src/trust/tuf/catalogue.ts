@@ -36,7 +36,7 @@ const customSchema = z.object({
 })
 
 export type Entry = Readonly<z.infer<typeof entrySchema>>
-export type Revocation = Readonly<z.infer<typeof revocationSchema>>
+type Revocation = Readonly<z.infer<typeof revocationSchema>>
 
 export interface Catalogue {
   readonly entries: ReadonlyMap<string, Entry>

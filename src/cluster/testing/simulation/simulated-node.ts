@@ -15,7 +15,7 @@ import type { SimulatedDisk } from './simulated-disks.ts'
 
 const REQUEST = { listenAddress: '', advertiseAddress: '', availability: 'active' } as const
 
-export interface NodeObserver extends HostObserver {
+interface NodeObserver extends HostObserver {
   /** Called each time the node starts as a member, before it connects. */
   onMember(member: SwarmMember): void
 }

@@ -3,6 +3,7 @@ import type { Readable } from 'node:stream'
 import type { ContainerSpec, Labels } from '../../../store/specs/spec.ts'
 import { ConnectionError } from '../../../client/connection.ts'
 import type { ApiClient, CallOptions, Query } from '../../../client/connection.ts'
+import { hasErrno } from '../../../base/errors.ts'
 
 /** The settings of a build, apart from its context and Dockerfile. */
 export interface BuildOptions {
@@ -73,7 +74,7 @@ export class BuildApi {
     try {
       yield* this.#client.upload('/build', archive, call) as AsyncGenerator<BuildMessage>
     } catch (error) {
-      if ((error as NodeJS.ErrnoException).code !== 'ECONNRESET') throw error
+      if (!hasErrno(error, 'ECONNRESET')) throw error
       const message = `lost the connection to ${this.#client.host} during the build`
       throw new ConnectionError(message, { cause: error })
     }

@@ -5,6 +5,7 @@ import { sizeText } from '../../../cli/output/human.ts'
 import type { Arguments } from '../../../cli/parser/arguments.ts'
 import { CommandError, type Command, type CommandContext } from '../../../cli/parser/command.ts'
 import { Screen } from '../../../cli/progress-screen.ts'
+import { hasErrno } from '../../../base/errors.ts'
 
 const CONFLICT = 409
 const RESUME_HINT = 'run the command again to resume the copy'
@@ -96,7 +97,7 @@ async function showProgress(
 }
 
 function isConnectionReset(error: unknown): boolean {
-  return error instanceof Error && 'code' in error && error.code === 'ECONNRESET'
+  return hasErrno(error, 'ECONNRESET')
 }
 
 function progressText({ Phase, DoneBytes, TotalBytes }: CopyProgressJson): string {

@@ -28,20 +28,13 @@ import type {
 import type { NetlinkMessage } from '../message.ts'
 import { malformed } from '../netlink-error.ts'
 
-/**
- * Totals since creation or the last reset, and the kernel's rate estimates (0 if it keeps none).
- */
+/** Totals since creation or the last reset. */
 export interface IpvsStats {
   readonly connections: number
   readonly inPackets: number
   readonly outPackets: number
   readonly inBytes: number
   readonly outBytes: number
-  readonly connectionsPerSecond: number
-  readonly inPacketsPerSecond: number
-  readonly outPacketsPerSecond: number
-  readonly inBytesPerSecond: number
-  readonly outBytesPerSecond: number
 }
 
 /** A service in the kernel. */
@@ -175,11 +168,6 @@ function decodeStats(
     outPackets: count(3),
     inBytes: bytes(4),
     outBytes: bytes(5),
-    connectionsPerSecond: count(6),
-    inPacketsPerSecond: count(7),
-    outPacketsPerSecond: count(8),
-    inBytesPerSecond: count(9),
-    outBytesPerSecond: count(10),
   }
 }
 

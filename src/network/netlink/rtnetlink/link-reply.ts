@@ -9,16 +9,6 @@ import { BRIDGE_PORT, IFF_LOWER_UP, IFF_UP, IFLA, INFO, VXLAN } from './route-la
 
 const HEADER_BYTES = 16
 
-/** A device's counters since it was created. */
-interface LinkStats {
-  readonly rxPackets: number
-  readonly txPackets: number
-  readonly rxBytes: number
-  readonly txBytes: number
-  readonly rxErrors: number
-  readonly txErrors: number
-}
-
 /** A network device. */
 export interface Link {
   readonly index: number
@@ -38,7 +28,6 @@ export interface Link {
   readonly parent: number | undefined
   readonly vxlan?: VxlanOptions
   readonly bridgePort?: Required<BridgePortChanges>
-  readonly stats?: LinkStats
 }
 
 /** @throws NetlinkError EBADMSG */
@@ -50,7 +39,6 @@ export function decodeLink(message: NetlinkMessage): Link {
   const kind = info?.text(INFO.kind)
   const data = info?.nested(INFO.data)
   const port = info?.text(INFO.portKind) === 'bridge' ? info.nested(INFO.portData) : undefined
-  const stats = attributes.bytes(IFLA.stats64)
   return {
     index: hostOrder.i32(header, 4),
     name: required(attributes.text(IFLA.name), 'device name'),
@@ -63,7 +51,6 @@ export function decodeLink(message: NetlinkMessage): Link {
     parent: attributes.u32(IFLA.link),
     ...(kind === 'vxlan' && data !== undefined ? { vxlan: decodeVxlan(data) } : {}),
     ...(port === undefined ? {} : { bridgePort: decodeBridgePort(port) }),
-    ...(stats === undefined ? {} : { stats: decodeStats(stats) }),
   }
 }
 
@@ -90,20 +77,5 @@ function decodeBridgePort(port: Attributes): Required<BridgePortChanges> {
     learning: port.u8(BRIDGE_PORT.learning) === 1,
     unicastFlood: port.u8(BRIDGE_PORT.unicastFlood) === 1,
     neighbourSuppress: port.u8(BRIDGE_PORT.neighbourSuppress) === 1,
-  }
-}
-
-/** Decodes the first fields of `struct rtnl_link_stats64`, which have 64 bits each. */
-function decodeStats(bytes: Uint8Array): LinkStats {
-  const view = new DataView(bytes.buffer, bytes.byteOffset, bytes.byteLength)
-  const counterAt = (index: number): number =>
-    8 * index + 8 <= view.byteLength ? hostOrder.u64(view, 8 * index) : 0
-  return {
-    rxPackets: counterAt(0),
-    txPackets: counterAt(1),
-    rxBytes: counterAt(2),
-    txBytes: counterAt(3),
-    rxErrors: counterAt(4),
-    txErrors: counterAt(5),
   }
 }

@@ -47,7 +47,6 @@ export const IFLA = {
   operationalState: 16,
   linkInfo: 18,
   alias: 20,
-  stats64: 23,
   familySpecific: 26,
   netnsFd: 28,
 } as const
