@@ -1,7 +1,7 @@
 /** Parsers that the flags of the metrics port and of the dashboard's port share. */
 import { isIP } from 'node:net'
 import type { ListenAddress, TlsFiles } from '../../http/port-settings.ts'
-import { CommandError, invalidFlag, usageError } from '../parser/command.ts'
+import { invalidFlag, usageError, type CommandError } from '../parser/command.ts'
 import { PORT_MAX } from './daemon-values.ts'
 
 /** Returns the value of a flag or of its environment variable. */

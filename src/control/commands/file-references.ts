@@ -2,7 +2,7 @@
  * Validates the secrets and configs that a service refers to, using Docker's messages. The
  * behaviour follows SwarmKit's `manager/controlapi/service.go`.
  */
-import { SwarmError, invalidArgument } from '../../base/errors.ts'
+import { invalidArgument, type SwarmError } from '../../base/errors.ts'
 import { ID_MAX, parseId } from '../../formats/user-database.ts'
 import { filePath, fileReferences, type FileReference } from '../../store/specs/file-references.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'

@@ -201,10 +201,8 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
         throw new SwarmError('FAILED_PRECONDITION', message)
       }
       const endpoint = await this.#addEndpoint(drivers, existing, request)
-      await this.#updateRouting(drivers, {
-        ...existing,
-        endpoints: [...existing.endpoints, endpoint],
-      })
+      const endpoints = [...existing.endpoints, endpoint]
+      await this.#updateRouting(drivers, { ...existing, endpoints })
       return endpoint
     })
   }
@@ -364,8 +362,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
     if (typeof this.#drivers === 'string') return
     const { kernel, ports } = this.#drivers
     await ports.unpublish(id)
-    for (const member of existing?.endpoints ?? [])
-      await kernel.links.remove(hostVethName(id, member))
+    for (const old of existing?.endpoints ?? []) await kernel.links.remove(hostVethName(id, old))
     await kernel.links.removeNamespace(id)
     if (!this.#containers.delete(id)) return
     await this.#files.dropContainer(id)

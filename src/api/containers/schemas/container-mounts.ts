@@ -1,7 +1,7 @@
 /** Combines `-v`, `--mount`, `--tmpfs` and anonymous volumes into one list of mounts. */
 import { existsSync } from 'node:fs'
 import { isAbsolute, resolve } from 'node:path'
-import { SwarmError, invalidArgument } from '../../../base/errors.ts'
+import { invalidArgument, type SwarmError } from '../../../base/errors.ts'
 import { parseBytes } from '../../../formats/quantity.ts'
 import { withoutUndefined } from '../../../base/without-undefined.ts'
 import { isDockerSocket, mountOptionProblem } from '../../../store/specs/mount-options.ts'
