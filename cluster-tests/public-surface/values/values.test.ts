@@ -11,7 +11,12 @@ import { TESTDATA, runScenario, type Answers } from './scenario.ts'
 const RELEASE = '0.3.0'
 
 /** Intended differences. `guide` quotes the upgrade guide's section on the recorded release. */
-const INTENDED: readonly { readonly difference: RegExp; readonly guide: string }[] = []
+const INTENDED: readonly { readonly difference: RegExp; readonly guide: string }[] = [
+  {
+    difference: /\/packs\/prepare \{\} body\.message: "(.*): image .*" -> "\1"$/,
+    guide: 'A message that already quotes its cause no longer repeats it',
+  },
+]
 
 const recording = readFileSync(join(TESTDATA, `${RELEASE}.json`), 'utf8')
 const recorded = JSON.parse(recording) as Answers
