@@ -38,7 +38,7 @@ SwarmMember.prototype.connect = function (this: SwarmMember): void {
   connect.call(this)
   connected.resolve(this)
 }
-RoleReconciler.prototype.start = (): void => {}
+RoleReconciler.prototype.pass = () => Promise.resolve(Infinity)
 
 function simulateLinks(mesh: Mesh, nodeIds: readonly string[]): void {
   const link = { reachable: true, sinceMs: 0, link: 'up', format: LATEST_FORMAT } as const

@@ -3,10 +3,10 @@
  * watched and reported, and nothing is loaded until there is one.
  */
 import { isDeepStrictEqual } from 'node:util'
-import { LatestTask } from '../base/latest-task.ts'
+import type { Loop, LoopBody } from '../store/loops/loop.ts'
 import { devicePaths } from '../store/tables/node-devices.ts'
 import type { NodeDescription } from '../store/tables/nodes.ts'
-import type { Commit, StoreView } from '../store/view.ts'
+import type { Change, StoreView } from '../store/view.ts'
 import type { DevicePoller } from './devices/device-poller.ts'
 import type { ClockAndLog } from '../base/components.ts'
 
@@ -31,29 +31,24 @@ export class DeviceReports {
     return () => this.#listeners.delete(listener)
   }
 
-  /** Watches the devices that the services in `store` ask for, until the result is disposed of. */
-  follow(store: StoreView): AsyncDisposable {
-    const { clock, log } = this.#components
+  /** Returns the loop that watches the devices that the services in `store` ask for. */
+  loop(store: StoreView): Loop {
+    const load = (): LoopBody => this.#watch(store)
+    return { name: 'device reports', runsOn: 'all', wakesOn: concernsDevices, load }
+  }
+
+  #watch(store: StoreView): LoopBody {
     const onResult = (present: readonly string[]): void => this.#set(present)
     let poller: DevicePoller | undefined
-    const updates = new LatestTask<'update'>(
-      async () => {
+    return {
+      pass: async () => {
         const paths = store.list('services').flatMap(({ spec }) => devicePaths(spec.TaskTemplate))
         if (poller === undefined && paths.length === 0) return onResult([])
         const { DevicePoller } = await import('./devices/device-poller.ts')
-        poller ??= new DevicePoller({ clock, log, onResult })
+        poller ??= new DevicePoller({ ...this.#components, onResult })
         poller.watch([...new Set(paths)])
       },
-      (error) => log.error({ err: error }, 'cannot look for devices'),
-    )
-    const unsubscribe = store.onCommit((commit) => {
-      if (concernsDevices(commit)) updates.request('update')
-    })
-    updates.request('update')
-    return {
-      [Symbol.asyncDispose]: async () => {
-        unsubscribe()
-        await updates.settled()
+      stop: async () => {
         await poller?.[Symbol.asyncDispose]()
         this.#present = undefined
       },
@@ -67,13 +62,7 @@ export class DeviceReports {
   }
 }
 
-function concernsDevices(commit: Commit): boolean {
-  if (commit.type === 'restored') return true
-  return commit.changes.some(
-    (change) =>
-      change.table === 'services' &&
-      [change.before, change.after].some(
-        (service) => service?.spec.TaskTemplate.RunOptions?.devices,
-      ),
-  )
+function concernsDevices({ table, before, after }: Change): boolean {
+  if (table !== 'services') return false
+  return [before, after].some((service) => service?.spec.TaskTemplate.RunOptions?.devices)
 }

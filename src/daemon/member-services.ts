@@ -11,6 +11,7 @@ import { decodeRegistryAuth } from '../api/images/registry-auth.ts'
 import type { OpenPortReader } from '../agent/health/listening.ts'
 import type { Runtimes } from '../runtime/classes/runtimes.ts'
 import type { TaskDeadlines } from '../runtime/task-deadlines.ts'
+import type { Loop } from '../store/loops/loop.ts'
 import type { VolumeStore } from '../volumes/volume-store.ts'
 import { SwarmError } from '../base/errors.ts'
 import type { EventSink } from '../base/event-log.ts'
@@ -34,7 +35,7 @@ import { CONTAINERS_METHOD, type RelayListener } from '../containers/container-r
 import { observeTask } from '../containers/container-events.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import { AdmissionHook } from '../node/admission/admission-hook.ts'
-import { ImageReplicator } from '../node/images/image-replicator.ts'
+import { imageReplicationLoop } from '../node/images/image-replicator.ts'
 import type { HostKernel } from '../node/network/host-kernel.ts'
 import type { NamedImages, SwarmImageNames } from '../node/images/image-names.ts'
 import type { Keeper } from '../host/keeper/keeper.ts'
@@ -99,7 +100,8 @@ export class MemberServices implements AttachedServices {
   readonly #volumeReporter: AsyncDisposable
   readonly admission: AdmissionHook
   readonly #logServer: LogServer
-  readonly #imageReplicator: ImageReplicator
+  readonly #imageLoop: Loop
+  #imageReplicator: AsyncDisposable | undefined
   readonly #startNetwork: () => Promise<MembershipNetwork>
   #network: MembershipNetwork | undefined
   readonly #dialServer: DialServer
@@ -115,7 +117,7 @@ export class MemberServices implements AttachedServices {
     const { clock, random, log, images, kernel, keeper } = components
     const { nodeId, store, proposer, mesh } = member
     const { dataDirectory } = options
-    const shared = { store, proposer, clock, random, log }
+    const shared = { store, proposer, loops: member.loops, clock, random, log }
     this.refusals = new LazyRefusals(shared, { nodeId, dataDirectory })
     const links = new MeshPeerLinks(mesh)
     const own = () => this.#network?.programmed
@@ -134,7 +136,7 @@ export class MemberServices implements AttachedServices {
     this.#logServer = new LogServer({ store, agent: this.agent })
     mesh.handleStream(LOGS_METHOD, (header, stream) => this.#logServer.serve(header, stream))
     this.tracer = new LazyTracer({ ...components, agent: this.agent, dataDirectory }, member)
-    this.#imageReplicator = new ImageReplicator(
+    this.#imageLoop = imageReplicationLoop(
       { ...shared, images, freeBytes: () => freeBytes(dataDirectory) },
       nodeId,
     )
@@ -236,15 +238,15 @@ export class MemberServices implements AttachedServices {
       await services.agent.start()
       services.#network.startServing()
       await services.identities.resume()
-      services.#imageReplicator.start()
-      const { clock, random, log, kernel, overlays, localNetworks } = components
-      const { nodeId, store, proposer } = member
+      services.#imageReplicator = member.loops.add(services.#imageLoop)
+      const { clock, log, kernel, overlays, localNetworks } = components
+      const { nodeId, store, proposer, loops } = member
       const own = {
         network: services.#network,
         taskNetworks: kernel.networks,
         placed: localNetworks.placed,
       }
-      overlays.start({ ...own, nodeId, store, proposer, clock, random, log })
+      overlays.start({ ...own, nodeId, store, proposer, loops, clock, log })
       components.hooks.start(member)
       return services
     } catch (error) {
@@ -303,7 +305,7 @@ export class MemberServices implements AttachedServices {
     this.#drainBarrier.close()
     await this.admission.close()
     await this.refusals.close()
-    await this.#imageReplicator.stop()
+    await this.#imageReplicator?.[Symbol.asyncDispose]()
     imagePeers.detach()
     await imageNames.detach()
     if (options.purge) imageNames.onNotInSwarm()

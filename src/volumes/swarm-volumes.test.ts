@@ -14,6 +14,7 @@ import { requiredFormat } from '../store/features.ts'
 import { Store } from '../store/store.ts'
 import type { StoredVolume } from '../store/tables/volumes.ts'
 import { clusterDraft, writeTo } from '../store/testing/fixtures.ts'
+import { testLoops } from '../store/testing/loops.ts'
 import type { Action } from '../store/transactions/transaction.ts'
 import { createOptionsCipher } from './option-encryption.ts'
 import { StartGate, type GateComponents } from './start-gate.ts'
@@ -59,7 +60,7 @@ class TestNode {
     }
     const { store, volumes } = this
     const components = { ...SYSTEM, store, volumes, proposer: { propose }, dataVolumesOf: () => [] }
-    this.#reporter = new VolumeReporter(components, 'node')
+    this.#reporter = new VolumeReporter({ ...components, loops: testLoops(components) }, 'node')
   }
 
   path(file: string): string {

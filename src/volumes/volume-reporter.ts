@@ -5,23 +5,24 @@
  * feature.
  */
 import { isDeepStrictEqual } from 'node:util'
-import { RetryLoop } from '../base/retry-loop.ts'
+import type { Logger } from '../base/log.ts'
 import { features } from '../store/features.ts'
+import type { Loops, LoopHandle } from '../store/loops/loop.ts'
 import { REPORTED_VOLUMES_MAX } from '../store/report-limits.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import { storedVolumeId, type VolumeReport } from '../store/tables/volumes.ts'
 import { TRANSACTION_ACTIONS_MAX } from '../store/transactions/transaction.ts'
 import type { Action, Proposer } from '../store/transactions/transaction.ts'
-import type { Commit, StoreView } from '../store/view.ts'
+import type { StoreView } from '../store/view.ts'
 import { reportOf, type FormerUse, type IdentitySwarm } from './volume-identities.ts'
 import type { VolumeStore } from './volume-store.ts'
-import type { BaseComponents } from '../base/components.ts'
 
 /** How long a report waits so that other reports can be batched with it. */
 const COALESCE_MS = 5
-const RETRY_BACKOFF = { backoffMinMs: 100, backoffMaxMs: 5_000 }
 
-export interface ReporterComponents extends BaseComponents {
+export interface ReporterComponents {
+  readonly loops: Loops
+  readonly log: Logger
   readonly store: StoreView
   readonly proposer: Proposer
   readonly volumes: VolumeStore
@@ -32,9 +33,7 @@ export interface ReporterComponents extends BaseComponents {
 export class VolumeReporter implements IdentitySwarm, AsyncDisposable {
   readonly nodeId: string
   readonly #components: ReporterComponents
-  readonly #loop: RetryLoop
-  readonly #stopping = new AbortController()
-  readonly #unsubscribe: readonly (() => void)[]
+  readonly #loop: LoopHandle
   /** Removals that have yet to be reported. */
   readonly #removed = new Map<string, VolumeReport>()
   /** Nothing is reported until the whole disk has been read. */
@@ -42,22 +41,26 @@ export class VolumeReporter implements IdentitySwarm, AsyncDisposable {
   #formerUses: ReadonlyMap<string, FormerUse> | undefined
 
   constructor(components: ReporterComponents, nodeId: string) {
-    const { store, volumes } = components
+    const { loops, volumes } = components
     this.nodeId = nodeId
     this.#components = components
-    this.#loop = new RetryLoop(components, RETRY_BACKOFF, {
-      isNeeded: () => this.hasIdentities && (!this.#hasReadDisk || this.#actions().length > 0),
-      attempt: (failures) => this.#attempt(failures),
-    })
     volumes.identities.swarm = this
-    this.#unsubscribe = [
-      store.onCommit((commit) => this.#onCommit(commit)),
-      volumes.identities.onChange((name, report) => {
-        if (report?.state === 'removed' && this.hasIdentities) this.#removed.set(name, report)
-        this.#loop.restart(COALESCE_MS)
-      }),
-    ]
-    this.#loop.restart(0)
+    this.#loop = loops.add({
+      name: 'volume reports',
+      runsOn: 'all',
+      isCore: true,
+      wakesOn: ({ table, before, after }) =>
+        table === 'volumes' ? (after ?? before)?.nodeId === nodeId : table === 'cluster',
+      subscribe: (wake) =>
+        volumes.identities.onChange((name, report) => {
+          if (report?.state === 'removed' && this.hasIdentities) this.#removed.set(name, report)
+          wake()
+        }),
+      debounceMs: COALESCE_MS,
+      backoff: { minMs: 100, maxMs: 5_000 },
+      isNeeded: () => this.hasIdentities,
+      load: ({ signal }) => ({ pass: () => this.#report(signal) }),
+    })
   }
 
   get hasIdentities(): boolean {
@@ -70,44 +73,25 @@ export class VolumeReporter implements IdentitySwarm, AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     this.#components.volumes.identities.swarm = undefined
-    for (const unsubscribe of this.#unsubscribe) unsubscribe()
-    this.#loop.stop()
-    this.#stopping.abort()
-    await this.#loop.settled()
+    await this.#loop[Symbol.asyncDispose]()
   }
 
-  #onCommit(commit: Commit): void {
-    const isRelevant =
-      commit.type === 'restored' ||
-      commit.changes.some((change) => {
-        if (change.table !== 'volumes') return change.table === 'cluster'
-        return (change.after ?? change.before)?.nodeId === this.nodeId
-      })
-    if (isRelevant) this.#loop.restart(COALESCE_MS)
+  async #report(signal: AbortSignal): Promise<number> {
+    if (!this.#hasReadDisk) await this.#readDisk(signal)
+    const removed = [...this.#removed].slice(0, TRANSACTION_ACTIONS_MAX)
+    const actions = this.#actions().slice(0, TRANSACTION_ACTIONS_MAX)
+    if (actions.length > 0) await this.#components.proposer.propose(actions, { signal })
+    for (const [name, report] of removed)
+      if (this.#removed.get(name) === report) this.#removed.delete(name)
+    return actions.length > 0 ? COALESCE_MS : Infinity
   }
 
-  async #attempt(failures: number): Promise<void> {
-    const { proposer, log } = this.#components
-    const { signal } = this.#stopping
-    try {
-      if (!this.#hasReadDisk) await this.#readDisk()
-      const removed = [...this.#removed].slice(0, TRANSACTION_ACTIONS_MAX)
-      const actions = this.#actions().slice(0, TRANSACTION_ACTIONS_MAX)
-      if (actions.length > 0) await proposer.propose(actions, { signal })
-      for (const [name, report] of removed)
-        if (this.#removed.get(name) === report) this.#removed.delete(name)
-    } catch (error) {
-      if (signal.aborted) return
-      log[failures === 0 ? 'warn' : 'debug']({ err: error }, 'cannot report volumes; retrying')
-    }
-  }
-
-  async #readDisk(): Promise<void> {
+  async #readDisk(signal: AbortSignal): Promise<void> {
     const { volumes, log } = this.#components
     const { identities, copies } = volumes
     const formerUses = this.#findFormerUses()
     for (const name of new Set([...(await copies.names()), ...formerUses.keys()])) {
-      this.#stopping.signal.throwIfAborted()
+      signal.throwIfAborted()
       try {
         await volumes.exclusively([name], async () => {
           const needsOne = formerUses.has(name) || (await copies.marker(name)) !== undefined

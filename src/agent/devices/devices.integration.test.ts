@@ -11,6 +11,7 @@ import { timeoutSignal, until } from '../../base/testing/until.ts'
 import { successorTaskId } from '../../store/specs/restart-policy.ts'
 import type { RunOptions } from '../../store/specs/spec.ts'
 import { serviceDraft, serviceSpec, taskSpec } from '../../store/testing/fixtures.ts'
+import { testLoops } from '../../store/testing/loops.ts'
 import { DeviceReports } from '../device-reports.ts'
 import { AgentSuite, NEVER, readLogLines, type AgentFixture } from '../testing/agent-fixture.ts'
 import { TestCluster } from '../testing/test-cluster.ts'
@@ -135,7 +136,8 @@ test.serial('a node reports only the devices that a service asks for', async (t)
   const cluster = new TestCluster()
   await cluster.bootstrap(suite.nodeId, suite.subnet)
   const reports = new DeviceReports({ clock: systemClock, log: silentLogger })
-  await using _following = reports.follow(cluster.store)
+  await using loops = testLoops({ store: cluster.store, clock: systemClock })
+  loops.add(reports.loop(cluster.store))
   const paths = ['/dev/null', '/dev/no-such-device', '/etc/passwd', '/']
   const devices = paths.map((path) => ({ source: path, target: path, access: 'r' }))
   const spec = serviceSpec('gps', 1, { TaskTemplate: taskSpec({ RunOptions: { devices } }) })

@@ -1,9 +1,9 @@
-/** Reports the limitations of nodes, for as long as they affect a service. */
+/** Reports what nodes cannot do: limitations that affect a service, and loops that keep failing. */
 import { byName, nameList } from '../../base/wording.ts'
 import { affectsAny, serviceNeeds, type ServiceNeeds } from '../../control/commands/limitations.ts'
 import { isUnassigned, shouldRun } from '../../control/task-state.ts'
 import { limitationsOf, type Limitation } from '../../store/tables/node-limitations.ts'
-import type { Node } from '../../store/tables/nodes.ts'
+import { failingLoopsOf, type Node } from '../../store/tables/nodes.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { Problem } from './problem.ts'
@@ -13,16 +13,30 @@ interface Workload extends ServiceNeeds {
   readonly name: string
 }
 
-/** Returns at most one problem for each of `nodes`. */
 export function limitationProblems(store: StoreView, nodes: readonly Node[]): Problem[] {
-  const limited = nodes.filter(
-    ({ status, description }) => status.state === 'ready' && limitationsOf(description).length > 0,
-  )
-  if (limited.length === 0) return []
+  const ready = nodes.filter(({ status }) => status.state === 'ready')
+  const failing = ready.flatMap((node) => loopProblem(node) ?? [])
+  const limited = ready.filter(({ description }) => limitationsOf(description).length > 0)
+  if (limited.length === 0) return failing
   const workloads = store
     .list('services')
     .map(({ id, spec }) => ({ id, name: spec.Name, ...serviceNeeds(store, spec) }))
-  return limited.flatMap((node) => nodeProblem(store, node, workloads) ?? [])
+  return [...failing, ...limited.flatMap((node) => nodeProblem(store, node, workloads) ?? [])]
+}
+
+function loopProblem({ id, description }: Node): Problem | undefined {
+  const loops = failingLoopsOf(description)
+  if (loops.length === 0) return undefined
+  return {
+    Kind: 'loop-failing',
+    SubjectID: id,
+    Subject: description.hostname,
+    State: 'at risk',
+    Reason: loops
+      .map(({ name, error }) => `the loop for ${name} keeps failing: ${error}`)
+      .join('; '),
+    Advice: `the node keeps retrying; for details, read the daemon's log on ${description.hostname}`,
+  }
 }
 
 function nodeProblem(

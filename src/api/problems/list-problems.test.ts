@@ -336,6 +336,21 @@ test('a limitation is a problem only while a task on its node needs the feature'
   t.deepEqual(limitationWarnings(swarm.store, capped), [])
 })
 
+test('a loop that keeps failing on another node is a problem, unless the report is malformed', async (t) => {
+  const { swarm, problems } = await start(2)
+  const report = (failingLoops: unknown): void =>
+    swarm.updateNode('n1', ({ description }) => ({
+      description: { ...description, failingLoops: failingLoops as never },
+    }))
+  report([{ name: 'volume reports', error: 'the disk is full' }])
+  const Reason = 'the loop for volume reports keeps failing: the disk is full'
+  t.like(problems(), [{ Kind: 'loop-failing', SubjectID: 'n1', Reason }])
+  for (const value of [[], null, 'text', [null], [{ name: 1 }]]) {
+    report(value)
+    t.deepEqual(problems(), [])
+  }
+})
+
 test('a limitation of published ports counts on a node without a task', async (t) => {
   const { kinds, create } = await startLimited({
     ...NO_MEMORY_LIMITS,

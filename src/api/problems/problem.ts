@@ -10,6 +10,7 @@ export const PROBLEM_KINDS = [
   'node-refuses-tasks',
   'node-unavailable',
   'node-limited',
+  'loop-failing',
   'disk-nearly-full',
   'tpm-unlock-failing',
   'identity-invalid',

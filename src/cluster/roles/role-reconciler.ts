@@ -66,7 +66,7 @@ export function roleLoop(components: Components, self: string): Loop {
   }
 }
 
-class RoleReconciler {
+export class RoleReconciler {
   readonly #components: Components & LoopContext
   readonly #self: string
   /** Backoffs of failed steps that are still needed, by {@link keyOf}. */

@@ -1,4 +1,4 @@
-/** Decides when a user's command runs a job. `control/schedules/` starts the scheduled runs. */
+/** Decides when a user's command runs a job. `features/schedules/` starts scheduled runs. */
 import { wallTimeText } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'

@@ -3,7 +3,7 @@
  * numbered from 1. Each slot completes once, and the spec limits how many run at a time. A global
  * job completes once on each eligible node, including nodes that join later. Every update starts a
  * new iteration, which runs everything again and stops the remaining tasks of the previous
- * iteration. A scheduled job has tasks only while `control/schedules/` has a run in progress.
+ * iteration. A scheduled job has tasks only while `features/schedules/` has a run in progress.
  *
  * A job's task has the desired state `running` until it completes, although clients see `complete`,
  * as in Docker. A task on a lost node is replaced, so a slot may do its work twice but counts once.

@@ -43,7 +43,9 @@ export async function openSwarm(
   const { membership, kernel, keeper, deadlines, addressWatch } = host
   const relayListener = new RelayListener(refs.containerServer.get)
   const hooks = new MemberHooks()
-  hooks.whileMember(({ store }, running) => running.use(engine.devices.follow(store)))
+  hooks.whileMember(({ store, loops }, running) =>
+    running.use(loops.add(engine.devices.loop(store))),
+  )
   const memberComponents = {
     ...base,
     ...engine,

@@ -8,16 +8,15 @@
  * The replicated table is derived from the image store, so nothing is written while the two agree.
  */
 import type { Requester } from '../../identity/requester.ts'
-import { delay, type Clock } from '../../base/clock.ts'
+import type { Clock } from '../../base/clock.ts'
 import { deadline, rejectOnAbort } from '../../base/deadline.ts'
 import { isSwarmError } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
-import { LatestTask } from '../../base/latest-task.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
 import { isDigest } from '../../image/oci/digest.ts'
 import type { ImageStore } from '../../image/image-store.ts'
 import type { ManagedImage, SwarmNames } from '../../image/swarm-ports.ts'
 import { features } from '../../store/features.ts'
+import type { LoopHandle } from '../../store/loops/loop.ts'
 import {
   IMAGE_NAMES_MAX,
   imageNameId,
@@ -27,11 +26,11 @@ import {
 } from '../../store/tables/image-names.ts'
 import { TRANSACTION_ACTIONS_MAX, onBehalfOf } from '../../store/transactions/transaction.ts'
 import type { Action, Proposer } from '../../store/transactions/transaction.ts'
-import type { Commit, StoreView } from '../../store/view.ts'
+import type { StoreView } from '../../store/view.ts'
 import { repositoryReports } from './pull-rules.ts'
 
 /** The part of a membership that image names depend on. */
-type NamesMember = Pick<SwarmMember, 'nodeId' | 'store'> & {
+type NamesMember = Pick<SwarmMember, 'nodeId' | 'store' | 'loops'> & {
   readonly proposer: Proposer
   readonly raft: Pick<SwarmMember['raft'], 'leader'>
 }
@@ -45,18 +44,15 @@ export type NamedImages = Pick<
 /** How long a user waits for a name to be published. Publishing continues after the timeout. */
 const PUBLISH_TIMEOUT_MS = 5_000
 
-/** Delay before retrying a proposal that was rejected or got no response. */
-const RETRY_MS = 1_000
-
 /** Keeps the image store's names in sync with this node's current swarm. */
 export class SwarmImageNames implements SwarmNames {
   readonly #clock: Clock
-  readonly #log: Logger
-  readonly #task: LatestTask<'publish'>
+  /** The calls of `publish` that are waiting for a pass to succeed. */
+  readonly #waiters = new Set<() => void>()
   #images: NamedImages | undefined
   #member: NamesMember | undefined
   #detached = new AbortController()
-  #unsubscribe: (() => void) | undefined
+  #loop: LoopHandle | undefined
   /**
    * Set while the node is not in a swarm, so that images loaded before it joins do not override the
    * swarm's names.
@@ -65,16 +61,8 @@ export class SwarmImageNames implements SwarmNames {
   /** The user whose name changes are waiting to be published. */
   #requester: Requester | undefined
 
-  constructor({ clock, log }: { readonly clock: Clock; readonly log: Logger }) {
+  constructor({ clock }: { readonly clock: Clock }) {
     this.#clock = clock
-    this.#log = log
-    this.#task = new LatestTask(
-      () => this.#sync(),
-      (error) => {
-        if (this.#detached.signal.aborted) return
-        log.error({ err: error }, 'failed to publish image names')
-      },
-    )
   }
 
   /** Starts keeping the names in `images` in sync with the swarm of `member`. */
@@ -82,10 +70,15 @@ export class SwarmImageNames implements SwarmNames {
     this.#images = images
     this.#member = member
     this.#detached = new AbortController()
-    this.#unsubscribe = member.store.onCommit((commit) => {
-      if (affectsNames(commit, member.nodeId)) this.#task.request('publish')
+    this.#loop = member.loops.add({
+      name: 'image names',
+      runsOn: 'all',
+      isCore: true,
+      wakesOn: ({ table, id }) =>
+        table === 'imageNames' || table === 'cluster' || id === member.nodeId,
+      backoff: { minMs: 250, maxMs: 1_000 },
+      load: ({ signal }) => ({ pass: () => this.#sync(signal) }),
     })
-    this.#task.request('publish')
   }
 
   /** Called when this node is not in a swarm, so any swarm that it joins next is a new one. */
@@ -95,10 +88,11 @@ export class SwarmImageNames implements SwarmNames {
 
   /** Stops syncing because this node is leaving its swarm or shutting down. */
   async detach(): Promise<void> {
-    this.#unsubscribe?.()
     this.#member = undefined
     this.#detached.abort()
-    await this.#task.settled()
+    for (const resolve of this.#waiters) resolve()
+    await this.#loop?.[Symbol.asyncDispose]()
+    this.#loop = undefined
   }
 
   /** The replica of this node's current swarm. */
@@ -129,12 +123,15 @@ export class SwarmImageNames implements SwarmNames {
   async publish(requester?: Requester): Promise<boolean> {
     if (this.#member === undefined) return true
     this.#requester = requester ?? this.#requester
-    this.#task.request('publish')
+    this.#loop?.wake()
     if (this.#member.raft.leader !== undefined) {
       using limit = deadline(this.#clock, PUBLISH_TIMEOUT_MS, 'image names')
-      await rejectOnAbort(limit.signal, this.#task.settled()).catch((error: unknown) => {
+      const { promise, resolve } = Promise.withResolvers<void>()
+      this.#waiters.add(resolve)
+      await rejectOnAbort(limit.signal, promise).catch((error: unknown) => {
         if (!isSwarmError(error, 'TIMED_OUT')) throw error
       })
+      this.#waiters.delete(resolve)
     }
     return (await this.#pendingActions()).length === 0
   }
@@ -164,8 +161,8 @@ export class SwarmImageNames implements SwarmNames {
     return new Map(store.find('imageNames', 'nodeId', nodeId).map((entry) => [entry.name, entry]))
   }
 
-  async #sync(): Promise<void> {
-    const { signal } = this.#detached
+  async #sync(signal: AbortSignal): Promise<void> {
+    const waiters = [...this.#waiters]
     const requester = this.#requester
     if (this.#isNewMember) {
       await this.#images?.resetGenerations([...this.#images.assignedTags().keys()])
@@ -176,16 +173,11 @@ export class SwarmImageNames implements SwarmNames {
       const actions = await this.#pendingActions()
       const member = this.#member
       if (actions.length === 0 || signal.aborted || member === undefined) break
-      try {
-        // Only managers may act on behalf of users.
-        const user = this.#publishedEntries() === undefined ? undefined : this.#requester
-        await onBehalfOf(member.proposer, user, member.nodeId).propose(actions, { signal })
-      } catch (error) {
-        if (!isSwarmError(error)) throw error
-        this.#log.debug({ err: error }, 'cannot publish image names yet')
-        await delay(this.#clock, RETRY_MS, signal)
-      }
+      // Only managers may act on behalf of users.
+      const user = this.#publishedEntries() === undefined ? undefined : this.#requester
+      await onBehalfOf(member.proposer, user, member.nodeId).propose(actions, { signal })
     }
+    for (const resolve of waiters) resolve()
     // If another requester was set in the meantime, keep it for the next run.
     if (this.#requester === requester) this.#requester = undefined
   }
@@ -237,12 +229,4 @@ export class SwarmImageNames implements SwarmNames {
 
 function removeAction({ id, meta }: ImageName): Action {
   return { type: 'remove', table: 'imageNames', id, version: meta.version }
-}
-
-/** Whether a commit may change image names or which nodes define them. */
-function affectsNames(commit: Commit, nodeId: string): boolean {
-  if (commit.type === 'restored') return true
-  return commit.changes.some(
-    ({ table, id }) => table === 'imageNames' || table === 'cluster' || id === nodeId,
-  )
 }

@@ -8,8 +8,9 @@ import { Store } from '../../store/store.ts'
 import type { ImageCopy } from '../../store/tables/image-copies.ts'
 import { POLICY_ID } from '../../store/tables/policy.ts'
 import { writeTo } from '../../store/testing/fixtures.ts'
+import { testLoops } from '../../store/testing/loops.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
-import { ImageReplicator } from './image-replicator.ts'
+import { imageReplicationLoop } from './image-replicator.ts'
 
 const DIGEST = `sha256:${'a'.repeat(64)}`
 
@@ -28,7 +29,7 @@ class FakeNode implements AsyncDisposable {
   hasLeader = true
   /** If set, fetches block until this promise resolves. */
   fetchGate: Promise<void> | undefined
-  readonly #replicator = new ImageReplicator(
+  readonly #loop = imageReplicationLoop(
     {
       store: this.store,
       clock: this.clock,
@@ -44,10 +45,7 @@ class FakeNode implements AsyncDisposable {
     },
     'n1',
   )
-
-  constructor() {
-    this.#replicator.start()
-  }
+  readonly #handle = testLoops({ store: this.store, clock: this.clock }).add(this.#loop)
 
   assign(image: string, nodeId = 'n1'): void {
     const object = { id: image, nodeId, image, state: 'wanted', message: '' } as const
@@ -59,7 +57,7 @@ class FakeNode implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    await this.#replicator.stop()
+    await this.#handle[Symbol.asyncDispose]()
   }
 
   #propose(actions: readonly Action[]): Promise<{ readonly index: number }> {

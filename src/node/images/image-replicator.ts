@@ -6,13 +6,13 @@
  *      └─ no space ──► full ──► retried once the disk has more free space
  */
 import { backoffMs } from '../../base/backoff.ts'
-import type { Clock, Timer } from '../../base/clock.ts'
+import type { Clock } from '../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
-import { LatestTask } from '../../base/latest-task.ts'
 import { Lazy } from '../../base/lazy.ts'
 import type { Images, LookupOptions } from '../../image/ports.ts'
 import { features } from '../../store/features.ts'
+import type { Loop, LoopContext } from '../../store/loops/loop.ts'
 import { truncateReportText } from '../../store/report-limits.ts'
 import type { ImageCopy } from '../../store/tables/image-copies.ts'
 import { POLICY_ID } from '../../store/tables/policy.ts'
@@ -63,69 +63,48 @@ interface CheckResult {
   readonly freeBytes: number
 }
 
-export class ImageReplicator {
-  readonly #components: Components
+export function imageReplicationLoop(components: Components, nodeId: string): Loop {
+  return {
+    name: 'image replication',
+    runsOn: 'all',
+    isCore: true,
+    wakesOn: ['imageCopies'],
+    backoff: { minMs: RETRY_MIN_MS, maxMs: RETRY_MAX_MS },
+    load: (context) => new ImageReplicator({ ...components, ...context }, nodeId),
+  }
+}
+
+class ImageReplicator {
+  readonly #components: Components & LoopContext
   readonly #nodeId: string
-  readonly #stop = new AbortController()
-  readonly #reconciler: LatestTask<'reconcile'>
   readonly #results = new Map<string, CheckResult>()
   readonly #signatures = new Lazy(
     async () => new (await import('./signature-copies.ts')).SignatureCopies(this.#components),
   )
   /** The fetch in progress. It is aborted if the copy is no longer needed. */
   #fetching: { readonly id: string; readonly controller: AbortController } | undefined
-  #unsubscribe: () => void = () => {}
-  #timer: Timer | undefined
 
-  constructor(components: Components, nodeId: string) {
+  constructor(components: Components & LoopContext, nodeId: string) {
     this.#components = components
     this.#nodeId = nodeId
-    this.#reconciler = new LatestTask<'reconcile'>(
-      () => this.#reconcile(),
-      (error) => {
-        if (this.#stop.signal.aborted) return
-        components.log.error({ err: error }, 'failed to maintain image copies')
-        this.#reconcileIn(RETRY_MAX_MS)
-      },
-    )
   }
 
-  start(): void {
-    const { store } = this.#components
-    this.#unsubscribe = store.onCommit((commit) => {
-      const isRelevant =
-        commit.type === 'restored' || commit.changes.some(({ table }) => table === 'imageCopies')
-      if (!isRelevant) return
-      const { id = '', controller } = this.#fetching ?? {}
-      if (store.get('imageCopies', id) === undefined) controller?.abort(NO_LONGER_NEEDED)
-      this.#reconciler.request('reconcile')
-    })
-    this.#reconciler.request('reconcile')
+  onChange(): void {
+    if (this.#fetching === undefined) return
+    const { id, controller } = this.#fetching
+    if (this.#components.store.get('imageCopies', id) === undefined)
+      controller.abort(NO_LONGER_NEEDED)
   }
 
-  async stop(): Promise<void> {
-    this.#unsubscribe()
-    this.#stop.abort(new SwarmError('SHUTTING_DOWN', 'images: node is stopping'))
-    await this.#reconciler.settled()
-    this.#timer?.cancel()
-  }
-
-  #reconcileIn(waitMs: number): void {
-    this.#timer?.cancel()
-    this.#timer = this.#components.clock.after(waitMs, () => this.#reconciler.request('reconcile'))
-  }
-
-  async #reconcile(): Promise<void> {
-    while (!this.#stop.signal.aborted) {
+  async pass(): Promise<number> {
+    for (;;) {
+      this.#components.signal.throwIfAborted()
       const [next] = this.#assignedCopies().toSorted(
         (a, b) => this.#nextCheckMs(a) - this.#nextCheckMs(b),
       )
-      if (next === undefined) return
+      if (next === undefined) return Infinity
       const waitMs = this.#nextCheckMs(next) - this.#components.clock.monotonicMs()
-      if (waitMs > 0) {
-        this.#reconcileIn(waitMs)
-        return
-      }
+      if (waitMs > 0) return waitMs
       await this.#check(next)
     }
   }
@@ -175,7 +154,7 @@ export class ImageReplicator {
     const { images, log, store } = this.#components
     const controller = new AbortController()
     this.#fetching = { id, controller }
-    const signal = AbortSignal.any([this.#stop.signal, controller.signal])
+    const signal = AbortSignal.any([this.#components.signal, controller.signal])
     try {
       const isPresent = state === 'present' && (await images.find(image)) !== undefined
       // With a digest, Docker Hub can only send the image that was chosen.
@@ -189,7 +168,7 @@ export class ImageReplicator {
       if (keys.length > 0) await (await this.#signatures.get()).fetch(image, keys, options)
       return { state: 'present', message: '' }
     } catch (error) {
-      this.#stop.signal.throwIfAborted()
+      this.#components.signal.throwIfAborted()
       log.debug({ image, err: error }, 'cannot fetch image copy yet')
       const isFull = isSwarmError(error, 'STORAGE_FULL')
       return { state: isFull ? 'full' : 'wanted', message: truncateReportText(errorText(error)) }
@@ -206,7 +185,7 @@ export class ImageReplicator {
     const { id, nodeId } = copy
     if (copy.state === state && (copy.message === '') === (message === '')) return true
     try {
-      const { signal } = this.#stop
+      const { signal } = this.#components
       const report = { type: 'observeCopy', id, nodeId, state, message } as const
       await this.#components.proposer.propose([report], { signal })
       return true

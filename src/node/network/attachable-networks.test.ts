@@ -21,6 +21,7 @@ import {
   transactionOf,
   writeTo,
 } from '../../store/testing/fixtures.ts'
+import { testLoops } from '../../store/testing/loops.ts'
 import { create } from '../../store/testing/replica.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import { NodeAttachableNetworks } from './attachable-networks.ts'
@@ -90,6 +91,7 @@ function workerComponents(store: Store, beforePropose = (): void => {}): Reporte
   return {
     ...system,
     store,
+    loops: testLoops({ ...system, store }),
     nodeId: 'w',
     proposer: { propose },
     placed: new Map(),

@@ -14,26 +14,23 @@ import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { formatIpv4, ipv4Number } from '../../base/ipv4.ts'
 import { isSwarmEndpoint, type JoiningContainer } from '../../network/local/local-network.ts'
 import type { Logger } from '../../base/log.ts'
-import type { Random } from '../../base/random.ts'
-import { RetryLoop } from '../../base/retry-loop.ts'
 import { NodeUsage } from '../../control/scheduler/node-usage.ts'
 import type { ConnectedContainer } from '../../network/local/network-files.ts'
+import type { Loops, LoopHandle } from '../../store/loops/loop.ts'
 import { proposeContended } from '../../store/transactions/contended-proposal.ts'
 import { attachmentId, type ContainerEndpoint } from '../../store/tables/attachments.ts'
 import type { Action, Proposer } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
-
-const RETRIES = { backoffMinMs: 500, backoffMaxMs: 10_000 }
 
 /** How long `docker stop` waits for the report, so that a following `network rm` succeeds. */
 const REPORT_WAIT_MS = 2_000
 
 export interface ReporterComponents {
   readonly nodeId: string
+  readonly loops: Loops
   readonly store: StoreView
   readonly proposer: Proposer
   readonly clock: Clock
-  readonly random: Random
   readonly log: Logger
   /** The containers that are currently connected to networks, by ID. */
   readonly placed: ReadonlyMap<string, ConnectedContainer>
@@ -44,34 +41,31 @@ export interface ReporterComponents {
 export class AttachmentReporter {
   readonly #components: ReporterComponents
   readonly #stopping = new AbortController()
-  readonly #loop: RetryLoop
-  readonly #unsubscribe: () => void
+  readonly #loop: LoopHandle
   /** The last queued change of each container that has one. These promises never reject. */
   readonly #queues = new Map<string, Promise<unknown>>()
   #lastAddress: number | undefined
 
   constructor(components: ReporterComponents) {
     this.#components = components
-    this.#loop = new RetryLoop(components, RETRIES, {
+    const pass = async (): Promise<void> => {
+      await Promise.all(this.#outdatedContainerIds().map((id) => this.#sendUpdate(id)))
+    }
+    this.#loop = components.loops.add({
+      name: 'container network reports',
+      runsOn: 'all',
+      isCore: true,
+      wakesOn: ['attachments', 'networks'],
+      debounceMs: 250,
+      backoff: { minMs: 500, maxMs: 10_000 },
       isNeeded: () => this.#outdatedContainerIds().length > 0,
-      attempt: async () => {
-        await Promise.all(this.#outdatedContainerIds().map((id) => this.#sendUpdate(id)))
-      },
+      load: () => ({ pass }),
     })
-    this.#unsubscribe = components.store.onCommit((commit) => {
-      const isRelevant =
-        commit.type === 'restored' ||
-        commit.changes.some(({ table }) => table === 'attachments' || table === 'networks')
-      if (isRelevant) this.#loop.nudge()
-    })
-    this.#loop.nudge()
   }
 
   async stop(): Promise<void> {
-    this.#unsubscribe()
-    this.#loop.stop()
     this.#stopping.abort(new SwarmError('SHUTTING_DOWN', 'networks: the node is stopping'))
-    await Promise.all(this.#queues.values())
+    await Promise.all([this.#loop[Symbol.asyncDispose](), ...this.#queues.values()])
   }
 
   /** Returns the container's attachment from the store. */
@@ -91,7 +85,7 @@ export class AttachmentReporter {
     return this.#enqueue(readContainer().id, async () => {
       await this.#claim(readContainer())
       return await connect()
-    })
+    }).finally(() => this.#loop.wake())
   }
 
   /**
@@ -102,7 +96,13 @@ export class AttachmentReporter {
     if (this.#pendingUpdate(containerId) === undefined) return
     const timeout = Promise.withResolvers<void>()
     const timer = this.#components.clock.after(REPORT_WAIT_MS, timeout.resolve)
-    await Promise.race([this.#sendUpdate(containerId), timeout.promise])
+    const sent = this.#sendUpdate(containerId).catch((error: unknown) => {
+      this.#loop.wake()
+      if (!isSwarmError(error)) throw error
+      const fields = { container: containerId, err: error }
+      this.#components.log.debug(fields, 'cannot report container networks yet')
+    })
+    await Promise.race([sent, timeout.promise])
     timer.cancel()
   }
 
@@ -165,13 +165,7 @@ export class AttachmentReporter {
   #sendUpdate(id: string): Promise<void> {
     return this.#enqueue(id, async () => {
       const update = this.#pendingUpdate(id)
-      try {
-        if (update !== undefined) await this.#propose([{ type: 'attachContainer', ...update }])
-      } catch (error) {
-        if (!isSwarmError(error)) throw error
-        const fields = { container: id, err: error }
-        this.#components.log.debug(fields, 'cannot report container networks yet')
-      }
+      if (update !== undefined) await this.#propose([{ type: 'attachContainer', ...update }])
     })
   }
 
@@ -185,7 +179,6 @@ export class AttachmentReporter {
     this.#queues.set(id, queued)
     await queued
     if (this.#queues.get(id) === queued) this.#queues.delete(id)
-    this.#loop.nudge()
     return await result
   }
 }

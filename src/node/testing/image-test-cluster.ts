@@ -4,7 +4,6 @@
  */
 import { systemClock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
-import { silentLogger } from '../../base/log.ts'
 import type { ImageStore } from '../../image/image-store.ts'
 import { dockerArchive, buildTar, temporaryDirectory } from '../../image/testing/image-fixtures.ts'
 import { PeerNetwork } from '../../image/testing/peer-network.ts'
@@ -13,6 +12,7 @@ import { requiredFormat } from '../../store/features.ts'
 import { formatOf } from '../../store/format.ts'
 import { Store } from '../../store/store.ts'
 import { clusterDraft, nodeDraft, transactionOf, writeTo } from '../../store/testing/fixtures.ts'
+import { testLoops } from '../../store/testing/loops.ts'
 import type { Action, Proposer } from '../../store/transactions/transaction.ts'
 import { SwarmImageNames } from '../images/image-names.ts'
 import { StorePullRules } from '../images/pull-rules.ts'
@@ -68,7 +68,7 @@ export class ImageTestCluster implements AsyncDisposable {
     const Role = id.startsWith('m') ? 'manager' : 'worker'
     const spec = { Role, Availability: 'active' } as const
     writeTo(this.store, { type: 'create', table: 'nodes', object: nodeDraft(id, { spec }) })
-    const names = new SwarmImageNames({ clock: systemClock, log: silentLogger })
+    const names = new SwarmImageNames({ clock: systemClock })
     const raft = { leader: undefined, read: () => Promise.reject(new SwarmError('NO_LEADER', '')) }
     const access = new RequiredImages({
       clock: systemClock,
@@ -81,7 +81,9 @@ export class ImageTestCluster implements AsyncDisposable {
     this.#closing.use(images)
     for (const tar of loaded) await load(images, tar)
     if (loaded.length > 0) names.onNotInSwarm()
-    names.attach({ nodeId: id, store: this.store, proposer: this.proposer, raft: this }, images)
+    const { store, proposer } = this
+    const loops = testLoops({ store, clock: systemClock }, id)
+    names.attach({ nodeId: id, store, proposer, loops, raft: this }, images)
     this.#closing.defer(() => names.detach())
     await names.publish()
     return images

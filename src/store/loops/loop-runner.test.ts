@@ -16,7 +16,11 @@ function setUp() {
   const [store, clock, raft] = [new Store(), new ManualClock(), new FakeLeadership()]
   const logged: string[] = []
   const events: string[] = []
-  const log = { ...silentLogger, warn: () => logged.push('warn'), error: () => logged.push('error') }
+  const log = {
+    ...silentLogger,
+    warn: () => logged.push('warn'),
+    error: () => logged.push('error'),
+  }
   const listeners: ((commit: Commit) => void)[] = []
   const onCommit = store.onCommit.bind(store)
   store.onCommit = (listener) => {
@@ -73,6 +77,7 @@ test("a managers' loop follows the node's role, not the leadership", async (t) =
   const { store, raft, add, addNode, after } = setUp()
   add({ runsOn: 'managers', wakesOn: [] })
   t.is(await after(), '')
+  addNode('other')
   addNode('self')
   t.is(await after(), 'load pass')
   raft.become('follower')
@@ -200,7 +205,11 @@ test("a core loop's assertion ends the process", (t) => {
     const store = { onCommit: () => () => {} }
     testLoops({ store, clock }).add({ name: 'trial', runsOn: 'all', isCore: true, load })`
   const options = { cwd: import.meta.dirname, encoding: 'utf8', timeout: 30_000 } as const
-  const { status, stderr } = spawnSync(process.execPath, ['--input-type=module', '-e', program], options)
+  const { status, stderr } = spawnSync(
+    process.execPath,
+    ['--input-type=module', '-e', program],
+    options,
+  )
   t.is(status, 1)
   t.regex(stderr, /AssertionError: broken invariant/)
 })

@@ -13,6 +13,7 @@ const HEADLINES: Readonly<Record<ProblemKind, (subject: string, state: string) =
   'node-refuses-tasks': (node) => `Node ${node} refuses tasks`,
   'node-unavailable': (node, state) =>
     `Node ${node} is ${state === 'drain' ? 'drained' : 'paused'}`,
+  'loop-failing': (node) => `Background work keeps failing on node ${node}`,
   'node-limited': (node) => `Node ${node} lacks something that its services need`,
   'disk-nearly-full': (node) => `The disk of ${node} is nearly full`,
   'tpm-unlock-failing': (node) => `Manager ${node} may stay locked after a restart`,
