@@ -73,6 +73,11 @@ export async function openReplica(
   const { store } = stateMachine
   const formats = new MemberFormats({ mesh, store }, nodeId)
   const proofs = new ManagerProofs({ store, mesh, clock, log }, options.record)
+  mesh.setManagerCheck((caller, callers) =>
+    callers === 'managers'
+      ? store.get('nodes', caller)?.spec.Role === 'manager'
+      : proofs.isManager(caller) || proofs.prove(caller),
+  )
   const siteOf = relayedSites({ store, formats }, nodeId)
   const mayLead = (id: string) => !proofs.isRequired || proofs.isManager(id)
   const siteRelay = new SiteRelay({ mesh, clock, log, siteOf, mayLead })

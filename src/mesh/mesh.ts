@@ -37,6 +37,16 @@ import { HandshakePacer } from './links/handshake-pacer.ts'
 import { LinkManager, notMemberError } from './topology/link-manager.ts'
 import { unreachableError, type Peer } from './topology/peer.ts'
 import { shouldCompressFor } from './links/peer-features.ts'
+import {
+  type ManagerCheck,
+  guarded,
+  ignored,
+  parseBody,
+  type MeshMethod,
+  type MeshStream,
+  type Sent,
+  type MethodHandler,
+} from '../base/mesh-method.ts'
 
 /** Size of the random value that distinguishes one start of a node from the next. */
 const INCARNATION_BYTES = 8
@@ -81,6 +91,8 @@ export interface MeshHost extends Mesh, AsyncDisposable {
    * @throws UNAVAILABLE, TIMED_OUT
    */
   connect(nodeId: string): Promise<void>
+  /** Until this is called, the methods that are reserved for managers refuse every caller. */
+  setManagerCheck(check: ManagerCheck): void
   /** Returns the number of open connections, roughly one per link. */
   connectionCount(): number
   /**
@@ -124,10 +136,12 @@ class NodeMesh implements MeshHost {
   readonly #timers: LinkTimers
   readonly #log: Logger
   readonly #self: LinkSelf
-  readonly #handlers = new Map<string, Parameters<Mesh['handle']>[1]>()
-  readonly #streamHandlers = new Map<string, Parameters<Mesh['handleStream']>[1]>()
+  readonly #handlers = new Map<string, (body: unknown, from: string) => Promise<unknown>>()
+  readonly #streamHandlers = new Map<string, (header: unknown, stream: Duplex) => Promise<void>>()
+  readonly #isManager: ManagerCheck = (...caller) => this.#managerCheck?.(...caller) ?? false
   readonly #listeners = new Set<(peer: PeerState) => void>()
   readonly #handshakes: HandshakePacer
+  #managerCheck: ManagerCheck | undefined
   #links: LinkManager | undefined
   #host: Host | undefined
   #raftReceiver: RaftReceiver | undefined
@@ -212,16 +226,22 @@ class NodeMesh implements MeshHost {
     return () => this.#listeners.delete(listener)
   }
 
-  async request(
+  setManagerCheck(check: ManagerCheck): void {
+    this.#managerCheck = check
+  }
+
+  async request<Request, Response>(
     nodeId: string,
-    method: string,
-    body: unknown,
+    named: MeshMethod<Request, Response> | string,
+    request: Sent<Request>,
     options: RequestOptions = {},
-  ): Promise<unknown> {
-    return this.#withSession(nodeId, options, async ({ control }, remaining) => {
+  ): Promise<Response> {
+    const method = declared(named)
+    const body = await this.#withSession(nodeId, options, async ({ control }, remaining) => {
       if (control === undefined) throw unreachableError(nodeId)
-      return control.request(method, body, remaining)
+      return control.request(method.name, request, remaining)
     })
+    return parseBody(method.response, body, `${method.name}: the response`)
   }
 
   async connect(nodeId: string): Promise<void> {
@@ -247,19 +267,24 @@ class NodeMesh implements MeshHost {
     return await use(session, { ...options, timeoutMs: Math.ceil(dueMs - clock.monotonicMs()) })
   }
 
-  handle(method: string, handler: (body: unknown, nodeId: string) => Promise<unknown>): void {
-    assert(!this.#handlers.has(method), `method "${method}" already has a handler`)
-    this.#handlers.set(method, handler)
+  handle<Request, Response>(
+    named: MeshMethod<Request, Response> | string,
+    handler: MethodHandler<Request, Response>,
+  ): void {
+    const method = declared(named)
+    assert(!this.#handlers.has(method.name), `method "${method.name}" already has a handler`)
+    this.#handlers.set(method.name, guarded(method, this.#isManager, handler))
   }
 
-  async openStream(
+  async openStream<Header>(
     nodeId: string,
-    method: string,
-    header: unknown,
+    named: MeshStream<Header> | string,
+    header: Sent<Header>,
     options: RequestOptions = {},
   ): Promise<Duplex> {
+    const method = declared(named)
     return this.#withSession(nodeId, options, (session, remaining) =>
-      this.#openStreamOn(session, { method, header }, remaining),
+      this.#openStreamOn(session, { method: method.name, header }, remaining),
     )
   }
 
@@ -294,9 +319,13 @@ class NodeMesh implements MeshHost {
     }
   }
 
-  handleStream(method: string, handler: (header: unknown, stream: Duplex) => Promise<void>): void {
-    assert(!this.#streamHandlers.has(method), `stream "${method}" already has a handler`)
-    this.#streamHandlers.set(method, handler)
+  handleStream<Header>(
+    named: MeshStream<Header> | string,
+    handler: (header: Header, stream: Duplex) => Promise<void>,
+  ): void {
+    const method = declared(named)
+    assert(!this.#streamHandlers.has(method.name), `stream "${method.name}" already has a handler`)
+    this.#streamHandlers.set(method.name, guarded(method, this.#isManager, handler))
   }
 
   measure(nodeId: string): LinkStats | undefined {
@@ -400,6 +429,12 @@ class NodeMesh implements MeshHost {
     void session.trackDuplex(duplex.closed())
     return duplex
   }
+}
+
+/** Treats a bare name as a method that checks its own callers and bodies. */
+export function declared<T extends object>(name: T | string): T {
+  if (typeof name !== 'string') return name
+  return { name, callers: 'members', request: ignored, response: ignored, header: ignored } as T
 }
 
 function notMember(): SwarmError {

@@ -3,6 +3,7 @@
  * members, and each member's reachability. Callers address nodes by ID, and the mesh chooses the
  * connection. Raft has a separate transport (`raft-transport.ts`).
  */
+import type { MeshMethod, MeshStream, Sent, MethodHandler } from '../base/mesh-method.ts'
 
 /** The mesh's view of a member, derived from the replicated node record. */
 export interface Member {
@@ -119,23 +120,32 @@ export interface Mesh {
   /**
    * Sends a request to one member, opening a link first if necessary. An error thrown by the remote
    * handler arrives as the same SwarmError.
-   * @throws UNAVAILABLE (unreachable), TIMED_OUT, ABORTED, or the remote handler's code
+   * @throws UNAVAILABLE (unreachable), TIMED_OUT, ABORTED, PERMISSION_DENIED, INVALID_ARGUMENT (a
+   * malformed request or response), or the remote handler's code
    */
-  request(nodeId: string, method: string, body: unknown, options?: RequestOptions): Promise<unknown>
-  /**
-   * Registers the only handler for `method`. The caller is always a member, and `nodeId` is
-   * authenticated.
-   */
-  handle(method: string, handler: (body: unknown, nodeId: string) => Promise<unknown>): void
-  /**
-   * Opens a byte stream to the member's `handleStream` handler for `method`, sending `header`
-   * first.
-   */
-  openStream(
+  request<Request, Response>(
     nodeId: string,
-    method: string,
-    header: unknown,
+    method: MeshMethod<Request, Response> | string,
+    request: NoInfer<Sent<Request>>,
+    options?: RequestOptions,
+  ): Promise<Response>
+  /** Registers the only handler for `method`. It gets only valid requests from allowed callers. */
+  handle<Request, Response>(
+    method: MeshMethod<Request, Response> | string,
+    handler: NoInfer<MethodHandler<Request, Response>>,
+  ): void
+  /**
+   * Opens a byte stream to the member's `handleStream` handler for `method`. If the caller or the
+   * header is refused, reading from the stream throws.
+   */
+  openStream<Header>(
+    nodeId: string,
+    method: MeshStream<Header> | string,
+    header: NoInfer<Sent<Header>>,
     options?: RequestOptions,
   ): Promise<Duplex>
-  handleStream(method: string, handler: (header: unknown, stream: Duplex) => Promise<void>): void
+  handleStream<Header>(
+    method: MeshStream<Header> | string,
+    handler: (header: NoInfer<Header>, stream: Duplex) => Promise<void>,
+  ): void
 }
