@@ -7,6 +7,12 @@ import type { Duplex, Readable } from 'node:stream'
 import { indentedMessage } from '../base/printable.ts'
 import { IDENTIFIER_BYTES, IDENTIFIER_DIGITS, base36 } from '../base/identifiers.ts'
 import { parseJson } from '../http/go-json.ts'
+import {
+  routeTarget,
+  type Declared,
+  type RouteArguments,
+  type RouteName,
+} from '../http/skein-routes.ts'
 
 /**
  * An `import` statement would evaluate every export of `node:http`. Some of those load a whole
@@ -52,6 +58,9 @@ export interface CallOptions {
   readonly hasOwnConnection?: boolean
 }
 
+type RouteOptions = Omit<CallOptions, 'query' | 'body'>
+type StreamOptions = RouteOptions & { readonly source?: Readable }
+
 /** The path of a Unix socket, or a function that connects from inside the daemon. */
 export type Endpoint = string | (() => Duplex)
 
@@ -79,6 +88,34 @@ export class ApiClient {
     this.host = host
     this.command = command
     this.endpoint = endpoint
+  }
+
+  /** Calls a `/skein/` route, and trusts the daemon to respond as declared. See {@link call}. */
+  request<Name extends RouteName>(
+    name: Name,
+    ...options: RouteArguments<Name, RouteOptions>
+  ): Promise<Declared<Name, 'response', void>>
+  request(name: string, options: object = {}): Promise<unknown> {
+    return this.call(...routeTarget(name, options), options)
+  }
+
+  /** Calls a `/skein/` route whose request or response is a stream. See {@link open}. */
+  stream<Name extends RouteName>(
+    name: Name,
+    ...options: RouteArguments<Name, StreamOptions>
+  ): Promise<IncomingMessage>
+  stream(name: string, options: object = {}): Promise<IncomingMessage> {
+    return this.open(...routeTarget(name, options), options)
+  }
+
+  /** Calls a `/skein/` route, and yields each line of its response. Plain JSON is one line. */
+  lines<Name extends RouteName>(
+    name: Name,
+    ...options: RouteArguments<Name, StreamOptions>
+  ): AsyncGenerator<Declared<Name, 'lines', Declared<Name, 'response'>>>
+  async *lines(name: string, options: object = {}): AsyncGenerator {
+    const target = routeTarget(name, options)
+    yield* readJsonLines(await this.open(...target, { hasOwnConnection: false, ...options }))
   }
 
   /**
@@ -149,7 +186,7 @@ export class ApiClient {
   ): Promise<IncomingMessage> {
     const { source } = options
     return this.#send(method, path, { hasOwnConnection: true, ...options }, (request) => {
-      if (source === undefined) request.end()
+      if (source === undefined) request.end(JSON.stringify(options.body))
       else source.once('error', (error) => request.destroy(error)).pipe(request)
     })
   }

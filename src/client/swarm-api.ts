@@ -116,7 +116,7 @@ export class SwarmApi {
   /** Resolves to undefined if the daemon is older than release 0.3.0. */
   async status(): Promise<StatusReport | undefined> {
     try {
-      return await this.#get('/skein/status')
+      return await this.client.request('GET /skein/status')
     } catch (error) {
       if (error instanceof ApiError && error.status === 404) return undefined
       throw error

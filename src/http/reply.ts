@@ -6,8 +6,14 @@
 import type { Duplex } from 'node:stream'
 import { toHttpError } from './status.ts'
 
+export interface JsonReply<Body> {
+  readonly type: 'json'
+  readonly status: number
+  readonly body: Body
+}
+
 export type Reply =
-  | { readonly type: 'json'; readonly status: number; readonly body: unknown }
+  | JsonReply<unknown>
   | { readonly type: 'empty'; readonly status: number }
   | {
       readonly type: 'text'
@@ -54,8 +60,8 @@ export type Reply =
       readonly proxy: (connection: Duplex) => Promise<void>
     }
 
-/** Builds a reply with a JSON body. */
-export function json(body: unknown, status = 200): Reply {
+/** Builds a reply with a JSON body. The context supplies its type, so a stray field is an error. */
+export function json<Body>(body: NoInfer<Body>, status = 200): JsonReply<Body> {
   return { type: 'json', status, body }
 }
 

@@ -4,11 +4,17 @@
  * list specific routes before general ones.
  */
 import type { Access } from './callers.ts'
-import type { Reply } from './reply.ts'
+import type { JsonReply, Reply } from './reply.ts'
 import type { ApiRequest } from './request.ts'
+import type { RouteName, SkeinRoutes } from './skein-routes.ts'
 
 /** Handles one request. @throws SwarmError, which becomes Docker's error body */
-type Handler = (request: ApiRequest) => Reply | Promise<Reply>
+type Handler<R = Reply> = (request: ApiRequest) => R | Promise<R>
+
+/** The reply that a route's declaration requires. */
+export type ReplyTo<Name extends RouteName> = SkeinRoutes[Name] extends { response: infer Body }
+  ? JsonReply<Body>
+  : Reply
 
 /** One entry of a route table. */
 export interface Route<H = Handler> {
@@ -36,6 +42,16 @@ export function route<H = Handler>(
   access: Access,
   handler: H,
 ): Route<H> {
+  return { method, pattern, access, handler }
+}
+
+/** Builds a route that is declared in {@link SkeinRoutes}. */
+export function skeinRoute<Name extends RouteName>(
+  name: Name,
+  access: SkeinRoutes[Name]['access'],
+  handler: Handler<ReplyTo<Name>>,
+): Route {
+  const [method = '', pattern = ''] = name.split(' ')
   return { method, pattern, access, handler }
 }
 

@@ -9,14 +9,14 @@ import { newestImage } from '../../store/tables/image-names.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
 import { json } from '../../http/reply.ts'
-import { route, type Route } from '../../http/router.ts'
+import { skeinRoute, type Route } from '../../http/router.ts'
 import type { ApiComponents } from '../ports.ts'
 import type { CatalogueImage } from './catalogue-json.ts'
 import { locationJson, shortName } from './image-json.ts'
 import { imageLocator, localImageLocator } from './image-locations.ts'
 
 export function catalogueRoutes(components: ApiComponents): readonly Route[] {
-  return [route('GET', '/skein/images', 'read', async () => json(await catalogue(components)))]
+  return [skeinRoute('GET /skein/images', 'read', async () => json(await catalogue(components)))]
 }
 
 async function catalogue(components: ApiComponents): Promise<readonly CatalogueImage[]> {
