@@ -9,6 +9,7 @@ import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 import { storeNodeKey } from '../../identity/node-key.ts'
+import { features } from '../../store/features.ts'
 import type { Loop } from '../../store/loops/loop.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { SwarmRaft } from '../swarm-raft.ts'
@@ -54,7 +55,9 @@ export class KeyLock {
     name: 'autolock',
     runsOn: 'all',
     isCore: true,
-    wakesOn: ({ table, id }) => table === 'cluster' || id === this.#nodeId,
+    // In older formats, the data key arrives without a change to the store.
+    wakesOn: ({ table, id }) =>
+      table === 'cluster' || id === this.#nodeId || !features(this.#components.store).managerKeys,
     load: () => ({ pass: () => this.untilStored(), stop: () => this.#stop() }),
   }
 
