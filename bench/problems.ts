@@ -18,6 +18,7 @@ import {
   taskSpec,
   writeTo,
 } from '../src/store/testing/fixtures.ts'
+import * as features from '../src/daemon/features.ts'
 
 const RUNS = 50
 const REPLICAS = 50
@@ -60,6 +61,7 @@ function sourcesOf(store: Store): ProblemSources {
       leaderId: () => 'n0',
       reachability: () => 'reachable',
     },
+    features: Object.values(features),
     clock: systemClock,
     context: () => ({ store }),
     describe: () => nodeDraft('n0').description,

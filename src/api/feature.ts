@@ -4,6 +4,8 @@ import type { Route } from '../http/router.ts'
 import type { Service } from '../store/tables/services.ts'
 import type { StoreView } from '../store/view.ts'
 import type { ExplanationJson } from './services/explain-json.ts'
+import type { ProblemCheck } from './problems/problem.ts'
+import type { Collector } from '../monitoring/collector.ts'
 
 /** Routes that are loaded together, and whose handlers need `Components`. */
 export interface RouteGroup<Components> {
@@ -25,6 +27,10 @@ export interface RouteGroup<Components> {
 /** The parts of a feature that exist without a running node. */
 export interface ApiDeclarations<Components> {
   readonly routes?: readonly RouteGroup<Components>[]
+  /** Adds to the list that `skein status`, alerts and metrics share. */
+  readonly problems?: ProblemCheck
+  /** Loaded by the first scrape. The collector reads the same components as the routes. */
+  readonly metrics?: () => Promise<Collector<Components>>
 }
 
 /** The parts that a feature provides once it is open. */

@@ -4,7 +4,6 @@ import type { ExecutionContext } from 'ava'
 import { defined } from '../../base/assert.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { EventLog } from '../../base/event-log.ts'
-import { silentLogger } from '../../base/log.ts'
 import { seededRandom } from '../../base/random.ts'
 import { FakeSwarm } from '../../control/testing/fake-swarm.ts'
 import { SimulatedClock } from '../../raft/index.ts'
@@ -38,7 +37,7 @@ class TestNode {
   describe = () => nodeDraft('n0').description
   commitListenerCount = 0
   readonly components: FeedComponents = {
-    log: silentLogger,
+    features: [],
     swarm: {
       status: () => ({
         state: 'active',

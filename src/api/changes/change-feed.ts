@@ -9,7 +9,6 @@ import type { Commit } from '../../store/view.ts'
 import type { ApiComponents } from '../ports.ts'
 import type { SwarmContext, SwarmControl } from '../../cluster/interfaces.ts'
 import { replicaStatusReport } from '../problems/list-problems.ts'
-import { loadPolicyChecks } from '../problems/policy-problems.ts'
 import type { StatusReport } from '../problems/status-report.ts'
 import type { ProblemSources } from '../problems/store-facts.ts'
 import { HEARTBEAT_MS } from './change-json.ts'
@@ -17,6 +16,7 @@ import type { ChangeFrame, EventSummary, Freshness, SourceSummary } from './chan
 import { eventSummary } from './event-summaries.ts'
 import { ReplicaSummaries } from './replica-summaries.ts'
 import { EVENTS_MAX, Subscriber, type FeedState } from './subscriber.ts'
+import { loadProblemChecks } from '../problems/feature-problems.ts'
 
 /** The minimum time between frames for commits. Commits within this time share one frame. */
 export const COALESCE_MS = 20
@@ -24,8 +24,7 @@ export const COALESCE_MS = 20
 /** Interval of the check for changes that are not commits, such as a new leader. */
 export const POLL_MS = 1_000
 
-export interface FeedComponents
-  extends ProblemSources, Pick<ApiComponents, 'onCommit' | 'events' | 'log'> {
+export interface FeedComponents extends ProblemSources, Pick<ApiComponents, 'onCommit' | 'events'> {
   readonly swarm: ProblemSources['swarm'] & Pick<SwarmControl, 'freshness'>
   context(): Pick<SwarmContext, 'store' | 'sealedStore'> | undefined
 }
@@ -147,9 +146,7 @@ class ChangeFeed implements Disposable {
 
   #poll(): void {
     this.#pollTimer = this.#components.clock.after(POLL_MS, () => this.#poll())
-    loadPolicyChecks(this.#components.context()?.store).catch((error: unknown) => {
-      this.#components.log.warn({ err: error }, 'cannot load the policy checks')
-    })
+    void loadProblemChecks(this.#components)
     // The leader and the state of the links are part of the nodes' summaries.
     this.#state.replica?.nodes.markAll()
     this.#refresh()

@@ -2,8 +2,8 @@
 import { flag, type ApiRequest } from '../../http/request.ts'
 import { route, type Route } from '../../http/router.ts'
 import type { ApiComponents } from '../ports.ts'
-import { loadPolicyChecks } from '../problems/policy-problems.ts'
 import { changeStreams } from './change-feed.ts'
+import { loadProblemChecks } from '../problems/feature-problems.ts'
 
 export function changeRoutes(components: ApiComponents): readonly Route[] {
   const frames = changeStreams(components)
@@ -11,7 +11,7 @@ export function changeRoutes(components: ApiComponents): readonly Route[] {
   async function* lines(request: ApiRequest): AsyncGenerator<string> {
     const { caller, query, signal } = request
     const isStream = !query.has('stream') || flag(request, 'stream')
-    await loadPolicyChecks(components.context()?.store)
+    await loadProblemChecks(components)
     for await (const frame of frames({ isReadOnly: caller?.access === 'read', signal })) {
       yield `${JSON.stringify(frame)}\n`
       if (!isStream && frame.HistoryFollows !== true) return

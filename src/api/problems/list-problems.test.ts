@@ -16,8 +16,8 @@ import { HIDDEN } from '../../http/callers.ts'
 import { testLoops } from '../../store/testing/loops.ts'
 import { redactError, redactReply } from '../access/reader-view.ts'
 import { json } from '../../http/reply.ts'
-import { statusReport } from './list-problems.ts'
-import type { Problem } from './problem.ts'
+import { listProblems, statusReport } from './list-problems.ts'
+import type { Problem, ProblemCheck } from './problem.ts'
 import type { ProblemSources } from './store-facts.ts'
 
 const HOUR_MS = 3_600_000
@@ -30,6 +30,7 @@ async function start(nodeCount = 1) {
   swarm.updateNode('n0', ({ spec }) => ({ spec: { ...spec, Role: 'manager' } }))
   const status = { nodeId: 'n0', nodeAddress: '', error: '', remoteManagers: [] }
   const sources: ProblemSources = {
+    features: [],
     swarm: {
       status: () => ({ ...status, state: 'active', controlAvailable: true }),
       leaderId: () => 'n0',
@@ -475,4 +476,36 @@ test('an image that a registry can supply again has no last copy', async (t) => 
     reportCopy('full', 'no space')
     t.is(kinds(), '')
   }
+})
+
+function checkFinding(Kind: string): ProblemCheck {
+  const problem = { Kind, SubjectID: 'a', Subject: 'a', State: '', Reason: '', Advice: '' }
+  return { kinds: [Kind], load: () => Promise.resolve(() => [problem]) }
+}
+
+function brokenCheck(): never {
+  throw new TypeError('a bug')
+}
+
+test("a feature's check that fails is a problem, and does not hide other problems", async (t) => {
+  const { sources } = await start()
+  const checks: ProblemCheck[] = [
+    { kinds: ['unloaded'], load: () => Promise.reject(new Error('no such module')) },
+    { kinds: ['broken'], load: () => Promise.resolve(brokenCheck) },
+    checkFinding('effect'),
+    { ...checkFinding('cause'), isCause: true },
+  ]
+  const found = await listProblems({
+    ...sources,
+    features: checks.map((problems) => ({ problems })),
+  })
+  t.like(
+    found.filter(({ Intended }) => !Intended),
+    [
+      { Kind: 'cause' },
+      { Kind: 'check-failing', SubjectID: 'unloaded', Reason: 'no such module' },
+      { Kind: 'check-failing', SubjectID: 'broken', Reason: 'a bug' },
+      { Kind: 'effect' },
+    ],
+  )
 })

@@ -1,28 +1,25 @@
 /** Derives the problems from this node's replica and its own state, without the data key. */
 import type { StoreView } from '../../store/view.ts'
-import { backupProblems } from './backup-problems.ts'
 import { imageProblems } from './image-problems.ts'
 import { limitationProblems } from './limitation-problems.ts'
-import { loadPolicyChecks, policyProblems } from './policy-problems.ts'
 import type { Problem } from './problem.ts'
 import { ServiceHealthCache } from './service-health-cache.ts'
 import { localReport, swarmReport, workerReport } from './status-report.ts'
 import type { StatusReport, SwarmFacts } from './status-report.ts'
 import { localFacts, nodeFacts, type ProblemSources } from './store-facts.ts'
-import { trustProblems } from './trust-problems.ts'
-import { upgradeProblems } from './upgrade-problems.ts'
 import { isMovingVolumes } from './volume-problems.ts'
+import { loadProblemChecks, runProblemChecks } from './feature-problems.ts'
 
 /** The API, metrics and alerts share one cache, so that they agree on when a crash loop ends. */
 const caches = new WeakMap<StoreView, ServiceHealthCache>()
 
 /** Returns the swarm's problems on a manager, and only the node's own on any other node. */
 export async function listProblems(components: ProblemSources): Promise<readonly Problem[]> {
-  await loadPolicyChecks(components.context()?.store)
+  await loadProblemChecks(components)
   return statusReport(components).Problems
 }
 
-/** Omits violations of the policy until the caller has run `loadPolicyChecks`. */
+/** Omits the problems of features until the caller has run `loadProblemChecks`. */
 export function statusReport(components: ProblemSources): StatusReport {
   const local = localFacts(components)
   const store = components.context()?.store
@@ -63,12 +60,7 @@ function swarmFacts(components: ProblemSources, store: StoreView): SwarmFacts {
     nodes,
     services,
     limitationProblems: limitationProblems(store, store.list('nodes')),
-    imageProblems: [
-      ...images,
-      ...trustProblems(store, clock.wallMs()),
-      ...upgradeProblems(store, clock.wallMs()),
-    ],
-    backupProblems: backupProblems(store, clock.wallMs()),
-    policyProblems: policyProblems(store, services),
+    imageProblems: images,
+    checks: runProblemChecks(store, clock.wallMs()),
   }
 }

@@ -3,12 +3,12 @@ import { json } from '../../http/reply.ts'
 import { skeinRoute, type Route } from '../../http/router.ts'
 import type { ApiComponents } from '../ports.ts'
 import { statusReport } from './list-problems.ts'
-import { loadPolicyChecks } from './policy-problems.ts'
+import { loadProblemChecks } from './feature-problems.ts'
 
 export function problemRoutes(components: ApiComponents): readonly Route[] {
   return [
     skeinRoute('GET /skein/status', 'read', async () => {
-      await loadPolicyChecks(components.context()?.store)
+      await loadProblemChecks(components)
       return json(statusReport(components))
     }),
   ]

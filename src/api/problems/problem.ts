@@ -1,6 +1,7 @@
 /** The problems that a swarm can have. `skein status`, alerts and metrics all use this list. */
+import type { StoreView } from '../../store/view.ts'
 
-/** The kinds are part of the API, of alerts and of metric labels, so they never change. */
+/** The core's kinds. Kinds are part of the API, alerts and metric labels, so they never change. */
 export const PROBLEM_KINDS = [
   'node-error',
   'quorum-lost',
@@ -15,16 +16,12 @@ export const PROBLEM_KINDS = [
   'tpm-unlock-failing',
   'identity-invalid',
   'last-image-copy',
-  'trust-expiry',
-  'upgrade-stopped',
   'volume-missing',
   'volume-moved',
   'volume-diverged',
   'volume-split',
   'volume-move-stuck',
   'volume-copy-failing',
-  'backup-failing',
-  'backup-overdue',
   'service-held',
   'rollout-failed',
   'job-failed',
@@ -33,13 +30,14 @@ export const PROBLEM_KINDS = [
   'task-problem',
   'rebalance-paused',
   'schedule-blocked',
-  'policy-violation',
+  'check-failing',
 ] as const
 
 export type ProblemKind = (typeof PROBLEM_KINDS)[number]
 
 export interface Problem {
-  readonly Kind: ProblemKind
+  /** One of `PROBLEM_KINDS`, or a kind that a feature declares. */
+  readonly Kind: string
   /**
    * Identifies the object that has the problem, in the same way on every manager: the ID of a node
    * or service, an image digest, or `managers`. A kind and a subject ID occur together only once.
@@ -66,6 +64,18 @@ export interface Problem {
   readonly Starting?: true
   /** Set if the operator has chosen this state. It then fails no check and causes no alert. */
   readonly Intended?: true
+}
+
+/** Runs for every report of the swarm's problems, so it must be cheap. */
+export type FindProblems = (store: StoreView, nowMs: number) => readonly Problem[]
+
+/** The problems that an optional feature finds in the store. */
+export interface ProblemCheck {
+  readonly kinds: readonly string[]
+  /** Lists them before the problems of services, which they may explain, instead of last. */
+  readonly isCause?: true
+  /** Called again for later reports, so it need only load what the store's current state needs. */
+  readonly load: (store: StoreView) => Promise<FindProblems>
 }
 
 /**

@@ -12,6 +12,7 @@ import {
 } from './node-problems.ts'
 import type { Problem } from './problem.ts'
 import { serviceHealth, type ServiceHealth } from './service-problems.ts'
+import type { CheckResult } from './feature-problems.ts'
 
 /** A summary line is empty if this node knows nothing about its topic. */
 export interface StatusReport {
@@ -49,8 +50,7 @@ export interface SwarmFacts {
   readonly services: readonly ServiceHealth[]
   readonly limitationProblems?: readonly Problem[]
   readonly imageProblems: readonly Problem[]
-  readonly backupProblems?: readonly Problem[]
-  readonly policyProblems?: readonly Problem[]
+  readonly checks?: readonly CheckResult[]
 }
 
 /** Builds the report for a manager. */
@@ -88,7 +88,8 @@ interface ReportContext {
 
 /** Builds the summary, and lists the problems of nodes, images and services. */
 function replicaReport(facts: SwarmFacts, context: ReportContext): StatusReport {
-  const { nodes, services, imageProblems } = facts
+  const { nodes, services, imageProblems, checks = [] } = facts
+  const causes = checks.flatMap(({ isCause, problems }) => (isCause ? problems : []))
   const { quorum, hasQuorum } = context
   const ready = nodes.filter(({ Status }) => Status.State === 'ready')
   const converged = services.filter(({ isConverged }) => isConverged)
@@ -110,11 +111,10 @@ function replicaReport(facts: SwarmFacts, context: ReportContext): StatusReport 
     Problems: [
       ...nodes.flatMap(problemsOf).toSorted(bySubject),
       ...(facts.limitationProblems ?? []).toSorted(bySubject),
-      ...imageProblems.toSorted(bySubject),
+      ...[...imageProblems, ...causes].toSorted(bySubject),
       ...serviceProblems.filter(concernsData),
       ...serviceProblems.filter((problem) => !concernsData(problem)),
-      ...(facts.backupProblems ?? []).toSorted(bySubject),
-      ...(facts.policyProblems ?? []).toSorted(bySubject),
+      ...checks.flatMap(({ isCause, problems }) => (isCause ? [] : problems.toSorted(bySubject))),
     ],
   }
 }

@@ -20,7 +20,7 @@ type Swarm = Pick<SwarmControl, 'status' | 'leaderId' | 'reachability' | 'linkSt
 /** The part of the API's components from which problems are derived. */
 export interface ProblemSources extends Pick<
   ApiComponents,
-  'describe' | 'clock' | 'pullPolicy' | 'identityDefects'
+  'features' | 'describe' | 'clock' | 'pullPolicy' | 'identityDefects'
 > {
   readonly swarm: Swarm
   context(): { readonly store: StoreView } | undefined

@@ -146,7 +146,7 @@ async function restore(components: ApiComponents, request: ApiRequest): Promise<
       return 'Restored'
     })
   }
-  if (result.Restored.includes('policy')) result.Notes.push(...(await violationNotes(store)))
+  if (result.Restored.includes('policy')) result.Notes.push(...(await violationNotes(components)))
   result.Notes.push(...scheduleNotes(store, swarmLabels))
   return json(result)
 }

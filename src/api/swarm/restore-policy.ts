@@ -2,11 +2,10 @@
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { identifierFrom } from '../../base/identifiers.ts'
 import { POLICY_ID, type PolicySpec } from '../../store/tables/policy.ts'
-import type { StoreView } from '../../store/view.ts'
-import { requireWriter } from '../access/manager.ts'
+import { requireManager, requireWriter } from '../access/manager.ts'
 import type { ApiRequest } from '../../http/request.ts'
 import type { ApiComponents } from '../ports.ts'
-import { loadPolicyChecks, policyProblems } from '../problems/policy-problems.ts'
+import { loadProblemChecks, runProblemChecks } from '../problems/feature-problems.ts'
 
 /**
  * A swarm that already has a policy keeps it.
@@ -31,11 +30,12 @@ export async function restorePolicy(
 }
 
 /** A service that only kept running because it predates a rule is new to this swarm's nodes. */
-export async function violationNotes(store: StoreView): Promise<string[]> {
-  await loadPolicyChecks(store)
-  const services = store.list('services').map((service) => ({ service }))
-  return policyProblems(store, services)
-    .filter(({ Intended }) => Intended !== true)
+export async function violationNotes(components: ApiComponents): Promise<string[]> {
+  const { store } = requireManager(components)
+  await loadProblemChecks(components)
+  return runProblemChecks(store, components.clock.wallMs())
+    .flatMap(({ problems }) => problems)
+    .filter(({ Kind, Intended }) => Kind === 'policy-violation' && Intended !== true)
     .map(({ Subject, Reason }) => {
       const effect = 'nodes refuse its new tasks until you update it or add an exception'
       return `service ${Subject}: violates policy ${Reason}; ${effect}`

@@ -19,6 +19,10 @@ export const backups: Feature<SnapshotComponents> = {
       load: async () => (await import('./routes.ts')).snapshotRoutes,
     },
   ],
+  problems: {
+    kinds: ['backup-failing', 'backup-overdue'],
+    load: async () => (await import('./problems.ts')).backupProblems,
+  },
   open: (node) => ({ components: { snapshots: openBackups(node) } }),
 }
 

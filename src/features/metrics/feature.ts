@@ -2,9 +2,11 @@
 import type { Metrics, MetricsComponents } from './interfaces.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { METRICS_STREAM } from './methods.ts'
-import { createScraper } from './metric-sources.ts'
+import type { EventCounts } from './metric-sources.ts'
 import { portStatus, type PortStatus } from '../../http/port-settings.ts'
 import type { Feature, FeatureNode, OpenFeature } from '../../daemon/feature.ts'
+import type { EventLog } from '../../base/event-log.ts'
+import { Lazy } from '../../base/lazy.ts'
 
 export const metrics: Feature<MetricsComponents> = {
   routes: [
@@ -18,7 +20,13 @@ export const metrics: Feature<MetricsComponents> = {
 
 function open(node: FeatureNode): OpenFeature<MetricsComponents> {
   const { options, base, started, api } = node
-  const scrape = createScraper(node)
+  const eventCounts = countEvents(base.events)
+  const scraper = new Lazy(async () => {
+    const { metricSources } = await import('./metric-sources.ts')
+    const { loadCollectors, openScraper } = await import('./collectors/scraper.ts')
+    return openScraper(metricSources(node, eventCounts), await loadCollectors(api.features))
+  })
+  const scrape: Metrics['scrape'] = async (encode) => await (await scraper.get())(encode)
   node.whileMember(({ mesh, store }) => {
     mesh.handleStream(METRICS_STREAM, async (_header, stream) => {
       const { sendMetrics } = await import('./serving/mesh-metrics.ts')
@@ -46,4 +54,17 @@ function open(node: FeatureNode): OpenFeature<MetricsComponents> {
       endpoint = started.use(await openMetricsPort({ ...api, ...components }, options.metricsPort))
     },
   }
+}
+
+/** Returns counts that follow the node's events from now on. */
+function countEvents(log: Pick<EventLog, 'subscribe'>): Readonly<EventCounts> {
+  const counts = { events: 0, healthChecks: 0, failedHealthChecks: 0 }
+  log.subscribe(({ action, attributes, isPeriodic }) => {
+    counts.events += 1
+    // A health check is reported as a periodic exec.
+    if (action !== 'exec_die' || isPeriodic !== true) return
+    counts.healthChecks += 1
+    if (attributes['exitCode'] !== '0') counts.failedHealthChecks += 1
+  })
+  return counts
 }

@@ -1,18 +1,48 @@
-import type { Metrics } from './interfaces.ts'
-import { Lazy } from '../../base/lazy.ts'
-import { countEvents } from './event-counts.ts'
-import type { MetricSources } from './collectors/collector.ts'
+/** The parts of the node that the collectors read. */
+import type { ApiComponents } from '../../api/ports.ts'
+import type { SwarmMember } from '../../cluster/member.ts'
 import type { FeatureNode } from '../../daemon/feature.ts'
+import type { Traffic } from '../../host/host-usage.ts'
+import type { BalancerReport } from '../../network/balancer-report.ts'
+import type { RuleCount } from '../../network/policy/policy-reconciler.ts'
 
-/** Returns a function that renders this node's metrics. Its first call loads the collectors. */
-export function createScraper({ base, swarm, engine, api }: FeatureNode): Metrics['scrape'] {
-  const sources: Omit<MetricSources, 'hostTraffic'> = {
+export interface MetricSources {
+  readonly api: ApiComponents
+  readonly eventCounts: Readonly<EventCounts>
+  /** Returns undefined outside a swarm. */
+  member(): SwarmMember | undefined
+  /** Returns undefined outside a swarm. */
+  balancer(): Promise<BalancerReport | undefined>
+  /** Returns undefined on a node without a data plane. */
+  ruleCounts(): Promise<readonly RuleCount[] | undefined>
+  imageTransfers(): ImageTransfers
+  /** Returns the traffic of the host's interfaces, which is read once per scrape. */
+  hostTraffic(): ReadonlyMap<string, Traffic>
+}
+
+export interface ImageTransfers {
+  readonly fromPeersBytes: number
+  readonly toPeersBytes: number
+  readonly fromRegistriesBytes: number
+  readonly activeFetches: number
+}
+
+export interface EventCounts {
+  events: number
+  healthChecks: number
+  failedHealthChecks: number
+}
+
+export function metricSources(
+  { swarm, engine, api }: FeatureNode,
+  eventCounts: EventCounts,
+): Omit<MetricSources, 'hostTraffic'> {
+  return {
     api,
-    eventCounts: countEvents(base.events),
+    eventCounts,
     member: () => swarm.member,
     balancer: async () => await swarm.attachment?.balancerReport(),
     ruleCounts: async () => await swarm.attachment?.ruleCounts(),
-    certificates: () => swarm.attachment?.identities.certificates(),
     imageTransfers: () => ({
       fromPeersBytes: engine.imagePeers.traffic.receivedBytes,
       toPeersBytes: engine.imagePeers.traffic.sentBytes,
@@ -20,9 +50,4 @@ export function createScraper({ base, swarm, engine, api }: FeatureNode): Metric
       activeFetches: engine.images.fetches?.count ?? 0,
     }),
   }
-  const scraper = new Lazy(async () => {
-    const { openScraper } = await import('./collectors/scraper.ts')
-    return openScraper(sources)
-  })
-  return async (encode) => await (await scraper.get())(encode)
 }

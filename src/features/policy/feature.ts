@@ -8,4 +8,8 @@ export const policy: Feature = {
       load: async () => (await import('./routes.ts')).policyRoutes,
     },
   ],
+  problems: {
+    kinds: ['policy-violation'],
+    load: async (store) => (await import('./problems.ts')).loadPolicyProblems(store),
+  },
 }

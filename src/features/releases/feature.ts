@@ -43,6 +43,11 @@ export const releases: Feature<ReleaseComponents> = {
       load: async () => (await import('./routes.ts')).rolloutRoutes,
     },
   ],
+  problems: {
+    kinds: ['upgrade-stopped'],
+    isCause: true,
+    load: async () => (await import('./problems.ts')).upgradeProblems,
+  },
   async open(node) {
     const stop = new AbortController()
     const parts = lazyParts(node, stop.signal)

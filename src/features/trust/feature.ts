@@ -8,4 +8,9 @@ export const trust: Feature = {
       load: async () => (await import('./routes.ts')).trustRoutes,
     },
   ],
+  problems: {
+    kinds: ['trust-expiry'],
+    isCause: true,
+    load: async () => (await import('./problems.ts')).trustProblems,
+  },
 }

@@ -2,8 +2,9 @@
 import type { IpvsStats } from '../../../network/netlink/generic/ipvs-reply.ts'
 import type { VirtualServer } from '../../../network/ports.ts'
 import type { StoreView } from '../../../store/view.ts'
-import { collector, counter, gauge, info, sample } from './collector.ts'
-import type { Labels, MetricSources } from './collector.ts'
+import { collector, counter, gauge, info, sample } from '../../../monitoring/collector.ts'
+import type { Labels } from '../../../monitoring/collector.ts'
+import type { MetricSources } from '../metric-sources.ts'
 
 async function readBalancer(sources: MetricSources) {
   const report = await sources.balancer()

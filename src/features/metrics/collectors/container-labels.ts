@@ -1,7 +1,7 @@
 /** cAdvisor's labels for a container's series. */
 import { containerLabels } from '../../../containers/container-state.ts'
 import type { NodeContainer } from '../../../containers/interfaces.ts'
-import type { Labels } from './collector.ts'
+import type { Labels } from '../../../monitoring/collector.ts'
 import { STACK_LABEL } from '../../../store/specs/spec.ts'
 
 /** Any other label could hold a secret. */

@@ -4,9 +4,10 @@ import type { NodeContainer } from '../../../containers/interfaces.ts'
 import { isSwarmError } from '../../../base/errors.ts'
 import { vethName } from '../../../host/kernel-names.ts'
 import type { ContainerUsage, NetworkUsage } from '../../../runtime/operations/process-session.ts'
-import { cachingCollector, counter, gauge, sample, seconds } from './collector.ts'
-import type { Labels, MetricSources, Sample } from './collector.ts'
+import { cachingCollector, counter, gauge, sample, seconds } from '../../../monitoring/collector.ts'
+import type { Labels, Sample } from '../../../monitoring/collector.ts'
 import { ContainerLabels } from './container-labels.ts'
+import type { MetricSources } from '../metric-sources.ts'
 
 /** The interfaces that Skein creates. A privileged container could add any number of others. */
 const INTERFACE_NAME = /^eth\d{1,2}$/

@@ -3,7 +3,8 @@ import { readdirSync, statSync } from 'node:fs'
 import { release } from 'node:os'
 import { getHeapStatistics } from 'node:v8'
 import { openFileLimit } from '../../../network/userspace/limits.ts'
-import { cachingCollector, counter, gauge, info, type MetricSources } from './collector.ts'
+import { cachingCollector, counter, gauge, info } from '../../../monitoring/collector.ts'
+import type { MetricSources } from '../metric-sources.ts'
 
 function openReader({ api, eventCounts }: MetricSources) {
   const { engineVersion: version, platform, resources } = api.describe()

@@ -1,4 +1,5 @@
-import { collector, counter, gauge, sample, type MetricSources } from './collector.ts'
+import { collector, counter, gauge, sample } from '../../../monitoring/collector.ts'
+import type { MetricSources } from '../metric-sources.ts'
 
 export const imageMetrics = collector(
   'images',

@@ -1,8 +1,9 @@
 /** The mesh's links, from what the node already knows. A scrape sends nothing over them. */
 import type { PeerState } from '../../../mesh/ports.ts'
 import type { TcpStats } from '../../../mesh/transport/tcp-options.ts'
-import { collector, counter, gauge, sample, seconds } from './collector.ts'
-import type { Labels, MetricSources } from './collector.ts'
+import { collector, counter, gauge, sample, seconds } from '../../../monitoring/collector.ts'
+import type { Labels } from '../../../monitoring/collector.ts'
+import type { MetricSources } from '../metric-sources.ts'
 
 interface Link {
   readonly labels: Labels

@@ -5,8 +5,9 @@ import { hostname, loadavg, machine, release, type, uptime, version } from 'node
 import { CPU_MODES, HostUsage } from '../../../host/host-usage.ts'
 import type { DiskUsage, InterfaceTraffic } from '../../../host/host-usage.ts'
 import { findHostMount } from '../../../host/mount-table.ts'
-import { cachingCollector, counter, gauge, info, sample } from './collector.ts'
-import type { Labels, Metric, MetricSources } from './collector.ts'
+import { cachingCollector, counter, gauge, info, sample } from '../../../monitoring/collector.ts'
+import type { Labels, Metric } from '../../../monitoring/collector.ts'
+import type { MetricSources } from '../metric-sources.ts'
 
 const MEMORY_FIELDS = {
   MemTotal: 'Usable memory.',

@@ -1,7 +1,8 @@
 /** The packets that the policy's network rules have refused on this node. */
 import type { RuleCount } from '../../../network/policy/policy-reconciler.ts'
 import type { RuleMode } from '../../../store/tables/policy.ts'
-import { collector, counter, sample, type MetricSources } from './collector.ts'
+import { collector, counter, sample } from '../../../monitoring/collector.ts'
+import type { MetricSources } from '../metric-sources.ts'
 
 function packets(wanted: RuleMode) {
   return (counts: readonly RuleCount[]) =>

@@ -1,7 +1,8 @@
 /** Exports every metric of the Raft library with the prefix `skein_`. */
 import type { SwarmMember } from '../../../cluster/member.ts'
 import { COUNTERS, GAUGES, TIMINGS, type TimingName } from '../../../raft/index.ts'
-import { collector, counter, gauge, sample, type Metric, type MetricSources } from './collector.ts'
+import { collector, counter, gauge, sample, type Metric } from '../../../monitoring/collector.ts'
+import type { MetricSources } from '../metric-sources.ts'
 
 function namesOf<Name extends string>(descriptions: Readonly<Record<Name, string>>): Name[] {
   return Object.keys(descriptions) as Name[]

@@ -1,7 +1,7 @@
 import test from 'ava'
 import * as fc from 'fast-check'
 import { TEST_SEED } from '../../../base/testing/seed.ts'
-import { sample, type MetricFamily } from './collector.ts'
+import { sample, type MetricFamily } from '../../../monitoring/collector.ts'
 import { Renderer } from './renderer.ts'
 
 async function render(renderer: Renderer, family: MetricFamily): Promise<string> {

@@ -11,7 +11,7 @@
  */
 import { Registry, type Metric as LibraryMetric } from '@prometheus-io/client'
 import { at } from '../../../base/assert.ts'
-import type { Labels, MetricFamily, Sample } from './collector.ts'
+import type { Labels, MetricFamily, Sample } from '../../../monitoring/collector.ts'
 
 /** Caching does not pay for a metric with fewer samples. */
 const CACHED_SAMPLES_MIN = 32

@@ -5,14 +5,20 @@ import { silentLogger } from '../../../base/log.ts'
 import { RaftMetrics } from '../../../cluster/raft-metrics.ts'
 import { SimulatedClock } from '../../../raft/runtime/in-memory/simulated-clock.ts'
 import { balancerMetrics } from './balancer-metrics.ts'
-import { collector, gauge, type Collector, type MetricSources } from './collector.ts'
+import { collector, gauge, type Collector } from '../../../monitoring/collector.ts'
 import { containerMetrics } from './container-metrics.ts'
 import { raftMetrics } from './raft-metrics.ts'
-import { describeMetrics, openScraper } from './scraper.ts'
+import { describeMetrics, loadCollectors, openScraper } from './scraper.ts'
 import { Exposition, documentedMetrics } from './testing/exposition.ts'
+import type { MetricSources } from '../metric-sources.ts'
+import * as features from '../../../daemon/features.ts'
 
 /** Opens a scraper on just the sources that its collectors use. */
-function scraperOf(collectors: readonly Collector[], sources: object = {}, api: object = {}) {
+function scraperOf(
+  collectors: readonly Collector<MetricSources>[],
+  sources: object = {},
+  api: object = {},
+) {
   const clock = new SimulatedClock()
   const warnings: unknown[] = []
   const log = { ...silentLogger, warn: (fields: unknown) => warnings.push(fields) }
@@ -26,14 +32,14 @@ function scraperOf(collectors: readonly Collector[], sources: object = {}, api: 
   }
 }
 
-function single(name: string, read: () => number | Promise<number>): Collector {
-  return collector<number>(name, read, [gauge(name, 'A test.', (value) => value)])
+function single(name: string, read: () => number | Promise<number>): Collector<MetricSources> {
+  return collector<number, MetricSources>(name, read, [gauge(name, 'A test.', (value) => value)])
 }
 
-test('the reference page lists every metric with its type, and no others', (t) => {
+test('the reference page lists every metric with its type, and no others', async (t) => {
   t.deepEqual(
     [...documentedMetrics()].map(([name, { type }]) => `${name} ${type}`).toSorted(),
-    describeMetrics()
+    describeMetrics(await loadCollectors(Object.values(features)))
       .map(({ name, type }) => `${name} ${type}`)
       .toSorted(),
   )

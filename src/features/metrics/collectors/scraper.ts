@@ -5,10 +5,9 @@ import { deadline, rejectOnAbort } from '../../../base/deadline.ts'
 import { sharedCall } from '../../../base/shared-call.ts'
 import { HostUsage } from '../../../host/host-usage.ts'
 import { balancerMetrics } from './balancer-metrics.ts'
-import { sample, type Collector, type MetricDescription, type MetricSources } from './collector.ts'
+import { sample, type Collector, type MetricDescription } from '../../../monitoring/collector.ts'
 import { containerMetrics } from './container-metrics.ts'
 import { daemonMetrics } from './daemon-metrics.ts'
-import { identityMetrics } from './identity-metrics.ts'
 import { imageMetrics } from './image-metrics.ts'
 import { linkMetrics } from './link-metrics.ts'
 import { fileSystemMetrics, machineMetrics } from './machine-metrics.ts'
@@ -16,11 +15,13 @@ import { networkPolicyMetrics } from './network-policy-metrics.ts'
 import { raftMetrics } from './raft-metrics.ts'
 import { Renderer } from './renderer.ts'
 import { managerMetrics, membershipMetrics, problemMetrics } from './swarm-metrics.ts'
+import type { MetricSources } from '../metric-sources.ts'
+import type { ApiFeature } from '../../../api/feature.ts'
 
 /** Half of Prometheus's default timeout. A slower collector is left out of the scrape. */
 const COLLECT_TIMEOUT_MS = 5_000
 
-const COLLECTORS: readonly Collector[] = [
+const COLLECTORS: readonly Collector<MetricSources>[] = [
   containerMetrics,
   machineMetrics,
   fileSystemMetrics,
@@ -31,7 +32,6 @@ const COLLECTORS: readonly Collector[] = [
   raftMetrics,
   linkMetrics,
   imageMetrics,
-  identityMetrics,
   balancerMetrics,
   networkPolicyMetrics,
 ]
@@ -42,9 +42,25 @@ const SUCCESS: MetricDescription = {
   help: '1 if the collector succeeded in this scrape, otherwise 0.',
 }
 
+/** Returns the core's collectors, followed by those of `features`. */
+export async function loadCollectors(
+  features: readonly ApiFeature[],
+): Promise<readonly Collector<MetricSources>[]> {
+  const collectors = [...COLLECTORS]
+  for (const { metrics, components } of features) {
+    if (metrics === undefined) continue
+    const own = await metrics()
+    // `Feature<Own>` has checked that these are the components that the collector needs.
+    collectors.push({ ...own, open: ({ api }) => own.open({ ...api, ...components } as never) })
+  }
+  return collectors
+}
+
 /** Lists every metric that a node can export. */
-export function describeMetrics(): readonly MetricDescription[] {
-  return [...COLLECTORS.flatMap(({ metrics }) => metrics), SUCCESS]
+export function describeMetrics(
+  collectors: readonly Collector<never>[],
+): readonly MetricDescription[] {
+  return [...collectors.flatMap(({ metrics }) => metrics), SUCCESS]
 }
 
 /**
@@ -53,7 +69,7 @@ export function describeMetrics(): readonly MetricDescription[] {
  */
 export function openScraper(
   node: Omit<MetricSources, 'hostTraffic'>,
-  collectors = COLLECTORS,
+  collectors: readonly Collector<MetricSources>[],
 ): Metrics['scrape'] {
   const { clock, log } = node.api
   const host = new HostUsage()

@@ -9,8 +9,9 @@ import {
   isTerminal,
   type Task,
 } from '../../../store/tables/tasks.ts'
-import { collector, countsBy, gauge, sample, type MetricSources } from './collector.ts'
+import { collector, countsBy, gauge, sample } from '../../../monitoring/collector.ts'
 import { STACK_LABEL } from '../../../store/specs/spec.ts'
+import type { MetricSources } from '../metric-sources.ts'
 
 /** Docker's states. A Skein node is never `disconnected`. */
 const NODE_STATES = ['ready', 'down', 'disconnected', 'unknown']
@@ -46,17 +47,22 @@ export const membershipMetrics = collector('membership', readMembership, [
 
 /** Leaves out a replica that a rollout is replacing, unless that is taking too long. */
 async function readProblems({ api }: MetricSources) {
-  const problems = await listProblems(api)
-  return problems.filter(({ AwaitedTask, Since = '' }) => {
+  const declared = api.features.flatMap(({ problems }) => problems?.kinds ?? [])
+  const problems = (await listProblems(api)).filter(({ AwaitedTask, Since = '' }) => {
     return AwaitedTask === undefined || !(api.clock.wallMs() - Date.parse(Since) < ROLLOUT_STEP_MS)
   })
+  return { problems, known: [...PROBLEM_KINDS, ...declared] }
 }
 
 export const problemMetrics = collector('problems', readProblems, [
-  gauge('skein_problems', 'Problems that "skein status" reports, by kind.', (problems) => {
-    const kinds = problems.filter(({ Intended }) => Intended !== true).map(({ Kind }) => Kind)
-    return countsBy('kind', PROBLEM_KINDS, kinds)
-  }),
+  gauge(
+    'skein_problems',
+    'Problems that "skein status" reports, by kind.',
+    ({ problems, known }) => {
+      const kinds = problems.filter(({ Intended }) => Intended !== true).map(({ Kind }) => Kind)
+      return countsBy('kind', known, kinds)
+    },
+  ),
 ])
 
 function readManager(sources: MetricSources) {

@@ -1,7 +1,10 @@
 /** Turns problems into sentences. The list itself comes from the daemon, as for `skein status`. */
 import type { Problem, ProblemKind } from '../../../../api/problems/problem.ts'
 
-const HEADLINES: Readonly<Record<ProblemKind, (subject: string, state: string) => string>> = {
+type Headline = (subject: string, state: string) => string
+
+/** A headline is optional for the kinds of features. */
+const HEADLINES: Readonly<Record<ProblemKind, Headline> & Record<string, Headline>> = {
   'node-error': (node, state) => {
     if (state === 'inactive') return `${node} is not part of a swarm`
     return state === 'locked' ? `${node} is locked` : `${node} cannot take part in the swarm`
@@ -40,6 +43,7 @@ const HEADLINES: Readonly<Record<ProblemKind, (subject: string, state: string) =
     `Service ${service} has ${state.replace('/', ' of ')} ${state.endsWith('/1') ? 'replica' : 'replicas'} running`,
   'task-problem': (service) => `A task of ${service} has a problem`,
   'rebalance-paused': (service) => `Rebalancing of ${service} is paused`,
+  'check-failing': (check) => `The ${check} is failing`,
 }
 
 export function problemHeadline({
@@ -48,8 +52,7 @@ export function problemHeadline({
   State,
 }: Pick<Problem, 'Kind' | 'Subject' | 'State'>): string {
   // A newer daemon may report kinds that this page does not know.
-  const headline = HEADLINES[Kind] as (typeof HEADLINES)[ProblemKind] | undefined
-  return headline?.(Subject, State) ?? `${Subject}: ${State}`
+  return HEADLINES[Kind]?.(Subject, State) ?? `${Subject}: ${State}`
 }
 
 /** A command runs to the end of its clause. Punctuation inside quotes does not end it. */

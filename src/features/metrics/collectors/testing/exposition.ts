@@ -1,6 +1,6 @@
 /** Parses metrics in Prometheus's text format, and the page that documents them. */
 import { readFileSync } from 'node:fs'
-import type { Labels } from '../collector.ts'
+import type { Labels } from '../../../../monitoring/collector.ts'
 
 export interface Series {
   readonly name: string

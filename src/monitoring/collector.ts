@@ -6,36 +6,6 @@
  * `docs/reference/metrics.md`. Label values must be names of existing objects or come from a fixed
  * list.
  */
-import type { ApiComponents } from '../../../api/ports.ts'
-import type { SwarmMember } from '../../../cluster/member.ts'
-import type { Traffic } from '../../../host/host-usage.ts'
-import type { BalancerReport } from '../../../network/balancer-report.ts'
-import type { RuleCount } from '../../../network/policy/policy-reconciler.ts'
-import type { CertificateReport } from '../../spiffe/workload/node-identities.ts'
-import type { EventCounts } from '../event-counts.ts'
-
-export interface MetricSources {
-  readonly api: ApiComponents
-  readonly eventCounts: Readonly<EventCounts>
-  /** Returns undefined outside a swarm. */
-  member(): SwarmMember | undefined
-  /** Returns undefined outside a swarm. */
-  balancer(): Promise<BalancerReport | undefined>
-  /** Returns undefined on a node without a data plane. */
-  ruleCounts(): Promise<readonly RuleCount[] | undefined>
-  imageTransfers(): ImageTransfers
-  /** Returns the state of the node's SPIFFE certificates, or undefined outside a swarm. */
-  certificates(): readonly CertificateReport[] | undefined
-  /** Returns the traffic of the host's interfaces, which is read once per scrape. */
-  hostTraffic(): ReadonlyMap<string, Traffic>
-}
-
-export interface ImageTransfers {
-  readonly fromPeersBytes: number
-  readonly toPeersBytes: number
-  readonly fromRegistriesBytes: number
-  readonly activeFetches: number
-}
 
 export type Labels = Readonly<Record<string, string>>
 
@@ -66,33 +36,33 @@ export interface MetricFamily extends MetricDescription {
   readonly values: readonly Sample[]
 }
 
-export interface Collector {
+export interface Collector<Sources> {
   readonly name: string
   readonly metrics: readonly MetricDescription[]
   /**
    * Returns a function that takes a reading and yields the metrics that have samples. Each is
    * derived only when it is needed, so that its samples are garbage by the next collection.
    */
-  open(sources: MetricSources): () => Promise<Iterable<MetricFamily>>
+  readonly open: (sources: Sources) => () => Promise<Iterable<MetricFamily>>
 }
 
 /** Undefined if the area does not apply to this node at the moment. */
 type Reading<T> = T | undefined | Promise<T | undefined>
 
-export function collector<T>(
+export function collector<T, Sources>(
   name: string,
-  read: (sources: MetricSources) => Reading<T>,
+  read: (sources: Sources) => Reading<T>,
   metrics: readonly Metric<NoInfer<T>>[],
-): Collector {
-  return cachingCollector<T>(name, (sources) => () => read(sources), metrics)
+): Collector<Sources> {
+  return cachingCollector<T, Sources>(name, (sources) => () => read(sources), metrics)
 }
 
 /** Like {@link collector}, for a reader that keeps something between scrapes. */
-export function cachingCollector<T>(
+export function cachingCollector<T, Sources>(
   name: string,
-  openReader: (sources: MetricSources) => () => Reading<T>,
+  openReader: (sources: Sources) => () => Reading<T>,
   metrics: readonly Metric<NoInfer<T>>[],
-): Collector {
+): Collector<Sources> {
   return {
     name,
     metrics,

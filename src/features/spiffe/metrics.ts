@@ -1,8 +1,14 @@
-import { collector, gauge, sample, seconds, type MetricSources } from './collector.ts'
+import { collector, gauge, sample, seconds } from '../../monitoring/collector.ts'
+import type { CertificateReport } from './workload/node-identities.ts'
+
+export interface CertificateSource {
+  /** Returns undefined outside a swarm. */
+  readonly certificates: () => readonly CertificateReport[] | undefined
+}
 
 export const identityMetrics = collector(
   'identities',
-  (sources: MetricSources) => sources.certificates(),
+  (sources: CertificateSource) => sources.certificates(),
   [
     gauge(
       'skein_identity_valid',

@@ -5,36 +5,22 @@ import { POLICY_ID } from '../../store/tables/policy.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { TRUST_REPOSITORY_ID } from '../../store/tables/trust.ts'
 import type { StoreView } from '../../store/view.ts'
-import type { ReplicaSources, storedViolations } from '../policy/stored-violations.ts'
-import type { Problem } from './problem.ts'
+import type { FindProblems, Problem } from '../../api/problems/problem.ts'
 
-interface Checks extends Pick<ReplicaSources, 'tuf'> {
-  readonly find: typeof storedViolations
-}
-
-const loadedChecks = new WeakMap<StoreView, Checks>()
-
-/** Loads the code that {@link policyProblems} needs for the current state of the store. */
-export async function loadPolicyChecks(store: StoreView | undefined): Promise<void> {
-  const policy = store?.get('policies', POLICY_ID)?.spec
-  if (store === undefined || policy === undefined) return
-  const needsTuf = policy.admission.signatures && store.get('trust', TRUST_REPOSITORY_ID)
-  const { storedViolations: find } = await import('../policy/stored-violations.ts')
+export async function loadPolicyProblems(store: StoreView): Promise<FindProblems> {
+  const admission = store.get('policies', POLICY_ID)?.spec.admission
+  if (admission === undefined) return () => []
+  const needsTuf = admission.signatures && store.get('trust', TRUST_REPOSITORY_ID)
+  const { storedViolations } = await import('../../api/policy/stored-violations.ts')
   const tuf = needsTuf && (await import('../../trust/tuf/verify-image.ts'))
-  loadedChecks.set(store, { find, tuf })
-}
-
-export function policyProblems(
-  store: StoreView,
-  services: readonly { readonly service: Service }[],
-): Problem[] {
-  const policy = store.get('policies', POLICY_ID)?.spec
-  const checks = loadedChecks.get(store)
-  if (policy === undefined || checks === undefined) return []
-  return services.flatMap(({ service }) => {
-    const violations = checks.find({ store, tuf: checks.tuf }, policy, service)
-    return violations.length === 0 ? [] : [describe(service, violations)]
-  })
+  return () => {
+    const policy = store.get('policies', POLICY_ID)?.spec
+    if (policy === undefined) return []
+    return store.list('services').flatMap((service) => {
+      const violations = storedViolations({ store, tuf }, policy, service)
+      return violations.length === 0 ? [] : [describe(service, violations)]
+    })
+  }
 }
 
 /** An operator who chose `warn` has accepted the violation, so it causes no alert. */

@@ -6,7 +6,7 @@ import { wallTimeText } from '../../base/clock.ts'
 import { formatVolumes } from '../../control/volumes/task-volumes.ts'
 import { SWARM_STATE, type Backup } from '../../store/tables/backups.ts'
 import type { StoreView } from '../../store/view.ts'
-import type { Problem } from './problem.ts'
+import type { Problem } from '../../api/problems/problem.ts'
 
 /** A snapshot from further in the future than this shows that a clock is wrong. */
 const CLOCK_SKEW_MS_MAX = 3_600_000

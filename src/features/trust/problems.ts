@@ -1,7 +1,7 @@
 /** Warns before the trust repository expires, from the stored dates and without loading TUF. */
 import { TRUST_REPOSITORY_ID } from '../../store/tables/trust.ts'
 import type { StoreView } from '../../store/view.ts'
-import type { Problem } from './problem.ts'
+import type { Problem } from '../../api/problems/problem.ts'
 
 const NOTICE_MS = 30 * 24 * 3_600_000
 

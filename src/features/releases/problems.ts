@@ -1,7 +1,7 @@
 /** Reports a rollout of a release that has stopped. */
 import { ROLLOUT_ID } from '../../store/tables/release-rollout.ts'
 import type { StoreView } from '../../store/view.ts'
-import { since, type Problem } from './problem.ts'
+import { since, type Problem } from '../../api/problems/problem.ts'
 
 export function upgradeProblems(store: StoreView, nowMs: number): readonly Problem[] {
   const rollout = store.get('releaseRollouts', ROLLOUT_ID)
