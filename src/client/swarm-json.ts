@@ -3,7 +3,7 @@ import type { TpmJson } from '../api/system/tpm-json.ts'
 import type { ClusterSpec } from '../store/specs/cluster-spec.ts'
 import type { Labels, NodeSpec, ServiceSpec, TemplatingSpec } from '../store/specs/spec.ts'
 import type { RebalanceJson } from './rebalance-json.ts'
-import type { BackupJson } from '../features/backups/api-types.ts'
+import type { BackupJson } from '../api/services/backup-json.ts'
 import type { ScheduleJson } from '../api/services/schedule-json.ts'
 
 /** Fields common to all swarm objects. */

@@ -63,7 +63,7 @@ export class CopyState {
   /** Finishes the installations that a crash interrupted. */
   async recover(log: Logger): Promise<void> {
     for (const file of existsSync(this.journals) ? await readdir(this.journals) : []) {
-      const { replayJournal } = await import('../features/volume-copies/install-journal.ts')
+      const { replayJournal } = await import('./scanning/install-journal.ts')
       await replayJournal(this, join(this.journals, file)).catch((error: unknown) => {
         log.error({ volume: file, err: error }, 'could not finish installing a copy')
       })

@@ -46,11 +46,11 @@ function derivedVersion(nodeId: string, name: string): VolumeVersion {
  * enough, because a file system gives it to the next new file.
  */
 async function wasScanned(volume: Volume, scanFile: string): Promise<boolean> {
-  const { loadScannedStamps } = await import('../features/volume-copies/scan-file.ts')
+  const { loadScannedStamps } = await import('./scanning/scan-file.ts')
   const stamps = await loadScannedStamps(scanFile)
   if (stamps.size === 0 || isExternalVolume(volume.options)) return false
   const { mtimeNs: scannedNs } = await stat(scanFile, { bigint: true })
-  const { listTree, stampOf } = await import('../features/volume-copies/tree-listing.ts')
+  const { listTree, stampOf } = await import('./scanning/tree-listing.ts')
   let isFound = false
   await listTree(volume.mountpoint, {
     segmentsOf: ({ stats }) => {

@@ -111,7 +111,7 @@ export class VolumeIdentities {
     const volume = marker && (await directories.find(name))
     // The marker of a copy whose disk is missing must stay.
     if (volume !== undefined && (!this.hasFile(name) || (await this.read(name)) !== undefined)) {
-      const { treeFingerprint } = await import('../features/volume-copies/tree-listing.ts')
+      const { treeFingerprint } = await import('./scanning/tree-listing.ts')
       await copies.checkMarker(name, await treeFingerprint(volume.mountpoint))
     }
     return await this.read(name)

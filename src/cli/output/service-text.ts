@@ -1,5 +1,5 @@
 /** The output of `service inspect --pretty`. It has Docker's sections, and the run options. */
-import type { BackupJson } from '../../features/backups/api-types.ts'
+import type { BackupJson } from '../../api/services/backup-json.ts'
 import type { ServiceJson } from '../../client/swarm-json.ts'
 import { formatGoDuration } from '../../formats/quantity.ts'
 import { parseRunOptions } from '../../store/specs/run-options.ts'

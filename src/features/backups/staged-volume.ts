@@ -12,9 +12,14 @@ import { Directory, type FileLocation } from '../../host/files/rooted-files.ts'
 import { TreeWriter, nonZeroRanges } from '../../host/files/tree-writer.ts'
 import { makeNode, setModifiedTime, setXattr } from '../../host/system-calls.ts'
 import { writeAt } from '../../image/storage/write-at.ts'
-import type { Entry } from '../volume-copies/manifest.ts'
-import { SEGMENT_BYTES, byIndex, segmentLength, type Segment } from '../volume-copies/segments.ts'
-import { VolumeScanner, type ScanOptions } from '../volume-copies/volume-scanner.ts'
+import type { Entry } from '../../volumes/scanning/manifest.ts'
+import {
+  SEGMENT_BYTES,
+  byIndex,
+  segmentLength,
+  type Segment,
+} from '../../volumes/scanning/segments.ts'
+import { VolumeScanner, type ScanOptions } from '../../volumes/scanning/volume-scanner.ts'
 
 /** The space that is assumed for a file's inode and name. */
 const ENTRY_BYTES = 4_096

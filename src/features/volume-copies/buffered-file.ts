@@ -1,6 +1,6 @@
 /** Reads ahead in a file, because a call to the thread pool costs more than copying a chunk. */
 import type { FileHandle } from 'node:fs/promises'
-import { readAt } from './segments.ts'
+import { readAt } from '../../volumes/scanning/segments.ts'
 
 const WINDOW_BYTES = 512 << 10
 

@@ -1,7 +1,7 @@
 /** Decides where each chunk of a new copy comes from, and reads its segments from there. */
 import { SwarmError } from '../../base/errors.ts'
 import { StepSlices } from '../../base/time-slices.ts'
-import type { Entry } from './manifest.ts'
+import type { Entry } from '../../volumes/scanning/manifest.ts'
 import { PACK_BYTES_MAX, PACK_CHUNKS_MAX, type PackPart } from './messages.ts'
 import type { ReceivedChunks } from './received-chunks.ts'
 import {
@@ -12,7 +12,7 @@ import {
   keyOf,
   segmentLength,
   type Segment,
-} from './segments.ts'
+} from '../../volumes/scanning/segments.ts'
 import type { VolumeReader } from './volume-reader.ts'
 
 const STEPS_PER_TURN = 2_000

@@ -9,9 +9,9 @@ import { testRequiring } from '../../base/testing/needs.ts'
 import { makeNode, readXattrs, setXattr } from '../../host/system-calls.ts'
 import { CHUNK_METHODS } from '../../image/chunks/transfer/chunk-protocol.ts'
 import { CopyNodes } from './testing/copy-nodes.ts'
-import { decodeManifest, encodeManifest, type Entry } from './manifest.ts'
-import { SEGMENT_BYTES, keyOf } from './segments.ts'
-import { VolumeScanner } from './volume-scanner.ts'
+import { decodeManifest, encodeManifest, type Entry } from '../../volumes/scanning/manifest.ts'
+import { SEGMENT_BYTES, keyOf } from '../../volumes/scanning/segments.ts'
+import { VolumeScanner } from '../../volumes/scanning/volume-scanner.ts'
 
 const MB = 1_000_000
 const { signal } = new AbortController()

@@ -8,7 +8,7 @@ import { COPY_METHODS } from './methods.ts'
 import type { PlannedPack } from './chunk-plan.ts'
 import type { IncomingLocks } from './incoming-locks.ts'
 import { IncomingVolume, assertSpace, type IncomingComponents } from './incoming-volume.ts'
-import { install, type Installation } from './install-journal.ts'
+import { install, type Installation } from '../../volumes/scanning/install-journal.ts'
 import { decodeMessage } from './messages.ts'
 import type { Message, ReceiveStep, Snapshot, Step, StepContext } from './messages.ts'
 

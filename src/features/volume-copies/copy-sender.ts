@@ -7,11 +7,11 @@ import { syncFileSystems } from '../../host/files/durable-directory.ts'
 import type { ChunkSource } from '../../image/chunks/local-chunks.ts'
 import { isExternalVolume } from '../../store/specs/local-volume.ts'
 import { mountedStorageError, type VolumeStore } from '../../volumes/volume-store.ts'
-import { fingerprintOf, totalBytes } from './manifest.ts'
+import { fingerprintOf, totalBytes } from '../../volumes/scanning/manifest.ts'
 import type { Message, SendStep, Step, StepContext } from './messages.ts'
 import { OutgoingVolume } from './outgoing-volume.ts'
 import { SourceVersion } from './source-version.ts'
-import { VolumeScanner } from './volume-scanner.ts'
+import { VolumeScanner } from '../../volumes/scanning/volume-scanner.ts'
 
 const REPLICA_TIMEOUT_MS = 30_000
 /** A task releases its volumes shortly after it is reported as stopped. */

@@ -5,7 +5,7 @@ import { CHUNK_DIGEST_BYTES, encodeIndex, type LayerIndex } from '../../image/ch
 import type { ChunkSource, LocalLayers } from '../../image/chunks/local-chunks.ts'
 import { prefixSums } from '../../image/chunks/offsets.ts'
 import { sha256, type Digest } from '../../image/oci/digest.ts'
-import { chunksOf, splitIntoChunks } from './segments.ts'
+import { chunksOf, splitIntoChunks } from '../../volumes/scanning/segments.ts'
 
 /** Builds a layer from the concatenated keys of chunks and their concatenated content. */
 export function memoryLayer(keys: string, bytes: Uint8Array): ChunkSource {

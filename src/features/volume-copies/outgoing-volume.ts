@@ -11,15 +11,21 @@ import type { ChunkSource } from '../../image/chunks/local-chunks.ts'
 import { DiskReserve } from '../../image/storage/disk-reserve.ts'
 import { writeAt } from '../../image/storage/write-at.ts'
 import type { Volume } from '../../store/specs/local-volume.ts'
-import { MANIFEST_BYTES_MAX, encodeManifest } from './manifest.ts'
+import { MANIFEST_BYTES_MAX, encodeManifest } from '../../volumes/scanning/manifest.ts'
 import { layerOfBytes, memoryLayer } from './memory-layer.ts'
 import { PACK_BYTES_MAX, PACK_CHUNKS_MAX, type PackPart } from './messages.ts'
-import { CHUNKS_PER_TURN, SEGMENT_BYTES, chunksOf, keyOf, readAt } from './segments.ts'
-import type { Chunk, Segment } from './segments.ts'
+import {
+  CHUNKS_PER_TURN,
+  SEGMENT_BYTES,
+  chunksOf,
+  keyOf,
+  readAt,
+} from '../../volumes/scanning/segments.ts'
+import type { Chunk, Segment } from '../../volumes/scanning/segments.ts'
 import type { SourceVersion } from './source-version.ts'
-import type { Listing } from './tree-listing.ts'
+import type { Listing } from '../../volumes/scanning/tree-listing.ts'
 import { VolumeReader } from './volume-reader.ts'
-import type { ScanOptions, VolumeScanner } from './volume-scanner.ts'
+import type { ScanOptions, VolumeScanner } from '../../volumes/scanning/volume-scanner.ts'
 
 export class OutgoingVolume implements AsyncDisposable {
   readonly volume: Volume

@@ -10,7 +10,7 @@ import { CHUNK_DIGEST_BYTES, tarSizeBytes } from '../../image/chunks/layer-index
 import type { ChunkSource } from '../../image/chunks/local-chunks.ts'
 import type { DiskReserve } from '../../image/storage/disk-reserve.ts'
 import { BufferedFile } from './buffered-file.ts'
-import { CHUNKS_PER_TURN, KEY_BYTES, keyOf, sizeOfKey } from './segments.ts'
+import { CHUNKS_PER_TURN, KEY_BYTES, keyOf, sizeOfKey } from '../../volumes/scanning/segments.ts'
 
 interface Pack {
   readonly path: string

@@ -1,6 +1,6 @@
 /** Decides whether a copy may replace a volume without being told to: only if no write is lost. */
 import { includes, type VolumeVersion } from '../../store/specs/volume-version.ts'
-import type { Entry } from './manifest.ts'
+import type { Entry } from '../../volumes/scanning/manifest.ts'
 
 /** The volume on the destination. */
 export interface ReplacedVolume {

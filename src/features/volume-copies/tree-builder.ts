@@ -10,10 +10,10 @@ import { Directory, fromByteString, type FileLocation } from '../../host/files/r
 import { TreeWriter, type TreeEntry } from '../../host/files/tree-writer.ts'
 import { makeNode, setModifiedTime, setXattr } from '../../host/system-calls.ts'
 import type { ChunkPlan } from './chunk-plan.ts'
-import { encodeDifferences, type FilePatch } from './file-patches.ts'
-import type { Entry } from './manifest.ts'
+import { encodeDifferences, type FilePatch } from '../../volumes/scanning/file-patches.ts'
+import type { Entry } from '../../volumes/scanning/manifest.ts'
 import type { StepContext } from './messages.ts'
-import { SEGMENT_BYTES, byIndex, chunksOf, segmentLength } from './segments.ts'
+import { SEGMENT_BYTES, byIndex, chunksOf, segmentLength } from '../../volumes/scanning/segments.ts'
 import { VolumeReader } from './volume-reader.ts'
 
 /** The space that is assumed for a file's inode and name. */

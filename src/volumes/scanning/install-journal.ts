@@ -16,8 +16,8 @@ import {
   syncFileSystems,
 } from '../../host/files/durable-directory.ts'
 import type { Volume, VolumeCopy } from '../../store/specs/local-volume.ts'
-import type { CopyState, KeptVolume } from '../../volumes/copy-state.ts'
-import { saveIdentities, type IdentityEntry } from '../../volumes/identity-file.ts'
+import type { CopyState, KeptVolume } from '../copy-state.ts'
+import { saveIdentities, type IdentityEntry } from '../identity-file.ts'
 import { applyPatches, type FilePatch } from './file-patches.ts'
 import { treeFingerprint } from './tree-listing.ts'
 
