@@ -6,6 +6,7 @@ import type { StoreView } from '../store/view.ts'
 import type { ExplanationJson } from './services/explain-json.ts'
 import type { ProblemCheck } from './problems/problem.ts'
 import type { Collector } from '../monitoring/collector.ts'
+import type { NodeDescription } from '../store/tables/nodes.ts'
 
 /** Routes that are loaded together, and whose handlers need `Components`. */
 export interface RouteGroup<Components> {
@@ -39,6 +40,10 @@ export interface ApiParts<Own> {
   readonly components: Own
   /** Rows for `DriverStatus` in `GET /info`. */
   readonly info?: () => readonly string[][]
+  /** Entries for `Warnings` in `GET /info`. */
+  readonly warnings?: () => readonly string[]
+  /** Fields of this node's description. They are replicated, so they should rarely change. */
+  readonly describeNode?: () => Partial<NodeDescription>
   /** The build cache's part of `GET /system/df`. */
   readonly buildCache?: () => Promise<object>
   /** Further sections for `GET /skein/explain`. */
@@ -51,3 +56,9 @@ export interface ApiParts<Own> {
 }
 
 export type ApiFeature = ApiDeclarations<never> & Partial<ApiParts<object>>
+
+export function describeFeatures(features: readonly ApiFeature[]): Partial<NodeDescription> {
+  const description = {}
+  for (const { describeNode } of features) Object.assign(description, describeNode?.())
+  return description
+}

@@ -104,10 +104,6 @@ export interface ApiComponents {
    * omitted, tasks can be stopped only through their services.
    */
   readonly stopTask?: (taskId: string, options: StopOptions) => Promise<void>
-  /** Describes the SPIFFE certificates that this node lacks or cannot renew. */
-  identityProblems?(): readonly string[] | undefined
-  /** Lists those that peers will not accept. */
-  identityDefects?(): string | undefined
   /** Returns human-readable descriptions of this node's network problems. */
   networkProblems?(): readonly string[]
   /** Returns those problems without the notes about paths that work but are slow. */

@@ -75,11 +75,11 @@ async function startNode(options: DaemonOptions, log: Logger): Promise<AsyncDisp
   // Volumes, node-local networks, the executor, images and standalone containers.
   const engine = await openEngine(startup, host)
   const features: (AnyFeature & Partial<OpenFeature>)[] = []
-  const formatLimit = () => features.find((feature) => feature.formatLimit)?.formatLimit
-  const node = await openSwarm(startup, host, engine, formatLimit)
+  const node = await openSwarm(startup, host, engine, features)
   const api = buildApiComponents(startup, node, features)
   // The optional features, which register their mesh methods and loops.
-  const core = { ...startup, ...node, api, whileMember: node.hooks.whileMember }
+  const { whileMember, addTaskHook } = node.hooks
+  const core = { ...startup, ...node, api, whileMember, addTaskHook }
   for (const feature of FEATURES) features.push({ ...feature, ...(await feature.open?.(core)) })
   // The mesh, Raft and the store, then the agent, overlay networks and service logs.
   await resumeSwarm(startup, node)

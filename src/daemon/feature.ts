@@ -26,6 +26,7 @@ export interface FeatureNode extends Omit<Startup, 'refs'>, RunningNode {
     readonly usage: SwarmUsage
   }
   readonly whileMember: MemberHooks['whileMember']
+  readonly addTaskHook: MemberHooks['addTaskHook']
 }
 
 export interface OpenFeature<Own extends object = object> extends ApiParts<Own> {

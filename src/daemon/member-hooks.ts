@@ -1,13 +1,24 @@
 /** Runs parts of the daemon for as long as this node is a swarm member. */
 import { SwarmError } from '../base/errors.ts'
 import type { SwarmMember } from '../cluster/member.ts'
+import type { Agent } from '../agent/agent.ts'
+import type { TaskHook } from '../agent/task-hooks.ts'
 
-/** Everything that is added to `running` is disposed of before the member closes. */
-type MemberHook<T> = (member: SwarmMember, running: AsyncDisposableStack) => T
+/** Everything that is added to `running` is disposed of before the agent stops. */
+type MemberHook<T> = (member: SwarmMember, running: AsyncDisposableStack, agent: () => Agent) => T
+
+/** A task hook that lasts for one membership. */
+export interface MemberTaskHook extends TaskHook {
+  /** Runs once the agent has adopted the tasks of an earlier daemon. */
+  resume?(): Promise<void>
+  /** Runs while the agent stops or, if the node is leaving, once its tasks have been removed. */
+  close?(): Promise<void>
+}
 
 export class MemberHooks {
   readonly #hooks: MemberHook<void>[] = []
-  #running: AsyncDisposableStack | undefined
+  readonly #taskHookFactories: MemberHook<MemberTaskHook>[] = []
+  #running = new AsyncDisposableStack()
 
   /**
    * Calls `hook` at the start of every membership, after the agent has started and before other
@@ -16,9 +27,9 @@ export class MemberHooks {
    */
   readonly whileMember = <T>(hook: MemberHook<T>): (() => T) => {
     let current: { readonly result: T } | undefined
-    this.#hooks.push((member, running) => {
+    this.#hooks.push((member, running, agent) => {
       running.defer(() => void (current = undefined))
-      current = { result: hook(member, running) }
+      current = { result: hook(member, running, agent) }
     })
     return () => {
       if (current !== undefined) return current.result
@@ -26,12 +37,34 @@ export class MemberHooks {
     }
   }
 
-  start(member: SwarmMember): void {
+  /**
+   * Like `whileMember`, but `create` runs before the agent exists, and its result takes part in
+   * starting every task, after the policy has admitted it.
+   * @returns a function that gives the current hook, or undefined outside a swarm
+   */
+  readonly addTaskHook = <T extends MemberTaskHook>(
+    create: MemberHook<T>,
+  ): (() => T | undefined) => {
+    let current: T | undefined
+    this.#taskHookFactories.push((member, running, agent) => {
+      running.defer(() => void (current = undefined))
+      current = create(member, running, agent)
+      return current
+    })
+    return () => current
+  }
+
+  /** Begins a membership, and returns its task hooks. */
+  prepare(member: SwarmMember, agent: () => Agent): readonly MemberTaskHook[] {
     this.#running = new AsyncDisposableStack()
-    for (const hook of this.#hooks) hook(member, this.#running)
+    return this.#taskHookFactories.map((create) => create(member, this.#running, agent))
+  }
+
+  start(member: SwarmMember, agent: Agent): void {
+    for (const hook of this.#hooks) hook(member, this.#running, () => agent)
   }
 
   async stop(): Promise<void> {
-    await this.#running?.disposeAsync()
+    await this.#running.disposeAsync()
   }
 }

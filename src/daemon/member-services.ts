@@ -48,12 +48,9 @@ import type { MeshImagePeers } from '../node/images/mesh-image-peers.ts'
 import { networkPolicyHook } from '../node/network/network-policy.ts'
 import type { RuleCount } from '../network/policy/policy-reconciler.ts'
 import { MeshPeerLinks } from '../node/network/peer-links.ts'
-import { LazyAuthority } from '../features/spiffe/lazy-authority.ts'
-import { LazyIdentities } from '../features/spiffe/lazy-identities.ts'
 import { LazyRefusals } from '../policy/lazy-refusals.ts'
-import { LazyTracer } from '../features/trace/lazy-tracer.ts'
 import { createStartGate, reportVolumes } from './wiring/volumes.ts'
-import type { MemberHooks } from './member-hooks.ts'
+import type { MemberHooks, MemberTaskHook } from './member-hooks.ts'
 
 /**
  * Grace period at shutdown for proxied connections from clients and other nodes. It lets short
@@ -93,9 +90,7 @@ export interface MemberServicesComponents {
 export class MemberServices implements AttachedServices {
   readonly agent: Agent
   readonly logs: SwarmLogReader
-  readonly tracer: LazyTracer
-  readonly authority: LazyAuthority
-  readonly identities: LazyIdentities
+  readonly #taskHooks: readonly MemberTaskHook[]
   readonly refusals: LazyRefusals
   readonly #volumeReporter: AsyncDisposable
   readonly admission: AdmissionHook
@@ -122,20 +117,15 @@ export class MemberServices implements AttachedServices {
     const links = new MeshPeerLinks(mesh)
     const own = () => this.#network?.programmed
     this.#drainBarrier = serveDraining(mesh, { store, clock, log, own, peers: links })
-    this.authority = new LazyAuthority({ clock, random, log }, member)
     const credentialsOf = (task: Task) => decodeRegistryAuth(member.credentialsOf(task) ?? '')
     const checks = { ...components, store, refusals: this.refusals, credentialsOf }
     this.admission = new AdmissionHook(checks, dataDirectory)
-    this.identities = new LazyIdentities(
-      { ...shared, authority: this.authority, getAgent: () => this.agent, dataDirectory },
-      member,
-    )
+    this.#taskHooks = components.hooks.prepare(member, () => this.agent)
     this.#volumeReporter = reportVolumes({ ...shared, volumes: components.volumes }, nodeId)
     this.agent = this.#createAgent(member, dataDirectory)
     this.logs = new SwarmLogReader({ store, agent: this.agent, mesh, clock }, { nodeId })
     this.#logServer = new LogServer({ store, agent: this.agent })
     mesh.handleStream(LOGS_METHOD, (header, stream) => this.#logServer.serve(header, stream))
-    this.tracer = new LazyTracer({ ...components, agent: this.agent, dataDirectory }, member)
     this.#imageLoop = imageReplicationLoop(
       { ...shared, images, freeBytes: () => freeBytes(dataDirectory) },
       nodeId,
@@ -187,7 +177,7 @@ export class MemberServices implements AttachedServices {
             refusals: this.refusals,
             policy: () => this.#network?.policy,
           }),
-          this.identities,
+          ...this.#taskHooks,
         ],
         observe: (readTask) => observeTask({ ...components, store }, readTask),
         checkHostPorts: (task) => this.checkHostPorts(task),
@@ -237,7 +227,7 @@ export class MemberServices implements AttachedServices {
       services.#network = await services.#startNetwork()
       await services.agent.start()
       services.#network.startServing()
-      await services.identities.resume()
+      for (const hook of services.#taskHooks) await hook.resume?.()
       services.#imageReplicator = member.loops.add(services.#imageLoop)
       const { clock, log, kernel, overlays, localNetworks } = components
       const { nodeId, store, proposer, loops } = member
@@ -247,7 +237,7 @@ export class MemberServices implements AttachedServices {
         placed: localNetworks.placed,
       }
       overlays.start({ ...own, nodeId, store, proposer, loops, clock, log })
-      components.hooks.start(member)
+      components.hooks.start(member, services.agent)
       return services
     } catch (error) {
       await services.stop({ purge: false })
@@ -280,13 +270,12 @@ export class MemberServices implements AttachedServices {
 
   async stop(options: { readonly purge: boolean }): Promise<void> {
     const { kernel, log, overlays, localNetworks, imagePeers, imageNames } = this.#components
+    const closeTaskHooks = () => Promise.all(this.#taskHooks.map(async (hook) => hook.close?.()))
     await this.#components.hooks.stop()
     this.#logServer.close()
     this.logs.close()
-    await this.tracer.close()
-    await this.authority.close()
     // Stop the agent first, so that no task starts without its network.
-    if (!options.purge) await Promise.all([this.identities.close(), this.agent.stop()])
+    if (!options.purge) await Promise.all([closeTaskHooks(), this.agent.stop()])
     await overlays.stop()
     if (options.purge) await localNetworks.leaveSwarm()
     const [clients = { open: 0, cut: 0 }, nodes] = await Promise.all([
@@ -298,7 +287,7 @@ export class MemberServices implements AttachedServices {
     }
     if (options.purge) {
       await this.agent.removeAll()
-      await this.identities.close()
+      await closeTaskHooks()
       await kernel.leaveOrWarn()
     }
     await this.#volumeReporter[Symbol.asyncDispose]()

@@ -286,7 +286,7 @@ test("invalid identities come from a node's report, and from this node's own sta
   const expected = { Kind: 'identity-invalid', SubjectID: 'n1', Reason: identityProblem }
   t.is(problems().length, 1)
   t.like(problems(), [expected])
-  Object.assign(sources, { identityDefects: () => identityProblem })
+  Object.assign(sources, { features: [{ describeNode: () => ({ identityProblem }) }] })
   t.like(problems(), [{ ...expected, SubjectID: 'n0' }, expected])
 })
 

@@ -9,6 +9,7 @@ import type { StatusReport, SwarmFacts } from './status-report.ts'
 import { localFacts, nodeFacts, type ProblemSources } from './store-facts.ts'
 import { isMovingVolumes } from './volume-problems.ts'
 import { loadProblemChecks, runProblemChecks } from './feature-problems.ts'
+import { describeFeatures } from '../feature.ts'
 
 /** The API, metrics and alerts share one cache, so that they agree on when a crash loop ends. */
 const caches = new WeakMap<StoreView, ServiceHealthCache>()
@@ -52,7 +53,7 @@ function swarmFacts(components: ProblemSources, store: StoreView): SwarmFacts {
     const facts = { ...nodeFacts(node, swarm), isMovingVolumes: isMovingVolumes(store, node) }
     // Without a leader, this node cannot update its record.
     return node.id === nodeId
-      ? { ...facts, identityProblem: components.identityDefects?.() }
+      ? { ...facts, identityProblem: describeFeatures(components.features).identityProblem }
       : facts
   })
   const images = imageProblems({ store, pullPolicy, nowMs: clock.wallMs() }, services)

@@ -14,13 +14,14 @@ import { scheduleJson } from '../services/schedule-json.ts'
 import { holdJson } from '../services/service-json.ts'
 import { reportedDesiredState } from '../services/task-json.ts'
 import type { LocalFacts, NodeFacts, ServiceFacts, TaskFacts } from './facts.ts'
+import { describeFeatures } from '../feature.ts'
 
 type Swarm = Pick<SwarmControl, 'status' | 'leaderId' | 'reachability' | 'linkState'>
 
 /** The part of the API's components from which problems are derived. */
 export interface ProblemSources extends Pick<
   ApiComponents,
-  'features' | 'describe' | 'clock' | 'pullPolicy' | 'identityDefects'
+  'features' | 'describe' | 'clock' | 'pullPolicy'
 > {
   readonly swarm: Swarm
   context(): { readonly store: StoreView } | undefined
@@ -40,7 +41,7 @@ export function localFacts(components: ProblemSources): LocalFacts {
       RemoteManagers: remoteManagers.map(({ address }) => ({ Addr: address })),
     },
     isLowOnDisk: isLowOnDisk === true || reported?.isLowOnDisk === true,
-    identityProblem: components.identityDefects?.(),
+    identityProblem: describeFeatures(components.features).identityProblem,
   }
 }
 

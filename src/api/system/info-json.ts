@@ -315,7 +315,7 @@ function settingWarnings({
 
 function subsystemWarnings(components: ApiComponents): string[] {
   return [
-    ...(components.identityProblems?.() ?? []),
+    ...components.features.flatMap((feature) => feature.warnings?.() ?? []),
     ...(components.networkProblems?.() ?? []).map((problem) => `network: ${problem}`),
   ]
 }

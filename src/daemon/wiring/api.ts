@@ -111,8 +111,6 @@ export function buildApiComponents(
     isOffline: options.offline === true,
     pullPolicy: images.pullPolicy,
     localNetworks,
-    identityProblems: () => swarm.attachment?.identities.problems(),
-    identityDefects: () => swarm.attachment?.identities.defects(),
     networkProblems,
     networkFaults: () => networkProblems().filter((problem) => !isSlowPathNote(problem)),
     overlayPathTo: (nodeId) => swarm.attachment?.overlayPathTo(nodeId),

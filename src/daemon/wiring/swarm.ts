@@ -21,6 +21,7 @@ import { isHostStopping } from '../../setup/system/host-stopping.ts'
 import type { Engine } from './engine.ts'
 import type { Host } from './host.ts'
 import type { Startup } from './startup.ts'
+import { describeFeatures, type ApiFeature } from '../../api/feature.ts'
 
 /** The components that run this node's tasks. */
 export interface RunningNode {
@@ -36,7 +37,7 @@ export async function openSwarm(
   startup: Startup,
   host: Host,
   engine: Engine,
-  formatLimit: () => FormatLimit | undefined,
+  features: readonly (ApiFeature & { readonly formatLimit?: FormatLimit | undefined })[],
 ): Promise<RunningNode> {
   const { options, base, started, refs } = startup
   const { dataDirectory } = options
@@ -58,15 +59,13 @@ export async function openSwarm(
   }
   const tpm = await openTpm(startup)
   const describe = nodeDescriber(startup, host, engine, tpm)
-  const swarm: Swarm<MemberServices> = new Swarm<MemberServices>(
+  const swarm = new Swarm<MemberServices>(
     {
       ...base,
       tpm,
-      formatLimit,
-      describe: (stored?: NodeDescription) => {
-        const identityProblem = swarm.attachment?.identities.defects()
-        return identityProblem ? { ...describe(stored), identityProblem } : describe(stored)
-      },
+      formatLimit: () => features.find(({ formatLimit }) => formatLimit)?.formatLimit,
+      describe: (stored?: NodeDescription) =>
+        Object.assign(describe(stored), describeFeatures(features)),
       onHostChange: (listener) => onHostChange({ ...base, ...host, ...engine, tpm }, listener),
       search: { isOnLink: options.discovery ?? true, seeds: options.seeds ?? [] },
       attach: (member, addresses) => {

@@ -4,7 +4,6 @@ import type { SwarmMember } from '../../cluster/member.ts'
 import type { FeatureNode } from '../../daemon/feature.ts'
 import type { Traffic } from '../../host/host-usage.ts'
 import type { BalancerReport } from '../../network/balancer-report.ts'
-import type { RuleCount } from '../../network/policy/policy-reconciler.ts'
 
 export interface MetricSources {
   readonly api: ApiComponents
@@ -13,8 +12,6 @@ export interface MetricSources {
   member(): SwarmMember | undefined
   /** Returns undefined outside a swarm. */
   balancer(): Promise<BalancerReport | undefined>
-  /** Returns undefined on a node without a data plane. */
-  ruleCounts(): Promise<readonly RuleCount[] | undefined>
   imageTransfers(): ImageTransfers
   /** Returns the traffic of the host's interfaces, which is read once per scrape. */
   hostTraffic(): ReadonlyMap<string, Traffic>
@@ -42,7 +39,6 @@ export function metricSources(
     eventCounts,
     member: () => swarm.member,
     balancer: async () => await swarm.attachment?.balancerReport(),
-    ruleCounts: async () => await swarm.attachment?.ruleCounts(),
     imageTransfers: () => ({
       fromPeersBytes: engine.imagePeers.traffic.receivedBytes,
       toPeersBytes: engine.imagePeers.traffic.sentBytes,

@@ -1,5 +1,24 @@
-/** The responses of `/skein/policy`. */
+/** The routes under `/skein/policy`. */
 import type { PolicyDocument } from './document/policy-document.ts'
+
+declare module '../../http/skein-routes.ts' {
+  interface SkeinRoutes {
+    /** Returns the swarm's policy. */
+    'GET /skein/policy': { access: 'read'; response: PolicyJson }
+    /** Replaces the policy. */
+    'POST /skein/policy': { access: 'change'; request: PolicyDocument; response: PolicyChangeJson }
+    /** Removes the policy. */
+    'DELETE /skein/policy': { access: 'change'; response: PolicyChangeJson }
+    /** Lists the workloads that violate the policy. */
+    'GET /skein/policy/check': { access: 'read'; response: PolicyCheckJson }
+    /** Lists the workloads that would violate a policy, without applying it. */
+    'POST /skein/policy/check': {
+      access: 'change'
+      request: PolicyDocument
+      response: PolicyCheckJson
+    }
+  }
+}
 
 export interface PolicyJson {
   /** The document, in the form in which it can be applied. Null if the swarm has no policy. */

@@ -1,7 +1,8 @@
-/** Shows, checks and changes the swarm's policy. `policy/` enforces it. */
+/** Shows, checks and changes the swarm's policy. The core enforces it. */
 import type { Feature } from '../../daemon/feature.ts'
+import type { RuleCountSource } from './metrics.ts'
 
-export const policy: Feature = {
+export const policy: Feature<RuleCountSource> = {
   routes: [
     {
       areas: ['skein/policy'],
@@ -12,4 +13,8 @@ export const policy: Feature = {
     kinds: ['policy-violation'],
     load: async (store) => (await import('./problems.ts')).loadPolicyProblems(store),
   },
+  metrics: async () => (await import('./metrics.ts')).networkPolicyMetrics,
+  open: ({ swarm }) => ({
+    components: { ruleCounts: async () => await swarm.attachment?.ruleCounts() },
+  }),
 }

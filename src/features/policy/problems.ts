@@ -11,7 +11,7 @@ export async function loadPolicyProblems(store: StoreView): Promise<FindProblems
   const admission = store.get('policies', POLICY_ID)?.spec.admission
   if (admission === undefined) return () => []
   const needsTuf = admission.signatures && store.get('trust', TRUST_REPOSITORY_ID)
-  const { storedViolations } = await import('../../api/policy/stored-violations.ts')
+  const { storedViolations } = await import('./stored-violations.ts')
   const tuf = needsTuf && (await import('../../trust/tuf/verify-image.ts'))
   return () => {
     const policy = store.get('policies', POLICY_ID)?.spec

@@ -12,9 +12,9 @@ import { POLICY_ID, type Policy, type PolicySpec } from '../../store/tables/poli
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { requireManager, requireWriter } from '../../api/access/manager.ts'
-import { json, type Reply } from '../../http/reply.ts'
+import { json, type JsonReply } from '../../http/reply.ts'
 import { jsonBody, type ApiRequest } from '../../http/request.ts'
-import { route, type Route } from '../../http/router.ts'
+import { skeinRoute, type Route } from '../../http/router.ts'
 import type { ApiComponents } from '../../api/ports.ts'
 import { checkPolicy } from './policy-check.ts'
 import type { PolicyChangeJson, PolicyCheckJson, PolicyJson } from './api-types.ts'
@@ -24,29 +24,35 @@ const BARRIER_PART = -1
 
 export function policyRoutes(components: ApiComponents): readonly Route[] {
   return [
-    route('GET', '/skein/policy', 'read', () => show(components)),
-    route('POST', '/skein/policy', 'change', async (request) =>
+    skeinRoute('GET /skein/policy', 'read', () => show(components)),
+    skeinRoute('POST /skein/policy', 'change', async (request) =>
       replace(components, request, await postedPolicy(request)),
     ),
-    route('DELETE', '/skein/policy', 'change', (request) => replace(components, request)),
-    route('GET', '/skein/policy/check', 'read', (request) => checkCurrent(components, request)),
-    route('POST', '/skein/policy/check', 'change', (request) => checkPosted(components, request)),
+    skeinRoute('DELETE /skein/policy', 'change', (request) => replace(components, request)),
+    skeinRoute('GET /skein/policy/check', 'read', (request) => checkCurrent(components, request)),
+    skeinRoute('POST /skein/policy/check', 'change', (request) => checkPosted(components, request)),
   ]
 }
 
-function show(components: ApiComponents): Reply {
+function show(components: ApiComponents): JsonReply<PolicyJson> {
   const policy = requireManager(components).store.get('policies', POLICY_ID)
-  return json({ Policy: policy ? policyDocument(policy.spec) : null } satisfies PolicyJson)
+  return json({ Policy: policy ? policyDocument(policy.spec) : null })
 }
 
-async function checkCurrent(components: ApiComponents, { signal }: ApiRequest): Promise<Reply> {
+async function checkCurrent(
+  components: ApiComponents,
+  { signal }: ApiRequest,
+): Promise<JsonReply<PolicyCheckJson>> {
   const policy = requireManager(components).store.get('policies', POLICY_ID)
   if (policy !== undefined) return json(await checkPolicy(components, policy.spec, signal))
   const Warnings = ['the swarm has no policy; to check a file, run: skein policy check FILE']
-  return json({ Violations: [], Warnings } satisfies PolicyCheckJson)
+  return json({ Violations: [], Warnings })
 }
 
-async function checkPosted(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function checkPosted(
+  components: ApiComponents,
+  request: ApiRequest,
+): Promise<JsonReply<PolicyCheckJson>> {
   return json(await checkPolicy(components, await postedPolicy(request), request.signal))
 }
 
@@ -66,7 +72,7 @@ async function replace(
   components: ApiComponents,
   request: ApiRequest,
   spec?: PolicySpec,
-): Promise<Reply> {
+): Promise<JsonReply<PolicyChangeJson>> {
   const options = spec === undefined ? {} : { minimumFormat: requiredFormat('policy') }
   const { store, propose, change } = requireWriter(components, request, options)
   // An empty transaction brings this replica up to date. Without it, a manager that is cut off
@@ -86,7 +92,7 @@ async function replace(
   })
   const Changes = changes.map(({ rule, change: text }) => ({ Rule: rule, Change: text }))
   const found = spec && (await checkPolicy(components, spec, request.signal))
-  return json({ Changes, Violations: [], Warnings: [], ...found } satisfies PolicyChangeJson)
+  return json({ Changes, Violations: [], Warnings: [], ...found })
 }
 
 /** @throws FAILED_PRECONDITION if a new or changed rule is for traffic that cannot be filtered */

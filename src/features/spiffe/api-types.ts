@@ -1,4 +1,32 @@
-/** The responses of `/skein/identity`. */
+/** The routes under `/skein/identity`. */
+
+declare module '../../http/skein-routes.ts' {
+  interface SkeinRoutes {
+    /** Shows the trust domain, the roots and the SPIFFE ID of each service. */
+    'GET /skein/identity': { access: 'read'; response: IdentityJson }
+    /** Returns the SPIFFE trust bundle. */
+    'GET /skein/identity/bundle': { access: 'read'; response: SpiffeBundleJson }
+    /** Sets the trust domain or the lifetime of certificates. */
+    'POST /skein/identity/update': {
+      access: 'change'
+      request: {
+        TrustDomain?: string | undefined
+        /** In nanoseconds. */
+        Lifetime?: number | undefined
+      }
+      response: IdentityJson
+    }
+    /** Replaces the root that signs identities. */
+    'POST /skein/identity/rotate': {
+      access: 'change'
+      query: {
+        /** Replaces all roots within seconds, without waiting for nodes that are offline. */
+        force?: string
+      }
+      response: IdentityJson
+    }
+  }
+}
 
 export interface IdentityJson {
   readonly TrustDomain: string

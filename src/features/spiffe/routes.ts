@@ -22,9 +22,9 @@ import type { StoreView } from '../../store/view.ts'
 import { waitUntil } from '../../store/wait-until.ts'
 import { requireManager, requireWriter } from '../../api/access/manager.ts'
 import { decode } from '../../http/decode.ts'
-import { json, type Reply } from '../../http/reply.ts'
+import { json, type JsonReply } from '../../http/reply.ts'
 import { flag, jsonBody, type ApiRequest } from '../../http/request.ts'
-import { route, type Route } from '../../http/router.ts'
+import { skeinRoute, type Route } from '../../http/router.ts'
 import type { ApiComponents } from '../../api/ports.ts'
 import type { IdentityJson, SpiffeBundleJson } from './api-types.ts'
 import { NS_PER_MS } from '../../base/numbers.ts'
@@ -53,12 +53,19 @@ const updateBody = z.strictObject({
     .optional(),
 })
 
-export function identityRoutes(components: ApiComponents & IdentityComponents): readonly Route[] {
+export interface IdentityComponents {
+  /** Returns the IDs of the nodes that a rotation is waiting for. */
+  laggingNodes(): Promise<readonly string[]>
+}
+
+type Components = ApiComponents & IdentityComponents
+
+export function identityRoutes(components: Components): readonly Route[] {
   return [
-    route('GET', '/skein/identity', 'read', () => show(components)),
-    route('GET', '/skein/identity/bundle', 'read', () => bundle(components)),
-    route('POST', '/skein/identity/update', 'change', (request) => update(components, request)),
-    route('POST', '/skein/identity/rotate', 'change', (request) => rotate(components, request)),
+    skeinRoute('GET /skein/identity', 'read', () => show(components)),
+    skeinRoute('GET /skein/identity/bundle', 'read', () => bundle(components)),
+    skeinRoute('POST /skein/identity/update', 'change', (request) => update(components, request)),
+    skeinRoute('POST /skein/identity/rotate', 'change', (request) => rotate(components, request)),
   ]
 }
 
@@ -70,12 +77,12 @@ function normaliseTrustDomain(text: string): string {
     .replaceAll(/^spiffe:\/\/|\/$/g, '')
 }
 
-async function show(components: ApiComponents & IdentityComponents): Promise<Reply> {
+async function show(components: Components): Promise<JsonReply<IdentityJson>> {
   const { store } = requireManager(components)
   const { trustDomain, lifetimeMs } = identitySettings(store)
   const authority = readAuthority(store)
   const Rotation = rotationOf(authority)
-  const lagging = Rotation === 'none' ? [] : ((await components.identities?.laggingNodes()) ?? [])
+  const lagging = Rotation === 'none' ? [] : await components.laggingNodes()
   return json({
     TrustDomain: trustDomain,
     Lifetime: lifetimeMs * NS_PER_MS,
@@ -85,7 +92,7 @@ async function show(components: ApiComponents & IdentityComponents): Promise<Rep
       .map((id) => store.get('nodes', id)?.description.hostname ?? id)
       .toSorted(byName),
     Services: servicesWithIdentities(store).map(({ name, id }) => ({ Name: name, SpiffeID: id })),
-  } satisfies IdentityJson)
+  })
 }
 
 function rotationOf(authority: IdentityAuthority | undefined): IdentityJson['Rotation'] {
@@ -102,7 +109,7 @@ function rootJson(
   return { ID: id, State: id === signerId ? 'signing' : otherState, Fingerprint }
 }
 
-function bundle(components: ApiComponents & IdentityComponents): Reply {
+function bundle(components: Components): JsonReply<SpiffeBundleJson> {
   const { roots, meta } = expectAuthority(requireManager(components).store)
   const certificateKeys = roots.map(({ certificate }) => ({
     use: 'x509-svid',
@@ -113,14 +120,14 @@ function bundle(components: ApiComponents & IdentityComponents): Reply {
     spiffe_sequence: meta.version,
     spiffe_refresh_hint: REFRESH_HINT_SECONDS,
     keys: [...certificateKeys, ...roots.map(tokenJwk)],
-  } satisfies SpiffeBundleJson)
+  })
 }
 
 /** Creates the authority if necessary, so that its bundle can be handed out in advance. */
 async function update(
-  components: ApiComponents & IdentityComponents,
+  components: Components,
   request: ApiRequest,
-): Promise<Reply> {
+): Promise<JsonReply<IdentityJson>> {
   const { store, change } = requireWriter(components, request)
   const { TrustDomain, Lifetime } = decode(updateBody, await jsonBody(request))
   const lifetimeMs = Lifetime === undefined ? undefined : Math.round(Lifetime / NS_PER_MS)
@@ -131,9 +138,9 @@ async function update(
 }
 
 async function rotate(
-  components: ApiComponents & IdentityComponents,
+  components: Components,
   request: ApiRequest,
-): Promise<Reply> {
+): Promise<JsonReply<IdentityJson>> {
   const { store, change } = requireWriter(components, request)
   expectAuthority(store)
   if (flag(request, 'force')) {
@@ -157,8 +164,4 @@ function expectAuthority(store: StoreView): IdentityAuthority {
     'the swarm has no identity authority yet. Give a service the label skein.identity=on, or run: ' +
       'skein identity update --trust-domain NAME',
   )
-}
-
-export interface IdentityComponents {
-  readonly identities?: { laggingNodes(): Promise<readonly string[]> }
 }

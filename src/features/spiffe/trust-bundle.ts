@@ -2,7 +2,15 @@
 import { X509Certificate } from 'node:crypto'
 import { readAuthority, signerOf, tokenJwk } from '../../store/spiffe-authority.ts'
 import type { StoreView } from '../../store/view.ts'
-import type { TrustBundle } from './protocol.ts'
+
+/** The keys that verify the swarm's identities. Every node reads them from its replica. */
+export interface TrustBundle {
+  readonly trustDomain: string
+  /** The DER-encoded root certificates that are trusted. The one that signs is last. */
+  readonly roots: readonly Uint8Array[]
+  /** The public keys for tokens, as a JWKS document. */
+  readonly jwks: string
+}
 
 /** Returns undefined until the leader has created the authority. */
 export function readTrustBundle(store: Pick<StoreView, 'get'>): TrustBundle | undefined {

@@ -66,15 +66,12 @@ export type TraceRecord =
   /** No task has started yet. */
   | { readonly Type: 'waiting' }
 
-/** Traces tasks on any node in the swarm. */
-export interface Tracer {
-  /**
-   * Ends when the task has ended or the service has been removed.
-   * @throws FAILED_PRECONDITION if none of the tasks can be traced; the reason of `signal`
-   */
-  trace(target: TraceTarget, signal: AbortSignal): AsyncIterable<TraceRecord>
-}
-
-export interface TraceComponents {
-  readonly tracer?: Tracer
+declare module '../../http/skein-routes.ts' {
+  interface SkeinRoutes {
+    /** Streams the programs, connections and OOM kills of a service or task. */
+    'GET /skein/trace/{target}': {
+      access: 'change'
+      lines: TraceRecord | { readonly error: string }
+    }
+  }
 }

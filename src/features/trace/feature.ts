@@ -1,7 +1,8 @@
 /** Traces the programs, connections and OOM kills of tasks. */
-import { SwarmError } from '../../base/errors.ts'
-import type { TraceComponents } from './api-types.ts'
+import { Lazy } from '../../base/lazy.ts'
+import type { TraceComponents } from './routes.ts'
 import type { Feature } from '../../daemon/feature.ts'
+import { TRACE_METHOD } from './methods.ts'
 
 export const trace: Feature<TraceComponents> = {
   routes: [
@@ -10,14 +11,17 @@ export const trace: Feature<TraceComponents> = {
       load: async () => (await import('./routes.ts')).traceRoutes,
     },
   ],
-  open: ({ swarm }) => ({
-    components: {
-      tracer: {
-        trace(...request) {
-          if (swarm.attachment !== undefined) return swarm.attachment.tracer.trace(...request)
-          throw new SwarmError('NOT_SWARM_MEMBER', 'trace: this node is not part of a swarm')
-        },
-      },
-    },
-  }),
+  open({ base, options: { dataDirectory }, engine: { runtimes }, whileMember }) {
+    const current = whileMember(({ nodeId, store, mesh }, running, agent) => {
+      const tracer = new Lazy(async () => {
+        const { MemberTracer } = await import('./member-tracer.ts')
+        const components = { ...base, store, mesh, runtimes, agent: agent() }
+        return new MemberTracer(components, { nodeId, dataDirectory })
+      })
+      mesh.handleStream(TRACE_METHOD, async (...call) => (await tracer.get()).serve(...call))
+      running.defer(async () => (await tracer.peek())?.close())
+      return tracer
+    })
+    return { components: { tracer: () => current().get() } }
+  },
 }

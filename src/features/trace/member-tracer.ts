@@ -1,29 +1,45 @@
 /** Starts traces on a swarm member, and serves those that other managers start. */
-import type { TraceRecord, TraceTarget, Tracer } from './api-types.ts'
+import type { TraceRecord, TraceTarget } from './api-types.ts'
 import { SwarmError } from '../../base/errors.ts'
-import type { Duplex } from '../../mesh/ports.ts'
+import type { Duplex, Mesh } from '../../mesh/ports.ts'
 import { FrameReader } from '../../mesh/streams/frames.ts'
 import { NodeTracer, type NodeTracerComponents, type TraceControl } from './node-tracer.ts'
 import { SwarmTrace } from './swarm-trace.ts'
 import { REPORT_BYTES_MAX, decodeReport, type Report } from './trace-protocol.ts'
+import type { Runtimes } from '../../runtime/classes/runtimes.ts'
+import type { Executor } from '../../runtime/executor.ts'
+import { TaskDirectories } from '../../runtime/task-directory.ts'
+import { TRACE_METHOD } from './methods.ts'
 
-export interface MemberTracerComponents extends NodeTracerComponents {
-  /** Opens a stream that the other node passes to its {@link MemberTracer.serve}. */
-  readonly openStream: (nodeId: string, header: unknown, signal: AbortSignal) => Promise<Duplex>
+interface MemberTracerComponents extends Omit<NodeTracerComponents, 'whyUntraceable'> {
+  readonly mesh: Pick<Mesh, 'openStream'>
+  readonly runtimes: Runtimes
 }
 
-export class MemberTracer implements Tracer {
+export class MemberTracer {
   readonly #components: MemberTracerComponents
   readonly #nodeId: string
   readonly #local: NodeTracer
   readonly #closing = new AbortController()
 
-  constructor(components: MemberTracerComponents, options: { readonly nodeId: string }) {
+  constructor(
+    components: MemberTracerComponents,
+    options: { readonly nodeId: string; readonly dataDirectory: string },
+  ) {
     this.#components = components
     this.#nodeId = options.nodeId
-    this.#local = new NodeTracer(components)
+    const { runtimes } = components
+    const directories = new TaskDirectories(options.dataDirectory)
+    this.#local = new NodeTracer({
+      ...components,
+      whyUntraceable: async (id) => whyUntraceable(await runtimes.of(directories.path(id))),
+    })
   }
 
+  /**
+   * Ends when the task has ended or the service has been removed.
+   * @throws FAILED_PRECONDITION if none of the tasks can be traced; the reason of `signal`
+   */
   trace(target: TraceTarget, signal: AbortSignal): AsyncIterable<TraceRecord> {
     const openNode = (nodeId: string, control: TraceControl): AsyncIterable<Report> =>
       nodeId === this.#nodeId
@@ -33,8 +49,8 @@ export class MemberTracer implements Tracer {
     return new SwarmTrace({ ...this.#components, openNode }, target, cancelled).run()
   }
 
-  serve(header: unknown, stream: Duplex): Promise<void> {
-    return this.#local.serve(header, stream, this.#closing.signal)
+  serve(target: TraceTarget, stream: Duplex): Promise<void> {
+    return this.#local.serve(target, stream, this.#closing.signal)
   }
 
   /** Cancels all traces, because the replica and the links that they use are shutting down. */
@@ -48,7 +64,7 @@ export class MemberTracer implements Tracer {
     target: TraceTarget,
     { signal, finish }: TraceControl,
   ): AsyncGenerator<Report> {
-    const stream = await this.#components.openStream(nodeId, target, signal)
+    const stream = await this.#components.mesh.openStream(nodeId, TRACE_METHOD, target, { signal })
     const reset = (): void => stream.abort(new SwarmError('ABORTED', 'trace: cancelled'))
     using cleanup = new DisposableStack()
     cleanup.defer(reset)
@@ -65,4 +81,12 @@ function whenAborted(signal: AbortSignal, listener: () => void): Disposable {
   if (signal.aborted) listener()
   signal.addEventListener('abort', listener, { once: true })
   return { [Symbol.dispose]: () => signal.removeEventListener('abort', listener) }
+}
+
+function whyUntraceable({ isolation, enforcedLimits }: Executor): string | undefined {
+  if (isolation === 'sandbox') {
+    return 'it runs in a sandbox with its own kernel, so the host cannot see its processes'
+  }
+  if (enforcedLimits !== undefined) return undefined
+  return 'it has no cgroup of its own, so its processes cannot be identified'
 }

@@ -11,7 +11,7 @@ import type { Duplex } from '../../mesh/ports.ts'
 import type { StoreView } from '../../store/view.ts'
 import { KernelProbe, READ_EVENTS_MAX } from './kernel-probe.ts'
 import { TaskSelection, type TaskSource } from './task-selection.ts'
-import { decodeTarget, encodeReport, type Report } from './trace-protocol.ts'
+import { encodeReport, type Report } from './trace-protocol.ts'
 
 /** Each trace takes over 1 MiB of kernel memory. Further ones fail with RESOURCE_EXHAUSTED. */
 const TRACES_MAX = 8
@@ -72,8 +72,7 @@ export class NodeTracer {
   }
 
   /** Serves one stream until it ends or `closing` aborts. */
-  async serve(header: unknown, stream: Duplex, closing: AbortSignal): Promise<void> {
-    const target = decodeTarget(header)
+  async serve(target: TraceTarget, stream: Duplex, closing: AbortSignal): Promise<void> {
     const finish = new AbortController()
     const cancel = new AbortController()
     // The manager sends no data, so the first read returns when it half-closes or resets.

@@ -5,20 +5,23 @@ import type { StoreView } from '../../store/view.ts'
 import { requireManager } from '../../api/access/manager.ts'
 import { errorLine, jsonLine } from '../../http/progress-stream.ts'
 import { parameter } from '../../http/request.ts'
-import { route, type Route } from '../../http/router.ts'
+import { skeinRoute, type Route } from '../../http/router.ts'
 import { findService, findTask } from '../../api/lookup.ts'
 import type { ApiComponents } from '../../api/ports.ts'
-import type { TraceRecord, TraceTarget, TraceComponents } from './api-types.ts'
+import type { TraceRecord, TraceTarget } from './api-types.ts'
+import type { MemberTracer } from './member-tracer.ts'
+
+export interface TraceComponents {
+  tracer(): Promise<MemberTracer>
+}
 
 export function traceRoutes(components: ApiComponents & TraceComponents): readonly Route[] {
   return [
-    route('GET', '/skein/trace/{target}', 'change', (request) => {
+    skeinRoute('GET /skein/trace/{target}', 'change', async (request) => {
       const { store } = requireManager(components)
       const target = findTraceTarget(store, parameter(request, 'target'))
-      if (components.tracer === undefined) {
-        throw new SwarmError('UNIMPLEMENTED', 'trace: not available on this node')
-      }
-      const chunks = encode(components.tracer.trace(target, request.signal))
+      const tracer = await components.tracer()
+      const chunks = encode(tracer.trace(target, request.signal))
       return { type: 'stream', status: 200, contentType: 'application/json', chunks }
     }),
   ]

@@ -16,7 +16,9 @@ import {
 import { NodeTracer } from './node-tracer.ts'
 import { SwarmTrace, type SwarmTraceComponents } from './swarm-trace.ts'
 import { TaskSelection } from './task-selection.ts'
-import { decodeReport, decodeTarget, encodeReport, type Report } from './trace-protocol.ts'
+import { decodeReport, encodeReport, type Report } from './trace-protocol.ts'
+import { parseBody } from '../../base/mesh-method.ts'
+import { TRACE_METHOD } from './methods.ts'
 
 const SERVICE = { serviceId: 'web' }
 const NEVER = new AbortController().signal
@@ -153,5 +155,7 @@ test('malformed messages are refused, and a report cannot name its own node', (t
     decodeReport(encodeReport(report as Report).subarray(4))
   t.deepEqual(roundTrip({ Type: 'lost', Count: 1, Node: 'other' }), { Type: 'lost', Count: 1 })
   t.throws(() => roundTrip({ Type: 'lost', Count: -1 }), { code: 'INVALID_ARGUMENT' })
-  t.throws(() => decodeTarget({ taskId: '../x' }), { code: 'INVALID_ARGUMENT' })
+  t.throws(() => parseBody(TRACE_METHOD.header, { taskId: '../x' }, 'header'), {
+    code: 'INVALID_ARGUMENT',
+  })
 })

@@ -67,7 +67,7 @@ export class SwarmTrace {
     }
   }
 
-  /** @yields records as described by `Tracer.trace` */
+  /** @yields records as described by `MemberTracer.trace` */
   async *run(): AsyncGenerator<TraceRecord> {
     const { signal } = this.#control
     if (!this.#liveTasks().some(isStarted)) yield { Type: 'waiting' }

@@ -5,21 +5,19 @@
  */
 import { decode, encode } from 'msgpackr'
 import * as z from 'zod'
-import type { NodeReport, TaskReport, TraceTarget } from './api-types.ts'
+import type { NodeReport, TaskReport } from './api-types.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { encodeFrame } from '../../mesh/streams/frames.ts'
+import { objectId } from './methods.ts'
 
 export type Report = TaskReport | NodeReport
 
 /** The largest report is an exec whose 2 KiB of arguments are all invalid UTF-8. */
 export const REPORT_BYTES_MAX = 16 * 1024
 
-const id = z.string().regex(/^[0-9a-z]{1,32}$/)
 const count = z.int().nonnegative()
 
-const targetSchema = z.union([z.object({ serviceId: id }), z.object({ taskId: id })])
-
-const task = { TaskID: id, Slot: count }
+const task = { TaskID: objectId(), Slot: count }
 const event = {
   Time: z.iso.datetime(),
   ...task,
@@ -50,13 +48,6 @@ const reportSchema = z.discriminatedUnion('Type', [
   z.object({ Type: z.literal('ready') }),
   z.object({ Type: z.literal('lost'), Count: count }),
 ])
-
-/** @throws INVALID_ARGUMENT */
-export function decodeTarget(header: unknown): TraceTarget {
-  const result = targetSchema.safeParse(header)
-  if (result.success) return result.data
-  throw new SwarmError('INVALID_ARGUMENT', 'trace: malformed request', { cause: result.error })
-}
 
 export function encodeReport(report: Report): Uint8Array {
   return encodeFrame(encode(report))

@@ -11,7 +11,6 @@ import { daemonMetrics } from './daemon-metrics.ts'
 import { imageMetrics } from './image-metrics.ts'
 import { linkMetrics } from './link-metrics.ts'
 import { fileSystemMetrics, machineMetrics } from './machine-metrics.ts'
-import { networkPolicyMetrics } from './network-policy-metrics.ts'
 import { raftMetrics } from './raft-metrics.ts'
 import { Renderer } from './renderer.ts'
 import { managerMetrics, membershipMetrics, problemMetrics } from './swarm-metrics.ts'
@@ -33,7 +32,6 @@ const COLLECTORS: readonly Collector<MetricSources>[] = [
   linkMetrics,
   imageMetrics,
   balancerMetrics,
-  networkPolicyMetrics,
 ]
 
 const SUCCESS: MetricDescription = {

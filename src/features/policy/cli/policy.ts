@@ -1,17 +1,10 @@
 /** The `apply`, `show`, `check` and `rm` commands of `skein policy`. */
 import { stringify } from 'yaml'
-import type {
-  PolicyChangeJson,
-  PolicyCheckJson,
-  PolicyJson,
-  PolicyViolationJson,
-} from '../api-types.ts'
+import type { PolicyChangeJson, PolicyCheckJson, PolicyViolationJson } from '../api-types.ts'
 import { printRows, tableText, type Row } from '../../../cli/output/table.ts'
 import { CommandError, FORMAT_FLAG } from '../../../cli/parser/command.ts'
 import type { Command, CommandContext } from '../../../cli/parser/command.ts'
 import { readPolicyFile } from './policy-file.ts'
-
-const PATH = '/skein/policy'
 
 const COLUMNS = ['Type', 'Name', 'Rule', 'Mode', 'Field', 'Reason'].map(
   (field) => [field.toUpperCase(), field] as const,
@@ -25,7 +18,7 @@ export const apply: Command = {
   flags: [],
   async run(context, { positionals: [file = ''] }) {
     const body = readPolicyFile(file)
-    const result = (await context.client.call('POST', PATH, { body })) as PolicyChangeJson
+    const result = await context.client.request('POST /skein/policy', { body })
     const isChanged = result.Changes.length > 0
     printChanges(context, isChanged ? 'Applied the policy:' : 'The policy is unchanged.', result)
     printWarnings(context, result)
@@ -49,9 +42,9 @@ export const check: Command = {
   async run(context, args) {
     const { client, console } = context
     const [file] = args.positionals
-    const result = (await (file === undefined
-      ? client.get(`${PATH}/check`)
-      : client.call('POST', `${PATH}/check`, { body: readPolicyFile(file) }))) as PolicyCheckJson
+    const result = await (file === undefined
+      ? client.request('GET /skein/policy/check')
+      : client.request('POST /skein/policy/check', { body: readPolicyFile(file) }))
     const { Violations: violations } = result
     printWarnings(context, result)
     if (violations.length === 0 && args.text('format') === undefined) {
@@ -74,7 +67,7 @@ export const remove: Command = {
   maximum: 0,
   flags: [],
   async run(context) {
-    const result = (await context.client.call('DELETE', PATH)) as PolicyChangeJson
+    const result = await context.client.request('DELETE /skein/policy')
     const isChanged = result.Changes.length > 0
     printChanges(context, isChanged ? 'Removed the policy:' : 'The swarm has no policy.', result)
     return 0
@@ -92,7 +85,7 @@ export const show: Command = {
     if (format !== 'yaml' && format !== 'json') {
       throw new CommandError(`unknown format "${format}": use yaml or json`)
     }
-    const { Policy: policy } = (await client.get(PATH)) as PolicyJson
+    const { Policy: policy } = await client.request('GET /skein/policy')
     if (format === 'json') console.write(`${JSON.stringify(policy, undefined, 2)}\n`)
     else if (policy !== null) console.write(stringify(policy, { lineWidth: 0 }))
     if (policy === null) {

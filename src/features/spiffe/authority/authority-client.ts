@@ -1,15 +1,15 @@
 /** Requests identities from the managers, on any node. It loads no code for signing. */
-import * as z from 'zod'
 import type { Clock } from '../../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../../base/errors.ts'
 import type { Mesh } from '../../../mesh/ports.ts'
 import { readAuthority } from '../../../store/spiffe-authority.ts'
 import type { StoreView } from '../../../store/view.ts'
 import { waitUntil } from '../../../store/wait-until.ts'
-import { JWT_METHOD, X509_METHOD } from '../protocol.ts'
-import type { JwtRequest, JwtResponse, X509Request, X509Response } from '../protocol.ts'
 import { isIssuedBy, readTrustBundle } from '../trust-bundle.ts'
-import { parseMessage } from './requests.ts'
+import { JWT_METHOD, X509_METHOD } from '../methods.ts'
+import type { JwtResponse, JwtRequest, X509Response, X509Request } from '../methods.ts'
+import type { Loopback } from '../../../mesh/loopback.ts'
+import type { MeshMethod } from '../../../base/mesh-method.ts'
 
 /** Covers the manager's wait for its replica and for other managers' clocks. */
 const REQUEST_TIMEOUT_MS = 7_000
@@ -17,20 +17,11 @@ const REQUEST_TIMEOUT_MS = 7_000
 /** How long to wait for this replica to receive the root that signed a certificate. */
 const CATCH_UP_MS = 3_000
 
-const common = { spiffeId: z.string(), version: z.int() }
-const x509Response = z.object({
-  ...common,
-  certificate: z.instanceof(Uint8Array),
-  lifetimeMs: z.number().positive(),
-  isExpiryGuessed: z.boolean(),
-})
-const jwtResponse = z.object({ ...common, token: z.string() })
-
 export interface ClientComponents {
   readonly store: StoreView
   readonly mesh: Pick<Mesh, 'peer'>
   /** Sends a request to a manager, which may be this node. */
-  readonly request: Mesh['request']
+  readonly request: Loopback['request']
   readonly clock: Clock
 }
 
@@ -45,10 +36,10 @@ export class AuthorityClient {
     this.#nodeId = nodeId
   }
 
+  /** Returns a certificate from a root in this node's bundle. @throws SwarmError */
   async x509(request: X509Request, signal?: AbortSignal): Promise<X509Response> {
     const { store } = this.#components
-    const answer = await this.#ask(X509_METHOD, request, signal)
-    const { version, ...response } = parseMessage(x509Response, answer)
+    const { version, ...response } = await this.#ask(X509_METHOD, request, signal)
     await waitUntil(this.#components, CATCH_UP_MS, () => store.index >= version)
     const { roots = [] } = readTrustBundle(store) ?? {}
     if (roots.some((root) => isIssuedBy(response.certificate, root))) return response
@@ -57,13 +48,16 @@ export class AuthorityClient {
   }
 
   async jwt(request: JwtRequest, signal?: AbortSignal): Promise<JwtResponse> {
-    const answer = await this.#ask(JWT_METHOD, request, signal)
-    const { spiffeId, token } = parseMessage(jwtResponse, answer)
+    const { spiffeId, token } = await this.#ask(JWT_METHOD, request, signal)
     return { spiffeId, token }
   }
 
   /** Tries each reachable manager, because their replicas may differ. Throws the first error. */
-  async #ask(method: string, body: object, signal: AbortSignal | undefined): Promise<unknown> {
+  async #ask<In extends object, Out>(
+    method: MeshMethod<In, Out>,
+    body: In,
+    signal: AbortSignal | undefined,
+  ): Promise<Out> {
     const { store, request } = this.#components
     const options = { timeoutMs: REQUEST_TIMEOUT_MS, ...(signal && { signal }) }
     let failure: SwarmError | undefined

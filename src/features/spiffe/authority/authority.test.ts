@@ -18,6 +18,8 @@ import type { Urgency } from '../../../store/tables/identity-authority.ts'
 import { CONTENT } from '../../../store/tables/secrets.ts'
 import type { Task } from '../../../store/tables/tasks.ts'
 import {
+  serviceDraft,
+  serviceSpec,
   FIXTURE_TIME,
   clusterDraft,
   nodeDraft,
@@ -26,14 +28,26 @@ import {
   writeTo,
 } from '../../../store/testing/fixtures.ts'
 import type { Action, Draft } from '../../../store/transactions/transaction.ts'
-import { CLOCK_METHOD } from '../protocol.ts'
 import { isIssuedBy, readTrustBundle } from '../trust-bundle.ts'
 import { AuthorityClient } from './authority-client.ts'
 import { CATCH_UP_MS, Issuer, REQUEST_LIMIT } from './issuer.ts'
-import { TOKEN_LIFETIME_MS } from './requests.ts'
 import { isUpToDate } from './rotation-progress.ts'
-import { Rotation, URGENT_WAIT_MS } from './rotation.ts'
+import { URGENT_WAIT_MS } from './rotation.ts'
 import { SigningTime } from './signing-time.ts'
+import {
+  JWT_METHOD,
+  PROGRESS_METHOD,
+  X509_METHOD,
+  type X509Request,
+  CLOCK_METHOD,
+} from '../methods.ts'
+import { TOKEN_LIFETIME_MS } from './root-keys.ts'
+import { rotationLoop } from '../feature.ts'
+import { FakeLeadership, testLoops } from '../../../store/testing/loops.ts'
+import { memoryMeshes } from '../../../mesh/testing/memory-meshes.ts'
+import { unchecked } from '../../../base/testing/mesh-methods.ts'
+import { Loopback } from '../../../mesh/loopback.ts'
+import type { LoopHandle } from '../../../store/loops/loop.ts'
 
 const DAY_MS = 86_400_000
 const WEB_ID = 'spiffe://cluster.skein/shop/web'
@@ -62,16 +76,21 @@ function withoutSealing(action: Action): Action {
 class TwoNodes {
   readonly store = new Store()
   readonly clock = new ManualClock()
+  readonly raft = new FakeLeadership()
+  readonly loops = testLoops(this, 'm')
+  readonly meshOf = memoryMeshes((id) => id === 'm')
   readonly issuer = new Issuer({
     store: this.store,
     clock: this.clock,
     sealedSpecs: { decryptSecret: (root) => ({ ...root, [CONTENT]: root.box }) },
-    mesh: { peers: () => [], request: () => Promise.resolve() },
+    mesh: { ...this.meshOf('m'), peers: () => [] },
   })
   /** The certificates that the worker uses. */
   certificates: readonly Uint8Array[] = []
   isWorkerOnline = true
-  #rotation: Rotation | undefined
+  rotation: LoopHandle | undefined
+  /** The next proposals fail with these errors. */
+  readonly failures: Error[] = []
 
   constructor() {
     const manager = nodeDraft('m', { spec: { Role: 'manager', Availability: 'active' } })
@@ -83,7 +102,10 @@ class TwoNodes {
     this.write({ type: 'create', table: 'nodes', object: manager })
     this.write({ type: 'create', table: 'nodes', object: nodeDraft('w') })
     this.addTask('web')
-    this.store.onCommit(() => this.#rotation?.wake())
+    this.meshOf('w').handle(PROGRESS_METHOD, ({ version }) => {
+      if (!this.isWorkerOnline) throw new SwarmError('UNAVAILABLE', 'no link')
+      return isUpToDate(this.store, version, this.certificates)
+    })
   }
 
   write(...actions: readonly Action[]): void {
@@ -96,15 +118,20 @@ class TwoNodes {
     this.write({ type: 'create', table: 'tasks', object })
   }
 
-  async electLeader(): Promise<void> {
-    await this.stop()
+  startRotation(): void {
     const { store, clock } = this
+    const TaskTemplate = taskSpec({ RunOptions: { identity: '/shop/web' } })
+    const object = serviceDraft('web', { ...serviceSpec('web'), TaskTemplate })
+    this.write({ type: 'create', table: 'services', object })
     const propose = (actions: readonly Action[]) => {
+      const failure = this.failures.shift()
+      if (failure !== undefined) return Promise.reject(failure)
       this.write(...actions)
       return Promise.resolve({ index: store.index })
     }
-    this.#rotation = new Rotation(
-      {
+    this.rotation = this.loops.add(
+      rotationLoop({
+        nodeId: 'm',
         store,
         clock,
         random: systemRandom,
@@ -112,18 +139,15 @@ class TwoNodes {
         proposer: { propose },
         keys: { grantDataKey: () => [] },
         mesh: { peer: (id) => linkedPeer(id, this.isWorkerOnline) },
-        request: (_to, _method, body) =>
-          this.isWorkerOnline
-            ? Promise.resolve(isUpToDate(store, body, this.certificates))
-            : Promise.reject(new SwarmError('UNAVAILABLE', 'no link')),
-      },
-      'm',
+        request: this.meshOf('m').request,
+      }),
     )
-    this.#rotation.wake()
   }
 
-  async stop(): Promise<void> {
-    await this.#rotation?.stop()
+  async electLeader(): Promise<void> {
+    this.raft.become('leader')
+    await this.clock.advance(0)
+    await this.rotation?.settled()
   }
 
   async renew(): Promise<Uint8Array> {
@@ -158,8 +182,8 @@ class TwoNodes {
 
 async function setUp(t: ExecutionContext): Promise<TwoNodes> {
   const swarm = new TwoNodes()
-  t.teardown(() => swarm.stop())
-  await swarm.electLeader()
+  t.teardown(() => swarm.loops[Symbol.asyncDispose]())
+  swarm.startRotation()
   await swarm.untilRootsExist()
   return swarm
 }
@@ -250,18 +274,23 @@ test('a stopping task is refused a certificate, and gets tokens only briefly', a
 })
 
 test('malformed requests are refused, and each node has its own rate limit', async (t) => {
-  const { issuer, clock } = await setUp(t)
+  const { issuer, clock, meshOf } = await setUp(t)
+  const manager = new Loopback(meshOf('m'), 'm')
+  manager.handle(X509_METHOD, (body, from) => issuer.x509(body, from))
+  manager.handle(JWT_METHOD, (body, from) => issuer.jwt(body, from))
+  const [x509, jwt] = [unchecked(X509_METHOD.name), unchecked(JWT_METHOD.name)]
   const invalid = { code: 'INVALID_ARGUMENT' }
   for (const key of [undefined, 'text', new Uint8Array(91), newPublicKey('P-384')]) {
-    await t.throwsAsync(issuer.x509({ taskId: 'web', publicKey: key }, 'w'), invalid)
+    await t.throwsAsync(meshOf('w').request('m', x509, { taskId: 'web', publicKey: key }), invalid)
   }
   for (const audience of [undefined, [], [''], ['x'.repeat(1_025)], Array(17).fill('db')]) {
-    await t.throwsAsync(issuer.jwt({ taskId: 'web', audience }, 'w'), invalid)
+    await t.throwsAsync(meshOf('w').request('m', jwt, { taskId: 'web', audience }), invalid)
   }
-  await Promise.allSettled(Array.from({ length: REQUEST_LIMIT.burst }, () => issuer.jwt(0, 'w')))
   const request = { taskId: 'web', audience: ['db'] }
+  await Promise.all(Array.from({ length: REQUEST_LIMIT.burst }, () => issuer.jwt(request, 'w')))
   await t.throwsAsync(issuer.jwt(request, 'w'), { code: 'RESOURCE_EXHAUSTED' })
-  await t.throwsAsync(issuer.jwt(0, 'm'), invalid)
+  await t.throwsAsync(manager.request('m', jwt, 0), invalid)
+  await t.throwsAsync(manager.request('m', jwt, request), { code: 'PERMISSION_DENIED' })
   await t.notThrowsAsync(issuer.x509({ taskId: 'web', publicKey }, 'w'))
   await clock.advance(1_000)
   await t.notThrowsAsync(issuer.jwt(request, 'w'))
@@ -272,9 +301,12 @@ test('a node skips a manager that has missed a rotation, and rejects unknown roo
   await current.retire('planned')
   const other = nodeDraft('a', { spec: { Role: 'manager', Availability: 'active' } })
   current.write({ type: 'create', table: 'nodes', object: other })
-  const clientOf = (ask: (manager: string, body: object) => Promise<unknown>): AuthorityClient => {
-    const { store, clock } = current
-    const request = (to: string, _method: string, body: unknown) => ask(to, Object(body))
+  const clientOf = (
+    ask: (manager: string, body: X509Request) => ReturnType<Issuer['x509']>,
+  ): AuthorityClient => {
+    const { store, clock, meshOf } = current
+    for (const id of ['a', 'm']) meshOf(id).handle(X509_METHOD, (body) => ask(id, body))
+    const { request } = new Loopback(meshOf('w'), 'w')
     return new AuthorityClient({ store, clock, mesh: { peer: linkedPeer }, request }, 'w')
   }
   const asked: string[] = []
@@ -312,10 +344,12 @@ test("expiry dates follow the majority of the managers' clocks that have been se
   ]
   for (const [own, others, expected] of cases) {
     const clock = Object.assign(new ManualClock(), { wallMs: () => own })
+    for (const [position, time] of others.entries()) {
+      swarm.meshOf(String(position)).handle(unchecked(CLOCK_METHOD.name), () => time)
+    }
     const mesh = {
       peers: () => others.map((_time, position) => linkedPeer(String(position))),
-      request: (to: string, method: string) =>
-        Promise.resolve(method === CLOCK_METHOD && others[Number(to)]),
+      ...swarm.meshOf('m'),
     }
     const { nowMs } = await new SigningTime({ store, mesh, clock }).now()
     t.is(nowMs, expected, JSON.stringify([own, others]))
@@ -324,13 +358,14 @@ test("expiry dates follow the majority of the managers' clocks that have been se
 
 test('a worker cannot move expiry dates with its clock or with the time of a report', async (t) => {
   const [now, ahead] = [Date.UTC(2030, 0, 1), Date.UTC(2030, 6, 1)]
-  const { store } = new TwoNodes()
+  const { store, meshOf } = new TwoNodes()
   const meta = { version: 1, createdVersion: 1, createdAt: '', updatedAt: '2099-01-01T00:00:00Z' }
   const list = store.list.bind(store)
   Object.assign(store, {
     list: (table: 'nodes') => list(table).map((row) => (row.id === 'w' ? { ...row, meta } : row)),
   })
-  const mesh = { peers: () => [linkedPeer('w')], request: () => Promise.resolve(ahead) }
+  meshOf('w').handle(CLOCK_METHOD, () => ahead)
+  const mesh = { ...meshOf('m'), peers: () => [linkedPeer('w')] }
   const timeAt = (own: number) => {
     const clock = Object.assign(new ManualClock(), { wallMs: () => own })
     return new SigningTime({ store, mesh, clock }).now()
@@ -384,4 +419,20 @@ test('an urgent rotation waits briefly for a slow node, and not for an offline o
     roots.map(({ id }) => exposed.includes(id)),
     [false, false],
   )
+})
+
+test('a rotation waits for the barrier of a new leader, and retries after an unexpected error', async (t) => {
+  const swarm = await setUp(t)
+  const barrier = Promise.withResolvers<void>()
+  swarm.raft.barrier = () => barrier.promise
+  swarm.raft.become('leader')
+  swarm.failures.push(new TypeError('unexpected'))
+  swarm.write(...retireRoots(swarm.store, { urgency: 'planned', areKeysExposed: false }))
+  await swarm.rotation?.settled()
+  t.is(swarm.failures.length, 1, 'nothing has been proposed')
+
+  barrier.resolve()
+  await until(() => swarm.failures.length === 0)
+  await swarm.clock.advance(1_000)
+  await t.notThrowsAsync(swarm.untilRootsExist())
 })

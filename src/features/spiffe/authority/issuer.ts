@@ -4,9 +4,10 @@
  * for the node that ran it, and with a root that the rest of the swarm drops if it revokes that
  * node. It refuses a node whose replica has a newer authority than its own.
  */
+import { createPublicKey } from 'node:crypto'
 import { BoundedMap } from '../../../base/bounded-map.ts'
 import type { Clock } from '../../../base/clock.ts'
-import { SwarmError } from '../../../base/errors.ts'
+import { SwarmError, invalidArgument } from '../../../base/errors.ts'
 import { TokenBuckets } from '../../../base/token-buckets.ts'
 import type { SealedSpecs } from '../../../cluster/keys/sealed-specs.ts'
 import type { Mesh } from '../../../mesh/ports.ts'
@@ -18,10 +19,9 @@ import { CONTENT } from '../../../store/tables/secrets.ts'
 import { compareTaskStates, isTerminal, type Task } from '../../../store/tables/tasks.ts'
 import type { StoreView } from '../../../store/view.ts'
 import { waitUntil } from '../../../store/wait-until.ts'
-import type { JwtResponse, X509Response } from '../protocol.ts'
-import { TOKEN_LIFETIME_MS, jwtRequest, parseMessage, x509Request } from './requests.ts'
-import { RootKeys } from './root-keys.ts'
+import { TOKEN_LIFETIME_MS, RootKeys } from './root-keys.ts'
 import { SigningTime } from './signing-time.ts'
+import type { JwtRequest, X509Request, JwtResponse, X509Response } from '../methods.ts'
 
 /**
  * Requests per node. A burst covers a node that renews the identities of all its services. Tokens
@@ -35,6 +35,9 @@ export const CATCH_UP_MS = 3_000
 /** Time that a task may need to drain its connections, in addition to its stop grace period. */
 const STOPPING_MS = 60_000
 const STOPPING_TASKS_MAX = 10_000
+
+/** The length of a P-256 SubjectPublicKeyInfo with an uncompressed point. */
+const PUBLIC_KEY_BYTES = 91
 
 export interface IssuerComponents {
   readonly store: StoreView
@@ -67,9 +70,11 @@ export class Issuer {
   }
 
   /** @throws INVALID_ARGUMENT, PERMISSION_DENIED, RESOURCE_EXHAUSTED, UNAVAILABLE */
-  async x509(body: unknown, from: string): Promise<Versioned<X509Response>> {
+  async x509(request: X509Request, from: string): Promise<Versioned<X509Response>> {
     this.#charge(from, 'certificates')
-    const request = parseMessage(x509Request, body)
+    if (!isP256Key(request.publicKey)) {
+      throw invalidArgument('identity: invalid publicKey: must be an ECDSA P-256 public key')
+    }
     const { task, authority, ...subject } = await this.#authorise(request, from)
     if (isStopping(task)) throw denial(task.id, 'it is being stopped')
     const { lifetimeMs } = authority.spec
@@ -81,9 +86,8 @@ export class Issuer {
   }
 
   /** @throws the same errors as {@link x509} */
-  async jwt(body: unknown, from: string): Promise<Versioned<JwtResponse>> {
+  async jwt(request: JwtRequest, from: string): Promise<Versioned<JwtResponse>> {
     this.#charge(from, 'tokens')
-    const request = parseMessage(jwtRequest, body)
     const { task, authority, ...subject } = await this.#authorise(request, from)
     if (this.#shouldHaveStopped(task)) throw denial(task.id, 'it should have stopped by now')
     const keys = await this.#keysOf(authority)
@@ -100,7 +104,7 @@ export class Issuer {
   }
 
   async #authorise(
-    { taskId, version }: { readonly taskId: string; readonly version: number },
+    { taskId, version = 0 }: X509Request | JwtRequest,
     from: string,
   ): Promise<Grant> {
     const { store } = this.#components
@@ -149,6 +153,16 @@ export class Issuer {
 /** The desired state of a job's task is `complete` for as long as it should run. */
 function isStopping({ desiredState }: Task): boolean {
   return compareTaskStates(desiredState, 'complete') > 0
+}
+
+function isP256Key(bytes: Uint8Array): boolean {
+  if (bytes.length !== PUBLIC_KEY_BYTES) return false
+  try {
+    const key = createPublicKey({ key: Buffer.from(bytes), format: 'der', type: 'spki' })
+    return key.asymmetricKeyDetails?.namedCurve === 'prime256v1'
+  } catch {
+    return false
+  }
 }
 
 function denial(taskId: string, reason: string): SwarmError {

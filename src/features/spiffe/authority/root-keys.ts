@@ -13,6 +13,9 @@ import { spiffeId } from '../../../store/specs/spiffe-id.ts'
 import type { AuthorityRoot } from '../../../store/tables/identity-authority.ts'
 import { CONTENT } from '../../../store/tables/secrets.ts'
 
+/** Tokens cannot be revoked individually, so they are short-lived. */
+export const TOKEN_LIFETIME_MS = 5 * 60_000
+
 const { subtle } = webcrypto
 
 const ECDSA = { name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256' }

@@ -1,19 +1,18 @@
 /** Finds the nodes that a rotation is waiting for. */
 import { isSwarmError } from '../../../base/errors.ts'
-import type { Mesh } from '../../../mesh/ports.ts'
-import { isRecord } from '../../../store/plain-value.ts'
 import { readAuthority, signerOf } from '../../../store/spiffe-authority.ts'
 import { isTerminal } from '../../../store/tables/tasks.ts'
 import type { StoreView } from '../../../store/view.ts'
-import { PROGRESS_METHOD } from '../protocol.ts'
+import { PROGRESS_METHOD } from '../methods.ts'
 import { isIssuedBy } from '../trust-bundle.ts'
+import type { Loopback } from '../../../mesh/loopback.ts'
 
 const PROGRESS_TIMEOUT_MS = 2_000
 
 export interface ProgressComponents {
   readonly store: StoreView
   /** Sends a request to any node, including this one. */
-  readonly request: Mesh['request']
+  readonly request: Loopback['request']
 }
 
 /** Returns the nodes that run a task with an identity, or are about to. */
@@ -28,12 +27,12 @@ export function nodesWithIdentities(store: StoreView): readonly string[] {
 /** Returns those of `nodeIds` that do not confirm that they are up to date. */
 export async function laggingNodes(
   { store, request }: ProgressComponents,
-  nodeIds: readonly string[],
+  nodeIds: readonly string[] = nodesWithIdentities(store),
 ): Promise<readonly string[]> {
   const body = { version: readAuthority(store)?.meta.version ?? 0 }
   const confirms = async (id: string): Promise<boolean> => {
     try {
-      return (await request(id, PROGRESS_METHOD, body, { timeoutMs: PROGRESS_TIMEOUT_MS })) === true
+      return await request(id, PROGRESS_METHOD, body, { timeoutMs: PROGRESS_TIMEOUT_MS })
     } catch (error) {
       if (isSwarmError(error)) return false
       throw error
@@ -49,12 +48,12 @@ export async function laggingNodes(
  */
 export function isUpToDate(
   store: StoreView,
-  body: unknown,
+  version: number,
   certificates: readonly Uint8Array[],
 ): boolean {
   const authority = readAuthority(store)
   const signer = authority && signerOf(authority)
-  if (authority === undefined || signer === undefined || !isRecord(body)) return false
-  if (typeof body['version'] !== 'number' || authority.meta.version < body['version']) return false
+  if (authority === undefined || signer === undefined) return false
+  if (authority.meta.version < version) return false
   return certificates.every((certificate) => isIssuedBy(certificate, signer.certificate))
 }

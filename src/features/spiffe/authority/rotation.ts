@@ -11,12 +11,7 @@
  * urgent one waits a few seconds for each step, and only for the nodes that are reachable.
  */
 import { backoffMs } from '../../../base/backoff.ts'
-import type { Clock, Timer } from '../../../base/clock.ts'
-import { isSwarmError } from '../../../base/errors.ts'
-import { LatestTask } from '../../../base/latest-task.ts'
 import { newIdentifiers } from '../../../base/identifiers.ts'
-import type { Logger } from '../../../base/log.ts'
-import type { Random } from '../../../base/random.ts'
 import type { ClusterKeys } from '../../../cluster/keys/cluster-keys.ts'
 import type { Mesh } from '../../../mesh/ports.ts'
 import {
@@ -28,9 +23,10 @@ import {
 } from '../../../store/spiffe-authority.ts'
 import type { IdentityAuthority, Urgency } from '../../../store/tables/identity-authority.ts'
 import type { Action, Proposer } from '../../../store/transactions/transaction.ts'
-import { TOKEN_LIFETIME_MS } from './requests.ts'
-import { generateRoot } from './root-keys.ts'
+import { TOKEN_LIFETIME_MS, generateRoot } from './root-keys.ts'
 import { laggingNodes, nodesWithIdentities, type ProgressComponents } from './rotation-progress.ts'
+import type { BaseComponents } from '../../../base/components.ts'
+import type { LoopBody, NextPass } from '../../../store/loops/loop.ts'
 
 /** The root that signs, and the next one. */
 const ROOTS_IN_USE = 2
@@ -38,17 +34,15 @@ const ROOTS_IN_USE = 2
 /** The longest that each step of an urgent rotation waits for the nodes. */
 export const URGENT_WAIT_MS = 5_000
 
-/** Intervals at which lagging nodes are asked again, and failed steps are retried. */
+/** Intervals at which lagging nodes are asked again. */
 const PLANNED_BACKOFF = { minMs: 100, maxMs: 30_000 }
 const URGENT_BACKOFF = { minMs: 100, maxMs: 500 }
 
-export interface RotationComponents extends ProgressComponents {
+export interface RotationComponents extends BaseComponents, ProgressComponents {
+  readonly nodeId: string
   readonly proposer: Proposer
   readonly keys: Pick<ClusterKeys, 'grantDataKey'>
   readonly mesh: Pick<Mesh, 'peer'>
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
 }
 
 /** What the leader has seen since one version of the authority was written. */
@@ -60,56 +54,28 @@ interface Wait {
   attempts: number
 }
 
-export class Rotation {
+export class Rotation implements LoopBody {
   readonly #components: RotationComponents
-  readonly #nodeId: string
-  readonly #task: LatestTask<void>
-  readonly #stop = new AbortController()
-  #timer: Timer | undefined
+  readonly #signal: AbortSignal
   #wait: Wait | undefined
 
-  constructor(components: RotationComponents, nodeId: string) {
+  constructor(components: RotationComponents, signal: AbortSignal) {
     this.#components = components
-    this.#nodeId = nodeId
-    this.#task = new LatestTask(
-      () => this.#attempt(),
-      (error) => components.log.error({ err: error }, 'the identity rotation failed'),
-    )
+    this.#signal = signal
   }
 
-  /** Call this at the start, and whenever the authority has changed. */
-  wake(): void {
-    this.#task.request()
-  }
-
-  async stop(): Promise<void> {
-    this.#stop.abort()
-    await this.#task.settled()
-    this.#timer?.cancel()
-  }
-
-  async #attempt(): Promise<void> {
-    const { store, proposer, clock, log } = this.#components
-    const { signal } = this.#stop
-    this.#timer?.cancel()
+  async pass(): Promise<NextPass> {
+    const { store, proposer, log } = this.#components
     const authority = readAuthority(store)
-    if (signal.aborted || (authority !== undefined && isSettled(authority))) return
+    if (authority !== undefined && isSettled(authority)) return Infinity
     const wait = this.#waitFor(authority)
-    try {
-      const step = await this.#nextStep(authority, wait)
-      if (step !== undefined && readAuthority(store) === authority) {
-        await proposer.propose(step.actions, { signal })
-        log.info({ step: step.name }, 'changed the identity authority')
-      }
-    } catch (error) {
-      if (!isSwarmError(error)) throw error
-      if (!this.#stop.signal.aborted && error.code !== 'OUT_OF_SEQUENCE') {
-        log.warn({ err: error }, 'could not change the identity authority yet')
-      }
+    const step = await this.#nextStep(authority, wait)
+    if (step !== undefined && readAuthority(store) === authority) {
+      await proposer.propose(step.actions, { signal: this.#signal })
+      log.info({ step: step.name }, 'changed the identity authority')
     }
     const backoff = authority && isUrgent(authority) ? URGENT_BACKOFF : PLANNED_BACKOFF
-    this.#timer = clock.after(backoffMs(wait.attempts, backoff), () => this.wake())
-    wait.attempts += 1
+    return backoffMs(wait.attempts++, backoff)
   }
 
   #waitFor(authority: IdentityAuthority | undefined): Wait {
@@ -144,13 +110,13 @@ export class Rotation {
   }
 
   async #addRoots(authority: IdentityAuthority | undefined): Promise<readonly Action[]> {
-    const { store, keys, random } = this.#components
+    const { nodeId, store, keys, random } = this.#components
     const { roots: kept = [], signerId = '' } = authority ?? {}
     const count = ROOTS_IN_USE - kept.filter(({ retiring }) => !retiring).length
     const { trustDomain } = identitySettings(store)
     const ids = newIdentifiers(random, count)
     const added = await Promise.all(ids.map((id) => generateRoot(id, trustDomain)))
-    const self = store.get('nodes', this.#nodeId)
+    const self = store.get('nodes', nodeId)
     return [
       writeAuthority(store, { roots: [...kept, ...added], signerId: signerId || (ids[0] ?? '') }),
       // Rewriting this node's copy of the data key conflicts with a concurrent rotation of that

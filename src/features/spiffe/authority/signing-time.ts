@@ -10,7 +10,7 @@ import { isSwarmError } from '../../../base/errors.ts'
 import { sharedCall } from '../../../base/shared-call.ts'
 import type { Mesh } from '../../../mesh/ports.ts'
 import type { StoreView } from '../../../store/view.ts'
-import { CLOCK_METHOD } from '../protocol.ts'
+import { CLOCK_METHOD } from '../methods.ts'
 
 /** A clock that shows an earlier time has not been set, because this code did not exist then. */
 const EARLIEST_MS = Date.UTC(2026, 0, 1)
@@ -81,8 +81,7 @@ export class SigningTime {
   async #ask(nodeId: string): Promise<readonly number[]> {
     const options = { timeoutMs: PEER_TIMEOUT_MS, isIncidental: true }
     try {
-      const answer = await this.#components.mesh.request(nodeId, CLOCK_METHOD, {}, options)
-      return typeof answer === 'number' && Number.isFinite(answer) ? [answer] : []
+      return [await this.#components.mesh.request(nodeId, CLOCK_METHOD, {}, options)]
     } catch (error) {
       if (isSwarmError(error)) return []
       throw error

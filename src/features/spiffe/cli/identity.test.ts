@@ -15,7 +15,7 @@ const STACK = 'com.docker.stack.namespace'
 
 /** The fixture has no leader loops, so this adds the roots to an authority that has none. */
 async function setUp(t: ExecutionContext) {
-  const fixture = await manager({ identities: { laggingNodes: () => Promise.resolve(['n9']) } })
+  const fixture = await manager({ laggingNodes: () => Promise.resolve(['n9']) })
   t.teardown(() => fixture.close())
   const { store, proposer } = fixture.swarm
   const generated = await Promise.all(['first', 'second'].map((id) => generateRoot(id, 'test')))

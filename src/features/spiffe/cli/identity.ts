@@ -1,6 +1,6 @@
 /** The `show`, `update`, `rotate` and `bundle` commands of `skein identity`. */
 import { X509Certificate } from 'node:crypto'
-import type { IdentityJson, SpiffeBundleJson } from '../api-types.ts'
+import type { IdentityJson } from '../api-types.ts'
 import { pluralise } from '../../../base/wording.ts'
 import { formatGoDuration, parseDuration } from '../../../formats/quantity.ts'
 import { field } from '../../../cli/output/node-text.ts'
@@ -12,7 +12,6 @@ import {
 } from '../../../cli/parser/command.ts'
 import { printObject } from '../../../cli/commands/inspect.ts'
 
-const PATH = '/skein/identity'
 const DAY_NS = 86_400e9
 
 export const show: Command = {
@@ -22,7 +21,7 @@ export const show: Command = {
   maximum: 0,
   flags: [OBJECT_FORMAT_FLAG],
   async run(context, args) {
-    const identity = (await context.client.get(PATH)) as IdentityJson
+    const identity = await context.client.request('GET /skein/identity')
     if (!(await printObject(context, args, identity))) context.console.write(identityText(identity))
     return 0
   },
@@ -57,7 +56,7 @@ export const update: Command = {
       TrustDomain,
       Lifetime: lifetime === undefined ? undefined : parseLifetime(lifetime),
     }
-    const identity = (await client.call('POST', `${PATH}/update`, { body })) as IdentityJson
+    const identity = await client.request('POST /skein/identity/update', { body })
     console.write(identityText(identity))
     if (lifetime !== undefined && identity.Services.length > 0) {
       console.writeError(
@@ -83,7 +82,7 @@ export const rotate: Command = {
   ],
   async run({ client, console }, args) {
     const query = args.flag('force') ? { force: '1' } : {}
-    const { Rotation } = (await client.call('POST', `${PATH}/rotate`, { query })) as IdentityJson
+    const { Rotation } = await client.request('POST /skein/identity/rotate', { query })
     if (!args.flag('force')) {
       console.write('Started the rotation. To follow it: skein identity show\n')
       return 0
@@ -114,7 +113,7 @@ export const bundle: Command = {
     },
   ],
   async run({ client, console }, args) {
-    const document = (await client.get(`${PATH}/bundle`)) as SpiffeBundleJson
+    const document = await client.request('GET /skein/identity/bundle')
     const certificates = document.keys
       .flatMap(({ x5c = [] }) => x5c)
       .map((base64) => new X509Certificate(Buffer.from(base64, 'base64')).toString())

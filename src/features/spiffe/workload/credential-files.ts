@@ -12,7 +12,7 @@ import type { ClusterKeys } from '../../../cluster/keys/cluster-keys.ts'
 import { makeDirectoryDurably, removeDurably } from '../../../host/files/durable-directory.ts'
 import { readPrivateFile } from '../../../identity/key-file.ts'
 import { sealForNode } from '../../../identity/node-encryption.ts'
-import type { TrustBundle } from '../protocol.ts'
+import type { TrustBundle } from '../trust-bundle.ts'
 
 /** An X.509 identity, with everything that a task needs to use it. */
 export interface Svid {

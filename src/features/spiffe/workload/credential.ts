@@ -16,9 +16,10 @@ import type { Logger } from '../../../base/log.ts'
 import type { Random } from '../../../base/random.ts'
 import { RetryLoop } from '../../../base/retry-loop.ts'
 import { spiffeId as formatId } from '../../../store/specs/spiffe-id.ts'
-import type { TrustBundle, X509Response } from '../protocol.ts'
 import { isIssuedBy } from '../trust-bundle.ts'
 import type { CredentialFiles, Svid } from './credential-files.ts'
+import type { TrustBundle } from '../trust-bundle.ts'
+import type { X509Response } from '../methods.ts'
 
 const BACKOFF = { backoffMinMs: 500, backoffMaxMs: 60_000 }
 

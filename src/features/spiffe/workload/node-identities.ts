@@ -6,37 +6,35 @@
 import { createHash } from 'node:crypto'
 import type { Agent } from '../../../agent/agent.ts'
 import type { TaskWait } from '../../../agent/task-hooks.ts'
-import type { Clock } from '../../../base/clock.ts'
-import { isSwarmError } from '../../../base/errors.ts'
-import { LatestTask } from '../../../base/latest-task.ts'
-import type { Logger } from '../../../base/log.ts'
-import type { Random } from '../../../base/random.ts'
+import { SwarmError, isSwarmError } from '../../../base/errors.ts'
 import { SerialQueue } from '../../../base/serial-queue.ts'
 import type { Mesh } from '../../../mesh/ports.ts'
 import type { TaskPlan } from '../../../runtime/executor.ts'
-import type { TaskDirectories } from '../../../runtime/task-directory.ts'
 import { shouldRestart } from '../../../store/specs/restart-policy.ts'
 import { compareTaskStates, isTerminal, type Task } from '../../../store/tables/tasks.ts'
-import type { Commit, StoreView } from '../../../store/view.ts'
-import type { Authority } from '../protocol.ts'
+import type { StoreView } from '../../../store/view.ts'
 import { readTrustBundle } from '../trust-bundle.ts'
 import { Credential } from './credential.ts'
-import type { CredentialFiles } from './credential-files.ts'
 import { GrpcServer } from './grpc-server.ts'
 import { hasSocket, listenForTask, removeSocket, withSocket } from './task-socket.ts'
 import { WorkloadApi } from './workload-api.ts'
+import type { BaseComponents } from '../../../base/components.ts'
+import type { LoopHandle, Loops } from '../../../store/loops/loop.ts'
+import { AuthorityClient, type ClientComponents } from '../authority/authority-client.ts'
+import { TaskDirectories } from '../../../runtime/task-directory.ts'
+import { CredentialFiles } from './credential-files.ts'
+import type { SwarmMember } from '../../../cluster/member.ts'
+import { truncateReportText } from '../../../store/report-limits.ts'
 
-export interface IdentitiesComponents {
+export interface IdentitiesComponents extends BaseComponents {
   readonly nodeId: string
   readonly store: StoreView
   readonly mesh: Pick<Mesh, 'onPeer'>
   readonly agent: Pick<Agent, 'tasks' | 'onChange'>
-  readonly authority: Authority
+  readonly authority: AuthorityClient
   readonly directories: Pick<TaskDirectories, 'path'>
   readonly files: CredentialFiles
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
+  readonly loops: Loops
   /** Aborts before the agent stops, after which its list of tasks is incomplete. */
   readonly signal: AbortSignal
 }
@@ -52,6 +50,22 @@ export interface CertificateReport {
   readonly problem: string | undefined
 }
 
+/** `directory` holds the certificates. */
+export function openIdentities(
+  components: BaseComponents &
+    Pick<IdentitiesComponents & ClientComponents, 'agent' | 'signal' | 'request'>,
+  { nodeId, store, mesh, keys, loops }: SwarmMember,
+  { dataDirectory, directory }: { readonly dataDirectory: string; readonly directory: string },
+): NodeIdentities {
+  const shared = { ...components, nodeId, store, mesh, keys, loops }
+  return new NodeIdentities({
+    ...shared,
+    authority: new AuthorityClient(shared, nodeId),
+    directories: new TaskDirectories(dataDirectory),
+    files: new CredentialFiles(shared, { directory, peerId: mesh.self.peerId }),
+  })
+}
+
 export class NodeIdentities {
   readonly #components: IdentitiesComponents
   /** By {@link credentialName}. */
@@ -60,35 +74,36 @@ export class NodeIdentities {
   readonly #sockets = new Map<string, AsyncDisposable>()
   /** Serialises all changes to the two maps. */
   readonly #queue = new SerialQueue()
-  readonly #reconciler: LatestTask<void>
-  readonly #subscriptions = new DisposableStack()
+  readonly #loop: LoopHandle
+  readonly #unsubscribe: () => void
   /** Whether the directory may hold a file that no credential owns. */
   #hasStaleFiles = true
 
   constructor(components: IdentitiesComponents) {
     this.#components = components
-    const { agent, store, mesh, authority, log } = components
-    this.#reconciler = new LatestTask(
-      () => this.#queue.run(() => this.#reconcile()),
-      (error) => log.error({ err: error }, 'cannot update the identities of tasks'),
-    )
-    this.#subscriptions.defer(agent.onChange(() => this.#reconciler.request()))
-    this.#subscriptions.defer(store.onCommit((commit) => this.#onCommit(commit)))
-    this.#subscriptions.defer(
-      mesh.onPeer(({ nodeId, reachable }) => {
-        if (!reachable || store.get('nodes', nodeId)?.spec.Role !== 'manager') return
-        for (const credential of this.#credentials.values()) credential.retrySoon()
+    const { agent, store, mesh, loops } = components
+    this.#loop = loops.add({
+      name: 'task identities',
+      runsOn: 'all',
+      subscribe: (wake) => agent.onChange(wake),
+      load: () => ({
+        pass: () => this.#queue.run(() => this.#reconcile()),
+        markAll: () => this.#refresh(),
+        onChange: ({ table }) => {
+          if (table === 'identityAuthority') this.#refresh()
+        },
       }),
-    )
-    authority.trackCertificates(() =>
-      [...this.#credentials.values()].flatMap(({ svid }) => (svid ? [svid.certificate] : [])),
-    )
+    })
+    this.#unsubscribe = mesh.onPeer(({ nodeId, reachable }) => {
+      if (!reachable || store.get('nodes', nodeId)?.spec.Role !== 'manager') return
+      for (const credential of this.#credentials.values()) credential.retrySoon()
+    })
   }
 
   /** Serves the tasks that an earlier daemon has started. Never rejects. */
   async adopt(): Promise<void> {
-    this.#reconciler.request()
-    await this.#reconciler.settled()
+    this.#loop.wake()
+    await this.#loop.settled()
   }
 
   /** Waits for the task's certificate, opens its socket, and returns the plan that mounts it. */
@@ -106,29 +121,41 @@ export class NodeIdentities {
     return [...byPath.values()]
   }
 
+  /** Lists the invalid identities. The text omits the causes, so that it rarely changes. */
+  describe(): { readonly identityProblem?: string } {
+    const messages = this.certificates().flatMap(({ path, defect }) =>
+      defect === undefined ? [] : [`the SPIFFE identity ${path} ${defect}`],
+    )
+    if (messages.length === 0) return {}
+    return { identityProblem: truncateReportText(messages.toSorted().join('; ')) }
+  }
+
+  /** Returns the DER-encoded certificates that a rotation must see replaced. */
+  certificatesInUse(): readonly Uint8Array[] {
+    return [...this.#credentials.values()].flatMap(({ svid }) => (svid ? [svid.certificate] : []))
+  }
+
   /** Stops serving, and keeps the files for the next daemon. The signal must have aborted. */
   async close(): Promise<void> {
-    this.#subscriptions.dispose()
+    this.#unsubscribe()
+    await this.#loop[Symbol.asyncDispose]()
     await this.#queue.settled()
     for (const id of this.#sockets.keys()) await this.#closeSocket(id)
     await Promise.all([...this.#credentials.values()].map((credential) => credential.close()))
   }
 
-  #onCommit(commit: Commit): void {
-    const isRelevant =
-      commit.type === 'restored' ||
-      commit.changes.some(({ table }) => table === 'identityAuthority')
-    if (!isRelevant) return
+  #refresh(): void {
     for (const credential of this.#credentials.values()) credential.refresh()
   }
 
   async #reconcile(): Promise<void> {
-    const { agent, directories, signal, log } = this.#components
+    const { agent, directories, signal } = this.#components
     if (signal.aborted) return
     const tasks = agent.tasks().filter((task) => needsCredential(task))
     const live = new Set(
       tasks.filter(({ status }) => !isTerminal(status.state)).map(({ id }) => id),
     )
+    let failure: SwarmError | undefined
     for (const task of tasks) {
       try {
         await this.#credentialOf(task)
@@ -136,7 +163,9 @@ export class NodeIdentities {
         if (isAdopted && hasSocket(directories.path(task.id))) await this.#openSocket(task)
       } catch (error) {
         if (isSwarmError(error, 'SHUTTING_DOWN')) return
-        log.error({ err: error, task: task.id }, 'cannot serve the Workload API to a task')
+        // One task must not hold up the others.
+        const message = `task ${task.id}: cannot serve the Workload API`
+        failure ??= new SwarmError('RUNTIME_FAILED', message, { cause: error })
       }
     }
     for (const id of this.#sockets.keys()) {
@@ -145,6 +174,7 @@ export class NodeIdentities {
       await removeSocket(directories.path(id))
     }
     await this.#keepCredentials(tasks.map((task) => credentialName(task)))
+    if (failure !== undefined) throw failure
   }
 
   async #keepCredentials(names: readonly string[]): Promise<void> {

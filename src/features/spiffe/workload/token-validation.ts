@@ -3,7 +3,7 @@ import { createLocalJWKSet } from 'jose/jwks/local'
 import { jwtVerify } from 'jose/jwt/verify'
 import type { JSONWebKeySet, JWTPayload } from 'jose'
 import { SwarmError, errorText } from '../../../base/errors.ts'
-import type { TrustBundle } from '../protocol.ts'
+import type { TrustBundle } from '../trust-bundle.ts'
 
 /** How long a token is accepted after it has expired, in case this node's clock is ahead. */
 const CLOCK_TOLERANCE_SECONDS = 60

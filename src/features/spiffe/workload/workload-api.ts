@@ -6,12 +6,12 @@ import type { Clock } from '../../../base/clock.ts'
 import { deadline, rejectOnAbort } from '../../../base/deadline.ts'
 import { SwarmError, errorText, isSwarmError } from '../../../base/errors.ts'
 import { TokenBuckets } from '../../../base/token-buckets.ts'
-import type { JwtResponse } from '../protocol.ts'
 import type { Credential } from './credential.ts'
 import type { Svid } from './credential-files.ts'
 import type { Call } from './grpc-server.ts'
 import { messages, toStruct, type MessageName } from './messages.ts'
 import { validateToken } from './token-validation.ts'
+import type { JwtResponse } from '../methods.ts'
 
 /** Protects against server-side request forgery, which cannot usually set a header. */
 const REQUIRED_HEADER = 'workload.spiffe.io'

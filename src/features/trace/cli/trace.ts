@@ -4,7 +4,6 @@ import type { TraceEvent, TraceRecord } from '../api-types.ts'
 import { hasErrno } from '../../../base/errors.ts'
 import { printableLine } from '../../../base/printable.ts'
 import { pluralise, shellWord } from '../../../base/wording.ts'
-import { readJsonLines } from '../../../client/connection.ts'
 import { shortId } from '../../../cli/output/human.ts'
 import { checkTemplate } from '../../../cli/output/template.ts'
 import type { Arguments } from '../../../cli/parser/arguments.ts'
@@ -28,11 +27,9 @@ export const trace: Command = {
     const [reference = ''] = args.positionals
     if (reference === '') throw new CommandError('give the name or ID of a service or task')
     checkTemplate(args.text('format') ?? '')
-    const path = `/skein/trace/${encodeURIComponent(reference)}`
-    const response = await context.client.open('GET', path)
+    const options = { parameters: { target: reference }, hasOwnConnection: true }
     try {
-      for await (const line of readJsonLines(response)) {
-        const record = line as TraceRecord | { readonly error: string }
+      for await (const record of context.client.lines('GET /skein/trace/{target}', options)) {
         if ('error' in record) throw new CommandError(record.error)
         await print(context, args, record)
       }

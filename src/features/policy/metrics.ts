@@ -1,8 +1,12 @@
 /** The packets that the policy's network rules have refused on this node. */
-import type { RuleCount } from '../../../network/policy/policy-reconciler.ts'
-import type { RuleMode } from '../../../store/tables/policy.ts'
-import { collector, counter, sample } from '../../../monitoring/collector.ts'
-import type { MetricSources } from '../metric-sources.ts'
+import type { RuleCount } from '../../network/policy/policy-reconciler.ts'
+import type { RuleMode } from '../../store/tables/policy.ts'
+import { collector, counter, sample } from '../../monitoring/collector.ts'
+
+export interface RuleCountSource {
+  /** Returns undefined on a node without a data plane. */
+  ruleCounts(): Promise<readonly RuleCount[] | undefined>
+}
 
 function packets(wanted: RuleMode) {
   return (counts: readonly RuleCount[]) =>
@@ -13,7 +17,7 @@ function packets(wanted: RuleMode) {
       )
 }
 
-const readCounts = (sources: MetricSources) => sources.ruleCounts()
+const readCounts = (sources: RuleCountSource) => sources.ruleCounts()
 
 export const networkPolicyMetrics = collector('network_policy', readCounts, [
   counter(
