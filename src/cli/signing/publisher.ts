@@ -3,7 +3,7 @@
  * against the root that this machine has pinned, merges it with the local copy and applies the
  * command's change. If another signer publishes first, it starts again.
  */
-import { repositoryFiles, repositoryJson, type TrustJson } from '../../features/trust/api-types.ts'
+import { repositoryFiles, repositoryJson } from '../../trust/tuf/repository-json.ts'
 import { nameList } from '../../base/wording.ts'
 import { ApiError } from '../../client/connection.ts'
 import { REPOSITORY_BYTES_MAX, repositoryBytes } from '../../store/tables/trust.ts'
@@ -61,7 +61,7 @@ export interface Publication {
 type Signed = Pick<Repository, 'files' | 'version' | 'catalogue'>
 
 export async function fetchFiles({ client }: CommandContext): Promise<RepositoryFiles | undefined> {
-  const { Repository: json } = (await client.get('/skein/trust')) as TrustJson
+  const { Repository: json } = await client.request('GET /skein/trust')
   return json === null ? undefined : repositoryFiles(json)
 }
 
@@ -179,7 +179,7 @@ export class Publisher {
     const { files, expiry } = await this.#signFiles({ roots, version, catalogue }, publication)
     const isOnline = publication.isOffline !== true
     const body = { ...repositoryJson(files), BaseVersion: remoteVersion }
-    if (isOnline) await context.client.call('POST', '/skein/trust', { body })
+    if (isOnline) await context.client.request('POST /skein/trust', { body })
     await this.directory.save({ roots: known, version, catalogue })
 
     if (remote !== undefined) this.#reportMerge(local.catalogue, remote.catalogue, merged)

@@ -6,7 +6,7 @@ import { SwarmError } from '../../base/errors.ts'
 import type { ImagePacks, ImportOptions } from '../../image/packs/ports.ts'
 import { json } from '../../http/reply.ts'
 import type { ApiRequest } from '../../http/request.ts'
-import { route, type Route } from '../../http/router.ts'
+import { skeinRoute, type Route } from '../../http/router.ts'
 import type { ApiComponents } from '../../api/ports.ts'
 import { lookupForNewImage } from '../../api/services/image-lookup.ts'
 import { decodeRegistryAuth } from '../../api/images/registry-auth.ts'
@@ -18,7 +18,7 @@ export interface PackComponents {
 export function packRoutes(components: ApiComponents & PackComponents): readonly Route[] {
   const { imagePacks: packs } = components
   return [
-    route('POST', '/skein/packs/prepare', 'change', async ({ query, signal, registryAuth }) => {
+    skeinRoute('POST /skein/packs/prepare', 'change', async ({ query, signal, registryAuth }) => {
       const options = {
         platforms: query.getAll('platform'),
         credentials: decodeRegistryAuth(registryAuth),
@@ -27,14 +27,14 @@ export function packRoutes(components: ApiComponents & PackComponents): readonly
       }
       return json(await (await packs()).prepare(query.get('image') ?? '', options))
     }),
-    route('POST', '/skein/packs/export', 'change', async ({ body }) => {
+    skeinRoute('POST /skein/packs/export', 'change', async ({ body }) => {
       const chunks = await (await packs()).export(body)
       return { type: 'stream', status: 200, contentType: 'application/octet-stream', chunks }
     }),
-    route('POST', '/skein/packs/check', 'change', async (request) =>
+    skeinRoute('POST /skein/packs/check', 'change', async (request) =>
       json(await (await packs()).check(request.body, importOptions(request))),
     ),
-    route('POST', '/skein/packs/import', 'change', async (request) => {
+    skeinRoute('POST /skein/packs/import', 'change', async (request) => {
       const options = { ...importOptions(request), requester: request.requester }
       return json({ warnings: await (await packs()).import(request.body, options) })
     }),

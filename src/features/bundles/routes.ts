@@ -10,11 +10,12 @@ import type { AppliedBundle } from '../../store/tables/bundles.ts'
 import { TRUST_REPOSITORY_ID } from '../../store/tables/trust.ts'
 import type { BundleAcceptance } from '../../trust/tuf/bundles.ts'
 import { requireManager, requireWriter } from '../../api/access/manager.ts'
-import { json, type Reply } from '../../http/reply.ts'
+import { json, type JsonReply } from '../../http/reply.ts'
 import { readBody, type ApiRequest } from '../../http/request.ts'
-import { route, type Route } from '../../http/router.ts'
+import { skeinRoute, type Route } from '../../http/router.ts'
 import type { ApiComponents } from '../../api/ports.ts'
-import { repositoryFiles, repositoryJson, type RepositoryJson } from '../trust/api-types.ts'
+import { repositoryFiles, repositoryJson } from '../../trust/tuf/repository-json.ts'
+import type { AppliedBundleJson, BundleCheckJson } from './api-types.ts'
 
 /** A manifest holds the stack's files, and may have 16 MiB. */
 const BODY_BYTES_MAX = 32 * 1024 * 1024
@@ -31,41 +32,25 @@ const offerSchema = z.object({
   AllowOlder: z.boolean().optional(),
 })
 
-export type BundleOfferJson = z.input<typeof offerSchema>
-
-export interface AppliedBundleJson {
-  readonly Name: string
-  readonly Version: number
-  readonly Digest: string
-  readonly AppliedAt: string
-}
-
-export interface BundleCheckJson {
-  /** The bundle that had been applied under this name. */
-  readonly Applied: AppliedBundleJson | null
-  /** The version of the swarm's trust repository before and after. It is 0 if there is none. */
-  readonly TrustVersions: readonly [number, number]
-  /** The repository that vouches for the bundle. */
-  readonly Repository: RepositoryJson
-  readonly Warnings: readonly string[]
-}
-
 export function bundleRoutes(components: ApiComponents): readonly Route[] {
   return [
-    route('GET', '/skein/bundles', 'read', () => list(components)),
-    route('POST', '/skein/bundles', 'change', (request) => accept(components, request)),
-    route('POST', '/skein/bundles/check', 'change', async (request) => {
+    skeinRoute('GET /skein/bundles', 'read', () => list(components)),
+    skeinRoute('POST /skein/bundles', 'change', (request) => accept(components, request)),
+    skeinRoute('POST /skein/bundles/check', 'change', async (request) => {
       return (await check(components, request)).reply
     }),
   ]
 }
 
-function list(components: ApiComponents): Reply {
+function list(components: ApiComponents): JsonReply<readonly AppliedBundleJson[]> {
   const applied = requireManager(components).store.list('bundles')
   return json(applied.toSorted((a, b) => byName(a.name, b.name)).map(appliedJson))
 }
 
-async function accept(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function accept(
+  components: ApiComponents,
+  request: ApiRequest,
+): Promise<JsonReply<BundleCheckJson>> {
   const minimumFormat = requiredFormat('bundles')
   const { propose } = requireWriter(components, request, { minimumFormat })
   const { actions, reply } = await check(components, request)
@@ -76,7 +61,7 @@ async function accept(components: ApiComponents, request: ApiRequest): Promise<R
 async function check(
   components: ApiComponents,
   request: ApiRequest,
-): Promise<Pick<BundleAcceptance, 'actions'> & { readonly reply: Reply }> {
+): Promise<Pick<BundleAcceptance, 'actions'> & { readonly reply: JsonReply<BundleCheckJson> }> {
   const { store } = requireManager(components)
   const { Manifest, Repository, Root, AllowOlder = false } = await readOffer(request)
   // Every dry run loads these routes, and the TUF libraries are large.
@@ -85,12 +70,12 @@ async function check(
   const offer = { manifest: Manifest, files, root: Root, allowsOlder: AllowOlder }
   const accepted = acceptBundle(store, offer, components.clock.wallMs())
   const { actions, applied, repository, warnings } = accepted
-  const reply = json({
+  const reply = json<BundleCheckJson>({
     Applied: applied === undefined ? null : appliedJson(applied),
     TrustVersions: [store.get('trust', TRUST_REPOSITORY_ID)?.version ?? 0, repository.version],
     Repository: repositoryJson(repository.files),
     Warnings: warnings,
-  } satisfies BundleCheckJson)
+  })
   return { actions, reply }
 }
 

@@ -1,5 +1,4 @@
 /** Lets a command wait while nodes restart for an upgrade over the mesh. */
-import type { RolloutJson } from '../releases/api-types.ts'
 import { ApiError, ConnectionError, type ApiClient } from '../../client/connection.ts'
 import type { Reporter } from './progress.ts'
 import { waitUntilClear } from './waiting.ts'
@@ -12,9 +11,7 @@ export async function waitForRollout(
   let obstacle: string | undefined
   const check = async (): Promise<string | undefined> => {
     try {
-      const { Rollout: rollout } = (await client.get('/skein/rollout')) as {
-        readonly Rollout: RolloutJson | null
-      }
+      const { Rollout: rollout } = await client.request('GET /skein/rollout')
       obstacle = rollout?.Settled === false ? `the upgrade to ${rollout.Version} to end` : undefined
     } catch (error) {
       // The manager may be restarting for its turn. Any other cause fails the command's next step.

@@ -1,4 +1,4 @@
-/** The bodies of `/skein/rollout`. */
+/** The routes of rollouts and of their executables. */
 import type { RolloutState } from '../../store/tables/release-rollout.ts'
 
 /** A node's phase in a rollout. */
@@ -66,4 +66,47 @@ export interface RolloutPlanJson {
 export interface UploadJson {
   /** A bitmap of the chunks that need not be sent, in base64. Null if nothing has to be sent. */
   readonly Held: string | null
+}
+
+interface UploadQuery {
+  readonly version: string
+  /** `x64` or `arm64`. */
+  readonly architecture: string
+}
+
+interface IndexQuery extends UploadQuery {
+  /** The digests of earlier executables, which the manager fetches to reuse their chunks. */
+  readonly base?: readonly string[]
+}
+
+declare module '../../http/skein-routes.ts' {
+  interface SkeinRoutes {
+    /** Show the progress of the latest rollout. */
+    'GET /skein/rollout': { access: 'read'; response: { readonly Rollout: RolloutJson | null } }
+    /** Plan a rollout without changing anything. */
+    'POST /skein/rollout/plan': {
+      access: 'change'
+      request: RolloutRequestJson
+      response: RolloutPlanJson
+    }
+    /** Start, change or resume a rollout. */
+    'POST /skein/rollout': { access: 'change'; request: RolloutRequestJson }
+    /** Cancel the rollout. */
+    'POST /skein/rollout/cancel': { access: 'change' }
+    /** Check that this node has an executable. */
+    'GET /skein/executables/{digest}': { access: 'change' }
+    /** Begin the upload of a signed executable by sending its chunk index. */
+    'POST /skein/executables/{digest}/index': {
+      access: 'change'
+      query: IndexQuery
+      consumes: 'application/octet-stream'
+      response: UploadJson
+    }
+    /** Upload the chunks of an executable that the manager lacks. */
+    'POST /skein/executables/{digest}/chunks': {
+      access: 'change'
+      query: UploadQuery
+      consumes: 'application/octet-stream'
+    }
+  }
 }

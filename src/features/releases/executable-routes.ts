@@ -5,9 +5,8 @@ import { assertReleaseAccepted } from '../../trust/tuf/releases.ts'
 import { requireManager } from '../../api/access/manager.ts'
 import { empty, json } from '../../http/reply.ts'
 import { parameter, readBody, type ApiRequest } from '../../http/request.ts'
-import { route, type Route } from '../../http/router.ts'
+import { skeinRoute, type Route } from '../../http/router.ts'
 import type { ApiComponents } from '../../api/ports.ts'
-import type { UploadJson } from './api-types.ts'
 import type { ReleaseComponents } from './feature.ts'
 import type { Uploads } from './uploads.ts'
 
@@ -16,21 +15,21 @@ const BASES_MAX = 8
 export function executableRoutes(components: ApiComponents & ReleaseComponents): readonly Route[] {
   return [
     // It needs write access, because it makes the node index its executables.
-    route('GET', '/skein/executables/{digest}', 'change', async (request) => {
+    skeinRoute('GET /skein/executables/{digest}', 'change', async (request) => {
       const digest = parameter(request, 'digest')
       const uploads = await components.executableUploads()
       if (isDigest(digest) && uploads.has(digest)) return empty(204)
       throw new SwarmError('NOT_FOUND', `executable ${digest} is not on this node`)
     }),
-    route('POST', '/skein/executables/{digest}/index', 'change', async (request) => {
+    skeinRoute('POST /skein/executables/{digest}/index', 'change', async (request) => {
       const { digest, uploads } = await admit(components, request)
       const index = await readBody(request.body)
       for (const base of basesOf(request)) await uploads.fetchBase(base, request.signal)
       const held = await uploads.begin(digest, index)
       const Held = held === undefined ? null : Buffer.from(held).toString('base64')
-      return json({ Held } satisfies UploadJson)
+      return json({ Held })
     }),
-    route('POST', '/skein/executables/{digest}/chunks', 'change', async (request) => {
+    skeinRoute('POST /skein/executables/{digest}/chunks', 'change', async (request) => {
       const { digest, uploads } = await admit(components, request)
       await uploads.finish(digest, request.body)
       return empty(204)

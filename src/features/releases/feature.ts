@@ -7,7 +7,6 @@ import { join } from 'node:path'
 import { isSea } from 'node:sea'
 import { rejectOnAbort } from '../../base/deadline.ts'
 import { SwarmError, hasErrno } from '../../base/errors.ts'
-import { isRecord } from '../../base/json.ts'
 import { Lazy } from '../../base/lazy.ts'
 import { LeaderQuery } from '../../cluster/leader-query.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
@@ -17,14 +16,15 @@ import { packageVersion } from '../../host/program-files.ts'
 import { lazyChannel } from '../../image/peers/channel.ts'
 import type { Loop } from '../../store/loops/loop.ts'
 import { ROLLOUT_ID, digestsToKeep, isAtLeast } from '../../store/tables/release-rollout.ts'
-import type { RolloutJson } from './api-types.ts'
-import { RELEASE_METHODS } from './methods.ts'
+import { PREPARE_METHOD, PROGRESS_METHOD, STATUS_METHOD, SWITCH_METHOD } from './methods.ts'
 import type { NodeReleases } from './node-releases.ts'
 import type { ReleaseParts } from './open-releases.ts'
 import type { ManagerRollouts } from './rollout/manager-rollouts.ts'
 import type { RolloutLoop } from './rollout/rollout-loop.ts'
 import type { Uploads } from './uploads.ts'
 import type { RolloutMember } from './rollout/ports.ts'
+import type { NodeUpgrade } from './node-upgrade.ts'
+import type { ProgressRequest } from './methods.ts'
 
 export interface ReleaseComponents {
   /** @throws NOT_SWARM_MEMBER */
@@ -115,10 +115,8 @@ function serve(
   member: SwarmMember,
   running: AsyncDisposableStack,
 ): Lazy<ManagerRollouts> {
-  const { store, mesh, raft, loops, nodeId } = member
-  for (const method of RELEASE_METHODS) {
-    mesh.handle(method, async (body, from) => (await own.get()).handle(method, body, from))
-  }
+  const { mesh, raft, loops, nodeId } = member
+  serveUpgrade(mesh, async () => (await own.get()).activeUpgrade())
   running.use(loops.add(keepLoop(member, own)))
   const components = async () => ({ ...base, member, releases: await own.get() })
   const rollout = running.use(
@@ -129,21 +127,23 @@ function serve(
       }),
     ),
   )
-  const leader = new LeaderQuery({ store, mesh, raft, log: base.log }, nodeId, {
-    method: 'rollout.progress',
-    answer: (body) => {
-      if (isRecord(body) && body['recheck'] === true) rollout.body?.recheck()
+  const leader = new LeaderQuery({ mesh, raft, log: base.log }, nodeId, {
+    method: PROGRESS_METHOD,
+    answer: (request: ProgressRequest) => {
+      if (request?.recheck === true) rollout.body?.recheck()
       return rollout.body?.progress()
     },
-    decode: (reply) =>
-      isRecord(reply) && Array.isArray(reply['Nodes'])
-        ? (reply as unknown as RolloutJson)
-        : undefined,
   })
   return new Lazy(async () => {
     const { ManagerRollouts } = await import('./rollout/manager-rollouts.ts')
     return new ManagerRollouts({ ...(await components()), leader })
   })
+}
+
+export function serveUpgrade(mesh: SwarmMember['mesh'], load: () => Promise<NodeUpgrade>): void {
+  mesh.handle(STATUS_METHOD, async () => (await load()).status())
+  mesh.handle(PREPARE_METHOD, async (request) => (await load()).prepare(request))
+  mesh.handle(SWITCH_METHOD, async (request) => (await load()).switchTo(request))
 }
 
 export function rolloutLoop(

@@ -3,7 +3,7 @@ import test from 'ava'
 import { silentLogger } from '../../base/log.ts'
 import { liveSwarm, type LiveNode } from '../../cluster/testing/live-swarm.ts'
 import { openInstallation } from '../../setup/trials/local-installation.ts'
-import { RELEASE_METHODS } from './methods.ts'
+import { serveUpgrade } from './feature.ts'
 import { NodeReleases } from './node-releases.ts'
 import { NodeUpgrade } from './node-upgrade.ts'
 
@@ -22,9 +22,7 @@ async function serveReleases({ member }: LiveNode): Promise<NodeReleases> {
     { directory: '', version: '1.0.0', architecture: 'arm64' },
   )
   const releases = new NodeReleases({ upgrade, member: () => member })
-  for (const method of RELEASE_METHODS) {
-    member.mesh.handle(method, (body, from) => releases.handle(method, body, from))
-  }
+  serveUpgrade(member.mesh, () => Promise.resolve(upgrade))
   return releases
 }
 

@@ -1,19 +1,25 @@
 /** Answers the managers' requests about releases, and sends them if this node is a manager. */
-import { SwarmError, isSwarmError, preconditionError } from '../../base/errors.ts'
+import { isSwarmError, preconditionError } from '../../base/errors.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
 import { isDigest } from '../../image/oci/digest.ts'
 import { TRUST_REPOSITORY_ID } from '../../store/tables/trust.ts'
 import type { Release } from '../../trust/tuf/releases.ts'
-import type { ReleaseMethod } from './methods.ts'
 import type { NodeUpgrade } from './node-upgrade.ts'
-import { decodeReleaseBody, type NodeStatus, type SwitchRequest } from './protocol.ts'
+import {
+  PREPARE_METHOD,
+  STATUS_METHOD,
+  SWITCH_METHOD,
+  type NodeStatus,
+  type SwitchRequest,
+} from './methods.ts'
+import { parseBody } from '../../base/mesh-method.ts'
 
 /** A slow board needs this long to copy the new executable. */
 const WORK_TIMEOUT_MS = 120_000
 
 export type TrialOptions = Pick<SwitchRequest, 'attemptId' | 'timeoutMs' | 'stableMs'>
 
-type Member = Pick<SwarmMember, 'nodeId' | 'store' | 'mesh' | 'proofs'>
+type Member = Pick<SwarmMember, 'nodeId' | 'store' | 'mesh'>
 
 interface Components {
   readonly upgrade: NodeUpgrade
@@ -31,17 +37,18 @@ export class NodeReleases {
     this.upgrade = components.upgrade
   }
 
-  /** @throws PERMISSION_DENIED unless the request comes from a manager */
-  async handle(method: ReleaseMethod, body: unknown, from: string): Promise<NodeStatus> {
-    // A stale replica does not know who has been promoted, so a certificate counts too.
-    const { proofs } = this.#components.member()
-    if (proofs.isManager(from) || (await proofs.prove(from))) return await this.#run(method, body)
-    throw new SwarmError('PERMISSION_DENIED', `node ${from} is not a manager`)
+  /** @throws NOT_SWARM_MEMBER while the daemon starts or stops, so that the caller retries */
+  activeUpgrade(): NodeUpgrade {
+    this.#components.member()
+    return this.upgrade
   }
 
   async status(nodeId: string, signal?: AbortSignal): Promise<NodeStatus> {
     try {
-      return await this.#request(nodeId, 'release.status', {}, signal)
+      if (this.#isSelf(nodeId)) return await this.upgrade.status()
+      return await this.#components
+        .member()
+        .mesh.request(nodeId, STATUS_METHOD, {}, signal && { signal })
     } catch (error) {
       const description = this.#components.member().store.get('nodes', nodeId)?.description
       if (!isSwarmError(error, 'UNIMPLEMENTED') || description === undefined) throw error
@@ -53,7 +60,11 @@ export class NodeReleases {
 
   /** Has a node verify a release, and fetch it in the background. @throws FAILED_PRECONDITION */
   async prepare(nodeId: string, release: Release, signal?: AbortSignal): Promise<NodeStatus> {
-    return await this.#request(nodeId, 'release.prepare', this.#withMetadata(release), signal)
+    const body = parseBody(PREPARE_METHOD.request, this.#withMetadata(release), 'the release')
+    if (this.#isSelf(nodeId)) return await this.upgrade.prepare(body)
+    return await this.#components
+      .member()
+      .mesh.request(nodeId, PREPARE_METHOD, body, workOptions(signal))
   }
 
   /**
@@ -66,8 +77,12 @@ export class NodeReleases {
     trial: TrialOptions,
     signal?: AbortSignal,
   ): Promise<NodeStatus> {
-    const body = { ...this.#withMetadata(release), ...trial }
-    return await this.#request(nodeId, 'release.switch', body, signal)
+    const fields = { ...this.#withMetadata(release), ...trial }
+    const body = parseBody(SWITCH_METHOD.request, fields, 'the release')
+    if (this.#isSelf(nodeId)) return await this.upgrade.switchTo(body)
+    return await this.#components
+      .member()
+      .mesh.request(nodeId, SWITCH_METHOD, body, workOptions(signal))
   }
 
   /** Fetches these executables in the background, and keeps them until the next call. */
@@ -88,25 +103,11 @@ export class NodeReleases {
     )
   }
 
-  async #request(
-    nodeId: string,
-    method: ReleaseMethod,
-    body: object,
-    signal: AbortSignal | undefined,
-  ): Promise<NodeStatus> {
-    const member = this.#components.member()
-    if (nodeId === member.nodeId) return await this.#run(method, body)
-    const options = {
-      ...(signal && { signal }),
-      ...(method !== 'release.status' && { timeoutMs: WORK_TIMEOUT_MS }),
-    }
-    return decodeReleaseBody('status', await member.mesh.request(nodeId, method, body, options))
+  #isSelf(nodeId: string): boolean {
+    return nodeId === this.#components.member().nodeId
   }
+}
 
-  #run(method: ReleaseMethod, body: unknown): Promise<NodeStatus> {
-    if (method === 'release.status') return this.upgrade.status()
-    return method === 'release.prepare'
-      ? this.upgrade.prepare(decodeReleaseBody('prepareRequest', body))
-      : this.upgrade.switchTo(decodeReleaseBody('switchRequest', body))
-  }
+function workOptions(signal: AbortSignal | undefined) {
+  return { ...(signal && { signal }), timeoutMs: WORK_TIMEOUT_MS }
 }

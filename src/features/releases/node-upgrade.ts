@@ -7,15 +7,11 @@ import { compareVersions } from '../../formats/semver.ts'
 import type { Digest } from '../../image/oci/digest.ts'
 import { LATEST_FORMAT } from '../../store/format.ts'
 import type { Installation } from '../../setup/trials/installation.ts'
-import {
-  STORED_DIGESTS_MAX,
-  type NodeStatus,
-  type PrepareRequest,
-  type SwitchRequest,
-} from './protocol.ts'
+import type { NodeStatus, PrepareRequest, SwitchRequest } from './methods.ts'
 import type { ReleaseStore } from './release-store.ts'
 import { writeTrialPlan } from './trial-plan.ts'
 import { assertSigned, type Replica } from './verify-request.ts'
+import { STORED_DIGESTS_MAX } from './methods.ts'
 
 export interface UpgradeComponents {
   readonly log: Logger

@@ -13,7 +13,7 @@ import type { Digest } from '../../image/oci/digest.ts'
 import { serveSearches } from '../../image/peers/holder-search-server.ts'
 import type { SearchComponents } from '../../image/peers/holder-search.ts'
 import { ExecutableFiles } from './executable-files.ts'
-import type { FetchStatus } from './protocol.ts'
+import type { FetchStatus } from './methods.ts'
 import { Uploads } from './uploads.ts'
 
 export const UNUSED_MS = 60 * 60_000

@@ -23,7 +23,7 @@ import type { StoreView } from '../../store/view.ts'
 import { assertReleaseAccepted } from '../../trust/tuf/releases.ts'
 import type { Installation, StagedRelease, Trial } from '../../setup/trials/installation.ts'
 import { NodeUpgrade } from './node-upgrade.ts'
-import { decodeReleaseBody } from './protocol.ts'
+import { STATUS_METHOD, SWITCH_METHOD } from './methods.ts'
 import { readRelease, releaseOf, type ReleaseFile } from '../../setup/release-files.ts'
 import { ReleaseStore, UNUSED_MS } from './release-store.ts'
 import { sendExecutable } from './send-executable.ts'
@@ -339,7 +339,7 @@ test('a node switches once, and only to a newer release that has arrived', async
     { directory, version: RUNNING, architecture: 'x64' },
   )
   const request = ({ version, digest }: ReleaseFile, fields: object = {}) =>
-    decodeReleaseBody('switchRequest', {
+    SWITCH_METHOD.request().parse({
       ...{ version, digests: { x64: digest, riscv: digest }, metadata: metadata() },
       ...{ attemptId: 'first', timeoutMs: 1_000, futureField: true, ...fields },
     })
@@ -365,7 +365,7 @@ test('a node switches once, and only to a newer release that has arrived', async
 
 test("a worker's status cannot carry control characters", (t) => {
   const body = { version: RUNNING, architecture: 'x64', obstacle: 'a\u001B[2J\nb' }
-  t.notRegex(decodeReleaseBody('status', body).obstacle ?? '\n', /\p{Cc}/u)
+  t.notRegex(STATUS_METHOD.response().parse(body).obstacle ?? '\n', /\p{Cc}/u)
 })
 
 test('a release is confirmed only after an unbroken period of health', async (t) => {

@@ -5,7 +5,7 @@ import { requireManager, requireWriter } from '../../api/access/manager.ts'
 import { decode } from '../../http/decode.ts'
 import { empty, json } from '../../http/reply.ts'
 import { jsonBody } from '../../http/request.ts'
-import { route, type Route } from '../../http/router.ts'
+import { skeinRoute, type Route } from '../../http/router.ts'
 import type { ApiComponents } from '../../api/ports.ts'
 import type { ReleaseComponents } from './feature.ts'
 
@@ -28,19 +28,19 @@ export function rolloutRoutes(components: ApiComponents & ReleaseComponents): re
     return components.rollouts()
   }
   return [
-    route('GET', '/skein/rollout', 'read', async ({ signal }) =>
+    skeinRoute('GET /skein/rollout', 'read', async ({ signal }) =>
       json({ Rollout: (await (await rollouts()).progress(signal)) ?? null }),
     ),
-    route('POST', '/skein/rollout/plan', 'change', async (request) => {
+    skeinRoute('POST /skein/rollout/plan', 'change', async (request) => {
       const body = decode(requestBody, await jsonBody(request))
       return json(await (await rollouts()).plan(body, request.signal))
     }),
-    route('POST', '/skein/rollout', 'change', async (request) => {
+    skeinRoute('POST /skein/rollout', 'change', async (request) => {
       const body = decode(requestBody, await jsonBody(request))
       await (await rollouts()).start(body, requireWriter(components, request), request.signal)
       return empty()
     }),
-    route('POST', '/skein/rollout/cancel', 'change', async (request) => {
+    skeinRoute('POST /skein/rollout/cancel', 'change', async (request) => {
       await (await rollouts()).cancel(requireWriter(components, request))
       return empty()
     }),

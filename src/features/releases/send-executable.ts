@@ -1,22 +1,16 @@
 /** Uploads an executable to a manager, sending only the chunks that it lacks (`uploads.ts`). */
 import { Readable } from 'node:stream'
-import type { UploadJson } from './api-types.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { runBytes } from '../../image/chunks/chunk-file.ts'
 import { ChunkSet } from '../../image/chunks/chunk-set.ts'
 import type { ChunkSource } from '../../image/chunks/local-chunks.ts'
 import { compressChunks, encodeHeader, type ChunkRun } from '../../image/chunks/transfer/frame.ts'
 import { executableName, type Executable } from '../../trust/tuf/releases.ts'
+import { defined } from '../../base/assert.ts'
+import type { ApiClient } from '../../client/connection.ts'
 
 /** A frame has at most 2 MiB, and usually a quarter of that. An interruption loses one frame. */
 const CHUNKS_PER_FRAME = 32
-
-type Query = Readonly<Record<string, string | readonly string[]>>
-
-/** The part of `ApiClient` that an upload uses. */
-export interface UploadClient {
-  upload(path: string, source: Readable, options: { readonly query: Query }): AsyncIterable<unknown>
-}
 
 export interface ExecutableSource extends Executable {
   /** It needs to hold only the chunks that the manager lacks. */
@@ -33,11 +27,11 @@ export interface UploadProgress {
 
 /** @throws ApiError; FAILED_PRECONDITION if neither side has one of the chunks */
 export async function sendExecutable(
-  client: UploadClient,
+  client: ApiClient,
   executable: ExecutableSource,
   onProgress: (progress: UploadProgress) => void = () => undefined,
 ): Promise<UploadProgress> {
-  const { source } = executable
+  const { source, digest, version, architecture } = executable
   const missing = await offerIndex(client, executable)
   if (missing === undefined) return { sentBytes: 0, missingBytes: 0 }
   if (!holdsAll(source, missing)) {
@@ -62,7 +56,12 @@ export async function sendExecutable(
     }
   }
   const body = Readable.from(frames(runsOf(missing)), { objectMode: false })
-  await post(client, executable, { part: 'chunks', body, base: [] }).catch((error: unknown) => {
+  const upload = client.lines('POST /skein/executables/{digest}/chunks', {
+    parameters: { digest },
+    query: { version, architecture },
+    source: body,
+  })
+  await lastLine(upload).catch((error: unknown) => {
     throw failure ?? error
   })
   return { sentBytes, missingBytes }
@@ -70,13 +69,17 @@ export async function sendExecutable(
 
 /** Returns undefined if the manager has the executable. */
 async function offerIndex(
-  client: UploadClient,
+  client: ApiClient,
   executable: ExecutableSource,
 ): Promise<number[] | undefined> {
-  const { source, bases = [] } = executable
+  const { source, digest, version, architecture, bases = [] } = executable
   const offer = async (base: readonly string[]): Promise<number[] | undefined> => {
-    const body = Readable.from([await source.encodedIndex()])
-    const { Held } = (await post(client, executable, { part: 'index', body, base })) as UploadJson
+    const response = client.lines('POST /skein/executables/{digest}/index', {
+      parameters: { digest },
+      query: { version, architecture, base },
+      source: Readable.from([await source.encodedIndex()]),
+    })
+    const { Held } = defined(await lastLine(response), 'the response to an index')
     if (Held === null) return undefined
     const held = new ChunkSet(source.index.sizes.length, Buffer.from(Held, 'base64'))
     return [...source.index.sizes.keys()].filter((chunk) => !held.has(chunk))
@@ -90,16 +93,10 @@ function holdsAll({ held }: ChunkSource, chunks: readonly number[]): boolean {
   return held === undefined || chunks.every((chunk) => held.has(chunk))
 }
 
-async function post(
-  client: UploadClient,
-  { digest, version, architecture }: Executable,
-  { part, body, base }: { part: 'index' | 'chunks'; body: Readable; base: readonly string[] },
-): Promise<unknown> {
-  const query = { version, architecture, base }
-  const lines = client.upload(`/skein/executables/${digest}/${part}`, body, { query })
-  let response: unknown
-  for await (const line of lines) response = line
-  return response
+async function lastLine<Line>(lines: AsyncIterable<Line>): Promise<Line | undefined> {
+  let last: Line | undefined
+  for await (const line of lines) last = line
+  return last
 }
 
 function runsOf(chunks: readonly number[]): ChunkRun[] {

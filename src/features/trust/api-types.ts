@@ -1,16 +1,14 @@
-/** The bodies of `/skein/trust`. */
-import type { RepositoryFiles } from '../../store/tables/trust.ts'
-
-export interface RepositoryJson {
-  readonly Roots: readonly string[]
-  readonly Timestamp: string
-  readonly Snapshot: string
-  readonly Targets: string
-}
+/** The routes of `/skein/trust`. */
+import type { RepositoryJson } from '../../trust/tuf/repository-json.ts'
 
 export interface TrustJson {
   /** Null if the swarm has no repository. */
   readonly Repository: RepositoryJson | null
+}
+
+interface TrustUpdateJson extends RepositoryJson {
+  /** The version that the signer started from, or 0 if the swarm had no repository. */
+  readonly BaseVersion?: number
 }
 
 export interface ResolvedJson {
@@ -29,12 +27,21 @@ export interface VerificationJson {
   readonly Detail: string
 }
 
-export function repositoryJson(files: RepositoryFiles): RepositoryJson {
-  const { roots, timestamp, snapshot, targets } = files
-  return { Roots: roots, Timestamp: timestamp, Snapshot: snapshot, Targets: targets }
-}
-
-export function repositoryFiles(json: RepositoryJson): RepositoryFiles {
-  const { Roots, Timestamp, Snapshot, Targets } = json
-  return { roots: Roots, timestamp: Timestamp, snapshot: Snapshot, targets: Targets }
+declare module '../../http/skein-routes.ts' {
+  interface SkeinRoutes {
+    /** Show the swarm's TUF repository. */
+    'GET /skein/trust': { access: 'read'; response: TrustJson }
+    /** Publish a new version of the TUF repository. */
+    'POST /skein/trust': { access: 'change'; request: TrustUpdateJson }
+    /** Remove the TUF repository. */
+    'DELETE /skein/trust': { access: 'change' }
+    /** Resolve an image name to the digest to sign. */
+    'GET /skein/trust/resolve': { access: 'read'; query: { image: string }; response: ResolvedJson }
+    /** Verify the signature of an image. */
+    'GET /skein/trust/verify': {
+      access: 'read'
+      query: { image: string }
+      response: VerificationJson
+    }
+  }
 }

@@ -10,14 +10,14 @@ import { TRUST_REPOSITORY_ID } from '../../store/tables/trust.ts'
 import { acceptUpdate } from '../../trust/tuf/accept-update.ts'
 import { requireManager, requireWriter } from '../../api/access/manager.ts'
 import { decode } from '../../http/decode.ts'
-import { empty, json, type Reply } from '../../http/reply.ts'
+import { empty, json, type JsonReply, type Reply } from '../../http/reply.ts'
 import { jsonBody, type ApiRequest } from '../../http/request.ts'
-import { route, type Route } from '../../http/router.ts'
+import { skeinRoute, type Route } from '../../http/router.ts'
 import { decodeRegistryAuth } from '../../api/images/registry-auth.ts'
 import type { ApiComponents } from '../../api/ports.ts'
 import { lookupForNewImage } from '../../api/services/image-lookup.ts'
 import { resolveReference } from '../../api/services/image-pin.ts'
-import { repositoryFiles, repositoryJson } from './api-types.ts'
+import { repositoryFiles, repositoryJson } from '../../trust/tuf/repository-json.ts'
 import type { ResolvedJson, TrustJson, VerificationJson } from './api-types.ts'
 
 const updateBody = z.looseObject({
@@ -25,23 +25,22 @@ const updateBody = z.looseObject({
   Timestamp: z.string(),
   Snapshot: z.string(),
   Targets: z.string(),
-  /** The version that the signer started from, or 0 if the swarm had no repository. */
   BaseVersion: z.int().optional(),
 })
 
 export function trustRoutes(components: ApiComponents): readonly Route[] {
   return [
-    route('GET', '/skein/trust', 'read', () => show(components)),
-    route('POST', '/skein/trust', 'change', (request) => update(components, request)),
-    route('DELETE', '/skein/trust', 'change', (request) => reset(components, request)),
-    route('GET', '/skein/trust/resolve', 'read', (request) => resolve(components, request)),
-    route('GET', '/skein/trust/verify', 'read', (request) => verify(components, request)),
+    skeinRoute('GET /skein/trust', 'read', () => show(components)),
+    skeinRoute('POST /skein/trust', 'change', (request) => update(components, request)),
+    skeinRoute('DELETE /skein/trust', 'change', (request) => reset(components, request)),
+    skeinRoute('GET /skein/trust/resolve', 'read', (request) => resolve(components, request)),
+    skeinRoute('GET /skein/trust/verify', 'read', (request) => verify(components, request)),
   ]
 }
 
-function show(components: ApiComponents): Reply {
+function show(components: ApiComponents): JsonReply<TrustJson> {
   const stored = requireManager(components).store.get('trust', TRUST_REPOSITORY_ID)
-  return json({ Repository: stored ? repositoryJson(stored.files) : null } satisfies TrustJson)
+  return json({ Repository: stored ? repositoryJson(stored.files) : null })
 }
 
 async function update(components: ApiComponents, request: ApiRequest): Promise<Reply> {
@@ -66,14 +65,20 @@ async function reset(components: ApiComponents, request: ApiRequest): Promise<Re
   return empty(204)
 }
 
-async function resolve(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function resolve(
+  components: ApiComponents,
+  request: ApiRequest,
+): Promise<JsonReply<ResolvedJson>> {
   requireManager(components)
   const { digest, source, origin } = await resolveImage(components, request)
   const Unconfirmed = origin !== undefined
-  return json({ Digest: digest, Source: source, Unconfirmed } satisfies ResolvedJson)
+  return json({ Digest: digest, Source: source, Unconfirmed })
 }
 
-async function verify(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function verify(
+  components: ApiComponents,
+  request: ApiRequest,
+): Promise<JsonReply<VerificationJson>> {
   const { store } = requireManager(components)
   const image = request.query.get('image') ?? ''
   const reference = parseReference(image)
@@ -91,7 +96,7 @@ async function verify(components: ApiComponents, request: ApiRequest): Promise<R
     Digest: digest,
     Verified: verdict.kind === 'signed',
     Detail: verdict.kind === 'signed' ? verdict.signer : verdict.reason,
-  } satisfies VerificationJson)
+  })
 }
 
 async function resolveImage(

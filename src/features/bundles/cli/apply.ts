@@ -112,7 +112,7 @@ async function carryOut(
     )
     for (const warning of warnings) context.warn(warning)
   }
-  await client.call('POST', '/skein/bundles', { body: plan.offer })
+  await client.request('POST /skein/bundles', { body: plan.offer })
   // Even an update that changes nothing would replace a service's previous spec.
   const ids = plan.prediction.Changed
     ? await new Deployment(context, plan.loaded, options).run()

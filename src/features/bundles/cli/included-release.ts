@@ -1,6 +1,6 @@
 /** Decides what to do with the release in a bundle, and rolls it out. */
-import type { BundleCheckJson } from '../routes.ts'
-import { repositoryFiles } from '../../trust/api-types.ts'
+import type { BundleCheckJson } from '../api-types.ts'
+import { repositoryFiles } from '../../../trust/tuf/repository-json.ts'
 import { openFiles } from '../file/packed-files.ts'
 import { bundleName, type Bundle } from '../manifest.ts'
 import { ApiError, type ApiClient } from '../../../client/connection.ts'
@@ -83,7 +83,8 @@ function architectureOf({ Description: { Platform } }: NodeJson): string {
 
 async function hasAll(client: ApiClient, digests: readonly string[]): Promise<boolean> {
   try {
-    for (const digest of digests) await client.get(`/skein/executables/${digest}`)
+    for (const digest of digests)
+      await client.request('GET /skein/executables/{digest}', { parameters: { digest } })
     return true
   } catch (error) {
     if (error instanceof ApiError && error.status === 404) return false

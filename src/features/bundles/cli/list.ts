@@ -1,5 +1,4 @@
 /** `skein bundle ls` */
-import type { AppliedBundleJson } from '../routes.ts'
 import { agoText } from '../../../cli/output/human.ts'
 import { printRows } from '../../../cli/output/table.ts'
 import { FORMAT_FLAG, type Command } from '../../../cli/parser/command.ts'
@@ -11,7 +10,7 @@ export const list: Command = {
   maximum: 0,
   flags: [FORMAT_FLAG],
   async run(context, args) {
-    const applied = (await context.client.get('/skein/bundles')) as readonly AppliedBundleJson[]
+    const applied = await context.client.request('GET /skein/bundles')
     const rows = applied.map(({ Name, Version, Digest, AppliedAt }) => {
       return { Name, Version: String(Version), Applied: agoText(AppliedAt, context.now()), Digest }
     })

@@ -2,9 +2,9 @@
  * Verifies a bundle and works out what applying it would do, without changing anything. Whatever
  * the site lacks is reported in one error, because each attempt may cost a trip.
  */
-import type { BundleCheckJson, BundleOfferJson } from '../routes.ts'
+import type { BundleCheckJson, BundleOfferJson } from '../api-types.ts'
 import type { PredictionJson } from '../../../api/dry-run/prediction-json.ts'
-import { repositoryJson } from '../../trust/api-types.ts'
+import { repositoryJson } from '../../../trust/tuf/repository-json.ts'
 import { isSwarmError } from '../../../base/errors.ts'
 import { verifyContent } from '../file/content.ts'
 import { checkImages } from '../file/import-images.ts'
@@ -104,8 +104,7 @@ async function verify(
     Root: rootFile === undefined ? undefined : await readRoot(rootFile),
     AllowOlder: args.flag('allow-older'),
   }
-  const response = await context.client.call('POST', '/skein/bundles/check', { body: offer })
-  const check = response as BundleCheckJson
+  const check = await context.client.request('POST /skein/bundles/check', { body: offer })
   for (const warning of check.Warnings) context.warn(warning)
   await withProgress(context, { quiet: args.flag('quiet') || args.has('format') }, (onProgress) =>
     verifyContent(bundle.file, bundle.manifest.content, { onProgress }),
@@ -136,7 +135,7 @@ async function rehearse(
   { offer, loaded, options }: Pick<BundlePlan, 'offer' | 'loaded' | 'options'>,
 ): Promise<Pick<BundlePlan, 'prediction' | 'serviceIds'>> {
   const client = new RecordingClient(context.client)
-  await client.call('POST', '/skein/bundles', { body: offer })
+  await client.request('POST /skein/bundles', { body: offer })
   const silent = { ...context, client, print: () => undefined }
   const serviceIds = await new Deployment(silent, loaded, {
     ...options,

@@ -10,6 +10,7 @@ import type { PackPlan } from '../../../image/packs/ports.ts'
 import type { BundleFile } from './bundle-file.ts'
 import { readCatalogue, verifyContent } from './content.ts'
 import type { BundleContent, PackSections, ProgressOptions } from './content.ts'
+import type { Declared } from '../../../http/skein-routes.ts'
 
 export interface ImageImport {
   readonly client: ApiClient
@@ -37,7 +38,7 @@ export async function checkImages(
 ): Promise<ImagePlan> {
   if (imagePack === undefined) return { images: [], sizeBytes: 0, wanted: [], isCurrent: true }
   const { encoded } = await readCatalogue(file, imagePack)
-  const plan = (await post(client, 'check', [encoded], { ...options, imagePack })) as PackPlan
+  const plan = await post(client, 'POST /skein/packs/check', [encoded], { ...options, imagePack })
   return { ...plan, isCurrent: plan.images.every(({ isCurrent }) => isCurrent) }
 }
 
@@ -55,8 +56,8 @@ export async function importImages(
   if (imagePack === undefined || isCurrent) return []
   const pack = neededParts(file, imagePack, { ...options, wanted })
   try {
-    const response = await post(client, 'import', pack, { ...options, imagePack })
-    return (response as { readonly warnings: readonly string[] }).warnings
+    const response = await post(client, 'POST /skein/packs/import', pack, { ...options, imagePack })
+    return response.warnings
   } catch (error) {
     // If the file has changed since it was verified, the daemon notices first but cannot name it.
     if (error instanceof ApiError && error.status === 400) await verifyContent(file, content)
@@ -100,18 +101,19 @@ function hasAny(chunks: ChunkSet, { first, count }: ChunkRun): boolean {
   return false
 }
 
-async function post(
+type PackRoute = 'POST /skein/packs/check' | 'POST /skein/packs/import'
+
+async function post<Name extends PackRoute>(
   client: ApiClient,
-  action: 'check' | 'import',
+  name: Name,
   body: AsyncIterable<Uint8Array> | Iterable<Uint8Array>,
   { imagePack, base, signal }: ImportOptions & { readonly imagePack: PackSections },
-): Promise<unknown> {
+): Promise<Declared<Name, 'response'>> {
   const source = Readable.from(body, { objectMode: false })
   const query = { base, frameBytes: String(imagePack.frames.sizeBytes) }
   try {
-    return await json(
-      await client.open('POST', `/skein/packs/${action}`, { source, query, signal }),
-    )
+    const response = await client.stream<PackRoute>(name, { source, query, signal })
+    return (await json(response)) as Declared<Name, 'response'>
   } catch (error) {
     // A bundle that cannot be read also breaks the connection.
     throw source.errored ?? error

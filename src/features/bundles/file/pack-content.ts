@@ -79,8 +79,8 @@ async function prepareImages(request: ContentRequest): Promise<readonly Prepared
     onProgress?.({ status: `Preparing ${reference}` })
     const query = { image: reference, platform: platforms }
     const headers = auth === undefined ? {} : { 'X-Registry-Auth': auth }
-    const image = await client.call('POST', '/skein/packs/prepare', { query, headers, signal })
-    prepared.push(image as PreparedImage)
+    const image = await client.request('POST /skein/packs/prepare', { query, headers, signal })
+    prepared.push(image)
   }
   return prepared
 }
@@ -104,7 +104,7 @@ async function addImages(
 ): Promise<PackSections> {
   const { client, signal } = request
   const source = Readable.from([await encodeMessage(exported)])
-  const response = await client.open('POST', '/skein/packs/export', { source, signal })
+  const response = await client.stream('POST /skein/packs/export', { source, signal })
   try {
     const { message, rest } = await splitMessage(response)
     const catalogue = await writer.add([message])

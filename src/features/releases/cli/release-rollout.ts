@@ -22,7 +22,7 @@ export async function planRollout(
 ): Promise<RolloutPlanJson> {
   const body = requestBody(release, options)
   try {
-    return (await client.call('POST', '/skein/rollout/plan', { body })) as RolloutPlanJson
+    return await client.request('POST /skein/rollout/plan', { body })
   } catch (error) {
     if (!(error instanceof ApiError) || !error.message.includes('daemon is too old')) throw error
     const problem = 'this daemon is too old to upgrade the swarm through the mesh'
@@ -48,7 +48,7 @@ export async function startRollout(
     if (source === undefined || !plan.Uploads.includes(architecture)) continue
     await upload(context, { version, architecture, digest, source, bases })
   }
-  await context.client.call('POST', '/skein/rollout', { body: requestBody(release, options) })
+  await context.client.request('POST /skein/rollout', { body: requestBody(release, options) })
 }
 
 function requestBody(release: RolloutRelease | undefined, options: Options): RolloutRequestJson {

@@ -148,7 +148,7 @@ async function showStatus({ client, console }: CommandContext, args: Arguments):
 }
 
 async function cancel({ client, console }: CommandContext): Promise<number> {
-  await client.call('POST', '/skein/rollout/cancel')
+  await client.request('POST /skein/rollout/cancel')
   const rollout = await fetchRollout(client)
   console.write(`${outcomeOf(rollout).lines.join('\n')}\n`)
   return 0
@@ -159,11 +159,8 @@ async function enableFeatures(
   args: Arguments,
 ): Promise<number> {
   const query = args.flag('force') ? { force: '1' } : {}
-  const response = await client.call('POST', '/skein/swarm/upgrade', { query })
-  const { Release: release, Without: excluded } = response as {
-    readonly Release: string
-    readonly Without: readonly string[]
-  }
+  const response = await client.request('POST /skein/swarm/upgrade', { query })
+  const { Release: release, Without: excluded } = response
   console.write(`The swarm now uses the features of Skein ${release}.\n`)
   if (excluded.length > 0) {
     console.write(

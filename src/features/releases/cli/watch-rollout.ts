@@ -26,9 +26,7 @@ const FOLLOW_HINT = 'To follow it, run: skein swarm upgrade --watch'
 
 /** @throws CommandError if the swarm has never had a rollout */
 export async function fetchRollout(client: ApiClient, signal?: AbortSignal): Promise<RolloutJson> {
-  const { Rollout: rollout } = (await client.get('/skein/rollout', {}, signal)) as {
-    readonly Rollout: RolloutJson | null
-  }
+  const { Rollout: rollout } = await client.request('GET /skein/rollout', { signal })
   if (rollout !== null) return rollout
   const advice = 'start one with: skein swarm upgrade --release PATH'
   throw new CommandError(`the swarm has no rollout; ${advice}`)

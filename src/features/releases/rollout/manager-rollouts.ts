@@ -15,6 +15,7 @@ import { quorumObstacle, turnOrder } from './planner.ts'
 import type { RolloutComponents } from './ports.ts'
 import { afterRequest, isSameRelease, noRolloutError } from './requests.ts'
 import { NO_REPORT, rolloutJson, sortedByName, viewNodes } from './swarm-view.ts'
+import type { ProgressRequest } from '../methods.ts'
 
 /** Skein's names of the architectures that nodes report. */
 const ARCHITECTURES: Readonly<Record<string, string>> = { x86_64: 'x64', aarch64: 'arm64' }
@@ -25,7 +26,7 @@ interface RolloutWriter {
 }
 
 interface Components extends RolloutComponents {
-  readonly leader: Pick<LeaderQuery<RolloutJson>, 'fetch'>
+  readonly leader: Pick<LeaderQuery<RolloutJson, ProgressRequest>, 'fetch'>
 }
 
 export class ManagerRollouts {
@@ -38,7 +39,7 @@ export class ManagerRollouts {
   /** Resolves to undefined if the swarm has never had a rollout. */
   async progress(signal: AbortSignal): Promise<RolloutJson | undefined> {
     const { member, leader } = this.#components
-    const live = this.#current() && (await leader.fetch(signal))
+    const live = this.#current() && (await leader.fetch(signal, undefined))
     const rollout = this.#current()
     if (live !== undefined || rollout === undefined) return live
     const nodes = sortedByName(viewNodes(member, rollout, () => NO_REPORT))

@@ -2,7 +2,7 @@
 import type { NodePhase } from '../api-types.ts'
 import { isAtLeast, isUnconfirmed, turnLimitMs } from '../../../store/tables/release-rollout.ts'
 import type { ReleaseRollout } from '../../../store/tables/release-rollout.ts'
-import type { NodeStatus } from '../protocol.ts'
+import type { NodeStatus } from '../methods.ts'
 
 export type Rollout = Omit<ReleaseRollout, 'meta'>
 

@@ -7,7 +7,7 @@ import { SwarmError, errorText, isSwarmError, type ErrorCode } from '../../../ba
 import { printableLine } from '../../../base/printable.ts'
 import { truncate } from '../../../base/wording.ts'
 import { isUnconfirmed } from '../../../store/tables/release-rollout.ts'
-import type { NodeStatus } from '../protocol.ts'
+import type { NodeStatus } from '../methods.ts'
 import { currentFetch, isActive, isOnTrial } from './node-phase.ts'
 import type { NodeProgress, NodeReport, Rollout } from './node-phase.ts'
 import type { RolloutComponents } from './ports.ts'

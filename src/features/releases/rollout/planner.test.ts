@@ -2,7 +2,7 @@
 import test from 'ava'
 import { digestsToKeep, turnLimitMs } from '../../../store/tables/release-rollout.ts'
 import { rolloutDraft } from '../../../store/testing/fixtures.ts'
-import type { NodeStatus } from '../protocol.ts'
+import type { NodeStatus } from '../methods.ts'
 import { FETCH_STALL_MS, nodeProgress, type NodeFacts, type Rollout } from './node-phase.ts'
 import { FETCH_HEAD_START_MS, HANDOVERS_MAX, SWITCH_IN_TRANSIT_MS } from './planner.ts'
 import { nextStep, turnOrder } from './planner.ts'

@@ -12,7 +12,7 @@ import { ROLLOUT_ID } from '../../../store/tables/release-rollout.ts'
 import { clusterDraft, nodeDraft, rolloutDraft, writeTo } from '../../../store/testing/fixtures.ts'
 import { Replica, create } from '../../../store/testing/replica.ts'
 import type { Action } from '../../../store/transactions/transaction.ts'
-import type { NodeStatus } from '../protocol.ts'
+import type { NodeStatus } from '../methods.ts'
 import type { RolloutComponents, RolloutMember } from './ports.ts'
 import { RolloutLoop } from './rollout-loop.ts'
 import type { LoopHandle } from '../../../store/loops/loop.ts'
@@ -125,7 +125,7 @@ class SimulatedSwarm implements AsyncDisposable {
       formats: { isBehind: () => false, lacking: () => [] },
       mesh: {
         peer: (id) => this.#peer(id),
-        request: async (id) => this.#status(id),
+        request: async (id: string) => this.#status(id) as never,
         onPeer: (listener) => {
           this.#listeners.add(listener)
           return () => this.#listeners.delete(listener)

@@ -1,5 +1,4 @@
 /** The commands of `skein trust` that only read: `ls`, `info` and `verify`. */
-import type { VerificationJson } from '../api-types.ts'
 import { ApiError } from '../../../client/connection.ts'
 import { digestsOf } from '../../../trust/tuf/catalogue-changes.ts'
 import { displayName, shortDigest } from '../../../trust/tuf/image-paths.ts'
@@ -99,8 +98,8 @@ export const verify: Command = {
     for (const image of args.positionals) {
       try {
         const options = { query: { image }, headers: registryAuthHeader(image, environment) }
-        const result = await client.call('GET', '/skein/trust/verify', options)
-        const { Verified, Digest, Detail } = result as VerificationJson
+        const result = await client.request('GET /skein/trust/verify', options)
+        const { Verified, Digest, Detail } = result
         if (Verified) {
           console.write(`${image.replace(/@.*/, '')}@${Digest} is signed by ${Detail}\n`)
           continue

@@ -1,5 +1,4 @@
 /** The commands of `skein trust` that need a signing key: `sign`, `revoke`, `rm` and `publish`. */
-import type { ResolvedJson } from '../api-types.ts'
 import { nameList } from '../../../base/wording.ts'
 import { SwarmApi } from '../../../client/swarm-api.ts'
 import { parseReference } from '../../../image/oci/reference.ts'
@@ -160,14 +159,10 @@ function tagPath(image: string): string {
 }
 
 async function resolveDigest(context: CommandContext, image: string): Promise<string> {
-  const { Digest, Source, Unconfirmed } = (await context.client.call(
-    'GET',
-    '/skein/trust/resolve',
-    {
-      query: { image },
-      headers: registryAuthHeader(image, context.environment),
-    },
-  )) as ResolvedJson
+  const { Digest, Source, Unconfirmed } = await context.client.request('GET /skein/trust/resolve', {
+    query: { image },
+    headers: registryAuthHeader(image, context.environment),
+  })
   if (!DIGEST_PATTERN.test(Digest)) {
     throw new CommandError(`the manager returned an invalid digest for ${image}`)
   }

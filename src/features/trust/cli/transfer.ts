@@ -1,7 +1,7 @@
 /** `skein trust export`, `import` and `reset`, which handle the whole repository. */
 import { mkdir, writeFile } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
-import { repositoryJson } from '../api-types.ts'
+import { repositoryJson } from '../../../trust/tuf/repository-json.ts'
 import { errorText, isSwarmError } from '../../../base/errors.ts'
 import { nameList, pluralise, shellWord } from '../../../base/wording.ts'
 import { targetContent } from '../../../trust/tuf/catalogue.ts'
@@ -63,7 +63,7 @@ export const importRepository: Command = {
     if (current !== undefined && !args.flag('force'))
       assertNoOrphans(verifyRepository(current), next)
     const body = repositoryJson({ ...next.files, roots })
-    await context.client.call('POST', '/skein/trust', { body })
+    await context.client.request('POST /skein/trust', { body })
     context.console.write(`The swarm has version ${next.version}.\n`)
     return 0
   },
@@ -102,7 +102,7 @@ export const reset: Command = {
           `${pluralise(revoked.size, 'revocation')}; to go ahead, add --force`,
       )
     }
-    await context.client.call('DELETE', '/skein/trust')
+    await context.client.request('DELETE /skein/trust')
     context.console.writeError(
       'Removed the trust repository. After skein trust init, repeat those of the following ' +
         'commands that you still trust.\n',
