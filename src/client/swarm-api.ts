@@ -187,19 +187,6 @@ export class SwarmApi {
     return castResponse(this.client.call('POST', path, { query, body: service.Spec }))
   }
 
-  /** Starts a run. With `replace`, a run that is in progress is stopped. */
-  runJob(
-    reference: string,
-    replace: boolean,
-  ): Promise<{
-    readonly ID: string
-    readonly Iteration: number
-    readonly Warnings?: readonly string[]
-  }> {
-    const path = `/skein/services/${encodeURIComponent(reference)}/run`
-    return castResponse(this.client.call('POST', path, { query: { replace: String(replace) } }))
-  }
-
   async updateNode(node: NodeJson, spec: NodeSpec): Promise<void> {
     const query = { version: String(node.Version.Index) }
     await this.client.call('POST', `/nodes/${node.ID}/update`, { query, body: spec })

@@ -35,7 +35,7 @@ function loopProblem({ id, description }: Node): Problem | undefined {
     Reason: loops
       .map(({ name, error }) => `the loop for ${name} keeps failing: ${error}`)
       .join('; '),
-    Advice: `the node keeps retrying; for details, read the daemon's log on ${description.hostname}`,
+    Advice: `the node keeps retrying; see the daemon's log on ${description.hostname}`,
   }
 }
 

@@ -27,7 +27,7 @@ import { serviceJson } from './service-json.ts'
 import { Filters } from '../../http/filters.ts'
 import { withImageLookup } from './image-lookup.ts'
 import { pinImage, type PinnedSpec } from './image-pin.ts'
-import { assertValidCron, runRoute } from './job-routes.ts'
+import { assertValidCron } from './cron-labels.ts'
 import { volumeChoiceRoutes } from './volume-choice-routes.ts'
 import { findService } from '../lookup.ts'
 import { requireManager, requireWriter } from '../access/manager.ts'
@@ -63,7 +63,6 @@ export function serviceRoutes(components: ApiComponents): readonly Route[] {
     route('DELETE', '/services/{id}', 'change', (request) => remove(components, request)),
     ...volumeChoiceRoutes(components),
     ...rebalanceRoutes(components),
-    runRoute(components),
   ]
 }
 

@@ -1,17 +1,21 @@
 /** Scales services with their load. See docs/internals/features/autoscaling.md. */
+import { LeaderQuery } from '../../cluster/leader-query.ts'
 import type { Feature } from '../../daemon/feature.ts'
 import type { Loop } from '../../store/loops/loop.ts'
 import { hasAutoscaleLabel } from '../../store/specs/autoscale-policy.ts'
 import type { Change } from '../../store/view.ts'
 import type { AutoscaleComponents, AutoscaleLoop } from './autoscale-loop.ts'
-import { autoscalingQuery } from './methods.ts'
+import { AUTOSCALING_METHOD } from './methods.ts'
 
 export const autoscaling: Feature = {
   open({ base, api: { usage }, whileMember }) {
     const leader = whileMember(({ context, mesh, raft, loops, nodeId }, running) => {
       const components = { ...base, ...context, mesh, raft, usage }
       const loop = running.use(loops.add(autoscaleLoop(components, nodeId)))
-      return autoscalingQuery({ ...components, status: (id) => loop.body?.status(id) }, nodeId)
+      return new LeaderQuery(components, nodeId, {
+        method: AUTOSCALING_METHOD,
+        answer: (id: string) => loop.body?.status(id),
+      })
     })
     return {
       components: {},

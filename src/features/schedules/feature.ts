@@ -4,6 +4,13 @@ import type { Loop } from '../../store/loops/loop.ts'
 import type { ScheduleComponents } from './schedule-loop.ts'
 
 export const schedules: Feature = {
+  routes: [
+    {
+      areas: ['skein/services'],
+      needsDataKey: true,
+      load: async () => (await import('./routes.ts')).jobRoutes,
+    },
+  ],
   open({ base, whileMember }) {
     whileMember(({ store, proposer, loops }, running) =>
       running.use(loops.add(scheduleLoop({ ...base, store, proposer }))),

@@ -21,7 +21,7 @@ export interface ScalingDecision {
 const finite: Rule = (value) => (Number.isFinite(value) ? undefined : 'is not a finite number')
 
 /** The minimum shape of a list of {@link ResourceLoad}s. */
-export const resourceLoads: Rule = listOf(
+const resourceLoads: Rule = listOf(
   fields({ resource: text, percent: finite, targetPercent: finite }),
 )
 

@@ -55,7 +55,7 @@ async function apply(api: SwarmApi, action: Action): Promise<readonly string[]> 
         ForceUpdate: nextForceUpdate(count),
       }))
     case 'run-job':
-      return (await api.runJob(action.service, true)).Warnings ?? []
+      return (await rerunJob(api, action.service)).Warnings ?? []
     case 'roll-back':
       return (await api.rollBackService(await api.service(action.service))).Warnings ?? []
     case 'set-availability':
@@ -88,4 +88,11 @@ async function updateTemplate(
   const { TaskTemplate: template } = service.Spec
   const spec = { ...service.Spec, TaskTemplate: { ...template, ...change(template) } }
   return (await api.updateService(service, spec)).Warnings ?? []
+}
+
+function rerunJob({ client }: SwarmApi, id: string) {
+  return client.request('POST /skein/services/{id}/run', {
+    parameters: { id },
+    query: { replace: 'true' },
+  })
 }

@@ -1,5 +1,4 @@
 /** `skein service run` */
-import { SwarmApi } from '../../../client/swarm-api.ts'
 import type { Command } from '../../../cli/parser/command.ts'
 import { TIMEOUT_FLAG } from '../../../cli/progress-timeout.ts'
 import { waitForService } from '../../../cli/progress.ts'
@@ -23,7 +22,10 @@ export const run: Command = {
   ],
   async run(context, args) {
     const [job = ''] = args.positionals
-    const started = await new SwarmApi(context.client).runJob(job, args.flag('replace'))
+    const started = await context.client.request('POST /skein/services/{id}/run', {
+      parameters: { id: job },
+      query: { replace: String(args.flag('replace')) },
+    })
     printWarnings(context, started)
     context.console.write(`${job}\n`)
     if (args.flag('detach')) return 0
