@@ -115,6 +115,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     'host',
     'store',
     'image',
+    'trust/tuf/releases.ts',
     'network',
     'runtime',
     'agent',

@@ -1,4 +1,4 @@
-/** Connects this node's upgrades to the daemon. It is loaded by the first request about a release. */
+/** Connects this node's upgrades to the daemon. The first request about a release loads it. */
 import type { Timer } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
