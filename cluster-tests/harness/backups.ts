@@ -1,7 +1,7 @@
 /** Helpers for the tests of scheduled backups. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import type { SnapshotJson } from '../../src/features/backups/interfaces.ts'
+import type { SnapshotJson } from '../../src/features/backups/api-types.ts'
 import type { BackupJson } from '../../src/api/services/backup-json.ts'
 import type { Problem } from '../../src/api/problems/problem.ts'
 import { api, run, until, type Daemon } from '../../scripts/daemon-process.ts'

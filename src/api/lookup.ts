@@ -10,7 +10,6 @@ import type { TableName, Tables } from '../store/tables.ts'
 import type { Node } from '../store/tables/nodes.ts'
 import type { Service } from '../store/tables/services.ts'
 import type { Task } from '../store/tables/tasks.ts'
-import type { Webhook } from '../store/tables/webhooks.ts'
 import type { StoreView } from '../store/view.ts'
 import { hasFullName } from '../store/task-names.ts'
 
@@ -68,22 +67,7 @@ export function findSecretOrConfig<T extends FileTable>(
   )
 }
 
-/** @throws NOT_FOUND, INVALID_ARGUMENT when ambiguous */
-export function findWebhook(store: StoreView, reference: string): Webhook {
-  // The usual error would repeat the URL.
-  if (reference.includes('/')) {
-    const message = 'webhook: give a name or ID instead of a URL; to list them: skein alert ls'
-    throw new SwarmError('INVALID_ARGUMENT', message)
-  }
-  const named = store.find('webhooks', 'name', reference)
-  return requireSingleMatch(
-    'webhook',
-    reference,
-    named.length > 0 ? named : findByIdPrefix(store, 'webhooks', reference),
-  )
-}
-
-function findByIdPrefix<T extends TableName>(
+export function findByIdPrefix<T extends TableName>(
   store: StoreView,
   table: T,
   prefix: string,
@@ -91,7 +75,7 @@ function findByIdPrefix<T extends TableName>(
   return prefix === '' ? [] : store.findByIdPrefix(table, prefix)
 }
 
-function requireSingleMatch<T>(kind: string, reference: string, matches: readonly T[]): T {
+export function requireSingleMatch<T>(kind: string, reference: string, matches: readonly T[]): T {
   if (matches.length === 0) throw new SwarmError('NOT_FOUND', `${kind} ${reference} not found`)
   if (matches.length > 1) {
     throw new SwarmError(

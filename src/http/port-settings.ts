@@ -1,4 +1,4 @@
-/** The settings and the state that the daemon's optional TCP ports have in common. */
+/** The settings and the state of the daemon's optional TCP ports. */
 
 export interface ListenAddress {
   /** An IP address, or undefined for all IPv4 and IPv6 addresses. */
@@ -12,6 +12,21 @@ export interface TlsFiles {
   readonly keyFile: string
   /** If this is set, clients need a certificate from one of the authorities in the file. */
   readonly clientCaFile?: string | undefined
+}
+
+/** The settings of `--metrics-addr`. */
+export interface MetricsPortOptions extends ListenAddress {
+  /** Whether only programs on this machine can connect. */
+  readonly isLoopback: boolean
+  /** File with the bearer token that clients must send. */
+  readonly tokenFile?: string | undefined
+  readonly tls?: TlsFiles | undefined
+}
+
+/** The settings of `--ui-addr`. */
+export interface DashboardPortOptions extends ListenAddress {
+  /** If undefined, the node uses a certificate of its own. */
+  readonly tls: TlsFiles | undefined
 }
 
 export interface PortStatus {

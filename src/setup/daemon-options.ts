@@ -1,12 +1,11 @@
 /** The options of `skein daemon`; `daemon/daemon.ts` builds the node from them. */
 
 import type { RuntimeOptions } from '../runtime/classes/runtime-definition.ts'
-import type { DashboardPortOptions } from '../features/dashboard/interfaces.ts'
 import type { TpmOptions } from '../cluster/tpm/tpm.ts'
-import type { MetricsPortOptions } from '../features/metrics/serving/port-options.ts'
 import type { AddressPool } from '../network/local/local-network.ts'
 import type { GenericResource } from '../store/specs/generic-resources.ts'
 import type { NetworkRate } from '../image/peers/image-rates.ts'
+import type { DashboardPortOptions, MetricsPortOptions } from '../http/port-settings.ts'
 
 export const LOG_LEVELS = ['debug', 'info', 'warn', 'error'] as const
 

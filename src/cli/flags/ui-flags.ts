@@ -1,7 +1,7 @@
 /** The flags of `skein daemon` that serve the dashboard on the network. */
-import type { DashboardPortOptions } from '../../features/dashboard/interfaces.ts'
 import type { Flag } from '../parser/command.ts'
 import { missingFlag, parseAddress, parseTls, type ReadOption } from './port-flags.ts'
+import type { DashboardPortOptions } from '../../http/port-settings.ts'
 
 const EXAMPLE_PORT = 9443
 

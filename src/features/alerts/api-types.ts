@@ -1,4 +1,32 @@
-/** The response of `GET /skein/alerts`. */
+import type * as z from 'zod'
+import type { createBody } from './routes.ts'
+
+declare module '../../http/skein-routes.ts' {
+  interface SkeinRoutes {
+    /** Lists the webhooks and their delivery state. */
+    'GET /skein/alerts': {
+      access: 'read'
+      query: {
+        /** Set to `1` to list the firing alerts of each webhook. */
+        alerts?: string
+      }
+      response: readonly WebhookWithAlertsJson[]
+    }
+    /** Adds a webhook. */
+    'POST /skein/alerts': {
+      access: 'change'
+      request: z.input<typeof createBody>
+      response: Pick<WebhookJson, 'ID' | 'Name' | 'Type'>
+    }
+    /** Sends a test message to a webhook, and names the manager that delivered it. */
+    'POST /skein/alerts/{id}/test': {
+      access: 'change'
+      response: { readonly NodeID: string; readonly Node: string }
+    }
+    /** Removes a webhook and discards its queued messages. */
+    'DELETE /skein/alerts/{id}': { access: 'change' }
+  }
+}
 
 export interface WebhookJson {
   readonly ID: string

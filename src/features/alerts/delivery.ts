@@ -34,6 +34,8 @@ export interface DeliveryComponents {
   readonly sender: Pick<MessageSender, 'send'>
   /** Returns the `reporter` of each message. */
   readonly reporter: () => string
+  /** Aborts when this node must stop sending, such as when it loses the leadership. */
+  readonly signal: AbortSignal
   readonly clock: Clock
   readonly log: Logger
 }
@@ -42,6 +44,7 @@ export class Delivery {
   readonly #components: DeliveryComponents
   readonly #webhook: Pick<Webhook, 'id' | 'spec'>
   readonly #stop = new AbortController()
+  readonly #signal: AbortSignal
   /** The loop in progress. It never rejects. */
   #running: Promise<void> | undefined
   #repeatTimer: Timer | undefined
@@ -51,6 +54,7 @@ export class Delivery {
   constructor(components: DeliveryComponents, webhook: Pick<Webhook, 'id' | 'spec'>) {
     this.#components = components
     this.#webhook = webhook
+    this.#signal = AbortSignal.any([components.signal, this.#stop.signal])
     this.#isRepeatDue = webhook.spec.Type === 'alertmanager'
   }
 
@@ -71,13 +75,13 @@ export class Delivery {
   }
 
   #hasWork(): boolean {
-    if (this.#stop.signal.aborted) return false
+    if (this.#signal.aborted) return false
     const outbox = this.#components.outboxes.read(this.#webhook.id)
     return queuedEvents(outbox).length > 0 || (this.#isRepeatDue && outbox.alerts.length > 0)
   }
 
   async #run(): Promise<void> {
-    const { signal } = this.#stop
+    const signal = this.#signal
     const batchDelayMs = Math.min(BATCH_DELAY_MAX_MS, this.#webhook.spec.ForMs / 4)
     let waitMs = batchDelayMs
     let failures = 0
@@ -117,7 +121,7 @@ export class Delivery {
     const { dropped } = outbox.queue
     await this.#send(batch.map(noticeOf), dropped)
     const receipt = { sequence: last.sequence, dropped }
-    await outboxes.update(id, (current) => withDelivery(current, receipt), this.#stop.signal)
+    await outboxes.update(id, (current) => withDelivery(current, receipt), this.#signal)
     const isComplete = firingAlerts(outbox).every(({ began }) => {
       return began.sequence > outbox.queue.delivered && began.sequence <= last.sequence
     })
@@ -129,7 +133,7 @@ export class Delivery {
   async #send(notices: readonly Notice[], dropped: number): Promise<void> {
     const { sender, reporter } = this.#components
     const message = { notices, dropped, reporter: reporter() }
-    await sender.send({ webhookId: this.#webhook.id, message }, this.#stop.signal)
+    await sender.send({ webhookId: this.#webhook.id, message }, this.#signal)
   }
 
   #scheduleRepeat(): void {

@@ -1,28 +1,25 @@
 import test from 'ava'
-import type { Mesh } from '../../mesh/ports.ts'
+import { unchecked } from '../../base/testing/mesh-methods.ts'
 import { nodeDraft } from '../../store/testing/fixtures.ts'
-import { Replica } from '../../store/testing/replica.ts'
-import { serveManagers } from './feature.ts'
+import { MINUTE_MS, SimulatedManagers, problem } from './testing/simulated-managers.ts'
 
-for (const method of ['alerts.post', 'alerts.errors']) {
+const REQUEST = { webhookId: 'json', message: { notices: [], dropped: 0, reporter: '' } }
+
+for (const [method, response, relays] of [
+  ['alerts.post', undefined, 1],
+  ['alerts.errors', { json: 'no uplink' }, 0],
+] as const) {
   test(`${method} serves a manager, and refuses a worker and an unknown node`, async (t) => {
-    const replica = new Replica()
-    for (const Role of ['manager', 'worker'] as const) {
-      const object = nodeDraft(Role, { spec: { Role, Availability: 'active' } })
-      replica.apply([{ type: 'create', table: 'nodes', object }])
-    }
-    const handlers = new Map<string, Parameters<Mesh['handle']>[1]>()
-    const handle: Mesh['handle'] = (name, handler) => void handlers.set(name, handler)
-    let served = 0
-    serveManagers({ store: replica.store, mesh: { handle } }, () => {
-      served += 1
-      return Promise.resolve({ relay: () => Promise.resolve(undefined), leaderErrors: () => ({}) })
-    })
-    const request = async (from: string) => await handlers.get(method)?.({}, from)
+    const swarm = new SimulatedManagers()
+    const object = nodeDraft('worker', { spec: { Role: 'worker', Availability: 'active' } })
+    swarm.apply([{ type: 'create', table: 'nodes', object }])
+    swarm.unreachable.add('json')
+    await swarm.run([problem('n1')], 2 * MINUTE_MS)
+    const request = (from: string) => swarm.meshOf(from).request('a', unchecked(method), REQUEST)
     await t.throwsAsync(request('worker'), { code: 'PERMISSION_DENIED' })
     await t.throwsAsync(request('unknown'), { code: 'PERMISSION_DENIED' })
-    t.is(served, 0)
-    await request('manager')
-    t.is(served, 1)
+    t.is(swarm.relays, 0)
+    t.deepEqual(await request('b'), response)
+    t.is(swarm.relays, relays)
   })
 }

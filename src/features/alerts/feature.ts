@@ -1,14 +1,15 @@
-/** Runs the alerts while this node is a manager and the swarm has a webhook. */
-import { join } from 'node:path'
-import type { Alerts, AlertComponents } from './interfaces.ts'
-import type { ApiComponents } from '../../api/ports.ts'
+/** Sends the swarm's problems to webhooks. See docs/internals/features/alerts.md. */
 import { SwarmError } from '../../base/errors.ts'
-import { LatestTask } from '../../base/latest-task.ts'
-import type { SwarmMember } from '../../cluster/member.ts'
-import type { Mesh } from '../../mesh/ports.ts'
-import type { MemberAlerts } from './member-alerts.ts'
-import type { Change, StoreView } from '../../store/view.ts'
+import type { Logger } from '../../base/log.ts'
+import { LeaderQuery } from '../../cluster/leader-query.ts'
 import type { Feature } from '../../daemon/feature.ts'
+import type { AlertContext, AlertMember, MemberAlerts } from './member-alerts.ts'
+import { ERRORS_METHOD, POST_METHOD } from './methods.ts'
+
+export interface AlertComponents {
+  /** @throws UNAVAILABLE unless this node is a manager and the swarm has a webhook */
+  readonly alerts: () => Promise<MemberAlerts>
+}
 
 export const alerts: Feature<AlertComponents> = {
   routes: [
@@ -18,82 +19,54 @@ export const alerts: Feature<AlertComponents> = {
       load: async () => (await import('./routes.ts')).alertRoutes,
     },
   ],
-  open({ options, api, whileMember }) {
-    const outboxPath = join(options.dataDirectory, 'swarm', 'alerts.json')
+  open({ api, whileMember }) {
     const current = whileMember((member, running) =>
-      running.use(new AlertSwitch(api, member, outboxPath)),
+      startAlerts(api.log, member, running, async (context) =>
+        (await import('./open-alerts.ts')).openMemberAlerts(api, member, context),
+      ),
     )
-    const sender: Alerts = {
-      test: async (webhookId, signal) => await (await current().running()).test(webhookId, signal),
-      states: async (signal) => await (await current().running()).states(signal),
-    }
-    return { components: { alerts: sender } }
+    return { components: { alerts: () => current().alerts() } }
   },
 }
 
-/** Loads and starts a member's alerts when they are needed, and stops them when they are not. */
-class AlertSwitch {
-  readonly #member: SwarmMember
-  readonly #task: LatestTask<boolean>
-  readonly #unsubscribe: () => void
-  #alerts: MemberAlerts | undefined
-
-  constructor(api: ApiComponents, member: SwarmMember, outboxPath: string) {
-    const { store, nodeId } = member
-    this.#member = member
-    const apply = async (isNeeded: boolean): Promise<void> => {
-      if (isNeeded) {
-        const { openMemberAlerts } = await import('./open-alerts.ts')
-        this.#alerts ??= await openMemberAlerts(api, member, outboxPath)
-      } else {
-        await this.#alerts?.stop()
-        this.#alerts = undefined
-      }
-    }
-    this.#task = new LatestTask(apply, (error) =>
-      api.log.error({ err: error }, 'could not start or stop the alerts'),
-    )
-    const isRelevant = ({ table, id }: Change): boolean =>
-      table === 'webhooks' || table === 'alerts' || (table === 'nodes' && id === nodeId)
-    this.#unsubscribe = store.onCommit((commit) => {
-      if (commit.type === 'restored' || commit.changes.some(isRelevant)) this.#update()
-    })
-    serveManagers(member, () => this.running())
-    this.#update()
-  }
-
-  async running(): Promise<MemberAlerts> {
-    await this.#task.settled()
-    return this.#alerts ?? notRunning()
-  }
-
-  async [Symbol.asyncDispose](): Promise<void> {
-    this.#unsubscribe()
-    this.#task.request(false)
-    await this.#task.settled()
-  }
-
-  /** After the last webhook has been removed, the leader still has to remove its alerts. */
-  #update(): void {
-    const { store, role } = this.#member
-    const isUsed = store.list('webhooks').length > 0 || store.list('alerts').length > 0
-    this.#task.request(role === 'manager' && isUsed)
-  }
-}
-
-type Served = Pick<MemberAlerts, 'relay' | 'leaderErrors'>
-
-/** Handles the requests of other managers. */
-export function serveManagers(
-  { store, mesh }: { readonly store: StoreView; readonly mesh: Pick<Mesh, 'handle'> },
-  running: () => Promise<Served>,
-): void {
-  const alertsFor = async (from: string): Promise<Served> => {
-    if (store.get('nodes', from)?.spec.Role === 'manager') return await running()
-    throw new SwarmError('PERMISSION_DENIED', `node ${from} is not a manager`)
-  }
-  mesh.handle('alerts.post', async (body, from) => await (await alertsFor(from)).relay(body))
-  mesh.handle('alerts.errors', async (_body, from) => (await alertsFor(from)).leaderErrors())
+/** Adds a member's loops and mesh methods. `load` is not called until the swarm has a webhook. */
+export function startAlerts(
+  log: Logger,
+  { nodeId, store, raft, mesh, loops }: AlertMember,
+  running: AsyncDisposableStack,
+  load: (context: AlertContext) => Promise<MemberAlerts>,
+): AlertComponents {
+  const schedule = {
+    wakesOn: ['webhooks', 'alerts'],
+    backoff: { minMs: 1_000, maxMs: 5_000 },
+    // After the last webhook has been removed, the leader still has to remove its alerts.
+    isNeeded: () => store.list('webhooks').length > 0 || store.list('alerts').length > 0,
+  } as const
+  const manager = running.use(
+    loops.add({
+      ...schedule,
+      name: 'alerts about a missing leader',
+      runsOn: 'managers',
+      subscribe: (wake) => raft.onLeadership(wake),
+      load: (context): Promise<MemberAlerts> => load({ ...context, leaderErrors }),
+    }),
+  )
+  const loaded = async (): Promise<MemberAlerts> => (await manager.loaded()) ?? notRunning()
+  const leader = running.use(
+    loops.add({
+      ...schedule,
+      name: 'alerts',
+      runsOn: 'leader',
+      load: async (context) => (await loaded()).leaderAlerter(context),
+    }),
+  )
+  running.defer(mesh.onPeer(() => leader.body?.onChange()))
+  const leaderErrors = new LeaderQuery({ mesh, raft, log }, nodeId, {
+    method: ERRORS_METHOD,
+    answer: () => leader.body?.lastErrors(),
+  })
+  mesh.handle(POST_METHOD, async (request) => await (await loaded()).relay(request))
+  return { alerts: loaded }
 }
 
 function notRunning(): never {

@@ -1,7 +1,6 @@
 /** The error for a webhook response whose status is not 2xx, and the rules for retrying it. */
 import { STATUS_CODES } from 'node:http'
 import { SwarmError } from '../../base/errors.ts'
-import { fields, natural } from '../../store/transactions/shape.ts'
 
 /** A longer `Retry-After` is shortened to this, so that one response cannot silence a webhook. */
 export const RETRY_AFTER_MAX_MS = 15 * 60_000
@@ -17,8 +16,6 @@ export interface ErrorResponse {
   /** The delay that `Retry-After` asks for, or 0. */
   readonly retryAfterMs: number
 }
-
-export const errorResponseShape = fields({ status: natural, retryAfterMs: natural })
 
 export class HttpStatusError extends SwarmError {
   readonly response: ErrorResponse

@@ -5,64 +5,73 @@
  * - The other runs on every manager, and reports that the manager has no leader. It reports nothing
  *   else, because the replica may be stale by then.
  */
-import type { DeliveryState } from './interfaces.ts'
 import { redactError } from '../../api/access/reader-view.ts'
 import type { Problem } from '../../api/problems/problem.ts'
-import { wallTimeText, type Clock } from '../../base/clock.ts'
+import { wallTimeText } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
-import { LatestTask } from '../../base/latest-task.ts'
-import type { Logger } from '../../base/log.ts'
 import { printableLine } from '../../base/printable.ts'
-import type { Random } from '../../base/random.ts'
 import type { SwarmRaft } from '../../cluster/swarm-raft.ts'
 import type { Mesh } from '../../mesh/ports.ts'
-import { isRecord } from '../../store/plain-value.ts'
 import type { Proposer } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { Alerter } from './alerter.ts'
-import type { MessageSender } from './message-sender.ts'
+import type { MessageSender, PostRequest } from './message-sender.ts'
 import type { ObservedProblem } from './damper.ts'
 import { ReplicatedOutboxStorage, type OutboxStorage } from './outbox-storage.ts'
 import { TEST_KIND, type Notice } from './message.ts'
 import { firingAlerts, queuedEvents } from './outbox.ts'
 import type { ErrorResponse } from './http-status-error.ts'
+import type { LoopBody, LoopContext, Loops, NextPass } from '../../store/loops/loop.ts'
+import type { Alert } from '../../store/tables/alerts.ts'
+import type { LeaderQuery } from '../../cluster/leader-query.ts'
+import type { BaseComponents } from '../../base/components.ts'
 
 /** Some problems begin or end without any change to the store, as failures age. */
 const POLL_MS = 60_000
 
-/** A user is waiting, and a listing without the leader's errors is still useful. */
-const ERRORS_TIMEOUT_MS = 2_000
+type FiringAlert = Pick<Alert, 'id' | 'kind' | 'subject' | 'state' | 'reason' | 'advice' | 'began'>
 
-export interface MemberAlertsComponents {
+/** The delivery status of one webhook. */
+export interface DeliveryState {
+  /** The alerts that have begun and not ended. */
+  readonly firing: readonly FiringAlert[]
+  /** Number of beginnings and ends that the receiver has not accepted yet. */
+  readonly queued: number
+  /** Number of alerts that a full queue has discarded since the last delivery. */
+  readonly dropped: number
+  /** Why the last attempt failed, or '' if it did not. It never contains any part of the URL. */
+  readonly lastError: string
+}
+
+/** The parts of a `SwarmMember` that alerts use. */
+export interface AlertMember {
   readonly nodeId: string
   readonly store: StoreView
+  readonly raft: Pick<SwarmRaft, 'leader' | 'onLeadership' | 'verifyLeader'>
+  readonly mesh: Pick<Mesh, 'onPeer' | 'handle' | 'request'>
+  readonly loops: Loops
+}
+
+export interface AlertContext extends LoopContext {
+  readonly leaderErrors: LeaderQuery<Record<string, string>>
+}
+
+export interface MemberAlertsComponents
+  extends BaseComponents, AlertContext, Omit<AlertMember, 'mesh' | 'loops'> {
   readonly proposer: Proposer
-  readonly raft: Pick<
-    SwarmRaft,
-    'role' | 'term' | 'leader' | 'onLeadership' | 'barrier' | 'verifyLeader'
-  >
-  readonly mesh: Pick<Mesh, 'onPeer' | 'request'>
   readonly sender: Pick<MessageSender, 'send' | 'relay'>
   readonly localOutboxes: OutboxStorage
   /** Resolves to undefined while this member has failed and knows nothing about the swarm. */
   readonly listProblems: () => Promise<readonly Problem[] | undefined>
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
 }
 
-export class MemberAlerts {
+export class MemberAlerts implements LoopBody {
   readonly #components: MemberAlertsComponents
   readonly #replicatedOutboxes: ReplicatedOutboxStorage
   readonly #own: Alerter
-  #leading: { readonly term: number; readonly alerter: Alerter } | undefined
-  readonly #roleChange: LatestTask<void>
-  readonly #subscriptions: readonly (() => void)[]
-  readonly #stop = new AbortController()
 
   constructor(components: MemberAlertsComponents) {
-    const { raft, store, mesh, log } = components
     this.#components = components
     this.#replicatedOutboxes = new ReplicatedOutboxStorage(components)
     this.#own = new Alerter({
@@ -71,26 +80,30 @@ export class MemberAlerts {
       reporter: () => this.#hostname(),
       findProblems: () => this.#ownProblems(),
     })
-    this.#roleChange = new LatestTask(
-      () => this.#applyRole(),
-      (error) => log.error({ err: error }, "could not start or stop the leader's alerts"),
-    )
-    this.#subscriptions = [
-      raft.onLeadership(() => {
-        this.#own.notify()
-        this.#roleChange.request()
-      }),
-      mesh.onPeer(() => this.#leading?.alerter.notify()),
-      store.onCommit((commit) => {
-        this.#leading?.alerter.notify()
-        const changes = commit.type === 'changes' ? commit.changes : undefined
-        if (changes?.some(({ table }) => table === 'webhooks') !== false) this.#own.notify()
-      }),
-    ]
-    this.#roleChange.request()
   }
 
-  /** Resolves to the ID of the manager that delivered the message. */
+  pass(): Promise<NextPass> {
+    return this.#own.pass()
+  }
+
+  stop(): Promise<void> {
+    return this.#own.stop()
+  }
+
+  /** Returns the body of the leader's loop. */
+  leaderAlerter(context: LoopContext): Alerter {
+    const source = { reporter: () => '', findProblems: () => this.#swarmProblems(context.signal) }
+    const outboxes = this.#replicatedOutboxes
+    return new Alerter(
+      { ...this.#components, ...context, ...source, outboxes },
+      { pollMs: POLL_MS },
+    )
+  }
+
+  /**
+   * Sends a test message, bypassing the queue. Resolves to the ID of the manager that delivered it.
+   * @throws UNAVAILABLE, FAILED_PRECONDITION if the receiver rejects it
+   */
   test(webhookId: string, signal: AbortSignal): Promise<string> {
     const { sender, nodeId, random, clock } = this.#components
     const notice: Notice = {
@@ -105,89 +118,44 @@ export class MemberAlerts {
       startedAt: wallTimeText(clock.wallMs()),
     }
     const message = { notices: [notice], dropped: 0, reporter: '' }
-    return sender.send({ webhookId, message }, AbortSignal.any([signal, this.#stop.signal]))
+    return sender.send({ webhookId, message }, AbortSignal.any([signal, this.#components.signal]))
   }
 
   /** Posts a message for another manager. */
-  relay(body: unknown): Promise<ErrorResponse | undefined> {
-    return this.#components.sender.relay(body, this.#stop.signal)
-  }
-
-  /** Returns the last error of each webhook for the leader's alerts, if this node is the leader. */
-  leaderErrors(): Readonly<Record<string, string>> {
-    const ids = this.#components.store.list('webhooks').map(({ id }) => id)
-    return Object.fromEntries(ids.map((id) => [id, this.#leading?.alerter.lastError(id) ?? '']))
+  relay(request: PostRequest): Promise<ErrorResponse | undefined> {
+    return this.#components.sender.relay(request, this.#components.signal)
   }
 
   /** Returns the state of each webhook, for the leader's alerts and this manager's together. */
   async states(signal: AbortSignal): Promise<ReadonlyMap<string, DeliveryState>> {
-    const { store, localOutboxes } = this.#components
-    const errors = await this.#fetchLeaderErrors(signal)
+    const { store, localOutboxes, leaderErrors } = this.#components
+    const errors = [await leaderErrors.fetch(signal, undefined), this.#own.lastErrors()]
     const stateOf = (id: string): DeliveryState => {
       const outboxes = [this.#replicatedOutboxes.read(id), localOutboxes.read(id)]
-      const error = errors[id]
       return {
         firing: outboxes.flatMap(firingAlerts),
         queued: outboxes.flatMap(queuedEvents).length,
         dropped: outboxes.reduce((sum, { queue }) => sum + queue.dropped, 0),
-        lastError: typeof error === 'string' && error !== '' ? error : this.#own.lastError(id),
+        lastError: errors.map((byId) => byId?.[id]).find(Boolean) ?? '',
       }
     }
     return new Map(store.list('webhooks').map(({ id }) => [id, stateOf(id)]))
   }
 
-  async stop(): Promise<void> {
-    this.#stop.abort()
-    for (const unsubscribe of this.#subscriptions) unsubscribe()
-    this.#roleChange.request()
-    await Promise.all([this.#own.stop(), this.#roleChange.settled()])
-  }
-
-  async #applyRole(): Promise<void> {
-    const { raft, log } = this.#components
-    const leading = this.#leading
-    if (leading !== undefined) {
-      if (this.#isLeaderIn(leading.term)) return
-      this.#leading = undefined
-      await leading.alerter.stop()
-    }
-    const { term } = raft
-    // The outboxes are current only once the entries of earlier leaders have been applied.
-    while (this.#isLeaderIn(term)) {
-      try {
-        await raft.barrier({ signal: this.#stop.signal })
-        break
-      } catch (error) {
-        if (!this.#isLeaderIn(term)) return
-        if (!isSwarmError(error, 'TIMED_OUT')) throw error
-        log.debug({ term }, 'alerts are waiting for the log to be applied')
-      }
-    }
-    if (!this.#isLeaderIn(term)) return
-    const source = { reporter: () => '', findProblems: () => this.#swarmProblems(term) }
-    const components = { ...this.#components, ...source, outboxes: this.#replicatedOutboxes }
-    this.#leading = { term, alerter: new Alerter(components, { pollMs: POLL_MS }) }
-  }
-
-  #isLeaderIn(term: number): boolean {
-    const { raft } = this.#components
-    return !this.#stop.signal.aborted && raft.role === 'leader' && raft.term === term
-  }
-
-  async #swarmProblems(term: number): Promise<readonly ObservedProblem[] | undefined> {
+  async #swarmProblems(signal: AbortSignal): Promise<readonly ObservedProblem[] | undefined> {
     const problems = await this.#components.listProblems()
-    if (problems === undefined || !this.#isLeaderIn(term)) return undefined
+    if (problems === undefined || signal.aborted) return undefined
     // A proposal made after losing the quorum could be committed much later. The loss is confirmed
     // with Raft, because the problem also counts promoted nodes that have no vote yet.
-    if (problems.some(isLeaderless) && !(await this.#hasQuorum())) return undefined
+    if (problems.some(isLeaderless) && !(await this.#hasQuorum(signal))) return undefined
     return problems
       .filter(({ Intended }) => Intended !== true)
       .map((each) => ({ ...describe(each), isReportedElsewhere: isLeaderless(each) }))
   }
 
-  async #hasQuorum(): Promise<boolean> {
+  async #hasQuorum(signal: AbortSignal): Promise<boolean> {
     try {
-      await this.#components.raft.verifyLeader({ signal: this.#stop.signal })
+      await this.#components.raft.verifyLeader({ signal })
       return true
     } catch (error) {
       if (isSwarmError(error)) return false
@@ -200,21 +168,6 @@ export class MemberAlerts {
     if (raft.leader !== undefined) return []
     const problem = (await listProblems())?.find(isLeaderless)
     return problem && [describe(problem)]
-  }
-
-  async #fetchLeaderErrors(signal: AbortSignal): Promise<Readonly<Record<string, unknown>>> {
-    const { raft, mesh, nodeId, log } = this.#components
-    const { leader } = raft
-    if (leader === undefined || leader === nodeId) return this.leaderErrors()
-    try {
-      const options = { signal, timeoutMs: ERRORS_TIMEOUT_MS }
-      const errors = await mesh.request(leader, 'alerts.errors', undefined, options)
-      return isRecord(errors) ? errors : {}
-    } catch (error) {
-      if (!isSwarmError(error)) throw error
-      log.debug({ peer: leader, err: error }, 'could not ask for the delivery errors')
-      return {}
-    }
   }
 
   #hostname(): string {

@@ -4,6 +4,9 @@ import { createWebhook } from '../../control/commands/webhook-commands.ts'
 import { LocalSwarm } from '../../api/testing/fixture.ts'
 import { MessageSender } from './message-sender.ts'
 import { HttpStatusError, requestedDelayMs, type ErrorResponse } from './http-status-error.ts'
+import { memoryMeshes } from '../../mesh/testing/memory-meshes.ts'
+import { guarded } from '../../base/mesh-method.ts'
+import { POST_METHOD } from './methods.ts'
 
 const { signal } = new AbortController()
 const REQUEST = { webhookId: 'ops', message: { notices: [], dropped: 0, reporter: '' } }
@@ -38,7 +41,9 @@ async function setUp(failures: Readonly<Record<string, ErrorCode | ErrorResponse
   const peer = (nodeId: string) => {
     return { nodeId, reachable: nodeId !== swarm.status().nodeId, sinceMs: 0, link: 'up' } as const
   }
-  const mesh = { request: attempt, peer }
+  const meshOf = memoryMeshes(() => true)
+  for (const id of ['b', 'c', 'worker']) meshOf(id).handle(POST_METHOD, () => attempt(id))
+  const mesh = { ...meshOf('a'), peer }
   const client = {
     async post(): Promise<void> {
       const response = await attempt('a')
@@ -94,7 +99,12 @@ test("the receiver's status and Retry-After are passed on between managers", asy
 
 test('a relayed request must be well-formed and name a webhook', async (t) => {
   const { sender, tried } = await setUp({})
-  await t.throwsAsync(sender.relay({ webhookId: 'ops' }, signal), { code: 'INVALID_ARGUMENT' })
+  const relay = guarded(
+    POST_METHOD,
+    () => true,
+    (request) => sender.relay(request, signal),
+  )
+  await t.throwsAsync(relay({ webhookId: 'ops' }, 'b'), { code: 'INVALID_ARGUMENT' })
   await t.throwsAsync(sender.relay({ ...REQUEST, webhookId: 'x' }, signal), { code: 'NOT_FOUND' })
   await sender.relay(REQUEST, signal)
   t.deepEqual(tried, ['a'])

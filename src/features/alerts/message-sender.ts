@@ -7,12 +7,12 @@ import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { currentCluster } from '../../cluster/keys/cluster-keys.ts'
 import { webhookUrl } from '../../control/commands/webhook-commands.ts'
 import type { Mesh } from '../../mesh/ports.ts'
-import { fields, identifier } from '../../store/transactions/shape.ts'
 import type { StoreView } from '../../store/view.ts'
-import { messageShape, type Message } from './message.ts'
-import { HttpStatusError, errorResponseShape, requestedDelayMs } from './http-status-error.ts'
+import type { Message } from './message.ts'
+import { HttpStatusError, requestedDelayMs } from './http-status-error.ts'
 import type { ErrorResponse } from './http-status-error.ts'
 import { POST_TIMEOUT_MS, type WebhookClient } from './webhook-client.ts'
+import { POST_METHOD } from './methods.ts'
 
 const RELAY_TIMEOUT_MS = POST_TIMEOUT_MS + 5_000
 
@@ -20,8 +20,6 @@ export interface PostRequest {
   readonly webhookId: string
   readonly message: Message
 }
-
-const postRequestShape = fields({ webhookId: identifier, message: messageShape })
 
 interface Components {
   readonly nodeId: string
@@ -75,11 +73,9 @@ export class MessageSender {
    * Posts a message for another manager. An error response is returned instead of thrown, because
    * the mesh does not preserve an error's fields.
    */
-  async relay(body: unknown, signal: AbortSignal): Promise<ErrorResponse | undefined> {
-    const problem = postRequestShape(body)
-    if (problem !== undefined) throw new SwarmError('INVALID_ARGUMENT', `alert: request ${problem}`)
+  async relay(request: PostRequest, signal: AbortSignal): Promise<ErrorResponse | undefined> {
     try {
-      await this.#post(body as PostRequest, signal)
+      await this.#post(request, signal)
       return undefined
     } catch (error) {
       if (error instanceof HttpStatusError) return error.response
@@ -89,11 +85,8 @@ export class MessageSender {
 
   async #postThrough(managerId: string, request: PostRequest, signal: AbortSignal): Promise<void> {
     const options = { signal, timeoutMs: RELAY_TIMEOUT_MS }
-    const response = await this.#components.mesh.request(managerId, 'alerts.post', request, options)
-    if (response === undefined || response === null) return
-    const problem = errorResponseShape(response)
-    if (problem === undefined) throw new HttpStatusError(response as ErrorResponse)
-    throw new SwarmError('INVALID_ARGUMENT', `alert: response ${problem}`)
+    const response = await this.#components.mesh.request(managerId, POST_METHOD, request, options)
+    if (response !== undefined) throw new HttpStatusError(response)
   }
 
   #candidates(webhookId: string): ReadonlySet<string> {

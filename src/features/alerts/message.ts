@@ -1,5 +1,4 @@
 /** The content of one request to a webhook, before it is formatted for the webhook's type. */
-import { fields, listOf, maybe, natural, oneOf, text } from '../../store/transactions/shape.ts'
 import type { Description, QueuedEvent } from './outbox.ts'
 
 /** The kind of the notice that `skein alert test` sends. */
@@ -11,7 +10,7 @@ export interface Notice extends Description {
   readonly id: string
   readonly status: 'firing' | 'resolved'
   readonly startedAt: string
-  readonly endedAt?: string
+  readonly endedAt?: string | undefined
 }
 
 export interface Message {
@@ -21,25 +20,6 @@ export interface Message {
   /** The host name of a manager that reports on its own, or '' for the leader's alerts. */
   readonly reporter: string
 }
-
-export const messageShape = fields({
-  notices: listOf(
-    fields({
-      id: text,
-      status: oneOf(['firing', 'resolved']),
-      kind: text,
-      subjectId: text,
-      subject: text,
-      state: text,
-      reason: text,
-      advice: text,
-      startedAt: text,
-      endedAt: maybe(text),
-    }),
-  ),
-  dropped: natural,
-  reporter: text,
-})
 
 /** The kinds that mean that something is out of service. */
 const CRITICAL_KINDS: ReadonlySet<string> = new Set([

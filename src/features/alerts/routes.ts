@@ -8,28 +8,33 @@ import { requireManager, requireWriter } from '../../api/access/manager.ts'
 import { decode } from '../../http/decode.ts'
 import { empty, json, type Reply } from '../../http/reply.ts'
 import { flag, jsonBody, parameter, type ApiRequest } from '../../http/request.ts'
-import { route, type Route } from '../../http/router.ts'
-import { findWebhook } from '../../api/lookup.ts'
+import { skeinRoute, type ReplyTo, type Route } from '../../http/router.ts'
+import { findByIdPrefix, requireSingleMatch } from '../../api/lookup.ts'
 import type { ApiComponents } from '../../api/ports.ts'
 import type { AlertJson, WebhookWithAlertsJson } from './api-types.ts'
-import type { DeliveryState, AlertComponents } from './interfaces.ts'
+import type { AlertComponents } from './feature.ts'
+import type { DeliveryState } from './member-alerts.ts'
 import { endpointOf, guessType, maskUrl, parseWebhookUrl } from './webhook-url.ts'
 import { NS_PER_MS, NS_PER_SECOND } from '../../base/numbers.ts'
+import type { StoreView } from '../../store/view.ts'
 
 /** Longer than a leader election, a daemon restart or the replacement of a task usually takes. */
 const DEFAULT_FOR_NS = 60 * NS_PER_SECOND
 
+const TYPE_RULE = `must be one of ${WEBHOOK_TYPES.join(', ')}`
 const FOR_RULE = 'must be between 1s and 24h'
 const NAME_RULE =
   'must be at most 64 letters, digits, dots, dashes or underscores, and start with a letter or digit'
 
-const createBody = z.looseObject({
+type Components = ApiComponents & AlertComponents
+
+export const createBody = z.looseObject({
   URL: z.string(),
   Name: z
     .string()
     .regex(/^[a-zA-Z0-9][\w.-]{0,63}$/, NAME_RULE)
     .optional(),
-  Type: z.enum(WEBHOOK_TYPES, `must be one of ${WEBHOOK_TYPES.join(', ')}`).optional(),
+  Type: z.string(TYPE_RULE).pipe(z.enum(WEBHOOK_TYPES, TYPE_RULE)).optional(),
   For: z
     .number()
     .min(NS_PER_SECOND, FOR_RULE)
@@ -37,25 +42,26 @@ const createBody = z.looseObject({
     .optional(),
 })
 
-export function alertRoutes(components: ApiComponents & AlertComponents): readonly Route[] {
+export function alertRoutes(components: Components): readonly Route[] {
   return [
-    route('GET', '/skein/alerts', 'read', (request) => list(components, request)),
-    route('POST', '/skein/alerts', 'change', (request) => add(components, request)),
-    route('POST', '/skein/alerts/{id}/test', 'change', (request) => test(components, request)),
-    route('DELETE', '/skein/alerts/{id}', 'change', (request) => remove(components, request)),
+    skeinRoute('GET /skein/alerts', 'read', (request) => list(components, request)),
+    skeinRoute('POST /skein/alerts', 'change', (request) => add(components, request)),
+    skeinRoute('POST /skein/alerts/{id}/test', 'change', (request) => test(components, request)),
+    skeinRoute('DELETE /skein/alerts/{id}', 'change', (request) => remove(components, request)),
   ]
 }
 
 async function list(
-  components: ApiComponents & AlertComponents,
+  components: Components,
   request: ApiRequest,
-): Promise<Reply> {
+): Promise<ReplyTo<'GET /skein/alerts'>> {
   const webhooks = requireManager(components).store.list('webhooks')
-  const states = webhooks.length === 0 ? undefined : await components.alerts?.states(request.signal)
+  if (webhooks.length === 0) return json([])
+  const states = await (await components.alerts()).states(request.signal)
   return json(
     webhooks.map((webhook): WebhookWithAlertsJson => {
       const { id, spec, meta } = webhook
-      const { firing = [], queued = 0, dropped = 0, lastError = '' } = states?.get(id) ?? {}
+      const { firing = [], queued = 0, dropped = 0, lastError = '' } = states.get(id) ?? {}
       return {
         ID: id,
         Name: spec.Name,
@@ -87,9 +93,9 @@ function alertJson(alert: DeliveryState['firing'][number]): AlertJson {
 }
 
 async function add(
-  components: ApiComponents & AlertComponents,
+  components: Components,
   request: ApiRequest,
-): Promise<Reply> {
+): Promise<ReplyTo<'POST /skein/alerts'>> {
   const { store, propose } = requireWriter(components, request)
   const body = decode(createBody, await jsonBody(request))
   const parsed = parseWebhookUrl(body.URL)
@@ -119,15 +125,13 @@ function unusedName(type: string, webhooks: readonly Webhook[]): string {
 }
 
 async function test(
-  components: ApiComponents & AlertComponents,
+  components: Components,
   request: ApiRequest,
-): Promise<Reply> {
+): Promise<ReplyTo<'POST /skein/alerts/{id}/test'>> {
   const { store } = requireManager(components)
   const { id, spec } = findWebhook(store, parameter(request, 'id'))
-  if (components.alerts === undefined) {
-    throw new SwarmError('UNIMPLEMENTED', 'this node cannot send alerts')
-  }
-  const NodeID = await components.alerts.test(id, request.signal).catch((error: unknown) => {
+  const alerts = await components.alerts()
+  const NodeID = await alerts.test(id, request.signal).catch((error: unknown) => {
     if (!isSwarmError(error)) throw error
     throw new SwarmError(error.code, `webhook ${spec.Name}: ${error.message}`)
   })
@@ -135,12 +139,24 @@ async function test(
 }
 
 /** The leader removes the webhook's alerts afterwards. */
-async function remove(
-  components: ApiComponents & AlertComponents,
-  request: ApiRequest,
-): Promise<Reply> {
+async function remove(components: Components, request: ApiRequest): Promise<Reply> {
   const { store, propose } = requireWriter(components, request)
   const { id } = findWebhook(store, parameter(request, 'id'))
   await propose([{ type: 'remove', table: 'webhooks', id }])
   return empty(204)
+}
+
+/** @throws NOT_FOUND, INVALID_ARGUMENT when ambiguous */
+function findWebhook(store: StoreView, reference: string): Webhook {
+  // The usual error would repeat the URL.
+  if (reference.includes('/')) {
+    const message = 'webhook: give a name or ID instead of a URL; to list them: skein alert ls'
+    throw new SwarmError('INVALID_ARGUMENT', message)
+  }
+  const named = store.find('webhooks', 'name', reference)
+  return requireSingleMatch(
+    'webhook',
+    reference,
+    named.length > 0 ? named : findByIdPrefix(store, 'webhooks', reference),
+  )
 }

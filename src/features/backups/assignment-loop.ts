@@ -1,70 +1,37 @@
 /** Keeps the table of backups up to date while this node is the leader. */
 import type { Clock } from '../../base/clock.ts'
-import type { Logger } from '../../base/log.ts'
-import type { Random } from '../../base/random.ts'
-import { RetryLoop } from '../../base/retry-loop.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
 import { features } from '../../store/features.ts'
 import { backupSchedule } from '../../store/specs/backup-labels.ts'
 import { SWARM_STATE } from '../../store/tables/backups.ts'
-import { isOutOfSequence } from '../../store/transactions/contended-proposal.ts'
 import { TRANSACTION_ACTIONS_MAX } from '../../store/transactions/transaction.ts'
 import type { Change, StoreView } from '../../store/view.ts'
 import { assignBackups, type AssignmentContext } from './assignments.ts'
-
-const BACKOFF = { backoffMinMs: 200, backoffMaxMs: 30_000 }
+import type { LoopBody, LoopContext } from '../../store/loops/loop.ts'
 
 /** A change in these tables can affect any backup. */
 const SHARED_INPUTS: ReadonlySet<Change['table']> = new Set(['secrets', 'cluster', 'managerKeys'])
 
-interface Components {
+interface Components extends LoopContext {
   readonly member: SwarmMember
   readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
 }
 
-export class AssignmentLoop implements AsyncDisposable {
+export class AssignmentLoop implements LoopBody {
   readonly #components: Components
-  readonly #loop: RetryLoop
-  readonly #stop = new AbortController()
-  readonly #subscriptions: readonly (() => void)[]
   /** The IDs of the services whose backups may be out of date. */
   readonly #dirty = new Set<string>()
-  /** The term in which this node is known to have applied everything from earlier leaders. */
-  #term: number | undefined
 
   constructor(components: Components) {
-    const { raft, store } = components.member
     this.#components = components
-    this.#loop = new RetryLoop(components, BACKOFF, {
-      isNeeded: () => raft.role === 'leader' && this.#dirty.size > 0,
-      attempt: () => this.#attempt(),
-    })
-    this.#subscriptions = [
-      raft.onLeadership(() => this.#markAll()),
-      store.onCommit((commit) => {
-        if (raft.role !== 'leader') return
-        if (commit.type === 'restored') this.#markAll()
-        else for (const change of commit.changes) this.#onChange(change)
-      }),
-    ]
-    this.#markAll()
   }
 
-  async [Symbol.asyncDispose](): Promise<void> {
-    for (const unsubscribe of this.#subscriptions) unsubscribe()
-    this.#loop.stop()
-    this.#stop.abort()
-    await this.#loop.settled()
-  }
-
-  #onChange(change: Change): void {
-    if (SHARED_INPUTS.has(change.table)) this.#markAll()
+  onChange(change: Change): void {
+    if (SHARED_INPUTS.has(change.table)) this.markAll()
     else for (const id of affectedServices(this.#components.member.store, change)) this.#mark(id)
   }
 
-  #markAll(): void {
+  markAll(): void {
     const { store } = this.#components.member
     this.#mark(SWARM_STATE)
     for (const { id } of store.list('services')) this.#mark(id)
@@ -79,24 +46,15 @@ export class AssignmentLoop implements AsyncDisposable {
       store.find('backups', 'serviceId', id).length > 0
     if (!isRelevant || !features(store).scheduledBackups) return
     this.#dirty.add(id)
-    this.#loop.scheduleWithin(0)
+    this.#components.requestPass(0)
   }
 
-  async #attempt(): Promise<void> {
-    const { member, log } = this.#components
-    const { signal } = this.#stop
-    try {
-      const { term } = member.raft
-      if (term !== this.#term) await member.raft.barrier({ signal })
-      this.#term = term
-      for (const id of this.#dirty) {
-        for (let actions; (actions = assignBackups(this.#context(), id)).length > 0;)
-          await member.proposer.propose(actions.slice(0, TRANSACTION_ACTIONS_MAX), { signal })
-        this.#dirty.delete(id)
-      }
-    } catch (error) {
-      if (signal.aborted || isOutOfSequence(error) || member.raft.role !== 'leader') return
-      log.warn({ err: error }, 'could not assign the scheduled backups yet')
+  async pass(): Promise<void> {
+    const { member, signal } = this.#components
+    for (const id of this.#dirty) {
+      for (let actions; (actions = assignBackups(this.#context(), id)).length > 0;)
+        await member.proposer.propose(actions.slice(0, TRANSACTION_ACTIONS_MAX), { signal })
+      this.#dirty.delete(id)
     }
   }
 

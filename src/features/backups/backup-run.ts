@@ -5,7 +5,7 @@
 import { mkdir, realpath, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { admitDirectory, stateKey } from '../../api/backups/backup-checks.ts'
-import { STATE_NAME } from './interfaces.ts'
+import { STATE_NAME } from './api-types.ts'
 import { SwarmError, errorText, preconditionError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'

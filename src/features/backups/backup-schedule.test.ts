@@ -23,6 +23,7 @@ import { VolumeStore } from '../../volumes/volume-store.ts'
 import { assignBackups } from './assignments.ts'
 import { BackupSchedule } from './backup-schedule.ts'
 import { findLiveVolume } from './live-volume.ts'
+import { testLoops } from '../../store/testing/loops.ts'
 
 const MINUTE_MS = 60_000
 const HOUR_MS = 60 * MINUTE_MS
@@ -83,7 +84,13 @@ async function startWorld(t: ExecutionContext) {
       }
       const base = { store, clock, random: seededRandom(1), log: silentLogger, nodeId: 'n1' }
       const components = { ...base, run, proposer: { propose } }
-      await using schedule = await BackupSchedule.open(components, join(directory, 'outcomes'))
+      await using loops = testLoops(base, 'n1')
+      const schedule = loops.add({
+        name: 'backups',
+        runsOn: 'all',
+        load: ({ signal }) =>
+          BackupSchedule.open({ ...components, loops, signal }, join(directory, 'outcomes')),
+      })
       for (let elapsedMs = 0; elapsedMs < durationMs; elapsedMs += MINUTE_MS / 2) {
         await schedule.settled()
         await clock.advance(MINUTE_MS / 2)

@@ -4,24 +4,21 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { backoffMs } from '../../base/backoff.ts'
-import type { Clock, Timer } from '../../base/clock.ts'
+import type { Clock } from '../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import { readJsonFile, writeJsonFile } from '../../base/json-file.ts'
-import { LatestTask } from '../../base/latest-task.ts'
 import type { Logger } from '../../base/log.ts'
-import type { Random } from '../../base/random.ts'
-import { RetryLoop } from '../../base/retry-loop.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import { truncateReportText } from '../../store/report-limits.ts'
 import type { Backup, BackupStatus } from '../../store/tables/backups.ts'
 import type { Action, Proposer } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { deadlines } from './deadlines.ts'
+import type { LoopBody, LoopHandle, Loops } from '../../store/loops/loop.ts'
 
 /** Timers do not follow the wall clock, so it is read at least this often. */
 const CLOCK_CHECK_MS = 60_000
 const RETRY = { minMs: 5_000, maxMs: 15 * 60_000 }
-const REPORT_BACKOFF = { backoffMinMs: 500, backoffMaxMs: 30_000 }
 /** A task that starts or moves gets in the way only briefly, so this many retries are silent. */
 const SILENT_FAILURES = 3
 
@@ -32,9 +29,10 @@ export interface ScheduleComponents {
   readonly nodeId: string
   readonly store: StoreView
   readonly proposer: Proposer
+  readonly loops: Loops
+  readonly signal: AbortSignal
   readonly run: (backup: Backup, signal: AbortSignal) => Promise<RunResult>
   readonly clock: Clock
-  readonly random: Random
   readonly log: Logger
 }
 
@@ -42,37 +40,27 @@ interface Outcome extends Pick<BackupStatus, 'last' | 'error'> {
   readonly assignment: string
 }
 
-export class BackupSchedule implements AsyncDisposable {
+export class BackupSchedule implements LoopBody {
   readonly #components: ScheduleComponents
   readonly #path: string
   readonly #outcomes: Map<string, Outcome>
   /** Consecutive failures, and the monotonic time of the next attempt, by assignment. */
   readonly #retries = new Map<string, { readonly failures: number; readonly atMs: number }>()
-  readonly #stop = new AbortController()
-  readonly #runs: LatestTask<void>
-  readonly #reports: RetryLoop
-  readonly #unsubscribe: () => void
-  #running: { readonly backup: Backup; readonly stop: AbortController } | undefined
-  #timer: Timer | undefined
+  readonly #reports: LoopHandle
   #lastRunId = ''
 
   private constructor(components: ScheduleComponents, path: string, saved: [string, Outcome][]) {
     this.#components = components
     this.#path = path
     this.#outcomes = new Map(saved)
-    this.#runs = new LatestTask(
-      () => this.#runNext(),
-      (error) => components.log.error({ err: error }, 'could not schedule the backups'),
-    )
-    this.#reports = new RetryLoop(components, REPORT_BACKOFF, {
-      isNeeded: () => this.#unreported().length > 0,
-      attempt: () => this.#report(),
+    // Reports have their own loop, so that waiting for a leader never delays a backup.
+    this.#reports = components.loops.add({
+      name: 'backup reports',
+      runsOn: 'all',
+      wakesOn: ['backups'],
+      backoff: { minMs: 500, maxMs: 30_000 },
+      load: ({ signal }) => ({ pass: () => this.#report(signal) }),
     })
-    this.#unsubscribe = components.store.onCommit((commit) => {
-      const changes = commit.type === 'changes' ? commit.changes : undefined
-      if (changes?.some(({ table }) => table === 'backups') !== false) this.#onChange()
-    })
-    this.#onChange()
   }
 
   /** `path` is the file of outcomes. */
@@ -82,31 +70,16 @@ export class BackupSchedule implements AsyncDisposable {
     return new BackupSchedule(components, path, saved)
   }
 
-  /** Resolves when no backup is running. */
-  settled(): Promise<void> {
-    return this.#runs.settled()
-  }
-
-  async [Symbol.asyncDispose](): Promise<void> {
-    this.#unsubscribe()
-    this.#stop.abort(new SwarmError('ABORTED', 'the node is stopping'))
-    this.#reports.stop()
-    await Promise.all([this.settled(), this.#reports.settled()])
-    this.#timer?.cancel()
+  async stop(): Promise<void> {
+    await this.#reports[Symbol.asyncDispose]()
   }
 
   #assigned(): Backup[] {
     return this.#components.store.find('backups', 'nodeId', this.#components.nodeId)
   }
 
-  #onChange(): void {
-    const keys = new Set(this.#assigned().map(assignmentOf))
-    const running = this.#running
-    if (running !== undefined && !keys.has(assignmentOf(running.backup)))
-      running.stop.abort(new SwarmError('ABORTED', 'the backup is no longer assigned to this node'))
-    for (const key of this.#retries.keys()) if (!keys.has(key)) this.#retries.delete(key)
-    this.#runs.request()
-    this.#reports.scheduleWithin(0)
+  #isAssigned(key: string): boolean {
+    return this.#assigned().some((backup) => assignmentOf(backup) === key)
   }
 
   #outcomeOf(backup: Backup): Outcome | undefined {
@@ -124,26 +97,29 @@ export class BackupSchedule implements AsyncDisposable {
     return deadlines(backup.schedule, { lastMs: outcome?.last?.takenMs, nowMs }).dueMs - nowMs
   }
 
-  async #runNext(): Promise<void> {
-    this.#timer?.cancel()
+  async pass(): Promise<number> {
+    for (const key of this.#retries.keys()) if (!this.#isAssigned(key)) this.#retries.delete(key)
     const backups = this.#assigned().toSorted((a, b) => (a.id < b.id ? -1 : 1))
-    if (backups.length === 0 || this.#stop.signal.aborted) return
-    const waitMs = Math.min(CLOCK_CHECK_MS, ...backups.map((backup) => this.#waitMs(backup)))
-    this.#timer = this.#components.clock.after(Math.max(0, waitMs), () => this.#runs.request())
+    if (backups.length === 0) return Number.POSITIVE_INFINITY
     // Backups take turns, so that one that is always due cannot keep the others from running.
     const due = backups.filter((backup) => this.#waitMs(backup) <= 0)
     const next = due.find(({ id }) => id > this.#lastRunId) ?? due[0]
-    if (next === undefined) return
+    if (next === undefined)
+      return Math.min(CLOCK_CHECK_MS, ...backups.map((backup) => this.#waitMs(backup)))
     this.#lastRunId = next.id
     await this.#run(next)
+    return 0
   }
 
   async #run(backup: Backup): Promise<void> {
-    const { clock, log, run } = this.#components
+    const { store, clock, log, run } = this.#components
     const stop = new AbortController()
-    const signal = AbortSignal.any([stop.signal, this.#stop.signal])
+    const signal = AbortSignal.any([stop.signal, this.#components.signal])
     const key = assignmentOf(backup)
-    this.#running = { backup, stop }
+    const unsubscribe = store.onCommit(() => {
+      if (this.#isAssigned(key)) return
+      stop.abort(new SwarmError('ABORTED', 'the backup is no longer assigned to this node'))
+    })
     let outcome: Pick<Outcome, 'last' | 'error'>
     try {
       const { error, ...last } = await run(backup, signal)
@@ -159,7 +135,7 @@ export class BackupSchedule implements AsyncDisposable {
       const { last } = this.#outcomeOf(backup) ?? {}
       outcome = withoutUndefined({ last, error: truncateReportText(errorText(error)) })
     } finally {
-      this.#running = undefined
+      unsubscribe()
     }
     await this.#record(backup, outcome)
   }
@@ -168,7 +144,7 @@ export class BackupSchedule implements AsyncDisposable {
     const { store } = this.#components
     this.#outcomes.set(backup.id, { ...outcome, assignment: assignmentOf(backup) })
     for (const id of this.#outcomes.keys()) if (!store.get('backups', id)) this.#outcomes.delete(id)
-    this.#reports.scheduleWithin(0)
+    this.#reports.wake()
     await writeJsonFile(this.#path, [...this.#outcomes])
   }
 
@@ -187,14 +163,9 @@ export class BackupSchedule implements AsyncDisposable {
     })
   }
 
-  async #report(): Promise<void> {
-    const { proposer, log } = this.#components
-    try {
-      for (const action of this.#unreported())
-        await proposer.propose([action], { signal: this.#stop.signal })
-    } catch (error) {
-      log.debug({ err: error }, 'could not report a backup yet')
-    }
+  async #report(signal: AbortSignal): Promise<void> {
+    for (const action of this.#unreported())
+      await this.#components.proposer.propose([action], { signal })
   }
 }
 

@@ -13,15 +13,22 @@ import { CONTENT, type Secret } from '../../store/tables/secrets.ts'
 import type { StoreView } from '../../store/view.ts'
 import { auditVolumeRequest } from '../../api/access/audit-event.ts'
 import { decode } from '../../http/decode.ts'
-import { json, type Reply } from '../../http/reply.ts'
+import { json, type JsonReply } from '../../http/reply.ts'
 import { jsonBody, parameter, type ApiRequest } from '../../http/request.ts'
-import { route, type Route } from '../../http/router.ts'
+import { skeinRoute, type Route } from '../../http/router.ts'
 import { findRequestedNode, relayToNode } from '../../api/nodes/node-requests.ts'
 import type { ApiComponents } from '../../api/ports.ts'
-import { STATE_NAME, type SnapshotRequest, type Snapshots } from './interfaces.ts'
-import type { SnapshotComponents } from './interfaces.ts'
+import { STATE_NAME } from './api-types.ts'
+import { grantedContent } from './backup-run.ts'
+import { SnapshotReader, type ReaderComponents, type SnapshotRequest } from './snapshot-reader.ts'
+import type { SwarmMember } from '../../cluster/member.ts'
 
-const bodySchema = z.looseObject({
+export interface SnapshotComponents {
+  readonly snapshots: ReaderComponents
+  readonly member: () => SwarmMember | undefined
+}
+
+export const snapshotBody = z.looseObject({
   /** The content of a settings file, in base64. It takes precedence over `Secret`. */
   Settings: z.base64().optional(),
   Secret: z.string().optional(),
@@ -31,12 +38,12 @@ const bodySchema = z.looseObject({
   Snapshot: z.string().default('latest'),
 })
 
-type Body = z.infer<typeof bodySchema>
-type Operation = (snapshots: Snapshots, request: SnapshotRequest, body: Body) => Promise<object>
+type Body = z.infer<typeof snapshotBody>
+type Operation<T> = (snapshots: SnapshotReader, request: SnapshotRequest, body: Body) => Promise<T>
 
 export function snapshotRoutes(components: ApiComponents & SnapshotComponents): readonly Route[] {
   return [
-    route('POST', '/skein/snapshots/list', 'change', (request) =>
+    skeinRoute('POST /skein/snapshots/list', 'change', (request) =>
       serve(components, request, {
         operation: async (snapshots, repository, { Volume }) => {
           const all = await snapshots.list(repository)
@@ -44,13 +51,13 @@ export function snapshotRoutes(components: ApiComponents & SnapshotComponents): 
         },
       }),
     ),
-    route('POST', '/skein/snapshots/state', 'change', (request) =>
+    skeinRoute('POST /skein/snapshots/state', 'change', (request) =>
       serve(components, request, {
         volume: STATE_NAME,
         operation: (snapshots, repository, body) => snapshots.readState(repository, body.Snapshot),
       }),
     ),
-    route('POST', '/skein/snapshots/volumes/{name}/restore', 'change', (request) => {
+    skeinRoute('POST /skein/snapshots/volumes/{name}/restore', 'change', (request) => {
       const volume = parameter(request, 'name')
       return serve(components, request, {
         volume,
@@ -61,15 +68,14 @@ export function snapshotRoutes(components: ApiComponents & SnapshotComponents): 
   ]
 }
 
-async function serve(
+async function serve<T>(
   components: ApiComponents & SnapshotComponents,
   request: ApiRequest,
-  { volume, operation }: { readonly volume?: string; readonly operation: Operation },
-): Promise<Reply> {
-  const snapshots = await components.snapshots?.()
-  if (snapshots === undefined) throw new SwarmError('UNIMPLEMENTED', 'snapshots: not supported')
-  const { Node: reference, ...body } = decode(bodySchema, await jsonBody(request))
-  const { content, subject } = findSettings(components, snapshots, {
+  { volume, operation }: { readonly volume?: string; readonly operation: Operation<T> },
+): Promise<JsonReply<T>> {
+  const snapshots = new SnapshotReader(components.snapshots)
+  const { Node: reference, ...body } = decode(snapshotBody, await jsonBody(request))
+  const { content, subject } = findSettings(components, {
     ...body,
     Volume: volume ?? body.Volume,
   })
@@ -86,13 +92,13 @@ async function serve(
       : await relayToNode(components, node, remote)
   const hasFailed = 'status' in reply && reply.status >= 400
   if (node !== undefined && !hasFailed) auditVolumeRequest(components, node.id, request)
-  return reply
+  // A relayed reply is the other node's response to the same route.
+  return reply as JsonReply<T>
 }
 
 /** @throws NOT_FOUND, INVALID_ARGUMENT, NOT_MANAGER */
 function findSettings(
   components: ApiComponents & SnapshotComponents,
-  snapshots: Snapshots,
   { Settings, Secret: name, Volume }: Body,
 ): { readonly content: Uint8Array; readonly subject: string } {
   if (Settings !== undefined)
@@ -103,7 +109,8 @@ function findSettings(
     name === undefined ? configuredSecret(store, Volume) : store.find('secrets', 'name', name)[0]
   if (secret === undefined) throw new SwarmError('NOT_FOUND', `secret ${name} not found`)
   const subject = `secret ${secret.spec.Name}`
-  const content = secret[CONTENT] ?? snapshots.grantedContent(secret)
+  const member = components.member()
+  const content = secret[CONTENT] ?? (member && grantedContent(member, secret))
   if (content !== undefined) return { content, subject }
   const advice = 'run the command on a manager with --node, or pass --repository-file FILE'
   throw new SwarmError('NOT_MANAGER', `${subject}: this node cannot read it; ${advice}`)

@@ -1,8 +1,7 @@
 /** Lists and restores snapshots. It needs only the repository's settings, and not a swarm. */
 import { lstat, mkdtemp, readFile, rename, rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import { STATE_NAME } from './interfaces.ts'
-import type { RestoreJson, SnapshotJson, SnapshotRequest } from './interfaces.ts'
+import { STATE_NAME, type RestoreJson, type SnapshotJson } from './api-types.ts'
 import { delay, type Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { Random } from '../../base/random.ts'
@@ -12,11 +11,17 @@ import { listTree } from '../../volumes/scanning/tree-listing.ts'
 import type { VolumeStore } from '../../volumes/volume-store.ts'
 import { Repository } from './repository.ts'
 import { STATE_FILE, chooseSnapshot, snapshotRows, type Snapshot } from './snapshots.ts'
+import type { ResticSettings } from '../../formats/restic-settings.ts'
 
 /** restic knows nothing of the disk reserve, so the free space is checked while it writes. */
 const SPACE_CHECK_MS = 200
 
-interface Components {
+export interface SnapshotRequest {
+  readonly settings: ResticSettings
+  readonly signal: AbortSignal
+}
+
+export interface ReaderComponents {
   readonly clock: Clock
   readonly random: Random
   readonly volumes: VolumeStore
@@ -24,9 +29,9 @@ interface Components {
 }
 
 export class SnapshotReader {
-  readonly #components: Components
+  readonly #components: ReaderComponents
 
-  constructor(components: Components) {
+  constructor(components: ReaderComponents) {
     this.#components = components
   }
 

@@ -4,7 +4,7 @@
  * number, which is higher than any that the repository had when the backup began.
  */
 import * as z from 'zod'
-import { STATE_NAME, type SnapshotJson } from './interfaces.ts'
+import { STATE_NAME, type SnapshotJson } from './api-types.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { sizeText } from '../../formats/size-text.ts'
 import { ANCESTORS_MAX } from '../../store/specs/volume-version.ts'

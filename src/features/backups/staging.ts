@@ -6,17 +6,20 @@ import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { sizeText } from '../../formats/size-text.ts'
 import { bytesAboveReserve } from '../../host/disk-space.ts'
 import { DiskReserve } from '../../image/storage/disk-reserve.ts'
-import type { SenderComponents } from '../volume-copies/copy-sender.ts'
 import { totalBytes } from '../../volumes/scanning/manifest.ts'
 import type { LiveVolume } from './live-volume.ts'
 import type { SavedVolume } from './snapshots.ts'
 import { StagedVolume } from './staged-volume.ts'
+import type { VolumePauses } from '../../containers/volume-pauses.ts'
+import type { VolumeStore } from '../../volumes/volume-store.ts'
 
 /** Passes before the pause. They end early once one of them finds little that has changed. */
 const PASSES_MAX = 3
 const SMALL_CHANGE_BYTES = 16 << 20
 
-export interface StagingComponents extends Pick<SenderComponents, 'volumes' | 'pauses'> {
+export interface StagingComponents {
+  readonly volumes: VolumeStore
+  readonly pauses: Pick<VolumePauses, 'whilePaused'>
   readonly clock: Clock
 }
 

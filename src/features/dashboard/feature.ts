@@ -1,8 +1,18 @@
 /** Serves the dashboard on the port of `--ui-addr`. Without that flag, none of it is loaded. */
-import type { DashboardEndpoint, DashboardComponents } from './interfaces.ts'
 import { Lazy } from '../../base/lazy.ts'
 import { portStatus } from '../../http/port-settings.ts'
 import type { Feature } from '../../daemon/feature.ts'
+import type { DashboardEndpoint } from './server/dashboard-port.ts'
+import type { DashboardTokens } from './tokens.ts'
+
+export interface DashboardComponents {
+  readonly dashboard: {
+    /** Tokens can be listed and revoked even while the port is off. @throws STORAGE_CORRUPT */
+    tokens(): Promise<DashboardTokens>
+    /** Undefined unless the daemon runs with `--ui-addr`. */
+    endpoint(): DashboardEndpoint | undefined
+  }
+}
 
 export const dashboard: Feature<DashboardComponents> = {
   routes: [

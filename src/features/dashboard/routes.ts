@@ -4,60 +4,42 @@ import { SwarmError } from '../../base/errors.ts'
 import { decode } from '../../http/decode.ts'
 import { empty, json, type Reply } from '../../http/reply.ts'
 import { jsonBody, parameter, type ApiRequest } from '../../http/request.ts'
-import { route, type Route } from '../../http/router.ts'
+import { skeinRoute, type ReplyTo, type Route } from '../../http/router.ts'
 import type { ApiComponents } from '../../api/ports.ts'
-import { ROLES, type Role } from './credentials.ts'
-import type { DashboardTokens, TokenRecord } from './tokens.ts'
-import type { DashboardComponents } from './interfaces.ts'
+import { ROLES } from './credentials.ts'
+import type { TokenRecord } from './tokens.ts'
+import type { DashboardComponents } from './feature.ts'
+import type { NewTokenJson, TokenJson } from './api-types.ts'
 
-/** The response to `GET /skein/ui/caller`. `User` is empty if the daemon cannot identify users. */
-export interface CallerJson {
-  readonly User: string
-  readonly Role: Role
-}
+type Components = ApiComponents & DashboardComponents
 
-export interface TokenJson {
-  readonly Name: string
-  readonly Role: Role
-  readonly CreatedAt: string
-  readonly CreatedBy: string
-}
-
-export interface NewTokenJson extends TokenJson {
-  readonly Token: string
-  /** Links that sign in with the token, the one that is most likely to work first. */
-  readonly Links: readonly string[]
-  /** Empty if the certificate cannot be read. */
-  readonly Fingerprint: string
-  /** Why the port is not open, or an empty string. */
-  readonly Warning: string
-}
-
-const createBody = z.object({
+export const createBody = z.object({
   Name: z.string().default(''),
   Role: z.enum(ROLES).default('read-only'),
 })
 
-export function dashboardRoutes(components: ApiComponents & DashboardComponents): readonly Route[] {
+export function dashboardRoutes(components: Components): readonly Route[] {
   return [
-    route('GET', '/skein/ui/caller', 'read', ({ caller }) => {
+    skeinRoute('GET /skein/ui/caller', 'read', ({ caller }) => {
       const role = caller?.access === 'read' ? 'read-only' : 'full'
-      return json({ User: caller?.user ?? '', Role: role } satisfies CallerJson)
+      return json({ User: caller?.user ?? '', Role: role })
     }),
-    route('GET', '/skein/ui/tokens', 'change', async () =>
-      json((await openTokens(components)).list().map(tokenJson)),
+    skeinRoute('GET /skein/ui/tokens', 'change', async () =>
+      json((await components.dashboard.tokens()).list().map(tokenJson)),
     ),
-    route('POST', '/skein/ui/tokens', 'change', (request) => create(components, request)),
-    route('DELETE', '/skein/ui/tokens/{name}', 'change', (request) => revoke(components, request)),
+    skeinRoute('POST /skein/ui/tokens', 'change', (request) => create(components, request)),
+    skeinRoute('DELETE /skein/ui/tokens/{name}', 'change', (request) =>
+      revoke(components, request),
+    ),
   ]
 }
 
 async function create(
-  components: ApiComponents & DashboardComponents,
+  components: Components,
   request: ApiRequest,
-): Promise<Reply> {
+): Promise<ReplyTo<'POST /skein/ui/tokens'>> {
   const { Name: name, Role: role } = decode(createBody, await jsonBody(request))
-  const endpoint = components.dashboard?.endpoint()
+  const endpoint = components.dashboard.endpoint()
   if (endpoint === undefined) {
     throw new SwarmError(
       'FAILED_PRECONDITION',
@@ -66,7 +48,7 @@ async function create(
     )
   }
   const { user } = request.requester
-  const tokens = await openTokens(components)
+  const tokens = await components.dashboard.tokens()
   const { record, token } = await tokens.create({ name, role, createdBy: user })
   components.log.info({ name: record.name, role, user }, 'created a dashboard token')
   const body: NewTokenJson = {
@@ -79,19 +61,11 @@ async function create(
   return json(body, 201)
 }
 
-async function revoke(
-  components: ApiComponents & DashboardComponents,
-  request: ApiRequest,
-): Promise<Reply> {
+async function revoke(components: Components, request: ApiRequest): Promise<Reply> {
   const name = parameter(request, 'name')
-  await (await openTokens(components)).revoke(name)
+  await (await components.dashboard.tokens()).revoke(name)
   components.log.info({ name, user: request.requester.user }, 'revoked a dashboard token')
   return empty(204)
-}
-
-function openTokens({ dashboard }: ApiComponents & DashboardComponents): Promise<DashboardTokens> {
-  if (dashboard !== undefined) return dashboard.tokens()
-  throw new SwarmError('UNIMPLEMENTED', 'dashboard: this node does not keep tokens')
 }
 
 function tokenJson({ name, role, createdAt, createdBy }: TokenRecord): TokenJson {

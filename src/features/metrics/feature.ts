@@ -1,6 +1,5 @@
 /** Serves this node's metrics to the API, to managers, and on the port of `--metrics-addr`. */
 import type { Metrics, MetricsComponents } from './interfaces.ts'
-import { SwarmError } from '../../base/errors.ts'
 import { METRICS_STREAM } from './methods.ts'
 import type { EventCounts } from './metric-sources.ts'
 import { portStatus, type PortStatus } from '../../http/port-settings.ts'
@@ -27,20 +26,18 @@ function open(node: FeatureNode): OpenFeature<MetricsComponents> {
     return openScraper(metricSources(node, eventCounts), await loadCollectors(api.features))
   })
   const scrape: Metrics['scrape'] = async (encode) => await (await scraper.get())(encode)
-  node.whileMember(({ mesh, store }) => {
+  const member = node.whileMember(({ mesh, store }) => {
     mesh.handleStream(METRICS_STREAM, async (_header, stream) => {
       const { sendMetrics } = await import('./serving/mesh-metrics.ts')
-      await sendMetrics({ store, scrape }, stream)
+      await sendMetrics(scrape, stream)
     })
+    return { mesh, store, clock: base.clock }
   })
   const source: Metrics = {
     scrape,
     async scrapeNode(nodeId, request) {
       const { fetchMetrics } = await import('./serving/mesh-metrics.ts')
-      const { member } = node.swarm
-      if (member === undefined) throw new SwarmError('NOT_SWARM_MEMBER', 'metrics: not in a swarm')
-      const { mesh, store } = member
-      return await fetchMetrics({ mesh, store, clock: base.clock }, nodeId, request)
+      return await fetchMetrics(member(), nodeId, request)
     },
   }
   const components = { metrics: source }

@@ -1,4 +1,4 @@
-/** The API's interface to the metrics. Implemented by `monitoring/`. */
+/** The source of the metrics that the routes serve. */
 export interface Metrics {
   /**
    * Passes this node's metrics, in Prometheus's text format, to `encode` and returns its result.
@@ -18,5 +18,5 @@ export interface NodeScrapeOptions {
 }
 
 export interface MetricsComponents {
-  readonly metrics?: Metrics
+  readonly metrics: Metrics
 }

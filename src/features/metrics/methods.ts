@@ -1,5 +1,8 @@
-/**
- * The mesh stream on which a node sends its metrics to a manager. Every member registers it, so the
- * name is kept outside `serving/`, which is loaded on demand.
- */
-export const METRICS_STREAM = 'metrics.scrape'
+import { ignored, meshStream } from '../../base/mesh-method.ts'
+
+/** The stream on which a node sends its compressed metrics to a manager. */
+export const METRICS_STREAM = meshStream({
+  name: 'metrics.scrape',
+  callers: 'managers',
+  header: ignored,
+})

@@ -1,13 +1,13 @@
 /**
  * Metrics, health checks and service discovery for Prometheus. Both the API socket and the metrics
- * port (`monitoring/serving/`) serve these routes, so a route added here is reachable over TCP.
+ * port (`serving/`) serve these routes, so a route added here is reachable over TCP.
  */
 import { constants, gzipSync } from 'node:zlib'
 import { SwarmError } from '../../base/errors.ts'
 import { requireManager } from '../../api/access/manager.ts'
 import { json, type Reply } from '../../http/reply.ts'
 import type { ApiRequest } from '../../http/request.ts'
-import { route, type Route } from '../../http/router.ts'
+import { route, type ReplyTo, type Route } from '../../http/router.ts'
 import { findNode } from '../../api/lookup.ts'
 import type { ApiComponents } from '../../api/ports.ts'
 import type { Metrics, MetricsComponents } from './interfaces.ts'
@@ -37,9 +37,9 @@ export function metricsRoutes(
     get('/healthz', () => ({ type: 'text', status: 200, text: 'ok\n' })),
     get('/readyz', ({ query }) => readinessReply(components, { isVerbose: query.has('verbose') })),
     get('/metrics', (request) =>
-      metricsReply(request, (encode) => requireMetrics(components).scrape(encode)),
+      metricsReply(request, (encode) => components.metrics.scrape(encode)),
     ),
-    get('/skein/metrics/targets', ({ headers }) =>
+    get('/skein/metrics/targets', ({ headers }): ReplyTo<'GET /skein/metrics/targets'> =>
       json(scrapeTargets(requireManager(components).store, headers.host)),
     ),
     get(`${NODE_METRICS_PATH}/{id}`, (request) =>
@@ -48,17 +48,12 @@ export function metricsRoutes(
   ]
 }
 
-function requireMetrics({ metrics }: ApiComponents & MetricsComponents): Metrics {
-  if (metrics !== undefined) return metrics
-  throw new SwarmError('UNIMPLEMENTED', 'metrics: not available on this node')
-}
-
 async function scrapeNode(
   components: ApiComponents & MetricsComponents,
   request: MetricsRequest,
   encode: (text: Uint8Array) => Uint8Array,
 ): Promise<Uint8Array> {
-  const metrics = requireMetrics(components)
+  const { metrics } = components
   const { store, nodeId } = requireManager(components)
   const { id } = findNode(store, request.parameters['id'] ?? '')
   if (id === nodeId) return await metrics.scrape(encode)

@@ -9,6 +9,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { isMetered } from '../../store/specs/node-labels.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { StoreView } from '../../store/view.ts'
+import type { TargetGroup } from './api-types.ts'
 
 export const NODE_METRICS_PATH = '/skein/metrics/nodes'
 
@@ -16,11 +17,6 @@ export const NODE_METRICS_PATH = '/skein/metrics/nodes'
 const META_PREFIX = '__meta_skein_node_'
 
 const HOST_HEADER = /^(?:[\w.-]+|\[[\da-f:.]+\])(?::\d{1,5})?$/i
-
-interface TargetGroup {
-  readonly targets: readonly string[]
-  readonly labels: Readonly<Record<string, string>>
-}
 
 /** @throws INVALID_ARGUMENT if `host`, the request's Host header, is not an address */
 export function scrapeTargets(store: StoreView, host = ''): readonly TargetGroup[] {

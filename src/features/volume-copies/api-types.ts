@@ -1,5 +1,22 @@
-/** The lines that `POST /skein/volumes/{name}/copy` responds with. */
-import type { CopyProgress } from './interfaces.ts'
+import type { CopyProgress, CopyRequest } from './interfaces.ts'
+
+declare module '../../http/skein-routes.ts' {
+  interface SkeinRoutes {
+    /** Copies a volume from one node to another, and reports the progress. */
+    'POST /skein/volumes/{name}/copy': {
+      access: 'change'
+      query: {
+        /** The node that has the volume. */
+        from: string
+        /** The node that gets the copy. */
+        to: string
+        /** What to do if the destination has other data in the volume. The default is `refuse`. */
+        existing?: CopyRequest['existing']
+      }
+      lines: CopyLineJson
+    }
+  }
+}
 
 export interface CopyProgressJson {
   readonly Phase: CopyProgress['phase']

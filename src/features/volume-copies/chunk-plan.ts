@@ -2,7 +2,7 @@
 import { SwarmError } from '../../base/errors.ts'
 import { StepSlices } from '../../base/time-slices.ts'
 import type { Entry } from '../../volumes/scanning/manifest.ts'
-import { PACK_BYTES_MAX, PACK_CHUNKS_MAX, type PackPart } from './messages.ts'
+import type { PackPart } from './messages.ts'
 import type { ReceivedChunks } from './received-chunks.ts'
 import {
   CHUNKS_PER_TURN,
@@ -14,6 +14,7 @@ import {
   type Segment,
 } from '../../volumes/scanning/segments.ts'
 import type { VolumeReader } from './volume-reader.ts'
+import { PACK_BYTES_MAX, PACK_CHUNKS_MAX } from './methods.ts'
 
 const STEPS_PER_TURN = 2_000
 

@@ -12,6 +12,7 @@ import { CopyNodes } from './testing/copy-nodes.ts'
 import { decodeManifest, encodeManifest, type Entry } from '../../volumes/scanning/manifest.ts'
 import { SEGMENT_BYTES, keyOf } from '../../volumes/scanning/segments.ts'
 import { VolumeScanner } from '../../volumes/scanning/volume-scanner.ts'
+import { COPY_METHOD } from './methods.ts'
 
 const MB = 1_000_000
 const { signal } = new AbortController()
@@ -237,10 +238,19 @@ test('only a manager starts a copy, and only its destination gets the data', asy
   await using nodes = await CopyNodes.start()
   nodes.write('a/db/file', 'secret')
   const { copies } = nodes.node('a')
-  const step = { type: 'send', volumes: ['db'], toNodeId: 'c', containers: 'pause', index: 0 }
-  await t.throwsAsync(copies.onRequest({ type: 'start', id: 'x', step }, 'c'), {
-    code: 'PERMISSION_DENIED',
-  })
+  const step = {
+    type: 'send',
+    volumes: ['db'],
+    toNodeId: 'c',
+    containers: 'pause',
+    index: 0,
+  } as const
+  await t.throwsAsync(
+    nodes.meshOf('c').request('a', COPY_METHOD, { type: 'start', id: 'x', step }),
+    {
+      code: 'PERMISSION_DENIED',
+    },
+  )
   nodes.beforePack = async (request) => {
     await t.throwsAsync(copies.onPackRequest(request, 'c'), { code: 'UNAVAILABLE' })
     for (const wrong of [{ volume: 'other' }, { parts: [{ entry: 9, segment: 0, chunks: [0] }] }])

@@ -4,12 +4,11 @@ import { SwarmError } from '../../base/errors.ts'
 import { syncFileSystems } from '../../host/files/durable-directory.ts'
 import type { Digest } from '../../image/oci/digest.ts'
 import type { Mesh } from '../../mesh/ports.ts'
-import { COPY_METHODS } from './methods.ts'
+import { PACK_METHOD } from './methods.ts'
 import type { PlannedPack } from './chunk-plan.ts'
 import type { IncomingLocks } from './incoming-locks.ts'
 import { IncomingVolume, assertSpace, type IncomingComponents } from './incoming-volume.ts'
 import { install, type Installation } from '../../volumes/scanning/install-journal.ts'
-import { decodeMessage } from './messages.ts'
 import type { Message, ReceiveStep, Snapshot, Step, StepContext } from './messages.ts'
 
 /** Allows the source to read a pack of small files from a slow memory card. */
@@ -115,13 +114,7 @@ export class CopyReceiver implements AsyncDisposable {
     const request = { id: this.#id, volume: incoming.name, parts }
     const options = { signal, timeoutMs: PACK_TIMEOUT_MS }
     const { mesh } = this.#components
-    const response = await mesh.request(
-      this.#request.fromNodeId,
-      COPY_METHODS.pack,
-      request,
-      options,
-    )
-    const digest = decodeMessage('packResponse', response)
+    const digest = await mesh.request(this.#request.fromNodeId, PACK_METHOD, request, options)
     const endBytes = progress.doneBytes + sizeBytes
     this.#onBytes = (bytes) => {
       progress.doneBytes = Math.min(endBytes, progress.doneBytes + bytes)

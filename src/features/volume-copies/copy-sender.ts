@@ -8,10 +8,12 @@ import type { ChunkSource } from '../../image/chunks/local-chunks.ts'
 import { isExternalVolume } from '../../store/specs/local-volume.ts'
 import { mountedStorageError, type VolumeStore } from '../../volumes/volume-store.ts'
 import { fingerprintOf, totalBytes } from '../../volumes/scanning/manifest.ts'
-import type { Message, SendStep, Step, StepContext } from './messages.ts'
+import type { PackRequest, Message, SendStep, Step, StepContext } from './messages.ts'
 import { OutgoingVolume } from './outgoing-volume.ts'
 import { SourceVersion } from './source-version.ts'
 import { VolumeScanner } from '../../volumes/scanning/volume-scanner.ts'
+import type { VolumePauses } from '../../containers/volume-pauses.ts'
+import type { Digest } from '../../image/oci/digest.ts'
 
 const REPLICA_TIMEOUT_MS = 30_000
 /** A task releases its volumes shortly after it is reported as stopped. */
@@ -26,11 +28,7 @@ export interface SenderComponents {
   readonly volumes: VolumeStore
   /** Resolves once this node's replica has reached a position in the log. */
   readonly waitForIndex: (index: number, options: { readonly signal: AbortSignal }) => Promise<void>
-  /** Implemented by `containers/volume-pauses.ts`. */
-  readonly pauses: {
-    /** Returns the number of paused containers. @throws ABORTED if one started or stopped */
-    whilePaused(volumes: readonly string[], work: () => Promise<void>): Promise<number>
-  }
+  readonly pauses: Pick<VolumePauses, 'whilePaused'>
 }
 
 export class CopySender implements AsyncDisposable {
@@ -66,7 +64,7 @@ export class CopySender implements AsyncDisposable {
   }
 
   /** Assembles a pack, which replaces the previous one. @throws INVALID_ARGUMENT */
-  pack({ volume, parts }: Message<'packRequest'>): Promise<Message<'packResponse'>> {
+  pack({ volume, parts }: PackRequest): Promise<Digest | null> {
     const outgoing = this.#outgoing.find((candidate) => candidate.volume.name === volume)
     if (outgoing === undefined || this.#queue.size > 0)
       throw new SwarmError('INVALID_ARGUMENT', `volume ${volume}: unexpected request for chunks`)

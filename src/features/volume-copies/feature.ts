@@ -1,14 +1,13 @@
 /** Lets managers copy volumes between nodes. The code is loaded by the first copy. */
 import { transferLoop } from '../../control/volumes/transfer-loop.ts'
 import type { VolumeCopier, CopierComponents } from './interfaces.ts'
-import { SwarmError } from '../../base/errors.ts'
 import { Lazy } from '../../base/lazy.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
 import { VolumePauses } from '../../containers/volume-pauses.ts'
 import { lazyChannel } from '../../image/peers/channel.ts'
 import type { NodeCopies } from './node-copies.ts'
-import { COPY_METHODS } from './methods.ts'
-import { serveNodeChecks } from './node-checks.ts'
+import { CHECK_STREAM, COPY_METHOD, PACK_METHOD } from './methods.ts'
+import type { NodeChecks } from '../../control/node-checks.ts'
 import type { Feature, FeatureNode } from '../../daemon/feature.ts'
 
 export const volumeCopies: Feature<CopierComponents> = {
@@ -28,12 +27,9 @@ export const volumeCopies: Feature<CopierComponents> = {
 }
 
 async function openVolumeCopies(node: FeatureNode): Promise<VolumeCopier> {
-  const { base, started, engine, swarm, api, whileMember } = node
+  const { base, started, engine, api, whileMember } = node
   const { volumes, imagePeers } = engine
-  const member = (): SwarmMember => {
-    if (swarm.member !== undefined) return swarm.member
-    throw new SwarmError('NOT_SWARM_MEMBER', 'copy: this node is not part of a swarm')
-  }
+  const member = whileMember((current) => current)
   const copies = lazyChannel(imagePeers, 'volume', async (peers) => {
     const module = await import('./node-copies.ts')
     return await module.NodeCopies.open({
@@ -44,11 +40,10 @@ async function openVolumeCopies(node: FeatureNode): Promise<VolumeCopier> {
       pauses: new VolumePauses({ ...api, volumes }, 'copy'),
       mesh: { request: (...request) => member().mesh.request(...request) },
       waitForIndex: (...request) => member().store.waitForIndex(...request),
-      isManager: (nodeId) => member().store.get('nodes', nodeId)?.spec.Role === 'manager',
     })
   })
   started.defer(async () => await (await copies.peek())?.[Symbol.asyncDispose]())
-  whileMember((current, running) => running.use(serve(current, copies)))
+  whileMember((current, running) => serveCopies(current, running, copies))
   // The data of an interrupted copy must expire even if no other copy follows.
   if ((await volumes.copies.incomingVolumes()).length > 0) await copies.get()
 
@@ -62,7 +57,7 @@ async function openVolumeCopies(node: FeatureNode): Promise<VolumeCopier> {
       send: async (nodeId, body, options) =>
         nodeId === member().nodeId
           ? await (await copies.get()).onRequest(body, nodeId)
-          : await member().mesh.request(nodeId, COPY_METHODS.session, body, options),
+          : await member().mesh.request(nodeId, COPY_METHOD, body, options),
     })
   })
   const lazy: VolumeCopier = {
@@ -78,19 +73,31 @@ async function openVolumeCopies(node: FeatureNode): Promise<VolumeCopier> {
   return lazy
 }
 
-function serve({ mesh }: SwarmMember, copies: Lazy<NodeCopies>): AsyncDisposable {
-  mesh.handle(COPY_METHODS.session, async (...request) =>
-    (await copies.get()).onRequest(...request),
-  )
-  mesh.handle(COPY_METHODS.pack, async (...request) =>
-    (await copies.get()).onPackRequest(...request),
-  )
-  const membership = new AsyncDisposableStack()
-  membership.defer(async () => await (await copies.peek())?.closeSessions())
-  membership.defer(
+function serveCopies(
+  { mesh }: SwarmMember,
+  running: AsyncDisposableStack,
+  copies: Lazy<NodeCopies>,
+): void {
+  mesh.handle(COPY_METHOD, async (...request) => (await copies.get()).onRequest(...request))
+  mesh.handle(PACK_METHOD, async (...request) => (await copies.get()).onPackRequest(...request))
+  running.defer(async () => await (await copies.peek())?.closeSessions())
+  running.defer(
     mesh.onPeer(({ nodeId, reachable }) => {
       if (!reachable) void copies.peek().then((loaded) => loaded?.onNodeLost(nodeId))
     }),
   )
-  return membership
+}
+
+/** Serves other managers' checks, and returns the client for this node's own. */
+function serveNodeChecks(node: FeatureNode, member: SwarmMember): NodeChecks {
+  const checks = new Lazy(async () =>
+    (await import('./node-checks/check-streams.ts')).openChecks(node, member),
+  )
+  member.mesh.handleStream(CHECK_STREAM, async (...request) =>
+    (await checks.get()).serve(...request),
+  )
+  return {
+    rejection: async (...request) => await (await checks.get()).client.rejection(...request),
+    volumeUse: async (...request) => await (await checks.get()).client.volumeUse(...request),
+  }
 }

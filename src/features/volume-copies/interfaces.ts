@@ -66,5 +66,5 @@ export interface VolumeCopier {
 }
 
 export interface CopierComponents {
-  readonly volumeCopier?: VolumeCopier
+  readonly volumeCopier: VolumeCopier
 }

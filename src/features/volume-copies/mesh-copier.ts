@@ -10,7 +10,8 @@ import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import type { RequestOptions } from '../../mesh/ports.ts'
 import { VOLUME_NAME } from '../../store/specs/local-volume.ts'
-import { VOLUMES_MAX, decodeMessage, type Message, type Step } from './messages.ts'
+import { type SessionRequest, decodeMessage, type Message, type Step } from './messages.ts'
+import { VOLUMES_MAX } from './methods.ts'
 
 /** Another round follows one that moved more than this, so that the final pass has little to do. */
 const SMALL_ROUND_BYTES = 16 << 20
@@ -27,11 +28,7 @@ export interface CopierComponents {
   readonly log: Logger
   readonly random: Random
   /** Sends a message to the `NodeCopies` of any node, including this one. */
-  readonly send: (
-    nodeId: string,
-    body: Message<'request'>,
-    options: RequestOptions,
-  ) => Promise<unknown>
+  readonly send: (nodeId: string, body: SessionRequest, options: RequestOptions) => Promise<unknown>
   readonly logIndex: () => number
   /** Whether the swarm has the `volumeIdentities` feature. */
   readonly hasIdentities: () => boolean
@@ -138,7 +135,7 @@ class RemoteSession implements AsyncDisposable {
     const { id, onProgress } = this.#options
     this.#renewal?.cancel()
     this.#state = 'open'
-    let request: Message<'request'> = { type: 'start', id, step }
+    let request: SessionRequest = { type: 'start', id, step }
     for (; ; request = { type: 'poll', id }) {
       const { isDone, progress, result } = decodeMessage('status', await this.#send(request))
       if (phase !== undefined) onProgress?.({ phase, ...progress })
@@ -156,7 +153,7 @@ class RemoteSession implements AsyncDisposable {
     if (wasOpened) await this.#notify('close', CLOSE_TIMEOUT_MS)
   }
 
-  #send(request: Message<'request'>): Promise<unknown> {
+  #send(request: SessionRequest): Promise<unknown> {
     const options = { signal: this.#options.signal, timeoutMs: REQUEST_TIMEOUT_MS }
     return send(this.#components, this.#nodeId, request, options)
   }
@@ -185,7 +182,7 @@ class RemoteSession implements AsyncDisposable {
 async function send(
   components: CopierComponents,
   nodeId: string,
-  request: Message<'request'>,
+  request: SessionRequest,
   options: RequestOptions,
 ): Promise<unknown> {
   try {

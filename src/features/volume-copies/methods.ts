@@ -1,2 +1,131 @@
-/** The mesh methods of `copies/`. They are defined here so that an idle node does not load it. */
-export const COPY_METHODS = { session: 'volume.copy', pack: 'volume.pack' } as const
+/**
+ * The messages of a copy. A manager opens a session on each of the two nodes, and starts its steps
+ * one at a time. The destination asks the source for packs of chunks, and downloads them through
+ * the chunk exchange. The fields about versions are optional, because release 0.3.0 lacks them.
+ */
+import * as z from 'zod'
+import { meshMethod, meshStream } from '../../base/mesh-method.ts'
+import { isDigest, type Digest } from '../../image/oci/digest.ts'
+import { VOLUME_NAME } from '../../store/specs/local-volume.ts'
+import {
+  ANCESTORS_MAX,
+  volumeVersion,
+  type VolumeVersion,
+} from '../../store/specs/volume-version.ts'
+
+export const VOLUMES_MAX = 64
+/** The source holds one pack in memory. These limits also bound the time to assemble it. */
+export const PACK_BYTES_MAX = 16 << 20
+export const PACK_CHUNKS_MAX = 2_048
+
+export const id = () => z.string().max(64)
+export const count = () => z.int().min(0)
+const volume = () => z.string().regex(VOLUME_NAME)
+export const volumes = () => z.array(volume()).max(VOLUMES_MAX)
+const digest = () => z.custom<Digest>(isDigest)
+export const manifests = () => z.array(digest()).max(VOLUMES_MAX)
+const version = () =>
+  z
+    .custom<VolumeVersion>((value) => volumeVersion(value) === undefined)
+    .refine(({ ancestors }) => ancestors.length <= ANCESTORS_MAX)
+const snapshot = () => z.object({ version: version(), takenMs: count() })
+/** These lists have an entry for each volume, which is null if the volume has no identity. */
+export const versions = () => z.array(version().nullable()).max(VOLUMES_MAX)
+export const snapshots = () => z.array(snapshot().nullable()).max(VOLUMES_MAX).optional()
+/** Whether the swarm has volume identities. A node's own replica may not know that yet. */
+const identifies = () => z.boolean().optional()
+
+const sendStep = () =>
+  z.object({
+    type: z.literal('send'),
+    volumes: volumes(),
+    toNodeId: id(),
+    containers: z.enum(['pause', 'stopped']),
+    /** The manager's position in the log. A source waits for it, to know its stopped tasks. */
+    index: count(),
+    identifies: identifies(),
+  })
+
+const receiveStep = () =>
+  z.object({
+    type: z.literal('receive'),
+    volumes: volumes(),
+    fromNodeId: id(),
+    existing: z.enum(['refuse', 'keep', 'replace']),
+    identifies: identifies(),
+    versions: versions().optional(),
+  })
+
+const step = () =>
+  z.discriminatedUnion('type', [
+    sendStep(),
+    z.object({ type: z.literal('scan'), isFinal: z.boolean(), takenMs: count().optional() }),
+    /** Checks that stopped volumes are still unused, and optionally marks them as copies. */
+    z.object({ type: z.literal('confirm'), marks: z.boolean() }),
+    receiveStep(),
+    z.object({ type: z.literal('index') }),
+    z.object({ type: z.literal('fetch'), manifests: manifests(), isFinal: z.boolean() }),
+    z.object({ type: z.literal('build') }),
+    z.object({ type: z.literal('install'), snapshots: snapshots() }),
+  ])
+
+export const COPY_METHOD = meshMethod({
+  name: 'volume.copy',
+  callers: 'managers',
+  request: () =>
+    z.discriminatedUnion('type', [
+      z.object({ type: z.literal('start'), id: id(), step: step() }),
+      /** Waits briefly for the current step, and keeps the session alive. */
+      z.object({ type: z.literal('poll'), id: id() }),
+      z.object({ type: z.literal('close'), id: id() }),
+      z.object({
+        type: z.literal('inspect'),
+        volumes: volumes(),
+        sourceNodeIds: z.array(id()).readonly().optional(),
+      }),
+    ]),
+  /** It depends on the request and the step, so the manager decodes it with `messages.ts`. */
+  response: () => z.unknown(),
+})
+
+/** The source answers only the destination that the manager has named. */
+export const PACK_METHOD = meshMethod({
+  name: 'volume.pack',
+  callers: 'members',
+  /** Chunks are named by their position in the manifest, so nothing else can be requested. */
+  request: () =>
+    z.object({
+      id: id(),
+      volume: volume(),
+      parts: z
+        .array(z.object({ entry: count(), segment: count(), chunks: z.array(count()) }))
+        .max(PACK_CHUNKS_MAX),
+    }),
+  /** Null if all of the chunks have changed since the scan. */
+  response: () => digest().nullable(),
+})
+
+/** Asks a node whether it could run a task, or which containers use its volumes. */
+export const CHECK_STREAM = meshStream({
+  name: 'node.check',
+  callers: 'managers',
+  header: () =>
+    z.discriminatedUnion('type', [
+      z.object({
+        type: z.literal('task'),
+        /** The manager's position in the log. The node reads the service from its own replica. */
+        index: count(),
+        serviceId: id(),
+        specVersion: count(),
+        slot: count(),
+        /** The keys that the task would carry, sealed for the node. */
+        keys: z.object({
+          accountKey: z.string().exactOptional(),
+          optionsKey: z.string().exactOptional(),
+        }),
+        /** Whether the store assigns a copy of the image to the node, so that peers will serve it. */
+        mayFetch: z.boolean(),
+      }),
+      z.object({ type: z.literal('volumes'), names: z.array(z.string()).readonly() }),
+    ]),
+})

@@ -12,16 +12,15 @@ import { CopySender, type SenderComponents } from './copy-sender.ts'
 import { CopySession, interruptedError } from './copy-session.ts'
 import { IncomingLocks } from './incoming-locks.ts'
 import { localLayers } from './memory-layer.ts'
-import { decodeMessage, type Message, type Step } from './messages.ts'
+import type { PackRequest, SessionRequest, Message, Step } from './messages.ts'
+import type { Digest } from '../../image/oci/digest.ts'
 
 /** A session ends if its manager has not polled for this long. */
 const LEASE_MS = 30_000
 /** Each session needs memory for a manifest and a pack. More are refused. */
 const SESSIONS_MAX = 16
 
-export interface NodeCopyComponents extends SenderComponents, Omit<ReceiverComponents, 'locks'> {
-  readonly isManager: (nodeId: string) => boolean
-}
+type NodeCopyComponents = SenderComponents & Omit<ReceiverComponents, 'locks'>
 
 interface OpenSession {
   readonly managerId: string
@@ -48,11 +47,8 @@ export class NodeCopies implements AsyncDisposable {
     return copies
   }
 
-  /** Answers a manager. @throws PERMISSION_DENIED, INVALID_ARGUMENT, or the error of a step */
-  async onRequest(body: unknown, from: string): Promise<unknown> {
-    if (!this.#components.isManager(from))
-      throw new SwarmError('PERMISSION_DENIED', `node ${from} is not a manager`)
-    const request = decodeMessage('request', body)
+  /** Answers a manager. @throws INVALID_ARGUMENT, or the error of a step */
+  async onRequest(request: SessionRequest, from: string): Promise<unknown> {
     if (request.type === 'inspect') return await this.#inspect(request)
     const { id } = request
     if (request.type === 'start' && !this.#sessions.has(id)) this.#open(id, request.step, from)
@@ -66,8 +62,7 @@ export class NodeCopies implements AsyncDisposable {
   }
 
   /** Answers a destination. @throws UNAVAILABLE unless a manager named it, INVALID_ARGUMENT */
-  async onPackRequest(body: unknown, from: string): Promise<unknown> {
-    const request = decodeMessage('packRequest', body)
+  async onPackRequest(request: PackRequest, from: string): Promise<Digest | null> {
     const side = this.#sessions.get(request.id)?.session.side
     if (!(side instanceof CopySender) || side.toNodeId !== from) throw interruptedError()
     return await side.pack(request)
@@ -140,9 +135,7 @@ export class NodeCopies implements AsyncDisposable {
     })
   }
 
-  async #inspect(
-    request: Message<'request'> & { type: 'inspect' },
-  ): Promise<Message<'inspectResult'>> {
+  async #inspect(request: SessionRequest & { type: 'inspect' }): Promise<Message<'inspectResult'>> {
     const { volumes } = this.#components
     const states: Message<'inspectResult'> = []
     for (const name of request.volumes) {

@@ -13,7 +13,7 @@ import { writeAt } from '../../image/storage/write-at.ts'
 import type { Volume } from '../../store/specs/local-volume.ts'
 import { MANIFEST_BYTES_MAX, encodeManifest } from '../../volumes/scanning/manifest.ts'
 import { layerOfBytes, memoryLayer } from './memory-layer.ts'
-import { PACK_BYTES_MAX, PACK_CHUNKS_MAX, type PackPart } from './messages.ts'
+import type { PackPart } from './messages.ts'
 import {
   CHUNKS_PER_TURN,
   SEGMENT_BYTES,
@@ -26,6 +26,7 @@ import type { SourceVersion } from './source-version.ts'
 import type { Listing } from '../../volumes/scanning/tree-listing.ts'
 import { VolumeReader } from './volume-reader.ts'
 import type { ScanOptions, VolumeScanner } from '../../volumes/scanning/volume-scanner.ts'
+import { PACK_BYTES_MAX, PACK_CHUNKS_MAX } from './methods.ts'
 
 export class OutgoingVolume implements AsyncDisposable {
   readonly volume: Volume

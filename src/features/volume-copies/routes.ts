@@ -6,7 +6,7 @@ import { recordCopy } from '../../control/volumes/copy-records.ts'
 import { requireManager } from '../../api/access/manager.ts'
 import { jsonStream } from '../../http/progress-stream.ts'
 import { parameter, type ApiRequest } from '../../http/request.ts'
-import { route, type Route } from '../../http/router.ts'
+import { skeinRoute, type Route } from '../../http/router.ts'
 import { findNode } from '../../api/lookup.ts'
 import type { ApiComponents } from '../../api/ports.ts'
 import type { CopyLineJson } from './api-types.ts'
@@ -26,9 +26,8 @@ interface Output {
 
 export function volumeCopyRoutes(components: ApiComponents & CopierComponents): readonly Route[] {
   const { volumeCopier: copier, clock } = components
-  if (copier === undefined) return []
   return [
-    route('POST', '/skein/volumes/{name}/copy', 'change', (request) => {
+    skeinRoute('POST /skein/volumes/{name}/copy', 'change', (request) => {
       const copy = parseRequest(components, request)
       return jsonStream(async (lines) => {
         const write = (line: CopyLineJson): void => lines.write(line)
@@ -117,7 +116,7 @@ async function record(
       .flatMap(({ copies = [] }) => copies)
       .some(({ nodeId, volume }) => nodeId === fromNodeId && volumes.includes(volume))
     const states = isRecordedCopy
-      ? await components.volumeCopier?.inspect(fromNodeId, volumes, { signal })
+      ? await components.volumeCopier.inspect(fromNodeId, volumes, { signal })
       : undefined
     await recordCopy(
       { ...context, clock: components.clock },

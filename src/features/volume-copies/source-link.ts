@@ -14,8 +14,8 @@ import type { ImagePeers } from '../../image/ports.ts'
 import type { DiskReserve } from '../../image/storage/disk-reserve.ts'
 import { MANIFEST_BYTES_MAX } from '../../volumes/scanning/manifest.ts'
 import { localLayers } from './memory-layer.ts'
-import { PACK_BYTES_MAX } from './messages.ts'
 import type { ReceivedChunks } from './received-chunks.ts'
+import { PACK_BYTES_MAX } from './methods.ts'
 
 interface LinkOptions {
   readonly nodeId: string

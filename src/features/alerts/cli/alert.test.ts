@@ -11,9 +11,9 @@ import { clusterDraft } from '../../../store/testing/fixtures.ts'
 import { Replica } from '../../../store/testing/replica.ts'
 import { manager, runInProcess } from '../../../cli/testing/skein.ts'
 
-/** Nothing is sent to these URLs, because the fixture has no alerts component. */
+/** Nothing is sent to these URLs, because the fixture runs no loops. */
 async function setUp(t: ExecutionContext) {
-  const fixture = await manager()
+  const fixture = await manager({ alerts: () => ({ states: () => new Map() }) })
   t.teardown(() => fixture.close())
   const skein = (...args: readonly string[]) =>
     runInProcess(args, { SKEIN_HOST: `unix://${fixture.socketPath}` })

@@ -52,7 +52,7 @@ export const add: Command = {
       Type: args.text('type'),
       For: args.number('for', 'duration'),
     }
-    const added = (await context.client.call('POST', '/skein/alerts', { body })) as WebhookJson
+    const added = await context.client.request('POST /skein/alerts', { body })
     context.console.write(`${added.ID}\n`)
     context.console.writeError(
       `Added webhook ${added.Name} of type ${added.Type}. To try it: skein alert test ${added.Name}\n`,
@@ -101,8 +101,10 @@ export const test: Command = {
       throw new CommandError('there are no webhooks; add one with: skein alert add --webhook URL')
     }
     return await runForEach(context, references, async (reference) => {
-      const result = await context.client.call('POST', `${pathOf(reference)}/test`)
-      return `${reference}: delivered by ${(result as { readonly Node: string }).Node}`
+      const result = await context.client.request('POST /skein/alerts/{id}/test', {
+        parameters: { id: reference },
+      })
+      return `${reference}: delivered by ${result.Node}`
     })
   },
 }
@@ -114,7 +116,7 @@ export const remove: Command = {
   flags: [],
   run: (context, args) =>
     runForEach(context, args.positionals, async (reference) => {
-      await context.client.call('DELETE', pathOf(reference))
+      await context.client.request('DELETE /skein/alerts/{id}', { parameters: { id: reference } })
       return reference
     }),
 }
@@ -133,10 +135,6 @@ async function readUrl(context: CommandContext, args: Arguments): Promise<string
 }
 
 async function fetchWebhooks({ client }: CommandContext): Promise<readonly WebhookJson[]> {
-  const webhooks = (await client.get('/skein/alerts')) as readonly WebhookJson[]
+  const webhooks = await client.request('GET /skein/alerts')
   return webhooks.toSorted((a, b) => byName(a.Name, b.Name))
-}
-
-function pathOf(reference: string): string {
-  return `/skein/alerts/${encodeURIComponent(reference)}`
 }

@@ -11,9 +11,13 @@ import { clusterDraft, nodeDraft, transactionOf } from '../../../store/testing/f
 import type { Action } from '../../../store/transactions/transaction.ts'
 import type { PostRequest } from '../message-sender.ts'
 import type { OutboxStorage } from '../outbox-storage.ts'
-import { MemberAlerts, type MemberAlertsComponents } from '../member-alerts.ts'
+import { MemberAlerts, type AlertContext, type MemberAlertsComponents } from '../member-alerts.ts'
 import type { Notice } from '../message.ts'
 import { EMPTY_OUTBOX, type Outbox } from '../outbox.ts'
+import { memoryMeshes } from '../../../mesh/testing/memory-meshes.ts'
+import { testLoops } from '../../../store/testing/loops.ts'
+import type { LoopRaft } from '../../../store/loops/loop-runner.ts'
+import { startAlerts } from '../feature.ts'
 
 export const MINUTE_MS = 60_000
 export const MANAGERS = ['a', 'b', 'c'] as const
@@ -35,8 +39,10 @@ export class SimulatedManagers {
   failure = new SwarmError('UNAVAILABLE', 'no uplink')
   attempts = 0
   hasQuorum = true
+  relays = 0
+  readonly meshOf = memoryMeshes((id) => this.store.get('nodes', id)?.spec.Role === 'manager')
   readonly #random = seededRandom(1)
-  readonly #members = new Map<string, MemberAlerts>()
+  readonly #running = new AsyncDisposableStack()
   readonly #listeners = { leadership: new Set<() => void>(), peers: new Set<() => void>() }
   #problems: readonly Problem[] = []
   #leader: string | undefined = 'a'
@@ -44,16 +50,21 @@ export class SimulatedManagers {
 
   /** Each webhook is named after its type, and reports problems that last a minute. */
   constructor(types: readonly WebhookType[] = ['json']) {
+    const spec = { Role: 'manager', Availability: 'active' } as const
     const sealed = { keyId: 'key', box: new Uint8Array(), queue: EMPTY_QUEUE }
     this.apply([
       { type: 'create', table: 'cluster', object: clusterDraft({ format: LATEST_FORMAT }) },
-      ...MANAGERS.map((id): Action => ({ type: 'create', table: 'nodes', object: nodeDraft(id) })),
+      ...MANAGERS.map((id): Action => ({
+        type: 'create',
+        table: 'nodes',
+        object: nodeDraft(id, { spec }),
+      })),
       ...types.map((Type): Action => {
         const object = { id: Type, spec: { Name: Type, Type, ForMs: MINUTE_MS }, ...sealed }
         return { type: 'create', table: 'webhooks', object }
       }),
     ])
-    for (const id of MANAGERS) this.#members.set(id, new MemberAlerts(this.#components(id)))
+    for (const id of MANAGERS) this.#start(id)
   }
 
   apply(actions: readonly Action[]): { readonly index: number } {
@@ -88,12 +99,21 @@ export class SimulatedManagers {
   }
 
   async stop(): Promise<void> {
-    const stopped = Promise.all(this.#members.values().map((member) => member.stop()))
+    const stopped = this.#running.disposeAsync()
     await this.clock.advance(LATENCY_MS)
     await stopped
   }
 
-  #components(nodeId: string): MemberAlertsComponents {
+  #start(nodeId: string): void {
+    const components = { ...this.#components(nodeId), raft: this.#raft(nodeId) }
+    const mesh = { ...this.meshOf(nodeId), onPeer: subscriber(this.#listeners.peers) }
+    const loops = testLoops(components, nodeId)
+    startAlerts(silentLogger, { ...components, mesh, loops }, this.#running, (context) =>
+      Promise.resolve(new MemberAlerts({ ...components, ...context })),
+    )
+  }
+
+  #components(nodeId: string): Omit<MemberAlertsComponents, keyof AlertContext | 'raft'> {
     const { clock, store } = this
     // The effect is immediate and the response is late, so a caller can miss a success.
     const respond = async <T>(result: T, signal?: AbortSignal): Promise<T> => {
@@ -113,18 +133,16 @@ export class SimulatedManagers {
       clock,
       random: this.#random,
       log: silentLogger,
-      raft: this.#raft(nodeId),
-      mesh: { onPeer: subscriber(this.#listeners.peers), request: unused },
       proposer: {
         propose: async (actions, options) => respond(this.apply(actions), options?.signal),
       },
-      sender: { send, relay: unused },
+      sender: { send, relay: () => Promise.resolve(void (this.relays += 1)) },
       localOutboxes: memoryStorage(),
       listProblems: () => Promise.resolve(this.#problems),
     }
   }
 
-  #raft(nodeId: string): MemberAlertsComponents['raft'] {
+  #raft(nodeId: string): MemberAlertsComponents['raft'] & LoopRaft {
     const state = () => ({ leader: this.#leader, term: this.#term })
     return {
       get role() {
@@ -144,10 +162,6 @@ export class SimulatedManagers {
       barrier: () => Promise.resolve(this.store.index),
     }
   }
-}
-
-function unused(): never {
-  throw new Error('the simulation has no mesh')
 }
 
 function subscriber(listeners: Set<() => void>): (listener: (value: never) => void) => () => void {

@@ -1,6 +1,6 @@
 /** `skein volume snapshots`, and the `--snapshot` flag of `volume restore` and `swarm restore`. */
 import { readFile } from 'node:fs/promises'
-import type { RestoreJson, SnapshotJson } from '../interfaces.ts'
+import type { RestoreJson, SnapshotBody, SnapshotJson } from '../api-types.ts'
 import { agoText, sizeText } from '../../../cli/output/human.ts'
 import { printRows } from '../../../cli/output/table.ts'
 import type { Arguments } from '../../../cli/parser/arguments.ts'
@@ -50,8 +50,8 @@ export const snapshots: Command = {
   ],
   async run(context, args) {
     const body = { ...(await requestBody(args)), Volume: args.positionals[0] }
-    const found = await context.client.call('POST', '/skein/snapshots/list', { body })
-    const rows = (found as readonly SnapshotJson[]).map((snapshot) => ({
+    const found = await context.client.request('POST /skein/snapshots/list', { body })
+    const rows = found.map((snapshot) => ({
       ID: snapshot.ID.slice(0, SHORT_ID_LENGTH),
       CreatedAt: timeText(snapshot),
       CreatedSince: agoText(snapshot.Time, context.now()),
@@ -99,9 +99,14 @@ export async function fetchSnapshot(
   args: Arguments,
   volume?: string,
 ): Promise<RestoreJson> {
-  const path = volume === undefined ? 'state' : `volumes/${encodeURIComponent(volume)}/restore`
   const body = { ...(await requestBody(args)), Snapshot: args.text('snapshot') }
-  const result = (await client.call('POST', `/skein/snapshots/${path}`, { body })) as RestoreJson
+  const result =
+    volume === undefined
+      ? await client.request('POST /skein/snapshots/state', { body })
+      : await client.request('POST /skein/snapshots/volumes/{name}/restore', {
+          parameters: { name: volume },
+          body,
+        })
   const { Snapshot: snapshot, KeptAs: keptAs, Warnings: warnings } = result
   const id = snapshot.ID.slice(0, SHORT_ID_LENGTH)
   console.writeError(`Using snapshot ${id}, made on ${snapshot.Node} at ${timeText(snapshot)}\n`)
@@ -110,7 +115,7 @@ export async function fetchSnapshot(
   return result
 }
 
-async function requestBody(args: Arguments): Promise<object> {
+async function requestBody(args: Arguments): Promise<SnapshotBody> {
   const [Secret, path, Node] = ['repository', 'repository-file', 'node'].map((name) => {
     return args.text(name)
   })

@@ -1,6 +1,5 @@
 /** `skein ui token` */
 import { ROLES } from '../credentials.ts'
-import type { NewTokenJson, TokenJson } from '../routes.ts'
 import { oneOf } from '../../../cli/flags/daemon-values.ts'
 import { agoText, byName } from '../../../cli/output/human.ts'
 import { printRows } from '../../../cli/output/table.ts'
@@ -8,8 +7,6 @@ import type { Arguments } from '../../../cli/parser/arguments.ts'
 import { FORMAT_FLAG, usageError } from '../../../cli/parser/command.ts'
 import type { Command, CommandContext } from '../../../cli/parser/command.ts'
 import { runForEach } from '../../../cli/commands/run-for-each.ts'
-
-const PATH = '/skein/ui/tokens'
 
 /** Someone who types one of these expects a subcommand, and must not get a token by accident. */
 const VERBS = /^(?:add|create|delete|help|inspect|list|ls|new|remove|revoke|rm|show)$/
@@ -52,7 +49,7 @@ async function create({ client, console }: CommandContext, args: Arguments): Pro
     throw usageError(`"${name}" would be the token's name; to choose its role, use --role ${name}`)
   }
   const body = { Name: name, Role: oneOf('role', args.text('role') ?? 'read-only', ROLES) }
-  const created = (await client.call('POST', PATH, { body })) as NewTokenJson
+  const created = await client.request('POST /skein/ui/tokens', { body })
   const [link, ...otherLinks] = created.Links
   console.writeError(
     `Created token ${created.Name} with ${created.Role} access. This link is shown only once, ` +
@@ -75,7 +72,7 @@ async function create({ client, console }: CommandContext, args: Arguments): Pro
 
 async function list(context: CommandContext, args: Arguments): Promise<number> {
   if (args.positionals.length > 0) throw usageError('--list does not take a name')
-  const tokens = (await context.client.get(PATH)) as readonly TokenJson[]
+  const tokens = await context.client.request('GET /skein/ui/tokens')
   const rows = tokens
     .toSorted((a, b) => byName(a.Name, b.Name))
     .map((item) => ({ ...item, CreatedAt: agoText(item.CreatedAt, context.now()) }))
@@ -95,7 +92,7 @@ async function list(context: CommandContext, args: Arguments): Promise<number> {
 function revoke(context: CommandContext, names: readonly string[]): Promise<number> {
   if (names.length === 0) throw usageError('--revoke requires the name of a token')
   return runForEach({ ...context, isDestructive: true }, names, async (name) => {
-    await context.client.call('DELETE', `${PATH}/${encodeURIComponent(name)}`)
+    await context.client.request('DELETE /skein/ui/tokens/{name}', { parameters: { name } })
     return name
   })
 }

@@ -1,6 +1,5 @@
 /** `skein ui` */
 import { once } from 'node:events'
-import type { CallerJson } from '../routes.ts'
 import { systemClock } from '../../../base/clock.ts'
 import { errorText, hasErrno } from '../../../base/errors.ts'
 import { silentLogger, type Logger } from '../../../base/log.ts'
@@ -40,7 +39,7 @@ export const ui: Command = {
     const port = args.number('port', 'uint') ?? 0
     if (port > PORT_MAX) throw invalidFlag('port', String(port), `must be at most ${PORT_MAX}`)
     // A daemon that is too old for the dashboard does not have this route.
-    const caller = (await client.get('/skein/ui/caller')) as CallerJson
+    const caller = await client.request('GET /skein/ui/caller')
     const agent = new (process.getBuiltinModule('node:http').Agent)(AGENT_OPTIONS)
     const identity: Identity = {
       user: caller.User,

@@ -4,7 +4,6 @@ import { hostname } from 'node:os'
 import { isIPv4 } from 'node:net'
 import type { Duplex } from 'node:stream'
 import type { Caller } from '../../../http/callers.ts'
-import type { DashboardEndpoint, DashboardPortOptions } from '../interfaces.ts'
 import type { DashboardTokens } from '../tokens.ts'
 import { readTlsOptions } from '../../../http/credential-files.ts'
 import type { HttpServer } from '../../../http/http-server.ts'
@@ -18,6 +17,14 @@ import { ownCertificate } from './certificate.ts'
 import { createDashboardServer, type DashboardComponents } from './dashboard-server.ts'
 import { createHttpsListener } from './https-listener.ts'
 import type { Identity } from './sessions.ts'
+import type { PortStatus, DashboardPortOptions } from '../../../http/port-settings.ts'
+
+export interface DashboardEndpoint extends PortStatus {
+  /** The URLs at which a browser may reach the port, the most likely first. */
+  readonly urls: readonly string[]
+  /** The certificate's SHA-256 fingerprint. Undefined if the certificate cannot be read. */
+  readonly fingerprint: string | undefined
+}
 
 const NAME_ADVICE =
   "use the node's IP address or host name, or start the daemon with a certificate for this name " +

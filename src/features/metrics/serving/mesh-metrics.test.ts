@@ -20,9 +20,9 @@ async function startPair(t: ExecutionContext, role: 'manager' | 'worker' = 'mana
   await swarm.addNode({ id: near.self.nodeId, role, host: '127.0.0.1' })
   await swarm.addNode({ id: far.self.nodeId, role: 'worker', host: '127.0.0.1', hostname: 'far' })
   const { store } = swarm
+  far.setManagerCheck((id) => store.get('nodes', id)?.spec.Role === 'manager')
   return {
     far,
-    store,
     respond: (handler: (stream: Duplex) => Promise<void>) =>
       far.handleStream(METRICS_STREAM, (_header, stream) => handler(stream)),
     fetch: (timeoutMs = 60_000) =>
@@ -34,18 +34,16 @@ async function startPair(t: ExecutionContext, role: 'manager' | 'worker' = 'mana
 }
 
 test('a manager receives metrics that exceed the link limit before compression', async (t) => {
-  const { store, respond, fetch } = await startPair(t)
+  const { respond, fetch } = await startPair(t)
   const text = 'container_threads{name="grüße"} 1\n'.repeat(100_000)
   t.true(text.length > COMPRESSED_BYTES_MAX)
-  respond((stream) =>
-    sendMetrics({ store, scrape: (encode) => Promise.resolve(encode(Buffer.from(text))) }, stream),
-  )
+  respond((stream) => sendMetrics((encode) => Promise.resolve(encode(Buffer.from(text))), stream))
   t.true(Buffer.from(text).equals(await fetch()))
 })
 
 test("a worker may not read another node's metrics", async (t) => {
-  const { store, respond, fetch } = await startPair(t, 'worker')
-  respond((stream) => sendMetrics({ store, scrape: () => t.fail('scraped') }, stream))
+  const { respond, fetch } = await startPair(t, 'worker')
+  respond((stream) => sendMetrics(() => t.fail('scraped'), stream))
   await t.throwsAsync(fetch(), { code: 'PERMISSION_DENIED' })
 })
 

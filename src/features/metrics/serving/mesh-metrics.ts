@@ -30,14 +30,8 @@ const ADVICE: Partial<Record<ErrorCode, string>> = {
 
 type Nodes = Pick<StoreView, 'get'>
 
-/** Answers a manager's stream. @throws PERMISSION_DENIED */
-export async function sendMetrics(
-  { store, scrape }: { readonly store: Nodes; readonly scrape: Metrics['scrape'] },
-  stream: Duplex,
-): Promise<void> {
-  if (store.get('nodes', stream.nodeId)?.spec.Role !== 'manager') {
-    throw new SwarmError('PERMISSION_DENIED', `node ${stream.nodeId} is not a manager`)
-  }
+/** Answers a manager's stream. */
+export async function sendMetrics(scrape: Metrics['scrape'], stream: Duplex): Promise<void> {
   await stream.write(await scrape((text) => zstdCompressSync(text)))
 }
 

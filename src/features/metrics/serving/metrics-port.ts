@@ -3,8 +3,8 @@ import { readOption, readTlsOptions } from '../../../http/credential-files.ts'
 import { NetworkPort } from '../../../http/network-port.ts'
 import type { ApiComponents } from '../../../api/ports.ts'
 import { MetricsServer } from './metrics-server.ts'
-import type { MetricsPortOptions } from './port-options.ts'
 import type { MetricsComponents } from '../interfaces.ts'
+import type { MetricsPortOptions } from '../../../http/port-settings.ts'
 
 /** Attempts are not rate-limited, so a token must be too long to guess. */
 const TOKEN = /^[!-~]{16,1024}$/

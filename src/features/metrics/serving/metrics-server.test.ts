@@ -14,8 +14,8 @@ import { startFixture } from '../../../api/testing/fixture.ts'
 import { firstMissing, testRequiring } from '../../../base/testing/needs.ts'
 import { until } from '../../../base/testing/until.ts'
 import { openMetricsPort } from './metrics-port.ts'
-import type { MetricsPortOptions } from './port-options.ts'
 import type { Metrics } from '../interfaces.ts'
+import type { MetricsPortOptions } from '../../../http/port-settings.ts'
 
 const HOST = '127.54.0.1'
 const TOKEN = '0123456789abcdef0123456789abcdef'
@@ -61,16 +61,14 @@ async function freePort(): Promise<number> {
 }
 
 async function start(t: ExecutionContext, options: Partial<MetricsPortOptions> = {}) {
-  const fixture = await startFixture({
-    metrics: {
-      scrape: (encode: Parameters<Metrics['scrape']>[0]) =>
-        Promise.resolve(encode(Buffer.from('local 1\n'))),
-      scrapeNode: () => t.fail('no such node'),
-    },
-  })
+  const metrics: Metrics = {
+    scrape: (encode) => Promise.resolve(encode(Buffer.from('local 1\n'))),
+    scrapeNode: () => t.fail('no such node'),
+  }
+  const fixture = await startFixture({ metrics })
   t.teardown(() => fixture.close())
   const port = options.port ?? (await freePort())
-  const { components } = fixture
+  const components = { ...fixture.components, metrics }
   const server = await openMetricsPort(components, {
     host: HOST,
     port,

@@ -1,4 +1,4 @@
-/** The server of `--metrics-addr`, which serves `api/metrics/` and nothing else of the API. */
+/** The server of `--metrics-addr`, which serves `../routes.ts` and nothing else of the API. */
 import type { IncomingMessage, ServerOptions } from 'node:http'
 import type { TlsOptions } from 'node:tls'
 import { HttpServer } from '../../../http/http-server.ts'
@@ -11,8 +11,8 @@ import { AssertionError } from '../../../base/assert.ts'
 import { SwarmError, isSwarmError } from '../../../base/errors.ts'
 import { printableLine } from '../../../base/printable.ts'
 import { PortAccess } from './port-access.ts'
-import type { MetricsPortOptions } from './port-options.ts'
 import type { MetricsComponents } from '../interfaces.ts'
+import type { MetricsPortOptions } from '../../../http/port-settings.ts'
 
 /** Further connections are closed. Prometheus may open one for each node of the swarm. */
 const CONNECTIONS_MAX = 512

@@ -3,7 +3,7 @@ import { createHash, timingSafeEqual } from 'node:crypto'
 import type { IncomingHttpHeaders } from 'node:http'
 import { hostOfHeader, isAddressOrLocalhost } from '../../../http/host-header.ts'
 import type { Reply } from '../../../http/reply.ts'
-import type { MetricsPortOptions } from './port-options.ts'
+import type { MetricsPortOptions } from '../../../http/port-settings.ts'
 
 /** Load balancers often cannot send a token, and these reply with a single word. */
 const HEALTH_CHECKS = new Set(['/healthz', '/readyz'])

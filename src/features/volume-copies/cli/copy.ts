@@ -40,7 +40,8 @@ export const copy: Command = {
     const [name = ''] = args.positionals
     const [from, to] = [requiredNode(args, 'from'), requiredNode(args, 'to')]
     const query = { from, to, existing: existingChoice(args) }
-    const lines = context.client.follow(`/skein/volumes/${encodeURIComponent(name)}/copy`, {
+    const lines = context.client.lines('POST /skein/volumes/{name}/copy', {
+      parameters: { name },
       query,
     })
     const summary = await showProgress(context, lines, args.flag('quiet'))
@@ -61,7 +62,7 @@ function requiredNode(args: Arguments, flag: string): string {
   throw new CommandError(`--${flag} is required: skein volume copy VOLUME --from NODE --to NODE`)
 }
 
-function existingChoice(args: Arguments): string {
+function existingChoice(args: Arguments): 'refuse' | 'keep' | 'replace' {
   if (!args.flag('keep')) return args.flag('overwrite') ? 'replace' : 'refuse'
   if (args.flag('overwrite')) throw new CommandError('--keep and --overwrite cannot be combined')
   return 'keep'
@@ -69,14 +70,13 @@ function existingChoice(args: Arguments): string {
 
 async function showProgress(
   context: CommandContext,
-  lines: AsyncIterable<unknown>,
+  lines: AsyncIterable<CopyLineJson>,
   isQuiet: boolean,
 ): Promise<CopySummaryJson> {
   const screen = new Screen(context.console, isQuiet)
   let hasBegun = false
   try {
-    for await (const line of lines) {
-      const { Progress, Interrupted, Summary, error } = line as CopyLineJson
+    for await (const { Progress, Interrupted, Summary, error } of lines) {
       if (error !== undefined) throw new CommandError(error)
       if (Summary !== undefined) return Summary
       hasBegun = true

@@ -18,14 +18,14 @@ import { taskWorkload, type Violation } from '../../../policy/workload.ts'
 import { featuresAt } from '../../../store/features.ts'
 import { imageCopyId } from '../../../store/tables/image-copies.ts'
 import type { Task } from '../../../store/tables/tasks.ts'
-import { decodeMessage, trialTask, type Message } from './check-messages.ts'
+import { type CheckRequest, decodeMessage, trialTask, type Message } from './check-messages.ts'
 
 interface Components {
   readonly member: SwarmMember
   readonly images: Images
   readonly log: Logger
   /** Sends a request to the `CheckServer` of any node, including this one. */
-  readonly ask: (nodeId: string, body: Message<'request'>, signal: AbortSignal) => Promise<unknown>
+  readonly ask: (nodeId: string, body: CheckRequest, signal: AbortSignal) => Promise<unknown>
 }
 
 type Options = Parameters<NodeChecks['rejection']>[1]

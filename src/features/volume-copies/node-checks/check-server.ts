@@ -16,7 +16,7 @@ import { assertRuntimeSuits, usesWasm } from '../../../store/specs/wasm-tasks.ts
 import type { Task } from '../../../store/tables/tasks.ts'
 import type { VolumeStore } from '../../../volumes/volume-store.ts'
 import type { AdmissionHook } from '../../../node/admission/admission-hook.ts'
-import { CONTAINERS_MAX, decodeMessage, trialTask } from './check-messages.ts'
+import { type CheckRequest, CONTAINERS_MAX, trialTask } from './check-messages.ts'
 import type { Message, TaskRequest } from './check-messages.ts'
 
 export interface CheckServerComponents {
@@ -38,11 +38,8 @@ export class CheckServer {
     this.#components = components
   }
 
-  /** @throws PERMISSION_DENIED, INVALID_ARGUMENT, ABORTED */
-  async answer(body: unknown, from: string, signal: AbortSignal): Promise<unknown> {
-    if (this.#components.member.store.get('nodes', from)?.spec.Role !== 'manager')
-      throw new SwarmError('PERMISSION_DENIED', `node ${from} is not a manager`)
-    const request = decodeMessage('request', body)
+  /** @throws ABORTED */
+  async answer(request: CheckRequest, signal: AbortSignal): Promise<unknown> {
     if (request.type === 'volumes') return await this.#volumeUse(request.names)
     return await this.#judge(request, signal)
   }

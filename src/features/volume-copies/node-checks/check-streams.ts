@@ -4,11 +4,48 @@
  */
 import { SwarmError, errorText, isSwarmError } from '../../../base/errors.ts'
 import type { Duplex } from '../../../mesh/ports.ts'
+import type { SwarmMember } from '../../../cluster/member.ts'
+import { hostnameOf } from '../../../control/volumes/move-text.ts'
+import type { FeatureNode } from '../../../daemon/feature.ts'
+import { CHECK_STREAM } from '../methods.ts'
+import { CheckClient } from './check-client.ts'
+import type { CheckRequest } from './check-messages.ts'
+import { CheckServer } from './check-server.ts'
 
 const ANSWER_BYTES_MAX = 64 * 1024
 
+interface MemberChecks {
+  readonly client: CheckClient
+  readonly serve: (request: CheckRequest, stream: Duplex) => Promise<void>
+}
+
+/** Builds both sides of the checks for a member. @throws UNAVAILABLE */
+export function openChecks(
+  { base, engine, swarm, api }: FeatureNode,
+  member: SwarmMember,
+): MemberChecks {
+  const services = swarm.attachment
+  if (services === undefined) throw new SwarmError('UNAVAILABLE', 'the node is still starting')
+  const server = new CheckServer({
+    ...engine,
+    member,
+    containers: api.containers,
+    admission: services.admission,
+    checkHostPorts: (task) => services.checkHostPorts(task),
+  })
+  const ask = (nodeId: string, request: CheckRequest, signal: AbortSignal): Promise<unknown> => {
+    if (nodeId === member.nodeId) return server.answer(request, signal)
+    const open = () => member.mesh.openStream(nodeId, CHECK_STREAM, request, { signal })
+    return receiveAnswer(hostnameOf(member.store, nodeId), open, signal)
+  }
+  return {
+    client: new CheckClient({ ...base, ...engine, member, ask }),
+    serve: (request, stream) => sendAnswer(stream, (signal) => server.answer(request, signal)),
+  }
+}
+
 /** Writes the result of `answer`, whose signal aborts if the stream is reset. */
-export async function sendAnswer(
+async function sendAnswer(
   stream: Duplex,
   answer: (signal: AbortSignal) => Promise<unknown>,
 ): Promise<void> {
@@ -18,7 +55,7 @@ export async function sendAnswer(
 }
 
 /** Opens a stream and reads its answer. @throws UNAVAILABLE, which names the node */
-export async function receiveAnswer(
+async function receiveAnswer(
   hostname: string,
   open: () => Promise<Duplex>,
   signal: AbortSignal,

@@ -9,10 +9,12 @@ import { systemRandom } from '../../../base/random.ts'
 import { PeerNetwork } from '../../../image/testing/peer-network.ts'
 import type { TaskPlan } from '../../../runtime/executor.ts'
 import { MeshCopier } from '../mesh-copier.ts'
-import type { Message, Step } from '../messages.ts'
+import type { PackRequest, Step } from '../messages.ts'
 import { NodeCopies } from '../node-copies.ts'
 import { createOptionsCipher } from '../../../volumes/option-encryption.ts'
 import { VolumeStore } from '../../../volumes/volume-store.ts'
+import { memoryMeshes } from '../../../mesh/testing/memory-meshes.ts'
+import { COPY_METHOD, PACK_METHOD } from '../methods.ts'
 
 const SYSTEM = { clock: systemClock, log: silentLogger, random: systemRandom }
 
@@ -23,6 +25,7 @@ interface TestNode {
 
 export class CopyNodes implements AsyncDisposable {
   readonly network = new PeerNetwork()
+  readonly meshOf = memoryMeshes((nodeId) => nodeId === 'manager')
   readonly directory = mkdtempSync(join(tmpdir(), 'skein-copies-'))
   readonly copier = new MeshCopier({
     ...SYSTEM,
@@ -31,13 +34,13 @@ export class CopyNodes implements AsyncDisposable {
     hasIdentities: () => this.hasIdentities,
     send: async (nodeId, request) => {
       if (request.type === 'start') await this.beforeStep(request.step, request.id)
-      return await this.node(nodeId).copies.onRequest(request, 'manager')
+      return await this.meshOf('manager').request(nodeId, COPY_METHOD, request)
     },
   })
   /** Whether the nodes' swarm has the `volumeIdentities` feature. */
   hasIdentities = false
   beforeStep: (step: Step, id: string) => unknown = () => undefined
-  beforePack: (request: Message<'packRequest'>) => unknown = () => undefined
+  beforePack: (request: PackRequest) => unknown = () => undefined
   readonly #nodes = new Map<string, TestNode>()
 
   /** Starts the nodes `a` and `b`, optionally with data directories on other disks. */
@@ -68,20 +71,20 @@ export class CopyNodes implements AsyncDisposable {
       },
       formerUse: () => undefined,
     }
+    const mesh = this.meshOf(name)
     const copies = await NodeCopies.open({
       ...SYSTEM,
       volumes,
       peers: this.network.node(name),
       access: { index: 0 },
-      isManager: (nodeId) => nodeId === 'manager',
       waitForIndex: () => Promise.resolve(),
       pauses: { whilePaused: (_, work) => work().then(() => 0) },
-      mesh: {
-        request: async (nodeId, _, body) => {
-          await this.beforePack(body as Message<'packRequest'>)
-          return await this.node(nodeId).copies.onPackRequest(body, name)
-        },
-      },
+      mesh,
+    })
+    mesh.handle(COPY_METHOD, (request, from) => copies.onRequest(request, from))
+    mesh.handle(PACK_METHOD, async (request, from) => {
+      await this.beforePack(request)
+      return await this.node(name).copies.onPackRequest(request, from)
     })
     this.#nodes.set(name, { volumes, copies })
   }

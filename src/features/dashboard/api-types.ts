@@ -1,0 +1,43 @@
+import type * as z from 'zod'
+import type { Role } from './credentials.ts'
+import type { createBody } from './routes.ts'
+
+declare module '../../http/skein-routes.ts' {
+  interface SkeinRoutes {
+    /** Returns the caller's user name and dashboard role. */
+    'GET /skein/ui/caller': { access: 'read'; response: CallerJson }
+    /** Lists this node's dashboard tokens. */
+    'GET /skein/ui/tokens': { access: 'change'; response: readonly TokenJson[] }
+    /** Creates a token for signing in to this node's dashboard. */
+    'POST /skein/ui/tokens': {
+      access: 'change'
+      request: z.input<typeof createBody>
+      response: NewTokenJson
+    }
+    /** Revokes a dashboard token. */
+    'DELETE /skein/ui/tokens/{name}': { access: 'change' }
+  }
+}
+
+/** `User` is empty if the daemon cannot identify users. */
+interface CallerJson {
+  readonly User: string
+  readonly Role: Role
+}
+
+export interface TokenJson {
+  readonly Name: string
+  readonly Role: Role
+  readonly CreatedAt: string
+  readonly CreatedBy: string
+}
+
+export interface NewTokenJson extends TokenJson {
+  readonly Token: string
+  /** Links that sign in with the token, the one that is most likely to work first. */
+  readonly Links: readonly string[]
+  /** Empty if the certificate cannot be read. */
+  readonly Fingerprint: string
+  /** Why the port is not open, or an empty string. */
+  readonly Warning: string
+}

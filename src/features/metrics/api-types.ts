@@ -1,0 +1,13 @@
+declare module '../../http/skein-routes.ts' {
+  interface SkeinRoutes {
+    /** Lists every node as a target for Prometheus's HTTP service discovery. */
+    'GET /skein/metrics/targets': { access: 'read'; response: readonly TargetGroup[] }
+    /** Fetches the metrics of any node through this manager. */
+    'GET /skein/metrics/nodes/{id}': { access: 'read'; produces: 'text/plain' }
+  }
+}
+
+export interface TargetGroup {
+  readonly targets: readonly string[]
+  readonly labels: Readonly<Record<string, string>>
+}
