@@ -1,6 +1,5 @@
 /** The results of a copy's steps, and the types of its messages. */
 import * as z from 'zod'
-import { bodyDecoder } from '../../image/peers/peer-body.ts'
 import {
   VOLUMES_MAX,
   count,
@@ -11,6 +10,7 @@ import {
   type COPY_METHOD,
   type PACK_METHOD,
 } from './methods.ts'
+import { parseBody } from '../../base/mesh-method.ts'
 
 const progress = z.object({ doneBytes: count(), totalBytes: count() })
 
@@ -46,4 +46,9 @@ export interface StepContext {
 }
 
 /** @throws INVALID_ARGUMENT */
-export const decodeMessage = bodyDecoder(schemas)
+export function decodeMessage<Name extends keyof typeof schemas>(
+  name: Name,
+  body: unknown,
+): Message<Name> {
+  return parseBody<unknown>(() => schemas[name], body, `peer: ${name}`) as Message<Name>
+}

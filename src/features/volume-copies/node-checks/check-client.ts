@@ -18,7 +18,14 @@ import { taskWorkload, type Violation } from '../../../policy/workload.ts'
 import { featuresAt } from '../../../store/features.ts'
 import { imageCopyId } from '../../../store/tables/image-copies.ts'
 import type { Task } from '../../../store/tables/tasks.ts'
-import { type CheckRequest, decodeMessage, trialTask, type Message } from './check-messages.ts'
+import {
+  type CheckRequest,
+  verdictAnswer,
+  volumeUseAnswer,
+  trialTask,
+  type Verdict,
+} from './check-messages.ts'
+import { parseBody } from '../../../base/mesh-method.ts'
 
 interface Components {
   readonly member: SwarmMember
@@ -60,7 +67,7 @@ export class CheckClient implements NodeChecks {
   ): Promise<VolumeUse | undefined> {
     if (this.#isTooOld(nodeId)) return undefined
     const answer = await this.#components.ask(nodeId, { type: 'volumes', names }, signal)
-    return decodeMessage('volumeUse', answer)
+    return parseBody(volumeUseAnswer, answer, 'check: the answer')
   }
 
   /** A missing handler does not prove an older release, because the node may still be starting. */
@@ -72,7 +79,7 @@ export class CheckClient implements NodeChecks {
   async #judge(
     task: Task,
     { mayFetch, signal }: Options & { readonly mayFetch: boolean },
-  ): Promise<Message<'verdict'>> {
+  ): Promise<Verdict> {
     const { member, ask } = this.#components
     const { serviceId, specVersion, slot, nodeId } = task
     const [action] = member.sealedSpecs.sealed([{ type: 'create', table: 'tasks', object: task }])
@@ -80,7 +87,8 @@ export class CheckClient implements NodeChecks {
       action?.type === 'create' && action.table === 'tasks' ? action.object : task
     const keys = withoutUndefined({ accountKey, optionsKey })
     const request = { index: member.store.index, serviceId, specVersion, slot, keys, mayFetch }
-    return decodeMessage('verdict', await ask(nodeId, { type: 'task', ...request }, signal))
+    const answer = await ask(nodeId, { type: 'task', ...request }, signal)
+    return parseBody(verdictAnswer, answer, 'check: the answer')
   }
 
   /** The node keeps the image afterwards, as it does with the image of any existing service. */

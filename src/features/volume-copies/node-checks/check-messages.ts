@@ -1,7 +1,6 @@
 /** The requests and answers of the checks in `control/node-checks.ts`. */
 import * as z from 'zod'
 import type { TaskQuery } from '../../../control/node-checks.ts'
-import { bodyDecoder } from '../../../image/peers/peer-body.ts'
 import type { Service } from '../../../store/tables/services.ts'
 import type { Task } from '../../../store/tables/tasks.ts'
 import type { HeaderOf } from '../../../base/mesh-method.ts'
@@ -10,24 +9,22 @@ import { count, id, type CHECK_STREAM } from '../methods.ts'
 /** The most containers that an answer lists. Standalone containers come first. */
 export const CONTAINERS_MAX = 100
 
-const schemas = {
-  verdict: z.discriminatedUnion('type', [
+export const verdictAnswer = () =>
+  z.discriminatedUnion('type', [
     z.object({ type: z.literal('accepted') }),
     z.object({ type: z.literal('lacks-image') }),
     z.object({ type: z.literal('rejected'), reason: z.string() }),
-  ]),
-  volumeUse: z.object({
+  ])
+
+export const volumeUseAnswer = () =>
+  z.object({
     containers: z.array(z.object({ id: id(), name: z.string() })).max(CONTAINERS_MAX),
     freeBytes: count(),
-  }),
-}
+  })
 
-export type Message<Name extends keyof typeof schemas> = z.infer<(typeof schemas)[Name]>
+export type Verdict = z.infer<ReturnType<typeof verdictAnswer>>
 export type CheckRequest = HeaderOf<typeof CHECK_STREAM>
 export type TaskRequest = Extract<CheckRequest, { type: 'task' }>
-
-/** @throws INVALID_ARGUMENT */
-export const decodeMessage = bodyDecoder(schemas)
 
 /** Returns the task that the query is about. It is never stored. */
 export function trialTask(service: Service, { nodeId, serviceId, slot }: TaskQuery): Task {

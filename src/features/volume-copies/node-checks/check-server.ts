@@ -17,7 +17,8 @@ import type { Task } from '../../../store/tables/tasks.ts'
 import type { VolumeStore } from '../../../volumes/volume-store.ts'
 import type { AdmissionHook } from '../../../node/admission/admission-hook.ts'
 import { type CheckRequest, CONTAINERS_MAX, trialTask } from './check-messages.ts'
-import type { Message, TaskRequest } from './check-messages.ts'
+import type { Verdict, TaskRequest } from './check-messages.ts'
+import type { VolumeUse } from '../../../control/node-checks.ts'
 
 export interface CheckServerComponents {
   readonly member: Pick<SwarmMember, 'nodeId' | 'store' | 'mountsOf' | 'credentialsOf'>
@@ -44,7 +45,7 @@ export class CheckServer {
     return await this.#judge(request, signal)
   }
 
-  async #judge(request: TaskRequest, signal: AbortSignal): Promise<Message<'verdict'>> {
+  async #judge(request: TaskRequest, signal: AbortSignal): Promise<Verdict> {
     const { store, nodeId } = this.#components.member
     await store.waitForIndex(request.index, { signal })
     const service = store.get('services', request.serviceId)
@@ -100,7 +101,7 @@ export class CheckServer {
     }
   }
 
-  async #volumeUse(names: readonly string[]): Promise<Message<'volumeUse'>> {
+  async #volumeUse(names: readonly string[]): Promise<VolumeUse> {
     const { volumes, containers } = this.#components
     const ids = await volumes.activeUsers(names)
     const users = containers
