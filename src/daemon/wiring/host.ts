@@ -48,6 +48,7 @@ export async function openHost({ options, base, started, refs }: Startup): Promi
     await HostKernel.probe({ ...base, swarm: membership, onRestored }, options),
   )
   const native = loadNative()
+  if (native.type === 'absent') base.log.warn({ err: native.reason }, 'running without the addon')
   const addressWatch = started.use(
     await AddressWatch.open({ ...base, read: hostAddresses }, native),
   )
