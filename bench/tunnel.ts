@@ -11,6 +11,7 @@ import type { MeshHost } from '../src/mesh/mesh.ts'
 import type { Member } from '../src/mesh/ports.ts'
 import { until } from '../src/base/testing/until.ts'
 import { loopbackMesh } from '../src/mesh/testing/swarm.ts'
+import { unchecked } from '../src/base/testing/mesh-methods.ts'
 
 const SCRIPT = fileURLToPath(import.meta.url)
 const MIB = 1024 * 1024
@@ -35,8 +36,8 @@ function cpuMs(): number {
 /** Runs a member in a child process. It receives data and follows its parent's instructions. */
 async function serve(): Promise<void> {
   const mesh = await loopbackMesh()
-  mesh.handle('echo', (body) => Promise.resolve(body))
-  mesh.handleStream('take', async (_header, stream) => {
+  mesh.handle(unchecked('echo'), (body) => Promise.resolve(body))
+  mesh.handleStream(unchecked('take'), async (_header, stream) => {
     let bytes = 0
     for await (const chunk of stream.source) bytes += chunk.length
     await stream.write(Buffer.from(String(bytes)))
@@ -87,7 +88,7 @@ class Topology implements AsyncDisposable {
   async round(mib: number): Promise<Round> {
     const startCpuMs = await this.#cpuMs()
     const startMs = performance.now()
-    const stream = await this.mesh.openStream(this.target, 'take', null)
+    const stream = await this.mesh.openStream(this.target, unchecked('take'), null)
     const block = Buffer.alloc(MIB, 7)
     for (let index = 0; index < mib; index += 1) await stream.write(block)
     await stream.end()
@@ -110,7 +111,7 @@ class Topology implements AsyncDisposable {
     const times: number[] = []
     for (let index = 0; index < 100; index += 1) {
       const startMs = performance.now()
-      await this.mesh.request(this.target, 'echo', index)
+      await this.mesh.request(this.target, unchecked('echo'), index)
       times.push(performance.now() - startMs)
     }
     return median(times)

@@ -81,17 +81,20 @@ export function absentOr<T>(schema: z.ZodType<T>): z.ZodOptional<z.ZodType<T | u
     .optional()
 }
 
+/** Otherwise a list of a million invalid items would produce a million issues. */
+const FIRST_ISSUE_ONLY: z.core.ParseContextInternal<z.core.$ZodIssue> = { abortEarly: true }
+
 const builtSchemas = new WeakMap<Schema<unknown>, z.ZodType>()
 
 /** @throws INVALID_ARGUMENT */
 export function parseBody<T>(schema: Schema<T>, body: unknown, subject: string): T {
   const built = builtSchemas.get(schema) ?? schema()
   builtSchemas.set(schema, built)
-  const result = built.safeParse(body)
+  const result = built.safeParse(body, FIRST_ISSUE_ONLY)
   if (result.success) return result.data as T
-  const field = result.error.issues[0]?.path.join('.') ?? ''
-  const message = `${subject} is malformed${field === '' ? '' : ` at ${field}`}`
-  throw new SwarmError('INVALID_ARGUMENT', message, { cause: result.error })
+  const { path = [], message = '' } = result.error.issues[0] ?? {}
+  const location = path.length === 0 ? '' : ` at ${path.join('.')}`
+  throw new SwarmError('INVALID_ARGUMENT', `${subject} is malformed${location} (${message})`)
 }
 
 /**

@@ -28,7 +28,10 @@ interface NamedQuery<T> {
 
 function declare<T, Request>({ method: name, answer, decode }: NamedQuery<T>): Query<T, Request> {
   const response = () => z.custom<T>((reply) => decode(reply) !== undefined)
-  return { method: { name, callers: 'managers', request: () => z.custom(), response }, answer }
+  return {
+    method: { name, callers: 'managers', request: () => z.custom<Request>(), response },
+    answer,
+  }
 }
 
 export class LeaderQuery<Response, Request = unknown> {

@@ -5,6 +5,7 @@ import { until } from '../base/testing/until.ts'
 import { createService } from '../control/commands/commands.ts'
 import { serviceSpec } from '../store/testing/fixtures.ts'
 import { liveSwarm, type LiveNode } from './testing/live-swarm.ts'
+import { unchecked } from '../base/testing/mesh-methods.ts'
 
 test('a leader grants a node its own leases, and only while it has a quorum', async (t) => {
   await using swarm = await liveSwarm(2)
@@ -30,10 +31,12 @@ test('a leader grants a node its own leases, and only while it has a quorum', as
   const many = Array.from({ length: 501 }, () => requests).flat()
   t.deepEqual((await renew(b, many)).slice(999), ['granted', 'refused', 'granted'])
   for (const body of [many, undefined, [{ leaseId: 7 }]]) {
-    const response = b.member.mesh.request(a.id, 'leases.renew', body)
+    const response = b.member.mesh.request(a.id, unchecked('leases.renew'), body)
     await t.throwsAsync(response, { code: 'INVALID_ARGUMENT' })
   }
-  await t.throwsAsync(a.member.mesh.request(b.id, 'leases.renew', []), { code: 'NOT_LEADER' })
+  await t.throwsAsync(a.member.mesh.request(b.id, unchecked('leases.renew'), []), {
+    code: 'NOT_LEADER',
+  })
 
   await b.stop()
   const unconfirmed = t.throwsAsync(renew(a))

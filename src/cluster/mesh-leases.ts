@@ -3,21 +3,35 @@
  * after a majority has confirmed its leadership, so a leader in the minority of a partition cannot
  * extend a lease. Nothing is written to the log, and nothing is sent unless a task needs a lease.
  */
+import * as z from 'zod'
 import { SwarmError } from '../base/errors.ts'
 import type { LeaseGranter } from '../control/leases/lease-granter.ts'
 import type { Mesh } from '../mesh/ports.ts'
 import type { LeaseAnswer, LeaseRequest, Leases } from '../store/leases.ts'
-import { isRecord } from '../store/plain-value.ts'
-import { identifier } from '../store/transactions/shape.ts'
 import type { SwarmRaft } from './swarm-raft.ts'
-
-const RENEW_METHOD = 'leases.renew'
+import { meshMethod } from '../base/mesh-method.ts'
 
 /** Maximum number of requests in one message. A node with more sends several messages. */
 const REQUESTS_MAX = 1_000
 
 /** Allows for a slow link. A node with a short lease gives up sooner, through its signal. */
 const RENEW_TIMEOUT_MS = 10_000
+
+const RENEW_METHOD = meshMethod({
+  name: 'leases.renew',
+  callers: 'members',
+  request: () =>
+    z
+      .array(z.object({ leaseId: z.string().min(1).max(64), isHeld: z.boolean() }))
+      .max(REQUESTS_MAX),
+  response: () =>
+    z.array(
+      z.union([
+        z.object({ type: z.literal('granted') }),
+        z.object({ type: z.literal('refused'), reason: z.string() }),
+      ]),
+    ),
+})
 
 interface Components {
   readonly mesh: Pick<Mesh, 'handle' | 'request'>
@@ -35,9 +49,7 @@ export class MeshLeases implements Leases {
   constructor(components: Components, nodeId: string) {
     this.#components = components
     this.#nodeId = nodeId
-    components.mesh.handle(RENEW_METHOD, async (body, from) => {
-      return await this.#answer(from, decodeRequests(body), {})
-    })
+    components.mesh.handle(RENEW_METHOD, (requests, from) => this.#answer(from, requests, {}))
   }
 
   async renew(
@@ -61,9 +73,7 @@ export class MeshLeases implements Leases {
     if (leader === this.#nodeId) return await this.#answer(leader, requests, { signal })
     const options = { signal, timeoutMs: RENEW_TIMEOUT_MS }
     const response = await mesh.request(leader, RENEW_METHOD, requests, options)
-    if (Array.isArray(response) && response.length === requests.length) {
-      if (response.every(isAnswer)) return response
-    }
+    if (response.length === requests.length) return response
     throw new SwarmError('UNAVAILABLE', `lease: node ${leader} sent an invalid response`)
   }
 
@@ -83,21 +93,4 @@ export class MeshLeases implements Leases {
     }
     throw new SwarmError('NOT_LEADER', `lease: node ${this.#nodeId} is not the leader`)
   }
-}
-
-function decodeRequests(body: unknown): readonly LeaseRequest[] {
-  if (Array.isArray(body) && body.length <= REQUESTS_MAX && body.every(isRequest)) return body
-  const message = `lease: the body is not a list of at most ${REQUESTS_MAX} requests`
-  throw new SwarmError('INVALID_ARGUMENT', message)
-}
-
-function isRequest(value: unknown): value is LeaseRequest {
-  if (!isRecord(value)) return false
-  return identifier(value['leaseId']) === undefined && typeof value['isHeld'] === 'boolean'
-}
-
-function isAnswer(value: unknown): value is LeaseAnswer {
-  if (!isRecord(value)) return false
-  const { type, reason } = value
-  return type === 'granted' || (type === 'refused' && typeof reason === 'string')
 }

@@ -26,6 +26,8 @@ import {
   REPORT_BYTES_PER_SECOND,
   VIOLATION_REPORTS,
 } from './roles/report-rate.ts'
+import { fakeRequest } from '../base/testing/mesh-methods.ts'
+import { guarded } from '../base/mesh-method.ts'
 
 /** A table that requires format 2. */
 const lamps: TableDefinition<StoredObject> = {
@@ -35,7 +37,7 @@ const lamps: TableDefinition<StoredObject> = {
 }
 const tables = { ...TABLES, lamps }
 
-type Handler = Parameters<Mesh['handle']>[1]
+type Handler = (body: unknown, from: string) => Promise<unknown>
 /** The outcome of one attempt: an error, no reply, or an applied entry. */
 type Outcome = ErrorCode | 'silence' | 'applied'
 
@@ -63,12 +65,12 @@ class TestNode {
       },
     }
     const mesh: Pick<Mesh, 'handle' | 'request'> = {
-      handle: (_method, handler) => {
-        this.handler = handler
+      handle: (method, handler) => {
+        this.handler = guarded(method, () => false, handler)
       },
-      request: (nodeId, _method, body, options) => {
-        return this.#attempt(nodeId, body as Uint8Array, options?.signal)
-      },
+      request: fakeRequest((to, _name, body, signal) =>
+        this.#attempt(to, body as Uint8Array, signal),
+      ),
     }
     const { raft, store, clock } = this
     const formats = { lacking: () => ['n2 (runs Skein 0.1.0)', 'n3 (is offline)'] }

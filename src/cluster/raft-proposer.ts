@@ -6,6 +6,7 @@
  * effect. SwarmKit leaves retries to the user, and has been seen to return 500 for a write that
  * took effect later; retrying here avoids that.
  */
+import * as z from 'zod'
 import { delay, wallTimeText, type Clock } from '../base/clock.ts'
 import { SwarmError, isSwarmError, type ErrorCode } from '../base/errors.ts'
 import { newIdentifier } from '../base/identifiers.ts'
@@ -29,9 +30,25 @@ import { PROPOSE_ATTEMPT_TIMEOUT_MS, PROPOSE_RETRY_MS, PROPOSE_TIMEOUT_MS } from
 import type { MemberFormats } from './upgrade/member-formats.ts'
 import { ReportRate } from './roles/report-rate.ts'
 import type { SwarmRaft } from './swarm-raft.ts'
+import { bytes, meshMethod } from '../base/mesh-method.ts'
 
-/** The mesh method for forwarded proposals. The body is an encoded transaction. */
-const PROPOSE_METHOD = 'store.propose'
+/** Forwards an encoded transaction. What a worker may propose is checked by `authorize`. */
+const PROPOSE_METHOD = meshMethod({
+  name: 'store.propose',
+  callers: 'members',
+  request: bytes,
+  response: () =>
+    z.union([
+      z.object({ ok: z.literal(true), index: z.int() }),
+      z.object({
+        ok: z.literal(false),
+        index: z.int(),
+        // A newer leader may use a code that this release does not know.
+        code: z.custom<ErrorCode>((code) => typeof code === 'string'),
+        message: z.string(),
+      }),
+    ]),
+})
 
 /** These errors mean that nothing happened or the outcome is unknown, so the request is retried. */
 const RETRYABLE_CODES: ReadonlySet<ErrorCode> = new Set<ErrorCode>([
@@ -181,17 +198,10 @@ export class RaftProposer implements Proposer {
     if (leader === this.#nodeId) {
       return (await this.#components.raft.apply(data, { signal, timeoutMs })).response
     }
-    const response = this.#components.mesh.request(leader, PROPOSE_METHOD, data, {
-      signal,
-      timeoutMs,
-    })
-    return (await response) as TransactionResult
+    return await this.#components.mesh.request(leader, PROPOSE_METHOD, data, { signal, timeoutMs })
   }
 
-  async #onForwarded(body: unknown, from: string): Promise<TransactionResult> {
-    if (!(body instanceof Uint8Array)) {
-      throw new SwarmError('INVALID_ARGUMENT', 'proposal: body is not an encoded transaction')
-    }
+  async #onForwarded(body: Uint8Array, from: string): Promise<TransactionResult> {
     const { raft, store } = this.#components
     if (raft.leader !== this.#nodeId) {
       throw new SwarmError('NOT_LEADER', `node ${this.#nodeId} is not the leader`)

@@ -25,6 +25,7 @@ import { HostOperations } from './testing/host-operations.ts'
 import { AllContainers, taskContainers } from './all-containers.ts'
 import { CONTAINERS_METHOD, ContainerRelay, RelayListener } from './container-relay.ts'
 import type { ContainerServer } from './container-relay.ts'
+import { unchecked } from '../base/testing/mesh-methods.ts'
 
 const FILE = { name: 'f', sizeBytes: 0, mode: 0o100644, modifiedMs: 0, linkTarget: '' }
 const BLOCK = Buffer.alloc(64 * 1024, 'x')
@@ -89,10 +90,11 @@ async function startRelayFixture(overrides: Partial<ContainerOperations> = {}) {
   const worker: { server: ContainerServer } = { server: cleanup.use(server) }
   const listener = new RelayListener(() => worker.server)
   for (const mesh of net.meshes) {
+    mesh.setManagerCheck((nodeId) => nodeId === net.id(0))
     mesh.handleStream(CONTAINERS_METHOD, async (header, stream) => {
       state.served += 1
       headers.push(header)
-      await listener.serve(swarm.store, header, stream).finally(() => (state.served -= 1))
+      await listener.serve(header, stream).finally(() => (state.served -= 1))
     })
   }
   net.join()
@@ -319,7 +321,9 @@ test.serial(
     await using fixture = await startRelayFixture()
     const { net, client } = fixture
     const errorCode = async (from: number, header: unknown): Promise<string | undefined> => {
-      const stream = await net.mesh(from).openStream(net.id(1 - from), CONTAINERS_METHOD, header)
+      const stream = await net
+        .mesh(from)
+        .openStream(net.id(1 - from), unchecked(CONTAINERS_METHOD.name), header)
       return (await rejectionOf(buffer(stream.source))).code
     }
     const caller = { user: 'ann', access: 'change' }

@@ -1,8 +1,7 @@
 /**
  * Gives managers access to containers on other nodes. A request is forwarded unchanged over a mesh
  * stream to a container-only API server on the other node, and the response is passed back, so
- * every local operation also works remotely. The node that runs the container checks its replica to
- * verify that the sender is a manager.
+ * every local operation also works remotely.
  */
 import type { Duplex } from 'node:stream'
 import { finished } from 'node:stream/promises'
@@ -14,14 +13,12 @@ import { hasFullName } from '../store/task-names.ts'
 import type { SwarmContext } from '../cluster/interfaces.ts'
 import type { Reply } from '../http/reply.ts'
 import { SwarmError, isSwarmError } from '../base/errors.ts'
-import type { Duplex as MeshStream, Mesh } from '../mesh/ports.ts'
+import type { Duplex as MeshDuplex, Mesh } from '../mesh/ports.ts'
 import { toDuplex } from '../network/userspace/remote-stream.ts'
 import { isTerminal, type Task } from '../store/tables/tasks.ts'
 import type { StoreView } from '../store/view.ts'
 import { relayRequest } from './relayed-request.ts'
-
-/** The name of the mesh stream. */
-export const CONTAINERS_METHOD = 'agent.containers'
+import { meshStream, type HeaderOf } from '../base/mesh-method.ts'
 
 /** Length of a node ID, which is the prefix of every exec ID. */
 const NODE_ID_LENGTH = 25
@@ -34,14 +31,16 @@ const EXEC_PATH = /^\/v[^/]+\/exec\/([^/]+)\/(start|json)\?/
 /** The name of read-only access on the wire, which older releases send and expect. */
 const WIRE_READ_ACCESS = 'look'
 
-const callerSchema = z.object({
-  user: z.string().max(120),
-  access: z
-    .enum(['change', WIRE_READ_ACCESS, 'none'])
-    .transform((access) => (access === WIRE_READ_ACCESS ? 'read' : access)),
+export const CONTAINERS_METHOD = meshStream({
+  name: 'agent.containers',
+  callers: 'managers',
+  header: () =>
+    z.object({ user: z.string().max(120), access: z.enum(['change', WIRE_READ_ACCESS, 'none']) }),
 })
 
-function encodeCaller({ user, access }: Caller): z.input<typeof callerSchema> {
+type WireCaller = HeaderOf<typeof CONTAINERS_METHOD>
+
+function encodeCaller({ user, access }: Caller): WireCaller {
   return { user, access: access === 'read' ? WIRE_READ_ACCESS : access }
 }
 
@@ -53,7 +52,7 @@ export interface ContainerServer {
 /** Accepts the container requests that managers relay to this node. */
 export class RelayListener implements Disposable {
   readonly #server: () => ContainerServer | undefined
-  readonly #streams = new Set<MeshStream>()
+  readonly #streams = new Set<MeshDuplex>()
   #isClosed = false
 
   /** The mesh starts before the API, so `server` returns undefined until the API is up. */
@@ -61,17 +60,8 @@ export class RelayListener implements Disposable {
     this.#server = server
   }
 
-  /**
-   * Serves one stream until it ends.
-   * @throws PERMISSION_DENIED, INVALID_ARGUMENT, UNAVAILABLE
-   */
-  async serve(store: StoreView, header: unknown, stream: MeshStream): Promise<void> {
-    if (store.get('nodes', stream.nodeId)?.spec.Role !== 'manager') {
-      const message = `containers: node ${stream.nodeId} is not a manager`
-      throw new SwarmError('PERMISSION_DENIED', message)
-    }
-    const caller = callerSchema.safeParse(header)
-    if (!caller.success) throw new SwarmError('INVALID_ARGUMENT', 'containers: malformed request')
+  /** Serves one stream until it ends. @throws UNAVAILABLE */
+  async serve({ user, access }: WireCaller, stream: MeshDuplex): Promise<void> {
     const server = this.#server()
     if (this.#isClosed || server === undefined) {
       throw new SwarmError('UNAVAILABLE', 'containers: the daemon is starting or stopping')
@@ -79,7 +69,7 @@ export class RelayListener implements Disposable {
     const connection = toDuplex(stream)
     this.#streams.add(stream)
     try {
-      server.accept(connection, caller.data)
+      server.accept(connection, { user, access: access === WIRE_READ_ACCESS ? 'read' : access })
       // Destroy the connection if the link is lost. Otherwise, a session that has read all of its
       // input would not notice until its next write.
       const loss = stream.closed().then((error) => error && connection.destroy(error))

@@ -124,7 +124,7 @@ export class MemberServices implements AttachedServices {
     this.#volumeReporter = reportVolumes({ ...shared, volumes: components.volumes }, nodeId)
     this.agent = this.#createAgent(member, dataDirectory)
     this.logs = new SwarmLogReader({ store, agent: this.agent, mesh, clock }, { nodeId })
-    this.#logServer = new LogServer({ store, agent: this.agent })
+    this.#logServer = new LogServer({ agent: this.agent })
     mesh.handleStream(LOGS_METHOD, (header, stream) => this.#logServer.serve(header, stream))
     this.#imageLoop = imageReplicationLoop(
       { ...shared, images, freeBytes: () => freeBytes(dataDirectory) },
@@ -201,9 +201,7 @@ export class MemberServices implements AttachedServices {
         throw new SwarmError('UNAVAILABLE', 'packets: the network has not started yet')
       await this.#network.accept(stream.nodeId, stream)
     })
-    mesh.handle(KEYS_METHOD, (key, from) =>
-      Promise.resolve(this.#network?.exchangeKeys(from, key) ?? ''),
-    )
+    mesh.handle(KEYS_METHOD, (key, from) => this.#network?.exchangeKeys(from, key) ?? '')
     return {
       openPackets: (to, signal) =>
         mesh.openStream(to, PACKETS_METHOD, {}, { signal, timeoutMs: PACKETS_TIMEOUT_MS }),
@@ -218,7 +216,7 @@ export class MemberServices implements AttachedServices {
   ): Promise<MemberServices> {
     const services = new MemberServices(components, member, options)
     member.mesh.handleStream(CONTAINERS_METHOD, (header, stream) =>
-      components.relayListener.serve(member.store, header, stream),
+      components.relayListener.serve(header, stream),
     )
     try {
       await components.kernel.claim(member.nodeId)

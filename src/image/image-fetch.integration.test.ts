@@ -13,6 +13,7 @@ import { ImageStore } from './image-store.ts'
 import { toArray, dockerArchive, buildTar, temporaryDirectory } from './testing/image-fixtures.ts'
 import { PeerNetwork } from './testing/peer-network.ts'
 import { baseLayer, appLayer, open, load, rejectionOf } from './testing/store-helpers.ts'
+import { METHODS } from './peers/peer-protocol.ts'
 
 const bigLayer = buildTar([{ path: 'big', content: Buffer.from(systemRandom.bytes(400_000)) }])
 
@@ -288,10 +289,10 @@ test('a peer request with a path as its digest, a negative offset or no body is 
     null,
   ]
   for (const body of bodies) {
-    const download = toArray(peers.download('a', 'image.blob', body, { signal }))
+    const download = toArray(peers.download('a', METHODS.blob, body as never, { signal }))
     t.is((await rejectionOf(download)).code, 'INVALID_ARGUMENT')
     t.is(
-      (await rejectionOf(peers.request('a', 'image.resolve', body, { signal }))).code,
+      (await rejectionOf(peers.request('a', METHODS.resolve, body as never, { signal }))).code,
       'INVALID_ARGUMENT',
     )
   }

@@ -9,6 +9,7 @@ import type { ConfigDocument } from './oci/oci-document.ts'
 import type { ShortNameLookup } from './policy-ports.ts'
 import type { ReadyImage } from './ready-image.ts'
 import type { FoundSignatures, SignatureQuery } from './signature-ports.ts'
+import type { MeshMethod, MeshStream, Sent, MethodHandler } from '../base/mesh-method.ts'
 
 export type { ImagePullPolicy, ShortNameLookup } from './policy-ports.ts'
 export type { FoundSignatures, SignatureQuery } from './signature-ports.ts'
@@ -374,24 +375,34 @@ export interface ImagePeers {
   /** Describes the link to a node. Without this method, all links are treated as equal. */
   linkOf?(nodeId: string): ImageLink
   /** Sends a small request to one peer. */
-  request(
+  request<Request, Response>(
     nodeId: string,
-    method: string,
-    body: unknown,
+    method: MeshMethod<Request, Response>,
+    request: NoInfer<Sent<Request>>,
     options: { readonly signal: AbortSignal },
-  ): Promise<unknown>
+  ): Promise<Response>
   /** Streams bytes from one peer, with credit-based flow control. */
-  download(
+  download<Header extends DownloadHeader>(
     nodeId: string,
-    method: string,
-    body: unknown,
+    method: MeshStream<Header>,
+    header: NoInfer<Sent<Header>>,
     options: { readonly signal: AbortSignal },
   ): AsyncIterable<Uint8Array>
   /** Registers the handler for other nodes' `request` calls. */
-  handle(method: string, handler: (body: unknown, nodeId: string) => Promise<unknown>): void
+  handle<Request, Response>(
+    method: MeshMethod<Request, Response>,
+    handler: NoInfer<MethodHandler<Request, Response>>,
+  ): void
   /** Registers the handler for other nodes' `download` calls. */
-  handleDownload(
-    method: string,
-    handler: (body: unknown, nodeId: string) => AsyncIterable<Uint8Array>,
+  handleDownload<Header extends DownloadHeader>(
+    method: MeshStream<Header>,
+    handler: NoInfer<DownloadHandler<Header>>,
   ): void
 }
+
+export interface DownloadHeader {
+  /** The downloader's bandwidth limit, which `download` fills in. */
+  readonly bytesPerSecond?: number | undefined
+}
+
+export type DownloadHandler<Header> = (header: Header, from: string) => AsyncIterable<Uint8Array>

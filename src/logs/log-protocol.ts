@@ -10,9 +10,7 @@ import * as z from 'zod'
 import type { LogLine } from '../runtime/output/task-log.ts'
 import { SwarmError } from '../base/errors.ts'
 import { encodeFrame } from '../mesh/streams/frames.ts'
-
-/** Name of the method on the mesh. */
-export const LOGS_METHOD = 'agent.logs'
+import { meshStream, type HeaderOf } from '../base/mesh-method.ts'
 
 /** Maximum size of an encoded line: two 64 Ki-character pieces plus metadata. */
 export const LOG_RECORD_BYTES_MAX = 512 * 1024
@@ -20,15 +18,20 @@ export const LOG_RECORD_BYTES_MAX = 512 * 1024
 /** Maximum length of a timestamp. */
 const TIME_LENGTH_MAX = 64
 
-const requestSchema = z.object({
-  taskId: z.string().regex(/^[0-9a-z]{1,32}$/),
-  stdout: z.boolean(),
-  stderr: z.boolean(),
-  follow: z.boolean(),
-  /** Number of lines to read from the end. If omitted, all lines are read. */
-  tail: z.int().nonnegative().optional(),
-  /** An RFC 3339 timestamp. Earlier lines are skipped. */
-  since: z.string().max(TIME_LENGTH_MAX).optional(),
+export const LOGS_METHOD = meshStream({
+  name: 'agent.logs',
+  callers: 'managers',
+  header: () =>
+    z.object({
+      taskId: z.string().regex(/^[0-9a-z]{1,32}$/),
+      stdout: z.boolean(),
+      stderr: z.boolean(),
+      follow: z.boolean(),
+      /** Number of lines to read from the end. If omitted, all lines are read. */
+      tail: z.int().nonnegative().optional(),
+      /** An RFC 3339 timestamp. Earlier lines are skipped. */
+      since: z.string().max(TIME_LENGTH_MAX).optional(),
+    }),
 })
 
 const recordSchema = z.tuple([
@@ -37,16 +40,7 @@ const recordSchema = z.tuple([
   z.string(),
 ])
 
-export type LogRequest = z.infer<typeof requestSchema>
-
-/** @throws INVALID_ARGUMENT */
-export function decodeLogRequest(header: unknown): LogRequest {
-  const result = requestSchema.safeParse(header)
-  if (result.success) return result.data
-  throw new SwarmError('INVALID_ARGUMENT', 'logs: malformed request', {
-    cause: result.error,
-  })
-}
+export type LogRequest = HeaderOf<typeof LOGS_METHOD>
 
 /** Encodes a line as a frame, truncating it if it is too long. */
 export function encodeLine({ stream, time, line }: LogLine): Uint8Array {

@@ -1,15 +1,10 @@
-/**
- * Serves the logs of this node's tasks to managers (`log-protocol.ts`). The mesh authenticates the
- * requester, and the local replica shows whether it is a manager, so a compromised worker cannot
- * read the logs.
- */
+/** Serves the logs of this node's tasks to managers (`log-protocol.ts`). */
 import type { Agent } from '../agent/agent.ts'
 import type { LogLine } from '../runtime/output/task-log.ts'
 import { SwarmError } from '../base/errors.ts'
 import type { Duplex } from '../mesh/ports.ts'
-import type { StoreView } from '../store/view.ts'
 import { BatchWriter } from './batch-writer.ts'
-import { decodeLogRequest, encodeLine, type LogRequest } from './log-protocol.ts'
+import { encodeLine, type LogRequest } from './log-protocol.ts'
 
 /**
  * Maximum number of logs served concurrently, since each holds files open. Further requests fail
@@ -40,24 +35,16 @@ export async function* readLocalLog(
 
 /** Handles `agent.logs` streams. */
 export class LogServer {
-  readonly #store: StoreView
   readonly #agent: LocalLogs
   readonly #closing = new AbortController()
   #activeStreams = 0
 
-  constructor(components: { readonly store: StoreView; readonly agent: LocalLogs }) {
-    this.#store = components.store
+  constructor(components: { readonly agent: LocalLogs }) {
     this.#agent = components.agent
   }
 
-  /**
-   * Serves one stream. @throws PERMISSION_DENIED, INVALID_ARGUMENT, NOT_FOUND, RESOURCE_EXHAUSTED
-   */
-  async serve(header: unknown, stream: Duplex): Promise<void> {
-    if (this.#store.get('nodes', stream.nodeId)?.spec.Role !== 'manager') {
-      throw new SwarmError('PERMISSION_DENIED', `logs: node ${stream.nodeId} is not a manager`)
-    }
-    const request = decodeLogRequest(header)
+  /** Serves one stream. @throws NOT_FOUND, RESOURCE_EXHAUSTED */
+  async serve(request: LogRequest, stream: Duplex): Promise<void> {
     if (this.#activeStreams >= SERVED_LOGS_MAX) {
       throw new SwarmError(
         'RESOURCE_EXHAUSTED',

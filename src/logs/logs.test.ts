@@ -23,15 +23,10 @@ import {
 import type { Action } from '../store/transactions/transaction.ts'
 import { BATCH_BYTES_MAX, BatchWriter } from './batch-writer.ts'
 import { LogMerge, MERGED_RECORDS_MAX } from './log-merge.ts'
-import {
-  LOGS_METHOD,
-  LOG_RECORD_BYTES_MAX,
-  decodeLine,
-  decodeLogRequest,
-  encodeLine,
-} from './log-protocol.ts'
+import { LOGS_METHOD, LOG_RECORD_BYTES_MAX, decodeLine, encodeLine } from './log-protocol.ts'
 import { FOLLOWED_LOGS_MAX, SwarmLogReader } from './log-reader.ts'
 import { LogServer, SERVED_LOGS_MAX, type LocalLogs } from './log-server.ts'
+import { parseBody } from '../base/mesh-method.ts'
 
 const OPTIONS = { stdout: true, stderr: true, follow: false }
 
@@ -106,9 +101,10 @@ async function startNode(store: Store): Promise<TestNode> {
   const mesh = await loopbackMesh()
   const { nodeId } = mesh.self
   const logs = new ScriptedLogs()
-  const server = new LogServer({ store, agent: logs })
+  const server = new LogServer({ agent: logs })
   const reader = new SwarmLogReader({ store, agent: logs, mesh, clock: systemClock }, { nodeId })
   const node: TestNode = { nodeId, mesh, logs, server, reader }
+  mesh.setManagerCheck((caller) => store.get('nodes', caller)?.spec.Role === 'manager')
   mesh.handleStream(LOGS_METHOD, (header, stream) => node.server.serve(header, stream))
   return node
 }
@@ -322,7 +318,7 @@ test('following reports missing lines and resumes without duplicates', async (t)
     collector.lines.some((line) => line.startsWith('remote: skein: lines are missing')),
   )
   worker.logs.write('remote', logLine('two', 2))
-  worker.server = new LogServer({ store: cluster.store, agent: worker.logs })
+  worker.server = new LogServer({ agent: worker.logs })
   await until(() => collector.lines.includes('remote: two'))
   collector.cancel()
   await collector.done
@@ -341,7 +337,7 @@ test('after a reconnect, following resumes within a group of lines that share a 
   worker.server.close()
   await until(() => collector.lines.some((line) => line.includes('missing')))
   worker.logs.write('remote', logLine('three'), logLine('four', 1))
-  worker.server = new LogServer({ store: cluster.store, agent: worker.logs })
+  worker.server = new LogServer({ agent: worker.logs })
   await until(() => collector.lines.includes('remote: four'))
   collector.cancel()
   await collector.done
@@ -366,7 +362,7 @@ test('records survive encoding, long lines are truncated, and malformed input is
   t.deepEqual(decodeLine(encodeLine(line).subarray(4)), line)
   t.true(encodeLine(logLine('☕'.repeat(LOG_RECORD_BYTES_MAX))).length <= LOG_RECORD_BYTES_MAX)
   t.throws(() => decodeLine(Buffer.from('nonsense')), { code: 'INVALID_ARGUMENT' })
-  t.throws(() => decodeLogRequest({ taskId: 'a', ...OPTIONS, tail: -1 }), {
+  t.throws(() => parseBody(LOGS_METHOD.header, { taskId: 'a', ...OPTIONS, tail: -1 }, 'header'), {
     code: 'INVALID_ARGUMENT',
   })
 })

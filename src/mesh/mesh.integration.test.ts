@@ -20,6 +20,7 @@ import {
   pause,
 } from './testing/swarm.ts'
 import { DUPLICATE_REPORT_MS, DuplicateDetector } from './links/duplicate-identity.ts'
+import { unchecked } from '../base/testing/mesh-methods.ts'
 
 test.serial('three members exchange requests, and the caller is authenticated', async (t) => {
   await using a = await loopbackMesh()
@@ -27,13 +28,15 @@ test.serial('three members exchange requests, and the caller is authenticated', 
   await using c = await loopbackMesh()
   const meshes = [a, b, c]
   for (const mesh of meshes) {
-    mesh.handle('who', (body, from) => Promise.resolve({ body, from, me: mesh.self.nodeId }))
+    mesh.handle(unchecked('who'), (body, from) =>
+      Promise.resolve({ body, from, me: mesh.self.nodeId }),
+    )
   }
   connectAll(meshes)
   await waitUntilConnected(meshes)
   for (const from of meshes) {
     for (const to of meshes.filter((mesh) => mesh !== from)) {
-      const response = await from.request(to.self.nodeId, 'who', { x: [1, 'two', true] })
+      const response = await from.request(to.self.nodeId, unchecked('who'), { x: [1, 'two', true] })
       t.deepEqual(response, {
         body: { x: [1, 'two', true] },
         from: from.self.nodeId,
@@ -75,46 +78,53 @@ test.serial(
 test.serial('a handler’s error arrives with its code, any other error as INTERNAL', async (t) => {
   await using a = await loopbackMesh()
   await using b = await loopbackMesh()
-  b.handle('stale', () => Promise.reject(new SwarmError('OUT_OF_SEQUENCE', 'service "x": changed')))
-  b.handle('odd', () => Promise.reject(new TypeError('odd')))
+  b.handle(unchecked('stale'), () =>
+    Promise.reject(new SwarmError('OUT_OF_SEQUENCE', 'service "x": changed')),
+  )
+  b.handle(unchecked('odd'), () => Promise.reject(new TypeError('odd')))
   connectAll([a, b])
   await waitUntilConnected([a, b])
   const to = b.self.nodeId
-  const stale = await rejectionOf(a.request(to, 'stale', null))
+  const stale = await rejectionOf(a.request(to, unchecked('stale'), null))
   t.is(stale.code, 'OUT_OF_SEQUENCE')
   t.is(stale.message, 'service "x": changed')
-  t.is((await rejectionOf(a.request(to, 'odd', null))).code, 'INTERNAL')
-  t.is((await rejectionOf(a.request(to, 'absent', null))).code, 'UNIMPLEMENTED')
-  t.is((await rejectionOf(a.request('nobody', 'stale', null))).code, 'UNAVAILABLE')
+  t.is((await rejectionOf(a.request(to, unchecked('odd'), null))).code, 'INTERNAL')
+  t.is((await rejectionOf(a.request(to, unchecked('absent'), null))).code, 'UNIMPLEMENTED')
+  t.is((await rejectionOf(a.request('nobody', unchecked('stale'), null))).code, 'UNAVAILABLE')
   const tooLarge = new Uint8Array(3 * 1024 * 1024)
-  t.is((await rejectionOf(a.request(to, 'stale', tooLarge))).code, 'INVALID_ARGUMENT')
+  t.is((await rejectionOf(a.request(to, unchecked('stale'), tooLarge))).code, 'INVALID_ARGUMENT')
 })
 
 test.serial('a request ends at its deadline or when aborted, and the link survives', async (t) => {
   await using a = await loopbackMesh()
   await using b = await loopbackMesh()
-  b.handle('never', () => new Promise(() => {}))
-  b.handle('now', () => Promise.resolve('now'))
+  b.handle(unchecked('never'), () => new Promise(() => {}))
+  b.handle(unchecked('now'), () => Promise.resolve('now'))
   connectAll([a, b])
   await waitUntilConnected([a, b])
   const to = b.self.nodeId
-  t.is((await rejectionOf(a.request(to, 'never', null, { timeoutMs: 50 }))).code, 'TIMED_OUT')
+  t.is(
+    (await rejectionOf(a.request(to, unchecked('never'), null, { timeoutMs: 50 }))).code,
+    'TIMED_OUT',
+  )
   const controller = new AbortController()
-  const aborted = rejectionOf(a.request(to, 'never', null, { signal: controller.signal }))
+  const aborted = rejectionOf(
+    a.request(to, unchecked('never'), null, { signal: controller.signal }),
+  )
   controller.abort()
   t.is((await aborted).code, 'ABORTED')
-  t.is(await a.request(to, 'now', null), 'now')
+  t.is(await a.request(to, unchecked('now'), null), 'now')
 })
 
 test.serial('hundreds of concurrent requests each get their own response', async (t) => {
   await using a = await loopbackMesh()
   await using b = await loopbackMesh()
-  b.handle('double', (body) => Promise.resolve(Number(body) * 2))
+  b.handle(unchecked('double'), (body) => Promise.resolve(Number(body) * 2))
   connectAll([a, b])
   await waitUntilConnected([a, b])
   const numbers = Array.from({ length: 500 }, (_, index) => index)
   const responses = await Promise.all(
-    numbers.map((number) => a.request(b.self.nodeId, 'double', number)),
+    numbers.map((number) => a.request(b.self.nodeId, unchecked('double'), number)),
   )
   t.deepEqual(
     responses,
@@ -126,10 +136,10 @@ test.serial('a response of one megabyte arrives intact', async (t) => {
   await using a = await loopbackMesh()
   await using b = await loopbackMesh()
   const large = systemRandom.bytes(1024 * 1024)
-  b.handle('large', () => Promise.resolve(large))
+  b.handle(unchecked('large'), () => Promise.resolve(large))
   connectAll([a, b])
   await waitUntilConnected([a, b])
-  const response = await a.request(b.self.nodeId, 'large', null)
+  const response = await a.request(b.self.nodeId, unchecked('large'), null)
   t.true(response instanceof Uint8Array && Buffer.from(large).equals(response))
 })
 
@@ -138,15 +148,15 @@ test.serial('simultaneous dials from both sides result in one connection', async
   for (let round = 0; round < 4; round += 1) {
     await using a = await loopbackMesh({ timers: { dialYieldMs: 0 } })
     await using b = await loopbackMesh({ timers: { dialYieldMs: 0 } })
-    b.handle('ping', () => Promise.resolve('pong'))
+    b.handle(unchecked('ping'), () => Promise.resolve('pong'))
     connectAll([a, b])
     await waitUntilConnected([a, b])
     await pause(50)
     if (a.connectionCount() > 1) duplicateRounds += 1
-    t.is(await a.request(b.self.nodeId, 'ping', null), 'pong')
+    t.is(await a.request(b.self.nodeId, unchecked('ping'), null), 'pong')
     await until(() => a.connectionCount() === 1 && b.connectionCount() === 1)
     t.true(a.peers()[0]?.reachable)
-    t.is(await a.request(b.self.nodeId, 'ping', null), 'pong')
+    t.is(await a.request(b.self.nodeId, unchecked('ping'), null), 'pong')
   }
   t.log(`${duplicateRounds} of 4 rounds had two connections at first`)
 })
@@ -232,7 +242,7 @@ function isOpen(result: PromiseSettledResult<{ readonly status: string }>): bool
 test.serial('a removed member is disconnected immediately and cannot reconnect', async (t) => {
   await using a = await loopbackMesh()
   await using b = await loopbackMesh()
-  a.handle('x', () => Promise.resolve('x'))
+  a.handle(unchecked('x'), () => Promise.resolve('x'))
   connectAll([a, b])
   await waitUntilConnected([a, b])
   a.setMembers([a.self])
@@ -242,7 +252,7 @@ test.serial('a removed member is disconnected immediately and cannot reconnect',
   t.deepEqual(a.peers(), [])
   connectAll([a, b])
   await waitUntilConnected([a, b])
-  t.is(await b.request(a.self.nodeId, 'x', null), 'x')
+  t.is(await b.request(a.self.nodeId, unchecked('x'), null), 'x')
 })
 
 test.serial(
@@ -272,10 +282,10 @@ test.serial(
 test.serial('a pending request fails when the peer stops', async (t) => {
   await using a = await loopbackMesh()
   const b = await loopbackMesh()
-  b.handle('never', () => new Promise(() => {}))
+  b.handle(unchecked('never'), () => new Promise(() => {}))
   connectAll([a, b])
   await waitUntilConnected([a, b])
-  const pending = rejectionOf(a.request(b.self.nodeId, 'never', null))
+  const pending = rejectionOf(a.request(b.self.nodeId, unchecked('never'), null))
   await pause(50)
   await b.close()
   t.is((await pending).code, 'UNAVAILABLE')
@@ -354,7 +364,7 @@ test.serial('an inquiry that shares a connection with a link leaves it open', as
   // This node does not listen, so its own dial is the only way to connect.
   await using requester = await loopbackMesh({ listenAddresses: [] })
   mesh.setMembers([requester.self])
-  mesh.handle('echo', (body) => Promise.resolve(body))
+  mesh.handle(unchecked('echo'), (body) => Promise.resolve(body))
   mesh.serveInquiries(() => until(() => requester.peers()[0]?.reachable === true))
   const changes: boolean[] = []
   requester.onPeer(({ reachable }) => changes.push(reachable))
@@ -367,7 +377,7 @@ test.serial('an inquiry that shares a connection with a link leaves it open', as
     await pause(5)
   }
   await Promise.allSettled(inquiries)
-  t.is(await requester.request(mesh.self.nodeId, 'echo', 1), 1)
+  t.is(await requester.request(mesh.self.nodeId, unchecked('echo'), 1), 1)
   t.deepEqual(changes, [true])
 })
 

@@ -41,7 +41,6 @@ import {
   type ManagerCheck,
   guarded,
   ignored,
-  parseBody,
   type MeshMethod,
   type MeshStream,
   type Sent,
@@ -237,11 +236,10 @@ class NodeMesh implements MeshHost {
     options: RequestOptions = {},
   ): Promise<Response> {
     const method = declared(named)
-    const body = await this.#withSession(nodeId, options, async ({ control }, remaining) => {
+    return this.#withSession(nodeId, options, async ({ control }, remaining) => {
       if (control === undefined) throw unreachableError(nodeId)
-      return control.request(method.name, request, remaining)
+      return control.request(method, request, remaining)
     })
-    return parseBody(method.response, body, `${method.name}: the response`)
   }
 
   async connect(nodeId: string): Promise<void> {

@@ -125,13 +125,13 @@ export interface Mesh {
    */
   request<Request, Response>(
     nodeId: string,
-    method: MeshMethod<Request, Response> | string,
+    method: MeshMethod<Request, Response>,
     request: NoInfer<Sent<Request>>,
     options?: RequestOptions,
   ): Promise<Response>
   /** Registers the only handler for `method`. It gets only valid requests from allowed callers. */
   handle<Request, Response>(
-    method: MeshMethod<Request, Response> | string,
+    method: MeshMethod<Request, Response>,
     handler: NoInfer<MethodHandler<Request, Response>>,
   ): void
   /**
@@ -140,12 +140,12 @@ export interface Mesh {
    */
   openStream<Header>(
     nodeId: string,
-    method: MeshStream<Header> | string,
+    method: MeshStream<Header>,
     header: NoInfer<Sent<Header>>,
     options?: RequestOptions,
   ): Promise<Duplex>
   handleStream<Header>(
-    method: MeshStream<Header> | string,
+    method: MeshStream<Header>,
     handler: (header: NoInfer<Header>, stream: Duplex) => Promise<void>,
   ): void
 }

@@ -12,9 +12,10 @@ import {
   udpBackend,
   virtualServer,
 } from './testing/conformance-peers.ts'
-import { DialServer, StreamDialer, decodeDialRequest } from './remote-dial.ts'
+import { DialServer, StreamDialer, DIAL_METHOD } from './remote-dial.ts'
 import { encodeFrame, readFrames } from './userspace/datagram-frame.ts'
 import { ServiceFixture, port, running, ended, userspace } from './testing/service-fixture.ts'
+import { parseBody } from '../base/mesh-method.ts'
 
 /** Creates a remote node with one task, and a dialer that reaches it. */
 async function createRemoteNode(t: { teardown(fn: () => void): void }) {
@@ -71,8 +72,10 @@ test('a node connects only to its own running tasks and published ports', async 
   await t.throwsAsync(dial('remote', Number.NaN), { message: /does not publish port/ })
   fixture.update('remote', { desiredState: 'shutdown' })
   await t.throwsAsync(dial('remote', peer.port), { message: /is not running/, code: 'UNAVAILABLE' })
-  t.is(decodeDialRequest({ taskId: 1, port: 2 }), undefined)
-  t.is(decodeDialRequest(null), undefined)
+  t.throws(() => parseBody(DIAL_METHOD.header, { taskId: 1, port: 2 }, 'header'), {
+    code: 'INVALID_ARGUMENT',
+  })
+  t.throws(() => parseBody(DIAL_METHOD.header, null, 'header'), { code: 'INVALID_ARGUMENT' })
 })
 
 test('a refused connection is reported to the dialling node, so it can try another task', async (t) => {

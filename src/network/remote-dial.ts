@@ -8,6 +8,7 @@
  * This module does not depend on the mesh's types: `daemon/` supplies the function that opens a
  * stream.
  */
+import * as z from 'zod'
 import type { Clock } from '../base/clock.ts'
 import { SwarmError, errorText } from '../base/errors.ts'
 import type { Task } from '../store/tables/tasks.ts'
@@ -20,16 +21,21 @@ import { dialLocal, type SocketAddress } from './userspace/dial.ts'
 import { relay } from './userspace/relay.ts'
 import { toDuplex } from './userspace/remote-stream.ts'
 import { taskAddress } from './servers/desired-servers.ts'
+import { meshStream, type HeaderOf } from '../base/mesh-method.ts'
 
-/** Name of the mesh stream. */
-export const DIAL_METHOD = 'network.dial'
+export const DIAL_METHOD = meshStream({
+  name: 'network.dial',
+  callers: 'members',
+  header: () =>
+    z.object({
+      taskId: z.string(),
+      /** Has the same meaning as in {@link Backend}. */
+      port: z.number(),
+      protocol: z.enum(['tcp', 'udp']).default('tcp'),
+    }),
+})
 
-/** The stream's header. `port` has the same meaning as in {@link Backend}. */
-interface DialRequest {
-  readonly taskId: string
-  readonly port: number
-  readonly protocol: 'tcp' | 'udp'
-}
+type DialRequest = HeaderOf<typeof DIAL_METHOD>
 
 /** Values of the status byte that the server sends first. */
 const CONNECTED = 0
@@ -106,8 +112,8 @@ export class DialServer {
   }
 
   /** Serves one stream until it closes. A rejection is sent to the client rather than thrown. */
-  async serve(header: unknown, stream: RemoteConnection): Promise<void> {
-    const target = this.#resolveTarget(header)
+  async serve(request: DialRequest, stream: RemoteConnection): Promise<void> {
+    const target = this.#resolveTarget(request)
     if ('rejection' in target) {
       await sendRejection(stream, target.rejection)
       return
@@ -188,10 +194,8 @@ export class DialServer {
   }
 
   /** Resolves a request to a local address, or returns the reason for rejecting it. */
-  #resolveTarget(header: unknown): DialTarget | { readonly rejection: string } {
+  #resolveTarget(request: DialRequest): DialTarget | { readonly rejection: string } {
     if (this.#draining) return { rejection: 'this node is stopping' }
-    const request = decodeDialRequest(header)
-    if (request === undefined) return { rejection: 'dial request: malformed header' }
     const task = this.#components.store.get('tasks', request.taskId)
     const subject = `task ${request.taskId}`
     if (task === undefined || task.nodeId !== this.#options.nodeId) {
@@ -207,16 +211,6 @@ export class DialServer {
       ? { rejection: `${subject} does not publish port ${request.port}` }
       : { ...request, ...target }
   }
-}
-
-/** Decodes a dial request from the wire. Returns undefined if it is malformed. */
-export function decodeDialRequest(header: unknown): DialRequest | undefined {
-  if (typeof header !== 'object' || header === null) return undefined
-  if (!('taskId' in header) || !('port' in header)) return undefined
-  const { taskId, port } = header
-  if (typeof taskId !== 'string' || typeof port !== 'number') return undefined
-  const protocol = 'protocol' in header ? header.protocol : 'tcp'
-  return protocol === 'tcp' || protocol === 'udp' ? { taskId, port, protocol } : undefined
 }
 
 /** Returns the local addresses behind the task's published ports for a protocol. */

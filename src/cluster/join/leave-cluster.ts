@@ -1,4 +1,5 @@
 /** Notifies the swarm that this node is leaving, and lists the managers' addresses. */
+import * as z from 'zod'
 import type { Clock } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
 import { parseMultiaddr, formatHostPort } from '../../mesh/addresses.ts'
@@ -13,6 +14,7 @@ import type { StoreView } from '../../store/view.ts'
 import { managerCannotLeave, voterCannotLeave } from '../membership-errors.ts'
 import type { SwarmRaft } from '../swarm-raft.ts'
 import { downVotersNeeded, votersOf, type VotingMember } from '../roles/votes.ts'
+import { absentOr, ignored, meshMethod } from '../../base/mesh-method.ts'
 
 /** The parts of a member that are needed to leave. */
 interface LeavingMember {
@@ -99,7 +101,12 @@ export async function announceLeave(
  * The mesh method with which a leaving worker asks the leader to mark it as down. A worker may not
  * write its own status.
  */
-export const LEAVE_METHOD = 'cluster.leave'
+export const LEAVE_METHOD = meshMethod({
+  name: 'cluster.leave',
+  callers: 'members',
+  request: () => absentOr(z.object({ user: z.string(), command: z.string() })),
+  response: ignored,
+})
 
 /**
  * Handles {@link LEAVE_METHOD} by marking `nodeId` as down. `requester` is the user who ran the
@@ -108,7 +115,7 @@ export const LEAVE_METHOD = 'cluster.leave'
 export async function handleLeaveRequest(
   member: Pick<LeavingMember, 'store' | 'proposer'>,
   nodeId: string,
-  requester: unknown,
+  requester: Requester | undefined,
 ): Promise<void> {
   const node = member.store.get('nodes', nodeId)
   if (node === undefined) return

@@ -4,14 +4,20 @@
  * seen both machines. The leader always sees both, so managers notify the other nodes. This is best
  * effort, and notices from workers are rejected.
  */
+import * as z from 'zod'
 import type { Clock } from '../../base/clock.ts'
-import { SwarmError } from '../../base/errors.ts'
 import type { Mesh, PeerState } from '../../mesh/ports.ts'
 import { DUPLICATE_REPORT_MS } from '../../mesh/links/duplicate-identity.ts'
-import { RowReader } from '../../raft/runtime/wire/row-reader.ts'
 import type { StoreView } from '../../store/view.ts'
+import { ignored, meshMethod } from '../../base/mesh-method.ts'
 
-const METHOD = 'cluster.twins'
+/** Carries the node's ID, followed by the addresses of its two machines. */
+const METHOD = meshMethod({
+  name: 'cluster.twins',
+  callers: 'managers',
+  request: () => z.tuple([z.string()], z.string()),
+  response: ignored,
+})
 /**
  * Minimum interval between notices about one node. The two machines may take over the link from
  * each other many times a second.
@@ -35,8 +41,10 @@ export class DuplicateNotices {
 
   constructor(components: Components) {
     this.#components = components
-    const { mesh } = components
-    mesh.handle(METHOD, (body, from) => Promise.resolve(this.#onNotice(body, from)))
+    const { mesh, clock } = components
+    mesh.handle(METHOD, ([nodeId, ...locations]) => {
+      this.#received.set(nodeId, { locations: locations.slice(0, 2), atMs: clock.monotonicMs() })
+    })
     mesh.onPeer((peer) => void this.#broadcast(peer))
   }
 
@@ -54,28 +62,13 @@ export class DuplicateNotices {
    * rejects.
    */
   async #broadcast({ nodeId, duplicateAddresses: duplicates }: PeerState): Promise<void> {
-    const { mesh, clock } = this.#components
-    if (duplicates === undefined || !this.#isManager(mesh.self.nodeId)) return
+    const { mesh, store, clock } = this.#components
+    if (duplicates === undefined) return
+    if (store.get('nodes', mesh.self.nodeId)?.spec.Role !== 'manager') return
     const nowMs = clock.monotonicMs()
     if (nowMs - (this.#sentAtMs.get(nodeId) ?? -NOTICE_INTERVAL_MS) < NOTICE_INTERVAL_MS) return
     this.#sentAtMs.set(nodeId, nowMs)
     const notify = (peer: PeerState) => mesh.request(peer.nodeId, METHOD, [nodeId, ...duplicates])
     await Promise.allSettled(mesh.peers().map(notify))
-  }
-
-  #onNotice(body: unknown, from: string): void {
-    if (!this.#isManager(from)) {
-      throw new SwarmError(
-        'PERMISSION_DENIED',
-        `notice from node ${from}: the sender is not a manager`,
-      )
-    }
-    const row = new RowReader(body)
-    const atMs = this.#components.clock.monotonicMs()
-    this.#received.set(row.string(), { locations: [row.string(), row.string()], atMs })
-  }
-
-  #isManager(nodeId: string): boolean {
-    return this.#components.store.get('nodes', nodeId)?.spec.Role === 'manager'
   }
 }

@@ -4,17 +4,23 @@
  * can see it. A node whose daemon shuts down cleanly gets a longer grace period. This is best
  * effort: a node is marked down even without a notice.
  */
-import { SwarmError } from '../../base/errors.ts'
+import * as z from 'zod'
 import type { Mesh } from '../../mesh/ports.ts'
 import type { StoreView } from '../../store/view.ts'
 import { OUTAGE_NOTICE_TIMEOUT_MS, STOP_NOTICE_TIMEOUT_MS } from '../limits.ts'
+import { ignored, meshMethod } from '../../base/mesh-method.ts'
 
-const METHOD = 'cluster.outage'
+const METHOD = meshMethod({
+  name: 'cluster.outage',
+  callers: 'members',
+  request: () => z.string(),
+  response: ignored,
+})
 /**
  * The mesh method for a clean shutdown. Like `METHOD`, it carries a reason. An older manager that
  * lacks this method treats the node as unresponsive.
  */
-const STOP_METHOD = 'cluster.stop'
+const STOP_METHOD = { ...METHOD, name: 'cluster.stop' }
 const STOP_REASON = 'its daemon was stopped'
 
 /** Maximum length of a stored reason, in characters. */
@@ -40,10 +46,8 @@ export class OutageNotices {
   constructor(components: Components) {
     this.#components = components
     const { mesh } = components
-    const handle = (method: string, isStop: boolean): void =>
-      mesh.handle(method, (body, from) => Promise.resolve(this.#onNotice(body, from, isStop)))
-    handle(METHOD, false)
-    handle(STOP_METHOD, true)
+    mesh.handle(METHOD, (reason, from) => this.#onNotice(reason, from, false))
+    mesh.handle(STOP_METHOD, (reason, from) => this.#onNotice(reason, from, true))
     mesh.onPeer(({ nodeId, reachable }) => {
       if (reachable) this.#notices.delete(nodeId)
     })
@@ -69,7 +73,7 @@ export class OutageNotices {
     return this.#send(STOP_METHOD, STOP_REASON, STOP_NOTICE_TIMEOUT_MS)
   }
 
-  async #send(method: string, reason: string, timeoutMs: number): Promise<void> {
+  async #send(method: typeof METHOD, reason: string, timeoutMs: number): Promise<void> {
     const { mesh, store } = this.#components
     const managers = store.list('nodes').filter((node) => node.spec.Role === 'manager')
     const sendTo = ({ id }: { readonly id: string }) =>
@@ -77,10 +81,7 @@ export class OutageNotices {
     await Promise.allSettled(managers.map(sendTo))
   }
 
-  #onNotice(body: unknown, from: string, isStop: boolean): void {
-    if (typeof body !== 'string') {
-      throw new SwarmError('INVALID_ARGUMENT', 'outage: the reason must be a string')
-    }
+  #onNotice(body: string, from: string, isStop: boolean): void {
     for (const id of this.#notices.keys()) {
       if (this.#components.store.get('nodes', id) === undefined) this.#notices.delete(id)
     }

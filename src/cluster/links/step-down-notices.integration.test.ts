@@ -11,7 +11,7 @@ test('a worker learns from its leader, and from no other node, that the quorum i
   await until(() => worker.labels.length > 0 && worker.swarm.freshness().isCurrent)
   const [leader, other] = worker.swarm.leaderId() === a.id ? [a, b] : [b, a]
   const { term } = leader.member.raft
-  const send = (from: typeof a, body: unknown): Promise<unknown> =>
+  const send = (from: typeof a, body: { term: number; ageMs: number }): Promise<unknown> =>
     from.member.mesh.request(worker.id, STEP_DOWN_METHOD, body, { timeoutMs: 60_000 })
   await t.throwsAsync(send(other, { term, ageMs: 0 }), { code: 'PERMISSION_DENIED' })
   await t.throwsAsync(send(leader, { term: term - 1, ageMs: 0 }), { code: 'PERMISSION_DENIED' })

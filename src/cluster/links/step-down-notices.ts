@@ -3,13 +3,21 @@
  * up and Raft's heartbeats are rare, so they would otherwise report it as their leader for another
  * minute or more. The notice is best effort, and affects only what the API shows.
  */
+import * as z from 'zod'
 import type { ReplicaFreshness } from '../interfaces.ts'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { Mesh } from '../../mesh/ports.ts'
 import type { SwarmRaft } from '../swarm-raft.ts'
+import { ignored, meshMethod, type RequestOf } from '../../base/mesh-method.ts'
 
-export const STEP_DOWN_METHOD = 'cluster.stepDown'
+/** Only the term's leader is believed, whatever role this replica has for it. */
+export const STEP_DOWN_METHOD = meshMethod({
+  name: 'cluster.stepDown',
+  callers: 'members',
+  request: () => z.object({ term: z.int(), ageMs: z.int().nonnegative() }),
+  response: ignored,
+})
 
 const NOTICE_TIMEOUT_MS = 5_000
 
@@ -27,7 +35,7 @@ export class StepDownNotices {
   constructor(components: Components, nodeId: string) {
     this.#components = components
     const { mesh, raft } = components
-    mesh.handle(STEP_DOWN_METHOD, (body, from) => Promise.resolve(this.#onNotice(body, from)))
+    mesh.handle(STEP_DOWN_METHOD, (body, from) => this.#onNotice(body, from))
     let ledTerm = raft.leader === nodeId ? raft.term : undefined
     raft.onLeadership(({ isLeader, leader, term }) => {
       // A leader that is replaced learns of a higher term first.
@@ -61,12 +69,8 @@ export class StepDownNotices {
     )
   }
 
-  #onNotice(body: unknown, from: string): void {
+  #onNotice({ term, ageMs }: RequestOf<typeof STEP_DOWN_METHOD>, from: string): void {
     const { raft, clock } = this.#components
-    const { term, ageMs } = Object(body) as { readonly term?: unknown; readonly ageMs?: unknown }
-    if (typeof ageMs !== 'number' || !Number.isSafeInteger(ageMs) || ageMs < 0) {
-      throw new SwarmError('INVALID_ARGUMENT', 'step-down notice: the age must be a whole number')
-    }
     if (from !== raft.leader || term !== raft.term) {
       throw new SwarmError('PERMISSION_DENIED', `node ${from} is not the leader of this term`)
     }

@@ -14,6 +14,7 @@ import { create } from '../../store/testing/replica.ts'
 import { WORKER_READ_INTERVAL_MS } from './authority-gate.ts'
 import { ManagerProofs } from './manager-proofs.ts'
 import { MixedSwarm, makeLeader } from '../testing/mixed-swarm.ts'
+import { fakeRequest } from '../../base/testing/mesh-methods.ts'
 
 /** A term far above all others. */
 const TERM = 1_000
@@ -153,7 +154,7 @@ test('a certificate becomes invalid when the root key that signed it is replaced
   writeTo(store, { type: 'create', table: 'cluster', object: replaced(root) }, node)
   const identity = { peerId: 'peer-a', role: 'manager', serial: 1_000 } as const
   const presented = { certificate: issueCertificate(defined(root, 'root'), identity) }
-  const mesh = { handle: () => {}, request: () => Promise.resolve(presented) }
+  const mesh = { handle: () => {}, request: fakeRequest(() => presented) }
   const proofs = new ManagerProofs(
     { store, mesh, clock: new SimulatedClock(), log: silentLogger },
     { version: 2, nodeId: 'self', rootPublicKey: '', members: [] },
@@ -177,7 +178,7 @@ test('a joining node relies on its admission record until it has caught up', asy
   }
   const mesh = {
     handle: () => {},
-    request: (id: string) => Promise.resolve({ certificate: certificate(id), roots: [] }),
+    request: fakeRequest((id) => ({ certificate: certificate(id), roots: [] })),
   }
   const ids = ['first', 'old', 'new', 'worker']
   const proofs = new ManagerProofs(

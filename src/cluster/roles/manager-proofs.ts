@@ -7,6 +7,7 @@
  * A joining node's replica is out of date at first. Until the replica reaches the index of the
  * node's admission, the node relies on the list of managers that it received when it was admitted.
  */
+import * as z from 'zod'
 import type { Clock } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
@@ -21,9 +22,15 @@ import { features, featuresAt } from '../../store/features.ts'
 import type { StoreView } from '../../store/view.ts'
 import { CERTIFICATE_TIMEOUT_MS } from '../limits.ts'
 import type { MembershipRecord } from '../membership-file.ts'
+import { ignored, meshMethod } from '../../base/mesh-method.ts'
 
-/** The mesh method that requests a node's certificate. */
-export const CERTIFICATE_METHOD = 'cluster.certificate'
+/** Requests a node's proof. It is decoded by `isProvenBy`, like those from other exchanges. */
+export const CERTIFICATE_METHOD = meshMethod({
+  name: 'cluster.certificate',
+  callers: 'members',
+  request: ignored,
+  response: () => z.unknown(),
+})
 
 /** Maximum number of nodes whose replies are cached. The whole cache is cleared when it is full. */
 const CACHED_NODES_MAX = 4_096
@@ -75,7 +82,7 @@ export class ManagerProofs {
     this.#components = components
     this.#record = record
     const { mesh } = components
-    mesh.handle(CERTIFICATE_METHOD, () => Promise.resolve(this.ownProof()))
+    mesh.handle(CERTIFICATE_METHOD, () => this.ownProof())
   }
 
   /** Returns this node's own proof, or undefined if it is not a manager. */

@@ -37,6 +37,9 @@ import { formatLoop, type FormatSwitch } from '../upgrade/format-switch.ts'
 import { HistoryWatch } from '../links/history-watch.ts'
 import { ManagerProofs } from '../roles/manager-proofs.ts'
 import { MemberFormats } from '../upgrade/member-formats.ts'
+import { fakeRequest } from '../../base/testing/mesh-methods.ts'
+import type { Mesh } from '../../mesh/ports.ts'
+import { guarded } from '../../base/mesh-method.ts'
 
 /** Timeout of `until`, in simulated milliseconds. */
 const TIMEOUT_MS = 120_000
@@ -265,15 +268,19 @@ export class MixedSwarm {
   #buildProofs(self: MixedNode): ManagerProofs {
     self.handlers = new Map()
     const { clock, network } = this
-    const mesh = {
-      handle: (method: string, handler: Handler) => void self.handlers.set(method, handler),
-      request: async (to: string, method: string, body: unknown) => {
+    const mesh: Pick<Mesh, 'handle' | 'request'> = {
+      handle: (method, handler) =>
+        void self.handlers.set(
+          method.name,
+          guarded(method, () => false, handler),
+        ),
+      request: fakeRequest(async (to, method, body) => {
         await network.carry()
         const { raft, handlers } = this.node(to)
         const handler = raft && !network.isCut(self.id, to) ? handlers.get(method) : undefined
         if (handler === undefined) throw new SwarmError('UNAVAILABLE', `node ${to}: no answer`)
         return handler(body, self.id)
-      },
+      }),
     }
     const members = this.nodes.map(({ id }) => ({
       nodeId: id,

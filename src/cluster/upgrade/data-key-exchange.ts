@@ -11,8 +11,14 @@ import { features } from '../../store/features.ts'
 import type { Loop } from '../../store/loops/loop.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { ClusterKeys } from '../keys/cluster-keys.ts'
+import { bytes, ignored, meshMethod } from '../../base/mesh-method.ts'
 
-const DATA_KEY_METHOD = 'cluster.dataKey'
+const DATA_KEY_METHOD = meshMethod({
+  name: 'cluster.dataKey',
+  callers: 'managers',
+  request: ignored,
+  response: bytes,
+})
 
 /** Delay before the managers are queried again. */
 const RETRY_MS = 500
@@ -40,7 +46,7 @@ export class DataKeyExchange {
   constructor(components: Components, nodeId: string) {
     this.#components = components
     this.#nodeId = nodeId
-    components.mesh.handle(DATA_KEY_METHOD, (_body, from) => Promise.resolve(this.#onRequest(from)))
+    components.mesh.handle(DATA_KEY_METHOD, (_body, from) => this.#onRequest(from))
   }
 
   readonly loop: Loop = {
@@ -67,8 +73,7 @@ export class DataKeyExchange {
 
   #onRequest(from: string): Uint8Array {
     const { store, keys } = this.#components
-    const node = store.get('nodes', from)
-    if (node?.spec.Role !== 'manager' || features(store).managerKeys) {
+    if (features(store).managerKeys) {
       throw new SwarmError('PERMISSION_DENIED', `node ${from} may not request the data key`)
     }
     const dataKey = keys.dataKey(store)
@@ -92,8 +97,7 @@ export class DataKeyExchange {
     for (const manager of managers) {
       if (manager.id === this.#nodeId) continue
       try {
-        const key = await mesh.request(manager.id, DATA_KEY_METHOD, undefined, { signal })
-        if (key instanceof Uint8Array) return key
+        return await mesh.request(manager.id, DATA_KEY_METHOD, undefined, { signal })
       } catch (error) {
         signal.throwIfAborted()
         log.debug({ peer: manager.id, err: error }, 'manager did not provide the data key')

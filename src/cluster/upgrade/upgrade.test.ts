@@ -4,6 +4,7 @@ import { LATEST_FORMAT } from '../../store/format.ts'
 import { clusterDraft, nodeDraft } from '../../store/testing/fixtures.ts'
 import { Replica, create } from '../../store/testing/replica.ts'
 import { serveUpgrades, upgradeSwarm } from './upgrade.ts'
+import { guarded } from '../../base/mesh-method.ts'
 
 function storeWithManager(): Replica['store'] {
   const replica = new Replica()
@@ -20,7 +21,7 @@ test('the leader only raises the format to the one that the requesting manager c
   const handlers: ((body: unknown, from: string) => unknown)[] = []
   serveUpgrades(
     { store: storeWithManager(), raiseFormat: async (format) => void raised.push(format) },
-    { handle: (_method, handler) => void handlers.push(handler) },
+    { handle: (method, handler) => void handlers.push(guarded(method, () => true, handler)) },
   )
   const request = async (body: unknown): Promise<unknown> => handlers[0]?.(body, 'n1')
   // The first two requests are the forms that release 0.2.0 sends.

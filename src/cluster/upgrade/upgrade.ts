@@ -2,19 +2,26 @@
  * `swarm upgrade`: makes the swarm use the newest format, even if some nodes cannot read it. Any
  * manager accepts the command, and the leader decides (`format-switch.ts`).
  */
+import * as z from 'zod'
 import type { SwarmUpgrade } from '../interfaces.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { Mesh } from '../../mesh/ports.ts'
 import { parseRequester, type Origin } from '../../store/audit/audit-event.ts'
 import type { Requester } from '../../identity/requester.ts'
 import { LATEST_FORMAT, formatOf, releaseOf } from '../../store/format.ts'
-import { isRecord } from '../../store/plain-value.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { MemberFormats } from './member-formats.ts'
 import { assertMayRaiseFormat } from './suspension.ts'
+import { absentOr, meshMethod } from '../../base/mesh-method.ts'
 
 /** The mesh method that asks the leader to raise the format. It returns the resulting index. */
-const RAISE_METHOD = 'cluster.raiseFormat'
+const RAISE_METHOD = meshMethod({
+  name: 'cluster.raiseFormat',
+  callers: 'managers',
+  request: () =>
+    absentOr(z.object({ user: z.string(), command: z.string(), format: z.int() }).partial()),
+  response: () => z.int(),
+})
 
 /**
  * The format assumed for requests from release 0.2.0, which does not specify a format and only
@@ -39,18 +46,14 @@ export function serveUpgrades(
   mesh: Pick<Mesh, 'handle'>,
 ): void {
   mesh.handle(RAISE_METHOD, async (body, from) => {
-    if (store.get('nodes', from)?.spec.Role !== 'manager') {
-      throw new SwarmError('PERMISSION_DENIED', `node ${from} is not a manager`)
-    }
     const requester = parseRequester(body)
-    await raiseFormat(requestedFormat(body), requester && { ...requester, nodeId: from })
+    await raiseFormat(requestedFormat(body?.format), requester && { ...requester, nodeId: from })
     return store.index
   })
 }
 
-function requestedFormat(body: unknown): number {
-  const format = (isRecord(body) ? body['format'] : undefined) ?? IMPLIED_FORMAT
-  if (typeof format === 'number' && releaseOf(format) !== '') return format
+function requestedFormat(format = IMPLIED_FORMAT): number {
+  if (releaseOf(format) !== '') return format
   throw new SwarmError(
     'INVALID_ARGUMENT',
     'swarm: the leader does not support the requested format',
@@ -95,5 +98,5 @@ async function forwardToLeader(
     const message = `swarm: the leader, ${name}, runs an older release; upgrade that node first`
     throw new SwarmError('FAILED_PRECONDITION', message)
   }
-  return Number(await mesh.request(leader, RAISE_METHOD, { ...requester, format: LATEST_FORMAT }))
+  return await mesh.request(leader, RAISE_METHOD, { ...requester, format: LATEST_FORMAT })
 }

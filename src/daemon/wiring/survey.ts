@@ -15,7 +15,7 @@ export function openSurvey(
       const module = await import('../../monitoring/survey/mesh-survey.ts')
       return new module.MeshSurvey({ nodeId, store, mesh, images, dataDirectory, clock })
     })
-    mesh.handle(SURVEY_METHOD, async (body, from) => await (await survey.get()).answer(body, from))
+    mesh.handle(SURVEY_METHOD, async (request) => await (await survey.get()).answer(request))
     current = survey
     running.defer(() => void (current = undefined))
   })

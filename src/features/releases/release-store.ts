@@ -63,10 +63,7 @@ export class ReleaseStore {
       { ...components, access: { index: 0 } },
       { layers: files, reserve: files.reserve, directory: join(directory, 'partial') },
     )
-    this.#exchange.serve(
-      () => Promise.resolve(),
-      () => false,
-    )
+    this.#exchange.serve(() => Promise.resolve())
     serveSearches(components, (digest) => files.has(digest))
     this.#openedAtMs = components.clock.monotonicMs()
     this.#scheduleCollection()

@@ -22,6 +22,7 @@ import {
   open,
   rejectionOf,
 } from '../testing/store-helpers.ts'
+import { unchecked } from '../../base/testing/mesh-methods.ts'
 
 /** The node under test, and a peer that it can fetch images from. */
 class Fixture implements AsyncDisposable {
@@ -164,7 +165,7 @@ test('an image that peers request counts as used', async (t) => {
     ['image.manifest', { digest }],
   ] as const) {
     await fixture.advance(RETENTION_MS - COLLECTION_INTERVAL_MS)
-    t.truthy(await third.request('node', method, body, { signal }))
+    t.truthy(await third.request('node', unchecked(method), body, { signal }))
   }
   await fixture.advance(RETENTION_MS - COLLECTION_INTERVAL_MS)
   t.deepEqual(await listTags(node), ['web:1'])

@@ -11,11 +11,10 @@ import { deadline } from '../../base/deadline.ts'
 import { FetchProgress } from '../fetch-progress.ts'
 import type { Digest } from '../oci/digest.ts'
 import type { ImageFetch, ImageFetches, ImagePeers } from '../ports.ts'
-import { bodyDecoder } from './peer-body.ts'
 import type { PeerFetcher } from './peer-fetcher.ts'
 import type { ClockAndLog } from '../../base/components.ts'
+import { meshMethod, type ResponseOf } from '../../base/mesh-method.ts'
 
-const METHOD = 'image.progress'
 /** Long enough for a satellite link. A listing waits this long for a node that does not answer. */
 export const PROGRESS_TIMEOUT_MS = 1_500
 /** How long an answer is reused. Clients poll several times a second, and links may be slow. */
@@ -27,18 +26,22 @@ const ANSWERS_MAX = 512
 /** Maximum number of peers named as sources. */
 const SOURCES_MAX = 16
 
-const fetchSchema = z.object({
-  doneBytes: z.int().nonnegative(),
-  totalBytes: z.int().nonnegative(),
-  nodeIds: z.array(z.string().max(64)).max(SOURCES_MAX),
-  registry: z
-    .string()
-    .regex(/^[\w.:[\]-]{1,260}$/)
-    .nullable(),
-})
-const decode = bodyDecoder({
-  progressRequest: z.object({ references: z.array(z.string()).max(REFERENCES_MAX) }),
-  progressResponse: z.array(fetchSchema.nullable()).max(REFERENCES_MAX),
+const METHOD = meshMethod({
+  name: 'image.progress',
+  callers: 'members',
+  request: () => z.object({ references: z.array(z.string()).max(REFERENCES_MAX) }),
+  response: () => {
+    const fetch = z.object({
+      doneBytes: z.int().nonnegative(),
+      totalBytes: z.int().nonnegative(),
+      nodeIds: z.array(z.string().max(64)).max(SOURCES_MAX),
+      registry: z
+        .string()
+        .regex(/^[\w.:[\]-]{1,260}$/)
+        .nullable(),
+    })
+    return z.array(fetch.nullable()).max(REFERENCES_MAX)
+  },
 })
 
 type Answer = ReadonlyMap<string, ImageFetch>
@@ -65,10 +68,9 @@ export class ActiveFetches implements ImageFetches {
 
   constructor(components: Components) {
     this.#components = components
-    components.peers.handle(METHOD, (body) => {
-      const { references } = decode('progressRequest', body)
-      return Promise.resolve(references.map((reference) => encode(this.#find(reference))))
-    })
+    components.peers.handle(METHOD, ({ references }) =>
+      references.map((reference) => encode(this.#find(reference))),
+    )
   }
 
   /** Number of different images that are being fetched. */
@@ -111,8 +113,12 @@ export class ActiveFetches implements ImageFetches {
     if (!peers.peers().includes(nodeId)) return new Map()
     using timeout = deadline(clock, PROGRESS_TIMEOUT_MS, `node ${nodeId}`)
     try {
-      const body = await peers.request(nodeId, METHOD, { references }, { signal: timeout.signal })
-      const fetches = decode('progressResponse', body)
+      const fetches = await peers.request(
+        nodeId,
+        METHOD,
+        { references },
+        { signal: timeout.signal },
+      )
       return toAnswer(references, (_, index) => {
         const fetch = fetches[index]
         return fetch ? { ...fetch, registry: fetch.registry ?? undefined } : undefined
@@ -132,7 +138,7 @@ export class ActiveFetches implements ImageFetches {
   }
 }
 
-function encode(fetch: ImageFetch | undefined): z.infer<typeof fetchSchema> | null {
+function encode(fetch: ImageFetch | undefined): ResponseOf<typeof METHOD>[number] {
   if (fetch === undefined) return null
   const { nodeIds, registry = null } = fetch
   return { ...fetch, nodeIds: nodeIds.slice(0, SOURCES_MAX), registry }

@@ -6,14 +6,18 @@
 import { SwarmError } from '../../base/errors.ts'
 import { Lazy } from '../../base/lazy.ts'
 import { CHUNK_METHODS } from '../chunks/transfer/chunk-protocol.ts'
-import type { ImagePeers } from '../ports.ts'
+import type { DownloadHandler, DownloadHeader, ImagePeers } from '../ports.ts'
 import { SEARCH_METHODS } from './holder-search.ts'
+import type { MeshMethod, MeshStream, MethodHandler } from '../../base/mesh-method.ts'
 
-type RequestHandler = Parameters<ImagePeers['handle']>[1]
-type DownloadHandler = Parameters<ImagePeers['handleDownload']>[1]
+type Declaration = MeshMethod | MeshStream
 
-const REQUESTS = [CHUNK_METHODS.layer, SEARCH_METHODS.has, SEARCH_METHODS.locate]
-const DOWNLOADS = [CHUNK_METHODS.index, CHUNK_METHODS.chunks]
+const REQUESTS: readonly MeshMethod[] = [
+  CHUNK_METHODS.layer,
+  SEARCH_METHODS.has,
+  SEARCH_METHODS.locate,
+]
+const DOWNLOADS: readonly MeshStream<DownloadHeader>[] = [CHUNK_METHODS.index, CHUNK_METHODS.chunks]
 
 /**
  * Returns the owner of a channel, which is created on first use or by a peer's first request.
@@ -24,9 +28,11 @@ export function lazyChannel<T>(
   name: string,
   open: (channel: ImagePeers) => Promise<T>,
 ): Lazy<T> {
-  const requests = new Map<string, RequestHandler>()
-  const downloads = new Map<string, DownloadHandler>()
-  const rename = (method: string): string => method.replace(/^image/, name)
+  const handlers = new Map<Declaration, unknown>()
+  const rename = <M extends Declaration>(method: M): M => ({
+    ...method,
+    name: method.name.replace(/^image/, name),
+  })
   const owner = new Lazy(() =>
     open({
       peers: () => peers.peers(),
@@ -35,22 +41,24 @@ export function lazyChannel<T>(
       linkOf: (nodeId) => peers.linkOf?.(nodeId) ?? {},
       request: (nodeId, method, ...rest) => peers.request(nodeId, rename(method), ...rest),
       download: (nodeId, method, ...rest) => peers.download(nodeId, rename(method), ...rest),
-      handle: (method, handler) => void requests.set(method, handler),
-      handleDownload: (method, handler) => void downloads.set(method, handler),
+      handle: (method, handler) => void handlers.set(method, handler),
+      handleDownload: (method, handler) => void handlers.set(method, handler),
     }),
   )
-  const find = async <H>(handlers: ReadonlyMap<string, H>, method: string): Promise<H> => {
+  const find = async <H>(method: Declaration): Promise<H> => {
     await owner.get()
     const handler = handlers.get(method)
-    if (handler !== undefined) return handler
-    throw new SwarmError('NOT_FOUND', `this node does not serve ${rename(method)}`)
+    if (handler !== undefined) return handler as H
+    throw new SwarmError('NOT_FOUND', `this node does not serve ${rename(method).name}`)
   }
   for (const method of REQUESTS) {
-    peers.handle(rename(method), async (...request) => (await find(requests, method))(...request))
+    peers.handle(rename(method), async (...request) =>
+      (await find<MethodHandler<unknown, unknown>>(method))(...request),
+    )
   }
   for (const method of DOWNLOADS) {
     peers.handleDownload(rename(method), async function* (...request) {
-      yield* (await find(downloads, method))(...request)
+      yield* (await find<DownloadHandler<DownloadHeader>>(method))(...request)
     })
   }
   return owner

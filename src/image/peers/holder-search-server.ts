@@ -15,14 +15,10 @@ import { deadline } from '../../base/deadline.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { forEachConcurrently } from '../for-each-concurrently.ts'
 import type { Digest } from '../oci/digest.ts'
-import {
-  LOCATED_NODES_MAX,
-  SEARCH_METHODS,
-  decodeSearchBody,
-  linkedPeers,
-} from './holder-search.ts'
+import { LOCATED_NODES_MAX, SEARCH_METHODS, linkedPeers } from './holder-search.ts'
 import type { LocateResponse, SearchComponents, SearchTarget } from './holder-search.ts'
-import { METHODS, decodeBody, takesPrecedence, type PeerResolution } from './peer-protocol.ts'
+import { METHODS, takesPrecedence, type PeerResolution } from './peer-protocol.ts'
+import type { MeshMethod } from '../../base/mesh-method.ts'
 
 const SEARCH_INTERVAL_MS = 500
 /** Timeout for a whole search. */
@@ -46,12 +42,8 @@ export function serveSearches(
 ): void {
   const { peers } = components
   const server = new SearchServer(components, has)
-  peers.handle(SEARCH_METHODS.has, (body) =>
-    Promise.resolve(has(decodeSearchBody('hasRequest', body).digest)),
-  )
-  peers.handle(SEARCH_METHODS.locate, (body) =>
-    server.locate(decodeSearchBody('locateRequest', body)),
-  )
+  peers.handle(SEARCH_METHODS.has, ({ digest }) => has(digest))
+  peers.handle(SEARCH_METHODS.locate, (target) => server.locate(target))
 }
 
 class SearchServer {
@@ -102,8 +94,8 @@ class SearchServer {
       if (recent.response.nodeIds.every((nodeId) => reachable.has(nodeId))) return recent.response
     }
     const nodeIds: string[] = []
-    const isIncomplete = await this.#queryPeers(SEARCH_METHODS.has, request, (nodeId, body) => {
-      if (decodeSearchBody('hasResponse', body)) nodeIds.push(nodeId)
+    const isIncomplete = await this.#queryPeers(SEARCH_METHODS.has, request, (nodeId, has) => {
+      if (has) nodeIds.push(nodeId)
       return nodeIds.length >= LOCATED_NODES_MAX
     })
     const response = { nodeIds: nodeIds.slice(0, LOCATED_NODES_MAX), isIncomplete }
@@ -117,8 +109,7 @@ class SearchServer {
   /** Finds the node whose image for a name takes precedence. */
   async #findName(request: { readonly reference: string }): Promise<LocateResponse> {
     let best: PeerResolution | undefined
-    const isIncomplete = await this.#queryPeers(METHODS.resolve, request, (from, body) => {
-      const found = decodeBody('resolveResponse', body)
+    const isIncomplete = await this.#queryPeers(METHODS.resolve, request, (from, found) => {
       if (found !== null && takesPrecedence(found, best)) best = { ...found, from }
       return best?.isLearned === false
     })
@@ -129,10 +120,10 @@ class SearchServer {
    * Sends a request to each linked peer, until `onResponse` returns true. Returns whether any of
    * the requests failed.
    */
-  async #queryPeers(
-    method: string,
-    request: object,
-    onResponse: (nodeId: string, body: unknown) => boolean,
+  async #queryPeers<Request, Response>(
+    method: MeshMethod<Request, Response>,
+    request: NoInfer<Request>,
+    onResponse: (nodeId: string, response: Response) => boolean,
   ): Promise<boolean> {
     const { clock, log, peers } = this.#components
     let isEnough = false

@@ -19,7 +19,8 @@ import { SparseLinks } from '../testing/sparse-links.ts'
 import { appLayer, baseLayer, load, rejectionOf } from '../testing/store-helpers.ts'
 import { SEARCH_METHODS, locateHolders } from './holder-search.ts'
 import { serveSearches } from './holder-search-server.ts'
-import { METHODS, TICKET_RANGE, decodeBody } from './peer-protocol.ts'
+import { METHODS, TICKET_RANGE } from './peer-protocol.ts'
+import { unchecked } from '../../base/testing/mesh-methods.ts'
 
 const system = { clock: systemClock, log: silentLogger, random: systemRandom }
 const digest = sha256(baseLayer)
@@ -30,11 +31,11 @@ function createSwarm(hubs: readonly string[] = ['hub']) {
   const links = new SparseLinks(hubs)
   const node = (name: string): ImagePeers => links.wrap(name, network.node(name))
   const counts = { requests: 0 }
-  const responses = { [SEARCH_METHODS.has]: false, [METHODS.resolve]: null }
+  const responses = { [SEARCH_METHODS.has.name]: false, [METHODS.resolve.name]: null }
   const idle = Array.from({ length: 100 }, (_, index) => node(`idle${index}`))
   for (const peers of idle) {
     for (const [method, response] of Object.entries(responses))
-      peers.handle(method, () => ((counts.requests += 1), Promise.resolve(response)))
+      peers.handle(unchecked(method), () => ((counts.requests += 1), Promise.resolve(response)))
   }
   return { network, links, node, counts, idle }
 }
@@ -133,7 +134,7 @@ test('a hub compares a ticket only with the best one so far, unless that node is
   for (const [index, peers] of idle.entries()) {
     peers.handle(METHODS.pulling, (body) => {
       requests += 1
-      const hasPriority = ticketOf(index) <= decodeBody('pullingRequest', body).ticket
+      const hasPriority = ticketOf(index) <= body.ticket
       if (!hasPriority) yielded.add(index)
       return Promise.resolve(hasPriority)
     })

@@ -3,9 +3,6 @@
  * swarm has links to only a few nodes. If those lack the image, it asks a hub, which is linked to
  * all the others (`holder-search-server.ts`).
  *
- * - `image.locate` (request): returns a few of the hub's linked peers that have a digest or a name.
- * - `image.has` (request): returns whether the peer has a whole document, blob or layer.
- *
  * A hub's response is only a hint. The worker still requests the content from those nodes, which
  * check its access as usual.
  */
@@ -15,12 +12,9 @@ import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import type { Digest } from '../oci/digest.ts'
 import type { ImagePeers } from '../ports.ts'
 import { abortError } from '../single-flight.ts'
-import { bodyDecoder } from './peer-body.ts'
 import { digestSchema, referenceSchema } from './peer-protocol.ts'
 import type { BaseComponents } from '../../base/components.ts'
-
-/** Names of the methods on the mesh. */
-export const SEARCH_METHODS = { locate: 'image.locate', has: 'image.has' } as const
+import { meshMethod, type RequestOf, type ResponseOf } from '../../base/mesh-method.ts'
 
 /** Maximum number of nodes in a hub's response. */
 export const LOCATED_NODES_MAX = 8
@@ -29,25 +23,32 @@ export const MAX_CONCURRENT_DIALS = 2
 /** Timeout for a hub's response. It allows for the hub's previous search and for the next one. */
 const LOCATE_TIMEOUT_MS = 8_000
 
-const hasRequest = z.object({ digest: digestSchema })
-const locateRequest = z.union([hasRequest, z.object({ reference: referenceSchema })])
-const locateResponse = z.object({
-  nodeIds: z.array(z.string().max(64)).max(LOCATED_NODES_MAX),
-  /** Whether some nodes did not respond to the hub. */
-  isIncomplete: z.boolean(),
-})
-
-/** Decodes a body from another node. @throws INVALID_ARGUMENT */
-export const decodeSearchBody = bodyDecoder({
-  hasRequest,
-  hasResponse: z.boolean(),
-  locateRequest,
-  locateResponse,
-})
+export const SEARCH_METHODS = {
+  /** Returns whether the peer has a whole document, blob or layer. */
+  has: meshMethod({
+    name: 'image.has',
+    callers: 'members',
+    request: () => z.object({ digest: digestSchema }),
+    response: () => z.boolean(),
+  }),
+  /** Returns a few of the hub's linked peers that have a digest or a name. */
+  locate: meshMethod({
+    name: 'image.locate',
+    callers: 'members',
+    request: () =>
+      z.union([z.object({ digest: digestSchema }), z.object({ reference: referenceSchema })]),
+    response: () =>
+      z.object({
+        nodeIds: z.array(z.string().max(64)).max(LOCATED_NODES_MAX),
+        /** Whether some nodes did not respond to the hub. */
+        isIncomplete: z.boolean(),
+      }),
+  }),
+} as const
 
 /** The digest or the name to search for. */
-export type SearchTarget = z.infer<typeof locateRequest>
-export type LocateResponse = z.infer<typeof locateResponse>
+export type SearchTarget = RequestOf<typeof SEARCH_METHODS.locate>
+export type LocateResponse = ResponseOf<typeof SEARCH_METHODS.locate>
 
 export interface SearchComponents extends BaseComponents {
   readonly peers: ImagePeers
@@ -127,8 +128,7 @@ export async function isOnPeer(
     using limit = deadline(clock, LOCATE_TIMEOUT_MS, `node ${nodeId}`, signal)
     try {
       const options = { signal: limit.signal }
-      const body = await peers.request(nodeId, SEARCH_METHODS.has, { digest }, options)
-      return decodeSearchBody('hasResponse', body)
+      return await peers.request(nodeId, SEARCH_METHODS.has, { digest }, options)
     } catch (error) {
       if (signal.aborted) throw abortError('image', signal)
       log.debug({ peer: nodeId, err: error }, 'image search failed')
@@ -150,8 +150,9 @@ async function askHub(
 ): Promise<SearchResult> {
   using limit = deadline(clock, timeoutMs, `node ${hub}`, signal)
   try {
-    const body = await peers.request(hub, SEARCH_METHODS.locate, target, { signal: limit.signal })
-    const { nodeIds, isIncomplete } = decodeSearchBody('locateResponse', body)
+    const { nodeIds, isIncomplete } = await peers.request(hub, SEARCH_METHODS.locate, target, {
+      signal: limit.signal,
+    })
     if (!isIncomplete) return { nodeIds, failures: [] }
     const failure = new SwarmError('UNAVAILABLE', `node ${hub}: some of its peers did not respond`)
     return { nodeIds, failures: [failure] }

@@ -72,8 +72,8 @@ export class ImageRates {
   }
 
   /** Returns the limiter shared by all downloads of a node that asked to be sent data at `rate`. */
-  requestedBy(nodeId: string, rate: unknown): Limit {
-    if (typeof rate !== 'number' || !(rate >= IMAGE_RATE_MIN)) return undefined
+  requestedBy(nodeId: string, rate: number | undefined): Limit {
+    if (rate === undefined || rate < IMAGE_RATE_MIN) return undefined
     const existing = this.#requested.get(nodeId)
     if (existing?.bytesPerSecond === rate) return existing
     const limit = new RateLimit(this.#clock, rate)

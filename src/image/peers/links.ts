@@ -6,10 +6,9 @@
  *   which the peer has the best link.
  */
 import * as z from 'zod'
-import { bodyDecoder } from './peer-body.ts'
 import type { ImageLink, ImagePeers } from '../ports.ts'
+import { meshMethod, type ResponseOf } from '../../base/mesh-method.ts'
 
-const METHOD = 'image.link'
 /** Maximum number of nodes in one request. */
 const HOLDERS_MAX = 64
 /** Round-trip thresholds. Each one that a link exceeds adds 1 to its cost. */
@@ -17,18 +16,18 @@ const RTT_THRESHOLDS_MS = [10, 60, 250]
 /** The cost of a relayed link that exceeds every threshold. */
 export const LINK_COST_MAX = RTT_THRESHOLDS_MS.length + 1
 
-const identifier = z.string().max(64)
-const linkRequest = z.object({ holders: z.array(identifier).max(HOLDERS_MAX) })
-const linkResponse = z
-  .object({
-    from: identifier,
-    link: z.object({ rttMs: z.number().optional(), via: identifier.optional() }),
-  })
-  .nullable()
-const decode = bodyDecoder({ linkRequest, linkResponse })
+const METHOD = meshMethod({
+  name: 'image.link',
+  callers: 'members',
+  request: () => z.object({ holders: z.array(z.string().max(64)).max(HOLDERS_MAX) }),
+  response: () => {
+    const link = z.object({ rttMs: z.number().optional(), via: z.string().max(64).optional() })
+    return z.object({ from: z.string().max(64), link }).nullable()
+  },
+})
 
 /** The nearest node that has an image. */
-type NearestHolder = z.infer<typeof linkResponse>
+type NearestHolder = ResponseOf<typeof METHOD>
 
 /** Returns the cost of a link. Lower is better, and 0 is the minimum. */
 export function linkCost({ rttMs = 0, via }: ImageLink = {}): number {
@@ -39,8 +38,7 @@ export function linkCost({ rttMs = 0, via }: ImageLink = {}): number {
 
 /** Registers the handler that reports which holder is nearest to this node. */
 export function serveProximityQueries(peers: ImagePeers): void {
-  peers.handle(METHOD, (body) => {
-    const { holders } = decode('linkRequest', body)
+  peers.handle(METHOD, ({ holders }) => {
     const reachable = new Set(peers.peers())
     const candidates = holders.filter((nodeId) => reachable.has(nodeId))
     const linked = candidates.filter((nodeId) => peers.hubOf?.(nodeId) === undefined)
@@ -52,7 +50,7 @@ export function serveProximityQueries(peers: ImagePeers): void {
     const [nearest = null] = links.toSorted(
       (a, b) => linkCost(a.link) - linkCost(b.link) || (a.link.rttMs ?? 0) - (b.link.rttMs ?? 0),
     )
-    return Promise.resolve(nearest)
+    return nearest
   })
 }
 
@@ -63,5 +61,5 @@ export async function nearestHolder(
   options: { readonly holders: readonly string[]; readonly signal: AbortSignal },
 ): Promise<NearestHolder> {
   const holders = options.holders.slice(0, HOLDERS_MAX)
-  return decode('linkResponse', await peers.request(nodeId, METHOD, { holders }, options))
+  return await peers.request(nodeId, METHOD, { holders }, options)
 }

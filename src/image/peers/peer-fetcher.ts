@@ -22,13 +22,14 @@ import type { ImageSource, DocumentRequest } from '../image-fetch.ts'
 import { MAX_CONCURRENT_DIALS, linkedPeers, locateHolders } from './holder-search.ts'
 import type { SearchTarget } from './holder-search.ts'
 import { PeerDeniedError } from './peer-denied-error.ts'
-import { MAX_RESPONSE_BYTES, METHODS, decodeBody, takesPrecedence } from './peer-protocol.ts'
+import { MAX_RESPONSE_BYTES, METHODS, takesPrecedence } from './peer-protocol.ts'
 import type { PeerResolution } from './peer-protocol.ts'
 import type { ImagePeers } from '../ports.ts'
 import type { ImageAccess } from '../swarm-ports.ts'
 import { abortError } from '../single-flight.ts'
 import { RESUME_TIMEOUT_MS, stallWatchdog } from '../stall-watchdog.ts'
 import type { BaseComponents } from '../../base/components.ts'
+import type { MeshMethod, Sent } from '../../base/mesh-method.ts'
 
 export interface FetcherComponents extends BaseComponents {
   readonly peers: ImagePeers
@@ -141,8 +142,7 @@ export class PeerFetcher implements ImageSource {
     const query = async (peer: string, querySignal: AbortSignal): Promise<boolean> => {
       queried++
       const options = { signal: querySignal, timeoutMs }
-      const response = await this.#request(peer, METHODS.resolve, { reference }, options)
-      const found = decodeBody('resolveResponse', response)
+      const found = await this.#request(peer, METHODS.resolve, { reference }, options)
       if (found !== null && takesPrecedence(found, best)) best = { ...found, from: peer }
       return false
     }
@@ -173,8 +173,7 @@ export class PeerFetcher implements ImageSource {
     const query = async (peer: string, querySignal: AbortSignal): Promise<boolean> => {
       const options = { signal: querySignal, timeoutMs: REQUEST_TIMEOUT_MS }
       const request = { digest, index: this.#components.access.index }
-      const response = await this.#request(peer, METHODS.manifest, request, options)
-      const found = decodeBody('manifestResponse', response)
+      const found = await this.#request(peer, METHODS.manifest, request, options)
       if (found === null) return false
       if (sha256(found.bytes) !== digest) throw corrupted(digest, peer)
       bytes = found.bytes
@@ -235,8 +234,7 @@ export class PeerFetcher implements ImageSource {
   async #signatures(peer: string, digest: Digest, signal: AbortSignal): Promise<unknown[]> {
     const request = { digest, index: this.#components.access.index }
     const options = { signal, timeoutMs: REQUEST_TIMEOUT_MS }
-    const response = await this.#request(peer, METHODS.signatures, request, options)
-    return decodeBody('signaturesResponse', response)
+    return await this.#request(peer, METHODS.signatures, request, options)
   }
 
   /** Whether a responding node is pulling this image from a registry, or has priority to do so. */
@@ -251,8 +249,7 @@ export class PeerFetcher implements ImageSource {
     let isPulled = false
     const query = async (peer: string, querySignal: AbortSignal): Promise<boolean> => {
       const options = { signal: querySignal, timeoutMs }
-      const response = await this.#request(peer, METHODS.pulling, body, options)
-      isPulled ||= decodeBody('pullingResponse', response)
+      if (await this.#request(peer, METHODS.pulling, body, options)) isPulled = true
       return isPulled
     }
     await this.#queryAll(linked, MAX_CONCURRENT_PEERS, { query, isEnough: () => isPulled, signal })
@@ -435,12 +432,12 @@ export class PeerFetcher implements ImageSource {
     return failures
   }
 
-  async #request(
+  async #request<Request, Response>(
     peer: string,
-    method: string,
-    body: object,
+    method: MeshMethod<Request, Response>,
+    body: NoInfer<Sent<Request>>,
     options: { readonly signal: AbortSignal; readonly timeoutMs: number },
-  ): Promise<unknown> {
+  ): Promise<Response> {
     using watch = stallWatchdog(this.#components.clock, options.signal, options)
     return await this.#components.peers.request(peer, method, body, { signal: watch.signal })
   }

@@ -3,8 +3,7 @@
  * responses are bounded. Digests are validated before use, so a peer cannot request an arbitrary
  * path.
  */
-import { MAX_RESPONSE_BYTES, METHODS, decodeBody } from './peer-protocol.ts'
-import type { ManifestResponse, ResolveResponse } from './peer-protocol.ts'
+import { MAX_RESPONSE_BYTES, METHODS } from './peer-protocol.ts'
 import type { ContentStore } from '../storage/content-store.ts'
 import type { Digest } from '../oci/digest.ts'
 import type { FetchGuard } from './fetch-guard.ts'
@@ -32,8 +31,8 @@ export function serveImages({
   guard,
   onPeerRequest,
 }: ServerComponents): void {
-  peers.handle(METHODS.resolve, async (body): Promise<ResolveResponse> => {
-    const found = await local.lookup(decodeBody('resolveRequest', body).reference)
+  peers.handle(METHODS.resolve, async ({ reference }) => {
+    const found = await local.lookup(reference)
     if (found === undefined) return null
     onPeerRequest(found.digest)
     return {
@@ -43,8 +42,7 @@ export function serveImages({
       platforms: availablePlatforms(await local.tree(found.digest)),
     }
   })
-  peers.handle(METHODS.manifest, async (body, nodeId): Promise<ManifestResponse> => {
-    const request = decodeBody('manifestRequest', body)
+  peers.handle(METHODS.manifest, async (request, nodeId) => {
     const { digest } = request
     const size = content.sizeOf(digest)
     if (size === undefined || size > MAX_RESPONSE_BYTES) return null
@@ -53,14 +51,12 @@ export function serveImages({
     const bytes = await content.document(digest)
     return signatures.has(digest) ? { bytes, isSigned: true } : { bytes }
   })
-  peers.handle(METHODS.signatures, async (body, nodeId) => {
-    const request = decodeBody('signaturesRequest', body)
+  peers.handle(METHODS.signatures, async (request, nodeId) => {
     if (!signatures.has(request.digest)) return []
     await guard.assertMayFetch(nodeId, request)
     return await signatures.read(request.digest)
   })
-  peers.handleDownload(METHODS.blob, async function* (body, nodeId) {
-    const request = decodeBody('blobRequest', body)
+  peers.handleDownload(METHODS.blob, async function* (request, nodeId) {
     const { digest, offset } = request
     if (content.has(digest)) await guard.assertMayFetch(nodeId, request)
     yield* content.read(digest, offset)

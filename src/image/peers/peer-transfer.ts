@@ -71,10 +71,8 @@ export class PeerTransfer {
     serveImages({ peers, content, signatures, guard, onPeerRequest, local })
     serveProximityQueries(peers)
     serveSearches(this.#components, (digest) => content.has(digest))
-    this.exchange.serve(
-      (nodeId, { diffId, index }) => guard.assertMayFetch(nodeId, { digest: diffId, index }),
-      // Managers may fetch everything.
-      (nodeId) => access.neededBy(nodeId) === undefined,
+    this.exchange.serve((nodeId, { diffId, index }) =>
+      guard.assertMayFetch(nodeId, { digest: diffId, index }),
     )
   }
 }

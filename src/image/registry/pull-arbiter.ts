@@ -11,7 +11,7 @@ import { BoundedMap } from '../../base/bounded-map.ts'
 import { deadline } from '../../base/deadline.ts'
 import type { Digest } from '../oci/digest.ts'
 import type { SearchComponents } from '../peers/holder-search.ts'
-import { METHODS, TICKET_RANGE, decodeBody, type PullingRequest } from '../peers/peer-protocol.ts'
+import { METHODS, TICKET_RANGE, type PullingRequest } from '../peers/peer-protocol.ts'
 
 /** Maximum number of images with a candidate. The oldest are forgotten. */
 const CANDIDATES_MAX = 256
@@ -46,8 +46,7 @@ export class PullArbiter {
     const { clock, log, peers } = this.#components
     using limit = deadline(clock, CANDIDATE_TIMEOUT_MS, `node ${nodeId}`)
     try {
-      const body = await peers.request(nodeId, METHODS.pulling, request, { signal: limit.signal })
-      return decodeBody('pullingResponse', body)
+      return await peers.request(nodeId, METHODS.pulling, request, { signal: limit.signal })
     } catch (error) {
       log.debug({ peer: nodeId, err: error }, 'image request failed')
       return false

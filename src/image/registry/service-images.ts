@@ -21,7 +21,7 @@ import { fetchImage, notFound, type FetchContext } from '../image-fetch.ts'
 import type { Resolution, NameLookup } from '../name-lookup.ts'
 import { PeerDeniedError } from '../peers/peer-denied-error.ts'
 import type { PeerFetcher } from '../peers/peer-fetcher.ts'
-import { METHODS, TICKET_RANGE, decodeBody } from '../peers/peer-protocol.ts'
+import { METHODS, TICKET_RANGE } from '../peers/peer-protocol.ts'
 import type { ImagePullPolicy, PullDecision } from '../policy-ports.ts'
 import type { ImagePeers, LookupOptions } from '../ports.ts'
 import { tryParseReference } from '../oci/reference.ts'
@@ -79,8 +79,7 @@ export class ServiceImages {
     const { peers } = components
     if (peers === undefined) return
     const arbiter = new PullArbiter({ ...components, peers })
-    peers.handle(METHODS.pulling, async (body, nodeId) => {
-      const request = decodeBody('pullingRequest', body)
+    peers.handle(METHODS.pulling, async (request, nodeId) => {
       if (this.#hasPriority(request.digest, request.ticket)) return true
       return request.needsArbiter === true && (await arbiter.isOutranked(nodeId, request))
     })

@@ -6,9 +6,13 @@ import { once } from 'node:events'
 import { assert } from '../../base/assert.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { ImagePeers } from '../ports.ts'
+import { guarded, parseBody } from '../../base/mesh-method.ts'
 
-type RequestHandler = Parameters<ImagePeers['handle']>[1]
-type DownloadHandler = Parameters<ImagePeers['handleDownload']>[1]
+type RequestHandler = (body: unknown, from: string) => Promise<unknown>
+type DownloadHandler = (body: unknown, from: string) => Promise<AsyncIterable<Uint8Array>>
+
+/** The nodes have no roles, so every one of them counts as a manager. */
+const isManager = (): boolean => true
 
 interface Node {
   readonly requests: Map<string, RequestHandler>
@@ -59,14 +63,17 @@ export class PeerNetwork {
       request: async (to, method, body, { signal }) => {
         signal.throwIfAborted()
         if (this.#reachableNode(to).isHanging) await rejectOnAbort(signal)
-        const handler = this.#reachableNode(to).requests.get(method)
-        assert(handler !== undefined, `no handler for ${method}`)
-        return structuredClone(await handler(structuredClone(body), name))
+        const handler = this.#reachableNode(to).requests.get(method.name)
+        assert(handler !== undefined, `no handler for ${method.name}`)
+        const response = structuredClone(await handler(structuredClone(body), name))
+        return parseBody(method.response, response, `${method.name}: the response`)
       },
       download: (to, method, body, { signal }) =>
-        this.#download({ to, name, method, body }, signal),
-      handle: (method, handler) => void node.requests.set(method, handler),
-      handleDownload: (method, handler) => void node.downloads.set(method, handler),
+        this.#download({ to, name, method: method.name, body }, signal),
+      handle: (method, handler) =>
+        void node.requests.set(method.name, guarded(method, isManager, handler)),
+      handleDownload: (method, handler) =>
+        void node.downloads.set(method.name, guarded(method, isManager, handler)),
     }
   }
 
@@ -118,7 +125,7 @@ export class PeerNetwork {
     const download: Download = { from: call.to, to: call.name, bytes: 0, isTruncated: false }
     this.downloads.push(download)
     if (node.isStalling) await rejectOnAbort(signal)
-    for await (const chunk of handler(structuredClone(call.body), call.name)) {
+    for await (const chunk of await handler(structuredClone(call.body), call.name)) {
       for (let offset = 0; offset < chunk.length; offset += 16_384) {
         signal.throwIfAborted()
         const piece = Buffer.from(chunk.subarray(offset, offset + 16_384))

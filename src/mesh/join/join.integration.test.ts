@@ -35,6 +35,7 @@ import {
   rejectionOf,
   loopbackMesh,
 } from '../testing/swarm.ts'
+import { unchecked } from '../../base/testing/mesh-methods.ts'
 
 interface Cluster {
   readonly root: SigningKey
@@ -135,13 +136,16 @@ testRequiring('ipv6')('a manager is found by name and over IPv6', async (t) => {
 test.serial('an admitted node becomes a member with the same key', async (t) => {
   const cluster = newCluster()
   await using mesh = await startManager(cluster)
-  mesh.handle('hello', (_body, from) => Promise.resolve(from))
+  mesh.handle(unchecked('hello'), (_body, from) => Promise.resolve(from))
   const privateKeySeed = systemRandom.bytes(32)
   await tryJoin(mesh, tokenFor(cluster), privateKeySeed)
   await using member = await loopbackMesh({ privateKeySeed })
   connectAll([mesh, member])
   await waitUntilConnected([mesh, member])
-  t.is(await member.request(mesh.self.nodeId, 'hello', null), cluster.admitted[0]?.nodeId)
+  t.is(
+    await member.request(mesh.self.nodeId, unchecked('hello'), null),
+    cluster.admitted[0]?.nodeId,
+  )
 })
 
 test.serial('a wrong or rotated secret is rejected and no node is admitted', async (t) => {

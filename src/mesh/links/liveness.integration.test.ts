@@ -18,6 +18,7 @@ import type { MeshHost } from '../mesh.ts'
 import type { Member } from '../ports.ts'
 import type { LossReason } from './session.ts'
 import { loopbackMesh, pause } from '../testing/swarm.ts'
+import { unchecked } from '../../base/testing/mesh-methods.ts'
 
 const SCRIPT = fileURLToPath(new URL('../testing/peer-process.ts', import.meta.url))
 
@@ -78,13 +79,13 @@ test.serial(
     const first = await start('0')
     mesh.setMembers([first.self])
     await until(() => reachable(mesh))
-    const before = await mesh.request(first.self.nodeId, 'pid', null)
+    const before = await mesh.request(first.self.nodeId, unchecked('pid'), null)
     first.process.kill('SIGKILL')
     await until(() => !reachable(mesh))
     t.deepEqual(lost, [{ peer: first.self.nodeId, reason: 'closed' }])
     const second = await start(portOf(first.self))
     await until(() => reachable(mesh))
-    t.not(await mesh.request(second.self.nodeId, 'pid', null), before)
+    t.not(await mesh.request(second.self.nodeId, unchecked('pid'), null), before)
   },
 )
 
@@ -160,7 +161,7 @@ timedTest.serial(
       await clock.advance(1)
       return reachable(mesh)
     })
-    t.is(await mesh.request(peer.self.nodeId, 'pid', null), peer.process.pid)
+    t.is(await mesh.request(peer.self.nodeId, unchecked('pid'), null), peer.process.pid)
   },
 )
 
@@ -238,7 +239,7 @@ test.serial('a stall of this process does not count as the peer’s silence', as
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 2_500)
   await pause(1_000)
   t.deepEqual(lost, [])
-  t.is(await mesh.request(peer.self.nodeId, 'pid', null), peer.process.pid)
+  t.is(await mesh.request(peer.self.nodeId, unchecked('pid'), null), peer.process.pid)
 })
 
 timedTest.serial(

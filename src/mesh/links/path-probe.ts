@@ -10,12 +10,12 @@
  */
 import { createSocket, type Socket } from 'node:dgram'
 import { isIPv6 } from 'node:net'
+import * as z from 'zod'
 import { delay, type Clock } from '../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import { asFields, integerField } from '../streams/control-message.ts'
 import type { MeshHost } from '../mesh.ts'
+import { meshMethod } from '../../base/mesh-method.ts'
 
-const METHOD = 'mesh.packet'
 /** IPv6's minimum MTU and Ethernet's MTU. Both include the IP header. */
 const MIN_MTU_BYTES = 1280
 const ETHERNET_BYTES = 1500
@@ -31,22 +31,27 @@ const PROBE_TIMEOUT_MS = 10_000
 const HEADER_BYTES = { ipv4: 28, ipv6: 48 } as const
 const PORT_MAX = 65_535
 
+const METHOD = meshMethod({
+  name: 'mesh.packet',
+  callers: 'members',
+  request: () => z.object({ port: z.int().min(1).max(PORT_MAX), bytes: z.int() }),
+  response: () => z.int(),
+})
+
 type ProbeMesh = Pick<MeshHost, 'handle' | 'peer' | 'request' | 'measure'>
 
 /** Registers the handler that sends probe packets to members on request. */
 export function servePathProbes(mesh: ProbeMesh): void {
-  mesh.handle(METHOD, async (body, nodeId) => {
-    const fields = asFields(body)
-    const port = integerField(fields, 'port')
+  mesh.handle(METHOD, async ({ port, bytes: wantedBytes }, nodeId) => {
     const address = addressOf(mesh, nodeId)
-    if (address === undefined || port === 0 || port > PORT_MAX) {
+    if (address === undefined) {
       throw new SwarmError(
         'FAILED_PRECONDITION',
         'path probe: no direct link to the requesting node',
       )
     }
     const maxBytes = mesh.measure(nodeId)?.packetBytes ?? ETHERNET_BYTES
-    const bytes = Math.min(maxBytes, Math.max(MIN_MTU_BYTES, integerField(fields, 'bytes')))
+    const bytes = Math.min(maxBytes, Math.max(MIN_MTU_BYTES, wantedBytes))
     await using socket = await openSocket(address)
     // A packet that the kernel rejects simply counts as lost.
     await new Promise((resolve) => {

@@ -23,9 +23,14 @@ import type { RaftLane } from './raft-lane.ts'
 import type { Duplex, Mesh } from '../ports.ts'
 import { RAFT_FRAME_BYTES_MAX } from '../links/session.ts'
 import { RELAY_FIRST_BYTE, type SiteRelay } from './site-relay.ts'
+import { bytes as bytesSchema, meshStream } from '../../base/mesh-method.ts'
 
-/** Name of the stream that carries a snapshot. */
-const SNAPSHOT_STREAM = 'raft.snapshot'
+/** As with every Raft message, the receiving handler decides whether the sender may lead. */
+const SNAPSHOT_STREAM = meshStream({
+  name: 'raft.snapshot',
+  callers: 'members',
+  header: bytesSchema,
+})
 /** Maximum size of a frame that batches several messages. */
 const RAFT_BATCH_BYTES_MAX = 64 * 1024
 /**
@@ -173,13 +178,10 @@ export class RaftTransport implements Transport {
     for (const message of decodeMessages(frame)) receiver?.onMessage(from, message)
   }
 
-  async #onSnapshot(header: unknown, stream: Duplex): Promise<void> {
+  async #onSnapshot(header: Uint8Array, stream: Duplex): Promise<void> {
     const handler = this.#handler
     if (handler === undefined) {
       throw new SwarmError('SHUTTING_DOWN', 'raft: this node cannot receive a snapshot now')
-    }
-    if (!(header instanceof Uint8Array)) {
-      throw new SwarmError('INVALID_ARGUMENT', 'snapshot: malformed header')
     }
     const offer = decodeTransferHeader(header)
     await handler.onSnapshot(stream.nodeId, {

@@ -13,6 +13,7 @@ import type { MeshHost } from '../mesh.ts'
 import { RaftTransport } from './raft-transport.ts'
 import { RELAY_FETCH_METHOD, SiteRelay } from './site-relay.ts'
 import { components, connectAll, waitUntilConnected, loopbackMesh } from '../testing/swarm.ts'
+import { unchecked } from '../../base/testing/mesh-methods.ts'
 
 function append(index: number, sizeBytes = 1_000): AppendRequest {
   const data = new Uint8Array(systemRandom.bytes(sizeBytes))
@@ -69,7 +70,7 @@ for (const [failure, respond] of Object.entries(FAILURES)) {
   test(`the leader takes over from a relay that ${failure}, and picks another`, async (t) => {
     const { relay, replicate } = await createSite(t)
     const requests = new Set<string>()
-    relay.handle(RELAY_FETCH_METHOD, (body) => {
+    relay.handle(unchecked(RELAY_FETCH_METHOD.name), (body) => {
       requests.add(JSON.stringify(body))
       return respond(relay)
     })

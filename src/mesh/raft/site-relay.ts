@@ -13,6 +13,7 @@
  * simply lost, and Raft resends it.
  */
 import { encode } from 'msgpackr'
+import * as z from 'zod'
 import type { Clock } from '../../base/clock.ts'
 import { deadline } from '../../base/deadline.ts'
 import { isSwarmError, SwarmError } from '../../base/errors.ts'
@@ -24,13 +25,19 @@ import { RowReader } from '../../raft/runtime/wire/row-reader.ts'
 import { AppendCache, hashAppend } from './append-cache.ts'
 import { decodeMessagePack } from '../streams/control-message.ts'
 import { CONTROL_MESSAGE_BYTES_MAX, type Mesh } from '../ports.ts'
+import { bytes as bytesSchema, meshMethod } from '../../base/mesh-method.ts'
 
 /** First byte of a site relay frame. Neither plain nor compressed Raft frames start with it. */
 export const RELAY_FIRST_BYTE = 0xfe
-/** Requests an append from a relay. */
-export const RELAY_FETCH_METHOD = 'raft.feed'
+/** Requests an append from a relay, given its digest and the relay's ID. */
+export const RELAY_FETCH_METHOD = meshMethod({
+  name: 'raft.feed',
+  callers: 'members',
+  request: () => z.tuple([z.string(), z.string()], z.unknown()),
+  response: bytesSchema,
+})
 /** Requests an append from the leader after the relay failed to deliver it. */
-const LEADER_FETCH_METHOD = 'raft.unfed'
+const LEADER_FETCH_METHOD = { ...RELAY_FETCH_METHOD, name: 'raft.unfed' }
 
 /**
  * Size range of relayed appends. A smaller one costs about as much as its digest, and a larger one
@@ -85,9 +92,9 @@ export class SiteRelay {
   start(deliver: (from: string, message: Message) => void): void {
     const { mesh } = this.#components
     this.#deliver = deliver
-    mesh.handle(RELAY_FETCH_METHOD, (body) => this.#onRelayFetch(new RowReader(body)))
-    mesh.handle(LEADER_FETCH_METHOD, (body, from) =>
-      Promise.resolve(this.#onLeaderFetch(new RowReader(body), from)),
+    mesh.handle(RELAY_FETCH_METHOD, ([digest]) => this.#onRelayFetch(digest))
+    mesh.handle(LEADER_FETCH_METHOD, ([digest, relay], from) =>
+      this.#onLeaderFetch({ digest, relay }, from),
     )
   }
 
@@ -174,15 +181,14 @@ export class SiteRelay {
 
   async #request(
     peer: string,
-    method: string,
+    method: typeof RELAY_FETCH_METHOD,
     source: AppendSource,
   ): Promise<AppendRequest | undefined> {
     const { mesh, log } = this.#components
     const timeoutMs = method === RELAY_FETCH_METHOD ? RELAY_TIMEOUT_MS : LEADER_TIMEOUT_MS
     try {
       const bytes = await mesh.request(peer, method, [source.digest, source.relay], { timeoutMs })
-      if (bytes instanceof Uint8Array && hashAppend(bytes) === source.digest)
-        return decodeAppend(bytes)
+      if (hashAppend(bytes) === source.digest) return decodeAppend(bytes)
       log.warn({ peer }, 'rejected relayed log entries that differ from what the leader sent')
     } catch (error) {
       if (!isSwarmError(error)) throw error
@@ -191,8 +197,7 @@ export class SiteRelay {
     return undefined
   }
 
-  async #onRelayFetch(row: RowReader): Promise<Uint8Array> {
-    const digest = row.string()
+  async #onRelayFetch(digest: string): Promise<Uint8Array> {
     // Use a derived signal, because hundreds of requests may wait and Node warns about so many
     // listeners.
     const stop = AbortSignal.any([this.#stop.signal])
@@ -204,9 +209,9 @@ export class SiteRelay {
    * Serves an append that a relay failed to deliver. The relay is excluded only for the worker that
    * reported the failure.
    */
-  #onLeaderFetch(row: RowReader, from: string): Uint8Array {
+  #onLeaderFetch({ digest, relay }: Omit<AppendSource, 'leader'>, from: string): Uint8Array {
     const { clock, siteOf } = this.#components
-    const [append, relay] = [this.#cache.get(row.string()), row.string()]
+    const append = this.#cache.get(digest)
     const nowMs = clock.monotonicMs()
     for (const [pair, untilMs] of this.#excluded) if (untilMs <= nowMs) this.#excluded.delete(pair)
     if (siteOf(relay) !== undefined) this.#excluded.set(`${from} ${relay}`, nowMs + EXCLUSION_MS)

@@ -16,6 +16,7 @@ import { FrameChannel } from './frame-channel.ts'
 import type { MuxedStream } from '../transport/muxed-stream.ts'
 import { CONTROL_MESSAGE_BYTES_MAX, REQUEST_TIMEOUT_MS, type RequestOptions } from '../ports.ts'
 import { fromWireError, toWireError } from './wire-errors.ts'
+import { parseBody, type MeshMethod, type Sent } from '../../base/mesh-method.ts'
 
 /** Maximum bytes queued for a slow peer. Further requests are rejected. */
 const CONTROL_QUEUE_BYTES_MAX = 8 * 1024 * 1024
@@ -110,10 +111,14 @@ export class ControlLane {
    * @throws UNAVAILABLE, TIMED_OUT, ABORTED, RESOURCE_EXHAUSTED, INVALID_ARGUMENT, or the handler's
    * error
    */
-  async request(method: string, body: unknown, options: RequestOptions = {}): Promise<unknown> {
-    const subject = `request ${method} to node ${this.#nodeId}`
+  async request<Body, Response>(
+    method: MeshMethod<Body, Response>,
+    body: NoInfer<Sent<Body>>,
+    options: RequestOptions = {},
+  ): Promise<Response> {
+    const subject = `request ${method.name} to node ${this.#nodeId}`
     const id = this.#nextId++
-    const frame = encodeControl({ type: 'request', id, method, body })
+    const frame = encodeControl({ type: 'request', id, method: method.name, body })
     if (frame.length > CONTROL_MESSAGE_BYTES_MAX) {
       throw new SwarmError('INVALID_ARGUMENT', `${subject}: ${frame.length} bytes is too large`)
     }
@@ -127,7 +132,8 @@ export class ControlLane {
     }
     const message = await this.#awaitResponse(id, subject, options)
     if (message.type === 'failure') throw fromWireError(message.code, message.message)
-    return message.type === 'answer' ? message.body : undefined
+    const response = message.type === 'answer' ? message.body : undefined
+    return parseBody(method.response, response, `${method.name}: the response`)
   }
 
   #awaitResponse(id: number, subject: string, options: RequestOptions): Promise<ControlMessage> {

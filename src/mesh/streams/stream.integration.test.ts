@@ -29,6 +29,7 @@ import {
   loopbackMesh,
   pause,
 } from '../testing/swarm.ts'
+import { unchecked } from '../../base/testing/mesh-methods.ts'
 
 const MIB = 1024 * 1024
 
@@ -51,13 +52,13 @@ test.serial('bytes flow both ways, and each side sees the other’s end of strea
   await using _b = b
   const sent = systemRandom.bytes(200_000)
   const received = Promise.withResolvers<{ header: unknown; from: string; body: Buffer }>()
-  b.handleStream('copy', async (header, stream) => {
+  b.handleStream(unchecked('copy'), async (header, stream) => {
     const body = await collect(stream.source)
     received.resolve({ header, from: stream.nodeId, body })
     await stream.write(body.subarray(0, 70_000))
     await stream.write(body.subarray(70_000))
   })
-  const stream = await a.openStream(b.self.nodeId, 'copy', { name: 'x' })
+  const stream = await a.openStream(b.self.nodeId, unchecked('copy'), { name: 'x' })
   await stream.write(sent)
   await stream.end()
   t.true(Buffer.from(sent).equals(await collect(stream.source)))
@@ -71,19 +72,22 @@ test.serial('a stream without a handler is rejected with UNIMPLEMENTED', async (
   const [a, b] = await connectedPair()
   await using _a = a
   await using _b = b
-  t.is((await rejectionOf(a.openStream(b.self.nodeId, 'absent', null))).code, 'UNIMPLEMENTED')
-  t.is((await rejectionOf(a.openStream('nobody', 'absent', null))).code, 'UNAVAILABLE')
+  t.is(
+    (await rejectionOf(a.openStream(b.self.nodeId, unchecked('absent'), null))).code,
+    'UNIMPLEMENTED',
+  )
+  t.is((await rejectionOf(a.openStream('nobody', unchecked('absent'), null))).code, 'UNAVAILABLE')
 })
 
 test.serial('a handler’s error reaches the reader after the data sent before it', async (t) => {
   const [a, b] = await connectedPair()
   await using _a = a
   await using _b = b
-  b.handleStream('half', async (_header, stream) => {
+  b.handleStream(unchecked('half'), async (_header, stream) => {
     await stream.write(new Uint8Array(300_000))
     throw new SwarmError('NOT_FOUND', 'chunk not found')
   })
-  const stream = await a.openStream(b.self.nodeId, 'half', null)
+  const stream = await a.openStream(b.self.nodeId, unchecked('half'), null)
   let bytes = 0
   const error = await rejectionOf(
     (async () => {
@@ -102,10 +106,10 @@ test.serial('an aborted stream throws on both sides', async (t) => {
   await using _a = a
   await using _b = b
   const remoteError = Promise.withResolvers<Error & { readonly code?: string }>()
-  b.handleStream('sink', async (_header, stream) => {
+  b.handleStream(unchecked('sink'), async (_header, stream) => {
     remoteError.resolve(await rejectionOf(collect(stream.source)))
   })
-  const stream = await a.openStream(b.self.nodeId, 'sink', null)
+  const stream = await a.openStream(b.self.nodeId, unchecked('sink'), null)
   await stream.write(new Uint8Array(10))
   stream.abort(new Error('enough'))
   t.is((await remoteError.promise).code, 'UNAVAILABLE')
@@ -115,11 +119,11 @@ test.serial('an aborted stream throws on both sides', async (t) => {
 test.serial('a lost connection is never mistaken for the end of a stream', async (t) => {
   const [a, b] = await connectedPair()
   await using _a = a
-  b.handleStream('source', async (_header, stream) => {
+  b.handleStream(unchecked('source'), async (_header, stream) => {
     await stream.write(new Uint8Array(1_000))
     await new Promise(() => {})
   })
-  const stream = await a.openStream(b.self.nodeId, 'source', null)
+  const stream = await a.openStream(b.self.nodeId, unchecked('source'), null)
   const reading = rejectionOf(collect(stream.source))
   await pause(50)
   await b.close()
@@ -132,16 +136,16 @@ test.serial(
     const [a, b] = await connectedPair()
     await using _a = a
     await using _b = b
-    b.handle('ping', () => Promise.resolve('pong'))
+    b.handle(unchecked('ping'), () => Promise.resolve('pong'))
     const gate = Promise.withResolvers<void>()
     const digest = Promise.withResolvers<string>()
-    b.handleStream('slow', async (_header, stream) => {
+    b.handleStream(unchecked('slow'), async (_header, stream) => {
       await gate.promise
       const hash = createHash('sha256')
       for await (const chunk of stream.source) hash.update(chunk)
       digest.resolve(hash.digest('hex'))
     })
-    const stream = await a.openStream(b.self.nodeId, 'slow', null)
+    const stream = await a.openStream(b.self.nodeId, unchecked('slow'), null)
     const total = 48 * MIB
     const hash = createHash('sha256')
     let accepted = 0
@@ -158,7 +162,7 @@ test.serial(
     })()
     await pause(500)
     t.true(accepted < 2 * MIB, `${accepted} bytes were accepted while the reader was paused`)
-    t.is(await a.request(b.self.nodeId, 'ping', null), 'pong')
+    t.is(await a.request(b.self.nodeId, unchecked('ping'), null), 'pong')
     t.is(a.peers()[0]?.reachable, true)
     gate.resolve()
     await writing
@@ -170,12 +174,14 @@ test.serial('a thousand streams to one node can be open at the same time', async
   const [a, b] = await connectedPair()
   await using _a = a
   await using _b = b
-  b.handleStream('echo', async (_header, stream) => {
+  b.handleStream(unchecked('echo'), async (_header, stream) => {
     for await (const chunk of stream.source) await stream.write(chunk)
   })
   const streams: Duplex[] = []
   while (streams.length < 1_000) {
-    const opening = Array.from({ length: 100 }, () => a.openStream(b.self.nodeId, 'echo', null))
+    const opening = Array.from({ length: 100 }, () =>
+      a.openStream(b.self.nodeId, unchecked('echo'), null),
+    )
     streams.push(...(await Promise.all(opening)))
   }
   for (const stream of [at(streams, 0), at(streams, 999)]) {
@@ -190,26 +196,26 @@ test.serial('a slow stream blocks neither other streams nor requests', async (t)
   const [a, b] = await connectedPair()
   await using _a = a
   await using _b = b
-  b.handle('ping', () => Promise.resolve('pong'))
+  b.handle(unchecked('ping'), () => Promise.resolve('pong'))
   const stuck: Duplex[] = []
-  b.handleStream('stuck', async (_header, stream) => {
+  b.handleStream(unchecked('stuck'), async (_header, stream) => {
     stuck.push(stream)
     await new Promise(() => {})
   })
-  b.handleStream('count', async (_header, stream) => {
+  b.handleStream(unchecked('count'), async (_header, stream) => {
     const { length } = await collect(stream.source)
     await stream.write(Buffer.from(String(length)))
   })
   const stalledStreams = await Promise.all(
-    Array.from({ length: 8 }, () => a.openStream(b.self.nodeId, 'stuck', null)),
+    Array.from({ length: 8 }, () => a.openStream(b.self.nodeId, unchecked('stuck'), null)),
   )
   const writes = stalledStreams.map((stream) => rejectionOf(stream.write(new Uint8Array(4 * MIB))))
   await until(() => stuck.length === 8)
-  const stream = await a.openStream(b.self.nodeId, 'count', null)
+  const stream = await a.openStream(b.self.nodeId, unchecked('count'), null)
   await stream.write(new Uint8Array(5 * MIB))
   await stream.end()
   t.is((await collect(stream.source)).toString(), String(5 * MIB))
-  t.is(await a.request(b.self.nodeId, 'ping', null), 'pong')
+  t.is(await a.request(b.self.nodeId, unchecked('ping'), null), 'pong')
   for (const blocked of stalledStreams) blocked.abort(new Error('done'))
   await Promise.all(writes)
 })
@@ -218,10 +224,10 @@ test.serial('a reader that pauses repeatedly receives everything', async (t) => 
   const [a, b] = await connectedPair()
   await using _a = a
   await using _b = b
-  b.handleStream('source', async (_header, stream) => {
+  b.handleStream(unchecked('source'), async (_header, stream) => {
     for (let sent = 0; sent < 8; sent += 1) await stream.write(new Uint8Array(MIB).fill(sent))
   })
-  const stream = await a.openStream(b.self.nodeId, 'source', null)
+  const stream = await a.openStream(b.self.nodeId, unchecked('source'), null)
   await stream.end()
   let bytes = 0
   let chunks = 0
@@ -237,10 +243,10 @@ test.serial('a handler that returns early does not block its writer', async (t) 
   const [a, b] = await connectedPair()
   await using _a = a
   await using _b = b
-  b.handleStream('short', async (_header, stream) => {
+  b.handleStream(unchecked('short'), async (_header, stream) => {
     await stream.write(Buffer.from('enough'))
   })
-  const stream = await a.openStream(b.self.nodeId, 'short', null)
+  const stream = await a.openStream(b.self.nodeId, unchecked('short'), null)
   await stream.write(new Uint8Array(3 * MIB))
   await stream.end()
   t.is((await collect(stream.source)).toString(), 'enough')
@@ -250,10 +256,10 @@ test.serial('opening a stream fails if its signal is aborted', async (t) => {
   const [a, b] = await connectedPair()
   await using _a = a
   await using _b = b
-  b.handleStream('x', () => Promise.resolve())
+  b.handleStream(unchecked('x'), () => Promise.resolve())
   const controller = new AbortController()
   controller.abort()
-  const opening = a.openStream(b.self.nodeId, 'x', null, { signal: controller.signal })
+  const opening = a.openStream(b.self.nodeId, unchecked('x'), null, { signal: controller.signal })
   t.is((await rejectionOf(opening)).code, 'ABORTED')
 })
 
@@ -263,10 +269,10 @@ test.serial(
     const [a, b] = await connectedPair()
     await using _a = a
     await using _b = b
-    b.handleStream('empty', () => Promise.resolve())
+    b.handleStream(unchecked('empty'), () => Promise.resolve())
     const [completed, interrupted] = [
-      await a.openStream(b.self.nodeId, 'empty', null),
-      await a.openStream(b.self.nodeId, 'empty', null),
+      await a.openStream(b.self.nodeId, unchecked('empty'), null),
+      await a.openStream(b.self.nodeId, unchecked('empty'), null),
     ]
     await Promise.all([collect(completed.source), collect(interrupted.source), completed.end()])
     t.is(await completed.closed(), undefined)

@@ -2,7 +2,6 @@
 import { decode, encode } from 'msgpackr'
 import { SwarmError } from '../../base/errors.ts'
 import { guarded, parseBody, type ManagerCheck } from '../../base/mesh-method.ts'
-import { declared } from '../mesh.ts'
 import type { Mesh } from '../ports.ts'
 
 /** Returns a function that gives each node its mesh. */
@@ -11,12 +10,10 @@ export function memoryMeshes(
 ): (nodeId: string) => Pick<Mesh, 'handle' | 'request'> {
   const handlers = new Map<string, (body: unknown, from: string) => Promise<unknown>>()
   return (nodeId) => ({
-    handle(named, handler) {
-      const method = declared(named)
+    handle(method, handler) {
       handlers.set(`${nodeId} ${method.name}`, guarded(method, isManager, handler))
     },
-    async request(to, named, request) {
-      const method = declared(named)
+    async request(to, method, request) {
       const handler = handlers.get(`${to} ${method.name}`)
       if (handler === undefined) throw new SwarmError('UNAVAILABLE', `node ${to} is unreachable`)
       const response = await handler(decode(encode(request)), nodeId)

@@ -4,6 +4,7 @@
  */
 import { nodeKey } from '../../identity/node-key.ts'
 import { loopbackMesh } from './swarm.ts'
+import { unchecked } from '../../base/testing/mesh-methods.ts'
 
 const [seed = '', port = '', otherSeed = '', otherAddress = '', deadAfterMs = '', format = ''] =
   process.argv.slice(2)
@@ -13,7 +14,7 @@ const mesh = await loopbackMesh({
   format: Number(format),
   timers: { deadAfterMs: Number(deadAfterMs) },
 })
-mesh.handle('pid', () => Promise.resolve(process.pid))
+mesh.handle(unchecked('pid'), () => Promise.resolve(process.pid))
 const { nodeId, peerId } = nodeKey(Buffer.from(otherSeed, 'hex'))
 mesh.setMembers([{ nodeId, peerId, addresses: [otherAddress] }])
 process.stdout.write(`${JSON.stringify(mesh.self)}\n`)

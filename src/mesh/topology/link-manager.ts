@@ -2,6 +2,7 @@
  * Runs this node's links. It creates the ones that the topology asks for, checks their liveness,
  * shares the dial slots between them, and connects them to the tunnels and the announcements.
  */
+import * as z from 'zod'
 import type { Clock, Timer } from '../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
@@ -19,9 +20,15 @@ import type { Host } from '../transport/host.ts'
 import { Tunnels, type TunnelTransport } from '../tunnel/tunnels.ts'
 import { RELEASE_METHOD, unreachableError, type Peer } from './peer.ts'
 import { FULL_MESH_MEMBERS_MAX, Topology } from './topology.ts'
+import { ignored, meshMethod } from '../../base/mesh-method.ts'
 
 /** Method that tells a hub that the caller has lost its link to the member named in the body. */
-const SUSPECT_METHOD = 'mesh.suspect'
+const SUSPECT_METHOD = meshMethod({
+  name: 'mesh.suspect',
+  callers: 'members',
+  request: () => z.string(),
+  response: ignored,
+})
 
 /**
  * Number of times that the links are checked per `deadAfterMs`, the time after which a silent peer
@@ -100,10 +107,10 @@ export class LinkManager {
       },
       { self: self.nodeId, releaseAfterMs: timers.releaseAfterMs },
     )
-    components.handle(RELEASE_METHOD, (_, from) => Promise.resolve(this.#onRelease(from)))
+    components.handle(RELEASE_METHOD, (_, from) => this.#onRelease(from))
     components.handle(SUSPECT_METHOD, (nodeId) => {
-      if (typeof nodeId === 'string') this.linkTo(nodeId)?.suspect()
-      return Promise.resolve(null)
+      this.linkTo(nodeId)?.suspect()
+      return null
     })
   }
 
@@ -238,8 +245,8 @@ export class LinkManager {
 
   #tunnelTransport(): TunnelTransport {
     const components = this.#components
-    const existing = (nodeId: string, session: Session | undefined): Session => {
-      if (session !== undefined) return session
+    const existing = <T>(nodeId: string, connection: T | undefined): T => {
+      if (connection !== undefined) return connection
       throw this.peers.has(nodeId) ? unreachableError(nodeId) : notMemberError(nodeId)
     }
     return {
@@ -250,10 +257,10 @@ export class LinkManager {
           .flatMap((link) => link.neighbour ?? [])
           .filter(({ via }) => via === undefined || this.#topology.isSparse),
       request: async (nodeId, method, body, options) =>
-        existing(nodeId, this.linkTo(nodeId)?.session).control?.request(method, body, options),
-      openStream: async (nodeId, method, header, options) => {
+        existing(nodeId, this.linkTo(nodeId)?.session?.control).request(method, body, options),
+      openStream: async (nodeId, method, header, options = {}) => {
         const session = existing(nodeId, this.linkTo(nodeId)?.direct)
-        return components.openStream(session, { method, header }, options)
+        return components.openStream(session, { method: method.name, header }, options)
       },
       handle: (method, handler) => components.handle(method, handler),
       handleStream: (method, handler) => components.handleStream(method, handler),

@@ -9,6 +9,7 @@
  * - Nothing new is sent on a link that is being released, so closing it loses no request. Callers
  *   wait, and then get a new link.
  */
+import * as z from 'zod'
 import type { Clock, Timer } from '../../base/clock.ts'
 import { rejectOnAbort } from '../../base/deadline.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
@@ -16,9 +17,15 @@ import type { Logger } from '../../base/log.ts'
 import type { Link } from '../links/link.ts'
 import type { LossReason, Session } from '../links/session.ts'
 import { REQUEST_TIMEOUT_MS, type Member, type PeerState } from '../ports.ts'
+import { ignored, meshMethod } from '../../base/mesh-method.ts'
 
 /** Method that asks whether the callee also has no use for the link. The caller then closes it. */
-export const RELEASE_METHOD = 'mesh.release'
+export const RELEASE_METHOD = meshMethod({
+  name: 'mesh.release',
+  callers: 'members',
+  request: ignored,
+  response: () => z.boolean(),
+})
 
 /** A member counts as unreachable if a new link to it has not come up within this time. */
 const CONNECT_TIMEOUT_MS = REQUEST_TIMEOUT_MS
@@ -186,7 +193,7 @@ export class Peer {
       return false
     })
     if (link !== this.#link) return
-    if (isAgreed === true) return this.closeLink('released')
+    if (isAgreed) return this.closeLink('released')
     this.#isReleasing = false
     this.#refusedMs = clock.monotonicMs()
     this.#report()

@@ -7,6 +7,7 @@ import type { Member } from '../ports.ts'
 import { SimulatedMeshes, type SimulatedMesh } from '../testing/simulation/simulated-meshes.ts'
 import { Ring } from './ring.ts'
 import { FULL_MESH_MEMBERS_MAX } from './topology.ts'
+import { unchecked } from '../../base/testing/mesh-methods.ts'
 
 /** Shorter than the default, because simulating minutes takes seconds. */
 const releaseAfterMs = 6_000
@@ -46,7 +47,7 @@ class Swarm {
   async add() {
     const node = await this.#meshes.add({ format: LATEST_FORMAT, timers: { releaseAfterMs } })
     const index = this.nodes.push(node) - 1
-    node.mesh.handle('echo', async (body) => body)
+    node.mesh.handle(unchecked('echo'), async (body) => body)
     node.mesh.onPeer(({ nodeId, reachable }) => {
       this.changes.push(`${index} ${this.indexOf(nodeId)} ${reachable}`)
     })
@@ -90,7 +91,7 @@ class Swarm {
   }
 
   echo(from: number, to: number) {
-    const request = at(this.nodes, from).mesh.request(this.id(to), 'echo', 'hello')
+    const request = at(this.nodes, from).mesh.request(this.id(to), unchecked('echo'), 'hello')
     return this.simulation.complete(`${from} calls ${to}`, request, 20_000)
   }
 
@@ -167,7 +168,7 @@ test('incidental requests do not keep a link open', async (t) => {
   await swarm.echo(4, 8)
   const { mesh } = at(swarm.nodes, 4)
   for (let step = 0; step < 8 && swarm.peer(4, 8)?.link === 'up'; step += 1) {
-    const request = mesh.request(swarm.id(8), 'echo', step, { isIncidental: true })
+    const request = mesh.request(swarm.id(8), unchecked('echo'), step, { isIncidental: true })
     t.is(await swarm.simulation.complete('the response', request, 5_000), step)
     await swarm.simulation.runFor(releaseAfterMs / 4)
   }
@@ -187,7 +188,10 @@ test('requests that are made while a link is being released get a new link', asy
       process.after(0.25, watch)
       return
     }
-    responses.push(other.mesh.request(swarm.id(4), 'echo', 1), mesh.request(swarm.id(8), 'echo', 2))
+    responses.push(
+      other.mesh.request(swarm.id(4), unchecked('echo'), 1),
+      mesh.request(swarm.id(8), unchecked('echo'), 2),
+    )
   }
   watch()
   await swarm.simulation.runUntil('one end closes', () => responses.length > 0, 30_000)

@@ -12,10 +12,11 @@
  * dial or a tunnel just fails with an error.
  */
 import { crc32 } from 'node:zlib'
+import * as z from 'zod'
 import type { Clock, Timer } from '../../base/clock.ts'
-import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
-import { asFields, integerField, stringField } from '../streams/control-message.ts'
+import { ignored, meshMethod, type RequestOf } from '../../base/mesh-method.ts'
 
 /** A member with a session. */
 export interface Neighbour {
@@ -45,11 +46,34 @@ const ANNOUNCE_RETRY_MS = 2_000
 /** Maximum number of IDs in one announcement. A node with more links omits the rest. */
 export const ANNOUNCED_IDS_MAX = 2_048
 
+export const LINKS_METHOD = meshMethod({
+  name: 'mesh.links',
+  callers: 'members',
+  request: () =>
+    z.object({
+      epoch: z.string(),
+      sequence: z.int().nonnegative(),
+      /** The sender is linked either to `only` the members in `ids`, or to all but those. */
+      kind: z.enum(['only', 'allBut']),
+      ids: z.array(z.string()).max(ANNOUNCED_IDS_MAX),
+      /** The members that the sender reaches through a relay, each with the first relay. */
+      relayed: z
+        .array(z.tuple([z.string(), z.string()]))
+        .max(ANNOUNCED_IDS_MAX)
+        .optional(),
+      /** A checksum of the sender's member list. Older releases omit it. */
+      checksum: z.int().nonnegative().optional(),
+    }),
+  response: ignored,
+})
+
+type LinksRequest = RequestOf<typeof LINKS_METHOD>
+
 /**
  * Sends one announcement to a neighbour.
  * @throws operational errors
  */
-type SendAnnouncement = (nodeId: string, body: unknown) => Promise<unknown>
+type SendAnnouncement = (nodeId: string, body: LinksRequest) => Promise<unknown>
 
 interface LinkStatesComponents {
   readonly clock: Clock
@@ -61,19 +85,9 @@ interface LinkStatesComponents {
   readonly send: SendAnnouncement
 }
 
-interface Announcement {
-  readonly epoch: string
-  readonly sequence: number
-  /**
-   * `only` means that the sender is linked to exactly the members in `ids`, and `allBut` that it is
-   * linked to all members except those.
-   */
-  readonly kind: 'only' | 'allBut'
+interface Announcement extends Omit<LinksRequest, 'ids' | 'relayed'> {
   readonly ids: ReadonlySet<string>
-  /** The members that the sender reaches through a relay, each with the first relay. */
   readonly relayed: ReadonlyMap<string, string>
-  /** A checksum of the sender's member list. Older releases omit it. */
-  readonly checksum: number | undefined
 }
 
 const NONE_RELAYED: ReadonlyMap<string, string> = new Map()
@@ -136,12 +150,9 @@ export class LinkStates {
     else this.#schedule(Math.max(ANNOUNCE_COALESCE_MS, this.#gapMs - sinceMs))
   }
 
-  /**
-   * Records an announcement. Returns false if a newer one has already arrived.
-   * @throws INVALID_ARGUMENT
-   */
-  record(nodeId: string, body: unknown): boolean {
-    const announcement = decodeAnnouncement(body)
+  /** Records an announcement. Returns false if a newer one has already arrived. */
+  record(nodeId: string, body: LinksRequest): boolean {
+    const announcement = { ...body, ids: new Set(body.ids), relayed: new Map(body.relayed) }
     const previous = this.#announcements.get(nodeId)
     const stale =
       previous?.epoch === announcement.epoch && previous.sequence >= announcement.sequence
@@ -211,7 +222,7 @@ export class LinkStates {
     }
   }
 
-  async #send(id: string, body: { readonly sequence: number }): Promise<void> {
+  async #send(id: string, body: LinksRequest): Promise<void> {
     try {
       await this.#components.send(id, body)
     } catch (error) {
@@ -226,14 +237,16 @@ export class LinkStates {
     }
   }
 
-  #describe(listed: readonly Neighbour[]): object {
+  #describe(listed: readonly Neighbour[]): Omit<LinksRequest, 'epoch' | 'sequence'> {
     const direct = idsOf(listed.filter(({ via }) => via === undefined))
     const missing = [...this.#members.ids.difference(direct)]
-    const links =
+    const links: Pick<LinksRequest, 'kind' | 'ids' | 'checksum'> =
       missing.length <= direct.size
         ? { kind: 'allBut', ids: missing.toSorted(), checksum: this.#members.checksum }
         : { kind: 'only', ids: [...direct].toSorted().slice(0, ANNOUNCED_IDS_MAX) }
-    const relayed = listed.flatMap(({ nodeId, via }) => (via === undefined ? [] : [[nodeId, via]]))
+    const relayed = listed.flatMap(({ nodeId, via }) =>
+      via === undefined ? [] : [[nodeId, via] as const],
+    )
     return relayed.length === 0 ? links : { ...links, relayed: relayed.slice(0, ANNOUNCED_IDS_MAX) }
   }
 }
@@ -244,29 +257,4 @@ function idsOf(neighbours: readonly Neighbour[]): ReadonlySet<string> {
 
 function isListed({ isSuspected = false }: Neighbour): boolean {
   return !isSuspected
-}
-
-function decodeAnnouncement(body: unknown): Announcement {
-  const fields = asFields(body)
-  const { kind, ids, relayed = [] } = fields
-  if (kind !== 'only' && kind !== 'allBut') {
-    throw new SwarmError('INVALID_ARGUMENT', 'announcement: unknown kind')
-  }
-  return {
-    epoch: stringField(fields, 'epoch'),
-    sequence: integerField(fields, 'sequence'),
-    kind,
-    ids: new Set(decodeList(ids).filter((id) => typeof id === 'string')),
-    checksum: fields['checksum'] === undefined ? undefined : integerField(fields, 'checksum'),
-    relayed: new Map(decodeList(relayed).filter(isIdPair)),
-  }
-}
-
-function decodeList(value: unknown): readonly unknown[] {
-  if (Array.isArray(value) && value.length <= ANNOUNCED_IDS_MAX) return value
-  throw new SwarmError('INVALID_ARGUMENT', 'announcement: the node list is malformed or too long')
-}
-
-function isIdPair(value: unknown): value is readonly [string, string] {
-  return Array.isArray(value) && value.length === 2 && value.every((id) => typeof id === 'string')
 }

@@ -3,8 +3,9 @@
  * node takes part only if it can verify the path: the node is at the stated position, the previous
  * entry is its authenticated caller, and no node appears twice.
  */
+import * as z from 'zod'
 import { SwarmError } from '../../base/errors.ts'
-import { asFields, integerField } from '../streams/control-message.ts'
+import { meshStream } from '../../base/mesh-method.ts'
 
 /** Maximum number of relays in a path. Each costs two links, plus CPU and memory. */
 const RELAYS_MAX = 2
@@ -17,6 +18,13 @@ export interface TunnelPosition {
   readonly at: number
 }
 
+/** The stream between two hops of a tunnel. */
+export const TUNNEL_STREAM = meshStream({
+  name: 'mesh.tunnel',
+  callers: 'members',
+  header: () => z.object({ path: z.array(z.string()), at: z.int() }),
+})
+
 /** The authenticated IDs of this node and its caller. */
 interface Hop {
   readonly self: string
@@ -24,13 +32,10 @@ interface Hop {
 }
 
 /**
- * Parses and validates the header of a tunnel's stream.
- * @throws INVALID_ARGUMENT (malformed, too long, a loop), PERMISSION_DENIED (wrong caller)
+ * Checks that this node may take part in a tunnel.
+ * @throws INVALID_ARGUMENT (too long, a loop), PERMISSION_DENIED (wrong caller)
  */
-export function parsePosition(header: unknown, { self, caller }: Hop): TunnelPosition {
-  const fields = asFields(header)
-  const path = parseIds(fields['path'])
-  const at = integerField(fields, 'at')
+export function checkPosition({ path, at }: TunnelPosition, { self, caller }: Hop): void {
   if (path.length > RELAYS_MAX + 2) {
     throw new SwarmError('INVALID_ARGUMENT', `tunnel: more than ${RELAYS_MAX} relays`)
   }
@@ -49,12 +54,4 @@ export function parsePosition(header: unknown, { self, caller }: Hop): TunnelPos
       'tunnel: the caller is not the previous hop in the path',
     )
   }
-  return { path, at }
-}
-
-function parseIds(value: unknown): readonly string[] {
-  if (Array.isArray(value) && value.every((id): id is string => typeof id === 'string')) {
-    return value
-  }
-  throw new SwarmError('INVALID_ARGUMENT', 'tunnel: the path is not a list of node IDs')
 }

@@ -3,9 +3,10 @@ import test from 'ava'
 import { until } from '../../base/testing/until.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { components, pause } from '../testing/swarm.ts'
-import { ANNOUNCED_IDS_MAX, LinkStates, type Neighbour } from './link-states.ts'
-import { parsePosition } from './path.ts'
+import { ANNOUNCED_IDS_MAX, LinkStates, type Neighbour, LINKS_METHOD } from './link-states.ts'
+import { TUNNEL_STREAM, checkPosition } from './path.ts'
 import { RouteFinder } from './route-finder.ts'
+import { parseBody } from '../../base/mesh-method.ts'
 
 function neighbour(nodeId: string, rttMs = 1, sessionId = '1'): Neighbour {
   return { nodeId, sessionId, rttMs }
@@ -85,7 +86,7 @@ test('a lost announcement is resent', async (t) => {
 test('an announcement lasts until it is replaced or the link closes, and excludes its sender', (t) => {
   const net = createFixture(['b', 'c', 'd'])
   net.neighbours = [neighbour('b')]
-  const announcement = { epoch: 'x', sequence: 2, kind: 'allBut', ids: ['d'] }
+  const announcement = { epoch: 'x', sequence: 2, kind: 'allBut', ids: ['d'] } as const
   t.true(net.links.record('b', announcement))
   t.true(net.links.claims('b', 'c'))
   t.false(net.links.claims('b', 'd'))
@@ -105,7 +106,9 @@ test('an announcement lasts until it is replaced or the link closes, and exclude
   net.links.changed()
   t.false(net.links.claims('b', 'd'))
   const ids = Array.from({ length: ANNOUNCED_IDS_MAX + 1 }, String)
-  t.throws(() => net.links.record('b', { ...announcement, ids }), { code: 'INVALID_ARGUMENT' })
+  t.throws(() => parseBody(LINKS_METHOD.request, { ...announcement, ids }, 'links'), {
+    code: 'INVALID_ARGUMENT',
+  })
   net.links.close()
 })
 
@@ -135,8 +138,12 @@ test('the nearest relay is preferred, failed ones are skipped, then two relays a
 })
 
 test('a node accepts only a path in which it follows its caller', (t) => {
-  const hop = { self: 'b', caller: 'a' }
-  t.deepEqual(parsePosition({ path: ['a', 'b', 'c'], at: 1 }, hop), {
+  const parsePosition = (header: unknown): unknown => {
+    const position = parseBody(TUNNEL_STREAM.header, header, 'header')
+    checkPosition(position, { self: 'b', caller: 'a' })
+    return position
+  }
+  t.deepEqual(parsePosition({ path: ['a', 'b', 'c'], at: 1 }), {
     path: ['a', 'b', 'c'],
     at: 1,
   })
@@ -151,8 +158,8 @@ test('a node accepts only a path in which it follows its caller', (t) => {
     { path: ['a', 'b', 'c'] },
     null,
   ]) {
-    t.throws(() => parsePosition(header, hop), { code: 'INVALID_ARGUMENT' }, JSON.stringify(header))
+    t.throws(() => parsePosition(header), { code: 'INVALID_ARGUMENT' }, JSON.stringify(header))
   }
   const wrongCaller = { path: ['x', 'b', 'c'], at: 1 }
-  t.throws(() => parsePosition(wrongCaller, hop), { code: 'PERMISSION_DENIED' })
+  t.throws(() => parsePosition(wrongCaller), { code: 'PERMISSION_DENIED' })
 })

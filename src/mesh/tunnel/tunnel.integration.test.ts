@@ -8,14 +8,18 @@ import { FaultyLinks } from '../testing/faulty-links.ts'
 import { rejectionOf, pause } from '../testing/swarm.ts'
 import { TUNNELS_PER_PEER_MAX } from './relay.ts'
 import { AVOID_MS } from './route-finder.ts'
-import { TUNNEL_STREAM, TUNNEL_TIMEOUT_MS } from './tunnels.ts'
+import { TUNNEL_TIMEOUT_MS } from './tunnels.ts'
+import { unchecked } from '../../base/testing/mesh-methods.ts'
+import { TUNNEL_STREAM } from './path.ts'
 
 const [A, B, C, D] = [0, 1, 2, 3] as const
 const MIB = 1024 * 1024
 
 function serveWhoAmI(meshes: readonly MeshHost[]): void {
   for (const mesh of meshes) {
-    mesh.handle('who', (body, from) => Promise.resolve({ body, from, me: mesh.self.nodeId }))
+    mesh.handle(unchecked('who'), (body, from) =>
+      Promise.resolve({ body, from, me: mesh.self.nodeId }),
+    )
   }
 }
 
@@ -31,7 +35,7 @@ test.serial(
       [A, C],
       [C, A],
     ] as const) {
-      const response = await net.mesh(from).request(net.id(to), 'who', from)
+      const response = await net.mesh(from).request(net.id(to), unchecked('who'), from)
       t.deepEqual(response, { body: from, from: net.id(from), me: net.id(to) })
     }
   },
@@ -56,7 +60,7 @@ test.serial('20 MB reach a slow reader intact, and the writer waits for it', asy
   const received = Promise.withResolvers<string>()
   let readBytes = 0
   const gate = Promise.withResolvers<void>()
-  net.mesh(C).handleStream('take', async (_header, stream) => {
+  net.mesh(C).handleStream(unchecked('take'), async (_header, stream) => {
     const hash = createHash('sha256')
     for await (const chunk of stream.source) {
       if (readBytes === 0) await gate.promise
@@ -67,7 +71,7 @@ test.serial('20 MB reach a slow reader intact, and the writer waits for it', asy
   })
   net.join()
   await until(() => net.path(A, C) === B)
-  const stream = await net.mesh(A).openStream(net.id(C), 'take', null)
+  const stream = await net.mesh(A).openStream(net.id(C), unchecked('take'), null)
   const block = Buffer.from(systemRandom.bytes(MIB))
   const hash = createHash('sha256')
   let writtenBytes = 0
@@ -103,7 +107,7 @@ test.serial('a relay that dies silently is replaced by another', async (t) => {
   net.setNode(relay, 'blackhole')
   // Until C has noticed too, it may close the new tunnel as a duplicate.
   await until(() => net.path(A, C) === other && net.path(C, A) === other)
-  const response = await net.mesh(A).request(net.id(C), 'who', 1)
+  const response = await net.mesh(A).request(net.id(C), unchecked('who'), 1)
   t.deepEqual(response, { body: 1, from: net.id(A), me: net.id(C) })
 })
 
@@ -111,7 +115,7 @@ test.serial(
   'a restored direct link takes over from the tunnel without losing a request',
   async (t) => {
     await using net = await FaultyLinks.create(3, [[A, C]])
-    net.mesh(C).handle('slow', async (body) => {
+    net.mesh(C).handle(unchecked('slow'), async (body) => {
       await pause(40)
       return body
     })
@@ -128,7 +132,7 @@ test.serial(
         const number = requests
         const response = await net
           .mesh(A)
-          .request(net.id(C), 'slow', number)
+          .request(net.id(C), unchecked('slow'), number)
           .catch((error: Error) => error)
         if (response !== number) failures.push(response as Error)
       }
@@ -156,7 +160,7 @@ test.serial('a broken link is replaced by a tunnel on both ends', async (t) => {
   await until(() => net.path(A, B) === 'direct')
   net.set([A, C], 'down')
   await until(() => net.path(A, C) === B && net.path(C, A) === B)
-  t.like(await net.mesh(A).request(net.id(C), 'who', 1), { me: net.id(C) })
+  t.like(await net.mesh(A).request(net.id(C), unchecked('who'), 1), { me: net.id(C) })
 })
 
 test.serial(
@@ -195,8 +199,14 @@ test.serial('a tunnel can pass through two relays', async (t) => {
   serveWhoAmI(net.meshes)
   net.join()
   await until(() => net.path(A, D) === B && net.path(D, A) === C)
-  t.like(await net.mesh(A).request(net.id(D), 'who', 1), { from: net.id(A), me: net.id(D) })
-  t.like(await net.mesh(D).request(net.id(A), 'who', 1), { from: net.id(D), me: net.id(A) })
+  t.like(await net.mesh(A).request(net.id(D), unchecked('who'), 1), {
+    from: net.id(A),
+    me: net.id(D),
+  })
+  t.like(await net.mesh(D).request(net.id(A), unchecked('who'), 1), {
+    from: net.id(D),
+    me: net.id(A),
+  })
 })
 
 test.serial('a non-member can neither use a relay nor be reached through one', async (t) => {
@@ -294,16 +304,16 @@ for (const [kind, disconnected] of [
     )
     const lost: string[] = []
     local.onPeer(({ nodeId, reachable }) => reachable || lost.push(nodeId))
-    await local.request(net.id(C), 'who', new Uint8Array(MIB / 16))
+    await local.request(net.id(C), unchecked('who'), new Uint8Array(MIB / 16))
     // Only direct connections have statistics. Counting connections is not enough for them, because
     // a third connection could also come from a late initial dial.
     const usesNewConnection = () => (local.measure(net.id(C))?.sentBytes ?? MIB) < MIB / 16
     await until(async () => {
-      await local.request(net.id(C), 'who', null)
+      await local.request(net.id(C), unchecked('who'), null)
       return kind === 'direct' ? usesNewConnection() : local.connectionCount() > 2
     })
     await until(isSettled)
-    await local.request(net.id(C), 'who', null)
+    await local.request(net.id(C), unchecked('who'), null)
     t.deepEqual(lost, [])
     t.is(net.path(A, C), expectedPath)
     if (kind === 'direct') t.true(usesNewConnection(), 'the new connection is kept')

@@ -12,25 +12,27 @@
  * memory.
  */
 import type { Connection, MultiaddrConnection } from '@libp2p/interface'
+import * as z from 'zod'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError, errorText } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
-import { asFields, stringField } from '../streams/control-message.ts'
 import { deadline } from '../../base/deadline.ts'
 import { UPGRADE_TIMEOUT_MS } from '../transport/host.ts'
-import type { Duplex, Mesh, RequestOptions } from '../ports.ts'
-import { LinkStates, type Neighbour } from './link-states.ts'
-import { parsePosition, type TunnelPosition } from './path.ts'
+import type { Duplex, Mesh } from '../ports.ts'
+import { LinkStates, type Neighbour, LINKS_METHOD } from './link-states.ts'
+import { type TunnelPosition, TUNNEL_STREAM, checkPosition } from './path.ts'
 import { Relay } from './relay.ts'
 import { QUERY_TIMEOUT_MS, RELAYS_PER_RESPONSE_MAX, RouteFinder } from './route-finder.ts'
 import { TunnelWire } from './tunnel-wire.ts'
+import { meshMethod } from '../../base/mesh-method.ts'
 
-/** Method of the stream between two hops of a tunnel. */
-export const TUNNEL_STREAM = 'mesh.tunnel'
-/** Method that announces the caller's links. */
-const LINKS_METHOD = 'mesh.links'
 /** Method that asks which neighbours have a link to a given member. */
-const RELAYS_METHOD = 'mesh.relays'
+const RELAYS_METHOD = meshMethod({
+  name: 'mesh.relays',
+  callers: 'members',
+  request: () => z.object({ target: z.string() }),
+  response: () => z.array(z.string()),
+})
 /** Timeout for a tunnel's handshake, across all hops. */
 export const TUNNEL_TIMEOUT_MS = 4_000
 
@@ -46,14 +48,9 @@ export interface TunnelTransport extends Pick<Mesh, 'handle' | 'handleStream'> {
    * Like the mesh's method, but never opens a link or keeps one from being released.
    * @throws UNAVAILABLE if there is no session
    */
-  request(nodeId: string, method: string, body: unknown, options: RequestOptions): Promise<unknown>
+  readonly request: Mesh['request']
   /** Like `request`, and uses only a direct session. */
-  openStream(
-    nodeId: string,
-    method: string,
-    header: unknown,
-    options: RequestOptions,
-  ): Promise<Duplex>
+  readonly openStream: Mesh['openStream']
 }
 
 /** Upgrades tunnel wires to libp2p connections. */
@@ -137,18 +134,17 @@ export class Tunnels {
     const { transport } = this.#components
     transport.handle(LINKS_METHOD, (body, from) => {
       if (this.links.record(from, body)) this.#components.onLinksChanged(from)
-      return Promise.resolve(null)
+      return null
     })
-    transport.handle(RELAYS_METHOD, (body, from) => {
-      const target = stringField(asFields(body), 'target')
+    transport.handle(RELAYS_METHOD, ({ target }, from) => {
       const relays = this.#routes.relaysTo(target).filter((id) => id !== from)
-      return Promise.resolve(relays.slice(0, RELAYS_PER_RESPONSE_MAX))
+      return relays.slice(0, RELAYS_PER_RESPONSE_MAX)
     })
     transport.handleStream(TUNNEL_STREAM, (header, stream) => this.#onStream(header, stream))
   }
 
-  async #onStream(header: unknown, stream: Duplex): Promise<void> {
-    const position = parsePosition(header, { self: this.#self, caller: stream.nodeId })
+  async #onStream(position: TunnelPosition, stream: Duplex): Promise<void> {
+    checkPosition(position, { self: this.#self, caller: stream.nodeId })
     if (position.at < position.path.length - 1) await this.relay.forward(position, stream)
     else await this.#accept(position, stream)
   }
@@ -196,10 +192,9 @@ export class Tunnels {
     const { transport } = this.#components
     const options = { timeoutMs: QUERY_TIMEOUT_MS }
     const response = await transport.request(neighbour, RELAYS_METHOD, { target }, options)
-    if (!Array.isArray(response)) return []
     return response
       .slice(0, RELAYS_PER_RESPONSE_MAX)
-      .filter((id) => typeof id === 'string' && transport.peerIdOf(id) !== undefined)
+      .filter((id) => transport.peerIdOf(id) !== undefined)
   }
 
   #peerIdOf(nodeId: string | undefined): string {

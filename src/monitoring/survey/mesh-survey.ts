@@ -3,29 +3,21 @@
  * asking, and only over a link that is already up. Each response or failure is reused for a while,
  * so the traffic does not depend on how many clients there are or how often they poll.
  */
+import { createHash } from 'node:crypto'
 import type { Aged, LinkReading, NodeSurvey, StorageReading } from './interfaces.ts'
 import { BoundedMap } from '../../base/bounded-map.ts'
 import type { Clock } from '../../base/clock.ts'
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import type { Images } from '../../image/ports.ts'
 import type { MeshHost } from '../../mesh/mesh.ts'
 import { isMetered } from '../../store/specs/node-labels.ts'
 import type { StoreView } from '../../store/view.ts'
-import { SURVEY_METHOD } from '../survey-method.ts'
-import { assertManager, explainFailure } from '../usage/mesh-usage.ts'
+import { IMAGES_MAX, NAMES_MAX, TRANSFERS_MAX } from '../survey-method.ts'
+import { LINKS_SURVEY, STORAGE_SURVEY, type SURVEY_METHOD } from '../survey-method.ts'
+import { explainFailure } from '../usage/mesh-usage.ts'
 import { LocalLinks } from './local-links.ts'
-import {
-  decodeLinks,
-  decodeRequest,
-  decodeStorage,
-  encodeStorage,
-  fingerprint,
-  IMAGES_MAX,
-  NAMES_MAX,
-  TRANSFERS_MAX,
-  type SurveyRequest,
-} from './survey-messages.ts'
 import { diskUsage } from '../../host/disk-space.ts'
+import type { MeshMethod, RequestOf, ResponseOf } from '../../base/mesh-method.ts'
 
 /** Allows for a satellite link, without letting one node hold up the others for long. */
 const TIMEOUT_MS = 3_000
@@ -65,12 +57,13 @@ export class MeshSurvey implements NodeSurvey {
     this.#localLinks = new LocalLinks(components.mesh, components.clock)
   }
 
-  /** Answers a manager's request. @throws PERMISSION_DENIED, INVALID_ARGUMENT */
-  async answer(body: unknown, from: string): Promise<unknown> {
-    assertManager(this.#components.store, from)
-    const request = decodeRequest(body)
+  /** Leaves out the list of images if the caller already has it. */
+  async answer(
+    request: RequestOf<typeof SURVEY_METHOD>,
+  ): Promise<ResponseOf<typeof SURVEY_METHOD>> {
     if (request.topic === 'links') return this.#localLinks.read()
-    return encodeStorage(await this.#localStorage(), request.knownImages)
+    const { images, ...rest } = await this.#localStorage()
+    return fingerprint(images) === request.knownImages ? rest : { ...rest, images }
   }
 
   async links(nodeId: string): Promise<Aged<readonly LinkReading[]>> {
@@ -78,7 +71,9 @@ export class MeshSurvey implements NodeSurvey {
     const nodeCount = this.#components.store.list('nodes').length
     const reuseMs = Math.max(REUSE_MS, nodeCount * REUSE_PER_NODE_MS)
     return await this.#reuse(this.#links, { nodeId, reuseMs }, async () => {
-      return decodeLinks(await this.#request(nodeId, { topic: 'links' }))
+      const links = await this.#request(nodeId, LINKS_SURVEY, { topic: 'links' })
+      // A worker's response is not trusted, so keep only one reading for each peer.
+      return [...new Map(links.map((link) => [link.nodeId, link])).values()]
     })
   }
 
@@ -86,11 +81,11 @@ export class MeshSurvey implements NodeSurvey {
     if (nodeId === this.#components.nodeId) return { reading: await this.#localStorage(), ageMs: 0 }
     return await this.#reuse(this.#storage, { nodeId, reuseMs: REUSE_MS }, async () => {
       const known = this.#images.get(nodeId) ?? []
-      const body = await this.#request(nodeId, {
+      const body = await this.#request(nodeId, STORAGE_SURVEY, {
         topic: 'storage',
         knownImages: fingerprint(known),
       })
-      const reading = decodeStorage(body, known)
+      const reading = { ...body, images: body.images ?? known }
       this.#images.set(nodeId, reading.images)
       return reading
     })
@@ -123,12 +118,26 @@ export class MeshSurvey implements NodeSurvey {
   }
 
   /** Other clients may share the response, so no client's signal can cancel the request. */
-  #request(nodeId: string, request: SurveyRequest): Promise<unknown> {
+  #request<Request extends { readonly topic: string }, Response>(
+    nodeId: string,
+    method: MeshMethod<Request, Response>,
+    request: Request,
+  ): Promise<Response> {
     const options = { timeoutMs: TIMEOUT_MS, isIncidental: true }
     return this.#components.mesh
-      .request(nodeId, SURVEY_METHOD, request, options)
-      .catch((error: unknown) => explainFailure(error, request.topic))
+      .request(nodeId, method, request, options)
+      .catch((error: unknown) => {
+        if (!isSwarmError(error, 'INVALID_ARGUMENT')) explainFailure(error, request.topic)
+        throw new SwarmError('INVALID_ARGUMENT', 'its response is invalid')
+      })
   }
+}
+
+function fingerprint(images: StorageReading['images']): string {
+  const text = JSON.stringify(
+    images.map(({ digest, tags, sizeBytes }) => [digest, tags, sizeBytes]),
+  )
+  return createHash('sha256').update(text).digest('base64url').slice(0, 16)
 }
 
 /** Reads this node's disk space, its images and the images that it is fetching. */

@@ -12,10 +12,10 @@ import type { ImageFetch } from '../../image/ports.ts'
 import type { LinkStats, MeshHost } from '../../mesh/mesh.ts'
 import type { PeerState } from '../../mesh/ports.ts'
 import { connectAll, loopbackMesh, waitUntilConnected } from '../../mesh/testing/swarm.ts'
-import { SURVEY_METHOD } from '../survey-method.ts'
+import { SURVEY_METHOD, IMAGES_MAX } from '../survey-method.ts'
 import { LocalLinks } from './local-links.ts'
 import { MeshSurvey } from './mesh-survey.ts'
-import { IMAGES_MAX } from './survey-messages.ts'
+import { unchecked } from '../../base/testing/mesh-methods.ts'
 
 /** A clock that stands still until a test moves it. It is ahead of any connection's start. */
 function stoppedClock(): Clock & { nowMs: number } {
@@ -47,6 +47,7 @@ async function startSwarm(t: ExecutionContext, names: readonly string[]) {
   for (const hostname of ['goose', ...names]) {
     const started = await loopbackMesh()
     t.teardown(() => started.close())
+    started.setManagerCheck((caller) => caller === id('goose'))
     meshes.set(hostname, started)
     const nodeId = id(hostname)
     const role = hostname === 'goose' ? 'manager' : 'worker'
@@ -57,9 +58,10 @@ async function startSwarm(t: ExecutionContext, names: readonly string[]) {
   connectAll([...meshes.values()])
   await waitUntilConnected([...meshes.values()])
   const serve = (name: string): void =>
-    mesh(name).handle(SURVEY_METHOD, async (body, from) => {
-      responses.push(await surveys.get(name)?.answer(body, from))
-      return responses.at(-1)
+    mesh(name).handle(SURVEY_METHOD, async (request) => {
+      const response = await defined(surveys.get(name), name).answer(request)
+      responses.push(response)
+      return response
     })
   const get = (path: string) => send(socketPath, { path })
   const links = async () => (await get('/skein/mesh')).json() as MeshReport
@@ -83,7 +85,7 @@ test('a manager reports each link once, including those between workers', async 
 
 test('nodes that run an older release, send nonsense or are gone are named', async (t) => {
   const { mesh, id, links, storage } = await startSwarm(t, ['old', 'odd', 'gone'])
-  mesh('odd').handle(SURVEY_METHOD, () => Promise.resolve([{ nodeId: 1 }]))
+  mesh('odd').handle(unchecked(SURVEY_METHOD.name), () => Promise.resolve([{ nodeId: 1 }]))
   await mesh('gone').close()
   await until(() => mesh('goose').peer(id('gone'))?.reachable === false)
   const { Links, Warnings } = await links()
@@ -147,9 +149,12 @@ test('a worker reports only on itself, and answers only managers', async (t) => 
   await t.throwsAsync(mesh('b').request(id('a'), SURVEY_METHOD, { topic: 'links' }), {
     code: 'PERMISSION_DENIED',
   })
-  await t.throwsAsync(mesh('goose').request(id('a'), SURVEY_METHOD, { topic: 'keys' }), {
-    code: 'INVALID_ARGUMENT',
-  })
+  await t.throwsAsync(
+    mesh('goose').request(id('a'), unchecked(SURVEY_METHOD.name), { topic: 'keys' }),
+    {
+      code: 'INVALID_ARGUMENT',
+    },
+  )
   swarm.setControlAvailable(false)
   const { Links, Warnings } = await links()
   t.is(Links.length, 2)

@@ -9,11 +9,7 @@ import type { Mesh } from '../../mesh/ports.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { UsageHistory } from './history.ts'
 import type { LocalUsage } from './local-usage.ts'
-import { decodeHistory, decodeHistoryQuery, decodeReading } from './usage-messages.ts'
-import { decodeServiceIds, encodeHistory } from './usage-messages.ts'
-
-const READ_METHOD = 'usage.read'
-const HISTORY_METHOD = 'usage.history'
+import { HISTORY_METHOD, READ_METHOD, decodeHistory, encodeHistory } from './usage-messages.ts'
 
 /** Allows for a satellite link, without letting one node hold up a live view for long. */
 const READ_TIMEOUT_MS = 5_000
@@ -41,15 +37,9 @@ export class MeshUsage implements SwarmUsage {
   }
 
   /** Answers the requests of the swarm's managers. */
-  serve({ mesh, store }: Member): void {
-    mesh.handle(READ_METHOD, async (body, from) => {
-      assertManager(store, from)
-      return await this.#components.local.read(decodeServiceIds(body))
-    })
-    mesh.handle(HISTORY_METHOD, async (body, from) => {
-      assertManager(store, from)
-      return encodeHistory(await this.#localHistory(decodeHistoryQuery(body)))
-    })
+  serve({ mesh }: Member): void {
+    mesh.handle(READ_METHOD, ({ serviceIds }) => this.#components.local.read(serviceIds))
+    mesh.handle(HISTORY_METHOD, async (query) => encodeHistory(await this.#localHistory(query)))
   }
 
   async read(nodeId: string, { serviceIds, signal }: ReadingOptions): Promise<NodeReading> {
@@ -57,7 +47,7 @@ export class MeshUsage implements SwarmUsage {
     if (member === undefined) return await this.#components.local.read(serviceIds)
     const options = { signal, timeoutMs: READ_TIMEOUT_MS }
     const request = member.mesh.request(nodeId, READ_METHOD, { serviceIds }, options)
-    const reading = decodeReading(await request.catch(explainUsageFailure))
+    const reading = await request.catch(explainUsageFailure)
     // A node may only report on its own tasks.
     const containers = reading.containers.filter(({ id, serviceId }) => {
       const task = member.store.get('tasks', id)
@@ -88,12 +78,6 @@ export class MeshUsage implements SwarmUsage {
     if (member !== undefined) return member.nodeId === nodeId ? undefined : member
     throw new SwarmError('NOT_SWARM_MEMBER', 'this node is no longer part of a swarm')
   }
-}
-
-/** @throws PERMISSION_DENIED */
-export function assertManager(store: Pick<StoreView, 'get'>, nodeId: string): void {
-  if (store.get('nodes', nodeId)?.spec.Role === 'manager') return
-  throw new SwarmError('PERMISSION_DENIED', `node ${nodeId} is not a manager`)
 }
 
 /** Rethrows a failed request without the mesh's message, which names node IDs and methods. */

@@ -1,88 +1,79 @@
-/** Validates the mesh messages that carry measurements. A worker's response is not trusted. */
-import { FIGURES, GROUPINGS, RESOLUTIONS, TOTALS } from './interfaces.ts'
-import type { HistoryQuery, NodeHistory, NodeReading, Series } from './interfaces.ts'
+/** The mesh methods that carry measurements. A worker's response is not trusted. */
+import * as z from 'zod'
+import { FIGURES, GROUPINGS, RESOLUTIONS } from './interfaces.ts'
+import type { HistoryQuery, NodeHistory, NodeReading } from './interfaces.ts'
 import { SwarmError } from '../../base/errors.ts'
-import { byteArray, fields, identifier, listOf } from '../../store/transactions/shape.ts'
-import { maybe, natural, oneOf, text } from '../../store/transactions/shape.ts'
-import type { Rule } from '../../store/transactions/shape.ts'
 import { SERIES_MAX } from './history.ts'
+import { absentOr, bytes, meshMethod, type ResponseOf } from '../../base/mesh-method.ts'
 
 const POINTS_MAX = Math.max(...RESOLUTIONS.map(({ points }) => points))
 
-const amount: Rule = (value) =>
-  Number.isFinite(value) && Number(value) >= 0 ? undefined : 'is not a non-negative number'
+const amount = (): z.ZodNumber => z.number().nonnegative()
+const identifier = (): z.ZodString => z.string().min(1).max(64)
 
-const USAGE = {
-  cpuNs: amount,
-  memoryBytes: amount,
-  memoryLimitBytes: amount,
-  receivedBytes: amount,
-  sentBytes: amount,
-  readBytes: amount,
-  writtenBytes: amount,
+function readingSchema(): z.ZodType<NodeReading> {
+  const usage = z.object({
+    cpuNs: amount(),
+    memoryBytes: amount(),
+    memoryLimitBytes: amount(),
+    receivedBytes: amount(),
+    sentBytes: amount(),
+    readBytes: amount(),
+    writtenBytes: amount(),
+  })
+  const host = { processors: amount().int(), diskUsedBytes: amount(), diskSizeBytes: amount() }
+  const names = { id: identifier(), name: z.string(), slot: z.string(), serviceId: z.string() }
+  return z.object({
+    atMs: amount(),
+    host: absentOr(usage.extend(host)),
+    containers: z.array(usage.extend({ ...names, ageMs: absentOr(amount()) })),
+  })
 }
-const serviceIds = maybe(listOf(identifier))
 
-const READING_REQUEST = fields({ serviceIds })
-const READING = fields({
-  atMs: amount,
-  host: maybe(
-    fields({ ...USAGE, processors: natural, diskUsedBytes: amount, diskSizeBytes: amount }),
-  ),
-  containers: listOf(
-    fields({
-      ...USAGE,
-      id: identifier,
-      ageMs: maybe(amount),
-      name: text,
-      slot: text,
-      serviceId: text,
+export const READ_METHOD = meshMethod({
+  name: 'usage.read',
+  callers: 'managers',
+  request: () => z.object({ serviceIds: absentOr(z.array(identifier())) }),
+  response: readingSchema,
+})
+
+export const HISTORY_METHOD = meshMethod({
+  name: 'usage.history',
+  callers: 'managers',
+  request: () =>
+    z.object({
+      by: z.enum(GROUPINGS),
+      stepMinutes: amount().int(),
+      points: amount().int().max(POINTS_MAX),
+      serviceIds: absentOr(z.array(identifier())),
     }),
-  ),
-})
-const HISTORY_QUERY = fields({
-  by: oneOf(GROUPINGS),
-  stepMinutes: natural,
-  points: (value) => natural(value) ?? (Number(value) > POINTS_MAX ? 'is too large' : undefined),
-  serviceIds,
-})
-const totals = fields(Object.fromEntries(Object.keys(TOTALS).map((name) => [name, amount])))
-const HISTORY = fields({
-  series: listOf(fields({ serviceId: text, name: text, values: byteArray, totals })),
+  response: () => {
+    const totals = z.object({
+      ReceivedBytes: amount(),
+      SentBytes: amount(),
+      ReadBytes: amount(),
+      WrittenBytes: amount(),
+    })
+    const series = z.object({ serviceId: z.string(), name: z.string(), values: bytes(), totals })
+    return z.object({ series: z.array(series).max(SERIES_MAX), isComplete: z.boolean() })
+  },
 })
 
 /** A history in which each series' values are bytes. Every supported platform is little-endian. */
-interface EncodedHistory extends Omit<NodeHistory, 'series'> {
-  readonly series: readonly (Omit<Series, 'values'> & { readonly values: Uint8Array })[]
-}
-
-export function decodeServiceIds(body: unknown): readonly string[] | undefined {
-  check(READING_REQUEST(body))
-  return (body as Pick<HistoryQuery, 'serviceIds'>).serviceIds ?? undefined
-}
-
-export function decodeReading(body: unknown): NodeReading {
-  check(READING(body))
-  const { atMs, host, containers } = body as NodeReading
-  return { atMs, host: host ?? undefined, containers }
-}
-
-export function decodeHistoryQuery(body: unknown): HistoryQuery {
-  check(HISTORY_QUERY(body))
-  return body as HistoryQuery
-}
+type EncodedHistory = ResponseOf<typeof HISTORY_METHOD>
 
 export function encodeHistory({ series, isComplete }: NodeHistory): EncodedHistory {
   const encoded = series.map((one) => ({ ...one, values: new Uint8Array(one.values.buffer) }))
   return { series: encoded, isComplete }
 }
 
-export function decodeHistory(body: unknown, { points }: HistoryQuery): NodeHistory {
-  check(HISTORY(body))
-  const { series, isComplete } = body as EncodedHistory
+export function decodeHistory(
+  { series, isComplete }: EncodedHistory,
+  { points }: HistoryQuery,
+): NodeHistory {
   const sizeBytes = points * FIGURES.length * Float32Array.BYTES_PER_ELEMENT
-  if (series.length > SERIES_MAX || series.some(({ values }) => values.length !== sizeBytes)) {
-    check('has the wrong size')
+  if (series.some(({ values }) => values.length !== sizeBytes)) {
+    throw new SwarmError('INVALID_ARGUMENT', 'usage message: has the wrong size')
   }
   // The bytes are copied because they may not be aligned in the message's buffer.
   const decoded = series.map((one) => ({
@@ -90,8 +81,4 @@ export function decodeHistory(body: unknown, { points }: HistoryQuery): NodeHist
     values: new Float32Array(Uint8Array.from(one.values).buffer),
   }))
   return { series: decoded, isComplete }
-}
-
-function check(problem: string | undefined): void {
-  if (problem !== undefined) throw new SwarmError('INVALID_ARGUMENT', `usage message: ${problem}`)
 }

@@ -207,6 +207,7 @@ async function connect(t: ExecutionContext, workerReading: () => unknown) {
   const [manager, worker] = meshes.map((mesh, index) => {
     const member = { nodeId: mesh.self.nodeId, store, mesh }
     const local = { read: () => Promise.resolve(workerReading() as NodeReading) }
+    mesh.setManagerCheck((caller) => store.get('nodes', caller)?.spec.Role === 'manager')
     const usage = new MeshUsage({
       local,
       history: index === 1 ? history : undefined,
@@ -256,6 +257,6 @@ test('malformed readings and oversized queries are refused', async (t) => {
   }
   const query: HistoryQuery = { by: 'node', stepMinutes: 1, points: 1e9 }
   await t.throwsAsync(manager.usage.history(worker.id, query, signal), {
-    message: /points is too large/,
+    message: /at points \(Too big/,
   })
 })

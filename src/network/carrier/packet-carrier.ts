@@ -26,9 +26,13 @@ import {
 } from './packet-frame.ts'
 import { PacketQueue } from './packet-queue.ts'
 import type { ClockAndLog } from '../../base/components.ts'
+import { ignored, meshStream } from '../../base/mesh-method.ts'
 
-/** Name of the mesh streams that carry packets. */
-export const PACKETS_METHOD = 'network.packets'
+export const PACKETS_METHOD = meshStream({
+  name: 'network.packets',
+  callers: 'members',
+  header: ignored,
+})
 
 export interface CarrierComponents extends ClockAndLog {
   readonly native: Native

@@ -1,16 +1,21 @@
 /**
  * The `network.programmed` method, which asks a node whether its data plane has caught up to a
  * given store index. The request is `{ index }`. The node responds with its current index once it
- * has reached the requested one, or fails after a timeout. Any member may call the method. The mesh
- * authenticates the caller, but this module does not depend on the mesh.
+ * has reached the requested one, or fails after a timeout.
  */
+import * as z from 'zod'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { AppliedProgress } from './progress.ts'
 import { deadline } from '../../base/deadline.ts'
+import { meshMethod, type RequestOf } from '../../base/mesh-method.ts'
 
-/** Name of the mesh method. */
-export const PROGRAMMED_METHOD = 'network.programmed'
+export const PROGRAMMED_METHOD = meshMethod({
+  name: 'network.programmed',
+  callers: 'members',
+  request: () => z.object({ index: z.int().nonnegative() }),
+  response: () => z.object({ index: z.int().nonnegative() }),
+})
 
 /** How long a request may wait for this node to apply the entry and program the kernel. */
 export const RESPONSE_TIMEOUT_MS = 3_000
@@ -22,18 +27,7 @@ export const RESPONSE_TIMEOUT_MS = 3_000
 const PENDING_REQUESTS_MAX = 4_096
 
 /** The body of both the request and the response. */
-interface ProgressMessage {
-  readonly index: number
-}
-
-/** Decodes a request or a response. @throws INVALID_ARGUMENT */
-export function decodeProgressMessage(body: unknown): ProgressMessage {
-  if (typeof body === 'object' && body !== null && 'index' in body) {
-    const { index } = body
-    if (typeof index === 'number' && Number.isSafeInteger(index) && index >= 0) return { index }
-  }
-  throw new SwarmError('INVALID_ARGUMENT', `${PROGRAMMED_METHOD}: the message has no valid index`)
-}
+export type ProgressMessage = RequestOf<typeof PROGRAMMED_METHOD>
 
 /** Serves `network.programmed`. */
 export class ProgressServer {
@@ -53,9 +47,8 @@ export class ProgressServer {
     this.#localProgress = components.own
   }
 
-  /** @throws INVALID_ARGUMENT, UNAVAILABLE, RESOURCE_EXHAUSTED, TIMED_OUT, SHUTTING_DOWN */
-  async handle(body: unknown): Promise<ProgressMessage> {
-    const { index } = decodeProgressMessage(body)
+  /** @throws UNAVAILABLE, RESOURCE_EXHAUSTED, TIMED_OUT, SHUTTING_DOWN */
+  async handle({ index }: ProgressMessage): Promise<ProgressMessage> {
     const progress = this.#localProgress()
     if (progress === undefined) throw new SwarmError('UNAVAILABLE', 'network: not started yet')
     if (progress.index >= index) return { index: progress.index }

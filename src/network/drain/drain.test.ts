@@ -13,11 +13,17 @@ import {
   BATCH_WINDOW_MS,
   CONCURRENT_ROUNDS_MAX,
 } from './drain-barrier.ts'
-import { HUB_WAIT_MS } from './hub-progress.ts'
+import { HUB_WAIT_MS, PEERS_PROGRAMMED_METHOD } from './hub-progress.ts'
 import { CONCURRENT_REQUESTS_MAX, REQUEST_RETRY_MS, FALLBACK_DELAY_MS } from './peer-progress.ts'
 import type { DrainPeers } from './peer-progress.ts'
 import { Progress, combineProgress } from './progress.ts'
-import { RESPONSE_TIMEOUT_MS, ProgressServer } from './drain-request.ts'
+import {
+  RESPONSE_TIMEOUT_MS,
+  ProgressServer,
+  PROGRAMMED_METHOD,
+  type ProgressMessage,
+} from './drain-request.ts'
+import { parseBody } from '../../base/mesh-method.ts'
 
 const neverAborted = new AbortController().signal
 
@@ -138,7 +144,7 @@ test('a lagging node responds once it has caught up, or times out', async (t) =>
   t.is(await code, 'TIMED_OUT')
   t.is(clock.pending, 0)
   for (const body of [undefined, {}, { index: '3' }, { index: -1 }, { index: 1.5 }]) {
-    t.is(await errorCode(server.handle(body)), 'INVALID_ARGUMENT')
+    t.throws(() => parseBody(PROGRAMMED_METHOD.request, body, 'body'), { code: 'INVALID_ARGUMENT' })
   }
   const notStarted = new ProgressServer({ clock, own: () => undefined })
   t.is(await errorCode(notStarted.handle({ index: 0 })), 'UNAVAILABLE')
@@ -177,11 +183,10 @@ class FakePeers {
 
   request(
     nodeId: string,
-    body: unknown,
+    { index }: ProgressMessage,
     options: { readonly signal: AbortSignal },
-  ): Promise<unknown> {
-    const { index } = body as { readonly index: number }
-    const { promise, resolve, reject } = Promise.withResolvers<unknown>()
+  ): Promise<ProgressMessage> {
+    const { promise, resolve, reject } = Promise.withResolvers<ProgressMessage>()
     const close = (): void => void (this.open = this.open.filter((item) => item !== request))
     const request = {
       nodeId,
@@ -480,5 +485,7 @@ test('a timeout names the slow node behind a hub', async (t) => {
   t.true(await isSettled(waiting))
   t.deepEqual(warnings, [{ count: 1, nodes: ['n3'], index: 9 }])
   for (const body of [{ index: 1 }, { index: 1, nodeIds: [1] }, { nodeIds: [] }])
-    t.is(await errorCode(hubs[0].barrier.hubServer.handle(body)), 'INVALID_ARGUMENT')
+    t.throws(() => parseBody(PEERS_PROGRAMMED_METHOD.request, body, 'body'), {
+      code: 'INVALID_ARGUMENT',
+    })
 })

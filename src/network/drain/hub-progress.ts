@@ -10,16 +10,21 @@
  * - A hub never confirms a node because it has lost its link to that node. Only the caller decides
  *   that a node is unreachable.
  */
+import * as z from 'zod'
 import { delay, type Clock } from '../../base/clock.ts'
 import { deadline } from '../../base/deadline.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import { isRecord } from '../../store/plain-value.ts'
-import { RESPONSE_TIMEOUT_MS, decodeProgressMessage } from './drain-request.ts'
+import { RESPONSE_TIMEOUT_MS } from './drain-request.ts'
 import { FALLBACK_DELAY_MS, TRANSIENT_CODES } from './peer-progress.ts'
 import type { DrainPeers, PeerProgressTracker, ProgressQuery } from './peer-progress.ts'
+import { meshMethod, type RequestOf } from '../../base/mesh-method.ts'
 
-/** Name of the mesh method. */
-export const PEERS_PROGRAMMED_METHOD = 'network.peersProgrammed'
+export const PEERS_PROGRAMMED_METHOD = meshMethod({
+  name: 'network.peersProgrammed',
+  callers: 'members',
+  request: () => z.object({ index: z.int().nonnegative(), nodeIds: z.array(z.string()) }),
+  response: () => z.object({ nodeIds: z.array(z.string()) }),
+})
 
 /**
  * How long a hub waits before it reports the remaining nodes as unconfirmed. This is shorter than
@@ -39,7 +44,7 @@ export async function confirmThroughHub(
   const options = { signal, timeoutMs: RESPONSE_TIMEOUT_MS }
   try {
     const response = await peers.requestHub(hub, { index, nodeIds }, options)
-    const unconfirmed = new Set(decodeNodeIds(response))
+    const unconfirmed = new Set(response.nodeIds)
     return nodeIds.filter((nodeId) => unconfirmed.has(nodeId))
   } catch (error) {
     if (!isSwarmError(error)) throw error
@@ -61,9 +66,10 @@ export class HubProgressServer {
     this.#tracker = tracker
   }
 
-  /** @throws INVALID_ARGUMENT, RESOURCE_EXHAUSTED */
-  async handle(body: unknown): Promise<{ readonly nodeIds: readonly string[] }> {
-    const query = { ...decodeProgressMessage(body), nodeIds: decodeNodeIds(body) }
+  /** @throws RESOURCE_EXHAUSTED */
+  async handle(
+    query: RequestOf<typeof PEERS_PROGRAMMED_METHOD>,
+  ): Promise<{ readonly nodeIds: readonly string[] }> {
     if (this.#pendingRequests >= PENDING_REQUESTS_MAX) {
       throw new SwarmError(
         'RESOURCE_EXHAUSTED',
@@ -78,15 +84,4 @@ export class HubProgressServer {
       this.#pendingRequests -= 1
     }
   }
-}
-
-/** Decodes the node list of a request or a response. @throws INVALID_ARGUMENT */
-function decodeNodeIds(body: unknown): readonly string[] {
-  const nodeIds = isRecord(body) ? body['nodeIds'] : undefined
-  if (Array.isArray(nodeIds) && nodeIds.every((nodeId) => typeof nodeId === 'string'))
-    return nodeIds
-  throw new SwarmError(
-    'INVALID_ARGUMENT',
-    `${PEERS_PROGRAMMED_METHOD}: the message has no valid list of nodes`,
-  )
 }

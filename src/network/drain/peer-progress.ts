@@ -14,7 +14,7 @@
 import { addAbortListener } from 'node:events'
 import { delay, type Clock } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
-import { RESPONSE_TIMEOUT_MS, decodeProgressMessage } from './drain-request.ts'
+import { RESPONSE_TIMEOUT_MS, type ProgressMessage } from './drain-request.ts'
 
 /**
  * Limit on in-flight requests across all nodes. A request to a dead node fails when the connection
@@ -35,9 +35,17 @@ export interface DrainPeers {
   /** Returns the hub of a reachable node that this node has no link to. */
   hubOf(nodeId: string): string | undefined
   /** Calls `PROGRAMMED_METHOD`. @throws UNAVAILABLE, TIMED_OUT or UNIMPLEMENTED, among others */
-  request(nodeId: string, body: unknown, options: RequestOptions): Promise<unknown>
+  request(nodeId: string, body: ProgressMessage, options: RequestOptions): Promise<ProgressMessage>
   /** Calls `PEERS_PROGRAMMED_METHOD`, and throws the same errors as `request`. */
-  requestHub(hub: string, body: unknown, options: RequestOptions): Promise<unknown>
+  requestHub(
+    hub: string,
+    body: ProgressMessage & NodeList,
+    options: RequestOptions,
+  ): Promise<NodeList>
+}
+
+interface NodeList {
+  readonly nodeIds: readonly string[]
 }
 
 interface RequestOptions {
@@ -175,7 +183,7 @@ export class PeerProgressTracker {
     const index = Math.max(...[...waiters].map((waiter) => waiter.index))
     const options = { signal: this.#closing.signal, timeoutMs: RESPONSE_TIMEOUT_MS }
     try {
-      const response = decodeProgressMessage(await peers.request(nodeId, { index }, options))
+      const response = await peers.request(nodeId, { index }, options)
       // A node that responds with a lower index has not understood the request.
       if (response.index >= index) return { settledIndex: response.index, pauseMs: 0 }
     } catch (error) {

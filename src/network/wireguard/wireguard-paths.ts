@@ -8,6 +8,7 @@
  * Metered links get no tunnel, because a tunnel's handshakes and probes would exceed such a link's
  * entire traffic budget.
  */
+import * as z from 'zod'
 import { isSwarmError } from '../../base/errors.ts'
 import type { DataPlanePeer } from '../plane/desired-peers.ts'
 import type { DesiredDataPlane, WireguardPeers } from '../plane/desired-plane.ts'
@@ -16,19 +17,25 @@ import type { PathComponents } from '../paths/overlay-paths.ts'
 import { TunnelProber } from '../paths/tunnel-prober.ts'
 import type { Tunnels } from './kernel-tunnels.ts'
 import { wireguardAddress } from './layout.ts'
+import { meshMethod } from '../../base/mesh-method.ts'
 
 /**
  * The key exchange method. The request and the response are each a public key, or an empty string
  * if the sender has no key to offer.
  */
-export const KEYS_METHOD = 'network.wireguard'
+export const KEYS_METHOD = meshMethod({
+  name: 'network.wireguard',
+  callers: 'members',
+  request: () => z.string(),
+  response: () => z.string(),
+})
 
 const KEY_PATTERN = /^[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=$/
 
 export interface WireguardComponents extends Omit<PathComponents, 'links'> {
   readonly links: Pick<PathComponents['links'], 'linkTo' | 'meteredMs' | 'onChange'>
   /** Calls {@link WireguardPaths.handleKeyExchange} on another node. @throws UNAVAILABLE, … */
-  readonly exchangeKeys: (nodeId: string, key: string) => Promise<unknown>
+  readonly exchangeKeys: (nodeId: string, key: string) => Promise<string>
   /** Called when {@link WireguardPaths.peers} changes. */
   readonly changed: () => void
 }
@@ -74,7 +81,7 @@ export class WireguardPaths {
    * Records another node's key and returns this node's key. If this node has no key yet, it starts
    * an exchange of its own once it has one.
    */
-  handleKeyExchange(nodeId: string, key: unknown): string {
+  handleKeyExchange(nodeId: string, key: string): string {
     this.#recordKey(nodeId, key)
     return this.#keyFor(nodeId)
   }
@@ -190,10 +197,9 @@ export class WireguardPaths {
     }
   }
 
-  #recordKey(nodeId: string, received: unknown): void {
+  #recordKey(nodeId: string, received: string): void {
     const existing = this.#peers.get(nodeId)
-    const isUsable =
-      typeof received === 'string' && KEY_PATTERN.test(received) && this.#keyFor(nodeId) !== ''
+    const isUsable = KEY_PATTERN.test(received) && this.#keyFor(nodeId) !== ''
     const key = isUsable ? received : undefined
     if (existing === undefined || existing.key === key) return
     // The kernel identifies peers by key, so accepting a duplicate would hijack another node's

@@ -4,6 +4,7 @@ import type { AddressInfo } from 'node:net'
 import { Readable } from 'node:stream'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
+import * as z from 'zod'
 import { systemClock } from '../../base/clock.ts'
 import { lazyTransport } from '../../image/registry/transport/fetcher.ts'
 import { connectAll, waitUntilConnected, loopbackMesh } from '../../mesh/testing/swarm.ts'
@@ -12,6 +13,14 @@ import { SimulatedClock } from '../../raft/runtime/in-memory/simulated-clock.ts'
 import { ImageRates } from '../../image/peers/image-rates.ts'
 import { MeshImagePeers, type ImageMesh } from './mesh-image-peers.ts'
 import type { NetworkRate } from '../../image/peers/image-rates.ts'
+import { DOWNLOAD_FIELDS } from '../../image/peers/peer-protocol.ts'
+import { meshStream } from '../../base/mesh-method.ts'
+
+const DOWNLOAD = meshStream({
+  name: 'blob',
+  callers: 'members',
+  header: () => z.looseObject(DOWNLOAD_FIELDS),
+})
 
 function rate(network: string, bytesPerSecond: number): NetworkRate {
   return { network, bytesPerSecond, text: '' }
@@ -45,7 +54,7 @@ async function connectPair(
     (nodeRates) => new MeshImagePeers(new ImageRates(clock, nodeRates)),
   )
   t.teardown(() => Promise.all(meshes.map((mesh) => mesh.close())))
-  second?.handleDownload('blob', async function* () {
+  second?.handleDownload(DOWNLOAD, async function* () {
     await Promise.resolve()
     yield new Uint8Array(100_000)
   })
@@ -54,7 +63,7 @@ async function connectPair(
   connectAll(meshes)
   await waitUntilConnected(meshes)
   const { signal } = new AbortController()
-  return () => countBytes(first?.download(meshes[1].self.nodeId, 'blob', {}, { signal }) ?? [])
+  return () => countBytes(first?.download(meshes[1].self.nodeId, DOWNLOAD, {}, { signal }) ?? [])
 }
 
 test('a limit at either end is shared by all downloads', async (t) => {
@@ -97,7 +106,7 @@ test('the most specific network applies, and a relayed link uses the relay’s a
     { ...up, nodeId: 'unlinked', link: 'none', hub: 'relay' },
   ]
   const headers: unknown[] = []
-  const openStream = (nodeId: string, _: string, header: unknown): Promise<Duplex> => {
+  const openStream = (nodeId: string, _: unknown, header: unknown): Promise<Duplex> => {
     headers.push(header)
     const end = (): Promise<void> => Promise.resolve()
     const closed = (): Promise<undefined> => Promise.resolve(undefined)
@@ -112,9 +121,9 @@ test('the most specific network applies, and a relayed link uses the relay’s a
   const mesh: Partial<ImageMesh> = { peers: () => states, peer, openStream, connect }
   peers.attach(mesh as ImageMesh)
   const { signal } = new AbortController()
-  await countBytes(peers.download('far', 'blob', { offset: 7 }, { signal }))
+  await countBytes(peers.download('far', DOWNLOAD, { offset: 7 }, { signal }))
   t.deepEqual(headers, [{ offset: 7, bytesPerSecond: 3_000 }])
-  await countBytes(peers.download('unlinked', 'blob', {}, { signal }))
+  await countBytes(peers.download('unlinked', DOWNLOAD, {}, { signal }))
   t.deepEqual(headers[1], { bytesPerSecond: 2_000 }, 'a link is opened to learn its address')
 })
 

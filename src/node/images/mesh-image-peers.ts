@@ -9,25 +9,20 @@ import { rejectOnAbort } from '../../base/deadline.ts'
 import type { RateLimit } from '../../base/rate-limit.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
-import type { ImageLink, ImagePeers } from '../../image/ports.ts'
+import type { DownloadHandler, DownloadHeader, ImageLink, ImagePeers } from '../../image/ports.ts'
 import type { MeshHost } from '../../mesh/mesh.ts'
 import type { Mesh, PeerState } from '../../mesh/ports.ts'
-import { isRecord } from '../../store/plain-value.ts'
 import type { ImageRates } from '../../image/peers/image-rates.ts'
+import type { MeshStream, Sent } from '../../base/mesh-method.ts'
 
-type RequestHandler = Parameters<ImagePeers['handle']>[1]
-type DownloadHandler = Parameters<ImagePeers['handleDownload']>[1]
 export type ImageMesh = Mesh & Pick<MeshHost, 'connect'>
-
-/** Field of a download request that holds the downloader's limit. */
-const RATE_FIELD = 'bytesPerSecond'
 
 /** The image store's peers. There are none while this node is not in a swarm. */
 export class MeshImagePeers implements ImagePeers {
   /** The totals of all downloads since start-up. */
   readonly traffic = { receivedBytes: 0, sentBytes: 0 }
-  readonly #requests = new Map<string, RequestHandler>()
-  readonly #downloads = new Map<string, DownloadHandler>()
+  /** Each one registers a handler, and is repeated for every mesh that is attached. */
+  readonly #registrations: ((mesh: Mesh) => void)[] = []
   readonly #rates: ImageRates
   #mesh: ImageMesh | undefined
   #detached = new AbortController()
@@ -39,9 +34,8 @@ export class MeshImagePeers implements ImagePeers {
   /** Starts using the peers of `mesh`. */
   attach(mesh: ImageMesh): void {
     this.#mesh = mesh
-    for (const [method, handler] of this.#requests) mesh.handle(method, handler)
     this.#detached = new AbortController()
-    for (const [method, handler] of this.#downloads) this.#serve(mesh, method, handler)
+    for (const register of this.#registrations) register(mesh)
   }
 
   detach(): void {
@@ -67,20 +61,14 @@ export class MeshImagePeers implements ImagePeers {
     return withoutUndefined({ rttMs, via })
   }
 
-  request(
-    nodeId: string,
-    method: string,
-    body: unknown,
-    options: { readonly signal: AbortSignal },
-  ): Promise<unknown> {
-    // Searches ask every linked peer, so only downloads keep a link open.
-    return this.#requireMesh().request(nodeId, method, body, { ...options, isIncidental: true })
-  }
+  /** Searches ask every linked peer, so only downloads keep a link open. */
+  readonly request: ImagePeers['request'] = (nodeId, method, request, options) =>
+    this.#requireMesh().request(nodeId, method, request, { ...options, isIncidental: true })
 
-  async *download(
+  async *download<Header extends DownloadHeader>(
     nodeId: string,
-    method: string,
-    body: unknown,
+    method: MeshStream<Header>,
+    body: Sent<Header>,
     options: { readonly signal: AbortSignal },
   ): AsyncIterable<Uint8Array> {
     // The limit depends on the link's address, which is unknown until the link is open.
@@ -89,7 +77,7 @@ export class MeshImagePeers implements ImagePeers {
     const limit = this.#linkLimit(nodeId)
     // Let transfers that are already in progress go first.
     await limit?.take(0, options.signal)
-    const header = withRate(body, limit)
+    const header = limit === undefined ? body : { ...body, bytesPerSecond: limit.bytesPerSecond }
     const stream = await this.#requireMesh().openStream(nodeId, method, header, options)
     const onAbort = (): void => stream.abort(new Error('download: cancelled'))
     options.signal.addEventListener('abort', onAbort, { once: true })
@@ -108,29 +96,31 @@ export class MeshImagePeers implements ImagePeers {
     }
   }
 
-  handle(method: string, handler: RequestHandler): void {
-    this.#requests.set(method, handler)
-    this.#mesh?.handle(method, handler)
-  }
+  readonly handle: ImagePeers['handle'] = (method, handler) =>
+    this.#register((mesh) => mesh.handle(method, handler))
 
-  handleDownload(method: string, handler: DownloadHandler): void {
-    this.#downloads.set(method, handler)
-    if (this.#mesh !== undefined) this.#serve(this.#mesh, method, handler)
+  readonly handleDownload: ImagePeers['handleDownload'] = (method, handler) =>
+    this.#register((mesh) => this.#serve(mesh, method, handler))
+
+  #register(registration: (mesh: Mesh) => void): void {
+    this.#registrations.push(registration)
+    if (this.#mesh !== undefined) registration(this.#mesh)
   }
 
   /**
    * Serves downloads for `method`. The mesh resets the stream if the handler throws, so a truncated
    * download cannot look complete.
    */
-  #serve(mesh: Mesh, method: string, handler: DownloadHandler): void {
+  #serve<Header extends DownloadHeader>(
+    mesh: Mesh,
+    method: MeshStream<Header>,
+    handler: DownloadHandler<Header>,
+  ): void {
     const { signal } = this.#detached
     mesh.handleStream(method, async (header, stream) => {
       const { nodeId } = stream
       let source = handler(header, nodeId)
-      const requested = this.#rates.requestedBy(
-        nodeId,
-        isRecord(header) ? header[RATE_FIELD] : undefined,
-      )
+      const requested = this.#rates.requestedBy(nodeId, header.bytesPerSecond)
       for (const limit of [requested, this.#linkLimit(nodeId)]) {
         if (limit !== undefined) source = limit.throttle(source, signal)
       }
@@ -161,9 +151,4 @@ export class MeshImagePeers implements ImagePeers {
     }
     return this.#mesh
   }
-}
-
-function withRate(body: unknown, limit: RateLimit | undefined): unknown {
-  if (limit === undefined || !isRecord(body)) return body
-  return { ...body, [RATE_FIELD]: limit.bytesPerSecond }
 }

@@ -7,6 +7,7 @@ import { once } from 'node:events'
 import { buffer } from 'node:stream/consumers'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
+import * as z from 'zod'
 import { systemClock } from '../../base/clock.ts'
 import { silentLogger } from '../../base/log.ts'
 import { unlimitedClock, until } from '../../base/testing/until.ts'
@@ -26,12 +27,19 @@ import {
 import { DIAL_METHOD, DialServer, StreamDialer } from '../../network/remote-dial.ts'
 import { ServiceFixture, port, running, userspace } from '../../network/testing/service-fixture.ts'
 import { readTransfer, sampleTransfer } from '../../raft/testing/sample-transfer.ts'
-import { Store } from '../../store/store.ts'
-import { nodeDraft, writeTo } from '../../store/testing/fixtures.ts'
 import { ImageRates } from '../../image/peers/image-rates.ts'
 import { LOGS_METHOD } from '../../logs/log-protocol.ts'
 import { LogServer } from '../../logs/log-server.ts'
 import { MeshImagePeers } from '../images/mesh-image-peers.ts'
+import { unchecked } from '../../base/testing/mesh-methods.ts'
+import { DOWNLOAD_FIELDS } from '../../image/peers/peer-protocol.ts'
+import { meshStream } from '../../base/mesh-method.ts'
+
+const DOWNLOAD = meshStream({
+  name: 'blob',
+  callers: 'members',
+  header: () => z.looseObject(DOWNLOAD_FIELDS),
+})
 
 const { signal } = new AbortController()
 const BLOCK = new Uint8Array(64 * 1024)
@@ -49,13 +57,15 @@ type Traffic = (t: ExecutionContext, ends: Ends) => Promise<() => Promise<void>>
 /** Proposals, drain requests, key exchanges and notices all use this kind of request. */
 const requests: Traffic = async (t, { localMesh, remoteMesh, to }) => {
   const [started, response] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
-  remoteMesh.handle('echo', (body) => Promise.resolve(body))
-  remoteMesh.handle('slow', () => {
+  remoteMesh.handle(unchecked('echo'), (body) => Promise.resolve(body))
+  remoteMesh.handle(unchecked('slow'), () => {
     started.resolve()
     return response.promise
   })
-  t.is(await localMesh.request(to, 'echo', 1), 1)
-  const pending = rejectionOf(localMesh.request(to, 'slow', null, { timeoutMs: 300_000 }))
+  t.is(await localMesh.request(to, unchecked('echo'), 1), 1)
+  const pending = rejectionOf(
+    localMesh.request(to, unchecked('slow'), null, { timeoutMs: 300_000 }),
+  )
   await started.promise
   return async () => {
     t.is((await pending).code, 'UNAVAILABLE')
@@ -70,7 +80,7 @@ const imageDownloads: Traffic = async (t, { localMesh, remoteMesh, to }) => {
     return peers
   }) as [MeshImagePeers, MeshImagePeers]
   let sending = 0
-  server.handleDownload('blob', async function* (blocks) {
+  server.handleDownload(DOWNLOAD, async function* ({ blocks }) {
     sending += 1
     try {
       for (let remaining = Number(blocks); remaining > 0; remaining -= 1)
@@ -79,8 +89,11 @@ const imageDownloads: Traffic = async (t, { localMesh, remoteMesh, to }) => {
       sending -= 1
     }
   })
-  t.is((await buffer(client.download(to, 'blob', 1, { signal }))).length, BLOCK.length)
-  const endless = client.download(to, 'blob', Infinity, { signal })
+  t.is(
+    (await buffer(client.download(to, DOWNLOAD, { blocks: 1 }, { signal }))).length,
+    BLOCK.length,
+  )
+  const endless = client.download(to, DOWNLOAD, { blocks: Infinity }, { signal })
   await endless[Symbol.asyncIterator]().next()
   return async () => {
     t.is((await rejectionOf(buffer(endless))).code, 'UNAVAILABLE')
@@ -118,16 +131,9 @@ const snapshots: Traffic = async (t, { localMesh, remoteMesh, to }) => {
 }
 
 const serviceLogs: Traffic = async (t, { localMesh, remoteMesh, to }) => {
-  const store = new Store()
-  const spec = { Labels: {}, Role: 'manager', Availability: 'active' } as const
-  writeTo(store, {
-    type: 'create',
-    table: 'nodes',
-    object: nodeDraft(localMesh.self.nodeId, { spec }),
-  })
+  remoteMesh.setManagerCheck((nodeId) => nodeId === localMesh.self.nodeId)
   let reading = 0
   const server = new LogServer({
-    store,
     agent: {
       async *readLogs(_taskId, query) {
         reading += 1
@@ -192,14 +198,14 @@ const balancedFlows: Traffic = async (t, { localMesh, remoteMesh, to }) => {
 const packets: Traffic = async (t, { localMesh, remoteMesh, to }) => {
   const [started, received] = [Promise.withResolvers<void>(), Promise.withResolvers<unknown>()]
   let opened = 0
-  remoteMesh.handleStream('packets', async (_header, { source }) => {
+  remoteMesh.handleStream(unchecked('packets'), async (_header, { source }) => {
     received.resolve(buffer(source))
     await received.promise
   })
   const broken = rejectionOf(received.promise)
   const queue = new PacketQueue(systemClock, async (closing) => {
     opened += 1
-    const stream = await localMesh.openStream(to, 'packets', {}, { signal: closing })
+    const stream = await localMesh.openStream(to, unchecked('packets'), {}, { signal: closing })
     started.resolve()
     return stream
   })

@@ -194,7 +194,7 @@ export class MembershipNetwork {
   }
 
   /** Accepts another node's WireGuard key and returns ours, or an empty string if we have none. */
-  exchangeKeys(nodeId: string, key: unknown): string {
+  exchangeKeys(nodeId: string, key: string): string {
     return this.#kernel?.wireguard.handleKeyExchange(nodeId, key) ?? ''
   }
 

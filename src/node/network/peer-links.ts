@@ -1,7 +1,6 @@
 /** Exposes the state of the mesh's links in the terms that `network/` uses. */
 import { isSwarmError } from '../../base/errors.ts'
 import type { MeshHost } from '../../mesh/mesh.ts'
-import type { RequestOptions } from '../../mesh/ports.ts'
 import type { DrainPeers } from '../../network/drain/peer-progress.ts'
 import { PROGRAMMED_METHOD } from '../../network/drain/drain-request.ts'
 import { PEERS_PROGRAMMED_METHOD } from '../../network/drain/hub-progress.ts'
@@ -22,17 +21,15 @@ export class MeshPeerLinks implements PathLinks, DrainPeers {
     return this.#mesh.peers().flatMap(({ nodeId, reachable }) => (reachable ? [nodeId] : []))
   }
 
-  request(nodeId: string, body: unknown, options: RequestOptions): Promise<unknown> {
-    return this.#mesh.request(nodeId, PROGRAMMED_METHOD, body, { ...options, isIncidental: true })
-  }
+  readonly request: DrainPeers['request'] = (nodeId, body, options) =>
+    this.#mesh.request(nodeId, PROGRAMMED_METHOD, body, { ...options, isIncidental: true })
 
   hubOf(nodeId: string): string | undefined {
     return this.#mesh.peer(nodeId)?.hub
   }
 
-  requestHub(hub: string, body: unknown, options: RequestOptions): Promise<unknown> {
-    return this.#mesh.request(hub, PEERS_PROGRAMMED_METHOD, body, options)
-  }
+  readonly requestHub: DrainPeers['requestHub'] = (hub, body, options) =>
+    this.#mesh.request(hub, PEERS_PROGRAMMED_METHOD, body, options)
 
   /** Returns `none` for non-members, and as soon as a link is considered dead. */
   linkTo(nodeId: string): LinkState {

@@ -1,24 +1,17 @@
 /**
  * The peer protocol for the chunks of a layer, which is identified by `diffId`, the digest of its
  * uncompressed tar. Access is controlled in the same way as for blobs (`fetch-guard.ts`).
- *
- * - `image.layer` (request): returns which chunks the peer has, and which nodes recently requested
- *   the layer.
- * - `image.layerIndex` (download): returns the compressed index.
- * - `image.chunks` (download): returns frames with some of the requested chunks. An empty response
- *   means that other nodes have those chunks.
  */
 import * as z from 'zod'
-import { isDigest, type Digest } from '../../oci/digest.ts'
-import { bodyDecoder } from '../../peers/peer-body.ts'
 import { FRAME_BYTES_MAX } from './frame.ts'
-
-/** Names of the methods on the mesh. */
-export const CHUNK_METHODS = {
-  layer: 'image.layer',
-  index: 'image.layerIndex',
-  chunks: 'image.chunks',
-} as const
+import { DOWNLOAD_FIELDS, bytesUpTo, digestSchema as digest } from '../../peers/peer-protocol.ts'
+import {
+  meshMethod,
+  meshStream,
+  type RequestOf,
+  type ResponseOf,
+  type HeaderOf,
+} from '../../../base/mesh-method.ts'
 
 /** Maximum number of other nodes listed in a response. */
 export const OTHER_PEERS_MAX = 8
@@ -40,48 +33,52 @@ export const URGENCY = {
   high: 2,
 } as const
 
-const digest = z.custom<Digest>(isDigest, 'must be a sha256 digest')
-const bitmap = z.custom<Uint8Array>(
-  (value) => value instanceof Uint8Array && value.length <= BITMAP_BYTES_MAX,
-  'must be a set of chunks',
-)
-
-const layer = { diffId: digest, index: z.int().nonnegative().optional() }
-
-const schemas = {
-  layerRequest: z.object(layer),
-  layerResponse: z
-    .object({
-      indexDigest: digest,
-      /** Bitmap of the chunks that the peer has. Omitted if it has every chunk. */
-      held: bitmap.optional(),
-      others: z.array(z.string().max(64)).max(OTHER_PEERS_MAX),
-    })
-    .nullable(),
-  indexRequest: z.object({ ...layer, indexDigest: digest }),
-  chunksRequest: z.object({
-    ...layer,
-    indexDigest: digest,
-    wanted: bitmap,
-    /** Maximum amount of content to send. */
-    sizeBytes: z.int().positive().max(FRAME_BYTES_MAX),
-    /** True on a low-bandwidth link, where higher compression pays off. */
-    isThin: z.boolean(),
-    /** Complete layers on the requesting node that resemble this one. */
-    bases: z.array(digest).max(BASES_MAX),
-    /** See {@link URGENCY}. */
-    urgency: z.int().min(0).max(2),
+export const CHUNK_METHODS = {
+  /** Returns which chunks the peer has, and which nodes recently requested the layer. */
+  layer: meshMethod({
+    name: 'image.layer',
+    callers: 'members',
+    request: () => z.object({ diffId: digest, index: DOWNLOAD_FIELDS.index }),
+    response: () =>
+      z
+        .object({
+          indexDigest: digest,
+          /** Bitmap of the chunks that the peer has. Omitted if it has every chunk. */
+          held: bytesUpTo(BITMAP_BYTES_MAX).optional(),
+          others: z.array(z.string().max(64)).max(OTHER_PEERS_MAX),
+        })
+        .nullable(),
+  }),
+  /** Returns the compressed index. */
+  index: meshStream({
+    name: 'image.layerIndex',
+    callers: 'members',
+    header: () => z.object({ ...DOWNLOAD_FIELDS, diffId: digest, indexDigest: digest }),
+  }),
+  /** Returns frames with some of the requested chunks, or none if other nodes have them. */
+  chunks: meshStream({
+    name: 'image.chunks',
+    callers: 'members',
+    header: () =>
+      z.object({
+        ...DOWNLOAD_FIELDS,
+        diffId: digest,
+        indexDigest: digest,
+        wanted: bytesUpTo(BITMAP_BYTES_MAX),
+        /** Maximum amount of content to send. */
+        sizeBytes: z.int().positive().max(FRAME_BYTES_MAX),
+        /** True on a low-bandwidth link, where higher compression pays off. */
+        isThin: z.boolean(),
+        /** Complete layers on the requesting node that resemble this one. */
+        bases: z.array(digest).max(BASES_MAX),
+        /** See {@link URGENCY}. */
+        urgency: z.int().min(0).max(2),
+      }),
   }),
 } as const
 
 /** Identifies the layer in a request. */
-export type LayerRequest = z.infer<typeof schemas.layerRequest>
+export type LayerRequest = RequestOf<typeof CHUNK_METHODS.layer>
 /** Describes which chunks of a layer a node has, or is null if the node has none. */
-export type LayerResponse = z.infer<typeof schemas.layerResponse>
-export type ChunksRequest = z.infer<typeof schemas.chunksRequest>
-
-/**
- * Decodes a message from a peer.
- * @throws INVALID_ARGUMENT
- */
-export const decodeChunkBody = bodyDecoder(schemas)
+export type LayerResponse = ResponseOf<typeof CHUNK_METHODS.layer>
+export type ChunksRequest = HeaderOf<typeof CHUNK_METHODS.chunks>

@@ -11,7 +11,7 @@ import type { Digest } from '../../oci/digest.ts'
 import type { ImagePeers } from '../../ports.ts'
 import type { ChunkSource } from '../local-chunks.ts'
 import { runBytes } from '../chunk-file.ts'
-import { CHUNK_METHODS, OTHER_PEERS_MAX, decodeChunkBody } from './chunk-protocol.ts'
+import { CHUNK_METHODS, OTHER_PEERS_MAX } from './chunk-protocol.ts'
 import type { ChunksRequest, LayerResponse, LayerRequest } from './chunk-protocol.ts'
 import { ChunkSet } from '../chunk-set.ts'
 import { encodeHeader, compressChunks, type ChunkRun, type Frame } from './frame.ts'
@@ -60,14 +60,10 @@ interface LayerUpload {
 export function serveChunks(components: ServerComponents): void {
   const server = new ChunkServer(components)
   const { peers } = components
-  peers.handle(CHUNK_METHODS.layer, (body, nodeId) =>
-    server.describe(decodeChunkBody('layerRequest', body), nodeId),
-  )
-  peers.handleDownload(CHUNK_METHODS.index, (body, nodeId) =>
-    server.sendIndex(decodeChunkBody('indexRequest', body), nodeId),
-  )
-  peers.handleDownload(CHUNK_METHODS.chunks, (body, nodeId) =>
-    server.sendChunks(decodeChunkBody('chunksRequest', body), nodeId),
+  peers.handle(CHUNK_METHODS.layer, (request, nodeId) => server.describe(request, nodeId))
+  peers.handleDownload(CHUNK_METHODS.index, (request, nodeId) => server.sendIndex(request, nodeId))
+  peers.handleDownload(CHUNK_METHODS.chunks, (request, nodeId) =>
+    server.sendChunks(request, nodeId),
   )
 }
 

@@ -20,6 +20,8 @@ import { temporaryDirectory } from '../../testing/image-fixtures.ts'
 import { MemoryLayers } from '../../testing/memory-layers.ts'
 import { SparseLinks } from '../../testing/sparse-links.ts'
 import { LayerExchange } from './layer-exchange.ts'
+import { fakeRequest } from '../../../base/testing/mesh-methods.ts'
+import { guarded } from '../../../base/mesh-method.ts'
 
 const NODES = Number(process.env['SKEIN_NODES'] ?? 4)
 const LAYER_BYTES = NODES < 10 ? 400_000 : 2_000_000
@@ -84,14 +86,23 @@ class SimulatedNetwork {
     const { handlers } = this.node(name)
     return {
       peers: () => [...this.#nodes.keys()].filter((other) => this.#isLinked(name, other)),
-      request: async (to, method, body) =>
-        await this.#handlersAt(name, to).get(method)?.(body, name),
+      request: fakeRequest((to, method, body) =>
+        this.#handlersAt(name, to).get(method)?.(body, name),
+      ),
       download: (to, method, body, { signal }) =>
         this.#download({ name, to, signal }, () =>
-          this.#handlersAt(name, to).get(method)?.(body, name),
+          this.#handlersAt(name, to).get(method.name)?.(body, name),
         ),
-      handle: (method, handler) => void handlers.set(method, handler),
-      handleDownload: (method, handler) => void handlers.set(method, handler),
+      handle: (method, handler) =>
+        void handlers.set(
+          method.name,
+          guarded(method, () => true, handler),
+        ),
+      handleDownload: (method, handler) =>
+        void handlers.set(
+          method.name,
+          guarded(method, () => true, handler),
+        ),
     }
   }
 
@@ -107,7 +118,7 @@ class SimulatedNetwork {
     const breaksAt =
       this.#random.integer(1_000) < FAILURE_RATE * 1_000 ? this.#random.integer(200_000) : Infinity
     let bytes = 0
-    for await (const chunk of startHandler() as AsyncIterable<Uint8Array>) {
+    for await (const chunk of (await startHandler()) as AsyncIterable<Uint8Array>) {
       for (let offset = 0; offset < chunk.length; offset += 16_384) {
         const piece = chunk.subarray(offset, offset + 16_384)
         const nowMs = clock.monotonicMs()

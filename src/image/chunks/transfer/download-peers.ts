@@ -6,7 +6,7 @@ import { abortError } from '../../single-flight.ts'
 import { stallWatchdog } from '../../stall-watchdog.ts'
 import type { ImageAccess } from '../../swarm-ports.ts'
 import { ChunkSet } from '../chunk-set.ts'
-import { CHUNK_METHODS, decodeChunkBody, type LayerResponse } from './chunk-protocol.ts'
+import { CHUNK_METHODS, type LayerResponse } from './chunk-protocol.ts'
 import type { PartialLayer } from './partial-layer.ts'
 import type { BaseComponents } from '../../../base/components.ts'
 
@@ -129,8 +129,7 @@ export class DownloadPeers {
     try {
       const query = { diffId, index: access.index }
       const options = { signal: watchdog.signal }
-      const response = await peers.request(peer.nodeId, CHUNK_METHODS.layer, query, options)
-      const found = decodeChunkBody('layerResponse', response)
+      const found = await peers.request(peer.nodeId, CHUNK_METHODS.layer, query, options)
       if (found?.indexDigest !== partial.indexDigest) peer.held = new ChunkSet(0)
       else hasProgressed = this.#update(peer.nodeId, found)
     } catch (error) {

@@ -7,8 +7,7 @@
  */
 import * as z from 'zod'
 import { SwarmError } from '../../../base/errors.ts'
-import { isDigest, type Digest } from '../../oci/digest.ts'
-import { bodyDecoder } from '../../peers/peer-body.ts'
+import type { Digest } from '../../oci/digest.ts'
 import type { ImagePeers } from '../../ports.ts'
 import { findChunks, type ChunkSource, type LocalLayers } from '../local-chunks.ts'
 import { runBytes } from '../chunk-file.ts'
@@ -16,8 +15,9 @@ import { ChunkSet } from '../chunk-set.ts'
 import { FRAME_BYTES_MAX, type ChunkRun } from './frame.ts'
 import type { FramePacker } from './frame-packer.ts'
 import { CHUNK_DIGEST_BYTES, type LayerIndex } from '../layer-index.ts'
+import { bytesUpTo, digestSchema } from '../../peers/peer-protocol.ts'
+import { meshMethod } from '../../../base/mesh-method.ts'
 
-const METHOD = 'image.lacks'
 /**
  * Length to which chunk digests are truncated in a request. It is enough to identify a chunk among
  * millions, and a rare collision barely affects the estimate.
@@ -28,29 +28,17 @@ const KEYS_BYTES_MAX = 1_500_000
 /** Amount of content compressed as a sample. The rest is assumed to compress equally well. */
 const SAMPLE_BYTES = 8 << 20
 
-const digest = z.custom<Digest>(isDigest, 'must be a sha256 digest')
-const bytes = z.custom<Uint8Array>(
-  (value) => value instanceof Uint8Array && value.length <= KEYS_BYTES_MAX,
-  'must be bytes',
-)
-const costRequest = z.object({ keys: bytes })
-const costResponse = z.object({ held: bytes, bases: z.array(digest).max(8) })
-const decode = bodyDecoder({ costRequest, costResponse })
+const METHOD = meshMethod({
+  name: 'image.lacks',
+  callers: 'managers',
+  request: () => z.object({ keys: bytesUpTo(KEYS_BYTES_MAX) }),
+  response: () =>
+    z.object({ held: bytesUpTo(KEYS_BYTES_MAX), bases: z.array(digestSchema).max(8) }),
+})
 
-/** Registers the handler for cost queries. `isTrusted` decides which nodes may send them. */
-export function serveCostQueries(
-  peers: ImagePeers,
-  layers: LocalLayers,
-  isTrusted: (nodeId: string) => boolean,
-): void {
-  peers.handle(METHOD, async (body, nodeId) => {
-    if (!isTrusted(nodeId)) {
-      throw new SwarmError(
-        'PERMISSION_DENIED',
-        'only managers may query which parts of an image a node has',
-      )
-    }
-    const keys = Buffer.from(decode('costRequest', body).keys)
+export function serveCostQueries(peers: ImagePeers, layers: LocalLayers): void {
+  peers.handle(METHOD, async (request) => {
+    const keys = Buffer.from(request.keys)
     const { localChunks, bases } = await findChunks(layers, { keys, keyBytes: KEY_BYTES })
     const held = new ChunkSet(Math.floor(keys.length / KEY_BYTES))
     for (const chunk of localChunks.keys()) held.add(chunk)
@@ -69,8 +57,7 @@ export async function estimateLayerBytes(
   if (keys.length > KEYS_BYTES_MAX) {
     throw new SwarmError('RESOURCE_EXHAUSTED', `layer ${diffId}: too large to compare`)
   }
-  const response = await peers.request(nodeId, METHOD, { keys }, { signal })
-  const { held, bases } = decode('costResponse', response)
+  const { held, bases } = await peers.request(nodeId, METHOD, { keys }, { signal })
   const present = new ChunkSet(index.sizes.length, held)
   if (present.size === index.sizes.length) return 0
   const runs = missingRuns(index, present)

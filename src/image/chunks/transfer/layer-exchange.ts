@@ -25,7 +25,7 @@ import type { LayerSource } from '../../unpack/layer-unpacker.ts'
 import { PartialLayer } from './partial-layer.ts'
 import type { ChunkSource, LocalLayers } from '../local-chunks.ts'
 import { ChunkDownload } from './chunk-download.ts'
-import { CHUNK_METHODS, decodeChunkBody, type LayerResponse } from './chunk-protocol.ts'
+import { CHUNK_METHODS, type LayerResponse } from './chunk-protocol.ts'
 import { serveChunks, type ServerComponents } from './chunk-server.ts'
 import { ENOUGH_LINKS, type DownloadTask, type ExchangeComponents } from './download-peers.ts'
 import { FramePacker } from './frame-packer.ts'
@@ -91,13 +91,10 @@ export class LayerExchange {
   }
 
   /** Starts serving other nodes. `assertMayFetch` controls access. */
-  serve(
-    assertMayFetch: ServerComponents['assertMayFetch'],
-    isTrusted: (nodeId: string) => boolean = () => true,
-  ): void {
+  serve(assertMayFetch: ServerComponents['assertMayFetch']): void {
     const components = { ...this.#components, packer: this.#packer, assertMayFetch }
     serveChunks({ ...components, find: (diffId) => this.find(diffId) })
-    serveCostQueries(this.#components.peers, this.#layers, isTrusted)
+    serveCostQueries(this.#components.peers, this.#layers)
   }
 
   /**
@@ -261,8 +258,7 @@ export class LayerExchange {
       using watchdog = stallWatchdog(clock, signal, { timeoutMs: QUERY_TIMEOUT_MS })
       try {
         const options = { signal: watchdog.signal }
-        const response = await peers.request(nodeId, CHUNK_METHODS.layer, request, options)
-        const found = decodeChunkBody('layerResponse', response)
+        const found = await peers.request(nodeId, CHUNK_METHODS.layer, request, options)
         if (found !== null) responses.set(nodeId, found)
       } catch (error) {
         // Older releases do not implement this method.

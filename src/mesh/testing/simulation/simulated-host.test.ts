@@ -5,6 +5,7 @@ import { connectAll } from '../swarm.ts'
 import { SimulatedMeshes, type SimulatedMesh } from './simulated-meshes.ts'
 import { SERVER_CPU, SimulatedProcess } from './simulated-process.ts'
 import { Simulation } from './simulation.ts'
+import { unchecked } from '../../../base/testing/mesh-methods.ts'
 
 async function threeMeshes() {
   const meshes = new SimulatedMeshes(TEST_SEED)
@@ -49,14 +50,14 @@ test('idle links stay up, and a machine that loses power is noticed within two s
 test('requests go through a tunnel during a partition, and directly after it', async (t) => {
   const { simulation, network, a, b, c } = await threeMeshes()
   network.partition((from, to) => from !== b.ip && to !== b.ip)
-  c.mesh.handle('echo', async (body) => body)
+  c.mesh.handle(unchecked('echo'), async (body) => body)
   await simulation.runFor(5_000)
   t.is(peerOf(a, c)?.via, b.mesh.self.nodeId)
   const body = 'x'.repeat(300_000)
   t.is(
     await simulation.complete(
       'c responds',
-      a.mesh.request(c.mesh.self.nodeId, 'echo', body),
+      a.mesh.request(c.mesh.self.nodeId, unchecked('echo'), body),
       5_000,
     ),
     body,
