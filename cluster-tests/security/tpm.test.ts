@@ -4,11 +4,12 @@ import { join } from 'node:path'
 import { SKEIN, api, run, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
-import type { InfoJson, SwarmJson } from '../../src/client/swarm-json.ts'
 import { SoftwareTpm } from '../../src/cluster/tpm/testing/software-tpm.ts'
 import { parseUnlockKey } from '../../src/identity/unlock-key.ts'
 import { findFilesContaining } from '../harness/disk-search.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
+import type { SwarmJson } from '../../src/api/swarm/swarm-json.ts'
+import type { InfoJson } from '../../src/api/system/info-json.ts'
 
 const test = testRequiring('swtpm')
 

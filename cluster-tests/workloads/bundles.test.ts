@@ -8,8 +8,9 @@ import { makeDemoImage } from '../../scripts/make-image.ts'
 import { encodeHead, openBundle } from '../../src/features/bundles/manifest.ts'
 import { BundleWriter } from '../../src/features/bundles/file/bundle-writer.ts'
 import { manager, runInProcess } from '../../src/cli/testing/skein.ts'
-import type { SecretOrConfigJson, ServiceJson } from '../../src/client/swarm-json.ts'
 import { TestSwarm } from '../harness/swarm.ts'
+import type { ServiceJson } from '../../src/api/services/service-json.ts'
+import type { SecretOrConfigJson } from '../../src/api/secrets/secret-json.ts'
 
 const test = ava.serial
 

@@ -7,6 +7,7 @@ import type { ExplanationJson } from './services/explain-json.ts'
 import type { ProblemCheck } from './problems/problem.ts'
 import type { Collector } from '../monitoring/collector.ts'
 import type { NodeDescription } from '../store/tables/nodes.ts'
+import type { BuildCacheJson } from './system/disk-usage.ts'
 
 /** Routes that are loaded together, and whose handlers need `Components`. */
 export interface RouteGroup<Components> {
@@ -45,7 +46,7 @@ export interface ApiParts<Own> {
   /** Fields of this node's description. They are replicated, so they should rarely change. */
   readonly describeNode?: () => Partial<NodeDescription>
   /** The build cache's part of `GET /system/df`. */
-  readonly buildCache?: () => Promise<object>
+  readonly buildCache?: () => Promise<BuildCacheJson>
   /** Further sections for `GET /skein/explain`. */
   readonly explainService?: (
     store: StoreView,

@@ -1,9 +1,10 @@
 /** Tests the progress of image fetches while a command waits for a service. */
 import test from 'ava'
-import type { NodeJson, TaskJson } from '../client/swarm-json.ts'
 import { fetchLines } from './fetch-text.ts'
 import type { Console } from './parser/command.ts'
 import { Screen } from './progress-screen.ts'
+import type { NodeJson } from '../api/nodes/node-json.ts'
+import type { TaskJson } from '../api/services/task-json.ts'
 
 const nodes = [{ ID: 'id2', Description: { Hostname: 'n2' } }] as NodeJson[]
 

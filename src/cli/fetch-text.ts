@@ -1,7 +1,8 @@
 /** Describes the images that nodes are fetching for their tasks. */
 import { printableLine } from '../base/printable.ts'
-import type { NodeJson, TaskJson } from '../client/swarm-json.ts'
 import { imageText, sizeText } from './output/human.ts'
+import type { NodeJson } from '../api/nodes/node-json.ts'
+import type { TaskJson } from '../api/services/task-json.ts'
 
 /** Maximum number of fetches that are listed while a command waits. */
 const FETCH_LINES_MAX = 10

@@ -5,8 +5,9 @@
 import { printableLine } from '../base/printable.ts'
 import type { Arguments } from './parser/arguments.ts'
 import type { Flag } from './parser/command.ts'
-import type { ServiceJson, TaskJson } from '../client/swarm-json.ts'
 import { slotKey } from '../api/problems/task-history.ts'
+import type { ServiceJson } from '../api/services/service-json.ts'
+import type { TaskJson } from '../api/services/task-json.ts'
 
 /** Default time to wait for another task to start running. */
 const TIMEOUT_DEFAULT_MS = 300_000

@@ -6,7 +6,6 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { printableLine } from '../base/printable.ts'
 import { SwarmApi } from '../client/swarm-api.ts'
-import type { TaskJson } from '../client/swarm-json.ts'
 import { fetchLines } from './fetch-text.ts'
 import { progressBar } from './output/canvas.ts'
 import { scheduleLine } from './output/schedule-text.ts'
@@ -22,6 +21,7 @@ import {
 import type { ProgressOptions, ServiceProgress } from '../stack/progress/progress-state.ts'
 import { ProgressTimeout, progressTimeoutMs } from './progress-timeout.ts'
 import { taskNotice, taskReason } from '../api/problems/task-history.ts'
+import type { TaskJson } from '../api/services/task-json.ts'
 
 /** Interval between polls of the daemon. */
 const POLL_INTERVAL_MS = 100

@@ -7,12 +7,7 @@ import type { Duplex, Readable } from 'node:stream'
 import { indentedMessage } from '../base/printable.ts'
 import { IDENTIFIER_BYTES, IDENTIFIER_DIGITS, base36 } from '../base/identifiers.ts'
 import { parseJson } from '../http/go-json.ts'
-import {
-  routeTarget,
-  type Declared,
-  type RouteArguments,
-  type RouteName,
-} from '../http/skein-routes.ts'
+import { routeTarget, queryText, type Declared, type RouteArguments, type RouteName } from '../http/skein-routes.ts'
 
 /**
  * An `import` statement would evaluate every export of `node:http`. Some of those load a whole
@@ -61,6 +56,9 @@ export interface CallOptions {
 type RouteOptions = Omit<CallOptions, 'query' | 'body'>
 type StreamOptions = RouteOptions & { readonly source?: Readable }
 
+/** A response whose lines have a declared type. `line` exists only for the compiler. */
+type LineStream<Line> = IncomingMessage & { readonly line?: Line }
+
 /** The path of a Unix socket, or a function that connects from inside the daemon. */
 export type Endpoint = string | (() => Duplex)
 
@@ -103,7 +101,7 @@ export class ApiClient {
   stream<Name extends RouteName>(
     name: Name,
     ...options: RouteArguments<Name, StreamOptions>
-  ): Promise<IncomingMessage>
+  ): Promise<LineStream<Declared<Name, 'lines', unknown>>>
   stream(name: string, options: object = {}): Promise<IncomingMessage> {
     return this.open(...routeTarget(name, options), options)
   }
@@ -112,7 +110,7 @@ export class ApiClient {
   lines<Name extends RouteName>(
     name: Name,
     ...options: RouteArguments<Name, StreamOptions>
-  ): AsyncGenerator<Declared<Name, 'lines', Declared<Name, 'response'>>>
+  ): AsyncGenerator<Declared<Name, 'lines', NonNullable<Declared<Name, 'response'>>>>
   async *lines(name: string, options: object = {}): AsyncGenerator {
     const target = routeTarget(name, options)
     yield* readJsonLines(await this.open(...target, { hasOwnConnection: false, ...options }))
@@ -307,12 +305,12 @@ export class ApiClient {
 }
 
 /** @yields each line of a response as parsed JSON */
-export async function* readJsonLines(message: IncomingMessage): AsyncGenerator {
+export async function* readJsonLines<Line>(message: LineStream<Line>): AsyncGenerator<Line> {
   let partialLine = ''
   for await (const chunk of message.setEncoding('utf8') as AsyncIterable<string>) {
     const lines = (partialLine + chunk).split('\n')
     partialLine = lines.pop() ?? ''
-    for (const line of lines) if (line !== '') yield JSON.parse(line) as unknown
+    for (const line of lines) if (line !== '') yield JSON.parse(line) as Line
   }
 }
 
@@ -320,15 +318,6 @@ function isErrorResponse(response: IncomingMessage): boolean {
   return (response.statusCode ?? 0) >= 400
 }
 
-/** Returns `?a=1&b=2`, or an empty string if there are no parameters. */
-function queryText(query: Query): string {
-  const parameters = new URLSearchParams()
-  for (const [name, value] of Object.entries(query)) {
-    for (const item of [value ?? []].flat()) parameters.append(name, item)
-  }
-  const text = parameters.toString()
-  return text === '' ? '' : `?${text}`
-}
 
 /** Builds the request headers. Every write carries a request ID, so that retries are idempotent. */
 async function requestHeaders(

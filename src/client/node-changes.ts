@@ -2,6 +2,7 @@
 import { CommandError } from '../base/command-error.ts'
 import type { NodeSpec } from '../store/specs/spec.ts'
 import type { SwarmApi } from './swarm-api.ts'
+import type { RevocationJson } from '../api/nodes/node-routes.ts'
 
 interface NodeUpdate {
   readonly addedLabels?: readonly (readonly [key: string, value: string])[]
@@ -49,9 +50,8 @@ export async function revokeNode(
   reference: string,
   { isForced }: { readonly isForced: boolean },
 ): Promise<string> {
-  const path = `/skein/nodes/${encodeURIComponent(reference)}/revoke`
-  const query = isForced ? { force: '1' } : {}
-  return revocationText((await client.call('POST', path, { query })) as RevocationJson)
+  const options = { parameters: { id: reference }, query: isForced ? { force: '1' } : {} }
+return revocationText(await client.request('POST /skein/nodes/{id}/revoke', options))
 }
 
 const IDENTITY_TEXTS = {
@@ -63,25 +63,6 @@ const IDENTITY_TEXTS = {
     'finished rotating the authority. It continues by itself. To follow it: skein identity show',
 } as const
 
-interface RevocationJson {
-  readonly Name: string
-  readonly WasManager: boolean
-  /** True if the swarm's keys could not be rotated. Older daemons omit this field. */
-  readonly KeepsKeys?: boolean
-  /** Names of the secrets that the node had access to. Older daemons omit this field. */
-  readonly Secrets?: readonly string[]
-  /** Names of the webhooks whose URLs the node had access to. Older daemons omit this field. */
-  readonly Webhooks?: readonly string[]
-  /** Absent if the swarm has no SPIFFE authority. */
-  readonly Identities?: keyof typeof IDENTITY_TEXTS
-  readonly Services: readonly {
-    readonly Name: string
-    readonly Variables: readonly string[]
-    readonly Registries: readonly string[]
-    /** Volumes whose passwords the node had access to. Older daemons omit this field. */
-    readonly Volumes?: readonly string[]
-  }[]
-}
 
 function rotationText({ WasManager: wasManager, KeepsKeys: keepsKeys }: RevocationJson): string {
   if (keepsKeys !== true) {

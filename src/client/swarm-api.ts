@@ -1,6 +1,6 @@
 /**
  * Typed wrappers for the API calls that commands make. The daemon is trusted to respond in Docker's
- * format, so its JSON is cast to the types in `swarm-json.ts`.
+ * format, so its JSON is cast to the types that the daemon builds it with.
  */
 import type { StatusReport } from '../api/problems/status-report.ts'
 import {
@@ -15,24 +15,24 @@ import type { RotationJson } from '../api/secrets/rotation.ts'
 import type { NetworkSpec, NodeSpec, ServiceSpec } from '../store/specs/spec.ts'
 import { USERNS_LABEL } from '../store/specs/user-namespace.ts'
 import { ApiError, type ApiClient, type CallOptions, type Query } from './connection.ts'
-import type {
-  ContainerJson,
-  ImageHistoryJson,
-  ImageJson,
-  InfoJson,
-  NetworkJson,
-  NodeJson,
-  PrefetchJson,
-  PrefetchStatusJson,
-  RemovalJson,
-  SecretOrConfigBody,
-  SecretOrConfigJson,
-  ServiceJson,
-  SwarmJson,
-  TaskJson,
-  TransferEstimateJson,
-  VolumeJson,
-} from './swarm-json.ts'
+import type { Declared } from '../http/skein-routes.ts'
+import type { TransferEstimateJson } from '../api/images/image-plan.ts'
+import type { PrefetchJson, PrefetchStatusJson } from '../api/images/prefetch.ts'
+import type { VolumeJson } from '../api/volumes/volume-json.ts'
+import type { NodeJson } from '../api/nodes/node-json.ts'
+import type { ServiceJson } from '../api/services/service-json.ts'
+import type { TaskJson } from '../api/services/task-json.ts'
+import type { SwarmJson } from '../api/swarm/swarm-json.ts'
+import type { InfoJson } from '../api/system/info-json.ts'
+import type { VersionJson } from '../api/system/version-json.ts'
+import type { DiskUsageJson } from '../api/system/disk-usage.ts'
+import type { SecretOrConfigBody, SecretOrConfigJson } from '../api/secrets/secret-json.ts'
+import type { ImageJson, ImageInspectJson, ImageHistoryJson } from '../api/images/image-json.ts'
+import type { RemovalJson } from '../api/images/image-routes.ts'
+import type { NetworkJson } from '../api/networks/network-json.ts'
+import type { ContainerJson } from '../api/containers/container-list-json.ts'
+import type { ContainerDetailsJson } from '../api/containers/container-json.ts'
+import type { ExecJson } from '../api/containers/exec.ts'
 
 /** Labels that decide where a service listens, and how or when it runs. They are new in 0.3.0. */
 const RECENT_LABELS = [
@@ -56,7 +56,7 @@ export function filterQuery(filters: Readonly<Record<string, readonly string[]>>
   return { filters: JSON.stringify(Object.fromEntries(encoded)) }
 }
 
-const PREFETCH_PATH = '/skein/images/prefetch'
+
 
 export class SwarmApi {
   readonly client: ApiClient
@@ -93,13 +93,23 @@ export class SwarmApi {
     return this.#get('/containers/json', query)
   }
 
-  container(
-    reference: string,
-  ): Promise<{ readonly Id: string; readonly Config: { readonly Tty: boolean } }> {
-    return this.#get(`/containers/${encodeURIComponent(reference)}/json`)
+  exec(id: string): Promise<ExecJson> {
+return this.#get(`/exec/${id}/json`)
+}
+
+container(reference: string, query: Query = {}): Promise<ContainerDetailsJson> {
+return this.#get(`/containers/${encodeURIComponent(reference)}/json`, query)
   }
 
-  swarm(): Promise<SwarmJson> {
+  version(): Promise<VersionJson> {
+return this.#get('/version')
+}
+
+diskUsage(): Promise<DiskUsageJson> {
+return this.#get('/system/df')
+}
+
+swarm(): Promise<SwarmJson> {
     return this.#get('/swarm')
   }
 
@@ -108,8 +118,8 @@ export class SwarmApi {
    * `ServerVersion`, because Docker clients expect one. This method replaces that value with
    * Skein's own version.
    */
-  async info(): Promise<InfoJson> {
-    const response = await this.#get<InfoJson>('/info')
+  async info(signal?: AbortSignal): Promise<InfoJson> {
+const response = await castResponse<InfoJson>(this.client.get('/info', {}, signal))
     return { ...response, ServerVersion: response.SkeinVersion ?? response.ServerVersion }
   }
 
@@ -127,7 +137,7 @@ export class SwarmApi {
     return this.#get('/images/json', query)
   }
 
-  image(reference: string): Promise<object> {
+  image(reference: string): Promise<ImageInspectJson> {
     return this.#get(`/images/${encodeURIComponent(reference)}/json`)
   }
 
@@ -172,9 +182,7 @@ export class SwarmApi {
       return value !== undefined && value !== current?.Labels?.[name]
     })
     if (label === undefined) return
-    const { SkeinVersion } = await castResponse<Pick<InfoJson, 'SkeinVersion'>>(
-      this.client.get('/version'),
-    )
+    const { SkeinVersion } = await this.version()
     if (SkeinVersion !== undefined && !SkeinVersion.startsWith('0.2.')) return
     const problem = `this daemon would ignore ${label}=${spec.Labels?.[label]}`
     throw new ApiError(501, `${problem}; upgrade it to Skein 0.3.0 or later`)
@@ -251,10 +259,9 @@ export class SwarmApi {
   rotateSecretOrConfig(
     table: 'secrets' | 'configs',
     name: string,
-    body: { readonly Data?: string; readonly Version?: number | undefined },
-  ): Promise<RotationJson> {
-    const path = `/skein/${table}/${encodeURIComponent(name)}/rotate`
-    return castResponse(this.client.call('POST', path, { body }))
+    body: Declared<'POST /skein/secrets/{id}/rotate', 'request'>,
+): Promise<RotationJson> {
+return this.client.request(`POST /skein/${table}/{id}/rotate`, { parameters: { id: name }, body })
   }
 
   async volumes(query: Query = {}): Promise<readonly VolumeJson[]> {
@@ -303,20 +310,20 @@ export class SwarmApi {
     image: string,
     constraint: readonly string[],
   ): Promise<readonly TransferEstimateJson[]> {
-    return this.#get('/skein/images/plan', { image, constraint })
+    return this.client.request('GET /skein/images/plan', { query: { image, constraint } })
   }
 
   prefetchImage(reference: string, constraints: readonly string[]): Promise<PrefetchJson> {
     const body = { Image: reference, Constraints: constraints }
-    return castResponse(this.client.call('POST', PREFETCH_PATH, { body }))
+    return this.client.request('POST /skein/images/prefetch', { body })
   }
 
   prefetchStatus(image: string): Promise<readonly PrefetchStatusJson[]> {
-    return this.#get(PREFETCH_PATH, { image })
+    return this.client.request('GET /skein/images/prefetch', { query: { image } })
   }
 
   async cancelPrefetch(image: string): Promise<void> {
-    await this.client.call('DELETE', PREFETCH_PATH, { query: { image } })
+    await this.client.request('DELETE /skein/images/prefetch', { query: { image } })
   }
 
   /** Resolves `self` to the ID of this daemon's node. */

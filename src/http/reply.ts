@@ -12,9 +12,11 @@ export interface JsonReply<Body> {
   readonly body: Body
 }
 
+export type EmptyReply = { readonly type: 'empty'; readonly status: number }
+
 export type Reply =
   | JsonReply<unknown>
-  | { readonly type: 'empty'; readonly status: number }
+  | EmptyReply
   | {
       readonly type: 'text'
       readonly status: number
@@ -66,7 +68,7 @@ export function json<Body>(body: NoInfer<Body>, status = 200): JsonReply<Body> {
 }
 
 /** Builds a reply without a body. */
-export function empty(status = 200): Reply {
+export function empty(status = 200): EmptyReply {
   return { type: 'empty', status }
 }
 

@@ -4,7 +4,7 @@
  * list specific routes before general ones.
  */
 import type { Access } from './callers.ts'
-import type { JsonReply, Reply } from './reply.ts'
+import type { JsonReply, Reply, EmptyReply } from './reply.ts'
 import type { ApiRequest } from './request.ts'
 import type { RouteName, SkeinRoutes } from './skein-routes.ts'
 
@@ -13,7 +13,7 @@ type Handler<R = Reply> = (request: ApiRequest) => R | Promise<R>
 
 /** The reply that a route's declaration requires. */
 export type ReplyTo<Name extends RouteName> = SkeinRoutes[Name] extends { response: infer Body }
-  ? JsonReply<Body>
+  ? JsonReply<Body> | (undefined extends Body ? EmptyReply : never)
   : Reply
 
 /** One entry of a route table. */

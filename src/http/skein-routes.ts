@@ -48,3 +48,13 @@ export function routeTarget(name: string, input: object = {}): [method: string, 
   const fill = (_: string, key: string): string => encodeURIComponent(parameters[key] ?? '')
   return [method, pattern.replaceAll(/\{(\w+)\}/g, fill)]
 }
+
+/** Returns `?a=1&b=2`, or an empty string if there are no parameters. */
+export function queryText(query: Record<string, string | readonly string[] | undefined>): string {
+  const parameters = new URLSearchParams()
+  for (const [name, value] of Object.entries(query)) {
+    for (const item of [value ?? []].flat()) parameters.append(name, item)
+  }
+  const text = parameters.toString()
+  return text === '' ? '' : `?${text}`
+}

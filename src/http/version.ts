@@ -29,7 +29,7 @@ export function compareVersions(a: string, b: string): number {
 }
 
 /** Returns `fields` only if the client's API version predates `version`, which removed them. */
-export function fieldsUntil(version: string, clientVersion: string, fields: object): object {
+export function fieldsUntil<T>(version: string, clientVersion: string, fields: T): Partial<T> {
   return compareVersions(clientVersion, version) < 0 ? fields : {}
 }
 

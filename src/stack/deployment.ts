@@ -13,12 +13,12 @@ import { dependenciesOf } from '../compose/start-order.ts'
 import type { ServiceSpec } from '../store/specs/spec.ts'
 import { ApiError, type CallOptions } from '../client/connection.ts'
 import { SwarmApi } from '../client/swarm-api.ts'
-import type { ServiceJson } from '../client/swarm-json.ts'
 import type { DeployContext, ImageBuilds } from './deploy-context.ts'
 import { DependencyWaiter } from './dependency-waiter.ts'
 import { StackPlan, type PlanOptions, type ServiceStep, type Step } from './plan.ts'
 import { conflictsWith, portName, portsOf, withoutPorts } from './port-moves.ts'
 import { rejectionError, validatePlan } from './validation.ts'
+import type { ServiceJson } from '../api/services/service-json.ts'
 
 export interface DeployOptions extends PlanOptions {
   /**

@@ -4,6 +4,7 @@ import type { DeployLineJson } from '../api/stacks/stack-json.ts'
 import { Lazy } from '../base/lazy.ts'
 import type { PostedStacks } from './posted/posted-stacks.ts'
 import type { ClockAndLog } from '../base/components.ts'
+import type { StackPlanJson } from '../api/stacks/plan-json.ts'
 
 export class LazyStacks implements Stacks, AsyncDisposable {
   readonly #stacks: Lazy<PostedStacks>
@@ -14,7 +15,7 @@ export class LazyStacks implements Stacks, AsyncDisposable {
     })
   }
 
-  async plan(request: StackRequest): Promise<object> {
+  async plan(request: StackRequest): Promise<StackPlanJson> {
     return await (await this.#stacks.get()).plan(request)
   }
 

@@ -1,9 +1,10 @@
 /** Compares a network in a stack file with the existing one, because networks cannot be updated. */
 import { formatCidr, parseIpv4Range } from '../base/ipv4.ts'
 import type { Labels, NetworkSpec } from '../store/specs/spec.ts'
+import type { NetworkJson } from '../api/networks/network-json.ts'
 
 /** The settings of a network, as both its spec and its API response have them. */
-type Settings = Omit<NetworkSpec, 'Labels'> & { readonly Labels?: Labels | null }
+type Settings = NetworkSpec | NetworkJson
 
 /** Describes each setting that differs, except for labels. */
 export function networkChanges(wanted: Settings, current: Settings): string[] {

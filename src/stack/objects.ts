@@ -5,7 +5,9 @@
 import { STACK_LABEL } from '../store/specs/spec.ts'
 import { CommandError } from '../base/command-error.ts'
 import { filterQuery, type SwarmApi } from '../client/swarm-api.ts'
-import type { SecretOrConfigJson, NetworkJson, ServiceJson } from '../client/swarm-json.ts'
+import type { ServiceJson } from '../api/services/service-json.ts'
+import type { SecretOrConfigJson } from '../api/secrets/secret-json.ts'
+import type { NetworkJson } from '../api/networks/network-json.ts'
 
 /** The two kinds of objects that appear as files in containers. */
 export const SECRET_AND_CONFIG_KINDS = ['secrets', 'configs'] as const

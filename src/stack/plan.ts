@@ -13,7 +13,6 @@ import { startOrder } from '../compose/start-order.ts'
 import type { NetworkSpec, PortConfig, ServiceSpec, ContainerSpec } from '../store/specs/spec.ts'
 import { ApiError } from '../client/connection.ts'
 import { filterQuery, type SwarmApi } from '../client/swarm-api.ts'
-import type { NetworkJson, SecretOrConfigJson, ServiceJson } from '../client/swarm-json.ts'
 import { differences, networkChanges } from './network-changes.ts'
 import { SECRET_AND_CONFIG_KINDS, fetchStackObjects } from './objects.ts'
 import { conflictsWith, portsOf, withoutPorts } from './port-moves.ts'
@@ -22,6 +21,9 @@ import { relabellingOf } from '../store/specs/relabel-options.ts'
 import { ORDINARY_RUNTIMES, RUNTIME_LABEL } from '../store/specs/run-options.ts'
 import { USERNS_LABEL } from '../store/specs/user-namespace.ts'
 import { VOLUMES_LABEL } from '../store/specs/service-labels.ts'
+import type { ServiceJson } from '../api/services/service-json.ts'
+import type { SecretOrConfigJson } from '../api/secrets/secret-json.ts'
+import type { NetworkJson } from '../api/networks/network-json.ts'
 
 type FileKind = (typeof SECRET_AND_CONFIG_KINDS)[number]
 

@@ -1,7 +1,6 @@
 /** A client that reads from the daemon, but records its writes instead of sending them. */
-import type { DryRunJson } from '../api/dry-run/dry-run.ts'
 import type { PredictionJson } from '../api/dry-run/prediction-json.ts'
-import type { DryRunProblem, Step } from '../api/dry-run/steps.ts'
+import type { Step } from '../api/dry-run/steps.ts'
 import { indentedMessage } from '../base/printable.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import { ApiClient, ApiError, type CallOptions } from '../client/connection.ts'
@@ -9,9 +8,11 @@ import { CommandError } from '../base/command-error.ts'
 
 export class RecordingClient extends ApiClient {
   readonly steps: Step[] = []
+  readonly #daemon: ApiClient
 
   constructor({ host, command, endpoint }: ApiClient) {
     super(host, command, endpoint)
+this.#daemon = new ApiClient(host, command, endpoint)
   }
 
   /** A recorded request resolves to an empty ID, which the daemon replaces in later steps. */
@@ -40,9 +41,8 @@ export class RecordingClient extends ApiClient {
    * @throws the ApiError with which one of them would fail
    */
   async predict(): Promise<PredictionJson> {
-    const result = (await this.#ask('/skein/dry-run', {
-      body: { Steps: this.steps },
-    })) as DryRunJson
+    const body = { Steps: this.steps }
+const result = await this.#ask(this.#daemon.request('POST /skein/dry-run', { body }))
     if (!('Problem' in result)) return result
     throw new ApiError(result.Problem.Status, indentedMessage(result.Problem.Message))
   }
@@ -50,16 +50,15 @@ export class RecordingClient extends ApiClient {
   /** Validates the steps as if the recorded requests had been sent. `predict` checks those. */
   async #validate({ body }: CallOptions): Promise<unknown> {
     const Steps = [...this.steps, ...(body as { readonly Steps: readonly Step[] }).Steps]
-    const { Problems } = (await this.#ask('/skein/validate', { body: { Steps } })) as {
-      readonly Problems: readonly DryRunProblem[]
-    }
+    const response = this.#daemon.request('POST /skein/validate', { body: { Steps } })
+const { Problems } = await this.#ask(response)
     const shifted = Problems.map((item) => ({ ...item, Step: item.Step - this.steps.length }))
     return { Problems: shifted.filter(({ Step: index }) => index >= 0) }
   }
 
-  async #ask(path: string, options: CallOptions): Promise<unknown> {
+  async #ask<T>(response: Promise<T>): Promise<T> {
     try {
-      return await super.call('POST', path, options)
+      return await response
     } catch (error) {
       if (!(error instanceof ApiError) || error.status !== 404) throw error
       throw new CommandError(

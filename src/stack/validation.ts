@@ -1,5 +1,5 @@
 /** Finds the problems that would stop a deployment, by asking the daemon to validate it. */
-import type { DryRunProblem, Step as ApiStep } from '../api/dry-run/steps.ts'
+import type { Step as ApiStep } from '../api/dry-run/steps.ts'
 import { SwarmError } from '../base/errors.ts'
 import type { LoadedStack } from '../compose/load.ts'
 import type { ServiceSpec } from '../store/specs/spec.ts'
@@ -98,8 +98,7 @@ async function askDaemon(
     IsAudited: isReal && step.type === 'service' && !requestOf(step).awaitsBuild,
   }))
   try {
-    const response = await client.call('POST', '/skein/validate', { body: { Steps } })
-    const { Problems } = response as { readonly Problems: readonly DryRunProblem[] }
+    const { Problems } = await client.request('POST /skein/validate', { body: { Steps } })
     return Problems.flatMap(({ Step: index, Status: status, Message: message }) => {
       const step = plan.steps[index]
       return step === undefined ? [] : [{ step, status, message }]

@@ -25,9 +25,9 @@ export function redactError(text: string): string {
 }
 
 /** Returns the reply with everything masked that `caller` may not see. */
-export function redactReply(caller: Caller | undefined, reply: Reply): Reply {
+export function redactReply<R extends Reply>(caller: Caller | undefined, reply: R): R {
   if (caller?.access !== 'read' || reply.type !== 'json') return reply
-  return json(JSON.parse(JSON.stringify(reply.body ?? null), hideSecrets), reply.status)
+  return { ...reply, body: JSON.parse(JSON.stringify(reply.body ?? null), hideSecrets) }
 }
 
 /**

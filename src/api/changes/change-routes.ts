@@ -1,6 +1,6 @@
 /** `GET /skein/changes`, which every node answers, whether or not it is in a swarm. */
 import { flag, type ApiRequest } from '../../http/request.ts'
-import { route, type Route } from '../../http/router.ts'
+import { skeinRoute, type Route } from '../../http/router.ts'
 import type { ApiComponents } from '../ports.ts'
 import { changeStreams } from './change-feed.ts'
 import { loadProblemChecks } from '../problems/feature-problems.ts'
@@ -19,7 +19,7 @@ export function changeRoutes(components: ApiComponents): readonly Route[] {
   }
 
   return [
-    route('GET', '/skein/changes', 'read', (request) => {
+    skeinRoute('GET /skein/changes', 'read', (request) => {
       const chunks = lines(request)
       return { type: 'stream', status: 200, contentType: 'application/json', chunks }
     }),

@@ -6,12 +6,30 @@ import type { NodeContainer } from '../../containers/interfaces.ts'
 import type { ContainerDetails } from '../../containers/inspector-interfaces.ts'
 import { exposedPorts } from './port-json.ts'
 
+interface ConfigJson extends ReturnType<typeof processJson> {
+  readonly Hostname: string
+  readonly Domainname: string
+  readonly AttachStdin: boolean
+  readonly AttachStdout: boolean
+  readonly AttachStderr: boolean
+  readonly Tty: boolean
+  readonly OpenStdin: boolean
+  readonly StdinOnce: boolean
+  readonly OnBuild: readonly string[] | null
+  readonly Env: readonly string[]
+  readonly Image: string
+  readonly Labels: Readonly<Record<string, string>>
+  readonly Volumes: object | null
+  readonly ExposedPorts: object | undefined
+}
+
+
 /** `image` is undefined if the node no longer has it. */
 export function configJson(
   container: NodeContainer,
   image: ImageDetails | undefined,
   details: ContainerDetails,
-): object {
+): ConfigJson {
   const { task, local } = container
   const { ContainerSpec: spec } = task.spec
   const defaults = imageDefaults(container, image)
@@ -40,7 +58,7 @@ export function hostnameOf({ id, task }: NodeContainer, { settings }: ContainerD
   return settings?.hostname ?? task.spec.ContainerSpec.Hostname ?? id.slice(0, 12)
 }
 
-function processJson(spec: ContainerSpec, defaults: ImageSettings): object {
+function processJson(spec: ContainerSpec, defaults: ImageSettings) {
   // An empty or zero setting of a health check means that the image's applies.
   const check = Object.entries(spec.Healthcheck ?? {}).filter(([, value]) =>
     Array.isArray(value) ? value.length > 0 : value !== 0,

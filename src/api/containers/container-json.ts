@@ -13,6 +13,27 @@ import { mountsJson } from './mount-json.ts'
 import { networkSettingsJson } from './network-settings-json.ts'
 import { portsOf } from './port-json.ts'
 import { ZERO_TIME } from '../../base/clock.ts'
+import type { ContainerJson } from './container-list-json.ts'
+
+export interface ContainerDetailsJson extends Pick<ContainerJson, 'SizeRw' | 'SizeRootFs'> {
+  readonly Id: string
+  readonly Created: string
+  readonly Path: string
+  readonly Args: readonly string[]
+  readonly State: ReturnType<typeof stateJson>
+  readonly Image: string
+  readonly Name: string
+  readonly RestartCount: number
+  readonly Driver: string
+  readonly Platform: string
+  readonly ExecIDs: readonly string[] | null
+  readonly HostConfig: ReturnType<typeof hostConfigJson>
+  readonly GraphDriver: ReturnType<typeof graphDriverJson>
+  readonly Mounts: ReturnType<typeof mountsJson>
+  readonly Config: ReturnType<typeof configJson>
+  readonly NetworkSettings: ReturnType<typeof networkSettingsJson>
+}
+
 
 /** The exit code of a health check that timed out or could not be run. */
 const CHECK_NOT_RUN = -1
@@ -29,7 +50,7 @@ export function containerInspectJson(
   components: ApiComponents,
   container: NodeContainer,
   context: InspectContext,
-): object {
+): ContainerDetailsJson {
   const { id, name, task, local } = container
   const { image, details, apiVersion } = context
   const [path = '', ...args] = commandOf(container, image)
@@ -66,7 +87,7 @@ export function containerInspectJson(
   }
 }
 
-function stateJson(container: NodeContainer, { details, isPaused }: InspectContext): object {
+function stateJson(container: NodeContainer, { details, isPaused }: InspectContext) {
   const { task, local } = container
   const { container: process, err = '' } = task.status
   const state = stateOf(container)
@@ -86,7 +107,7 @@ function stateJson(container: NodeContainer, { details, isPaused }: InspectConte
   }
 }
 
-function timesJson({ task, local }: NodeContainer, { startedAt }: ContainerDetails): object {
+function timesJson({ task, local }: NodeContainer, { startedAt }: ContainerDetails) {
   if (local !== undefined) {
     return { StartedAt: local.startedAt ?? ZERO_TIME, FinishedAt: local.finishedAt ?? ZERO_TIME }
   }
@@ -96,7 +117,7 @@ function timesJson({ task, local }: NodeContainer, { startedAt }: ContainerDetai
     : { StartedAt: startedAt ?? timestamp, FinishedAt: ZERO_TIME }
 }
 
-function healthJson(container: NodeContainer, { health }: ContainerDetails): object | undefined {
+function healthJson(container: NodeContainer, { health }: ContainerDetails) {
   const { health: status } = container.task.status
   if (status === undefined && health === undefined) return undefined
   return {
@@ -112,12 +133,12 @@ function healthJson(container: NodeContainer, { health }: ContainerDetails): obj
   }
 }
 
-function pathsJson({ paths = {} }: ContainerDetails): object {
+function pathsJson({ paths = {} }: ContainerDetails) {
   const { resolvConf = '', hostname = '', hosts = '', log = '' } = paths
   return { ResolvConfPath: resolvConf, HostnamePath: hostname, HostsPath: hosts, LogPath: log }
 }
 
-function securityJson({ security }: ContainerDetails): object {
+function securityJson({ security }: ContainerDetails) {
   return {
     MountLabel: security?.labels?.files ?? '',
     ProcessLabel: security?.labels?.process ?? '',
@@ -126,10 +147,7 @@ function securityJson({ security }: ContainerDetails): object {
 }
 
 /** Describes the container's storage, using the name of the equivalent Docker driver. */
-function graphDriverJson({ image, details: { storage } }: InspectContext): {
-  readonly Name: string
-  readonly Data: object | null
-} {
+function graphDriverJson({ image, details: { storage } }: InspectContext) {
   if (storage?.type === 'copy') return { Data: null, Name: 'vfs' }
   const { merged: MergedDir, upper: UpperDir, work: WorkDir } = storage?.directories ?? {}
   const LowerDir = layerDirectories(image).join(':') || undefined

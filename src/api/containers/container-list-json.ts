@@ -10,6 +10,28 @@ import { mountsJson } from './mount-json.ts'
 import { networksJson } from './network-settings-json.ts'
 import { portsOf } from './port-json.ts'
 
+/** A container on this node. */
+export interface ContainerJson {
+  readonly Id: string
+  /** Each name starts with a slash. */
+  readonly Names: readonly string[]
+  readonly Image: string
+  readonly Command: string
+  /** Unix time in seconds. */
+  readonly Created: number
+  readonly Labels: Readonly<Record<string, string>>
+  readonly State: string
+  readonly Status: string
+  readonly Ports: ReturnType<typeof portsOf>
+  readonly ImageID: string
+  readonly HostConfig: { readonly NetworkMode: unknown; readonly Annotations?: Readonly<Record<string, string>> | undefined }
+  readonly NetworkSettings: { readonly Networks: ReturnType<typeof networksJson> }
+  readonly Mounts: ReturnType<typeof mountsJson>
+  readonly SizeRw?: number
+  readonly SizeRootFs?: number
+}
+
+
 /** A container with the facts that have to be looked up before it is filtered and listed. */
 export interface ListedContainer extends NodeContainer {
   /** Undefined if the node no longer has the image. */
@@ -19,7 +41,7 @@ export interface ListedContainer extends NodeContainer {
   readonly isPaused: boolean
 }
 
-export function containerListJson(components: ApiComponents, container: ListedContainer): object {
+export function containerListJson(components: ApiComponents, container: ListedContainer): ContainerJson {
   const { id, name, task, local, image, imageName, isPaused } = container
   return {
     Id: id,

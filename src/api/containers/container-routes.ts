@@ -3,7 +3,7 @@ import { isSwarmError } from '../../base/errors.ts'
 import type { ImageDetails } from '../../image/ports.ts'
 import { isUp } from '../../containers/container-state.ts'
 import { containerInspectJson } from './container-json.ts'
-import { containerListJson, type ListedContainer } from './container-list-json.ts'
+import { containerListJson, type ListedContainer, type ContainerJson } from './container-list-json.ts'
 import { CONTAINER_FILTERS, containerPredicate } from './list-filters.ts'
 import { Filters } from '../../http/filters.ts'
 import type { NodeContainer } from '../../containers/interfaces.ts'
@@ -83,8 +83,8 @@ export async function withSizesJson(
   components: ApiComponents,
   containers: readonly ListedContainer[],
   signal: AbortSignal,
-): Promise<readonly object[]> {
-  const entries: object[] = []
+): Promise<readonly ContainerJson[]> {
+  const entries: ContainerJson[] = []
   for (const container of containers) {
     const sizes = await sizesJson(components, container, signal)
     entries.push({ ...containerListJson(components, container), ...sizes })
@@ -96,7 +96,7 @@ async function sizesJson(
   { inspector }: ApiComponents,
   container: NodeContainer & Pick<ListedContainer, 'image'>,
   signal: AbortSignal,
-): Promise<object> {
+): Promise<Pick<ContainerJson, 'SizeRw' | 'SizeRootFs'>> {
   if (inspector === undefined) return {}
   const { sizeBytes, includesImage } = await inspector.size(container, signal)
   const imageBytes = includesImage ? 0 : (container.image?.sizeBytes ?? 0)

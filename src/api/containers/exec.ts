@@ -27,6 +27,8 @@ import { integer, stringList } from '../../http/schema-fields.ts'
 import { FRAME_STREAMS, frame, streamType } from '../../http/stream-frames.ts'
 import { containerEvent, execAction } from '../../containers/local-events.ts'
 
+export type ExecJson = ReturnType<ExecSessions['inspect']>
+
 /** Maximum number of sessions kept. Beyond that, the oldest one that is not running is dropped. */
 const SESSIONS_MAX = 1_000
 const ID_BYTES = 32
@@ -178,7 +180,7 @@ class ExecSessions {
     return empty()
   }
 
-  inspect(request: ApiRequest): object {
+  inspect(request: ApiRequest) {
     const session = this.#find(request)
     const { id, container, config, isStarted, exitCode, exec } = session
     const detachKeys = config.DetachKeys ? parseDetachKeys(config.DetachKeys) : []
@@ -368,7 +370,7 @@ function reportedExitCode({ exitCode, isInterrupted = false }: ExecSession): num
   return isInterrupted ? exitCode || EXIT_CODE_UNKNOWN : (exitCode ?? null)
 }
 
-function processConfigJson({ config, container }: ExecSession): object {
+function processConfigJson({ config, container }: ExecSession) {
   const [entrypoint = '', ...args] = config.Cmd ?? []
   const user = config.User || container.task.spec.ContainerSpec.User || container.local?.image.user
   return {

@@ -68,8 +68,11 @@ const DEFAULTS = {
 
 type HostConfig = Readonly<Record<string, unknown>>
 
+/** Most values are those of the request that created the container. */
+type HostConfigJson = { readonly [Field in keyof typeof DEFAULTS]?: unknown }
+
 /** Returns the host config that is in effect, with defaults for the omitted fields. */
-export function hostConfigJson(container: NodeContainer, details: ContainerDetails): object {
+export function hostConfigJson(container: NodeContainer, details: ContainerDetails): HostConfigJson {
   const { task, local } = container
   const host = local === undefined ? taskHostConfig(task, details) : standaloneHostConfig(local)
   const { maskedPaths = [], readonlyPaths = [] } = details.security ?? {}
@@ -94,7 +97,7 @@ export function hostConfigJson(container: NodeContainer, details: ContainerDetai
 }
 
 /** Reports what the node really uses, which a request cannot always choose. */
-function runtimeJson(host: HostConfig, details: ContainerDetails): object {
+function runtimeJson(host: HostConfig, details: ContainerDetails) {
   const { runtime = host['Runtime'] || 'runc', hasCgroupNamespaces = true } = details
   const CgroupnsMode = hasCgroupNamespaces ? host['CgroupnsMode'] || 'private' : 'host'
   return { CgroupnsMode, Runtime: runtime }
@@ -114,7 +117,7 @@ function defaultNetworkLinks(container: NodeContainer): readonly string[] | null
   return nullIfEmpty(parsed.map(({ name, alias }) => `/${name}:/${container.name}/${alias}`))
 }
 
-function logConfig(task: Task): object {
+function logConfig(task: Task) {
   const driver = logDriverOf(task)
   return { Type: driver?.Name || 'json-file', Config: driver?.Options ?? {} }
 }

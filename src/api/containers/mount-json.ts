@@ -4,6 +4,18 @@ import type { MountSpec } from '../../store/specs/spec.ts'
 import type { ApiComponents } from '../ports.ts'
 import type { NodeContainer } from '../../containers/interfaces.ts'
 
+interface MountJson {
+  readonly Type: MountSpec['Type']
+  readonly Name?: string
+  readonly Driver?: string
+  readonly Source: string
+  readonly Destination: string
+  readonly Mode: string
+  readonly RW: boolean
+  readonly Propagation: string
+}
+
+
 /** Docker reports this mode for named volumes, whose SELinux label all containers share. */
 const VOLUME_MODE = 'z'
 
@@ -15,7 +27,7 @@ export function mountsOf(
   return inspector?.mounts(container) ?? container.task.spec.ContainerSpec.Mounts ?? []
 }
 
-export function mountsJson(components: ApiComponents, container: NodeContainer): object[] {
+export function mountsJson(components: ApiComponents, container: NodeContainer): MountJson[] {
   const host = container.local?.asked.hostConfig ?? {}
   // As in Docker, the mounts of `--tmpfs` appear only in the host config.
   const omitted = Object.keys(host['Tmpfs'] ?? {})

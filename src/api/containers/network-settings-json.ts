@@ -34,6 +34,19 @@ const EMPTY_ENDPOINT = {
 type EndpointJson = typeof EMPTY_ENDPOINT
 type Endpoints = Readonly<Record<string, EndpointJson>>
 
+interface SettingsJson extends Partial<EndpointJson> {
+  readonly Bridge: string
+  readonly SandboxID: string
+  readonly SandboxKey: string
+  readonly Ports: ReturnType<typeof portMap>
+  readonly HairpinMode: boolean
+  readonly LinkLocalIPv6Address: string
+  readonly LinkLocalIPv6PrefixLen: number
+  readonly SecondaryIPAddresses: null
+  readonly SecondaryIPv6Addresses: null
+  readonly Networks: Endpoints
+}
+
 interface SettingsContext {
   readonly ports: readonly PortJson[]
   readonly namespace: string | undefined
@@ -45,7 +58,7 @@ export function networkSettingsJson(
   components: ApiComponents,
   container: NodeContainer,
   { ports, namespace, hostname, apiVersion }: SettingsContext,
-): object {
+): SettingsJson {
   const current = networksJson(components, container)
   const isLegacy = compareVersions(apiVersion, '1.45') < 0
   const networks = isLegacy

@@ -4,6 +4,8 @@ import type { HostPortRequest } from '../../network/local/local-network.ts'
 import { isTerminal, type Task } from '../../store/tables/tasks.ts'
 import type { NodeContainer } from '../../containers/interfaces.ts'
 
+type BindingJson = { readonly HostIp: string | undefined; readonly HostPort: string }
+
 /** A port in `GET /containers/json`. Only published ports have an address and a public port. */
 export interface PortJson {
   readonly IP?: string
@@ -78,8 +80,8 @@ export function exposedPorts(
 /**
  * Builds `NetworkSettings.Ports`: the host bindings of each container port, or null if it has none.
  */
-export function portMap(ports: readonly PortJson[]): Readonly<Record<string, object[] | null>> {
-  const map: Record<string, object[] | null> = {}
+export function portMap(ports: readonly PortJson[]): Readonly<Record<string, BindingJson[] | null>> {
+  const map: Record<string, BindingJson[] | null> = {}
   for (const port of ports) {
     const key = portKey(port)
     const binding = { HostIp: port.IP, HostPort: String(port.PublicPort) }
@@ -92,8 +94,8 @@ export function portMap(ports: readonly PortJson[]): Readonly<Record<string, obj
 export function groupBindings(
   ports: readonly HostPortRequest[],
   formatHostPort: (port: HostPortRequest) => string,
-): Readonly<Record<string, readonly object[]>> {
-  const bindings: Record<string, object[]> = {}
+): Readonly<Record<string, readonly BindingJson[]>> {
+  const bindings: Record<string, BindingJson[]> = {}
   for (const port of ports) {
     const key = `${port.containerPort}/${port.protocol}`
     const binding = { HostIp: port.hostAddress, HostPort: formatHostPort(port) }

@@ -4,6 +4,16 @@ import type { ContainerUsage, TrafficCount } from '../../runtime/operations/proc
 import type { NodeContainer } from '../../containers/interfaces.ts'
 import { ZERO_TIME } from '../../base/clock.ts'
 
+interface UsageJson extends Record<'id' | 'name' | 'read' | 'preread', string> {
+  readonly cpu_stats: ReturnType<typeof cpuJson>
+  readonly precpu_stats: ReturnType<typeof cpuJson>
+  readonly pids_stats: { current?: number }
+  readonly blkio_stats: { io_service_bytes_recursive?: Record<string, string | number>[] }
+  readonly memory_stats: { usage?: number; limit?: number; stats?: Record<string, number> }
+  readonly networks?: Record<string, Record<string, number>>
+}
+
+
 /** One measurement. Clients compute percentages from two consecutive samples. */
 export interface UsageSample {
   /** An RFC 3339 timestamp. */
@@ -19,7 +29,7 @@ export function usageJson(
   { id, name }: NodeContainer,
   current: UsageSample,
   previous: UsageSample | undefined,
-): object {
+): UsageJson {
   const { at, usage } = current
   const common = {
     id,
@@ -61,7 +71,7 @@ export function usageJson(
 
 const UNTHROTTLED = { periods: 0, throttledPeriods: 0, throttledNs: 0 }
 
-function cpuJson(sample: UsageSample | undefined): object {
+function cpuJson(sample: UsageSample | undefined) {
   const { usage, hostCpuNs = 0, processors = 0 } = sample ?? {}
   const { periods, throttledPeriods, throttledNs } = usage?.cpuLimit ?? UNTHROTTLED
   return {
@@ -78,7 +88,7 @@ function cpuJson(sample: UsageSample | undefined): object {
 function countJson(
   direction: 'rx' | 'tx',
   { bytes, packets, errors, dropped }: TrafficCount,
-): object {
+) {
   return {
     [`${direction}_bytes`]: bytes,
     [`${direction}_packets`]: packets,

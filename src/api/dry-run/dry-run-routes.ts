@@ -1,5 +1,5 @@
 /** The routes behind `--dry-run`, and behind the validation that precedes `stack deploy`. */
-import { route, type Route } from '../../http/router.ts'
+import { skeinRoute, type Route } from '../../http/router.ts'
 import type { ApiComponents } from '../ports.ts'
 
 /**
@@ -9,11 +9,11 @@ import type { ApiComponents } from '../ports.ts'
  */
 export function dryRunRoutes(components: ApiComponents): readonly Route[] {
   return [
-    route('POST', '/skein/validate', 'change', async (request) => {
+    skeinRoute('POST /skein/validate', 'change', async (request) => {
       const { validate } = await import('./validate.ts')
       return await validate(components, request)
     }),
-    route('POST', '/skein/dry-run', 'change', async (request) => {
+    skeinRoute('POST /skein/dry-run', 'change', async (request) => {
       const { dryRun } = await import('./dry-run.ts')
       return await dryRun(components, request)
     }),

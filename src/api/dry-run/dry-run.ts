@@ -6,7 +6,7 @@ import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { PREDICTION_LIMIT_MS, Prediction } from '../../control/prediction/prediction.ts'
 import { foreseenRefusal } from '../../policy/admission/foreseen-refusal.ts'
 import { requireManager } from '../access/manager.ts'
-import { json, type Reply } from '../../http/reply.ts'
+import { json, type JsonReply } from '../../http/reply.ts'
 import type { ApiRequest } from '../../http/request.ts'
 import { toHttpError } from '../../http/status.ts'
 import type { ApiComponents } from '../ports.ts'
@@ -27,7 +27,7 @@ const INCOMPLETE =
   'More tasks may change than are listed.'
 
 /** @throws NOT_MANAGER, NO_LEADER, INVALID_ARGUMENT */
-export async function dryRun(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+export async function dryRun(components: ApiComponents, request: ApiRequest): Promise<JsonReply<DryRunJson>> {
   const steps = await readSteps(request)
   const routes = await loadStepRoutes(components)
   const { store, leaderFailures } = requireManager(components)
@@ -47,7 +47,7 @@ export async function dryRun(components: ApiComponents, request: ApiRequest): Pr
     } catch (error) {
       if (!isSwarmError(error)) throw error
       const { status: Status, message: Message } = toHttpError(error)
-      return json({ Problem: { Step: index, Status, Message } } satisfies DryRunJson)
+      return json({ Problem: { Step: index, Status, Message } })
     }
     await prediction.plan()
   }

@@ -12,16 +12,17 @@ import { admissionRules } from '../../policy/admission/admitted-file.ts'
 import { isRefused } from '../../policy/admission/outcome.ts'
 import type { StoreView } from '../../store/view.ts'
 import { requireManager } from '../access/manager.ts'
-import { json, type Reply } from '../../http/reply.ts'
+import { json } from '../../http/reply.ts'
 import type { ApiRequest } from '../../http/request.ts'
 import { toHttpError } from '../../http/status.ts'
 import type { ApiComponents } from '../ports.ts'
 import { ScratchSwarm } from './scratch-swarm.ts'
 import { StepRunner, loadStepRoutes, readSteps, type DryRunProblem, type Step } from './steps.ts'
 import type { StepRoutes } from './steps.ts'
+import type { ReplyTo } from '../../http/router.ts'
 
 /** @throws NOT_MANAGER, INVALID_ARGUMENT */
-export async function validate(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+export async function validate(components: ApiComponents, request: ApiRequest): Promise<ReplyTo<'POST /skein/validate'>> {
   const steps = await readSteps(request)
   const routes = await loadStepRoutes(components)
   const store = await ForkedStore.of(imageOf(requireManager(components).store), components.clock)

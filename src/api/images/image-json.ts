@@ -5,6 +5,47 @@ import { countLiveCopies, type ImageLocation } from './image-locations.ts'
 import { fieldsUntil } from '../../http/version.ts'
 import { goArchitecture } from '../system/version-json.ts'
 
+export interface ImageJson {
+  readonly Id: string
+  readonly Created: number
+  readonly Size: number
+  readonly RepoTags: readonly string[]
+  readonly RepoDigests: readonly string[]
+  /** Number of live nodes that have the image. Older daemons omit it. */
+  readonly Copies?: number
+  readonly Containers: number
+  readonly Labels: Readonly<Record<string, string>> | null
+  readonly ParentId: string
+  readonly SharedSize: number
+}
+
+/** An entry in an image's history. */
+export interface ImageHistoryJson {
+  readonly Id: string
+  readonly Created: number
+  readonly CreatedBy: string
+  readonly Comment: string
+  readonly Size: number
+  readonly Tags: readonly string[] | null
+}
+
+export interface ImageInspectJson extends Pick<ImageJson, 'Id' | 'RepoTags' | 'RepoDigests' | 'Size'> {
+  readonly Parent: string
+  readonly Comment: string
+  readonly Created: string
+  readonly DockerVersion: string
+  readonly Author: string
+  readonly Architecture: string
+  readonly Variant?: string | undefined
+  readonly Os: string
+  readonly Config: Readonly<Record<keyof typeof EMPTY_CONFIG, unknown>>
+  readonly GraphDriver: ReturnType<typeof graphDriverJson>
+  readonly RootFS: { readonly Type: string; readonly Layers: readonly string[] }
+  readonly Metadata: { readonly LastTagTime: string }
+  readonly Copies?: CatalogueImage['Copies']
+}
+
+
 /** Shortens `docker.io/library/web:1` to the familiar form `web:1`. */
 export function shortName(name: string): string {
   return name.replace(/^(?:docker\.io\/)?(?:library\/)?/, '')
@@ -18,7 +59,7 @@ export function imageJson(
   image: ImageSummary,
   apiVersion: string,
   locations?: readonly ImageLocation[],
-): object {
+): ImageJson {
   return {
     Containers: -1,
     Copies: locations === undefined ? 1 : countLiveCopies(locations),
@@ -35,7 +76,7 @@ export function imageJson(
 }
 
 /** Repeats the size under the name that older clients read. */
-function virtualSize({ sizeBytes }: ImageSummary, apiVersion: string): object {
+function virtualSize({ sizeBytes }: ImageSummary, apiVersion: string) {
   return fieldsUntil('1.44', apiVersion, { VirtualSize: sizeBytes })
 }
 
@@ -59,7 +100,7 @@ export function imageInspectJson(
   image: ImageDetails,
   apiVersion: string,
   locations?: readonly ImageLocation[],
-): object {
+): ImageInspectJson {
   return {
     Id: image.id,
     ...namesJson(image),
@@ -83,7 +124,7 @@ export function imageInspectJson(
 }
 
 /** Returns the names of all of an image's manifests. */
-export function namesJson(image: ImageDetails): object {
+export function namesJson(image: ImageDetails): Pick<ImageJson, 'RepoTags' | 'RepoDigests'> {
   const manifests = [image, ...(image.aliases ?? [])]
   return {
     RepoTags: manifests.flatMap(({ tags }) => tags),
@@ -96,7 +137,7 @@ export function layerDirectories(image: ImageDetails | undefined): readonly stri
   return (image?.layers ?? []).flatMap(({ directory }) => directory ?? []).toReversed()
 }
 
-function graphDriverJson(image: ImageDetails): object {
+function graphDriverJson(image: ImageDetails) {
   const [UpperDir, ...lower] = layerDirectories(image)
   return { Data: { LowerDir: lower.join(':') || undefined, UpperDir }, Name: 'overlay2' }
 }
@@ -122,13 +163,13 @@ const EMPTY_CONFIG = {
   Labels: null,
 }
 
-function configJson(config: ImageDetails['config']): object {
+function configJson(config: ImageDetails['config']) {
   const defined = Object.entries(config).filter(([, value]) => value !== null)
   return { ...EMPTY_CONFIG, ...Object.fromEntries(defined) }
 }
 
 /** Builds `GET /images/{name}/history`. Only the newest step has the image's ID and tags. */
-export function historyJson({ id, tags, history }: ImageDetails): object[] {
+export function historyJson({ id, tags, history }: ImageDetails): ImageHistoryJson[] {
   return history.map((step, index) => ({
     Comment: step.comment,
     Created: Math.floor(Date.parse(step.createdAt) / 1000) || 0,

@@ -10,15 +10,33 @@ import type { Node } from '../../store/tables/nodes.ts'
 import { resolveReference, pinTemplate } from '../services/image-pin.ts'
 import { requireManager } from '../access/manager.ts'
 import type { ApiComponents } from '../ports.ts'
-import { json, type Reply } from '../../http/reply.ts'
+import { json } from '../../http/reply.ts'
 import type { ApiRequest } from '../../http/request.ts'
-import { route, type Route } from '../../http/router.ts'
+import { skeinRoute, type Route, type ReplyTo } from '../../http/router.ts'
 
-export function imagePlanRoutes(components: ApiComponents): readonly Route[] {
-  return [route('GET', '/skein/images/plan', 'read', (request) => plan(components, request))]
+/** An estimate of the image data that a node would have to download. */
+export interface TransferEstimateJson {
+  readonly NodeID: string
+  readonly Hostname: string
+  /** Null if unknown, in which case `Message` gives the reason. */
+  readonly Bytes: number | null
+  /**
+   * Host names of the node that the image would come from (`From`) and of the node that relays the
+   * link (`Via`). Each is empty if there is no such node.
+   */
+  readonly From: string
+  readonly Via: string
+  /** Round-trip time in milliseconds. */
+  readonly RoundTrip: number | null
+  readonly Message: string
 }
 
-async function plan(components: ApiComponents, { query, signal }: ApiRequest): Promise<Reply> {
+
+export function imagePlanRoutes(components: ApiComponents): readonly Route[] {
+  return [skeinRoute('GET /skein/images/plan', 'read', (request) => plan(components, request))]
+}
+
+async function plan(components: ApiComponents, { query, signal }: ApiRequest): Promise<ReplyTo<'GET /skein/images/plan'>> {
   const { store, nodeId: localNodeId } = requireManager(components)
   const Image = query.get('image') ?? ''
   const found = await resolveReference(components, Image, { signal })
@@ -58,7 +76,7 @@ function costJson(
   node: Node,
   cost: ImageCost | undefined,
   hostnameOf: (id: string | undefined) => string,
-): object {
+): TransferEstimateJson {
   const { bytes, from, link = {}, problem } = cost ?? { problem: 'is down' }
   return {
     NodeID: node.id,

@@ -20,6 +20,13 @@ import { errorLine, jsonLine, progressStream } from '../../http/progress-stream.
 import type { ImageCommands, ImageDetails, ImageSummary } from '../../image/ports.ts'
 import { pruneEvent } from '../../containers/local-events.ts'
 
+/** A tag or an image that was removed. */
+export interface RemovalJson {
+  readonly Untagged?: string
+  readonly Deleted?: string
+}
+
+
 type RemovalResult = Awaited<ReturnType<ApiComponents['images']['remove']>>
 
 const IMAGE_FILTERS = ['reference', 'dangling', 'label', 'before', 'since', 'until'] as const
@@ -270,7 +277,7 @@ async function prune(components: ApiComponents, request: ApiRequest): Promise<Re
   return json({ ImagesDeleted: lines.length === 0 ? null : lines, SpaceReclaimed: freedBytes })
 }
 
-function removalJson(removed: RemovalResult): object[] {
+function removalJson(removed: RemovalResult): RemovalJson[] {
   return [
     ...removed.untagged.map((tag) => ({ Untagged: tag })),
     ...removed.deleted.map((digest) => ({ Deleted: digest })),

@@ -18,11 +18,23 @@ import { lookupForNewImage } from '../services/image-lookup.ts'
 import { resolveReference, pinTemplate } from '../services/image-pin.ts'
 import { requireManager, requireWriter, type Writer } from '../access/manager.ts'
 import type { ApiComponents } from '../ports.ts'
-import { json, type Reply } from '../../http/reply.ts'
+import { json, type JsonReply } from '../../http/reply.ts'
 import { jsonBody, type ApiRequest } from '../../http/request.ts'
-import { route, type Route } from '../../http/router.ts'
+import { skeinRoute, type Route } from '../../http/router.ts'
 import { decode } from '../../http/decode.ts'
 import { stringList } from '../../http/schema-fields.ts'
+import type { CatalogueImage } from './catalogue-json.ts'
+
+/** An image that is being prefetched. */
+export interface PrefetchJson {
+  /** The image reference, pinned to a digest. */
+  readonly Image: string
+  readonly KeptUntil: string
+  /** IDs of the target nodes. */
+  readonly Nodes: readonly string[]
+}
+
+export type PrefetchStatusJson = CatalogueImage['Copies'][number]
 
 const prefetchBody = z.looseObject({
   Image: z.string().min(1),
@@ -36,14 +48,13 @@ const prefetchBody = z.looseObject({
 const CONFLICT_RETRIES_MAX = 20
 
 export function prefetchRoutes(components: ApiComponents): readonly Route[] {
-  const path = '/skein/images/prefetch'
   return [
-    route('GET', path, 'read', (request) => {
+    skeinRoute('GET /skein/images/prefetch', 'read', (request) => {
       const { store } = requireManager(components)
       return json(copiesJson(store, imageParameter(request)))
     }),
-    route('POST', path, 'change', (request) => prefetch(components, request)),
-    route('DELETE', path, 'change', async (request) => {
+    skeinRoute('POST /skein/images/prefetch', 'change', (request) => prefetch(components, request)),
+    skeinRoute('DELETE /skein/images/prefetch', 'change', async (request) => {
       const { store, propose } = requireWriter(components, request)
       const image = imageParameter(request)
       const copies = copiesJson(store, image)
@@ -53,7 +64,7 @@ export function prefetchRoutes(components: ApiComponents): readonly Route[] {
   ]
 }
 
-async function prefetch(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function prefetch(components: ApiComponents, request: ApiRequest): Promise<JsonReply<PrefetchJson>> {
   const { store, propose } = requireWriter(components, request)
   const { Image, Constraints } = decode(prefetchBody, await jsonBody(request))
   const lookup = lookupForNewImage(components)
@@ -77,7 +88,7 @@ function imageParameter({ query }: ApiRequest): string {
 }
 
 /** Lists the nodes that hold prefetched copies of an image. @throws NOT_FOUND */
-function copiesJson(store: StoreView, image: string): readonly object[] {
+function copiesJson(store: StoreView, image: string): readonly PrefetchStatusJson[] {
   const copies = prefetchedCopies(store, image)
   if (copies.length === 0) throw new SwarmError('NOT_FOUND', `image ${image}: not prefetched`)
   return copies.flatMap(({ nodeId, state, message }) => {

@@ -14,13 +14,16 @@ import type {
 } from '../../network/local/local-network.ts'
 import { isPredefined } from '../../control/allocator/networks.ts'
 import type { NetworkSpec } from '../../store/specs/spec.ts'
-import { commonNetworkJson, type NetworkJson } from './network-json.ts'
+import { NETWORK_DEFAULTS, type NetworkJson } from './network-json.ts'
+
+type MemberJson = Record<'Name' | 'EndpointID' | `${'Mac' | 'IPv4' | 'IPv6'}Address`, string>
 
 /** Formats a node-local network. {@link membersJson} formats its containers. */
 export function localNetworkJson(network: LocalNetwork): NetworkJson {
   const { id, name, createdAt, subnets, labels = {}, options = {} } = network
   return {
-    ...commonNetworkJson(createdAt),
+    Created: createdAt,
+...NETWORK_DEFAULTS,
     Name: name,
     Id: id,
     Scope: 'local',
@@ -38,7 +41,7 @@ export function localNetworkJson(network: LocalNetwork): NetworkJson {
   }
 }
 
-function subnetJson({ subnet, ipRange, gateway, auxAddresses }: Subnet): object {
+function subnetJson({ subnet, ipRange, gateway, auxAddresses }: Subnet) {
   return withoutUndefined({
     Subnet: subnet,
     IPRange: ipRange,
@@ -48,7 +51,7 @@ function subnetJson({ subnet, ipRange, gateway, auxAddresses }: Subnet): object 
 }
 
 /** Formats the containers on a network, keyed by container ID. */
-export function membersJson(members: ReadonlyMap<string, NetworkMember>): object {
+export function membersJson(members: ReadonlyMap<string, NetworkMember>): Record<string, MemberJson> {
   const entries = [...members].map(([id, member]) => {
     const { containerName, mac, address, prefixLength, network, ipv6 } = member
     const addresses = {

@@ -22,14 +22,24 @@ import type { Network } from '../../store/tables/networks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { ZERO_TIME } from '../../base/clock.ts'
 
+interface RangeJson {
+  readonly Subnet?: string | undefined
+  readonly IPRange?: string | undefined
+  readonly Gateway?: string
+  readonly AuxiliaryAddresses?: Readonly<Record<string, string>> | undefined
+}
+
+
 /** One entry of `GET /networks`. */
-export interface NetworkJson {
+export interface NetworkJson extends Readonly<typeof NETWORK_DEFAULTS> {
   readonly Name: string
   readonly Id: string
   readonly Scope: 'local' | 'swarm'
   readonly Driver: string
   readonly Labels: Readonly<Record<string, string>> | null
-  readonly [field: string]: unknown
+  readonly Created: string
+readonly Options: Readonly<Record<string, string>>
+readonly IPAM: { readonly Driver: string; readonly Options: Readonly<Record<string, string>> | null; readonly Config: readonly RangeJson[] }
 }
 
 /** Label of the swarm's predefined networks. */
@@ -69,7 +79,7 @@ export function swarmPredefinedNetworks(store: StoreView | undefined): readonly 
 
 /** Reports whether a network is user-defined, that is, neither predefined nor the ingress. */
 export function isCustom(network: NetworkJson): boolean {
-  return network['Ingress'] !== true && !isPredefined(network.Name)
+  return !network.Ingress && !isPredefined(network.Name)
 }
 
 function byName(a: NetworkJson, b: NetworkJson): number {
@@ -79,7 +89,8 @@ function byName(a: NetworkJson, b: NetworkJson): number {
 function networkJson(network: Network, cluster: Cluster): NetworkJson {
   const { spec } = network
   return {
-    ...commonNetworkJson(network.meta.createdAt),
+    Created: network.meta.createdAt,
+...NETWORK_DEFAULTS,
     Name: spec.Name,
     Id: network.id,
     Scope: 'swarm',
@@ -100,7 +111,7 @@ function networkJson(network: Network, cluster: Cluster): NetworkJson {
 }
 
 /** Returns the allocated subnet, or the requested one until it is allocated. */
-function ipv4RangesJson({ spec, subnet, gateway }: Network): object[] {
+function ipv4RangesJson({ spec, subnet, gateway }: Network) {
   const requested = spec.IPAM?.Config?.[0] ?? {}
   const { IPRange: ipRange = '', AuxiliaryAddresses: reserved } = requested
   const range = {
@@ -113,7 +124,7 @@ function ipv4RangesJson({ spec, subnet, gateway }: Network): object[] {
 }
 
 /** Derives the IPv6 subnet from the allocated IPv4 subnet. */
-function ipv6RangesJson(network: Network, cluster: Cluster): object[] {
+function ipv6RangesJson(network: Network, cluster: Cluster) {
   const { subnet, gateway } = network
   if (subnet === undefined || !isIpv6Network(network)) return []
   const prefix = deriveIpv6Prefix(cluster.id)
@@ -123,7 +134,8 @@ function ipv6RangesJson(network: Network, cluster: Cluster): object[] {
 
 function ingressJson(cluster: Cluster): NetworkJson {
   return {
-    ...commonNetworkJson(cluster.meta.createdAt),
+    Created: cluster.meta.createdAt,
+...NETWORK_DEFAULTS,
     Name: INGRESS_NETWORK,
     Id: cluster.id,
     Scope: 'swarm',
@@ -140,7 +152,8 @@ function ingressJson(cluster: Cluster): NetworkJson {
 
 function localJson(name: string, createdAt: string): NetworkJson {
   return {
-    ...commonNetworkJson(createdAt),
+    Created: createdAt,
+...NETWORK_DEFAULTS,
     Name: name,
     Id: name,
     Scope: 'local',
@@ -151,9 +164,7 @@ function localJson(name: string, createdAt: string): NetworkJson {
 }
 
 /** Returns the fields and defaults that all networks share. */
-export function commonNetworkJson(createdAt: string): object {
-  return {
-    Created: createdAt,
+export const NETWORK_DEFAULTS = {
     EnableIPv4: true,
     EnableIPv6: false,
     Internal: false,
@@ -163,5 +174,4 @@ export function commonNetworkJson(createdAt: string): object {
     ConfigOnly: false,
     Containers: {},
     Options: {},
-  }
 }

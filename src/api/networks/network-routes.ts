@@ -286,7 +286,7 @@ function findNetworkJson(
 }
 
 /** This node's containers on the network, as Docker shows them. */
-function containersJson(components: ApiComponents, networkId: string): object {
+function containersJson(components: ApiComponents, networkId: string) {
   const local = membersJson(components.localNetworks?.endpointsOf(networkId) ?? new Map())
   const tasks = components.containers.list().flatMap((container) => {
     // A task that is stopping does not keep its network in use, so it is left out.
@@ -305,7 +305,7 @@ function containersJson(components: ApiComponents, networkId: string): object {
 }
 
 /** Lists the nodes that have containers on a swarm network. Returns undefined if there are none. */
-function peersJson(store: StoreView, networkId: string): object[] | undefined {
+function peersJson(store: StoreView, networkId: string) {
   const running = store.list('tasks').filter(({ status }) => status.state === 'running')
   const members = [...running, ...store.list('attachments')].filter(({ networks = [] }) =>
     networks.some((attachment) => attachment.networkId === networkId),
@@ -317,7 +317,7 @@ function peersJson(store: StoreView, networkId: string): object[] | undefined {
 }
 
 /** Builds the `--verbose` section: the network's services with their addresses, ports and tasks. */
-function servicesJson(store: StoreView, networkId: string): object {
+function servicesJson(store: StoreView, networkId: string) {
   const entries = store.list('services').flatMap((service) => {
     const isAttached = service.endpoint?.networks?.some(
       (attachment) => attachment.networkId === networkId,

@@ -6,16 +6,37 @@ import type { Node } from '../../store/tables/nodes.ts'
 import { findNode } from '../lookup.ts'
 import type { ApiComponents } from '../ports.ts'
 import type { LinkReport } from '../../cluster/interfaces.ts'
-import { json, type Reply } from '../../http/reply.ts'
+import { json } from '../../http/reply.ts'
 import type { ApiRequest } from '../../http/request.ts'
-import { route, type Route } from '../../http/router.ts'
+import { skeinRoute, type Route, type ReplyTo } from '../../http/router.ts'
 import { NOT_IN_SWARM_TEXT } from '../../http/status.ts'
 
-export function linkRoutes(components: ApiComponents): readonly Route[] {
-  return [route('GET', '/skein/links', 'read', (request) => list(components, request))]
+export interface LinkJson {
+  readonly ID: string
+  readonly Hostname: string
+  readonly Way: 'self' | 'direct' | 'relayed' | 'none'
+  readonly Via?: string
+  readonly Address?: string
+  readonly DelayMs?: number
+  readonly PacketBytes?: number
+  readonly InterfacePacketBytes?: number
+  readonly SentPackets?: number
+  readonly RepeatedPackets?: number
+  readonly SentBytes?: number
+  readonly ReceivedBytes?: number
+  /**
+   * How containers on the two nodes reach each other: the path that their traffic takes (`Way`) and
+   * the reason for it (`Why`).
+   */
+  readonly Containers?: { readonly Way: 'tunnel' | 'mesh' | 'wireguard' | 'host' | 'none'; readonly Why: string }
 }
 
-async function list(components: ApiComponents, { query }: ApiRequest): Promise<Reply> {
+
+export function linkRoutes(components: ApiComponents): readonly Route[] {
+  return [skeinRoute('GET /skein/links', 'read', (request) => list(components, request))]
+}
+
+async function list(components: ApiComponents, { query }: ApiRequest): Promise<ReplyTo<'GET /skein/links'>> {
   const context = components.context()
   if (context === undefined) throw new SwarmError('NOT_SWARM_MEMBER', NOT_IN_SWARM_TEXT)
   const { store, nodeId: localNodeId } = context
@@ -40,7 +61,7 @@ function linkJson(
   { id, description }: Node,
   link: LinkReport | 'self' | undefined,
   hostnameOf: (id: string | undefined) => string,
-): object {
+): LinkJson {
   const named = { ID: id, Hostname: description.hostname }
   if (link === 'self') return { ...named, Way: 'self' }
   const { way = 'none', via, address, delayMs, packetBytes, line } = link ?? {}

@@ -11,6 +11,19 @@ import { isStillManager, type Node, type NodeDescription } from '../../store/tab
 import { versionOfSpec } from '../../store/specs/spec-version.ts'
 import type { LinkState, SwarmControl } from '../../cluster/interfaces.ts'
 import { PLUGINS } from '../system/plugins.ts'
+import type { ObjectJson } from '../object-json.ts'
+import type { NodeSpec } from '../../store/specs/spec.ts'
+
+export interface NodeJson extends ObjectJson {
+  readonly Spec: NodeSpec
+  readonly Description: ReturnType<typeof descriptionJson>
+  readonly Status: NodeStatusJson
+  readonly ManagerStatus?: ReturnType<typeof managerJson>
+}
+
+export type TlsInfoJson = Partial<Record<'TrustRoot' | `CertIssuer${'Subject' | 'PublicKey'}`, string>>
+
+type GenericJson = { readonly DiscreteResourceSpec: { readonly Kind: string; readonly Value: number } } | { readonly NamedResourceSpec: { readonly Kind: string; readonly Value: string } }
 
 /** The information needed to format a node, besides its record. */
 interface NodeJsonContext {
@@ -22,7 +35,7 @@ interface NodeJsonContext {
 const DEFAULT_SWARM_PORT = 2377
 
 /** Builds one entry of `GET /nodes`. */
-export function nodeJson(node: Node, context: NodeJsonContext): object {
+export function nodeJson(node: Node, context: NodeJsonContext): NodeJson {
   return {
     ID: node.id,
     Version: { Index: versionOfSpec(node) },
@@ -109,7 +122,7 @@ function swarmAddress(node: Node, swarm: Pick<SwarmControl, 'status'>): string {
 /**
  * Builds Docker's `TLSInfo` from the cluster's root key. The docker CLI compares it across nodes.
  */
-export function tlsInfoJson(cluster: Cluster | undefined): object {
+export function tlsInfoJson(cluster: Cluster | undefined): TlsInfoJson {
   if (cluster === undefined) return {}
   const key = createPublicKey({
     format: 'jwk',
@@ -132,7 +145,7 @@ const CERTIFICATE_ISSUER = Buffer.concat([
   Buffer.from('skein-ca'),
 ])
 
-function managerJson(node: Node, { swarm }: NodeJsonContext): object {
+function managerJson(node: Node, { swarm }: NodeJsonContext) {
   const isSelf = swarm.status().nodeId === node.id
   return {
     ...(swarm.leaderId() === node.id ? { Leader: true } : {}),
@@ -141,7 +154,7 @@ function managerJson(node: Node, { swarm }: NodeJsonContext): object {
   }
 }
 
-function descriptionJson(description: NodeDescription, cluster: Cluster | undefined): object {
+function descriptionJson(description: NodeDescription, cluster: Cluster | undefined) {
   return {
     Hostname: description.hostname,
     Platform: {
@@ -166,9 +179,9 @@ function descriptionJson(description: NodeDescription, cluster: Cluster | undefi
 
 /** Like Docker, lists each named resource separately and omits the field if there are none. */
 export function genericJson(resources: readonly GenericResource[] = []): {
-  readonly GenericResources?: readonly object[]
+  readonly GenericResources?: readonly GenericJson[]
 } {
-  const GenericResources = resources.flatMap(({ kind, count, names }): readonly object[] => {
+  const GenericResources = resources.flatMap(({ kind, count, names }): readonly GenericJson[] => {
     if (names === undefined) return [{ DiscreteResourceSpec: { Kind: kind, Value: count } }]
     return names.map((name) => ({ NamedResourceSpec: { Kind: kind, Value: name } }))
   })

@@ -7,20 +7,42 @@ import { waitForDemotion } from '../../store/demotion.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import { removeNode, updateNode } from '../../control/commands/commands.ts'
 import { drainJson } from './drain-json.ts'
-import { nodeJson } from './node-json.ts'
+import { nodeJson, type NodeJson } from './node-json.ts'
 import { Filters } from '../../http/filters.ts'
 import { findNode } from '../lookup.ts'
 import { requireManager, requireWriter } from '../access/manager.ts'
 import type { ApiComponents } from '../ports.ts'
-import { empty, json, type Reply } from '../../http/reply.ts'
+import { empty, json, type Reply, type JsonReply } from '../../http/reply.ts'
 import { flag, jsonBody, parameter, versionParameter, type ApiRequest } from '../../http/request.ts'
-import { route, type Route } from '../../http/router.ts'
+import { route, skeinRoute, type Route, type ReplyTo } from '../../http/router.ts'
 import { decodeNodeSpec, decodeReach } from '../swarm/swarm-schema.ts'
+
+export interface RevocationJson {
+  readonly ID: string
+  readonly Name: string
+  readonly WasManager: boolean
+  /** True if the swarm's keys could not be rotated. Older daemons omit this field. */
+  readonly KeepsKeys?: boolean
+  /** Names of the secrets that the node had access to. Older daemons omit this field. */
+  readonly Secrets?: readonly string[]
+  /** Names of the webhooks whose URLs the node had access to. Older daemons omit this field. */
+  readonly Webhooks?: readonly string[]
+  /** Absent if the swarm has no SPIFFE authority. */
+  readonly Identities?: 'rotated' | 'pending' | undefined
+  readonly Services: readonly {
+    readonly Name: string
+    readonly Variables: readonly string[]
+    readonly Registries: readonly string[]
+    /** Volumes whose passwords the node had access to. Older daemons omit this field. */
+    readonly Volumes?: readonly string[]
+  }[]
+}
+
 
 const NODE_FILTERS = ['id', 'name', 'role', 'membership', 'label', 'node.label'] as const
 
 export function nodeRoutes(components: ApiComponents): readonly Route[] {
-  const toJson = (node: Node, context: ReturnType<typeof requireManager>): object =>
+  const toJson = (node: Node, context: ReturnType<typeof requireManager>): NodeJson =>
     nodeJson(node, { swarm: components.swarm, cluster: context.store.cluster() })
   return [
     route('GET', '/nodes', 'read', (request) => {
@@ -37,8 +59,8 @@ export function nodeRoutes(components: ApiComponents): readonly Route[] {
       return json({ ...toJson(node, context), SkeinDrain: drainJson(context.store, node) })
     }),
     route('POST', '/nodes/{id}/update', 'change', (request) => update(components, request)),
-    route('POST', '/skein/nodes/{id}/reach', 'change', (request) => reach(components, request)),
-    route('POST', '/skein/nodes/{id}/revoke', 'change', (request) => revoke(components, request)),
+    skeinRoute('POST /skein/nodes/{id}/reach', 'change', (request) => reach(components, request)),
+    skeinRoute('POST /skein/nodes/{id}/revoke', 'change', (request) => revoke(components, request)),
     route('DELETE', '/nodes/{id}', 'change', (request) => remove(components, request)),
   ]
 }
@@ -103,7 +125,7 @@ async function remove(components: ApiComponents, request: ApiRequest): Promise<R
  * A Skein extension that tells this node the address at which to reach another node. It works on
  * any node, even without a leader.
  */
-async function reach(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function reach(components: ApiComponents, request: ApiRequest): Promise<ReplyTo<'POST /skein/nodes/{id}/reach'>> {
   const context = components.context()
   if (context === undefined)
     throw new SwarmError('NOT_SWARM_MEMBER', 'this node is not part of a swarm')
@@ -113,7 +135,7 @@ async function reach(components: ApiComponents, request: ApiRequest): Promise<Re
 }
 
 /** A Skein extension that removes an untrusted node and replaces the keys and tokens it knew. */
-async function revoke(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function revoke(components: ApiComponents, request: ApiRequest): Promise<JsonReply<RevocationJson>> {
   const { store } = requireManager(components)
   const { id } = findNode(store, parameter(request, 'id'))
   const { management } = components.swarm

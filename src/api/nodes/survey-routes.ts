@@ -5,9 +5,9 @@
 import { SwarmError } from '../../base/errors.ts'
 import { byName } from '../../base/wording.ts'
 import type { StoreView } from '../../store/view.ts'
-import { json, type Reply } from '../../http/reply.ts'
+import { json, type JsonReply } from '../../http/reply.ts'
 import { parameter, type ApiRequest } from '../../http/request.ts'
-import { route, type Route } from '../../http/router.ts'
+import { skeinRoute, type Route } from '../../http/router.ts'
 import { NOT_IN_SWARM_TEXT } from '../../http/status.ts'
 import { shortName } from '../images/image-json.ts'
 import type { ApiComponents } from '../ports.ts'
@@ -18,31 +18,31 @@ import type { MeshReport, NodeStorage, StorageReport } from './survey-json.ts'
 
 export function surveyRoutes(components: ApiComponents): readonly Route[] {
   return [
-    route('GET', '/skein/mesh', 'read', (request) => mesh(components, request)),
-    route('GET', '/skein/nodes/{id}/storage', 'read', (request) => storage(components, request)),
+    skeinRoute('GET /skein/mesh', 'read', (request) => mesh(components, request)),
+    skeinRoute('GET /skein/nodes/{id}/storage', 'read', (request) => storage(components, request)),
   ]
 }
 
-async function mesh(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function mesh(components: ApiComponents, request: ApiRequest): Promise<JsonReply<MeshReport>> {
   const { store, survey } = await requireSurvey(components)
   const scope = new StatsScope(components, { ...request, query: new URLSearchParams() })
   const { responses, warnings } = await scope.query('all', ({ id }) => survey.links(id))
-  return json({ Links: meshLinks(store, responses), Warnings: warnings } satisfies MeshReport)
+  return json({ Links: meshLinks(store, responses), Warnings: warnings })
 }
 
-async function storage(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function storage(components: ApiComponents, request: ApiRequest): Promise<JsonReply<StorageReport>> {
   const { store, survey } = await requireSurvey(components)
   const query = new URLSearchParams({ node: parameter(request, 'id') })
   const scope = new StatsScope(components, { ...request, query })
   const { responses, warnings } = await scope.query('all', ({ id }) => survey.storage(id))
   const [response] = responses
-  if (response === undefined) return json({ Warnings: warnings } satisfies StorageReport)
+  if (response === undefined) return json({ Warnings: warnings })
   const { images, imageCount } = response.value.reading
   const omission = `only the largest ${images.length} of ${imageCount} images are listed`
   return json({
     Storage: storageJson(store, response),
     Warnings: imageCount > images.length ? [omission] : [],
-  } satisfies StorageReport)
+  })
 }
 
 function storageJson(

@@ -4,7 +4,7 @@
  * The daemon builds the facts from its store, and adds the fields that are marked "daemon only".
  */
 import type { NodeSpec, ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
-import type { ScheduleJson } from '../services/schedule-json.ts'
+import type { ServiceJson } from '../services/service-json.ts'
 
 /** The node that answers the request. */
 export interface LocalFacts {
@@ -42,19 +42,17 @@ export interface NodeFacts {
   readonly identityProblem?: string | undefined
 }
 
-export interface ServiceFacts {
+export interface ServiceFacts extends Pick<ServiceJson, 'SkeinHold' | 'SkeinSchedule'> {
   readonly ID: string
   readonly UpdatedAt?: string
   readonly Spec: ServiceSpec
   readonly Endpoint: { readonly Ports?: readonly object[] }
-  readonly ServiceStatus?: { readonly RunningTasks: number; readonly DesiredTasks: number }
+  readonly ServiceStatus?: { readonly RunningTasks: number; readonly DesiredTasks: number } | undefined
   readonly UpdateStatus?:
     | { readonly State: string; readonly Message: string; readonly StartedAt?: string }
     | undefined
   readonly JobStatus?: { readonly JobIteration: { readonly Index?: number } } | undefined
-  readonly SkeinHold?: { readonly Reason: string; readonly Advice: string } | undefined
   readonly SkeinRebalance?: { readonly State: string; readonly Message: string } | undefined
-  readonly SkeinSchedule?: ScheduleJson | undefined
   /** Daemon only: whether the swarm, and not a user, started the latest rollback. */
   readonly wasRolledBack?: boolean
 }

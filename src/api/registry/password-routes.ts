@@ -5,20 +5,20 @@
 import * as z from 'zod'
 import { SwarmError } from '../../base/errors.ts'
 import type { ApiComponents } from '../ports.ts'
-import { json, type Reply } from '../../http/reply.ts'
+import { json } from '../../http/reply.ts'
 import { jsonBody, type ApiRequest } from '../../http/request.ts'
-import { route, type Route } from '../../http/router.ts'
+import { skeinRoute, type Route, type ReplyTo } from '../../http/router.ts'
 
-const bodySchema = z.object({ User: z.string().default(''), Rotate: z.boolean().default(false) })
+export const passwordBody = z.object({ User: z.string().default(''), Rotate: z.boolean().default(false) })
 
 export function registryPasswordRoutes(components: ApiComponents): readonly Route[] {
   return [
-    route('POST', '/skein/registry/password', 'change', (request) => show(components, request)),
+    skeinRoute('POST /skein/registry/password', 'change', (request) => show(components, request)),
   ]
 }
 
-async function show({ registryEndpoint }: ApiComponents, request: ApiRequest): Promise<Reply> {
-  const parsed = bodySchema.safeParse(await jsonBody(request))
+async function show({ registryEndpoint }: ApiComponents, request: ApiRequest): Promise<ReplyTo<'POST /skein/registry/password'>> {
+  const parsed = passwordBody.safeParse(await jsonBody(request))
   if (!parsed.success) {
     throw new SwarmError('INVALID_ARGUMENT', 'request body: must be {"User":"ann","Rotate":false}')
   }

@@ -2,9 +2,10 @@
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { manager } from '../../cli/testing/skein.ts'
-import type { SecretOrConfigJson, ServiceJson } from '../../client/swarm-json.ts'
 import { send } from '../testing/client.ts'
 import type { RotationJson } from './rotation.ts'
+import type { ServiceJson } from '../services/service-json.ts'
+import type { SecretOrConfigJson } from './secret-json.ts'
 
 const STACK = { 'com.docker.stack.namespace': 'shop' }
 

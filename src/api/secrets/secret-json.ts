@@ -4,8 +4,24 @@
  */
 import type { Config } from '../../store/tables/configs.ts'
 import type { Secret } from '../../store/tables/secrets.ts'
+import type { ObjectJson } from '../object-json.ts'
+import type { TemplatingSpec } from '../../store/specs/spec.ts'
 
-export function secretOrConfigJson(object: Secret | Config): object {
+/** The request body for a secret or config. `Data` is base64-encoded. */
+export interface SecretOrConfigBody {
+  readonly Name: string
+  readonly Labels: Readonly<Record<string, string>>
+  readonly Data: string
+  readonly Templating?: TemplatingSpec
+}
+
+/** A secret or config. Secrets have no `Data`. */
+export interface SecretOrConfigJson extends ObjectJson {
+  readonly Spec: Omit<SecretOrConfigBody, 'Data'> & { readonly Data?: string }
+}
+
+
+export function secretOrConfigJson(object: Secret | Config): SecretOrConfigJson {
   const { Name, Labels = {}, Templating } = object.spec
   return {
     ID: object.id,

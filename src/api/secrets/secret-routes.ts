@@ -13,10 +13,10 @@ import { Filters } from '../../http/filters.ts'
 import { findSecretOrConfig } from '../lookup.ts'
 import { requireManager, requireWriter } from '../access/manager.ts'
 import type { ApiComponents } from '../ports.ts'
-import { empty, json, type Reply } from '../../http/reply.ts'
+import { empty, json, type Reply, type JsonReply } from '../../http/reply.ts'
 import { flag, jsonBody, parameter, versionParameter, type ApiRequest } from '../../http/request.ts'
-import { route, type Route } from '../../http/router.ts'
-import { deployContent, isSupersededContent, rotate, takeRotateLabel } from './rotation.ts'
+import { route, skeinRoute, type Route } from '../../http/router.ts'
+import { deployContent, isSupersededContent, rotate, takeRotateLabel, type RotationJson } from './rotation.ts'
 import { decodeRotation, decodeSecretOrConfig } from './secret-schema.ts'
 
 const FILTERS = ['id', 'name', 'names', 'label'] as const
@@ -30,7 +30,7 @@ export function secretAndConfigRoutes(components: ApiComponents): readonly Route
       route('GET', `/${table}/{id}`, 'read', (request) => handlers.inspect(request)),
       route('POST', `/${table}/{id}/update`, 'change', (request) => handlers.update(request)),
       route('DELETE', `/${table}/{id}`, 'change', (request) => handlers.remove(request)),
-      route('POST', `/skein/${table}/{id}/rotate`, 'change', (request) => handlers.rotate(request)),
+      skeinRoute(`POST /skein/${table}/{id}/rotate`, 'change', (request) => handlers.rotate(request)),
     ]
   })
 }
@@ -86,7 +86,7 @@ class SecretOrConfigHandlers {
     return json({ ID: (await rotate(this.#components, request, { file, target })).ID }, 201)
   }
 
-  async rotate(request: ApiRequest): Promise<Reply> {
+  async rotate(request: ApiRequest): Promise<JsonReply<RotationJson>> {
     const { store } = requireManager(this.#components)
     const table = this.#table
     const id = identifierFrom(nounOf(table), request.requestId)

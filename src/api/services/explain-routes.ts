@@ -1,10 +1,10 @@
 /** `GET /skein/explain?name=SERVICE|TASK`, a Skein extension. Any manager can answer it. */
-import { route, type Route } from '../../http/router.ts'
+import { skeinRoute, type Route } from '../../http/router.ts'
 import type { ApiComponents } from '../ports.ts'
 
 export function explainRoutes(components: ApiComponents): readonly Route[] {
   return [
-    route('GET', '/skein/explain', 'read', async (request) => {
+    skeinRoute('GET /skein/explain', 'read', async (request) => {
       const { explainRequest } = await import('./explain.ts')
       return await explainRequest(components, request)
     }),

@@ -12,11 +12,12 @@ import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { requireManager } from '../access/manager.ts'
-import { json, type Reply } from '../../http/reply.ts'
+import { json } from '../../http/reply.ts'
 import type { ApiRequest } from '../../http/request.ts'
 import { hasFullName, taskName } from '../../store/task-names.ts'
 import type { ApiComponents } from '../ports.ts'
 import { explanationJson, type ExplanationJson } from './explain-json.ts'
+import type { ReplyTo } from '../../http/router.ts'
 
 const NO_LEADER_WARNING =
   'This manager cannot reach a leader. Nothing is scheduled without one, and this explanation ' +
@@ -28,7 +29,7 @@ const NO_FAILURES_WARNING =
 export async function explainRequest(
   components: ApiComponents,
   { query, signal }: ApiRequest,
-): Promise<Reply> {
+): Promise<ReplyTo<'GET /skein/explain'>> {
   const { clock, random, swarm } = components
   const { store, leaderFailures } = requireManager(components)
   const failures = await leaderFailures?.fetch(signal)

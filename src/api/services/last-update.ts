@@ -4,7 +4,7 @@ import { requireManager } from '../access/manager.ts'
 import { serviceSpecChanges, type FieldChange } from '../dry-run/spec-changes.ts'
 import { json } from '../../http/reply.ts'
 import { parameter } from '../../http/request.ts'
-import { route, type Route } from '../../http/router.ts'
+import { skeinRoute, type Route } from '../../http/router.ts'
 import { findService } from '../lookup.ts'
 import type { ApiComponents } from '../ports.ts'
 
@@ -15,13 +15,12 @@ export interface LastUpdateJson {
 
 export function lastUpdateRoutes(components: ApiComponents): readonly Route[] {
   return [
-    route('GET', '/skein/services/{id}/last-update', 'read', (request) => {
+    skeinRoute('GET /skein/services/{id}/last-update', 'read', (request) => {
       const { store } = requireManager(components)
       const { spec, previousSpec = spec } = findService(store, parameter(request, 'id'))
       // This leaves out the replica count if the autoscaler sets it.
       const before = rollbackSpec(store, { current: spec, previous: previousSpec })
-      const body: LastUpdateJson = { Changes: serviceSpecChanges(before, spec) }
-      return json(body)
+      return json({ Changes: serviceSpecChanges(before, spec) })
     }),
   ]
 }

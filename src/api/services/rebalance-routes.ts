@@ -8,21 +8,42 @@ import { requireManager, requireWriter } from '../access/manager.ts'
 import { serviceAdmission } from '../admission/gates.ts'
 import { empty, type Reply } from '../../http/reply.ts'
 import { parameter, type ApiRequest } from '../../http/request.ts'
-import { route, type Route } from '../../http/router.ts'
+import { skeinRoute, type Route } from '../../http/router.ts'
 import { findService } from '../lookup.ts'
 import type { ApiComponents } from '../ports.ts'
 
+export interface MoveJson {
+  readonly Slot: number
+  readonly FromNodeID: string
+  readonly ToNodeID: string
+  /** The task on the new node. */
+  readonly TaskID: string
+  readonly State: 'moving' | 'moved' | 'returning' | 'failed'
+}
+
+export interface RebalanceJson {
+  /** Present until the requested rebalance has ended. */
+  readonly RequestedAt?: string | undefined
+  readonly State: 'requested' | 'running' | 'completed' | 'paused' | 'cancelled'
+  readonly Message: string
+  readonly Moved: number
+  readonly Failed: number
+  readonly Moves: readonly MoveJson[]
+  readonly StartedAt?: string | undefined
+  readonly CompletedAt?: string | undefined
+}
+
+
 export function rebalanceRoutes(components: ApiComponents): readonly Route[] {
-  const path = '/skein/services/{id}/rebalance'
   return [
-    route('POST', path, 'change', async (request) => {
+    skeinRoute('POST /skein/services/{id}/rebalance', 'change', async (request) => {
       const { spec } = findService(requireManager(components).store, parameter(request, 'id'))
       // The nodes that the tasks would move to check them as new ones.
       await (await serviceAdmission(components, request))?.admitStored(spec)
       const at = wallTimeText(components.clock.wallMs())
       return await changeService(components, request, (service) => requestRebalance(service, at))
     }),
-    route('DELETE', path, 'change', (request) =>
+    skeinRoute('DELETE /skein/services/{id}/rebalance', 'change', (request) =>
       changeService(components, request, cancelRebalance),
     ),
   ]
@@ -40,7 +61,7 @@ async function changeService(
 }
 
 /** Formats the service's pending request and its latest run. Undefined if it has neither. */
-export function rebalanceJson(service: Service): object | undefined {
+export function rebalanceJson(service: Service): RebalanceJson | undefined {
   const { rebalanceRequest: RequestedAt, rebalanceStatus: status } = service
   if (RequestedAt === undefined && status === undefined) return undefined
   return {

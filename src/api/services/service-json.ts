@@ -17,10 +17,43 @@ import { versionOfSpec } from '../../store/specs/spec-version.ts'
 import { spiffeId } from '../../store/specs/spiffe-id.ts'
 import { identitySettings } from '../../store/spiffe-authority.ts'
 import type { StoreView } from '../../store/view.ts'
-import { backupsJson } from './backup-json.ts'
-import { rebalanceJson } from './rebalance-routes.ts'
-import { scheduleJson } from './schedule-json.ts'
+import { backupsJson, type BackupJson } from './backup-json.ts'
+import { rebalanceJson, type RebalanceJson } from './rebalance-routes.ts'
+import { scheduleJson, type ScheduleJson } from './schedule-json.ts'
 import { specJson } from './service-spec-json.ts'
+import type { ObjectJson } from '../object-json.ts'
+
+export interface PortJson {
+  readonly Protocol: string
+  readonly TargetPort: number
+  readonly PublishedPort: number
+  readonly PublishMode: string
+  /**
+   * Absent for all addresses. A service lists the addresses and subnets that it asks for, and a
+   * task lists the matching addresses of its node.
+   */
+  readonly SkeinAddresses?: readonly string[] | undefined
+  readonly Name?: string | undefined
+  readonly SkeinUnservedNodes?: readonly string[]
+}
+
+export interface ServiceJson extends ObjectJson {
+  readonly Spec: ServiceSpec
+  readonly Endpoint: {
+readonly Spec: ServiceSpec['EndpointSpec']; readonly Ports?: readonly PortJson[]; readonly VirtualIPs?: ReturnType<typeof virtualAddresses> }
+  readonly ServiceStatus?: ReturnType<typeof countsJson>
+  readonly UpdateStatus?: ReturnType<typeof updateStatusJson>
+  readonly JobStatus?: ReturnType<typeof jobStatusJson>
+  /** Present while a restored service waits for its volumes. */
+  readonly SkeinHold?: { readonly Reason: string; readonly Advice: string } | undefined
+  /** Present if a rebalance has been requested, or one has run since the last update. */
+  readonly SkeinRebalance?: RebalanceJson | undefined
+  readonly SkeinBackups?: readonly BackupJson[] | undefined
+  readonly SkeinSchedule?: ScheduleJson | undefined
+  readonly SkeinSpiffeID?: string | undefined
+  readonly PreviousSpec?: ServiceSpec | undefined
+}
+
 
 const IPV4_BITS = 32
 const IPV6_BITS = 128
@@ -30,7 +63,7 @@ export function serviceJson(
   service: Service,
   store: StoreView,
   options: { readonly insertDefaults?: boolean; readonly counts?: ServiceCounts } = {},
-): object {
+): ServiceJson {
   const { spec } = service
   // Tools such as shepherd compare `Spec` with `PreviousSpec` to learn whether their update changed
   // anything, so the two must be equal after a no-op update.
@@ -57,7 +90,7 @@ export function serviceJson(
 }
 
 /** Formats a port with Docker's field names. */
-export function portJson(port: AllocatedPort): object {
+export function portJson(port: AllocatedPort): PortJson {
   return {
     Name: port.name,
     Protocol: port.protocol,
@@ -68,13 +101,13 @@ export function portJson(port: AllocatedPort): object {
   }
 }
 
-function servicePortJson(port: AllocatedPort, { spec }: Service, store: StoreView): object {
+function servicePortJson(port: AllocatedPort, { spec }: Service, store: StoreView): PortJson {
   if (port.addresses === undefined) return portJson(port)
   const names = unservedNodes(store, spec, port).map(({ description }) => description.hostname)
   return { ...portJson(port), SkeinUnservedNodes: names.toSorted() }
 }
 
-function endpointJson(service: Service, store: StoreView): object {
+function endpointJson(service: Service, store: StoreView): ServiceJson['Endpoint'] {
   if (service.endpoint === undefined) return { Spec: {} }
   const ports = service.endpoint.ports.map((port) => servicePortJson(port, service, store))
   const addresses = virtualAddresses(service, store)
@@ -91,7 +124,7 @@ function endpointJson(service: Service, store: StoreView): object {
  * the ingress network. The ports are open on every node, so one ready manager's address is used.
  * That address may not serve a port that has its own addresses.
  */
-function publishedAddresses({ endpoint }: Service, store: StoreView): object[] {
+function publishedAddresses({ endpoint }: Service, store: StoreView) {
   const isPublished = endpoint?.ports.some(
     ({ publishMode, addresses }) => publishMode === 'ingress' && addresses === undefined,
   )
@@ -105,7 +138,7 @@ function publishedAddresses({ endpoint }: Service, store: StoreView): object[] {
 }
 
 /** Lists IPv4 addresses first, because clients that expect one address use the first. */
-function virtualAddresses(service: Service, store: StoreView): object[] {
+function virtualAddresses(service: Service, store: StoreView) {
   const all = service.endpoint?.virtualAddresses ?? []
   const ipv4 = all.map(({ networkId, address }) => ({
     NetworkID: networkId,
@@ -139,7 +172,7 @@ export function ipv6WithPrefix(
   return [`${toIpv6Address(deriveIpv6Prefix(cluster.id), address)}/${bits}`]
 }
 
-function updateStatusJson(status: Service['updateStatus']): object | undefined {
+function updateStatusJson(status: Service['updateStatus']) {
   if (status === undefined) return undefined
   return {
     State: status.state,
@@ -154,18 +187,18 @@ export function holdJson(service: Service): Record<'Reason' | 'Advice', string> 
   return Reason === undefined ? undefined : { Reason, Advice: holdAdvice(service.spec.Name) }
 }
 
-function jobStatusJson(service: Service): object | undefined {
+function jobStatusJson(service: Service) {
   if (!isJob(service.spec)) return undefined
   const LastExecution = service.jobStatus?.lastExecution ?? service.meta.createdAt
   return { JobIteration: iterationJson(iterationOf(service)), LastExecution }
 }
 
 /** Formats a job iteration. Like Go's JSON encoding, it omits a zero. */
-export function iterationJson(iteration: number): object {
+export function iterationJson(iteration: number): { readonly Index?: number } {
   return iteration === 0 ? {} : { Index: iteration }
 }
 
-function countsJson(counts: ServiceCounts | undefined): object | undefined {
+function countsJson(counts: ServiceCounts | undefined) {
   if (counts === undefined) return undefined
   return {
     RunningTasks: counts.runningTasks,

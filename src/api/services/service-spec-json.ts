@@ -16,7 +16,7 @@ const DOCKER_UPDATE_DEFAULTS: UpdateConfig = {
   Order: 'stop-first',
 }
 
-export function specJson(spec: ServiceSpec): object {
+export function specJson(spec: ServiceSpec): ServiceSpec {
   const { TaskTemplate: template, UpdateConfig, RollbackConfig, ...rest } = spec
   return {
     ...rest,
@@ -30,13 +30,13 @@ export function specJson(spec: ServiceSpec): object {
 }
 
 /** The docker CLI crashes on a job that lacks either number. */
-function jobJson(spec: ServiceSpec): object {
+function jobJson(spec: ServiceSpec) {
   const { concurrent, completions } = jobSize(spec)
   return { MaxConcurrent: concurrent, TotalCompletions: completions }
 }
 
 /** Formats the task template of a service or a task. */
-export function templateJson(template: TaskSpec): object {
+export function templateJson(template: TaskSpec): TaskSpec {
   const { ImagePlatforms: _platforms, ImageLookup: _lookup, ...withOptions } = template
   const { RunOptions: _options, ...visible } = withOptions
   const { ForceUpdate: count = 0, RestartPolicy, ...rest } = visible
@@ -50,14 +50,14 @@ export function templateJson(template: TaskSpec): object {
   }
 }
 
-function containerJson(spec: TaskSpec['ContainerSpec']): object {
+function containerJson(spec: TaskSpec['ContainerSpec']) {
   const { Privileges } = spec
+// Docker writes null for these fields, whereas the type of a spec only allows omitting them.
+const unset: object = { CredentialSpec: null, SELinuxContext: null }
   return {
     Isolation: 'default',
     ...spec,
-    ...(Privileges && {
-      Privileges: { CredentialSpec: null, SELinuxContext: null, ...Privileges },
-    }),
+    ...(Privileges && { Privileges: { ...unset, ...Privileges } }),
   }
 }
 
@@ -99,6 +99,6 @@ function restoreUnchanged(requested: unknown, shown: unknown, stored: unknown): 
 }
 
 /** Emits `digits` as a JSON number. TypeScript's types do not include `JSON.rawJSON` yet. */
-function rawJson(digits: string): unknown {
-  return (JSON as unknown as { rawJSON(text: string): unknown }).rawJSON(digits)
+function rawJson(digits: string): number {
+  return (JSON as unknown as { rawJSON(text: string): number }).rawJSON(digits)
 }

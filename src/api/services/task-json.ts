@@ -13,6 +13,28 @@ import { genericJson } from '../nodes/node-json.ts'
 import { templateJson } from './service-spec-json.ts'
 import { fetchNotice, type FetchJson } from './task-fetches.ts'
 import { ipv6WithPrefix, iterationJson, portJson, withPrefix } from './service-json.ts'
+import type { ObjectJson } from '../object-json.ts'
+import type { TaskSpec } from '../../store/specs/spec.ts'
+
+export interface TaskJson extends ObjectJson, ReturnType<typeof genericJson> {
+  readonly Spec: TaskSpec
+  readonly ServiceID: string
+  readonly Slot?: number
+  readonly NodeID?: string
+  readonly DesiredState: string
+  readonly JobIteration?: { readonly Index?: number }
+  /**
+   * Present if an earlier task in this slot left volume data behind. `NodeID` is the node that has
+   * the data.
+   */
+  readonly SkeinVolumeMove?: { readonly Message: string; readonly NodeID: string }
+  /** Present while the task's node is fetching its image. */
+  readonly SkeinImageFetch?: FetchJson
+readonly Status: ReturnType<typeof statusJson>
+  readonly Labels: Readonly<Record<string, string>>
+  readonly NetworksAttachments?: readonly ReturnType<typeof attachmentJson>[]
+}
+
 
 /** Options for presenting a task to one client. */
 interface TaskView {
@@ -25,7 +47,7 @@ interface TaskView {
 }
 
 /** Builds one entry of `GET /tasks`. */
-export function taskJson(task: Task, store: StoreView, view: TaskView = {}): object {
+export function taskJson(task: Task, store: StoreView, view: TaskView = {}): TaskJson {
   const { fetch, isNotice = false, slot = task.slot } = view
   const networks = taskNetworks(task, store)
   const move = moveNotice(store, task)
@@ -70,7 +92,7 @@ function statusJson(
   task: Task,
   store: StoreView,
   messages: readonly (string | undefined)[],
-): object {
+) {
   const { status } = task
   const errors = messages.filter((text) => text !== undefined)
   const hostPorts = task.ports
@@ -90,7 +112,7 @@ function statusJson(
             ExitCode: status.container.exitCode ?? 0,
           },
         }),
-    PortStatus: hostPorts.length === 0 ? {} : { Ports: hostPorts.map(portJson) },
+    PortStatus: { ...(hostPorts.length > 0 && { Ports: hostPorts.map(portJson) }) },
   }
 }
 
@@ -142,7 +164,7 @@ function ingressNetwork(store: StoreView): Omit<TaskNetwork, 'addresses'> {
 }
 
 /** Formats a network's settings. Like Go's JSON encoding, it omits false values. */
-function settingsJson(network: Network): object {
+function settingsJson(network: Network) {
   const { Internal: internal, Attachable: attachable } = network.spec
   return {
     DriverConfiguration: { Name: driverOf(network) },
@@ -151,14 +173,14 @@ function settingsJson(network: Network): object {
   }
 }
 
-function ipamOptionsJson(network: Network | undefined): object {
+function ipamOptionsJson(network: Network | undefined) {
   const Driver = { Name: 'default' }
   if (network?.subnet === undefined) return { Driver }
   return { Driver, Configs: [{ Subnet: network.subnet, Gateway: network.gateway }] }
 }
 
 /** Formats an attachment, including the network object, as SwarmKit does. */
-function attachmentJson(taskNetwork: TaskNetwork, store: StoreView): object {
+function attachmentJson(taskNetwork: TaskNetwork, store: StoreView) {
   const { id, name, labels, driver, isIngress, addresses } = taskNetwork
   const network = store.get('networks', id)
   const meta = network?.meta ?? store.cluster()?.meta

@@ -16,7 +16,7 @@ import { requireWriter } from '../access/manager.ts'
 import { decode } from '../../http/decode.ts'
 import { empty, type Reply } from '../../http/reply.ts'
 import { jsonBody, parameter, type ApiRequest } from '../../http/request.ts'
-import { route, type Route } from '../../http/router.ts'
+import { skeinRoute, type Route } from '../../http/router.ts'
 import { findNode, findService } from '../lookup.ts'
 import type { ApiComponents } from '../ports.ts'
 
@@ -24,7 +24,7 @@ import type { ApiComponents } from '../ports.ts'
 const STOP_TIMEOUT_MS = 30_000
 const POLL_MS = 100
 
-const choiceBody = z.object({
+export const choiceBody = z.object({
   Node: z.string().min(1).optional(),
   StartEmpty: z.boolean().optional(),
   Slots: z.array(z.int().min(1)).optional(),
@@ -32,10 +32,10 @@ const choiceBody = z.object({
 
 export function volumeChoiceRoutes(components: ApiComponents): readonly Route[] {
   return [
-    route('POST', '/skein/services/{id}/accept-volumes', 'change', (request) =>
+    skeinRoute('POST /skein/services/{id}/accept-volumes', 'change', (request) =>
       accept(components, request),
     ),
-    route('POST', '/skein/services/{id}/choose-volumes', 'change', (request) =>
+    skeinRoute('POST /skein/services/{id}/choose-volumes', 'change', (request) =>
       choose(components, request),
     ),
   ]

@@ -1,6 +1,7 @@
 /** The API's view of `src/stack/`, which is a client of the API and therefore a higher layer. */
 import type { Duplex } from 'node:stream'
 import type { DeployLineJson, StackRequestJson } from './stack-json.ts'
+import type { StackPlanJson } from './plan-json.ts'
 
 export interface StackRequest extends StackRequestJson {
   readonly name: string
@@ -15,7 +16,7 @@ export interface Stacks {
    * Resolves to a `StackPlanJson`, whose definition depends on the API's components.
    * @throws INVALID_ARGUMENT with a line for each problem, or the error of an API request
    */
-  plan(request: StackRequest): Promise<object>
+  plan(request: StackRequest): Promise<StackPlanJson>
   /**
    * Once the file has been loaded, this runs to its end even if the request's signal aborts.
    * `onLine` is not called until the stack has been validated.

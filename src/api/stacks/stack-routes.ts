@@ -7,10 +7,11 @@ import { redactReply } from '../access/reader-view.ts'
 import { jsonStream } from '../../http/progress-stream.ts'
 import { json } from '../../http/reply.ts'
 import { jsonBody, parameter, type ApiRequest } from '../../http/request.ts'
-import { route, type Route } from '../../http/router.ts'
+import { skeinRoute, type Route } from '../../http/router.ts'
 import type { ApiComponents } from '../ports.ts'
 import type { StackRequest, Stacks } from './ports.ts'
 import { STACK_BYTES_MAX } from './stack-json.ts'
+import type { StackPlanJson } from './plan-json.ts'
 
 /** Unknown fields are rejected, because a misspelt one would silently deploy something else. */
 const bodySchema = z.strictObject({
@@ -22,12 +23,12 @@ const bodySchema = z.strictObject({
 /** A plan needs write access for the same reason as any other dry run. */
 export function stackRoutes(components: ApiComponents): readonly Route[] {
   return [
-    route('POST', '/skein/stacks/{name}/plan', 'change', async (request) => {
+    skeinRoute('POST /skein/stacks/{name}/plan', 'change', async (request) => {
       const { stacks, posted } = await readRequest(components, request)
       // The plan is shown in browsers, so it is masked for every caller.
-      return redactReply(readOnly(request.caller), json(await stacks.plan(posted)))
+      return redactReply(readOnly(request.caller), json<StackPlanJson>(await stacks.plan(posted)))
     }),
-    route('POST', '/skein/stacks/{name}/deploy', 'change', async (request) => {
+    skeinRoute('POST /skein/stacks/{name}/deploy', 'change', async (request) => {
       const { stacks, posted } = await readRequest(components, request)
       return await jsonStream((lines) => stacks.deploy(posted, (line) => lines.write(line)))
     }),

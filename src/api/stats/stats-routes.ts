@@ -1,9 +1,9 @@
 /** `GET /skein/stats`, a Skein extension: the resource usage of the whole swarm. */
 import { delay, wallTimeText } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
-import { json, type Reply } from '../../http/reply.ts'
+import { json, type Reply, type JsonReply } from '../../http/reply.ts'
 import { flag, type ApiRequest } from '../../http/request.ts'
-import { route, type Route } from '../../http/router.ts'
+import { skeinRoute, type Route } from '../../http/router.ts'
 import type { ApiComponents } from '../ports.ts'
 import { statsRows, type StatsFrame } from './current-stats.ts'
 import { mapFigures, roundFigure } from '../../monitoring/usage/figures.ts'
@@ -17,8 +17,8 @@ const INTERVAL_MS = 2_000
 
 export function statsRoutes(components: ApiComponents): readonly Route[] {
   return [
-    route('GET', '/skein/stats', 'read', (request) => current(components, request)),
-    route('GET', '/skein/stats/history', 'read', (request) => history(components, request)),
+    skeinRoute('GET /skein/stats', 'read', (request) => current(components, request)),
+    skeinRoute('GET /skein/stats/history', 'read', (request) => history(components, request)),
   ]
 }
 
@@ -57,7 +57,7 @@ function current(components: ApiComponents, request: ApiRequest): Reply {
   return { type: 'stream', status: 200, contentType: 'application/json', chunks: lines() }
 }
 
-async function history(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function history(components: ApiComponents, request: ApiRequest): Promise<JsonReply<StatsHistory>> {
   const usage = requireUsage(components)
   const scope = new StatsScope(components, request)
   const { by, serviceIds } = scope
@@ -68,13 +68,12 @@ async function history(components: ApiComponents, request: ApiRequest): Promise<
   const incomplete = responses
     .filter(({ value }) => !value.isComplete)
     .map(({ node }) => `node ${node.name} runs more containers than its history can hold`)
-  const body: StatsHistory = {
+  return json({
     Time: wallTimeText(components.clock.wallMs()),
     StepSeconds: query.stepMinutes * 60,
     Rows: historyRows(scope, responses),
     Warnings: [...warnings, ...incomplete],
-  }
-  return json(body)
+  })
 }
 
 function requireUsage({ usage }: ApiComponents): SwarmUsage {

@@ -8,7 +8,7 @@ import { requireManager } from '../access/manager.ts'
 import type { ApiComponents } from '../ports.ts'
 import { json, type Reply } from '../../http/reply.ts'
 import { flag, timeParameter, type ApiRequest } from '../../http/request.ts'
-import { route, type Route } from '../../http/router.ts'
+import { skeinRoute, type Route, type ReplyTo } from '../../http/router.ts'
 import { scalingJson } from '../services/scaling-json.ts'
 import { followRecords, recordsAfter, requireIndex, type LostEvents } from './audit-stream.ts'
 import type { AuditEventJson, ViolationJson } from './audit-text.ts'
@@ -35,12 +35,12 @@ const DISPLAY_NAMES: Readonly<Record<string, string>> = {
 
 export function auditRoutes(components: ApiComponents): readonly Route[] {
   return [
-    route('GET', '/skein/audit', 'read', (request) => list(components, request)),
-    route('GET', '/skein/audit/stream', 'read', (request) => stream(components, request)),
+    skeinRoute('GET /skein/audit', 'read', (request) => list(components, request)),
+    skeinRoute('GET /skein/audit/stream', 'read', (request) => stream(components, request)),
   ]
 }
 
-function list(components: ApiComponents, request: ApiRequest): Reply {
+function list(components: ApiComponents, request: ApiRequest): ReplyTo<'GET /skein/audit'> {
   const found = requireManager(components).store.audit().filter(parseSelection(request))
   return json(tailOf(found, request).map(eventJson))
 }
@@ -133,7 +133,7 @@ function eventJson({
   more,
   scaling,
   violation,
-}: AuditEvent): object {
+}: AuditEvent): AuditEventJson {
   return {
     Index: index,
     Time: at,

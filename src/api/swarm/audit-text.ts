@@ -16,8 +16,8 @@ export interface AuditEventJson {
     readonly Members: readonly string[]
   }[]
   readonly More: number
-  readonly Scaling?: ScalingJson
-  readonly Violation?: ViolationJson
+  readonly Scaling?: ScalingJson | undefined
+  readonly Violation?: ViolationJson | undefined
   /** Marks a gap in a stream: the events after `After`, up to `Index`, are no longer kept. */
   readonly Lost?: { readonly After: number }
 }

@@ -29,8 +29,17 @@ import { restorePolicy, violationNotes } from './restore-policy.ts'
 import type { ApiComponents } from '../ports.ts'
 import { empty, json, type Reply } from '../../http/reply.ts'
 import { jsonBody, parameter, readBody, type ApiRequest } from '../../http/request.ts'
-import { route, type Route } from '../../http/router.ts'
+import { skeinRoute, type Route, type ReplyTo } from '../../http/router.ts'
 import { decode } from '../../http/decode.ts'
+
+export interface RestoredObjectsJson {
+  readonly Restored: readonly string[]
+  readonly Kept: readonly string[]
+  readonly Refused: readonly string[]
+  /** Notices to show to the user. Release 0.2.0 omits this field. */
+  readonly Notes?: readonly string[]
+}
+
 
 /**
  * Maximum size of a backup. A few hundred services with their secrets and configs need a few MB.
@@ -58,21 +67,21 @@ type RestoreResult = Record<'Restored' | 'Kept' | 'Refused' | 'Notes', string[]>
  * The body of a resume request. `Slots` maps slot numbers to the nodes that hold their data, and
  * `Node` applies to all other slots.
  */
-const resumeBody = z
+export const resumeBody = z
   .looseObject({ Node: z.string(), Slots: z.record(z.string().regex(/^\d+$/), z.string()) })
   .exactPartial()
 
 export function backupRoutes(components: ApiComponents): readonly Route[] {
   return [
-    route('GET', '/skein/backup', 'change', () => save(components)),
-    route('POST', '/skein/backup', 'change', (request) => restore(components, request)),
-    route('POST', '/skein/services/{id}/resume', 'change', (request) =>
+    skeinRoute('GET /skein/backup', 'change', () => save(components)),
+    skeinRoute('POST /skein/backup', 'change', (request) => restore(components, request)),
+    skeinRoute('POST /skein/services/{id}/resume', 'change', (request) =>
       resume(components, request),
     ),
   ]
 }
 
-async function save(components: ApiComponents): Promise<Reply> {
+async function save(components: ApiComponents): Promise<ReplyTo<'GET /skein/backup'>> {
   const { store } = requireManager(components)
   const { key, ciphertext } = await components.swarm.management.sealBackup(saveDefinitions(store))
   if (`${key}\n`.length + ciphertext.length > BACKUP_BYTES_MAX) {
@@ -88,7 +97,7 @@ async function save(components: ApiComponents): Promise<Reply> {
 /**
  * Restores a backup. The request body consists of the key, a newline and the encrypted definitions.
  */
-async function restore(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function restore(components: ApiComponents, request: ApiRequest): Promise<ReplyTo<'POST /skein/backup'>> {
   const { store } = requireManager(components)
   const body = Buffer.from(await readBody(request.body, BACKUP_BYTES_MAX))
   const end = body.indexOf('\n')

@@ -2,7 +2,22 @@
 import { versionOfSpec } from '../../store/specs/spec-version.ts'
 import type { Cluster } from '../../store/tables/cluster.ts'
 import type { ClusterSpec } from '../../store/specs/cluster-spec.ts'
-import { tlsInfoJson } from '../nodes/node-json.ts'
+import { tlsInfoJson, type TlsInfoJson } from '../nodes/node-json.ts'
+import type { ObjectJson } from '../object-json.ts'
+
+export interface ClusterJson extends ObjectJson {
+  readonly Spec: ClusterSpec
+  readonly TLSInfo: TlsInfoJson
+  readonly RootRotationInProgress: boolean
+  readonly DefaultAddrPool: readonly string[] | null
+  readonly SubnetSize: number
+  readonly DataPathPort: number
+}
+
+export interface SwarmJson extends ClusterJson {
+  readonly JoinTokens: { readonly Worker: string; readonly Manager: string }
+}
+
 
 /** Docker's default VXLAN port for overlay networks. */
 export const DATA_PATH_PORT = 4789
@@ -11,7 +26,7 @@ export const DATA_PATH_PORT = 4789
 export const CERTIFICATE_EXPIRY_NS = 7_776_000_000_000_000
 
 /** Formats the cluster for `info`. `GET /swarm` adds the join tokens. */
-export function clusterJson(cluster: Cluster): object {
+export function clusterJson(cluster: Cluster): ClusterJson {
   return {
     ID: cluster.id,
     Version: { Index: versionOfSpec(cluster) },
@@ -30,7 +45,7 @@ export function clusterJson(cluster: Cluster): object {
 export function swarmJson(
   cluster: Cluster,
   tokens: { readonly worker: string; readonly manager: string },
-): object {
+): SwarmJson {
   return {
     ...clusterJson(cluster),
     JoinTokens: { Worker: tokens.worker, Manager: tokens.manager },

@@ -13,7 +13,7 @@ import type { ApiComponents } from '../ports.ts'
 import type { InitRequest } from '../../cluster/interfaces.ts'
 import { empty, json, errorJson, type Reply } from '../../http/reply.ts'
 import { flag, jsonBody, versionParameter, type ApiRequest } from '../../http/request.ts'
-import { route, type Route } from '../../http/router.ts'
+import { route, skeinRoute, type Route, type ReplyTo } from '../../http/router.ts'
 import {
   decodeClusterSpec,
   decodeInit,
@@ -40,10 +40,10 @@ export function swarmRoutes(components: ApiComponents): readonly Route[] {
     route('POST', '/swarm/join', 'change', (request) => join(components, request)),
     route('POST', '/swarm/leave', 'change', (request) => leave(components, request)),
     route('POST', '/swarm/update', 'change', (request) => update(components, request)),
-    route('POST', '/skein/swarm/join-tokens', 'change', (request) =>
+    skeinRoute('POST /skein/swarm/join-tokens', 'change', (request) =>
       createOneTimeToken(components, request),
     ),
-    route('POST', '/skein/swarm/upgrade', 'change', (request) => upgrade(components, request)),
+    skeinRoute('POST /skein/swarm/upgrade', 'change', (request) => upgrade(components, request)),
     route('GET', '/swarm/unlockkey', 'read', async () => {
       requireManager(components)
       return json({ UnlockKey: await components.swarm.management.unlockKey() })
@@ -243,7 +243,7 @@ function forceRotateCounter({ CAConfig }: ClusterSpec): number {
 }
 
 /** A Skein extension that creates a token which admits a single node. */
-async function createOneTimeToken(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function createOneTimeToken(components: ApiComponents, request: ApiRequest): Promise<ReplyTo<'POST /skein/swarm/join-tokens'>> {
   requireManager(components)
   const { Role: role } = decodeJoinTokenRequest(await jsonBody(request))
   return json(
@@ -253,7 +253,7 @@ async function createOneTimeToken(components: ApiComponents, request: ApiRequest
 }
 
 /** A Skein extension that enables all features of this release in the swarm. */
-async function upgrade(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function upgrade(components: ApiComponents, request: ApiRequest): Promise<ReplyTo<'POST /skein/swarm/upgrade'>> {
   requireManager(components)
   const { release, without } = await components.swarm.management.upgrade(
     { force: flag(request, 'force') },

@@ -139,7 +139,7 @@ export function decodeJoin(body: unknown): JoinBody {
 }
 
 /** `POST /skein/swarm/join-tokens`. */
-interface JoinTokenRequest {
+export interface JoinTokenRequest {
   readonly Role: 'manager' | 'worker'
 }
 

@@ -1,14 +1,40 @@
 /** `GET /system/df`: the disk usage of this node's images, containers, volumes and build cache. */
 import { SwarmError } from '../../base/errors.ts'
-import { imageJson, namesJson } from '../images/image-json.ts'
+import { imageJson, namesJson, type ImageJson } from '../images/image-json.ts'
 import { measureImages } from '../images/image-usage.ts'
-import { volumesUsage } from '../volumes/volume-json.ts'
+import { volumesUsage, type VolumeJson } from '../volumes/volume-json.ts'
 import type { ApiComponents } from '../ports.ts'
-import { json, type Reply } from '../../http/reply.ts'
+import { json, type JsonReply } from '../../http/reply.ts'
 import type { ApiRequest } from '../../http/request.ts'
 import { route, type Route } from '../../http/router.ts'
-import type { ListedContainer } from '../containers/container-list-json.ts'
+import type { ListedContainer, ContainerJson } from '../containers/container-list-json.ts'
 import { listContainers, withSizesJson } from '../containers/container-routes.ts'
+
+/** The response to `GET /system/df`. Sizes are in bytes, and -1 means unknown. */
+export interface DiskUsageJson extends BuildCacheJson {
+  readonly LayersSize: number
+  readonly Images: readonly ImageJson[] | null
+  readonly Containers: readonly ContainerJson[] | null
+  readonly Volumes: readonly VolumeJson[] | null
+  }
+
+export interface BuildCacheJson {
+readonly BuilderSize: number
+readonly BuildCache: readonly CacheUsageJson[] | null
+}
+
+export interface CacheUsageJson {
+  readonly Description: string
+  readonly ID: string
+  readonly Type: string
+  readonly Size: number
+  readonly InUse: boolean
+  readonly Shared: boolean
+  readonly CreatedAt: string
+  readonly LastUsedAt: string
+  readonly UsageCount: number
+}
+
 
 const KINDS = ['container', 'image', 'volume', 'build-cache'] as const
 
@@ -19,7 +45,7 @@ export function diskUsageRoutes(components: ApiComponents): readonly Route[] {
 async function diskUsage(
   components: ApiComponents,
   { query, apiVersion, signal }: ApiRequest,
-): Promise<Reply> {
+): Promise<JsonReply<DiskUsageJson>> {
   const requested = query.getAll('type')
   const unknown = requested.find((kind) => !KINDS.some((known) => known === kind))
   if (unknown !== undefined) {
@@ -47,7 +73,7 @@ async function imagesUsage(
   components: ApiComponents,
   containers: readonly ListedContainer[],
   apiVersion: string,
-): Promise<object> {
+): Promise<Pick<DiskUsageJson, 'LayersSize' | 'Images'>> {
   const { totalBytes, images } = await measureImages(components)
   return {
     LayersSize: totalBytes,

@@ -15,14 +15,36 @@ import type { ListedContainer } from '../containers/container-list-json.ts'
 import { lastCopyWarnings } from '../images/image-locations.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { ApiComponents } from '../ports.ts'
-import { CERTIFICATE_EXPIRY_NS, clusterJson } from '../swarm/swarm-json.ts'
+import { CERTIFICATE_EXPIRY_NS, clusterJson, type ClusterJson } from '../swarm/swarm-json.ts'
 import { builtinRuntimeName, runtimeNameFor } from '../../store/tables/node-runtimes.ts'
 import { runtimeStatus, usableRuntimes } from '../nodes/runtime-labels.ts'
 import { driverLabels, linkProblem, genericJson, taskRestriction } from '../nodes/node-json.ts'
 import { lockedText } from '../../http/status.ts'
 import { DOCKER_VERSION, fieldsUntil } from '../../http/version.ts'
 import { PLUGINS } from './plugins.ts'
-import { tpmJson } from './tpm-json.ts'
+import { tpmJson, type TpmJson } from './tpm-json.ts'
+
+export interface InfoJson extends ReturnType<typeof hostFacts>, ReturnType<typeof containerCounts>, ReturnType<typeof runtimesJson> {
+  readonly Name: string
+  readonly ServerVersion: string
+  /** Missing in release 0.1.0, which reports its version in `ServerVersion`. */
+  readonly SkeinVersion?: string
+  /** Present if the daemon runs with `--unlock-tpm`. */
+  readonly SkeinTpm?: TpmJson
+  readonly Images: number
+  readonly DriverStatus: readonly (readonly string[])[]
+readonly OSType: string
+  readonly Architecture: string
+  readonly NCPU: number
+  readonly MemTotal: number
+  readonly Warnings: readonly string[] | null
+  readonly Swarm: ReturnType<typeof swarmInfo>
+  readonly ID: string
+  readonly Driver: string
+  readonly Plugins: Readonly<Record<string, readonly string[] | null>>
+  readonly Labels: readonly string[]
+}
+
 
 export function infoJson(
   components: ApiComponents,
@@ -31,7 +53,7 @@ export function infoJson(
     readonly imageCount: number
     readonly apiVersion: string
   },
-): object {
+): InfoJson {
   const description = components.describe()
   const tpm = tpmJson(components.swarm.status())
   return {
@@ -75,7 +97,7 @@ export function infoJson(
 }
 
 /** The built-in runtime is listed under its executor's name, which `run --runtime` accepts too. */
-function runtimesJson(description: NodeDescription): object {
+function runtimesJson(description: NodeDescription) {
   const { executor } = description
   const listedName = (name: string): string =>
     name === builtinRuntimeName(executor) ? executor.name : name
@@ -86,7 +108,7 @@ function runtimesJson(description: NodeDescription): object {
   }
 }
 
-function containerCounts(containers: readonly ListedContainer[]): object {
+function containerCounts(containers: readonly ListedContainer[]) {
   const running = containers.filter((container) => stateOf(container) === 'running')
   const pausedCount = running.filter(({ isPaused }) => isPaused).length
   return {
@@ -133,7 +155,7 @@ const NO_ACCESS_CONTROL_TEXT =
   'anyone who can connect has full access: the netlink addon is not built'
 
 /** Returns facts about the host, and values that are the same on every Skein node. */
-function hostFacts(components: ApiComponents, apiVersion: string): object {
+function hostFacts(components: ApiComponents, apiVersion: string) {
   const cgroupVersion = existsSync('/sys/fs/cgroup/cgroup.controllers') ? '2' : '1'
   const isCgroupV1 = cgroupVersion === '1'
   const limits = components.lifecycle?.enforcedLimits ?? new Set()
@@ -184,12 +206,12 @@ function osReleaseField(name: string): string | undefined {
   return new RegExp(`^${name}="?([^"\n]*)"?$`, 'm').exec(text)?.[1]
 }
 
-function proxyJson({ proxies = { http: '', https: '', exempt: '' } }: ApiComponents): object {
+function proxyJson({ proxies = { http: '', https: '', exempt: '' } }: ApiComponents) {
   return { HttpProxy: proxies.http, HttpsProxy: proxies.https, NoProxy: proxies.exempt }
 }
 
 /** Like dockerd, lists the address pools only if the user configured them. */
-function addressPoolsJson({ localNetworks }: ApiComponents): object {
+function addressPoolsJson({ localNetworks }: ApiComponents): { DefaultAddressPools?: { Base: string; Size: number }[] } {
   const pools = localNetworks?.addressPools.map(({ base, size }) => ({ Base: base, Size: size }))
   return pools === undefined || pools.length === 0 ? {} : { DefaultAddressPools: pools }
 }
@@ -198,7 +220,7 @@ function addressPoolsJson({ localNetworks }: ApiComponents): object {
 function registryConfig(
   { registryMirrors = [], insecureRegistries = [] }: ApiComponents,
   apiVersion: string,
-): object {
+) {
   const networks = insecureRegistries.filter((entry) => entry.includes('/'))
   const hosts = insecureRegistries
     .filter((entry) => !networks.includes(entry))
@@ -237,7 +259,7 @@ This configuration provides
          Swarm for fault-tolerance.`
 
 /** Builds the `Swarm` section: the node's state and, on managers, cluster details. */
-function swarmInfo(components: ApiComponents): object {
+function swarmInfo(components: ApiComponents) {
   const status = components.swarm.status()
   const managers = status.remoteManagers.map((manager) => ({
     NodeID: manager.nodeId,
@@ -254,7 +276,7 @@ function swarmInfo(components: ApiComponents): object {
   }
 }
 
-function managerInfo(components: ApiComponents): object {
+function managerInfo(components: ApiComponents): { Nodes?: number; Managers?: number; Cluster?: ClusterJson; Warnings?: string[] } {
   const store = components.context()?.store
   const cluster = store?.cluster()
   if (store === undefined || cluster === undefined) return {}

@@ -4,8 +4,9 @@ import { versionJson } from './version-json.ts'
 import { DATA_PATH_PORT } from '../swarm/swarm-json.ts'
 import type { ApiComponents } from '../ports.ts'
 import { json } from '../../http/reply.ts'
-import { route, type Route } from '../../http/router.ts'
+import { route, skeinRoute, type Route } from '../../http/router.ts'
 import { listContainers } from '../containers/container-routes.ts'
+import type { Declared } from '../../http/skein-routes.ts'
 
 export function systemRoutes(components: ApiComponents): readonly Route[] {
   return [
@@ -15,12 +16,12 @@ export function systemRoutes(components: ApiComponents): readonly Route[] {
       const containers = await listContainers(components)
       return json(infoJson(components, { containers, imageCount: images.length, apiVersion }))
     }),
-    route('GET', '/skein/ports', 'read', () => json(portsJson(components))),
+    skeinRoute('GET /skein/ports', 'read', () => json(portsJson(components))),
   ]
 }
 
 /** Returns the ports on which this node receives traffic from other nodes, for `skein doctor`. */
-function portsJson(components: ApiComponents): object {
+function portsJson(components: ApiComponents): Declared<'GET /skein/ports', 'response'> {
   const context = components.context()
   const addresses = context?.store.get('nodes', context.nodeId)?.addresses ?? []
   const ports = addresses.flatMap((address) => /\/tcp\/(\d+)$/.exec(address)?.[1] ?? [])

@@ -3,6 +3,20 @@ import { release } from 'node:os'
 import type { NodeDescription } from '../../store/tables/nodes.ts'
 import { API_VERSION_MAX, API_VERSION_MIN, DOCKER_VERSION } from '../../http/version.ts'
 
+/** The fields of `GET /version` that the CLI reads. */
+export interface VersionJson {
+  readonly Version: string
+  /** Missing in release 0.1.0, which reports its version in `Version`. */
+  readonly SkeinVersion?: string
+  readonly Platform: { readonly Name: string }
+  readonly Components: readonly {
+    readonly Name: string
+    readonly Version: string
+    readonly Details: Readonly<Record<string, string>>
+  }[]
+}
+
+
 /** Returns Go's name for an architecture, which images and `docker version` use. */
 export function goArchitecture(architecture: string): string {
   switch (architecture) {
@@ -24,7 +38,7 @@ export function goArchitecture(architecture: string): string {
  * Builds the version response. Skein has no build step and is not written in Go, so the build
  * fields are empty and `GoVersion` shows the Node.js version.
  */
-export function versionJson(description: NodeDescription): object {
+export function versionJson(description: NodeDescription): VersionJson {
   const common = {
     ApiVersion: API_VERSION_MAX,
     MinAPIVersion: API_VERSION_MIN,

@@ -3,7 +3,7 @@ import type { ApiComponents } from '../ports.ts'
 import { onAnyNode } from './any-node.ts'
 import { empty, json } from '../../http/reply.ts'
 import { flag, parameter } from '../../http/request.ts'
-import { route, type Route } from '../../http/router.ts'
+import { skeinRoute, type Route } from '../../http/router.ts'
 
 /**
  * Both routes require `change` access. Read-only users must not download a volume, because its
@@ -11,14 +11,13 @@ import { route, type Route } from '../../http/router.ts'
  */
 export function volumeFileRoutes({ volumeFiles }: ApiComponents): readonly Route[] {
   if (volumeFiles === undefined) return []
-  const path = '/skein/volumes/{name}/files'
   return [
-    route('GET', path, 'change', async (request) => {
+    skeinRoute('GET /skein/volumes/{name}/files', 'change', async (request) => {
       const options = { pause: flag(request, 'pause'), signal: request.signal }
       const chunks = await volumeFiles.read(parameter(request, 'name'), options)
       return { type: 'stream', status: 200, contentType: 'application/x-tar', chunks }
     }),
-    route('POST', path, 'change', async (request) => {
+    skeinRoute('POST /skein/volumes/{name}/files', 'change', async (request) => {
       const Warnings = await volumeFiles.replace(parameter(request, 'name'), request.body)
       return Warnings.length === 0 ? empty(204) : json({ Warnings })
     }),

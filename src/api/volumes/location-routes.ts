@@ -1,7 +1,7 @@
 /** The routes that say which nodes have a volume, and which of them has the live data. */
 import { json } from '../../http/reply.ts'
 import { flag, parameter } from '../../http/request.ts'
-import { route, type Route } from '../../http/router.ts'
+import { skeinRoute, type Route } from '../../http/router.ts'
 import type { ApiComponents } from '../ports.ts'
 import { onAnyNode } from './any-node.ts'
 import type { LocationsJson } from './location-json.ts'
@@ -12,15 +12,15 @@ import { locateVolume } from './volume-locations.ts'
 
 export function volumeLocationRoutes(components: ApiComponents): readonly Route[] {
   return [
-    route('GET', '/skein/volumes', 'read', async (request) => {
+    skeinRoute('GET /skein/volumes', 'read', async (request) => {
       return json(await listSwarmVolumes(components, request))
     }),
-    route('GET', '/skein/nodes/{node}/volumes', 'read', async (request) => {
+    skeinRoute('GET /skein/nodes/{node}/volumes', 'read', async (request) => {
       const options = { withSizes: flag(request, 'size'), signal: request.signal }
       return json(await takeInventory(components, options))
     }),
     ...onAnyNode(
-      route('GET', '/skein/volumes/{name}/locations', 'read', async (request) => {
+      skeinRoute('GET /skein/volumes/{name}/locations', 'read', async (request) => {
         return json(await findLocations(components, parameter(request, 'name')))
       }),
     ),

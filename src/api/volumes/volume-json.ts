@@ -1,7 +1,22 @@
 /** Converts volumes to Docker's API format. Source: Docker Engine API 1.50, `Volume`. */
 import { LOCAL_DRIVER, type NodeVolumes, type Volume } from '../../store/specs/local-volume.ts'
 
-export function volumeJson(volume: Volume): object {
+/** A node-local volume. */
+export interface VolumeJson {
+  readonly Name: string
+  readonly Driver: string
+  readonly Scope: string
+  readonly Mountpoint: string
+  readonly Labels: Readonly<Record<string, string>> | null
+  /** `CopyOfNode` and `CopiedAt` are present if the volume is an unchanged copy. */
+  readonly Status?: { readonly CopyOfNode?: string; readonly CopiedAt?: string; readonly ID?: string; readonly Branch?: string; readonly Generation?: number }
+  readonly CreatedAt: string
+  readonly Options: Readonly<Record<string, string>> | null
+  readonly UsageData?: { readonly Size: number; readonly RefCount: number }
+}
+
+
+export function volumeJson(volume: Volume): VolumeJson {
   const { name, createdAt, mountpoint, labels, options, copy, version } = volume
   const Status = {
     ...(copy && { CopyOfNode: copy.nodeId, CopiedAt: copy.copiedAt }),
@@ -32,9 +47,9 @@ export function isStoredLocally({ options = {} }: Volume): boolean {
 }
 
 /** Builds `Volumes` of `GET /system/df`: each volume with its size and number of containers. */
-export async function volumesUsage(volumes: NodeVolumes): Promise<readonly object[]> {
+export async function volumesUsage(volumes: NodeVolumes): Promise<readonly VolumeJson[]> {
   const users = await volumes.users()
-  const listed: object[] = []
+  const listed: VolumeJson[] = []
   // Measure the volumes one at a time, because each measurement walks all of a volume's files.
   for (const volume of (await volumes.list()).filter(isStoredLocally)) {
     const Size = await volumes.sizeOf(volume)

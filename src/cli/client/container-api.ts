@@ -4,18 +4,12 @@ import { json } from 'node:stream/consumers'
 import { finished } from 'node:stream/promises'
 import { CommandError } from '../parser/command.ts'
 import { ApiError, type ApiClient, type Query } from '../../client/connection.ts'
+import type { ContainerDetailsJson } from '../../api/containers/container-json.ts'
 
 /** The bits of Go's `fs.FileMode` that mark a directory and a symbolic link. */
 const GO_MODE_DIRECTORY = 0x8000_0000
 const GO_MODE_SYMLINK = 0x0800_0000
 
-/** The fields of a container's inspection that the CLI reads. */
-export interface ContainerDetailsJson {
-  readonly Id: string
-  readonly Config: { readonly Tty: boolean; readonly OpenStdin: boolean }
-  readonly HostConfig: { readonly AutoRemove?: boolean }
-  readonly State: { readonly Running: boolean; readonly ExitCode: number }
-}
 
 /** The streams of a container that a client connects to. */
 export interface AttachOptions {

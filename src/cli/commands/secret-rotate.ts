@@ -47,7 +47,7 @@ async function rotate(context: CommandContext, args: Arguments, kind: Kind): Pro
   const { Name: name } = (await api.secretOrConfig(`${kind}s`, reference)).Spec
   const body =
     path === undefined
-      ? { Version: version }
+      ? { Version: Number(version) }
       : { Data: (await readContent(path)).toString('base64') }
   const rotation = await api.rotateSecretOrConfig(`${kind}s`, name, body)
   printWarnings(context, rotation)

@@ -6,11 +6,11 @@ import { agoText, byName, labelsText } from '../output/human.ts'
 import { field, labelLines } from '../output/node-text.ts'
 import { parsePairs } from '../flags/service-parts.ts'
 import { SwarmApi, filterQuery } from '../../client/swarm-api.ts'
-import type { SecretOrConfigJson } from '../../client/swarm-json.ts'
 import { printRows } from '../output/table.ts'
 import { runForEach } from './run-for-each.ts'
 import { openInput } from './image/image.ts'
 import { INSPECT_FLAGS, PRETTY_FLAG, inspectAll } from './inspect.ts'
+import type { SecretOrConfigJson } from '../../api/secrets/secret-json.ts'
 
 /**
  * Maximum amount of content to read. The daemon's limit is lower, so the daemon rejects oversized

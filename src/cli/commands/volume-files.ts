@@ -2,7 +2,7 @@
 import type { Command } from '../parser/command.ts'
 import { openInput } from './image/image.ts'
 import { commandBuilder, warnIfLiveElsewhere } from './volume-locations.ts'
-import { NODE_FLAG, volumePath } from './volume-nodes.ts'
+import { NODE_FLAG, volumeRoute } from './volume-nodes.ts'
 import {
   SNAPSHOT_FLAGS,
   fetchSnapshot,
@@ -34,10 +34,9 @@ export const restore: Command = {
       console.write(`${name}\n`)
       return 0
     }
-    // The response has a body only if there are warnings.
-    for await (const reply of client.upload(volumePath(node, name, 'files'), source)) {
-      const { Warnings: warnings } = reply as { readonly Warnings: readonly string[] }
-      for (const warning of warnings) console.writeError(`warning: ${warning}\n`)
+    const upload = { parameters: { node: node ?? '', name }, source }
+for await (const { Warnings } of client.lines(`POST ${volumeRoute(node)}/files`, upload)) {
+for (const warning of Warnings) console.writeError(`warning: ${warning}\n`)
     }
     console.write(`${name}\n`)
     return 0

@@ -4,7 +4,7 @@ import { shellWord } from '../../base/wording.ts'
 import { ApiError, type ApiClient } from '../../client/connection.ts'
 import { agoText } from '../output/human.ts'
 import { CommandError, type CommandContext } from '../parser/command.ts'
-import { volumePath } from './volume-nodes.ts'
+import { volumeRoute } from './volume-nodes.ts'
 
 /** The locations of a volume, as the node that the command addresses sees them. */
 export interface Locations extends LocationsJson {
@@ -23,7 +23,8 @@ export async function fetchLocations(
   name: string,
 ): Promise<Locations | undefined> {
   try {
-    const json = (await client.get(volumePath(node, name, 'locations'))) as LocationsJson
+    const parameters = { node: node ?? '', name }
+const json = await client.request(`GET ${volumeRoute(node)}/locations`, { parameters })
     const own = json.Locations.find(({ NodeID }) => NodeID === json.NodeID)
     return { ...json, own, live: json.Locations.filter(({ Role }) => Role === 'live') }
   } catch (error) {

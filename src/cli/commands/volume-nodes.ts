@@ -1,5 +1,6 @@
 /** The `--node` flag of the volume commands. */
 import { CommandError, type Flag } from '../parser/command.ts'
+import { routeTarget } from '../../http/skein-routes.ts'
 
 export const NODE_FLAG: Flag = {
   name: 'node',
@@ -13,8 +14,13 @@ export const NODE_FLAG: Flag = {
  * the local volume.
  */
 export function volumePath(node: string | undefined, volume: string, resource?: string): string {
-  const path = `/volumes/${encodeURIComponent(volume)}${resource ? `/${resource}` : ''}`
+  const pattern = `${volumeRoute(node)}${resource ? `/${resource}` : ''}`
+  const [, path] = routeTarget(`GET ${pattern}`, { parameters: { node, name: volume } })
+  return (node ?? resource) === undefined ? path.slice('/skein'.length) : path
+}
+
+/** Returns the start of the routes for a volume on the given node, or on the local one. */
+export function volumeRoute(node?: string): `/skein${'' | '/nodes/{node}'}/volumes/{name}` {
   if (node === '') throw new CommandError('--node needs the name or ID of a node')
-  if (node !== undefined) return `/skein/nodes/${encodeURIComponent(node)}${path}`
-  return resource === undefined ? path : `/skein${path}`
+  return node === undefined ? '/skein/volumes/{name}' : '/skein/nodes/{node}/volumes/{name}'
 }

@@ -10,7 +10,7 @@ import { runForEach } from './run-for-each.ts'
 import { INSPECT_FLAGS, inspectAll } from './inspect.ts'
 import { PRUNE_FLAGS } from './prune-flags.ts'
 import { NODE_FLAG, volumePath } from './volume-nodes.ts'
-import type { ListedVolumeJson, VolumeListJson } from '../../api/volumes/location-json.ts'
+import type { ListedVolumeJson } from '../../api/volumes/location-json.ts'
 import type { Arguments } from '../parser/arguments.ts'
 
 export const create: Command = {
@@ -148,10 +148,7 @@ export const remove: Command = {
 async function listOnAllNodes(context: CommandContext, args: Arguments): Promise<number> {
   const printsNames = args.flag('quiet') && args.text('format')?.includes('{{') !== true
   const query = { ...filterQuery(parseFilters(args)), size: printsNames ? undefined : '1' }
-  const { Volumes, Warnings } = (await context.client.get(
-    '/skein/volumes',
-    query,
-  )) as VolumeListJson
+  const { Volumes, Warnings } = await context.client.request('GET /skein/volumes', { query })
   const listed = printsNames ? new Map(Volumes.map((v) => [v.Name, v])).values().toArray() : Volumes
   await printRows(
     context,

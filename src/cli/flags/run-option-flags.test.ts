@@ -1,6 +1,5 @@
 /** Tests the path of devices and privileges from flags to labels, run options and `--pretty`. */
 import test from 'ava'
-import type { ServiceJson } from '../../client/swarm-json.ts'
 import { deviceText, parseDevice } from '../../store/specs/device-options.ts'
 import { withRunOptions } from '../../store/specs/run-options.ts'
 import { labelProblem } from '../../store/specs/service-labels.ts'
@@ -9,6 +8,7 @@ import { serviceText } from '../output/service-text.ts'
 import { parseArguments } from '../parser/parse-arguments.ts'
 import { withRunOptionFlags } from './run-option-flags.ts'
 import { SERVICE_FLAGS, SERVICE_UPDATE_FLAGS } from './service-flags.ts'
+import type { ServiceJson } from '../../api/services/service-json.ts'
 
 const PLAIN: ServiceSpec = { Name: 'gps', TaskTemplate: { ContainerSpec: { Image: 'gps:1' } } }
 const BY_PATH = '/dev/serial/by-path/pci-0000:af:00.0-usb-0:1:1.0-port0'

@@ -4,7 +4,7 @@
  * information in engine labels such as `skein.executor`.
  */
 import { capitalize, memoryText } from './human.ts'
-import type { NodeJson } from '../../client/swarm-json.ts'
+import type { NodeJson } from '../../api/nodes/node-json.ts'
 
 /** Column at which values begin. */
 const VALUE_COLUMN = 24

@@ -1,5 +1,5 @@
 /** Formats published ports for tables, as Docker does. */
-import type { PortJson } from '../../client/swarm-json.ts'
+import type { PortJson } from '../../api/services/service-json.ts'
 
 /**
  * Formats the ports of one publish mode, sorted by published port: `*:8080->80/tcp,

@@ -1,6 +1,5 @@
 /** The output of `service inspect --pretty`. It has Docker's sections, and the run options. */
 import type { BackupJson } from '../../api/services/backup-json.ts'
-import type { ServiceJson } from '../../client/swarm-json.ts'
 import { formatGoDuration } from '../../formats/quantity.ts'
 import { parseRunOptions } from '../../store/specs/run-options.ts'
 import type { ResourceSpec, ServiceSpec, TaskSpec, UpdateConfig } from '../../store/specs/spec.ts'
@@ -8,6 +7,7 @@ import { memoryText } from './human.ts'
 import { field, labelLines } from './node-text.ts'
 import { portsText } from './ports-text.ts'
 import { localTime, runLines } from './schedule-text.ts'
+import type { ServiceJson } from '../../api/services/service-json.ts'
 
 /** A list takes one line for each item. A field without a value is left out. */
 type Fields = Readonly<Record<string, string | number | readonly string[] | undefined>>

@@ -8,12 +8,13 @@ import type { ApiRequest } from '../../http/request.ts'
 import type { ApiComponents } from '../../api/ports.ts'
 import { pruneEvent } from '../../containers/local-events.ts'
 import { totalBytes } from '../../base/numbers.ts'
+import type { BuildCacheJson, CacheUsageJson } from '../../api/system/disk-usage.ts'
 
 /** `docker system prune` passes on its label filters, which no record matches. */
 const FILTERS = ['until', 'unused-for', 'id', 'type', 'description', 'label', 'label!']
 
 /** Returns the build cache's fields of `GET /system/df`. */
-export async function buildCacheUsage(builder: Builder): Promise<object> {
+export async function buildCacheUsage(builder: Builder): Promise<BuildCacheJson> {
   const records = await builder.cacheRecords()
   return {
     BuildCache: records.length === 0 ? null : records.map(recordJson),
@@ -59,7 +60,7 @@ async function bytesToKeep(query: URLSearchParams): Promise<number> {
   return Math.max(...names.map((name) => integerParameter(query, name)))
 }
 
-function recordJson(record: CacheRecord): object {
+function recordJson(record: CacheRecord): CacheUsageJson {
   return {
     ID: record.id,
     Type: record.type,

@@ -1,6 +1,6 @@
 import test from 'ava'
-import type { NodeJson } from '../../client/swarm-json.ts'
 import { checkPlatforms } from './stack-images.ts'
+import type { NodeJson } from '../../api/nodes/node-json.ts'
 
 const NODES = Object.entries({ till: 'x86_64', pi: 'aarch64' }).map(([Hostname, Architecture]) => {
   return { Description: { Hostname, Platform: { OS: 'linux', Architecture } } } as NodeJson

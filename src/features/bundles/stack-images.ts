@@ -1,7 +1,6 @@
 /** The images of a bundle's stack: which ones to pack, and how services refer to them at a site. */
 import { SwarmError } from '../../base/errors.ts'
 import { nameList } from '../../base/wording.ts'
-import type { NodeJson } from '../../client/swarm-json.ts'
 import type { Stack } from '../../compose/load.ts'
 import { taggedImage } from '../../compose/specs/container-spec.ts'
 import { IMAGE_LABEL } from '../../compose/stack-names.ts'
@@ -21,6 +20,7 @@ import { WASM_RUNTIME } from '../../store/specs/wasm-tasks.ts'
 import { imagePath } from '../../trust/tuf/image-paths.ts'
 import type { BundleContent } from './file/content.ts'
 import type { ImageRequest } from './file/pack-content.ts'
+import type { NodeJson } from '../../api/nodes/node-json.ts'
 
 type PackedImage = BundleContent['images'][number]
 

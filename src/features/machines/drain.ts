@@ -3,11 +3,12 @@ import type { DrainJson } from '../../api/nodes/drain-json.ts'
 import { nameList, pluralise } from '../../base/wording.ts'
 import { updateNode } from '../../client/node-changes.ts'
 import { filterQuery, type SwarmApi } from '../../client/swarm-api.ts'
-import type { NodeJson, TaskJson } from '../../client/swarm-json.ts'
 import { localMounts } from '../../control/volumes/task-volumes.ts'
 import { VOLUMES_LABEL } from '../../store/specs/service-labels.ts'
 import type { Reporter } from './progress.ts'
 import { waitUntilClear } from './waiting.ts'
+import type { NodeJson } from '../../api/nodes/node-json.ts'
+import type { TaskJson } from '../../api/services/task-json.ts'
 
 const ENDED_STATES = new Set(['complete', 'shutdown', 'failed', 'rejected', 'remove', 'orphaned'])
 

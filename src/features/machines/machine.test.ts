@@ -8,7 +8,6 @@ import { text } from 'node:stream/consumers'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { ApiClient } from '../../client/connection.ts'
-import type { InfoJson, NodeJson } from '../../client/swarm-json.ts'
 import { readContexts, writeContexts } from '../../cli/client/contexts.ts'
 import { skipToResponse } from '../../cli/client/ssh-connection.ts'
 import type { CommandContext } from '../../cli/parser/command.ts'
@@ -20,6 +19,8 @@ import { identifyNode, quorumProblem, resolveTarget } from './nodes.ts'
 import { Progress } from './progress.ts'
 import { RemoteShell } from './remote-shell.ts'
 import { uploadExecutable } from './upload.ts'
+import type { NodeJson } from '../../api/nodes/node-json.ts'
+import type { InfoJson } from '../../api/system/info-json.ts'
 
 function temporaryDirectory(t: ExecutionContext): string {
   const directory = mkdtempSync(join(tmpdir(), 'skein-machine-'))

@@ -2,7 +2,6 @@
 import { posix } from 'node:path'
 import { ApiClient, ApiError, ConnectionError } from '../../client/connection.ts'
 import { SwarmApi } from '../../client/swarm-api.ts'
-import type { InfoJson } from '../../client/swarm-json.ts'
 import { shellWord } from '../../base/wording.ts'
 import { SETTINGS_PATH } from '../../setup/install/paths.ts'
 import { parseSettings, type Settings } from '../../setup/install/settings-file.ts'
@@ -13,6 +12,7 @@ import type { Architecture } from './executables.ts'
 import type { Reporter } from './progress.ts'
 import { RemoteShell } from './remote-shell.ts'
 import { SOCKET_PATH_DEFAULT } from '../../http/callers.ts'
+import type { InfoJson } from '../../api/system/info-json.ts'
 
 const ARCHITECTURES: Readonly<Record<string, Architecture>> = {
   'Linux x86_64 64': 'x64',

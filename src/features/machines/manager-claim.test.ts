@@ -1,6 +1,7 @@
 import test from 'ava'
-import type { NodeJson, SwarmJson } from '../../client/swarm-json.ts'
 import { verifyManagerClaim } from './manager-claim.ts'
+import type { NodeJson } from '../../api/nodes/node-json.ts'
+import type { SwarmJson } from '../../api/swarm/swarm-json.ts'
 
 const node = (Role: string) => ({ Spec: { Role, Name: 'a' } }) as NodeJson
 const daemon = (Manager: string) => ({

@@ -3,9 +3,9 @@
  * the unlock key, or get that manager removed.
  */
 import type { SwarmApi } from '../../client/swarm-api.ts'
-import type { NodeJson } from '../../client/swarm-json.ts'
 import { CommandError } from '../../cli/parser/command.ts'
 import { nodeName, type Target } from './nodes.ts'
+import type { NodeJson } from '../../api/nodes/node-json.ts'
 
 type Daemon = Pick<SwarmApi, 'swarm'>
 

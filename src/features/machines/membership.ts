@@ -2,9 +2,9 @@
 import { isIP } from 'node:net'
 import { shellWord } from '../../base/wording.ts'
 import { ApiError } from '../../client/connection.ts'
-import type { InfoJson } from '../../client/swarm-json.ts'
 import { isLinkLocal } from '../../host/host-addresses.ts'
 import type { Machine, MachineState } from './machine.ts'
+import type { InfoJson } from '../../api/system/info-json.ts'
 
 const BAD_REQUEST = 400
 

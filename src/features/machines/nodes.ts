@@ -2,10 +2,11 @@
 import { nameList } from '../../base/wording.ts'
 import { ApiError, ConnectionError } from '../../client/connection.ts'
 import type { SwarmApi } from '../../client/swarm-api.ts'
-import type { InfoJson, NodeJson } from '../../client/swarm-json.ts'
 import { CommandError, type CommandContext } from '../../cli/parser/command.ts'
 import { destinationText, parseDestination, withoutSocket } from './destination.ts'
 import { knownMachines } from './known-machines.ts'
+import type { NodeJson } from '../../api/nodes/node-json.ts'
+import type { InfoJson } from '../../api/system/info-json.ts'
 
 /** A shorter prefix of a node ID could be a host name. */
 const ID_PREFIX_MIN = 8

@@ -5,7 +5,6 @@
 import { FULL_ACCESS_GROUP } from '../../http/callers.ts'
 import { printableData } from '../../base/printable.ts'
 import { pluralise, shellWord } from '../../base/wording.ts'
-import type { InfoJson } from '../../client/swarm-json.ts'
 import type { Finding } from '../../setup/doctor/doctor.ts'
 import { SETTINGS_PATH } from '../../setup/install/paths.ts'
 import { compareVersions } from '../../formats/semver.ts'
@@ -16,6 +15,7 @@ import { installPackages } from './packages.ts'
 import { installCommand, setUnitAside } from './units.ts'
 import { deleteUpload, uploadExecutable } from './upload.ts'
 import { waitUntilClear } from './waiting.ts'
+import type { InfoJson } from '../../api/system/info-json.ts'
 
 export interface Provisioning {
   readonly executables: Executables

@@ -1,5 +1,4 @@
 /** Removes Skein from a machine that the swarm no longer lists. */
-import type { ContainerJson } from '../../client/swarm-json.ts'
 import { ApiError } from '../../client/connection.ts'
 import { shellWord } from '../../base/wording.ts'
 import { LOCAL_PATHS, SETTINGS_PATH } from '../../setup/install/paths.ts'
@@ -12,6 +11,7 @@ import { aptScript } from './packages.ts'
 import { IS_OWN_UNIT, VARIABLES_DROP_IN } from './units.ts'
 import { UPLOAD_DIRECTORY, uploadExecutable } from './upload.ts'
 import { waitUntilClear } from './waiting.ts'
+import type { ContainerJson } from '../../api/containers/container-list-json.ts'
 
 const TASK_LABEL = 'com.docker.swarm.task.id'
 

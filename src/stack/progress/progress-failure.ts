@@ -2,11 +2,12 @@
 import { ApiError, ConnectionError } from '../../client/connection.ts'
 import { readFrames } from '../../formats/log-stream.ts'
 import { filterQuery, type SwarmApi } from '../../client/swarm-api.ts'
-import type { ServiceJson, TaskJson } from '../../client/swarm-json.ts'
 import { createNameResolver } from './task-names.ts'
 import { CommandError } from '../../base/command-error.ts'
 import type { Failure } from './progress-state.ts'
 import { latestTask, taskError } from '../../api/problems/task-history.ts'
+import type { ServiceJson } from '../../api/services/service-json.ts'
+import type { TaskJson } from '../../api/services/task-json.ts'
 
 const LOG_LINES = 10
 const LOG_LINE_LENGTH_MAX = 1000

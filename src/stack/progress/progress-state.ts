@@ -1,6 +1,5 @@
 /** Works out how far services have got towards their desired state, and whether they still can. */
 import { filterQuery, type SwarmApi } from '../../client/swarm-api.ts'
-import type { NodeJson, ServiceJson, TaskJson } from '../../client/swarm-json.ts'
 import { CommandError } from '../../base/command-error.ts'
 import {
   finalTasks,
@@ -12,6 +11,9 @@ import {
 } from '../../api/problems/task-history.ts'
 import type { ScheduleJson } from '../../api/services/schedule-json.ts'
 import { SCHEDULE_OFF } from '../../store/specs/job-schedule.ts'
+import type { NodeJson } from '../../api/nodes/node-json.ts'
+import type { ServiceJson } from '../../api/services/service-json.ts'
+import type { TaskJson } from '../../api/services/task-json.ts'
 
 /** How long tasks must stay up if the service does not set a monitor period. */
 const MONITOR_DEFAULT_MS = 5000

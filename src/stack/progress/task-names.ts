@@ -1,5 +1,7 @@
 /** Names tasks and their nodes for display. */
-import type { NodeJson, ServiceJson, TaskJson } from '../../client/swarm-json.ts'
+import type { NodeJson } from '../../api/nodes/node-json.ts'
+import type { ServiceJson } from '../../api/services/service-json.ts'
+import type { TaskJson } from '../../api/services/task-json.ts'
 
 /** Display names of a task and its node. */
 export interface TaskNames {

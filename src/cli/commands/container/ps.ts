@@ -24,11 +24,14 @@ import {
 import { durationText } from '../../../formats/quantity.ts'
 import { portsText } from '../../output/ports-text.ts'
 import { SwarmApi, ignoreNotManager } from '../../../client/swarm-api.ts'
-import type { ContainerJson, NodeJson, ServiceJson, TaskJson } from '../../../client/swarm-json.ts'
 import { printRows, type Row } from '../../output/table.ts'
 import { currentTasks, slotKey, taskReason } from '../../../api/problems/task-history.ts'
 import { createNameResolver } from '../../../stack/progress/task-names.ts'
 import { withSizes } from './sizes.ts'
+import type { NodeJson } from '../../../api/nodes/node-json.ts'
+import type { ServiceJson } from '../../../api/services/service-json.ts'
+import type { TaskJson } from '../../../api/services/task-json.ts'
+import type { ContainerJson } from '../../../api/containers/container-list-json.ts'
 
 /** Reasons are truncated to this length unless `--no-trunc` is set. */
 const REASON_LENGTH_MAX = 60

@@ -3,20 +3,16 @@ import { Semaphore } from '../../../base/semaphore.ts'
 import { ApiError, type ApiClient } from '../../../client/connection.ts'
 import { sizeText } from '../../output/human.ts'
 import type { Row } from '../../output/table.ts'
+import { SwarmApi } from '../../../client/swarm-api.ts'
+import type { ContainerDetailsJson } from '../../../api/containers/container-json.ts'
 
-/** The sizes of a container in bytes: the files that it wrote, and those plus its image. */
-interface ContainerSizes {
-  readonly SizeRw?: number
-  readonly SizeRootFs?: number
-}
 
 /** Inspects a container on any node, with its sizes. Older releases do not report them. */
 export async function measureContainer(
   client: ApiClient,
   reference: string,
-): Promise<ContainerSizes> {
-  const path = `/containers/${encodeURIComponent(reference)}/json`
-  return (await client.get(path, { size: '1' })) as ContainerSizes
+): Promise<ContainerDetailsJson> {
+return await new SwarmApi(client).container(reference, { size: '1' })
 }
 
 /** Maximum number of containers that are measured concurrently. */

@@ -2,8 +2,8 @@
 import { FORMAT_FLAG, QUIET_FLAG, type Command } from '../../parser/command.ts'
 import { byName, sizeText } from '../../output/human.ts'
 import { SwarmApi } from '../../../client/swarm-api.ts'
-import type { TransferEstimateJson } from '../../../client/swarm-json.ts'
 import { printRows, type Row } from '../../output/table.ts'
+import type { TransferEstimateJson } from '../../../api/images/image-plan.ts'
 
 export const plan: Command = {
   usage: '[OPTIONS] IMAGE',

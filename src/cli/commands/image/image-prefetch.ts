@@ -5,7 +5,7 @@ import { CommandError, QUIET_FLAG } from '../../parser/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
 import { Screen } from '../../progress-screen.ts'
 import { SwarmApi } from '../../../client/swarm-api.ts'
-import type { PrefetchStatusJson, PrefetchJson } from '../../../client/swarm-json.ts'
+import type { PrefetchJson, PrefetchStatusJson } from '../../../api/images/prefetch.ts'
 
 /** Interval between polls of the daemon. */
 const POLL_INTERVAL_MS = 500

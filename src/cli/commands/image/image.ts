@@ -12,10 +12,11 @@ import {
 import { parseFilters } from '../../flags/filters.ts'
 import { agoText, shortId, sizeText } from '../../output/human.ts'
 import { SwarmApi, filterQuery } from '../../../client/swarm-api.ts'
-import type { ImageJson, RemovalJson } from '../../../client/swarm-json.ts'
 import { printRows, type Row } from '../../output/table.ts'
 import { runForEach } from '../run-for-each.ts'
 import { PRUNE_FLAGS } from '../prune-flags.ts'
+import type { ImageJson } from '../../../api/images/image-json.ts'
+import type { RemovalJson } from '../../../api/images/image-routes.ts'
 
 export const load: Command = {
   usage: '[OPTIONS]',

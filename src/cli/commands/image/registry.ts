@@ -1,12 +1,6 @@
 /** `skein registry password` */
 import type { Command } from '../../parser/command.ts'
 
-interface PasswordJson {
-  readonly User: string
-  readonly Password: string
-  readonly Address: string
-  readonly Warning: string
-}
 
 export const password: Command = {
   usage: '[OPTIONS] [USER]',
@@ -21,9 +15,7 @@ export const password: Command = {
   async run({ client, console }, args) {
     const [User] = args.positionals
     const body = { User, Rotate: args.flag('rotate') }
-    const response = (await client.call('POST', '/skein/registry/password', {
-      body,
-    })) as PasswordJson
+    const response = await client.request('POST /skein/registry/password', { body })
     console.write(`${response.Password}\n`)
     if (response.Warning !== '') console.writeError(`WARNING: registry: ${response.Warning}\n`)
     return 0

@@ -7,26 +7,8 @@ import type { Arguments } from '../../parser/arguments.ts'
 import type { CommandContext } from '../../parser/command.ts'
 import { byName, sizeText } from '../../output/human.ts'
 import { printRows, type Row } from '../../output/table.ts'
+import type { LinkJson } from '../../../api/nodes/link-routes.ts'
 
-interface LinkJson {
-  readonly ID: string
-  readonly Hostname: string
-  readonly Way: 'self' | 'direct' | 'relayed' | 'none'
-  readonly Via?: string
-  readonly Address?: string
-  readonly DelayMs?: number
-  readonly PacketBytes?: number
-  readonly InterfacePacketBytes?: number
-  readonly SentPackets?: number
-  readonly RepeatedPackets?: number
-  readonly SentBytes?: number
-  readonly ReceivedBytes?: number
-  /**
-   * How containers on the two nodes reach each other: the path that their traffic takes (`Way`) and
-   * the reason for it (`Why`).
-   */
-  readonly Containers?: { readonly Way: keyof typeof CONTAINER_PATH_LABELS; readonly Why: string }
-}
 
 /** Percentage of retransmitted packets at which a link gets a warning. */
 const LOSS_WARNING_PERCENT = 2
@@ -43,7 +25,7 @@ const CONTAINER_PATH_LABELS = {
 
 /** Prints the table for `node ls --links`. */
 export async function printLinks(context: CommandContext, args: Arguments): Promise<void> {
-  const links = (await context.client.call('GET', '/skein/links')) as readonly LinkJson[]
+  const links = await context.client.request('GET /skein/links')
   const rows = links.toSorted((a, b) => byName(a.Hostname, b.Hostname)).map(linkRow)
   await printRows(context, rows, {
     args,
@@ -67,8 +49,7 @@ export async function checkLink(
   { client }: CommandContext,
   node: string,
 ): Promise<readonly Finding[]> {
-  const query = { node }
-  const links = (await client.call('GET', '/skein/links', { query })) as readonly LinkJson[]
+  const links = await client.request('GET /skein/links', { query: { node } })
   return links.flatMap((link) => [
     routeFinding(link),
     ...containersFinding(link),

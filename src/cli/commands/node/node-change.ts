@@ -83,9 +83,8 @@ export const reach: Command = {
   flags: [],
   async run({ client, console }, args) {
     const [reference = '', Address = ''] = args.positionals
-    const path = `/skein/nodes/${encodeURIComponent(reference)}/reach`
-    const response = await client.call('POST', path, { body: { Address } })
-    const { Answers: isReachable } = response as { readonly Answers: boolean }
+    const options = { parameters: { id: reference }, body: { Address } }
+const { Answers: isReachable } = await client.request('POST /skein/nodes/{id}/reach', options)
     console.write(
       isReachable
         ? `Node ${reference} is reachable at ${Address}. The address has been saved.\n`

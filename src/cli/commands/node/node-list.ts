@@ -6,10 +6,11 @@ import { parseFilters } from '../../flags/filters.ts'
 import { byName, capitalize } from '../../output/human.ts'
 import { nodeText } from '../../output/node-text.ts'
 import { SwarmApi, filterQuery } from '../../../client/swarm-api.ts'
-import type { InfoJson, NodeJson } from '../../../client/swarm-json.ts'
 import { printRows, type Row } from '../../output/table.ts'
 import { INSPECT_FLAGS, PRETTY_FLAG, inspectAll } from '../inspect.ts'
 import { printLinks } from './links.ts'
+import type { NodeJson } from '../../../api/nodes/node-json.ts'
+import type { InfoJson } from '../../../api/system/info-json.ts'
 
 export const list: Command = {
   usage: '[OPTIONS]',

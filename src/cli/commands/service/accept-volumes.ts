@@ -3,6 +3,7 @@ import { parseUint } from '../../../formats/quantity.ts'
 import { CommandError, type Command } from '../../parser/command.ts'
 import type { Arguments } from '../../parser/arguments.ts'
 import { runForEach } from '../run-for-each.ts'
+import type { Declared } from '../../../http/skein-routes.ts'
 
 export const acceptVolumes: Command = {
   usage: '[OPTIONS] SERVICE [SERVICE...]',
@@ -24,16 +25,16 @@ export const acceptVolumes: Command = {
   run(context, args) {
     const body = buildChoice(args)
     return runForEach(context, args.positionals, async (reference) => {
-      const service = `/skein/services/${encodeURIComponent(reference)}`
-      if (body === undefined) await context.client.call('POST', `${service}/accept-volumes`)
-      else await context.client.call('POST', `${service}/choose-volumes`, { body })
+      const [service, parameters] = ['POST /skein/services/{id}', { id: reference }] as const
+if (body === undefined) await context.client.request(`${service}/accept-volumes`, { parameters })
+else await context.client.request(`${service}/choose-volumes`, { parameters, body })
       return reference
     })
   },
 }
 
 /** Returns undefined if the user only dismisses the notices. */
-function buildChoice(args: Arguments): object | undefined {
+function buildChoice(args: Arguments): Declared<'POST /skein/services/{id}/choose-volumes', 'request'> | undefined {
   const [node, startsEmpty] = [args.text('node'), args.flag('start-empty')]
   const Slots = args.list('slot').map((value) => {
     const slot = parseUint(value)

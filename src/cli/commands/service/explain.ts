@@ -1,5 +1,4 @@
 /** `skein explain` */
-import type { ExplanationJson } from '../../../api/services/explain-json.ts'
 import { printableData } from '../../../base/printable.ts'
 import { explanationText } from '../../output/explanation-text.ts'
 import { OBJECT_FORMAT_FLAG, type Command } from '../../parser/command.ts'
@@ -21,7 +20,7 @@ export const explain: Command = {
   ],
   async run(context, args) {
     const query = { name: args.positionals[0] ?? '' }
-    const explanation = (await context.client.get('/skein/explain', query)) as ExplanationJson
+    const explanation = await context.client.request('GET /skein/explain', { query })
     for (const warning of explanation.Warnings) context.console.writeError(`WARNING: ${warning}\n`)
     if (await printObject(context, args, explanation)) return 0
     context.console.write(

@@ -4,14 +4,16 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { printableLine } from '../../../base/printable.ts'
-import type { MoveJson, RebalanceJson } from '../../../client/rebalance-json.ts'
 import { SwarmApi, filterQuery } from '../../../client/swarm-api.ts'
-import type { NodeJson, ServiceJson, TaskJson } from '../../../client/swarm-json.ts'
 import { fetchLines } from '../../fetch-text.ts'
 import { CommandError, type CommandContext } from '../../parser/command.ts'
 import { describeFailedTask } from '../../../stack/progress/progress-failure.ts'
 import { Screen } from '../../progress-screen.ts'
 import { ProgressTimeout } from '../../progress-timeout.ts'
+import type { NodeJson } from '../../../api/nodes/node-json.ts'
+import type { ServiceJson } from '../../../api/services/service-json.ts'
+import type { RebalanceJson, MoveJson } from '../../../api/services/rebalance-routes.ts'
+import type { TaskJson } from '../../../api/services/task-json.ts'
 
 const POLL_INTERVAL_MS = 200
 

@@ -8,10 +8,10 @@ import { portsText } from '../../output/ports-text.ts'
 import { nextRunText } from '../../output/schedule-text.ts'
 import { serviceText } from '../../output/service-text.ts'
 import { SwarmApi, filterQuery } from '../../../client/swarm-api.ts'
-import type { ServiceJson } from '../../../client/swarm-json.ts'
 import { printRows, type Row } from '../../output/table.ts'
 import { isRunInProgress } from '../../../api/problems/schedule-problems.ts'
 import { INSPECT_FLAGS, PRETTY_FLAG, inspectAll } from '../inspect.ts'
+import type { ServiceJson } from '../../../api/services/service-json.ts'
 
 export const list: Command = {
   usage: '[OPTIONS]',

@@ -12,7 +12,8 @@ import { readRecords } from '../../../formats/log-stream.ts'
 import { TIMESTAMP_EXAMPLES, toUnixSeconds } from '../../flags/timestamp.ts'
 import { SwarmApi, filterQuery, ignoreNotManager } from '../../../client/swarm-api.ts'
 import { latestTask } from '../../../api/problems/task-history.ts'
-import type { ServiceJson, TaskJson } from '../../../client/swarm-json.ts'
+import type { ServiceJson } from '../../../api/services/service-json.ts'
+import type { TaskJson } from '../../../api/services/task-json.ts'
 
 export const logs: Command = {
   usage: '[OPTIONS] SERVICE|TASK',

@@ -7,8 +7,8 @@ import { volume, withMounts } from '../../../control/testing/specs.ts'
 import type { ServiceSpec } from '../../../store/specs/spec.ts'
 import type { RebalanceStatus } from '../../../store/tables/rebalance-status.ts'
 import { serviceSpec } from '../../../store/testing/fixtures.ts'
-import type { ServiceJson } from '../../../client/swarm-json.ts'
 import { manager, skein } from '../../testing/skein.ts'
+import type { ServiceJson } from '../../../api/services/service-json.ts'
 
 const ON = { 'skein.rebalance': 'on' }
 

@@ -28,7 +28,7 @@ export const rebalance: Command = withDryRun({
     const ids = new Set<string>()
     const exitCode = await runForEach(context, args.positionals, async (reference) => {
       const { ID } = await api.service(reference)
-      await context.client.call('POST', rebalancePath(ID))
+      await context.client.request('POST /skein/services/{id}/rebalance', { parameters: { id: ID } })
       ids.add(ID)
       return reference
     })
@@ -38,12 +38,10 @@ export const rebalance: Command = withDryRun({
 })
 
 function cancel(context: CommandContext, references: readonly string[]): Promise<number> {
-  return runForEach(context, references, async (reference) => {
-    await context.client.call('DELETE', rebalancePath(reference))
-    return reference
+  return runForEach(context, references, async (id) => {
+await context.client.request('DELETE /skein/services/{id}/rebalance', { parameters: { id } })
+return id
   })
 }
 
-function rebalancePath(reference: string): string {
-  return `/skein/services/${encodeURIComponent(reference)}/rebalance`
-}
+

@@ -14,8 +14,8 @@ import { waitForService } from '../../progress.ts'
 import { withScheduleFlags } from '../../flags/schedule-flags.ts'
 import { SERVICE_UPDATE_FLAGS } from '../../flags/service-flags.ts'
 import { SwarmApi } from '../../../client/swarm-api.ts'
-import type { ServiceJson } from '../../../client/swarm-json.ts'
 import { withDryRun } from '../../dry-run/command.ts'
+import type { ServiceJson } from '../../../api/services/service-json.ts'
 
 /** Flags that control how the command waits. */
 const WAIT_FLAGS: ReadonlySet<string> = new Set(['detach', 'quiet', 'timeout'])

@@ -18,10 +18,11 @@ import { agoText, byName, capitalize, imageText, shortId, truncate } from '../..
 import { portsText } from '../../output/ports-text.ts'
 import { runLines, scheduleLine } from '../../output/schedule-text.ts'
 import { SwarmApi, filterQuery } from '../../../client/swarm-api.ts'
-import type { ServiceJson, TaskJson } from '../../../client/swarm-json.ts'
 import { createNameResolver, unresolvedNames } from '../../../stack/progress/task-names.ts'
 import type { TaskNames } from '../../../stack/progress/task-names.ts'
 import { isTable, printRows, type Row } from '../../output/table.ts'
+import type { ServiceJson } from '../../../api/services/service-json.ts'
+import type { TaskJson } from '../../../api/services/task-json.ts'
 
 /** Errors are truncated to this length unless `--no-trunc` is set. */
 const ERROR_LENGTH_MAX = 30

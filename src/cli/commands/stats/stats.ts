@@ -1,6 +1,6 @@
 /** `skein stats` shows the resource usage of the whole swarm, live or over the last day. */
 import type { StatsFrame } from '../../../api/stats/current-stats.ts'
-import type { Points, StatsHistory } from '../../../api/stats/past-stats.ts'
+import type { Points } from '../../../api/stats/past-stats.ts'
 import { GROUPINGS, type Grouping } from '../../../monitoring/usage/interfaces.ts'
 import type { RowSubject } from '../../../api/stats/stats-scope.ts'
 import { hasErrno } from '../../../base/errors.ts'
@@ -85,10 +85,10 @@ async function* readFrames(
   isStream: boolean,
 ): AsyncGenerator<StatsFrame> {
   const options = { query: { ...query, stream: String(isStream) } }
-  const response = await client.open('GET', '/skein/stats', options)
+  const response = await client.stream('GET /skein/stats', options)
   try {
     for await (const frame of readJsonLines(response)) {
-      yield frame as StatsFrame
+      yield frame
       if (!isStream) return
     }
   } catch (error) {
@@ -101,7 +101,7 @@ async function showHistory(context: CommandContext, view: View, since: string): 
   const { client, console } = context
   const { args, by } = view
   const query = { ...view.query, minutes: String(minutesSince(since, context.now())) }
-  const history = (await client.get('/skein/stats/history', query)) as StatsHistory
+  const history = await client.request('GET /skein/stats/history', { query })
   const { Time, StepSeconds, Warnings } = history
   const rows = sortRows(history.Rows, view).filter((row) => row.MemoryBytes.some((p) => p !== null))
   const emptyHint = 'there is no history yet: nodes take a sample once a minute, in memory only'

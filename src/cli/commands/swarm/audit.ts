@@ -54,7 +54,7 @@ export const audit: Command = {
     if (args.flag('follow')) return await follow(context, args, query)
     const events =
       query.after === undefined
-        ? ((await context.client.get('/skein/audit', query)) as readonly AuditEventJson[])
+        ? await context.client.request('GET /skein/audit', { query })
         : ((await Readable.from(readStream(context, query)).toArray()) as AuditEventJson[])
     await printEvents(context, args, events)
     return 0
@@ -101,13 +101,12 @@ async function* readStream(
   query: Query,
 ): AsyncGenerator<AuditEventJson> {
   const response = await client
-    .open('GET', '/skein/audit/stream', { query })
+    .stream('GET /skein/audit/stream', { query })
     .catch((error: unknown) => {
       if (!(error instanceof ApiError) || error.status !== 404) throw error
       throw new CommandError(error.message.replace('"skein audit"', '--follow and --after'))
     })
-  for await (const line of readJsonLines(response)) {
-    const event = line as AuditEventJson
+  for await (const event of readJsonLines(response)) {
     if (event.Lost !== undefined) console.writeError(`WARNING: ${changeText(event)}\n`)
     yield event
   }

@@ -15,19 +15,9 @@ import { runForEach } from '../run-for-each.ts'
 import { openErrorText } from '../image/image.ts'
 import { writeAtomically } from '../../client/save-archive.ts'
 import { readKey } from '../../client/prompt.ts'
+import type { Declared } from '../../../http/skein-routes.ts'
 
-interface BackupJson {
-  readonly Key: string
-  readonly Data: string
-}
 
-interface RestoreJson {
-  readonly Restored: readonly string[]
-  readonly Kept: readonly string[]
-  readonly Refused: readonly string[]
-  /** Notices to show to the user. Release 0.2.0 omits this field. */
-  readonly Notes?: readonly string[]
-}
 
 export const backup: Command = {
   usage: '[OPTIONS] FILE',
@@ -54,7 +44,7 @@ export const backup: Command = {
         `${path} already exists: choose another name, or use --force to replace it`,
       )
     }
-    const { Key: key, Data: data } = (await client.get('/skein/backup')) as BackupJson
+    const { Key: key, Data: data } = await client.request('GET /skein/backup')
     await writeAtomically(path, Readable.from([Buffer.from(data, 'base64')]))
     if (isUnconfirmed) {
       console.writeError(
@@ -81,13 +71,8 @@ export const restore: Command = {
     const data = await readBackup(context, args)
     const key = await readKey(context, 'Please enter the backup key: ')
     const body = Readable.from([Buffer.from(`${key}\n`), data])
-    for await (const result of client.upload('/skein/backup', body)) {
-      const {
-        Restored: restored,
-        Kept: kept,
-        Refused: rejected,
-        Notes: notes = [],
-      } = result as RestoreJson
+    for await (const result of client.lines('POST /skein/backup', { source: body })) {
+      const { Restored: restored, Kept: kept, Refused: rejected, Notes: notes = [] } = result
       for (const name of restored) console.write(`${name}\n`)
       for (const name of kept) console.writeError(`${name}: already exists, left unchanged\n`)
       for (const text of [...notes, ...rejected]) console.writeError(`${text}\n`)
@@ -133,7 +118,7 @@ export const resume: Command = {
         ID: id,
         Spec: { Mode: mode },
       } = await new SwarmApi(context.client).service(reference)
-      await context.client.call('POST', `/skein/services/${id}/resume`, { body })
+      await context.client.request('POST /skein/services/{id}/resume', { parameters: { id }, body })
       // A restored job does not run until it is updated, so there is nothing to wait for.
       if ((mode?.ReplicatedJob ?? mode?.GlobalJob) === undefined) startingIds.push(id)
       return reference
@@ -146,7 +131,7 @@ export const resume: Command = {
 }
 
 /** Builds the request body from the values of `--node`. */
-function buildResumeRequest(values: readonly string[]): object {
+function buildResumeRequest(values: readonly string[]): Declared<'POST /skein/services/{id}/resume', 'request'> {
   const nodes = new Map<string, string>()
   for (const value of values) {
     const [, slot = '', node] = /^(?:([1-9]\d*)=)?([^=]+)$/.exec(value) ?? []
@@ -155,5 +140,5 @@ function buildResumeRequest(values: readonly string[]): object {
     nodes.set(slot, node)
   }
   const { '': Node, ...Slots } = Object.fromEntries(nodes)
-  return { Node, Slots }
+  return { ...(Node !== undefined && { Node }), Slots }
 }

@@ -7,6 +7,7 @@ import { FULL_ACCESS_GROUP, HIDDEN } from '../../../http/callers.ts'
 import { SwarmApi } from '../../../client/swarm-api.ts'
 import { SETTING_FLAGS, applySettingFlags } from './swarm-settings.ts'
 import { unlockKeyText, fetchUnlockKey } from './swarm-lock.ts'
+import type { JoinTokenRequest } from '../../../api/swarm/swarm-schema.ts'
 
 /** Interval between progress messages while joining. */
 const PROGRESS_INTERVAL_MS = 5_000
@@ -234,7 +235,7 @@ export const ca: Command = {
       })
       if (args.flag('quiet')) return 0
     }
-    console.write((await api.swarm()).TLSInfo.TrustRoot)
+    console.write((await api.swarm()).TLSInfo.TrustRoot ?? '')
     return 0
   },
 }
@@ -250,10 +251,9 @@ async function fetchJoinToken(api: SwarmApi, role: 'worker' | 'manager'): Promis
 
 export async function createSingleUseToken(
   { client }: CommandContext,
-  role: string,
+  role: JoinTokenRequest['Role'],
 ): Promise<string> {
-  const response = await client.call('POST', '/skein/swarm/join-tokens', { body: { Role: role } })
-  return (response as { readonly Token: string }).Token
+return (await client.request('POST /skein/swarm/join-tokens', { body: { Role: role } })).Token
 }
 
 async function rotateToken(

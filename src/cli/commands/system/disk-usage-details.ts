@@ -4,47 +4,12 @@ import { tableText, type Row } from '../../output/table.ts'
 import type { Arguments } from '../../parser/arguments.ts'
 import type { CommandContext } from '../../parser/command.ts'
 import { printObject } from '../inspect.ts'
-import type { ContainerJson } from '../../../client/swarm-json.ts'
+import type { DiskUsageJson } from '../../../api/system/disk-usage.ts'
 
-/** The response to `GET /system/df`. Sizes are in bytes, and -1 means unknown. */
-export interface DiskUsageJson {
-  readonly LayersSize: number
-  readonly Images: readonly ImageUsageJson[] | null
-  readonly Containers: readonly ContainerUsageJson[] | null
-  readonly Volumes: readonly VolumeUsageJson[] | null
-  readonly BuildCache: readonly CacheUsageJson[] | null
-}
 
-interface ImageUsageJson {
-  readonly Id: string
-  readonly RepoTags: readonly string[] | null
-  /** Unix time in seconds. */
-  readonly Created: number
-  readonly Size: number
-  readonly SharedSize: number
-  readonly Containers: number
-}
 
-interface ContainerUsageJson extends ContainerJson {
-  readonly Mounts: readonly { readonly Type: string }[]
-  readonly SizeRw?: number
-}
 
-interface VolumeUsageJson {
-  readonly Name: string
-  readonly UsageData?: { readonly Size: number; readonly RefCount: number }
-}
 
-interface CacheUsageJson {
-  readonly ID: string
-  readonly Type: string
-  readonly Size: number
-  readonly InUse: boolean
-  readonly Shared: boolean
-  readonly CreatedAt: string
-  readonly LastUsedAt: string
-  readonly UsageCount: number
-}
 
 const COMMAND_LENGTH_MAX = 20
 

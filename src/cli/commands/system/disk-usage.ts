@@ -2,7 +2,9 @@
 import { sizeText } from '../../output/human.ts'
 import { printRows, type Row } from '../../output/table.ts'
 import { FORMAT_FLAG, type Command } from '../../parser/command.ts'
-import { printDetails, type DiskUsageJson } from './disk-usage-details.ts'
+import { printDetails } from './disk-usage-details.ts'
+import type { DiskUsageJson } from '../../../api/system/disk-usage.ts'
+import { SwarmApi } from '../../../client/swarm-api.ts'
 
 const COLUMNS = [
   ['TYPE', 'Type'],
@@ -33,7 +35,7 @@ export const diskUsage: Command = {
     },
   ],
   async run(context, args) {
-    const usage = (await context.client.get('/system/df')) as DiskUsageJson
+    const usage = await new SwarmApi(context.client).diskUsage()
     if (args.flag('verbose')) await printDetails(context, args, usage)
     else await printRows(context, usageRows(usage), { args, identifier: 'Type', columns: COLUMNS })
     return 0

@@ -8,21 +8,18 @@ import type { Finding } from '../../../setup/doctor/doctor.ts'
 import type { RunningDaemon } from '../../../setup/doctor/network-checks.ts'
 import { ApiError, ConnectionError } from '../../../client/connection.ts'
 import { hostFlag } from '../../client/hosts.ts'
-import type { InfoJson } from '../../../client/swarm-json.ts'
 import { printObject } from '../inspect.ts'
 import { checkLink } from '../node/links.ts'
 import { defaultDataDirectory, defaultSocketPath } from '../../default-paths.ts'
 import { featureHooks } from '../../commands.ts'
+import type { InfoJson } from '../../../api/system/info-json.ts'
+import { SwarmApi } from '../../../client/swarm-api.ts'
 
 const LEVEL_LABELS = { pass: 'ok  ', warn: 'WARN', fail: 'FAIL' } as const
 
 /** How long to wait for the daemon to report its settings. */
 const DAEMON_TIMEOUT_MS = 5000
 
-interface PortsJson {
-  readonly MeshPorts: readonly number[]
-  readonly DataPathPort: number
-}
 
 interface LocalDaemon extends RunningDaemon {
   readonly dataDirectory: string
@@ -97,8 +94,8 @@ async function findDaemon({
   // The keeper accepts connections while the daemon is down, but does not answer them.
   const signal = AbortSignal.timeout(DAEMON_TIMEOUT_MS)
   try {
-    const info = (await client.get('/info', {}, signal)) as InfoJson
-    const ports = (await client.get('/skein/ports', {}, signal)) as PortsJson
+    const info = await new SwarmApi(client).info(signal)
+    const ports = await client.request('GET /skein/ports', { signal })
     return {
       nodeId: info.Swarm.NodeID,
       dataDirectory: info.DockerRootDir,

@@ -4,8 +4,8 @@ import { OBJECT_FORMAT_FLAG, type Command } from '../../parser/command.ts'
 import { memoryText } from '../../output/human.ts'
 import { packageVersion } from '../../../host/program-files.ts'
 import { SwarmApi } from '../../../client/swarm-api.ts'
-import type { InfoJson } from '../../../client/swarm-json.ts'
 import { printObject } from '../inspect.ts'
+import type { InfoJson } from '../../../api/system/info-json.ts'
 
 export const info: Command = {
   usage: '[OPTIONS]',
@@ -24,15 +24,12 @@ export const info: Command = {
   },
 }
 
-interface AddressPoolsJson {
-  readonly DefaultAddressPools?: readonly { readonly Base: string; readonly Size: number }[]
-}
 
 /**
  * Returns the output lines. The layout is Docker's, with extra lines that name the executor and the
  * load balancer and explain why each was chosen.
  */
-function infoLines(details: InfoJson & AddressPoolsJson): string[] {
+function infoLines(details: InfoJson): string[] {
   return [
     'Client:',
     ` Version:    ${packageVersion()}`,
@@ -66,7 +63,7 @@ function infoLines(details: InfoJson & AddressPoolsJson): string[] {
  * Formats one `DriverStatus` entry: either a driver, or the reason why it was chosen, which is
  * indented below it.
  */
-function driverLine([name, value]: readonly [string, string]): string {
+function driverLine([name = '', value]: readonly string[]): string {
   return name.endsWith(' Reason') ? `  Reason: ${value}` : ` ${name}: ${value}`
 }
 

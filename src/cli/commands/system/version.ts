@@ -5,6 +5,8 @@ import { OBJECT_FORMAT_FLAG, type Command } from '../../parser/command.ts'
 import { API_VERSION } from '../../../client/connection.ts'
 import { packageVersion } from '../../../host/program-files.ts'
 import { printObject } from '../inspect.ts'
+import type { VersionJson } from '../../../api/system/version-json.ts'
+import { SwarmApi } from '../../../client/swarm-api.ts'
 
 export const version: Command = {
   usage: '[OPTIONS]',
@@ -17,7 +19,7 @@ export const version: Command = {
     const local = clientVersion()
     // Print the client section first, so that it appears even if no daemon is running.
     if (!args.has('format')) console.write(`Client:\n${formatFields(clientFields(local), 1)}`)
-    const server = withSkeinVersion((await client.get('/version')) as VersionJson)
+    const server = withSkeinVersion(await new SwarmApi(client).version())
     if (await printObject(context, args, { Client: local, Server: server })) return 0
     const { Platform, Components } = printableData(server)
     console.write(`\nServer: ${Platform.Name}\n${Components.map(formatComponent).join('')}`)
@@ -25,18 +27,6 @@ export const version: Command = {
   },
 }
 
-/** The fields of `GET /version` that the CLI reads. */
-interface VersionJson {
-  readonly Version: string
-  /** Missing in release 0.1.0, which reports its version in `Version`. */
-  readonly SkeinVersion?: string
-  readonly Platform: { readonly Name: string }
-  readonly Components: readonly {
-    readonly Name: string
-    readonly Version: string
-    readonly Details: Readonly<Record<string, string>>
-  }[]
-}
 
 /** Replaces the Docker version, which the daemon reports for Docker clients, with Skein's own. */
 function withSkeinVersion(server: VersionJson): VersionJson {

@@ -4,7 +4,6 @@ import { nameList } from '../../../base/wording.ts'
 import { ApiError } from '../../../client/connection.ts'
 import { setNodeRole } from '../../../client/node-changes.ts'
 import { SwarmApi } from '../../../client/swarm-api.ts'
-import type { InfoJson } from '../../../client/swarm-json.ts'
 import { DAEMON_FLAGS, requestedDaemonFlags } from '../daemon-settings.ts'
 import { destinationText, parseDestination } from '../destination.ts'
 import { RELEASE_FLAG, openExecutables } from '../executables.ts'
@@ -19,6 +18,7 @@ import type { Arguments } from '../../../cli/parser/arguments.ts'
 import { CommandError, invalidFlag } from '../../../cli/parser/command.ts'
 import type { Command, CommandContext } from '../../../cli/parser/command.ts'
 import { createSingleUseToken } from '../../../cli/commands/swarm/swarm.ts'
+import type { InfoJson } from '../../../api/system/info-json.ts'
 
 /** How many machines are set up concurrently. They share the uplink of the user's computer. */
 const CONCURRENCY = 4

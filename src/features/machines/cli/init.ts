@@ -1,6 +1,5 @@
 /** `skein machine init` */
 import { pluralise, shellWord } from '../../../base/wording.ts'
-import type { InfoJson } from '../../../client/swarm-json.ts'
 import { DEFAULT_CONTEXT, readContexts } from '../../../cli/client/contexts.ts'
 import { hostFlag } from '../../../cli/client/hosts.ts'
 import { DAEMON_FLAGS, requestedDaemonFlags } from '../daemon-settings.ts'
@@ -15,6 +14,7 @@ import { exitOnInterrupt } from '../waiting.ts'
 import { CommandError, invalidFlag } from '../../../cli/parser/command.ts'
 import type { Command, CommandContext } from '../../../cli/parser/command.ts'
 import { NAME_PATTERN, warnIfOverridden } from '../../../cli/commands/system/context.ts'
+import type { InfoJson } from '../../../api/system/info-json.ts'
 
 export const init: Command = {
   usage: '[OPTIONS] [USER@]HOST[:PORT]',

@@ -5,7 +5,6 @@
 import { byName, nameList } from '../../../base/wording.ts'
 import { setNodeRole } from '../../../client/node-changes.ts'
 import { SwarmApi } from '../../../client/swarm-api.ts'
-import type { NodeJson } from '../../../client/swarm-json.ts'
 import { promptLine } from '../../../cli/client/prompt.ts'
 import { destinationText, withoutSocket } from '../destination.ts'
 import { drainNode, strandedData } from '../drain.ts'
@@ -21,6 +20,7 @@ import { standaloneContainers, uninstall } from '../uninstall.ts'
 import { exitOnInterrupt, timeoutFlagMs } from '../waiting.ts'
 import type { Arguments } from '../../../cli/parser/arguments.ts'
 import { CommandError, type Command, type CommandContext } from '../../../cli/parser/command.ts'
+import type { NodeJson } from '../../../api/nodes/node-json.ts'
 
 const DRAIN_TIMEOUT_MS = 600_000
 

@@ -1,7 +1,6 @@
 /** `skein machine upgrade` */
 import { byName, nameList } from '../../../base/wording.ts'
 import { SwarmApi } from '../../../client/swarm-api.ts'
-import type { NodeJson } from '../../../client/swarm-json.ts'
 import { compareVersions } from '../../../formats/semver.ts'
 import { RELEASE_FLAG, openExecutables, type Executables } from '../executables.ts'
 import { rememberMachine } from '../known-machines.ts'
@@ -16,6 +15,7 @@ import { awaitEarlierReplacement, replaceInstallation } from '../replacement.ts'
 import { deleteUpload, uploadExecutable } from '../upload.ts'
 import { exitOnInterrupt, timeoutFlagMs, waitUntilClear } from '../waiting.ts'
 import { CommandError, type Command, type CommandContext } from '../../../cli/parser/command.ts'
+import type { NodeJson } from '../../../api/nodes/node-json.ts'
 
 /** As long as systemd waits, because a slow board can take minutes. */
 const START_TIMEOUT_MS = 300_000

@@ -1,6 +1,7 @@
 /** The browser's client for the dashboard's server. Reads are passed on to the node's API. */
 import type { Action, ActionResult } from '../../actions.ts'
 import { LineSplitter } from './line-splitter.ts'
+import { queryText, routeTarget, type RouteName, type RouteArguments, type Declared } from '../../../../http/skein-routes.ts'
 
 /** The server refused a request, or could not be reached. */
 export class RequestError extends Error {
@@ -46,6 +47,16 @@ export async function send(
     ? ((await response.json()) as { readonly message: string }).message
     : await response.text()
   throw new RequestError(response.status, message.trim() || response.statusText)
+}
+
+/** A path that responds with `T`. `response` exists only for the compiler. */
+export type ApiPath<T> = string & { readonly response?: T }
+
+/** Returns the path and query of a request to a `/skein/` route. */
+export function routePath<Name extends RouteName>(name: Name, ...input: RouteArguments<Name>): ApiPath<Declared<Name, 'lines', Declared<Name, 'response'>>>
+export function routePath(name: string, input: object = {}): string {
+  const { query = {} }: { readonly query?: Parameters<typeof queryText>[0] } = input
+return routeTarget(name, input)[1] + queryText(query)
 }
 
 export interface StreamHandlers<T> {
@@ -126,7 +137,7 @@ export class Api {
   }
 
   /** Like {@link stream}, for a response with one JSON value on each line. */
-  streamJson<T>(path: string, handlers: StreamHandlers<T>): () => void {
+  streamJson<T>(path: ApiPath<T>, handlers: StreamHandlers<T>): () => void {
     const splitter = new LineSplitter()
     return this.stream(path, {
       onData: (chunk) => {

@@ -2,6 +2,7 @@
 import { useEffect, useState } from 'preact/hooks'
 import { useDashboard, useIsConnected } from '../dashboard-context.ts'
 import { useIsVisible } from '../page-visibility.ts'
+import type { ApiPath } from './api.ts'
 
 export interface Resource<T> {
   /** The last successful response. It is kept while a refresh is pending or has failed. */
@@ -29,7 +30,7 @@ interface Outcome<T> extends Partial<Omit<Resource<T>, 'reload'>> {
  * are repeated when it is shown again and after a reconnection.
  */
 export function useResource<T>(
-  path: string | undefined,
+  path: ApiPath<T> | undefined,
   { refreshMs, version }: ResourceOptions = {},
 ): Resource<T> {
   const { api, swarm } = useDashboard()

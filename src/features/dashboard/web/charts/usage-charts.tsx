@@ -2,10 +2,9 @@
 import type { JSX } from 'preact'
 import { useMemo, useState } from 'preact/hooks'
 import type { StatsFrame } from '../../../../api/stats/current-stats.ts'
-import type { StatsHistory } from '../../../../api/stats/past-stats.ts'
 import { pluralise } from '../../../../base/wording.ts'
 import { memoryText } from '../../../../formats/size-text.ts'
-import { messageOf } from '../api/api.ts'
+import { messageOf, routePath } from '../api/api.ts'
 import { useResource } from '../api/use-resource.ts'
 import { useStream } from '../api/use-stream.ts'
 import { Card } from '../components/layout.tsx'
@@ -15,6 +14,7 @@ import { useQuery } from '../router.tsx'
 import { durationText } from '../time-text.ts'
 import { Chart } from './chart.tsx'
 import { joinSamples, visibleSpan, withFrame, type Sample } from './usage-series.ts'
+import type { StatsQuery } from '../../../../api/api-types.ts'
 import './charts.css'
 
 const RANGE_MINUTES = { '15m': 15, '1h': 60, '6h': 360, '24h': 1440 } as const
@@ -33,16 +33,16 @@ interface UsageChartsProps {
 }
 
 export function UsageCharts({ kind, id }: UsageChartsProps): JSX.Element {
-  const query = new URLSearchParams({ by: kind, [kind]: id }).toString()
-  return <Usage key={query} query={query} />
+  return <Usage key={`${kind} ${id}`} query={{ by: kind, [kind]: [id] }} />
 }
 
-function Usage({ query }: { readonly query: string }): JSX.Element {
+function Usage({ query }: { readonly query: StatsQuery }): JSX.Element {
   const [chosen, choose] = useQuery('range')
   const range = RANGES.find((name) => name === chosen) ?? DEFAULT_RANGE
   const minutes = RANGE_MINUTES[range]
   const live = useLiveUsage(query)
-  const history = useResource<StatsHistory>(`/skein/stats/history?${query}&minutes=${minutes}`, {
+  const path = routePath('GET /skein/stats/history', { query: { ...query, minutes: `${minutes}` } })
+const history = useResource(path, {
     refreshMs: HISTORY_REFRESH_MS,
     // A node that returns brings its history with it.
     version: live.frame?.Warnings.length ?? 0,
@@ -85,11 +85,12 @@ interface LiveUsage {
   readonly error?: string
 }
 
-function useLiveUsage(query: string): LiveUsage {
+function useLiveUsage(query: StatsQuery): LiveUsage {
   const { api } = useDashboard()
   const [live, setLive] = useState<LiveUsage>({ samples: [] })
-  useStream(query, (retry) =>
-    api.streamJson<StatsFrame>(`/skein/stats?${query}&stream=1`, {
+  const path = routePath('GET /skein/stats', { query: { ...query, stream: '1' } })
+useStream(path, (retry) =>
+api.streamJson(path, {
       onData: (frame) => setLive(({ samples }) => ({ samples: withFrame(samples, frame), frame })),
       onEnd(error) {
         setLive((last) => ({ ...last, error: error?.message ?? 'the daemon has stopped' }))

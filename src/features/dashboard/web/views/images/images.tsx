@@ -13,6 +13,7 @@ import { useSwarm } from '../../dashboard-context.ts'
 import { Link, pathOf } from '../../router.tsx'
 import { NodeLink } from '../nodes/node-link.tsx'
 import { ShortDigest, imageName } from './image-text.tsx'
+import { routePath } from '../../api/api.ts'
 
 const REFRESH_MS = 5_000
 /** A longer list of nodes or services is collapsed. */
@@ -66,9 +67,7 @@ const COLUMNS: readonly Column<CatalogueImage>[] = [
 
 export function Images(): JSX.Element {
   const { source, status } = useSwarm()
-  const resource = useResource<readonly CatalogueImage[]>('/skein/images', {
-    refreshMs: REFRESH_MS,
-  })
+  const resource = useResource(routePath('GET /skein/images'), { refreshMs: REFRESH_MS })
   const subtitle = resource.timeMs && (
     <>
       What {source.Name} knew <Ago time={resource.timeMs} />. Sizes are known only for the images

@@ -16,6 +16,7 @@ import { Graph, involves } from './graph.tsx'
 import { LinkTable } from './link-table.tsx'
 import { linksSummary } from './link-text.ts'
 import { Legend } from './symbols.tsx'
+import { routePath } from '../../api/api.ts'
 import './mesh.css'
 
 /** The report grows with the swarm, so a large one is refreshed less often. */
@@ -26,7 +27,7 @@ const WARNINGS_SHOWN_MAX = 3
 
 export function Mesh(): JSX.Element {
   const { nodes } = useSwarm()
-  const resource = useResource<MeshReport>(nodes.size === 0 ? undefined : '/skein/mesh', {
+  const resource = useResource(nodes.size === 0 ? undefined : routePath('GET /skein/mesh'), {
     refreshMs: Math.max(REFRESH_MS_MIN, nodes.size * REFRESH_PER_NODE_MS),
   })
   const { data, timeMs = 0 } = resource

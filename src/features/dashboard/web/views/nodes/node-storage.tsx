@@ -2,7 +2,7 @@
 import type { JSX } from 'preact'
 import { useRef } from 'preact/hooks'
 import type { NodeSummary } from '../../../../../api/changes/change-json.ts'
-import type { NodeStorage, StorageReport } from '../../../../../api/nodes/survey-json.ts'
+import type { NodeStorage } from '../../../../../api/nodes/survey-json.ts'
 import { nameList } from '../../../../../base/wording.ts'
 import { sizeText } from '../../../../../formats/size-text.ts'
 import { useResource } from '../../api/use-resource.ts'
@@ -11,8 +11,8 @@ import { Card, Progress } from '../../components/layout.tsx'
 import { Loaded, Notice, OnManager } from '../../components/notices.tsx'
 import { Table, type Column } from '../../components/table.tsx'
 import { useSwarm } from '../../dashboard-context.ts'
-import { pathOf } from '../../router.tsx'
 import { ShortDigest, imageName } from '../images/image-text.tsx'
+import { routePath } from '../../api/api.ts'
 
 const REFRESH_MS = 2_000
 
@@ -25,8 +25,8 @@ const IMAGE_COLUMNS: readonly Column<NodeStorage['Images'][number]>[] = [
 export function Storage({ node }: { readonly node: NodeSummary }): JSX.Element {
   const { source } = useSwarm()
   const canAsk = source.IsManager || node.ID === source.NodeID
-  const path = canAsk ? pathOf('skein', 'nodes', node.ID, 'storage') : undefined
-  const resource = useResource<StorageReport>(path, { refreshMs: REFRESH_MS })
+  const path = routePath('GET /skein/nodes/{id}/storage', { parameters: { id: node.ID } })
+const resource = useResource(canAsk ? path : undefined, { refreshMs: REFRESH_MS })
   const { data, timeMs = 0 } = resource
   // The last reading stays on screen while the node is unreachable: its disk may be the cause.
   const last = useRef<{ readonly storage: NodeStorage; readonly timeMs: number }>(undefined)

@@ -1,12 +1,7 @@
 /** `skein explain` for a service or a task: why it waits, where it can run, and what would help. */
 import type { JSX } from 'preact'
 import type { AutoscalingJson } from '../../../../../api/services/scaling-json.ts'
-import type {
-  ExplanationJson,
-  NodeVerdictJson,
-  PlacementJson,
-  WaitJson,
-} from '../../../../../api/services/explain-json.ts'
+import type { NodeVerdictJson, PlacementJson, WaitJson } from '../../../../../api/services/explain-json.ts'
 import * as wording from '../../../../../api/services/explain-wording.ts'
 import { nameList } from '../../../../../base/wording.ts'
 import { commandLine } from '../../../actions.ts'
@@ -19,6 +14,7 @@ import { Card, Facts } from '../../components/layout.tsx'
 import { Loaded, Notice, OnManager } from '../../components/notices.tsx'
 import { Table, type Column } from '../../components/table.tsx'
 import { NodeLink } from './task-tables.tsx'
+import { routePath } from '../../api/api.ts'
 
 const REFRESH_MS = 5_000
 
@@ -37,7 +33,7 @@ export function Explanation(props: ExplanationProps): JSX.Element {
 }
 
 function Sections({ id, name }: ExplanationProps): JSX.Element {
-  const resource = useResource<ExplanationJson>(`/skein/explain?name=${encodeURIComponent(id)}`, {
+  const resource = useResource(routePath('GET /skein/explain', { query: { name: id } }), {
     refreshMs: REFRESH_MS,
   })
   const age = (

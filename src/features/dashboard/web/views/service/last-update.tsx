@@ -1,15 +1,14 @@
 /** The settings that changed in the last update of a service. */
 import type { JSX } from 'preact'
 import type { ServiceSummary } from '../../../../../api/changes/change-json.ts'
-import type { LastUpdateJson } from '../../../../../api/services/last-update.ts'
 import { useResource } from '../../api/use-resource.ts'
 import { Ago } from '../../components/ago.tsx'
 import { Card } from '../../components/layout.tsx'
 import { Empty, Loaded } from '../../components/notices.tsx'
 import { Table, type Column } from '../../components/table.tsx'
-import { pathOf } from '../../router.tsx'
 import { changeText, type ChangeText } from './change-text.ts'
 import { UPDATE_TITLES } from './rollout.tsx'
+import { routePath } from '../../api/api.ts'
 
 const COLUMNS: readonly Column<ChangeText>[] = [
   { title: 'Setting', value: ({ name }) => name },
@@ -44,8 +43,8 @@ interface ChangesProps {
 }
 
 export function Changes({ service, isReversed = false }: ChangesProps): JSX.Element {
-  const path = pathOf('skein', 'services', service.ID, 'last-update')
-  const resource = useResource<LastUpdateJson>(path, { version: service.SpecVersion })
+  const path = routePath('GET /skein/services/{id}/last-update', { parameters: { id: service.ID } })
+const resource = useResource(path, { version: service.SpecVersion })
   const title = service.HasPreviousSpec
     ? 'The previous version has the same settings'
     : 'This service has not been updated'

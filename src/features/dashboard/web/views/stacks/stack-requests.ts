@@ -1,7 +1,7 @@
 /** Sends a draft to the daemon, for a dry run or for a deployment. */
 import type { StackPlanJson } from '../../../../../api/stacks/plan-json.ts'
-import type { DeployLineJson } from '../../../../../api/stacks/stack-json.ts'
-import { RequestError, type Api } from '../../api/api.ts'
+import type { DeployLineJson, StackRequestJson } from '../../../../../api/stacks/stack-json.ts'
+import { RequestError, routePath, type Api } from '../../api/api.ts'
 import { LineSplitter } from '../../api/line-splitter.ts'
 import { requestOf, type Draft } from './draft.ts'
 
@@ -13,13 +13,14 @@ function lost(cause?: unknown): never {
   throw new Error(CONNECTION_LOST, { cause })
 }
 
-function pathFor({ name }: Draft, step: string): string {
-  return `/api/skein/stacks/${encodeURIComponent(name.trim())}/${step}`
+function pathFor({ name }: Draft, step: 'plan' | 'deploy', body: StackRequestJson): string {
+const parameters = { name: name.trim() }
+return `/api${routePath(`POST /skein/stacks/{name}/${step}`, { parameters, body })}`
 }
 
 export async function planStack(api: Pick<Api, 'request'>, draft: Draft): Promise<StackPlanJson> {
   const { body, notices } = requestOf(draft)
-  const response = await api.request('POST', pathFor(draft, 'plan'), { body })
+  const response = await api.request('POST', pathFor(draft, 'plan', body), { body })
   const plan = (await response.json()) as StackPlanJson
   return { ...plan, Notices: [...notices, ...plan.Notices] }
 }
@@ -32,7 +33,7 @@ export async function deployStack(
 ): Promise<void> {
   const { body } = requestOf(draft)
   const response = await api
-    .request('POST', pathFor(draft, 'deploy'), { body })
+    .request('POST', pathFor(draft, 'deploy', body), { body })
     .catch((error: unknown) => {
       if (error instanceof RequestError && error.status === 0) lost(error)
       throw error

@@ -9,6 +9,7 @@ import { Badge } from '../../components/badge.tsx'
 import { Card } from '../../components/layout.tsx'
 import type { StateLabel } from '../../swarm/states.ts'
 import { TablePage, timeColumn, useManagerPath } from './table-page.tsx'
+import { routePath } from '../../api/api.ts'
 
 /** Deliveries cause no events, so their state has to be polled. */
 const REFRESH_MS = 5_000
@@ -52,8 +53,8 @@ function deliveryLabel({ LastError, Queued }: WebhookWithAlertsJson): StateLabel
 }
 
 export function Alerts(): JSX.Element {
-  const path = useManagerPath('/skein/alerts?alerts=1')
-  const resource = useResource<readonly WebhookWithAlertsJson[]>(path, { refreshMs: REFRESH_MS })
+  const path = useManagerPath(routePath('GET /skein/alerts', { query: { alerts: '1' } }))
+const resource = useResource(path, { refreshMs: REFRESH_MS })
   const empty = (
     <Empty title="There are no webhooks" command="skein alert add --webhook URL">
       Add one to receive alerts in Slack, ntfy, Alertmanager or your own service.

@@ -4,6 +4,7 @@ import { Empty } from '../../components/notices.tsx'
 import { Table, type Column } from '../../components/table.tsx'
 import { changeText, type AuditEventJson } from '../../../../../api/swarm/audit-text.ts'
 import { TablePage, timeColumn, useListing, useManagerPath } from './table-page.tsx'
+import { routePath } from '../../api/api.ts'
 
 const EVENT_TYPES = ['service', 'node', 'network', 'secret', 'config']
 
@@ -20,8 +21,7 @@ const COLUMNS: readonly Column<AuditEventJson>[] = [
 ]
 
 export function Audit(): JSX.Element {
-  const resource = useListing<readonly AuditEventJson[]>(
-    useManagerPath('/skein/audit'),
+  const resource = useListing(useManagerPath(routePath('GET /skein/audit')),
     EVENT_TYPES,
   )
   return (

@@ -2,7 +2,6 @@
 import type { JSX } from 'preact'
 import { Empty } from '../../components/notices.tsx'
 import { Table, type Column } from '../../components/table.tsx'
-import type { NetworkJson, ServiceJson } from '../../../../../client/swarm-json.ts'
 import { useIsManager, useSwarm } from '../../dashboard-context.ts'
 import {
   TablePage,
@@ -14,20 +13,17 @@ import {
   useServices,
   usersColumn,
 } from './table-page.tsx'
+import type { ServiceJson } from '../../../../../api/services/service-json.ts'
+import type { NetworkJson } from '../../../../../api/networks/network-json.ts'
 
-interface Network extends NetworkJson {
-  readonly Ingress: boolean
-  readonly Attachable: boolean
-  readonly Options: Readonly<Record<string, string>> | null
-}
 
 export function Networks(): JSX.Element {
   const { Name: node } = useSwarm().source
   const isManager = useIsManager()
-  const networks = useListing<readonly Network[]>('/networks', ['network'])
+  const networks = useListing<readonly NetworkJson[]>('/networks', ['network'])
   const services = useServices()
   const resource = both(networks, isManager ? services : { ...networks, data: [] })
-  const columns = (all: readonly ServiceJson[]): Column<Network>[] => [
+  const columns = (all: readonly ServiceJson[]): Column<NetworkJson>[] => [
     { title: 'Name', value: ({ Name }) => Name },
     { title: 'Driver', value: driverText },
     { title: 'Scope', value: ({ Scope }) => Scope },
@@ -37,12 +33,12 @@ export function Networks(): JSX.Element {
     },
     ...(isManager
       ? [
-          usersColumn<Network>('Services', (row) =>
+          usersColumn<NetworkJson>('Services', (row) =>
             servicesWhere(all, (service) => uses(service, row)),
           ),
         ]
       : []),
-    ...labelColumns<Network>(({ Labels }) => Labels),
+    ...labelColumns<NetworkJson>(({ Labels }) => Labels),
     timeColumn('Created', ({ Created }) => Created),
   ]
   const note = isManager ? '' : ' A manager also shows which services use each network.'
@@ -67,7 +63,7 @@ export function Networks(): JSX.Element {
   )
 }
 
-function driverText({ Driver, Internal, Attachable, Options }: Network): string {
+function driverText({ Driver, Internal, Attachable, Options }: NetworkJson): string {
   const traits = {
     internal: Internal,
     attachable: Attachable,
@@ -78,7 +74,7 @@ function driverText({ Driver, Internal, Attachable, Options }: Network): string 
   )
 }
 
-function uses({ Spec, Endpoint }: ServiceJson, { Id, Name, Ingress }: Network): boolean {
+function uses({ Spec, Endpoint }: ServiceJson, { Id, Name, Ingress }: NetworkJson): boolean {
   if (Ingress) return (Endpoint.Ports ?? []).some(({ PublishMode }) => PublishMode !== 'host')
   return (Spec.TaskTemplate.Networks ?? []).some(({ Target }) => Target === Id || Target === Name)
 }

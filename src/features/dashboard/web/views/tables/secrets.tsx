@@ -3,7 +3,6 @@ import type { JSX } from 'preact'
 import { Empty } from '../../components/notices.tsx'
 import { Table, type Column } from '../../components/table.tsx'
 import { byName } from '../../../../../base/wording.ts'
-import type { SecretOrConfigJson, ServiceJson } from '../../../../../client/swarm-json.ts'
 import {
   TablePage,
   both,
@@ -15,6 +14,8 @@ import {
   useServices,
   usersColumn,
 } from './table-page.tsx'
+import type { ServiceJson } from '../../../../../api/services/service-json.ts'
+import type { SecretOrConfigJson } from '../../../../../api/secrets/secret-json.ts'
 
 export function Secrets(): JSX.Element {
   return (

@@ -1,7 +1,6 @@
 /** What the plain tables share: their age and command, and the common columns. */
 import type { ComponentChildren, JSX } from 'preact'
 import { byName } from '../../../../../base/wording.ts'
-import type { ServiceJson } from '../../../../../client/swarm-json.ts'
 import { useResource, type Resource } from '../../api/use-resource.ts'
 import { Ago } from '../../components/ago.tsx'
 import { Tag } from '../../components/badge.tsx'
@@ -14,11 +13,13 @@ import { useDashboard, useIsManager } from '../../dashboard-context.ts'
 import { useSelection } from '../../observable.ts'
 import { Link, pathOf } from '../../router.tsx'
 import { STACK_LABEL } from '../../../../../store/specs/spec.ts'
+import type { ServiceJson } from '../../../../../api/services/service-json.ts'
+import type { ApiPath } from '../../api/api.ts'
 
 export type Labels = Readonly<Record<string, string>> | null | undefined
 
 /** Reads a path, and reads it again after each event of one of the given types. */
-export function useListing<T>(path: string | undefined, types: readonly string[]): Resource<T> {
+export function useListing<T>(path: ApiPath<T> | undefined, types: readonly string[]): Resource<T> {
   const version = useSelection(useDashboard().swarm.state, ({ events }) =>
     events.findLast(({ Type }) => types.includes(Type)),
   )
@@ -26,7 +27,7 @@ export function useListing<T>(path: string | undefined, types: readonly string[]
 }
 
 /** Returns the path on a manager, and undefined elsewhere so that nothing is requested. */
-export function useManagerPath(path: string): string | undefined {
+export function useManagerPath<Path extends string>(path: Path): Path | undefined {
   return useIsManager() ? path : undefined
 }
 

@@ -2,7 +2,6 @@
 import type { JSX } from 'preact'
 import { Empty } from '../../components/notices.tsx'
 import { Table, type Column } from '../../components/table.tsx'
-import type { VolumeJson } from '../../../../../client/swarm-json.ts'
 import { useSwarm } from '../../dashboard-context.ts'
 import {
   TablePage,
@@ -13,34 +12,27 @@ import {
   usersColumn,
 } from './table-page.tsx'
 import type { Labels, User } from './table-page.tsx'
+import type { VolumeJson } from '../../../../../api/volumes/volume-json.ts'
+import type { ContainerJson } from '../../../../../api/containers/container-list-json.ts'
 
 const SERVICE_LABEL = 'com.docker.swarm.service.name'
 
-interface Volume extends VolumeJson {
-  readonly CreatedAt: string
-  readonly Options: Labels
-}
 
-interface Container {
-  readonly Names: readonly string[]
-  readonly Labels: Labels
-  readonly Mounts: readonly { readonly Name?: string }[] | null
-}
 
 export function Volumes(): JSX.Element {
   const { Name: node } = useSwarm().source
   // A volume's name may come from a template, so its users are found among containers, not specs.
   const resource = both(
-    useListing<{ readonly Volumes: readonly Volume[] }>('/volumes', ['volume']),
-    useListing<readonly Container[]>('/containers/json?all=1', ['volume', 'container']),
+    useListing<{ readonly Volumes: readonly VolumeJson[] }>('/volumes', ['volume']),
+    useListing<readonly ContainerJson[]>('/containers/json?all=1', ['volume', 'container']),
   )
-  const columns = (containers: readonly Container[]): Column<Volume>[] => [
+  const columns = (containers: readonly ContainerJson[]): Column<VolumeJson>[] => [
     { title: 'Name', value: ({ Name }) => Name },
     { title: 'Storage', value: ({ Options }) => storageText(Options, node) },
     usersColumn('Used by', ({ Name }) =>
       containers.filter(({ Mounts }) => Mounts?.some((mount) => mount.Name === Name)).map(userOf),
     ),
-    ...labelColumns<Volume>((volume) => volume.Labels),
+    ...labelColumns<VolumeJson>((volume) => volume.Labels),
     timeColumn('Created', ({ CreatedAt }) => CreatedAt),
   ]
   const subtitle = `These volumes are on ${node}. Other nodes list theirs in their own dashboards.`
@@ -68,7 +60,7 @@ function storageText(options: Labels, node: string): string {
   return [...new Set([type === 'none' ? 'bind' : type, device])].join(' ')
 }
 
-function userOf({ Names: [name = ''], Labels: labels }: Container): User {
+function userOf({ Names: [name = ''], Labels: labels }: ContainerJson): User {
   const service = labels?.[SERVICE_LABEL]
   return { name: service ?? name.slice(1), isService: service !== undefined }
 }

@@ -1,7 +1,6 @@
 /** A task's state history, its details, and the other attempts in its slot. */
 import type { JSX } from 'preact'
 import type { TaskSummary } from '../../../../../api/changes/change-json.ts'
-import type { FetchJson } from '../../../../../api/services/task-fetches.ts'
 import { nameList } from '../../../../../base/wording.ts'
 import { sizeText } from '../../../../../formats/size-text.ts'
 import { messageOf } from '../../api/api.ts'
@@ -14,19 +13,13 @@ import { hasEnded } from '../../swarm/states.ts'
 import { Explanation } from '../service/explanation.tsx'
 import { Attempts, NodeLink } from '../service/task-tables.tsx'
 import { timeline } from './timeline.ts'
+import type { TaskJson } from '../../../../../api/services/task-json.ts'
+import type { ContainerDetailsJson } from '../../../../../api/containers/container-json.ts'
 import './task.css'
 
 const FETCH_REFRESH_MS = 1_000
 
-interface TaskJson {
-  readonly Spec: { readonly ContainerSpec: { readonly Image: string } }
-  readonly SkeinImageFetch?: FetchJson
-}
 
-interface ContainerJson {
-  readonly Config: { readonly Image: string }
-  readonly State: { readonly StartedAt: string }
-}
 
 interface TaskHistoryProps {
   readonly task: TaskSummary
@@ -42,7 +35,7 @@ export function TaskHistory({ task, seen, isRemoved }: TaskHistoryProps): JSX.El
     refreshMs: isPreparing ? FETCH_REFRESH_MS : undefined,
   })
   const canInspect = ContainerID !== undefined && (IsManager || task.NodeID === NodeID)
-  const container = useResource<ContainerJson>(
+  const container = useResource<ContainerDetailsJson>(
     canInspect ? pathOf('containers', ContainerID, 'json') : undefined,
     { version: State },
   )
@@ -88,7 +81,7 @@ function Details({ task, image }: DetailsProps): JSX.Element {
 
 interface TimelineProps {
   readonly seen: readonly TaskSummary[]
-  readonly container: Resource<ContainerJson>
+  readonly container: Resource<ContainerDetailsJson>
 }
 
 function Timeline({ seen, container: { data, error } }: TimelineProps): JSX.Element {
