@@ -48,22 +48,47 @@ declare module '../http/skein-routes.ts' {
     /** Explain the placement of a service or task. */
     'GET /skein/explain': { access: 'read'; query: { name: string }; response: ExplanationJson }
     /** Measure resource usage once, or repeatedly with `stream`. */
-    'GET /skein/stats': { access: 'read'; query: StatsQuery & { stream?: string }; lines: StatsFrame }
+    'GET /skein/stats': {
+      access: 'read'
+      query: StatsQuery & { stream?: string }
+      lines: StatsFrame
+    }
     /** Report past resource usage, by default for 60 minutes. */
-    'GET /skein/stats/history': { access: 'read'; query: StatsQuery & { minutes?: string }; response: StatsHistory }
+    'GET /skein/stats/history': {
+      access: 'read'
+      query: StatsQuery & { minutes?: string }
+      response: StatsHistory
+    }
     /** List who changed what, oldest first. */
     'GET /skein/audit': { access: 'read'; query: AuditQuery; response: readonly AuditEventJson[] }
     /** Stream the audit events `after` an index, and new ones with `follow`. */
-    'GET /skein/audit/stream': { access: 'read'; query: AuditQuery & { after?: string; follow?: string }; lines: AuditEventJson; produces: 'application/x-ndjson' }
+    'GET /skein/audit/stream': {
+      access: 'read'
+      query: AuditQuery & { after?: string; follow?: string }
+      lines: AuditEventJson
+      produces: 'application/x-ndjson'
+    }
 
     /** Create a join token that works only once. */
-    'POST /skein/swarm/join-tokens': { access: 'change'; request: JoinTokenRequest; response: { Token: string } }
+    'POST /skein/swarm/join-tokens': {
+      access: 'change'
+      request: JoinTokenRequest
+      response: { Token: string }
+    }
     /** Enable all features of this release in the swarm. */
-    'POST /skein/swarm/upgrade': { access: 'change'; query: { force?: string }; response: { Release: string; Without: readonly string[] } }
+    'POST /skein/swarm/upgrade': {
+      access: 'change'
+      query: { force?: string }
+      response: { Release: string; Without: readonly string[] }
+    }
     /** Save an encrypted copy of the swarm's definitions. `Data` is base64-encoded. */
     'GET /skein/backup': { access: 'change'; response: { Key: string; Data: string } }
     /** Restore missing objects from a backup. The body is the key, a newline and the data. */
-    'POST /skein/backup': { access: 'change'; consumes: 'application/octet-stream'; response: RestoredObjectsJson }
+    'POST /skein/backup': {
+      access: 'change'
+      consumes: 'application/octet-stream'
+      response: RestoredObjectsJson
+    }
 
     /** List the ports on which other nodes reach this one. */
     'GET /skein/ports': { access: 'read'; response: { MeshPorts: number[]; DataPathPort: number } }
@@ -74,9 +99,17 @@ declare module '../http/skein-routes.ts' {
     /** Report a node's disk usage, images and image transfers. */
     'GET /skein/nodes/{id}/storage': { access: 'read'; response: StorageReport }
     /** Save a new address for a node, and try to connect to it. */
-    'POST /skein/nodes/{id}/reach': { access: 'change'; request: { Address: string }; response: { Answers: boolean } }
+    'POST /skein/nodes/{id}/reach': {
+      access: 'change'
+      request: { Address: string }
+      response: { Answers: boolean }
+    }
     /** Revoke a node, and list the credentials that it had access to. */
-    'POST /skein/nodes/{id}/revoke': { access: 'change'; query: { force?: string }; response: RevocationJson }
+    'POST /skein/nodes/{id}/revoke': {
+      access: 'change'
+      query: { force?: string }
+      response: RevocationJson
+    }
 
     /** List the fields that a service's last update changed. */
     'GET /skein/services/{id}/last-update': { access: 'read'; response: LastUpdateJson }
@@ -89,44 +122,87 @@ declare module '../http/skein-routes.ts' {
     /** Accept the volumes that a service's tasks use after moving to other nodes. */
     'POST /skein/services/{id}/accept-volumes': { access: 'change' }
     /** Choose the node whose volumes a service uses, or start with empty ones. */
-    'POST /skein/services/{id}/choose-volumes': { access: 'change'; request: input<typeof choiceBody> }
+    'POST /skein/services/{id}/choose-volumes': {
+      access: 'change'
+      request: input<typeof choiceBody>
+    }
     /** Give a secret new content, or that of an earlier version, and update its services. */
     'POST /skein/secrets/{id}/rotate': Rotation
     /** Give a config new content, or that of an earlier version, and update its services. */
     'POST /skein/configs/{id}/rotate': Rotation
 
     /** Report which of a series of requests would be rejected. */
-    'POST /skein/validate': { access: 'change'; request: Steps; response: { Problems: readonly DryRunProblem[] } }
+    'POST /skein/validate': {
+      access: 'change'
+      request: Steps
+      response: { Problems: readonly DryRunProblem[] }
+    }
     /** Predict the effect of a series of requests. */
     'POST /skein/dry-run': { access: 'change'; request: Steps; response: DryRunJson }
     /** Predict the effect of deploying a stack file. */
-    'POST /skein/stacks/{name}/plan': { access: 'change'; request: StackRequestJson; response: StackPlanJson }
+    'POST /skein/stacks/{name}/plan': {
+      access: 'change'
+      request: StackRequestJson
+      response: StackPlanJson
+    }
     /** Deploy a stack file. */
-    'POST /skein/stacks/{name}/deploy': { access: 'change'; request: StackRequestJson; lines: DeployLineJson }
+    'POST /skein/stacks/{name}/deploy': {
+      access: 'change'
+      request: StackRequestJson
+      lines: DeployLineJson
+    }
 
     /** List the images in the swarm, and the nodes that have them. */
     'GET /skein/images': { access: 'read'; response: readonly CatalogueImage[] }
     /** Estimate how much of an image each node would fetch. */
-    'GET /skein/images/plan': { access: 'read'; query: { image: string; constraint?: readonly string[] }; response: readonly TransferEstimateJson[] }
+    'GET /skein/images/plan': {
+      access: 'read'
+      query: { image: string; constraint?: readonly string[] }
+      response: readonly TransferEstimateJson[]
+    }
     /** Copy an image to nodes before a service needs it. */
-    'POST /skein/images/prefetch': { access: 'change'; request: { Image: string; Constraints?: readonly string[] }; response: PrefetchJson }
+    'POST /skein/images/prefetch': {
+      access: 'change'
+      request: { Image: string; Constraints?: readonly string[] }
+      response: PrefetchJson
+    }
     /** Report the state of a prefetch on each node. */
     'GET /skein/images/prefetch': { access: 'read' } & Prefetched
     /** Cancel a prefetch. */
     'DELETE /skein/images/prefetch': { access: 'change' } & Prefetched
     /** Show or rotate a user's password for this node's registry. */
-    'POST /skein/registry/password': { access: 'change'; request: input<typeof passwordBody>; response: { User: string; Password: string; Address: string; Warning: string } }
+    'POST /skein/registry/password': {
+      access: 'change'
+      request: input<typeof passwordBody>
+      response: { User: string; Password: string; Address: string; Warning: string }
+    }
 
     /** List the volumes of all nodes, and measure them with `size`. */
-    'GET /skein/volumes': { access: 'read'; query: { filters?: string; size?: string }; response: VolumeListJson }
+    'GET /skein/volumes': {
+      access: 'read'
+      query: { filters?: string; size?: string }
+      response: VolumeListJson
+    }
     /** List the nodes that have a volume or a copy of it. */
     'GET /skein/volumes/{name}/locations': { access: 'read'; response: LocationsJson }
     /** Save a volume as an archive. With `pause`, its containers are paused meanwhile. */
-    'GET /skein/volumes/{name}/files': { access: 'change'; query: { pause?: string }; produces: 'application/x-tar' }
+    'GET /skein/volumes/{name}/files': {
+      access: 'change'
+      query: { pause?: string }
+      produces: 'application/x-tar'
+    }
     /** Restore a volume from an archive. The response has a body only if there are warnings. */
-    'POST /skein/volumes/{name}/files': { access: 'change'; consumes: 'application/x-tar'; response: { Warnings: readonly string[] } | undefined }
+    'POST /skein/volumes/{name}/files': {
+      access: 'change'
+      consumes: 'application/x-tar'
+      response: { Warnings: readonly string[] } | undefined
+    }
     /** List the volumes of one node, and measure them with `size`. */
-    'GET /skein/nodes/{node}/volumes': { access: 'read'; query: { size?: string }; response: InventoryJson }
+    'GET /skein/nodes/{node}/volumes': {
+      access: 'read'
+      query: { size?: string }
+      response: InventoryJson
+    }
     /** Inspect a volume on any node. */
     'GET /skein/nodes/{node}/volumes/{name}': { access: 'read'; response: VolumeJson }
     /** Remove a volume on any node. */

@@ -7,7 +7,13 @@ import type { Duplex, Readable } from 'node:stream'
 import { indentedMessage } from '../base/printable.ts'
 import { IDENTIFIER_BYTES, IDENTIFIER_DIGITS, base36 } from '../base/identifiers.ts'
 import { parseJson } from '../http/go-json.ts'
-import { routeTarget, queryText, type Declared, type RouteArguments, type RouteName } from '../http/skein-routes.ts'
+import {
+  routeTarget,
+  queryText,
+  type Declared,
+  type RouteArguments,
+  type RouteName,
+} from '../http/skein-routes.ts'
 
 /**
  * An `import` statement would evaluate every export of `node:http`. Some of those load a whole
@@ -317,7 +323,6 @@ export async function* readJsonLines<Line>(message: LineStream<Line>): AsyncGene
 function isErrorResponse(response: IncomingMessage): boolean {
   return (response.statusCode ?? 0) >= 400
 }
-
 
 /** Builds the request headers. Every write carries a request ID, so that retries are idempotent. */
 async function requestHeaders(

@@ -51,7 +51,7 @@ export async function revokeNode(
   { isForced }: { readonly isForced: boolean },
 ): Promise<string> {
   const options = { parameters: { id: reference }, query: isForced ? { force: '1' } : {} }
-return revocationText(await client.request('POST /skein/nodes/{id}/revoke', options))
+  return revocationText(await client.request('POST /skein/nodes/{id}/revoke', options))
 }
 
 const IDENTITY_TEXTS = {
@@ -62,7 +62,6 @@ const IDENTITY_TEXTS = {
     "WARNING: the node's SPIFFE identities are still trusted, because the leader has not " +
     'finished rotating the authority. It continues by itself. To follow it: skein identity show',
 } as const
-
 
 function rotationText({ WasManager: wasManager, KeepsKeys: keepsKeys }: RevocationJson): string {
   if (keepsKeys !== true) {

@@ -56,8 +56,6 @@ export function filterQuery(filters: Readonly<Record<string, readonly string[]>>
   return { filters: JSON.stringify(Object.fromEntries(encoded)) }
 }
 
-
-
 export class SwarmApi {
   readonly client: ApiClient
 
@@ -94,22 +92,22 @@ export class SwarmApi {
   }
 
   exec(id: string): Promise<ExecJson> {
-return this.#get(`/exec/${id}/json`)
-}
+    return this.#get(`/exec/${id}/json`)
+  }
 
-container(reference: string, query: Query = {}): Promise<ContainerDetailsJson> {
-return this.#get(`/containers/${encodeURIComponent(reference)}/json`, query)
+  container(reference: string, query: Query = {}): Promise<ContainerDetailsJson> {
+    return this.#get(`/containers/${encodeURIComponent(reference)}/json`, query)
   }
 
   version(): Promise<VersionJson> {
-return this.#get('/version')
-}
+    return this.#get('/version')
+  }
 
-diskUsage(): Promise<DiskUsageJson> {
-return this.#get('/system/df')
-}
+  diskUsage(): Promise<DiskUsageJson> {
+    return this.#get('/system/df')
+  }
 
-swarm(): Promise<SwarmJson> {
+  swarm(): Promise<SwarmJson> {
     return this.#get('/swarm')
   }
 
@@ -119,7 +117,7 @@ swarm(): Promise<SwarmJson> {
    * Skein's own version.
    */
   async info(signal?: AbortSignal): Promise<InfoJson> {
-const response = await castResponse<InfoJson>(this.client.get('/info', {}, signal))
+    const response = await castResponse<InfoJson>(this.client.get('/info', {}, signal))
     return { ...response, ServerVersion: response.SkeinVersion ?? response.ServerVersion }
   }
 
@@ -260,8 +258,11 @@ const response = await castResponse<InfoJson>(this.client.get('/info', {}, signa
     table: 'secrets' | 'configs',
     name: string,
     body: Declared<'POST /skein/secrets/{id}/rotate', 'request'>,
-): Promise<RotationJson> {
-return this.client.request(`POST /skein/${table}/{id}/rotate`, { parameters: { id: name }, body })
+  ): Promise<RotationJson> {
+    return this.client.request(`POST /skein/${table}/{id}/rotate`, {
+      parameters: { id: name },
+      body,
+    })
   }
 
   async volumes(query: Query = {}): Promise<readonly VolumeJson[]> {

@@ -12,7 +12,7 @@ export class RecordingClient extends ApiClient {
 
   constructor({ host, command, endpoint }: ApiClient) {
     super(host, command, endpoint)
-this.#daemon = new ApiClient(host, command, endpoint)
+    this.#daemon = new ApiClient(host, command, endpoint)
   }
 
   /** A recorded request resolves to an empty ID, which the daemon replaces in later steps. */
@@ -42,7 +42,7 @@ this.#daemon = new ApiClient(host, command, endpoint)
    */
   async predict(): Promise<PredictionJson> {
     const body = { Steps: this.steps }
-const result = await this.#ask(this.#daemon.request('POST /skein/dry-run', { body }))
+    const result = await this.#ask(this.#daemon.request('POST /skein/dry-run', { body }))
     if (!('Problem' in result)) return result
     throw new ApiError(result.Problem.Status, indentedMessage(result.Problem.Message))
   }
@@ -51,7 +51,7 @@ const result = await this.#ask(this.#daemon.request('POST /skein/dry-run', { bod
   async #validate({ body }: CallOptions): Promise<unknown> {
     const Steps = [...this.steps, ...(body as { readonly Steps: readonly Step[] }).Steps]
     const response = this.#daemon.request('POST /skein/validate', { body: { Steps } })
-const { Problems } = await this.#ask(response)
+    const { Problems } = await this.#ask(response)
     const shifted = Problems.map((item) => ({ ...item, Step: item.Step - this.steps.length }))
     return { Problems: shifted.filter(({ Step: index }) => index >= 0) }
   }

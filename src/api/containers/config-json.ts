@@ -23,7 +23,6 @@ interface ConfigJson extends ReturnType<typeof processJson> {
   readonly ExposedPorts: object | undefined
 }
 
-
 /** `image` is undefined if the node no longer has it. */
 export function configJson(
   container: NodeContainer,

@@ -34,7 +34,6 @@ export interface ContainerDetailsJson extends Pick<ContainerJson, 'SizeRw' | 'Si
   readonly NetworkSettings: ReturnType<typeof networkSettingsJson>
 }
 
-
 /** The exit code of a health check that timed out or could not be run. */
 const CHECK_NOT_RUN = -1
 

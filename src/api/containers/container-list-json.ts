@@ -24,13 +24,15 @@ export interface ContainerJson {
   readonly Status: string
   readonly Ports: ReturnType<typeof portsOf>
   readonly ImageID: string
-  readonly HostConfig: { readonly NetworkMode: unknown; readonly Annotations?: Readonly<Record<string, string>> | undefined }
+  readonly HostConfig: {
+    readonly NetworkMode: unknown
+    readonly Annotations?: Readonly<Record<string, string>> | undefined
+  }
   readonly NetworkSettings: { readonly Networks: ReturnType<typeof networksJson> }
   readonly Mounts: ReturnType<typeof mountsJson>
   readonly SizeRw?: number
   readonly SizeRootFs?: number
 }
-
 
 /** A container with the facts that have to be looked up before it is filtered and listed. */
 export interface ListedContainer extends NodeContainer {
@@ -41,7 +43,10 @@ export interface ListedContainer extends NodeContainer {
   readonly isPaused: boolean
 }
 
-export function containerListJson(components: ApiComponents, container: ListedContainer): ContainerJson {
+export function containerListJson(
+  components: ApiComponents,
+  container: ListedContainer,
+): ContainerJson {
   const { id, name, task, local, image, imageName, isPaused } = container
   return {
     Id: id,

@@ -3,7 +3,11 @@ import { isSwarmError } from '../../base/errors.ts'
 import type { ImageDetails } from '../../image/ports.ts'
 import { isUp } from '../../containers/container-state.ts'
 import { containerInspectJson } from './container-json.ts'
-import { containerListJson, type ListedContainer, type ContainerJson } from './container-list-json.ts'
+import {
+  containerListJson,
+  type ListedContainer,
+  type ContainerJson,
+} from './container-list-json.ts'
 import { CONTAINER_FILTERS, containerPredicate } from './list-filters.ts'
 import { Filters } from '../../http/filters.ts'
 import type { NodeContainer } from '../../containers/interfaces.ts'

@@ -72,7 +72,10 @@ type HostConfig = Readonly<Record<string, unknown>>
 type HostConfigJson = { readonly [Field in keyof typeof DEFAULTS]?: unknown }
 
 /** Returns the host config that is in effect, with defaults for the omitted fields. */
-export function hostConfigJson(container: NodeContainer, details: ContainerDetails): HostConfigJson {
+export function hostConfigJson(
+  container: NodeContainer,
+  details: ContainerDetails,
+): HostConfigJson {
   const { task, local } = container
   const host = local === undefined ? taskHostConfig(task, details) : standaloneHostConfig(local)
   const { maskedPaths = [], readonlyPaths = [] } = details.security ?? {}

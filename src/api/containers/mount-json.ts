@@ -15,7 +15,6 @@ interface MountJson {
   readonly Propagation: string
 }
 
-
 /** Docker reports this mode for named volumes, whose SELinux label all containers share. */
 const VOLUME_MODE = 'z'
 

@@ -80,7 +80,9 @@ export function exposedPorts(
 /**
  * Builds `NetworkSettings.Ports`: the host bindings of each container port, or null if it has none.
  */
-export function portMap(ports: readonly PortJson[]): Readonly<Record<string, BindingJson[] | null>> {
+export function portMap(
+  ports: readonly PortJson[],
+): Readonly<Record<string, BindingJson[] | null>> {
   const map: Record<string, BindingJson[] | null> = {}
   for (const port of ports) {
     const key = portKey(port)

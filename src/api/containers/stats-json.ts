@@ -13,7 +13,6 @@ interface UsageJson extends Record<'id' | 'name' | 'read' | 'preread', string> {
   readonly networks?: Record<string, Record<string, number>>
 }
 
-
 /** One measurement. Clients compute percentages from two consecutive samples. */
 export interface UsageSample {
   /** An RFC 3339 timestamp. */
@@ -85,10 +84,7 @@ function cpuJson(sample: UsageSample | undefined) {
   }
 }
 
-function countJson(
-  direction: 'rx' | 'tx',
-  { bytes, packets, errors, dropped }: TrafficCount,
-) {
+function countJson(direction: 'rx' | 'tx', { bytes, packets, errors, dropped }: TrafficCount) {
   return {
     [`${direction}_bytes`]: bytes,
     [`${direction}_packets`]: packets,

@@ -27,7 +27,10 @@ const INCOMPLETE =
   'More tasks may change than are listed.'
 
 /** @throws NOT_MANAGER, NO_LEADER, INVALID_ARGUMENT */
-export async function dryRun(components: ApiComponents, request: ApiRequest): Promise<JsonReply<DryRunJson>> {
+export async function dryRun(
+  components: ApiComponents,
+  request: ApiRequest,
+): Promise<JsonReply<DryRunJson>> {
   const steps = await readSteps(request)
   const routes = await loadStepRoutes(components)
   const { store, leaderFailures } = requireManager(components)

@@ -22,7 +22,10 @@ import type { StepRoutes } from './steps.ts'
 import type { ReplyTo } from '../../http/router.ts'
 
 /** @throws NOT_MANAGER, INVALID_ARGUMENT */
-export async function validate(components: ApiComponents, request: ApiRequest): Promise<ReplyTo<'POST /skein/validate'>> {
+export async function validate(
+  components: ApiComponents,
+  request: ApiRequest,
+): Promise<ReplyTo<'POST /skein/validate'>> {
   const steps = await readSteps(request)
   const routes = await loadStepRoutes(components)
   const store = await ForkedStore.of(imageOf(requireManager(components).store), components.clock)

@@ -29,7 +29,10 @@ export interface ImageHistoryJson {
   readonly Tags: readonly string[] | null
 }
 
-export interface ImageInspectJson extends Pick<ImageJson, 'Id' | 'RepoTags' | 'RepoDigests' | 'Size'> {
+export interface ImageInspectJson extends Pick<
+  ImageJson,
+  'Id' | 'RepoTags' | 'RepoDigests' | 'Size'
+> {
   readonly Parent: string
   readonly Comment: string
   readonly Created: string
@@ -44,7 +47,6 @@ export interface ImageInspectJson extends Pick<ImageJson, 'Id' | 'RepoTags' | 'R
   readonly Metadata: { readonly LastTagTime: string }
   readonly Copies?: CatalogueImage['Copies']
 }
-
 
 /** Shortens `docker.io/library/web:1` to the familiar form `web:1`. */
 export function shortName(name: string): string {

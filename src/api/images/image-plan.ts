@@ -31,12 +31,14 @@ export interface TransferEstimateJson {
   readonly Message: string
 }
 
-
 export function imagePlanRoutes(components: ApiComponents): readonly Route[] {
   return [skeinRoute('GET /skein/images/plan', 'read', (request) => plan(components, request))]
 }
 
-async function plan(components: ApiComponents, { query, signal }: ApiRequest): Promise<ReplyTo<'GET /skein/images/plan'>> {
+async function plan(
+  components: ApiComponents,
+  { query, signal }: ApiRequest,
+): Promise<ReplyTo<'GET /skein/images/plan'>> {
   const { store, nodeId: localNodeId } = requireManager(components)
   const Image = query.get('image') ?? ''
   const found = await resolveReference(components, Image, { signal })

@@ -26,7 +26,6 @@ export interface RemovalJson {
   readonly Deleted?: string
 }
 
-
 type RemovalResult = Awaited<ReturnType<ApiComponents['images']['remove']>>
 
 const IMAGE_FILTERS = ['reference', 'dangling', 'label', 'before', 'since', 'until'] as const

@@ -64,7 +64,10 @@ export function prefetchRoutes(components: ApiComponents): readonly Route[] {
   ]
 }
 
-async function prefetch(components: ApiComponents, request: ApiRequest): Promise<JsonReply<PrefetchJson>> {
+async function prefetch(
+  components: ApiComponents,
+  request: ApiRequest,
+): Promise<JsonReply<PrefetchJson>> {
   const { store, propose } = requireWriter(components, request)
   const { Image, Constraints } = decode(prefetchBody, await jsonBody(request))
   const lookup = lookupForNewImage(components)

@@ -23,7 +23,7 @@ export function localNetworkJson(network: LocalNetwork): NetworkJson {
   const { id, name, createdAt, subnets, labels = {}, options = {} } = network
   return {
     Created: createdAt,
-...NETWORK_DEFAULTS,
+    ...NETWORK_DEFAULTS,
     Name: name,
     Id: id,
     Scope: 'local',
@@ -51,7 +51,9 @@ function subnetJson({ subnet, ipRange, gateway, auxAddresses }: Subnet) {
 }
 
 /** Formats the containers on a network, keyed by container ID. */
-export function membersJson(members: ReadonlyMap<string, NetworkMember>): Record<string, MemberJson> {
+export function membersJson(
+  members: ReadonlyMap<string, NetworkMember>,
+): Record<string, MemberJson> {
   const entries = [...members].map(([id, member]) => {
     const { containerName, mac, address, prefixLength, network, ipv6 } = member
     const addresses = {

@@ -29,7 +29,6 @@ interface RangeJson {
   readonly AuxiliaryAddresses?: Readonly<Record<string, string>> | undefined
 }
 
-
 /** One entry of `GET /networks`. */
 export interface NetworkJson extends Readonly<typeof NETWORK_DEFAULTS> {
   readonly Name: string
@@ -38,8 +37,12 @@ export interface NetworkJson extends Readonly<typeof NETWORK_DEFAULTS> {
   readonly Driver: string
   readonly Labels: Readonly<Record<string, string>> | null
   readonly Created: string
-readonly Options: Readonly<Record<string, string>>
-readonly IPAM: { readonly Driver: string; readonly Options: Readonly<Record<string, string>> | null; readonly Config: readonly RangeJson[] }
+  readonly Options: Readonly<Record<string, string>>
+  readonly IPAM: {
+    readonly Driver: string
+    readonly Options: Readonly<Record<string, string>> | null
+    readonly Config: readonly RangeJson[]
+  }
 }
 
 /** Label of the swarm's predefined networks. */
@@ -90,7 +93,7 @@ function networkJson(network: Network, cluster: Cluster): NetworkJson {
   const { spec } = network
   return {
     Created: network.meta.createdAt,
-...NETWORK_DEFAULTS,
+    ...NETWORK_DEFAULTS,
     Name: spec.Name,
     Id: network.id,
     Scope: 'swarm',
@@ -135,7 +138,7 @@ function ipv6RangesJson(network: Network, cluster: Cluster) {
 function ingressJson(cluster: Cluster): NetworkJson {
   return {
     Created: cluster.meta.createdAt,
-...NETWORK_DEFAULTS,
+    ...NETWORK_DEFAULTS,
     Name: INGRESS_NETWORK,
     Id: cluster.id,
     Scope: 'swarm',
@@ -153,7 +156,7 @@ function ingressJson(cluster: Cluster): NetworkJson {
 function localJson(name: string, createdAt: string): NetworkJson {
   return {
     Created: createdAt,
-...NETWORK_DEFAULTS,
+    ...NETWORK_DEFAULTS,
     Name: name,
     Id: name,
     Scope: 'local',
@@ -165,13 +168,13 @@ function localJson(name: string, createdAt: string): NetworkJson {
 
 /** Returns the fields and defaults that all networks share. */
 export const NETWORK_DEFAULTS = {
-    EnableIPv4: true,
-    EnableIPv6: false,
-    Internal: false,
-    Attachable: false,
-    Ingress: false,
-    ConfigFrom: { Network: '' },
-    ConfigOnly: false,
-    Containers: {},
-    Options: {},
+  EnableIPv4: true,
+  EnableIPv6: false,
+  Internal: false,
+  Attachable: false,
+  Ingress: false,
+  ConfigFrom: { Network: '' },
+  ConfigOnly: false,
+  Containers: {},
+  Options: {},
 }

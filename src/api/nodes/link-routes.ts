@@ -28,15 +28,20 @@ export interface LinkJson {
    * How containers on the two nodes reach each other: the path that their traffic takes (`Way`) and
    * the reason for it (`Why`).
    */
-  readonly Containers?: { readonly Way: 'tunnel' | 'mesh' | 'wireguard' | 'host' | 'none'; readonly Why: string }
+  readonly Containers?: {
+    readonly Way: 'tunnel' | 'mesh' | 'wireguard' | 'host' | 'none'
+    readonly Why: string
+  }
 }
-
 
 export function linkRoutes(components: ApiComponents): readonly Route[] {
   return [skeinRoute('GET /skein/links', 'read', (request) => list(components, request))]
 }
 
-async function list(components: ApiComponents, { query }: ApiRequest): Promise<ReplyTo<'GET /skein/links'>> {
+async function list(
+  components: ApiComponents,
+  { query }: ApiRequest,
+): Promise<ReplyTo<'GET /skein/links'>> {
   const context = components.context()
   if (context === undefined) throw new SwarmError('NOT_SWARM_MEMBER', NOT_IN_SWARM_TEXT)
   const { store, nodeId: localNodeId } = context

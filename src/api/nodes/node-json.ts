@@ -21,9 +21,13 @@ export interface NodeJson extends ObjectJson {
   readonly ManagerStatus?: ReturnType<typeof managerJson>
 }
 
-export type TlsInfoJson = Partial<Record<'TrustRoot' | `CertIssuer${'Subject' | 'PublicKey'}`, string>>
+export type TlsInfoJson = Partial<
+  Record<'TrustRoot' | `CertIssuer${'Subject' | 'PublicKey'}`, string>
+>
 
-type GenericJson = { readonly DiscreteResourceSpec: { readonly Kind: string; readonly Value: number } } | { readonly NamedResourceSpec: { readonly Kind: string; readonly Value: string } }
+type GenericJson =
+  | { readonly DiscreteResourceSpec: { readonly Kind: string; readonly Value: number } }
+  | { readonly NamedResourceSpec: { readonly Kind: string; readonly Value: string } }
 
 /** The information needed to format a node, besides its record. */
 interface NodeJsonContext {

@@ -38,7 +38,6 @@ export interface RevocationJson {
   }[]
 }
 
-
 const NODE_FILTERS = ['id', 'name', 'role', 'membership', 'label', 'node.label'] as const
 
 export function nodeRoutes(components: ApiComponents): readonly Route[] {
@@ -125,7 +124,10 @@ async function remove(components: ApiComponents, request: ApiRequest): Promise<R
  * A Skein extension that tells this node the address at which to reach another node. It works on
  * any node, even without a leader.
  */
-async function reach(components: ApiComponents, request: ApiRequest): Promise<ReplyTo<'POST /skein/nodes/{id}/reach'>> {
+async function reach(
+  components: ApiComponents,
+  request: ApiRequest,
+): Promise<ReplyTo<'POST /skein/nodes/{id}/reach'>> {
   const context = components.context()
   if (context === undefined)
     throw new SwarmError('NOT_SWARM_MEMBER', 'this node is not part of a swarm')
@@ -135,7 +137,10 @@ async function reach(components: ApiComponents, request: ApiRequest): Promise<Re
 }
 
 /** A Skein extension that removes an untrusted node and replaces the keys and tokens it knew. */
-async function revoke(components: ApiComponents, request: ApiRequest): Promise<JsonReply<RevocationJson>> {
+async function revoke(
+  components: ApiComponents,
+  request: ApiRequest,
+): Promise<JsonReply<RevocationJson>> {
   const { store } = requireManager(components)
   const { id } = findNode(store, parameter(request, 'id'))
   const { management } = components.swarm

@@ -23,14 +23,20 @@ export function surveyRoutes(components: ApiComponents): readonly Route[] {
   ]
 }
 
-async function mesh(components: ApiComponents, request: ApiRequest): Promise<JsonReply<MeshReport>> {
+async function mesh(
+  components: ApiComponents,
+  request: ApiRequest,
+): Promise<JsonReply<MeshReport>> {
   const { store, survey } = await requireSurvey(components)
   const scope = new StatsScope(components, { ...request, query: new URLSearchParams() })
   const { responses, warnings } = await scope.query('all', ({ id }) => survey.links(id))
   return json({ Links: meshLinks(store, responses), Warnings: warnings })
 }
 
-async function storage(components: ApiComponents, request: ApiRequest): Promise<JsonReply<StorageReport>> {
+async function storage(
+  components: ApiComponents,
+  request: ApiRequest,
+): Promise<JsonReply<StorageReport>> {
   const { store, survey } = await requireSurvey(components)
   const query = new URLSearchParams({ node: parameter(request, 'id') })
   const scope = new StatsScope(components, { ...request, query })

@@ -47,7 +47,9 @@ export interface ServiceFacts extends Pick<ServiceJson, 'SkeinHold' | 'SkeinSche
   readonly UpdatedAt?: string
   readonly Spec: ServiceSpec
   readonly Endpoint: { readonly Ports?: readonly object[] }
-  readonly ServiceStatus?: { readonly RunningTasks: number; readonly DesiredTasks: number } | undefined
+  readonly ServiceStatus?:
+    | { readonly RunningTasks: number; readonly DesiredTasks: number }
+    | undefined
   readonly UpdateStatus?:
     | { readonly State: string; readonly Message: string; readonly StartedAt?: string }
     | undefined

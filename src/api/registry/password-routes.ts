@@ -9,7 +9,10 @@ import { json } from '../../http/reply.ts'
 import { jsonBody, type ApiRequest } from '../../http/request.ts'
 import { skeinRoute, type Route, type ReplyTo } from '../../http/router.ts'
 
-export const passwordBody = z.object({ User: z.string().default(''), Rotate: z.boolean().default(false) })
+export const passwordBody = z.object({
+  User: z.string().default(''),
+  Rotate: z.boolean().default(false),
+})
 
 export function registryPasswordRoutes(components: ApiComponents): readonly Route[] {
   return [
@@ -17,7 +20,10 @@ export function registryPasswordRoutes(components: ApiComponents): readonly Rout
   ]
 }
 
-async function show({ registryEndpoint }: ApiComponents, request: ApiRequest): Promise<ReplyTo<'POST /skein/registry/password'>> {
+async function show(
+  { registryEndpoint }: ApiComponents,
+  request: ApiRequest,
+): Promise<ReplyTo<'POST /skein/registry/password'>> {
   const parsed = passwordBody.safeParse(await jsonBody(request))
   if (!parsed.success) {
     throw new SwarmError('INVALID_ARGUMENT', 'request body: must be {"User":"ann","Rotate":false}')

@@ -20,7 +20,6 @@ export interface SecretOrConfigJson extends ObjectJson {
   readonly Spec: Omit<SecretOrConfigBody, 'Data'> & { readonly Data?: string }
 }
 
-
 export function secretOrConfigJson(object: Secret | Config): SecretOrConfigJson {
   const { Name, Labels = {}, Templating } = object.spec
   return {

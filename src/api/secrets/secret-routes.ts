@@ -16,7 +16,13 @@ import type { ApiComponents } from '../ports.ts'
 import { empty, json, type Reply, type JsonReply } from '../../http/reply.ts'
 import { flag, jsonBody, parameter, versionParameter, type ApiRequest } from '../../http/request.ts'
 import { route, skeinRoute, type Route } from '../../http/router.ts'
-import { deployContent, isSupersededContent, rotate, takeRotateLabel, type RotationJson } from './rotation.ts'
+import {
+  deployContent,
+  isSupersededContent,
+  rotate,
+  takeRotateLabel,
+  type RotationJson,
+} from './rotation.ts'
 import { decodeRotation, decodeSecretOrConfig } from './secret-schema.ts'
 
 const FILTERS = ['id', 'name', 'names', 'label'] as const
@@ -30,7 +36,9 @@ export function secretAndConfigRoutes(components: ApiComponents): readonly Route
       route('GET', `/${table}/{id}`, 'read', (request) => handlers.inspect(request)),
       route('POST', `/${table}/{id}/update`, 'change', (request) => handlers.update(request)),
       route('DELETE', `/${table}/{id}`, 'change', (request) => handlers.remove(request)),
-      skeinRoute(`POST /skein/${table}/{id}/rotate`, 'change', (request) => handlers.rotate(request)),
+      skeinRoute(`POST /skein/${table}/{id}/rotate`, 'change', (request) =>
+        handlers.rotate(request),
+      ),
     ]
   })
 }

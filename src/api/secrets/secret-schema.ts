@@ -50,7 +50,10 @@ export function decodeSecretOrConfig(value: unknown): DecodedSecretOrConfig {
   }
 }
 
-export const rotationBody = z.union([z.strictObject({ Data: text }), z.strictObject({ Version: z.int() })])
+export const rotationBody = z.union([
+  z.strictObject({ Data: text }),
+  z.strictObject({ Version: z.int() }),
+])
 
 /** @throws INVALID_ARGUMENT */
 export function decodeRotation(

@@ -33,7 +33,6 @@ export interface RebalanceJson {
   readonly CompletedAt?: string | undefined
 }
 
-
 export function rebalanceRoutes(components: ApiComponents): readonly Route[] {
   return [
     skeinRoute('POST /skein/services/{id}/rebalance', 'change', async (request) => {

@@ -40,7 +40,10 @@ export interface PortJson {
 export interface ServiceJson extends ObjectJson {
   readonly Spec: ServiceSpec
   readonly Endpoint: {
-readonly Spec: ServiceSpec['EndpointSpec']; readonly Ports?: readonly PortJson[]; readonly VirtualIPs?: ReturnType<typeof virtualAddresses> }
+    readonly Spec: ServiceSpec['EndpointSpec']
+    readonly Ports?: readonly PortJson[]
+    readonly VirtualIPs?: ReturnType<typeof virtualAddresses>
+  }
   readonly ServiceStatus?: ReturnType<typeof countsJson>
   readonly UpdateStatus?: ReturnType<typeof updateStatusJson>
   readonly JobStatus?: ReturnType<typeof jobStatusJson>
@@ -53,7 +56,6 @@ readonly Spec: ServiceSpec['EndpointSpec']; readonly Ports?: readonly PortJson[]
   readonly SkeinSpiffeID?: string | undefined
   readonly PreviousSpec?: ServiceSpec | undefined
 }
-
 
 const IPV4_BITS = 32
 const IPV6_BITS = 128

@@ -52,8 +52,8 @@ export function templateJson(template: TaskSpec): TaskSpec {
 
 function containerJson(spec: TaskSpec['ContainerSpec']) {
   const { Privileges } = spec
-// Docker writes null for these fields, whereas the type of a spec only allows omitting them.
-const unset: object = { CredentialSpec: null, SELinuxContext: null }
+  // Docker writes null for these fields, whereas the type of a spec only allows omitting them.
+  const unset: object = { CredentialSpec: null, SELinuxContext: null }
   return {
     Isolation: 'default',
     ...spec,

@@ -30,11 +30,10 @@ export interface TaskJson extends ObjectJson, ReturnType<typeof genericJson> {
   readonly SkeinVolumeMove?: { readonly Message: string; readonly NodeID: string }
   /** Present while the task's node is fetching its image. */
   readonly SkeinImageFetch?: FetchJson
-readonly Status: ReturnType<typeof statusJson>
+  readonly Status: ReturnType<typeof statusJson>
   readonly Labels: Readonly<Record<string, string>>
   readonly NetworksAttachments?: readonly ReturnType<typeof attachmentJson>[]
 }
-
 
 /** Options for presenting a task to one client. */
 interface TaskView {
@@ -88,11 +87,7 @@ export function reportedDesiredState({ desiredState, jobIteration }: Task): Task
  * Formats a task's status. Notices go in `Err`, because it is the only text that the docker CLI
  * shows for a running task.
  */
-function statusJson(
-  task: Task,
-  store: StoreView,
-  messages: readonly (string | undefined)[],
-) {
+function statusJson(task: Task, store: StoreView, messages: readonly (string | undefined)[]) {
   const { status } = task
   const errors = messages.filter((text) => text !== undefined)
   const hostPorts = task.ports

@@ -57,7 +57,10 @@ function current(components: ApiComponents, request: ApiRequest): Reply {
   return { type: 'stream', status: 200, contentType: 'application/json', chunks: lines() }
 }
 
-async function history(components: ApiComponents, request: ApiRequest): Promise<JsonReply<StatsHistory>> {
+async function history(
+  components: ApiComponents,
+  request: ApiRequest,
+): Promise<JsonReply<StatsHistory>> {
   const usage = requireUsage(components)
   const scope = new StatsScope(components, request)
   const { by, serviceIds } = scope

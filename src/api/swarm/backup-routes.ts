@@ -40,7 +40,6 @@ export interface RestoredObjectsJson {
   readonly Notes?: readonly string[]
 }
 
-
 /**
  * Maximum size of a backup. A few hundred services with their secrets and configs need a few MB.
  */
@@ -97,7 +96,10 @@ async function save(components: ApiComponents): Promise<ReplyTo<'GET /skein/back
 /**
  * Restores a backup. The request body consists of the key, a newline and the encrypted definitions.
  */
-async function restore(components: ApiComponents, request: ApiRequest): Promise<ReplyTo<'POST /skein/backup'>> {
+async function restore(
+  components: ApiComponents,
+  request: ApiRequest,
+): Promise<ReplyTo<'POST /skein/backup'>> {
   const { store } = requireManager(components)
   const body = Buffer.from(await readBody(request.body, BACKUP_BYTES_MAX))
   const end = body.indexOf('\n')

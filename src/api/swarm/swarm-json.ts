@@ -18,7 +18,6 @@ export interface SwarmJson extends ClusterJson {
   readonly JoinTokens: { readonly Worker: string; readonly Manager: string }
 }
 
-
 /** Docker's default VXLAN port for overlay networks. */
 export const DATA_PATH_PORT = 4789
 

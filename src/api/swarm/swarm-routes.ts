@@ -243,7 +243,10 @@ function forceRotateCounter({ CAConfig }: ClusterSpec): number {
 }
 
 /** A Skein extension that creates a token which admits a single node. */
-async function createOneTimeToken(components: ApiComponents, request: ApiRequest): Promise<ReplyTo<'POST /skein/swarm/join-tokens'>> {
+async function createOneTimeToken(
+  components: ApiComponents,
+  request: ApiRequest,
+): Promise<ReplyTo<'POST /skein/swarm/join-tokens'>> {
   requireManager(components)
   const { Role: role } = decodeJoinTokenRequest(await jsonBody(request))
   return json(
@@ -253,7 +256,10 @@ async function createOneTimeToken(components: ApiComponents, request: ApiRequest
 }
 
 /** A Skein extension that enables all features of this release in the swarm. */
-async function upgrade(components: ApiComponents, request: ApiRequest): Promise<ReplyTo<'POST /skein/swarm/upgrade'>> {
+async function upgrade(
+  components: ApiComponents,
+  request: ApiRequest,
+): Promise<ReplyTo<'POST /skein/swarm/upgrade'>> {
   requireManager(components)
   const { release, without } = await components.swarm.management.upgrade(
     { force: flag(request, 'force') },

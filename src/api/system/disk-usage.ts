@@ -16,11 +16,11 @@ export interface DiskUsageJson extends BuildCacheJson {
   readonly Images: readonly ImageJson[] | null
   readonly Containers: readonly ContainerJson[] | null
   readonly Volumes: readonly VolumeJson[] | null
-  }
+}
 
 export interface BuildCacheJson {
-readonly BuilderSize: number
-readonly BuildCache: readonly CacheUsageJson[] | null
+  readonly BuilderSize: number
+  readonly BuildCache: readonly CacheUsageJson[] | null
 }
 
 export interface CacheUsageJson {
@@ -34,7 +34,6 @@ export interface CacheUsageJson {
   readonly LastUsedAt: string
   readonly UsageCount: number
 }
-
 
 const KINDS = ['container', 'image', 'volume', 'build-cache'] as const
 

@@ -24,7 +24,11 @@ import { DOCKER_VERSION, fieldsUntil } from '../../http/version.ts'
 import { PLUGINS } from './plugins.ts'
 import { tpmJson, type TpmJson } from './tpm-json.ts'
 
-export interface InfoJson extends ReturnType<typeof hostFacts>, ReturnType<typeof containerCounts>, ReturnType<typeof runtimesJson> {
+export interface InfoJson
+  extends
+    ReturnType<typeof hostFacts>,
+    ReturnType<typeof containerCounts>,
+    ReturnType<typeof runtimesJson> {
   readonly Name: string
   readonly ServerVersion: string
   /** Missing in release 0.1.0, which reports its version in `ServerVersion`. */
@@ -33,7 +37,7 @@ export interface InfoJson extends ReturnType<typeof hostFacts>, ReturnType<typeo
   readonly SkeinTpm?: TpmJson
   readonly Images: number
   readonly DriverStatus: readonly (readonly string[])[]
-readonly OSType: string
+  readonly OSType: string
   readonly Architecture: string
   readonly NCPU: number
   readonly MemTotal: number
@@ -44,7 +48,6 @@ readonly OSType: string
   readonly Plugins: Readonly<Record<string, readonly string[] | null>>
   readonly Labels: readonly string[]
 }
-
 
 export function infoJson(
   components: ApiComponents,
@@ -211,7 +214,9 @@ function proxyJson({ proxies = { http: '', https: '', exempt: '' } }: ApiCompone
 }
 
 /** Like dockerd, lists the address pools only if the user configured them. */
-function addressPoolsJson({ localNetworks }: ApiComponents): { DefaultAddressPools?: { Base: string; Size: number }[] } {
+function addressPoolsJson({ localNetworks }: ApiComponents): {
+  DefaultAddressPools?: { Base: string; Size: number }[]
+} {
   const pools = localNetworks?.addressPools.map(({ base, size }) => ({ Base: base, Size: size }))
   return pools === undefined || pools.length === 0 ? {} : { DefaultAddressPools: pools }
 }
@@ -276,7 +281,12 @@ function swarmInfo(components: ApiComponents) {
   }
 }
 
-function managerInfo(components: ApiComponents): { Nodes?: number; Managers?: number; Cluster?: ClusterJson; Warnings?: string[] } {
+function managerInfo(components: ApiComponents): {
+  Nodes?: number
+  Managers?: number
+  Cluster?: ClusterJson
+  Warnings?: string[]
+} {
   const store = components.context()?.store
   const cluster = store?.cluster()
   if (store === undefined || cluster === undefined) return {}

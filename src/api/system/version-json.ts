@@ -16,7 +16,6 @@ export interface VersionJson {
   }[]
 }
 
-
 /** Returns Go's name for an architecture, which images and `docker version` use. */
 export function goArchitecture(architecture: string): string {
   switch (architecture) {

@@ -9,12 +9,17 @@ export interface VolumeJson {
   readonly Mountpoint: string
   readonly Labels: Readonly<Record<string, string>> | null
   /** `CopyOfNode` and `CopiedAt` are present if the volume is an unchanged copy. */
-  readonly Status?: { readonly CopyOfNode?: string; readonly CopiedAt?: string; readonly ID?: string; readonly Branch?: string; readonly Generation?: number }
+  readonly Status?: {
+    readonly CopyOfNode?: string
+    readonly CopiedAt?: string
+    readonly ID?: string
+    readonly Branch?: string
+    readonly Generation?: number
+  }
   readonly CreatedAt: string
   readonly Options: Readonly<Record<string, string>> | null
   readonly UsageData?: { readonly Size: number; readonly RefCount: number }
 }
-
 
 export function volumeJson(volume: Volume): VolumeJson {
   const { name, createdAt, mountpoint, labels, options, copy, version } = volume

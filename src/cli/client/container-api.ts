@@ -10,7 +10,6 @@ import type { ContainerDetailsJson } from '../../api/containers/container-json.t
 const GO_MODE_DIRECTORY = 0x8000_0000
 const GO_MODE_SYMLINK = 0x0800_0000
 
-
 /** The streams of a container that a client connects to. */
 export interface AttachOptions {
   readonly hasInput: boolean

@@ -35,8 +35,8 @@ export const restore: Command = {
       return 0
     }
     const upload = { parameters: { node: node ?? '', name }, source }
-for await (const { Warnings } of client.lines(`POST ${volumeRoute(node)}/files`, upload)) {
-for (const warning of Warnings) console.writeError(`warning: ${warning}\n`)
+    for await (const { Warnings } of client.lines(`POST ${volumeRoute(node)}/files`, upload)) {
+      for (const warning of Warnings) console.writeError(`warning: ${warning}\n`)
     }
     console.write(`${name}\n`)
     return 0

@@ -24,7 +24,7 @@ export async function fetchLocations(
 ): Promise<Locations | undefined> {
   try {
     const parameters = { node: node ?? '', name }
-const json = await client.request(`GET ${volumeRoute(node)}/locations`, { parameters })
+    const json = await client.request(`GET ${volumeRoute(node)}/locations`, { parameters })
     const own = json.Locations.find(({ NodeID }) => NodeID === json.NodeID)
     return { ...json, own, live: json.Locations.filter(({ Role }) => Role === 'live') }
   } catch (error) {

@@ -6,13 +6,12 @@ import type { Row } from '../../output/table.ts'
 import { SwarmApi } from '../../../client/swarm-api.ts'
 import type { ContainerDetailsJson } from '../../../api/containers/container-json.ts'
 
-
 /** Inspects a container on any node, with its sizes. Older releases do not report them. */
 export async function measureContainer(
   client: ApiClient,
   reference: string,
 ): Promise<ContainerDetailsJson> {
-return await new SwarmApi(client).container(reference, { size: '1' })
+  return await new SwarmApi(client).container(reference, { size: '1' })
 }
 
 /** Maximum number of containers that are measured concurrently. */

@@ -1,7 +1,6 @@
 /** `skein registry password` */
 import type { Command } from '../../parser/command.ts'
 
-
 export const password: Command = {
   usage: '[OPTIONS] [USER]',
   short:

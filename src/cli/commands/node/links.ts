@@ -9,7 +9,6 @@ import { byName, sizeText } from '../../output/human.ts'
 import { printRows, type Row } from '../../output/table.ts'
 import type { LinkJson } from '../../../api/nodes/link-routes.ts'
 
-
 /** Percentage of retransmitted packets at which a link gets a warning. */
 const LOSS_WARNING_PERCENT = 2
 /** Minimum number of packets needed to judge a link's loss rate. */

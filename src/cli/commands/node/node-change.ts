@@ -84,7 +84,7 @@ export const reach: Command = {
   async run({ client, console }, args) {
     const [reference = '', Address = ''] = args.positionals
     const options = { parameters: { id: reference }, body: { Address } }
-const { Answers: isReachable } = await client.request('POST /skein/nodes/{id}/reach', options)
+    const { Answers: isReachable } = await client.request('POST /skein/nodes/{id}/reach', options)
     console.write(
       isReachable
         ? `Node ${reference} is reachable at ${Address}. The address has been saved.\n`

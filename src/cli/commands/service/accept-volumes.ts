@@ -26,15 +26,18 @@ export const acceptVolumes: Command = {
     const body = buildChoice(args)
     return runForEach(context, args.positionals, async (reference) => {
       const [service, parameters] = ['POST /skein/services/{id}', { id: reference }] as const
-if (body === undefined) await context.client.request(`${service}/accept-volumes`, { parameters })
-else await context.client.request(`${service}/choose-volumes`, { parameters, body })
+      if (body === undefined)
+        await context.client.request(`${service}/accept-volumes`, { parameters })
+      else await context.client.request(`${service}/choose-volumes`, { parameters, body })
       return reference
     })
   },
 }
 
 /** Returns undefined if the user only dismisses the notices. */
-function buildChoice(args: Arguments): Declared<'POST /skein/services/{id}/choose-volumes', 'request'> | undefined {
+function buildChoice(
+  args: Arguments,
+): Declared<'POST /skein/services/{id}/choose-volumes', 'request'> | undefined {
   const [node, startsEmpty] = [args.text('node'), args.flag('start-empty')]
   const Slots = args.list('slot').map((value) => {
     const slot = parseUint(value)

@@ -28,7 +28,9 @@ export const rebalance: Command = withDryRun({
     const ids = new Set<string>()
     const exitCode = await runForEach(context, args.positionals, async (reference) => {
       const { ID } = await api.service(reference)
-      await context.client.request('POST /skein/services/{id}/rebalance', { parameters: { id: ID } })
+      await context.client.request('POST /skein/services/{id}/rebalance', {
+        parameters: { id: ID },
+      })
       ids.add(ID)
       return reference
     })
@@ -39,9 +41,7 @@ export const rebalance: Command = withDryRun({
 
 function cancel(context: CommandContext, references: readonly string[]): Promise<number> {
   return runForEach(context, references, async (id) => {
-await context.client.request('DELETE /skein/services/{id}/rebalance', { parameters: { id } })
-return id
+    await context.client.request('DELETE /skein/services/{id}/rebalance', { parameters: { id } })
+    return id
   })
 }
-
-

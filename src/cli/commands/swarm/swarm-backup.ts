@@ -17,8 +17,6 @@ import { writeAtomically } from '../../client/save-archive.ts'
 import { readKey } from '../../client/prompt.ts'
 import type { Declared } from '../../../http/skein-routes.ts'
 
-
-
 export const backup: Command = {
   usage: '[OPTIONS] FILE',
   short:
@@ -131,7 +129,9 @@ export const resume: Command = {
 }
 
 /** Builds the request body from the values of `--node`. */
-function buildResumeRequest(values: readonly string[]): Declared<'POST /skein/services/{id}/resume', 'request'> {
+function buildResumeRequest(
+  values: readonly string[],
+): Declared<'POST /skein/services/{id}/resume', 'request'> {
   const nodes = new Map<string, string>()
   for (const value of values) {
     const [, slot = '', node] = /^(?:([1-9]\d*)=)?([^=]+)$/.exec(value) ?? []

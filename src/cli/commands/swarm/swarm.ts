@@ -253,7 +253,7 @@ export async function createSingleUseToken(
   { client }: CommandContext,
   role: JoinTokenRequest['Role'],
 ): Promise<string> {
-return (await client.request('POST /skein/swarm/join-tokens', { body: { Role: role } })).Token
+  return (await client.request('POST /skein/swarm/join-tokens', { body: { Role: role } })).Token
 }
 
 async function rotateToken(

@@ -6,11 +6,6 @@ import type { CommandContext } from '../../parser/command.ts'
 import { printObject } from '../inspect.ts'
 import type { DiskUsageJson } from '../../../api/system/disk-usage.ts'
 
-
-
-
-
-
 const COMMAND_LENGTH_MAX = 20
 
 /** The title of each table, and the field under each heading. */

@@ -20,7 +20,6 @@ const LEVEL_LABELS = { pass: 'ok  ', warn: 'WARN', fail: 'FAIL' } as const
 /** How long to wait for the daemon to report its settings. */
 const DAEMON_TIMEOUT_MS = 5000
 
-
 interface LocalDaemon extends RunningDaemon {
   readonly dataDirectory: string
   readonly tpm: InfoJson['SkeinTpm']

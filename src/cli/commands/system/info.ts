@@ -24,7 +24,6 @@ export const info: Command = {
   },
 }
 
-
 /**
  * Returns the output lines. The layout is Docker's, with extra lines that name the executor and the
  * load balancer and explain why each was chosen.

@@ -27,7 +27,6 @@ export const version: Command = {
   },
 }
 
-
 /** Replaces the Docker version, which the daemon reports for Docker clients, with Skein's own. */
 function withSkeinVersion(server: VersionJson): VersionJson {
   const { SkeinVersion: Version } = server

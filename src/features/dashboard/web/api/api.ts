@@ -1,7 +1,13 @@
 /** The browser's client for the dashboard's server. Reads are passed on to the node's API. */
 import type { Action, ActionResult } from '../../actions.ts'
 import { LineSplitter } from './line-splitter.ts'
-import { queryText, routeTarget, type RouteName, type RouteArguments, type Declared } from '../../../../http/skein-routes.ts'
+import {
+  queryText,
+  routeTarget,
+  type RouteName,
+  type RouteArguments,
+  type Declared,
+} from '../../../../http/skein-routes.ts'
 
 /** The server refused a request, or could not be reached. */
 export class RequestError extends Error {
@@ -53,10 +59,13 @@ export async function send(
 export type ApiPath<T> = string & { readonly response?: T }
 
 /** Returns the path and query of a request to a `/skein/` route. */
-export function routePath<Name extends RouteName>(name: Name, ...input: RouteArguments<Name>): ApiPath<Declared<Name, 'lines', Declared<Name, 'response'>>>
+export function routePath<Name extends RouteName>(
+  name: Name,
+  ...input: RouteArguments<Name>
+): ApiPath<Declared<Name, 'lines', Declared<Name, 'response'>>>
 export function routePath(name: string, input: object = {}): string {
   const { query = {} }: { readonly query?: Parameters<typeof queryText>[0] } = input
-return routeTarget(name, input)[1] + queryText(query)
+  return routeTarget(name, input)[1] + queryText(query)
 }
 
 export interface StreamHandlers<T> {

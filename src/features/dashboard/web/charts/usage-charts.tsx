@@ -42,7 +42,7 @@ function Usage({ query }: { readonly query: StatsQuery }): JSX.Element {
   const minutes = RANGE_MINUTES[range]
   const live = useLiveUsage(query)
   const path = routePath('GET /skein/stats/history', { query: { ...query, minutes: `${minutes}` } })
-const history = useResource(path, {
+  const history = useResource(path, {
     refreshMs: HISTORY_REFRESH_MS,
     // A node that returns brings its history with it.
     version: live.frame?.Warnings.length ?? 0,
@@ -89,8 +89,8 @@ function useLiveUsage(query: StatsQuery): LiveUsage {
   const { api } = useDashboard()
   const [live, setLive] = useState<LiveUsage>({ samples: [] })
   const path = routePath('GET /skein/stats', { query: { ...query, stream: '1' } })
-useStream(path, (retry) =>
-api.streamJson(path, {
+  useStream(path, (retry) =>
+    api.streamJson(path, {
       onData: (frame) => setLive(({ samples }) => ({ samples: withFrame(samples, frame), frame })),
       onEnd(error) {
         setLive((last) => ({ ...last, error: error?.message ?? 'the daemon has stopped' }))

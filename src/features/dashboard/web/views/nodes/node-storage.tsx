@@ -26,7 +26,7 @@ export function Storage({ node }: { readonly node: NodeSummary }): JSX.Element {
   const { source } = useSwarm()
   const canAsk = source.IsManager || node.ID === source.NodeID
   const path = routePath('GET /skein/nodes/{id}/storage', { parameters: { id: node.ID } })
-const resource = useResource(canAsk ? path : undefined, { refreshMs: REFRESH_MS })
+  const resource = useResource(canAsk ? path : undefined, { refreshMs: REFRESH_MS })
   const { data, timeMs = 0 } = resource
   // The last reading stays on screen while the node is unreachable: its disk may be the cause.
   const last = useRef<{ readonly storage: NodeStorage; readonly timeMs: number }>(undefined)

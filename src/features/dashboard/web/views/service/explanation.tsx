@@ -1,7 +1,11 @@
 /** `skein explain` for a service or a task: why it waits, where it can run, and what would help. */
 import type { JSX } from 'preact'
 import type { AutoscalingJson } from '../../../../../api/services/scaling-json.ts'
-import type { NodeVerdictJson, PlacementJson, WaitJson } from '../../../../../api/services/explain-json.ts'
+import type {
+  NodeVerdictJson,
+  PlacementJson,
+  WaitJson,
+} from '../../../../../api/services/explain-json.ts'
 import * as wording from '../../../../../api/services/explain-wording.ts'
 import { nameList } from '../../../../../base/wording.ts'
 import { commandLine } from '../../../actions.ts'

@@ -44,7 +44,7 @@ interface ChangesProps {
 
 export function Changes({ service, isReversed = false }: ChangesProps): JSX.Element {
   const path = routePath('GET /skein/services/{id}/last-update', { parameters: { id: service.ID } })
-const resource = useResource(path, { version: service.SpecVersion })
+  const resource = useResource(path, { version: service.SpecVersion })
   const title = service.HasPreviousSpec
     ? 'The previous version has the same settings'
     : 'This service has not been updated'

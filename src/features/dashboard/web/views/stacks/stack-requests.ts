@@ -14,8 +14,8 @@ function lost(cause?: unknown): never {
 }
 
 function pathFor({ name }: Draft, step: 'plan' | 'deploy', body: StackRequestJson): string {
-const parameters = { name: name.trim() }
-return `/api${routePath(`POST /skein/stacks/{name}/${step}`, { parameters, body })}`
+  const parameters = { name: name.trim() }
+  return `/api${routePath(`POST /skein/stacks/{name}/${step}`, { parameters, body })}`
 }
 
 export async function planStack(api: Pick<Api, 'request'>, draft: Draft): Promise<StackPlanJson> {

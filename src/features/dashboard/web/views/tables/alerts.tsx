@@ -54,7 +54,7 @@ function deliveryLabel({ LastError, Queued }: WebhookWithAlertsJson): StateLabel
 
 export function Alerts(): JSX.Element {
   const path = useManagerPath(routePath('GET /skein/alerts', { query: { alerts: '1' } }))
-const resource = useResource(path, { refreshMs: REFRESH_MS })
+  const resource = useResource(path, { refreshMs: REFRESH_MS })
   const empty = (
     <Empty title="There are no webhooks" command="skein alert add --webhook URL">
       Add one to receive alerts in Slack, ntfy, Alertmanager or your own service.

@@ -21,9 +21,7 @@ const COLUMNS: readonly Column<AuditEventJson>[] = [
 ]
 
 export function Audit(): JSX.Element {
-  const resource = useListing(useManagerPath(routePath('GET /skein/audit')),
-    EVENT_TYPES,
-  )
+  const resource = useListing(useManagerPath(routePath('GET /skein/audit')), EVENT_TYPES)
   return (
     <TablePage
       title="Audit log"

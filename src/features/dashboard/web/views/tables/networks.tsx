@@ -16,7 +16,6 @@ import {
 import type { ServiceJson } from '../../../../../api/services/service-json.ts'
 import type { NetworkJson } from '../../../../../api/networks/network-json.ts'
 
-
 export function Networks(): JSX.Element {
   const { Name: node } = useSwarm().source
   const isManager = useIsManager()

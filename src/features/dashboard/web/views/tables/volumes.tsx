@@ -17,8 +17,6 @@ import type { ContainerJson } from '../../../../../api/containers/container-list
 
 const SERVICE_LABEL = 'com.docker.swarm.service.name'
 
-
-
 export function Volumes(): JSX.Element {
   const { Name: node } = useSwarm().source
   // A volume's name may come from a template, so its users are found among containers, not specs.

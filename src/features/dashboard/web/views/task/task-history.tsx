@@ -19,8 +19,6 @@ import './task.css'
 
 const FETCH_REFRESH_MS = 1_000
 
-
-
 interface TaskHistoryProps {
   readonly task: TaskSummary
   readonly seen: readonly TaskSummary[]
