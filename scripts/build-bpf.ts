@@ -1,6 +1,6 @@
 /**
- * Compiles `native/bpf/trace.c` into `src/features/trace/bpf-object.ts`, which is committed so that nothing
- * else needs clang. Requires the packages clang, llvm and libbpf-dev.
+ * Compiles `native/bpf/trace.c` into `src/features/trace/bpf-object.ts`, which is committed so that
+ * nothing else needs clang. Requires the packages clang, llvm and libbpf-dev.
  */
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'

@@ -1,6 +1,6 @@
 // Generated from native/bpf/trace.c by `npm run build:bpf`. Do not edit.
 
-export const SOURCE_SHA256 = 'a0850b8fdd4eee4eda3cc4885aca35b231446a69d6d6f905ab3a11e82d2c0d74'
+export const SOURCE_SHA256 = '93bd1386283cdb3d10e202066e5acc9d5f0737c0e79bd12be71447c4cd5990b1'
 
 /** The ELF object, compressed with zlib and encoded in base64. */
 export const BPF_OBJECT = `
