@@ -1,6 +1,5 @@
 /**
  * The checks that a manager can request from any node before a step that cannot be undone.
- * Implemented by `daemon/adapters/node-checks/`.
  */
 
 /** The task that a slot would get on a node, with its service's current spec. */

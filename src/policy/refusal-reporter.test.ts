@@ -17,6 +17,7 @@ import type { Proposer } from '../store/transactions/transaction.ts'
 import { REPEAT_WINDOW_MS, RefusalReporter, TRACKED_MAX } from './refusal-reporter.ts'
 import type { Refusal } from './refusals.ts'
 import type { Violation } from './workload.ts'
+import { testLoops } from '../store/testing/loops.ts'
 
 const REPORT_INTERVAL_MS = 1000 / REPORT_RATE.perSecond
 
@@ -49,7 +50,8 @@ async function start(t: ExecutionContext) {
       return Promise.reject(new SwarmError('TIMED_OUT', 'no answer'))
     },
   }
-  const components = { proposer, clock, random: seededRandom(1), log: silentLogger }
+  const loops = testLoops({ store, clock })
+  const components = { proposer, loops, clock, random: seededRandom(1), log: silentLogger }
   const opened = new AsyncDisposableStack()
   opened.defer(() => rm(directory, { recursive: true }))
   t.teardown(() => opened.disposeAsync())

@@ -9,7 +9,6 @@ import { delay, wallTimeText, type Timer } from '../base/clock.ts'
 import { newIdentifier } from '../base/identifiers.ts'
 import { readJsonFile, writeJsonFile } from '../base/json-file.ts'
 import { LatestTask } from '../base/latest-task.ts'
-import { RetryLoop } from '../base/retry-loop.ts'
 import { TokenBuckets } from '../base/token-buckets.ts'
 import { truncate } from '../base/wording.ts'
 import {
@@ -24,6 +23,7 @@ import { fields, identifier, listOf } from '../store/transactions/shape.ts'
 import type { Proposer } from '../store/transactions/transaction.ts'
 import type { Refusal, Refusals } from './refusals.ts'
 import type { BaseComponents } from '../base/components.ts'
+import type { LoopHandle, Loops } from '../store/loops/loop.ts'
 
 /** The minimum time between two reports of one violation. */
 export const REPEAT_WINDOW_MS = 10 * 60_000
@@ -31,10 +31,11 @@ export const REPEAT_WINDOW_MS = 10 * 60_000
 /** Maximum number of distinct violations that a node tracks. Further ones are only counted. */
 export const TRACKED_MAX = 100
 
-const BACKOFF = { backoffMinMs: 1_000, backoffMaxMs: 30_000 }
+const BACKOFF = { minMs: 1_000, maxMs: 30_000 }
 
 export interface ReporterComponents extends BaseComponents {
   readonly proposer: Proposer
+  readonly loops: Loops
 }
 
 interface Unsent {
@@ -57,19 +58,21 @@ export class RefusalReporter implements Refusals {
   readonly #nodeId: string
   readonly #tracked = new Map<string, Tracked>()
   readonly #queue: Unsent[] = []
-  readonly #loop: RetryLoop
+  readonly #loop: LoopHandle
   readonly #saving: LatestTask<readonly Unsent[]>
-  readonly #closed = new AbortController()
   readonly #rate: TokenBuckets
+  #isClosed = false
   #dropped = 0
 
   private constructor(components: ReporterComponents, nodeId: string, path: string) {
     this.#components = components
     this.#nodeId = nodeId
     this.#rate = new TokenBuckets(components.clock, REPORT_RATE)
-    this.#loop = new RetryLoop(components, BACKOFF, {
-      isNeeded: () => this.#queue.length > 0,
-      attempt: (failures) => this.#send(failures),
+    this.#loop = components.loops.add({
+      name: 'policy violation reports',
+      runsOn: 'all',
+      backoff: BACKOFF,
+      load: ({ signal }) => ({ pass: () => this.#send(signal) }),
     })
     this.#saving = new LatestTask(
       (queue) => (queue.length > 0 ? writeJsonFile(path, queue) : rm(path, { force: true })),
@@ -82,19 +85,19 @@ export class RefusalReporter implements Refusals {
     components: ReporterComponents,
     { nodeId, path }: { readonly nodeId: string; readonly path: string },
   ): Promise<RefusalReporter> {
-    const reporter = new RefusalReporter(components, nodeId, path)
     const saved = await readJsonFile(path)
+    const reporter = new RefusalReporter(components, nodeId, path)
     if (unsentList(saved) !== undefined) return reporter
     for (const unsent of (saved as readonly Unsent[]).slice(0, TRACKED_MAX)) {
       reporter.#tracked.set(keyOf(unsent.report), {})
       reporter.#queue.push(unsent)
     }
-    reporter.#loop.schedule(0)
+    reporter.#loop.wake()
     return reporter
   }
 
   record(refusal: Refusal): void {
-    if (refusal.violations.length === 0 || this.#closed.signal.aborted) return
+    if (refusal.violations.length === 0 || this.#isClosed) return
     const report = buildReport(refusal, wallTimeText(this.#components.clock.wallMs()))
     const tracked = this.#tracked.get(keyOf(report))
     if (tracked !== undefined) {
@@ -108,9 +111,8 @@ export class RefusalReporter implements Refusals {
 
   /** Saves the unsent reports and the counts for the next daemon. */
   async close(): Promise<void> {
-    this.#loop.stop()
-    this.#closed.abort()
-    await this.#loop.settled()
+    this.#isClosed = true
+    await this.#loop[Symbol.asyncDispose]()
     for (const { repeats, timer } of this.#tracked.values()) {
       timer?.cancel()
       if (repeats !== undefined && this.#queue.length < TRACKED_MAX) this.#enqueue(repeats)
@@ -139,37 +141,31 @@ export class RefusalReporter implements Refusals {
     this.#tracked.set(keyOf(report), {})
     this.#queue.push({ requestId: newIdentifier(this.#components.random), report })
     this.#saving.request(this.#queue)
-    if (this.#queue.length === 1) this.#loop.restart(0)
+    if (this.#queue.length === 1) this.#loop.wake()
   }
 
-  async #send(failures: number): Promise<void> {
-    const { proposer, log } = this.#components
-    const { signal } = this.#closed
-    try {
-      for (let next = this.#queue[0]; next !== undefined; next = this.#queue[0]) {
-        await this.#pace()
-        const { requestId } = next
-        const dropped = this.#dropped
-        const report = { ...next.report, dropped: next.report.dropped + dropped }
-        const action = { type: 'reportViolation', nodeId: this.#nodeId, report } as const
-        await proposer.propose([action], { requestId, signal })
-        this.#dropped -= dropped
-        this.#queue.shift()
-        this.#saving.request(this.#queue)
-        this.#openWindow(keyOf(report))
-      }
-    } catch (error) {
-      if (signal.aborted || failures > 0) return
-      log.warn({ err: error }, 'cannot record a policy violation yet; retrying')
+  async #send(signal: AbortSignal): Promise<void> {
+    const { proposer } = this.#components
+    for (let next = this.#queue[0]; next !== undefined; next = this.#queue[0]) {
+      await this.#pace(signal)
+      const { requestId } = next
+      const dropped = this.#dropped
+      const report = { ...next.report, dropped: next.report.dropped + dropped }
+      const action = { type: 'reportViolation', nodeId: this.#nodeId, report } as const
+      await proposer.propose([action], { requestId, signal })
+      this.#dropped -= dropped
+      this.#queue.shift()
+      this.#saving.request(this.#queue)
+      this.#openWindow(keyOf(report))
     }
   }
 
   /** Waits until the rate limit allows another report. */
-  async #pace(): Promise<void> {
+  async #pace(signal: AbortSignal): Promise<void> {
     for (;;) {
       const seconds = this.#rate.take(this.#nodeId)
       if (seconds === 0) return
-      await delay(this.#components.clock, seconds * 1000, this.#closed.signal)
+      await delay(this.#components.clock, seconds * 1000, signal)
     }
   }
 

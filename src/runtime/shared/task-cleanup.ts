@@ -17,7 +17,7 @@ export const HEALTH_LOG_FILE = 'health.json'
 /** Names the runtime of a task that does not use the built-in one; see `classes/runtimes.ts`. */
 export const RUNTIME_FILE = 'runtime.json'
 
-/** Holds the task's socket. `spiffe/workload/` creates it before the task is prepared. */
+/** Holds the task's socket. A task hook creates it before the task is prepared. */
 export const WORKLOAD_API_DIRECTORY = 'workload-api'
 
 /**
