@@ -1,6 +1,6 @@
 /** Lists the HTTP routes that the API socket serves. */
 import { once } from 'node:events'
-import { globSync } from 'node:fs'
+import { existsSync } from 'node:fs'
 import { request, type IncomingMessage } from 'node:http'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
@@ -13,20 +13,33 @@ interface RouteTable {
   allRoutes(components: unknown): Routes | Promise<Routes>
 }
 
-/**
- * Reads the route table from a release's source, because a daemon cannot list its routes. Only
- * `record.ts` needs this; the test takes the routes from the recorded surfaces.
- */
+interface Feature {
+  readonly routes?: readonly { load(): Promise<(components: unknown) => Routes> }[]
+}
+
+/** Reads the route table from a release's source, because a daemon cannot list its routes. */
 export async function readRouteTable(root: string): Promise<string[]> {
-  const [path] = globSync(join(root, 'src/api/**/routes.ts'))
-  if (path === undefined) throw new Error(`${root}: src/api has no routes.ts`)
-  const table = (await import(pathToFileURL(path).href)) as RouteTable
+  const table = (await import(pathToFileURL(join(root, 'src/api/routes.ts')).href)) as RouteTable
   // `allRoutes` only passes the components around and never uses a value that they return, so a
   // stub that accepts any property access or call is enough.
-  const stub: unknown = new Proxy(() => {}, { get: () => stub, apply: () => stub })
-  const routes = (await table.allRoutes(stub)).map(({ method, pattern }) => `${method} ${pattern}`)
+  const stub: unknown = new Proxy(() => {}, {
+    get: (_, name) => (name === 'features' ? [] : stub),
+    apply: () => stub,
+  })
+  const all = [...(await table.allRoutes(stub)), ...(await readFeatureRoutes(root, stub))]
+  const routes = all.map(({ method, pattern }) => `${method} ${pattern}`)
   // Catch-all routes exist only to answer "not implemented".
   return routes.filter((route) => !route.includes('{rest*}'))
+}
+
+/** `allRoutes` would give each feature a copy of the stub, which has no properties. */
+async function readFeatureRoutes(root: string, stub: unknown): Promise<Routes> {
+  const list = pathToFileURL(join(root, 'src/daemon/features.ts'))
+  // Earlier releases have all their routes in one table.
+  if (!existsSync(list)) return []
+  const features = (await import(list.href)) as Readonly<Record<string, Feature>>
+  const groups = Object.values(features).flatMap(({ routes = [] }) => routes)
+  return (await Promise.all(groups.map((group) => group.load()))).flatMap((create) => create(stub))
 }
 
 /** Returns the routes among `candidates` that the daemon implements. */

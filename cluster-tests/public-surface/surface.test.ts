@@ -5,6 +5,7 @@ import { basename, join } from 'node:path'
 import test from 'ava'
 import { ROOT } from '../../scripts/daemon-process.ts'
 import { describeRaft } from './raft-exports.ts'
+import { readRouteTable } from './routes.ts'
 import { RECORDS_DIRECTORY, observeProgram, type Surface } from './surface.ts'
 
 /** The descriptions of raft-ts's metrics have literal types, but their wording may change. */
@@ -47,6 +48,12 @@ test('the CLI and the daemon offer everything that earlier releases did', async 
   const current = await observeProgram(ROOT, routes)
   const missing = records.flatMap(({ release, surface }) => findMissing(release, surface, current))
   t.deepEqual(missing, [], 'these parts of the public surface are missing')
+})
+
+test('the route table that a new record starts from has every recorded route', async (t) => {
+  const current = { routes: await readRouteTable(ROOT) }
+  const missing = records.flatMap(({ release, surface }) => findMissing(release, surface, current))
+  t.deepEqual(missing, [])
 })
 
 for (const { release, surface } of records) {
