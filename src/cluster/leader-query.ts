@@ -1,5 +1,4 @@
 /** Lets a manager ask for something that only the leader knows, because it is not stored. */
-import * as z from 'zod'
 import { SwarmError, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import type { Mesh } from '../mesh/ports.ts'
@@ -20,31 +19,12 @@ interface Query<Response, Request> {
   readonly answer: (request: NoInfer<Request>) => NoInfer<Response> | undefined
 }
 
-interface NamedQuery<T> {
-  readonly method: string
-  readonly answer: (body: unknown) => T | undefined
-  readonly decode: (reply: unknown) => T | undefined
-}
-
-function declare<T, Request>({ method: name, answer, decode }: NamedQuery<T>): Query<T, Request> {
-  const response = () => z.custom<T>((reply) => decode(reply) !== undefined)
-  return {
-    method: { name, callers: 'managers', request: () => z.custom<Request>(), response },
-    answer,
-  }
-}
-
 export class LeaderQuery<Response, Request = unknown> {
   readonly #components: QueryComponents
   readonly #nodeId: string
   readonly #query: Query<Response, Request>
 
-  constructor(
-    components: QueryComponents,
-    nodeId: string,
-    given: Query<Response, Request> | NamedQuery<Response>,
-  ) {
-    const query = 'decode' in given ? declare<Response, Request>(given) : given
+  constructor(components: QueryComponents, nodeId: string, query: Query<Response, Request>) {
     this.#components = components
     this.#nodeId = nodeId
     this.#query = query

@@ -231,11 +231,10 @@ class NodeMesh implements MeshHost {
 
   async request<Request, Response>(
     nodeId: string,
-    named: MeshMethod<Request, Response> | string,
+    method: MeshMethod<Request, Response>,
     request: Sent<Request>,
     options: RequestOptions = {},
   ): Promise<Response> {
-    const method = declared(named)
     return this.#withSession(nodeId, options, async ({ control }, remaining) => {
       if (control === undefined) throw unreachableError(nodeId)
       return control.request(method, request, remaining)
@@ -266,21 +265,20 @@ class NodeMesh implements MeshHost {
   }
 
   handle<Request, Response>(
-    named: MeshMethod<Request, Response> | string,
+    method: MeshMethod<Request, Response>,
     handler: MethodHandler<Request, Response>,
   ): void {
-    const method = declared(named)
     assert(!this.#handlers.has(method.name), `method "${method.name}" already has a handler`)
+    this.#logMethod(method)
     this.#handlers.set(method.name, guarded(method, this.#isManager, handler))
   }
 
   async openStream<Header>(
     nodeId: string,
-    named: MeshStream<Header> | string,
+    method: MeshStream<Header>,
     header: Sent<Header>,
     options: RequestOptions = {},
   ): Promise<Duplex> {
-    const method = declared(named)
     return this.#withSession(nodeId, options, (session, remaining) =>
       this.#openStreamOn(session, { method: method.name, header }, remaining),
     )
@@ -318,12 +316,20 @@ class NodeMesh implements MeshHost {
   }
 
   handleStream<Header>(
-    named: MeshStream<Header> | string,
+    method: MeshStream<Header>,
     handler: (header: Header, stream: Duplex) => Promise<void>,
   ): void {
-    const method = declared(named)
     assert(!this.#streamHandlers.has(method.name), `stream "${method.name}" already has a handler`)
+    this.#logMethod(method)
     this.#streamHandlers.set(method.name, guarded(method, this.#isManager, handler))
+  }
+
+  /** `cluster-tests/security/mesh-methods.test.ts` finds a daemon's methods by this message. */
+  #logMethod(method: MeshMethod | MeshStream): void {
+    const isStream = 'header' in method
+    const readsBody = (isStream ? method.header : method.request) !== ignored
+    const fields = { method: method.name, callers: method.callers, isStream, readsBody }
+    this.#log.debug(fields, 'serving a mesh method')
   }
 
   measure(nodeId: string): LinkStats | undefined {
@@ -427,12 +433,6 @@ class NodeMesh implements MeshHost {
     void session.trackDuplex(duplex.closed())
     return duplex
   }
-}
-
-/** Treats a bare name as a method that checks its own callers and bodies. */
-export function declared<T extends object>(name: T | string): T {
-  if (typeof name !== 'string') return name
-  return { name, callers: 'members', request: ignored, response: ignored, header: ignored } as T
 }
 
 function notMember(): SwarmError {
