@@ -19,6 +19,7 @@ import {
   writeTo,
 } from '../src/store/testing/fixtures.ts'
 import * as features from '../src/daemon/features.ts'
+import { STAND_INS } from '../src/api/testing/stand-ins.ts'
 
 const RUNS = 50
 const REPLICAS = 50
@@ -62,6 +63,7 @@ function sourcesOf(store: Store): ProblemSources {
       reachability: () => 'reachable',
     },
     features: Object.values(features),
+    pullPolicy: STAND_INS.pullPolicy,
     clock: systemClock,
     context: () => ({ store }),
     describe: () => nodeDraft('n0').description,

@@ -55,6 +55,20 @@ export interface RegistryEndpoint {
   password(user: string, options: { readonly isNew: boolean }): Promise<string>
 }
 
+/** The daemon's settings that `GET /info` reports. */
+export interface DaemonSettings {
+  /** Bandwidth limits for image transfers, as the operator specified them. */
+  readonly imageRates: readonly string[]
+  /** URLs of the registry mirrors to try before Docker Hub. */
+  readonly registryMirrors: readonly string[]
+  /** The hosts and networks given to `--insecure-registry`. */
+  readonly insecureRegistries: readonly string[]
+  /** The daemon's proxy variables, without credentials. */
+  readonly proxies: Readonly<Record<'http' | 'https' | 'exempt', string>>
+  /** Whether the daemon runs with `--offline`. */
+  readonly isOffline: boolean
+}
+
 /** Dependencies of the API server. */
 export interface ApiComponents {
   readonly features: readonly ApiFeature[]
@@ -68,73 +82,54 @@ export interface ApiComponents {
   readonly events: EventLog
   readonly images: Images
   readonly volumes: NodeVolumes
-  /** If omitted, volumes cannot be backed up. */
-  readonly volumeFiles?: VolumeFiles
-  /** If omitted, `tag`, `inspect`, `history`, `save` and `prune` return 501. */
-  readonly imageCommands?: ImageCommands
-  /** If omitted, posting a stack file returns 501. */
-  readonly stacks?: Stacks
-  /** If omitted, `pull` returns 501. */
-  readonly registries?: RegistryImages
+  readonly volumeFiles: VolumeFiles
+  readonly imageCommands: ImageCommands
+  readonly stacks: Stacks
+  readonly registries: RegistryImages
   /** Undefined if the registry endpoint is disabled. */
   readonly registryEndpoint?: RegistryEndpoint | undefined
-  /** If omitted, `stats` for the whole swarm returns 501. */
-  readonly usage?: SwarmUsage
+  readonly usage: SwarmUsage
   /** Loads the reader of the nodes' links and storage. The result is undefined outside a swarm. */
-  readonly survey?: () => Promise<NodeSurvey | undefined>
+  readonly survey: () => Promise<NodeSurvey | undefined>
   /** Records policy violations in the audit log. A dry run has none. */
   readonly refusals?: Refusals | undefined
-  /** If omitted, the log endpoints return 501. */
-  readonly logs?: LogReader
+  readonly logs: LogReader
   /** Describes this node. Works outside a swarm too. */
   describe(): NodeDescription
   readonly containers: NodeContainers
-  /** If omitted, this node runs only service containers. */
-  readonly lifecycle?: ContainerLifecycle
-  /** Node-local networks. If omitted, only swarm networks exist. */
-  readonly localNetworks?: LocalNetworks | undefined
-  /** If omitted, `exec`, `attach`, `stats` and similar endpoints return 501. */
-  readonly operations?: ContainerOperations
-  /** If omitted, containers are described from their specs alone and have no size. */
-  readonly inspector?: ContainerInspector
-  /** If omitted, only containers on this node are accessible. */
+  readonly lifecycle: ContainerLifecycle
+  readonly localNetworks: LocalNetworks
+  readonly operations: ContainerOperations
+  readonly inspector: ContainerInspector
+  /** The server for relayed requests has none, because it serves only this node. */
   readonly remoteContainers?: RemoteContainers
-  /**
-   * Stops the container of a task on this node; the task's service decides what happens next. If
-   * omitted, tasks can be stopped only through their services.
-   */
-  readonly stopTask?: (taskId: string, options: StopOptions) => Promise<void>
+  /** Stops the container of a task on this node; the task's service decides what happens next. */
+  readonly stopTask: (taskId: string, options: StopOptions) => Promise<void>
   /** Returns human-readable descriptions of this node's network problems. */
-  networkProblems?(): readonly string[]
+  networkProblems(): readonly string[]
   /** Returns those problems without the notes about paths that work but are slow. */
-  networkFaults?(): readonly string[]
+  networkFaults(): readonly string[]
   /** Returns the path from containers on this node to those on another, with the reason for it. */
-  overlayPathTo?(nodeId: string): OverlayPathReport | undefined
+  overlayPathTo(nodeId: string): OverlayPathReport | undefined
   /**
    * Describes what the keeper keeps running while the daemon is down, and the reason for any
    * limitation.
    */
-  readonly keeper?: { readonly state: string; readonly reason?: string }
-  /** Bandwidth limits for image transfers, as the operator specified them. */
-  readonly imageRates?: readonly string[]
-  /** URLs of the registry mirrors to try before Docker Hub. */
-  readonly registryMirrors?: readonly string[]
-  /** The hosts and networks given to `--insecure-registry`. */
-  readonly insecureRegistries?: readonly string[]
-  /** The daemon's proxy variables, without credentials. */
-  readonly proxies?: Readonly<Record<'http' | 'https' | 'exempt', string>>
-  /** Whether the daemon runs with `--offline`. */
-  readonly isOffline?: boolean
-  /** If omitted, no image name counts as local to the swarm. */
-  readonly pullPolicy?: ImagePullPolicy
+  readonly keeper: { readonly state: string; readonly reason?: string }
+  readonly settings: DaemonSettings
+  readonly pullPolicy: ImagePullPolicy
   /**
    * Identifies the user behind a connection. If omitted, anyone who can connect has full access.
    */
   readonly callers?: Callers | undefined
-  /** Connects to this API from inside the daemon, on behalf of `caller`. The server provides it. */
-  readonly connect?: (caller: Caller) => Duplex
   readonly dataDirectory: string
   readonly clock: Clock
   readonly random: Random
   readonly log: Logger
+}
+
+/** The components that the server passes to its routes. */
+export interface RouteComponents extends ApiComponents {
+  /** Connects to this API from inside the daemon, on behalf of `caller`. */
+  readonly connect: (caller: Caller) => Duplex
 }

@@ -3,14 +3,14 @@ import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import type { Caller } from '../http/callers.ts'
 import type { Route } from '../http/router.ts'
-import type { ApiComponents } from './ports.ts'
+import type { RouteComponents } from './ports.ts'
 import { RouteTable, allRoutes, apiRoutes } from './routes.ts'
 import { send } from './testing/client.ts'
 import { startFixture } from './testing/fixture.ts'
 import { READER_ROUTES } from './testing/reader-routes.ts'
 
 interface RouteFixture {
-  readonly components: ApiComponents
+  readonly components: RouteComponents
   readonly routes: readonly Route[]
   /** Calls a route with placeholders for its parameters; returns the HTTP status. */
   readonly statusOf: (route: Pick<Route, 'method' | 'pattern'>) => Promise<number>
@@ -20,17 +20,12 @@ function examplePath(pattern: string): string {
   return pattern.replaceAll(/\{\w+\}/g, 'x').replaceAll(/\{\w+\*\}/g, 'x/y/z')
 }
 
-/** Starts a server that has every optional route and grants all callers the given access level. */
+/** Starts a server that grants all callers the given access level. */
 async function startRouteFixture(
   t: ExecutionContext,
   access: Caller['access'],
 ): Promise<RouteFixture> {
-  // The routes exist only if these components are present. A rejected request never uses them.
-  const unused = {} as never
   const fixture = await startFixture({
-    operations: unused,
-    lifecycle: unused,
-    volumeFiles: unused,
     callers: { identify: () => ({ user: 'ann', access }) },
   })
   t.teardown(() => fixture.close())

@@ -5,10 +5,10 @@
 import { Lazy } from '../base/lazy.ts'
 import { withDataKey } from './access/data-key.ts'
 import { Router, type Match, type Route } from '../http/router.ts'
-import type { ApiComponents } from './ports.ts'
+import type { ApiComponents, RouteComponents } from './ports.ts'
 import type { ApiFeature, RouteGroup } from './feature.ts'
 
-export type ApiRouteGroup = RouteGroup<ApiComponents>
+export type ApiRouteGroup = RouteGroup<RouteComponents>
 
 /** The container list and the operations on one container, which managers relay to other nodes. */
 const CONTAINER_ROUTES: readonly ApiRouteGroup[] = [
@@ -188,7 +188,10 @@ export function relayedRoutes({ features }: ApiComponents): readonly ApiRouteGro
   return [...CONTAINER_ROUTES, ...VOLUME_ROUTES, ...relayed]
 }
 
-function featureRoutes({ routes = [], components: own }: ApiFeature): ApiRouteGroup[] {
+export function featureRoutes({
+  routes = [],
+  components: own,
+}: ApiFeature): RouteGroup<ApiComponents>[] {
   return routes.map((group) => ({
     ...group,
     load: async () => {
@@ -203,7 +206,7 @@ function featureRoutes({ routes = [], components: own }: ApiFeature): ApiRouteGr
 export class RouteTable {
   readonly #groups: readonly (Pick<ApiRouteGroup, 'areas'> & { readonly router: Lazy<Router> })[]
 
-  constructor(components: ApiComponents, groups: readonly ApiRouteGroup[]) {
+  constructor(components: RouteComponents, groups: readonly ApiRouteGroup[]) {
     this.#groups = groups.map((group) => ({
       ...group,
       router: new Lazy(async () => new Router(await loadGroup(components, group))),
@@ -222,14 +225,14 @@ export class RouteTable {
 }
 
 /** Loads every endpoint of the API. */
-export async function allRoutes(components: ApiComponents): Promise<readonly Route[]> {
+export async function allRoutes(components: RouteComponents): Promise<readonly Route[]> {
   return (
     await Promise.all(apiRoutes(components).map((group) => loadGroup(components, group)))
   ).flat()
 }
 
 async function loadGroup(
-  components: ApiComponents,
+  components: RouteComponents,
   group: ApiRouteGroup,
 ): Promise<readonly Route[]> {
   const routes = (await group.load())(components)

@@ -7,6 +7,7 @@ import type { ImageCommands, ImageDetails } from '../image/ports.ts'
 import { deriveIpv6Prefix } from '../store/ipv6.ts'
 import { makeDualStack } from './testing/dual-stack.ts'
 import { DESCRIPTION, startFixture, type ApiFixture } from './testing/fixture.ts'
+import { STAND_INS } from './testing/stand-ins.ts'
 import { send } from './testing/client.ts'
 import { startManagerFixture, createService } from './testing/manager-steps.ts'
 
@@ -42,12 +43,12 @@ test('unimplemented endpoints return 501, and unknown paths return 404', async (
   t.teardown(() => fixture.close())
   const unimplemented = await send(fixture.socketPath, {
     method: 'POST',
-    path: '/containers/create',
+    path: '/plugins/create',
   })
   t.is(unimplemented.status, 501)
   t.regex(
     unimplemented.text,
-    /does not implement this part of Docker's API: POST \/containers\/create/,
+    /does not implement this part of Docker's API: POST \/plugins\/create/,
   )
   t.is((await send(fixture.socketPath, { path: '/nonsense' })).status, 404)
 })
@@ -106,8 +107,11 @@ test('network problems on the node appear as warnings in info', async (t) => {
 
 test('info lists the proxies and insecure registries', async (t) => {
   const fixture = await startFixture({
-    insecureRegistries: ['nas:5000', '10.0.0.0/8'],
-    proxies: { http: '', https: 'http://proxy:3128', exempt: 'nas' },
+    settings: {
+      ...STAND_INS.settings,
+      insecureRegistries: ['nas:5000', '10.0.0.0/8'],
+      proxies: { http: '', https: 'http://proxy:3128', exempt: 'nas' },
+    },
   })
   t.teardown(() => fixture.close())
   t.like((await send(fixture.socketPath, { path: '/info' })).json(), {

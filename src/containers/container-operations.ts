@@ -121,7 +121,6 @@ export class NodeContainerOperations implements ContainerOperations {
     return isFrozen ? pauses.pause(directory, onChange) : pauses.unpause(directory, onChange)
   }
 
-  /** Keeps a container paused for a backup until the result is disposed of. */
   pauseTemporarily(container: NodeContainer): Promise<AsyncDisposable> {
     return this.#components.pauses.pauseTemporarily(
       this.#directory(container),

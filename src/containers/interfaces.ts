@@ -86,6 +86,8 @@ export interface ContainerOperations {
    * @throws FAILED_PRECONDITION if the container was paused by a volume backup and not by a user
    */
   setPaused(container: NodeContainer, isFrozen: boolean): Promise<boolean>
+  /** Keeps a container paused for a backup until the result is disposed of. */
+  pauseTemporarily(container: NodeContainer): Promise<AsyncDisposable>
   isFrozen(container: NodeContainer): Promise<boolean>
   /** Lists the container's processes by running ps(1) with the given arguments. */
   processes(

@@ -1,14 +1,13 @@
 /** Pauses the containers that use some volumes, so that a backup or a copy sees one moment. */
 import { stateOf } from './container-state.ts'
-import type { NodeContainer, NodeContainers } from './interfaces.ts'
+import type { ContainerOperations, NodeContainer, NodeContainers } from './interfaces.ts'
 import { SwarmError, isSwarmError } from '../base/errors.ts'
 import type { NodeVolumes } from '../store/specs/local-volume.ts'
-import type { NodeContainerOperations } from './container-operations.ts'
 
 export interface VolumePauseComponents {
   readonly volumes: Pick<NodeVolumes, 'users'>
   readonly containers: Pick<NodeContainers, 'list'>
-  readonly operations: Pick<NodeContainerOperations, 'pauseTemporarily' | 'isFrozen'>
+  readonly operations: Pick<ContainerOperations, 'pauseTemporarily' | 'isFrozen'>
 }
 
 export class VolumePauses {

@@ -7,8 +7,6 @@ import type { Caller } from '../http/callers.ts'
 import type { ApiDeclarations, ApiParts } from '../api/feature.ts'
 import type { ApiComponents } from '../api/ports.ts'
 import type { FormatLimit } from '../cluster/upgrade/format-limit.ts'
-import type { NodeContainerOperations } from '../containers/container-operations.ts'
-import type { SwarmUsage } from '../monitoring/usage/interfaces.ts'
 import type { MemberHooks } from './member-hooks.ts'
 import type { RunningNode } from './wiring/swarm.ts'
 import type { Startup } from './wiring/startup.ts'
@@ -21,10 +19,7 @@ export interface Feature<Own extends object = object> extends ApiDeclarations<Ap
 
 /** The core of the daemon, as a feature sees it. */
 export interface FeatureNode extends Omit<Startup, 'refs'>, RunningNode {
-  readonly api: ApiComponents & {
-    readonly operations: NodeContainerOperations
-    readonly usage: SwarmUsage
-  }
+  readonly api: ApiComponents
   readonly whileMember: MemberHooks['whileMember']
   readonly addTaskHook: MemberHooks['addTaskHook']
 }

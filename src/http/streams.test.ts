@@ -2,6 +2,7 @@
 import { once } from 'node:events'
 import { text as wholeText } from 'node:stream/consumers'
 import test from 'ava'
+import { SwarmError } from '../base/errors.ts'
 import { startFixture } from '../api/testing/fixture.ts'
 import { parseDetachKeys, withoutDetachKeys } from '../api/containers/detach-keys.ts'
 import type { LogRecord } from '../logs/interfaces.ts'
@@ -103,11 +104,15 @@ test('logs are framed as Docker does, with details after the timestamp', async (
   t.is(neither.status, 400)
 })
 
-test('log requests return 501 if the node has no log reader', async (t) => {
-  const fixture = await startManagerFixture()
+test('a log request fails with the status of the error that the reader throws', async (t) => {
+  const read = (): never => {
+    throw new SwarmError('NOT_SWARM_MEMBER', 'logs: this node is not part of a swarm')
+  }
+  const fixture = await startFixture({ logs: { read } })
   t.teardown(() => fixture.close())
+  await send(fixture.socketPath, { method: 'POST', path: '/swarm/init', body: {} })
   await createService(fixture, { Name: 's' })
-  t.is((await send(fixture.socketPath, { path: '/services/s/logs?stdout=1' })).status, 501)
+  t.is((await send(fixture.socketPath, { path: '/services/s/logs?stdout=1' })).status, 503)
 })
 
 test('a client that disconnects aborts its request', async (t) => {

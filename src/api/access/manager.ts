@@ -13,11 +13,13 @@ import type { SwarmContext } from '../../cluster/interfaces.ts'
 import type { ApiRequest } from '../../http/request.ts'
 import { NOT_IN_SWARM_TEXT, WORKER_TEXT } from '../../http/status.ts'
 
+export type ManagerComponents = Pick<ApiComponents, 'swarm' | 'context'>
+
 /**
  * Returns the replica for reading.
  * @throws NOT_MANAGER, or the error that keeps this node from participating
  */
-export function requireManager(components: ApiComponents): Omit<SwarmContext, 'proposer'> {
+export function requireManager(components: ManagerComponents): Omit<SwarmContext, 'proposer'> {
   return managerContext(components)
 }
 
@@ -39,7 +41,7 @@ export interface Writer {
 
 /** Returns a writer for the request. @throws as {@link requireManager} */
 export function requireWriter(
-  components: ApiComponents,
+  components: ManagerComponents,
   request: ApiRequest,
   options: Pick<ProposeOptions, 'minimumFormat'> = {},
 ): Writer {
@@ -64,7 +66,7 @@ export function requireWriter(
   }
 }
 
-function managerContext(components: ApiComponents): SwarmContext {
+function managerContext(components: ManagerComponents): SwarmContext {
   const context = components.context()
   const { failure, controlAvailable } = components.swarm.status()
   if (failure !== undefined) throw failure

@@ -24,7 +24,7 @@ export async function findImageUser(
 ): Promise<string | undefined> {
   const { Image, User } = TaskTemplate.ContainerSpec
   if (User) return undefined
-  const local = await components.imageCommands?.inspect(Image)
+  const local = await components.imageCommands.inspect(Image)
   if (local !== undefined) return local.config.User ?? ''
   const { store, nodeId } = requireManager(components)
   const task = store

@@ -22,6 +22,7 @@ import { COALESCE_MS, POLL_MS, changeStreams, type FeedComponents } from './chan
 import { HEARTBEAT_MS, type ChangeFrame } from './change-json.ts'
 import { shortImage } from './summaries.ts'
 import { EVENTS_MAX, MISSED_REMOVALS_MAX, RESET_HISTORY_MAX } from './subscriber.ts'
+import { STAND_INS } from '../testing/stand-ins.ts'
 
 const CONTAINER = { id: 'container', pid: 1 }
 
@@ -38,6 +39,7 @@ class TestNode {
   commitListenerCount = 0
   readonly components: FeedComponents = {
     features: [],
+    pullPolicy: STAND_INS.pullPolicy,
     swarm: {
       status: () => ({
         state: 'active',

@@ -30,9 +30,10 @@ interface AttachComponents {
   readonly events: EventSink
 }
 
-export function attachRoutes(components: ApiComponents): readonly Route[] {
+export function attachRoutes(
+  components: Pick<ApiComponents, 'containers' | 'operations' | 'events'>,
+): readonly Route[] {
   const { operations, containers, events } = components
-  if (operations === undefined) return []
   const find = (request: ApiRequest): NodeContainer => containers.find(parameter(request, 'name'))
   const dependencies = { operations, events, clients: new AttachedClients() }
   return [

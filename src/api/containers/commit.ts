@@ -11,9 +11,9 @@ import { auditContainerRequest } from '../access/audit-event.ts'
 import { decode } from '../../http/decode.ts'
 import { errorJson, json, type Reply } from '../../http/reply.ts'
 import { flag, jsonBody, readBody, type ApiRequest } from '../../http/request.ts'
-import { requireImageCommands, targetName } from '../images/image-routes.ts'
+import { targetName } from '../images/image-routes.ts'
 import type { ApiComponents } from '../ports.ts'
-import type { ContainerOperations, NodeContainer } from '../../containers/interfaces.ts'
+import type { NodeContainer } from '../../containers/interfaces.ts'
 import type { RemoteContainers } from '../../containers/remote-containers.ts'
 import { containerBody, type ContainerBody } from './schemas/container-body.ts'
 import { isEmpty } from '../../base/json.ts'
@@ -22,11 +22,7 @@ import { containerEvent } from '../../containers/local-events.ts'
 const remoteReply = z.object({ Id: z.string().optional(), message: z.string().optional() })
 
 /** `POST /commit`. The optional body overrides the container's settings. */
-export async function commit(
-  components: ApiComponents,
-  operations: ContainerOperations,
-  request: ApiRequest,
-): Promise<Reply> {
+export async function commit(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const { query, signal, requester } = request
   const reference = query.get('container') ?? ''
   const body = decode(containerBody, (await jsonBody(request)) ?? {})
@@ -37,8 +33,8 @@ export async function commit(
   const pause = !query.has('pause') || flag(request, 'pause')
   const name = targetName(request)
   const comment = query.get('comment') ?? ''
-  await using layer = await operations.openLayer(target, { pause })
-  const { id, notes } = await requireImageCommands(components).commit(layer.tar, {
+  await using layer = await components.operations.openLayer(target, { pause })
+  const { id, notes } = await components.imageCommands.commit(layer.tar, {
     base: layer.image,
     settings: [containerSettings(target), toImageSettings(body)],
     changes: query.getAll('changes'),
@@ -99,7 +95,7 @@ async function commitRemotely(
   if (imageId === undefined) return errorJson(reply.status, message)
   await components.images.ensure(imageId, { signal })
   const name = targetName(request)
-  const commands = requireImageCommands(components)
+  const commands = components.imageCommands
   return committed(imageId, name === '' ? [] : await commands.tag(imageId, name, requester))
 }
 

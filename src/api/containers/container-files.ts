@@ -1,12 +1,7 @@
 /** Implements `docker cp` in both directions and `docker export`, and routes `docker commit`. */
 import { wallTimeText } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
-import type { EventSink } from '../../base/event-log.ts'
-import type {
-  ContainerFile,
-  ContainerOperations,
-  NodeContainer,
-} from '../../containers/interfaces.ts'
+import type { ContainerFile, NodeContainer } from '../../containers/interfaces.ts'
 import type { ApiComponents } from '../ports.ts'
 import { empty, type Reply } from '../../http/reply.ts'
 import { flag, parameter, type ApiRequest } from '../../http/request.ts'
@@ -21,11 +16,10 @@ const TAR = 'application/x-tar'
  */
 export function containerFileRoutes(components: ApiComponents): readonly Route[] {
   const { operations, containers, events } = components
-  if (operations === undefined) return []
   const find = (request: ApiRequest): NodeContainer => containers.find(parameter(request, 'name'))
   return [
     route('GET', '/containers/{name}/archive', 'change', (request) =>
-      copyOut({ operations, events }, find(request), request),
+      copyOut(components, find(request), request),
     ),
     route('PUT', '/containers/{name}/archive', 'change', async (request) => {
       const container = find(request)
@@ -45,13 +39,13 @@ export function containerFileRoutes(components: ApiComponents): readonly Route[]
     }),
     route('POST', '/commit', 'change', async (request) => {
       const { commit } = await import('./commit.ts')
-      return await commit(components, operations, request)
+      return await commit(components, request)
     }),
   ]
 }
 
 async function copyOut(
-  { operations, events }: { readonly operations: ContainerOperations; readonly events: EventSink },
+  { operations, events }: ApiComponents,
   container: NodeContainer,
   request: ApiRequest,
 ): Promise<Reply> {

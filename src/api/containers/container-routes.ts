@@ -44,10 +44,10 @@ async function list(components: ApiComponents, request: ApiRequest): Promise<Rep
 async function inspect(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const { apiVersion } = request
   const container = components.containers.find(parameter(request, 'name'))
-  const [image, details = {}, isPaused = false] = await Promise.all([
+  const [image, details, isPaused] = await Promise.all([
     inspectImage(components, imageReference(container)),
-    components.inspector?.details(container),
-    components.operations?.isFrozen(container),
+    components.inspector.details(container),
+    components.operations.isFrozen(container),
   ])
   return json({
     ...containerInspectJson(components, container, { image, details, isPaused, apiVersion }),
@@ -76,7 +76,7 @@ export function listContainers(
       const { Image: requested } = container.task.spec.ContainerSpec
       const image = await lookUp(imageReference(container))
       const hasMoved = image !== undefined && (await lookUp(requested))?.id !== image.id
-      const isPaused = (await components.operations?.isFrozen(container)) ?? false
+      const isPaused = await components.operations.isFrozen(container)
       return { ...container, image, imageName: hasMoved ? image.id : requested, isPaused }
     }),
   )
@@ -101,7 +101,6 @@ async function sizesJson(
   container: NodeContainer & Pick<ListedContainer, 'image'>,
   signal: AbortSignal,
 ): Promise<Pick<ContainerJson, 'SizeRw' | 'SizeRootFs'>> {
-  if (inspector === undefined) return {}
   const { sizeBytes, includesImage } = await inspector.size(container, signal)
   const imageBytes = includesImage ? 0 : (container.image?.sizeBytes ?? 0)
   return { SizeRw: sizeBytes, SizeRootFs: sizeBytes + imageBytes }
@@ -116,7 +115,7 @@ async function inspectImage(
   reference: string,
 ): Promise<ImageDetails | undefined> {
   try {
-    return await imageCommands?.inspect(reference)
+    return await imageCommands.inspect(reference)
   } catch (error) {
     // The short ID has become ambiguous, or the image is being removed.
     if (isSwarmError(error, 'INVALID_ARGUMENT', 'NOT_FOUND')) return undefined

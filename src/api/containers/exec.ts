@@ -14,7 +14,7 @@ import type {
 import { EXIT_CODE_NOT_RUNNABLE, startFailureExitCode } from '../../formats/start-failure.ts'
 import { printableLine } from '../../base/printable.ts'
 import { localAdmission } from '../admission/gates.ts'
-import type { ContainerOperations, NodeContainer } from '../../containers/interfaces.ts'
+import type { NodeContainer } from '../../containers/interfaces.ts'
 import { proxySession } from './stream-proxy.ts'
 import { parseDetachKeys } from './detach-keys.ts'
 import { rejectUnlessRunning } from './running-container.ts'
@@ -77,9 +77,7 @@ interface ExecSession {
 }
 
 export function execRoutes(components: ApiComponents): readonly Route[] {
-  const { operations } = components
-  if (operations === undefined) return []
-  const sessions = new ExecSessions(components, operations)
+  const sessions = new ExecSessions(components)
   return [
     route('POST', '/containers/{name}/exec', 'change', (request) => sessions.create(request)),
     route('POST', '/exec/{id}/start', 'change', (request) => sessions.start(request)),
@@ -90,13 +88,11 @@ export function execRoutes(components: ApiComponents): readonly Route[] {
 
 class ExecSessions {
   readonly #components: ApiComponents
-  readonly #operations: ContainerOperations
   readonly #sessions = new Map<string, ExecSession>()
 
-  constructor(components: ApiComponents, operations: ContainerOperations) {
+  constructor(components: ApiComponents) {
     this.#components = components
-    this.#operations = operations
-    components.inspector?.addExecSource((containerId) =>
+    components.inspector.addExecSource((containerId) =>
       [...this.#sessions.values()]
         .filter(({ container, exitCode }) => container.id === containerId && exitCode === undefined)
         .map(({ id }) => id),
@@ -112,7 +108,7 @@ class ExecSessions {
       throw new SwarmError('INVALID_ARGUMENT', `workdir ${cwd}: must be an absolute path`)
     }
     parseDetachKeys(config.DetachKeys ?? '')
-    const rejection = await rejectUnlessRunning(this.#operations, container, 'exec')
+    const rejection = await rejectUnlessRunning(this.#components.operations, container, 'exec')
     if (rejection !== undefined) return rejection
     const addsAccess = config.Privileged === true || Boolean(config.User)
     const admission = addsAccess ? await localAdmission(this.#components, request) : undefined
@@ -205,10 +201,12 @@ class ExecSessions {
     isDetached: boolean,
   ): Promise<ExecProcess> {
     const request = buildExecRequest(session, isDetached)
-    const exec = await this.#operations.run(session.container, request).catch((error: unknown) => {
-      session.exitCode = startFailureExitCode(errorText(error)) ?? EXIT_CODE_NOT_RUNNABLE
-      throw error
-    })
+    const exec = await this.#components.operations
+      .run(session.container, request)
+      .catch((error: unknown) => {
+        session.exitCode = startFailureExitCode(errorText(error)) ?? EXIT_CODE_NOT_RUNNABLE
+        throw error
+      })
     session.exec = exec
     // A detached process can have a terminal, which would block it once its buffer is full.
     if (isDetached) exec.output.resume()
@@ -231,7 +229,7 @@ class ExecSessions {
 
   #rejectUnlessRunning({ container }: ExecSession): Promise<Reply | undefined> {
     const current = this.#components.containers.find(container.id)
-    return rejectUnlessRunning(this.#operations, current, 'exec')
+    return rejectUnlessRunning(this.#components.operations, current, 'exec')
   }
 
   #emit(

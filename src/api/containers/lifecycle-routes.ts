@@ -30,26 +30,17 @@ import { assertBindSourcesExist } from './schemas/container-mounts.ts'
 
 /** The routes that do not name an existing container. */
 export function containerCollectionRoutes(components: ApiComponents): readonly Route[] {
-  const { lifecycle } = components
-  if (lifecycle === undefined) return []
   return [
-    route('POST', '/containers/create', 'change', (request) =>
-      create(components, lifecycle, request),
-    ),
-    route('POST', '/containers/prune', 'change', (request) =>
-      prune(components, lifecycle, request),
-    ),
+    route('POST', '/containers/create', 'change', (request) => create(components, request)),
+    route('POST', '/containers/prune', 'change', (request) => prune(components, request)),
   ]
 }
 
 export function containerLifecycleRoutes(components: ApiComponents): readonly Route[] {
   const { lifecycle } = components
-  if (lifecycle === undefined) return []
   const idOf = (request: ApiRequest): string => requireStandaloneId(components, request)
   return [
-    route('POST', '/containers/{name}/start', 'change', (request) =>
-      start(components, lifecycle, request),
-    ),
+    route('POST', '/containers/{name}/start', 'change', (request) => start(components, request)),
     route('POST', '/containers/{name}/stop', 'change', async (request) => {
       const wasTaskRunning = await stopTask(components, request)
       if (wasTaskRunning !== undefined) return empty(wasTaskRunning ? 204 : 304)
@@ -65,20 +56,15 @@ export function containerLifecycleRoutes(components: ApiComponents): readonly Ro
       await lifecycle.rename(idOf(request), request.query.get('name') ?? '')
       return empty(204)
     }),
-    route('POST', '/containers/{name}/update', 'change', (request) =>
-      update(components, lifecycle, request),
-    ),
+    route('POST', '/containers/{name}/update', 'change', (request) => update(components, request)),
     route('DELETE', '/containers/{name}', 'change', (request) =>
       remove(lifecycle, idOf(request), request),
     ),
   ]
 }
 
-async function create(
-  components: ApiComponents,
-  lifecycle: ContainerLifecycle,
-  request: ApiRequest,
-): Promise<Reply> {
+async function create(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const { lifecycle } = components
   const createRequest = decodeContainerCreate(
     await jsonBody(request),
     request.query.get('name') ?? '',
@@ -105,11 +91,7 @@ function socketWarnings({ spec, network }: ContainerCreateRequest): string[] {
   return publishes && usesWasm(spec) ? [`${NO_SOCKETS}, so nothing answers on published ports`] : []
 }
 
-async function start(
-  components: ApiComponents,
-  lifecycle: ContainerLifecycle,
-  request: ApiRequest,
-): Promise<Reply> {
+async function start(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const id = requireStandaloneId(components, request)
   const container = components.containers.find(id)
   if (request.query.get('checkpoint')) {
@@ -122,23 +104,19 @@ async function start(
   if (container.local?.status === 'removing') {
     return errorJson(409, 'container is marked for removal and cannot be started')
   }
-  if ((await components.operations?.isFrozen(container)) === true) {
+  if (await components.operations.isFrozen(container)) {
     return errorJson(409, 'cannot start a paused container, try unpause instead')
   }
   const gate = await localAdmission(components, request)
-  return empty((await lifecycle.start(id, gate)) ? 204 : 304)
+  return empty((await components.lifecycle.start(id, gate)) ? 204 : 304)
 }
 
-async function update(
-  components: ApiComponents,
-  lifecycle: ContainerLifecycle,
-  request: ApiRequest,
-): Promise<Reply> {
+async function update(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const id = requireStandaloneId(components, request)
   const changes = decodeContainerChanges(await jsonBody(request))
   const gate = await localAdmission(components, request)
   try {
-    await lifecycle.update(id, changes, gate)
+    await components.lifecycle.update(id, changes, gate)
   } catch (error) {
     if (!isSwarmError(error, 'FAILED_PRECONDITION')) throw error
     return errorJson(409, `Cannot update container ${id}: ${error.message}`)
@@ -146,7 +124,7 @@ async function update(
   const { asked = {}, ignored = [] } = changes
   const Warnings = [
     ...(gate?.warnings ?? []),
-    ...limitWarnings(asked, lifecycle.enforcedLimits),
+    ...limitWarnings(asked, components.lifecycle.enforcedLimits),
     ...ignored.map((field) => `${field} was not changed; create the container again to change it`),
   ]
   return json({ Warnings })
@@ -174,8 +152,7 @@ async function stopTask(
   request: ApiRequest,
 ): Promise<boolean | undefined> {
   const container = containers.find(parameter(request, 'name'))
-  if (container.local !== undefined || stop === undefined || operations === undefined)
-    return undefined
+  if (container.local !== undefined) return undefined
   const options = parseStopOptions(request)
   if (!isUp(container)) return false
   await untilExited(operations, container, () => stop(container.task.id, options))
@@ -216,8 +193,7 @@ async function remove(
 }
 
 async function prune(
-  { containers, clock, events, inspector }: ApiComponents,
-  lifecycle: ContainerLifecycle,
+  { containers, clock, events, inspector, lifecycle }: ApiComponents,
   request: ApiRequest,
 ): Promise<Reply> {
   const filters = Filters.parse(request.query, PRUNE_FILTERS)
@@ -232,11 +208,11 @@ async function prune(
   let freedBytes = 0
   for (const container of containers.list().filter(isPrunable)) {
     const { id } = container
-    const size = await inspector?.size(container, request.signal)
+    const size = await inspector.size(container, request.signal)
     try {
       await lifecycle.remove(id, { isForced: false, withVolumes: false })
       removed.push(id)
-      freedBytes += size?.sizeBytes ?? 0
+      freedBytes += size.sizeBytes
     } catch (error) {
       // The container was started or removed in the meantime.
       const isExpected = isSwarmError(error, 'FAILED_PRECONDITION', 'NOT_FOUND')

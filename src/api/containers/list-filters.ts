@@ -8,7 +8,6 @@ import type { ApiComponents } from '../ports.ts'
 import { containerLabels, exitCodeOf, stateOf } from '../../containers/container-state.ts'
 import type { ListedContainer } from './container-list-json.ts'
 import type { NodeContainer } from '../../containers/interfaces.ts'
-import { mountsOf } from './mount-json.ts'
 import { portsOf } from './port-json.ts'
 
 export const CONTAINER_FILTERS =
@@ -45,9 +44,9 @@ export function containerPredicate(
     matches(container, filters) &&
     filters.some('ancestor', (name) => hasAncestor(container, name, imageOf(name))) &&
     filters.some('volume', (volume) =>
-      mountsOf(components, container).some(
-        ({ Source, Target }) => Source === volume || Target === volume,
-      ),
+      components.inspector
+        .mounts(container)
+        .some(({ Source, Target }) => Source === volume || Target === volume),
     ) &&
     filters.some('network', (network) => isOnNetwork(container, network, store)) &&
     (before === undefined || createdAt(container) < before) &&

@@ -18,19 +18,13 @@ interface MountJson {
 /** Docker reports this mode for named volumes, whose SELinux label all containers share. */
 const VOLUME_MODE = 'z'
 
-/** Returns the container's mounts, with the names of its volumes expanded. */
-export function mountsOf(
-  { inspector }: Pick<ApiComponents, 'inspector'>,
-  container: NodeContainer,
-): readonly MountSpec[] {
-  return inspector?.mounts(container) ?? container.task.spec.ContainerSpec.Mounts ?? []
-}
-
 export function mountsJson(components: ApiComponents, container: NodeContainer): MountJson[] {
   const host = container.local?.asked.hostConfig ?? {}
   // As in Docker, the mounts of `--tmpfs` appear only in the host config.
   const omitted = Object.keys(host['Tmpfs'] ?? {})
-  const listed = mountsOf(components, container).filter(({ Target }) => !omitted.includes(Target))
+  const listed = components.inspector
+    .mounts(container)
+    .filter(({ Target }) => !omitted.includes(Target))
   return listed.map((mount) => {
     const { Type, Source = '', Target, ReadOnly, BindOptions: bind } = mount
     const volumeDirectory = Source && join(components.dataDirectory, 'volumes', Source)

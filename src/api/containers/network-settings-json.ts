@@ -192,7 +192,7 @@ export function taskEndpoints(components: ApiComponents, container: NodeContaine
         IPAMConfig: { IPv4Address: ipv4 },
         NetworkID: id,
         EndpointID: deriveEndpointId(container.id, id),
-        MacAddress: components.inspector?.macAddress(task, { driver, addresses }) ?? '',
+        MacAddress: components.inspector.macAddress(task, { driver, addresses }) ?? '',
         IPAddress: ipv4,
         IPPrefixLen: Number(ipv4Bits),
         GlobalIPv6Address: ipv6,

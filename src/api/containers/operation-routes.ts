@@ -1,7 +1,7 @@
 /** `docker kill`, `pause`, `unpause`, `top`, `stats`, `diff`, and the logs of one container. */
 import { cpus } from 'node:os'
 import { readFile } from 'node:fs/promises'
-import { delay, wallTimeText, type Clock } from '../../base/clock.ts'
+import { delay, wallTimeText } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
 import { isStopRequest, signalNumber } from '../../formats/signals.ts'
 import { isUp } from '../../containers/container-state.ts'
@@ -18,17 +18,14 @@ const STATS_INTERVAL_MS = 1_000
 
 const CHANGE_KINDS = { modified: 0, added: 1, deleted: 2 } as const
 
-interface OperationComponents {
-  readonly operations: ContainerOperations
-}
+type OperationComponents = Pick<ApiComponents, 'containers' | 'operations' | 'lifecycle' | 'clock'>
 
-export function containerOperationRoutes(components: ApiComponents): readonly Route[] {
-  const { operations, containers, clock } = components
-  if (operations === undefined) return []
+export function containerOperationRoutes(components: OperationComponents): readonly Route[] {
+  const { operations, containers } = components
   const find = (request: ApiRequest): NodeContainer => containers.find(parameter(request, 'name'))
   return [
     route('POST', '/containers/{name}/kill', 'change', (request) =>
-      kill({ ...components, operations }, find(request), request),
+      kill(components, find(request), request),
     ),
     route('POST', '/containers/{name}/pause', 'change', (request) =>
       setPaused(operations, find(request), true),
@@ -43,7 +40,7 @@ export function containerOperationRoutes(components: ApiComponents): readonly Ro
       assertReaderQuery: assertSafePsArguments,
     },
     route('GET', '/containers/{name}/stats', 'read', (request) => {
-      return stats({ operations, clock }, find(request), request)
+      return stats(components, find(request), request)
     }),
     route('GET', '/containers/{name}/changes', 'read', async (request) => {
       const changes = await operations.changes(find(request))
@@ -68,7 +65,7 @@ async function top(
 
 /** As in Docker, the response to SIGKILL is sent when the container has exited. */
 async function kill(
-  { operations, lifecycle }: Pick<ApiComponents, 'lifecycle'> & OperationComponents,
+  { operations, lifecycle }: OperationComponents,
   container: NodeContainer,
   request: ApiRequest,
 ): Promise<Reply> {
@@ -80,7 +77,7 @@ async function kill(
   if (container.local?.status === 'restarting') {
     // There is no process to signal, so the request can only stop the restarts.
     if (!isStopRequest(signalName, container.task.spec.ContainerSpec.StopSignal)) return notRunning
-    await lifecycle?.stop(container.id, { signalName, graceMs: isFatal ? 0 : undefined })
+    await lifecycle.stop(container.id, { signalName, graceMs: isFatal ? 0 : undefined })
     return empty(204)
   }
   const send = (): Promise<void> => operations.kill(container, signalName)
@@ -141,7 +138,7 @@ function stats(components: StatsComponents, container: NodeContainer, request: A
 }
 
 async function takeSample(
-  { operations, clock }: { readonly operations: ContainerOperations; readonly clock: Clock },
+  { operations, clock }: OperationComponents,
   container: NodeContainer,
 ): Promise<UsageSample> {
   const [usage, hostCpuNs] = await Promise.all([readUsage(operations, container), readHostCpuNs()])

@@ -35,7 +35,7 @@ export class ScratchSwarm {
         },
       },
     }
-    const localNetworks = real.localNetworks && withoutWrites(real.localNetworks)
+    const localNetworks = withoutWrites(real.localNetworks)
     this.components = { ...real, context: () => context, localNetworks, refusals }
   }
 

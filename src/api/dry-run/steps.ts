@@ -18,7 +18,7 @@ import { secretAndConfigRoutes } from '../secrets/secret-routes.ts'
 import { serviceRoutes } from '../services/service-routes.ts'
 import { decodeServiceSpec } from '../services/service-schema.ts'
 import type { ScratchSwarm } from './scratch-swarm.ts'
-import { apiRoutes } from '../routes.ts'
+import { featureRoutes } from '../routes.ts'
 import type { ApiComponents } from '../ports.ts'
 
 /** Limits of one request, which holds all secrets and configs of a stack. Larger ones get a 400. */
@@ -89,7 +89,9 @@ export type StepRoutes = (components: ApiComponents) => readonly Route[]
 
 /** Loads the routes that a step may use, including those of features. */
 export async function loadStepRoutes(real: ApiComponents): Promise<StepRoutes> {
-  const added = apiRoutes(real).filter(({ dryRunRoutes }) => dryRunRoutes !== undefined)
+  const added = real.features
+    .flatMap(featureRoutes)
+    .filter(({ dryRunRoutes }) => dryRunRoutes !== undefined)
   const groups = [...ROUTE_GROUPS, ...(await Promise.all(added.map(({ load }) => load())))]
   const supported = [...SUPPORTED_ROUTES, ...added.flatMap(({ dryRunRoutes = [] }) => dryRunRoutes)]
   return (components) =>

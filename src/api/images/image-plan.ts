@@ -60,7 +60,7 @@ async function plan(
   ]
   const readyNodeIds = nodes.filter(({ status }) => status.state === 'ready').map(({ id }) => id)
   const options = { nodeIds: readyNodeIds, holders: [...new Set(holders)], signal }
-  const costs = (await components.imageCommands?.costs(found.digest, options)) ?? []
+  const costs = await components.imageCommands.costs(found.digest, options)
   const hostnameOf = (id: string | undefined): string =>
     (id === undefined ? undefined : store.get('nodes', id)?.description.hostname) ?? ''
   return json(

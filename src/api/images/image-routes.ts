@@ -17,7 +17,7 @@ import { decodeRegistryAuth } from './registry-auth.ts'
 import { flag, parameter, type ApiRequest } from '../../http/request.ts'
 import { route, type Route } from '../../http/router.ts'
 import { errorLine, jsonLine, progressStream } from '../../http/progress-stream.ts'
-import type { ImageCommands, ImageDetails, ImageSummary } from '../../image/ports.ts'
+import type { ImageDetails, ImageSummary } from '../../image/ports.ts'
 import { pruneEvent } from '../../containers/local-events.ts'
 
 /** A tag or an image that was removed. */
@@ -162,7 +162,7 @@ async function save(components: ApiComponents, request: ApiRequest): Promise<Rep
     throw new SwarmError('INVALID_ARGUMENT', 'images: specify at least one image to save')
   }
   const platform = normalisePlatform(request.query.get('platform') ?? '')
-  const chunks = await requireImageCommands(components).save(names, { platform })
+  const chunks = await components.imageCommands.save(names, { platform })
   return { type: 'stream', status: 200, contentType: 'application/x-tar', chunks }
 }
 
@@ -182,7 +182,7 @@ function normalisePlatform(text: string): string | undefined {
 
 async function inspectImage(components: ApiComponents, request: ApiRequest): Promise<ImageDetails> {
   const name = await requireImage(components, request)
-  const image = await requireImageCommands(components).inspect(name)
+  const image = await components.imageCommands.inspect(name)
   if (image !== undefined) return image
   throw new SwarmError(
     'STORAGE_CORRUPT',
@@ -204,7 +204,7 @@ async function requireImage(components: ApiComponents, request: ApiRequest): Pro
 async function tagImage(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const name = targetName(request)
   const source = await requireImage(components, request)
-  const warnings = await requireImageCommands(components).tag(source, name, request.requester)
+  const warnings = await components.imageCommands.tag(source, name, request.requester)
   return warnings.length === 0 ? empty(201) : json({ Warnings: warnings }, 201)
 }
 
@@ -229,7 +229,7 @@ export async function importImage(components: ApiComponents, request: ApiRequest
   }
   const tar = request.body
   return await progressStream(async (onStep) => {
-    const { id, notes } = await requireImageCommands(components).import(tar, {
+    const { id, notes } = await components.imageCommands.import(tar, {
       name: targetName(request) || undefined,
       message: query.get('message') || undefined,
       changes: query.getAll('changes'),
@@ -239,11 +239,6 @@ export async function importImage(components: ApiComponents, request: ApiRequest
     })
     for (const status of [...notes, id]) onStep({ status })
   })
-}
-
-export function requireImageCommands({ imageCommands }: ApiComponents): ImageCommands {
-  if (imageCommands !== undefined) return imageCommands
-  throw new SwarmError('UNIMPLEMENTED', 'images: this node does not support image commands')
 }
 
 async function remove(components: ApiComponents, request: ApiRequest): Promise<Reply> {
@@ -260,13 +255,13 @@ async function remove(components: ApiComponents, request: ApiRequest): Promise<R
 async function prune(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const filters = Filters.parse(request.query, ['dangling', ...PRUNE_FILTERS])
   filters.requireOneOf('dangling', ['true', '1', 'false', '0'])
-  const { untagged, deleted, freedBytes } = await requireImageCommands(components).prune({
+  const { untagged, deleted, freedBytes } = await components.imageCommands.prune({
     isAll:
       filters.has('dangling') && filters.some('dangling', (value) => /^(?:false|0)$/.test(value)),
     matchesFilters: prunePredicate(filters, components.clock.wallMs()),
     withImagesInUse(work) {
       const run = (): ReturnType<typeof work> => work(imagesInUse(components))
-      return components.lifecycle?.withCreationPaused(run) ?? run()
+      return components.lifecycle.withCreationPaused(run) ?? run()
     },
     isInSwarm: components.swarm.status().state !== 'inactive',
     requester: request.requester,

@@ -14,7 +14,7 @@ export async function measureImages({ images, imageCommands }: ApiComponents): P
   const ids = new Set((await images.list()).map(({ id }) => id))
   const all: ImageDetails[] = []
   for (const id of ids) {
-    const image = await imageCommands?.inspect(id)
+    const image = await imageCommands.inspect(id)
     if (image !== undefined) all.push(image)
   }
   const layers = new Map<string, { readonly sizeBytes: number; readonly users: Set<string> }>()

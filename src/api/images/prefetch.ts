@@ -73,8 +73,10 @@ async function prefetch(
   const lookup = lookupForNewImage(components)
   const found = await resolveReference(components, Image, { signal: request.signal, lookup })
   if (found === undefined) {
-    const { reason: advice = 'load or pull it on a manager' } =
-      components.pullPolicy?.decide(Image, lookup) ?? {}
+    const { reason: advice = 'load or pull it on a manager' } = components.pullPolicy.decide(
+      Image,
+      lookup,
+    )
     throw new SwarmError('NOT_FOUND', `image ${Image}: not found on any reachable node; ${advice}`)
   }
   const template = { ContainerSpec: { Image }, Placement: { Constraints } }

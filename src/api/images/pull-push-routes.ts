@@ -1,6 +1,5 @@
 /** Implements `login`, `pull` and `push`, which connect this node to registries. */
 import { SwarmError } from '../../base/errors.ts'
-import type { RegistryImages } from '../../image/ports.ts'
 import type { ApiComponents } from '../ports.ts'
 import { decodeCredentials, decodeRegistryAuth, decodeServerAddress } from './registry-auth.ts'
 import { json, type Reply } from '../../http/reply.ts'
@@ -19,7 +18,7 @@ export function registryRoutes(components: ApiComponents): readonly Route[] {
   ]
 }
 
-async function pull(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function pull({ registries }: ApiComponents, request: ApiRequest): Promise<Reply> {
   const { query, signal, requester } = request
   const from = query.get('fromImage') ?? ''
   if (from === '')
@@ -27,7 +26,6 @@ async function pull(components: ApiComponents, request: ApiRequest): Promise<Rep
   const reference = withTag(from, query.get('tag') ?? '')
   const credentials = decodeRegistryAuth(request.registryAuth)
   const platform = query.get('platform') || undefined
-  const registries = requireRegistries(components)
   return await progressStream(async (onStep) => {
     const options = { onStep, signal, requester, credentials, platform }
     for (const status of await registries.pull(reference, options)) onStep({ status })
@@ -35,19 +33,18 @@ async function pull(components: ApiComponents, request: ApiRequest): Promise<Rep
 }
 
 /** Checks credentials against the registry for `docker login`. The client stores them. */
-async function login(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function login({ registries }: ApiComponents, request: ApiRequest): Promise<Reply> {
   const body = await jsonBody(request)
   const credentials = decodeCredentials(body, 'login: a user name and a password are required')
   const options = { signal: request.signal, credentials }
-  const token = await requireRegistries(components).login(decodeServerAddress(body), options)
+  const token = await registries.login(decodeServerAddress(body), options)
   return json({ IdentityToken: token, Status: 'Login Succeeded' })
 }
 
-async function push(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function push({ registries }: ApiComponents, request: ApiRequest): Promise<Reply> {
   const { query, signal, requester } = request
   const reference = withTag(parameter(request, 'name'), query.get('tag') ?? '')
   const credentials = decodeRegistryAuth(request.registryAuth)
-  const registries = requireRegistries(components)
   return await progressStream((onStep) =>
     registries.push(reference, { onStep, signal, requester, credentials }),
   )
@@ -64,9 +61,4 @@ function withTag(from: string, tag: string): string {
     'UNIMPLEMENTED',
     `image "${from}": transferring all tags is not supported; ${advice}`,
   )
-}
-
-function requireRegistries({ registries }: ApiComponents): RegistryImages {
-  if (registries !== undefined) return registries
-  throw new SwarmError('UNIMPLEMENTED', 'images: this node does not support registries')
 }

@@ -98,7 +98,7 @@ export async function changeConnection(
   )
   const { id, name, local } = components.containers.find(reference)
   const { lifecycle } = components
-  if (lifecycle === undefined || local === undefined) {
+  if (local === undefined) {
     const hint = 'change them with service update --network-add and --network-rm'
     const message = `container ${name}: its service determines its networks; ${hint}`
     throw new SwarmError('FAILED_PRECONDITION', message)

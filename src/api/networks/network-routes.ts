@@ -93,18 +93,18 @@ function list(components: ApiComponents, request: ApiRequest): Reply {
   const store = components.context()?.store
   const services = store?.list('services') ?? []
   const { localNetworks } = components
-  const local = localNetworks?.list() ?? []
+  const local = localNetworks.list()
   const used = new Set([
     ...services.flatMap(({ endpoint }) => endpoint?.networks?.map(idOf) ?? []),
     ...(store?.list('attachments') ?? []).flatMap(({ networks }) => networks.map(idOf)),
-    ...local.map(({ id }) => id).filter((id) => localNetworks?.endpointsOf(id).size !== 0),
+    ...local.map(({ id }) => id).filter((id) => localNetworks.endpointsOf(id).size !== 0),
   ])
   return json(visibleNetworks(components).filter((network) => matches(network, filters, used)))
 }
 
 /** Lists every network that this node shows. A local copy replaces its swarm network. */
 function visibleNetworks(components: ApiComponents): readonly NetworkJson[] {
-  const local = (components.localNetworks?.list() ?? []).map((network): NetworkJson => {
+  const local = components.localNetworks.list().map((network): NetworkJson => {
     const Scope = findSwarmNetwork(components, network.id) === undefined ? 'local' : 'swarm'
     return { ...localNetworkJson(network), Scope }
   })
@@ -166,7 +166,7 @@ function requireAttachableId(components: ApiComponents, reference: string): stri
   if (id === undefined) throw notFound(reference)
   const inSwarm = components.context()?.store.get('networks', id)
   if (inSwarm !== undefined) assertAttachable(inSwarm)
-  if ((inSwarm ?? components.localNetworks?.find(id)) !== undefined) return id
+  if ((inSwarm ?? components.localNetworks.find(id)) !== undefined) return id
   const message = `network ${name}: containers cannot be connected to a predefined network`
   throw new SwarmError('FAILED_PRECONDITION', message)
 }
@@ -197,7 +197,7 @@ async function remove(components: ApiComponents, request: ApiRequest): Promise<R
   const name = parameter(request, 'id')
   const { localNetworks } = components
   const { Id: id, Name: networkName } = findNetworkJson(components, name) ?? {}
-  if (id !== undefined && localNetworks?.find(id)?.id === id) {
+  if (id !== undefined && localNetworks.find(id)?.id === id) {
     const swarmNetwork = findSwarmNetwork(components, id)
     const isUnused = localNetworks.endpointsOf(id).size === 0
     if (swarmNetwork !== undefined && isUnused && components.swarm.status().controlAvailable) {
@@ -227,12 +227,9 @@ async function prune(components: ApiComponents, request: ApiRequest): Promise<Re
   const { localNetworks, swarm } = components
   const filters = Filters.parse(request.query, PRUNE_FILTERS)
   const isSelected = prunePredicate(filters, components.clock.wallMs())
-  const local = localNetworks === undefined ? [] : await pruneLocal(localNetworks, isSelected)
+  const local = await pruneLocal(localNetworks, isSelected)
   const isManager = swarm.status().controlAvailable
-  const inSwarm =
-    isManager || localNetworks === undefined
-      ? await pruneSwarm(components, request, isSelected)
-      : []
+  const inSwarm = isManager ? await pruneSwarm(components, request, isSelected) : []
   const names = [...new Set([...local, ...inSwarm])]
   components.events.emit(pruneEvent('network', 0))
   return json({ NetworksDeleted: names.length === 0 ? null : names })
@@ -248,7 +245,7 @@ async function pruneSwarm(
   await change(() => {
     const selected = activeNetworks(store).filter(({ id, spec, meta }) => {
       // Skip networks whose local copy survived the local prune: they still have containers.
-      const isPrunable = spec.Ingress !== true && !components.localNetworks?.find(id)
+      const isPrunable = spec.Ingress !== true && !components.localNetworks.find(id)
       return isPrunable && isSelected({ labels: spec.Labels ?? {}, createdAt: meta.createdAt })
     })
     const removed = unusedNetworks(store, selected)
@@ -287,7 +284,7 @@ function findNetworkJson(
 
 /** This node's containers on the network, as Docker shows them. */
 function containersJson(components: ApiComponents, networkId: string) {
-  const local = membersJson(components.localNetworks?.endpointsOf(networkId) ?? new Map())
+  const local = membersJson(components.localNetworks.endpointsOf(networkId))
   const tasks = components.containers.list().flatMap((container) => {
     // A task that is stopping does not keep its network in use, so it is left out.
     if (container.local !== undefined || container.task.desiredState === 'shutdown') return []

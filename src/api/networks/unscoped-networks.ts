@@ -41,7 +41,7 @@ export function findSwarmNetwork(components: ApiComponents, id: string): Network
 export async function ensureLocalCopy(components: ApiComponents, reference: string): Promise<void> {
   const { localNetworks } = components
   const store = components.context()?.store
-  if (localNetworks === undefined || store === undefined) return
+  if (store === undefined) return
   const nodeLocal = findLocal(localNetworks, store, reference)
   const network = nodeLocal
     ? findSwarmNetwork(components, nodeLocal.id)
@@ -106,7 +106,7 @@ export function findAdoptable(
   reference: string,
 ): LocalNetwork | undefined {
   const { localNetworks, swarm } = components
-  const found = localNetworks?.list().find(({ id, name }) => id === reference || name === reference)
+  const found = localNetworks.list().find(({ id, name }) => id === reference || name === reference)
   if (found === undefined || found.isRangeFixed || isPredefined(found.name)) return undefined
   return hasContainers(components, found) || !swarm.status().controlAvailable ? undefined : found
 }
@@ -151,10 +151,10 @@ async function maybeAdopt(
     findSwarmNetwork(components, id) ??
     store.find('networks', 'name', network?.name ?? reference)[0]
   if (existing !== undefined) {
-    const localCopy = components.localNetworks?.find(existing.id)
+    const localCopy = components.localNetworks.find(existing.id)
     if (hasContainers(components, localCopy)) {
       if (unusedNetworks(store, [existing]).length > 0) throw inUseError('containers', existing)
-    } else if (localCopy !== undefined) await components.localNetworks?.remove(localCopy.id)
+    } else if (localCopy !== undefined) await components.localNetworks.remove(localCopy.id)
     return existing.id
   }
   if (network === undefined) return reference
@@ -166,6 +166,6 @@ async function maybeAdopt(
     ...withoutUndefined({ Labels, Options, Internal, EnableIPv6 }),
   }
   await change(() => createNetwork(store, { id, spec }))
-  await components.localNetworks?.remove(network.id)
+  await components.localNetworks.remove(network.id)
   return id
 }

@@ -53,7 +53,7 @@ async function list(
   return json(
     nodes.map((node) => {
       const link = links.find(({ nodeId }) => nodeId === node.id)
-      const containers = node.id === localNodeId ? undefined : components.overlayPathTo?.(node.id)
+      const containers = node.id === localNodeId ? undefined : components.overlayPathTo(node.id)
       return {
         ...linkJson(node, node.id === localNodeId ? 'self' : link, hostnameOf),
         ...(containers && { Containers: { Way: containers.kind, Why: containers.reason } }),

@@ -86,7 +86,7 @@ async function requireSurvey(
   components: ApiComponents,
 ): Promise<{ readonly store: StoreView; readonly survey: NodeSurvey }> {
   const store = components.context()?.store
-  const survey = await components.survey?.()
+  const survey = await components.survey()
   if (store !== undefined && survey !== undefined) return { store, survey }
   throw new SwarmError('NOT_SWARM_MEMBER', NOT_IN_SWARM_TEXT)
 }

@@ -26,7 +26,7 @@ export interface ImageUse {
 
 interface Components {
   readonly store: StoreView
-  readonly pullPolicy: ImagePullPolicy | undefined
+  readonly pullPolicy: ImagePullPolicy
   readonly nowMs: number
 }
 
@@ -85,7 +85,7 @@ function findHolders(
 function isInRegistry({ pullPolicy }: Components, template: TaskSpec): boolean {
   const { Image: image } = template.ContainerSpec
   if (registryHost(image) === undefined) return template.ImageLookup === 'hub'
-  return pullPolicy?.isLocal(image) !== true
+  return !pullPolicy.isLocal(image)
 }
 
 /**

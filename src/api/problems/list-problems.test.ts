@@ -19,6 +19,7 @@ import { json } from '../../http/reply.ts'
 import { listProblems, statusReport } from './list-problems.ts'
 import type { Problem, ProblemCheck } from './problem.ts'
 import type { ProblemSources } from './store-facts.ts'
+import { STAND_INS } from '../testing/stand-ins.ts'
 
 const HOUR_MS = 3_600_000
 const EXIT = 'task: non-zero exit (1)'
@@ -31,6 +32,7 @@ async function start(nodeCount = 1) {
   const status = { nodeId: 'n0', nodeAddress: '', error: '', remoteManagers: [] }
   const sources: ProblemSources = {
     features: [],
+    pullPolicy: STAND_INS.pullPolicy,
     swarm: {
       status: () => ({ ...status, state: 'active', controlAvailable: true }),
       leaderId: () => 'n0',

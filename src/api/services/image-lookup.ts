@@ -35,7 +35,7 @@ export function lookupForNewImage(components: ApiComponents): ShortNameLookup {
 
 function chooseLookup(components: ApiComponents, image: string): TaskSpec['ImageLookup'] {
   if (registryHost(image) !== undefined || lookupForNewImage(components) !== 'hub') return undefined
-  return components.pullPolicy?.isLocal(image) === true ? 'swarm' : 'hub'
+  return components.pullPolicy.isLocal(image) ? 'swarm' : 'hub'
 }
 
 /** Removes the differences that clients introduce when they pin or normalise an image name. */

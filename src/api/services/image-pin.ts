@@ -153,7 +153,7 @@ function unknownImageWarning(
   { lookup, error }: { readonly lookup: ShortNameLookup; readonly error: SwarmError | undefined },
 ): string {
   if (error?.code === 'PERMISSION_DENIED') return error.message
-  const { sources = 'none', reason } = pullPolicy?.decide(image, lookup) ?? {}
+  const { sources, reason } = pullPolicy.decide(image, lookup)
   const explanations = [
     sources === 'none' ? undefined : pullFailure(error),
     reason ?? (lookup === 'legacy' ? legacyAdvice(image) : undefined),

@@ -40,8 +40,6 @@ export function containerLogRoutes(components: ApiComponents): readonly Route[] 
 
 function containerLogs({ containers, operations }: ApiComponents, request: ApiRequest): Reply {
   const container = containers.find(parameter(request, 'name'))
-  if (operations === undefined)
-    throw new SwarmError('UNIMPLEMENTED', 'logs: not available on this node')
   const untilMs = timeParameter(request, 'until') ?? 0
   const records = operations.logs(container, logOptions(request))
   const selected = untilMs === 0 ? records : recordsUntil(records, untilMs)
@@ -64,9 +62,6 @@ function taskLogs(
   request: ApiRequest,
   { target, spec }: { readonly target: LogTarget; readonly spec: TaskSpec },
 ): Reply {
-  if (components.logs === undefined) {
-    throw new SwarmError('UNIMPLEMENTED', 'logs: not available on this node')
-  }
   const records = components.logs.read(target, logOptions(request))
   const isTerminal = spec.ContainerSpec.TTY === true
   return logReply(request, { records, isTerminal, hasOrigin: flag(request, 'details') })

@@ -8,8 +8,8 @@ import { jsonStream } from '../../http/progress-stream.ts'
 import { json } from '../../http/reply.ts'
 import { jsonBody, parameter, type ApiRequest } from '../../http/request.ts'
 import { skeinRoute, type Route } from '../../http/router.ts'
-import type { ApiComponents } from '../ports.ts'
-import type { StackRequest, Stacks } from './ports.ts'
+import type { RouteComponents } from '../ports.ts'
+import type { StackRequest } from './ports.ts'
 import { STACK_BYTES_MAX } from './stack-json.ts'
 import type { StackPlanJson } from './plan-json.ts'
 
@@ -21,29 +21,30 @@ const bodySchema = z.strictObject({
 })
 
 /** A plan needs write access for the same reason as any other dry run. */
-export function stackRoutes(components: ApiComponents): readonly Route[] {
+export function stackRoutes(components: RouteComponents): readonly Route[] {
   return [
     skeinRoute('POST /skein/stacks/{name}/plan', 'change', async (request) => {
-      const { stacks, posted } = await readRequest(components, request)
+      const posted = await readRequest(components, request)
       // The plan is shown in browsers, so it is masked for every caller.
-      return redactReply(readOnly(request.caller), json<StackPlanJson>(await stacks.plan(posted)))
+      return redactReply(
+        readOnly(request.caller),
+        json<StackPlanJson>(await components.stacks.plan(posted)),
+      )
     }),
     skeinRoute('POST /skein/stacks/{name}/deploy', 'change', async (request) => {
-      const { stacks, posted } = await readRequest(components, request)
-      return await jsonStream((lines) => stacks.deploy(posted, (line) => lines.write(line)))
+      const posted = await readRequest(components, request)
+      return await jsonStream((lines) =>
+        components.stacks.deploy(posted, (line) => lines.write(line)),
+      )
     }),
   ]
 }
 
-/** @throws UNIMPLEMENTED, NOT_MANAGER, INVALID_ARGUMENT */
+/** @throws NOT_MANAGER, INVALID_ARGUMENT */
 async function readRequest(
-  components: ApiComponents,
+  components: RouteComponents,
   request: ApiRequest,
-): Promise<{ readonly stacks: Stacks; readonly posted: StackRequest }> {
-  const { stacks, connect } = components
-  if (stacks === undefined || connect === undefined) {
-    throw new SwarmError('UNIMPLEMENTED', 'stacks: this daemon cannot deploy stack files')
-  }
+): Promise<StackRequest> {
   requireManager(components)
   const result = bodySchema.safeParse(await jsonBody(request))
   if (!result.success) {
@@ -64,7 +65,7 @@ async function readRequest(
   // Without a way to identify callers, everyone who can connect has full access.
   const { caller = { user: '', access: 'change' }, signal } = request
   const name = parameter(request, 'name')
-  return { stacks, posted: { ...body, name, signal, connect: () => connect(caller) } }
+  return { ...body, name, signal, connect: () => components.connect(caller) }
 }
 
 function checkSize(subject: string, text: string): void {

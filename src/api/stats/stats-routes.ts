@@ -1,6 +1,5 @@
 /** `GET /skein/stats`, a Skein extension: the resource usage of the whole swarm. */
 import { delay, wallTimeText } from '../../base/clock.ts'
-import { SwarmError } from '../../base/errors.ts'
 import { json, type Reply, type JsonReply } from '../../http/reply.ts'
 import { flag, type ApiRequest } from '../../http/request.ts'
 import { skeinRoute, type Route } from '../../http/router.ts'
@@ -8,7 +7,6 @@ import type { ApiComponents } from '../ports.ts'
 import { statsRows, type StatsFrame } from './current-stats.ts'
 import { mapFigures, roundFigure } from '../../monitoring/usage/figures.ts'
 import { historyRows, resolutionFor, type StatsHistory } from './past-stats.ts'
-import type { SwarmUsage } from '../../monitoring/usage/interfaces.ts'
 import { StatsScope } from './stats-scope.ts'
 
 /** The first frame of a stream arrives sooner than the others. */
@@ -24,9 +22,8 @@ export function statsRoutes(components: ApiComponents): readonly Route[] {
 
 /** Sends one frame as a line of JSON or, with `stream`, one after another. */
 function current(components: ApiComponents, request: ApiRequest): Reply {
-  const { clock } = components
+  const { clock, usage } = components
   const { signal } = request
-  const usage = requireUsage(components)
   const scope = new StatsScope(components, request)
   const read = () =>
     scope.query('running', ({ id }) => usage.read(id, { serviceIds: scope.serviceIds, signal }))
@@ -61,12 +58,11 @@ async function history(
   components: ApiComponents,
   request: ApiRequest,
 ): Promise<JsonReply<StatsHistory>> {
-  const usage = requireUsage(components)
   const scope = new StatsScope(components, request)
   const { by, serviceIds } = scope
   const query = { by, serviceIds, ...resolutionFor(request.query.get('minutes') ?? '60') }
   const { responses, warnings } = await scope.query('all', ({ id }) => {
-    return usage.history(id, query, request.signal)
+    return components.usage.history(id, query, request.signal)
   })
   const incomplete = responses
     .filter(({ value }) => !value.isComplete)
@@ -77,9 +73,4 @@ async function history(
     Rows: historyRows(scope, responses),
     Warnings: [...warnings, ...incomplete],
   })
-}
-
-function requireUsage({ usage }: ApiComponents): SwarmUsage {
-  if (usage !== undefined) return usage
-  throw new SwarmError('UNIMPLEMENTED', 'this node cannot measure resource usage')
 }

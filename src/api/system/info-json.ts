@@ -14,7 +14,7 @@ import { stateOf } from '../../containers/container-state.ts'
 import type { ListedContainer } from '../containers/container-list-json.ts'
 import { lastCopyWarnings } from '../images/image-locations.ts'
 import type { StoreView } from '../../store/view.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents, DaemonSettings } from '../ports.ts'
 import { CERTIFICATE_EXPIRY_NS, clusterJson, type ClusterJson } from '../swarm/swarm-json.ts'
 import { builtinRuntimeName, runtimeNameFor } from '../../store/tables/node-runtimes.ts'
 import { runtimeStatus, usableRuntimes } from '../nodes/runtime-labels.ts'
@@ -74,7 +74,7 @@ export function infoJson(
       ...registryStatus(components),
       // Scripts may rely on the order of the rows, in which Metrics precedes Dashboard.
       ...components.features.toReversed().flatMap(({ info }) => info?.() ?? []),
-      ...imageRates(components),
+      ...imageRates(components.settings),
       ...offlineStatus(components),
       ...volumeStatus(components),
       ...(tpm === undefined ? [] : [['TPM Unlock', tpm.Summary]]),
@@ -123,7 +123,6 @@ function containerCounts(containers: readonly ListedContainer[]) {
 }
 
 function keeperStatus({ keeper }: ApiComponents): readonly (readonly [string, string])[] {
-  if (keeper === undefined) return []
   const { state, reason } = keeper
   return [['Keeper', state], ...(reason === undefined ? [] : [['Keeper Reason', reason] as const])]
 }
@@ -137,7 +136,7 @@ function registryStatus({ registryEndpoint: endpoint }: ApiComponents): readonly
   ]
 }
 
-function imageRates({ imageRates: rates = [] }: ApiComponents): readonly string[][] {
+function imageRates({ imageRates: rates }: DaemonSettings): readonly string[][] {
   return rates.length === 0 ? [] : [['Image Rate', rates.join(', ')]]
 }
 
@@ -148,7 +147,7 @@ function volumeStatus(components: ApiComponents): readonly string[][] {
 
 function offlineStatus(components: ApiComponents): readonly string[][] {
   const scopes = [
-    ...(components.isOffline === true ? ['this node'] : []),
+    ...(components.settings.isOffline ? ['this node'] : []),
     ...(components.context()?.store.cluster()?.spec.Offline === true ? ['the swarm'] : []),
   ]
   return scopes.length === 0 ? [] : [['Offline', scopes.join(' and ')]]
@@ -161,7 +160,7 @@ const NO_ACCESS_CONTROL_TEXT =
 function hostFacts(components: ApiComponents, apiVersion: string) {
   const cgroupVersion = existsSync('/sys/fs/cgroup/cgroup.controllers') ? '2' : '1'
   const isCgroupV1 = cgroupVersion === '1'
-  const limits = components.lifecycle?.enforcedLimits ?? new Set()
+  const limits = components.lifecycle.enforcedLimits
   return {
     MemoryLimit: limits.has('memory'),
     SwapLimit: limits.has('swap'),
@@ -185,11 +184,11 @@ function hostFacts(components: ApiComponents, apiVersion: string) {
     OperatingSystem: osReleaseField('PRETTY_NAME') ?? 'Linux',
     OSVersion: osReleaseField('VERSION_ID') ?? '',
     IndexServerAddress: 'https://index.docker.io/v1/',
-    RegistryConfig: registryConfig(components, apiVersion),
+    RegistryConfig: registryConfig(components.settings, apiVersion),
     GenericResources: null,
     ...genericJson(components.describe().resources.generic),
     DockerRootDir: components.dataDirectory,
-    ...proxyJson(components),
+    ...proxyJson(components.settings),
     ...addressPoolsJson(components),
     ExperimentalBuild: false,
     LiveRestoreEnabled: true,
@@ -209,7 +208,7 @@ function osReleaseField(name: string): string | undefined {
   return new RegExp(`^${name}="?([^"\n]*)"?$`, 'm').exec(text)?.[1]
 }
 
-function proxyJson({ proxies = { http: '', https: '', exempt: '' } }: ApiComponents) {
+function proxyJson({ proxies }: DaemonSettings) {
   return { HttpProxy: proxies.http, HttpsProxy: proxies.https, NoProxy: proxies.exempt }
 }
 
@@ -217,13 +216,13 @@ function proxyJson({ proxies = { http: '', https: '', exempt: '' } }: ApiCompone
 function addressPoolsJson({ localNetworks }: ApiComponents): {
   DefaultAddressPools?: { Base: string; Size: number }[]
 } {
-  const pools = localNetworks?.addressPools.map(({ base, size }) => ({ Base: base, Size: size }))
-  return pools === undefined || pools.length === 0 ? {} : { DefaultAddressPools: pools }
+  const pools = localNetworks.addressPools.map(({ base, size }) => ({ Base: base, Size: size }))
+  return pools.length === 0 ? {} : { DefaultAddressPools: pools }
 }
 
 /** Lists the registries that may be used without TLS, and the mirrors of Docker Hub. */
 function registryConfig(
-  { registryMirrors = [], insecureRegistries = [] }: ApiComponents,
+  { registryMirrors, insecureRegistries }: DaemonSettings,
   apiVersion: string,
 ) {
   const networks = insecureRegistries.filter((entry) => entry.includes('/'))
@@ -247,7 +246,7 @@ function registryConfig(
 function securityOptions(components: ApiComponents): readonly string[] {
   const { executor, remapsByDefault } = components.describe()
   if (executor.isolation !== 'container') return []
-  const { appArmorProfile, labels } = components.lifecycle?.confinement ?? {}
+  const { appArmorProfile, labels } = components.lifecycle.confinement
   return [
     ...(appArmorProfile === undefined ? [] : ['name=apparmor']),
     'name=seccomp,profile=default',
@@ -348,7 +347,7 @@ function settingWarnings({
 function subsystemWarnings(components: ApiComponents): string[] {
   return [
     ...components.features.flatMap((feature) => feature.warnings?.() ?? []),
-    ...(components.networkProblems?.() ?? []).map((problem) => `network: ${problem}`),
+    ...components.networkProblems().map((problem) => `network: ${problem}`),
   ]
 }
 

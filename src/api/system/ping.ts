@@ -3,12 +3,12 @@ import { route, type Route } from '../../http/router.ts'
 import type { Reply } from '../../http/reply.ts'
 import type { ApiComponents } from '../ports.ts'
 
-export function pingRoutes(components: ApiComponents): readonly Route[] {
+export function pingRoutes(components: Pick<ApiComponents, 'swarm'>): readonly Route[] {
   return [route('GET', '/_ping', 'read', () => ping(components))]
 }
 
 /** The docker CLI uses the `Swarm` header only to hide subcommands in its help. */
-function ping(components: ApiComponents): Reply {
+function ping(components: Pick<ApiComponents, 'swarm'>): Reply {
   const status = components.swarm.status()
   const role = status.controlAvailable ? 'active/manager' : 'active/worker'
   return {

@@ -21,7 +21,7 @@ import type { NodeDescription } from '../../store/tables/nodes.ts'
 import { LATEST_FORMAT } from '../../store/format.ts'
 import { Store } from '../../store/store.ts'
 import type { Action, ProposeOptions, Proposer } from '../../store/transactions/transaction.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents, RouteComponents } from '../ports.ts'
 import type { NodeRevocation } from '../../cluster/roles/node-revocation.ts'
 import type { SwarmStatus } from '../../cluster/swarm-status.ts'
 import type {
@@ -35,6 +35,7 @@ import * as features from '../../daemon/features.ts'
 import { createApiServer } from '../server.ts'
 import { MemoryImages } from './memory-images.ts'
 import { startSimpleOrchestrator } from './simple-orchestrator.ts'
+import { STAND_INS } from './stand-ins.ts'
 
 /** The description of the fixture's only node. */
 export const DESCRIPTION: NodeDescription = {
@@ -300,9 +301,9 @@ export class LocalSwarm implements SwarmControl, SwarmManagement {
 export interface ApiFixture {
   readonly swarm: LocalSwarm
   readonly images: MemoryImages
-  readonly components: ApiComponents
+  readonly components: RouteComponents
   readonly socketPath: string
-  readonly connect: NonNullable<ApiComponents['connect']>
+  readonly connect: RouteComponents['connect']
   close(): Promise<void>
 }
 
@@ -318,8 +319,10 @@ export async function startFixture(
   const swarm = new LocalSwarm()
   const images = new MemoryImages()
   const base = { clock: systemClock, log: silentLogger, events: new EventLog(systemClock) }
-  const components: ApiComponents = {
+  const components: RouteComponents = {
     ...base,
+    ...STAND_INS,
+    connect: (caller) => server.connect(caller),
     features: Object.values(features),
     swarm,
     context: () => {
@@ -354,7 +357,7 @@ export async function startFixture(
     images,
     components,
     socketPath,
-    connect: (caller) => server.connect(caller),
+    connect: components.connect,
     close: async () => {
       stop()
       await server.close()

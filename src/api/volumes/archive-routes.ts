@@ -9,8 +9,9 @@ import { skeinRoute, type Route } from '../../http/router.ts'
  * Both routes require `change` access. Read-only users must not download a volume, because its
  * files may contain secrets.
  */
-export function volumeFileRoutes({ volumeFiles }: ApiComponents): readonly Route[] {
-  if (volumeFiles === undefined) return []
+export function volumeFileRoutes({
+  volumeFiles,
+}: Pick<ApiComponents, 'volumeFiles'>): readonly Route[] {
   return [
     skeinRoute('GET /skein/volumes/{name}/files', 'change', async (request) => {
       const options = { pause: flag(request, 'pause'), signal: request.signal }

@@ -25,6 +25,7 @@ export class HostOperations implements Disposable {
       waitForExit: notProvided,
       kill: notProvided,
       setPaused: notProvided,
+      pauseTemporarily: notProvided,
       processes: notProvided,
       usage: notProvided,
       logs: notProvided,

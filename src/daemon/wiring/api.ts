@@ -21,29 +21,25 @@ import { nodeDescriber, type RunningNode } from './swarm.ts'
 import type { Startup } from './startup.ts'
 import { openSurvey } from './survey.ts'
 import { openUsage } from './usage.ts'
-import type { FeatureNode, OpenFeature } from '../feature.ts'
+import type { OpenFeature } from '../feature.ts'
 
-interface LocalOperations {
-  readonly operations: NodeContainerOperations
-}
+type DaemonApi = ApiComponents & { readonly stacks: LazyStacks }
 
 /** Starts serving registry clients, requests relayed by managers, and the API socket. */
 export async function openApi(
   startup: Startup,
   node: RunningNode,
-  api: ApiComponents,
+  api: DaemonApi,
   features: readonly Partial<OpenFeature>[],
 ): Promise<void> {
   const { options, base, started, refs } = startup
   const { host, engine, relayListener } = node
   const callers = createCallerIdentifier(host.native, options.socketPath)
-  const shared = { ...api, callers, keeper: host.keeperStatus }
-
-  const registryEndpoint = await openRegistry(shared, options, node)
+  const registryEndpoint = await openRegistry(api, options, node)
   if (registryEndpoint !== undefined) started.use(registryEndpoint)
 
-  const stacks = started.use(new LazyStacks(base))
-  const components = { ...shared, registryEndpoint, stacks }
+  started.use(api.stacks)
+  const components = { ...api, callers, registryEndpoint }
   refs.containerServer.set(started.use(new ContainerApiServer(components)))
   // The listener is registered after its server and is therefore disposed of first, which resets
   // relayed requests before the server closes.
@@ -78,7 +74,7 @@ export function buildApiComponents(
   startup: Startup,
   node: RunningNode,
   features: ApiComponents['features'],
-): FeatureNode['api'] {
+): DaemonApi {
   const { options, base } = startup
   const { host, engine, swarm } = node
   const { images, volumes, localNetworks } = engine
@@ -89,10 +85,15 @@ export function buildApiComponents(
       ...host.kernel.problems,
     ]),
   ]
-  const api: ApiComponents & LocalOperations = {
+  const containerComponents = buildContainerComponents(startup, node)
+  return {
     features,
     ...base,
-    ...buildContainerComponents({ options, base }, node),
+    ...containerComponents,
+    usage: openUsage(startup, node, containerComponents),
+    survey: openSurvey(startup, node),
+    stacks: new LazyStacks(base),
+    keeper: host.keeperStatus,
     swarm,
     images,
     volumes,
@@ -104,11 +105,13 @@ export function buildApiComponents(
     refusals: { record: (refusal) => swarm.attachment?.refusals.record(refusal) },
     context: () => swarm.member?.context,
     onCommit: (listener) => swarm.onCommit(listener),
-    imageRates: (options.imageRates ?? []).map(({ text }) => text),
-    registryMirrors: options.registryMirrors ?? [],
-    insecureRegistries: options.insecureRegistries ?? [],
-    proxies: describeProxies(process.env),
-    isOffline: options.offline === true,
+    settings: {
+      imageRates: (options.imageRates ?? []).map(({ text }) => text),
+      registryMirrors: options.registryMirrors ?? [],
+      insecureRegistries: options.insecureRegistries ?? [],
+      proxies: describeProxies(process.env),
+      isOffline: options.offline === true,
+    },
     pullPolicy: images.pullPolicy,
     localNetworks,
     networkProblems,
@@ -116,18 +119,16 @@ export function buildApiComponents(
     overlayPathTo: (nodeId) => swarm.attachment?.overlayPathTo(nodeId),
     stopTask: async (...request) => await swarm.attachment?.agent.stopContainer(...request),
   }
-  return { ...api, usage: openUsage(startup, node, api), survey: openSurvey(node, api) }
 }
 
 /** The components behind the container routes, which serve tasks and standalone containers. */
 function buildContainerComponents(
-  { options, base }: Pick<Startup, 'options' | 'base'>,
+  { options, base }: Startup,
   { engine, swarm }: RunningNode,
 ): Pick<
   ApiComponents,
   'containers' | 'lifecycle' | 'remoteContainers' | 'operations' | 'inspector' | 'volumeFiles'
-> &
-  LocalOperations {
+> {
   const { runtimes, images, volumes, pauses, standaloneContainers } = engine
   const containers = new AllContainers([
     taskContainers(() => swarm.attachment?.agent.tasks() ?? []),

@@ -3,12 +3,13 @@ import type { ApiComponents } from '../../api/ports.ts'
 import { Lazy } from '../../base/lazy.ts'
 import { SURVEY_METHOD } from '../../monitoring/survey-method.ts'
 import type { MeshSurvey } from '../../monitoring/survey/mesh-survey.ts'
+import type { Startup } from './startup.ts'
 import type { RunningNode } from './swarm.ts'
 
 export function openSurvey(
-  { hooks }: RunningNode,
-  { images, dataDirectory, clock }: ApiComponents,
-): NonNullable<ApiComponents['survey']> {
+  { options: { dataDirectory }, base: { clock } }: Startup,
+  { hooks, engine: { images } }: RunningNode,
+): ApiComponents['survey'] {
   let current: Lazy<MeshSurvey> | undefined
   hooks.whileMember(({ nodeId, store, mesh }, running) => {
     const survey = new Lazy(async () => {

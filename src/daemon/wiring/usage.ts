@@ -1,7 +1,6 @@
 /** Measures resource usage for `skein stats` and autoscaling, and starts recording its history. */
 import type { ApiComponents } from '../../api/ports.ts'
 import type { SwarmUsage } from '../../monitoring/usage/interfaces.ts'
-import { assert } from '../../base/assert.ts'
 import { LocalUsage } from '../../monitoring/usage/local-usage.ts'
 import { MeshUsage } from '../../monitoring/usage/mesh-usage.ts'
 import { UsageRecorder } from '../../monitoring/usage/recorder.ts'
@@ -11,9 +10,8 @@ import type { Startup } from './startup.ts'
 export function openUsage(
   { options, base, started }: Startup,
   { swarm, hooks }: RunningNode,
-  { containers, operations }: ApiComponents,
+  { containers, operations }: Pick<ApiComponents, 'containers' | 'operations'>,
 ): SwarmUsage {
-  assert(operations !== undefined, 'the daemon provides container operations')
   const local = new LocalUsage({ ...base, containers, operations }, options.dataDirectory)
   const recorder =
     options.statsHistory === false ? undefined : started.use(new UsageRecorder({ ...base, local }))

@@ -70,6 +70,6 @@ function checkRuntime(components: ApiComponents): Result {
 }
 
 function checkNetwork(components: ApiComponents): Result {
-  const problems = components.networkFaults?.() ?? []
+  const problems = components.networkFaults()
   return problems.length === 0 ? OK : { state: 'degraded', reason: problems.join('; ') }
 }

@@ -38,7 +38,7 @@ function openReader(sources: MetricSources): () => Promise<Reading> {
       const labels = cached?.name === container.name ? cached : new ContainerLabels(container)
       known.set(container.id, labels)
       try {
-        const usage = await api.operations?.usage(container)
+        const usage = await api.operations.usage(container)
         return usage && { container, labels, usage }
       } catch (error) {
         // The container has exited since it was listed.
