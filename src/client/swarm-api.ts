@@ -32,7 +32,6 @@ import type { RemovalJson } from '../api/images/image-routes.ts'
 import type { NetworkJson } from '../api/networks/network-json.ts'
 import type { ContainerJson } from '../api/containers/container-list-json.ts'
 import type { ContainerDetailsJson } from '../api/containers/container-json.ts'
-import type { ExecJson } from '../api/containers/exec.ts'
 
 /** Labels that decide where a service listens, and how or when it runs. They are new in 0.3.0. */
 const RECENT_LABELS = [
@@ -89,10 +88,6 @@ export class SwarmApi {
 
   containers(query: Query = {}): Promise<ContainerJson[]> {
     return this.#get('/containers/json', query)
-  }
-
-  exec(id: string): Promise<ExecJson> {
-    return this.#get(`/exec/${id}/json`)
   }
 
   container(reference: string, query: Query = {}): Promise<ContainerDetailsJson> {

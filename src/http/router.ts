@@ -3,18 +3,21 @@
  * everything up to the next literal (image names contain slashes). The first match wins, so tables
  * list specific routes before general ones.
  */
+import assert from 'node:assert/strict'
 import type { Access } from './callers.ts'
 import type { JsonReply, Reply, EmptyReply } from './reply.ts'
 import type { ApiRequest } from './request.ts'
 import type { RouteName, SkeinRoutes } from './skein-routes.ts'
 
 /** Handles one request. @throws SwarmError, which becomes Docker's error body */
-type Handler<R = Reply> = (request: ApiRequest) => R | Promise<R>
+type Handler<R = Reply, Request = ApiRequest> = (request: Request) => R | Promise<R>
 
 /** The reply that a route's declaration requires. */
 export type ReplyTo<Name extends RouteName> = SkeinRoutes[Name] extends { response: infer Body }
   ? JsonReply<Body> | (undefined extends Body ? EmptyReply : never)
-  : Reply
+  : SkeinRoutes[Name] extends { lines: unknown } | { produces: string }
+    ? Reply
+    : EmptyReply
 
 /** One entry of a route table. */
 export interface Route<H = Handler> {
@@ -42,15 +45,16 @@ export function route<H = Handler>(
   access: Access,
   handler: H,
 ): Route<H> {
+  assert(!pattern.startsWith('/skein/'), `${pattern} must be declared and built with skeinRoute`)
   return { method, pattern, access, handler }
 }
 
 /** Builds a route that is declared in {@link SkeinRoutes}. */
-export function skeinRoute<Name extends RouteName>(
+export function skeinRoute<Name extends RouteName, Request = ApiRequest>(
   name: Name,
   access: SkeinRoutes[Name]['access'],
-  handler: Handler<ReplyTo<Name>>,
-): Route {
+  handler: Handler<ReplyTo<Name>, Request>,
+): Route<Handler<Reply, Request>> {
   const [method = '', pattern = ''] = name.split(' ')
   return { method, pattern, access, handler }
 }

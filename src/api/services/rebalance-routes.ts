@@ -6,7 +6,7 @@ import type { Service } from '../../store/tables/services.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import { requireManager, requireWriter } from '../access/manager.ts'
 import { serviceAdmission } from '../admission/gates.ts'
-import { empty, type Reply } from '../../http/reply.ts'
+import { empty, type EmptyReply } from '../../http/reply.ts'
 import { parameter, type ApiRequest } from '../../http/request.ts'
 import { skeinRoute, type Route } from '../../http/router.ts'
 import { findService } from '../lookup.ts'
@@ -52,7 +52,7 @@ async function changeService(
   components: ApiComponents,
   request: ApiRequest,
   command: (service: Service) => readonly Action[],
-): Promise<Reply> {
+): Promise<EmptyReply> {
   const minimumFormat = requiredFormat('rebalancing')
   const { store, change } = requireWriter(components, request, { minimumFormat })
   await change(() => command(findService(store, parameter(request, 'id'))))

@@ -14,7 +14,7 @@ import type { Node } from '../../store/tables/nodes.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import { requireWriter } from '../access/manager.ts'
 import { decode } from '../../http/decode.ts'
-import { empty, type Reply } from '../../http/reply.ts'
+import { empty, type EmptyReply } from '../../http/reply.ts'
 import { jsonBody, parameter, type ApiRequest } from '../../http/request.ts'
 import { skeinRoute, type Route } from '../../http/router.ts'
 import { findNode, findService } from '../lookup.ts'
@@ -42,7 +42,7 @@ export function volumeChoiceRoutes(components: ApiComponents): readonly Route[] 
 }
 
 /** Clears the notices that the service's tasks started on different volumes. */
-async function accept(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function accept(components: ApiComponents, request: ApiRequest): Promise<EmptyReply> {
   const { store, propose } = requireWriter(components, request, {
     minimumFormat: requiredFormat('slotVolumes'),
   })
@@ -56,7 +56,7 @@ async function accept(components: ApiComponents, request: ApiRequest): Promise<R
 }
 
 /** Makes slots use the volumes of a node, or start empty. */
-async function choose(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function choose(components: ApiComponents, request: ApiRequest): Promise<EmptyReply> {
   const { store, change } = requireWriter(components, request, {
     minimumFormat: requiredFormat('volumeIdentities'),
   })

@@ -27,7 +27,7 @@ import { findNode, findService } from '../lookup.ts'
 import { requireManager, requireWriter, type Writer } from '../access/manager.ts'
 import { restorePolicy, violationNotes } from './restore-policy.ts'
 import type { ApiComponents } from '../ports.ts'
-import { empty, json, type Reply } from '../../http/reply.ts'
+import { empty, json, type EmptyReply } from '../../http/reply.ts'
 import { jsonBody, parameter, readBody, type ApiRequest } from '../../http/request.ts'
 import { skeinRoute, type Route, type ReplyTo } from '../../http/router.ts'
 import { decode } from '../../http/decode.ts'
@@ -232,7 +232,7 @@ async function recordOutcome(
 /**
  * Starts a restored service that is waiting for its volumes. It is safe to retry after a failure.
  */
-async function resume(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function resume(components: ApiComponents, request: ApiRequest): Promise<EmptyReply> {
   const { store, propose } = requireWriter(components, request)
   const { Node: defaultNode, Slots: slots = {} } = decode(resumeBody, await jsonBody(request))
   const chosen = {

@@ -3,7 +3,7 @@ import type { createBody } from './routes.ts'
 
 declare module '../../http/skein-routes.ts' {
   interface SkeinRoutes {
-    /** Lists the webhooks and their delivery state. */
+    /** List the webhooks and their delivery state. */
     'GET /skein/alerts': {
       access: 'read'
       query: {
@@ -12,18 +12,18 @@ declare module '../../http/skein-routes.ts' {
       }
       response: readonly WebhookWithAlertsJson[]
     }
-    /** Adds a webhook. */
+    /** Add a webhook. */
     'POST /skein/alerts': {
       access: 'change'
       request: z.input<typeof createBody>
       response: Pick<WebhookJson, 'ID' | 'Name' | 'Type'>
     }
-    /** Sends a test message to a webhook, and names the manager that delivered it. */
+    /** Send a test message to a webhook, and name the manager that delivered it. */
     'POST /skein/alerts/{id}/test': {
       access: 'change'
       response: { readonly NodeID: string; readonly Node: string }
     }
-    /** Removes a webhook and discards its queued messages. */
+    /** Remove a webhook and discard its queued messages. */
     'DELETE /skein/alerts/{id}': { access: 'change' }
   }
 }

@@ -6,7 +6,7 @@ import { createWebhook, webhookUrl } from '../../control/commands/webhook-comman
 import { WEBHOOK_TYPES, type Webhook } from '../../store/tables/webhooks.ts'
 import { requireManager, requireWriter } from '../../api/access/manager.ts'
 import { decode } from '../../http/decode.ts'
-import { empty, json, type Reply } from '../../http/reply.ts'
+import { empty, json, type EmptyReply } from '../../http/reply.ts'
 import { flag, jsonBody, parameter, type ApiRequest } from '../../http/request.ts'
 import { skeinRoute, type ReplyTo, type Route } from '../../http/router.ts'
 import { findByIdPrefix, requireSingleMatch } from '../../api/lookup.ts'
@@ -139,7 +139,7 @@ async function test(
 }
 
 /** The leader removes the webhook's alerts afterwards. */
-async function remove(components: Components, request: ApiRequest): Promise<Reply> {
+async function remove(components: Components, request: ApiRequest): Promise<EmptyReply> {
   const { store, propose } = requireWriter(components, request)
   const { id } = findWebhook(store, parameter(request, 'id'))
   await propose([{ type: 'remove', table: 'webhooks', id }])

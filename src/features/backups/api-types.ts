@@ -5,19 +5,19 @@ export type SnapshotBody = z.input<typeof snapshotBody>
 
 declare module '../../http/skein-routes.ts' {
   interface SkeinRoutes {
-    /** Lists the snapshots in a backup repository, oldest first. */
+    /** List the snapshots in a backup repository, oldest first. */
     'POST /skein/snapshots/list': {
       access: 'change'
       request: SnapshotBody
       response: readonly SnapshotJson[]
     }
-    /** Reads the swarm's encrypted state from a snapshot. */
+    /** Read the swarm's encrypted state from a snapshot. */
     'POST /skein/snapshots/state': {
       access: 'change'
       request: SnapshotBody
       response: RestoreJson
     }
-    /** Replaces the contents of a volume with a snapshot. */
+    /** Replace the contents of a volume with a snapshot. */
     'POST /skein/snapshots/volumes/{name}/restore': {
       access: 'change'
       request: SnapshotBody

@@ -4,17 +4,17 @@ import type { createBody } from './routes.ts'
 
 declare module '../../http/skein-routes.ts' {
   interface SkeinRoutes {
-    /** Returns the caller's user name and dashboard role. */
+    /** Return the caller's user name and dashboard role. */
     'GET /skein/ui/caller': { access: 'read'; response: CallerJson }
-    /** Lists this node's dashboard tokens. */
+    /** List this node's dashboard tokens. */
     'GET /skein/ui/tokens': { access: 'change'; response: readonly TokenJson[] }
-    /** Creates a token for signing in to this node's dashboard. */
+    /** Create a token for signing in to this node's dashboard. */
     'POST /skein/ui/tokens': {
       access: 'change'
       request: z.input<typeof createBody>
       response: NewTokenJson
     }
-    /** Revokes a dashboard token. */
+    /** Revoke a dashboard token. */
     'DELETE /skein/ui/tokens/{name}': { access: 'change' }
   }
 }

@@ -2,7 +2,7 @@
 import * as z from 'zod'
 import { SwarmError } from '../../base/errors.ts'
 import { decode } from '../../http/decode.ts'
-import { empty, json, type Reply } from '../../http/reply.ts'
+import { empty, json, type EmptyReply } from '../../http/reply.ts'
 import { jsonBody, parameter, type ApiRequest } from '../../http/request.ts'
 import { skeinRoute, type ReplyTo, type Route } from '../../http/router.ts'
 import type { ApiComponents } from '../../api/ports.ts'
@@ -61,7 +61,7 @@ async function create(
   return json(body, 201)
 }
 
-async function revoke(components: Components, request: ApiRequest): Promise<Reply> {
+async function revoke(components: Components, request: ApiRequest): Promise<EmptyReply> {
   const name = parameter(request, 'name')
   await (await components.dashboard.tokens()).revoke(name)
   components.log.info({ name, user: request.requester.user }, 'revoked a dashboard token')

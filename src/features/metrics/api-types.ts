@@ -1,8 +1,8 @@
 declare module '../../http/skein-routes.ts' {
   interface SkeinRoutes {
-    /** Lists every node as a target for Prometheus's HTTP service discovery. */
+    /** List every node as a target for Prometheus's HTTP service discovery. */
     'GET /skein/metrics/targets': { access: 'read'; response: readonly TargetGroup[] }
-    /** Fetches the metrics of any node through this manager. */
+    /** Fetch the metrics of any node through this manager. */
     'GET /skein/metrics/nodes/{id}': { access: 'read'; produces: 'text/plain' }
   }
 }

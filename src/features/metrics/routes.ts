@@ -7,7 +7,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { requireManager } from '../../api/access/manager.ts'
 import { json, type Reply } from '../../http/reply.ts'
 import type { ApiRequest } from '../../http/request.ts'
-import { route, type ReplyTo, type Route } from '../../http/router.ts'
+import { route, skeinRoute, type Route } from '../../http/router.ts'
 import { findNode } from '../../api/lookup.ts'
 import type { ApiComponents } from '../../api/ports.ts'
 import type { Metrics, MetricsComponents } from './interfaces.ts'
@@ -39,10 +39,10 @@ export function metricsRoutes(
     get('/metrics', (request) =>
       metricsReply(request, (encode) => components.metrics.scrape(encode)),
     ),
-    get('/skein/metrics/targets', ({ headers }): ReplyTo<'GET /skein/metrics/targets'> =>
+    skeinRoute('GET /skein/metrics/targets', 'read', ({ headers }) =>
       json(scrapeTargets(requireManager(components).store, headers.host)),
     ),
-    get(`${NODE_METRICS_PATH}/{id}`, (request) =>
+    skeinRoute(`GET ${NODE_METRICS_PATH}/{id}`, 'read', (request) =>
       metricsReply(request, (encode) => scrapeNode(components, request, encode)),
     ),
   ]

@@ -3,15 +3,15 @@ import type { PolicyDocument } from './document/policy-document.ts'
 
 declare module '../../http/skein-routes.ts' {
   interface SkeinRoutes {
-    /** Returns the swarm's policy. */
+    /** Return the swarm's policy. */
     'GET /skein/policy': { access: 'read'; response: PolicyJson }
-    /** Replaces the policy. */
+    /** Replace the policy. */
     'POST /skein/policy': { access: 'change'; request: PolicyDocument; response: PolicyChangeJson }
-    /** Removes the policy. */
+    /** Remove the policy. */
     'DELETE /skein/policy': { access: 'change'; response: PolicyChangeJson }
-    /** Lists the workloads that violate the policy. */
+    /** List the workloads that violate the policy. */
     'GET /skein/policy/check': { access: 'read'; response: PolicyCheckJson }
-    /** Lists the workloads that would violate a policy, without applying it. */
+    /** List the workloads that would violate a policy, without applying it. */
     'POST /skein/policy/check': {
       access: 'change'
       request: PolicyDocument

@@ -2,11 +2,11 @@
 
 declare module '../../http/skein-routes.ts' {
   interface SkeinRoutes {
-    /** Shows the trust domain, the roots and the SPIFFE ID of each service. */
+    /** Show the trust domain, the roots and the SPIFFE ID of each service. */
     'GET /skein/identity': { access: 'read'; response: IdentityJson }
-    /** Returns the SPIFFE trust bundle. */
+    /** Return the SPIFFE trust bundle. */
     'GET /skein/identity/bundle': { access: 'read'; response: SpiffeBundleJson }
-    /** Sets the trust domain or the lifetime of certificates. */
+    /** Set the trust domain or the lifetime of certificates. */
     'POST /skein/identity/update': {
       access: 'change'
       request: {
@@ -16,7 +16,7 @@ declare module '../../http/skein-routes.ts' {
       }
       response: IdentityJson
     }
-    /** Replaces the root that signs identities. */
+    /** Replace the root that signs identities. */
     'POST /skein/identity/rotate': {
       access: 'change'
       query: {

@@ -10,7 +10,7 @@ import { TRUST_REPOSITORY_ID } from '../../store/tables/trust.ts'
 import { acceptUpdate } from '../../trust/tuf/accept-update.ts'
 import { requireManager, requireWriter } from '../../api/access/manager.ts'
 import { decode } from '../../http/decode.ts'
-import { empty, json, type JsonReply, type Reply } from '../../http/reply.ts'
+import { empty, json, type JsonReply, type EmptyReply } from '../../http/reply.ts'
 import { jsonBody, type ApiRequest } from '../../http/request.ts'
 import { skeinRoute, type Route } from '../../http/router.ts'
 import { decodeRegistryAuth } from '../../api/images/registry-auth.ts'
@@ -43,7 +43,7 @@ function show(components: ApiComponents): JsonReply<TrustJson> {
   return json({ Repository: stored ? repositoryJson(stored.files) : null })
 }
 
-async function update(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function update(components: ApiComponents, request: ApiRequest): Promise<EmptyReply> {
   const { store, propose } = requireWriter(components, request)
   const body = decode(updateBody, await jsonBody(request))
   const files = repositoryFiles(body)
@@ -56,7 +56,7 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
   return empty()
 }
 
-async function reset(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function reset(components: ApiComponents, request: ApiRequest): Promise<EmptyReply> {
   const { store, propose } = requireWriter(components, request)
   if (store.get('trust', TRUST_REPOSITORY_ID) === undefined) {
     throw new SwarmError('NOT_FOUND', 'the swarm has no trust repository')

@@ -2,7 +2,7 @@ import type { CopyProgress, CopyRequest } from './interfaces.ts'
 
 declare module '../../http/skein-routes.ts' {
   interface SkeinRoutes {
-    /** Copies a volume from one node to another, and reports the progress. */
+    /** Copy a volume from one node to another, and report the progress. */
     'POST /skein/volumes/{name}/copy': {
       access: 'change'
       query: {

@@ -6,7 +6,7 @@ import type { Arguments } from '../../parser/arguments.ts'
 import { CommandError, type Command, type CommandContext } from '../../parser/command.ts'
 import { assertTerminal, attachSession } from '../../client/terminal-session.ts'
 import { resolveEnvEntry } from '../../flags/service-parts.ts'
-import { SwarmApi } from '../../../client/swarm-api.ts'
+import type { ExecJson } from '../../../api/containers/exec.ts'
 
 export const exec: Command = {
   usage: '[OPTIONS] CONTAINER COMMAND [ARG...]',
@@ -48,7 +48,7 @@ export const exec: Command = {
       return client.call('POST', `/exec/${id}/resize`, { query })
     }
     await attachSession(connection, { hasInput, hasTerminal, resize })
-    const { ExitCode: code } = await new SwarmApi(client).exec(id)
+    const { ExitCode: code } = (await client.get(`/exec/${id}/json`)) as ExecJson
     if (code !== null) return code
     // The command is still running. That is expected only if the user pressed the detach keys,
     // which requires an interactive terminal.
