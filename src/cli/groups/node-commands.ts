@@ -113,10 +113,6 @@ export const volume: Group = {
       short: 'Remove unused volumes on this node',
       load: async () => (await import('../commands/volume.ts')).prune,
     },
-    restore: {
-      short: 'Replace the contents of a volume with a snapshot or a tar archive',
-      load: async () => (await import('../commands/volume-files.ts')).restore,
-    },
     rm: {
       short: 'Remove one or more volumes and their contents',
       aliases: ['remove'],

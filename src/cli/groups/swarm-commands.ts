@@ -4,10 +4,6 @@ import type { Group } from '../parser/entry.ts'
 export const swarm: Group = {
   short: 'Manage Swarm',
   entries: {
-    backup: {
-      short: 'Back up services, networks, configs, secrets and webhooks to an encrypted file',
-      load: async () => (await import('../commands/swarm/swarm-backup.ts')).backup,
-    },
     ca: {
       short: "Display and rotate the swarm's root key",
       load: async () => (await import('../commands/swarm/swarm.ts')).ca,
@@ -27,10 +23,6 @@ export const swarm: Group = {
     leave: {
       short: 'Leave the swarm',
       load: async () => (await import('../commands/swarm/swarm.ts')).leave,
-    },
-    restore: {
-      short: 'Restore missing objects from a backup',
-      load: async () => (await import('../commands/swarm/swarm-backup.ts')).restore,
     },
     unlock: {
       short: 'Unlock this manager after a restart',
@@ -94,10 +86,6 @@ export const node: Group = {
 export const service: Group = {
   short: 'Manage Swarm services',
   entries: {
-    'accept-volumes': {
-      short: 'Dismiss notices about volumes, or choose the data that a service continues with',
-      load: async () => (await import('../commands/service/accept-volumes.ts')).acceptVolumes,
-    },
     create: {
       short: 'Create a new service',
       load: async () => (await import('../commands/service/service-create.ts')).create,
@@ -122,10 +110,6 @@ export const service: Group = {
     rebalance: {
       short: 'Move replicas to spread them evenly across the nodes',
       load: async () => (await import('../commands/service/service-rebalance.ts')).rebalance,
-    },
-    resume: {
-      short: 'Start restored services that are waiting for their volumes',
-      load: async () => (await import('../commands/swarm/swarm-backup.ts')).resume,
     },
     rm: {
       short: 'Remove one or more services',

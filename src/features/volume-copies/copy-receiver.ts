@@ -4,12 +4,12 @@ import { SwarmError } from '../../base/errors.ts'
 import { syncFileSystems } from '../../host/files/durable-directory.ts'
 import type { Digest } from '../../image/oci/digest.ts'
 import type { Mesh } from '../../mesh/ports.ts'
-import { PACK_METHOD } from './methods.ts'
+import { PACK_METHOD, type Snapshot } from './methods.ts'
 import type { PlannedPack } from './chunk-plan.ts'
 import type { IncomingLocks } from './incoming-locks.ts'
 import { IncomingVolume, assertSpace, type IncomingComponents } from './incoming-volume.ts'
 import { install, type Installation } from '../../volumes/scanning/install-journal.ts'
-import type { Message, ReceiveStep, Snapshot, Step, StepContext } from './messages.ts'
+import type { Message, ReceiveStep, Step, StepContext } from './messages.ts'
 
 /** Allows the source to read a pack of small files from a slow memory card. */
 const PACK_TIMEOUT_MS = 120_000

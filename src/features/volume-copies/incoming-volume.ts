@@ -21,13 +21,14 @@ import { stagingPaths, type Installation } from '../../volumes/scanning/install-
 import { decodeManifest, encodeManifest, totalBytes } from '../../volumes/scanning/manifest.ts'
 import type { Entry, Manifest } from '../../volumes/scanning/manifest.ts'
 import { layerOfBytes } from './memory-layer.ts'
-import type { ReceiveStep, Snapshot, StepContext } from './messages.ts'
+import type { ReceiveStep, StepContext } from './messages.ts'
 import { ReceivedChunks } from './received-chunks.ts'
 import { emptySourceProblem, replacementProblem, type ReplacedVolume } from './replacement-rule.ts'
 import { SourceLink } from './source-link.ts'
 import { buildTree } from './tree-builder.ts'
 import { treeFingerprint } from '../../volumes/scanning/tree-listing.ts'
 import { VolumeScanner } from '../../volumes/scanning/volume-scanner.ts'
+import type { Snapshot } from './methods.ts'
 
 export interface IncomingComponents extends ExchangeComponents {
   readonly volumes: VolumeStore

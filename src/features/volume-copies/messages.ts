@@ -35,7 +35,6 @@ export type PackRequest = z.output<ReturnType<typeof PACK_METHOD.request>>
 export type Step = Extract<SessionRequest, { type: 'start' }>['step']
 export type SendStep = Extract<Step, { type: 'send' }>
 export type ReceiveStep = Extract<Step, { type: 'receive' }>
-export type Snapshot = NonNullable<NonNullable<Message<'scanResult'>['snapshots']>[number]>
 export type PackPart = PackRequest['parts'][number]
 
 /** Passed to a step while it runs. */

@@ -18,20 +18,24 @@ export const VOLUMES_MAX = 64
 export const PACK_BYTES_MAX = 16 << 20
 export const PACK_CHUNKS_MAX = 2_048
 
-export const id = () => z.string().max(64)
-export const count = () => z.int().min(0)
+export type Snapshot = z.infer<ReturnType<typeof snapshot>>
+
+export const id = (): z.ZodString => z.string().max(64)
+export const count = (): z.ZodInt => z.int().min(0)
 const volume = () => z.string().regex(VOLUME_NAME)
-export const volumes = () => z.array(volume()).max(VOLUMES_MAX)
+export const volumes = (): z.ZodType<string[]> => z.array(volume()).max(VOLUMES_MAX)
 const digest = () => z.custom<Digest>(isDigest)
-export const manifests = () => z.array(digest()).max(VOLUMES_MAX)
+export const manifests = (): z.ZodType<Digest[]> => z.array(digest()).max(VOLUMES_MAX)
 const version = () =>
   z
     .custom<VolumeVersion>((value) => volumeVersion(value) === undefined)
     .refine(({ ancestors }) => ancestors.length <= ANCESTORS_MAX)
 const snapshot = () => z.object({ version: version(), takenMs: count() })
 /** These lists have an entry for each volume, which is null if the volume has no identity. */
-export const versions = () => z.array(version().nullable()).max(VOLUMES_MAX)
-export const snapshots = () => z.array(snapshot().nullable()).max(VOLUMES_MAX).optional()
+export const versions = (): z.ZodType<(VolumeVersion | null)[]> =>
+  z.array(version().nullable()).max(VOLUMES_MAX)
+export const snapshots = (): z.ZodOptional<z.ZodType<(Snapshot | null)[]>> =>
+  z.array(snapshot().nullable()).max(VOLUMES_MAX).optional()
 /** Whether the swarm has volume identities. A node's own replica may not know that yet. */
 const identifies = () => z.boolean().optional()
 

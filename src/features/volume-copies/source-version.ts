@@ -5,7 +5,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { includes, nextGeneration, type VolumeVersion } from '../../store/specs/volume-version.ts'
 import { isUnchangedCopy } from '../../store/tables/volumes.ts'
 import type { VolumeStore } from '../../volumes/volume-store.ts'
-import type { Snapshot } from './messages.ts'
+import type { Snapshot } from './methods.ts'
 
 export class SourceVersion {
   /** The version that the destination has agreed to receive. Undefined without an identity. */

@@ -1,20 +1,16 @@
 /** `skein swarm backup`, `skein swarm restore` and `skein service resume` */
 import { readFile, stat } from 'node:fs/promises'
 import { Readable } from 'node:stream'
-import { CommandError, type Command, type CommandContext } from '../../parser/command.ts'
-import type { Arguments } from '../../parser/arguments.ts'
-import {
-  SNAPSHOT_FLAGS,
-  fetchSnapshot,
-  usesSnapshot,
-} from '../../../features/backups/cli/snapshots.ts'
-import { TIMEOUT_FLAG } from '../../progress-timeout.ts'
-import { waitForService } from '../../progress.ts'
+import { CommandError, type Command, type CommandContext } from '../../../cli/parser/command.ts'
+import type { Arguments } from '../../../cli/parser/arguments.ts'
+import { SNAPSHOT_FLAGS, fetchSnapshot, usesSnapshot } from './snapshots.ts'
+import { TIMEOUT_FLAG } from '../../../cli/progress-timeout.ts'
+import { waitForService } from '../../../cli/progress.ts'
 import { SwarmApi } from '../../../client/swarm-api.ts'
-import { runForEach } from '../run-for-each.ts'
-import { openErrorText } from '../image/image.ts'
-import { writeAtomically } from '../../client/save-archive.ts'
-import { readKey } from '../../client/prompt.ts'
+import { runForEach } from '../../../cli/commands/run-for-each.ts'
+import { openErrorText } from '../../../cli/commands/image/image.ts'
+import { writeAtomically } from '../../../cli/client/save-archive.ts'
+import { readKey } from '../../../cli/client/prompt.ts'
 import type { Declared } from '../../../http/skein-routes.ts'
 
 export const backup: Command = {

@@ -1,8 +1,8 @@
 /** `skein service accept-volumes` */
 import { parseUint } from '../../../formats/quantity.ts'
-import { CommandError, type Command } from '../../parser/command.ts'
-import type { Arguments } from '../../parser/arguments.ts'
-import { runForEach } from '../run-for-each.ts'
+import { CommandError, type Command } from '../../../cli/parser/command.ts'
+import type { Arguments } from '../../../cli/parser/arguments.ts'
+import { runForEach } from '../../../cli/commands/run-for-each.ts'
 import type { Declared } from '../../../http/skein-routes.ts'
 
 export const acceptVolumes: Command = {

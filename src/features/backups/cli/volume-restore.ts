@@ -1,14 +1,9 @@
 /** `skein volume restore` */
-import type { Command } from '../parser/command.ts'
-import { openInput } from './image/image.ts'
-import { commandBuilder, warnIfLiveElsewhere } from './volume-locations.ts'
-import { NODE_FLAG, volumeRoute } from './volume-nodes.ts'
-import {
-  SNAPSHOT_FLAGS,
-  fetchSnapshot,
-  snapshotOptions,
-  usesSnapshot,
-} from '../../features/backups/cli/snapshots.ts'
+import type { Command } from '../../../cli/parser/command.ts'
+import { openInput } from '../../../cli/commands/image/image.ts'
+import { commandBuilder, warnIfLiveElsewhere } from '../../../cli/commands/volume-locations.ts'
+import { NODE_FLAG, volumeRoute } from '../../../cli/commands/volume-nodes.ts'
+import { SNAPSHOT_FLAGS, fetchSnapshot, snapshotOptions, usesSnapshot } from './snapshots.ts'
 
 export const restore: Command = {
   usage: '[OPTIONS] VOLUME',
