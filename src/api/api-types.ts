@@ -13,7 +13,6 @@ import type { LinkJson } from './nodes/link-routes.ts'
 import type { MeshReport, StorageReport } from './nodes/survey-json.ts'
 import type { RevocationJson } from './nodes/node-routes.ts'
 import type { LastUpdateJson } from './services/last-update.ts'
-import type { choiceBody } from './services/volume-choice-routes.ts'
 import type { rotationBody } from './secrets/secret-schema.ts'
 import type { passwordBody } from './registry/password-routes.ts'
 import type { RotationJson } from './secrets/rotation.ts'
@@ -119,13 +118,6 @@ declare module '../http/skein-routes.ts' {
     'DELETE /skein/services/{id}/rebalance': { access: 'change' }
     /** Start a restored service that is waiting for its volumes. */
     'POST /skein/services/{id}/resume': { access: 'change'; request: input<typeof resumeBody> }
-    /** Accept the volumes that a service's tasks use after moving to other nodes. */
-    'POST /skein/services/{id}/accept-volumes': { access: 'change' }
-    /** Choose the node whose volumes a service uses, or start with empty ones. */
-    'POST /skein/services/{id}/choose-volumes': {
-      access: 'change'
-      request: input<typeof choiceBody>
-    }
     /** Give a secret new content, or that of an earlier version, and update its services. */
     'POST /skein/secrets/{id}/rotate': Rotation
     /** Give a config new content, or that of an earlier version, and update its services. */

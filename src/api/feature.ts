@@ -1,5 +1,4 @@
 /** What an optional feature adds to the API. `daemon/feature.ts` has the rest of the contract. */
-import type { VolumeTransfers } from '../control/volumes/transfers/ports.ts'
 import type { Route } from '../http/router.ts'
 import type { Service } from '../store/tables/services.ts'
 import type { StoreView } from '../store/view.ts'
@@ -53,7 +52,6 @@ export interface ApiParts<Own> {
     service: Service,
     signal: AbortSignal,
   ) => Promise<Partial<ExplanationJson>>
-  readonly inspectVolumes?: VolumeTransfers['inspect']
 }
 
 export type ApiFeature = ApiDeclarations<never> & Partial<ApiParts<object>>

@@ -28,7 +28,6 @@ import { Filters } from '../../http/filters.ts'
 import { withImageLookup } from './image-lookup.ts'
 import { pinImage, type PinnedSpec } from './image-pin.ts'
 import { assertValidCron } from './cron-labels.ts'
-import { volumeChoiceRoutes } from './volume-choice-routes.ts'
 import { findService } from '../lookup.ts'
 import { requireManager, requireWriter } from '../access/manager.ts'
 import type { ApiComponents } from '../ports.ts'
@@ -61,7 +60,6 @@ export function serviceRoutes(components: ApiComponents): readonly Route[] {
     }),
     route('POST', '/services/{id}/update', 'change', (request) => update(components, request)),
     route('DELETE', '/services/{id}', 'change', (request) => remove(components, request)),
-    ...volumeChoiceRoutes(components),
     ...rebalanceRoutes(components),
   ]
 }

@@ -1,3 +1,5 @@
+import type { input } from 'zod'
+import type { choiceBody } from './choice-routes.ts'
 import type { CopyProgress, CopyRequest } from './interfaces.ts'
 
 declare module '../../http/skein-routes.ts' {
@@ -14,6 +16,13 @@ declare module '../../http/skein-routes.ts' {
         existing?: CopyRequest['existing']
       }
       lines: CopyLineJson
+    }
+    /** Accept the volumes that a service's tasks use after moving to other nodes. */
+    'POST /skein/services/{id}/accept-volumes': { access: 'change' }
+    /** Choose the node whose volumes a service uses, or start with empty ones. */
+    'POST /skein/services/{id}/choose-volumes': {
+      access: 'change'
+      request: input<typeof choiceBody>
     }
   }
 }

@@ -16,14 +16,13 @@ export const volumeCopies: Feature<CopierComponents> = {
       areas: ['skein/volumes'],
       load: async () => (await import('./routes.ts')).volumeCopyRoutes,
     },
+    {
+      areas: ['skein/services'],
+      needsDataKey: true,
+      load: async () => (await import('./choice-routes.ts')).volumeChoiceRoutes,
+    },
   ],
-  async open(node) {
-    const volumeCopier = await openVolumeCopies(node)
-    return {
-      components: { volumeCopier },
-      inspectVolumes: (...request) => volumeCopier.inspect(...request),
-    }
-  },
+  open: async (node) => ({ components: { volumeCopier: await openVolumeCopies(node) } }),
 }
 
 async function openVolumeCopies(node: FeatureNode): Promise<VolumeCopier> {

@@ -12,13 +12,14 @@ import {
 import { requiredFormat } from '../../store/features.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
-import { requireWriter } from '../access/manager.ts'
+import { requireWriter } from '../../api/access/manager.ts'
 import { decode } from '../../http/decode.ts'
 import { empty, type EmptyReply } from '../../http/reply.ts'
 import { jsonBody, parameter, type ApiRequest } from '../../http/request.ts'
 import { skeinRoute, type Route } from '../../http/router.ts'
-import { findNode, findService } from '../lookup.ts'
-import type { ApiComponents } from '../ports.ts'
+import { findNode, findService } from '../../api/lookup.ts'
+import type { ApiComponents } from '../../api/ports.ts'
+import type { CopierComponents } from './interfaces.ts'
 
 /** Allows for a task's default grace period of 10 s, and for a slow link. */
 const STOP_TIMEOUT_MS = 30_000
@@ -30,7 +31,7 @@ export const choiceBody = z.object({
   Slots: z.array(z.int().min(1)).optional(),
 })
 
-export function volumeChoiceRoutes(components: ApiComponents): readonly Route[] {
+export function volumeChoiceRoutes(components: ApiComponents & CopierComponents): readonly Route[] {
   return [
     skeinRoute('POST /skein/services/{id}/accept-volumes', 'change', (request) =>
       accept(components, request),
@@ -56,7 +57,10 @@ async function accept(components: ApiComponents, request: ApiRequest): Promise<E
 }
 
 /** Makes slots use the volumes of a node, or start empty. */
-async function choose(components: ApiComponents, request: ApiRequest): Promise<EmptyReply> {
+async function choose(
+  components: ApiComponents & CopierComponents,
+  request: ApiRequest,
+): Promise<EmptyReply> {
   const { store, change } = requireWriter(components, request, {
     minimumFormat: requiredFormat('volumeIdentities'),
   })
@@ -86,7 +90,7 @@ async function choose(components: ApiComponents, request: ApiRequest): Promise<E
 
 /** Asks the node, because it reports only volumes that have an identity. */
 async function assertOnNode(
-  { features }: ApiComponents,
+  { volumeCopier }: CopierComponents,
   actions: readonly Action[],
   node: Node,
   { signal }: ApiRequest,
@@ -97,8 +101,7 @@ async function assertOnNode(
       : []
   })
   const names = [...new Set(claims.flatMap(({ name, choice }) => (choice ? name : [])))]
-  const inspect = features.find((feature) => feature.inspectVolumes)?.inspectVolumes
-  const states = (await inspect?.(node.id, names, { signal })) ?? []
+  const states = await volumeCopier.inspect(node.id, names, { signal })
   const missing = names.filter((_, position) => states[position] === 'missing')
   if (missing.length === 0) return
   const advice = 'restore it there first, or see: skein volume ls --all-nodes'
