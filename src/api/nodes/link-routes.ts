@@ -11,6 +11,8 @@ import type { ApiRequest } from '../../http/request.ts'
 import { skeinRoute, type Route, type ReplyTo } from '../../http/router.ts'
 import { NOT_IN_SWARM_TEXT } from '../../http/status.ts'
 
+type Components = Pick<ApiComponents, 'swarm' | 'context' | 'overlayPathTo'>
+
 export interface LinkJson {
   readonly ID: string
   readonly Hostname: string
@@ -34,12 +36,12 @@ export interface LinkJson {
   }
 }
 
-export function linkRoutes(components: ApiComponents): readonly Route[] {
+export function linkRoutes(components: Components): readonly Route[] {
   return [skeinRoute('GET /skein/links', 'read', (request) => list(components, request))]
 }
 
 async function list(
-  components: ApiComponents,
+  components: Components,
   { query }: ApiRequest,
 ): Promise<ReplyTo<'GET /skein/links'>> {
   const context = components.context()

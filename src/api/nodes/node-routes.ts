@@ -17,6 +17,8 @@ import { flag, jsonBody, parameter, versionParameter, type ApiRequest } from '..
 import { route, skeinRoute, type Route, type ReplyTo } from '../../http/router.ts'
 import { decodeNodeSpec, decodeReach } from '../swarm/swarm-schema.ts'
 
+type Components = Pick<ApiComponents, 'swarm' | 'context' | 'clock'>
+
 export interface RevocationJson {
   readonly ID: string
   readonly Name: string
@@ -40,7 +42,7 @@ export interface RevocationJson {
 
 const NODE_FILTERS = ['id', 'name', 'role', 'membership', 'label', 'node.label'] as const
 
-export function nodeRoutes(components: ApiComponents): readonly Route[] {
+export function nodeRoutes(components: Components): readonly Route[] {
   const toJson = (node: Node, context: ReturnType<typeof requireManager>): NodeJson =>
     nodeJson(node, { swarm: components.swarm, cluster: context.store.cluster() })
   return [
@@ -75,7 +77,7 @@ function matches(node: Node, filters: Filters): boolean {
   )
 }
 
-async function update(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function update(components: Components, request: ApiRequest): Promise<Reply> {
   const { store, change } = requireWriter(components, request)
   const node = findNode(store, parameter(request, 'id'))
   const version = versionParameter(request, 'node')
@@ -90,7 +92,7 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
 }
 
 /** @throws FAILED_PRECONDITION when all other managers are down */
-function assertAnotherManagerIsUp(components: ApiComponents, demoted: Node): void {
+function assertAnotherManagerIsUp(components: Components, demoted: Node): void {
   const { store } = requireManager(components)
   const isAnotherUp = store.list('nodes').some(({ id, spec }) => {
     const isOther = id !== demoted.id && spec.Role === 'manager'
@@ -104,7 +106,7 @@ function assertAnotherManagerIsUp(components: ApiComponents, demoted: Node): voi
   )
 }
 
-async function remove(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function remove(components: Components, request: ApiRequest): Promise<Reply> {
   const { store, propose } = requireWriter(components, request)
   const node = findNode(store, parameter(request, 'id'))
   if (!(await waitForDemotion({ store, clock: components.clock }, node.id))) {
@@ -125,7 +127,7 @@ async function remove(components: ApiComponents, request: ApiRequest): Promise<R
  * any node, even without a leader.
  */
 async function reach(
-  components: ApiComponents,
+  components: Components,
   request: ApiRequest,
 ): Promise<ReplyTo<'POST /skein/nodes/{id}/reach'>> {
   const context = components.context()
@@ -138,7 +140,7 @@ async function reach(
 
 /** A Skein extension that removes an untrusted node and replaces the keys and tokens it knew. */
 async function revoke(
-  components: ApiComponents,
+  components: Components,
   request: ApiRequest,
 ): Promise<JsonReply<RevocationJson>> {
   const { store } = requireManager(components)

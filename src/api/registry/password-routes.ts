@@ -9,19 +9,21 @@ import { json } from '../../http/reply.ts'
 import { jsonBody, type ApiRequest } from '../../http/request.ts'
 import { skeinRoute, type Route, type ReplyTo } from '../../http/router.ts'
 
+type Components = Pick<ApiComponents, 'registryEndpoint'>
+
 export const passwordBody = z.object({
   User: z.string().default(''),
   Rotate: z.boolean().default(false),
 })
 
-export function registryPasswordRoutes(components: ApiComponents): readonly Route[] {
+export function registryPasswordRoutes(components: Components): readonly Route[] {
   return [
     skeinRoute('POST /skein/registry/password', 'change', (request) => show(components, request)),
   ]
 }
 
 async function show(
-  { registryEndpoint }: ApiComponents,
+  { registryEndpoint }: Components,
   request: ApiRequest,
 ): Promise<ReplyTo<'POST /skein/registry/password'>> {
   const parsed = passwordBody.safeParse(await jsonBody(request))

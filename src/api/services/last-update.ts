@@ -1,19 +1,18 @@
 /** `GET /skein/services/{id}/last-update`, a Skein extension: what a rollback would undo. */
 import { rollbackSpec } from '../../control/orchestrator/autoscaled-count.ts'
-import { requireManager } from '../access/manager.ts'
+import { requireManager, type ManagerComponents } from '../access/manager.ts'
 import { serviceSpecChanges, type FieldChange } from '../dry-run/spec-changes.ts'
 import { json } from '../../http/reply.ts'
 import { parameter } from '../../http/request.ts'
 import { skeinRoute, type Route } from '../../http/router.ts'
 import { findService } from '../lookup.ts'
-import type { ApiComponents } from '../ports.ts'
 
 export interface LastUpdateJson {
   /** Empty if the service has never been changed. Values that may be secret are hidden. */
   readonly Changes: readonly FieldChange[]
 }
 
-export function lastUpdateRoutes(components: ApiComponents): readonly Route[] {
+export function lastUpdateRoutes(components: ManagerComponents): readonly Route[] {
   return [
     skeinRoute('GET /skein/services/{id}/last-update', 'read', (request) => {
       const { store } = requireManager(components)

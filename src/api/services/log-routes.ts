@@ -14,7 +14,9 @@ import { flag, timeParameter, parameter, type ApiRequest } from '../../http/requ
 import { route, type Route } from '../../http/router.ts'
 import { FRAME_STREAMS, frame, streamType } from '../../http/stream-frames.ts'
 
-export function logRoutes(components: ApiComponents): readonly Route[] {
+type Components = Pick<ApiComponents, 'swarm' | 'context' | 'containers' | 'operations' | 'logs'>
+
+export function logRoutes(components: Components): readonly Route[] {
   return [
     route('GET', '/services/{id}/logs', 'read', (request) => {
       const { store } = requireManager(components)
@@ -30,7 +32,7 @@ export function logRoutes(components: ApiComponents): readonly Route[] {
   ]
 }
 
-export function containerLogRoutes(components: ApiComponents): readonly Route[] {
+export function containerLogRoutes(components: Components): readonly Route[] {
   return [
     route('GET', '/containers/{name}/logs', 'read', (request) =>
       containerLogs(components, request),
@@ -38,7 +40,7 @@ export function containerLogRoutes(components: ApiComponents): readonly Route[] 
   ]
 }
 
-function containerLogs({ containers, operations }: ApiComponents, request: ApiRequest): Reply {
+function containerLogs({ containers, operations }: Components, request: ApiRequest): Reply {
   const container = containers.find(parameter(request, 'name'))
   const untilMs = timeParameter(request, 'until') ?? 0
   const records = operations.logs(container, logOptions(request))
@@ -58,7 +60,7 @@ async function* recordsUntil(
 }
 
 function taskLogs(
-  components: ApiComponents,
+  components: Components,
   request: ApiRequest,
   { target, spec }: { readonly target: LogTarget; readonly spec: TaskSpec },
 ): Reply {

@@ -8,8 +8,7 @@ import { assertValidPools } from '../../control/allocator/network-range.ts'
 import { features, requiredFormat } from '../../store/features.ts'
 import { changesBackups } from '../../store/specs/backup-labels.ts'
 import { DATA_PATH_PORT, swarmJson, withDefaults } from './swarm-json.ts'
-import { requireManager, requireWriter } from '../access/manager.ts'
-import type { ApiComponents } from '../ports.ts'
+import { requireManager, requireWriter, type ManagerComponents } from '../access/manager.ts'
 import type { InitRequest } from '../../cluster/interfaces.ts'
 import { empty, json, errorJson, type Reply } from '../../http/reply.ts'
 import { flag, jsonBody, versionParameter, type ApiRequest } from '../../http/request.ts'
@@ -33,7 +32,7 @@ const DOCKER_DEFAULT_LISTEN_ADDRESS = '0.0.0.0:2377'
 /** Docker's default subnet size, used when the user does not specify one. */
 const DEFAULT_SUBNET_SIZE = 24
 
-export function swarmRoutes(components: ApiComponents): readonly Route[] {
+export function swarmRoutes(components: ManagerComponents): readonly Route[] {
   return [
     route('GET', '/swarm', 'read', () => inspect(components)),
     route('POST', '/swarm/init', 'change', (request) => init(components, request)),
@@ -63,7 +62,7 @@ export function swarmRoutes(components: ApiComponents): readonly Route[] {
   ]
 }
 
-async function inspect(components: ApiComponents): Promise<Reply> {
+async function inspect(components: ManagerComponents): Promise<Reply> {
   const { store } = requireManager(components)
   const cluster = store.cluster()
   if (cluster === undefined)
@@ -77,7 +76,7 @@ const SKEIN_SETTINGS = [
   { name: 'WaitForVolumes', flag: '--wait-for-volumes', feature: 'volumeIdentities' },
 ] as const
 
-async function init(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function init(components: ManagerComponents, request: ApiRequest): Promise<Reply> {
   const body = decodeInit(await jsonBody(request))
   assertDataPath(body)
   assertBuiltInCa(body.Spec ?? {}, {})
@@ -139,7 +138,7 @@ function initRequest(body: InitBody): InitRequest {
   }
 }
 
-async function join(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function join(components: ManagerComponents, request: ApiRequest): Promise<Reply> {
   const body = decodeJoin(await jsonBody(request))
   assertDataPath(body)
   await components.swarm.join({
@@ -160,7 +159,7 @@ function listenAddress(address: string): string {
  * Leaves the swarm. Like Docker, it returns 503 rather than 400 if a manager tries to leave without
  * force.
  */
-async function leave(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function leave(components: ManagerComponents, request: ApiRequest): Promise<Reply> {
   try {
     await components.swarm.leave({ force: flag(request, 'force') }, request.requester)
   } catch (error) {
@@ -170,7 +169,7 @@ async function leave(components: ApiComponents, request: ApiRequest): Promise<Re
   return empty()
 }
 
-async function update(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function update(components: ManagerComponents, request: ApiRequest): Promise<Reply> {
   const { store } = requireManager(components)
   const version = versionParameter(request, 'swarm')
   const requested = withDefaults(decodeClusterSpec(await jsonBody(request)))
@@ -244,7 +243,7 @@ function forceRotateCounter({ CAConfig }: ClusterSpec): number {
 
 /** A Skein extension that creates a token which admits a single node. */
 async function createOneTimeToken(
-  components: ApiComponents,
+  components: ManagerComponents,
   request: ApiRequest,
 ): Promise<ReplyTo<'POST /skein/swarm/join-tokens'>> {
   requireManager(components)
@@ -257,7 +256,7 @@ async function createOneTimeToken(
 
 /** A Skein extension that enables all features of this release in the swarm. */
 async function upgrade(
-  components: ApiComponents,
+  components: ManagerComponents,
   request: ApiRequest,
 ): Promise<ReplyTo<'POST /skein/swarm/upgrade'>> {
   requireManager(components)

@@ -14,11 +14,13 @@ import { EVENT_FILTERS, matchesEvent } from './event-filters.ts'
 import { eventJson } from './event-json.ts'
 import { streamEvents } from './event-stream.ts'
 
-export function eventRoutes(components: ApiComponents): readonly Route[] {
+type Components = Pick<ApiComponents, 'events' | 'clock'>
+
+export function eventRoutes(components: Components): readonly Route[] {
   return [route('GET', '/events', 'read', (request) => stream(components, request))]
 }
 
-function stream(components: ApiComponents, request: ApiRequest): Reply {
+function stream(components: Components, request: ApiRequest): Reply {
   const { query, signal, caller } = request
   const filters = Filters.parse(query, EVENT_FILTERS)
   const sinceUs = microsecondsParameter(request, 'since', Math.ceil)

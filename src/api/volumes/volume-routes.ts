@@ -20,6 +20,8 @@ import { decodeVolumeRequest } from './volume-schema.ts'
 import { compareVersions } from '../../http/version.ts'
 import { pruneEvent } from '../../containers/local-events.ts'
 
+type Components = Pick<ApiComponents, 'swarm' | 'context' | 'volumes' | 'events'>
+
 const VOLUME_FILTERS = ['dangling', 'driver', 'label', 'name'] as const
 const PRUNE_FILTERS = ['all', 'label', 'label!'] as const
 
@@ -29,7 +31,7 @@ const PRUNES_ANONYMOUS_SINCE = '1.42'
 const TRUE_VALUES: ReadonlySet<string> = new Set(['1', 't', 'T', 'true', 'TRUE', 'True'])
 const FALSE_VALUES: ReadonlySet<string> = new Set(['0', 'f', 'F', 'false', 'FALSE', 'False'])
 
-export function volumeRoutes(components: ApiComponents): readonly Route[] {
+export function volumeRoutes(components: Components): readonly Route[] {
   const { volumes } = components
   return [
     route('GET', '/volumes', 'read', (request) => list(volumes, request)),
@@ -70,13 +72,13 @@ async function list(volumes: NodeVolumes, request: ApiRequest): Promise<Reply> {
  * Returns the volumes that unfinished updates need. Such a volume looks unused between the exit of
  * an old task and the start of its replacement or rollback.
  */
-function neededByUpdates(components: ApiComponents): ReadonlyMap<string, UnfinishedUpdate> {
+function neededByUpdates(components: Components): ReadonlyMap<string, UnfinishedUpdate> {
   const context = components.context()
   return context === undefined ? new Map() : volumesNeededByUpdates(context.store, context.nodeId)
 }
 
 /** @throws UNAVAILABLE if this node is in a swarm, but cannot read its services */
-function serviceVolumes(components: ApiComponents): (name: string) => boolean {
+function serviceVolumes(components: Components): (name: string) => boolean {
   const { store, nodeId = '' } = components.context() ?? {}
   if (store?.get('nodes', nodeId) !== undefined) return neededByServices(store, nodeId)
   if (components.swarm.status().state === 'inactive') return () => false
@@ -86,7 +88,7 @@ function serviceVolumes(components: ApiComponents): (name: string) => boolean {
   throw new SwarmError('UNAVAILABLE', message)
 }
 
-async function remove(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function remove(components: Components, request: ApiRequest): Promise<Reply> {
   const { volumes } = components
   const name = parameter(request, 'name')
   const update = neededByUpdates(components).get(name)
@@ -102,7 +104,7 @@ async function remove(components: ApiComponents, request: ApiRequest): Promise<R
   return empty(204)
 }
 
-async function prune(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function prune(components: Components, request: ApiRequest): Promise<Reply> {
   const { volumes } = components
   const filters = Filters.parse(request.query, PRUNE_FILTERS)
   const includesNamed =
