@@ -111,6 +111,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
   setup: [
     'node',
     'http/callers.ts',
+    'http/port-settings.ts',
     'base',
     'formats',
     'host',

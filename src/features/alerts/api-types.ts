@@ -1,5 +1,6 @@
-import type * as z from 'zod'
-import type { createBody } from './routes.ts'
+import * as z from 'zod'
+import { NS_PER_SECOND } from '../../base/numbers.ts'
+import { WEBHOOK_TYPES } from '../../store/tables/webhooks.ts'
 
 declare module '../../http/skein-routes.ts' {
   interface SkeinRoutes {
@@ -27,6 +28,25 @@ declare module '../../http/skein-routes.ts' {
     'DELETE /skein/alerts/{id}': { access: 'change' }
   }
 }
+
+const TYPE_RULE = `must be one of ${WEBHOOK_TYPES.join(', ')}`
+const FOR_RULE = 'must be between 1s and 24h'
+const NAME_RULE =
+  'must be at most 64 letters, digits, dots, dashes or underscores, and start with a letter or digit'
+
+export const createBody = z.looseObject({
+  URL: z.string(),
+  Name: z
+    .string()
+    .regex(/^[a-zA-Z0-9][\w.-]{0,63}$/, NAME_RULE)
+    .optional(),
+  Type: z.string(TYPE_RULE).pipe(z.enum(WEBHOOK_TYPES, TYPE_RULE)).optional(),
+  For: z
+    .number()
+    .min(NS_PER_SECOND, FOR_RULE)
+    .max(24 * 3_600 * NS_PER_SECOND, FOR_RULE)
+    .optional(),
+})
 
 export interface WebhookJson {
   readonly ID: string

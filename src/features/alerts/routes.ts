@@ -1,9 +1,8 @@
 /** `/skein/alerts`, a Skein extension: manages the webhooks that receive alerts. */
-import * as z from 'zod'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { identifierFrom } from '../../base/identifiers.ts'
 import { createWebhook, webhookUrl } from '../../control/commands/webhook-commands.ts'
-import { WEBHOOK_TYPES, type Webhook } from '../../store/tables/webhooks.ts'
+import type { Webhook } from '../../store/tables/webhooks.ts'
 import { requireManager, requireWriter } from '../../api/access/manager.ts'
 import { decode } from '../../http/decode.ts'
 import { empty, json, type EmptyReply } from '../../http/reply.ts'
@@ -11,7 +10,7 @@ import { flag, jsonBody, parameter, type ApiRequest } from '../../http/request.t
 import { skeinRoute, type ReplyTo, type Route } from '../../http/router.ts'
 import { findByIdPrefix, requireSingleMatch } from '../../api/lookup.ts'
 import type { ApiComponents } from '../../api/ports.ts'
-import type { AlertJson, WebhookWithAlertsJson } from './api-types.ts'
+import { createBody, type AlertJson, type WebhookWithAlertsJson } from './api-types.ts'
 import type { AlertComponents } from './feature.ts'
 import type { DeliveryState } from './member-alerts.ts'
 import { endpointOf, guessType, maskUrl, parseWebhookUrl } from './webhook-url.ts'
@@ -21,26 +20,7 @@ import type { StoreView } from '../../store/view.ts'
 /** Longer than a leader election, a daemon restart or the replacement of a task usually takes. */
 const DEFAULT_FOR_NS = 60 * NS_PER_SECOND
 
-const TYPE_RULE = `must be one of ${WEBHOOK_TYPES.join(', ')}`
-const FOR_RULE = 'must be between 1s and 24h'
-const NAME_RULE =
-  'must be at most 64 letters, digits, dots, dashes or underscores, and start with a letter or digit'
-
 type Components = ApiComponents & AlertComponents
-
-export const createBody = z.looseObject({
-  URL: z.string(),
-  Name: z
-    .string()
-    .regex(/^[a-zA-Z0-9][\w.-]{0,63}$/, NAME_RULE)
-    .optional(),
-  Type: z.string(TYPE_RULE).pipe(z.enum(WEBHOOK_TYPES, TYPE_RULE)).optional(),
-  For: z
-    .number()
-    .min(NS_PER_SECOND, FOR_RULE)
-    .max(24 * 3_600 * NS_PER_SECOND, FOR_RULE)
-    .optional(),
-})
 
 export function alertRoutes(components: Components): readonly Route[] {
   return [

@@ -1,5 +1,4 @@
-import type * as z from 'zod'
-import type { snapshotBody } from './routes.ts'
+import * as z from 'zod'
 
 export type SnapshotBody = z.input<typeof snapshotBody>
 
@@ -25,6 +24,16 @@ declare module '../../http/skein-routes.ts' {
     }
   }
 }
+
+export const snapshotBody = z.looseObject({
+  /** The content of a settings file, in base64. It takes precedence over `Secret`. */
+  Settings: z.base64().optional(),
+  Secret: z.string().optional(),
+  /** The node that runs restic. The default is this one. */
+  Node: z.string().optional(),
+  Volume: z.string().optional(),
+  Snapshot: z.string().default('latest'),
+})
 
 /** The name under which the swarm's state is listed. No volume can have it. */
 export const STATE_NAME = '(swarm state)'

@@ -3,7 +3,7 @@
  * the repository's settings, so every route is a POST and needs `change` access.
  */
 import { Readable } from 'node:stream'
-import * as z from 'zod'
+import type * as z from 'zod'
 import { SwarmError } from '../../base/errors.ts'
 import { localMounts } from '../../control/volumes/task-volumes.ts'
 import { parseResticSettings } from '../../formats/restic-settings.ts'
@@ -18,7 +18,7 @@ import { jsonBody, parameter, type ApiRequest } from '../../http/request.ts'
 import { skeinRoute, type Route } from '../../http/router.ts'
 import { findRequestedNode, relayToNode } from '../../api/nodes/node-requests.ts'
 import type { ApiComponents } from '../../api/ports.ts'
-import { STATE_NAME } from './api-types.ts'
+import { snapshotBody, STATE_NAME } from './api-types.ts'
 import { grantedContent } from './backup-run.ts'
 import { SnapshotReader, type ReaderComponents, type SnapshotRequest } from './snapshot-reader.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
@@ -27,16 +27,6 @@ export interface SnapshotComponents {
   readonly snapshots: ReaderComponents
   readonly member: () => SwarmMember | undefined
 }
-
-export const snapshotBody = z.looseObject({
-  /** The content of a settings file, in base64. It takes precedence over `Secret`. */
-  Settings: z.base64().optional(),
-  Secret: z.string().optional(),
-  /** The node that runs restic. The default is this one. */
-  Node: z.string().optional(),
-  Volume: z.string().optional(),
-  Snapshot: z.string().default('latest'),
-})
 
 type Body = z.infer<typeof snapshotBody>
 type Operation<T> = (snapshots: SnapshotReader, request: SnapshotRequest, body: Body) => Promise<T>

@@ -1,6 +1,5 @@
-import type * as z from 'zod'
-import type { Role } from './credentials.ts'
-import type { createBody } from './routes.ts'
+import * as z from 'zod'
+import { ROLES, type Role } from './credentials.ts'
 
 declare module '../../http/skein-routes.ts' {
   interface SkeinRoutes {
@@ -18,6 +17,11 @@ declare module '../../http/skein-routes.ts' {
     'DELETE /skein/ui/tokens/{name}': { access: 'change' }
   }
 }
+
+export const createBody = z.object({
+  Name: z.string().default(''),
+  Role: z.enum(ROLES).default('read-only'),
+})
 
 /** `User` is empty if the daemon cannot identify users. */
 interface CallerJson {

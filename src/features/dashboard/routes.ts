@@ -1,22 +1,15 @@
 /** Skein's routes for `skein ui` and `skein ui token`. */
-import * as z from 'zod'
 import { SwarmError } from '../../base/errors.ts'
 import { decode } from '../../http/decode.ts'
 import { empty, json, type EmptyReply } from '../../http/reply.ts'
 import { jsonBody, parameter, type ApiRequest } from '../../http/request.ts'
 import { skeinRoute, type ReplyTo, type Route } from '../../http/router.ts'
 import type { ApiComponents } from '../../api/ports.ts'
-import { ROLES } from './credentials.ts'
 import type { TokenRecord } from './tokens.ts'
 import type { DashboardComponents } from './feature.ts'
-import type { NewTokenJson, TokenJson } from './api-types.ts'
+import { createBody, type NewTokenJson, type TokenJson } from './api-types.ts'
 
 type Components = ApiComponents & DashboardComponents
-
-export const createBody = z.object({
-  Name: z.string().default(''),
-  Role: z.enum(ROLES).default('read-only'),
-})
 
 export function dashboardRoutes(components: Components): readonly Route[] {
   return [

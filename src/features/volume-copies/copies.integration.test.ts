@@ -13,6 +13,7 @@ import { decodeManifest, encodeManifest, type Entry } from '../../volumes/scanni
 import { SEGMENT_BYTES, keyOf } from '../../volumes/scanning/segments.ts'
 import { VolumeScanner } from '../../volumes/scanning/volume-scanner.ts'
 import { COPY_METHOD } from './methods.ts'
+import { at } from '../../base/assert.ts'
 
 const MB = 1_000_000
 const { signal } = new AbortController()
@@ -262,7 +263,7 @@ test('only a manager starts a copy, and only its destination gets the data', asy
     if (next.type !== 'fetch') return
     const query = nodes.network
       .node('c')
-      .request('a', CHUNK_METHODS.layer, { diffId: next.manifests[0] }, { signal })
+      .request('a', CHUNK_METHODS.layer, { diffId: at(next.manifests, 0) }, { signal })
     await t.throwsAsync(query, { code: 'PERMISSION_DENIED' })
   }
   t.plan(6)

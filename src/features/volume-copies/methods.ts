@@ -127,7 +127,7 @@ export const CHECK_STREAM = meshStream({
           accountKey: z.string().exactOptional(),
           optionsKey: z.string().exactOptional(),
         }),
-        /** Whether the store assigns a copy of the image to the node, so that peers will serve it. */
+        /** Whether the store assigns the image to the node, so that peers will serve it. */
         mayFetch: z.boolean(),
       }),
       z.object({ type: z.literal('volumes'), names: z.array(z.string()).readonly() }),
