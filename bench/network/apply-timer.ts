@@ -2,7 +2,7 @@
 import { systemClock, type Clock } from '../../src/base/clock.ts'
 import { COALESCE_MS } from '../../src/network/store-follower.ts'
 import type { DataPlane } from '../../src/network/plane/plane.ts'
-import type { LoadBalancer } from '../../src/network/ports.ts'
+import type { LoadBalancer } from '../../src/network/interfaces.ts'
 
 /** A real clock, except that the reconcilers' batching delay is skipped. */
 export const NO_BATCHING_CLOCK: Clock = {

@@ -1,5 +1,5 @@
 /** A large table of virtual servers, in the form that the drivers accept. */
-import type { VirtualServer } from '../../src/network/ports.ts'
+import type { VirtualServer } from '../../src/network/interfaces.ts'
 
 export const SERVICES = 1_000
 /** Number of backends per service. */

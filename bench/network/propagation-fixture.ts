@@ -18,7 +18,7 @@ import { NetworkReconciler } from '../../src/network/network.ts'
 import { NftablesBalancer } from '../../src/network/nftables/balancer.ts'
 import { DataPlane } from '../../src/network/plane/plane.ts'
 import { DataPlaneReconciler } from '../../src/network/plane/plane-reconciler.ts'
-import type { LoadBalancer } from '../../src/network/ports.ts'
+import type { LoadBalancer } from '../../src/network/interfaces.ts'
 import { UserspaceBalancer } from '../../src/network/userspace/balancer.ts'
 import { Store } from '../../src/store/store.ts'
 import {

@@ -5,7 +5,7 @@
 import { systemClock } from '../../src/base/clock.ts'
 import { silentLogger } from '../../src/base/log.ts'
 import { systemRandom } from '../../src/base/random.ts'
-import type { VirtualServer } from '../../src/network/ports.ts'
+import type { VirtualServer } from '../../src/network/interfaces.ts'
 import { UserspaceBalancer } from '../../src/network/userspace/balancer.ts'
 
 export interface ProxyConfig {

@@ -7,7 +7,7 @@ import { spawn, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { join } from 'node:path'
 import { toIpv6Address } from '../../src/store/ipv6.ts'
-import type { Backend, VirtualServer } from '../../src/network/ports.ts'
+import type { Backend, VirtualServer } from '../../src/network/interfaces.ts'
 import { freshNamespace, shInNamespace } from './case.ts'
 import type { PeerRequest } from './peer.ts'
 

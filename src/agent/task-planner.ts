@@ -1,5 +1,5 @@
 /** Gathers the image, networks and decrypted settings from which a task's plan is built. */
-import type { Images, RegistryCredentials } from '../image/ports.ts'
+import type { Images, RegistryCredentials } from '../image/interfaces.ts'
 import { resourceVariables } from '../store/specs/generic-resources.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import { assertRuntimeSuits, usesWasm } from '../store/specs/wasm-tasks.ts'

@@ -1,7 +1,7 @@
 /** Tests the requests and responses for images that come from registries. */
 import test from 'ava'
 import { SwarmError } from '../base/errors.ts'
-import type { Images, RegistryImages } from '../image/ports.ts'
+import type { Images, RegistryImages } from '../image/interfaces.ts'
 import { FIRST_FORMAT } from '../store/format.ts'
 import { CREDENTIALS } from '../store/specs/spec.ts'
 import { decodeRegistryAuth, decodeServerAddress } from './images/registry-auth.ts'

@@ -5,7 +5,7 @@
 import { Lazy } from '../base/lazy.ts'
 import { withDataKey } from './access/data-key.ts'
 import { Router, type Match, type Route } from '../http/router.ts'
-import type { ApiComponents, RouteComponents } from './ports.ts'
+import type { ApiComponents, RouteComponents } from './components.ts'
 import type { ApiFeature, RouteGroup } from './feature.ts'
 
 export type ApiRouteGroup = RouteGroup<RouteComponents>

@@ -15,7 +15,7 @@ import { ACCESS_HEADER, assertAccess, readOnly, type Caller } from '../http/call
 import type { NodeContainers } from '../containers/interfaces.ts'
 import type { RemoteContainers, RemoteRequest } from '../containers/remote-containers.ts'
 import { HttpServer } from '../http/http-server.ts'
-import type { ApiComponents } from './ports.ts'
+import type { ApiComponents } from './components.ts'
 import { redactRelayedReply, redactReply } from './access/reader-view.ts'
 import { errorReply, type Reply } from '../http/reply.ts'
 import { drainableBody, type ApiRequest } from '../http/request.ts'

@@ -1,7 +1,7 @@
 /** Lets a manager ask for something that only the leader knows, because it is not stored. */
 import { SwarmError, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
-import type { Mesh } from '../mesh/ports.ts'
+import type { Mesh } from '../mesh/interfaces.ts'
 import type { MeshMethod } from '../base/mesh-method.ts'
 
 /** A user is waiting, and every caller has a useful result without the answer. */

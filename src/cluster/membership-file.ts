@@ -11,7 +11,7 @@ import { SwarmError, isSwarmError } from '../base/errors.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import { isRecord } from '../base/json.ts'
 import { readPrivateFile } from '../identity/key-file.ts'
-import type { Member } from '../mesh/ports.ts'
+import type { Member } from '../mesh/interfaces.ts'
 import type { AddressesByNode } from './discovery/known-addresses.ts'
 import { FIRST_FORMAT, LATEST_FORMAT, newerFormatError, releaseOf } from '../store/format.ts'
 

@@ -6,7 +6,7 @@
 import * as z from 'zod'
 import { SwarmError } from '../base/errors.ts'
 import type { LeaseGranter } from '../control/leases/lease-granter.ts'
-import type { Mesh } from '../mesh/ports.ts'
+import type { Mesh } from '../mesh/interfaces.ts'
 import type { LeaseAnswer, LeaseRequest, Leases } from '../store/leases.ts'
 import type { SwarmRaft } from './swarm-raft.ts'
 import { meshMethod } from '../base/mesh-method.ts'

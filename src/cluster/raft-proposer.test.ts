@@ -2,7 +2,7 @@
 import test from 'ava'
 import { SwarmError, type ErrorCode } from '../base/errors.ts'
 import { seededRandom } from '../base/random.ts'
-import type { Mesh } from '../mesh/ports.ts'
+import type { Mesh } from '../mesh/interfaces.ts'
 import { SimulatedClock } from '../raft/runtime/in-memory/simulated-clock.ts'
 import { decodeTransaction, encodeTransaction, readFormatByte } from '../store/codec.ts'
 import { fields, identifier } from '../store/transactions/shape.ts'

@@ -13,7 +13,7 @@ import { newIdentifier } from '../base/identifiers.ts'
 import type { Random } from '../base/random.ts'
 import { deadline } from '../base/deadline.ts'
 import { TimeSlices } from '../base/time-slices.ts'
-import type { Mesh } from '../mesh/ports.ts'
+import type { Mesh } from '../mesh/interfaces.ts'
 import { decodeTransaction, encodeTransaction } from '../store/codec.ts'
 import type {
   Action,

@@ -31,7 +31,7 @@ import type {
 import { signalNumber } from '../formats/signals.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import type { EventAttributes, EventLog } from '../base/event-log.ts'
-import type { Images } from '../image/ports.ts'
+import type { Images } from '../image/interfaces.ts'
 import { toLogRecord } from '../logs/log-reader.ts'
 import { maybeFind, waitForStandalone, waitForTask } from './container-wait.ts'
 import { listFileChanges } from './file-changes.ts'

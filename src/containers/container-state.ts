@@ -1,5 +1,5 @@
 /** The state and labels by which containers are selected, for standalone containers and tasks. */
-import type { ImageDetails } from '../image/ports.ts'
+import type { ImageDetails } from '../image/interfaces.ts'
 import type { ContainerStatus } from '../runtime/standalone-container.ts'
 import { isTerminal, type Task } from '../store/tables/tasks.ts'
 import type { NodeContainer } from './interfaces.ts'

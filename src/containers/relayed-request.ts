@@ -12,7 +12,7 @@ import type { Reply } from '../http/reply.ts'
 import { readBody } from '../http/request.ts'
 import { FRAMED_HEADER, FRAMED_TYPE, completeFrames } from '../http/stream-frames.ts'
 import { SwarmError, isSwarmError } from '../base/errors.ts'
-import type { Duplex as MeshStream } from '../mesh/ports.ts'
+import type { Duplex as MeshStream } from '../mesh/interfaces.ts'
 import { toDuplex } from '../network/userspace/remote-stream.ts'
 
 /** Loaded without `import`, for the reason given in `http/http-server.ts`. */

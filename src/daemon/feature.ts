@@ -5,7 +5,7 @@
 import type { Duplex } from 'node:stream'
 import type { Caller } from '../http/callers.ts'
 import type { ApiDeclarations, ApiParts } from '../api/feature.ts'
-import type { ApiComponents } from '../api/ports.ts'
+import type { ApiComponents } from '../api/components.ts'
 import type { FormatLimit } from '../cluster/upgrade/format-limit.ts'
 import type { MemberHooks } from './member-hooks.ts'
 import type { RunningNode } from './wiring/swarm.ts'

@@ -5,7 +5,7 @@
  */
 import { PassThrough } from 'node:stream'
 import { errorText } from '../base/errors.ts'
-import type { ProgressHandler, TransferProgress } from '../image/ports.ts'
+import type { ProgressHandler, TransferProgress } from '../image/interfaces.ts'
 import type { Reply } from './reply.ts'
 
 /** A client with more unread output than this counts as slow. */

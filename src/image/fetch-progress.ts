@@ -4,7 +4,7 @@
  * done.
  */
 import { digestHex, type Digest } from './oci/digest.ts'
-import type { ImageFetch, ProgressHandler } from './ports.ts'
+import type { ImageFetch, ProgressHandler } from './interfaces.ts'
 
 /** A layer that the node lacks. */
 export interface MissingLayer {

@@ -2,7 +2,7 @@
 import type { EventSink } from '../base/event-log.ts'
 import { isDigest, type Digest } from './oci/digest.ts'
 import { canonicalTag, familiarName, tryParseReference } from './oci/reference.ts'
-import type { ImageSummary } from './ports.ts'
+import type { ImageSummary } from './interfaces.ts'
 import type { LocalImages } from './storage/local-images.ts'
 
 export class ImageEvents {

@@ -11,7 +11,7 @@ import { imageForHost, noMatchingPlatform, type PlatformImage } from './oci/imag
 import type { ActiveFetches } from './peers/active-fetches.ts'
 import { WASM_PLATFORM, type Platform } from './oci/platform.ts'
 import { canonicalTag, tryParseReference } from './oci/reference.ts'
-import type { LookupOptions, ReadyImage } from './ports.ts'
+import type { LookupOptions, ReadyImage } from './interfaces.ts'
 import { ServiceImages, isMissing } from './registry/service-images.ts'
 import type { ServiceFetch, ServiceImageComponents } from './registry/service-images.ts'
 import { SingleFlight } from './single-flight.ts'

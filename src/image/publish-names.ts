@@ -1,7 +1,7 @@
 /** Tells the swarm about the image names that were assigned on this node. */
 import type { Requester } from '../identity/requester.ts'
 import type { Digest } from './oci/digest.ts'
-import type { SwarmNames } from './swarm-ports.ts'
+import type { SwarmNames } from './swarm-interfaces.ts'
 import { familiarName } from './oci/reference.ts'
 
 /**

@@ -9,9 +9,9 @@
 import { registryHost } from '../formats/image-registry.ts'
 import { canonicalTag, familiarName, tryParseReference } from './oci/reference.ts'
 import type { ImageReference } from './oci/reference.ts'
-import type { ImagePullPolicy, PullDecision, ShortNameLookup } from './policy-ports.ts'
+import type { ImagePullPolicy, PullDecision, ShortNameLookup } from './policy-interfaces.ts'
 import type { TagTable } from './storage/tag-table.ts'
-import type { SwarmPullRules } from './swarm-ports.ts'
+import type { SwarmPullRules } from './swarm-interfaces.ts'
 
 interface PolicyComponents {
   readonly tags: Pick<TagTable, 'localRepositories'>

@@ -1,4 +1,4 @@
-/** An unpacked image, as the executors see it. Other folders import it through `ports.ts`. */
+/** An unpacked image, as the executors see it. Other folders import it through `interfaces.ts`. */
 
 /** An image's HEALTHCHECK, unmodified and in Docker's format. Durations are in nanoseconds. */
 interface ImageHealthcheck {

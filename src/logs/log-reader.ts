@@ -13,7 +13,7 @@ import type { LogOptions, LogRecord, LogReader, LogTarget } from './interfaces.t
 import { wallTimeText, type Clock } from '../base/clock.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import { SwarmError, errorText, isSwarmError, type ErrorCode } from '../base/errors.ts'
-import type { Mesh } from '../mesh/ports.ts'
+import type { Mesh } from '../mesh/interfaces.ts'
 import { FrameReader } from '../mesh/streams/frames.ts'
 import { isTerminal, type Task } from '../store/tables/tasks.ts'
 import type { Commit, StoreView } from '../store/view.ts'

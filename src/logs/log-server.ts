@@ -2,7 +2,7 @@
 import type { Agent } from '../agent/agent.ts'
 import type { LogLine } from '../runtime/output/task-log.ts'
 import { SwarmError } from '../base/errors.ts'
-import type { Duplex } from '../mesh/ports.ts'
+import type { Duplex } from '../mesh/interfaces.ts'
 import { BatchWriter } from './batch-writer.ts'
 import { encodeLine, type LogRequest } from './log-protocol.ts'
 

@@ -10,7 +10,7 @@ import type { LogOptions, LogRecord, LogTarget } from './interfaces.ts'
 import { systemClock } from '../base/clock.ts'
 import { SwarmError } from '../base/errors.ts'
 import type { MeshHost } from '../mesh/mesh.ts'
-import type { Duplex } from '../mesh/ports.ts'
+import type { Duplex } from '../mesh/interfaces.ts'
 import { connectAll, waitUntilConnected, rejectionOf, loopbackMesh } from '../mesh/testing/swarm.ts'
 import { Store } from '../store/store.ts'
 import {

@@ -1,6 +1,6 @@
 import { guarded, parseBody } from '../base/mesh-method.ts'
 import type { MeshMethod, MethodHandler, Sent } from '../base/mesh-method.ts'
-import type { Mesh, RequestOptions } from './ports.ts'
+import type { Mesh, RequestOptions } from './interfaces.ts'
 
 /** Wraps a mesh so that a node can also call its own handlers, whatever its role. */
 export class Loopback {

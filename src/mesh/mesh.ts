@@ -28,7 +28,7 @@ import {
   type PeerState,
   REQUEST_TIMEOUT_MS,
   type RequestOptions,
-} from './ports.ts'
+} from './interfaces.ts'
 import type { RaftLane, RaftReceiver } from './raft/raft-lane.ts'
 import { CONTROL_PROTOCOL, RAFT_PROTOCOL, type Session } from './links/session.ts'
 import { serveStream, STREAM_PROTOCOL } from './streams/stream-lane.ts'

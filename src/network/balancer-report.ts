@@ -1,5 +1,5 @@
 import type { ServerStatistics } from './ipvs/statistics.ts'
-import type { BalancerFailure, LoadBalancer, VirtualServer } from './ports.ts'
+import type { BalancerFailure, LoadBalancer, VirtualServer } from './interfaces.ts'
 
 /** The state of a node's load balancer, for metrics. */
 export interface BalancerReport {

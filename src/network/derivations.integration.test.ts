@@ -19,7 +19,7 @@ import {
 } from './plane/plane-elements.ts'
 import { buildDesiredDataPlane, desiredServers } from './testing/full-derivation.ts'
 import type { DesiredDataPlane } from './plane/desired-plane.ts'
-import type { ServerChange, VirtualServer } from './ports.ts'
+import type { ServerChange, VirtualServer } from './interfaces.ts'
 import { applyChange } from './servers/server-change.ts'
 import { ServerDerivation } from './servers/server-derivation.ts'
 import {

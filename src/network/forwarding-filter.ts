@@ -14,7 +14,7 @@ import { isNetlinkError } from './netlink/netlink-error.ts'
 import { NetlinkSocket } from './netlink/socket.ts'
 import { KernelRules } from './nft/kernel-rules.ts'
 import { removalScript, buildTypedRules, type TypedRules } from './nft/table-rules.ts'
-import type { AddressFamily } from './ports.ts'
+import type { AddressFamily } from './interfaces.ts'
 
 /** The filter of one network namespace. Both methods throw UNAVAILABLE if `nft` is missing. */
 export interface ForwardingFilter {

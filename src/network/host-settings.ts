@@ -13,7 +13,7 @@
  */
 import { errorText, isSwarmError } from '../base/errors.ts'
 import { SerialQueue } from '../base/serial-queue.ts'
-import type { AddressFamily } from './ports.ts'
+import type { AddressFamily } from './interfaces.ts'
 import type { SettingAccess } from './setting-access.ts'
 
 /** A setting that we changed. */

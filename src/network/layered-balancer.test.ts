@@ -8,7 +8,7 @@ import type {
   LoadBalancer,
   ServerChange,
   VirtualServer,
-} from './ports.ts'
+} from './interfaces.ts'
 import { diffServers, applyChange } from './servers/server-change.ts'
 
 const ROUTED = {

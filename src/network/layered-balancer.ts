@@ -16,14 +16,14 @@ import { errorText, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import { RESOLVER_PORT } from '../base/resolver-port.ts'
 import { isLoopbackAddress } from '../store/port-addresses.ts'
-import { ANY_ADDRESS, addressFamily } from './ports.ts'
+import { ANY_ADDRESS, addressFamily } from './interfaces.ts'
 import type {
   Backend,
   BalancerFailure,
   LoadBalancer,
   ServerChange,
   VirtualServer,
-} from './ports.ts'
+} from './interfaces.ts'
 import { diffServers, applyChange } from './servers/server-change.ts'
 
 interface LayeredComponents {

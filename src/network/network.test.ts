@@ -14,7 +14,7 @@ import {
 } from './testing/conformance-peers.ts'
 import { ADDRESS_POLL_MS, NetworkReconciler } from './network.ts'
 import { FAILURE_RETRY_MS } from './store-follower.ts'
-import type { BalancerFailure, LoadBalancer, ServerChange, VirtualServer } from './ports.ts'
+import type { BalancerFailure, LoadBalancer, ServerChange, VirtualServer } from './interfaces.ts'
 import { diffServers, applyChange } from './servers/server-change.ts'
 import {
   OPTIONS,

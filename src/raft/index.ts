@@ -57,7 +57,7 @@ export type {
   StateMachine,
   Transport,
   TransportHandler,
-} from './runtime/ports.ts'
+} from './runtime/interfaces.ts'
 export {
   CODEC_VERSION,
   decodeMessages,
@@ -83,7 +83,7 @@ export type {
   SnapshotSink,
   SnapshotStore,
   StoredSnapshot,
-} from './storage/ports.ts'
+} from './storage/interfaces.ts'
 export { TcpTransport } from './transport/tcp-transport.ts'
 export type { TcpTransportComponents, TcpTransportOptions } from './transport/tcp-transport.ts'
 export type { TlsSettings } from './transport/tcp-tls.ts'

@@ -12,7 +12,7 @@ export type {
   SnapshotTransfer,
   Transport,
   TransportHandler,
-} from './runtime/ports.ts'
+} from './runtime/interfaces.ts'
 export type { EntryId } from './core/log/entry.ts'
 export type { Message } from './core/message.ts'
 export { TcpTransport } from './transport/tcp-transport.ts'

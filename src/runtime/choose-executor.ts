@@ -9,7 +9,7 @@
  */
 import { join } from 'node:path'
 import { newIdentifier } from '../base/identifiers.ts'
-import type { LayerCopier } from '../image/ports.ts'
+import type { LayerCopier } from '../image/interfaces.ts'
 import { BridgeTaskNetworks } from './bridge-task-networks.ts'
 import type { MountContext } from './shared/mounts.ts'
 import { probeRuntimes } from './oci/probe.ts'

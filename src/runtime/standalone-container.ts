@@ -6,7 +6,7 @@
 import { SwarmError } from '../base/errors.ts'
 import type { Confinement } from './confinement.ts'
 import type { Relabelling } from '../store/specs/relabel-options.ts'
-import type { ReadyImage } from '../image/ports.ts'
+import type { ReadyImage } from '../image/interfaces.ts'
 import type {
   AttachedContainer,
   EndpointRequest,

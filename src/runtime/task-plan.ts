@@ -1,6 +1,6 @@
 /** What an executor is given to run a task, and what it reports about it. */
 import type { NamespaceMaker } from '../host/kernel-names.ts'
-import type { ReadyImage } from '../image/ports.ts'
+import type { ReadyImage } from '../image/interfaces.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import type { Readiness } from './health/readiness.ts'
 import type { StandaloneSettings } from './standalone-container.ts'

@@ -1,5 +1,5 @@
 /** Loads the code for posted stacks on first use. */
-import type { StackRequest, Stacks } from '../api/stacks/ports.ts'
+import type { StackRequest, Stacks } from '../api/stacks/interfaces.ts'
 import type { DeployLineJson } from '../api/stacks/stack-json.ts'
 import { Lazy } from '../base/lazy.ts'
 import type { PostedStacks } from './posted/posted-stacks.ts'

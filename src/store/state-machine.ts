@@ -6,7 +6,7 @@
  */
 import { SwarmError, isSwarmError } from '../base/errors.ts'
 import type { Index } from '../raft/core/log/entry.ts'
-import type { CommittedEntry, StateMachine } from '../raft/runtime/ports.ts'
+import type { CommittedEntry, StateMachine } from '../raft/runtime/interfaces.ts'
 import { decodeTransaction, readFormatByte } from './codec.ts'
 import { formatOf } from './format.ts'
 import { readSnapshot, writeSnapshot } from './snapshot.ts'

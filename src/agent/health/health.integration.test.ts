@@ -1,7 +1,7 @@
 import { createSocket } from 'node:dgram'
 import { createServer, type AddressInfo } from 'node:net'
 import test from 'ava'
-import type { ReadyImage } from '../../image/ports.ts'
+import type { ReadyImage } from '../../image/interfaces.ts'
 import type { AllocatedPort } from '../../store/tables/services.ts'
 import type { ContainerSpec } from '../../store/specs/spec.ts'
 import { buildTestImage } from '../../runtime/testing/rootfs.ts'

@@ -10,7 +10,7 @@ import { features } from '../../store/features.ts'
 import { VOLUME_NAME } from '../../store/specs/local-volume.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import { parameter, type ApiRequest } from '../../http/request.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents } from '../components.ts'
 
 /** Routes that change something in a container or can reveal its secrets. */
 const AUDITED_PATHS =

@@ -9,7 +9,7 @@ import { isSwarmError } from '../../base/errors.ts'
 import { features } from '../../store/features.ts'
 import { noDataKeyError } from '../../store/tables/manager-keys.ts'
 import { requireManager } from './manager.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents } from '../components.ts'
 import type { SwarmContext } from '../../cluster/interfaces.ts'
 import type { Route } from '../../http/router.ts'
 

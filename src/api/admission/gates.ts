@@ -4,7 +4,7 @@ import { admissionRules, readAdmitted } from '../../policy/admission/admitted-fi
 import { POLICY_ID } from '../../store/tables/policy.ts'
 import { requireManager } from '../access/manager.ts'
 import type { ApiRequest } from '../../http/request.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents } from '../components.ts'
 import type { LocalAdmission } from './local-admission.ts'
 import type { ServiceAdmission } from './service-admission.ts'
 

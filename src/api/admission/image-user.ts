@@ -7,7 +7,7 @@ import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { requireManager } from '../access/manager.ts'
 import { readBody } from '../../http/request.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents } from '../components.ts'
 
 const INSPECT_TIMEOUT_MS = 3000
 

@@ -21,9 +21,9 @@ import type { AdmissionRules } from '../../store/tables/policy.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { NodeContainer } from '../../containers/interfaces.ts'
 import type { ApiRequest } from '../../http/request.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents } from '../components.ts'
 import { settingsOf, standaloneTraits } from './container-traits.ts'
-import type { RegistryCredentials } from '../../image/ports.ts'
+import type { RegistryCredentials } from '../../image/interfaces.ts'
 
 /** Serves one request. All checks throw PERMISSION_DENIED to refuse it. */
 export class LocalAdmission implements ContainerGate {

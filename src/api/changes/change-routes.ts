@@ -1,7 +1,7 @@
 /** `GET /skein/changes`, which every node answers, whether or not it is in a swarm. */
 import { flag, type ApiRequest } from '../../http/request.ts'
 import { skeinRoute, type Route } from '../../http/router.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents } from '../components.ts'
 import { changeStreams } from './change-feed.ts'
 import { loadProblemChecks } from '../problems/feature-problems.ts'
 

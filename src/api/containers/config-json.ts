@@ -1,5 +1,5 @@
 /** Builds a container's `Config`: its own settings, completed with the defaults of its image. */
-import type { ImageDetails, ImageSettings } from '../../image/ports.ts'
+import type { ImageDetails, ImageSettings } from '../../image/interfaces.ts'
 import type { ContainerSpec } from '../../store/specs/spec.ts'
 import { containerLabels } from '../../containers/container-state.ts'
 import type { NodeContainer } from '../../containers/interfaces.ts'

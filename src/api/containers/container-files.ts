@@ -2,7 +2,7 @@
 import { wallTimeText } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { ContainerFile, NodeContainer } from '../../containers/interfaces.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents } from '../components.ts'
 import { empty, type Reply } from '../../http/reply.ts'
 import { flag, parameter, type ApiRequest } from '../../http/request.ts'
 import { route, type Route } from '../../http/router.ts'

@@ -1,9 +1,9 @@
 /** Builds the response of `GET /containers/{id}/json` (`docker inspect`). */
-import type { ImageDetails } from '../../image/ports.ts'
+import type { ImageDetails } from '../../image/interfaces.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import { fieldsUntil } from '../../http/version.ts'
 import { layerDirectories } from '../images/image-json.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents } from '../components.ts'
 import { commandOf, configJson, hostnameOf } from './config-json.ts'
 import { exitCodeOf, isUp, stateOf } from '../../containers/container-state.ts'
 import type { NodeContainer } from '../../containers/interfaces.ts'

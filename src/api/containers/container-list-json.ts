@@ -1,6 +1,6 @@
 /** Builds the entries of `GET /containers/json` (`docker ps`). */
-import type { ImageDetails } from '../../image/ports.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ImageDetails } from '../../image/interfaces.ts'
+import type { ApiComponents } from '../components.ts'
 import { durationText } from '../../formats/quantity.ts'
 import { commandOf } from './config-json.ts'
 import { containerLabels, exitCodeOf, stateOf } from '../../containers/container-state.ts'

@@ -1,6 +1,6 @@
 /** Lists and inspects the containers on this node (`docker ps`, `docker inspect`). */
 import { isSwarmError } from '../../base/errors.ts'
-import type { ImageDetails } from '../../image/ports.ts'
+import type { ImageDetails } from '../../image/interfaces.ts'
 import { isUp } from '../../containers/container-state.ts'
 import { containerInspectJson } from './container-json.ts'
 import {
@@ -11,7 +11,7 @@ import {
 import { CONTAINER_FILTERS, containerPredicate } from './list-filters.ts'
 import { Filters } from '../../http/filters.ts'
 import type { NodeContainer } from '../../containers/interfaces.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents } from '../components.ts'
 import { json, type Reply } from '../../http/reply.ts'
 import { flag, parameter, type ApiRequest } from '../../http/request.ts'
 import { route, type Route } from '../../http/router.ts'

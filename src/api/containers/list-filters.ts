@@ -1,10 +1,10 @@
 /** The filters of `GET /containers/json`, which select containers for `docker ps`. */
 import { SwarmError } from '../../base/errors.ts'
-import type { ImageDetails } from '../../image/ports.ts'
+import type { ImageDetails } from '../../image/interfaces.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { Filters } from '../../http/filters.ts'
 import { repositoryOf } from '../images/image-json.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents } from '../components.ts'
 import { containerLabels, exitCodeOf, stateOf } from '../../containers/container-state.ts'
 import type { ListedContainer } from './container-list-json.ts'
 import type { NodeContainer } from '../../containers/interfaces.ts'

@@ -1,7 +1,7 @@
 /** Formats a container's mounts, for `inspect` and the container list. */
 import { join } from 'node:path'
 import type { MountSpec } from '../../store/specs/spec.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents } from '../components.ts'
 import type { NodeContainer } from '../../containers/interfaces.ts'
 
 interface MountJson {

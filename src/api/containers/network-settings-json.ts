@@ -6,7 +6,7 @@ import type { StandaloneContainerState } from '../../runtime/standalone-containe
 import { isOnHostNetwork, isTerminal } from '../../store/tables/tasks.ts'
 import { compareVersions } from '../../http/version.ts'
 import { deriveEndpointId } from '../networks/local-network-json.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents } from '../components.ts'
 import { taskNetworks } from '../services/task-json.ts'
 import type { NodeContainer } from '../../containers/interfaces.ts'
 import { portMap, type PortJson } from './port-json.ts'

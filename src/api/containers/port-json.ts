@@ -1,5 +1,5 @@
 /** Formats a container's exposed and published ports. */
-import type { ImageDetails } from '../../image/ports.ts'
+import type { ImageDetails } from '../../image/interfaces.ts'
 import type { HostPortRequest } from '../../network/local/local-network.ts'
 import { isTerminal, type Task } from '../../store/tables/tasks.ts'
 import type { NodeContainer } from '../../containers/interfaces.ts'

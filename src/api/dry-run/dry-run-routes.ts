@@ -1,6 +1,6 @@
 /** The routes behind `--dry-run`, and behind the validation that precedes `stack deploy`. */
 import { skeinRoute, type Route } from '../../http/router.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents } from '../components.ts'
 
 /**
  * A dry run has its own routes, because an older daemon would ignore a query parameter on the real

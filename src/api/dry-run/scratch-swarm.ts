@@ -8,7 +8,7 @@ import type { ForkedStore } from '../../control/prediction/forked-store.ts'
 import type { LocalNetworks } from '../../network/local/local-network.ts'
 import type { TableName } from '../../store/tables.ts'
 import { requireManager } from '../access/manager.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents } from '../components.ts'
 import type { SwarmContext } from '../../cluster/interfaces.ts'
 
 export class ScratchSwarm {

@@ -19,7 +19,7 @@ import { serviceRoutes } from '../services/service-routes.ts'
 import { decodeServiceSpec } from '../services/service-schema.ts'
 import type { ScratchSwarm } from './scratch-swarm.ts'
 import { featureRoutes } from '../routes.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents } from '../components.ts'
 
 /** Limits of one request, which holds all secrets and configs of a stack. Larger ones get a 400. */
 const BODY_BYTES_MAX = 64 * 1024 * 1024

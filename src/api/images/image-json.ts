@@ -1,5 +1,5 @@
 /** Converts images to Docker's API format. Source: `npm run compare`, 010. */
-import type { ImageDetails, ImageSummary } from '../../image/ports.ts'
+import type { ImageDetails, ImageSummary } from '../../image/interfaces.ts'
 import type { CatalogueImage } from './catalogue-json.ts'
 import { countLiveCopies, type ImageLocation } from './image-locations.ts'
 import { fieldsUntil } from '../../http/version.ts'

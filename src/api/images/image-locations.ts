@@ -2,13 +2,13 @@
  * Reports which nodes have an image: as a count, as a list, and as warnings about images that could
  * be lost.
  */
-import type { ImageSummary } from '../../image/ports.ts'
+import type { ImageSummary } from '../../image/interfaces.ts'
 import { features } from '../../store/features.ts'
 import { imageHolders } from '../../store/image-holders.ts'
 import { imageCopyId, imageKey, type CopyState } from '../../store/tables/image-copies.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { StoreView } from '../../store/view.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents } from '../components.ts'
 
 /** The state of an image on one node. */
 export interface ImageLocation {

@@ -1,6 +1,6 @@
 /** Measures this node's images. A layer counts once, however many images use it. */
-import type { ImageDetails } from '../../image/ports.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ImageDetails } from '../../image/interfaces.ts'
+import type { ApiComponents } from '../components.ts'
 import { totalBytes } from '../../base/numbers.ts'
 
 interface ImageUsage {

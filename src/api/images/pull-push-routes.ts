@@ -1,6 +1,6 @@
 /** Implements `login`, `pull` and `push`, which connect this node to registries. */
 import { SwarmError } from '../../base/errors.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents } from '../components.ts'
 import { decodeCredentials, decodeRegistryAuth, decodeServerAddress } from './registry-auth.ts'
 import { json, type Reply } from '../../http/reply.ts'
 import { jsonBody, parameter, type ApiRequest } from '../../http/request.ts'

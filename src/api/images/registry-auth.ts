@@ -1,7 +1,7 @@
 /** Decodes `X-Registry-Auth`, the header in which the docker CLI sends registry credentials. */
 import * as z from 'zod'
 import { SwarmError } from '../../base/errors.ts'
-import type { RegistryCredentials } from '../../image/ports.ts'
+import type { RegistryCredentials } from '../../image/interfaces.ts'
 import { isRecord } from '../../store/plain-value.ts'
 import { tryParseJson } from '../../base/json.ts'
 

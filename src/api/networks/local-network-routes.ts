@@ -6,7 +6,7 @@ import { COMPOSE_LABEL, type LocalNetworks } from '../../network/local/local-net
 import { MTU_OPTION } from '../../store/specs/network-options.ts'
 import { STACK_LABEL, type NetworkSpec } from '../../store/specs/spec.ts'
 import { localNetworkRequest } from './local-network-json.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents } from '../components.ts'
 import type { Prunable } from '../../http/prune-filters.ts'
 import { empty, type Reply } from '../../http/reply.ts'
 import { jsonBody, type ApiRequest } from '../../http/request.ts'

@@ -21,7 +21,7 @@ import type { Network } from '../../store/tables/networks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { localNetworkRequest } from './local-network-json.ts'
 import { requireWriter } from '../access/manager.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents } from '../components.ts'
 import type { ApiRequest } from '../../http/request.ts'
 
 const LOCAL_ID_DIGITS = 64

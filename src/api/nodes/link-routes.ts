@@ -4,7 +4,7 @@
 import { SwarmError } from '../../base/errors.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import { findNode } from '../lookup.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents } from '../components.ts'
 import type { LinkReport } from '../../cluster/interfaces.ts'
 import { json } from '../../http/reply.ts'
 import type { ApiRequest } from '../../http/request.ts'

@@ -5,7 +5,7 @@ import { requireManager } from '../access/manager.ts'
 import type { RemoteRequest } from '../../containers/remote-containers.ts'
 import type { Reply } from '../../http/reply.ts'
 import { findNode } from '../lookup.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents } from '../components.ts'
 
 /**
  * Finds the node that a request is for. A worker may name only itself.

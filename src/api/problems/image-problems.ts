@@ -2,7 +2,7 @@
 import { nameList, shellWord } from '../../base/wording.ts'
 import { meetsPlatforms } from '../../control/scheduler/filters.ts'
 import { registryHost } from '../../formats/image-registry.ts'
-import type { ImagePullPolicy } from '../../image/ports.ts'
+import type { ImagePullPolicy } from '../../image/interfaces.ts'
 import { features } from '../../store/features.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
 import { imageKey, type ImageCopy } from '../../store/tables/image-copies.ts'

@@ -1,9 +1,9 @@
 /** Blob routes of the registry endpoint: full and ranged reads, monolithic and chunked uploads. */
 import { SwarmError } from '../../base/errors.ts'
-import type { EndpointImages } from '../../image/endpoint/ports.ts'
+import type { EndpointImages } from '../../image/endpoint/interfaces.ts'
 import type { Reply } from '../../http/reply.ts'
 import { route, type Route } from '../../http/router.ts'
-import type { RegistryHandler, RegistryRequest } from './ports.ts'
+import type { RegistryHandler, RegistryRequest } from './interfaces.ts'
 import { emptyReply, notFound } from './replies.ts'
 
 export function blobRoutes({

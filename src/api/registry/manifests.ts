@@ -1,13 +1,13 @@
 /** Manifest routes of the registry endpoint, and the lists of repositories and tags. */
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
-import type { ServedManifest } from '../../image/endpoint/ports.ts'
+import type { ServedManifest } from '../../image/endpoint/interfaces.ts'
 import { shortName } from '../images/image-json.ts'
 import { imagesInUse } from '../images/image-routes.ts'
 import type { Reply } from '../../http/reply.ts'
 import { readBody } from '../../http/request.ts'
 import { route, type Route } from '../../http/router.ts'
-import { repositoryOf } from './ports.ts'
-import type { RegistryComponents, RegistryHandler, RegistryRequest } from './ports.ts'
+import { repositoryOf } from './interfaces.ts'
+import type { RegistryComponents, RegistryHandler, RegistryRequest } from './interfaces.ts'
 import { bytesReply, jsonReply, emptyReply, notFound } from './replies.ts'
 
 export function manifestRoutes(components: RegistryComponents): readonly Route<RegistryHandler>[] {

@@ -21,7 +21,7 @@ import { requireManager, requireWriter } from '../access/manager.ts'
 import { serviceAdmission } from '../admission/gates.ts'
 import { checkRotatedSecret } from '../backups/backup-checks.ts'
 import type { ApiRequest } from '../../http/request.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents } from '../components.ts'
 
 /** Makes `secret create` and `config create` rotate an object that exists. It is not stored. */
 const ROTATE_LABEL = 'skein.rotate'

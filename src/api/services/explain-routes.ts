@@ -1,6 +1,6 @@
 /** `GET /skein/explain?name=SERVICE|TASK`, a Skein extension. Any manager can answer it. */
 import { skeinRoute, type Route } from '../../http/router.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents } from '../components.ts'
 
 export function explainRoutes(components: ApiComponents): readonly Route[] {
   return [

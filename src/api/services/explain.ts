@@ -15,7 +15,7 @@ import { requireManager } from '../access/manager.ts'
 import { json } from '../../http/reply.ts'
 import type { ApiRequest } from '../../http/request.ts'
 import { hasFullName, taskName } from '../../store/task-names.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents } from '../components.ts'
 import { explanationJson, type ExplanationJson } from './explain-json.ts'
 import type { ReplyTo } from '../../http/router.ts'
 

@@ -5,11 +5,11 @@
  */
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import { registryHost } from '../../formats/image-registry.ts'
-import type { ShortNameLookup } from '../../image/ports.ts'
+import type { ShortNameLookup } from '../../image/interfaces.ts'
 import { features } from '../../store/features.ts'
 import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents } from '../components.ts'
 
 /** Sets `ImageLookup` in the spec of a new service, or in the next spec of `service`. */
 export function withImageLookup(

@@ -8,10 +8,10 @@
 import { deadline } from '../../base/deadline.ts'
 import { isSwarmError, type SwarmError } from '../../base/errors.ts'
 import { registryHost } from '../../formats/image-registry.ts'
-import type { LookupOptions, ResolvedImage, ShortNameLookup } from '../../image/ports.ts'
+import type { LookupOptions, ResolvedImage, ShortNameLookup } from '../../image/interfaces.ts'
 import { features, requiredRelease } from '../../store/features.ts'
 import { CREDENTIALS, type ServiceSpec, type TaskSpec } from '../../store/specs/spec.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents } from '../components.ts'
 import { flag, type ApiRequest } from '../../http/request.ts'
 import { decodeRegistryAuth } from '../images/registry-auth.ts'
 

@@ -10,7 +10,7 @@ import { empty, type EmptyReply } from '../../http/reply.ts'
 import { parameter, type ApiRequest } from '../../http/request.ts'
 import { skeinRoute, type Route } from '../../http/router.ts'
 import { findService } from '../lookup.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents } from '../components.ts'
 
 export interface MoveJson {
   readonly Slot: number

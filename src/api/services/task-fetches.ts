@@ -1,9 +1,9 @@
 /** Asks the nodes of tasks that are being prepared how far they have got with their images. */
 import { sizeText } from '../../formats/size-text.ts'
-import type { ImageFetch } from '../../image/ports.ts'
+import type { ImageFetch } from '../../image/interfaces.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents } from '../components.ts'
 import type { SwarmContext } from '../../cluster/interfaces.ts'
 
 /** `SkeinImageFetch`, a Skein extension of a task. */

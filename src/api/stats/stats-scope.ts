@@ -6,7 +6,7 @@ import type { StoreView } from '../../store/view.ts'
 import type { ApiRequest } from '../../http/request.ts'
 import { NOT_IN_SWARM_TEXT } from '../../http/status.ts'
 import { findNode, findService } from '../lookup.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents } from '../components.ts'
 import { GROUPINGS, type Grouping } from '../../monitoring/usage/interfaces.ts'
 
 /** Maximum number of concurrent requests to nodes. Further requests are queued. */

@@ -7,7 +7,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { AUDIT_EVENTS_MAX, type AuditEvent } from '../../store/audit/audit-event.ts'
 import type { StoreView } from '../../store/view.ts'
 import { requireManager } from '../access/manager.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents } from '../components.ts'
 
 /** How long to wait for a log entry before checking again that this node is still a manager. */
 const WAIT_MS = 5_000

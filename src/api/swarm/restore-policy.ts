@@ -4,7 +4,7 @@ import { identifierFrom } from '../../base/identifiers.ts'
 import { POLICY_ID, type PolicySpec } from '../../store/tables/policy.ts'
 import { requireManager, requireWriter } from '../access/manager.ts'
 import type { ApiRequest } from '../../http/request.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents } from '../components.ts'
 import { loadProblemChecks, runProblemChecks } from '../problems/feature-problems.ts'
 
 /**

@@ -1,7 +1,7 @@
 /** `GET /_ping`, which clients send first and which monitors poll. */
 import { route, type Route } from '../../http/router.ts'
 import type { Reply } from '../../http/reply.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents } from '../components.ts'
 
 export function pingRoutes(components: Pick<ApiComponents, 'swarm'>): readonly Route[] {
   return [route('GET', '/_ping', 'read', () => ping(components))]

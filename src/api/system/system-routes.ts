@@ -2,7 +2,7 @@
 import { infoJson } from './info-json.ts'
 import { versionJson } from './version-json.ts'
 import { DATA_PATH_PORT } from '../swarm/swarm-json.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents } from '../components.ts'
 import { json } from '../../http/reply.ts'
 import { route, skeinRoute, type Route } from '../../http/router.ts'
 import { listContainers } from '../containers/container-routes.ts'

@@ -21,7 +21,7 @@ import type { NodeDescription } from '../../store/tables/nodes.ts'
 import { LATEST_FORMAT } from '../../store/format.ts'
 import { Store } from '../../store/store.ts'
 import type { Action, ProposeOptions, Proposer } from '../../store/transactions/transaction.ts'
-import type { ApiComponents, RouteComponents } from '../ports.ts'
+import type { ApiComponents, RouteComponents } from '../components.ts'
 import type { NodeRevocation } from '../../cluster/roles/node-revocation.ts'
 import type { SwarmStatus } from '../../cluster/swarm-status.ts'
 import type {

@@ -1,6 +1,6 @@
 import { systemClock, wallTimeText } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
-import type { ImageSummary, Images } from '../../image/ports.ts'
+import type { ImageSummary, Images } from '../../image/interfaces.ts'
 
 /** An in-memory image store. `load` treats the content of the archive as the image's tag. */
 export class MemoryImages implements Images {

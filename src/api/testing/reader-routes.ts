@@ -25,4 +25,6 @@ const CORE = `
 
 const files = globSync(join(import.meta.dirname, '../../features/*/testing/reader-routes.txt'))
 
-export const READER_ROUTES = [CORE, ...files.map((path) => readFileSync(path, 'utf8'))].flatMap((list) => list.trim().split(/\s+/))
+export const READER_ROUTES = [CORE, ...files.map((path) => readFileSync(path, 'utf8'))].flatMap(
+  (list) => list.trim().split(/\s+/),
+)

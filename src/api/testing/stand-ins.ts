@@ -1,5 +1,5 @@
 /** The components of a node that has no runtime, no node-local networks and no registry access. */
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents } from '../components.ts'
 
 function fail(name: string): never {
   throw new Error(`the API fixture has no ${name}; pass the component to startFixture`)

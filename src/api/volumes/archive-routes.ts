@@ -1,5 +1,5 @@
 /** `/skein/volumes/{name}/files`: saves a volume as a tar archive, or restores it from one. */
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents } from '../components.ts'
 import { onAnyNode } from './any-node.ts'
 import { empty, json } from '../../http/reply.ts'
 import { flag, parameter } from '../../http/request.ts'

@@ -2,7 +2,7 @@
 import { json } from '../../http/reply.ts'
 import { flag, parameter } from '../../http/request.ts'
 import { skeinRoute, type Route } from '../../http/router.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents } from '../components.ts'
 import { onAnyNode } from './any-node.ts'
 import type { LocationsJson } from './location-json.ts'
 import { describeVolumes, takeInventory } from './node-inventory.ts'

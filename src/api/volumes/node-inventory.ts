@@ -1,7 +1,7 @@
 /** A node's own account of its volumes, which `GET /skein/nodes/{node}/volumes` returns. */
 import * as z from 'zod'
 import type { Volume } from '../../store/specs/local-volume.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents } from '../components.ts'
 import { isStoredLocally } from './volume-json.ts'
 
 /** Time for measuring all of a node's volumes. Those that remain have no size. */

@@ -6,7 +6,7 @@
  * the member's advertised addresses, and then addresses that worked before, which are saved on
  * disk.
  */
-import type { Member } from '../../mesh/ports.ts'
+import type { Member } from '../../mesh/interfaces.ts'
 
 /** Limits per member. A new address replaces the oldest. */
 const DISCOVERED_MAX = 3

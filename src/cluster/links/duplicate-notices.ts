@@ -6,7 +6,7 @@
  */
 import * as z from 'zod'
 import type { Clock } from '../../base/clock.ts'
-import type { Mesh, PeerState } from '../../mesh/ports.ts'
+import type { Mesh, PeerState } from '../../mesh/interfaces.ts'
 import { DUPLICATE_REPORT_MS } from '../../mesh/links/duplicate-identity.ts'
 import type { StoreView } from '../../store/view.ts'
 import { ignored, meshMethod } from '../../base/mesh-method.ts'

@@ -7,7 +7,7 @@
 import { SwarmError } from '../../base/errors.ts'
 import { isRecord } from '../../base/json.ts'
 import { nodeIdOf, publicKeyOf } from '../../identity/peer-id.ts'
-import type { Member } from '../../mesh/ports.ts'
+import type { Member } from '../../mesh/interfaces.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { ManagerProofs } from '../roles/manager-proofs.ts'
 

@@ -3,7 +3,7 @@ import type { LinkReport } from '../interfaces.ts'
 import type { Clock } from '../../base/clock.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import { isSwarmError } from '../../base/errors.ts'
-import type { PeerState } from '../../mesh/ports.ts'
+import type { PeerState } from '../../mesh/interfaces.ts'
 import type { MeshHost } from '../../mesh/mesh.ts'
 import { probePath } from '../../mesh/links/path-probe.ts'
 

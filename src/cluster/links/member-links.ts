@@ -6,7 +6,7 @@
 import { isLinkLocal } from '../../host/host-addresses.ts'
 import type { Logger } from '../../base/log.ts'
 import { parseMultiaddr, buildMultiaddr } from '../../mesh/addresses.ts'
-import type { Member, Mesh, PeerState } from '../../mesh/ports.ts'
+import type { Member, Mesh, PeerState } from '../../mesh/interfaces.ts'
 import { formatOf } from '../../store/format.ts'
 import { isMetered } from '../../store/specs/node-labels.ts'
 import type { Commit, StoreView } from '../../store/view.ts'

@@ -1,6 +1,6 @@
 /** Derives the mesh's member list from the `nodes` table. */
 import { isDeepStrictEqual } from 'node:util'
-import type { Member } from '../../mesh/ports.ts'
+import type { Member } from '../../mesh/interfaces.ts'
 import { features } from '../../store/features.ts'
 import { SITE_LABEL, isMetered } from '../../store/specs/node-labels.ts'
 import { isStillManager, type Node } from '../../store/tables/nodes.ts'

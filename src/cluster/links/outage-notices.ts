@@ -5,7 +5,7 @@
  * effort: a node is marked down even without a notice.
  */
 import * as z from 'zod'
-import type { Mesh } from '../../mesh/ports.ts'
+import type { Mesh } from '../../mesh/interfaces.ts'
 import type { StoreView } from '../../store/view.ts'
 import { OUTAGE_NOTICE_TIMEOUT_MS, STOP_NOTICE_TIMEOUT_MS } from '../limits.ts'
 import { ignored, meshMethod } from '../../base/mesh-method.ts'

@@ -7,7 +7,7 @@ import * as z from 'zod'
 import type { ReplicaFreshness } from '../interfaces.ts'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
-import type { Mesh } from '../../mesh/ports.ts'
+import type { Mesh } from '../../mesh/interfaces.ts'
 import type { SwarmRaft } from '../swarm-raft.ts'
 import { ignored, meshMethod, type RequestOf } from '../../base/mesh-method.ts'
 

@@ -1,6 +1,6 @@
 /** Queries about Raft's voters, for the commands that remove a manager. */
 import { isSwarmError } from '../../base/errors.ts'
-import type { Mesh } from '../../mesh/ports.ts'
+import type { Mesh } from '../../mesh/interfaces.ts'
 import type { StoreView } from '../../store/view.ts'
 import { CERTIFICATE_METHOD } from './manager-proofs.ts'
 import type { MemberFormats } from '../upgrade/member-formats.ts'

@@ -38,7 +38,7 @@ import { HistoryWatch } from '../links/history-watch.ts'
 import { ManagerProofs } from '../roles/manager-proofs.ts'
 import { MemberFormats } from '../upgrade/member-formats.ts'
 import { fakeRequest } from '../../base/testing/mesh-methods.ts'
-import type { Mesh } from '../../mesh/ports.ts'
+import type { Mesh } from '../../mesh/interfaces.ts'
 import { guarded } from '../../base/mesh-method.ts'
 
 /** Timeout of `until`, in simulated milliseconds. */

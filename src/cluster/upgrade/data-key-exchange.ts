@@ -6,7 +6,7 @@
  */
 import { SwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
-import type { Mesh } from '../../mesh/ports.ts'
+import type { Mesh } from '../../mesh/interfaces.ts'
 import { features } from '../../store/features.ts'
 import type { Loop } from '../../store/loops/loop.ts'
 import type { StoreView } from '../../store/view.ts'

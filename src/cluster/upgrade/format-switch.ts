@@ -8,7 +8,7 @@
  */
 import { SwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
-import type { Mesh } from '../../mesh/ports.ts'
+import type { Mesh } from '../../mesh/interfaces.ts'
 import type { Origin } from '../../store/audit/audit-event.ts'
 import { LATEST_FORMAT, formatOf, releaseOf } from '../../store/format.ts'
 import type { Loop } from '../../store/loops/loop.ts'

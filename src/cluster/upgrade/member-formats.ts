@@ -4,7 +4,7 @@
  * participate, and counts as unreachable, until it is upgraded.
  */
 import type { RaftLane } from '../../mesh/raft/raft-lane.ts'
-import type { Mesh } from '../../mesh/ports.ts'
+import type { Mesh } from '../../mesh/interfaces.ts'
 import { LATEST_FORMAT, formatOf, releaseOf } from '../../store/format.ts'
 import type { StoreView } from '../../store/view.ts'
 

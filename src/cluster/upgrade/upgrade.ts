@@ -5,7 +5,7 @@
 import * as z from 'zod'
 import type { SwarmUpgrade } from '../interfaces.ts'
 import { SwarmError } from '../../base/errors.ts'
-import type { Mesh } from '../../mesh/ports.ts'
+import type { Mesh } from '../../mesh/interfaces.ts'
 import { parseRequester, type Origin } from '../../store/audit/audit-event.ts'
 import type { Requester } from '../../identity/requester.ts'
 import { LATEST_FORMAT, formatOf, releaseOf } from '../../store/format.ts'

@@ -1,7 +1,7 @@
 /** Presents standalone containers to the swarm's admission rules. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
-import type { ReadyImage } from '../../image/ports.ts'
+import type { ReadyImage } from '../../image/interfaces.ts'
 import type { ContainerCandidate } from '../../runtime/standalone-container.ts'
 import type { NodeVolumes } from '../../store/specs/local-volume.ts'
 import type { ContainerDefinition } from './container-record.ts'

@@ -5,7 +5,7 @@
 import { hostname } from 'node:os'
 import { relabellingOfBinds } from '../../store/specs/relabel-options.ts'
 import type { AttachedContainer } from '../../network/local/local-network.ts'
-import type { ReadyImage } from '../../image/ports.ts'
+import type { ReadyImage } from '../../image/interfaces.ts'
 import type { ContainerNetworkMode } from '../../runtime/standalone-container.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { commandLine } from '../../runtime/shared/command-line.ts'

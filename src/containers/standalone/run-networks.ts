@@ -11,7 +11,7 @@ import {
   type JoiningContainer,
   type LocalNetworks,
 } from '../../network/local/local-network.ts'
-import type { ReadyImage } from '../../image/ports.ts'
+import type { ReadyImage } from '../../image/interfaces.ts'
 import type { ContainerNetworkMode, SharedNamespace } from '../../runtime/standalone-container.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import { safeHostname } from '../../store/specs/name-settings.ts'

@@ -16,7 +16,7 @@ import type { NodeVolumes } from '../../store/specs/local-volume.ts'
 import { ReadWriteLock } from '../../base/read-write-lock.ts'
 import { Semaphore } from '../../base/semaphore.ts'
 import type { EventSink } from '../../base/event-log.ts'
-import type { Images, ReadyImage } from '../../image/ports.ts'
+import type { Images, ReadyImage } from '../../image/interfaces.ts'
 import type {
   ContainerCandidate,
   ContainerChanges,

@@ -5,7 +5,7 @@
  */
 import { basename } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
-import type { ReadyImage } from '../../image/ports.ts'
+import type { ReadyImage } from '../../image/interfaces.ts'
 import type { TaskPlan } from '../../runtime/executor.ts'
 import type { IdMapping } from '../../runtime/shared/id-mapping.ts'
 import { clearRun } from '../../runtime/task-runs.ts'

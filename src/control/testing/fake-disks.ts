@@ -16,7 +16,7 @@ import type {
   TransferRequest,
   TransferResult,
   VolumeTransfers,
-} from '../volumes/transfers/ports.ts'
+} from '../volumes/transfers/interfaces.ts'
 import { FakeNodeChecks } from './fake-node-checks.ts'
 import type { FakeSwarm } from './fake-swarm.ts'
 import { FakeVolumes, type FakeVolume } from './fake-volumes.ts'

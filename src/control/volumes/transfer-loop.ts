@@ -3,7 +3,7 @@ import type { Loop } from '../../store/loops/loop.ts'
 import { copySchedule } from '../../store/specs/service-labels.ts'
 import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import { changedRecords, watchedCopies } from './copy-records.ts'
-import type { TransferComponents } from './transfers/ports.ts'
+import type { TransferComponents } from './transfers/interfaces.ts'
 
 export function transferLoop(components: TransferComponents): Loop {
   const { store } = components

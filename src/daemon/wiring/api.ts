@@ -1,5 +1,5 @@
 /** The last start-up step: the registry endpoint and the Docker-compatible API. */
-import type { ApiComponents } from '../../api/ports.ts'
+import type { ApiComponents } from '../../api/components.ts'
 import type { LogReader } from '../../logs/interfaces.ts'
 import { startRegistryServer, type RegistryServer } from '../../api/registry/registry-server.ts'
 import { ContainerApiServer, createApiServer } from '../../api/server.ts'

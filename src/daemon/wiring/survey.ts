@@ -1,5 +1,5 @@
 /** Lets managers read this node's links and storage. The code is loaded by the first request. */
-import type { ApiComponents } from '../../api/ports.ts'
+import type { ApiComponents } from '../../api/components.ts'
 import { Lazy } from '../../base/lazy.ts'
 import { SURVEY_METHOD } from '../../monitoring/survey-method.ts'
 import type { MeshSurvey } from '../../monitoring/survey/mesh-survey.ts'

@@ -1,5 +1,5 @@
 /** Measures resource usage for `skein stats` and autoscaling, and starts recording its history. */
-import type { ApiComponents } from '../../api/ports.ts'
+import type { ApiComponents } from '../../api/components.ts'
 import type { SwarmUsage } from '../../monitoring/usage/interfaces.ts'
 import { LocalUsage } from '../../monitoring/usage/local-usage.ts'
 import { MeshUsage } from '../../monitoring/usage/mesh-usage.ts'

@@ -1,6 +1,6 @@
 /** Builds the alerts of a swarm member. */
 import { join } from 'node:path'
-import type { ApiComponents } from '../../api/ports.ts'
+import type { ApiComponents } from '../../api/components.ts'
 import { listProblems } from '../../api/problems/list-problems.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
 import { lazyTransport } from '../../image/registry/transport/fetcher.ts'

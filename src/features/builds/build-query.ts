@@ -2,7 +2,7 @@
 import * as z from 'zod'
 import { SwarmError } from '../../base/errors.ts'
 import type { BuildOptions, RunSettings } from './interfaces.ts'
-import type { RegistryCredentials } from '../../image/ports.ts'
+import type { RegistryCredentials } from '../../image/interfaces.ts'
 import { flag, type ApiRequest } from '../../http/request.ts'
 import { decodeCredentials } from '../../api/images/registry-auth.ts'
 

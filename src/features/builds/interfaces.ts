@@ -1,6 +1,6 @@
 /** The interface through which the API builds images and manages the build cache. */
 import type { Requester } from '../../identity/requester.ts'
-import type { ProgressHandler, RegistryCredentials } from '../../image/ports.ts'
+import type { ProgressHandler, RegistryCredentials } from '../../image/interfaces.ts'
 import type { ContainerSpec } from '../../store/specs/spec.ts'
 
 /** Settings for the containers of RUN steps. A number that is 0 means no limit. */

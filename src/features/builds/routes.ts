@@ -5,7 +5,7 @@ import { progressJson, jsonStream, type JsonLines } from '../../http/progress-st
 import type { Reply } from '../../http/reply.ts'
 import { flag, type ApiRequest } from '../../http/request.ts'
 import { route, type Route } from '../../http/router.ts'
-import type { ApiComponents } from '../../api/ports.ts'
+import type { ApiComponents } from '../../api/components.ts'
 import { pruneBuildCache } from './cache-routes.ts'
 import { buildWarnings, decodeBuildOptions, decodeRegistryConfig } from './build-query.ts'
 import { buildGate } from './build-admission.ts'

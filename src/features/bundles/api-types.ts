@@ -1,5 +1,5 @@
 /** The routes of bundles, and of the packs that hold their images. */
-import type { PackPlan, PreparedImage } from '../../image/packs/ports.ts'
+import type { PackPlan, PreparedImage } from '../../image/packs/interfaces.ts'
 import type { RepositoryJson } from '../../trust/tuf/repository-json.ts'
 
 export interface BundleOfferJson {

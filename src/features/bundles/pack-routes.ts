@@ -3,11 +3,11 @@
  * routes can do what `save` and `load` can, so they need the same access.
  */
 import { SwarmError } from '../../base/errors.ts'
-import type { ImagePacks, ImportOptions } from '../../image/packs/ports.ts'
+import type { ImagePacks, ImportOptions } from '../../image/packs/interfaces.ts'
 import { json } from '../../http/reply.ts'
 import type { ApiRequest } from '../../http/request.ts'
 import { skeinRoute, type Route } from '../../http/router.ts'
-import type { ApiComponents } from '../../api/ports.ts'
+import type { ApiComponents } from '../../api/components.ts'
 import { lookupForNewImage } from '../../api/services/image-lookup.ts'
 import { decodeRegistryAuth } from '../../api/images/registry-auth.ts'
 

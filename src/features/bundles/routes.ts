@@ -13,7 +13,7 @@ import { requireManager, requireWriter } from '../../api/access/manager.ts'
 import { json, type JsonReply } from '../../http/reply.ts'
 import { readBody, type ApiRequest } from '../../http/request.ts'
 import { skeinRoute, type Route } from '../../http/router.ts'
-import type { ApiComponents } from '../../api/ports.ts'
+import type { ApiComponents } from '../../api/components.ts'
 import { repositoryFiles, repositoryJson } from '../../trust/tuf/repository-json.ts'
 import type { AppliedBundleJson, BundleCheckJson } from './api-types.ts'
 

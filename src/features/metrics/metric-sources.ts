@@ -1,5 +1,5 @@
 /** The parts of the node that the collectors read. */
-import type { ApiComponents } from '../../api/ports.ts'
+import type { ApiComponents } from '../../api/components.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
 import type { FeatureNode } from '../../daemon/feature.ts'
 import type { Traffic } from '../../host/host-usage.ts'

@@ -7,7 +7,7 @@ import { printableLine } from '../../base/printable.ts'
 import type { Reply } from '../../http/reply.ts'
 import { taskRestriction } from '../../api/nodes/node-json.ts'
 import { usableRuntimes } from '../../api/nodes/runtime-labels.ts'
-import type { ApiComponents } from '../../api/ports.ts'
+import type { ApiComponents } from '../../api/components.ts'
 
 /** From best to worst. */
 const STATES = ['ok', 'degraded', 'failing'] as const

@@ -20,7 +20,7 @@ import { findImageUser } from '../../api/admission/image-user.ts'
 import { settingsOf, standaloneTraits } from '../../api/admission/container-traits.ts'
 import type { NodeContainer } from '../../containers/interfaces.ts'
 import { decodeRegistryAuth } from '../../api/images/registry-auth.ts'
-import type { ApiComponents } from '../../api/ports.ts'
+import type { ApiComponents } from '../../api/components.ts'
 import type { PolicyCheckJson, PolicyViolationJson } from './api-types.ts'
 import { policyWarnings } from './policy-warnings.ts'
 

@@ -15,7 +15,7 @@ import { requireManager, requireWriter } from '../../api/access/manager.ts'
 import { json, type JsonReply } from '../../http/reply.ts'
 import { jsonBody, type ApiRequest } from '../../http/request.ts'
 import { skeinRoute, type Route } from '../../http/router.ts'
-import type { ApiComponents } from '../../api/ports.ts'
+import type { ApiComponents } from '../../api/components.ts'
 import { checkPolicy } from './policy-check.ts'
 import type { PolicyChangeJson, PolicyCheckJson, PolicyJson } from './api-types.ts'
 

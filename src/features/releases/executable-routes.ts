@@ -6,7 +6,7 @@ import { requireManager } from '../../api/access/manager.ts'
 import { empty, json } from '../../http/reply.ts'
 import { parameter, readBody, type ApiRequest } from '../../http/request.ts'
 import { skeinRoute, type Route } from '../../http/router.ts'
-import type { ApiComponents } from '../../api/ports.ts'
+import type { ApiComponents } from '../../api/components.ts'
 import type { ReleaseComponents } from './feature.ts'
 import type { Uploads } from './uploads.ts'
 

@@ -22,7 +22,7 @@ import type { ReleaseParts } from './open-releases.ts'
 import type { ManagerRollouts } from './rollout/manager-rollouts.ts'
 import type { RolloutLoop } from './rollout/rollout-loop.ts'
 import type { Uploads } from './uploads.ts'
-import type { RolloutMember } from './rollout/ports.ts'
+import type { RolloutMember } from './rollout/interfaces.ts'
 import type { NodeUpgrade } from './node-upgrade.ts'
 import type { ProgressRequest } from './methods.ts'
 

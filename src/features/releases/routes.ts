@@ -6,7 +6,7 @@ import { decode } from '../../http/decode.ts'
 import { empty, json } from '../../http/reply.ts'
 import { jsonBody } from '../../http/request.ts'
 import { skeinRoute, type Route } from '../../http/router.ts'
-import type { ApiComponents } from '../../api/ports.ts'
+import type { ApiComponents } from '../../api/components.ts'
 import type { ReleaseComponents } from './feature.ts'
 
 const requestBody = z.looseObject({

@@ -7,7 +7,7 @@ import { json } from '../../http/reply.ts'
 import { flag, parameter } from '../../http/request.ts'
 import { skeinRoute, type Route } from '../../http/router.ts'
 import { findService } from '../../api/lookup.ts'
-import type { ApiComponents } from '../../api/ports.ts'
+import type { ApiComponents } from '../../api/components.ts'
 
 export function jobRoutes(components: ApiComponents): readonly Route[] {
   const run = skeinRoute('POST /skein/services/{id}/run', 'change', async (request) => {

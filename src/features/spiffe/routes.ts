@@ -25,7 +25,7 @@ import { decode } from '../../http/decode.ts'
 import { json, type JsonReply } from '../../http/reply.ts'
 import { flag, jsonBody, type ApiRequest } from '../../http/request.ts'
 import { skeinRoute, type Route } from '../../http/router.ts'
-import type { ApiComponents } from '../../api/ports.ts'
+import type { ApiComponents } from '../../api/components.ts'
 import type { IdentityJson, SpiffeBundleJson } from './api-types.ts'
 import { NS_PER_MS } from '../../base/numbers.ts'
 

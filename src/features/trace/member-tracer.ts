@@ -1,7 +1,7 @@
 /** Starts traces on a swarm member, and serves those that other managers start. */
 import type { TraceRecord, TraceTarget } from './api-types.ts'
 import { SwarmError } from '../../base/errors.ts'
-import type { Duplex, Mesh } from '../../mesh/ports.ts'
+import type { Duplex, Mesh } from '../../mesh/interfaces.ts'
 import { FrameReader } from '../../mesh/streams/frames.ts'
 import { NodeTracer, type NodeTracerComponents, type TraceControl } from './node-tracer.ts'
 import { SwarmTrace } from './swarm-trace.ts'

@@ -7,7 +7,7 @@ import { errorLine, jsonLine } from '../../http/progress-stream.ts'
 import { parameter } from '../../http/request.ts'
 import { skeinRoute, type Route } from '../../http/router.ts'
 import { findService, findTask } from '../../api/lookup.ts'
-import type { ApiComponents } from '../../api/ports.ts'
+import type { ApiComponents } from '../../api/components.ts'
 import type { TraceRecord, TraceTarget } from './api-types.ts'
 import type { MemberTracer } from './member-tracer.ts'
 

@@ -18,7 +18,7 @@ import { empty, type EmptyReply } from '../../http/reply.ts'
 import { jsonBody, parameter, type ApiRequest } from '../../http/request.ts'
 import { skeinRoute, type Route } from '../../http/router.ts'
 import { findNode, findService } from '../../api/lookup.ts'
-import type { ApiComponents } from '../../api/ports.ts'
+import type { ApiComponents } from '../../api/components.ts'
 import type { CopierComponents } from './interfaces.ts'
 
 /** Allows for a task's default grace period of 10 s, and for a slow link. */

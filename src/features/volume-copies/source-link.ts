@@ -10,7 +10,7 @@ import type { ExchangeComponents } from '../../image/chunks/transfer/download-pe
 import { LayerExchange } from '../../image/chunks/transfer/layer-exchange.ts'
 import { PartialLayer } from '../../image/chunks/transfer/partial-layer.ts'
 import type { Digest } from '../../image/oci/digest.ts'
-import type { ImagePeers } from '../../image/ports.ts'
+import type { ImagePeers } from '../../image/interfaces.ts'
 import type { DiskReserve } from '../../image/storage/disk-reserve.ts'
 import { MANIFEST_BYTES_MAX } from '../../volumes/scanning/manifest.ts'
 import { localLayers } from './memory-layer.ts'

@@ -8,7 +8,7 @@
 import { posix } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
 import { parseDuration, parseUint } from '../../formats/quantity.ts'
-import type { ImageSettings } from '../ports.ts'
+import type { ImageSettings } from '../interfaces.ts'
 
 type Instruction = (argument: string, current: ImageSettings) => ImageSettings
 

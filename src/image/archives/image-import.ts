@@ -24,7 +24,7 @@ import {
 } from '../oci/oci-document.ts'
 import type { ConfigDocument, Descriptor } from '../oci/oci-document.ts'
 import type { Platform } from '../oci/platform.ts'
-import type { ImageSettings } from '../ports.ts'
+import type { ImageSettings } from '../interfaces.ts'
 import { abortError } from '../single-flight.ts'
 import { MAX_LAYER_BYTES } from '../unpack/layer-unpacker.ts'
 

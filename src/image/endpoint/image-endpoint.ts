@@ -26,14 +26,14 @@ import {
   mayReferenceImage,
   detectMediaType,
 } from '../oci/oci-document.ts'
-import type { Images } from '../ports.ts'
+import type { Images } from '../interfaces.ts'
 import { canonicalTag, tryParseReference, parseReference } from '../oci/reference.ts'
 import { isSignatureDocument, signedDigestOf } from '../oci/signature-documents.ts'
 import type { EndpointSignatures } from '../signatures/endpoint-signatures.ts'
 import type { SignatureFinder } from '../signatures/signature-finder.ts'
 import { verifyLayer } from '../unpack/layer-unpacker.ts'
-import type { AcceptedManifest, EndpointImages, PushedManifest } from './ports.ts'
-import type { ReadOptions, ServedManifest } from './ports.ts'
+import type { AcceptedManifest, EndpointImages, PushedManifest } from './interfaces.ts'
+import type { ReadOptions, ServedManifest } from './interfaces.ts'
 import { Uploads } from './uploads.ts'
 import type { PendingBlobs } from './pending-blobs.ts'
 

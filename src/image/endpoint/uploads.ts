@@ -8,7 +8,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
 import type { Random } from '../../base/random.ts'
 import type { ContentStore, StagedBlob } from '../storage/content-store.ts'
-import type { EndpointUploads } from './ports.ts'
+import type { EndpointUploads } from './interfaces.ts'
 import type { PendingBlobs } from './pending-blobs.ts'
 
 /**

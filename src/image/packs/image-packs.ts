@@ -19,7 +19,7 @@ import { EntryReceiver } from './entry-receiver.ts'
 import { hasManifests, planImport, type ImportPlan, type PlanComponents } from './import-plan.ts'
 import { exportPack, prepareImage, type ExportComponents } from './pack-export.ts'
 import { assertEnd, framesOfEntry } from './pack-frames.ts'
-import type { ImagePacks, ImportOptions, PackPlan, PreparedImage } from './ports.ts'
+import type { ImagePacks, ImportOptions, PackPlan, PreparedImage } from './interfaces.ts'
 
 /** Imports take turns, so one whose client has silently gone must end. */
 const UPLOAD_STALL_MS = 60_000

@@ -14,7 +14,7 @@ import { fromBase64, indexOf, invalidPack } from './catalogue.ts'
 import type { Catalogue, Entry, Identity, PackedImage } from './catalogue.ts'
 import type { EntryReceiver } from './entry-receiver.ts'
 import { NO_LAYERS, dictionariesOf, streamKey } from './pack-builder.ts'
-import type { ImportOptions } from './ports.ts'
+import type { ImportOptions } from './interfaces.ts'
 
 export interface PlanComponents extends CommandComponents {
   readonly reserve: DiskReserve

@@ -10,14 +10,14 @@ import { imageForHost, layersOf, type ImageTree, type PlatformImage } from '../o
 import { choosePlatform, formatPlatform, parsePlatform, targetPlatform } from '../oci/platform.ts'
 import type { Platform } from '../oci/platform.ts'
 import { canonicalTag, tryParseReference } from '../oci/reference.ts'
-import type { LookupOptions } from '../ports.ts'
+import type { LookupOptions } from '../interfaces.ts'
 import type { SignatureFinder } from '../signatures/signature-finder.ts'
 import type { ImageStorage } from '../storage/local-images.ts'
 import { decodeMessage, encodeMessage, exportRequestSchema } from './catalogue.ts'
 import { splitMessage, toBase64 } from './catalogue.ts'
 import type { Catalogue } from './catalogue.ts'
 import { buildPack, type PackItem } from './pack-builder.ts'
-import type { PrepareOptions, PreparedImage } from './ports.ts'
+import type { PrepareOptions, PreparedImage } from './interfaces.ts'
 
 export interface ExportComponents extends CommandComponents {
   readonly signatures: Lazy<SignatureFinder>

@@ -6,7 +6,7 @@
 import { SwarmError } from '../../base/errors.ts'
 import { Lazy } from '../../base/lazy.ts'
 import { CHUNK_METHODS } from '../chunks/transfer/chunk-protocol.ts'
-import type { DownloadHandler, DownloadHeader, ImagePeers } from '../ports.ts'
+import type { DownloadHandler, DownloadHeader, ImagePeers } from '../interfaces.ts'
 import { SEARCH_METHODS } from './holder-search.ts'
 import type { MeshMethod, MeshStream, MethodHandler } from '../../base/mesh-method.ts'
 

@@ -12,7 +12,7 @@ import type { Digest } from '../oci/digest.ts'
 import { blobsOf, readImageTree } from '../oci/image-tree.ts'
 import type { LocalImages } from '../storage/local-images.ts'
 import type { NameLookup } from '../name-lookup.ts'
-import type { ImageAccess } from '../swarm-ports.ts'
+import type { ImageAccess } from '../swarm-interfaces.ts'
 import { tryParseReference } from '../oci/reference.ts'
 
 export interface GuardComponents {

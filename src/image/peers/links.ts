@@ -6,7 +6,7 @@
  *   which the peer has the best link.
  */
 import * as z from 'zod'
-import type { ImageLink, ImagePeers } from '../ports.ts'
+import type { ImageLink, ImagePeers } from '../interfaces.ts'
 import { meshMethod, type ResponseOf } from '../../base/mesh-method.ts'
 
 /** Maximum number of nodes in one request. */

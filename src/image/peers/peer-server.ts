@@ -10,7 +10,7 @@ import type { FetchGuard } from './fetch-guard.ts'
 import type { ImageTree } from '../oci/image-tree.ts'
 import type { LocalImages } from '../storage/local-images.ts'
 import type { SignatureStore } from '../storage/signature-store.ts'
-import type { ImagePeers } from '../ports.ts'
+import type { ImagePeers } from '../interfaces.ts'
 
 export interface ServerComponents {
   readonly peers: ImagePeers

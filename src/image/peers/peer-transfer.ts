@@ -14,7 +14,7 @@ import { serveImages, type ServerComponents } from './peer-server.ts'
 import type { Clock } from '../../base/clock.ts'
 import { errorText, isSwarmError } from '../../base/errors.ts'
 import { forEachConcurrently } from '../for-each-concurrently.ts'
-import type { ImageCost, ImagePeers } from '../ports.ts'
+import type { ImageCost, ImagePeers } from '../interfaces.ts'
 import { stallWatchdog } from '../stall-watchdog.ts'
 
 const MAX_CONCURRENT_NODES = 4

@@ -2,7 +2,7 @@
 import test from 'ava'
 import { SimulatedClock } from '../../raft/runtime/in-memory/simulated-clock.ts'
 import { MEDIA_TYPES } from '../oci/oci-document.ts'
-import type { RegistryCredentials } from '../ports.ts'
+import type { RegistryCredentials } from '../interfaces.ts'
 import { Layout, dockerArchive } from '../testing/image-fixtures.ts'
 import { pull, registryFixture } from '../testing/registry-fixture.ts'
 import { baseLayer, load, rejectionOf } from '../testing/store-helpers.ts'

@@ -5,7 +5,7 @@
 import * as z from 'zod'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
-import type { RegistryCredentials } from '../ports.ts'
+import type { RegistryCredentials } from '../interfaces.ts'
 import type { BearerChallenge, Challenge } from './challenges.ts'
 import { tryParseJson } from '../../base/json.ts'
 

@@ -6,7 +6,7 @@
  * attacker on the network could read passwords and control which image a tag resolves to.
  */
 import { lookup } from 'node:dns/promises'
-import type { RegistryCredentials } from '../ports.ts'
+import type { RegistryCredentials } from '../interfaces.ts'
 import { bareHostname, isInNetwork, isLoopback, portOf } from './transport/hosts.ts'
 
 /** The daemon's registry options, which match those of dockerd. */

@@ -1,7 +1,7 @@
 /** Per-layer progress messages for pulls and pushes, in Docker's wording. */
 import type { Clock } from '../../base/clock.ts'
 import { digestHex, type Digest } from '../oci/digest.ts'
-import type { ProgressHandler } from '../ports.ts'
+import type { ProgressHandler } from '../interfaces.ts'
 
 /** Minimum interval between progress updates for one layer. */
 const REPORT_INTERVAL_MS = 100

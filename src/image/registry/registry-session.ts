@@ -7,7 +7,7 @@
  */
 import { deadline, rejectOnAbort } from '../../base/deadline.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import type { RegistryCredentials } from '../ports.ts'
+import type { RegistryCredentials } from '../interfaces.ts'
 import { abortError } from '../single-flight.ts'
 import type { StallWatchdog } from '../stall-watchdog.ts'
 import { parseChallenge } from './challenges.ts'

@@ -8,7 +8,7 @@ import type { ContentStore, StagedBlob } from '../storage/content-store.ts'
 import type { Digest } from '../oci/digest.ts'
 import type { ImageSource, DocumentRequest } from '../image-fetch.ts'
 import { LayerProgress } from './progress.ts'
-import type { ProgressHandler } from '../ports.ts'
+import type { ProgressHandler } from '../interfaces.ts'
 import type { Repository } from './registry-client.ts'
 import { TRANSFER_RETRY_MS, TransientError } from './retry.ts'
 

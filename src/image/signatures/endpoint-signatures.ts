@@ -1,6 +1,6 @@
 /** Accepts and serves signatures in the built-in registry, so that cosign works against it. */
 import { SwarmError } from '../../base/errors.ts'
-import type { ReadOptions } from '../endpoint/ports.ts'
+import type { ReadOptions } from '../endpoint/interfaces.ts'
 import { SIGNATURE_BYTES_MAX, readClaim, type ImageSignature } from '../oci/cosign-signature.ts'
 import type { Digest } from '../oci/digest.ts'
 import { MEDIA_TYPES, detectMediaType } from '../oci/oci-document.ts'

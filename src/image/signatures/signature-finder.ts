@@ -12,7 +12,12 @@ import { SIGNATURES_MAX, isSameSignature, signaturesOf } from '../oci/cosign-sig
 import type { ImageSignature } from '../oci/cosign-signature.ts'
 import { isDigest, type Digest } from '../oci/digest.ts'
 import type { PeerFetcher } from '../peers/peer-fetcher.ts'
-import type { FoundSignatures, ImagePullPolicy, LookupOptions, SignatureQuery } from '../ports.ts'
+import type {
+  FoundSignatures,
+  ImagePullPolicy,
+  LookupOptions,
+  SignatureQuery,
+} from '../interfaces.ts'
 import type { Registries } from '../registry/registries.ts'
 import type { Repository } from '../registry/registry-client.ts'
 import { abortError } from '../single-flight.ts'

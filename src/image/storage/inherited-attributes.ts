@@ -5,7 +5,7 @@
  * its attributes from the lower layers, so that `/tmp`, for example, stays world-writable.
  */
 import { lstatSync, type Stats } from 'node:fs'
-import type { DirectoryAttributes } from '../ports.ts'
+import type { DirectoryAttributes } from '../interfaces.ts'
 
 /** An unpacked layer. */
 interface LayerFiles {

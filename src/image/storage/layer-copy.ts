@@ -12,7 +12,7 @@ import type { Dirent, Stats } from 'node:fs'
 import { lstat, readdir, rm } from 'node:fs/promises'
 import { SwarmError, ignoreErrno } from '../../base/errors.ts'
 import { runCommand } from '../../host/run-command.ts'
-import type { LayerCopier } from '../ports.ts'
+import type { LayerCopier } from '../interfaces.ts'
 import { abortError } from '../single-flight.ts'
 import { OPAQUE_NAME, WHITEOUT_PREFIX } from '../../formats/tar/whiteout-names.ts'
 

@@ -5,7 +5,7 @@
 import { once } from 'node:events'
 import { assert } from '../../base/assert.ts'
 import { SwarmError } from '../../base/errors.ts'
-import type { ImagePeers } from '../ports.ts'
+import type { ImagePeers } from '../interfaces.ts'
 import { guarded, parseBody } from '../../base/mesh-method.ts'
 
 type RequestHandler = (body: unknown, from: string) => Promise<unknown>

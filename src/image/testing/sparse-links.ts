@@ -1,5 +1,5 @@
 /** Makes a fully connected test network behave like a large swarm's mesh, and counts the dials. */
-import type { ImagePeers } from '../ports.ts'
+import type { ImagePeers } from '../interfaces.ts'
 
 /** Hubs are linked to every node. Two other nodes are linked once one has called the other. */
 export class SparseLinks {

@@ -5,7 +5,7 @@ import { isSwarmError } from '../../base/errors.ts'
 import { silentLogger } from '../../base/log.ts'
 import { systemRandom } from '../../base/random.ts'
 import { ImageStore, type ImageComponents } from '../image-store.ts'
-import type { ImagePeers } from '../ports.ts'
+import type { ImagePeers } from '../interfaces.ts'
 import { toArray, stream, buildTar } from './image-fixtures.ts'
 
 /** A base layer with two files. */

@@ -12,7 +12,7 @@ import { JoinExchange } from './join-exchange.ts'
 import { JOIN_MESSAGE_BYTES_MAX } from './join-message.ts'
 import { callerIdentity, expectType } from './join-server.ts'
 import type { MuxedStream } from '../transport/muxed-stream.ts'
-import type { Member } from '../ports.ts'
+import type { Member } from '../interfaces.ts'
 
 /** The only protocol besides joining that non-members can reach. */
 export const INQUIRY_PROTOCOL = '/skein/inquiry/1'

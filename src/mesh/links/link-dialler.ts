@@ -7,7 +7,7 @@ import type { Connection } from '@libp2p/interface'
 import { deadline, discountingStalls } from '../../base/deadline.ts'
 import { errorText, SwarmError } from '../../base/errors.ts'
 import { RetryLoop } from '../../base/retry-loop.ts'
-import type { Member } from '../ports.ts'
+import type { Member } from '../interfaces.ts'
 import type { LinkComponents, LinkTimers } from './link-interfaces.ts'
 import { helloTimeoutMs, type Session } from './session.ts'
 

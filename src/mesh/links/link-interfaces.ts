@@ -7,7 +7,7 @@ import type { Random } from '../../base/random.ts'
 import type { Semaphore } from '../../base/semaphore.ts'
 import type { Hello } from '../streams/control-message.ts'
 import type { RequestHandlers } from '../streams/control-lane.ts'
-import type { Member } from '../ports.ts'
+import type { Member } from '../interfaces.ts'
 import type { LossReason } from './session.ts'
 
 /** A link's intervals and timeouts. */

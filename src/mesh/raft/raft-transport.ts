@@ -17,10 +17,10 @@ import {
   encodeMessages,
   encodeTransferHeader,
 } from '../../raft/runtime/wire/codec.ts'
-import type { Line, SnapshotTransfer, Transport } from '../../raft/runtime/ports.ts'
-import type { TransportHandler } from '../../raft/runtime/ports.ts'
+import type { Line, SnapshotTransfer, Transport } from '../../raft/runtime/interfaces.ts'
+import type { TransportHandler } from '../../raft/runtime/interfaces.ts'
 import type { RaftLane } from './raft-lane.ts'
-import type { Duplex, Mesh } from '../ports.ts'
+import type { Duplex, Mesh } from '../interfaces.ts'
 import { RAFT_FRAME_BYTES_MAX } from '../links/session.ts'
 import { RELAY_FIRST_BYTE, type SiteRelay } from './site-relay.ts'
 import { bytes as bytesSchema, meshStream } from '../../base/mesh-method.ts'

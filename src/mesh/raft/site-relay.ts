@@ -24,7 +24,7 @@ import { decodeMessages, encodeMessages } from '../../raft/runtime/wire/codec.ts
 import { RowReader } from '../../raft/runtime/wire/row-reader.ts'
 import { AppendCache, hashAppend } from './append-cache.ts'
 import { decodeMessagePack } from '../streams/control-message.ts'
-import { CONTROL_MESSAGE_BYTES_MAX, type Mesh } from '../ports.ts'
+import { CONTROL_MESSAGE_BYTES_MAX, type Mesh } from '../interfaces.ts'
 import { bytes as bytesSchema, meshMethod } from '../../base/mesh-method.ts'
 
 /** First byte of a site relay frame. Neither plain nor compressed Raft frames start with it. */

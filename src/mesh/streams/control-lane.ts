@@ -14,7 +14,11 @@ import {
 } from './control-message.ts'
 import { FrameChannel } from './frame-channel.ts'
 import type { MuxedStream } from '../transport/muxed-stream.ts'
-import { CONTROL_MESSAGE_BYTES_MAX, REQUEST_TIMEOUT_MS, type RequestOptions } from '../ports.ts'
+import {
+  CONTROL_MESSAGE_BYTES_MAX,
+  REQUEST_TIMEOUT_MS,
+  type RequestOptions,
+} from '../interfaces.ts'
 import { fromWireError, toWireError } from './wire-errors.ts'
 import { parseBody, type MeshMethod, type Sent } from '../../base/mesh-method.ts'
 

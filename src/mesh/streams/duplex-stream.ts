@@ -21,7 +21,7 @@ import {
 import { type DuplexComponents, DuplexWriter, STREAM_CREDIT_BYTES } from './duplex-writer.ts'
 import { FrameReader } from './frames.ts'
 import type { MuxedStream, StreamBytes } from '../transport/muxed-stream.ts'
-import type { Duplex } from '../ports.ts'
+import type { Duplex } from '../interfaces.ts'
 import { fromWireError, toWireError } from './wire-errors.ts'
 
 /** Maximum size of a header. */

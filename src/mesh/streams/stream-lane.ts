@@ -6,7 +6,7 @@
 import { SwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { DuplexStream } from './duplex-stream.ts'
-import type { Duplex } from '../ports.ts'
+import type { Duplex } from '../interfaces.ts'
 
 /** Protocol ID of byte streams between members. */
 export const STREAM_PROTOCOL = '/skein/stream/1'

@@ -20,7 +20,7 @@ import {
 } from '../transport/host.ts'
 import type { MeshHost } from '../mesh.ts'
 import type { MuxedStream } from '../transport/muxed-stream.ts'
-import type { Duplex } from '../ports.ts'
+import type { Duplex } from '../interfaces.ts'
 import { serveStream } from './stream-lane.ts'
 import {
   connectAll,

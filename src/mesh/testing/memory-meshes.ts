@@ -2,7 +2,7 @@
 import { decode, encode } from 'msgpackr'
 import { SwarmError } from '../../base/errors.ts'
 import { guarded, parseBody, type ManagerCheck } from '../../base/mesh-method.ts'
-import type { Mesh } from '../ports.ts'
+import type { Mesh } from '../interfaces.ts'
 
 /** Returns a function that gives each node its mesh. */
 export function memoryMeshes(

@@ -16,7 +16,7 @@ import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Link } from '../links/link.ts'
 import type { LossReason, Session } from '../links/session.ts'
-import { REQUEST_TIMEOUT_MS, type Member, type PeerState } from '../ports.ts'
+import { REQUEST_TIMEOUT_MS, type Member, type PeerState } from '../interfaces.ts'
 import { ignored, meshMethod } from '../../base/mesh-method.ts'
 
 /** Method that asks whether the callee also has no use for the link. The caller then closes it. */

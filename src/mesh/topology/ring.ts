@@ -3,7 +3,7 @@
  * substitute hubs without talking to the others. The ring is sorted by site and then by address, so
  * the workers that a broken uplink cuts off usually remain connected to each other.
  */
-import type { Member } from '../ports.ts'
+import type { Member } from '../interfaces.ts'
 
 /** Wide enough for the numbers in an IP address. */
 const NUMBER_WIDTH = 4

@@ -10,7 +10,7 @@
  * SWIM, it hears of a failure after one hop instead of several rounds of gossip.
  */
 import type { Clock, Timer } from '../../base/clock.ts'
-import type { Member } from '../ports.ts'
+import type { Member } from '../interfaces.ts'
 import type { LinkStates } from '../tunnel/link-states.ts'
 import { Peer, type PeerComponents } from './peer.ts'
 import { Ring } from './ring.ts'

@@ -10,7 +10,7 @@
  */
 import { SwarmError, errorText } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
-import type { Duplex, RequestOptions } from '../ports.ts'
+import type { Duplex, RequestOptions } from '../interfaces.ts'
 import type { TunnelPosition } from './path.ts'
 
 /**

@@ -6,7 +6,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { systemRandom } from '../../base/random.ts'
 import { nodeKey } from '../../identity/node-key.ts'
 import { type Host, startHost } from '../transport/host.ts'
-import type { Duplex } from '../ports.ts'
+import type { Duplex } from '../interfaces.ts'
 import { components, rejectionOf } from '../testing/swarm.ts'
 import { TunnelWire, WIRE_QUEUE_BYTES, relayOf } from './tunnel-wire.ts'
 

@@ -13,7 +13,7 @@ import { CODE_P2P, CODE_P2P_CIRCUIT, multiaddr } from '@multiformats/multiaddr'
 import { SwarmError, errorText } from '../../base/errors.ts'
 import { nodeIdOf } from '../../identity/peer-id.ts'
 import { SEND_BYTES_MAX } from '../streams/frames.ts'
-import type { Duplex } from '../ports.ts'
+import type { Duplex } from '../interfaces.ts'
 import { silentLog } from '../transport/silent-logger.ts'
 
 /** Queue size at which the multiplexer is told to stop sending. */

@@ -8,7 +8,7 @@ import type { Aged, LinkReading, NodeSurvey, StorageReading } from './interfaces
 import { BoundedMap } from '../../base/bounded-map.ts'
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import type { Images } from '../../image/ports.ts'
+import type { Images } from '../../image/interfaces.ts'
 import type { MeshHost } from '../../mesh/mesh.ts'
 import { isMetered } from '../../store/specs/node-labels.ts'
 import type { StoreView } from '../../store/view.ts'

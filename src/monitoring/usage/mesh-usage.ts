@@ -5,7 +5,7 @@
 import type { HistoryQuery, NodeHistory, NodeReading } from './interfaces.ts'
 import type { ReadingOptions, SwarmUsage } from './interfaces.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import type { Mesh } from '../../mesh/ports.ts'
+import type { Mesh } from '../../mesh/interfaces.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { UsageHistory } from './history.ts'
 import type { LocalUsage } from './local-usage.ts'

@@ -6,7 +6,7 @@ import type { ContainerReading, HistoryQuery, NodeReading, Series } from './inte
 import { defined } from '../../base/assert.ts'
 import { silentLogger } from '../../base/log.ts'
 import { ManualClock } from '../../control/testing/manual-clock.ts'
-import { CONTROL_MESSAGE_BYTES_MAX } from '../../mesh/ports.ts'
+import { CONTROL_MESSAGE_BYTES_MAX } from '../../mesh/interfaces.ts'
 import { connectAll, loopbackMesh, waitUntilConnected } from '../../mesh/testing/swarm.ts'
 import { Store } from '../../store/store.ts'
 import { nodeDraft, taskDraft, writeTo } from '../../store/testing/fixtures.ts'

@@ -6,7 +6,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { ipv4Range } from '../../base/ipv4.ts'
 import { toIpv6Address } from '../../store/ipv6.ts'
 import { addressBytes } from '../netlink/rtnetlink/address.ts'
-import type { RemoteConnection } from '../ports.ts'
+import type { RemoteConnection } from '../interfaces.ts'
 import { buildClusterRanges, isAllowedFrame } from './packet-frame.ts'
 import { IDLE_CHECK_MS, PacketQueue, RETRY_MS, QUEUED_BYTES_MAX } from './packet-queue.ts'
 

@@ -12,7 +12,7 @@ import { ipv4Range, type Ipv4Range } from '../../base/ipv4.ts'
 import { nodeMac } from '../../host/kernel-names.ts'
 import type { Native, NativeSocket } from '../../host/addon.ts'
 import { fromNative } from '../netlink/netlink-error.ts'
-import type { RemoteConnection } from '../ports.ts'
+import type { RemoteConnection } from '../interfaces.ts'
 import { readFrames } from '../userspace/datagram-frame.ts'
 import {
   FRAME_BYTES_MAX,

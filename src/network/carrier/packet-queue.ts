@@ -5,7 +5,7 @@
  */
 import type { Clock, Timer } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
-import type { RemoteConnection } from '../ports.ts'
+import type { RemoteConnection } from '../interfaces.ts'
 
 /** Queue limit: eight maximum-size TCP packets, or 0.2 s at 20 Mbit/s. */
 export const QUEUED_BYTES_MAX = 512 * 1024

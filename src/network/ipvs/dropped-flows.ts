@@ -17,7 +17,7 @@
 import { canonicalAddress } from '../netlink/rtnetlink/address.ts'
 import type { FlushTarget } from '../nftables/difference.ts'
 import type { Frontend } from '../nftables/placement.ts'
-import { addressFamily, type VirtualServer } from '../ports.ts'
+import { addressFamily, type VirtualServer } from '../interfaces.ts'
 import type { IpvsConfig } from './placement.ts'
 import { destinationId, type TableDestination } from './table.ts'
 

@@ -30,7 +30,7 @@ import type {
   ServerChange,
   VirtualServer,
   Scheduler,
-} from '../ports.ts'
+} from '../interfaces.ts'
 import type { KernelRepairs, RepairWatch } from '../repair/kernel-repairs.ts'
 import { diffServers } from '../servers/server-change.ts'
 import { nativeSettings } from '../setting-access.ts'

@@ -23,7 +23,7 @@ import { AF_INET6, addressBytes, familyOf } from '../netlink/rtnetlink/address.t
 import { WEIGHT_MAX } from '../netlink/generic/ipvs.ts'
 import type { DestinationOptions, ServiceOptions } from '../netlink/generic/ipvs.ts'
 import { PROTOCOL_NUMBER } from '../netlink/generic/ipvs-layout.ts'
-import { ANY_ADDRESS, type Backend, type Scheduler, type VirtualServer } from '../ports.ts'
+import { ANY_ADDRESS, type Backend, type Scheduler, type VirtualServer } from '../interfaces.ts'
 import { schedulerFor } from './schedulers.ts'
 import { tableService, type TableDestination, type TableService } from './table.ts'
 

@@ -9,7 +9,7 @@ import { IPVS_FAMILY } from '../netlink/generic/ipvs-layout.ts'
 import { isNetlinkError } from '../netlink/netlink-error.ts'
 import type { NetlinkSocket } from '../netlink/socket.ts'
 import { SCHEDULERS } from '../../store/specs/service-labels.ts'
-import type { Scheduler } from '../ports.ts'
+import type { Scheduler } from '../interfaces.ts'
 
 /** Groups of similar schedulers, with the best first in each group. */
 const KINDS: readonly (readonly Scheduler[])[] = [

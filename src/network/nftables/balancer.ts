@@ -32,7 +32,7 @@ import type {
   LoadBalancer,
   ServerChange,
   VirtualServer,
-} from '../ports.ts'
+} from '../interfaces.ts'
 import type { KernelRepairs, RepairWatch } from '../repair/kernel-repairs.ts'
 import { diffServers } from '../servers/server-change.ts'
 import { TimeSlices } from '../../base/time-slices.ts'

@@ -22,7 +22,7 @@
  */
 import { HASH_SEED, HASH_SLOTS } from '../servers/affinity.ts'
 import { countRules, rulesDigest, tableScript, type TableRules } from '../nft/table-rules.ts'
-import type { AddressFamily } from '../ports.ts'
+import type { AddressFamily } from '../interfaces.ts'
 import { EXACT_SLOTS_MAX, LARGE_TABLE_SIZES } from './slots.ts'
 
 /**

@@ -5,7 +5,7 @@
  * regardless of arrival order. The other servers report an error. When the winning server is
  * removed, the server with the next lowest ID takes over.
  */
-import type { BalancerFailure, ServerChange, VirtualServer } from '../ports.ts'
+import type { BalancerFailure, ServerChange, VirtualServer } from '../interfaces.ts'
 import { applyChange } from '../servers/server-change.ts'
 import type { TimeSlices } from '../../base/time-slices.ts'
 import { compileServer, frontendFamily, isSameServer } from './placement.ts'

@@ -8,7 +8,7 @@
  * it never answered are flushed too. Otherwise connection tracking would send every retransmission
  * of the first packet to a dead node until the client gave up.
  */
-import type { AddressFamily } from '../ports.ts'
+import type { AddressFamily } from '../interfaces.ts'
 import { FIRST_DRAINING_SLOT, frontendFamily, formatTarget } from './placement.ts'
 import type { Frontend, Placement, Target } from './placement.ts'
 

@@ -24,7 +24,7 @@ import {
 } from '../netlink/netfilter/nft-field.ts'
 import type { Element } from './difference.ts'
 import type { Frontend, Target, Transport } from './placement.ts'
-import type { AddressFamily } from '../ports.ts'
+import type { AddressFamily } from '../interfaces.ts'
 import type { FrontendKind, MapName } from './base-ruleset.ts'
 
 const TRANSPORTS: readonly Transport[] = ['tcp', 'udp', 'sctp']

@@ -19,7 +19,7 @@ import { decodeConnection, dumpConnections, isAnswered } from '../netlink/netfil
 import type { Native } from '../../host/addon.ts'
 import { NetlinkSocket } from '../netlink/socket.ts'
 import { missingKernelSupport, loadedNative } from '../netlink/testing/sandbox.ts'
-import type { Backend, VirtualServer } from '../ports.ts'
+import type { Backend, VirtualServer } from '../interfaces.ts'
 import { makeKernelTopology, type KernelTopology } from '../testing/kernel-topology.ts'
 import { NftablesBalancer } from './balancer.ts'
 

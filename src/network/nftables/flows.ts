@@ -15,7 +15,7 @@ import {
 } from '../netlink/netfilter/conntrack.ts'
 import type { Connection, ConnectionFilter } from '../netlink/netfilter/conntrack.ts'
 import type { NetlinkSocket } from '../netlink/socket.ts'
-import type { AddressFamily } from '../ports.ts'
+import type { AddressFamily } from '../interfaces.ts'
 import type { FlushTarget } from './difference.ts'
 import { frontendFamily } from './placement.ts'
 

@@ -12,7 +12,7 @@ import { NetlinkSocket } from '../netlink/socket.ts'
 import type { Native } from '../../host/addon.ts'
 import { KernelRules, type NftTarget } from '../nft/kernel-rules.ts'
 import { formatTable } from '../nft/table-rules.ts'
-import type { AddressFamily } from '../ports.ts'
+import type { AddressFamily } from '../interfaces.ts'
 import type { TimeSlices } from '../../base/time-slices.ts'
 import type { Change, Element } from './difference.ts'
 import {

@@ -19,7 +19,7 @@ import {
 } from '../testing/conformance-peers.ts'
 import { testLoadBalancer } from '../testing/conformance.ts'
 import { missingKernelSupport } from '../netlink/testing/sandbox.ts'
-import type { Backend } from '../ports.ts'
+import type { Backend } from '../interfaces.ts'
 import { NODE_ADDRESS } from '../testing/kernel-topology.ts'
 import { netnsHost, rawSocket } from '../testing/netns-sockets.ts'
 import { IPPROTO_SCTP, requestOverSctp, serveSctp } from '../testing/sctp.ts'

@@ -4,7 +4,7 @@
 import test from 'ava'
 import { array, assert as check, integer, property } from 'fast-check'
 import { at } from '../../base/assert.ts'
-import type { Backend, VirtualServer } from '../ports.ts'
+import type { Backend, VirtualServer } from '../interfaces.ts'
 import { diffPlacements, remainingFlush, type FlushTarget } from './difference.ts'
 import { decodeElement, encodeElement, mapOf } from './element-codec.ts'
 import { concatFields } from '../netlink/netfilter/nft-field.ts'

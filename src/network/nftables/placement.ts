@@ -15,8 +15,8 @@
 import { at } from '../../base/assert.ts'
 import { canonicalAddress } from '../netlink/rtnetlink/address.ts'
 import { isLoopbackAddress } from '../../store/port-addresses.ts'
-import { ANY_ADDRESS, addressFamily } from '../ports.ts'
-import type { AddressFamily, Backend, VirtualServer } from '../ports.ts'
+import { ANY_ADDRESS, addressFamily } from '../interfaces.ts'
+import type { AddressFamily, Backend, VirtualServer } from '../interfaces.ts'
 import { REFUSE_CHAIN, pickChainName, type FrontendKind } from './base-ruleset.ts'
 import { distributeSlots } from './slots.ts'
 

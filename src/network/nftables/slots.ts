@@ -13,7 +13,7 @@
  * would make different nodes choose different backends.
  */
 import { assert, at } from '../../base/assert.ts'
-import type { Backend } from '../ports.ts'
+import type { Backend } from '../interfaces.ts'
 import { affinityTable } from '../servers/affinity.ts'
 
 /** The largest sum of weights that is used directly as the number of slots. */

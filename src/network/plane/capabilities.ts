@@ -17,7 +17,7 @@ import { deleteLink, newLink, type LinkKind } from '../netlink/rtnetlink/link.ts
 import type { Native, NativeLoad } from '../../host/addon.ts'
 import { fromNative } from '../netlink/netlink-error.ts'
 import { NetlinkSocket, type Protocol } from '../netlink/socket.ts'
-import type { Scheduler } from '../ports.ts'
+import type { Scheduler } from '../interfaces.ts'
 import { findLink } from './devices.ts'
 import { kernelNames } from '../../host/kernel-names.ts'
 import { formatElement } from '../nft/set-element.ts'

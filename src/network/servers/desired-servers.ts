@@ -29,8 +29,8 @@ import {
   SCHEDULER_LABEL,
 } from '../../store/specs/service-labels.ts'
 import type { StoreView } from '../../store/view.ts'
-import { ANY_ADDRESS, addressFamily } from '../ports.ts'
-import type { Backend, Scheduler, VirtualServer } from '../ports.ts'
+import { ANY_ADDRESS, addressFamily } from '../interfaces.ts'
+import type { Backend, Scheduler, VirtualServer } from '../interfaces.ts'
 import { buildIpv6PortServer, buildIpv6VirtualServer, type Ipv6Context } from './ipv6-servers.ts'
 import { overlayPath, type ReachabilityLookup } from '../underlay.ts'
 import { matchAddresses, ownLoopback } from '../../store/port-addresses.ts'

@@ -14,7 +14,7 @@ import {
 } from '../../store/testing/fixtures.ts'
 import type { Action, Draft } from '../../store/transactions/transaction.ts'
 import { toIpv6Address, deriveIpv6Prefix } from '../../store/ipv6.ts'
-import type { VirtualServer } from '../ports.ts'
+import type { VirtualServer } from '../interfaces.ts'
 import { desiredServers } from '../testing/full-derivation.ts'
 
 const OPTIONS = { nodeId: 'here', listenAddress: '0.0.0.0', hasIpv6: true }

@@ -15,7 +15,7 @@ import { hasIpv6, toIpv6Address, deriveIpv6Prefix, isIpv6Network } from '../../s
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isLoopbackAddress } from '../../store/port-addresses.ts'
-import { ANY_ADDRESS, type Backend, type VirtualServer } from '../ports.ts'
+import { ANY_ADDRESS, type Backend, type VirtualServer } from '../interfaces.ts'
 
 /** Suffix of the IDs of IPv6 servers. */
 const SUFFIX = '/ipv6'

@@ -1,6 +1,6 @@
 /** Computes and applies incremental changes to a set of virtual servers. */
 import { assert } from '../../base/assert.ts'
-import type { ServerChange, VirtualServer } from '../ports.ts'
+import type { ServerChange, VirtualServer } from '../interfaces.ts'
 
 /** Returns the change from `current` to `desired`. Servers are compared by object identity. */
 export function diffServers(

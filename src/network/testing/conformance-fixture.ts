@@ -8,7 +8,7 @@ import { until } from '../../base/testing/until.ts'
 import { at } from '../../base/assert.ts'
 import { TestBackend, requestOnce, freePort, virtualServer } from './conformance-peers.ts'
 import type { Topology, TestClient } from './conformance-peers.ts'
-import type { Backend, LoadBalancer, VirtualServer } from '../ports.ts'
+import type { Backend, LoadBalancer, VirtualServer } from '../interfaces.ts'
 
 /** A conformance test case. */
 export interface Case {

@@ -8,7 +8,7 @@ import { once } from 'node:events'
 import { connect, createServer, isIPv6, type AddressInfo, type Server, type Socket } from 'node:net'
 import { duplexPair, type Duplex } from 'node:stream'
 import { until } from '../../base/testing/until.ts'
-import type { Backend, RemoteConnection, VirtualServer } from '../ports.ts'
+import type { Backend, RemoteConnection, VirtualServer } from '../interfaces.ts'
 import { resetSocket } from '../userspace/relay.ts'
 
 /** The default listen address, unless a {@link Topology} overrides it. */

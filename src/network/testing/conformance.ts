@@ -31,7 +31,7 @@ import {
   untilClosed,
   type Case,
 } from './conformance-fixture.ts'
-import type { Backend, LoadBalancer } from '../ports.ts'
+import type { Backend, LoadBalancer } from '../interfaces.ts'
 
 /** Provides a topology that is set up before the tests run. */
 interface TopologySource {

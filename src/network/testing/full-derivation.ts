@@ -17,7 +17,7 @@ import {
   type Networks,
   type PlacedTask,
 } from '../plane/desired-plane.ts'
-import type { VirtualServer } from '../ports.ts'
+import type { VirtualServer } from '../interfaces.ts'
 import { serviceServers } from '../servers/desired-servers.ts'
 import type { NetworkOptions, NetworkInputs } from '../servers/desired-servers.ts'
 

@@ -18,7 +18,7 @@ import type { Clock } from '../../base/clock.ts'
 import type { Random } from '../../base/random.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { affinityTable, clientSlot } from '../servers/affinity.ts'
-import type { Backend, VirtualServer } from '../ports.ts'
+import type { Backend, VirtualServer } from '../interfaces.ts'
 
 /** How the next backend is chosen. */
 export type Scheduling = 'round-robin' | 'least-connections'

@@ -16,7 +16,7 @@ import type {
   RemoteDialer,
   ServerChange,
   VirtualServer,
-} from '../ports.ts'
+} from '../interfaces.ts'
 import { diffServers, applyChange } from '../servers/server-change.ts'
 import { StepSlices } from '../../base/time-slices.ts'
 import type { Scheduling } from './backend-set.ts'

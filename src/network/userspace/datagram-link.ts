@@ -5,7 +5,7 @@
  */
 import { createSocket, type Socket } from 'node:dgram'
 import { isIPv6 } from 'node:net'
-import type { RemoteConnection } from '../ports.ts'
+import type { RemoteConnection } from '../interfaces.ts'
 import { encodeFrame, readFrames } from './datagram-frame.ts'
 import type { SocketAddress } from './dial.ts'
 

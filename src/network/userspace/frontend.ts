@@ -3,7 +3,7 @@
  * dependencies.
  */
 import { isLoopbackAddress } from '../../store/port-addresses.ts'
-import type { VirtualServer } from '../ports.ts'
+import type { VirtualServer } from '../interfaces.ts'
 import type { Scheduling } from './backend-set.ts'
 import type { DialResources } from './dial.ts'
 import type { ConnectionBudget, UserspaceLimits } from './limits.ts'

@@ -4,7 +4,7 @@
  * waits for the mesh.
  */
 import { Duplex } from 'node:stream'
-import type { RemoteConnection } from '../ports.ts'
+import type { RemoteConnection } from '../interfaces.ts'
 
 /**
  * Wraps `connection` in a stream. Destroying the stream aborts the connection, unless it has

@@ -8,7 +8,7 @@
  */
 import { isIPv4 } from 'node:net'
 import { networkInterfaces } from 'node:os'
-import type { Backend, VirtualServer } from '../ports.ts'
+import type { Backend, VirtualServer } from '../interfaces.ts'
 
 const WILDCARDS: ReadonlySet<string> = new Set(['0.0.0.0', '::'])
 

@@ -14,7 +14,7 @@
 import type { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 import { errorText } from '../../base/errors.ts'
-import type { VirtualServer } from '../ports.ts'
+import type { VirtualServer } from '../interfaces.ts'
 import type { BackendSet, BackendEntry, BackendUser } from './backend-set.ts'
 import { isBackendFailure, dialBackend, type Dial } from './dial.ts'
 import type { FrontendContext } from './frontend.ts'

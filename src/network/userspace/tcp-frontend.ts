@@ -3,7 +3,7 @@
  * connections until they close (`tcp-connection.ts`).
  */
 import { createServer, type Server, type Socket } from 'node:net'
-import type { VirtualServer } from '../ports.ts'
+import type { VirtualServer } from '../interfaces.ts'
 import { BackendSet } from './backend-set.ts'
 import { admitsClient, describeBindError, type Frontend, type FrontendContext } from './frontend.ts'
 import { KEEP_ALIVE_DELAY_MS } from './limits.ts'

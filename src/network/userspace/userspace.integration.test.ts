@@ -23,7 +23,7 @@ import {
   virtualServer,
 } from '../testing/conformance-peers.ts'
 import { testLoadBalancer } from '../testing/conformance.ts'
-import type { Backend, RemoteDialer } from '../ports.ts'
+import type { Backend, RemoteDialer } from '../interfaces.ts'
 import { BackendSet } from './backend-set.ts'
 import { UserspaceBalancer, type UserspaceOptions } from './balancer.ts'
 import { dialLocal } from './dial.ts'

@@ -14,7 +14,7 @@ import { isSwarmError } from '../../base/errors.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
 import { isDigest } from '../../image/oci/digest.ts'
 import type { ImageStore } from '../../image/image-store.ts'
-import type { ManagedImage, SwarmNames } from '../../image/swarm-ports.ts'
+import type { ManagedImage, SwarmNames } from '../../image/swarm-interfaces.ts'
 import { features } from '../../store/features.ts'
 import type { LoopHandle } from '../../store/loops/loop.ts'
 import {

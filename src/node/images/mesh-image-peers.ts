@@ -9,9 +9,14 @@ import { rejectOnAbort } from '../../base/deadline.ts'
 import type { RateLimit } from '../../base/rate-limit.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
-import type { DownloadHandler, DownloadHeader, ImageLink, ImagePeers } from '../../image/ports.ts'
+import type {
+  DownloadHandler,
+  DownloadHeader,
+  ImageLink,
+  ImagePeers,
+} from '../../image/interfaces.ts'
 import type { MeshHost } from '../../mesh/mesh.ts'
-import type { Mesh, PeerState } from '../../mesh/ports.ts'
+import type { Mesh, PeerState } from '../../mesh/interfaces.ts'
 import type { ImageRates } from '../../image/peers/image-rates.ts'
 import type { MeshStream, Sent } from '../../base/mesh-method.ts'
 

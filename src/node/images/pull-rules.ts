@@ -1,7 +1,7 @@
 /** Connects the image store's pull policy to the replicated store, in both directions. */
 import { registryHost } from '../../formats/image-registry.ts'
 import { canonicalTag, tryParseReference } from '../../image/oci/reference.ts'
-import type { SwarmPullRules } from '../../image/swarm-ports.ts'
+import type { SwarmPullRules } from '../../image/swarm-interfaces.ts'
 import { features } from '../../store/features.ts'
 import { REPORTED_REPOSITORIES_MAX } from '../../store/report-limits.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'

@@ -8,7 +8,7 @@ import { backoffMs } from '../../base/backoff.ts'
 import { BoundedMap } from '../../base/bounded-map.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { Logger } from '../../base/log.ts'
-import type { Images, LookupOptions } from '../../image/ports.ts'
+import type { Images, LookupOptions } from '../../image/interfaces.ts'
 import type { CosignKey } from '../../store/tables/policy.ts'
 import { verifyCosignImage } from '../../trust/cosign/verify-image.ts'
 

@@ -33,7 +33,7 @@ import type {
   LoadBalancer,
   ServerChange,
   VirtualServer,
-} from '../../network/ports.ts'
+} from '../../network/interfaces.ts'
 import { StreamDialer } from '../../network/remote-dial.ts'
 import { UserspaceBalancer } from '../../network/userspace/balancer.ts'
 import { Store } from '../../store/store.ts'

@@ -5,7 +5,7 @@ import type { FirewallNeeds } from '../../network/host-firewall/firewall-watch.t
 import { kernelPart } from '../../network/layered-balancer.ts'
 import type { NetworkReconciler } from '../../network/network.ts'
 import type { DataPlaneReconciler } from '../../network/plane/plane-reconciler.ts'
-import type { VirtualServer } from '../../network/ports.ts'
+import type { VirtualServer } from '../../network/interfaces.ts'
 import { isLoopbackAddress } from '../../store/port-addresses.ts'
 import type { HostKernel } from './host-kernel.ts'
 

@@ -1,5 +1,5 @@
 /** Checks a task or container on its node, where its image and its mounts are known. */
-import type { ReadyImage } from '../../image/ports.ts'
+import type { ReadyImage } from '../../image/interfaces.ts'
 import type { NodeVolumes } from '../../store/specs/local-volume.ts'
 import type { AdmissionRules } from '../../store/tables/policy.ts'
 import type { Violation, Workload } from '../workload.ts'

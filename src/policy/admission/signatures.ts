@@ -1,7 +1,7 @@
 /** The rule `signatures`, which combines the verdicts of the trust repository and of cosign. */
 import { DEFAULT_TAG, parseReference, tryParseReference } from '../../image/oci/reference.ts'
 import type { ImageReference } from '../../image/oci/reference.ts'
-import type { Images, LookupOptions } from '../../image/ports.ts'
+import type { Images, LookupOptions } from '../../image/interfaces.ts'
 import type { AdmissionRules, CosignKey } from '../../store/tables/policy.ts'
 import { TRUST_REPOSITORY_ID } from '../../store/tables/trust.ts'
 import type { StoreView } from '../../store/view.ts'

@@ -4,9 +4,9 @@ import type { Clock } from '../base/clock.ts'
 import type { Logger } from '../base/log.ts'
 import type { Random } from '../base/random.ts'
 import type { Environment } from '../base/environment.ts'
-import type { LogStore, SnapshotStore } from '../storage/ports.ts'
+import type { LogStore, SnapshotStore } from '../storage/interfaces.ts'
 import type { MetricsSink } from './observability/metrics.ts'
-import type { ServerId, StateMachine, Transport } from './ports.ts'
+import type { ServerId, StateMachine, Transport } from './interfaces.ts'
 
 /** The dependencies of a `Raft`. It opens and closes the stores and the transport itself. */
 export interface RaftComponents<R> {

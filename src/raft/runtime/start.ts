@@ -12,7 +12,7 @@ import type { TlsSettings } from '../transport/tcp-tls.ts'
 import { bootstrap } from './membership/bootstrap.ts'
 import type { MetricsSink } from './observability/metrics.ts'
 import type { RaftComponents, RaftOptions } from './options.ts'
-import type { Server, ServerId, StateMachine } from './ports.ts'
+import type { Server, ServerId, StateMachine } from './interfaces.ts'
 import { hasExistingState } from './stored-state.ts'
 
 /** Settings for `Raft.start`. Any of the `RaftOptions` can also be given. */

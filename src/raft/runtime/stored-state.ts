@@ -11,11 +11,11 @@ import { decodeConfChange, encodeConfChange } from '../core/membership/conf-chan
 import { isConfChange } from '../core/log/entry.ts'
 import type { ConfChange, ConfChangeSingle, Entry, Index, Term } from '../core/log/entry.ts'
 import { Tracker } from '../core/membership/tracker.ts'
-import type { LogContents, LogStore, SnapshotStore } from '../storage/ports.ts'
+import type { LogContents, LogStore, SnapshotStore } from '../storage/interfaces.ts'
 import { memberNumber } from './membership/member-numbers.ts'
 import { decodeContext, encodeContext, Membership } from './membership/membership.ts'
 import { INFLIGHT_BYTES_MAX, INFLIGHT_MESSAGES_MAX } from './options.ts'
-import type { Configuration, Server } from './ports.ts'
+import type { Configuration, Server } from './interfaces.ts'
 import { alignLog } from './recovery/recovery.ts'
 import { assertNotInUse } from './stores-in-use.ts'
 

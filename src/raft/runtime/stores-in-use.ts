@@ -3,7 +3,7 @@
  * rejected. Other processes are kept out by the store's own lock, if it has one.
  */
 import { RaftError } from '../base/errors.ts'
-import type { LogStore } from '../storage/ports.ts'
+import type { LogStore } from '../storage/interfaces.ts'
 
 const storesInUse = new WeakSet<LogStore>()
 

@@ -1,6 +1,6 @@
 /** Initial values of an empty log: no members, no term and no vote. */
 import type { ConfState, HardState } from '../core/log/entry.ts'
-import type { LogContents } from './ports.ts'
+import type { LogContents } from './interfaces.ts'
 
 export const EMPTY_CONFIGURATION: ConfState = {
   voters: [],

@@ -19,7 +19,7 @@ import { Packr } from 'msgpackr'
 import { at } from '../base/assert.ts'
 import type { ConfState, Entry, EntryType, HardState, Index } from '../core/log/entry.ts'
 import { corrupt } from './log-records.ts'
-import type { AppendBatch, LogContents } from './ports.ts'
+import type { AppendBatch, LogContents } from './interfaces.ts'
 
 const SEGMENT_MAGIC = Buffer.from('SKRLOG01')
 const SALT_OFFSET = SEGMENT_MAGIC.length

@@ -26,7 +26,7 @@ import { readFileLog, spansBefore, type FileSpan } from './file-log-recovery.ts'
 import * as records from './file-log-records.ts'
 import { SegmentDirectory, type Segment } from './file-log-segment.ts'
 import { corrupt } from './log-records.ts'
-import type { AppendBatch, LogContents, LogStore } from './ports.ts'
+import type { AppendBatch, LogContents, LogStore } from './interfaces.ts'
 import { asStorageError } from '../base/storage-error.ts'
 import { WriteMark } from './write-mark.ts'
 

@@ -4,7 +4,7 @@ import type { FileHandle } from 'node:fs/promises'
 import { crc32 } from 'node:zlib'
 import { RaftError } from '../base/errors.ts'
 import type { PartialSnapshotFile } from './partial-snapshot-file.ts'
-import type { PartialSink, SnapshotSink, StoredSnapshot } from './ports.ts'
+import type { PartialSink, SnapshotSink, StoredSnapshot } from './interfaces.ts'
 import { encodeFooter } from './snapshot-file.ts'
 import { asStorageError } from '../base/storage-error.ts'
 

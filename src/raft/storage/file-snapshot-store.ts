@@ -23,7 +23,7 @@ import type {
   SnapshotSink,
   SnapshotStore,
   StoredSnapshot,
-} from './ports.ts'
+} from './interfaces.ts'
 import { encodeHeader, readContent, readHeaderAndFooter } from './snapshot-file.ts'
 import { SnapshotPins, newestFirst, parseSerial } from './snapshot-generations.ts'
 

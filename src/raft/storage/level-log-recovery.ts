@@ -11,7 +11,7 @@ import type { Level } from 'level'
 import type { Entry, Index } from '../core/log/entry.ts'
 import { EMPTY_BASE, EMPTY_HARD_STATE } from './empty-log.ts'
 import * as records from './log-records.ts'
-import type { LogContents } from './ports.ts'
+import type { LogContents } from './interfaces.ts'
 
 /** The entries [first, last] that one batch record holds. */
 export interface BatchSpan {

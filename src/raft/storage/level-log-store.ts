@@ -21,7 +21,7 @@ import { claimDirectory } from './directory-lock.ts'
 import { EMPTY_BASE, EMPTY_HARD_STATE } from './empty-log.ts'
 import { readLogRecords, type BatchSpan } from './level-log-recovery.ts'
 import * as records from './log-records.ts'
-import type { AppendBatch, LogContents, LogStore } from './ports.ts'
+import type { AppendBatch, LogContents, LogStore } from './interfaces.ts'
 import { asStorageError } from '../base/storage-error.ts'
 import { WriteMark } from './write-mark.ts'
 

@@ -14,7 +14,7 @@ import { crc32 } from 'node:zlib'
 import { Packr } from 'msgpackr'
 import { RaftError } from '../base/errors.ts'
 import type { Entry, EntryType, HardState, Index } from '../core/log/entry.ts'
-import type { LogContents } from './ports.ts'
+import type { LogContents } from './interfaces.ts'
 
 /** Version of the record layout. Any other version is rejected. */
 const LAYOUT_VERSION = 1

@@ -7,7 +7,7 @@ import { assert, at } from '../base/assert.ts'
 import { RaftError } from '../base/errors.ts'
 import type { Entry, HardState, Index } from '../core/log/entry.ts'
 import { EMPTY_BASE, EMPTY_HARD_STATE } from './empty-log.ts'
-import type { AppendBatch, LogContents, LogStore } from './ports.ts'
+import type { AppendBatch, LogContents, LogStore } from './interfaces.ts'
 
 /** An in-memory `LogStore`. */
 export class MemoryLogStore implements LogStore {

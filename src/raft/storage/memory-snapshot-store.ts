@@ -8,7 +8,7 @@ import type {
   SnapshotSink,
   SnapshotStore,
   StoredSnapshot,
-} from './ports.ts'
+} from './interfaces.ts'
 import {
   SnapshotPins,
   computeDigest,

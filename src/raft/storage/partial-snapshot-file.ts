@@ -14,7 +14,7 @@
 import { createHash } from 'node:crypto'
 import { constants, open, rm, type FileHandle } from 'node:fs/promises'
 import { crc32 } from 'node:zlib'
-import type { SnapshotIdentity } from './ports.ts'
+import type { SnapshotIdentity } from './interfaces.ts'
 import { encodeFooter, encodeHeader, readExactly } from './snapshot-file.ts'
 import { snapshotMismatch } from './snapshot-generations.ts'
 

@@ -4,7 +4,7 @@
  */
 import { createHash } from 'node:crypto'
 import { RaftError } from '../base/errors.ts'
-import type { SnapshotIdentity, StoredSnapshot } from './ports.ts'
+import type { SnapshotIdentity, StoredSnapshot } from './interfaces.ts'
 
 /** Number of snapshots to keep: the newest, and a fallback in case the newest is damaged. */
 export const SNAPSHOT_GENERATIONS = 2

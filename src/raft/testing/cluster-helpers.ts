@@ -4,7 +4,7 @@ import { isRaftError } from '../base/errors.ts'
 import type { Entry } from '../core/log/entry.ts'
 import type { MemoryCluster } from './memory-cluster.ts'
 import type { Observation } from '../runtime/observability/observations.ts'
-import type { ServerId } from '../runtime/ports.ts'
+import type { ServerId } from '../runtime/interfaces.ts'
 import type { Raft } from '../runtime/raft.ts'
 
 /** Options for frequent snapshots with a short trailing log. */

@@ -8,7 +8,7 @@ import { silentLogger } from '../base/log.ts'
 import { seededRandom } from '../base/random.ts'
 import { MemoryLogStore } from '../storage/memory-log-store.ts'
 import { MemorySnapshotStore } from '../storage/memory-snapshot-store.ts'
-import type { LogStore, SnapshotStore } from '../storage/ports.ts'
+import type { LogStore, SnapshotStore } from '../storage/interfaces.ts'
 import { MemoryNetwork } from '../runtime/in-memory/memory-transport.ts'
 import type { MetricsSink } from '../runtime/observability/metrics.ts'
 import type { RaftOptions } from '../runtime/options.ts'
@@ -18,7 +18,7 @@ import type {
   Server,
   ServerId,
   StateMachine,
-} from '../runtime/ports.ts'
+} from '../runtime/interfaces.ts'
 import { Raft } from '../runtime/raft.ts'
 import { SimulatedClock } from '../runtime/in-memory/simulated-clock.ts'
 

@@ -1,5 +1,5 @@
 /** A sample snapshot for transport tests, and a minimal receiver. */
-import type { SnapshotTransfer } from '../runtime/ports.ts'
+import type { SnapshotTransfer } from '../runtime/interfaces.ts'
 import { decodeChunks, encodeChunks } from '../runtime/snapshots/snapshot-chunks.ts'
 import { computeDigest, skipBytes } from '../storage/snapshot-generations.ts'
 

@@ -6,7 +6,7 @@ import { delay, type Clock } from '../base/clock.ts'
 import { RaftError } from '../base/errors.ts'
 import type { Random } from '../base/random.ts'
 import type { Entry, HardState, Index } from '../core/log/entry.ts'
-import type { AppendBatch, LogContents, LogStore } from '../storage/ports.ts'
+import type { AppendBatch, LogContents, LogStore } from '../storage/interfaces.ts'
 
 interface SlowLogStoreComponents {
   readonly disk: LogStore

@@ -2,7 +2,7 @@
 import { connect, type Socket } from 'node:net'
 import type { Clock } from '../base/clock.ts'
 import { RaftError } from '../base/errors.ts'
-import type { ServerId } from '../runtime/ports.ts'
+import type { ServerId } from '../runtime/interfaces.ts'
 import { Connection, type ConnectionEvents } from './tcp-connection.ts'
 import { FRAME } from './tcp-frames.ts'
 import { encodeHello, type Lane } from './tcp-hello.ts'

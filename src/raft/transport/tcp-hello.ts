@@ -7,7 +7,7 @@
 import { Packr } from 'msgpackr'
 import { RaftError } from '../base/errors.ts'
 import { CODEC_VERSION } from '../runtime/wire/codec.ts'
-import type { ServerId } from '../runtime/ports.ts'
+import type { ServerId } from '../runtime/interfaces.ts'
 
 const HELLO_VERSION = 1
 const LANES = ['bulk', 'urgent', 'snapshot', 'commands'] as const

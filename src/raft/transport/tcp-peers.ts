@@ -5,7 +5,7 @@
  * learn of its removal. Non-members are forgotten when they disconnect.
  */
 import { NON_MEMBERS_MAX } from '../runtime/options.ts'
-import type { ServerId } from '../runtime/ports.ts'
+import type { ServerId } from '../runtime/interfaces.ts'
 import type { CloseReason } from './tcp-connection.ts'
 import type { Dialer } from './tcp-dial.ts'
 import { TcpPeer, type PeerComponents } from './tcp-peer.ts'

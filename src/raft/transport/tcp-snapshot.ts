@@ -6,7 +6,7 @@
  */
 import { RaftError, errorText } from '../base/errors.ts'
 import { decodeTransferHeader, encodeTransferHeader } from '../runtime/wire/codec.ts'
-import type { SnapshotOffer, SnapshotTransfer } from '../runtime/ports.ts'
+import type { SnapshotOffer, SnapshotTransfer } from '../runtime/interfaces.ts'
 import type { Connection } from './tcp-connection.ts'
 import { FRAME, type FrameKind } from './tcp-frames.ts'
 

@@ -5,7 +5,7 @@
 import type { Socket } from 'node:net'
 import { connect, TLSSocket, type PeerCertificate } from 'node:tls'
 import { RaftError } from '../base/errors.ts'
-import type { ServerId } from '../runtime/ports.ts'
+import type { ServerId } from '../runtime/interfaces.ts'
 
 /** A member's TLS identity. All values are PEM-encoded. */
 export interface TlsSettings {

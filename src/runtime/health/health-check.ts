@@ -3,7 +3,7 @@
  * Docker's defaults fill in the rest. Follows the behaviour of moby's `daemon/health.go` and
  * `daemon/commit.go` (`merge`).
  */
-import type { ReadyImage } from '../../image/ports.ts'
+import type { ReadyImage } from '../../image/interfaces.ts'
 import type { HealthcheckSpec } from '../../store/specs/spec.ts'
 import { NS_PER_MS } from '../../base/numbers.ts'
 

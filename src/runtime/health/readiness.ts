@@ -5,7 +5,7 @@
  * that its image exposes. One is enough because many images expose ports that they open only on
  * request. A task with no health check and no such ports is ready as soon as it has started.
  */
-import type { ReadyImage } from '../../image/ports.ts'
+import type { ReadyImage } from '../../image/interfaces.ts'
 import { usesWasm } from '../../store/specs/wasm-tasks.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { effectiveCheck, type HealthCheck } from './health-check.ts'

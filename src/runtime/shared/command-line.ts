@@ -4,7 +4,7 @@
  * the arguments.
  */
 import { SwarmError } from '../../base/errors.ts'
-import type { ReadyImage } from '../../image/ports.ts'
+import type { ReadyImage } from '../../image/interfaces.ts'
 import type { ContainerSpec } from '../../store/specs/spec.ts'
 
 /** The PATH to use if neither the image nor the spec sets one. */

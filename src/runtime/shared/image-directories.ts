@@ -1,7 +1,7 @@
 /** Sets the owner and mode of directories in a container's root as its image specifies. */
 import { lchown } from 'node:fs/promises'
 import { Directory, ignoreUnresolved } from '../../host/files/rooted-files.ts'
-import type { ReadyImage } from '../../image/ports.ts'
+import type { ReadyImage } from '../../image/interfaces.ts'
 
 /**
  * Applies the image's directory owners and modes. Must be called once the root file system has been

@@ -2,7 +2,7 @@
 import { execFileSync } from 'node:child_process'
 import { chmod, copyFile, mkdir, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import type { Images, ReadyImage } from '../../image/ports.ts'
+import type { Images, ReadyImage } from '../../image/interfaces.ts'
 import { SwarmError } from '../../base/errors.ts'
 
 const BUSYBOX = '/bin/busybox'

@@ -5,7 +5,7 @@
  */
 import type { Duplex } from 'node:stream'
 import { redactError } from '../../api/access/reader-view.ts'
-import type { StackRequest, Stacks } from '../../api/stacks/ports.ts'
+import type { StackRequest, Stacks } from '../../api/stacks/interfaces.ts'
 import type { StackPlanJson } from '../../api/stacks/plan-json.ts'
 import type { DeployLineJson } from '../../api/stacks/stack-json.ts'
 import { CommandError } from '../../base/command-error.ts'

@@ -6,7 +6,7 @@ import { createPublicKey, verify, type KeyObject } from 'node:crypto'
 import { ed25519ph } from '@noble/curves/ed25519.js'
 import { readClaim } from '../../image/oci/cosign-signature.ts'
 import type { ImageSignature, SignatureClaim } from '../../image/oci/cosign-signature.ts'
-import type { Images, LookupOptions } from '../../image/ports.ts'
+import type { Images, LookupOptions } from '../../image/interfaces.ts'
 import type { CosignKey } from '../../store/tables/policy.ts'
 import type { Verdict } from '../verdict.ts'
 

@@ -22,7 +22,7 @@ import { overlaps, tasksMounting } from '../shared-volumes.ts'
 import { formatVolumes, hasStarted } from '../task-volumes.ts'
 import { stepKey, type Job } from './job-finder.ts'
 import { MoveChecks } from './move-checks.ts'
-import type { TransferComponents } from './ports.ts'
+import type { TransferComponents } from './interfaces.ts'
 
 /** A first copy that took longer is repeated, because it leaves many changes to the final one. */
 const QUICK_COPY_MS = 30_000

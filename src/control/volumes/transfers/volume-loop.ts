@@ -18,7 +18,7 @@ import { Destinations } from '../destinations.ts'
 import { overlaps } from '../shared-volumes.ts'
 import { findJobs, type Job } from './job-finder.ts'
 import { JobRunner } from './job-runner.ts'
-import type { TransferComponents } from './ports.ts'
+import type { TransferComponents } from './interfaces.ts'
 
 /**
  * For each kind of job, most urgent first: how many run concurrently, and the delays after

@@ -11,7 +11,7 @@ import {
   type Summary,
 } from '../../../image/packs/catalogue.ts'
 import { NO_LAYERS, buildPack, type PackItem } from '../../../image/packs/pack-builder.ts'
-import type { PreparedImage } from '../../../image/packs/ports.ts'
+import type { PreparedImage } from '../../../image/packs/interfaces.ts'
 import type { BundleFile } from './bundle-file.ts'
 import type { BundleWriter } from './bundle-writer.ts'
 import {

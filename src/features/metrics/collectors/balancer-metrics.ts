@@ -1,6 +1,6 @@
 /** The load balancer for published ports and virtual addresses. */
 import type { IpvsStats } from '../../../network/netlink/generic/ipvs-reply.ts'
-import type { VirtualServer } from '../../../network/ports.ts'
+import type { VirtualServer } from '../../../network/interfaces.ts'
 import type { StoreView } from '../../../store/view.ts'
 import { collector, counter, gauge, info, sample } from '../../../monitoring/collector.ts'
 import type { Labels } from '../../../monitoring/collector.ts'

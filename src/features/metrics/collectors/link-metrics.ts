@@ -1,5 +1,5 @@
 /** The mesh's links, from what the node already knows. A scrape sends nothing over them. */
-import type { PeerState } from '../../../mesh/ports.ts'
+import type { PeerState } from '../../../mesh/interfaces.ts'
 import type { TcpStats } from '../../../mesh/transport/tcp-options.ts'
 import { collector, counter, gauge, sample, seconds } from '../../../monitoring/collector.ts'
 import type { Labels } from '../../../monitoring/collector.ts'

@@ -10,7 +10,7 @@ import type { Clock } from '../../../base/clock.ts'
 import { deadline, rejectOnAbort } from '../../../base/deadline.ts'
 import { SwarmError, errorText, isSwarmError, type ErrorCode } from '../../../base/errors.ts'
 import { hasErrno } from '../../../base/errors.ts'
-import type { Duplex, Mesh } from '../../../mesh/ports.ts'
+import type { Duplex, Mesh } from '../../../mesh/interfaces.ts'
 import type { StoreView } from '../../../store/view.ts'
 import { METRICS_STREAM } from '../methods.ts'
 

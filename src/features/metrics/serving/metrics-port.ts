@@ -1,7 +1,7 @@
 /** Opens the port of `--metrics-addr`. */
 import { readOption, readTlsOptions } from '../../../http/credential-files.ts'
 import { NetworkPort } from '../../../http/network-port.ts'
-import type { ApiComponents } from '../../../api/ports.ts'
+import type { ApiComponents } from '../../../api/components.ts'
 import { MetricsServer } from './metrics-server.ts'
 import type { MetricsComponents } from '../interfaces.ts'
 import type { MetricsPortOptions } from '../../../http/port-settings.ts'

@@ -10,7 +10,7 @@ import { isUnconfirmed } from '../../../store/tables/release-rollout.ts'
 import type { NodeStatus } from '../methods.ts'
 import { currentFetch, isActive, isOnTrial } from './node-phase.ts'
 import type { NodeProgress, NodeReport, Rollout } from './node-phase.ts'
-import type { RolloutComponents } from './ports.ts'
+import type { RolloutComponents } from './interfaces.ts'
 import { NO_REPORT } from './swarm-view.ts'
 
 /** A fetch is polled less often the longer it takes, because its link is then slow. */

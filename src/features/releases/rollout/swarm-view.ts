@@ -6,7 +6,7 @@ import type { Node } from '../../../store/tables/nodes.ts'
 import type { StoreView } from '../../../store/view.ts'
 import { isActive, isUnfinished, nodeProgress } from './node-phase.ts'
 import type { NodeProgress, NodeReport, Rollout } from './node-phase.ts'
-import type { RolloutMember } from './ports.ts'
+import type { RolloutMember } from './interfaces.ts'
 
 /** A voter that lacks more entries than this would hold up commits while another one restarts. */
 const VOTER_BEHIND_MAX = 256

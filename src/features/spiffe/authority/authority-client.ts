@@ -1,7 +1,7 @@
 /** Requests identities from the managers, on any node. It loads no code for signing. */
 import type { Clock } from '../../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../../base/errors.ts'
-import type { Mesh } from '../../../mesh/ports.ts'
+import type { Mesh } from '../../../mesh/interfaces.ts'
 import { readAuthority } from '../../../store/spiffe-authority.ts'
 import type { StoreView } from '../../../store/view.ts'
 import { waitUntil } from '../../../store/wait-until.ts'

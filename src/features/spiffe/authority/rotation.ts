@@ -13,7 +13,7 @@
 import { backoffMs } from '../../../base/backoff.ts'
 import { newIdentifiers } from '../../../base/identifiers.ts'
 import type { ClusterKeys } from '../../../cluster/keys/cluster-keys.ts'
-import type { Mesh } from '../../../mesh/ports.ts'
+import type { Mesh } from '../../../mesh/interfaces.ts'
 import {
   identitySettings,
   isUrgent,

@@ -8,7 +8,7 @@ import { at } from '../../../base/assert.ts'
 import type { Clock } from '../../../base/clock.ts'
 import { isSwarmError } from '../../../base/errors.ts'
 import { sharedCall } from '../../../base/shared-call.ts'
-import type { Mesh } from '../../../mesh/ports.ts'
+import type { Mesh } from '../../../mesh/interfaces.ts'
 import type { StoreView } from '../../../store/view.ts'
 import { CLOCK_METHOD } from '../methods.ts'
 

@@ -3,7 +3,7 @@
  * must end when the manager gives up. The request is the header, and the answer is JSON.
  */
 import { SwarmError, errorText, isSwarmError } from '../../../base/errors.ts'
-import type { Duplex } from '../../../mesh/ports.ts'
+import type { Duplex } from '../../../mesh/interfaces.ts'
 import type { SwarmMember } from '../../../cluster/member.ts'
 import { hostnameOf } from '../../../control/volumes/move-text.ts'
 import type { FeatureNode } from '../../../daemon/feature.ts'

@@ -1,10 +1,10 @@
 /** Tracks the peers of one layer's download: which chunks they have, and which others they know. */
 import type { Digest } from '../../oci/digest.ts'
 import { linkCost } from '../../peers/links.ts'
-import type { ImagePeers } from '../../ports.ts'
+import type { ImagePeers } from '../../interfaces.ts'
 import { abortError } from '../../single-flight.ts'
 import { stallWatchdog } from '../../stall-watchdog.ts'
-import type { ImageAccess } from '../../swarm-ports.ts'
+import type { ImageAccess } from '../../swarm-interfaces.ts'
 import { ChunkSet } from '../chunk-set.ts'
 import { CHUNK_METHODS, type LayerResponse } from './chunk-protocol.ts'
 import type { PartialLayer } from './partial-layer.ts'

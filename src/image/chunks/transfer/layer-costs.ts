@@ -8,7 +8,7 @@
 import * as z from 'zod'
 import { SwarmError } from '../../../base/errors.ts'
 import type { Digest } from '../../oci/digest.ts'
-import type { ImagePeers } from '../../ports.ts'
+import type { ImagePeers } from '../../interfaces.ts'
 import { findChunks, type ChunkSource, type LocalLayers } from '../local-chunks.ts'
 import { runBytes } from '../chunk-file.ts'
 import { ChunkSet } from '../chunk-set.ts'

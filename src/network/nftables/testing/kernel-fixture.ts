@@ -13,7 +13,7 @@ import { decodeConnection, dumpConnections } from '../../netlink/netfilter/connt
 import type { Connection } from '../../netlink/netfilter/conntrack.ts'
 import { NetlinkSocket } from '../../netlink/socket.ts'
 import { missingKernelSupport, loadedNative } from '../../netlink/testing/sandbox.ts'
-import type { Backend, VirtualServer } from '../../ports.ts'
+import type { Backend, VirtualServer } from '../../interfaces.ts'
 import { makeKernelTopology, type KernelTopology } from '../../testing/kernel-topology.ts'
 import { NftablesBalancer } from '../balancer.ts'
 

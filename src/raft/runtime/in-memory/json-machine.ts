@@ -5,7 +5,7 @@
  *   const { response } = await raft.submit(counter.encode(1))
  */
 import { RaftError } from '../../base/errors.ts'
-import type { CommittedEntry, StateMachine } from '../ports.ts'
+import type { CommittedEntry, StateMachine } from '../interfaces.ts'
 
 /** Size of each snapshot chunk. */
 const CHUNK_BYTES = 256 * 1024

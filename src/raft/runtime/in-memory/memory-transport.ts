@@ -13,7 +13,7 @@ import {
   encodeMessages,
   encodeTransferHeader,
 } from '../wire/codec.ts'
-import type { ServerId, SnapshotTransfer, Transport, TransportHandler } from '../ports.ts'
+import type { ServerId, SnapshotTransfer, Transport, TransportHandler } from '../interfaces.ts'
 
 /** Returns true for messages that should be dropped. */
 type DropRule = (from: ServerId, to: ServerId, message: Message) => boolean

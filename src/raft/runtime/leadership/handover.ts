@@ -8,7 +8,7 @@ import type { Role } from '../../core/ready.ts'
 import type { Driver } from '../driver.ts'
 import { memberNumber } from '../membership/member-numbers.ts'
 import type { CallOptions } from '../log/pending-calls.ts'
-import type { ServerId } from '../ports.ts'
+import type { ServerId } from '../interfaces.ts'
 import { bestSuccessor, type Leader } from './succession.ts'
 
 /** This member's view of the current leader. */

@@ -2,7 +2,7 @@
 import type { Clock } from '../../base/clock.ts'
 import type { PeerId } from '../../core/log/entry.ts'
 import type { Members } from '../membership/members.ts'
-import type { ServerId, Transport } from '../ports.ts'
+import type { ServerId, Transport } from '../interfaces.ts'
 import type { PeerContacts } from './peer-contacts.ts'
 
 export interface ContactSources {

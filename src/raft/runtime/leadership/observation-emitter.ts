@@ -2,11 +2,11 @@
 import type { Clock } from '../../base/clock.ts'
 import type { Term } from '../../core/log/entry.ts'
 import type { SoftState } from '../../core/ready.ts'
-import type { StoredSnapshot } from '../../storage/ports.ts'
+import type { StoredSnapshot } from '../../storage/interfaces.ts'
 import type { Members } from '../membership/members.ts'
 import type { Observation } from '../observability/observations.ts'
 import { PeerContacts, type SilenceLimits } from './peer-contacts.ts'
-import type { Server } from '../ports.ts'
+import type { Server } from '../interfaces.ts'
 
 /** Emits the observations of one member. */
 export class ObservationEmitter {

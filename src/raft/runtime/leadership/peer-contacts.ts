@@ -4,7 +4,7 @@
  * `FailedHeartbeatObservation`.
  */
 import type { Clock } from '../../base/clock.ts'
-import type { ServerId } from '../ports.ts'
+import type { ServerId } from '../interfaces.ts'
 
 /** Callbacks for when contact with a member is lost and regained. */
 interface ContactHooks {

@@ -2,7 +2,7 @@
 import { RaftError } from '../../base/errors.ts'
 import type { Index } from '../../core/log/entry.ts'
 import type { PeerContacts } from './peer-contacts.ts'
-import type { Configuration, ServerId } from '../ports.ts'
+import type { Configuration, ServerId } from '../interfaces.ts'
 
 /** The leader's view of a member's replication progress. */
 export interface MemberProgress {

@@ -7,7 +7,7 @@ import { SimulatedClock } from '../in-memory/simulated-clock.ts'
 import { follower, numberedCommands, others } from '../../testing/cluster-helpers.ts'
 import { Members } from '../membership/members.ts'
 import { Membership } from '../membership/membership.ts'
-import type { Line } from '../ports.ts'
+import type { Line } from '../interfaces.ts'
 import { lastLedMs } from './last-led.ts'
 import { UNCONFIRMED_MS } from './sync-tracker.ts'
 

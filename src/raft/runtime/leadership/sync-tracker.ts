@@ -5,7 +5,7 @@
  */
 import type { Index, Term } from '../../core/log/entry.ts'
 import type { RaftCore } from '../../core/raft-core.ts'
-import type { ServerId } from '../ports.ts'
+import type { ServerId } from '../interfaces.ts'
 import { lastLedMs, type ContactSources } from './last-led.ts'
 
 /**

@@ -5,7 +5,7 @@ import { APPEND_THREAD, type Message, type StorageAppend } from '../../core/mess
 import { entriesFrom } from '../../storage/conformance/store-conformance.ts'
 import { EMPTY_CONFIGURATION } from '../../storage/empty-log.ts'
 import { MemoryLogStore } from '../../storage/memory-log-store.ts'
-import type { AppendBatch } from '../../storage/ports.ts'
+import type { AppendBatch } from '../../storage/interfaces.ts'
 import { AppendWriter } from './append-writer.ts'
 import { LogCache } from './log-cache.ts'
 import {

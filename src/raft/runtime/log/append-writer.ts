@@ -11,7 +11,7 @@
 import type { Clock, Timer } from '../../base/clock.ts'
 import type { Entry, HardState, SnapshotMetadata } from '../../core/log/entry.ts'
 import type { Message, StorageAppend } from '../../core/message.ts'
-import type { LogStore } from '../../storage/ports.ts'
+import type { LogStore } from '../../storage/interfaces.ts'
 import type { LogCache } from './log-cache.ts'
 import { COMMIT_WRITE_DELAY_MS } from '../options.ts'
 

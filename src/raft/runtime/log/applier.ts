@@ -11,7 +11,7 @@ import { RaftError } from '../../base/errors.ts'
 import type { Entry, EntryId, Index, Term } from '../../core/log/entry.ts'
 import type { Message, StorageApply } from '../../core/message.ts'
 import { APPLY_CHUNK_ENTRIES, APPLY_SLICE_MS } from '../options.ts'
-import type { StateMachine } from '../ports.ts'
+import type { StateMachine } from '../interfaces.ts'
 import { streamPieces, RestoreAssembler, type RestoredState } from '../recovery/restore-entries.ts'
 
 interface ApplierHooks<R> {

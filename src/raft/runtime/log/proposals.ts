@@ -11,7 +11,7 @@ import type { ProposedEntry } from '../../core/message.ts'
 import type { RaftCore } from '../../core/raft-core.ts'
 import type { CallOptions, PendingCall, PendingCalls } from './pending-calls.ts'
 import { COMMAND_BYTES_MAX, WRITE_BYTES_MAX } from '../options.ts'
-import type { StateMachine } from '../ports.ts'
+import type { StateMachine } from '../interfaces.ts'
 
 /** The result of an applied command: its log position and the state machine's response. */
 export interface Applied<R> {

@@ -10,7 +10,7 @@ import type { EntryId, Index } from '../../core/log/entry.ts'
 import type { Role } from '../../core/ready.ts'
 import type { Driver } from '../driver.ts'
 import { abortError, type CallOptions } from './pending-calls.ts'
-import type { ServerId, Transport } from '../ports.ts'
+import type { ServerId, Transport } from '../interfaces.ts'
 import { assertCommand, type Applied } from './proposals.ts'
 
 /** Delay between attempts. An election takes longer than this. */

@@ -6,10 +6,10 @@
 import { RaftError } from '../../base/errors.ts'
 import { encodeConfChange } from '../../core/membership/conf-change-codec.ts'
 import type { ConfChange, Entry } from '../../core/log/entry.ts'
-import type { LogStore, SnapshotStore } from '../../storage/ports.ts'
+import type { LogStore, SnapshotStore } from '../../storage/interfaces.ts'
 import { memberNumber } from './member-numbers.ts'
 import { encodeContext } from './membership.ts'
-import type { Server } from '../ports.ts'
+import type { Server } from '../interfaces.ts'
 import { assertNotInUse } from '../stores-in-use.ts'
 
 /** Term of the bootstrap entries. */

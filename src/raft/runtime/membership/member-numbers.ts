@@ -7,7 +7,7 @@
  */
 import { createHash } from 'node:crypto'
 import type { PeerId } from '../../core/log/entry.ts'
-import type { ServerId } from '../ports.ts'
+import type { ServerId } from '../interfaces.ts'
 
 /** 2^21. The upper word contributes 21 bits, and the lower word all 32. */
 const UPPER_WORD_BOUND = 0x20_0000

@@ -6,7 +6,7 @@ import type { ConfState, Index, PeerId } from '../../core/log/entry.ts'
 import { MemberNames, memberNumber } from './member-numbers.ts'
 import type { Membership, NamedAddress } from './membership.ts'
 import { NON_MEMBERS_MAX } from '../options.ts'
-import type { ServerId } from '../ports.ts'
+import type { ServerId } from '../interfaces.ts'
 
 export class Members {
   readonly self: PeerId

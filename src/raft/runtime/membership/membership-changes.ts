@@ -8,7 +8,7 @@ import type { ConfChange, ConfChangeSingle, Index, PeerId } from '../../core/log
 import { memberNumber } from './member-numbers.ts'
 import { encodeContext, type Membership, type NamedAddress } from './membership.ts'
 import type { CallOptions } from '../log/pending-calls.ts'
-import type { ServerId } from '../ports.ts'
+import type { ServerId } from '../interfaces.ts'
 
 /** A change to a single member. */
 export type MembershipChange =

@@ -9,7 +9,7 @@ import { RaftError } from '../../base/errors.ts'
 import type { ConfState, Index, PeerId } from '../../core/log/entry.ts'
 import { EMPTY_CONFIGURATION } from '../../storage/empty-log.ts'
 import { memberNumber } from './member-numbers.ts'
-import type { Configuration, Server, ServerId } from '../ports.ts'
+import type { Configuration, Server, ServerId } from '../interfaces.ts'
 
 const packr = new Packr({ useRecords: false })
 

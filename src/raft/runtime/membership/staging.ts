@@ -23,7 +23,7 @@ import {
   type ResolvedRaftOptions,
 } from '../options.ts'
 import type { CallOptions } from '../log/pending-calls.ts'
-import type { Configuration, ServerId } from '../ports.ts'
+import type { Configuration, ServerId } from '../interfaces.ts'
 import type { MemberProgress } from '../leadership/succession.ts'
 
 /** Options for `Raft.addVoter`. */

@@ -6,7 +6,7 @@ import type { Logger } from '../../base/log.ts'
 import type { CoreEvent } from '../../core/core-event.ts'
 import type { PeerId } from '../../core/log/entry.ts'
 import type { CounterName, MetricsSink } from './metrics.ts'
-import type { ServerId } from '../ports.ts'
+import type { ServerId } from '../interfaces.ts'
 
 /** Events that are counted. */
 const EVENT_COUNTERS: Partial<Record<CoreEvent['type'], CounterName>> = {

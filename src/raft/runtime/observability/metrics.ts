@@ -5,7 +5,7 @@
  * member. Modelled on hashicorp/raft's metrics.
  */
 import type { Clock } from '../../base/clock.ts'
-import type { LogStore } from '../../storage/ports.ts'
+import type { LogStore } from '../../storage/interfaces.ts'
 import type { DriverStats } from './stats.ts'
 import type { Observation } from './observations.ts'
 

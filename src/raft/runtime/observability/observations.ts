@@ -6,7 +6,7 @@
 import type { RaftError } from '../../base/errors.ts'
 import type { Index, Term } from '../../core/log/entry.ts'
 import type { Role } from '../../core/ready.ts'
-import type { Configuration, Server, ServerId } from '../ports.ts'
+import type { Configuration, Server, ServerId } from '../interfaces.ts'
 
 /** A phase of staging. After `abandoned`, a server that was added as a learner remains one. */
 export type StagingPhase = 'started' | 'caughtUpRound' | 'promoted' | 'abandoned'

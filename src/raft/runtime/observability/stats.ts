@@ -2,7 +2,7 @@
 import type { Index, Term } from '../../core/log/entry.ts'
 import type { RaftCore } from '../../core/raft-core.ts'
 import type { Role } from '../../core/ready.ts'
-import type { StoredSnapshot } from '../../storage/ports.ts'
+import type { StoredSnapshot } from '../../storage/interfaces.ts'
 import type { LogCache } from '../log/log-cache.ts'
 
 export interface DriverStats {

@@ -11,9 +11,14 @@ import { RaftError, errorText, isRaftError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { ConfState, Entry, HardState, Index, Term } from '../../core/log/entry.ts'
 import { EMPTY_CONFIGURATION } from '../../storage/empty-log.ts'
-import type { LogContents, LogStore, SnapshotStore, StoredSnapshot } from '../../storage/ports.ts'
+import type {
+  LogContents,
+  LogStore,
+  SnapshotStore,
+  StoredSnapshot,
+} from '../../storage/interfaces.ts'
 import { Membership } from '../membership/membership.ts'
-import type { StateMachine } from '../ports.ts'
+import type { StateMachine } from '../interfaces.ts'
 
 interface RecoveryComponents {
   readonly logStore: LogStore

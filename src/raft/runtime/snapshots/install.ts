@@ -1,6 +1,6 @@
 /** Replaces the log and state machine with a received snapshot that is already stored. */
 import type { HardState, SnapshotMetadata } from '../../core/log/entry.ts'
-import type { StoredSnapshot } from '../../storage/ports.ts'
+import type { StoredSnapshot } from '../../storage/interfaces.ts'
 import type { Applier } from '../log/applier.ts'
 import type { LogCache } from '../log/log-cache.ts'
 import type { Members } from '../membership/members.ts'

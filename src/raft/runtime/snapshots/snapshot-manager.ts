@@ -10,12 +10,17 @@ import type { Clock } from '../../base/clock.ts'
 import { RaftError, errorText } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Index, SnapshotMetadata } from '../../core/log/entry.ts'
-import type { LogStore, SnapshotSink, SnapshotStore, StoredSnapshot } from '../../storage/ports.ts'
+import type {
+  LogStore,
+  SnapshotSink,
+  SnapshotStore,
+  StoredSnapshot,
+} from '../../storage/interfaces.ts'
 import { SNAPSHOT_GENERATIONS } from '../../storage/snapshot-generations.ts'
 import type { LogCache } from '../log/log-cache.ts'
 import type { Membership } from '../membership/membership.ts'
 import { LOG_BYTES_MAX, SNAPSHOT_RETRY_MS, type ResolvedRaftOptions } from '../options.ts'
-import type { StateMachine } from '../ports.ts'
+import type { StateMachine } from '../interfaces.ts'
 
 interface SnapshotManagerComponents {
   readonly snapshotStore: SnapshotStore

@@ -6,9 +6,9 @@
  */
 import type { Clock } from '../../base/clock.ts'
 import { RaftError } from '../../base/errors.ts'
-import type { PartialSink, SnapshotStore } from '../../storage/ports.ts'
+import type { PartialSink, SnapshotStore } from '../../storage/interfaces.ts'
 import { isSameSnapshot } from '../../storage/snapshot-generations.ts'
-import type { SnapshotTransfer } from '../ports.ts'
+import type { SnapshotTransfer } from '../interfaces.ts'
 import { decodeChunks } from './snapshot-chunks.ts'
 import { STALL_TIMEOUT_MS } from './snapshot-sender.ts'
 import { StallDetector } from '../log/stall-detector.ts'

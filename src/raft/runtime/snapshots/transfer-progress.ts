@@ -1,8 +1,8 @@
 /** Reports the progress of a snapshot transfer as rate-limited observations. */
 import type { Clock } from '../../base/clock.ts'
-import type { StoredSnapshot } from '../../storage/ports.ts'
+import type { StoredSnapshot } from '../../storage/interfaces.ts'
 import type { Observation, TransferPhase } from '../observability/observations.ts'
-import type { ServerId } from '../ports.ts'
+import type { ServerId } from '../interfaces.ts'
 import type { TransferProgress } from './snapshot-sender.ts'
 
 /** Minimum interval between progress (`moved`) observations. */

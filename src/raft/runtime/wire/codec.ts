@@ -8,7 +8,7 @@ import { RaftError } from '../../base/errors.ts'
 import type { SnapshotMetadata } from '../../core/log/entry.ts'
 import type { Message } from '../../core/message.ts'
 import { decodeConf, encodeConf, fromRow, toRow, type WireMessage } from './message-rows.ts'
-import type { SnapshotOffer } from '../ports.ts'
+import type { SnapshotOffer } from '../interfaces.ts'
 import { RowReader } from './row-reader.ts'
 
 /** First byte of every frame. A node rejects frames with an unknown version. */

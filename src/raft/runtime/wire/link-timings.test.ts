@@ -4,7 +4,7 @@ import { SimulatedClock } from '../in-memory/simulated-clock.ts'
 import { memberNumber } from '../membership/member-numbers.ts'
 import { Members } from '../membership/members.ts'
 import { Membership } from '../membership/membership.ts'
-import type { Transport } from '../ports.ts'
+import type { Transport } from '../interfaces.ts'
 import { LinkTimings } from './link-timings.ts'
 
 /** Returns the peers for which the core of `self` gets timings, when all links are slow. */

@@ -8,7 +8,7 @@ import { MISSED_HEARTBEATS_MAX, type PeerTiming } from '../../core/peer-timing.t
 import type { RaftCore } from '../../core/raft-core.ts'
 import type { Members } from '../membership/members.ts'
 import type { ResolvedRaftOptions } from '../options.ts'
-import type { Line, ServerId, Transport } from '../ports.ts'
+import type { Line, ServerId, Transport } from '../interfaces.ts'
 
 /** Minimum interval between polls of the transport. */
 const POLL_INTERVAL_MS = 100

@@ -9,7 +9,7 @@ import { createInterface } from 'node:readline'
 import type { ExecutionContext, TestFn } from 'ava'
 import { isRaftError } from '../../base/errors.ts'
 import { entriesFrom } from './store-conformance.ts'
-import type { LogStore } from '../ports.ts'
+import type { LogStore } from '../interfaces.ts'
 
 const writer = new URL('crash-writer.ts', import.meta.url).pathname
 

@@ -4,7 +4,7 @@ import { at } from '../../base/assert.ts'
 import { isRaftError } from '../../base/errors.ts'
 import type { Index } from '../../core/log/entry.ts'
 import { EMPTY_CONFIGURATION } from '../empty-log.ts'
-import type { PartialSink, SnapshotIdentity, SnapshotStore } from '../ports.ts'
+import type { PartialSink, SnapshotIdentity, SnapshotStore } from '../interfaces.ts'
 import { computeDigest } from '../snapshot-generations.ts'
 import type { StoragePlace } from '../storage-place.ts'
 

@@ -9,7 +9,7 @@ import { isRaftError } from '../../base/errors.ts'
 import type { Entry, EntryType, Index, SnapshotMetadata, Term } from '../../core/log/entry.ts'
 import { EMPTY_BASE, EMPTY_CONFIGURATION, EMPTY_HARD_STATE } from '../empty-log.ts'
 import { PARTIAL_SCENARIOS } from './partial-conformance.ts'
-import type { LogContents, LogStore, SnapshotStore } from '../ports.ts'
+import type { LogContents, LogStore, SnapshotStore } from '../interfaces.ts'
 import type { StoragePlace } from '../storage-place.ts'
 
 /** The entry types that `entriesFrom` cycles through. Includes every type. */

@@ -1,7 +1,7 @@
 /** Tracks all nodes of a simulation, including permanently removed ones, and the current leader. */
 import { AssertionError } from '../../base/assert.ts'
 import type { PeerId } from '../../core/log/entry.ts'
-import type { Server } from '../../runtime/ports.ts'
+import type { Server } from '../../runtime/interfaces.ts'
 import { Rng } from './rng.ts'
 import type { EventLoop } from './environment/event-loop.ts'
 import { SimDisk, type DiskProfile, type DiskObserver } from './environment/sim-disk.ts'

@@ -1,6 +1,6 @@
 /** Invariants that are checked on every change to a disk's durable state. */
 import type { HardState, Index, Term } from '../../../core/log/entry.ts'
-import type { AppendBatch, LogContents } from '../../../storage/ports.ts'
+import type { AppendBatch, LogContents } from '../../../storage/interfaces.ts'
 import type { GlobalLog } from './global-log.ts'
 import type { DiskObserver, SimDisk } from '../environment/sim-disk.ts'
 import type { Verdict } from './verdict.ts'

@@ -1,6 +1,6 @@
 /** Invariants that are checked for every applied command and every restored snapshot. */
 import type { Index } from '../../../core/log/entry.ts'
-import type { CommittedEntry } from '../../../runtime/ports.ts'
+import type { CommittedEntry } from '../../../runtime/interfaces.ts'
 import type { GlobalLog } from './global-log.ts'
 import type { Command, RegisterMachine } from '../environment/register-machine.ts'
 import { RestoreChecks } from './restore-checks.ts'

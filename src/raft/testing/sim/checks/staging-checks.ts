@@ -5,7 +5,7 @@
  * observe the leader's log and configuration and the server's disk.
  */
 import type { Index } from '../../../core/log/entry.ts'
-import type { Configuration } from '../../../runtime/ports.ts'
+import type { Configuration } from '../../../runtime/interfaces.ts'
 import type { Raft } from '../../../runtime/raft.ts'
 import type { CommandResult } from '../environment/register-machine.ts'
 import type { SimNode } from '../environment/sim-node.ts'

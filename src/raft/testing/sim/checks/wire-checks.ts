@@ -10,7 +10,7 @@ import type {
   VoteResponse,
 } from '../../../core/message.ts'
 import type { Index, Term } from '../../../core/log/entry.ts'
-import type { ServerId } from '../../../runtime/ports.ts'
+import type { ServerId } from '../../../runtime/interfaces.ts'
 import type { GlobalLog } from './global-log.ts'
 import type { SimDisk } from '../environment/sim-disk.ts'
 import type { WireObserver } from '../environment/sim-network.ts'

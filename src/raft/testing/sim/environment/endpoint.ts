@@ -1,5 +1,5 @@
 /** A process on the simulated network. */
-import type { ServerId, TransportHandler } from '../../../runtime/ports.ts'
+import type { ServerId, TransportHandler } from '../../../runtime/interfaces.ts'
 import type { Host } from '../event.ts'
 
 export interface Endpoint {

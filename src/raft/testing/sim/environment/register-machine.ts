@@ -5,7 +5,7 @@
  */
 import { AssertionError } from '../../../base/assert.ts'
 import type { Index } from '../../../core/log/entry.ts'
-import type { CommittedEntry, StateMachine } from '../../../runtime/ports.ts'
+import type { CommittedEntry, StateMachine } from '../../../runtime/interfaces.ts'
 
 /** A write to a register. Values are command IDs, and 0 means empty. */
 export interface Command {

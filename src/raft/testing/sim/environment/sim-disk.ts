@@ -13,7 +13,7 @@ import type {
   SnapshotIdentity,
   SnapshotPin,
   StoredSnapshot,
-} from '../../../storage/ports.ts'
+} from '../../../storage/interfaces.ts'
 import { SnapshotPins, isSameSnapshot, newestFirst } from '../../../storage/snapshot-generations.ts'
 import type { Rng } from '../rng.ts'
 import type { EventLoop } from './event-loop.ts'

@@ -6,7 +6,7 @@
  */
 import type { Message } from '../../../core/message.ts'
 import { decodeMessages, encodeMessages } from '../../../runtime/wire/codec.ts'
-import type { ServerId, SnapshotTransfer } from '../../../runtime/ports.ts'
+import type { ServerId, SnapshotTransfer } from '../../../runtime/interfaces.ts'
 import { Rng } from '../rng.ts'
 import type { EventLoop } from './event-loop.ts'
 import { streamSnapshot } from './snapshot-stream.ts'

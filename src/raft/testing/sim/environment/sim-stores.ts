@@ -12,7 +12,7 @@ import type {
   SnapshotSink,
   SnapshotStore,
   StoredSnapshot,
-} from '../../../storage/ports.ts'
+} from '../../../storage/interfaces.ts'
 import {
   computeDigest,
   snapshotMismatch,

@@ -3,7 +3,7 @@
  * heartbeat costs money. Each member derives its timeouts from its own link estimates, which differ
  * between members. Leases and votes must be safe despite these differences.
  */
-import type { Line, ServerId } from '../../../runtime/ports.ts'
+import type { Line, ServerId } from '../../../runtime/interfaces.ts'
 import { Rng } from '../rng.ts'
 import { electionMs, type Plan } from '../plan.ts'
 import type { NetworkProfile } from './sim-network.ts'

@@ -4,7 +4,7 @@
  */
 import { RaftError } from '../../../base/errors.ts'
 import { decodeMessages, encodeMessages } from '../../../runtime/wire/codec.ts'
-import type { SnapshotTransfer } from '../../../runtime/ports.ts'
+import type { SnapshotTransfer } from '../../../runtime/interfaces.ts'
 import type { EventLoop } from './event-loop.ts'
 import type { Host } from '../event.ts'
 import type { Endpoint } from './endpoint.ts'

@@ -10,7 +10,7 @@
  * log held count as committed from then on.
  */
 import { errorText } from '../../../base/errors.ts'
-import type { Server } from '../../../runtime/ports.ts'
+import type { Server } from '../../../runtime/interfaces.ts'
 import type { Clients } from './clients.ts'
 import type { Cluster } from '../cluster.ts'
 import type { Rng } from '../rng.ts'

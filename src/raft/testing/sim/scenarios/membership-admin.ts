@@ -9,7 +9,7 @@
  */
 import { at } from '../../../base/assert.ts'
 import type { MembershipChange } from '../../../runtime/membership/membership-changes.ts'
-import type { Configuration, Server } from '../../../runtime/ports.ts'
+import type { Configuration, Server } from '../../../runtime/interfaces.ts'
 import type { Raft } from '../../../runtime/raft.ts'
 import type { Cluster } from '../cluster.ts'
 import type { Rng } from '../rng.ts'

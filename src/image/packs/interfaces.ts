@@ -4,7 +4,7 @@
  * that it announces (`pack-frames.ts`).
  */
 import type { Requester } from '../../identity/requester.ts'
-import type { LookupOptions } from '../ports.ts'
+import type { LookupOptions } from '../interfaces.ts'
 
 /** An image whose platforms are all stored on the exporting node. */
 export interface PreparedImage {

@@ -5,7 +5,7 @@
  */
 import type { EntryId, Index, Term } from '../core/log/entry.ts'
 import type { Message } from '../core/message.ts'
-import type { SnapshotIdentity } from '../storage/ports.ts'
+import type { SnapshotIdentity } from '../storage/interfaces.ts'
 
 /** A unique server ID. It must not be reused after the server is removed. */
 export type ServerId = string

@@ -6,13 +6,13 @@
 import type { Requester } from '../identity/requester.ts'
 import type { Digest } from './oci/digest.ts'
 import type { ConfigDocument } from './oci/oci-document.ts'
-import type { ShortNameLookup } from './policy-ports.ts'
+import type { ShortNameLookup } from './policy-interfaces.ts'
 import type { ReadyImage } from './ready-image.ts'
-import type { FoundSignatures, SignatureQuery } from './signature-ports.ts'
+import type { FoundSignatures, SignatureQuery } from './signature-interfaces.ts'
 import type { MeshMethod, MeshStream, Sent, MethodHandler } from '../base/mesh-method.ts'
 
-export type { ImagePullPolicy, ShortNameLookup } from './policy-ports.ts'
-export type { FoundSignatures, SignatureQuery } from './signature-ports.ts'
+export type { ImagePullPolicy, ShortNameLookup } from './policy-interfaces.ts'
+export type { FoundSignatures, SignatureQuery } from './signature-interfaces.ts'
 export type { DirectoryAttributes, LayerCopier, ReadyImage } from './ready-image.ts'
 
 /** One image in a listing. */

@@ -1,9 +1,9 @@
 /** The dependencies of the registry endpoint, and the request type that its routes receive. */
 import type { IncomingHttpHeaders } from 'node:http'
 import type { Requester } from '../../identity/requester.ts'
-import type { EndpointImages } from '../../image/endpoint/ports.ts'
+import type { EndpointImages } from '../../image/endpoint/interfaces.ts'
 import type { LocalCallers } from '../../http/callers.ts'
-import type { ApiComponents } from '../ports.ts'
+import type { ApiComponents } from '../components.ts'
 import type { Reply } from '../../http/reply.ts'
 
 export type RegistryComponents = Pick<

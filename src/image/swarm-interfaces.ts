@@ -1,7 +1,7 @@
 /** The swarm state that `image/` depends on. `daemon/` builds it from the replicated store. */
 import type { Requester } from '../identity/requester.ts'
 import type { Digest } from './oci/digest.ts'
-import type { ImagePlatform } from './ports.ts'
+import type { ImagePlatform } from './interfaces.ts'
 
 /** A named image that is stored on a manager. */
 export interface ManagedImage {
