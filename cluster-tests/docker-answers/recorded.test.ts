@@ -3,7 +3,14 @@
  * against daemons. It covers only the commands whose responses do not depend on tasks, membership
  * changes or image contents.
  */
+import { mkdtempDisposableSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import test from 'ava'
+import { systemClock } from '../../src/base/clock.ts'
+import { silentLogger } from '../../src/base/log.ts'
+import { seededRandom } from '../../src/base/random.ts'
+import { NodeLocalNetworks } from '../../src/network/local/local-networks.ts'
 import { createService } from './client.ts'
 import { readRecordings } from './recordings.ts'
 import { replay } from './replay.ts'
@@ -38,8 +45,18 @@ const REPLAYED = new Set([
   ...[600, 601, 602, ...range(604, 618)],
 ])
 
+/** Without the addon, networks are stored but no bridge is created. */
+function openLocalNetworks(dataDirectory: string): Promise<NodeLocalNetworks> {
+  const native = { type: 'absent', reason: 'a test' } as const
+  const base = { clock: systemClock, random: seededRandom(1), log: silentLogger }
+  const host = { native, enableForwarding: () => Promise.resolve(false), swarmRanges: () => [] }
+  return NodeLocalNetworks.open({ ...base, ...host }, { dataDirectory })
+}
+
 test('recorded commands get the same responses, apart from intentional differences', async (t) => {
-  const fixture = await startFixture({ describe: () => NODE })
+  using directory = mkdtempDisposableSync(join(tmpdir(), 'skein-networks-'))
+  await using localNetworks = await openLocalNetworks(directory.path)
+  const fixture = await startFixture({ describe: () => NODE, localNetworks })
   t.teardown(() => fixture.close())
   for (const name of ['bb:1', 'bb:2'].flatMap((tag) => [tag, `127.0.0.1:5000/lab/${tag}`])) {
     fixture.images.add(name)

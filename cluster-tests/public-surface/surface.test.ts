@@ -51,8 +51,10 @@ test('the CLI and the daemon offer everything that earlier releases did', async 
 })
 
 test('the route table that a new record starts from has every recorded route', async (t) => {
-  const current = { routes: await readRouteTable(ROOT) }
-  const missing = records.flatMap(({ release, surface }) => findMissing(release, surface, current))
+  const withoutNames = (route: string): string => route.replaceAll(/\{\w+/g, '{')
+  const table = new Set((await readRouteTable(ROOT)).map(withoutNames))
+  const recorded = records.flatMap(({ surface }) => surface.routes)
+  const missing = recorded.filter((route) => !table.has(withoutNames(route)))
   t.deepEqual(missing, [])
 })
 

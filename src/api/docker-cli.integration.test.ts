@@ -446,7 +446,7 @@ withDocker(
     t.regex((await docker(fixture, 'network', 'ls')).out, /ingress +overlay +swarm/)
     t.is((await docker(fixture, 'events', '--until', '1')).exitCode, 0)
     t.regex(
-      (await docker(fixture, 'run', 'web:1')).err,
+      (await docker(fixture, 'plugin', 'enable', 'web:1')).err,
       /does not implement this part of Docker's API/,
     )
   },

@@ -260,8 +260,7 @@ async function prune(components: ApiComponents, request: ApiRequest): Promise<Re
       filters.has('dangling') && filters.some('dangling', (value) => /^(?:false|0)$/.test(value)),
     matchesFilters: prunePredicate(filters, components.clock.wallMs()),
     withImagesInUse(work) {
-      const run = (): ReturnType<typeof work> => work(imagesInUse(components))
-      return components.lifecycle.withCreationPaused(run) ?? run()
+      return components.lifecycle.withCreationPaused(() => work(imagesInUse(components)))
     },
     isInSwarm: components.swarm.status().state !== 'inactive',
     requester: request.requester,

@@ -24,7 +24,11 @@ export const STAND_INS = {
   survey: () => fail('survey'),
   stopTask: () => fail('stopTask'),
   imageCommands: standIn('imageCommands', { inspect: () => Promise.resolve(undefined) }),
-  lifecycle: standIn('lifecycle', { enforcedLimits: new Set(), confinement: {} }),
+  lifecycle: standIn('lifecycle', {
+    enforcedLimits: new Set(),
+    confinement: {},
+    withCreationPaused: (work) => work(),
+  }),
   operations: standIn('operations', { isFrozen: () => Promise.resolve(false) }),
   localNetworks: standIn('localNetworks', {
     addressPools: [],

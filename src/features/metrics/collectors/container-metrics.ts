@@ -39,7 +39,7 @@ function openReader(sources: MetricSources): () => Promise<Reading> {
       known.set(container.id, labels)
       try {
         const usage = await api.operations.usage(container)
-        return usage && { container, labels, usage }
+        return { container, labels, usage }
       } catch (error) {
         // The container has exited since it was listed.
         if (isSwarmError(error, 'FAILED_PRECONDITION')) return undefined
