@@ -6,7 +6,7 @@ import type { ExplanationJson } from './services/explain-json.ts'
 import type { ProblemCheck } from './problems/problem.ts'
 import type { Collector } from '../monitoring/collector.ts'
 import type { NodeDescription } from '../store/tables/nodes.ts'
-import type { BuildCacheJson } from './system/disk-usage.ts'
+import type { BuildCacheJson } from './system/build-cache-json.ts'
 
 /** Routes that are loaded together, and whose handlers need `Components`. */
 export interface RouteGroup<Components> {

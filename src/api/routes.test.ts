@@ -1,4 +1,5 @@
 /** Checks the access level that each route requires, using a real server. */
+import { readFileSync } from 'node:fs'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import type { Caller } from '../http/callers.ts'
@@ -77,4 +78,19 @@ test('every route belongs to one of the areas that load its group', async (t) =>
       t.truthy(await table.match(method, examplePath(pattern)), `${method} ${pattern}`)
     }
   }
+})
+
+test('the OpenAPI document has exactly the routes under /skein/, with their access', async (t) => {
+  const { routes } = await startRouteFixture(t, 'read')
+  const served = routes
+    .filter(({ pattern }) => pattern.startsWith('/skein/'))
+    .map(({ method, pattern, access }) => `${method.toLowerCase()} ${pattern} ${access}`)
+  const text = readFileSync(new URL('../../docs/reference/openapi.json', import.meta.url), 'utf8')
+  const { paths } = JSON.parse(text) as {
+    paths: Record<string, Record<string, { 'x-access': string }>>
+  }
+  const documented = Object.entries(paths).flatMap(([path, operations]) =>
+    Object.entries(operations).map(([method, entry]) => `${method} ${path} ${entry['x-access']}`),
+  )
+  t.deepEqual(documented.toSorted(), served.toSorted(), 'declare the route and run "npm run docs"')
 })

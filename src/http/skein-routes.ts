@@ -1,6 +1,6 @@
 /**
  * The declarations of the `/skein/` routes, against which handlers and clients are compiled. They
- * are only types, so they cost nothing at run time. `npm run docs` turns them into the API reference.
+ * are only types, so they have no run-time cost. `npm run docs` builds the reference from them.
  */
 
 /**

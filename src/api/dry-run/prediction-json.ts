@@ -6,7 +6,6 @@ import type { TaskChange } from '../../control/prediction/task-changes.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { TableName } from '../../store/tables.ts'
 import type { StoreView } from '../../store/view.ts'
-import type { ScratchSwarm } from './scratch-swarm.ts'
 import { serviceSpecChanges, specChanges, type FieldChange } from './spec-changes.ts'
 
 export interface PredictionJson {
@@ -54,7 +53,7 @@ export interface TaskChangeJson {
 }
 
 export function predictionJson(
-  { store, written }: ScratchSwarm,
+  { store, written }: { store: StoreView; written: ReadonlyMap<string, TableName> },
   { present, services, isComplete }: Outcome,
   warnings: readonly string[],
 ): PredictionJson {

@@ -93,13 +93,12 @@ async function save(components: ApiComponents): Promise<ReplyTo<'GET /skein/back
   return json({ Key: key, Data: Buffer.from(ciphertext).toString('base64') })
 }
 
+type RestoreReply = ReplyTo<'POST /skein/backup'>
+
 /**
  * Restores a backup. The request body consists of the key, a newline and the encrypted definitions.
  */
-async function restore(
-  components: ApiComponents,
-  request: ApiRequest,
-): Promise<ReplyTo<'POST /skein/backup'>> {
+async function restore(components: ApiComponents, request: ApiRequest): Promise<RestoreReply> {
   const { store } = requireManager(components)
   const body = Buffer.from(await readBody(request.body, BACKUP_BYTES_MAX))
   const end = body.indexOf('\n')

@@ -9,6 +9,7 @@ import type { ApiRequest } from '../../http/request.ts'
 import { route, type Route } from '../../http/router.ts'
 import type { ListedContainer, ContainerJson } from '../containers/container-list-json.ts'
 import { listContainers, withSizesJson } from '../containers/container-routes.ts'
+import type { BuildCacheJson } from './build-cache-json.ts'
 
 /** The response to `GET /system/df`. Sizes are in bytes, and -1 means unknown. */
 export interface DiskUsageJson extends BuildCacheJson {
@@ -16,23 +17,6 @@ export interface DiskUsageJson extends BuildCacheJson {
   readonly Images: readonly ImageJson[] | null
   readonly Containers: readonly ContainerJson[] | null
   readonly Volumes: readonly VolumeJson[] | null
-}
-
-export interface BuildCacheJson {
-  readonly BuilderSize: number
-  readonly BuildCache: readonly CacheUsageJson[] | null
-}
-
-export interface CacheUsageJson {
-  readonly Description: string
-  readonly ID: string
-  readonly Type: string
-  readonly Size: number
-  readonly InUse: boolean
-  readonly Shared: boolean
-  readonly CreatedAt: string
-  readonly LastUsedAt: string
-  readonly UsageCount: number
 }
 
 const KINDS = ['container', 'image', 'volume', 'build-cache'] as const

@@ -29,7 +29,7 @@ export function nodeText(node: NodeJson): string {
     field(' CPUs', String(description.Resources.NanoCPUs / 1e9)),
     field(' Memory', memoryText(description.Resources.MemoryBytes)),
     field('Engine Version', description.Engine.EngineVersion),
-    ...driverLines(description.Engine.Labels ?? {}),
+    ...driverLines(description.Engine.Labels),
   ]
     .map((line) => `${line}\n`)
     .join('')

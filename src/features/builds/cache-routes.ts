@@ -8,7 +8,7 @@ import type { ApiRequest } from '../../http/request.ts'
 import type { ApiComponents } from '../../api/components.ts'
 import { pruneEvent } from '../../containers/local-events.ts'
 import { totalBytes } from '../../base/numbers.ts'
-import type { BuildCacheJson, CacheUsageJson } from '../../api/system/disk-usage.ts'
+import type { BuildCacheJson, CacheUsageJson } from '../../api/system/build-cache-json.ts'
 
 /** `docker system prune` passes on its label filters, which no record matches. */
 const FILTERS = ['until', 'unused-for', 'id', 'type', 'description', 'label', 'label!']

@@ -103,7 +103,7 @@ function statusText({ Status: { State, ForeignVersion: incompatibleVersion } }: 
  * Returns Docker's TLS status, which shows whether the node trusts the swarm's current root key.
  */
 function tlsStatusText(node: NodeJson, info: InfoJson | undefined): string {
-  const trustRoot = node.Description.TLSInfo?.TrustRoot
+  const trustRoot = node.Description.TLSInfo.TrustRoot
   if (trustRoot === undefined || info?.Swarm.Cluster === undefined) return 'Unknown'
   return trustRoot === info.Swarm.Cluster.TLSInfo.TrustRoot ? 'Ready' : 'Needs Rotation'
 }

@@ -76,8 +76,7 @@ export async function printDetails(
 
 function imageRows({ Images }: DiskUsageJson, nowMs: number): Row[] {
   return (Images ?? []).map(({ Id, RepoTags, Created, Size, SharedSize, Containers }) => {
-    const [, Repository = '<none>', Tag = '<none>'] =
-      /^(.*):([^:]*)$/.exec(RepoTags?.[0] ?? '') ?? []
+    const [, Repository = '<none>', Tag = '<none>'] = /^(.*):([^:]*)$/.exec(RepoTags[0] ?? '') ?? []
     return {
       Repository,
       Tag,

@@ -28,7 +28,7 @@ export function Networks(): JSX.Element {
     { title: 'Scope', value: ({ Scope }) => Scope },
     {
       title: 'Subnets',
-      value: ({ IPAM }) => (IPAM.Config ?? []).map(({ Subnet }) => Subnet).join(', '),
+      value: ({ IPAM }) => IPAM.Config.map(({ Subnet }) => Subnet).join(', '),
     },
     ...(isManager
       ? [
@@ -66,7 +66,7 @@ function driverText({ Driver, Internal, Attachable, Options }: NetworkJson): str
   const traits = {
     internal: Internal,
     attachable: Attachable,
-    encrypted: Options?.['encrypted'] !== undefined,
+    encrypted: Options['encrypted'] !== undefined,
   }
   return [Driver, ...Object.entries(traits).flatMap(([name, isSet]) => (isSet ? name : []))].join(
     ', ',

@@ -28,7 +28,7 @@ export function Volumes(): JSX.Element {
     { title: 'Name', value: ({ Name }) => Name },
     { title: 'Storage', value: ({ Options }) => storageText(Options, node) },
     usersColumn('Used by', ({ Name }) =>
-      containers.filter(({ Mounts }) => Mounts?.some((mount) => mount.Name === Name)).map(userOf),
+      containers.filter(({ Mounts }) => Mounts.some((mount) => mount.Name === Name)).map(userOf),
     ),
     ...labelColumns<VolumeJson>((volume) => volume.Labels),
     timeColumn('Created', ({ CreatedAt }) => CreatedAt),
@@ -59,6 +59,6 @@ function storageText(options: Labels, node: string): string {
 }
 
 function userOf({ Names: [name = ''], Labels: labels }: ContainerJson): User {
-  const service = labels?.[SERVICE_LABEL]
+  const service = labels[SERVICE_LABEL]
   return { name: service ?? name.slice(1), isService: service !== undefined }
 }
