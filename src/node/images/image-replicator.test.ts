@@ -152,6 +152,18 @@ test('a fetch is aborted when the copy is no longer needed', async (t) => {
   t.is(node.reports, 1)
 })
 
+test('a fetch is aborted when a snapshot removes the copy', async (t) => {
+  await using node = new FakeNode()
+  await using leader = new FakeNode()
+  node.fetchGate = new Promise(() => {})
+  node.assign('a')
+  await node.clock.advance(0)
+  leader.assign('b')
+  node.store.load(leader.store.image())
+  await node.clock.advance(0)
+  t.deepEqual(node.requested, ['a', 'b'])
+})
+
 test("a copy's signature is searched for once the policy lists keys, less and less often", async (t) => {
   await using node = new FakeNode()
   node.assign('a')

@@ -81,19 +81,10 @@ class ImageReplicator {
   readonly #signatures = new Lazy(
     async () => new (await import('./signature-copies.ts')).SignatureCopies(this.#components),
   )
-  /** The fetch in progress. It is aborted if the copy is no longer needed. */
-  #fetching: { readonly id: string; readonly controller: AbortController } | undefined
 
   constructor(components: Components & LoopContext, nodeId: string) {
     this.#components = components
     this.#nodeId = nodeId
-  }
-
-  onChange(): void {
-    if (this.#fetching === undefined) return
-    const { id, controller } = this.#fetching
-    if (this.#components.store.get('imageCopies', id) === undefined)
-      controller.abort(NO_LONGER_NEEDED)
   }
 
   async pass(): Promise<number> {
@@ -153,7 +144,9 @@ class ImageReplicator {
   async #fetch({ id, image, state }: ImageCopy): Promise<Outcome> {
     const { images, log, store } = this.#components
     const controller = new AbortController()
-    this.#fetching = { id, controller }
+    const unsubscribe = store.onCommit(() => {
+      if (store.get('imageCopies', id) === undefined) controller.abort(NO_LONGER_NEEDED)
+    })
     const signal = AbortSignal.any([this.#components.signal, controller.signal])
     try {
       const isPresent = state === 'present' && (await images.find(image)) !== undefined
@@ -173,7 +166,7 @@ class ImageReplicator {
       const isFull = isSwarmError(error, 'STORAGE_FULL')
       return { state: isFull ? 'full' : 'wanted', message: truncateReportText(errorText(error)) }
     } finally {
-      this.#fetching = undefined
+      unsubscribe()
     }
   }
 
