@@ -28,6 +28,7 @@ class ScaledSwarm extends FakeSwarm {
   readonly cpuNs = new Map<string, number>()
   /** The cores that each service needs. Its running tasks share the work. */
   cores = 1
+  readonly loops = testLoops({ store: this.store, clock: this.autoscalerClock })
   autoscaler = this.#newAutoscaler()
 
   static async create(nodes = 2, format = 3): Promise<ScaledSwarm> {
@@ -73,7 +74,7 @@ class ScaledSwarm extends FakeSwarm {
     const { store, autoscalerClock: clock } = this
     const usage: TaskUsage = { read: (...request) => this.#read(...request) }
     const components = { store, clock, usage, proposer: this, log: silentLogger }
-    return testLoops({ store, clock }).add(autoscaleLoop(components, 'n0'))
+    return this.loops.add(autoscaleLoop(components, 'n0'))
   }
 
   async #read(...[nodeId, { serviceIds, signal }]: Parameters<TaskUsage['read']>) {
@@ -160,6 +161,23 @@ for (const fault of ['failing', 'silent'] as const) {
     t.is(swarm.count(id), 4)
   })
 }
+
+test('one failed round is not a lasting failure, however long the interval is', async (t) => {
+  const swarm = await ScaledSwarm.create()
+  swarm.add('web', 'cpu:50%,min:2,max:10,interval:60s,warmup:2s')
+  swarm.cores = 3
+  const propose = swarm.propose.bind(swarm)
+  const seen = { failures: 0 }
+  swarm.propose = () => Promise.reject(new SwarmError('TIMED_OUT', `attempt ${++seen.failures}`))
+  while (seen.failures === 0) await swarm.run(1)
+  await swarm.run(55)
+  t.deepEqual(swarm.loops.failing(), [])
+  await swarm.run(55)
+  t.like(swarm.loops.failing(), [{ name: 'autoscaling' }])
+  swarm.propose = propose
+  await swarm.run(20)
+  t.deepEqual(swarm.loops.failing(), [])
+})
 
 test('a crash loop prevents scaling', async (t) => {
   const swarm = await ScaledSwarm.create()

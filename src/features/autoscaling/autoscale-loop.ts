@@ -44,7 +44,7 @@ interface Watched {
   readonly meter: TaskMeter
   dueMs: number
   /** Set if the last round failed. */
-  failure?: { readonly error: unknown } | undefined
+  failure?: { readonly error: unknown; readonly isRepeated: boolean } | undefined
   latest?: { readonly plan: ScalingPlan; readonly specVersion: number; readonly atMs: number }
 }
 
@@ -59,14 +59,14 @@ export class AutoscaleLoop implements LoopBody {
     this.#nodeId = nodeId
   }
 
-  /** @throws the error of a service's last round, until a round with new measurements succeeds */
+  /** @throws the error of a service whose last two rounds failed, until a later round succeeds */
   async pass(): Promise<void> {
     const { clock, requestPass } = this.#components
     this.#watchServices()
     await this.#runDueServices()
     const dueMs = this.#watched.values().reduce((min, next) => Math.min(min, next.dueMs), Infinity)
     requestPass(dueMs - clock.monotonicMs())
-    for (const { failure } of this.#watched.values()) if (failure) throw failure.error
+    for (const { failure } of this.#watched.values()) if (failure?.isRepeated) throw failure.error
   }
 
   #watchServices(): void {
@@ -112,18 +112,23 @@ export class AutoscaleLoop implements LoopBody {
   }
 
   async #runDueServices(): Promise<void> {
-    const startMs = this.#components.clock.monotonicMs()
+    const { store, clock, log } = this.#components
+    const startMs = clock.monotonicMs()
     const due = [...this.#watched].filter(([, { dueMs }]) => dueMs <= startMs)
     const nodes = await this.#measure(due.map(([id]) => id))
     for (const [id, watched] of due) {
       this.#components.signal.throwIfAborted()
+      const isRepeated = watched.failure !== undefined
       watched.failure = undefined
       try {
         // The scheduled time is free of jitter, so a delay of N intervals takes exactly N rounds.
         await this.#assess(id, watched, { nowMs: watched.dueMs, nodes })
       } catch (error) {
         // If a user changed the service in the meantime, the decision is merely out of date.
-        if (!isSwarmError(error, 'OUT_OF_SEQUENCE')) watched.failure = { error }
+        if (isSwarmError(error, 'OUT_OF_SEQUENCE')) continue
+        watched.failure = { error, isRepeated }
+        const service = store.get('services', id)?.spec.Name
+        if (!isRepeated) log.warn({ service, err: error }, 'could not scale a service')
       }
     }
     for (const [id, watched] of due) watched.dueMs = this.#nextDueMs(id)
