@@ -1,10 +1,12 @@
 /** Checks the problems that real daemons report, and `skein status` with an older daemon. */
-import { rmSync, statfsSync, truncateSync, writeFileSync } from 'node:fs'
+import { mkdirSync, rmSync, statfsSync, truncateSync, writeFileSync } from 'node:fs'
+import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { skein, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
 import type { Problem } from '../../src/api/problems/problem.ts'
 import type { StatusReport } from '../../src/api/problems/status-report.ts'
 import { testRequiring, testUnless } from '../../src/base/testing/needs.ts'
+import { SITE_LABEL } from '../../src/store/specs/node-labels.ts'
 import { earlierRelease } from '../harness/releases.ts'
 import { SmallDisk } from '../harness/small-disk.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
@@ -110,6 +112,30 @@ containerTest("a worker's disk fills up, which leaves an image on only one node"
   t.regex(await skeinOk(manager, 'status'), /n2 down: .*the disk is full.*\n {2}→ free disk space/)
   t.is(await kindsOf(manager, IMAGE), 'last-image-copy')
   disk.free()
+})
+
+containerTest('a worker that cannot save its membership is reported until it can', async (t) => {
+  await using swarm = new TestSwarm(2, 59)
+  await swarm.start()
+  await swarm.form(1)
+  const [manager, worker] = [swarm.node(0), swarm.node(1)]
+  const path = join(worker.dataDirectory, 'swarm', 'membership.json')
+  const setSite = (site: string): Promise<string> =>
+    skeinOk(manager, 'node', 'update', '--label-add', `${SITE_LABEL}=${site}`, 'n1')
+  await setSite('north')
+  await until('the worker to save the site', async () =>
+    (await readFile(path, 'utf8')).includes('north'),
+  )
+  rmSync(path)
+  mkdirSync(path)
+  await setSite('south')
+  await untilKinds(manager, 'n2', 'loop-failing')
+  for (const node of [manager, worker])
+    t.regex(await skeinOk(node, 'status'), /the membership file keeps failing: .*EISDIR/)
+
+  rmSync(path, { recursive: true })
+  await untilKinds(manager, 'n2', '')
+  t.regex(await readFile(path, 'utf8'), /south/)
 })
 
 const previous = earlierRelease('0.2.0')

@@ -2,6 +2,7 @@
 import type { FailureCounts } from '../control/observations.ts'
 import type { Requester } from '../identity/requester.ts'
 import type { ClusterSpec } from '../store/specs/cluster-spec.ts'
+import type { FailingLoop } from '../store/tables/nodes.ts'
 import type { Proposer } from '../store/transactions/transaction.ts'
 import type { StoreView } from '../store/view.ts'
 import type { NodeRevocation } from './roles/node-revocation.ts'
@@ -183,6 +184,8 @@ export interface SwarmContext {
   /** The replica as it is stored, which is the same on every node. Defaults to `store`. */
   readonly sealedStore?: StoreView
   readonly proposer: Proposer
+  /** Lists this node's failing loops, even if it cannot write them to the store. */
+  readonly failingLoops?: () => readonly FailingLoop[]
   /**
    * Fetches the recent task failures that the scheduler takes into account. The result is undefined
    * if the leader cannot be asked.

@@ -149,7 +149,14 @@ export class SwarmMember {
     this.leadership = new Leadership({ ...shared, reachability, loops }, nodeId)
     this.leases = new MeshLeases({ raft, mesh, leadership: this.leadership }, nodeId)
     const leaderFailures = failuresQuery({ ...shared, leadership: this.leadership }, nodeId)
-    this.#context = { nodeId, store: decrypted, sealedStore: store, proposer, leaderFailures }
+    this.#context = {
+      nodeId,
+      store: decrypted,
+      sealedStore: store,
+      proposer,
+      leaderFailures,
+      failingLoops: () => loops.failing(),
+    }
     const reachedAt = (node: Node) =>
       publishedAddresses(inferAddressOrigin(options.addresses, node), node.advertiseHost)
     const onRemoved = (manager: string): void => this.#onRemoved?.(manager)
@@ -163,7 +170,8 @@ export class SwarmMember {
     const self = { store, proposer, loops, describe, onHostChange }
     const report = loops.add(selfReportLoop(self, { nodeId, reachedAt }))
     const { search } = components
-    this.#connect = () => connectMember({ ...shared, introductions, onHostChange, search }, options)
+    this.#connect = () =>
+      connectMember({ ...shared, loops, introductions, onHostChange, search }, options)
     mesh.handle(LEAVE_METHOD, (body, from) => handleLeaveRequest(this, from, body))
     serveUpgrades(this, mesh)
     servePathProbes(mesh)

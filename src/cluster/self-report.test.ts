@@ -1,5 +1,6 @@
 /** Tests for when a node reports its description and when it writes nothing. */
 import test from 'ava'
+import { SwarmError } from '../base/errors.ts'
 import { ManualClock } from '../control/testing/manual-clock.ts'
 import type { LoopHandle } from '../store/loops/loop.ts'
 import { Store } from '../store/store.ts'
@@ -49,7 +50,7 @@ function createFixture() {
   const report: LoopHandle = loops.add(loop)
   const storedAddresses = (): readonly string[] | undefined =>
     store.get('nodes', 'self')?.description.addresses
-  return { clock, store, loops, host, report, known: storedAddresses }
+  return { clock, store, loops, proposer, host, report, known: storedAddresses }
 }
 
 test('a host change is reported once, as soon as it is signalled', async (t) => {
@@ -105,7 +106,7 @@ test('a loop that keeps failing is reported with one write, and withdrawn with a
   const reported = () => store.get('nodes', 'self')?.description.failingLoops
   let isBroken = true
   const pass = (): void => {
-    if (isBroken) throw new Error(`broken at ${clock.monotonicMs()}`)
+    if (isBroken) throw new SwarmError('NOT_FOUND', `broken at ${clock.monotonicMs()}`)
   }
   loops.add({ name: 'trial', runsOn: 'all', wakesOn: ['nodes'], load: () => ({ pass }) })
   await clock.advance(45_000)
@@ -115,4 +116,16 @@ test('a loop that keeps failing is reported with one write, and withdrawn with a
   await clock.advance(10_000)
   t.is(reported(), undefined)
   t.is(store.index, index + 2)
+})
+
+test('the report that ends an outage does not claim that reports are failing', async (t) => {
+  const { clock, store, loops, proposer } = createFixture()
+  const { index } = store
+  const propose = proposer.propose.bind(proposer)
+  proposer.propose = () => Promise.reject(new SwarmError('TIMED_OUT', 'no answer'))
+  await clock.advance(45_000)
+  t.like(loops.failing(), [{ name: 'node reports' }])
+  proposer.propose = propose
+  await clock.advance(5_000)
+  t.is(store.index, index + 1)
 })

@@ -13,6 +13,8 @@ import { truncateReportText } from '../store/report-limits.ts'
 import type { Proposer } from '../store/transactions/transaction.ts'
 import type { StoreView } from '../store/view.ts'
 
+const LOOP_NAME = 'node reports'
+
 /** Interval between periodic checks of the host. */
 const POLL_INTERVAL_MS = 60_000
 
@@ -36,7 +38,7 @@ interface Identity {
 
 export function selfReportLoop(components: Components, identity: Identity): Loop {
   return {
-    name: 'node reports',
+    name: LOOP_NAME,
     runsOn: 'all',
     isCore: true,
     wakesOn: ({ id }) => id === identity.nodeId,
@@ -56,7 +58,8 @@ function pendingUpdate({ store, describe, loops }: Components, { nodeId, reached
   const node = store.get('nodes', nodeId)
   if (node === undefined) return undefined
   const { addresses, advertiseHost } = reachedAt(node)
-  const failingLoops = loops.failing()
+  // If this report arrives, this loop is no longer failing.
+  const failingLoops = loops.failing().filter(({ name }) => name !== LOOP_NAME)
   const description = {
     ...truncateReasons(describe(node.description)),
     ...(failingLoops.length > 0 && { failingLoops }),

@@ -118,7 +118,7 @@ export class MemberServices implements AttachedServices {
     const own = () => this.#network?.programmed
     this.#drainBarrier = serveDraining(mesh, { store, clock, log, own, peers: links })
     const credentialsOf = (task: Task) => decodeRegistryAuth(member.credentialsOf(task) ?? '')
-    const checks = { ...components, store, refusals: this.refusals, credentialsOf }
+    const checks = { ...components, ...shared, refusals: this.refusals, credentialsOf }
     this.admission = new AdmissionHook(checks, dataDirectory)
     this.#taskHooks = components.hooks.prepare(member, () => this.agent)
     this.#volumeReporter = reportVolumes({ ...shared, volumes: components.volumes }, nodeId)

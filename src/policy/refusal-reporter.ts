@@ -8,7 +8,6 @@ import { rm } from 'node:fs/promises'
 import { delay, wallTimeText, type Timer } from '../base/clock.ts'
 import { newIdentifier } from '../base/identifiers.ts'
 import { readJsonFile, writeJsonFile } from '../base/json-file.ts'
-import { LatestTask } from '../base/latest-task.ts'
 import { TokenBuckets } from '../base/token-buckets.ts'
 import { truncate } from '../base/wording.ts'
 import {
@@ -24,6 +23,7 @@ import type { Proposer } from '../store/transactions/transaction.ts'
 import type { Refusal, Refusals } from './refusals.ts'
 import type { BaseComponents } from '../base/components.ts'
 import type { LoopHandle, Loops } from '../store/loops/loop.ts'
+import { StateWriter } from '../store/loops/state-writer.ts'
 
 /** The minimum time between two reports of one violation. */
 export const REPEAT_WINDOW_MS = 10 * 60_000
@@ -59,7 +59,7 @@ export class RefusalReporter implements Refusals {
   readonly #tracked = new Map<string, Tracked>()
   readonly #queue: Unsent[] = []
   readonly #loop: LoopHandle
-  readonly #saving: LatestTask<readonly Unsent[]>
+  readonly #saving: StateWriter<readonly Unsent[]>
   readonly #rate: TokenBuckets
   #isClosed = false
   #dropped = 0
@@ -74,9 +74,8 @@ export class RefusalReporter implements Refusals {
       backoff: BACKOFF,
       load: ({ signal }) => ({ pass: () => this.#send(signal) }),
     })
-    this.#saving = new LatestTask(
-      (queue) => (queue.length > 0 ? writeJsonFile(path, queue) : rm(path, { force: true })),
-      (error) => components.log.warn({ err: error }, 'cannot save policy violations'),
+    this.#saving = new StateWriter(components.loops, 'saving policy violations', (queue) =>
+      queue.length > 0 ? writeJsonFile(path, queue) : rm(path, { force: true }),
     )
   }
 
@@ -123,7 +122,7 @@ export class RefusalReporter implements Refusals {
       this.#queue.push({ ...last, report: { ...last.report, dropped } })
       this.#saving.request(this.#queue)
     }
-    await this.#saving.settled()
+    await this.#saving.close()
   }
 
   /** If the table is full, forgets a violation that has nothing left to report. */

@@ -3,19 +3,29 @@ import { byName, nameList } from '../../base/wording.ts'
 import { affectsAny, serviceNeeds, type ServiceNeeds } from '../../control/commands/limitations.ts'
 import { isUnassigned, shouldRun } from '../../control/task-state.ts'
 import { limitationsOf, type Limitation } from '../../store/tables/node-limitations.ts'
-import { failingLoopsOf, type Node } from '../../store/tables/nodes.ts'
+import { failingLoopsOf, type FailingLoop, type Node } from '../../store/tables/nodes.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { Problem } from './problem.ts'
+import type { ProblemSources } from './store-facts.ts'
 
 interface Workload extends ServiceNeeds {
   readonly id: string
   readonly name: string
 }
 
-export function limitationProblems(store: StoreView, nodes: readonly Node[]): Problem[] {
+export function limitationProblems(
+  sources: ProblemSources,
+  store: StoreView,
+  nodes: readonly Node[],
+): Problem[] {
   const ready = nodes.filter(({ status }) => status.state === 'ready')
-  const failing = ready.flatMap((node) => loopProblem(node) ?? [])
+  const { nodeId } = sources.swarm.status()
+  // This node's own record is out of date while it cannot write to the store.
+  const own = sources.context()?.failingLoops?.()
+  const failing = nodes.flatMap(
+    (node) => loopProblem(node, node.id === nodeId ? own : undefined) ?? [],
+  )
   const limited = ready.filter(({ description }) => limitationsOf(description).length > 0)
   if (limited.length === 0) return failing
   const workloads = store
@@ -24,8 +34,11 @@ export function limitationProblems(store: StoreView, nodes: readonly Node[]): Pr
   return [...failing, ...limited.flatMap((node) => nodeProblem(store, node, workloads) ?? [])]
 }
 
-function loopProblem({ id, description }: Node): Problem | undefined {
-  const loops = failingLoopsOf(description)
+function loopProblem(
+  { id, description, status }: Node,
+  own?: readonly FailingLoop[],
+): Problem | undefined {
+  const loops = own ?? (status.state === 'ready' ? failingLoopsOf(description) : [])
   if (loops.length === 0) return undefined
   return {
     Kind: 'loop-failing',

@@ -354,6 +354,22 @@ test('a loop that keeps failing on another node is a problem, unless the report 
   }
 })
 
+test('a node shows its own failing loops, whatever it has been able to store', async (t) => {
+  const { swarm, sources } = await start(2)
+  const failing = [{ name: 'leader start-up', error: 'timed out' }]
+  swarm.updateNode('n0', ({ description }) => ({
+    description: { ...description, failingLoops: [{ name: 'outdated', error: '' }] },
+    status: { state: 'down', message: '' },
+  }))
+  const context = () => ({ store: swarm.store, failingLoops: () => failing })
+  for (const controlAvailable of [true, false]) {
+    const status = () => ({ ...sources.swarm.status(), controlAvailable })
+    const { Problems } = statusReport({ ...sources, context, swarm: { ...sources.swarm, status } })
+    const reasons = Problems.flatMap(({ Kind, Reason }) => (Kind === 'loop-failing' ? Reason : []))
+    t.deepEqual(reasons, ['the loop for leader start-up keeps failing: timed out'])
+  }
+})
+
 test('a limitation of published ports counts on a node without a task', async (t) => {
   const { kinds, create } = await startLimited({
     ...NO_MEMORY_LIMITS,

@@ -31,7 +31,10 @@ export function statusReport(components: ProblemSources): StatusReport {
   const report = localReport(local)
   const self = store?.get('nodes', nodeId)
   if (store === undefined || self === undefined) return report
-  return { ...report, Problems: [...report.Problems, ...limitationProblems(store, [self])] }
+  return {
+    ...report,
+    Problems: [...report.Problems, ...limitationProblems(components, store, [self])],
+  }
 }
 
 /** Like {@link statusReport}, but a worker also reports the problems that its replica shows. */
@@ -60,7 +63,7 @@ function swarmFacts(components: ProblemSources, store: StoreView): SwarmFacts {
   return {
     nodes,
     services,
-    limitationProblems: limitationProblems(store, store.list('nodes')),
+    limitationProblems: limitationProblems(components, store, store.list('nodes')),
     imageProblems: images,
     checks: runProblemChecks(store, clock.wallMs()),
   }

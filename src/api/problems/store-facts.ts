@@ -9,7 +9,7 @@ import type { StoreView } from '../../store/view.ts'
 import { lockedText } from '../../http/status.ts'
 import { nodeStatusJson } from '../nodes/node-json.ts'
 import type { ApiComponents } from '../components.ts'
-import type { SwarmControl } from '../../cluster/interfaces.ts'
+import type { SwarmControl, SwarmContext } from '../../cluster/interfaces.ts'
 import { scheduleJson } from '../services/schedule-json.ts'
 import { holdJson } from '../services/service-json.ts'
 import { reportedDesiredState } from '../services/task-json.ts'
@@ -24,7 +24,7 @@ export interface ProblemSources extends Pick<
   'features' | 'describe' | 'clock' | 'pullPolicy'
 > {
   readonly swarm: Swarm
-  context(): { readonly store: StoreView } | undefined
+  context(): Pick<SwarmContext, 'store' | 'failingLoops'> | undefined
 }
 
 export function localFacts(components: ProblemSources): LocalFacts {

@@ -3,10 +3,12 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
 import { at } from '../../base/assert.ts'
+import { systemClock } from '../../base/clock.ts'
 import { silentLogger } from '../../base/log.ts'
 import type { Member } from '../../mesh/interfaces.ts'
 import { Store } from '../../store/store.ts'
 import { nodeDraft, writeTo } from '../../store/testing/fixtures.ts'
+import { testLoops } from '../../store/testing/loops.ts'
 import { create } from '../../store/testing/replica.ts'
 import { membersOf } from './members.ts'
 import { MemberLinks } from './member-links.ts'
@@ -33,7 +35,11 @@ test('a node that finds its leader before catching up still drops links to remov
   const addresses = { listenAddress: '127.0.0.1:1', advertiseAddress: '127.0.0.1:1' }
   const ids = { nodeId: 'self', clusterId: 'c', rootPublicKey: 'AA==' }
   const record = { version: 1, ...ids, ...addresses, members: membersOf(store) }
-  const links = new MemberLinks({ store, raft, mesh, log: silentLogger }, { record, directory })
+  const loops = testLoops({ store, clock: systemClock })
+  const links = new MemberLinks(
+    { store, loops, raft, mesh, log: silentLogger },
+    { record, directory },
+  )
   // Raft advances its applied index only after the store has notified its listeners.
   writeTo(store, { type: 'remove', table: 'nodes', id: 'revoked' })
   raft.appliedIndex = raft.commitIndex
@@ -69,7 +75,11 @@ test('a new node keeps its links while it replays the log, and ignores status ch
     members: membersOf(manager),
     admission: { index: manager.index, managers: ['leader'] },
   }
-  const links = new MemberLinks({ store, raft, mesh, log: silentLogger }, { record, directory })
+  const loops = testLoops({ store, clock: systemClock })
+  const links = new MemberLinks(
+    { store, loops, raft, mesh, log: silentLogger },
+    { record, directory },
+  )
   for (const id of ids) {
     writeTo(store, create.node(nodeDraft(id)))
     raft.appliedIndex = raft.commitIndex = store.index

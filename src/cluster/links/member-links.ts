@@ -11,7 +11,8 @@ import { formatOf } from '../../store/format.ts'
 import { isMetered } from '../../store/specs/node-labels.ts'
 import type { Commit, StoreView } from '../../store/view.ts'
 import { KnownAddresses } from '../discovery/known-addresses.ts'
-import { LatestTask } from '../../base/latest-task.ts'
+import type { Loops } from '../../store/loops/loop.ts'
+import { StateWriter } from '../../store/loops/state-writer.ts'
 import { writeMembership, type MembershipRecord } from '../membership-file.ts'
 import type { Introductions } from './introductions.ts'
 import { affectsMembers, membersOf } from './members.ts'
@@ -19,6 +20,7 @@ import type { SwarmRaft } from '../swarm-raft.ts'
 
 interface Components {
   readonly store: StoreView
+  readonly loops: Loops
   readonly raft: Pick<
     SwarmRaft,
     'leader' | 'appliedIndex' | 'commitIndex' | 'onLeadership' | 'waitApplied'
@@ -48,7 +50,7 @@ export class MemberLinks {
   readonly #components: Components
   readonly #options: Options
   readonly #unsubscribe: () => void
-  readonly #writeTask: LatestTask<readonly Member[]>
+  readonly #writer: StateWriter<readonly Member[]>
   readonly #knownAddresses: KnownAddresses
   /** The current members, with their advertised addresses. */
   #members: readonly Member[] = []
@@ -63,9 +65,8 @@ export class MemberLinks {
     const { record } = options
     this.#knownAddresses = new KnownAddresses(record.knownAddresses)
     this.#lastWritten = record.hasLog === true ? serialise(record) : ''
-    this.#writeTask = new LatestTask(
-      (members: readonly Member[]) => this.#write(members),
-      (error) => components.log.error({ err: error }, 'could not write the membership file'),
+    this.#writer = new StateWriter(components.loops, 'the membership file', (members) =>
+      this.#write(members),
     )
     const unsubscribers = [
       components.store.onCommit((commit) => this.#onCommit(commit)),
@@ -80,7 +81,7 @@ export class MemberLinks {
   async stop(): Promise<void> {
     this.#unsubscribe()
     this.#stop.abort()
-    await this.#writeTask.settled()
+    await this.#writer.close()
   }
 
   isMember(nodeId: string): boolean {
@@ -141,7 +142,7 @@ export class MemberLinks {
   }
 
   #save(): void {
-    this.#writeTask.request(this.#isCaughtUp ? this.#members : this.#options.record.members)
+    this.#writer.request(this.#isCaughtUp ? this.#members : this.#options.record.members)
   }
 
   #onCommit(commit: Commit): void {

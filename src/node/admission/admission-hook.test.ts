@@ -20,6 +20,7 @@ import { Store } from '../../store/store.ts'
 import { POLICY_ID, type AdmissionRules } from '../../store/tables/policy.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { clusterDraft, taskDraft, transactionOf } from '../../store/testing/fixtures.ts'
+import { testLoops } from '../../store/testing/loops.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import { AdmissionHook } from './admission-hook.ts'
 
@@ -40,6 +41,7 @@ async function newNode(t: ExecutionContext) {
   const images = new MemoryImages()
   const components = {
     store,
+    loops: testLoops({ store, clock: systemClock }),
     images,
     volumes: { find: () => Promise.resolve(undefined) },
     runtimes: { remapping: { isDefault: false } },

@@ -5,6 +5,7 @@ import { Lazy } from '../../base/lazy.ts'
 import { admissionRules } from '../../policy/admission/admitted-file.ts'
 import type { TaskPlan } from '../../runtime/executor.ts'
 import type { TaskRecord } from '../../runtime/task-directory.ts'
+import type { Loops } from '../../store/loops/loop.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { AdmittedTasks } from './admitted-tasks.ts'
 import type { TaskCheckComponents, TaskChecks } from './task-checks.ts'
@@ -15,7 +16,7 @@ export class AdmissionHook implements TaskHook {
   readonly #admitted: AdmittedTasks
   readonly #checks: Lazy<TaskChecks>
 
-  constructor(components: TaskCheckComponents, dataDirectory: string) {
+  constructor(components: TaskCheckComponents & { readonly loops: Loops }, dataDirectory: string) {
     this.#components = components
     this.#store = components.store
     this.#admitted = new AdmittedTasks(components, dataDirectory)

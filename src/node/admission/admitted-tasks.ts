@@ -9,13 +9,13 @@
 import { hash } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
 import { writeFileDurably } from '../../base/durable-file.ts'
-import { LatestTask } from '../../base/latest-task.ts'
-import type { Logger } from '../../base/log.ts'
 import { canonicalTemplate } from '../../control/orchestrator/task-template.ts'
 import { removeDurably } from '../../host/files/durable-directory.ts'
 import { admissionRules, admittedPath, readAdmitted } from '../../policy/admission/admitted-file.ts'
 import type { Admission, AdmittedFile } from '../../policy/admission/admitted-file.ts'
 import type { TaskRecord } from '../../runtime/task-directory.ts'
+import type { Loops } from '../../store/loops/loop.ts'
+import { StateWriter } from '../../store/loops/state-writer.ts'
 import { isOnHostNetwork, type Task } from '../../store/tables/tasks.ts'
 import type { Commit, StoreView } from '../../store/view.ts'
 
@@ -25,21 +25,19 @@ const ADMISSIONS_PER_SERVICE_MAX = 8
 export class AdmittedTasks {
   readonly #store: StoreView
   readonly #dataDirectory: string
-  readonly #writer: LatestTask<AdmittedFile | undefined>
+  readonly #writer: StateWriter<AdmittedFile | undefined>
   #services = new Map<string, readonly Admission[]>()
   /** The index in the file. Undefined if there is no file. */
   #savedIndex: number | undefined
   #unwatch: (() => void) | undefined
 
-  constructor({ store, log }: { store: StoreView; log: Logger }, dataDirectory: string) {
+  constructor({ store, loops }: { store: StoreView; loops: Loops }, dataDirectory: string) {
     this.#store = store
     this.#dataDirectory = dataDirectory
     const path = admittedPath(dataDirectory)
-    this.#writer = new LatestTask(
-      (file) =>
-        file ? writeFileDurably(path, Buffer.from(JSON.stringify(file))) : removeDurably(path),
-      // A full disk must not stop a task. Its own record still shows that it was admitted.
-      (error) => log.error({ err: error }, 'cannot save the list of admitted tasks'),
+    // A full disk must not stop a task. Its own record still shows that it was admitted.
+    this.#writer = new StateWriter(loops, 'the list of admitted tasks', (file) =>
+      file ? writeFileDurably(path, Buffer.from(JSON.stringify(file))) : removeDurably(path),
     )
   }
 
@@ -55,7 +53,7 @@ export class AdmittedTasks {
 
   async close(): Promise<void> {
     this.#unwatch?.()
-    await this.#writer.settled()
+    await this.#writer.close()
   }
 
   /** Without `digest`, an admission of the task's template with any image matches. */

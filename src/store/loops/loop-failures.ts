@@ -46,7 +46,7 @@ export class LoopFailures {
     this.log(error)
     this.#sinceMs ??= clock.monotonicMs()
     if (this.lasting || clock.monotonicMs() - this.#sinceMs < LASTING_FAILURE_MS) return
-    this.lasting = { name, error: truncate(errorText(error), ERROR_LENGTH_MAX) }
+    this.lasting = { name, error: reportedText(error) }
     onFailingChange()
   }
 
@@ -83,6 +83,15 @@ export class LoopFailures {
   }
 }
 
+function reportedText(error: unknown): string {
+  // A bug's message may quote any value, including a secret, so it is only logged.
+  if (!isOperatingError(error)) return `unexpected ${error instanceof Error ? error.name : 'error'}`
+  // Half a surrogate pair changes when it is encoded, so the node would repeat its report forever.
+  return truncate(errorText(error), ERROR_LENGTH_MAX).toWellFormed()
+}
+
 export function isOperatingError(error: unknown): boolean {
+  // Node's errors for invalid arguments also have a code.
+  if (error instanceof TypeError || error instanceof RangeError) return false
   return isSwarmError(error) || systemErrorCode(error) !== undefined
 }

@@ -1,5 +1,6 @@
 import { spawnSync } from 'node:child_process'
 import test from 'ava'
+import { decode, encode } from 'msgpackr'
 import { AssertionError } from '../../base/assert.ts'
 import { delay } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
@@ -11,6 +12,7 @@ import { FakeLeadership, testLoops } from '../testing/loops.ts'
 import type { Commit } from '../view.ts'
 import { LASTING_FAILURE_MS } from './loop-failures.ts'
 import type { Loop, LoopBody } from './loop.ts'
+import { StateWriter } from './state-writer.ts'
 
 function setUp() {
   const [store, clock, raft] = [new Store(), new ManualClock(), new FakeLeadership()]
@@ -172,6 +174,24 @@ test("a bug in an optional loop is reported until the node's term ends", async (
   t.deepEqual([loops.failing(), logged.join(), clock.pending], [[], 'error,error,error,error', 0])
 })
 
+test("a bug's message is not reported, because it may quote a secret", async (t) => {
+  const { loops, logged, add, after } = setUp()
+  add({}, { pass: () => void JSON.parse('hunter2') })
+  add({}, { pass: () => void Buffer.alloc('hunter2' as never) })
+  await after(2 * LASTING_FAILURE_MS)
+  const errors = loops.failing().map(({ error }) => error)
+  t.deepEqual(errors, ['unexpected SyntaxError', 'unexpected TypeError'])
+  t.deepEqual(logged, ['error', 'error'])
+})
+
+test('an error that is cut inside a character is replicated unchanged', async (t) => {
+  const { loops, add, after } = setUp()
+  add({}, { pass: () => Promise.reject(new SwarmError('NOT_FOUND', '\u{1F4E6}'.repeat(500))) })
+  await after(2 * LASTING_FAILURE_MS)
+  t.like(loops.failing(), [{ name: 'trial' }])
+  t.deepEqual(decode(encode(loops.failing())), loops.failing())
+})
+
 test('a listener that throws does not fail the commit, and its loop reads the store again', async (t) => {
   const { loops, logged, add, addNode, record, after } = setUp()
   add({ wakesOn: bug }, { markAll: record('all') })
@@ -212,4 +232,26 @@ test("a core loop's assertion ends the process", (t) => {
   )
   t.is(status, 1)
   t.regex(stderr, /AssertionError: broken invariant/)
+})
+
+test('a failed write is reported and retried with the latest state, also at shutdown', async (t) => {
+  const { loops, clock, logged, record, after } = setUp()
+  let isFull = true
+  const writer = new StateWriter<string>(loops, 'trial', (state) => {
+    if (isFull) return Promise.reject(new SwarmError('STORAGE_FULL', 'the disk is full'))
+    return Promise.resolve().then(record(state))
+  })
+  writer.request('first')
+  await after(2 * LASTING_FAILURE_MS)
+  writer.request('second')
+  await writer.settled()
+  t.deepEqual([loops.failing(), logged], [[{ name: 'trial', error: 'the disk is full' }], ['warn']])
+  isFull = false
+  t.deepEqual([await after(10_000), loops.failing(), clock.pending], ['second', [], 0])
+  isFull = true
+  writer.request('third')
+  await after()
+  isFull = false
+  await writer.close()
+  t.deepEqual([await after(), clock.pending], ['third', 0])
 })
