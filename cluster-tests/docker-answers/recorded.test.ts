@@ -34,8 +34,7 @@ const range = (first: number, last: number) =>
 const REPLAYED = new Set([
   ...range(0, 6),
   ...range(93, 95),
-  // Skips the commands that involve node-local networks.
-  ...[98, 99, 102, 103],
+  ...range(98, 103),
   ...range(200, 213),
   ...range(231, 240),
   ...[250, 253, 255, 258, 259, 260, 272, 273, 274],
