@@ -2,6 +2,7 @@
  * The steps of a dry run are ordinary API requests. Each runs through the handler of its real
  * route, against a copy of the store, so it sees the effects of the steps before it.
  */
+import { ReadableStream } from 'node:stream/web'
 import * as z from 'zod'
 import { SwarmError } from '../../base/errors.ts'
 import { identifierFrom } from '../../base/identifiers.ts'
