@@ -1,11 +1,8 @@
 /** The components that the API's routes use. `daemon/` supplies them. */
 import type { Duplex } from 'node:stream'
-import type { Clock } from '../base/clock.ts'
 import type { Stacks } from './stacks/interfaces.ts'
 import type { LocalNetworks } from '../network/local/local-network.ts'
-import type { Logger } from '../base/log.ts'
 import type { NodeVolumes, VolumeFiles } from '../store/specs/local-volume.ts'
-import type { Random } from '../base/random.ts'
 import type { EventLog } from '../base/event-log.ts'
 import type { ImageCommands, Images, RegistryImages, ImagePullPolicy } from '../image/interfaces.ts'
 import type { Refusals } from '../policy/refusals.ts'
@@ -21,6 +18,7 @@ import type { ContainerInspector } from '../containers/inspector-interfaces.ts'
 import type { ApiFeature } from './feature.ts'
 import type { SwarmContext, SwarmControl } from '../cluster/interfaces.ts'
 import type { LogReader } from '../logs/interfaces.ts'
+import type { BaseComponents } from '../base/components.ts'
 
 /** The path that traffic takes between containers on two nodes. */
 interface OverlayPathReport {
@@ -70,7 +68,7 @@ export interface DaemonSettings {
 }
 
 /** Dependencies of the API server. */
-export interface ApiComponents {
+export interface ApiComponents extends BaseComponents {
   readonly features: readonly ApiFeature[]
   readonly swarm: SwarmControl
   context(): SwarmContext | undefined
@@ -123,9 +121,6 @@ export interface ApiComponents {
    */
   readonly callers?: Callers | undefined
   readonly dataDirectory: string
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
 }
 
 /** The components that the server passes to its routes. */

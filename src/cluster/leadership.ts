@@ -1,8 +1,5 @@
 /** The core loops that run on the leader, and what other parts of the node may ask of them. */
-import type { Clock } from '../base/clock.ts'
 import { SwarmError } from '../base/errors.ts'
-import type { Logger } from '../base/log.ts'
-import type { Random } from '../base/random.ts'
 import { SerialQueue } from '../base/serial-queue.ts'
 import type { Plan } from '../control/plan.ts'
 import { ControlPlane } from '../control/control-plane.ts'
@@ -23,8 +20,9 @@ import type { MemberFormats } from './upgrade/member-formats.ts'
 import type { SwarmRaft } from './swarm-raft.ts'
 import { resealingLoop } from './keys/resealing.ts'
 import { roleLoop } from './roles/role-reconciler.ts'
+import type { BaseComponents } from '../base/components.ts'
 
-interface Components {
+interface Components extends BaseComponents {
   readonly raft: SwarmRaft
   readonly loops: Loops
   readonly store: StoreView
@@ -34,9 +32,6 @@ interface Components {
   readonly reachability: Reachability
   readonly formats: MemberFormats
   readonly mesh: Pick<Mesh, 'onPeer'>
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
 }
 
 export class Leadership {

@@ -1,8 +1,5 @@
 /** Opens a member's Raft log and replica, and connects them to the mesh. */
-import type { Clock } from '../base/clock.ts'
 import { SwarmError } from '../base/errors.ts'
-import type { Logger } from '../base/log.ts'
-import type { Random } from '../base/random.ts'
 import type { MeshHost } from '../mesh/mesh.ts'
 import { RaftTransport } from '../mesh/raft/raft-transport.ts'
 import { SiteRelay } from '../mesh/raft/site-relay.ts'
@@ -23,11 +20,9 @@ import type { SwarmRaft } from './swarm-raft.ts'
 import { FormatGate } from './upgrade/format-gate.ts'
 import type { FormatLimit } from './upgrade/format-limit.ts'
 import { MemberFormats } from './upgrade/member-formats.ts'
+import type { BaseComponents } from '../base/components.ts'
 
-export interface ReplicaComponents {
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
+export interface ReplicaComponents extends BaseComponents {
   /** Must already be listening. It is closed with the member. */
   readonly mesh: MeshHost
   /** Set while this node's release is on trial. */

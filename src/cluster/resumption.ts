@@ -10,14 +10,13 @@
  * and LOCKED requires the unlock key. Everything else is retried, just as a supervisor would
  * restart the daemon.
  */
-import type { Clock } from '../base/clock.ts'
 import { ERROR_CODES, SwarmError, errorText, isSwarmError, type ErrorCode } from '../base/errors.ts'
 import { BufferedLogger } from '../base/buffered-logger.ts'
 import type { Logger } from '../base/log.ts'
-import type { Random } from '../base/random.ts'
 import { RetryLoop } from '../base/retry-loop.ts'
 import { RESUME_BACKOFF_MAX_MS, RESUME_BACKOFF_MIN_MS, RESUME_STABLE_MS } from './limits.ts'
 import type { OnHostChange } from './self-report.ts'
+import type { BaseComponents } from '../base/components.ts'
 
 const BACKOFF = { backoffMinMs: RESUME_BACKOFF_MIN_MS, backoffMaxMs: RESUME_BACKOFF_MAX_MS }
 
@@ -40,10 +39,7 @@ export function outageError(summary: string, cause: unknown): SwarmError {
   return new SwarmError(failure.code, `${summary}${next}`, { cause })
 }
 
-interface Components {
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
+interface Components extends BaseComponents {
   readonly onHostChange?: OnHostChange
 }
 

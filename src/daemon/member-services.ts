@@ -3,9 +3,6 @@
  * serving published ports and sharing images. They start when the node is in the swarm, and stop
  * before it leaves or the daemon exits.
  */
-import type { Clock } from '../base/clock.ts'
-import type { Logger } from '../base/log.ts'
-import type { Random } from '../base/random.ts'
 import { Agent } from '../agent/agent.ts'
 import { decodeRegistryAuth } from '../api/images/registry-auth.ts'
 import type { OpenPortReader } from '../agent/health/listening.ts'
@@ -51,6 +48,7 @@ import { MeshPeerLinks } from '../node/network/peer-links.ts'
 import { LazyRefusals } from '../policy/lazy-refusals.ts'
 import { createStartGate, reportVolumes } from './wiring/volumes.ts'
 import type { MemberHooks, MemberTaskHook } from './member-hooks.ts'
+import type { BaseComponents } from '../base/components.ts'
 
 /**
  * Grace period at shutdown for proxied connections from clients and other nodes. It lets short
@@ -61,7 +59,7 @@ const DRAIN_MS = 1_000
 /** Timeout for opening a packet stream. Packets that wait longer are retransmitted anyway. */
 const PACKETS_TIMEOUT_MS = 2_000
 
-export interface MemberServicesComponents {
+export interface MemberServicesComponents extends BaseComponents {
   readonly runtimes: Runtimes
   readonly volumes: VolumeStore
   readonly images: Images & NamedImages
@@ -69,9 +67,6 @@ export interface MemberServicesComponents {
   readonly imageNames: SwarmImageNames
   readonly kernel: HostKernel
   readonly addressWatch: MembershipNetworkComponents['addressWatch']
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
   readonly events: EventSink
   readonly openPorts?: OpenPortReader | undefined
   readonly keeper?: Keeper | undefined

@@ -6,13 +6,11 @@
  * `setMembers` is called. Handlers registered between those two calls therefore miss nothing.
  */
 import { assert } from '../base/assert.ts'
-import type { Clock } from '../base/clock.ts'
 import { MESH_PROTOCOL_VERSION } from './streams/control-message.ts'
 import { deadline } from '../base/deadline.ts'
 import { SwarmError } from '../base/errors.ts'
 import { base36 } from '../base/identifiers.ts'
 import type { Logger } from '../base/log.ts'
-import type { Random } from '../base/random.ts'
 import { nodeKey } from '../identity/node-key.ts'
 import { DuplexStream, type StreamHeader } from './streams/duplex-stream.ts'
 import { startHost, UPGRADE_TIMEOUT_MS, type Host, type StreamHandler } from './transport/host.ts'
@@ -46,14 +44,12 @@ import {
   type Sent,
   type MethodHandler,
 } from '../base/mesh-method.ts'
+import type { BaseComponents } from '../base/components.ts'
 
 /** Size of the random value that distinguishes one start of a node from the next. */
 const INCARNATION_BYTES = 8
 
-interface MeshComponents {
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
+interface MeshComponents extends BaseComponents {
   /** Starts the transport. Defaults to libp2p, which simulations replace. */
   readonly startHost?: typeof startHost
 }

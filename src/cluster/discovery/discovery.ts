@@ -10,10 +10,7 @@
  * and hints for connected members are ignored. Managers also reply to machines that have a join
  * token.
  */
-import type { Clock } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
-import type { Random } from '../../base/random.ts'
 import { RetryLoop } from '../../base/retry-loop.ts'
 import { rootDigest } from '../../identity/cluster-root.ts'
 import { buildMultiaddr, parseHostPort, type HostPort } from '../../mesh/addresses.ts'
@@ -29,6 +26,7 @@ import type { MeshHost } from '../../mesh/mesh.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { MemberLinks } from '../links/member-links.ts'
 import type { OnHostChange } from '../self-report.ts'
+import type { BaseComponents } from '../../base/components.ts'
 
 /** Bounds of the randomised backoff between searches. The range of the delay doubles each time. */
 const BACKOFF = { backoffMinMs: 500, backoffMaxMs: 600_000 }
@@ -51,13 +49,10 @@ export interface SearchSettings {
   readonly seeds: readonly string[]
 }
 
-interface Components {
+interface Components extends BaseComponents {
   readonly mesh: MeshHost
   readonly store: StoreView
   readonly links: MemberLinks
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
   readonly onHostChange?: OnHostChange | undefined
 }
 

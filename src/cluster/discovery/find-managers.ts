@@ -3,10 +3,8 @@
  * shows that its sender knows the digest of the root key. The sender is authenticated as a manager
  * later, during the join.
  */
-import { delay, type Clock } from '../../base/clock.ts'
+import { delay } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
-import type { Random } from '../../base/random.ts'
 import { parseJoinToken } from '../../identity/join-token.ts'
 import { formatHostPort } from '../../mesh/addresses.ts'
 import { BeaconAnnouncer, announceSources } from '../../mesh/discovery/beacon.ts'
@@ -16,6 +14,7 @@ import {
   decodeBeacon,
   encodeBeacon,
 } from '../../mesh/discovery/beacon-message.ts'
+import type { BaseComponents } from '../../base/components.ts'
 
 /** How long to wait for replies after each successive query. */
 const REPLY_TIMEOUTS_MS = [200, 400, 800, 1_600, 2_000]
@@ -23,18 +22,12 @@ const REPLY_TIMEOUTS_MS = [200, 400, 800, 1_600, 2_000]
 /** Maximum number of managers to try. Further replies are dropped. */
 const FOUND_MAX = 8
 
-interface Components {
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
-}
-
 /**
  * Returns the `host:port` of each manager found.
  * @throws INVALID_ARGUMENT for an invalid token; UNAVAILABLE if no manager replies
  */
 export async function findManagers(
-  { clock, random, log }: Components,
+  { clock, random, log }: BaseComponents,
   request: { readonly token: string; readonly nodeId: string; readonly listenHost: string },
 ): Promise<readonly string[]> {
   const key = beaconKey('joiners', parseJoinToken(request.token).rootDigest)

@@ -8,10 +8,7 @@
  *                              ├──────► removed
  *                              └──────► not a member, and the histories differ: a restored swarm
  */
-import type { Clock } from '../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
-import type { Random } from '../../base/random.ts'
 import { RetryLoop } from '../../base/retry-loop.ts'
 import { isRecord } from '../../base/json.ts'
 import type { MeshHost } from '../../mesh/mesh.ts'
@@ -21,21 +18,19 @@ import { REMOVAL_CHECK_MAX_MS, REMOVAL_CHECK_MIN_MS } from '../limits.ts'
 import type { Introductions } from '../links/introductions.ts'
 import type { ManagerProofs } from '../roles/manager-proofs.ts'
 import type { SwarmRaft } from '../swarm-raft.ts'
+import type { BaseComponents } from '../../base/components.ts'
 
 const BACKOFF = { backoffMinMs: REMOVAL_CHECK_MIN_MS, backoffMaxMs: REMOVAL_CHECK_MAX_MS }
 
 /** Number of workers to query in addition to the known managers, in case one has been promoted. */
 const WORKERS_QUERIED = 2
 
-interface Components {
+interface Components extends BaseComponents {
   readonly mesh: Pick<MeshHost, 'inquire' | 'serveInquiries' | 'peer' | 'onPeer'>
   readonly store: Store
   readonly raft: Pick<SwarmRaft, 'read'>
   readonly proofs: Pick<ManagerProofs, 'isProvenBy' | 'ownProof'>
   readonly introductions?: Pick<Introductions, 'accept'>
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
 }
 
 /** A manager's verdict on this node. */

@@ -3,16 +3,14 @@
  * it, because they may have missed its join. The leader needs a link to every node. Other managers
  * need one only to each other, for elections.
  */
-import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
-import type { Random } from '../../base/random.ts'
 import { RetryLoop } from '../../base/retry-loop.ts'
 import type { MeshHost } from '../../mesh/mesh.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { ManagerProofs } from '../roles/manager-proofs.ts'
 import type { SwarmRaft } from '../swarm-raft.ts'
+import type { BaseComponents } from '../../base/components.ts'
 
 /** Most unreachable nodes are simply offline, and the mesh dials them more often than this. */
 const BACKOFF = { backoffMinMs: 4_000, backoffMaxMs: 30_000 }
@@ -20,14 +18,11 @@ const BACKOFF = { backoffMinMs: 4_000, backoffMaxMs: 30_000 }
 /** The maximum number of nodes in one attempt. The next attempt continues with the others. */
 const BATCH_SIZE = 16
 
-interface Components {
+interface Components extends BaseComponents {
   readonly store: StoreView
   readonly mesh: Pick<MeshHost, 'inquire' | 'peer' | 'onPeer'>
   readonly raft: Pick<SwarmRaft, 'role' | 'onLeadership'>
   readonly proofs: Pick<ManagerProofs, 'ownProof'>
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
 }
 
 export class Introducer {

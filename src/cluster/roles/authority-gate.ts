@@ -8,16 +8,21 @@
  * belongs to a later history (`force-new-cluster.ts`). Without that exception, two managers that
  * had each forced a new cluster would depose each other.
  */
-import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
-import { historyOf } from '../../raft/index.ts'
-import type { Line, Message, Server, SnapshotTransfer, Transport } from '../../raft/index.ts'
-import type { TransportHandler } from '../../raft/index.ts'
+import {
+  historyOf,
+  type Line,
+  type Message,
+  type Server,
+  type SnapshotTransfer,
+  type Transport,
+  type TransportHandler,
+} from '../../raft/index.ts'
 import { featuresAt } from '../../store/features.ts'
 import type { HistoryWatch } from '../links/history-watch.ts'
 import type { ManagerProofs } from './manager-proofs.ts'
 import type { MemberFormats } from '../upgrade/member-formats.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 /**
  * The messages that a leader needs from workers: their progress and their read requests. Vote
@@ -42,7 +47,7 @@ export const WORKER_READ_INTERVAL_MS = 100
  */
 const PENDING_MESSAGES_MAX = 16
 
-interface Components {
+interface Components extends ClockAndLog {
   readonly transport: Transport
   readonly proofs: Pick<
     ManagerProofs,
@@ -52,8 +57,6 @@ interface Components {
   readonly histories: Pick<HistoryWatch, 'onResponse' | 'onRejected'>
   /** Returns this node's current Raft term. */
   readonly term: () => number
-  readonly clock: Clock
-  readonly log: Logger
 }
 
 /** Wraps a transport and filters each member's messages. */

@@ -8,9 +8,7 @@
  * node's admission, the node relies on the list of managers that it received when it was admitted.
  */
 import * as z from 'zod'
-import type { Clock } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
 import { verifyCertificate } from '../../identity/certificate.ts'
 import { isRecord } from '../../base/json.ts'
 import { nodeIdOf, publicKeyOf } from '../../identity/peer-id.ts'
@@ -23,6 +21,7 @@ import type { StoreView } from '../../store/view.ts'
 import { CERTIFICATE_TIMEOUT_MS } from '../limits.ts'
 import type { MembershipRecord } from '../membership-file.ts'
 import { ignored, meshMethod } from '../../base/mesh-method.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 /** Requests a node's proof. It is decoded by `isProvenBy`, like those from other exchanges. */
 export const CERTIFICATE_METHOD = meshMethod({
@@ -35,11 +34,9 @@ export const CERTIFICATE_METHOD = meshMethod({
 /** Maximum number of nodes whose replies are cached. The whole cache is cleared when it is full. */
 const CACHED_NODES_MAX = 4_096
 
-interface Components {
+interface Components extends ClockAndLog {
   readonly store: StoreView
   readonly mesh: Pick<Mesh, 'handle' | 'request'>
-  readonly clock: Clock
-  readonly log: Logger
 }
 
 /** The fields of the membership file that are available without the replica. */

@@ -9,9 +9,7 @@
  *        └───────────────────────────────────────────────────────────────────────────────┘
  */
 import { backoffMs } from '../../base/backoff.ts'
-import type { Clock } from '../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
 import type { Loop, LoopContext } from '../../store/loops/loop.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Proposer, UpdateAction } from '../../store/transactions/transaction.ts'
@@ -20,6 +18,7 @@ import type { ClusterKeys } from '../keys/cluster-keys.ts'
 import { ROLE_CHANGE_TIMEOUT_MS, ROLE_RETRY_MIN_MS, ROLE_RETRY_MS } from '../limits.ts'
 import type { SwarmRaft } from '../swarm-raft.ts'
 import { nextRoleStep, roleSteps, targetNodeId, type Group, type RoleStep } from './role-steps.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 const BACKOFF = { minMs: ROLE_RETRY_MIN_MS, maxMs: ROLE_RETRY_MS }
 
@@ -35,7 +34,7 @@ export type RoleRaft = Pick<
   | 'transferLeadership'
 >
 
-interface Components {
+interface Components extends ClockAndLog {
   readonly raft: RoleRaft
   readonly store: StoreView
   readonly proposer: Proposer
@@ -44,8 +43,6 @@ interface Components {
   /** Runs a step while the swarm's format cannot change. */
   readonly exclusive: <T>(work: () => Promise<T>) => Promise<T>
   readonly keys: Pick<ClusterKeys, 'certify'>
-  readonly clock: Clock
-  readonly log: Logger
 }
 
 /** The retry state of a step that failed. */

@@ -10,10 +10,8 @@ import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import type { TpmStatus } from '../swarm-status.ts'
 import { backoffMs } from '../../base/backoff.ts'
-import type { Clock, Timer } from '../../base/clock.ts'
+import type { Timer } from '../../base/clock.ts'
 import { SwarmError, errorText } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
-import type { Random } from '../../base/random.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 import { newDataKey } from '../../identity/sealing.ts'
 import { SEALED_KEY_FILE, removeSealedKey } from '../swarm-directory.ts'
@@ -21,17 +19,12 @@ import { decryptUnlockKeys, readSealedKeyFile, writeSealedKeyFile } from './seal
 import type { WrappingKey } from './sealed-key-file.ts'
 import { ForeignTpmError, Tpm, pcrText, unmeasuredPcrs } from './tpm.ts'
 import type { SealedObject, TpmOptions } from './tpm.ts'
+import type { BaseComponents } from '../../base/components.ts'
 
 const RETRY_BACKOFF = { minMs: 1_000, maxMs: 60_000 }
 
 /** How often a running manager checks that the TPM would still unlock it. */
 export const CHECK_INTERVAL_MS = 3_600_000
-
-interface Components {
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
-}
 
 /** The unlock keys that encrypt the node key before and after a change, if any. */
 interface KeyChange {
@@ -40,7 +33,7 @@ interface KeyChange {
 }
 
 export class TpmUnlock {
-  readonly #components: Components
+  readonly #components: BaseComponents
   readonly #options: TpmOptions
   readonly #tpm: Tpm
   readonly #directory: string
@@ -55,7 +48,7 @@ export class TpmUnlock {
   #timer: Timer | undefined
 
   /** `directory` is `<data>/swarm`. */
-  constructor(components: Components, options: TpmOptions, directory: string) {
+  constructor(components: BaseComponents, options: TpmOptions, directory: string) {
     this.#components = components
     this.#options = options
     this.#tpm = new Tpm(components, options)

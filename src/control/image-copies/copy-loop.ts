@@ -4,14 +4,13 @@
  * time to fetch their own images. Passes also run periodically, because a deadline can expire
  * without any change to the store.
  */
-import type { Clock } from '../../base/clock.ts'
-import type { Logger } from '../../base/log.ts'
 import { TimeSlices } from '../../base/time-slices.ts'
 import { features } from '../../store/features.ts'
 import type { Loop } from '../../store/loops/loop.ts'
 import type { Proposer } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { planCopies } from './copy-plan.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 /** Delay between a change and the next planning pass. Later changes are batched into that pass. */
 export const COPY_DEBOUNCE_MS = 2_000
@@ -25,11 +24,9 @@ const POLL_INTERVAL_MS = 60_000
  */
 export const LOST_AFTER_MS = 10 * 60_000
 
-interface Components {
+interface Components extends ClockAndLog {
   readonly store: StoreView
   readonly proposer: Proposer
-  readonly clock: Clock
-  readonly log: Logger
 }
 
 export function imageCopyLoop(components: Components): Loop {

@@ -4,9 +4,8 @@
  * writes nothing.
  */
 import { backoffMs } from '../../base/backoff.ts'
-import { delay, type Clock, type Timer } from '../../base/clock.ts'
+import { delay, type Timer } from '../../base/clock.ts'
 import { errorText, isSwarmError } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
 import type { Webhook } from '../../store/tables/webhooks.ts'
 import { batchSize } from './bodies.ts'
 import type { MessageSender } from './message-sender.ts'
@@ -14,6 +13,7 @@ import type { OutboxStorage } from './outbox-storage.ts'
 import { noticeOf, type Notice } from './message.ts'
 import { firingAlerts, queuedEvents, withDelivery } from './outbox.ts'
 import { requestedDelayMs } from './http-status-error.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 /** The longest wait for further alerts, so that one incident causes few messages. */
 const BATCH_DELAY_MAX_MS = 10_000
@@ -29,15 +29,13 @@ const REJECTED_BACKOFF = { minMs: 1_000, maxMs: 5 * 60_000 }
 /** Alertmanager forgets its alerts when it restarts, and expects them to be repeated. */
 export const REPEAT_INTERVAL_MS = 5 * 60_000
 
-export interface DeliveryComponents {
+export interface DeliveryComponents extends ClockAndLog {
   readonly outboxes: OutboxStorage
   readonly sender: Pick<MessageSender, 'send'>
   /** Returns the `reporter` of each message. */
   readonly reporter: () => string
   /** Aborts when this node must stop sending, such as when it loses the leadership. */
   readonly signal: AbortSignal
-  readonly clock: Clock
-  readonly log: Logger
 }
 
 export class Delivery {

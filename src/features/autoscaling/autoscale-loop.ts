@@ -5,10 +5,8 @@
  * A service is due at each multiple of its interval. Services with the same interval are therefore
  * measured together, with one request to each of their nodes.
  */
-import type { Clock } from '../../base/clock.ts'
 import { deadline } from '../../base/deadline.ts'
 import { isSwarmError } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
 import { Semaphore } from '../../base/semaphore.ts'
 import type { ScalingDecision } from '../../store/audit/scaling-decision.ts'
 import type { LoopBody, LoopContext } from '../../store/loops/loop.ts'
@@ -24,6 +22,7 @@ import { measurementIntervalMs } from './interval.ts'
 import type { AutoscalingStatus, TaskUsage } from './interfaces.ts'
 import { planScaling, type ScalingPlan } from './scaling-plan.ts'
 import { TaskMeter, type NodeResult, type Round } from './task-meter.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 /** Maximum number of concurrent requests to nodes. Further requests are queued. */
 export const CONCURRENT_READS_MAX = 16
@@ -31,13 +30,11 @@ export const CONCURRENT_READS_MAX = 16
 /** A node that takes longer counts as unmeasured in this round. */
 const READ_TIMEOUT_MS = 5_000
 
-export interface AutoscaleComponents {
+export interface AutoscaleComponents extends ClockAndLog {
   /** Must decrypt the options of volumes. */
   readonly store: StoreView
   readonly proposer: Proposer
   readonly usage: TaskUsage
-  readonly clock: Clock
-  readonly log: Logger
 }
 
 interface Watched {

@@ -4,10 +4,8 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { backoffMs } from '../../base/backoff.ts'
-import type { Clock } from '../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import { readJsonFile, writeJsonFile } from '../../base/json-file.ts'
-import type { Logger } from '../../base/log.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import { truncateReportText } from '../../store/report-limits.ts'
 import type { Backup, BackupStatus } from '../../store/tables/backups.ts'
@@ -15,6 +13,7 @@ import type { Action, Proposer } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { deadlines } from './deadlines.ts'
 import type { LoopBody, LoopHandle, Loops } from '../../store/loops/loop.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 /** Timers do not follow the wall clock, so it is read at least this often. */
 const CLOCK_CHECK_MS = 60_000
@@ -25,15 +24,13 @@ const SILENT_FAILURES = 3
 /** A snapshot has been stored. `error` is set if the old ones could not be removed. */
 export type RunResult = NonNullable<BackupStatus['last']> & { readonly error?: string }
 
-export interface ScheduleComponents {
+export interface ScheduleComponents extends ClockAndLog {
   readonly nodeId: string
   readonly store: StoreView
   readonly proposer: Proposer
   readonly loops: Loops
   readonly signal: AbortSignal
   readonly run: (backup: Backup, signal: AbortSignal) => Promise<RunResult>
-  readonly clock: Clock
-  readonly log: Logger
 }
 
 interface Outcome extends Pick<BackupStatus, 'last' | 'error'> {

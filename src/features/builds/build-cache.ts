@@ -13,13 +13,13 @@ import * as z from 'zod'
 import type { Clock } from '../../base/clock.ts'
 import { readJsonFile, writeJsonFile } from '../../base/json-file.ts'
 import { LatestTask } from '../../base/latest-task.ts'
-import type { Logger } from '../../base/log.ts'
 import { bytesAboveReserve } from '../../host/disk-space.ts'
 import { runTool } from '../../host/run-command.ts'
 import type { Buildah } from './buildah/buildah.ts'
 import { lastInstruction } from './image-config.ts'
 import type { CachePruning, CacheRecord } from './interfaces.ts'
 import { totalBytes } from '../../base/numbers.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 const CACHE_BYTES_MAX = 10 * 1024 ** 3
 /** The share of the space for replaceable data that the cache may take. */
@@ -51,11 +51,6 @@ export type BuildResult = State['results'][number]
 
 const EMPTY: State = { usage: {}, results: [], cacheMountBytes: 0 }
 
-interface CacheComponents {
-  readonly clock: Clock
-  readonly log: Logger
-}
-
 /** The caller must not call the methods that change the cache concurrently. */
 export class BuildCache {
   readonly #clock: Clock
@@ -63,7 +58,7 @@ export class BuildCache {
   readonly #writer: LatestTask<State>
   #state: State
 
-  private constructor({ clock, log }: CacheComponents, buildah: Buildah, state: State) {
+  private constructor({ clock, log }: ClockAndLog, buildah: Buildah, state: State) {
     this.#clock = clock
     this.#buildah = buildah
     this.#state = state
@@ -76,7 +71,7 @@ export class BuildCache {
     )
   }
 
-  static async open(components: CacheComponents, buildah: Buildah): Promise<BuildCache> {
+  static async open(components: ClockAndLog, buildah: Buildah): Promise<BuildCache> {
     const stored = stateSchema.safeParse(await readJsonFile(statePath(buildah)))
     return new BuildCache(components, buildah, stored.data ?? EMPTY)
   }

@@ -7,9 +7,7 @@
  */
 import { mkdir, mkdtemp, rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import type { Clock } from '../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError, hasErrno } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
 import { Semaphore } from '../../base/semaphore.ts'
 import type { PlainImage } from './build-images.ts'
 import { isWasmArchitecture } from '../../formats/wasm-platform.ts'
@@ -30,13 +28,12 @@ import { assertSupported } from './dockerfile/features.ts'
 import { parseDockerfile, type Dockerfile } from './dockerfile/instructions.ts'
 import { planBuild, type BuildPlan } from './dockerfile/stages.ts'
 import type { BuildRequest, Builder, BuiltImage, CachePruning, CacheRecord } from './interfaces.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 /** Maximum number of builds that are running, waiting or receiving their context. */
 const BUILDS_MAX = 32
 
-interface BuilderComponents extends ImageSources {
-  readonly clock: Clock
-  readonly log: Logger
+interface BuilderComponents extends ClockAndLog, ImageSources {
   readonly runtimes?: Pick<Runtimes, 'builtin' | 'defaultSandbox'>
 }
 

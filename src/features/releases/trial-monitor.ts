@@ -3,17 +3,15 @@
  * records what is wrong, which becomes the reason if the launcher rolls the release back. It never
  * gives up, because a link or a quorum may return before the launcher's timeout.
  */
-import { delay, type Clock } from '../../base/clock.ts'
+import { delay } from '../../base/clock.ts'
 import { errorText } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
 import type { Installation } from '../../setup/trials/installation.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 const CHECK_INTERVAL_MS = 250
 const STABLE_MS_DEFAULT = 10_000
 
-export interface MonitorComponents {
-  readonly clock: Clock
-  readonly log: Logger
+export interface MonitorComponents extends ClockAndLog {
   readonly installation: Pick<Installation, 'confirm' | 'noteProblem'>
   /** Returns what is wrong with the daemon, or undefined if it is healthy. */
   readonly findProblem: (signal: AbortSignal) => Promise<string | undefined>

@@ -4,8 +4,6 @@
  * gives a run its full time again.
  */
 import { isDeepStrictEqual } from 'node:util'
-import type { Clock } from '../../base/clock.ts'
-import type { Logger } from '../../base/log.ts'
 import type { LoopBody, LoopContext } from '../../store/loops/loop.ts'
 import { SCHEDULE_OFF, jobSchedule } from '../../store/specs/job-schedule.ts'
 import { activeRun, type ScheduleStatus } from '../../store/tables/schedule-status.ts'
@@ -15,15 +13,14 @@ import type { Change, StoreView } from '../../store/view.ts'
 import { writeJobState, type JobState } from '../../control/commands/job-commands.ts'
 import { parseCron } from '../../formats/cron.ts'
 import { planSchedule, type ScheduleInput } from './schedule-plan.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 /** Timers do not follow the wall clock, so it is read at least this often to notice a jump. */
 const CLOCK_CHECK_MS = 30_000
 
-export interface ScheduleComponents {
+export interface ScheduleComponents extends ClockAndLog {
   readonly store: StoreView
   readonly proposer: Proposer
-  readonly clock: Clock
-  readonly log: Logger
 }
 
 interface Watched {

@@ -3,15 +3,15 @@
  * lives inside the generator that reads it, so it is detached however the trace ends.
  */
 import type { TraceTarget } from './api-types.ts'
-import { delay, type Clock } from '../../base/clock.ts'
+import { delay } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
 import { BatchWriter } from '../../logs/batch-writer.ts'
 import type { Duplex } from '../../mesh/interfaces.ts'
 import type { StoreView } from '../../store/view.ts'
 import { KernelProbe, READ_EVENTS_MAX } from './kernel-probe.ts'
 import { TaskSelection, type TaskSource } from './task-selection.ts'
 import { encodeReport, type Report } from './trace-protocol.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 /** Each trace takes over 1 MiB of kernel memory. Further ones fail with RESOURCE_EXHAUSTED. */
 const TRACES_MAX = 8
@@ -19,10 +19,8 @@ const TRACES_MAX = 8
 /** With `READ_EVENTS_MAX`, this limits the CPU time and bandwidth that a busy task can cause. */
 const READ_INTERVAL_MS = 100
 
-export interface NodeTracerComponents extends TaskSource {
+export interface NodeTracerComponents extends ClockAndLog, TaskSource {
   readonly store: StoreView
-  readonly clock: Clock
-  readonly log: Logger
 }
 
 export interface TraceControl {

@@ -1,17 +1,15 @@
 /** Lets one copy at a time receive a volume, and deletes the data of copies that never resume. */
 import { existsSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
-import type { Clock, Timer } from '../../base/clock.ts'
-import type { Logger } from '../../base/log.ts'
+import type { Timer } from '../../base/clock.ts'
 import { Semaphore } from '../../base/semaphore.ts'
 import type { CopyState } from '../../volumes/copy-state.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 /** How long received data is kept after the last attempt, or after the daemon starts. */
 export const RESUMABLE_MS = 24 * 60 * 60_000
 
-interface Components {
-  readonly clock: Clock
-  readonly log: Logger
+interface Components extends ClockAndLog {
   readonly copies: CopyState
 }
 

@@ -3,15 +3,14 @@
  * rounds while the containers run, and then once more after the final pass.
  */
 import type { CopyProgress, CopyRequest, CopyResult, VolumeCopier } from './interfaces.ts'
-import type { Clock, Timer } from '../../base/clock.ts'
+import type { Timer } from '../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
-import type { Logger } from '../../base/log.ts'
-import type { Random } from '../../base/random.ts'
 import type { RequestOptions } from '../../mesh/interfaces.ts'
 import { VOLUME_NAME } from '../../store/specs/local-volume.ts'
 import { type SessionRequest, decodeMessage, type Message, type Step } from './messages.ts'
 import { VOLUMES_MAX } from './methods.ts'
+import type { BaseComponents } from '../../base/components.ts'
 
 /** Another round follows one that moved more than this, so that the final pass has little to do. */
 const SMALL_ROUND_BYTES = 16 << 20
@@ -23,10 +22,7 @@ const CLOSE_TIMEOUT_MS = 3_000
 /** Allows for listing large volumes. */
 const INSPECT_TIMEOUT_MS = 60_000
 
-export interface CopierComponents {
-  readonly clock: Clock
-  readonly log: Logger
-  readonly random: Random
+export interface CopierComponents extends BaseComponents {
   /** Sends a message to the `NodeCopies` of any node, including this one. */
   readonly send: (nodeId: string, body: SessionRequest, options: RequestOptions) => Promise<unknown>
   readonly logIndex: () => number

@@ -10,12 +10,12 @@ import { createSocket, type RemoteInfo, type Socket } from 'node:dgram'
 import { once } from 'node:events'
 import { isIPv4 } from 'node:net'
 import { sendDatagram } from '../../base/datagram.ts'
-import type { Clock } from '../../base/clock.ts'
 import { errorText } from '../../base/errors.ts'
 import { isLinkLocal, externalAddresses } from '../../host/host-addresses.ts'
 import type { HostAddress, Interfaces } from '../../host/host-addresses.ts'
 import type { Logger } from '../../base/log.ts'
 import { DEFAULT_MESH_PORT, isWildcard } from '../addresses.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 /** UDP port on which all nodes listen, regardless of their mesh port. */
 const BEACON_PORT = DEFAULT_MESH_PORT
@@ -31,11 +31,6 @@ export type Sender = Pick<RemoteInfo, 'address' | 'port'>
 
 /** Handles a received datagram. */
 type OnDatagram = (bytes: Uint8Array, from: Sender) => void
-
-interface Components {
-  readonly clock: Clock
-  readonly log: Logger
-}
 
 /**
  * Returns the source addresses for a node that listens on `listenHost`. For each interface these
@@ -104,19 +99,19 @@ export class BeaconAnnouncer implements Disposable {
 
 /** Receives other nodes' broadcasts. Must be disposed. */
 export class BeaconListener implements Disposable {
-  readonly #components: Components
+  readonly #components: ClockAndLog
   readonly #onDatagram: OnDatagram
   readonly #sockets = new Map<'udp4' | 'udp6', Socket>()
   #windowStartMs = 0
   #received = 0
 
-  private constructor(components: Components, onDatagram: OnDatagram) {
+  private constructor(components: ClockAndLog, onDatagram: OnDatagram) {
     this.#components = components
     this.#onDatagram = onDatagram
   }
 
   /** Listens on IPv4 and IPv6. A family that cannot be bound is logged and skipped. */
-  static async open(components: Components, onDatagram: OnDatagram): Promise<BeaconListener> {
+  static async open(components: ClockAndLog, onDatagram: OnDatagram): Promise<BeaconListener> {
     const listener = new BeaconListener(components, onDatagram)
     await listener.#listen('udp4')
     await listener.#listen('udp6')

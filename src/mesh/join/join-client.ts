@@ -5,10 +5,7 @@
  * is always stopped.
  */
 import type { Connection } from '@libp2p/interface'
-import type { Clock } from '../../base/clock.ts'
 import { errorText, isSwarmError, SwarmError } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
-import type { Random } from '../../base/random.ts'
 import { verifyCertificate } from '../../identity/certificate.ts'
 import { rootDigest } from '../../identity/cluster-root.ts'
 import {
@@ -33,6 +30,7 @@ import {
 } from './join-message.ts'
 import { expectType, JOIN_ADMIT_TIMEOUT_MS, JOIN_PROOF_TIMEOUT_MS } from './join-server.ts'
 import { fromWireError } from '../streams/wire-errors.ts'
+import type { BaseComponents } from '../../base/components.ts'
 
 interface JoinOptions {
   /** The node's Ed25519 seed, 32 bytes. The node keeps this key as a member. */
@@ -51,10 +49,7 @@ interface JoinOptions {
   readonly signal?: AbortSignal
 }
 
-interface JoinComponents {
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
+interface JoinComponents extends BaseComponents {
   /** Starts the transport. Defaults to libp2p, which simulations replace. */
   readonly startHost?: typeof startHost
 }

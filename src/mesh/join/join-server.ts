@@ -36,6 +36,7 @@ import {
 } from './join-message.ts'
 import type { MuxedStream } from '../transport/muxed-stream.ts'
 import { toWireError } from '../streams/wire-errors.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 /** Timeout for each of the two messages with which a non-member proves that it knows a secret. */
 export const JOIN_PROOF_TIMEOUT_MS = 5_000
@@ -79,9 +80,7 @@ export interface JoinAuthority {
   admit(node: JoiningNode): Promise<unknown>
 }
 
-interface JoinServerComponents {
-  readonly clock: Clock
-  readonly log: Logger
+interface JoinServerComponents extends ClockAndLog {
   readonly authority: JoinAuthority
 }
 

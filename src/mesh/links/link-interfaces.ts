@@ -1,14 +1,12 @@
 /** The interfaces between the mesh and its links (`link.ts`). */
 import type { Connection } from '@libp2p/interface'
 import type { Deadline } from '../../base/deadline.ts'
-import type { Logger } from '../../base/log.ts'
-import type { Clock } from '../../base/clock.ts'
-import type { Random } from '../../base/random.ts'
 import type { Semaphore } from '../../base/semaphore.ts'
 import type { Hello } from '../streams/control-message.ts'
 import type { RequestHandlers } from '../streams/control-lane.ts'
 import type { Member } from '../interfaces.ts'
 import type { LossReason } from './session.ts'
+import type { BaseComponents } from '../../base/components.ts'
 
 /** A link's intervals and timeouts. */
 export interface LinkTimers {
@@ -58,10 +56,7 @@ export const DEFAULT_LINK_TIMERS: LinkTimers = {
 }
 
 /** Dependencies of a link. */
-export interface LinkComponents {
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
+export interface LinkComponents extends BaseComponents {
   readonly handlers: RequestHandlers
   readonly slots: Semaphore
   /** Connects to `address` and verifies that the remote peer is `peerId`. */

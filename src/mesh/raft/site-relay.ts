@@ -14,10 +14,8 @@
  */
 import { encode } from 'msgpackr'
 import * as z from 'zod'
-import type { Clock } from '../../base/clock.ts'
 import { deadline } from '../../base/deadline.ts'
 import { isSwarmError, SwarmError } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 import type { AppendRequest, Message } from '../../raft/core/message.ts'
 import { decodeMessages, encodeMessages } from '../../raft/runtime/wire/codec.ts'
@@ -26,6 +24,7 @@ import { AppendCache, hashAppend } from './append-cache.ts'
 import { decodeMessagePack } from '../streams/control-message.ts'
 import { CONTROL_MESSAGE_BYTES_MAX, type Mesh } from '../interfaces.ts'
 import { bytes as bytesSchema, meshMethod } from '../../base/mesh-method.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 /** First byte of a site relay frame. Neither plain nor compressed Raft frames start with it. */
 export const RELAY_FIRST_BYTE = 0xfe
@@ -57,10 +56,8 @@ const EXCLUSION_MS = 5 * 60_000
  */
 const QUEUED_APPENDS_MAX = 512
 
-interface SiteRelayComponents {
+interface SiteRelayComponents extends ClockAndLog {
   readonly mesh: Pick<Mesh, 'handle' | 'request' | 'peers'>
-  readonly clock: Clock
-  readonly log: Logger
   /** Returns the member's relayed site, or undefined if it receives everything directly. */
   readonly siteOf: (nodeId: string) => string | undefined
   /**

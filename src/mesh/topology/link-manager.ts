@@ -3,10 +3,8 @@
  * shares the dial slots between them, and connects them to the tunnels and the announcements.
  */
 import * as z from 'zod'
-import type { Clock, Timer } from '../../base/clock.ts'
+import type { Timer } from '../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
-import type { Random } from '../../base/random.ts'
 import { Semaphore } from '../../base/semaphore.ts'
 import { meteredHeartbeatMs } from '../links/heartbeat-intervals.ts'
 import type { LinkComponents, LinkEvents, LinkSelf, LinkTimers } from '../links/link-interfaces.ts'
@@ -21,6 +19,7 @@ import { Tunnels, type TunnelTransport } from '../tunnel/tunnels.ts'
 import { RELEASE_METHOD, unreachableError, type Peer } from './peer.ts'
 import { FULL_MESH_MEMBERS_MAX, Topology } from './topology.ts'
 import { ignored, meshMethod } from '../../base/mesh-method.ts'
+import type { BaseComponents } from '../../base/components.ts'
 
 /** Method that tells a hub that the caller has lost its link to the member named in the body. */
 const SUSPECT_METHOD = meshMethod({
@@ -60,10 +59,7 @@ const BUSY_ALLOWANCE_MS = 15_000
  */
 const CLOSED_MANAGER_WAIT_MS = 10_000
 
-interface Components extends Pick<Mesh, 'handle' | 'handleStream'> {
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
+interface Components extends BaseComponents, Pick<Mesh, 'handle' | 'handleStream'> {
   readonly host: Host
   readonly handlers: RequestHandlers
   readonly raft: RaftReceiver

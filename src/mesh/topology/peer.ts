@@ -10,14 +10,14 @@
  *   wait, and then get a new link.
  */
 import * as z from 'zod'
-import type { Clock, Timer } from '../../base/clock.ts'
+import type { Timer } from '../../base/clock.ts'
 import { rejectOnAbort } from '../../base/deadline.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
 import type { Link } from '../links/link.ts'
 import type { LossReason, Session } from '../links/session.ts'
 import { REQUEST_TIMEOUT_MS, type Member, type PeerState } from '../interfaces.ts'
 import { ignored, meshMethod } from '../../base/mesh-method.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 /** Method that asks whether the callee also has no use for the link. The caller then closes it. */
 export const RELEASE_METHOD = meshMethod({
@@ -30,9 +30,7 @@ export const RELEASE_METHOD = meshMethod({
 /** A member counts as unreachable if a new link to it has not come up within this time. */
 const CONNECT_TIMEOUT_MS = REQUEST_TIMEOUT_MS
 
-export interface PeerComponents {
-  readonly clock: Clock
-  readonly log: Logger
+export interface PeerComponents extends ClockAndLog {
   /** Returns the heartbeat interval that a link to the member has if it is metered, or else 0. */
   meteredMs(member: Member): number
   /** Creates a link that reports to `peer`. */

@@ -13,10 +13,10 @@
  */
 import { crc32 } from 'node:zlib'
 import * as z from 'zod'
-import type { Clock, Timer } from '../../base/clock.ts'
+import type { Timer } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
 import { ignored, meshMethod, type RequestOf } from '../../base/mesh-method.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 /** A member with a session. */
 export interface Neighbour {
@@ -75,9 +75,7 @@ type LinksRequest = RequestOf<typeof LINKS_METHOD>
  */
 type SendAnnouncement = (nodeId: string, body: LinksRequest) => Promise<unknown>
 
-interface LinkStatesComponents {
-  readonly clock: Clock
-  readonly log: Logger
+interface LinkStatesComponents extends ClockAndLog {
   /** Returns the links to announce, whose members also receive the announcements. */
   neighbours(): readonly Neighbour[]
   /** Returns the IDs of all members except this node. It is read again by `membersChanged`. */

@@ -5,10 +5,9 @@
  * a while, so that the next path gets tried.
  */
 import { BoundedMap } from '../../base/bounded-map.ts'
-import type { Clock } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
 import type { LinkStates, Neighbour } from './link-states.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 /** Maximum number of neighbours to query for relays, nearest first. */
 const QUERIED_NEIGHBOURS_MAX = 16
@@ -21,9 +20,7 @@ export const AVOID_MS = 5_000
 /** Maximum number of failed paths remembered. The oldest is evicted first. */
 const AVOIDED_MAX = 1_024
 
-interface RouteFinderComponents {
-  readonly clock: Clock
-  readonly log: Logger
+interface RouteFinderComponents extends ClockAndLog {
   readonly links: Pick<LinkStates, 'claims'>
   neighbours(): readonly Neighbour[]
   /** Returns all members except this node. */

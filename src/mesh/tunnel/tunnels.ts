@@ -13,9 +13,7 @@
  */
 import type { Connection, MultiaddrConnection } from '@libp2p/interface'
 import * as z from 'zod'
-import type { Clock } from '../../base/clock.ts'
 import { SwarmError, errorText } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
 import { deadline } from '../../base/deadline.ts'
 import { UPGRADE_TIMEOUT_MS } from '../transport/host.ts'
 import type { Duplex, Mesh } from '../interfaces.ts'
@@ -25,6 +23,7 @@ import { Relay } from './relay.ts'
 import { QUERY_TIMEOUT_MS, RELAYS_PER_RESPONSE_MAX, RouteFinder } from './route-finder.ts'
 import { TunnelWire } from './tunnel-wire.ts'
 import { meshMethod } from '../../base/mesh-method.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 /** Method that asks which neighbours have a link to a given member. */
 const RELAYS_METHOD = meshMethod({
@@ -59,9 +58,7 @@ interface WireHost {
   upgradeInbound(wire: MultiaddrConnection, signal: AbortSignal): Promise<void>
 }
 
-interface TunnelsComponents {
-  readonly clock: Clock
-  readonly log: Logger
+interface TunnelsComponents extends ClockAndLog {
   readonly transport: TunnelTransport
   readonly host: WireHost
   /** Called when a neighbour's links have changed, which may make more members reachable. */

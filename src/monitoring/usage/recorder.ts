@@ -1,16 +1,14 @@
 /** Samples this node's resource usage once a minute for its history. */
 import type { NodeReading } from './interfaces.ts'
-import type { Clock, Timer } from '../../base/clock.ts'
-import type { Logger } from '../../base/log.ts'
+import type { Timer } from '../../base/clock.ts'
 import { SAMPLE_INTERVAL_MS, UsageHistory } from './history.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 /** The first sample waits so that it does not slow down the daemon's start. */
 const FIRST_SAMPLE_MS = 5_000
 
-interface Components {
+interface Components extends ClockAndLog {
   readonly local: { read(): Promise<NodeReading> }
-  readonly clock: Clock
-  readonly log: Logger
 }
 
 export class UsageRecorder implements AsyncDisposable {

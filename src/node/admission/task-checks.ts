@@ -2,8 +2,7 @@
 import type { TaskWait } from '../../agent/task-hooks.ts'
 import { backoffMs } from '../../base/backoff.ts'
 import { BoundedMap } from '../../base/bounded-map.ts'
-import { delay, type Clock } from '../../base/clock.ts'
-import type { Logger } from '../../base/log.ts'
+import { delay } from '../../base/clock.ts'
 import type { RegistryCredentials } from '../../image/interfaces.ts'
 import { admissionRules, type Admission } from '../../policy/admission/admitted-file.ts'
 import { enforcedPaths, escapedMounts } from '../../policy/admission/node-mounts.ts'
@@ -26,6 +25,7 @@ import type { AdmissionRules } from '../../store/tables/policy.ts'
 import { isOnHostNetwork, type Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { NS_PER_MS } from '../../base/numbers.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 /** Beyond this many refused services, the oldest one gets another refusal without a delay. */
 const REFUSED_SERVICES_MAX = 1_000
@@ -34,12 +34,10 @@ const SEARCH_BACKOFF = { minMs: 2_000, maxMs: 30_000 }
 /** After this time, a task that waits for a signature is rejected, so that it can move. */
 const SEARCH_LIMIT_MS = 5 * 60_000
 
-export interface TaskCheckComponents extends NodeSources {
+export interface TaskCheckComponents extends ClockAndLog, NodeSources {
   readonly store: StoreView
   readonly runtimes: { readonly remapping: Pick<Runtimes['remapping'], 'isDefault'> }
   readonly refusals: Refusals
-  readonly clock: Clock
-  readonly log: Logger
   readonly credentialsOf: (task: Task) => RegistryCredentials | undefined
 }
 

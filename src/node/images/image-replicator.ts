@@ -6,9 +6,7 @@
  *      └─ no space ──► full ──► retried once the disk has more free space
  */
 import { backoffMs } from '../../base/backoff.ts'
-import type { Clock } from '../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
 import { Lazy } from '../../base/lazy.ts'
 import type { Images, LookupOptions } from '../../image/interfaces.ts'
 import { features } from '../../store/features.ts'
@@ -18,6 +16,7 @@ import type { ImageCopy } from '../../store/tables/image-copies.ts'
 import { POLICY_ID } from '../../store/tables/policy.ts'
 import type { Proposer } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 /** Bounds of the exponential backoff after a failed fetch. */
 const RETRY_MIN_MS = 5_000
@@ -40,14 +39,12 @@ const SPACE_FREED_BYTES_MIN = 16 * 1024 ** 2
 
 const NO_LONGER_NEEDED = new SwarmError('ABORTED', 'image: this node no longer needs a copy')
 
-interface Components {
+interface Components extends ClockAndLog {
   readonly store: StoreView
   readonly proposer: Proposer
   readonly images: Pick<Images, 'ensure' | 'find' | 'signatures'>
   /** Returns the free space on the disk that holds the images. */
   readonly freeBytes: () => Promise<number>
-  readonly clock: Clock
-  readonly log: Logger
 }
 
 type Outcome = Pick<ImageCopy, 'state' | 'message'>

@@ -6,21 +6,18 @@
 import { hash } from 'node:crypto'
 import { backoffMs } from '../../base/backoff.ts'
 import { BoundedMap } from '../../base/bounded-map.ts'
-import type { Clock } from '../../base/clock.ts'
-import type { Logger } from '../../base/log.ts'
 import type { Images, LookupOptions } from '../../image/interfaces.ts'
 import type { CosignKey } from '../../store/tables/policy.ts'
 import { verifyCosignImage } from '../../trust/cosign/verify-image.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 /** Many images will never have a cosign signature, so searches for one become rare. */
 const BACKOFF = { minMs: 60_000, maxMs: 60 * 60_000 }
 /** The number of unsigned images to remember. Forgetting one only causes an extra search. */
 const UNSIGNED_MAX = 1_024
 
-interface Components {
+interface Components extends ClockAndLog {
   readonly images: Pick<Images, 'find' | 'signatures'>
-  readonly clock: Clock
-  readonly log: Logger
 }
 
 interface FailedSearches {

@@ -9,11 +9,9 @@
  * Invariant: each container has at most one change in progress.
  */
 import { isDeepStrictEqual } from 'node:util'
-import type { Clock } from '../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { formatIpv4, ipv4Number } from '../../base/ipv4.ts'
 import { isSwarmEndpoint, type JoiningContainer } from '../../network/local/local-network.ts'
-import type { Logger } from '../../base/log.ts'
 import { NodeUsage } from '../../control/scheduler/node-usage.ts'
 import type { ConnectedContainer } from '../../network/local/network-files.ts'
 import type { Loops, LoopHandle } from '../../store/loops/loop.ts'
@@ -21,17 +19,16 @@ import { proposeContended } from '../../store/transactions/contended-proposal.ts
 import { attachmentId, type ContainerEndpoint } from '../../store/tables/attachments.ts'
 import type { Action, Proposer } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 /** How long `docker stop` waits for the report, so that a following `network rm` succeeds. */
 const REPORT_WAIT_MS = 2_000
 
-export interface ReporterComponents {
+export interface ReporterComponents extends ClockAndLog {
   readonly nodeId: string
   readonly loops: Loops
   readonly store: StoreView
   readonly proposer: Proposer
-  readonly clock: Clock
-  readonly log: Logger
   /** The containers that are currently connected to networks, by ID. */
   readonly placed: ReadonlyMap<string, ConnectedContainer>
   /** IDs of the containers that keep their address because they are running or will restart. */

@@ -10,10 +10,8 @@
 import type { SwarmSettings } from '../../runtime/choose-executor.ts'
 import { BridgeTaskNetworks } from '../../runtime/bridge-task-networks.ts'
 import type { TaskNetworks } from '../../runtime/executor.ts'
-import type { Clock } from '../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import { gatewayOf } from '../../base/ipv4.ts'
-import type { Logger } from '../../base/log.ts'
 import { PacketCarrier, type CarrierComponents } from '../../network/carrier/packet-carrier.ts'
 import { resetDirectFlows } from '../../network/dns/port-redirect.ts'
 import { raiseHalfClosedTimeout } from '../../network/half-close.ts'
@@ -30,8 +28,7 @@ import { DataPlane } from '../../network/plane/plane.ts'
 import { forwardIpv6 } from '../../network/plane/settings.ts'
 import type { AddressFamily, LoadBalancer, Scheduler } from '../../network/interfaces.ts'
 import { IPVS_TIMEOUTS_NAME, nativeSettings, procSettings } from '../../network/setting-access.ts'
-import { openEchoSocket } from '../../network/paths/echo-socket.ts'
-import type { EchoSocket, EchoReply } from '../../network/paths/echo-socket.ts'
+import { openEchoSocket, type EchoSocket, type EchoReply } from '../../network/paths/echo-socket.ts'
 import { FirewallWatch } from '../../network/host-firewall/firewall-watch.ts'
 import { removeBalancerTables } from '../../network/nftables/kernel-table.ts'
 import { KernelRepairs, type RepairWatch } from '../../network/repair/kernel-repairs.ts'
@@ -39,10 +36,9 @@ import type { LimitationReporter } from '../../store/tables/node-limitations.ts'
 import { watchSimpleBridge } from './simple-bridge-watch.ts'
 import { hostRecordFile } from '../../network/host-record.ts'
 import { PlaneTaskNetworks } from './plane-task-networks.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
-interface KernelComponents {
-  readonly clock: Clock
-  readonly log: Logger
+interface KernelComponents extends ClockAndLog {
   readonly limitations?: LimitationReporter
   /** The current swarm settings. The node ID is empty outside a swarm. */
   readonly swarm: SwarmSettings

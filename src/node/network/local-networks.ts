@@ -1,7 +1,4 @@
 /** Wires the node-local networks to the host and the swarm. */
-import type { Clock } from '../../base/clock.ts'
-import type { Logger } from '../../base/log.ts'
-import type { Random } from '../../base/random.ts'
 import { NodeLocalNetworks } from '../../network/local/local-networks.ts'
 import type { LocalNetworksComponents } from '../../network/local/local-networks.ts'
 import type { LocalNetworksOptions } from '../../network/local/drivers.ts'
@@ -16,11 +13,10 @@ import type { HostKernel } from './host-kernel.ts'
 import { ignoreProcErrors, findSocketOwner } from '../../host/socket-process.ts'
 import type { LatestMembership } from '../latest-membership.ts'
 import { readFile } from 'node:fs/promises'
+import type { BaseComponents } from '../../base/components.ts'
 
-interface LocalNetworksDependencies extends Pick<LocalNetworksComponents, 'overlays'> {
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
+interface LocalNetworksDependencies
+  extends BaseComponents, Pick<LocalNetworksComponents, 'overlays'> {
   readonly native: NativeLoad
   readonly kernel: HostKernel
   readonly membership: LatestMembership

@@ -8,10 +8,7 @@
  * leaves the swarm.
  */
 import type { Agent } from '../../agent/agent.ts'
-import type { Clock } from '../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
-import type { Random } from '../../base/random.ts'
 import type { BalancerReport } from '../../network/balancer-report.ts'
 import type { CarrierComponents, PacketCarrier } from '../../network/carrier/packet-carrier.ts'
 import { DnsService } from '../../network/dns/dns-service.ts'
@@ -42,12 +39,10 @@ import type { FirewallNeeds } from '../../network/host-firewall/firewall-watch.t
 import { memberFirewallNeeds } from './firewall-needs.ts'
 import { NetworkPolicy } from './network-policy.ts'
 import type { TaskDataPlane } from './plane-task-networks.ts'
+import type { BaseComponents } from '../../base/components.ts'
 
-export interface MembershipNetworkComponents {
+export interface MembershipNetworkComponents extends BaseComponents {
   readonly store: StoreView
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
   readonly kernel: HostKernel
   /** This node's local view of its tasks. */
   readonly ownTasks: Pick<Agent, 'tasks' | 'onChange'>

@@ -1,11 +1,10 @@
 /** The error policy of all loops: which failures are logged, reported in `status`, or fatal. */
 import { AssertionError } from '../../base/assert.ts'
-import type { Clock } from '../../base/clock.ts'
 import { errorText, isSwarmError, systemErrorCode } from '../../base/errors.ts'
-import type { Logger } from '../../base/log.ts'
 import { truncate } from '../../base/wording.ts'
 import type { FailingLoop } from '../tables/nodes.ts'
 import type { Loop } from './loop.ts'
+import type { ClockAndLog } from '../../base/components.ts'
 
 /** A loop is reported once it has failed for this long without a successful pass. */
 export const LASTING_FAILURE_MS = 30_000
@@ -13,10 +12,8 @@ export const LASTING_FAILURE_MS = 30_000
 /** All loops may fail at once, and a node's description has a size limit. */
 const ERROR_LENGTH_MAX = 400
 
-export interface FailureComponents {
+export interface FailureComponents extends ClockAndLog {
   readonly raft: { readonly leader: string | undefined }
-  readonly clock: Clock
-  readonly log: Logger
   readonly onFailingChange: () => void
 }
 

@@ -1,11 +1,10 @@
 /** The volume loop's dependencies. `features/volume-copies/interfaces.ts` documents the copies. */
-import type { Clock } from '../../../base/clock.ts'
-import type { Logger } from '../../../base/log.ts'
 import type { Proposer } from '../../../store/transactions/transaction.ts'
 import type { StoreView } from '../../../store/view.ts'
 import type { NodeChecks } from '../../node-checks.ts'
 import type { Plan } from '../../plan.ts'
 import type { Route } from '../copy-records.ts'
+import type { ClockAndLog } from '../../../base/components.ts'
 
 export interface TransferRequest extends Route {
   readonly existing: 'refuse' | 'keep'
@@ -29,11 +28,9 @@ export interface VolumeTransfers {
   ): Promise<readonly ('copy' | 'other' | 'missing')[]>
 }
 
-export interface TransferComponents {
+export interface TransferComponents extends ClockAndLog {
   readonly store: StoreView
   readonly proposer: Proposer
-  readonly clock: Clock
-  readonly log: Logger
   readonly transfers: VolumeTransfers
   /** Returns a plan on the leader's indexes, or undefined while its planner is not running. */
   readonly emptyPlan: () => Plan | undefined

@@ -7,9 +7,8 @@
 import { hashCredential, newCredential, type Role } from '../credentials.ts'
 import type { Clock } from '../../../base/clock.ts'
 import { SwarmError } from '../../../base/errors.ts'
-import type { Logger } from '../../../base/log.ts'
-import type { Random } from '../../../base/random.ts'
 import type { ApiClient } from '../../../client/connection.ts'
+import type { BaseComponents } from '../../../base/components.ts'
 
 /** A further sign-in ends the same user's least recently used session. */
 export const USER_SESSIONS_MAX = 32
@@ -81,10 +80,7 @@ export class Session {
   }
 }
 
-export interface SessionComponents {
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
+export interface SessionComponents extends BaseComponents {
   /** Checks a one-time key or a token. @throws UNAUTHENTICATED */
   readonly authenticate: (key: string) => Identity
   readonly areKeysReusable: boolean

@@ -1,13 +1,11 @@
 /** The dependencies of a rollout. */
-import type { Clock } from '../../../base/clock.ts'
-import type { Logger } from '../../../base/log.ts'
-import type { Random } from '../../../base/random.ts'
 import type { SwarmRaft } from '../../../cluster/swarm-raft.ts'
 import type { MemberFormats } from '../../../cluster/upgrade/member-formats.ts'
 import type { Mesh } from '../../../mesh/interfaces.ts'
 import type { Proposer } from '../../../store/transactions/transaction.ts'
 import type { StoreView } from '../../../store/view.ts'
 import type { NodeReleases } from '../node-releases.ts'
+import type { BaseComponents } from '../../../base/components.ts'
 
 export interface RolloutMember {
   readonly nodeId: string
@@ -18,10 +16,7 @@ export interface RolloutMember {
   readonly formats: Pick<MemberFormats, 'isBehind' | 'lacking'>
 }
 
-export interface RolloutComponents {
+export interface RolloutComponents extends BaseComponents {
   readonly member: RolloutMember
   readonly releases: Pick<NodeReleases, 'status' | 'prepare' | 'switchTo' | 'has'>
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
 }

@@ -9,17 +9,15 @@
 import { X509Certificate, generateKeyPairSync } from 'node:crypto'
 import { EventEmitter, once } from 'node:events'
 import { isDeepStrictEqual } from 'node:util'
-import type { Clock, Timer } from '../../../base/clock.ts'
+import type { Timer } from '../../../base/clock.ts'
 import { deadline } from '../../../base/deadline.ts'
 import { SwarmError, errorText } from '../../../base/errors.ts'
-import type { Logger } from '../../../base/log.ts'
-import type { Random } from '../../../base/random.ts'
 import { RetryLoop } from '../../../base/retry-loop.ts'
 import { spiffeId as formatId } from '../../../store/specs/spiffe-id.ts'
-import { isIssuedBy } from '../trust-bundle.ts'
+import { isIssuedBy, type TrustBundle } from '../trust-bundle.ts'
 import type { CredentialFiles, Svid } from './credential-files.ts'
-import type { TrustBundle } from '../trust-bundle.ts'
 import type { X509Response } from '../methods.ts'
+import type { BaseComponents } from '../../../base/components.ts'
 
 const BACKOFF = { backoffMinMs: 500, backoffMaxMs: 60_000 }
 
@@ -29,10 +27,7 @@ export const WALL_CHECK_MS = 10 * 60_000
 /** How long a task waits for the renewal of an invalid certificate before it starts anyway. */
 const RENEWAL_WAIT_MS = 2_000
 
-export interface CredentialComponents {
-  readonly clock: Clock
-  readonly random: Random
-  readonly log: Logger
+export interface CredentialComponents extends BaseComponents {
   readonly files: Pick<CredentialFiles, 'read' | 'write'>
   /** Returns the replica's bundle and index. */
   readonly readBundle: () => { readonly bundle: TrustBundle | undefined; readonly index: number }

@@ -5,12 +5,11 @@
 import { once } from 'node:events'
 import { createServer, type IncomingHttpHeaders, type ServerHttp2Stream } from 'node:http2'
 import { Server, type Socket } from 'node:net'
-import type { Clock } from '../../../base/clock.ts'
 import { deadline, rejectOnAbort } from '../../../base/deadline.ts'
 import { SwarmError, errorText, isSwarmError, type ErrorCode } from '../../../base/errors.ts'
-import type { Logger } from '../../../base/log.ts'
 import { firstMessage, frameMessage, isCompressed } from '../../../formats/grpc-frames.ts'
 import { COSTS, InputBudget } from './input-budget.ts'
+import type { ClockAndLog } from '../../../base/components.ts'
 
 /** Further connections are closed immediately. Each process of a task may have its own. */
 export const CONNECTIONS_MAX = 64
@@ -52,9 +51,7 @@ export interface Call {
  */
 export type CallHandler = (call: Call) => AsyncIterable<Uint8Array>
 
-interface Components {
-  readonly clock: Clock
-  readonly log: Logger
+interface Components extends ClockAndLog {
   readonly handle: CallHandler
 }
 
