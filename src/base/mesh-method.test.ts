@@ -17,7 +17,7 @@ test('the caller is checked before the body, and both before the handler', async
   await t.throwsAsync(call({}, 'manager'), { code: 'INVALID_ARGUMENT', message: /at level/ })
 })
 
-test('a handler starts at once, and accepts missing, null and unknown fields', async (t) => {
+test('a handler starts synchronously, and accepts missing, null and unknown fields', async (t) => {
   const seen: unknown[] = []
   const call = guarded(
     METHOD,

@@ -51,6 +51,26 @@ export type MethodHandler<Request, Response> = (
   from: string,
 ) => Sent<Response> | Promise<Sent<Response>>
 
+export interface MeshRequests<Options extends unknown[]> {
+  /**
+   * Sends a request to one member, opening a link first if necessary. An error thrown by the remote
+   * handler arrives as the same SwarmError.
+   * @throws UNAVAILABLE (unreachable), TIMED_OUT, ABORTED, PERMISSION_DENIED, INVALID_ARGUMENT (a
+   * malformed request or response), or the remote handler's code
+   */
+  request<Request, Response>(
+    nodeId: string,
+    method: MeshMethod<Request, Response>,
+    request: NoInfer<Sent<Request>>,
+    ...options: Options
+  ): Promise<Response>
+  /** Registers the only handler for `method`. It gets only valid requests from allowed callers. */
+  handle<Request, Response>(
+    method: MeshMethod<Request, Response>,
+    handler: NoInfer<MethodHandler<Request, Response>>,
+  ): void
+}
+
 /** Decides whether a member is one of the given callers. */
 export type ManagerCheck = (
   nodeId: string,

@@ -9,7 +9,7 @@ import type { ConfigDocument } from './oci/oci-document.ts'
 import type { ShortNameLookup } from './policy-interfaces.ts'
 import type { ReadyImage } from './ready-image.ts'
 import type { FoundSignatures, SignatureQuery } from './signature-interfaces.ts'
-import type { MeshMethod, MeshStream, Sent, MethodHandler } from '../base/mesh-method.ts'
+import type { MeshRequests, MeshStream, Sent } from '../base/mesh-method.ts'
 
 export type { ImagePullPolicy, ShortNameLookup } from './policy-interfaces.ts'
 export type { FoundSignatures, SignatureQuery } from './signature-interfaces.ts'
@@ -362,7 +362,7 @@ export interface ImageCost {
  * The interface through which `image/` reaches other nodes. `daemon/` implements it on top of the
  * mesh.
  */
-export interface ImagePeers {
+export interface ImagePeers extends MeshRequests<[options: { readonly signal: AbortSignal }]> {
   /** Returns the IDs of the nodes that are currently reachable. */
   peers(): readonly string[]
   /** Returns the number of unreachable nodes. Without this method, there are none. */
@@ -374,13 +374,6 @@ export interface ImagePeers {
   hubOf?(nodeId: string): string | undefined
   /** Describes the link to a node. Without this method, all links are treated as equal. */
   linkOf?(nodeId: string): ImageLink
-  /** Sends a small request to one peer. */
-  request<Request, Response>(
-    nodeId: string,
-    method: MeshMethod<Request, Response>,
-    request: NoInfer<Sent<Request>>,
-    options: { readonly signal: AbortSignal },
-  ): Promise<Response>
   /** Streams bytes from one peer, with credit-based flow control. */
   download<Header extends DownloadHeader>(
     nodeId: string,
@@ -388,11 +381,6 @@ export interface ImagePeers {
     header: NoInfer<Sent<Header>>,
     options: { readonly signal: AbortSignal },
   ): AsyncIterable<Uint8Array>
-  /** Registers the handler for other nodes' `request` calls. */
-  handle<Request, Response>(
-    method: MeshMethod<Request, Response>,
-    handler: NoInfer<MethodHandler<Request, Response>>,
-  ): void
   /** Registers the handler for other nodes' `download` calls. */
   handleDownload<Header extends DownloadHeader>(
     method: MeshStream<Header>,

@@ -3,7 +3,7 @@
  * members, and each member's reachability. Callers address nodes by ID, and the mesh chooses the
  * connection. Raft has a separate transport (`raft-transport.ts`).
  */
-import type { MeshMethod, MeshStream, Sent, MethodHandler } from '../base/mesh-method.ts'
+import type { MeshRequests, MeshStream, Sent } from '../base/mesh-method.ts'
 
 /** The mesh's view of a member, derived from the replicated node record. */
 export interface Member {
@@ -104,7 +104,7 @@ export interface Duplex {
 }
 
 /** The running mesh. Implemented by `mesh/mesh.ts`. */
-export interface Mesh {
+export interface Mesh extends MeshRequests<[options?: RequestOptions]> {
   readonly self: Member
   /** Replaces the set of members, which should include this node, and updates the links. */
   setMembers(members: readonly Member[]): void
@@ -117,23 +117,6 @@ export interface Mesh {
    * function that unsubscribes.
    */
   onPeer(listener: (peer: PeerState) => void): () => void
-  /**
-   * Sends a request to one member, opening a link first if necessary. An error thrown by the remote
-   * handler arrives as the same SwarmError.
-   * @throws UNAVAILABLE (unreachable), TIMED_OUT, ABORTED, PERMISSION_DENIED, INVALID_ARGUMENT (a
-   * malformed request or response), or the remote handler's code
-   */
-  request<Request, Response>(
-    nodeId: string,
-    method: MeshMethod<Request, Response>,
-    request: NoInfer<Sent<Request>>,
-    options?: RequestOptions,
-  ): Promise<Response>
-  /** Registers the only handler for `method`. It gets only valid requests from allowed callers. */
-  handle<Request, Response>(
-    method: MeshMethod<Request, Response>,
-    handler: NoInfer<MethodHandler<Request, Response>>,
-  ): void
   /**
    * Opens a byte stream to the member's `handleStream` handler for `method`. If the caller or the
    * header is refused, reading from the stream throws.

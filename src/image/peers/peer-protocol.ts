@@ -1,6 +1,6 @@
 /**
- * The peer protocol for images. Responses are untrusted, so the requester verifies digests. Requests
- * for content include the index of the requester's store replica (`fetch-guard.ts`).
+ * The peer protocol for images. Responses are untrusted, so the requester verifies digests.
+ * Requests for content include the index of the requester's store replica (`fetch-guard.ts`).
  */
 import * as z from 'zod'
 import { isDigest, type Digest } from '../oci/digest.ts'

@@ -33,7 +33,7 @@ function createFixture(members: readonly string[]): {
       members: () => members,
       send: (to, body) => {
         if (state.fails) return Promise.reject(new SwarmError('UNAVAILABLE', 'link: lost'))
-        sent.push({ to, body: body as SentAnnouncement['body'] })
+        sent.push({ to, body })
         return Promise.resolve(null)
       },
     },
