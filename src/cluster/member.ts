@@ -149,14 +149,8 @@ export class SwarmMember {
     this.leadership = new Leadership({ ...shared, reachability, loops }, nodeId)
     this.leases = new MeshLeases({ raft, mesh, leadership: this.leadership }, nodeId)
     const leaderFailures = failuresQuery({ ...shared, leadership: this.leadership }, nodeId)
-    this.#context = {
-      nodeId,
-      store: decrypted,
-      sealedStore: store,
-      proposer,
-      leaderFailures,
-      failingLoops: () => loops.failing(),
-    }
+    const failures = { leaderFailures, failingLoops: () => loops.failing() }
+    this.#context = { nodeId, store: decrypted, sealedStore: store, proposer, ...failures }
     const reachedAt = (node: Node) =>
       publishedAddresses(inferAddressOrigin(options.addresses, node), node.advertiseHost)
     const onRemoved = (manager: string): void => this.#onRemoved?.(manager)
