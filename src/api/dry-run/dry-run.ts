@@ -10,10 +10,11 @@ import { json, type JsonReply } from '../../http/reply.ts'
 import type { ApiRequest } from '../../http/request.ts'
 import { toHttpError } from '../../http/status.ts'
 import type { ApiComponents } from '../components.ts'
-import { deviceWarnings } from './device-warnings.ts'
 import { predictionJson, type PredictionJson } from './prediction-json.ts'
 import { ScratchSwarm } from './scratch-swarm.ts'
 import { StepRunner, loadStepRoutes, readSteps, type DryRunProblem } from './steps.ts'
+import { devicePaths, devicesText } from '../../store/tables/node-devices.ts'
+import type { StoreView } from '../../store/view.ts'
 
 /** A rejected step is not an HTTP error, so a 404 always means that the daemon lacks this route. */
 export type DryRunJson = PredictionJson | { readonly Problem: DryRunProblem }
@@ -59,4 +60,18 @@ export async function dryRun(
   if (failures === undefined) warnings.push(NO_FAILURE_COUNTS)
   if (!outcome.isComplete) warnings.push(INCOMPLETE)
   return json(predictionJson(swarm, outcome, warnings))
+}
+
+/** A dry run cannot know which nodes have a device that no service has asked for yet. */
+function deviceWarnings(stores: Record<'present' | 'predicted', StoreView>): string[] {
+  const unknown = [...requestedPaths(stores.predicted).difference(requestedPaths(stores.present))]
+  if (unknown.length === 0) return []
+  return [
+    'Nodes look for a device only once a service asks for it, so this prediction assumes that no ' +
+      `node has the ${devicesText(unknown)}.`,
+  ]
+}
+
+function requestedPaths(store: StoreView): Set<string> {
+  return new Set(store.list('services').flatMap(({ spec }) => devicePaths(spec.TaskTemplate)))
 }

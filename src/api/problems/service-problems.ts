@@ -2,7 +2,6 @@
 import { rebalancesAutomatically } from '../../store/specs/service-labels.ts'
 import type { ServiceFacts, TaskFacts } from './facts.ts'
 import { since, type Problem } from './problem.ts'
-import { awaitedTask, pauseReason } from './rollouts.ts'
 import { blockedSchedule, failedRun, isRunInProgress } from './schedule-problems.ts'
 import {
   crashLoop,
@@ -19,7 +18,16 @@ import {
   taskError,
   taskNotice,
   taskReason,
+  latestTask,
+  oldestTask,
 } from './task-history.ts'
+
+interface Shortfall {
+  readonly missingCount: number
+  /** The current tasks that are not running. */
+  readonly stopped: readonly TaskFacts[]
+  readonly historyOf: (task: TaskFacts) => readonly TaskFacts[]
+}
 
 export interface ServiceState {
   /** The service's tasks. Slots without any failure may be omitted. */
@@ -240,4 +248,40 @@ function adviceFor(service: ServiceFacts, current: TaskFacts, tasks: readonly Ta
     return `load an archive that contains ${image}: skein image load --input FILE`
   }
   return listTasks(service)
+}
+
+/** Returns the `AwaitedTask` field if a rollout explains all the missing replicas. */
+function awaitedTask(
+  service: ServiceFacts,
+  { missingCount, stopped, historyOf }: Shortfall,
+): Pick<Problem, 'AwaitedTask'> {
+  if (missingCount > Math.min(stopped.length, batchSize(service))) return {}
+  const isFailing = stopped.some((task) => {
+    return hasFailed(task) || hasFailed(previousTask(task, historyOf(task)) ?? task)
+  })
+  const oldest = oldestTask(stopped)
+  return isFailing || oldest === undefined ? {} : { AwaitedTask: oldest.ID }
+}
+
+/** Returns how many replicas the rollout may replace at a time, or 0 if there is none. */
+function batchSize({ Spec, UpdateStatus, SkeinRebalance }: ServiceFacts): number {
+  const isRollback = UpdateStatus?.State === 'rollback_started'
+  if (!isRollback && UpdateStatus?.State !== 'updating' && SkeinRebalance?.State !== 'running') {
+    return 0
+  }
+  const config = (isRollback ? Spec.RollbackConfig : Spec.UpdateConfig) ?? { Parallelism: 1 }
+  const { Parallelism: parallelism = 0 } = config
+  return parallelism === 0 ? Infinity : parallelism
+}
+
+/**
+ * Appends the error of the task that a paused rollout's message names. Restarts soon push that task
+ * out of the history, and the latest failure is then used instead.
+ */
+function pauseReason(message: string, tasks: readonly TaskFacts[]): string {
+  const failed = tasks.filter((task) => hasFailed(task) && taskError(task) !== '')
+  const culprit = failed.find(({ ID }) => message.endsWith(` task ${ID}`))
+  if (culprit !== undefined) return `${message}: ${taskError(culprit)}`
+  const last = latestTask(failed)
+  return last === undefined ? message : `${message}; last error: ${taskError(last)}`
 }

@@ -1,8 +1,13 @@
 /** The `/services*` routes, except for logs. */
+import { isDeepStrictEqual } from 'node:util'
 import { features } from '../../store/features.ts'
 import { versionOfSpec } from '../../store/specs/spec-version.ts'
 import { withRunOptions } from '../../store/specs/run-options.ts'
-import { formatForLabels } from '../../store/specs/service-labels.ts'
+import {
+  formatForLabels,
+  VOLUME_COPY_LABEL,
+  invalidLabels,
+} from '../../store/specs/service-labels.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -18,16 +23,21 @@ import { sctpWarnings } from '../../control/commands/sctp-ports.ts'
 import { taskWarnings } from '../../control/commands/task-warnings.ts'
 import { removeService, serviceCounts, updateService } from '../../control/commands/commands.ts'
 import { isAutoscaled } from '../../control/orchestrator/autoscaled-count.ts'
-import { replicasOf, serviceMode } from '../../control/orchestrator/service-mode.ts'
+import {
+  replicasOf,
+  serviceMode,
+  isJob,
+  iterationOf,
+  jobSize,
+} from '../../control/orchestrator/service-mode.ts'
 import { serviceAdmission } from '../admission/gates.ts'
 import { checkServiceBackups } from '../backups/backup-checks.ts'
 import { assertValidSpecStrings, createServiceActions } from '../actions.ts'
-import { toStoredForm, withSwapSettings } from './service-spec-json.ts'
+import { toStoredForm, withSwapSettings, specJson } from './service-spec-json.ts'
 import { serviceJson } from './service-json.ts'
 import { Filters } from '../../http/filters.ts'
 import { withImageLookup } from './image-lookup.ts'
 import { pinImage, type PinnedSpec } from './image-pin.ts'
-import { assertValidCron } from './cron-labels.ts'
 import { findService } from '../lookup.ts'
 import { requireManager, requireWriter } from '../access/manager.ts'
 import type { ApiComponents } from '../components.ts'
@@ -44,8 +54,15 @@ import {
 } from './registry-credentials.ts'
 import { rebalanceRoutes } from './rebalance-routes.ts'
 import { generateServiceName } from './service-name.ts'
-import { isUnchangedJob } from './unchanged-job.ts'
 import { assertValidWasmService } from './wasm-services.ts'
+import { SwarmError } from '../../base/errors.ts'
+import {
+  SCHEDULE_LABEL,
+  SCHEDULE_OFF,
+  cronExpression,
+  hasSchedule,
+} from '../../store/specs/job-schedule.ts'
+import { withNetworkIds } from '../../control/allocator/networks.ts'
 
 const SERVICE_FILTERS = ['id', 'name', 'label', 'mode', 'runtime'] as const
 
@@ -224,4 +241,62 @@ async function remove(components: ApiComponents, request: ApiRequest): Promise<R
   const actions = removeService(store, service.id)
   await propose(actions)
   return empty()
+}
+
+/**
+ * Checks what the table of labels cannot: the fields of a new cron expression.
+ * @throws INVALID_ARGUMENT
+ */
+async function assertValidCron(spec: ServiceSpec, current?: ServiceSpec): Promise<void> {
+  for (const label of [...(isJob(spec) ? [SCHEDULE_LABEL] : []), VOLUME_COPY_LABEL]) {
+    const expression = cronExpression(spec.Labels?.[label])
+    const isNew = expression !== cronExpression(current?.Labels?.[label])
+    if (expression === SCHEDULE_OFF || !isNew || invalidLabels(spec.Labels).has(label)) continue
+    const { parseCron } = await import('../../formats/cron.ts')
+    const parsed = parseCron({ expression, timezone: 'UTC' })
+    if (typeof parsed !== 'string') continue
+    const problem = `label ${label} "${expression}" is invalid: ${parsed}`
+    throw new SwarmError('INVALID_ARGUMENT', `service "${spec.Name}": ${problem}`)
+  }
+}
+
+/**
+ * Every update runs a job again, as in Docker. `stack deploy` asks the daemon to skip an update
+ * that changes nothing, because only the daemon knows what the job's image resolves to.
+ *
+ * Whether `service` is a job that already has this spec, and is complete or still running.
+ */
+function isUnchangedJob(store: StoreView, service: Service, next: ServiceSpec): boolean {
+  if (!isJob(service.spec) || hasSchedule(next.Labels) || hasFailures(store, service)) return false
+  const before = service.spec.TaskTemplate.ContainerSpec.Image
+  const image = next.TaskTemplate.ContainerSpec.Image
+  // A tag that cannot be resolved at the moment does not count as a new image.
+  if (before !== image && !before.startsWith(`${image}@`)) return false
+  return isDeepStrictEqual(definitionOf(withNetworkIds(store, next)), definitionOf(service.spec))
+}
+
+/** Returns the spec as clients see it, without the image and the platforms that derive from it. */
+function definitionOf(spec: ServiceSpec): unknown {
+  const { ContainerSpec, Placement: { Platforms: _platforms, ...Placement } = {} } =
+    spec.TaskTemplate
+  const template = {
+    ...spec.TaskTemplate,
+    Placement,
+    ContainerSpec: { ...ContainerSpec, Image: '' },
+  }
+  return JSON.parse(JSON.stringify(specJson({ ...spec, TaskTemplate: template })))
+}
+
+/** Whether a slot of the current run has failed and has not completed since. */
+function hasFailures(store: StoreView, service: Service): boolean {
+  const restored = service.jobStatus?.restored
+  if (restored !== undefined) return restored.completed < jobSize(service.spec).completions
+  const tasks = store
+    .find('tasks', 'serviceId', service.id)
+    .filter((task) => task.jobIteration === iterationOf(service))
+  const slots = Map.groupBy(tasks, ({ slot, nodeId }) => (slot === 0 ? nodeId : slot))
+  return [...slots.values()].some((slot) => {
+    const states = new Set(slot.map(({ status }) => status.state))
+    return !states.has('complete') && (states.has('failed') || states.has('rejected'))
+  })
 }

@@ -25,12 +25,14 @@ import { serviceAdmission } from '../admission/gates.ts'
 import { scheduleNotes } from '../backups/backup-checks.ts'
 import { findNode, findService } from '../lookup.ts'
 import { requireManager, requireWriter, type Writer } from '../access/manager.ts'
-import { restorePolicy, violationNotes } from './restore-policy.ts'
 import type { ApiComponents } from '../components.ts'
 import { empty, json, type EmptyReply } from '../../http/reply.ts'
 import { jsonBody, parameter, readBody, type ApiRequest } from '../../http/request.ts'
 import { skeinRoute, type Route, type ReplyTo } from '../../http/router.ts'
 import { decode } from '../../http/decode.ts'
+import { identifierFrom } from '../../base/identifiers.ts'
+import { POLICY_ID, type PolicySpec } from '../../store/tables/policy.ts'
+import { loadProblemChecks, runProblemChecks } from '../problems/feature-problems.ts'
 
 export interface RestoredObjectsJson {
   readonly Restored: readonly string[]
@@ -254,4 +256,41 @@ async function resume(components: ApiComponents, request: ApiRequest): Promise<E
     }
   }
   return empty()
+}
+
+/**
+ * Restores the policy of a backup. It comes before the services, so that none runs without it.
+ *
+ * A swarm that already has a policy keeps it.
+ * @throws FAILED_PRECONDITION if the swarm cannot enforce a policy yet, which ends the restore
+ */
+async function restorePolicy(
+  components: ApiComponents,
+  request: ApiRequest,
+  spec: PolicySpec,
+): Promise<'Restored' | 'Kept'> {
+  const requestId = identifierFrom('restored policy', request.requestId)
+  const { propose } = requireWriter(components, { ...request, requestId })
+  try {
+    await propose([{ type: 'create', table: 'policies', object: { id: POLICY_ID, spec } }])
+    return 'Restored'
+  } catch (error) {
+    if (isSwarmError(error, 'ALREADY_EXISTS')) return 'Kept'
+    if (!isSwarmError(error, 'FAILED_PRECONDITION')) throw error
+    const problem = 'nothing was restored, because the backup has a policy'
+    throw new SwarmError(error.code, `backup: ${problem}, and ${error.message}`, { cause: error })
+  }
+}
+
+/** A service that only kept running because it predates a rule is new to this swarm's nodes. */
+async function violationNotes(components: ApiComponents): Promise<string[]> {
+  const { store } = requireManager(components)
+  await loadProblemChecks(components)
+  return runProblemChecks(store, components.clock.wallMs())
+    .flatMap(({ problems }) => problems)
+    .filter(({ Kind, Intended }) => Kind === 'policy-violation' && Intended !== true)
+    .map(({ Subject, Reason }) => {
+      const effect = 'nodes refuse its new tasks until you update it or add an exception'
+      return `service ${Subject}: violates policy ${Reason}; ${effect}`
+    })
 }

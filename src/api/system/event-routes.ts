@@ -3,16 +3,28 @@
  * replays the matching events that the log has retained.
  */
 import { SwarmError } from '../../base/errors.ts'
-import type { LoggedEvent } from '../../base/event-log.ts'
+import type { LoggedEvent, NodeEvent } from '../../base/event-log.ts'
 import { redactEvent } from '../access/reader-view.ts'
 import { Filters } from '../../http/filters.ts'
 import type { Reply } from '../../http/reply.ts'
 import { timeParameter, type ApiRequest } from '../../http/request.ts'
 import { route, type Route } from '../../http/router.ts'
 import type { ApiComponents } from '../components.ts'
-import { EVENT_FILTERS, matchesEvent } from './event-filters.ts'
 import { eventJson } from './event-json.ts'
 import { streamEvents } from './event-stream.ts'
+
+/**
+ * Filters that match a prefix of an object's ID or name. As in Docker, they do not check the
+ * object's type: that requires a `type` filter.
+ */
+const OBJECT_FILTERS = 'container volume network service node secret config plugin daemon'.split(
+  ' ',
+)
+
+const EVENT_FILTERS = ['type', 'event', 'scope', 'label', 'image', ...OBJECT_FILTERS]
+
+/** Actions that are followed by details, as in `health_status: healthy`. */
+const ACTIONS_WITH_DETAILS = new Set(['health_status', 'exec_create', 'exec_start'])
 
 type Components = Pick<ApiComponents, 'events' | 'clock'>
 
@@ -52,4 +64,31 @@ function microsecondsParameter(
   if (seconds !== undefined) return Number(seconds) * 1e6 + round(Number(`0${fraction}e6`))
   const wallMs = timeParameter(request, name)
   return wallMs === undefined ? undefined : wallMs * 1000
+}
+
+/** The filters of `GET /events`, which select the same events as dockerd's. */
+function matchesEvent(event: NodeEvent, filters: Filters): boolean {
+  const { type, action, id, attributes, scope = 'local' } = event
+  const matchesAction = (value: string): boolean =>
+    value === action || (ACTIONS_WITH_DETAILS.has(value) && action.startsWith(`${value}:`))
+  return (
+    filters.some('type', (value) => value === type) &&
+    filters.some('event', matchesAction) &&
+    filters.some('scope', (value) => value === scope) &&
+    filters.some('image', (value) => imageReferences(event).includes(value)) &&
+    filters.labels('label', attributes) &&
+    OBJECT_FILTERS.every((key) => filters.prefix(key, id, attributes['name'] ?? ''))
+  )
+}
+
+/** Returns the references of an image or of a container's image, with and without their tags. */
+function imageReferences({ type, id, attributes }: NodeEvent): readonly string[] {
+  const references = type === 'image' ? [id, attributes['name']] : [attributes['image']]
+  return references.flatMap((reference) => {
+    if (reference === undefined) return []
+    const repository = reference
+      .replace(/(?::[^:/@]+)?(?:@.+)?$/, '')
+      .replace(/^docker\.io\/(?:library\/)?/, '')
+    return [reference, repository]
+  })
 }

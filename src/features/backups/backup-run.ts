@@ -2,11 +2,11 @@
  * Makes one backup: opens the repository, stages the data, uploads it and applies the retention.
  * The repository comes first, so that no task is paused for a backup that cannot be stored.
  */
-import { mkdir, realpath, rm, writeFile } from 'node:fs/promises'
-import { join } from 'node:path'
+import { realpath, mkdir, rm, writeFile } from 'node:fs/promises'
+import { basename, dirname, join } from 'node:path'
 import { admitDirectory, stateKey } from '../../api/backups/backup-checks.ts'
 import { STATE_NAME } from './api-types.ts'
-import { SwarmError, errorText, preconditionError } from '../../base/errors.ts'
+import { SwarmError, errorText, preconditionError, hasErrno } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
@@ -14,7 +14,7 @@ import { decryptSecretContent } from '../../cluster/keys/task-secrets.ts'
 import { saveDefinitions } from '../../control/commands/backup.ts'
 import { parseCron } from '../../formats/cron.ts'
 import { parseResticSettings, type ResticSettings } from '../../formats/restic-settings.ts'
-import { isAtOrBelow, readMountTable } from '../../host/mount-table.ts'
+import { isAtOrBelow, readMountTable, findMount, type MountEntry } from '../../host/mount-table.ts'
 import { encryptBackup } from '../../identity/backup-encryption.ts'
 import { backupLabelsOf, findBackupSecret } from '../../store/backup-secrets.ts'
 import { BACKUP_KEY_LABEL, BACKUP_LABEL, snapshotsToKeep } from '../../store/specs/backup-labels.ts'
@@ -23,11 +23,13 @@ import type { Secret } from '../../store/tables/secrets.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { RunResult } from './backup-schedule.ts'
 import { findLiveVolume } from './live-volume.ts'
-import { resolveDirectory, storageAt } from './repository-directory.ts'
 import { Repository } from './repository.ts'
 import { STATE_FILE, expiredSnapshots, tagsOf } from './snapshots.ts'
 import type { Snapshot, SnapshotContent } from './snapshots.ts'
 import { stageVolumes, type StagedCopy, type StagingComponents } from './staging.ts'
+
+const IN_MEMORY = /^(?:tmpfs|devtmpfs|ramfs|autofs)$/
+const SHARED = /^(?:nfs4?|cifs|smb3|ceph|lustre|9p|virtiofs|fuse\..*)$/
 
 /** Freeing space reads the whole repository's index and locks it, so it is done only this often. */
 const PRUNE_INTERVAL_MS = 24 * 3_600_000
@@ -191,4 +193,32 @@ export function grantedContent(
   if (backup === undefined) return undefined
   const secretKeys = { [secret.id]: backup.secretKey }
   return decryptSecretContent({ id: backup.id, secretKeys }, secret, keys)
+}
+
+/** Resolves symbolic links in the part of `path` that exists. */
+async function resolveDirectory(path: string): Promise<string> {
+  try {
+    return await realpath(path)
+  } catch (error) {
+    if (!hasErrno(error, 'ENOENT', 'ENOTDIR')) throw error
+    return join(await resolveDirectory(dirname(path)), basename(path))
+  }
+}
+
+/**
+ * Classifies the storage at a resolved path. `system` is what remains at a mount point whose disk
+ * is missing: memory, or the file system of the root or of the data directory.
+ */
+export function storageAt(
+  table: readonly MountEntry[],
+  { path, dataDirectory }: { readonly path: string; readonly dataDirectory: string },
+): 'system' | 'disk' | 'share' {
+  const mount = findMount(table, path)
+  // Btrfs subvolumes of one disk can have different device numbers, but have the same source.
+  const isSystem = ['/', dataDirectory].some((other) => {
+    const { device, source } = findMount(table, other) ?? {}
+    return device === mount?.device || source === mount?.source
+  })
+  if (mount === undefined || isSystem || IN_MEMORY.test(mount.fileSystem)) return 'system'
+  return SHARED.test(mount.fileSystem) ? 'share' : 'disk'
 }

@@ -1,6 +1,6 @@
 import test from 'ava'
 import { parseMountTable } from '../../host/mount-table.ts'
-import { storageAt } from './repository-directory.ts'
+import { storageAt } from './backup-run.ts'
 import { failureText } from './restic.ts'
 import { chooseSnapshot, expiredSnapshots, parseSnapshots, tagsOf } from './snapshots.ts'
 import type { Snapshot, SnapshotContent } from './snapshots.ts'

@@ -12,7 +12,7 @@ import { networkViolations, unenforcedViolations } from '../../policy/network/vi
 import { serviceWorkload, type Violation, type Workload } from '../../policy/workload.ts'
 import { CREDENTIALS, type TaskSpec } from '../../store/specs/spec.ts'
 import { isRemapped } from '../../store/specs/user-namespace.ts'
-import type { PolicySpec } from '../../store/tables/policy.ts'
+import type { PolicySpec, NetworkRule } from '../../store/tables/policy.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
 import { requireManager } from '../../api/access/manager.ts'
@@ -22,7 +22,12 @@ import type { NodeContainer } from '../../containers/interfaces.ts'
 import { decodeRegistryAuth } from '../../api/images/registry-auth.ts'
 import type { ApiComponents } from '../../api/components.ts'
 import type { PolicyCheckJson, PolicyViolationJson } from './api-types.ts'
-import { policyWarnings } from './policy-warnings.ts'
+import { findClosest } from '../../base/suggestions.ts'
+import { rulesOf } from '../../store/audit/policy-changes.ts'
+import { TRUST_REPOSITORY_ID } from '../../store/tables/trust.ts'
+
+/** Maximum number of unknown names that are listed. The rest are counted. */
+const UNKNOWN_NAMES_MAX = 20
 
 /** Time for all signature lookups of one check. They may have to ask peers and registries. */
 const LOOKUPS_TIMEOUT_MS = 30_000
@@ -132,4 +137,49 @@ function toJson({ kind, name }: Workload, violations: readonly Violation[]): Pol
   return violations.map(({ rule, mode, field, reason }) => {
     return { Type: kind, Name: name, Rule: rule, Mode: mode, Field: field, Reason: reason }
   })
+}
+
+/** Finds the parts of a valid policy that probably do not do what its author meant. */
+function policyWarnings(store: StoreView, policy: PolicySpec): string[] {
+  const { signatures, registries } = policy.admission
+  const warnings = unknownNames(store, policy)
+  if (signatures?.cosignKeys.length === 0 && !store.get('trust', TRUST_REPOSITORY_ID)) {
+    warnings.push(
+      'admission.signatures: no image can pass, because the swarm has no trust root and the rule ' +
+        'has no cosign-keys; run skein trust init, or list a key',
+    )
+  }
+  if (registries?.allow.length === 0) {
+    warnings.push('admission.registries: no image can pass, because "allow" lists no registry')
+  }
+  return warnings
+}
+
+/** A name may be for a stack that is deployed later, so it is not an error. */
+function unknownNames(store: StoreView, policy: PolicySpec): string[] {
+  const workloads = store.list('services').map(({ spec }) => serviceWorkload(spec))
+  const known = {
+    services: new Set(workloads.map(({ name }) => name)),
+    stacks: new Set(
+      workloads.flatMap((item) => (item.kind === 'service' ? (item.stack ?? []) : [])),
+    ),
+  }
+  const unknown = [...rulesOf(policy)].flatMap(([rule, selectors]) =>
+    (['target', 'from', 'except'] as const).flatMap((key) =>
+      (['stacks', 'services'] as const).flatMap((kind) =>
+        ((selectors as Partial<NetworkRule>)[key]?.[kind] ?? [])
+          .filter((name) => !known[kind].has(name))
+          .map((name) => ({ place: `${rule}.${key}`, kind, name })),
+      ),
+    ),
+  )
+  const warnings = unknown.slice(0, UNKNOWN_NAMES_MAX).map(({ place, kind, name }) => {
+    // People often leave out the stack's prefix.
+    const prefixed = [...known[kind]].find((candidate) => candidate.endsWith(`_${name}`))
+    const closest = prefixed ?? findClosest(name, known[kind])
+    const advice = closest === undefined ? '' : `; did you mean "${closest}"?`
+    return `${place}: there is no ${kind.slice(0, -1)} named "${name}"${advice}`
+  })
+  const rest = unknown.length - warnings.length
+  return rest === 0 ? warnings : [...warnings, `${rest} more names match no stack or service`]
 }

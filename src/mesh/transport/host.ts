@@ -8,8 +8,9 @@
  * join lane is open and has capacity. The dial still succeeds on the rejected side, so every
  * handler checks the caller again.
  */
-import { privateKeyFromRaw } from '@libp2p/crypto/keys'
+import type { Socket, Server } from 'node:net'
 import type {
+  Transport,
   Connection,
   ConnectionGater,
   Libp2p,
@@ -18,6 +19,7 @@ import type {
   Stream,
   Upgrader,
 } from '@libp2p/interface'
+import { privateKeyFromRaw } from '@libp2p/crypto/keys'
 import { peerIdFromString } from '@libp2p/peer-id'
 import { tcp } from '@libp2p/tcp'
 import { yamux } from '@libp2p/yamux'
@@ -27,7 +29,6 @@ import type { Clock } from '../../base/clock.ts'
 import { SwarmError, errorText } from '../../base/errors.ts'
 import { signingKey } from '../../identity/ed25519.ts'
 import { parseMultiaddr, formatHostPort, rateLimitKey, withoutPeerId } from '../addresses.ts'
-import { withLinkLocal } from './link-local.ts'
 import { noDatastore } from './no-datastore.ts'
 import { IdleKeepalives, keepaliveNoise } from './idle-keepalive.ts'
 import { silentComponentLogger } from './silent-logger.ts'
@@ -282,4 +283,30 @@ function wrapNode(node: SkeinNode, { keepalives, readLimiter }: HostComponents):
       keepalives.close()
     },
   }
+}
+
+/**
+ * Accepts connections from link-local addresses (`fe80::1%eth0`). Node includes the interface in
+ * the remote address, which libp2p cannot parse. libp2p would close the connection, and the
+ * dialling peer would see an encryption failure.
+ *
+ * Wraps a transport so that its listeners see link-local addresses without the interface.
+ */
+function withLinkLocal<C>(create: (components: C) => Transport): (components: C) => Transport {
+  return (components) => {
+    const transport = create(components)
+    const createListener = transport.createListener.bind(transport)
+    transport.createListener = (options) => {
+      const listener = createListener(options)
+      const { server } = listener as typeof listener & { readonly server: Server }
+      server.prependListener('connection', dropInterface)
+      return listener
+    }
+    return transport
+  }
+}
+
+function dropInterface(socket: Socket): void {
+  const [address, name] = socket.remoteAddress?.split('%') ?? []
+  if (name !== undefined) Object.defineProperty(socket, 'remoteAddress', { value: address })
 }

@@ -2,6 +2,8 @@
  * Fills in a template for one site. The loader can read only the files in the bundle, and only the
  * variables that the operator has given. The files of secrets are the one exception.
  */
+import { existsSync, realpathSync } from 'node:fs'
+import { relative, resolve, sep } from 'node:path'
 import { SwarmError } from '../../../base/errors.ts'
 import { nameList } from '../../../base/wording.ts'
 import { withBuiltImageNames } from '../../../compose/builds.ts'
@@ -14,7 +16,6 @@ import type { SecretOrConfig } from '../../../compose/schema.ts'
 import { decodeSource } from '../../../compose/source-text.ts'
 import { nameInSwarm } from '../../../compose/stack-names.ts'
 import { STACK_DIRECTORY, fileName, isDotEnv, loaderPath, withFileNames } from './bundle-paths.ts'
-import { sitePath } from './site-path.ts'
 import { dotEnvOf, isSecretUsed, relativeMountProblems, type Template } from './template.ts'
 import { VariableSurvey, secretOf } from './variable-survey.ts'
 
@@ -200,4 +201,24 @@ class SiteLoader {
     this.#secretFiles.set(key, bytes)
     return key
   }
+}
+
+/**
+ * Limits the files that a bundle can make the operator's machine read.
+ *
+ * Returns the path of a secret's file, or undefined if the operator must name it. The site's
+ * directory is often a home directory, which has keys in hidden files, or a stick, whose symbolic
+ * links may lead anywhere.
+ */
+function sitePath(directory: string, file: string): string | undefined {
+  const path = resolve(directory, fileName(file))
+  if (!isVisibleIn(directory, path)) return undefined
+  const isLinkedAway = existsSync(path) && !isVisibleIn(realpathSync(directory), realpathSync(path))
+  return isLinkedAway ? undefined : path
+}
+
+/** A path that leaves the directory starts with `..`, so it counts as hidden. */
+function isVisibleIn(directory: string, path: string): boolean {
+  const names = relative(directory, path).split(sep)
+  return names.every((name) => !name.startsWith('.'))
 }

@@ -11,16 +11,26 @@ import * as z from 'zod'
 import { HttpServer } from '../../../http/http-server.ts'
 import { empty, errorJson, json, type Reply } from '../../../http/reply.ts'
 import { Router, route, type Match } from '../../../http/router.ts'
-import { SwarmError } from '../../../base/errors.ts'
+import { SwarmError, errorText, isSwarmError } from '../../../base/errors.ts'
 import { proxyRead, proxyStack, streamRead, type SessionRequest } from './api-proxy.ts'
 import { PAGE_NAME, type Assets } from './assets.ts'
 import { SECURITY_HEADERS, assertSameSite, type Site } from './browser-policy.ts'
-import { toFailure } from './failures.ts'
 import { readMessage } from './messages.ts'
 import { actionSchema, performAction } from './perform-action.ts'
 import { Sessions, type Identity, type SessionComponents } from './sessions.ts'
 import { runShell } from './shell.ts'
 import { WebSockets, offeredToken, type Channel } from './web-sockets.ts'
+import { redactError } from '../../../api/access/reader-view.ts'
+import { toHttpError } from '../../../http/status.ts'
+import { AssertionError } from '../../../base/assert.ts'
+import { CommandError } from '../../../base/command-error.ts'
+import type { Logger } from '../../../base/log.ts'
+import { ApiError, ConnectionError } from '../../../client/connection.ts'
+
+interface Failure {
+  readonly message: string
+  readonly status: number
+}
 
 /** Further connections are closed. */
 const CONNECTIONS_MAX = 256
@@ -178,4 +188,25 @@ function splitUrl({ url = '/' }: IncomingMessage): Pick<SessionRequest, 'path' |
 
 function noSuchRoute(): never {
   throw new SwarmError('NOT_FOUND', 'the dashboard does not support this request')
+}
+
+/**
+ * If `signal` has aborted, its reason is reported instead of the error that it caused.
+ * @throws AssertionError, which must stop the process
+ */
+function toFailure(error: unknown, signal: AbortSignal, log: Logger): Failure {
+  if (error instanceof AssertionError) throw error
+  const cause: unknown = signal.aborted ? signal.reason : error
+  const status = statusOf(cause)
+  if (status === undefined) log.error({ err: cause }, 'dashboard request failed')
+  const message = cause instanceof ConnectionError ? cause.message : errorText(cause)
+  return { message: redactError(message), status: status ?? 500 }
+}
+
+function statusOf(error: unknown): number | undefined {
+  if (isSwarmError(error)) return error.code === 'UNAUTHENTICATED' ? 401 : toHttpError(error).status
+  // A 401 from the API is about a registry, and must not sign the user out.
+  if (error instanceof ApiError) return error.status === 401 ? 403 : error.status
+  if (error instanceof CommandError) return 400
+  return error instanceof ConnectionError ? 502 : undefined
 }
