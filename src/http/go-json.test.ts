@@ -18,11 +18,11 @@ interface Spelling {
 
 test('field names are case-insensitive in every schema, and map keys are preserved', async (t) => {
   const files = globSync(['*/*-schema.ts', 'containers/schemas/*.ts'], {
-    cwd: new URL('..', import.meta.url),
+    cwd: new URL('../api', import.meta.url),
     exclude: ['**/*.test.ts'],
   })
   const modules = await Promise.all(
-    files.map(async (file) => (await import(`../${file}`)) as Record<string, unknown>),
+    files.map(async (file) => (await import(`../api/${file}`)) as Record<string, unknown>),
   )
   const schemas = modules
     .flatMap(Object.values)
