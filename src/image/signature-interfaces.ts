@@ -1,4 +1,4 @@
-/** The interface for finding an image's cosign signatures. Other folders use `ports.ts`. */
+/** The interface for finding an image's cosign signatures. Other folders use `interfaces.ts`. */
 import type { ImageSignature } from './oci/cosign-signature.ts'
 
 export interface SignatureQuery {

@@ -37,7 +37,7 @@ export interface TaskJson extends ObjectJson, ReturnType<typeof genericJson> {
 
 /** Options for presenting a task to one client. */
 interface TaskView {
-  /** The slot number that the client expects (`task-slots.ts`). Defaults to the stored one. */
+  /** The slot number that the client expects (`withDockerSlot`). Defaults to the stored one. */
   readonly slot?: number
   /** The progress of the task's image. */
   readonly fetch?: FetchJson | undefined
