@@ -16,7 +16,7 @@ import { readAsGo } from '../http/go-json.ts'
 import { networkBody } from './networks/network-schema.ts'
 import { serviceSpec } from './services/service-schema.ts'
 import { clusterSpec, initBody, joinBody, nodeSpec } from './swarm/swarm-schema.ts'
-import { volumeBody } from './volumes/volume-routes.ts'
+import { volumeBody } from './volumes/volume-schema.ts'
 
 const SCHEMAS: Readonly<Record<string, ZodType>> = {
   service: serviceSpec,
