@@ -12,10 +12,10 @@ import type { StoreView } from '../../store/view.ts'
 import { ignored, meshMethod } from '../../base/mesh-method.ts'
 
 /** Carries the node's ID, followed by the addresses of its two machines. */
-const METHOD = meshMethod({
+export const DUPLICATE_METHOD = meshMethod({
   name: 'cluster.twins',
   callers: 'managers',
-  request: () => z.tuple([z.string()], z.string()),
+  request: () => z.tuple([z.string()], z.string()).refine(({ length }) => length >= 3),
   response: ignored,
 })
 /**
@@ -42,7 +42,7 @@ export class DuplicateNotices {
   constructor(components: Components) {
     this.#components = components
     const { mesh, clock } = components
-    mesh.handle(METHOD, ([nodeId, ...locations]) => {
+    mesh.handle(DUPLICATE_METHOD, ([nodeId, ...locations]) => {
       this.#received.set(nodeId, { locations: locations.slice(0, 2), atMs: clock.monotonicMs() })
     })
     mesh.onPeer((peer) => void this.#broadcast(peer))
@@ -68,7 +68,7 @@ export class DuplicateNotices {
     const nowMs = clock.monotonicMs()
     if (nowMs - (this.#sentAtMs.get(nodeId) ?? -NOTICE_INTERVAL_MS) < NOTICE_INTERVAL_MS) return
     this.#sentAtMs.set(nodeId, nowMs)
-    const notify = (peer: PeerState) => mesh.request(peer.nodeId, METHOD, [nodeId, ...duplicates])
+    const notify = (peer: PeerState) => mesh.request(peer.nodeId, DUPLICATE_METHOD, [nodeId, ...duplicates])
     await Promise.allSettled(mesh.peers().map(notify))
   }
 }
