@@ -1,6 +1,6 @@
 import test from 'ava'
 import * as z from 'zod'
-import { absentOr, guarded, ignored, meshMethod, parseBody } from './mesh-method.ts'
+import { absentOr, guarded, ignored, meshMethod, parseBody, unboundedList } from './mesh-method.ts'
 
 const METHOD = meshMethod({
   name: 'lamp.dim',
@@ -33,5 +33,13 @@ test('validation stops at the first invalid item of a list', (t) => {
   let checked = 0
   const schema = () => z.array(z.custom(() => ++checked < 0))
   t.throws(() => parseBody(schema, [1, 2, 3], 'list'), { code: 'INVALID_ARGUMENT' })
+  t.is(checked, 1)
+})
+
+test('an unbounded list also stops at the first item that is out of range', (t) => {
+  let checked = 0
+  const schema = () => unboundedList(z.object({ level: z.int().refine(() => ++checked < 0) }))
+  const body = [{ level: 1 }, { level: 2 }]
+  t.throws(() => parseBody(schema, body, 'list'), { code: 'INVALID_ARGUMENT' })
   t.is(checked, 1)
 })

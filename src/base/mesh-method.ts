@@ -101,6 +101,14 @@ export function absentOr<T>(schema: z.ZodType<T>): z.ZodOptional<z.ZodType<T | u
     .optional()
 }
 
+/**
+ * A list without a maximum length. `z.array` stops at an item of the wrong type, but collects every
+ * item that is out of range, which can overflow the stack. A pipe makes any issue stop it.
+ */
+export function unboundedList<T>(item: z.ZodType<T>): z.ZodType<T[]> {
+  return z.array(item.pipe(z.custom<T>()))
+}
+
 /** Otherwise a list of a million invalid items would produce a million issues. */
 const FIRST_ISSUE_ONLY: z.core.ParseContextInternal<z.core.$ZodIssue> = { abortEarly: true }
 

@@ -1,6 +1,6 @@
 /** The mesh method of `survey/`, declared here so that an idle node does not load that folder. */
 import * as z from 'zod'
-import { absentOr, meshMethod } from '../base/mesh-method.ts'
+import { absentOr, meshMethod, unboundedList } from '../base/mesh-method.ts'
 
 /** A node with more images lists the largest ones. */
 export const IMAGES_MAX = 200
@@ -18,7 +18,7 @@ export const LINKS_SURVEY = meshMethod({
   callers: 'managers',
   request: () => z.object({ topic: z.literal('links') }),
   response: () =>
-    z.array(
+    unboundedList(
       z.object({
         nodeId: nodeId(),
         isUp: z.boolean(),

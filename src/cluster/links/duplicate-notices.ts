@@ -68,7 +68,8 @@ export class DuplicateNotices {
     const nowMs = clock.monotonicMs()
     if (nowMs - (this.#sentAtMs.get(nodeId) ?? -NOTICE_INTERVAL_MS) < NOTICE_INTERVAL_MS) return
     this.#sentAtMs.set(nodeId, nowMs)
-    const notify = (peer: PeerState) => mesh.request(peer.nodeId, DUPLICATE_METHOD, [nodeId, ...duplicates])
+    const notify = (peer: PeerState) =>
+      mesh.request(peer.nodeId, DUPLICATE_METHOD, [nodeId, ...duplicates])
     await Promise.allSettled(mesh.peers().map(notify))
   }
 }

@@ -4,7 +4,7 @@
  * the chunk exchange. The fields about versions are optional, because release 0.3.0 lacks them.
  */
 import * as z from 'zod'
-import { meshMethod, meshStream } from '../../base/mesh-method.ts'
+import { meshMethod, meshStream, unboundedList } from '../../base/mesh-method.ts'
 import { isDigest, type Digest } from '../../image/oci/digest.ts'
 import { VOLUME_NAME } from '../../store/specs/local-volume.ts'
 import {
@@ -102,7 +102,7 @@ export const PACK_METHOD = meshMethod({
       id: id(),
       volume: volume(),
       parts: z
-        .array(z.object({ entry: count(), segment: count(), chunks: z.array(count()) }))
+        .array(z.object({ entry: count(), segment: count(), chunks: unboundedList(count()) }))
         .max(PACK_CHUNKS_MAX),
     }),
   /** Null if all of the chunks have changed since the scan. */

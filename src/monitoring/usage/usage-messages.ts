@@ -4,7 +4,13 @@ import { FIGURES, GROUPINGS, RESOLUTIONS } from './interfaces.ts'
 import type { HistoryQuery, NodeHistory, NodeReading } from './interfaces.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { SERIES_MAX } from './history.ts'
-import { absentOr, bytes, meshMethod, type ResponseOf } from '../../base/mesh-method.ts'
+import {
+  absentOr,
+  bytes,
+  meshMethod,
+  unboundedList,
+  type ResponseOf,
+} from '../../base/mesh-method.ts'
 
 const POINTS_MAX = Math.max(...RESOLUTIONS.map(({ points }) => points))
 
@@ -26,14 +32,14 @@ function readingSchema(): z.ZodType<NodeReading> {
   return z.object({
     atMs: amount(),
     host: absentOr(usage.extend(host)),
-    containers: z.array(usage.extend({ ...names, ageMs: absentOr(amount()) })),
+    containers: unboundedList(usage.extend({ ...names, ageMs: absentOr(amount()) })),
   })
 }
 
 export const READ_METHOD = meshMethod({
   name: 'usage.read',
   callers: 'managers',
-  request: () => z.object({ serviceIds: absentOr(z.array(identifier())) }),
+  request: () => z.object({ serviceIds: absentOr(unboundedList(identifier())) }),
   response: readingSchema,
 })
 
@@ -45,7 +51,7 @@ export const HISTORY_METHOD = meshMethod({
       by: z.enum(GROUPINGS),
       stepMinutes: amount().int(),
       points: amount().int().max(POINTS_MAX),
-      serviceIds: absentOr(z.array(identifier())),
+      serviceIds: absentOr(unboundedList(identifier())),
     }),
   response: () => {
     const totals = z.object({

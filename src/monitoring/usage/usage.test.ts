@@ -13,6 +13,8 @@ import { nodeDraft, taskDraft, writeTo } from '../../store/testing/fixtures.ts'
 import { SERIES_MAX, UsageHistory } from './history.ts'
 import { MeshUsage } from './mesh-usage.ts'
 import { UsageRecorder } from './recorder.ts'
+import { parseBody } from '../../base/mesh-method.ts'
+import { READ_METHOD } from './usage-messages.ts'
 
 const MINUTE_MS = 60_000
 const HOUR = { stepMinutes: 1, points: 60 }
@@ -259,4 +261,13 @@ test('malformed readings and oversized queries are refused', async (t) => {
   await t.throwsAsync(manager.usage.history(worker.id, query, signal), {
     message: /at points \(Too big/,
   })
+})
+
+test('a reading is refused at its first invalid container, however many follow', (t) => {
+  const traffic = { receivedBytes: 0, sentBytes: 0, readBytes: 0, writtenBytes: 0 }
+  const names = { id: 'a', name: '', slot: '', serviceId: '' }
+  const invalid = { ...traffic, ...names, cpuNs: -1, memoryBytes: 0, memoryLimitBytes: 0 }
+  const unread = new Proxy({}, { get: () => t.fail('the next container must not be read') })
+  const body = { atMs: 0, containers: [invalid, unread] }
+  t.throws(() => parseBody(READ_METHOD.response, body, 'reading'), { code: 'INVALID_ARGUMENT' })
 })
