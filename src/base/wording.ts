@@ -23,7 +23,9 @@ export function shellWord(text: string): string {
  * Truncates text to at most `length` characters, ending with an ellipsis if anything was removed.
  */
 export function truncate(text: string, length: number): string {
-  return text.length <= length ? text : `${text.slice(0, length - 1)}…`
+  if (text.length <= length) return text
+  // Half of a surrogate pair would change when it is stored, and then never compare as equal.
+  return `${text.slice(0, length - 1).replace(/[\ud800-\udbff]$/, '')}…`
 }
 
 /** Created on first use. `localeCompare` with options would create one for every comparison. */

@@ -512,3 +512,7 @@ test('LatestTask reports a failure and still runs the next request', async (t) =
   t.is(failures.length, 1)
   t.deepEqual(done, [2])
 })
+
+test('a report is not cut inside a character', (t) => {
+  t.is(truncateReportText('😀'.repeat(2_000)), `${'😀'.repeat(999)}…`)
+})

@@ -2,6 +2,7 @@
  * Size limits for worker reports. Nodes truncate their messages, so a legitimate report stays
  * within the limits whatever a runtime or host outputs. The leader rejects larger reports.
  */
+import { truncate } from '../base/wording.ts'
 
 /** Maximum length of a message in a report, in characters. The node's log has the full text. */
 const REPORT_TEXT_MAX = 2_000
@@ -29,5 +30,5 @@ export const REPORTED_REPOSITORIES_MAX = 256
 
 /** Truncates `text` to the length that a report allows. */
 export function truncateReportText(text: string): string {
-  return text.length <= REPORT_TEXT_MAX ? text : `${text.slice(0, REPORT_TEXT_MAX - 1)}…`
+  return truncate(text, REPORT_TEXT_MAX)
 }
