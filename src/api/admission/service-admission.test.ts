@@ -8,7 +8,6 @@ import { manager, runInProcess } from '../../cli/testing/skein.ts'
 import { admittedPath } from '../../policy/admission/admitted-file.ts'
 import { nodeDraft, taskDraft } from '../../store/testing/fixtures.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
-import type { Builder } from '../../features/builds/interfaces.ts'
 import { send } from '../testing/client.ts'
 
 const REFUSED = /is refused by policy/
@@ -205,7 +204,7 @@ test('a restore leaves out the services that the existing policy refuses', async
 test('a node that has had admission rules builds nothing while it cannot read them', async (t) => {
   const { post, fixture } = await startSwarm(t, {
     context: () => undefined,
-    builder: {} as Builder,
+    builder: {},
   })
   const path = admittedPath(fixture.components.dataDirectory)
   await mkdir(dirname(path))

@@ -41,7 +41,8 @@ export interface NetworkJson extends Readonly<typeof NETWORK_DEFAULTS> {
   readonly IPAM: {
     readonly Driver: string
     readonly Options: Readonly<Record<string, string>> | null
-    readonly Config: readonly RangeJson[]
+    /** Docker's API allows null for a network without subnets. */
+    readonly Config: readonly RangeJson[] | null
   }
 }
 

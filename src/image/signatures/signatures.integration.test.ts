@@ -194,7 +194,8 @@ test('an unsigned image costs no requests for signatures unless it is verified',
   const inner = network.node('b')
   const request: ImagePeers['request'] = async (to, method, ...rest) => {
     const response = await inner.request(to, method, ...rest)
-    exchanges.push(`${method.name} ${Object.keys(response ?? {}).join()}`)
+    const body: unknown = response
+    exchanges.push(`${method.name} ${Object.keys(body ?? {}).join()}`)
     return response
   }
   const a = await fixture.store({ peers: network.node('a'), name: 'a' })
