@@ -19,8 +19,8 @@ import {
   LOG_LEVELS,
   REGISTRY_LISTEN_DEFAULT,
   SOCKET_NAME,
+  type DaemonOptions,
 } from '../setup/daemon-options.ts'
-import type { DaemonOptions } from '../setup/daemon-options.ts'
 import { noteFailedStart } from '../setup/trials/failed-trial.ts'
 import { defaultDataDirectory } from './default-paths.ts'
 import { ADDRESS_POOL_RULE, parseAddressPools } from './flags/address-pools.ts'
@@ -30,8 +30,7 @@ import { METRICS_FLAGS, parseMetricsPort } from './flags/metrics-flags.ts'
 import { RUNTIME_FLAGS, runtimeOptions } from './flags/runtime-flags.ts'
 import { UI_FLAGS, parseUiPort } from './flags/ui-flags.ts'
 import { UNLOCK_FLAGS, parseUnlockTpm } from './flags/unlock-flags.ts'
-import { REGISTRY_NETWORK, IMAGE_RATE_MIN } from '../image/peers/image-rates.ts'
-import type { NetworkRate } from '../image/peers/image-rates.ts'
+import { REGISTRY_NETWORK, IMAGE_RATE_MIN, type NetworkRate } from '../image/peers/image-rates.ts'
 import { SOCKET_PATH_DEFAULT } from '../http/callers.ts'
 
 /** Maximum length of a DNS name (RFC 1035, 2.3.4). */

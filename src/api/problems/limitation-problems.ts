@@ -20,9 +20,10 @@ export function limitationProblems(
   nodes: readonly Node[],
 ): Problem[] {
   const ready = nodes.filter(({ status }) => status.state === 'ready')
-  const { nodeId } = sources.swarm.status()
-  // This node's own record is out of date while it cannot write to the store.
-  const own = sources.context()?.failingLoops?.()
+  const { nodeId, failure } = sources.swarm.status()
+  // This node's own record is out of date while it cannot write to the store. If the whole member
+  // has failed, so do its loops, and `node-error` already gives the cause.
+  const own = failure !== undefined ? [] : sources.context()?.failingLoops?.()
   const failing = nodes.flatMap(
     (node) => loopProblem(node, node.id === nodeId ? own : undefined) ?? [],
   )

@@ -20,6 +20,7 @@ import { listProblems, statusReport } from './list-problems.ts'
 import type { Problem, ProblemCheck } from './problem.ts'
 import type { ProblemSources } from './store-facts.ts'
 import { STAND_INS } from '../testing/stand-ins.ts'
+import { SwarmError } from '../../base/errors.ts'
 
 const HOUR_MS = 3_600_000
 const EXIT = 'task: non-zero exit (1)'
@@ -368,6 +369,18 @@ test('a node shows its own failing loops, whatever it has been able to store', a
     const reasons = Problems.flatMap(({ Kind, Reason }) => (Kind === 'loop-failing' ? Reason : []))
     t.deepEqual(reasons, ['the loop for leader start-up keeps failing: timed out'])
   }
+  const failure = new SwarmError('STORAGE_FULL', 'the disk is full')
+  const status = () => ({
+    ...sources.swarm.status(),
+    controlAvailable: false,
+    failure,
+    error: failure.message,
+  })
+  const { Problems } = statusReport({ ...sources, context, swarm: { ...sources.swarm, status } })
+  t.deepEqual(
+    Problems.map(({ Kind }) => Kind),
+    ['node-error'],
+  )
 })
 
 test('a limitation of published ports counts on a node without a task', async (t) => {

@@ -2,6 +2,7 @@
  * Drives one loop: loads its body, runs its passes and stops it, one step at a time. There is at
  * most one timer, and none while the loop is unused. No error from the loop's code escapes.
  */
+import { assert } from '../../base/assert.ts'
 import { backoffMs } from '../../base/backoff.ts'
 import type { Timer } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
@@ -84,7 +85,7 @@ export class LoopDriver<Body extends LoopBody> implements LoopHandle<Body> {
     if (tenure === this.#tenure) return
     this.#tenure = tenure
     this.#abort()
-    this.failures.clear()
+    this.failures.clear('stopped')
     this.#steps.request()
   }
 
@@ -125,7 +126,8 @@ export class LoopDriver<Body extends LoopBody> implements LoopHandle<Body> {
     this.#pending.delete('markAll')
     this.#cancelPass()
     const delayMs = await body.pass?.()
-    this.failures.clear()
+    assert(!Number.isNaN(delayMs), 'a pass returns a valid delay')
+    this.failures.clear('recovered')
     if (typeof delayMs === 'number' && this.body === body) this.#schedule(delayMs)
   }
 
@@ -140,7 +142,7 @@ export class LoopDriver<Body extends LoopBody> implements LoopHandle<Body> {
     this.#cancelPass()
     this.#pending.delete('isNeeded')
     if (this.#tenure === undefined || this.#loop.isNeeded?.(false) === false)
-      return this.failures.clear()
+      return this.failures.clear('stopped')
     const abort = new AbortController()
     const { signal } = abort
     const requestPass = (delayMs?: number): void => {

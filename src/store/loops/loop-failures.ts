@@ -47,12 +47,12 @@ export class LoopFailures {
     onFailingChange()
   }
 
-  clear(): void {
+  clear(outcome: 'recovered' | 'stopped'): void {
     this.count = 0
     this.#sinceMs = this.#loggedText = undefined
     if (this.lasting === undefined) return
     this.lasting = undefined
-    this.#components.log.info({ loop: this.#loop.name }, 'a loop is no longer failing')
+    this.#components.log.info({ loop: this.#loop.name, outcome }, 'a loop is no longer retrying')
     this.#components.onFailingChange()
   }
 
@@ -62,7 +62,8 @@ export class LoopFailures {
     const fields = { loop: this.#loop.name, err: error }
     if (errorText(error) === this.#loggedText) return
     this.#loggedText = errorText(error)
-    if (isSwarmError(error, 'OUT_OF_SEQUENCE')) log.debug(fields, 'a loop lost a race; retrying')
+    if (isSwarmError(error, 'OUT_OF_SEQUENCE', 'ALREADY_EXISTS'))
+      log.debug(fields, 'a loop lost a race; retrying')
     else if (isOperatingError(error)) log.warn(fields, 'a loop failed; retrying')
     else log.error(fields, 'a loop failed unexpectedly')
     if (this.#loop.isCore !== true || !(error instanceof AssertionError)) return

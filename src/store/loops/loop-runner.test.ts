@@ -167,11 +167,15 @@ test("a bug in an optional loop is reported until the node's term ends", async (
   add({ load: bug })
   add({}, { markAll: bug })
   add({}, { pass: bug })
+  add({}, { pass: () => Number.NaN })
   await after(2 * LASTING_FAILURE_MS)
-  t.is(loops.failing().length, 4)
+  t.is(loops.failing().length, 5)
   raft.become('follower')
   await after()
-  t.deepEqual([loops.failing(), logged.join(), clock.pending], [[], 'error,error,error,error', 0])
+  t.deepEqual(
+    [loops.failing(), logged.join(), clock.pending],
+    [[], 'error,error,error,error,error', 0],
+  )
 })
 
 test("a bug's message is not reported, because it may quote a secret", async (t) => {
@@ -254,4 +258,11 @@ test('a failed write is reported and retried with the latest state, also at shut
   isFull = false
   await writer.close()
   t.deepEqual([await after(), clock.pending], ['third', 0])
+})
+
+test('a lost race causes no warning, but is reported if it lasts', async (t) => {
+  const { loops, logged, add, after } = setUp()
+  add({}, { pass: () => Promise.reject(new SwarmError('ALREADY_EXISTS', 'the object exists')) })
+  await after(2 * LASTING_FAILURE_MS)
+  t.deepEqual([logged, loops.failing().length], [[], 1])
 })
