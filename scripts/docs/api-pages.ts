@@ -2,6 +2,8 @@
 import { REFERENCE_PREFIX, type Schema } from './json-schema.ts'
 import { buildOpenApi, type Body, type OpenApi, type Operation } from './openapi.ts'
 
+const COLUMNS_MAX = 100
+
 const INTRODUCTION = `# API reference
 
 <!-- Generated from the route declarations by \`npm run docs\`. Do not edit. -->
@@ -13,11 +15,27 @@ lists the routes that Skein adds. [openapi.json](openapi.json) describes them in
 curl --unix-socket /run/skein/skein.sock http://skein/skein/status
 \`\`\`
 
+## Conventions
+
+- **Most routes need a manager.** A worker, or a node outside a swarm, answers them with 503.
+  Workers do serve \`status\`, \`changes\`, \`ports\`, \`links\`, \`packs\`, \`registry\`, \`ui\`,
+  \`nodes/{id}/reach\`, \`GET /skein/images\` and \`GET /skein/executables/{digest}\`. For their own
+  node, they also serve \`stats\`, \`mesh\`, \`snapshots\`, \`nodes/{id}/storage\`,
+  \`nodes/{node}/volumes\`, and a volume's \`files\` and \`locations\`.
 - [Read-only users](access.md) can call only the routes whose access is \`read\`.
-- To turn on a switch such as \`force\`, pass \`force=1\`. To pass a list, repeat the parameter.
+- You can refer to a node, service, secret, config or webhook in a path by its name or ID.
+- Bodies are JSON unless a content type is given. A question mark follows the name of an optional
+  field or parameter.
+- A query parameter that you set to \`1\`, as in \`force=1\`, is a switch. It is off if its value is
+  empty, \`0\`, \`false\`, \`no\` or \`none\`, and on for any other value.
+- To pass a list in a query, repeat the parameter: \`node=a&node=b\`.
+- \`filters\` is a URL-encoded JSON object with a list of values for each key, as in Docker:
+  \`{"name":["web"]}\`.
+- Times in responses are RFC 3339 strings. A name that ends in \`Ms\` is a number of milliseconds.
 - A failed request returns an [Error](#error) with a status of 400 or more. If an operation fails
   after it has started to stream its progress, the last line has an \`error\` field.
-- A question mark follows the name of an optional field or parameter.`
+
+## Routes`
 
 /** The text of each file, keyed by its path in the repository. */
 export function buildApiPages(root: string): Map<string, string> {
@@ -50,7 +68,16 @@ function buildPage({ paths, components }: OpenApi): string {
       fields(schema).join('\n') || typeText(schema),
     )
   }
-  return `${blocks.filter((block) => block !== '').join('\n\n')}\n`
+  const text = blocks.filter((block) => block !== '').join('\n\n')
+  return `${text.split('\n').map(wrap).join('\n')}\n`
+}
+
+/** Breaks a line at spaces, and aligns the rest with the text of its list item. */
+function wrap(line: string): string {
+  const margin = line.search(/[^ -]/)
+  const end = line.lastIndexOf(' ', COLUMNS_MAX)
+  if (line.length <= COLUMNS_MAX || end <= margin) return line
+  return `${line.slice(0, end)}\n${wrap(' '.repeat(margin) + line.slice(end + 1))}`
 }
 
 function details(operation: Operation): string {

@@ -1,6 +1,5 @@
 /** Converts TypeScript types to the JSON Schemas of their serialised values. */
 import assert from 'node:assert/strict'
-import { basename, dirname } from 'node:path'
 import {
   SymbolFlags,
   TypeFlags,
@@ -112,10 +111,8 @@ export class SchemaBuilder {
   #define(type: Type): string | undefined {
     const symbol = type.isClassOrInterface() ? type.getSymbol() : type.getAliasSymbol()
     if (symbol === undefined || type.getAliasTypeArguments().length > 0) return undefined
-    let name = symbol.name.replace(/Json$/, '')
-    const folder = basename(dirname(symbol.declarations[0]?.path ?? ''))
-    const prefix = folder.replaceAll(/(?:^|-)(\w)/g, (_, letter: string) => letter.toUpperCase())
-    while ([...this.#names.values()].includes(name)) name = prefix + name
+    const name = symbol.name.replace(/Json$/, '')
+    assert(![...this.#names.values()].includes(name), `two types are called ${name}; rename one`)
     // The name is recorded first, because the type may refer to itself.
     this.#names.set(type, name)
     this.named.set(name, { ...this.describe(symbol), ...this.objectSchema(type) })

@@ -79,7 +79,9 @@ function buildDocument(checker: Checker, routes: readonly Member[]): OpenApi {
     info: {
       title: 'Skein API',
       version: manifest.version,
-      description: 'The routes that Skein adds to the Docker Engine API, on the same Unix socket.',
+      description:
+        'The routes that Skein adds to the Docker Engine API, on the same Unix socket. Most need ' +
+        'a manager, and return 503 on a worker. See the [conventions](api.md#conventions).',
     },
     paths: sortedObject(Object.entries(paths)),
     components: {

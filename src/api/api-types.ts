@@ -29,11 +29,27 @@ import type { VolumeJson } from './volumes/volume-json.ts'
 export type StatsQuery = {
   /** `service` (the default), `task` or `node`. */
   by?: string
+  /** Names or IDs. It cannot be combined with `by=node`. */
   service?: readonly string[]
+  /** Names or IDs. */
   node?: readonly string[]
 }
 
-type AuditQuery = Partial<Record<'filters' | 'since' | 'until' | 'tail', string>>
+type AuditQuery = {
+  /** The keys are `user`, `node`, `command`, `type`, `name` and `rule`. */
+  filters?: string
+  /** The earliest time, in Unix seconds or RFC 3339. It cannot be a duration such as `1h`. */
+  since?: string
+  /** The latest time, in the same format as `since`. */
+  until?: string
+  /** A whole number: how many of the newest matching events to return. The default is all. */
+  tail?: string
+}
+/**
+ * Up to 5000 API requests, such as `POST /services/create`. Each sees the effects of the earlier
+ * ones. A step can create, update, remove or rebalance a service, update a node, create a network,
+ * create or update a secret or config, or record a bundle.
+ */
 type Steps = { Steps: readonly Step[] }
 type Rotation = { access: 'change'; request: input<typeof rotationBody>; response: RotationJson }
 type Prefetched = { query: { image: string }; response: CatalogueImage['Copies'] }
@@ -42,17 +58,19 @@ declare module '../http/skein-routes.ts' {
   interface SkeinRoutes {
     /** Report the health of the swarm and its current problems. */
     'GET /skein/status': { access: 'read'; response: StatusReport }
-    /** Stream a summary of the swarm, and then its changes unless `stream` is 0. */
+    /** Stream a summary of the swarm, and then its changes unless `stream=0`. */
     'GET /skein/changes': { access: 'read'; query: { stream?: string }; lines: ChangeFrame }
-    /** Explain the placement of a service or task. */
+    /** Explain the placement of the service or task whose name or ID is `name`. */
     'GET /skein/explain': { access: 'read'; query: { name: string }; response: ExplanationJson }
-    /** Measure resource usage once, or repeatedly with `stream`. */
+    /** Measure resource usage once, or every two seconds with `stream=1`. */
     'GET /skein/stats': {
       access: 'read'
       query: StatsQuery & { stream?: string }
       lines: StatsFrame
     }
-    /** Report past resource usage, by default for 60 minutes. */
+    /**
+     * Report resource usage in the last `minutes`: a whole number from 1 to 1440, by default 60.
+     */
     'GET /skein/stats/history': {
       access: 'read'
       query: StatsQuery & { minutes?: string }
@@ -60,7 +78,10 @@ declare module '../http/skein-routes.ts' {
     }
     /** List who changed what, oldest first. */
     'GET /skein/audit': { access: 'read'; query: AuditQuery; response: readonly AuditEventJson[] }
-    /** Stream the audit events `after` an index, and new ones with `follow`. */
+    /**
+     * Stream the audit events, and wait for new ones with `follow=1`. To resume, set `after` to the
+     * `Index` of the last event that you received. It cannot be combined with `tail`.
+     */
     'GET /skein/audit/stream': {
       access: 'read'
       query: AuditQuery & { after?: string; follow?: string }
@@ -74,7 +95,10 @@ declare module '../http/skein-routes.ts' {
       request: JoinTokenRequest
       response: { Token: string }
     }
-    /** Enable all features of this release in the swarm. */
+    /**
+     * Enable all features of this release in the swarm. `force=1` leaves out the nodes that are
+     * down or run an older release, and `Without` lists them.
+     */
     'POST /skein/swarm/upgrade': {
       access: 'change'
       query: { force?: string }
@@ -82,7 +106,10 @@ declare module '../http/skein-routes.ts' {
     }
     /** Save an encrypted copy of the swarm's definitions. `Data` is base64-encoded. */
     'GET /skein/backup': { access: 'change'; response: { Key: string; Data: string } }
-    /** Restore missing objects from a backup. The body is the key, a newline and the data. */
+    /**
+     * Restore missing objects from a backup. The body is its `Key`, a newline and its `Data`,
+     * decoded from base64.
+     */
     'POST /skein/backup': {
       access: 'change'
       consumes: 'application/octet-stream'
@@ -91,7 +118,7 @@ declare module '../http/skein-routes.ts' {
 
     /** List the ports on which other nodes reach this one. */
     'GET /skein/ports': { access: 'read'; response: { MeshPorts: number[]; DataPathPort: number } }
-    /** List this node's links to all nodes, or to one. */
+    /** List this node's links to all nodes, or to the one whose name or ID is `node`. */
     'GET /skein/links': { access: 'read'; query: { node?: string }; response: readonly LinkJson[] }
     /** List the links between all nodes. */
     'GET /skein/mesh': { access: 'read'; response: MeshReport }
@@ -103,7 +130,10 @@ declare module '../http/skein-routes.ts' {
       request: { Address: string }
       response: { Answers: boolean }
     }
-    /** Revoke a node, and list the credentials that it had access to. */
+    /**
+     * Revoke a node, and list the credentials that it had access to. `force=1` revokes a manager
+     * even if the quorum depends on it.
+     */
     'POST /skein/nodes/{id}/revoke': {
       access: 'change'
       query: { force?: string }
@@ -116,7 +146,10 @@ declare module '../http/skein-routes.ts' {
     'POST /skein/services/{id}/rebalance': { access: 'change' }
     /** Cancel a rebalance. */
     'DELETE /skein/services/{id}/rebalance': { access: 'change' }
-    /** Start a restored service that is waiting for its volumes. */
+    /**
+     * Start a restored service that is waiting for its volumes. `Slots` maps slot numbers to the
+     * nodes that have their data, and `Node` applies to all other slots.
+     */
     'POST /skein/services/{id}/resume': { access: 'change'; request: input<typeof resumeBody> }
     /** Give a secret new content, or that of an earlier version, and update its services. */
     'POST /skein/secrets/{id}/rotate': Rotation
@@ -146,13 +179,19 @@ declare module '../http/skein-routes.ts' {
 
     /** List the images in the swarm, and the nodes that have them. */
     'GET /skein/images': { access: 'read'; response: readonly CatalogueImage[] }
-    /** Estimate how much of an image each node would fetch. */
+    /**
+     * Estimate how much of an image each node would fetch. This node must have the image. A
+     * `constraint` such as `node.role==worker` selects the nodes.
+     */
     'GET /skein/images/plan': {
       access: 'read'
       query: { image: string; constraint?: readonly string[] }
       response: readonly TransferEstimateJson[]
     }
-    /** Copy an image to nodes before a service needs it. */
+    /**
+     * Copy an image to nodes before a service needs it. `Constraints` such as `node.role==worker`
+     * select the nodes.
+     */
     'POST /skein/images/prefetch': {
       access: 'change'
       request: { Image: string; Constraints?: readonly string[] }
@@ -162,14 +201,17 @@ declare module '../http/skein-routes.ts' {
     'GET /skein/images/prefetch': { access: 'read' } & Prefetched
     /** Cancel a prefetch. */
     'DELETE /skein/images/prefetch': { access: 'change' } & Prefetched
-    /** Show or rotate a user's password for this node's registry. */
+    /** Show or rotate a user's password for this node's registry. `User` defaults to the caller. */
     'POST /skein/registry/password': {
       access: 'change'
       request: input<typeof passwordBody>
       response: { User: string; Password: string; Address: string; Warning: string }
     }
 
-    /** List the volumes of all nodes, and measure them with `size`. */
+    /**
+     * List the volumes of all nodes, and measure them with `size=1`. The keys of `filters` are
+     * `dangling`, `driver`, `label`, `name`, `node`, `role` and `service`.
+     */
     'GET /skein/volumes': {
       access: 'read'
       query: { filters?: string; size?: string }
@@ -177,7 +219,7 @@ declare module '../http/skein-routes.ts' {
     }
     /** List the nodes that have a volume or a copy of it. */
     'GET /skein/volumes/{name}/locations': { access: 'read'; response: LocationsJson }
-    /** Save a volume as an archive. With `pause`, its containers are paused meanwhile. */
+    /** Save a volume as an archive. With `pause=1`, its containers are paused meanwhile. */
     'GET /skein/volumes/{name}/files': {
       access: 'change'
       query: { pause?: string }
@@ -189,7 +231,7 @@ declare module '../http/skein-routes.ts' {
       consumes: 'application/x-tar'
       response: { Warnings: readonly string[] } | undefined
     }
-    /** List the volumes of one node, and measure them with `size`. */
+    /** List the volumes of one node, and measure them with `size=1`. */
     'GET /skein/nodes/{node}/volumes': {
       access: 'read'
       query: { size?: string }
@@ -197,13 +239,15 @@ declare module '../http/skein-routes.ts' {
     }
     /** Inspect a volume on any node. */
     'GET /skein/nodes/{node}/volumes/{name}': { access: 'read'; response: VolumeJson }
-    /** Remove a volume on any node. */
+    /** Remove a volume on any node. With `force=1`, a missing volume is not an error. */
     'DELETE /skein/nodes/{node}/volumes/{name}': { access: 'change'; query: { force?: string } }
     /** List the locations of a volume, as any node sees them. */
     'GET /skein/nodes/{node}/volumes/{name}/locations': { access: 'read'; response: LocationsJson }
-    /** Save a volume on any node as an archive. */
+    /** Save a volume on any node as an archive. `pause=1` pauses its containers meanwhile. */
     'GET /skein/nodes/{node}/volumes/{name}/files': SkeinRoutes['GET /skein/volumes/{name}/files']
-    /** Restore a volume on any node from an archive. */
+    /**
+     * Restore a volume on any node from an archive. Without warnings, there is no response body.
+     */
     'POST /skein/nodes/{node}/volumes/{name}/files': SkeinRoutes['POST /skein/volumes/{name}/files']
   }
 }

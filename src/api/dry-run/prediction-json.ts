@@ -23,7 +23,7 @@ export interface PredictionJson {
 
 export interface ObjectChangeJson {
   readonly Action: 'create' | 'update' | 'remove'
-  /** The singular of the table's name, such as `service`. */
+  /** The type of the object, such as `service`. */
   readonly Kind: string
   readonly Name: string
   /** The fields that an update changes. */
@@ -37,13 +37,18 @@ export interface ServiceChangeJson {
   readonly OutdatedTasks: number
 }
 
-/** See {@link TaskChange}. Nodes are given by hostname. */
+/** What would happen in one slot. Nodes are given by hostname. */
 export interface TaskChangeJson {
+  /**
+   * `replace` puts a new task on the same node, and `move` on another one. `reload` gives the
+   * running task new configs. `pending` is a task that no node accepts.
+   */
   readonly Action: TaskChange['action']
   /** Absent in a global service. */
   readonly Slot?: number
   readonly From?: string
   readonly To?: string
+  /** Why the task is pending. */
   readonly Reason?: string
   readonly LeftBehind?: { readonly Node: string; readonly Volumes: readonly string[] }
   /** When the copy was taken that the task starts on instead (RFC 3339). */

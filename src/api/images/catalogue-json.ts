@@ -1,5 +1,4 @@
-/** The response of `GET /skein/images`. */
-
+/** An image, with the services that use it and the nodes that have it. */
 export interface CatalogueImage {
   /** Empty for a service's image that has not been resolved to a digest. */
   readonly Digest: string

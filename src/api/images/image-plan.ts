@@ -20,11 +20,9 @@ export interface TransferEstimateJson {
   readonly Hostname: string
   /** Null if unknown, in which case `Message` gives the reason. */
   readonly Bytes: number | null
-  /**
-   * Host names of the node that the image would come from (`From`) and of the node that relays the
-   * link (`Via`). Each is empty if there is no such node.
-   */
+  /** The hostname of the node that the image would come from. Empty if there is none. */
   readonly From: string
+  /** The hostname of the node that relays the link. Empty if there is none. */
   readonly Via: string
   /** Round-trip time in milliseconds. */
   readonly RoundTrip: number | null

@@ -17,8 +17,10 @@ export interface LinkJson {
   readonly ID: string
   readonly Hostname: string
   readonly Way: 'self' | 'direct' | 'relayed' | 'none'
+  /** The hostname of the node that relays the link. */
   readonly Via?: string
   readonly Address?: string
+  /** Round-trip time. */
   readonly DelayMs?: number
   readonly PacketBytes?: number
   readonly InterfacePacketBytes?: number

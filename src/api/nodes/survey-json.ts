@@ -1,5 +1,6 @@
 /** The responses of `GET /skein/mesh` and `GET /skein/nodes/{id}/storage`. */
 
+/** The link between two nodes. */
 export interface MeshLink {
   /** The IDs of the two ends, in ascending order. */
   readonly Nodes: readonly [string, string]

@@ -36,7 +36,7 @@ export const PROBLEM_KINDS = [
 export type ProblemKind = (typeof PROBLEM_KINDS)[number]
 
 export interface Problem {
-  /** One of `PROBLEM_KINDS`, or a kind that a feature declares. */
+  /** The kind of problem, such as `policy-violation`. */
   readonly Kind: string
   /**
    * Identifies the object that has the problem, in the same way on every manager: the ID of a node
@@ -46,12 +46,13 @@ export interface Problem {
   /** The object's name. */
   readonly Subject: string
   readonly State: string
-  /** May quote a health check's output. Apply `redactError` before it leaves the swarm. */
+  // Apply `redactError` before this leaves the swarm.
+  /** May quote a health check's output. */
   readonly Reason: string
   /** A command to run or an action to take. */
   readonly Advice: string
   /**
-   * When the problem began (RFC 3339), if the store shows it. This is an estimate that can move
+   * When the problem began (RFC 3339), if that is known. This is an estimate that can move
    * forwards while the problem lasts, so it is not part of the problem's identity.
    */
   readonly Since?: string

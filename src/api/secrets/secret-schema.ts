@@ -51,8 +51,14 @@ export function decodeSecretOrConfig(value: unknown): DecodedSecretOrConfig {
 }
 
 export const rotationBody = z.union([
-  z.strictObject({ Data: text }),
-  z.strictObject({ Version: z.int() }),
+  z.strictObject({
+    /** The new content, in base64. */
+    Data: text,
+  }),
+  z.strictObject({
+    /** The number of the earlier version whose content to use. */
+    Version: z.int(),
+  }),
 ])
 
 /** @throws INVALID_ARGUMENT */

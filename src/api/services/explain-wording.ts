@@ -1,7 +1,7 @@
 /** The phrases of an explanation that the CLI and the dashboard share. */
 import { pluralise } from '../../base/wording.ts'
 import { memoryText } from '../../formats/size-text.ts'
-import type { AutoscalingJson, PolicyJson } from './scaling-json.ts'
+import type { AutoscalingJson, ScalingPolicyJson } from './scaling-json.ts'
 import type { NodeVerdictJson, PlacementJson, SuggestionJson } from './explain-json.ts'
 
 const NANO_CPUS = 1_000_000_000
@@ -47,7 +47,7 @@ export function targetText({
   Percent,
   RelativeTo,
   Amount,
-}: PolicyJson['Targets'][number]): string {
+}: ScalingPolicyJson['Targets'][number]): string {
   const amount = Resource === 'cpu' ? pluralise(Amount / NANO_CPUS, 'core') : memoryText(Amount)
   const baseline = RelativeTo === 'core' ? 'one core' : `the ${RelativeTo} (${amount})`
   return `${Resource} at ${Percent}% of ${baseline}`

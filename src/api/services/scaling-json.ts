@@ -26,7 +26,7 @@ export function scalingJson({ from, to, loads, reason }: ScalingDecision): Scali
 
 export interface AutoscalingJson {
   /** Absent if the label has no effect. */
-  readonly Policy?: PolicyJson
+  readonly Policy?: ScalingPolicyJson
   /** Why the service is or is not being scaled. */
   readonly Reason: string
   readonly Measurement?: {
@@ -39,7 +39,7 @@ export interface AutoscalingJson {
   readonly Decisions: readonly (ScalingJson & { readonly Time: string })[]
 }
 
-export interface PolicyJson {
+export interface ScalingPolicyJson {
   readonly Min: number
   readonly Max: number
   readonly Targets: readonly {

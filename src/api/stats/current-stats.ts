@@ -14,7 +14,7 @@ export interface StatsRow extends RowSubject, Figures {
   readonly DiskSizeBytes?: number
 }
 
-/** One line of the response to `GET /skein/stats`. */
+/** One measurement of resource usage. */
 export interface StatsFrame {
   readonly Time: string
   readonly Rows: readonly StatsRow[]

@@ -19,7 +19,7 @@ export type Points = readonly (number | null)[]
 
 export type HistoryRow = RowSubject & Totals & Readonly<Record<keyof Figures, Points>>
 
-/** The response to `GET /skein/stats/history`. */
+/** Past resource usage, as lists of points that are `StepSeconds` apart, oldest first. */
 export interface StatsHistory {
   /** The time of the last point. */
   readonly Time: string

@@ -13,8 +13,10 @@ export interface AuditEventJson {
     readonly ID: string
     readonly Name: string
     readonly Action: string
+    /** The names of the fields that changed. */
     readonly Members: readonly string[]
   }[]
+  /** The number of further changes that `Changes` leaves out. */
   readonly More: number
   readonly Scaling?: ScalingJson | undefined
   readonly Violation?: ViolationJson | undefined

@@ -138,7 +138,7 @@ export function decodeJoin(body: unknown): JoinBody {
   return decode(joinBody, body)
 }
 
-/** `POST /skein/swarm/join-tokens`. */
+/** The role of the node that will join with the token. */
 export interface JoinTokenRequest {
   readonly Role: 'manager' | 'worker'
 }

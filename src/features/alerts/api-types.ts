@@ -36,11 +36,17 @@ const NAME_RULE =
 
 export const createBody = z.looseObject({
   URL: z.string(),
+  /** The default is the type, with a number if that name is taken. */
   Name: z
     .string()
     .regex(/^[a-zA-Z0-9][\w.-]{0,63}$/, NAME_RULE)
     .optional(),
+  /** `json`, `slack`, `ntfy` or `alertmanager`. By default, it is guessed from the URL. */
   Type: z.string(TYPE_RULE).pipe(z.enum(WEBHOOK_TYPES, TYPE_RULE)).optional(),
+  /**
+   * How long a problem must last before it causes an alert, in nanoseconds. It must be between 1
+   * second and 24 hours, and defaults to 1 minute.
+   */
   For: z
     .number()
     .min(NS_PER_SECOND, FOR_RULE)

@@ -11,7 +11,7 @@ import {
   loadJson,
   scalingJson,
   type AutoscalingJson,
-  type PolicyJson,
+  type ScalingPolicyJson,
 } from '../../api/services/scaling-json.ts'
 
 /** Number of decisions that an explanation lists. The audit log has more. */
@@ -51,7 +51,11 @@ function recentDecisions(store: StoreView, serviceId: string): AutoscalingJson['
   return decisions.slice(-DECISIONS_MAX)
 }
 
-function policyJson(store: StoreView, { id, spec }: Service, policy: AutoscalePolicy): PolicyJson {
+function policyJson(
+  store: StoreView,
+  { id, spec }: Service,
+  policy: AutoscalePolicy,
+): ScalingPolicyJson {
   return {
     Min: policy.min,
     Max: policy.max,

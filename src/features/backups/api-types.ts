@@ -28,10 +28,13 @@ declare module '../../http/skein-routes.ts' {
 export const snapshotBody = z.looseObject({
   /** The content of a settings file, in base64. It takes precedence over `Secret`. */
   Settings: z.base64().optional(),
+  /** The name of a secret with the settings. The default is that of the scheduled backups. */
   Secret: z.string().optional(),
   /** The node that runs restic. The default is this one. */
   Node: z.string().optional(),
+  /** When listing, selects the snapshots of this volume. */
   Volume: z.string().optional(),
+  /** The ID of the snapshot to read or restore. The default is `latest`. */
   Snapshot: z.string().default('latest'),
 })
 
@@ -46,6 +49,7 @@ export interface SnapshotJson {
   readonly Volume: string
   /** The volume's ID, or the swarm's ID for its state. */
   readonly VolumeID: string
+  /** In bytes. */
   readonly Size: number
   readonly Service: string
   /** The slot's number, or the host name for a global service. */

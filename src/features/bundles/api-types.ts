@@ -3,10 +3,12 @@ import type { PackPlan, PreparedImage } from '../../image/packs/interfaces.ts'
 import type { RepositoryJson } from '../../trust/tuf/repository-json.ts'
 
 export interface BundleOfferJson {
+  /** The text of the bundle's manifest, exactly as it was signed. */
   readonly Manifest: string
   readonly Repository: RepositoryJson
   /** The content of a root.json that the operator trusts. */
   readonly Root?: string | undefined
+  /** Whether to accept a bundle that is older than the applied one. */
   readonly AllowOlder?: boolean
 }
 
@@ -28,7 +30,7 @@ export interface BundleCheckJson {
 }
 
 interface PackQuery {
-  /** The size of the pack's frames. */
+  /** The size of the pack's frames, as a whole number of bytes. */
   readonly frameBytes: string
   /** Describes the bundle that the pack builds on, for error messages. */
   readonly base?: string
@@ -46,7 +48,7 @@ declare module '../../http/skein-routes.ts' {
       request: BundleOfferJson
       response: BundleCheckJson
     }
-    /** Fetch the platforms of an image for a pack. */
+    /** Fetch the platforms of an image, such as `linux/amd64`, for a pack. */
     'POST /skein/packs/prepare': {
       access: 'change'
       query: { image: string; platform?: readonly string[] }

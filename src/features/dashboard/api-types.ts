@@ -20,6 +20,7 @@ declare module '../../http/skein-routes.ts' {
 
 export const createBody = z.object({
   Name: z.string().default(''),
+  /** The default is `read-only`. */
   Role: z.enum(ROLES).default('read-only'),
 })
 

@@ -5,13 +5,13 @@ declare module '../../http/skein-routes.ts' {
   interface SkeinRoutes {
     /** Return the swarm's policy. */
     'GET /skein/policy': { access: 'read'; response: PolicyJson }
-    /** Replace the policy. */
+    /** Replace the policy. The body is a [policy document](policy.md) as JSON. */
     'POST /skein/policy': { access: 'change'; request: PolicyDocument; response: PolicyChangeJson }
     /** Remove the policy. */
     'DELETE /skein/policy': { access: 'change'; response: PolicyChangeJson }
     /** List the workloads that violate the policy. */
     'GET /skein/policy/check': { access: 'read'; response: PolicyCheckJson }
-    /** List the workloads that would violate a policy, without applying it. */
+    /** List the workloads that would violate the policy in the body, without applying it. */
     'POST /skein/policy/check': {
       access: 'change'
       request: PolicyDocument

@@ -39,6 +39,7 @@ export interface RolloutJson {
 
 /** Starts a rollout, or changes the current one if it has the same release or none is given. */
 export interface RolloutRequestJson {
+  /** `Digests` maps `x64` or `arm64` to the executable's digest, in the form `sha256:HEX`. */
   readonly Release?:
     | { readonly Version: string; readonly Digests: Readonly<Record<string, string>> }
     | undefined
@@ -46,7 +47,9 @@ export interface RolloutRequestJson {
   readonly Retry?: boolean | undefined
   /** The names or IDs of the nodes to leave out. */
   readonly Skip?: readonly string[] | undefined
+  /** The time after which a node rolls back an unhealthy daemon. Initially 4 minutes. */
   readonly TrialTimeoutMs?: number | undefined
+  /** How long a new daemon must stay healthy. Initially 10 seconds. */
   readonly MonitorMs?: number | undefined
 }
 
@@ -93,7 +96,9 @@ declare module '../../http/skein-routes.ts' {
     'POST /skein/rollout': { access: 'change'; request: RolloutRequestJson }
     /** Cancel the rollout. */
     'POST /skein/rollout/cancel': { access: 'change' }
-    /** Check that this node has an executable. */
+    /**
+     * Check that this node has the executable `sha256:HEX`. The status is 204 if so, or else 404.
+     */
     'GET /skein/executables/{digest}': { access: 'change' }
     /** Begin the upload of a signed executable by sending its chunk index. */
     'POST /skein/executables/{digest}/index': {

@@ -1,5 +1,4 @@
-/** The route that runs a job. */
-
+/** A run of a job that has just been started. */
 export interface StartedRunJson {
   /** The job's ID. */
   readonly ID: string
@@ -13,7 +12,7 @@ declare module '../../http/skein-routes.ts' {
     'POST /skein/services/{id}/run': {
       access: 'change'
       query: {
-        /** Stop a run that is in progress. */
+        /** Set to `1` to stop a run that is in progress. */
         replace?: string
       }
       response: StartedRunJson

@@ -11,7 +11,7 @@ declare module '../../http/skein-routes.ts' {
       access: 'change'
       request: {
         TrustDomain?: string | undefined
-        /** In nanoseconds. */
+        /** In nanoseconds. It must be between 10 seconds and 3650 days. */
         Lifetime?: number | undefined
       }
       response: IdentityJson
@@ -20,7 +20,7 @@ declare module '../../http/skein-routes.ts' {
     'POST /skein/identity/rotate': {
       access: 'change'
       query: {
-        /** Replaces all roots within seconds, without waiting for nodes that are offline. */
+        /** Set to `1` to replace all roots within seconds, without waiting for offline nodes. */
         force?: string
       }
       response: IdentityJson
@@ -45,7 +45,7 @@ export interface IdentityJson {
   readonly Services: readonly { readonly Name: string; readonly SpiffeID: string }[]
 }
 
-/** Source: spiffe/spiffe `standards/SPIFFE_Trust_Domain_and_Bundle.md` §4. */
+/** A JWK set, as defined in §4 of the standard "SPIFFE Trust Domain and Bundle". */
 export interface SpiffeBundleJson {
   readonly spiffe_sequence: number
   /** In seconds. */

@@ -68,7 +68,7 @@ export type TraceRecord =
 
 declare module '../../http/skein-routes.ts' {
   interface SkeinRoutes {
-    /** Stream the programs, connections and OOM kills of a service or task. */
+    /** Stream the programs, connections and OOM kills of a service or task, such as `web.1`. */
     'GET /skein/trace/{target}': {
       access: 'change'
       lines: TraceRecord | { readonly error: string }

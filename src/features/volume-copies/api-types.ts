@@ -19,7 +19,10 @@ declare module '../../http/skein-routes.ts' {
     }
     /** Accept the volumes that a service's tasks use after moving to other nodes. */
     'POST /skein/services/{id}/accept-volumes': { access: 'change' }
-    /** Choose the node whose volumes a service uses, or start with empty ones. */
+    /**
+     * Choose the node whose volumes a service uses, or start with empty ones. Give either `Node` or
+     * `StartEmpty`. `Slots` selects the slots that the choice applies to.
+     */
     'POST /skein/services/{id}/choose-volumes': {
       access: 'change'
       request: input<typeof choiceBody>

@@ -1,6 +1,7 @@
 /** A repository's files as they appear in the bodies of the API. */
 import type { RepositoryFiles } from '../../store/tables/trust.ts'
 
+/** The metadata files of a TUF repository. Each string is the JSON text of one file. */
 export interface RepositoryJson {
   readonly Roots: readonly string[]
   readonly Timestamp: string
