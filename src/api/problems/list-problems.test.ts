@@ -379,7 +379,7 @@ test('a node shows its own failing loops, whatever it has been able to store', a
   const { Problems } = statusReport({ ...sources, context, swarm: { ...sources.swarm, status } })
   t.deepEqual(
     Problems.map(({ Kind }) => Kind),
-    ['node-error'],
+    ['node-error', 'disk-nearly-full'],
   )
 })
 
