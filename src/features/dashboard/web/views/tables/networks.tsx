@@ -28,7 +28,7 @@ export function Networks(): JSX.Element {
     { title: 'Scope', value: ({ Scope }) => Scope },
     {
       title: 'Subnets',
-      value: ({ IPAM }) => IPAM.Config.map(({ Subnet }) => Subnet).join(', '),
+      value: ({ IPAM }) => (IPAM.Config ?? []).map(({ Subnet }) => Subnet).join(', '),
     },
     ...(isManager
       ? [
