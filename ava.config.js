@@ -22,7 +22,7 @@ export default {
     ...countSkips(),
     ...withoutProxies(),
     ...withoutSsh(),
-    NODE_COMPILE_CACHE: 'node_modules/.cache/compiled',
+    NODE_COMPILE_CACHE: `${import.meta.dirname}/node_modules/.cache/compiled`,
   },
   // Idle timeout. It is longer than the time that a test may wait in `base/testing/until.ts`.
   timeout: '600s',

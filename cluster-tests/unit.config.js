@@ -8,4 +8,4 @@ const paths = globSync(all.files, { exclude: ['**/*.integration.test.ts', '**/no
 const files = writeGroups(paths.toSorted(), 'build/test-groups')
 const rank = (path) => files.findIndex((file) => path.endsWith(file))
 
-export default { ...all, files, serial: true, sortTestFiles: (a, b) => rank(a) - rank(b) }
+export default { ...all, files, sortTestFiles: (a, b) => rank(a) - rank(b) }

@@ -11,6 +11,8 @@ import { dirname, join, relative } from 'node:path'
  */
 const NEEDS_OWN_PROCESS = /^(?:(?:export )?(?:const|let) .*= \(?)?await |\.(?:before|after)Each\b/m
 
+const ONE_AT_A_TIME = join(import.meta.dirname, 'one-at-a-time.ts')
+
 /** Returns the group of a file. ava shows this name before the title of each test. */
 export function groupName(path: string, source: string): string {
   const name = path.replace(/^src\/(?:features\/)?/, '').replace(/\.test\.ts$/, '')
@@ -27,7 +29,8 @@ export function writeGroups(paths: readonly string[], directory: string): string
   const largestFirst = [...groups].toSorted(([, a], [, b]) => b.length - a.length)
   return largestFirst.map(([name, members]) => {
     const file = join(directory, `${name}.test.ts`)
-    const imports = members.map((path) => `import '${relative(dirname(file), path)}'\n`)
+    const modules = members.length > 1 ? [ONE_AT_A_TIME, ...members] : members
+    const imports = modules.map((path) => `import '${relative(dirname(file), path)}'\n`)
     mkdirSync(dirname(file), { recursive: true })
     writeFileSync(file, imports.join(''))
     return file

@@ -2,7 +2,6 @@
 import * as fs from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { setTimeout } from 'node:timers/promises'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { systemClock } from '../base/clock.ts'
@@ -20,6 +19,7 @@ import { createOptionsCipher } from './option-encryption.ts'
 import { StartGate, type GateComponents } from './start-gate.ts'
 import { VolumeReporter } from './volume-reporter.ts'
 import { VolumeStore } from './volume-store.ts'
+import { until } from '../base/testing/until.ts'
 
 const SYSTEM = { clock: systemClock, log: silentLogger, random: systemRandom }
 const FORMAT = requiredFormat('volumeIdentities')
@@ -102,15 +102,11 @@ class TestNode {
   }
 }
 
-async function until(condition: () => unknown): Promise<void> {
-  while (!condition()) await setTimeout(2)
-}
-
 test('a task’s new volume is reported, and a restart writes and reports nothing', async (t) => {
   const node = await TestNode.start(t)
   await node.volumes.create({ name: 'unrelated' })
   const version = await node.run()
-  await until(() => node.row())
+  await until(() => node.row() !== undefined)
   t.like(node.row(), { nodeId: 'node', state: 'live', version })
   const { ino } = fs.statSync(node.path('.copies/db/identity'))
   await node.restart()
@@ -126,9 +122,9 @@ test('records follow the disk, after an outage and after a change to the table',
   const version = await node.run()
   await until(() => node.proposals > 0)
   node.hasLeader = true
-  await until(() => node.row())
+  await until(() => node.row() !== undefined)
   writeTo(node.store, { type: 'remove', table: 'volumes', id: node.row()?.id ?? '' })
-  await until(() => node.row())
+  await until(() => node.row() !== undefined)
   await node.volumes.remove('db')
   await until(() => node.row()?.state === 'removed')
   t.deepEqual(node.row()?.version, version)
@@ -157,7 +153,7 @@ test('nothing is stored before the switch, which migrates the swarm’s volumes'
     object: clusterDraft({ format: FORMAT }),
     version,
   })
-  await until(() => node.row())
+  await until(() => node.row() !== undefined)
   t.deepEqual(
     node.store
       .list('volumes')
