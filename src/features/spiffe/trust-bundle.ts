@@ -1,5 +1,5 @@
 /** Reads the trust bundle from the replica. It changes with the `identityAuthority` table. */
-import { X509Certificate } from 'node:crypto'
+import { X509Certificate, type KeyObject } from 'node:crypto'
 import { readAuthority, signerOf, tokenJwk } from '../../store/spiffe-authority.ts'
 import type { StoreView } from '../../store/view.ts'
 
@@ -27,5 +27,15 @@ export function readTrustBundle(store: Pick<StoreView, 'get'>): TrustBundle | un
 
 /** Checks the signature of a certificate, but not its dates. Both arguments are DER-encoded. */
 export function isIssuedBy(certificate: Uint8Array, root: Uint8Array): boolean {
-  return new X509Certificate(certificate).verify(new X509Certificate(root).publicKey)
+  const issuerKey = rootKey(root)
+  return issuerKey !== undefined && new X509Certificate(certificate).verify(issuerKey)
+}
+
+/** Returns undefined for a malformed root, which must not make a renewal timer throw. */
+function rootKey(root: Uint8Array): KeyObject | undefined {
+  try {
+    return new X509Certificate(root).publicKey
+  } catch {
+    return undefined
+  }
 }

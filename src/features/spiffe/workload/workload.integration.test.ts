@@ -209,6 +209,17 @@ test('a manager whose clock is behind does not replace a valid certificate', asy
   t.regex((await node.issued(t)).problem ?? '', /has expired: check the clocks/)
 })
 
+test('a malformed root is reported until it is replaced', async (t) => {
+  const node = new Node()
+  const credential = await node.issued(t)
+  node.replica = { bundle: { ...bundleOf(OLD), roots: [Uint8Array.of(1)] }, index: 11 }
+  await node.change(credential, WALL_CHECK_MS)
+  t.is(credential.defect, 'is no longer trusted')
+  node.replica = { bundle: bundleOf(OLD), index: 12 }
+  credential.refresh()
+  t.true(credential.isValid)
+})
+
 test('a full disk does not hold a certificate back, and it is stored later', async (t) => {
   const node = new Node()
   node.isDiskFull = true
