@@ -5,10 +5,11 @@
  * Source: libp2p specs, `peer-ids/peer-ids.md`.
  */
 import { createHash } from 'node:crypto'
+import { base58btc } from 'multiformats/bases/base58'
 import { SwarmError } from '../base/errors.ts'
 import { base36, IDENTIFIER_BYTES, IDENTIFIER_DIGITS } from '../base/identifiers.ts'
 
-const BASE58 = '123456789ABCDEFGHJKLMNPQRSTUVWXYZabcdefghijkmnopqrstuvwxyz'
+const BASE58_DIGITS = /^[1-9A-HJ-NP-Za-km-z]+$/
 
 /** Identity multihash (code 0, 36 bytes) of protobuf { type: Ed25519 (1), data: 32 bytes }. */
 const PEER_ID_PREFIX = Uint8Array.of(0x00, 0x24, 0x08, 0x01, 0x12, 0x20)
@@ -17,7 +18,7 @@ const PEER_ID_BYTES = PEER_ID_PREFIX.length + 32
 
 /** Returns the peer ID (`12D3Koo…`) of a 32-byte public key. */
 export function peerIdOf(publicKey: Uint8Array): string {
-  return base58(Buffer.concat([PEER_ID_PREFIX, publicKey]))
+  return base58btc.baseEncode(Buffer.concat([PEER_ID_PREFIX, publicKey]))
 }
 
 /** Extracts the 32-byte public key from a peer ID. @throws INVALID_ARGUMENT */
@@ -35,30 +36,7 @@ export function nodeIdOf(publicKey: Uint8Array): string {
   return base36(hash.subarray(0, IDENTIFIER_BYTES), IDENTIFIER_DIGITS)
 }
 
-function base58(bytes: Uint8Array): string {
-  let value = 0n
-  for (const byte of bytes) value = (value << 8n) | BigInt(byte)
-  let text = ''
-  while (value > 0n) {
-    text = BASE58.charAt(Number(value % 58n)) + text
-    value /= 58n
-  }
-  const zeros = bytes.findIndex((byte) => byte !== 0)
-  return '1'.repeat(zeros === -1 ? bytes.length : zeros) + text
-}
-
-/** Decodes base58. Returns undefined if `text` contains an invalid digit. */
+/** Returns undefined if `text` contains an invalid digit. */
 function fromBase58(text: string): Buffer | undefined {
-  let value = 0n
-  for (const digit of text) {
-    const position = BASE58.indexOf(digit)
-    if (position === -1) return undefined
-    value = value * 58n + BigInt(position)
-  }
-  const hex = value.toString(16)
-  const leadingZeros = /^1*/.exec(text)?.[0].length ?? 0
-  return Buffer.concat([
-    Buffer.alloc(leadingZeros),
-    Buffer.from(hex.padStart(hex.length + (hex.length % 2), '0'), 'hex'),
-  ])
+  return BASE58_DIGITS.test(text) ? Buffer.from(base58btc.baseDecode(text)) : undefined
 }
