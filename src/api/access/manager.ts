@@ -34,9 +34,12 @@ export interface Writer {
   /**
    * Proposes the actions that `derive` computes from the store, and retries if the swarm itself
    * modified the object in the meantime. A conflict is therefore reported only between changes made
-   * by users. A request may call this several times.
+   * by users. A request may call this several times. `isContention` selects the errors to retry.
    */
-  readonly change: (derive: () => readonly Action[]) => Promise<void>
+  readonly change: (
+    derive: () => readonly Action[],
+    isContention?: (error: unknown) => boolean,
+  ) => Promise<void>
 }
 
 /** Returns a writer for the request. @throws as {@link requireManager} */
@@ -60,8 +63,8 @@ export function requireWriter(
     propose: async (actions, part) => {
       await propose(actions, part)
     },
-    change: async (derive) => {
-      await proposeContended({ propose: proposeNext }, derive)
+    change: async (derive, isContention) => {
+      await proposeContended({ propose: proposeNext }, derive, isContention)
     },
   }
 }
