@@ -314,7 +314,7 @@ async function distribution(components: ApiComponents, request: ApiRequest): Pro
   const options = { signal, credentials, lookup: lookupForNewImage(components) }
   const resolved = await resolveReference(components, name, options).catch((error: unknown) => {
     if (signal.aborted || !isUnresolvedError(error)) throw error
-    throw new SwarmError('NOT_FOUND', errorText(error))
+    throw new SwarmError('NOT_FOUND', errorText(error), { cause: error })
   })
   if (resolved === undefined) {
     throw new SwarmError('NOT_FOUND', `image ${name}: not found on any reachable node`)

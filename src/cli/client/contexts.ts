@@ -57,7 +57,7 @@ export function readContexts(environment: Environment): Contexts {
   try {
     return { ...NO_CONTEXTS, ...(JSON.parse(decodeSource(bytes, path)) as Partial<Contexts>) }
   } catch (error) {
-    throw new CommandError(`${path}: invalid JSON: ${String(error)}`)
+    throw new CommandError(`${path}: invalid JSON: ${String(error)}`, { cause: error })
   }
 }
 

@@ -72,7 +72,7 @@ export class BaseImages {
     const digest = await store.obtain(reference, options).catch((error: unknown) => {
       if (!(error instanceof PeerDeniedError)) throw error
       const advice = 'build on a manager, or load or pull the image on this node'
-      throw new SwarmError(error.code, `${errorText(error)}; ${advice}`)
+      throw new SwarmError(error.code, `${errorText(error)}; ${advice}`, { cause: error })
     })
     warn(this.#request, await gate?.admitImage({ field, reference, digest, credentials }))
     const image = await images.open(digest, platform)

@@ -37,7 +37,9 @@ export function knownMachines(environment: Environment): readonly KnownMachine[]
     return [...machines]
   } catch (error) {
     if (hasErrno(error, 'ENOENT')) return []
-    throw new CommandError(`${path}: cannot read the list of machines: ${String(error)}`)
+    throw new CommandError(`${path}: cannot read the list of machines: ${String(error)}`, {
+      cause: error,
+    })
   }
 }
 
