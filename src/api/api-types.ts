@@ -219,7 +219,7 @@ declare module '../http/skein-routes.ts' {
     }
     /** List the nodes that have a volume or a copy of it. */
     'GET /skein/volumes/{name}/locations': { access: 'read'; response: LocationsJson }
-    /** Save a volume as an archive. With `pause=1`, its containers are paused meanwhile. */
+    /** Save a volume as an archive. With `pause=1`, its containers are paused until it is saved. */
     'GET /skein/volumes/{name}/files': {
       access: 'change'
       query: { pause?: string }
@@ -243,7 +243,7 @@ declare module '../http/skein-routes.ts' {
     'DELETE /skein/nodes/{node}/volumes/{name}': { access: 'change'; query: { force?: string } }
     /** List the locations of a volume, as any node sees them. */
     'GET /skein/nodes/{node}/volumes/{name}/locations': { access: 'read'; response: LocationsJson }
-    /** Save a volume on any node as an archive. `pause=1` pauses its containers meanwhile. */
+    /** Save a volume on any node as an archive. `pause=1` pauses its containers during the save. */
     'GET /skein/nodes/{node}/volumes/{name}/files': SkeinRoutes['GET /skein/volumes/{name}/files']
     /**
      * Restore a volume on any node from an archive. Without warnings, there is no response body.

@@ -31,7 +31,7 @@ const version = () =>
     .custom<VolumeVersion>((value) => volumeVersion(value) === undefined)
     .refine(({ ancestors }) => ancestors.length <= ANCESTORS_MAX)
 const snapshot = () => z.object({ version: version(), takenMs: count() })
-/** These lists have an entry for each volume, which is null if the volume has no identity. */
+/** Each list has one entry per volume, which is null if the volume has no identity. */
 export const versions = (): z.ZodType<(VolumeVersion | null)[]> =>
   z.array(version().nullable()).max(VOLUMES_MAX)
 export const snapshots = (): z.ZodOptional<z.ZodType<(Snapshot | null)[]>> =>

@@ -194,7 +194,7 @@ export class LoopDriver<Body extends LoopBody> implements LoopHandle<Body> {
     this.#schedule(this.failures.count === 0 ? delayMs : Math.max(minMs, delayMs ?? 0))
   }
 
-  /** Schedules a pass unless one is due sooner. Without a delay, it needs no timer. */
+  /** Schedules a pass unless one is due sooner. A pass without a delay does not use a timer. */
   #schedule(delayMs: number | undefined): void {
     if (delayMs === undefined) {
       this.#cancelPass()

@@ -9,7 +9,7 @@ import type { ClockAndLog } from '../../base/components.ts'
 /** A loop is reported once it has failed for this long without a successful pass. */
 export const LASTING_FAILURE_MS = 30_000
 
-/** All loops may fail at once, and a node's description has a size limit. */
+/** All loops may fail together, and a node's description has a size limit. */
 const ERROR_LENGTH_MAX = 400
 
 export interface FailureComponents extends ClockAndLog {
