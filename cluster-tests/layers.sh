@@ -6,4 +6,4 @@ export SKEIN_TREES=60 SKEIN_ROUNDS=50 SKEIN_NODES=100
 # The crowd test pauses its clock while compression is running, and it can only detect compression
 # if the thread pool has a single thread.
 export UV_THREADPOOL_SIZE=1
-exec npx ava --timeout=10m src/image/unpack/gnu-tar.test.ts src/image/storage/crash.integration.test.ts src/image/chunks/transfer/crowd.integration.test.ts
+exec npx ava --timeout=10m src/image/unpack/gnu-tar.integration.test.ts src/image/storage/crash.integration.test.ts src/image/chunks/transfer/crowd.integration.test.ts
