@@ -9,7 +9,8 @@ import { base58btc } from 'multiformats/bases/base58'
 import { SwarmError } from '../base/errors.ts'
 import { base36, IDENTIFIER_BYTES, IDENTIFIER_DIGITS } from '../base/identifiers.ts'
 
-const BASE58_DIGITS = /^[1-9A-HJ-NP-Za-km-z]+$/
+/** The length is checked before decoding, which takes quadratic time. */
+const PEER_ID_PATTERN = /^[1-9A-HJ-NP-Za-km-z]{52}$/
 
 /** Identity multihash (code 0, 36 bytes) of protobuf { type: Ed25519 (1), data: 32 bytes }. */
 const PEER_ID_PREFIX = Uint8Array.of(0x00, 0x24, 0x08, 0x01, 0x12, 0x20)
@@ -23,7 +24,7 @@ export function peerIdOf(publicKey: Uint8Array): string {
 
 /** Extracts the 32-byte public key from a peer ID. @throws INVALID_ARGUMENT */
 export function publicKeyOf(peerId: string): Uint8Array {
-  const bytes = fromBase58(peerId)
+  const bytes = PEER_ID_PATTERN.test(peerId) ? Buffer.from(base58btc.baseDecode(peerId)) : undefined
   if (bytes?.length === PEER_ID_BYTES && bytes.subarray(0, 6).equals(PEER_ID_PREFIX)) {
     return Uint8Array.from(bytes.subarray(PEER_ID_PREFIX.length))
   }
@@ -34,9 +35,4 @@ export function publicKeyOf(peerId: string): Uint8Array {
 export function nodeIdOf(publicKey: Uint8Array): string {
   const hash = createHash('sha256').update(publicKey).digest()
   return base36(hash.subarray(0, IDENTIFIER_BYTES), IDENTIFIER_DIGITS)
-}
-
-/** Returns undefined if `text` contains an invalid digit. */
-function fromBase58(text: string): Buffer | undefined {
-  return BASE58_DIGITS.test(text) ? Buffer.from(base58btc.baseDecode(text)) : undefined
 }
