@@ -250,9 +250,6 @@ test('following a log survives truncation and rotation, and stops when the task 
     t.is(await first, 'four')
     const second = next()
     await truncate(files.log, 0)
-    await new Promise((resolve) => {
-      setTimeout(resolve, 250)
-    })
     await appendFile(files.log, '2026-01-01T10:00:06Z stdout F five\n')
     t.is(await second, 'five')
     const [third, fourth] = [next(), next()]

@@ -9,6 +9,7 @@ import { startHost, type Host } from './host.ts'
 import { keepaliveOf, IdleKeepalive, IdleKeepalives, keepaliveNoise } from './idle-keepalive.ts'
 import { securedPair } from '../testing/secured-pair.ts'
 import { components } from '../testing/swarm.ts'
+import { timeoutSignal } from '../../base/testing/until.ts'
 
 const PROTOCOL = '/skein/echo/1'
 
@@ -31,7 +32,7 @@ async function createFixture(): Promise<Fixture> {
     accepted.resolve(connection)
   })
   const { peerId } = nodeKey(seeds[1])
-  const signal = AbortSignal.timeout(10_000)
+  const signal = timeoutSignal()
   const connection = await from.dial(to.addresses()[0] ?? '', peerId, signal)
   const stream = await connection.newStream(PROTOCOL, { signal })
   const [local, remote] = [keepaliveOf(connection), keepaliveOf(await accepted.promise)]
