@@ -1,5 +1,5 @@
 /**
- * Makes the tests of this process run one at a time, in the order in which they were declared.
+ * Makes the tests of this process run one at a time.
  * ava's `serial` option would also run the processes one at a time, which uses only one core.
  */
 import test from 'ava'

@@ -219,7 +219,7 @@ declare module '../http/skein-routes.ts' {
     }
     /** List the nodes that have a volume or a copy of it. */
     'GET /skein/volumes/{name}/locations': { access: 'read'; response: LocationsJson }
-    /** Save a volume as an archive. With `pause=1`, its containers are paused until it is saved. */
+    /** Save a volume as an archive. With `pause=1`, its containers are paused during the save. */
     'GET /skein/volumes/{name}/files': {
       access: 'change'
       query: { pause?: string }
