@@ -1,6 +1,4 @@
-// The tests with real daemons that `npm test` runs.
+// The test with real daemons that `npm test` runs.
 import all from './ava.config.js'
 
-const names = ['clients/docker-cli', 'workloads/main-job']
-
-export default { ...all, files: names.map((name) => `cluster-tests/${name}.test.ts`) }
+export default { ...all, files: ['cluster-tests/workloads/main-job.test.ts'] }

@@ -3,6 +3,7 @@
 import all from './ava.config.js'
 
 const names = [
+  'clients/docker-cli',
   'limits/idle-modules',
   'membership/leave',
   'membership/single-node',
