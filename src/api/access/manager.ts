@@ -34,12 +34,9 @@ export interface Writer {
   /**
    * Proposes the actions that `derive` computes from the store, and retries if the swarm itself
    * modified the object in the meantime. A conflict is therefore reported only between changes made
-   * by users. A request may call this several times. `isContention` selects the errors to retry.
+   * by users. A request may call this several times.
    */
-  readonly change: (
-    derive: () => readonly Action[],
-    isContention?: (error: unknown) => boolean,
-  ) => Promise<void>
+  readonly change: (derive: () => readonly Action[]) => Promise<void>
 }
 
 /** Returns a writer for the request. @throws as {@link requireManager} */
@@ -63,8 +60,8 @@ export function requireWriter(
     propose: async (actions, part) => {
       await propose(actions, part)
     },
-    change: async (derive, isContention) => {
-      await proposeContended({ propose: proposeNext }, derive, isContention)
+    change: async (derive) => {
+      await proposeContended({ propose: proposeNext }, derive)
     },
   }
 }

@@ -41,6 +41,12 @@ const prefetchBody = z.looseObject({
   Constraints: stringList.default([]),
 })
 
+/**
+ * Maximum number of retries when the leader or a node concurrently writes the same image copy
+ * records. It covers all batches of a request, because two prefetches overwrite each other.
+ */
+const CONFLICT_RETRIES_MAX = 20
+
 export function prefetchRoutes(components: ApiComponents): readonly Route[] {
   return [
     skeinRoute('GET /skein/images/prefetch', 'read', (request) => {
@@ -49,10 +55,10 @@ export function prefetchRoutes(components: ApiComponents): readonly Route[] {
     }),
     skeinRoute('POST /skein/images/prefetch', 'change', (request) => prefetch(components, request)),
     skeinRoute('DELETE /skein/images/prefetch', 'change', async (request) => {
-      const { store, change } = requireWriter(components, request)
+      const { store, propose } = requireWriter(components, request)
       const image = imageParameter(request)
       const copies = copiesJson(store, image)
-      await proposeAll(change, () => cancelActions(store, image))
+      await proposeAll(propose, () => cancelActions(store, image))
       return json(copies)
     }),
   ]
@@ -62,7 +68,7 @@ async function prefetch(
   components: ApiComponents,
   request: ApiRequest,
 ): Promise<JsonReply<PrefetchJson>> {
-  const { store, change } = requireWriter(components, request)
+  const { store, propose } = requireWriter(components, request)
   const { Image, Constraints } = decode(prefetchBody, await jsonBody(request))
   const lookup = lookupForNewImage(components)
   const found = await resolveReference(components, Image, { signal: request.signal, lookup })
@@ -78,7 +84,7 @@ async function prefetch(
   const image = pinned.ContainerSpec.Image
   const nodes = prefetchNodes(store, pinned)
   const keptUntil = wallTimeText(components.clock.wallMs() + PREFETCH_RETENTION_MS)
-  await proposeAll(change, () => prefetchActions(store, { image, nodes, keptUntil }))
+  await proposeAll(propose, () => prefetchActions(store, { image, nodes, keptUntil }))
   return json({ Image: image, KeptUntil: keptUntil, Nodes: nodes.map(({ id }) => id) })
 }
 
@@ -101,10 +107,20 @@ function copiesJson(store: StoreView, image: string): readonly PrefetchStatusJso
  * batches stay applied.
  */
 async function proposeAll(
-  change: Writer['change'],
+  propose: Writer['propose'],
   nextBatch: () => readonly Action[],
 ): Promise<void> {
-  while (nextBatch().length > 0) await change(nextBatch, isContention)
+  let conflicts = 0
+  for (let part = 0; ; part += 1) {
+    const actions = nextBatch()
+    if (actions.length === 0) return
+    try {
+      await propose(actions, part)
+    } catch (error) {
+      conflicts += 1
+      if (!isContention(error) || conflicts > CONFLICT_RETRIES_MAX) throw error
+    }
+  }
 }
 
 /**
