@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import test from 'ava'
 import { skein, skeinOk, until, type CommandResult } from '../../scripts/daemon-process.ts'
 import { firstMissing, testRequiring } from '../../src/base/testing/needs.ts'
+import { findFilesContaining } from '../harness/disk-search.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
 const NEEDS = ['root', 'mounts', 'busybox'] as const
@@ -57,6 +58,22 @@ containerTest(
     t.like(await skein(node, 'service', 'rollback', 'api'), { code: 0, stderr: '' })
   },
 )
+
+containerTest('the output of a failed check is shown, but is not replicated', async (t) => {
+  const print = 'echo printed-$((6 * 7))'
+  const db = {
+    image: IMAGE,
+    command: ['sh', '-c', `${print} >&2; sleep 1000`.replace('$', '$$$$')],
+    healthcheck: { test: `${print}; exit 1`.replace('$', '$$$$'), interval: '100ms', retries: 1 },
+    stop_grace_period: '0s',
+    deploy: { restart_policy: { condition: 'none' } },
+  }
+  const { stderr } = await deploy('sick', { db })
+  t.regex(stderr, /\nOutput of the last health check:\n {2}printed-42\n/)
+  const [, id = ''] = /see the output: skein inspect (\w+)/.exec(stderr) ?? []
+  t.regex(await skeinOk(node, 'inspect', id), /"Output": "printed-42/)
+  t.deepEqual(findFilesContaining('printed-42', join(node.dataDirectory, 'swarm')), [])
+})
 
 containerTest('a rolled-back stack fails, and deploying the old version succeeds', async (t) => {
   const services = (CRASH: string): object => ({

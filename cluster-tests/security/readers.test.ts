@@ -170,5 +170,5 @@ rootTest('no route shows a secret to a read-only user', async (t) => {
   t.false(replies.some(([, , body]) => body.includes(btoa(`${MARKER}secret`))))
   // Task errors are stored in plaintext on every node.
   const errors = (await swarm.tasks(daemon)).map(({ Status }) => Status.Err).join('\n')
-  t.notRegex(errors, new RegExp(`${MARKER}(?:template|url)`))
+  t.notRegex(errors, new RegExp(`${MARKER}(?:template|url|health)`))
 })

@@ -152,7 +152,7 @@ test('checks never overlap: while one cannot be killed, later checks count as fa
     return Promise.resolve({ exitCode: undefined, output: 'killed', hasExited: () => false })
   }
   const monitor = startMonitor(t, CHECK, stuck)
-  t.is(await monitor.ended, 'unhealthy container: the last check could not be killed')
+  t.regex((await monitor.ended) ?? '', /^unhealthy container \(its check did not finish;/)
   t.is(runs, 1)
   t.deepEqual(monitor.details, [{ health: 'starting' }])
 })
@@ -177,14 +177,15 @@ test('a check that fails because the container was paused meanwhile does not cou
   t.is(runs, HEALTH_DEFAULTS.retries + 1)
 })
 
-test('the last check’s output becomes the reason, as one line of bounded length', async (t) => {
-  const output = `no   connection\n\n${'x'.repeat(5_000)}`
+test('the reason says where to find the check’s output, and does not quote it', async (t) => {
+  const output = 'wrong password: hunter2'
   const monitor = startMonitor(t, CHECK, () =>
     Promise.resolve({ exitCode: 1, output, hasExited: () => true }),
   )
-  const reason = (await monitor.ended) ?? ''
-  t.regex(reason, /^unhealthy container: no connection x+$/)
-  t.true(reason.length < 250)
+  t.is(
+    await monitor.ended,
+    'unhealthy container (its check exited with code 1; see the output: skein inspect x)',
+  )
 })
 
 test('the last five results are kept, and a new daemon continues the failing streak', async (t) => {
@@ -310,7 +311,7 @@ for (const executor of executors.length === 0 ? [undefined] : executors) {
         restart,
       })
       const failed = await fixture.cluster.untilState(id, 'failed')
-      t.regex(failed.status.err ?? '', /^task: unhealthy container: cat: .*No such file/)
+      t.regex(failed.status.err ?? '', /^task: unhealthy container \(its check exited with code 1;/)
       t.deepEqual(fixture.seen(id).slice(-3), ['running healthy', 'running unhealthy', 'failed'])
       await fixture.cluster.untilState(successorTaskId(id), 'running')
     },
@@ -323,7 +324,7 @@ for (const executor of executors.length === 0 ? [undefined] : executors) {
       const failed = await fixture.cluster.untilState(id, 'failed')
       t.regex(
         failed.status.err ?? '',
-        /^task: non-zero exit \(1(37|43)\): unhealthy container: cat/,
+        /^task: non-zero exit \(1(37|43)\): unhealthy container \(its check exited with code 1;/,
       )
       t.true((failed.status.container?.exitCode ?? 0) > 128)
       t.false(fixture.seen(id).some((label) => label.startsWith('running')))

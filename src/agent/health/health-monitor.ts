@@ -46,9 +46,6 @@ const LATE_POLL_MS = 5_000
 /** How often to check whether a paused container has been resumed. */
 const PAUSED_POLL_MS = 1_000
 
-/** Number of characters of a check's output that appear in the task's error. */
-const EXCERPT_LENGTH_MAX = 200
-
 export interface MonitorComponents extends ClockAndLog {
   readonly runtimes: Pick<Runtimes, 'check' | 'isFrozen'>
   /** `CONCURRENT_CHECKS_MAX` slots, shared by all tasks. */
@@ -209,6 +206,10 @@ async function runNextCheck(
   }
 }
 
+/**
+ * Returns the task's error. Every node stores it in clear text, so it must not quote the check's
+ * output, which may contain secrets.
+ */
 function describeFailure(
   { log }: MonitorComponents,
   task: MonitoredTask,
@@ -216,8 +217,8 @@ function describeFailure(
 ): string {
   const { exitCode, output } = result
   log.info({ task: task.id, exitCode, output }, 'a task is unhealthy')
-  const excerpt = output.trim().replaceAll(/\s+/g, ' ').slice(0, EXCERPT_LENGTH_MAX)
-  return excerpt === '' ? 'unhealthy container' : `unhealthy container: ${excerpt}`
+  const outcome = exitCode === undefined ? 'did not finish' : `exited with code ${exitCode}`
+  return `unhealthy container (its check ${outcome}; see the output: skein inspect ${task.id})`
 }
 
 async function untilListening(

@@ -16,7 +16,7 @@ const BUILD_STEP_VALUES = /(=|\bENV\s+[^\s=]+\s)[^]*/i
 /** The arguments in an action such as `exec_start: mysql -pPASSWORD`. */
 const EXEC_ARGUMENTS = /^(exec_\w+: \S*\s)[^]+/
 
-/** The output of a health check, and the template text quoted in an expansion error. */
+/** Template text in an expansion error, and a check's output as releases up to 0.3.0 report it. */
 const ERROR_DETAILS = /(unhealthy container: |expanding template )[^]*/
 
 /** Masks the parts of a task's error, or of a text that ends with one, that may hold secrets. */

@@ -349,10 +349,13 @@ export class ProcessExecutor implements Executor {
       // Check for an exit first. A short-lived task may write both the PID file and the exit file
       // between the two reads.
       const hasExited = (await files.readExit()) !== undefined
+      const hasFailed = hasExited || this.#components.clock.monotonicMs() > deadline
+      // The error is replicated. If there is still no PID after this read, the text comes from the
+      // launch script and not from the user's program.
+      const reason = hasFailed ? (await readTextFile(files.rawLog('stderr')))?.trim() : undefined
       const pid = await readPidFile(files.pid)
       if (pid !== undefined) return pid
-      if (hasExited || this.#components.clock.monotonicMs() > deadline) {
-        const reason = (await readTextFile(files.rawLog('stderr')))?.trim() ?? ''
+      if (hasFailed) {
         throw new SwarmError(
           'RUNTIME_FAILED',
           `process ${files.id}: ${reason || 'did not start in time'}`,

@@ -1,4 +1,4 @@
-/** Explains a failed deployment with the failed task's reason and its last log lines. */
+/** Explains a failed deployment with the failed task's reason, health check and last log lines. */
 import { ApiError, ConnectionError } from '../../client/connection.ts'
 import { readFrames } from '../../formats/log-stream.ts'
 import { filterQuery, type SwarmApi } from '../../client/swarm-api.ts'
@@ -6,6 +6,7 @@ import { createNameResolver } from './task-names.ts'
 import { CommandError } from '../../base/command-error.ts'
 import type { Failure } from './progress-state.ts'
 import { latestTask, taskError } from '../../api/problems/task-history.ts'
+import type { ContainerDetailsJson } from '../../api/containers/container-json.ts'
 import type { ServiceJson } from '../../api/services/service-json.ts'
 import type { TaskJson } from '../../api/services/task-json.ts'
 
@@ -36,8 +37,24 @@ export async function describeFailedTask(
   const reason = taskError(task) || task.Status.State
   const wasEvicted = task.Status.State === 'rejected' || task.Status.State === 'orphaned'
   const hasExited = task.Status.ContainerStatus !== undefined && !wasEvicted
-  const logs = hasExited ? await describeLogs(api, task) : []
-  return [`Task ${names.task}${location}: ${reason}`, ...logs]
+  const details = await Promise.all([
+    reason.includes('unhealthy container') ? describeCheck(api, task) : [],
+    hasExited ? describeLogs(api, task) : [],
+  ])
+  return [`Task ${names.task}${location}: ${reason}`, ...details.flat()]
+}
+
+/** Fetches the output of the last health check, which only the task's node has. */
+async function describeCheck({ client }: SwarmApi, task: TaskJson): Promise<string[]> {
+  const signal = AbortSignal.timeout(LOG_TIMEOUT_MS)
+  try {
+    const container = await client.get(`/containers/${task.ID}/json`, {}, signal)
+    const text = (container as ContainerDetailsJson).State.Health?.Log.at(-1)?.Output ?? ''
+    return text.trim() === '' ? [] : ['Output of the last health check:', ...quoteTail(text)]
+  } catch (error) {
+    const cause = signal.aborted ? 'its node did not answer in time' : requestFailure(error)
+    return [`The output of its health check is not available: ${cause}`]
+  }
 }
 
 async function describeLogs(api: SwarmApi, task: TaskJson): Promise<string[]> {
@@ -46,17 +63,23 @@ async function describeLogs(api: SwarmApi, task: TaskJson): Promise<string[]> {
   try {
     const text = await readLogTail(api, task, signal)
     if (text.trim() === '') return ['The task logged nothing.']
-    const lines = text.trimEnd().split(/\r?\n/).slice(-LOG_LINES)
-    const shown = lines.map((line) => line.slice(0, LOG_LINE_LENGTH_MAX).replaceAll('\t', '    '))
-    return [`Last log lines (see all: ${command}):`, ...shown.map((line) => `  ${line}`)]
+    return [`Last log lines (see all: ${command}):`, ...quoteTail(text)]
   } catch (error) {
     if (signal.aborted) return [`Its logs did not arrive in time. Try: ${command}`]
-    const isExpected = [ApiError, ConnectionError, CommandError].some(
-      (type) => error instanceof type,
-    )
-    if (!isExpected) throw error
-    return [`Its logs are not available: ${(error as Error).message}`]
+    return [`Its logs are not available: ${requestFailure(error)}`]
   }
+}
+
+function quoteTail(text: string): string[] {
+  const lines = text.trimEnd().split(/\r?\n/).slice(-LOG_LINES)
+  return lines.map((line) => `  ${line.slice(0, LOG_LINE_LENGTH_MAX).replaceAll('\t', '    ')}`)
+}
+
+/** Returns the message of a failed request. @throws any other error */
+function requestFailure(error: unknown): string {
+  if ([ApiError, ConnectionError, CommandError].some((type) => error instanceof type))
+    return (error as Error).message
+  throw error
 }
 
 async function readLogTail(api: SwarmApi, task: TaskJson, signal: AbortSignal): Promise<string> {
