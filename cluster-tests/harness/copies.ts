@@ -39,25 +39,31 @@ export function uptime(): number {
 }
 
 export class Copies {
+  /** The shell command of the service. */
+  static readonly script = `setsid sh -c '${WRITER}' & wait`
+  /** The flags that the script needs. */
+  readonly flags: readonly string[]
   readonly #directory: string
 
-  private constructor(directory: string) {
+  constructor(directory: string) {
+    mkdirSync(directory)
     this.#directory = directory
+    this.flags = [
+      ...['--mount', `type=bind,source=${directory},target=/copies`, '--stop-grace-period', '1s'],
+      ...['--env', 'COPY={{.Task.Slot}}.{{.Node.Hostname}}.{{.Task.ID}}'],
+    ]
   }
 
   /** Creates the service through the first daemon. `flags` must include its contract. */
   static async create(swarm: TestSwarm, name: string, flags: readonly string[]): Promise<Copies> {
-    const directory = join(swarm.directory, `copies-${name}`)
-    mkdirSync(directory)
+    const copies = new Copies(join(swarm.directory, `copies-${name}`))
     await skeinOk(
       swarm.node(0),
       ...['service', 'create', '--detach', '--name', name, '--no-healthcheck', ...flags],
-      ...['--mount', `type=bind,source=${directory},target=/copies`],
-      ...['--env', 'COPY={{.Task.Slot}}.{{.Node.Hostname}}.{{.Task.ID}}'],
-      ...['--restart-delay', '0s', '--stop-grace-period', '1s', '--entrypoint', 'sh'],
-      ...[IMAGE, '-c', `setsid sh -c '${WRITER}' & wait`],
+      ...[...copies.flags, '--restart-delay', '0s', '--entrypoint', 'sh'],
+      ...[IMAGE, '-c', Copies.script],
     )
-    return new Copies(directory)
+    return copies
   }
 
   /** Returns every copy that has ever run, in the order in which they started. */

@@ -44,17 +44,51 @@ export class TestHosts implements Disposable {
     this[Symbol.dispose]()
     ip('link', 'add', this.#bridge, 'type', 'bridge')
     ip('link', 'set', this.#bridge, 'up')
-    for (const [index, name] of this.names.entries()) {
-      const veth = `${name}-0`
-      ip('netns', 'add', name)
-      ip('link', 'add', veth, 'type', 'veth', 'peer', 'name', 'eth0', 'netns', name)
-      ip('link', 'set', veth, 'master', this.#bridge, 'up')
-      ip('-n', name, 'addr', 'add', `${this.addresses[index]}/24`, 'dev', 'eth0')
-      ip('-n', name, 'addr', 'add', `${this.addresses6[index]}/64`, 'dev', 'eth0', 'nodad')
-      ip('-n', name, 'link', 'set', 'eth0', 'up')
-      ip('-n', name, 'link', 'set', 'lo', 'up')
-      ip('-n', name, 'route', 'add', 'default', 'via', `${network}.254`)
-    }
+    for (const index of this.names.keys()) this.#create(index)
+  }
+
+  #create(index: number, ...settings: readonly string[]): void {
+    const name = this.names[index] ?? ''
+    const veth = `${name}-0`
+    ip('netns', 'add', name)
+    ip('link', 'add', veth, 'type', 'veth', 'peer', 'name', 'eth0', ...settings, 'netns', name)
+    ip('link', 'set', veth, 'master', this.#bridge, 'up')
+    ip('-n', name, 'addr', 'add', `${this.addresses[index]}/24`, 'dev', 'eth0')
+    ip('-n', name, 'addr', 'add', `${this.addresses6[index]}/64`, 'dev', 'eth0', 'nodad')
+    ip('-n', name, 'link', 'set', 'eth0', 'up')
+    ip('-n', name, 'link', 'set', 'lo', 'up')
+    ip('-n', name, 'route', 'add', 'default', 'via', `${this.#network}.254`)
+  }
+
+  /** Gives a host a new network stack with the same addresses, as a reboot would. */
+  reset(index: number): void {
+    const name = this.names[index] ?? ''
+    const mac = /ether (\S+)/.exec(this.run(index, 'ip', 'link', 'show', 'eth0'))?.[1] ?? ''
+    ip('link', 'del', `${name}-0`)
+    ip('netns', 'del', name)
+    this.#create(index, 'address', mac)
+  }
+
+  /** Puts this process on the hosts' network. Use it only inside a sandbox (`sandbox.ts`). */
+  attachSandbox(): void {
+    // A bridge without an address of its own takes one from its ports, which `reset` replaces.
+    ip('link', 'set', this.#bridge, 'address', '02:00:00:00:00:fd')
+    ip('addr', 'add', `${this.#network}.253/24`, 'dev', this.#bridge)
+  }
+
+  /**
+   * Makes the bridge drop the packets in one direction, until `stopDropping` is called with the same
+   * name. Use it only inside a sandbox, which removes the rules.
+   */
+  drop(name: string, from: readonly number[], to: readonly number[]): void {
+    const ports = (hosts: readonly number[]): string =>
+      hosts.map((index) => `"${this.names[index]}-0"`).join(', ')
+    const rule = `iifname { ${ports(from)} } oifname { ${ports(to)} } ether type != arp drop`
+    nft(`table bridge ${name} { chain cut { type filter hook forward priority 0; ${rule}; }; }`)
+  }
+
+  stopDropping(name: string): void {
+    nft(`add table bridge ${name}; delete table bridge ${name}`)
   }
 
   /** Returns the command prefix that runs a command in the named namespace. */
@@ -211,6 +245,10 @@ function removeHosts(names: readonly string[], bridge: string): void {
 
 function ip(...args: readonly string[]): void {
   execFileSync('ip', args, { env: TOOL_ENVIRONMENT, stdio: ['ignore', 'ignore', 'pipe'] })
+}
+
+function nft(script: string): void {
+  execFileSync('nft', [script], { env: TOOL_ENVIRONMENT, stdio: ['ignore', 'ignore', 'pipe'] })
 }
 
 function tryIp(...args: readonly string[]): void {

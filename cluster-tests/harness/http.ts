@@ -2,9 +2,14 @@
 import { get } from 'node:http'
 
 /** Sends one GET request and returns the body. */
-export function fetchText(host: string, port: number, timeoutMs = 3_000): Promise<string> {
+export function fetchText(
+  host: string,
+  port: number,
+  timeoutMs = 3_000,
+  path = '/',
+): Promise<string> {
   return new Promise((resolve, reject) => {
-    const request = get({ host, port, agent: false, timeout: timeoutMs }, (response) => {
+    const request = get({ host, port, path, agent: false, timeout: timeoutMs }, (response) => {
       let body = ''
       response.setEncoding('utf8')
       response.on('data', (chunk: string) => (body += chunk))

@@ -2,11 +2,12 @@
  * A disk that can lose power: an ext4 file system on a loop device that discards unsynced writes,
  * as a real power failure would.
  */
-import { execFileSync } from 'node:child_process'
-import { mkdirSync, mkdtempSync, rmSync, statSync } from 'node:fs'
+import { execFileSync, spawnSync } from 'node:child_process'
+import { existsSync, mkdirSync, mkdtempSync, rmSync, statSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { until } from '../../scripts/daemon-process.ts'
+import { growUntilFull } from './small-disk.ts'
 
 /**
  * Calls `EXT4_IOC_SHUTDOWN` with `EXT4_GOING_FLAGS_NOLOGFLUSH` from Perl, since Node has no ioctl.
@@ -35,6 +36,10 @@ export class PowerDisk implements Disposable {
     return join(this.#directory, 'disk')
   }
 
+  get #ballast(): string {
+    return join(this.path, 'ballast')
+  }
+
   /** Discards unsynced writes and mounts the disk again. Kill every process that uses it first. */
   async cutPower(): Promise<void> {
     // Check that the disk is mounted, because an earlier power cut may have failed halfway. On an
@@ -50,6 +55,23 @@ export class PowerDisk implements Disposable {
       return Promise.resolve(devices === '')
     })
     this.#mount()
+  }
+
+  /** Uses up all free space. */
+  fill(): void {
+    // fallocate fails once the disk is full, and keeps what it has allocated until then.
+    spawnSync('fallocate', ['--length', String(statSync(this.#file).size), this.#ballast])
+    growUntilFull(this.#ballast)
+  }
+
+  free(): void {
+    if (!existsSync(this.#ballast)) return
+    rmSync(this.#ballast)
+    this.sync()
+  }
+
+  sync(): void {
+    execFileSync('sync', ['--file-system', this.path])
   }
 
   [Symbol.dispose](): void {

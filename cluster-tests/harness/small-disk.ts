@@ -21,15 +21,7 @@ export class SmallDisk implements Disposable {
 
   /** Uses up all free space. */
   fill(): void {
-    const file = openSync(this.#ballast, 'a')
-    try {
-      let size = BALLAST_CHUNK_BYTES
-      while (size >= SMALLEST_CHUNK_BYTES) {
-        if (!tryWrite(file, Buffer.alloc(size, 1))) size /= 2
-      }
-    } finally {
-      closeSync(file)
-    }
+    growUntilFull(this.#ballast)
   }
 
   free(): void {
@@ -39,6 +31,19 @@ export class SmallDisk implements Disposable {
   [Symbol.dispose](): void {
     execFileSync('umount', [this.path])
     rmdirSync(this.path)
+  }
+}
+
+/** Appends to a file until its disk is full. */
+export function growUntilFull(path: string): void {
+  const file = openSync(path, 'a')
+  try {
+    let size = BALLAST_CHUNK_BYTES
+    while (size >= SMALLEST_CHUNK_BYTES) {
+      if (!tryWrite(file, Buffer.alloc(size, 1))) size /= 2
+    }
+  } finally {
+    closeSync(file)
   }
 }
 

@@ -80,10 +80,16 @@ const ON_DEMAND_TESTS: readonly ExtendedTest[] = [
     command: 'cluster-tests/software/run.sh',
   },
   {
-    name: 'churn',
+    name: 'chaos',
+    minutes: 90,
+    summary: 'a swarm keeps its promises under 300 random faults',
+    command: 'npm run chaos -- --seeds 10',
+  },
+  {
+    name: 'leaks',
     minutes: 4,
     summary: 'nothing leaks while services, networks and nodes are added and removed',
-    command: 'npm run churn',
+    command: 'npm run chaos -- --leaks',
   },
   {
     name: 'raft',

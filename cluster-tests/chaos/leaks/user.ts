@@ -1,11 +1,11 @@
 /** Simulates one round of user activity. Each round removes everything that it creates. */
 import { rmSync } from 'node:fs'
 import { join } from 'node:path'
-import { makeDemoImage } from '../../scripts/make-image.ts'
-import type { Random } from '../../src/base/random.ts'
-import { api, skeinOk, until } from '../../scripts/daemon-process.ts'
-import type { TestSwarm } from '../harness/swarm.ts'
-import { nodeIdOf } from '../harness/web.ts'
+import { makeDemoImage } from '../../../scripts/make-image.ts'
+import type { Random } from '../../../src/base/random.ts'
+import { api, skeinOk, until } from '../../../scripts/daemon-process.ts'
+import type { TestSwarm } from '../../harness/swarm.ts'
+import { nodeIdOf } from '../../harness/web.ts'
 
 const SECOND_NS = 1_000_000_000
 const NETWORKS = 4

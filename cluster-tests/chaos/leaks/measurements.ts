@@ -2,17 +2,14 @@
  * Measures every resource that could leak: on the machine, and in each node's kernel state, daemon
  * and data directory.
  */
-import { existsSync, lstatSync, readFileSync, readdirSync, rmSync } from 'node:fs'
+import { existsSync, lstatSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { hasErrno } from '../../src/base/errors.ts'
-import { api, until, type Daemon } from '../../scripts/daemon-process.ts'
-import { runInside, type HostSwarm, type TestHosts } from '../harness/hosts.ts'
+import { api, until, type Daemon } from '../../../scripts/daemon-process.ts'
+import { runInside, type HostSwarm, type TestHosts } from '../../harness/hosts.ts'
 import type { Measurements, Snapshot } from './growth.ts'
 import type { MemoryReport } from './probe.ts'
-
-/** The cgroup mount point. Task cgroups are below the root of each hierarchy. */
-const CGROUP_ROOT = '/sys/fs/cgroup'
+import { cgroupsOf, listDirectory, listPids, readText } from '../processes.ts'
 
 /**
  * Parts of the data directory that are excluded from the measurements. Their size is bounded, but
@@ -44,7 +41,7 @@ export function probeEnvironment(name: string): Record<string, string> {
   const probe = new URL('probe.ts', import.meta.url).href
   return {
     NODE_OPTIONS: `--expose-gc --import=${probe}`,
-    SKEIN_CHURN_REPORT: reportPath(name),
+    SKEIN_LEAK_REPORT: reportPath(name),
     TMPDIR: tempDirectory(name),
   }
 }
@@ -61,16 +58,11 @@ function reportPath(name: string): string {
 
 /** Measures the resources that nodes share. Only the cgroups of this test's tasks are counted. */
 function measureMachine(tasks: ReadonlySet<string>): Measurements {
-  const hierarchies = [
-    CGROUP_ROOT,
-    ...listDirectory(CGROUP_ROOT).map((name) => join(CGROUP_ROOT, name)),
-  ]
-  const groups = hierarchies.flatMap((tree) => listDirectory(join(tree, 'skein')))
   return {
-    processes: listDirectory('/proc').filter((name) => /^\d+$/.test(name)).length,
+    processes: listPids().length,
     mounts: countLines(readFileSync('/proc/self/mountinfo', 'utf8')),
-    'control groups': groups.filter((name) => tasks.has(name)).length,
-    'files in /run': measureTree('/run', ['tmp']).files,
+    'control groups': cgroupsOf(tasks).length,
+    'files in /run': measureTree('/run').files,
   }
 }
 
@@ -135,24 +127,6 @@ function measureTree(
     }
   }
   return { files, bytes }
-}
-
-/** Lists a directory. Returns an empty list if it no longer exists. */
-function listDirectory(directory: string): string[] {
-  return ignoreMissing(() => readdirSync(directory)) ?? []
-}
-
-function readText(path: string): string {
-  return ignoreMissing(() => readFileSync(path, 'utf8')) ?? ''
-}
-
-function ignoreMissing<T>(read: () => T): T | undefined {
-  try {
-    return read()
-  } catch (error) {
-    if (hasErrno(error, 'ENOENT', 'ENOTDIR', 'ESRCH')) return undefined
-    throw error
-  }
 }
 
 function countLines(text: string): number {

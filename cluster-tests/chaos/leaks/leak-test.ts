@@ -1,28 +1,33 @@
 /**
- * The churn test exercises a three-node swarm for many rounds, then checks that no resource count
- * has grown since the first rounds (`growth.ts`). `run.ts` starts it in a sandbox with the seed and
- * the number of rounds, and interrupts it by closing the IPC channel.
+ * The leak test exercises a three-node swarm for many rounds, then checks that no resource count
+ * has grown since the first rounds (`growth.ts`). Daemons are never restarted, because that
+ * would hide a leak.
  */
-import { mkdirSync } from 'node:fs'
-import { errorText } from '../../src/base/errors.ts'
-import { seededRandom } from '../../src/base/random.ts'
-import { skeinOk, type Daemon } from '../../scripts/daemon-process.ts'
-import { HostSwarm, TestHosts } from '../harness/hosts.ts'
-import { IMAGE } from '../harness/swarm.ts'
+import { mkdirSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { errorText } from '../../../src/base/errors.ts'
+import { seededRandom } from '../../../src/base/random.ts'
+import { skeinOk } from '../../../scripts/daemon-process.ts'
+import { HostSwarm, TestHosts } from '../../harness/hosts.ts'
+import { IMAGE } from '../../harness/swarm.ts'
 import { probeEnvironment, takeSnapshot, tempDirectory } from './measurements.ts'
 import { findGrowth, type Growth, type Snapshot } from './growth.ts'
 import { User } from './user.ts'
 
 const NODES = ['n1', 'n2', 'n3']
-/** Number of log lines printed per daemon after a failure. */
-const LOG_LINES = 20
-/** The exit code that shells use for Ctrl-C. */
-const EXIT_INTERRUPTED = 130
 
-const [seed = 0, rounds = 0] = process.argv.slice(2).map(Number)
+export interface LeakTestOptions {
+  readonly seed: number
+  readonly rounds: number
+}
 
 /** Runs all rounds and returns a snapshot taken after each one. */
-async function churn(hosts: TestHosts, swarm: HostSwarm): Promise<Snapshot[]> {
+async function churn(
+  hosts: TestHosts,
+  swarm: HostSwarm,
+  { seed, rounds }: LeakTestOptions,
+): Promise<Snapshot[]> {
   await swarm.start()
   await swarm.form(2)
   await swarm.loadImage()
@@ -41,12 +46,10 @@ async function churn(hosts: TestHosts, swarm: HostSwarm): Promise<Snapshot[]> {
 }
 
 /** Returns true if nothing grew. The swarm is removed whatever the outcome. */
-async function runChurnTest(): Promise<boolean> {
-  const interrupted = new Promise<never>((_, fail) => {
-    const interrupt = (): void => fail(new Error('interrupted'))
-    if (process.connected) process.once('disconnect', interrupt)
-    else interrupt()
-  })
+export async function runLeakTest(
+  options: LeakTestOptions,
+  interrupted: Promise<never>,
+): Promise<boolean> {
   using hosts = new TestHosts('skt-c', '172.31.90', NODES.length)
   await using swarm = new HostSwarm(
     hosts,
@@ -55,15 +58,16 @@ async function runChurnTest(): Promise<boolean> {
   )
   for (const daemon of swarm.daemons) mkdirSync(tempDirectory(daemon.options.name))
   try {
-    const snapshots = await Promise.race([churn(hosts, swarm), interrupted])
+    const snapshots = await Promise.race([churn(hosts, swarm, options), interrupted])
     const grown = findGrowth(snapshots)
     for (const growth of grown) print(describeGrowth(growth, snapshots))
     if (grown.length === 0) print('no leaks found')
     return grown.length === 0
   } catch (error) {
-    print(`churn: ${errorText(error)}`)
-    if (process.connected) for (const daemon of swarm.daemons) print(logTail(daemon))
+    print(errorText(error))
     return false
+  } finally {
+    writeFileSync(join(tmpdir(), 'logs', 'daemons.log'), swarm.logs())
   }
 }
 
@@ -76,14 +80,6 @@ function describeGrowth(
   return `${scope}: ${metric} grew from ${from} to ${to} (allowed: ${allowed} more): ${history}`
 }
 
-function logTail(daemon: Daemon): string {
-  const lines = daemon.log().trimEnd().split('\n').slice(-LOG_LINES)
-  return [`--- ${daemon.options.name}`, ...lines].join('\n')
-}
-
 function print(text: string): void {
   process.stdout.write(`${text}\n`)
 }
-
-const hasPassed = await runChurnTest()
-process.exit(process.connected ? Number(!hasPassed) : EXIT_INTERRUPTED)

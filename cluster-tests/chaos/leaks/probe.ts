@@ -1,13 +1,13 @@
 /**
- * Preloaded into each daemon of the churn test with `node --import`. On SIGUSR2 it collects garbage
- * and writes the memory usage to the file named by `SKEIN_CHURN_REPORT`.
+ * Preloaded into each daemon of the leak test with `node --import`. On SIGUSR2 it collects garbage
+ * and writes the memory usage to the file named by `SKEIN_LEAK_REPORT`.
  *
  * It also keeps the Raft log short, so that the log is as full after the first rounds as after the
  * last. With the default limits it would grow for hours.
  */
 import { renameSync, writeFileSync } from 'node:fs'
 import { getHeapSpaceStatistics } from 'node:v8'
-import { Raft } from '../../src/raft/runtime/raft.ts'
+import { Raft } from '../../../src/raft/runtime/raft.ts'
 
 export interface MemoryReport {
   readonly objectBytes: number
@@ -20,7 +20,7 @@ const CODE_SPACES = /code|trusted/
 
 const SHORT_LOG = { snapshotThreshold: 100, trailingEntries: 50 }
 
-const { SKEIN_CHURN_REPORT: path } = process.env
+const { SKEIN_LEAK_REPORT: path } = process.env
 const open = Raft.open.bind(Raft)
 Raft.open = (components, options) => open(components, { ...options, ...SHORT_LOG })
 

@@ -1,0 +1,158 @@
+/** The commands. They do not wait for their effects, and any of them may fail during a fault. */
+import { rmSync, writeFileSync } from 'node:fs'
+import type { Random } from '../../src/base/random.ts'
+import type { Machine } from './machine.ts'
+import { MANAGERS, WORKERS, pick, type CommandKind } from './plan.ts'
+import { IMAGES, JOB, SECRETS, STACK, createCommand, stackFile } from './workloads.ts'
+import type { World } from './world.ts'
+
+type Command = (world: World, manager: Machine, random: Random) => Promise<unknown>
+
+export const COMMANDS: Readonly<Record<CommandKind, Command>> = {
+  async update(world, manager, random) {
+    const [service, image] = [pickService(world, random), pick(random, IMAGES)]
+    const isStateless = service === 'web' || service === 'agent'
+    const order = isStateless ? pick(random, ['start-first', 'stop-first']) : 'stop-first'
+    if (!(await loadImage(world, manager, image))) return
+    await deployVersion(world, manager, service, ['--image', image, '--update-order', order])
+  },
+  'broken-update'(world, manager, random) {
+    const service = pickService(world, random)
+    const flags = [
+      '--env-add',
+      'BROKEN=1',
+      '--update-failure-action',
+      pick(random, ['rollback', 'pause']),
+    ]
+    world.expectations.forget(service)
+    return world.attempt(manager, 'service', 'update', '-d', ...flags, service)
+  },
+  rollback(world, manager, random) {
+    const service = pickService(world, random)
+    world.expectations.forget(service)
+    return world.attempt(manager, 'service', 'rollback', '-d', service)
+  },
+  async scale(world, manager, random) {
+    const [service, replicas] = [pick(random, ['web', 'single']), String(1 + random.integer(5))]
+    const isDone = await world.attempt(manager, 'service', 'scale', '-d', `${service}=${replicas}`)
+    world.expectations.record(service, 'replicas', replicas, isDone)
+  },
+  async drain(world, manager, random) {
+    const drained = pick(random, world.machines)
+    await activateNodes(world, manager)
+    await world.attempt(manager, 'node', 'update', '--availability', 'drain', drained.name)
+  },
+  rotate: rotateSecrets,
+  async prune(world, _, random) {
+    const machine = pick(random, world.machines)
+    if (!machine.isUp) return
+    await world.attempt(machine, 'image', 'prune', '--all')
+    // A node may rightly prune a volume if it is outside the swarm or thinks the service is gone.
+    if (world.removed.size > 0 || world.hasLostNode) return
+    await world.attempt(machine, 'volume', 'prune', '--all')
+  },
+  async recreate(world, manager, random) {
+    const { name } = pick(random, world.workloads)
+    world.removed.add(name)
+    world.expectations.forget(name)
+    if (await world.attempt(manager, 'service', 'rm', name)) await create(world, manager, name)
+  },
+  async rejoin(world, manager, random) {
+    const worker = world.machine(pick(random, WORKERS))
+    if (!worker.isUp) return
+    world.hasLostNode = true
+    if (await world.attempt(worker, 'swarm', 'leave')) await admit(world, manager, worker)
+  },
+  'run-job': (world, manager) => world.attempt(manager, 'service', 'run', '-d', JOB),
+  async bundle(world, manager, random) {
+    const [image, version] = [pick(random, IMAGES), world.newValue()]
+    const [file, bundle] = [world.path('stack.yml'), world.path(`${STACK.name}.skein`)]
+    writeFileSync(file, stackFile(image, version))
+    rmSync(bundle, { force: true })
+    if (!(await loadImage(world, manager, image))) return
+    if (!(await world.attempt(manager, 'bundle', 'create', '-c', file, '-o', bundle))) return
+    const isDone = await world.attempt(manager, 'bundle', 'apply', '-d', bundle)
+    world.expectations.record(STACK.service, 'version', version, isDone)
+  },
+  async release(world, manager) {
+    const release = ['--release', world.release.path]
+    world.hasRollout = true
+    await world.must(manager, 'trust', 'sign', ...release)
+    await world.must(manager, 'swarm', 'upgrade', '-d', '--monitor', '2s', ...release)
+  },
+}
+
+function pickService({ workloads }: World, random: Random): string {
+  return pick(
+    random,
+    workloads.filter(({ name }) => name !== JOB),
+  ).name
+}
+
+export function loadImage(world: World, manager: Machine, image: string): Promise<boolean> {
+  return world.attempt(manager, 'image', 'load', '--input', world.path(image))
+}
+
+export async function create(world: World, manager: Machine, service: string): Promise<void> {
+  const workload = world.workloads.find(({ name }) => name === service)
+  if (workload === undefined || !(await loadImage(world, manager, IMAGES[0]))) return
+  if (await world.attempt(manager, ...createCommand(workload))) world.expectations.track(service)
+}
+
+/** Updates a service to a new version that works. */
+export async function deployVersion(
+  world: World,
+  manager: Machine,
+  service: string,
+  flags: readonly string[] = [],
+): Promise<void> {
+  const version = world.newValue()
+  const isDone = await world.attempt(
+    manager,
+    ...['service', 'update', '-d', '--env-add', `VERSION=${version}`, '--env-add', 'BROKEN='],
+    ...['--update-failure-action', 'pause', ...flags, service],
+  )
+  world.expectations.record(service, 'version', version, isDone)
+}
+
+/** Rotates both secrets together. `web` starts only if they match. */
+async function rotateSecrets(world: World, manager: Machine): Promise<void> {
+  const [value, file] = [world.newValue(), world.path('secret')]
+  writeFileSync(file, value)
+  const pairs = SECRETS.flatMap((name) => [name, file])
+  const isDone = await world.attempt(manager, 'secret', 'rotate', '-d', ...pairs)
+  world.expectations.record('web', 'secret', value, isDone)
+}
+
+export async function activateNodes(world: World, manager: Machine): Promise<void> {
+  const { stdout } = await world.ask(manager, 'node', 'ls', '--format', '{{.ID}} {{.Availability}}')
+  for (const [id] of stdout.matchAll(/^\S+(?= Drain$)/gm)) {
+    await world.attempt(manager, 'node', 'update', '--availability', 'active', id)
+  }
+}
+
+/** Joins a machine to the swarm, after removing any earlier node of its name. */
+export async function admit(world: World, manager: Machine, machine: Machine): Promise<void> {
+  const role = MANAGERS.includes(machine.index) ? 'manager' : 'worker'
+  const earlier = await world.ask(manager, 'node', 'ls', '-q', '--filter', `name=${machine.name}`)
+  const token = await world.ask(manager, 'swarm', 'join-token', '--quiet', role)
+  if (earlier.code !== 0 || token.code !== 0) return
+  for (const [id] of earlier.stdout.matchAll(/\S+/g)) {
+    if (role === 'manager' && !(await world.attempt(manager, 'node', 'demote', id))) return
+    if (!(await world.attempt(manager, 'node', 'rm', '--force', id))) return
+  }
+  const address = manager.daemon.options.listenAddress
+  await world.attempt(machine, 'swarm', 'join', address, '--token', token.stdout.trim())
+}
+
+/** Creates an empty service, which every node must have later if the swarm acknowledges it. */
+export async function createMarker(world: World, manager: Machine): Promise<void> {
+  const name = `marker-${world.newValue()}`
+  const spec = {
+    Name: name,
+    Mode: { Replicated: { Replicas: 0 } },
+    TaskTemplate: { ContainerSpec: { Image: IMAGES[0] } },
+  }
+  const [answer] = await Promise.allSettled([manager.call('POST', '/services/create', spec)])
+  if (answer.status === 'fulfilled') world.expectations.markers.add(name)
+}

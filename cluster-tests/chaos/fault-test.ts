@@ -1,0 +1,160 @@
+/** Runs one seed's plan against five real daemons. */
+import { writeFileSync } from 'node:fs'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { makeDemoImage } from '../../scripts/make-image.ts'
+import { errorText } from '../../src/base/errors.ts'
+import { seededRandom } from '../../src/base/random.ts'
+import type { TestBuild } from '../harness/test-builds.ts'
+import { COMMANDS, admit, create, createMarker } from './commands.ts'
+import { FAULTS, recover } from './faults.ts'
+import { heal } from './healing.ts'
+import { StatusMonitor, checkSafety, requireNone } from './monitor.ts'
+import { pick, planRun, type Step } from './plan.ts'
+import { removeEverything } from './removal.ts'
+import { IMAGES, NETWORK, SECRETS } from './workloads.ts'
+import { World } from './world.ts'
+
+const WRITE_INTERVAL_MS = 200
+const MONITOR_INTERVAL_MS = 4_000
+/** The part of each image that no other image has. */
+const IMAGE_CONTENT_BYTES = 2 ** 20
+
+export interface FaultTestOptions {
+  readonly seed: number
+  readonly faults: number
+  readonly release: TestBuild
+}
+
+/** Returns true if every invariant held. */
+export async function runFaultTest(
+  options: FaultTestOptions,
+  interrupted: Promise<never>,
+): Promise<boolean> {
+  const world = new World(options.release)
+  const monitors = world.machines.map((machine) => new StatusMonitor(world, machine))
+  const checks = [() => checkSafety(world), ...monitors.map((monitor) => () => monitor.check())]
+  try {
+    await Promise.race([
+      whileRepeating(checks, MONITOR_INTERVAL_MS, runPlan(world, options)),
+      interrupted,
+    ])
+    checkSafety(world)
+    world.note(`passed: ${summarise(world)}`)
+    return true
+  } catch (error) {
+    world.note(errorText(error))
+    world.hasEnded = true
+    if (process.connected) await saveState(world)
+    return false
+  } finally {
+    for (const machine of world.machines) await machine.cutPower()
+  }
+}
+
+async function runPlan(world: World, { seed, faults }: FaultTestOptions): Promise<void> {
+  const random = seededRandom(seed)
+  const writers = world.databases.map((rows) => () => rows.write(pick(random, world.machines)))
+  await setUp(world)
+  const rounds = planRun(seed, faults)
+  for (const [index, steps] of rounds.entries()) {
+    world.note(`== round ${index + 1} of ${rounds.length}`)
+    await whileRepeating(writers, WRITE_INTERVAL_MS, runSteps(world, steps))
+    world.note('== healing')
+    await heal(world)
+  }
+  const empty = world.databases.filter(({ acknowledged }) => acknowledged.size === 0)
+  requireNone(
+    'every database accepts rows',
+    empty.map(({ workload }) => workload.name),
+  )
+  world.note('== removal')
+  await removeEverything(world)
+}
+
+async function setUp(world: World): Promise<void> {
+  const manager = world.machine(0)
+  world.hosts.attachSandbox()
+  for (const [index, tag] of IMAGES.entries()) {
+    const content = seededRandom(index).bytes(IMAGE_CONTENT_BYTES)
+    await makeDemoImage({ output: world.path(tag), tag, content })
+  }
+  await Promise.all(world.machines.map((machine) => machine.start()))
+  await world.must(manager, 'swarm', 'init')
+  for (const machine of world.machines.slice(1)) await admit(world, manager, machine)
+  await world.must(manager, 'trust', 'init')
+  await world.must(manager, 'network', 'create', '--driver', 'overlay', NETWORK)
+  writeFileSync(world.path('secret'), world.newValue())
+  for (const name of SECRETS)
+    await world.must(manager, 'secret', 'create', name, world.path('secret'))
+  for (const { name } of world.workloads) await create(world, manager, name)
+  await heal(world)
+}
+
+async function runSteps(world: World, steps: readonly Step[]): Promise<void> {
+  let manager = world.machine(0)
+  for (const step of steps) {
+    if (step.type === 'wait') {
+      await sleep(step.durationMs)
+      continue
+    }
+    const machine = world.machine(step.node)
+    if (step.type === 'command') {
+      manager = machine
+      await COMMANDS[step.kind](world, manager, seededRandom(step.seed))
+    } else if (step.type === 'fault') {
+      await createMarker(world, manager)
+      world.note(`FAULT ${step.kind} ${machine.name}`)
+      await FAULTS[step.kind](machine, world, seededRandom(step.seed))
+      world.counts.faults += 1
+    } else {
+      world.note(`recover ${machine.name}`)
+      await recover(machine, world)
+    }
+  }
+}
+
+/** Repeats each action until `work` has ended. Fails as soon as any of them does. */
+async function whileRepeating(
+  actions: readonly (() => Promise<void> | void)[],
+  intervalMs: number,
+  work: Promise<void>,
+): Promise<void> {
+  const ended = new AbortController()
+  const loops = actions.map(async (action) => {
+    for (; !ended.signal.aborted; await sleep(intervalMs)) await action()
+  })
+  await Promise.all([work.finally(() => ended.abort()), ...loops])
+}
+
+function summarise({ counts, databases, expectations, copies }: World): string {
+  const rows = databases.reduce((sum, { acknowledged }) => sum + acknowledged.size, 0)
+  return [
+    `${counts.faults} faults`,
+    `${counts.acknowledged} of ${counts.commands} commands acknowledged`,
+    `${expectations.markers.size} markers`,
+    `${rows} rows`,
+    `${copies.all().length} runs of "single"`,
+    `${counts.greenStatuses} green statuses checked`,
+  ].join(', ')
+}
+
+/** Writes each node's view of the swarm next to its log. */
+async function saveState(world: World): Promise<void> {
+  const names = world.workloads.map(({ name }) => name)
+  const local = ['status', 'info']
+  const swarm = [
+    ...['node ls', 'volume ls --all-nodes', 'swarm upgrade --status'],
+    ...names.flatMap((name) => [`service ps --no-trunc ${name}`, `explain ${name}`]),
+  ]
+  for (const [index, machine] of world.machines.filter(({ isUp }) => isUp).entries()) {
+    const parts: string[] = []
+    for (const line of index === 0 ? [...local, ...swarm] : local) {
+      const { stdout, stderr } = await world.ask(machine, ...line.split(' '))
+      parts.push(`$ skein ${line}\n${stdout}${stderr}`)
+    }
+    parts.push(world.hosts.run(machine.index, 'sh', '-c', 'ip route; nft list ruleset'))
+    writeFileSync(world.path(`logs/${machine.name}.txt`), parts.join('\n'))
+    const replica = await machine.replica().catch(errorText)
+    writeFileSync(world.path(`logs/${machine.name}.json`), JSON.stringify(replica, undefined, 1))
+  }
+}

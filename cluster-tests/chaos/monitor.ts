@@ -1,0 +1,66 @@
+/** Checks the invariants that must hold at all times, even during faults. */
+import type { Problem } from '../../src/api/problems/problem.ts'
+import { compareWithReality, overlaps, unexpectedExits } from './invariants.ts'
+import type { Machine } from './machine.ts'
+import { Violation, type World } from './world.ts'
+
+/** How long a green status may lag behind a fault. A lost node is marked down after 10 s. */
+const DETECTION_MS = 30_000
+
+export function isUnintended({ Intended }: Problem): boolean {
+  return Intended !== true
+}
+
+export function requireNone(invariant: string, discrepancies: readonly string[]): void {
+  if (discrepancies.length > 0) throw new Violation(invariant, discrepancies)
+}
+
+export function checkSafety(world: World): void {
+  requireNone('no daemon exits by itself', unexpectedExits(world))
+  requireNone('"single" never overlaps', overlaps(world))
+}
+
+/** Holds one node's `status --check` to its promise. */
+export class StatusMonitor {
+  readonly #world: World
+  readonly #machine: Machine
+  /** When each current discrepancy was first seen, by its text up to the first colon. */
+  #sinceMs = new Map<string, number>()
+
+  constructor(world: World, machine: Machine) {
+    this.#world = world
+    this.#machine = machine
+  }
+
+  async check(): Promise<void> {
+    const found = await this.#discrepancies()
+    const nowMs = performance.now()
+    this.#sinceMs = new Map(found.map(keyOf).map((key) => [key, this.#sinceMs.get(key) ?? nowMs]))
+    const lasting = found.filter(
+      (text) => nowMs - (this.#sinceMs.get(keyOf(text)) ?? nowMs) > DETECTION_MS,
+    )
+    if (lasting.length === 0) return
+    const { code } = await this.#world.ask(this.#machine, 'status', '--check')
+    if (code === 0)
+      throw new Violation('status tells the truth', [
+        `status --check passes on ${this.#machine.name}, but:`,
+        ...lasting,
+      ])
+  }
+
+  /** A node that reports a problem, or does not answer, promises nothing. */
+  async #discrepancies(): Promise<string[]> {
+    const machine = this.#machine
+    if (!machine.isUp) return []
+    const [status] = await Promise.allSettled([machine.status()])
+    if (status.status === 'rejected' || status.value.Problems.some(isUnintended)) return []
+    const [replica] = await Promise.allSettled([machine.replica()])
+    if (replica.status === 'rejected') return []
+    this.#world.counts.greenStatuses += 1
+    return compareWithReality(this.#world, replica.value)
+  }
+}
+
+function keyOf(discrepancy: string): string {
+  return discrepancy.replace(/:.*/s, '')
+}

@@ -1,0 +1,131 @@
+/**
+ * Turns a seed into rounds of commands and faults. The plan does not depend on what the swarm does,
+ * so a seed always repeats the same steps, although their timing varies.
+ */
+import assert from 'node:assert/strict'
+import { seededRandom, type Random } from '../../src/base/random.ts'
+
+export const MANAGERS = [0, 1, 2]
+export const WORKERS = [3, 4]
+export const NODES = [...MANAGERS, ...WORKERS]
+
+export const FAULT_WEIGHTS = {
+  'kill-daemon': 3,
+  'kill-containers': 2,
+  'pause-daemon': 2,
+  'cut-power': 4,
+  isolate: 3,
+  'drop-incoming': 1,
+  'drop-outgoing': 1,
+  'cut-one-link': 1,
+  'cut-off-two': 2,
+  'fill-disk': 2,
+  'fill-disk-and-kill-containers': 2,
+  'replace-disk': 1,
+  'replace-volume-disk': 1,
+} as const
+
+export const COMMAND_WEIGHTS = {
+  update: 5,
+  'broken-update': 2,
+  rollback: 2,
+  scale: 2,
+  drain: 4,
+  rotate: 2,
+  prune: 2,
+  recreate: 2,
+  rejoin: 1,
+  'run-job': 1,
+  bundle: 1,
+  /** Every run has exactly one. */
+  release: 0,
+} as const
+
+export type FaultKind = keyof typeof FAULT_WEIGHTS
+export type CommandKind = keyof typeof COMMAND_WEIGHTS
+
+/** A step makes its further choices from its own `seed`. A command's node is a manager. */
+export type Step =
+  | {
+      readonly type: 'fault'
+      readonly kind: FaultKind
+      readonly node: number
+      readonly seed: number
+    }
+  | {
+      readonly type: 'command'
+      readonly kind: CommandKind
+      readonly node: number
+      readonly seed: number
+    }
+  | { readonly type: 'recover'; readonly node: number }
+  | { readonly type: 'wait'; readonly durationMs: number }
+
+const FAULTS_PER_ROUND = 6
+/** Two faulty managers lose the quorum. */
+const FAULTY_NODES_MAX = 2
+/** Some faults end before anyone notices, and some outlast failure detection and a lease. */
+const FAULT_WAITS_MS = [0, 500, 2_000, 4_000, 8_000, 16_000]
+/** Short, so that the next fault hits the command's effects halfway. */
+const COMMAND_WAITS_MS = [0, 0, 300, 1_000, 2_500]
+/** The node cannot have another fault until it has recovered from one of these. */
+const STOPS_DAEMON = /-daemon$|^cut-power$|^replace-/
+
+export function planRun(seed: number, faults: number): Step[][] {
+  const random = seededRandom(seed)
+  const rounds = Math.ceil(faults / FAULTS_PER_ROUND)
+  // A separate generator keeps a shorter run a prefix of a longer one, apart from the release.
+  const releaseRound = seededRandom(seed + 1).integer(rounds)
+  return Array.from({ length: rounds }, (_, round) => {
+    const steps = planRound(random, Math.min(FAULTS_PER_ROUND, faults - round * FAULTS_PER_ROUND))
+    if (round === releaseRound) steps.unshift({ type: 'command', kind: 'release', node: 0, seed })
+    return steps
+  })
+}
+
+function planRound(random: Random, faults: number): Step[] {
+  const steps: Step[] = []
+  const faulty = new Map<number, FaultKind>()
+  const newSeed = (): number => random.integer(2 ** 31)
+  const canFail = (node: number): boolean => !STOPS_DAEMON.test(faulty.get(node) ?? '')
+  // A second lost disk could destroy the quorum for good.
+  let replaced: number | undefined
+  for (let count = 0; count < faults; count += 1) {
+    for (const node of faulty.keys()) {
+      if (faulty.size < FAULTY_NODES_MAX && random.integer(3) > 0) continue
+      faulty.delete(node)
+      steps.push({ type: 'recover', node })
+    }
+    for (let commands = 1 + random.integer(2); commands > 0; commands -= 1) {
+      const node = pick(
+        random,
+        MANAGERS.filter((index) => !faulty.has(index) && index !== replaced),
+      )
+      const kind = pickWeighted(random, COMMAND_WEIGHTS)
+      steps.push({ type: 'command', kind, node, seed: newSeed() })
+    }
+    steps.push({ type: 'wait', durationMs: pick(random, COMMAND_WAITS_MS) })
+    const node = pick(random, NODES.filter(canFail))
+    const weights = { ...FAULT_WEIGHTS, ...(replaced !== undefined && { 'replace-disk': 0 }) }
+    const kind = pickWeighted(random, weights)
+    if (kind === 'replace-disk') replaced = node
+    faulty.set(node, kind)
+    steps.push({ type: 'fault', kind, node, seed: newSeed() })
+    steps.push({ type: 'wait', durationMs: pick(random, FAULT_WAITS_MS) })
+  }
+  return [...steps, ...[...faulty.keys()].map((node): Step => ({ type: 'recover', node }))]
+}
+
+export function pick<T>(random: Random, choices: readonly T[]): T {
+  const choice = choices[random.integer(choices.length)]
+  assert(choice !== undefined)
+  return choice
+}
+
+function pickWeighted<K extends string>(random: Random, weights: Readonly<Record<K, number>>): K {
+  const kinds = Object.keys(weights) as K[]
+  return pick(
+    random,
+    kinds.flatMap((kind) => Array.from({ length: weights[kind] }, () => kind)),
+  )
+}

@@ -1,0 +1,103 @@
+/** The services that run during a chaos test. Each tells a client what it really is and has. */
+
+export interface Workload {
+  readonly name: string
+  readonly port?: number
+  /** Set for a database. With `reported`, a failover may lose rows if `status` says so. */
+  readonly loss?: 'never' | 'reported'
+  readonly flags: readonly string[]
+  /** The default is {@link SERVER}. */
+  readonly script?: string
+}
+
+export const IMAGES = ['hello:1', 'hello:2', 'hello:3'] as const
+export const SECRETS = ['cert', 'key']
+export const NETWORK = 'backend'
+export const JOB = 'report'
+export const STACK = { name: 'shop', service: 'shop_app', port: 8090 }
+
+/** Lets the test recognise a container's process. */
+export const IDENTITY = [
+  'SERVICE={{.Service.Name}}',
+  'TASK={{.Task.ID}}',
+  'NODE={{.Node.Hostname}}',
+]
+
+/**
+ * Serves the service's name at `/` and its rows at `/rows`. `/cgi-bin/put?N` answers `stored` once
+ * row N is on the disk. The brackets reveal a row that was only partly written. The files are
+ * in `/dev` because that is in memory, so the server also starts on a full disk.
+ */
+export const SERVER = `[ -z "$BROKEN" ] || exit 1
+[ ! -e /run/secrets/key ] || cmp /run/secrets/cert /run/secrets/key || exit 2
+mkdir -p /dev/www/cgi-bin && cd /dev/www || exit 3
+echo "$SERVICE" >index.html
+ln -s /data/rows rows
+echo '#!/bin/sh
+printf "Content-Type: text/plain\\r\\n\\r\\n"
+echo "[$QUERY_STRING]" >>/data/rows && sync /data/rows /data && echo stored' >cgi-bin/put
+chmod +x cgi-bin/put
+trap 'exit 0' TERM
+httpd -f & wait`
+
+const volume = (name: string): string[] => ['--mount', `src=${name},dst=/data`]
+const labels = (...texts: readonly string[]): string[] => texts.flatMap((text) => ['--label', text])
+
+export const WORKLOADS: readonly Workload[] = [
+  {
+    name: 'web',
+    port: 8080,
+    flags: [
+      ...['--replicas', '3', '--network', NETWORK],
+      ...SECRETS.flatMap((name) => ['--secret', name]),
+      ...['--health-cmd', 'wget -q -O /dev/null 127.0.0.1', '--health-interval', '3s'],
+    ],
+  },
+  { name: 'agent', port: 8081, flags: ['--mode', 'global'] },
+  {
+    name: 'pinned',
+    port: 8082,
+    loss: 'never',
+    flags: [...volume('pinned'), ...labels('skein.volumes=pin')],
+  },
+  {
+    name: 'moving',
+    port: 8083,
+    loss: 'never',
+    flags: [...volume('moving'), '--network', NETWORK, ...labels('skein.volumes=move')],
+  },
+  {
+    name: 'copied',
+    port: 8084,
+    loss: 'reported',
+    flags: [
+      ...volume('copied'),
+      ...labels('skein.volumes=move', 'skein.volumes.copy=*/20 * * * * *'),
+    ],
+  },
+  { name: JOB, flags: ['--mode', 'replicated-job', ...volume('moving')], script: 'ls /data' },
+]
+
+export const DATABASES = WORKLOADS.filter(({ loss }) => loss !== undefined)
+
+/** Returns the arguments of the command that creates the service. */
+export function createCommand({ name, port, flags, script = SERVER }: Workload): string[] {
+  return [
+    ...['service', 'create', '--detach', '--name', name, '--restart-delay', '1s', ...flags],
+    ...(name === JOB ? [] : ['--update-monitor', '2s', '--rollback-monitor', '2s']),
+    ...(port === undefined ? [] : ['--publish', `${port}:80`]),
+    ...IDENTITY.flatMap((variable) => ['--env', variable]),
+    ...[IMAGES[0], 'sh', '-c', script],
+  ]
+}
+
+export function stackFile(image: string, version: string): string {
+  const app = {
+    image,
+    command: ['sh', '-c', SERVER.replaceAll('$', () => '$$')],
+    environment: [...IDENTITY, `VERSION=${version}`],
+    ports: [`${STACK.port}:80`],
+    deploy: { restart_policy: { delay: '1s' }, update_config: { order: 'start-first' } },
+  }
+  return JSON.stringify({ services: { app } })
+}

@@ -1,0 +1,114 @@
+/** The machines of a chaos test, and everything that the test remembers about them. */
+import assert from 'node:assert/strict'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import { SKEIN, run, type CommandResult } from '../../scripts/daemon-process.ts'
+import { Copies } from '../harness/copies.ts'
+import { TestHosts } from '../harness/hosts.ts'
+import type { TestBuild } from '../harness/test-builds.ts'
+import { Expectations } from './expectations.ts'
+import { Machine } from './machine.ts'
+import { NODES } from './plan.ts'
+import { Rows } from './rows.ts'
+import { DATABASES, WORKLOADS, type Workload } from './workloads.ts'
+
+/** `run` multiplies its timeouts by three. */
+const COMMAND_TIMEOUT_MS = 6_000
+const SLOW_COMMAND_TIMEOUT_MS = 60_000
+const SLOW_COMMANDS = /^(?:trust|swarm (?:init|upgrade))/
+const HISTORY_TEXT_MAX = 200
+
+/** Skein has broken a promise. Any other error means that the test could not continue. */
+export class Violation extends Error {
+  constructor(invariant: string, details: readonly string[]) {
+    super([`violated: ${invariant}`, ...details].join('\n  '))
+  }
+}
+
+export class World {
+  readonly hosts = new TestHosts('skt-c', '172.31.90', NODES.length)
+  readonly machines = NODES.map((index) => new Machine(this.hosts, index, SKEIN))
+  readonly databases = DATABASES.map((workload) => new Rows(workload))
+  readonly expectations = new Expectations()
+  /** The runs of the service with the contract `single`. */
+  readonly copies = new Copies(this.path('copies'))
+  readonly workloads: readonly Workload[] = [
+    ...WORKLOADS,
+    {
+      name: 'single',
+      flags: ['--replicas', '3', '--label', 'skein.partition=single:15s', ...this.copies.flags],
+      script: Copies.script,
+    },
+  ]
+  readonly release: TestBuild
+  /** The IDs of all tasks that were seen running. */
+  readonly tasks = new Set<string>()
+  readonly counts = { faults: 0, commands: 0, acknowledged: 0, greenStatuses: 0 }
+  /** The services that the test has tried to remove in this round. */
+  readonly removed = new Set<string>()
+  /** Whether a node has left or lost its disk in this round, which may cost an image's only copy. */
+  hasLostNode = false
+  hasRollout = false
+  /** Set after a failure. It stops the steps that are still under way, to preserve the evidence. */
+  hasEnded = false
+  #lastValue = 0
+
+  constructor(release: TestBuild) {
+    this.release = release
+  }
+
+  machine(index: number): Machine {
+    const machine = this.machines[index]
+    assert(machine !== undefined)
+    return machine
+  }
+
+  path(name: string): string {
+    return join(tmpdir(), name)
+  }
+
+  /** Returns a value that no earlier command has used. */
+  newValue(): string {
+    this.#lastValue += 1
+    return `v${this.#lastValue}`
+  }
+
+  /** Prints a line of the history, with the time of day as in the daemons' logs. */
+  note(text: string): void {
+    assert(!this.hasEnded)
+    process.stdout.write(`${new Date().toISOString().slice(11, 21)} ${text}\n`)
+  }
+
+  /** Runs the CLI without adding to the history. */
+  ask({ daemon }: Machine, ...args: readonly string[]): Promise<CommandResult> {
+    const env = { SKEIN_HOST: `unix://${daemon.socket}`, XDG_CONFIG_HOME: this.path('config') }
+    const isSlow = SLOW_COMMANDS.test(args.join(' '))
+    return run(SKEIN, args, {
+      env,
+      timeoutMs: isSlow ? SLOW_COMMAND_TIMEOUT_MS : COMMAND_TIMEOUT_MS,
+    })
+  }
+
+  /** Runs a command that a fault may prevent. Returns whether it succeeded. */
+  async attempt(machine: Machine, ...args: readonly string[]): Promise<boolean> {
+    assert(!this.hasEnded)
+    const { code, stderr } = await this.ask(machine, ...args)
+    const shown = args.slice(0, args[1] === 'create' ? 5 : undefined).join(' ')
+    const outcome = code === 0 ? '' : ` -> exit ${code}: ${shorten(stderr)}`
+    this.note(`${machine.name}$ ${shorten(shown)}${outcome}`)
+    this.counts.commands += 1
+    if (code === 0) this.counts.acknowledged += 1
+    assert(!stderr.includes("--help' for more"), `the test made a usage error: ${stderr}`)
+    return code === 0
+  }
+
+  /** Runs a command while there is no fault. */
+  async must(machine: Machine, ...args: readonly string[]): Promise<void> {
+    if (await this.attempt(machine, ...args)) return
+    throw new Violation('commands work on a healthy swarm', ['the last command failed'])
+  }
+}
+
+function shorten(text: string): string {
+  return text.replaceAll(`${tmpdir()}/`, '').replaceAll(/\s+/g, ' ').slice(0, HISTORY_TEXT_MAX)
+}
