@@ -129,7 +129,17 @@ export interface Node extends StoredObject {
    * `down` means that the node has had no link to the leader for the grace period. The status is
    * only written when it changes.
    */
-  readonly status: { readonly state: 'unknown' | 'ready' | 'down'; readonly message: string }
+  readonly status: {
+    readonly state: 'unknown' | 'ready' | 'down'
+    readonly message: string
+    /**
+     * The store's index when the leader found that the node had gone down or returned. Requires the
+     * `returningNodes` feature, as does `isReturning`.
+     */
+    readonly sinceIndex?: number
+    /** Set for a grace period if the node returned while others were still down. */
+    readonly isReturning?: true
+  }
   /**
    * Proves that a manager belongs to the cluster: the root key's signature over the manager's peer
    * ID (`identity/certificate.ts`). Workers have none.

@@ -103,6 +103,8 @@ export interface Service extends StoredObject {
       | 'rollback_completed'
     readonly startedAt: string
     readonly completedAt?: string
+    /** Set if only the slots that missed the update are paused. Requires `returningNodes`. */
+    readonly isLate?: true
     readonly message: string
   }
 }
