@@ -68,6 +68,20 @@ export class ImagePreparer {
     return target.digest
   }
 
+  /** Replaces the damaged parts of the images in use, without waiting for a task to need them. */
+  async repair(signal: AbortSignal): Promise<void> {
+    const { parts, lock, log, retention } = this.#components
+    for (const digest of parts.tags.images().intersection(new Set(retention.recent()))) {
+      if (signal.aborted) return
+      try {
+        await lock.shared(() => this.#repairImage(digest, { signal, host: parts.host }))
+      } catch (error) {
+        if (!isSwarmError(error)) throw error
+        log.warn({ image: digest, err: error }, 'cannot repair an image; load or pull it again')
+      }
+    }
+  }
+
   /** Must be called on every garbage collection. */
   clearCache(): void {
     this.#ready.clear()
@@ -106,6 +120,7 @@ export class ImagePreparer {
 
   async #prepare(reference: string, target: TagTarget, options: FetchOptions): Promise<ReadyImage> {
     const { digest } = target
+    await this.#components.local.verifyLayers(digest)
     const wasFetched = await this.#fetchIfMissing(reference, digest, options)
     const image = imageForHost(await this.#components.local.tree(digest), options.host)
     if (image === undefined) throw noMatchingPlatform(`image "${reference}"`, options.host)
@@ -119,6 +134,18 @@ export class ImagePreparer {
     const ready = this.#components.local.toReadyImage(image)
     if (options.host === this.#components.parts.host) this.#ready.set(digest, ready)
     return ready
+  }
+
+  async #repairImage(digest: Digest, options: FetchOptions): Promise<void> {
+    const { local, parts } = this.#components
+    if ((await local.verifyLayers(digest)) && !(await local.hasDamagedDocuments(digest))) return
+    await this.#fetch(digest, digest, {
+      content: parts.content,
+      subject: `image ${digest}`,
+      ...options,
+    })
+    local.clearCache()
+    await this.#prepare(digest, { digest, generation: 0 }, options)
   }
 
   /** Fetches the content that this host is missing. Returns whether anything was missing. */

@@ -186,12 +186,6 @@ testRequiring('root', 'mounts')(
   },
 )
 
-test('a damaged images.json makes opening the store fail with STORAGE_CORRUPT', async (t) => {
-  await using directory = await temporaryDirectory()
-  writeFileSync(`${directory.path}/images.json`, '{"version":1')
-  t.is((await rejectionOf(open(directory.path))).code, 'STORAGE_CORRUPT')
-})
-
 test('a cancelled load leaves nothing behind', async (t) => {
   await using directory = await temporaryDirectory()
   await using store = await open(directory.path)

@@ -191,16 +191,19 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
 
   /**
    * Opens the store, cleans up after any crash and starts serving peers.
-   * @throws STORAGE_CORRUPT, STORAGE_FULL
+   * @throws STORAGE_FULL
    */
   static async open(components: ImageComponents, options: ImageOptions): Promise<ImageStore> {
     const { directory, limits = DEFAULT_UNPACK_LIMITS } = options
     await mkdir(directory, { recursive: true, mode: 0o700 })
     const layers = await LayerStore.open(components, { directory, limits })
+    const content = await ContentStore.open({ ...components, layers }, { directory })
     const parts: ImageStorage = {
-      content: await ContentStore.open({ ...components, layers }, { directory }),
+      content,
       layers,
-      tags: await TagTable.open(components.clock, directory),
+      tags: await TagTable.open(components, directory, async () =>
+        (await import('./storage/stored-roots.ts')).findStoredRoots(content),
+      ),
       signatures: await SignatureStore.open(directory),
       host: options.platform ?? hostPlatform(),
     }
@@ -214,6 +217,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
       await store.endpoint.uploads.expire()
       // Unpublish the names of images that were evicted to free disk space.
       await store.#names.publish()
+      await store.repair()
     })
     return store
   }
@@ -369,6 +373,16 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
   async platformsOf(digest: Digest): Promise<readonly ImagePlatform[]> {
     const tree = await this.#local.maybeTree(digest)
     return tree === undefined ? [] : availablePlatforms(tree)
+  }
+
+  /** Fetches the damaged parts of the images in use from peers. It runs after each collection. */
+  repair(): Promise<void> {
+    return this.#preparer.repair(this.#closing.signal)
+  }
+
+  /** Restores the names that were lost with a damaged tag table, if any. */
+  restoreNames(known: () => ReadonlyMap<string, Tag>): Promise<void> {
+    return this.#storage.tags.restoreNames(known)
   }
 
   /** Resets the generation of local names so that names on managers take precedence over them. */

@@ -2,6 +2,7 @@
 import { connect, createServer, type Server } from 'node:net'
 import { setTimeout as sleep } from 'node:timers/promises'
 import test from 'ava'
+import { silentLogger } from '../../base/log.ts'
 import { isSwarmError } from '../../base/errors.ts'
 import { systemRandom } from '../../base/random.ts'
 import { ManualClock } from '../../control/testing/manual-clock.ts'
@@ -269,7 +270,11 @@ test.serial('a node with 10,000 images rejects further pushes', async (t) => {
   await using registry = await TestRegistry.create()
   await registry.stop()
   const addImages = Array.from({ length: 10_000 }, (_, index) => sha256(json(index)))
-  const table = await TagTable.open(new ManualClock(), `${registry.path}/images`)
+  const table = await TagTable.open(
+    { clock: new ManualClock(), log: silentLogger },
+    `${registry.path}/images`,
+    () => t.fail('the table is damaged'),
+  )
   await table.write(() => ({ addImages, addNameless: addImages }))
   await registry.start()
   const { layout, manifest } = image('amd64')

@@ -130,6 +130,7 @@ async function commitLayer(
   const { content, layers } = storage
   const { digest, diffId } = layer
   if (signal?.aborted === true) throw abortError(`layer ${diffId}`, signal)
+  await layers.verify(diffId)
   if (!layers.has(diffId)) {
     if (!(await archive.commit(digest))) await archive.commit(diffId)
     await layers.ensure(layerSource(storage, layer), signal)
@@ -169,7 +170,11 @@ export async function unpackImage(
   } = {},
 ): Promise<void> {
   await forEachConcurrently(layersOf(image), MAX_CONCURRENT_LAYERS, async (layer) => {
-    await storage.layers.ensure(layerSource(storage, layer), options.signal)
+    const source = layerSource(storage, layer)
+    // A layer with a damaged index is used as it is until there is something to replace it with.
+    const canRun = storage.layers.unpackedTarSize(layer.diffId) !== undefined
+    if (!canRun || storage.content.has(source.digest))
+      await storage.layers.ensure(source, options.signal)
     options.onUnpacked?.(layer.digest)
   })
 }

@@ -1,4 +1,5 @@
 /** Finds the chunks of a layer that this node already has in other layers. */
+import { unlessDamaged } from '../../base/damaged-file.ts'
 import type { Digest } from '../oci/digest.ts'
 import type { ChunkSet } from './chunk-set.ts'
 import { CHUNK_DIGEST_BYTES, type LayerIndex } from './layer-index.ts'
@@ -60,7 +61,8 @@ export async function findChunks(
   const localChunks = new Map<number, LocalChunk>()
   const sharedBytes = new Map<Digest, number>()
   for (const diffId of layers.indexedLayers()) {
-    const { index } = await layers.open(diffId)
+    const { index } = (await layers.open(diffId).catch(unlessDamaged)) ?? {}
+    if (index === undefined) continue
     for (const [chunk, size] of index.sizes.entries()) {
       const start = chunk * CHUNK_DIGEST_BYTES
       const positions = positionsByKey.get(

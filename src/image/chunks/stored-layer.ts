@@ -3,10 +3,10 @@
  * `places` (chunk locations), from which its tar can be reproduced byte for byte.
  */
 import { constants } from 'node:fs'
-import { open, readFile, type FileHandle } from 'node:fs/promises'
+import { lstat, open, readFile, type FileHandle } from 'node:fs/promises'
 import { promisify } from 'node:util'
 import { zstdDecompress } from 'node:zlib'
-import { SwarmError, asStorageError } from '../../base/errors.ts'
+import { SwarmError, asStorageError, hasErrno } from '../../base/errors.ts'
 import { sha256, type Digest } from '../oci/digest.ts'
 import { forEachConcurrently } from '../for-each-concurrently.ts'
 import { decodeIndex, type LayerIndex } from './layer-index.ts'
@@ -51,15 +51,39 @@ export class StoredLayer {
     readonly directory: string
     readonly filesDirectory: string
   }): Promise<StoredLayer> {
+    const subject = `layer in ${paths.directory}`
+    const damaged = (cause: unknown): SwarmError =>
+      new SwarmError('STORAGE_CORRUPT', `${subject}: its index is damaged`, { cause })
+    const [index, locations, rest] = await Promise.all([
+      readFile(`${paths.directory}/index`),
+      readFile(`${paths.directory}/places`),
+      lstat(`${paths.directory}/rest`),
+    ]).catch((error: unknown) => {
+      throw hasErrno(error, 'ENOENT') ? damaged(error) : asStorageError(subject, error)
+    })
     try {
-      const [index, locations] = await Promise.all([
-        readFile(`${paths.directory}/index`),
-        readFile(`${paths.directory}/places`),
-      ])
-      return new StoredLayer(paths, { index, locations })
+      const layer = new StoredLayer(paths, { index, locations })
+      if (rest.size >= (layer.#metadataStarts.at(-1) ?? 0)) return layer
     } catch (error) {
-      throw asStorageError(`layer in ${paths.directory}`, error)
+      throw damaged(error)
     }
+    throw damaged('the file "rest" is truncated')
+  }
+
+  /** Returns a file that is missing or too short, if there is one. No content is read. */
+  async findTruncatedFile(): Promise<string | undefined> {
+    const { sizes, metadataCount } = this.index
+    const files = [...this.#map.fileRanges(metadataCount, sizes.length - metadataCount)]
+    let truncated: string | undefined
+    await forEachConcurrently(files, MAX_OPEN_FILES, async ({ path, length }) => {
+      const stats = await lstat(this.#pathOf(path)).catch((error: unknown) => {
+        if (hasErrno(error, 'ENOENT', 'ENOTDIR')) truncated = path
+        // A container may be able to reach a file that the daemon cannot.
+        else if (!hasErrno(error, 'EACCES', 'ENAMETOOLONG')) throw asStorageError('layer', error)
+      })
+      if (stats?.isFile() === true && stats.size < length) truncated = path
+    })
+    return truncated
   }
 
   encodedIndex(): Promise<Uint8Array> {
@@ -91,6 +115,11 @@ export class StoredLayer {
     )
   }
 
+  /** Paths within a layer are byte strings, whereas the directory's is text. */
+  #pathOf(path: string): Buffer {
+    return Buffer.concat([Buffer.from(`${this.#filesDirectory}/`), Buffer.from(path, 'latin1')])
+  }
+
   async #readMetadata(first: number, count: number): Promise<Uint8Array> {
     const start = this.#metadataStarts[first] ?? 0
     const compressed = Buffer.alloc((this.#metadataStarts[first + count] ?? 0) - start)
@@ -114,8 +143,7 @@ export class StoredLayer {
       return { ...range, part }
     })
     await forEachConcurrently(parts, MAX_OPEN_FILES, async ({ path, offset, part }) => {
-      const name = Buffer.from(`${this.#filesDirectory}/${path}`, 'latin1')
-      await using file = await open(name, constants.O_RDONLY | constants.O_NOFOLLOW)
+      await using file = await open(this.#pathOf(path), constants.O_RDONLY | constants.O_NOFOLLOW)
       await readFully(file, part, offset)
     })
     return bytes

@@ -3,7 +3,7 @@
  * references, and layer blobs that can be reproduced from the unpacked files. The caller must
  * ensure that no content is added during a collection.
  */
-import { isSwarmError } from '../../base/errors.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Digest } from '../oci/digest.ts'
 import { layersOf, type ImageTree } from '../oci/image-tree.ts'
@@ -49,7 +49,14 @@ export async function collectGarbage(
   const live = { blobs: new Set<Digest>(), layers: new Set<Digest>() }
   const isBlobNeeded = (root: Digest, diffId: Digest): boolean =>
     !storage.layers.isIndexed(diffId) || options.needsBlobs(root)
-  for (const root of storage.tags.images()) mark(live, await local.tree(root), isBlobNeeded)
+  for (const root of storage.tags.images()) {
+    // Any layer may belong to this image, and a container may be running on it.
+    if (await local.hasDamagedDocuments(root)) {
+      const advice = `load or pull it again, or run: skein image rm ${root}`
+      throw new SwarmError('STORAGE_CORRUPT', `an image is damaged; ${advice}`)
+    }
+    mark(live, await local.tree(root), isBlobNeeded)
+  }
   for (const root of options.recent) {
     const tree = storage.content.has(root) ? await tryReadTree(local, root) : undefined
     if (tree !== undefined) mark(live, tree, isBlobNeeded)
@@ -63,6 +70,7 @@ export async function collectGarbage(
   const partialBytes = await storage.content.collectDownloads((digest) => live.blobs.has(digest))
   const sizeBytes = sizes.reduce((sum, size) => sum + size, partialBytes)
   for (const digest of blobs) await storage.content.delete(digest)
+  await storage.content.collectDamaged()
   for (const diffId of layers) await storage.layers.delete(diffId)
   await storage.signatures.collect(
     (digest) => live.blobs.has(digest) || options.recent.includes(digest),

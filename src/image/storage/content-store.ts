@@ -12,6 +12,8 @@ import { createHash, type Hash } from 'node:crypto'
 import { constants, createReadStream } from 'node:fs'
 import { mkdir, open, readFile, readdir, rename, rm, stat, type FileHandle } from 'node:fs/promises'
 import { setImmediate as nextTurn } from 'node:timers/promises'
+import { DAMAGED_SUFFIX, setAside } from '../../base/damaged-file.ts'
+import type { Logger } from '../../base/log.ts'
 import { rejectOnAbort } from '../../base/deadline.ts'
 import { SwarmError, asStorageError, hasErrno } from '../../base/errors.ts'
 import type { Random } from '../../base/random.ts'
@@ -61,6 +63,8 @@ export class ContentStore {
   readonly #layers: LayerTars | undefined
   /** Size in bytes of each complete blob. */
   readonly #sizes = new Map<Digest, number>()
+  /** The blobs of which a damaged version has been set aside. */
+  readonly #damaged = new Set<Digest>()
 
   private constructor({ random, layers }: ContentComponents, directory: string) {
     this.#random = random
@@ -82,9 +86,10 @@ export class ContentStore {
     await mkdir(store.#blobsDirectory, { recursive: true, mode: 0o700 })
     await mkdir(store.#downloadsDirectory, { recursive: true, mode: 0o700 })
     for (const name of await readdir(store.#blobsDirectory)) {
-      const digest = digestFromHex(name)
+      const digest = digestFromHex(name.replace(DAMAGED_SUFFIX, ''))
       if (!isDigest(digest)) continue
-      store.#sizes.set(digest, (await stat(store.pathOf(digest))).size)
+      if (name.endsWith(DAMAGED_SUFFIX)) store.#damaged.add(digest)
+      else store.#sizes.set(digest, (await stat(store.pathOf(digest))).size)
     }
     return store
   }
@@ -145,6 +150,31 @@ export class ContentStore {
       throw new SwarmError('STORAGE_CORRUPT', `blob ${digest}: content does not match its digest`)
     }
     return bytes
+  }
+
+  /** Sets a blob aside if it does not match its digest, so that it counts as missing. */
+  async maybeSetAside(digest: Digest, log: Logger): Promise<boolean> {
+    if (!this.#sizes.has(digest)) return false
+    const hash = createHash('sha256')
+    for await (const chunk of this.read(digest)) hash.update(chunk)
+    if (digestFromHex(hash.digest('hex')) === digest) return false
+    await setAside(log, this.pathOf(digest), 'the blob is fetched again when it is needed')
+    this.#sizes.delete(digest)
+    this.#damaged.add(digest)
+    return true
+  }
+
+  /** Whether a blob was set aside and has not been replaced. */
+  isDamaged(digest: Digest): boolean {
+    return this.#damaged.has(digest) && !this.has(digest)
+  }
+
+  /** Deletes the blobs that were set aside. */
+  async collectDamaged(): Promise<void> {
+    for (const digest of this.#damaged) {
+      await rm(this.pathOf(digest) + DAMAGED_SUFFIX, { force: true })
+      this.#damaged.delete(digest)
+    }
   }
 
   /**

@@ -9,11 +9,22 @@
  * digest is always complete. Directories that a crash left under another name or without a marker
  * are deleted on open. Layers are immutable and shared by images and containers. The directories
  * above `diff/` have mode 0700, which keeps host users away from setuid files in images.
+ *
+ * A damaged layer stays in place until its replacement is complete. It is then renamed to
+ * `<hex>.damaged` and kept for as long as the layer, because containers may be running on it.
  */
-import { chmod, mkdir, readFile, readdir, rename, rm } from 'node:fs/promises'
+import { existsSync } from 'node:fs'
+import { chmod, mkdir, readdir, rename, rm } from 'node:fs/promises'
 import * as z from 'zod'
+import { DAMAGED_SUFFIX, setAside, unlessDamaged } from '../../base/damaged-file.ts'
 import { BoundedMap } from '../../base/bounded-map.ts'
-import { SwarmError, asStorageError, systemErrorCode, hasErrno } from '../../base/errors.ts'
+import {
+  SwarmError,
+  asStorageError,
+  systemErrorCode,
+  hasErrno,
+  isSwarmError,
+} from '../../base/errors.ts'
 import { digestHex, digestFromHex, isDigest, type Digest } from '../oci/digest.ts'
 import { syncPath, writeFileDurably } from '../../base/durable-file.ts'
 import { StoredLayer } from '../chunks/stored-layer.ts'
@@ -21,6 +32,8 @@ import { SingleFlight } from '../single-flight.ts'
 import { INDEX_FILES } from '../unpack/protocol.ts'
 import { unpackLayer, unpackMode } from '../unpack/layer-unpacker.ts'
 import type { LayerSource, UnpackLimits } from '../unpack/layer-unpacker.ts'
+import { Lazy } from '../../base/lazy.ts'
+import { readTextFile } from '../../base/json-file.ts'
 import { tryParseJson } from '../../base/json.ts'
 import type { BaseComponents } from '../../base/components.ts'
 
@@ -63,10 +76,13 @@ export class LayerStore {
   /** Complete layers by diff_id. */
   readonly #markers = new Map<Digest, Marker>()
   /**
-   * Indexed layers that were unpacked as root while this daemon is rootless, or vice versa. Until
-   * they are unpacked again, they can only be used to reproduce their tars.
+   * The tar sizes of indexed layers whose marker is damaged, or that were unpacked as root while
+   * this daemon is rootless, or vice versa. They can only be used to unpack them again.
    */
-  readonly #otherModeMarkers = new Map<Digest, Marker>()
+  readonly #tarOnly = new Map<Digest, number>()
+  /** The layers to replace. If only its index is damaged, a layer keeps its marker and can run. */
+  readonly #damaged = new Set<Digest>()
+  readonly #verifications = new Map<Digest, Lazy<void>>()
   /** Recently read indexed layers, least recently used first. */
   readonly #cache = new BoundedMap<Digest, Promise<StoredLayer>>(CACHED_LAYERS_MAX)
 
@@ -87,8 +103,19 @@ export class LayerStore {
     return store
   }
 
+  /** Whether a layer is unpacked and not known to be damaged. */
   has(diffId: Digest): boolean {
-    return this.#markers.has(diffId)
+    return this.#markers.has(diffId) && !this.isDamaged(diffId)
+  }
+
+  isDamaged(diffId: Digest): boolean {
+    return this.#damaged.has(diffId)
+  }
+
+  /** Checks a layer's index and the sizes of its files, once in the lifetime of the store. */
+  async verify(diffId: Digest): Promise<void> {
+    await this.#verifications.get(diffId)?.get()
+    this.#verifications.delete(diffId)
   }
 
   /** Returns the total size of the layer's files in bytes, or undefined if it is not unpacked. */
@@ -98,7 +125,7 @@ export class LayerStore {
 
   /** Returns every layer that uses disk space. */
   diffIds(): readonly Digest[] {
-    return [...this.#markers.keys(), ...this.#otherModeMarkers.keys()]
+    return [...new Set([...this.#markers.keys(), ...this.#tarOnly.keys(), ...this.#damaged])]
   }
 
   /** Whether the layer's whiteouts are in overlayfs format. */
@@ -132,7 +159,12 @@ export class LayerStore {
 
   /** Returns the tar size of an indexed layer. */
   tarSize(diffId: Digest): number | undefined {
-    return (this.#markers.get(diffId) ?? this.#otherModeMarkers.get(diffId))?.tarBytes
+    return this.has(diffId) ? this.unpackedTarSize(diffId) : this.#tarOnly.get(diffId)
+  }
+
+  /** Returns the tar size of a layer that containers can run on, even if its index is damaged. */
+  unpackedTarSize(diffId: Digest): number | undefined {
+    return this.#markers.get(diffId)?.tarBytes
   }
 
   /**
@@ -154,20 +186,19 @@ export class LayerStore {
         new SwarmError('NOT_FOUND', `layer ${diffId}: not indexed on this node`),
       )
     }
-    const opened =
-      this.#cache.get(diffId) ??
-      StoredLayer.open({
-        directory: `${this.#directory}/${digestHex(diffId)}`,
-        filesDirectory: this.filesDirectory(diffId),
-      })
+    const opened = this.#cache.get(diffId) ?? this.#openStored(diffId)
     this.#cache.set(diffId, opened)
-    opened.catch(() => this.#cache.delete(diffId))
+    opened.catch((error: unknown) => {
+      this.#cache.delete(diffId)
+      if (isSwarmError(error, 'STORAGE_CORRUPT') && this.isIndexed(diffId))
+        this.#onDamage(diffId, 'index, places or rest')
+    })
     return opened
   }
 
   /** The overlayfs lower directory of a layer. */
   filesDirectory(diffId: Digest): string {
-    return `${this.#directory}/${digestHex(diffId)}/${FILES_NAME}`
+    return `${this.#pathOf(diffId)}/${FILES_NAME}`
   }
 
   /** Unpacks a layer unless it is already present. Concurrent callers share the work. */
@@ -184,7 +215,7 @@ export class LayerStore {
   async buildIndex(source: LayerSource, signal: AbortSignal): Promise<void> {
     const marker = this.#markers.get(source.diffId)
     if (marker === undefined || marker.tarBytes !== undefined) return
-    const directory = `${this.#directory}/${digestHex(source.diffId)}`
+    const directory = this.#pathOf(source.diffId)
     const temporary = `${this.#directory}/new-${this.#temporaryName()}`
     try {
       await mkdir(temporary, { mode: DIRECTORY_MODE })
@@ -211,12 +242,10 @@ export class LayerStore {
 
   /** Deletes a layer. Idempotent. */
   async delete(diffId: Digest): Promise<void> {
-    this.#markers.delete(diffId)
-    this.#otherModeMarkers.delete(diffId)
-    this.#cache.delete(diffId)
+    await this.#forget(diffId)
     const trash = `${this.#directory}/old-${this.#temporaryName()}`
     try {
-      await rename(`${this.#directory}/${digestHex(diffId)}`, trash)
+      await rename(this.#pathOf(diffId), trash)
     } catch (error) {
       if (hasErrno(error, 'ENOENT')) return
       throw asStorageError(`layer ${diffId}`, error)
@@ -230,29 +259,61 @@ export class LayerStore {
   }
 
   async #loadExisting(name: string): Promise<void> {
-    const diffId = digestFromHex(name)
-    const marker = isDigest(diffId) ? await this.#readMarker(diffId) : undefined
-    // Owners and whiteouts differ between layers unpacked with and without root.
-    const isSameMode = marker?.mode === unpackMode()
-    if (isDigest(diffId) && marker !== undefined && (isSameMode || marker.tarBytes !== undefined)) {
-      const markers = isSameMode ? this.#markers : this.#otherModeMarkers
-      markers.set(diffId, marker)
-      return
+    const path = `${this.#directory}/${name}`
+    const diffId = digestFromHex(name.replace(DAMAGED_SUFFIX, ''))
+    if (isDigest(diffId) && name.endsWith(DAMAGED_SUFFIX)) {
+      // A crash came before the replacement was moved in. The collector must know of the layer.
+      if (!existsSync(this.#pathOf(diffId))) this.#damaged.add(diffId)
+    } else if (!isDigest(diffId) || !(await this.#maybeLoad(diffId))) {
+      this.#components.log.info({ layer: name }, 'incomplete layer deleted')
+      await rm(path, { recursive: true, force: true })
     }
-    this.#components.log.info({ layer: name }, 'incomplete layer deleted')
-    await rm(`${this.#directory}/${name}`, { recursive: true, force: true })
   }
 
-  async #readMarker(diffId: Digest): Promise<Marker | undefined> {
-    let text: string
-    try {
-      text = await readFile(`${this.#directory}/${digestHex(diffId)}/${MARKER_NAME}`, 'utf8')
-    } catch (error) {
-      if (hasErrno(error, 'ENOENT')) return undefined
-      throw asStorageError(`layer ${diffId}`, error)
-    }
-    const marker = markerSchema.safeParse(tryParseJson(text))
-    return marker.success && marker.data.diffId === diffId ? marker.data : undefined
+  async #maybeLoad(diffId: Digest): Promise<boolean> {
+    const text = await readTextFile(`${this.#pathOf(diffId)}/${MARKER_NAME}`)
+    if (text === undefined) return false
+    const marker = markerSchema.safeParse(tryParseJson(text)).data
+    if (marker?.diffId !== diffId) {
+      this.#onDamage(diffId, MARKER_NAME)
+      const stored = await this.#openStored(diffId).catch(unlessDamaged)
+      const tarBytes = stored?.index.sizes.reduce((sum, size) => sum + size, 0)
+      if (tarBytes !== undefined) this.#tarOnly.set(diffId, tarBytes)
+    } else if (marker.mode === unpackMode()) this.#markers.set(diffId, marker)
+    // Owners and whiteouts differ between layers unpacked with and without root.
+    else if (marker.tarBytes === undefined) return false
+    else this.#tarOnly.set(diffId, marker.tarBytes)
+    this.#verifications.set(diffId, new Lazy(() => this.#verifyFiles(diffId)))
+    return true
+  }
+
+  async #verifyFiles(diffId: Digest): Promise<void> {
+    if (!this.isIndexed(diffId)) return
+    const file = await (await this.open(diffId).catch(unlessDamaged))?.findTruncatedFile()
+    // An idle node should not keep indexes in memory.
+    this.#cache.delete(diffId)
+    if (file === undefined) return
+    this.#markers.delete(diffId)
+    this.#onDamage(diffId, `${FILES_NAME}/${file}`)
+  }
+
+  #onDamage(diffId: Digest, file: string): void {
+    this.#damaged.add(diffId)
+    this.#tarOnly.delete(diffId)
+    const fields = { path: this.#pathOf(diffId), file }
+    this.#components.log.warn(fields, 'a layer is damaged and will be replaced')
+  }
+
+  /** Forgets a layer and deletes any version of it that was set aside. */
+  async #forget(diffId: Digest): Promise<void> {
+    const tables = [this.#markers, this.#tarOnly, this.#damaged, this.#verifications, this.#cache]
+    for (const table of tables) table.delete(diffId)
+    await rm(this.#pathOf(diffId) + DAMAGED_SUFFIX, { recursive: true, force: true })
+  }
+
+  #openStored(diffId: Digest): Promise<StoredLayer> {
+    const filesDirectory = this.filesDirectory(diffId)
+    return StoredLayer.open({ directory: this.#pathOf(diffId), filesDirectory })
   }
 
   async #unpack(source: LayerSource, signal: AbortSignal): Promise<void> {
@@ -299,9 +360,12 @@ export class LayerStore {
 
   async #publish(directory: string, diffId: Digest, marker: Marker): Promise<void> {
     await this.#writeMarker(directory, marker)
-    if (this.#otherModeMarkers.has(diffId)) await this.delete(diffId)
+    if (this.isDamaged(diffId)) {
+      await this.#forget(diffId)
+      await setAside(this.#components.log, this.#pathOf(diffId), 'the layer has been replaced')
+    } else if (this.#tarOnly.has(diffId)) await this.delete(diffId)
     try {
-      await rename(directory, `${this.#directory}/${digestHex(diffId)}`)
+      await rename(directory, this.#pathOf(diffId))
     } catch (error) {
       // An aborted unpack and its retry can race. Both produce the same layer.
       const code = systemErrorCode(error)
@@ -314,6 +378,10 @@ export class LayerStore {
 
   async #writeMarker(directory: string, marker: Marker): Promise<void> {
     await writeFileDurably(`${directory}/${MARKER_NAME}`, Buffer.from(JSON.stringify(marker)))
+  }
+
+  #pathOf(diffId: Digest): string {
+    return `${this.#directory}/${digestHex(diffId)}`
   }
 
   #temporaryName(): string {

@@ -1,6 +1,7 @@
 /**
- * Read-only queries over this node's images. It resolves references to digests, digests to trees,
- * and trees to the views that the API and the agent use. All changes go through `image-store.ts`.
+ * Queries over this node's images. It resolves references to digests, digests to trees,
+ * and trees to the views that the API and the agent use. It changes nothing, except that it sets aside
+ * the damaged blobs that it finds.
  */
 import { at } from '../../base/assert.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
@@ -8,8 +9,8 @@ import type { Logger } from '../../base/log.ts'
 import { isWasmArchitecture } from '../../formats/wasm-platform.ts'
 import type { ContentStore } from './content-store.ts'
 import { digestHex, isDigest, type Digest } from '../oci/digest.ts'
-import { imageForHost, readImageTree } from '../oci/image-tree.ts'
-import type { ImageTree, PlatformImage } from '../oci/image-tree.ts'
+import { imageForHost, layersOf, readImageTree } from '../oci/image-tree.ts'
+import type { BlobReader, ImageTree, PlatformImage } from '../oci/image-tree.ts'
 import { inheritedAttributes } from './inherited-attributes.ts'
 import type { LayerStore } from './layer-store.ts'
 import type { Platform } from '../oci/platform.ts'
@@ -49,6 +50,8 @@ export class LocalImages {
   readonly #log: Logger
   readonly #storage: ImageStorage
   readonly #trees = new Map<Digest, ImageTree>()
+  /** The images whose last walk came across a damaged blob. */
+  readonly #withDamagedBlobs = new Set<Digest>()
 
   constructor(log: Logger, storage: ImageStorage) {
     this.#log = log
@@ -59,7 +62,7 @@ export class LocalImages {
   async tree(digest: Digest): Promise<ImageTree> {
     const cached = this.#trees.get(digest)
     if (cached !== undefined) return cached
-    const tree = await readImageTree(this.#storage.content, digest)
+    const tree = await this.#readTree(digest)
     this.#trees.set(digest, tree)
     return tree
   }
@@ -75,6 +78,23 @@ export class LocalImages {
       }
       throw error
     }
+  }
+
+  /** Whether damage to an index, manifest or config hides some of the layers of an image. */
+  async hasDamagedDocuments(digest: Digest): Promise<boolean> {
+    const tree = await this.maybeTree(digest)
+    return tree === undefined || (tree.absent.length > 0 && this.#withDamagedBlobs.has(digest))
+  }
+
+  /** Checks the unpacked layers of an image, and returns whether none of them is damaged. */
+  async verifyLayers(digest: Digest): Promise<boolean> {
+    const { content, layers } = this.#storage
+    const tree = content.has(digest) ? await this.maybeTree(digest) : undefined
+    const diffIds = (tree?.images ?? []).flatMap(layersOf).map(({ diffId }) => diffId)
+    for (const diffId of diffIds) await layers.verify(diffId)
+    const isIntact = !diffIds.some((diffId) => layers.isDamaged(diffId))
+    if (!isIntact) this.clearCache()
+    return isIntact
   }
 
   /** Clears the cache. Call it after adding or deleting content. */
@@ -169,6 +189,30 @@ export class LocalImages {
       ...(diffIds.every((diffId) => layers.isMountable(diffId)) ? {} : { isCopyOnly: true }),
       ...(isWasmArchitecture(image.platform.architecture) ? { isWasm: true } : {}),
       config: toReadyConfig(image),
+    }
+  }
+
+  /** A walk fails at the blob that it looked at last. If that is damaged, it runs without it. */
+  async #readTree(root: Digest): Promise<ImageTree> {
+    const { content, layers } = this.#storage
+    const seen = [root]
+    const reader: BlobReader = {
+      document: (digest) => content.document(digest),
+      sizeOf(digest) {
+        seen.push(digest)
+        return content.sizeOf(digest) ?? layers.unpackedTarSize(digest)
+      },
+    }
+    try {
+      const tree = await readImageTree(reader, root)
+      if (seen.some((digest) => content.isDamaged(digest))) this.#withDamagedBlobs.add(root)
+      else this.#withDamagedBlobs.delete(root)
+      return tree
+    } catch (error) {
+      const last = seen.at(-1) ?? root
+      const isSuspect = isSwarmError(error, 'STORAGE_CORRUPT', 'INVALID_ARGUMENT')
+      if (!isSuspect || !(await content.maybeSetAside(last, this.#log))) throw error
+      return await this.#readTree(root)
     }
   }
 

@@ -18,11 +18,17 @@
  * `local` lists the Docker Hub repositories in which a name was ever assigned here other than by a
  * pull (`pull-policy.ts`). An older file does not say which names were pulled, so the repositories
  * of all its assigned names count as local.
+ *
+ * `hasLostNames` is set from the time that a damaged file is rebuilt until the swarm's names have
+ * been restored.
  */
-import { readFile } from 'node:fs/promises'
+import { readFile, writeFile } from 'node:fs/promises'
 import * as z from 'zod'
+import type { ClockAndLog } from '../../base/components.ts'
+import { tryParseJson } from '../../base/json.ts'
+import { DAMAGED_SUFFIX } from '../../base/damaged-file.ts'
 import { wallTimeText, type Clock } from '../../base/clock.ts'
-import { SwarmError, asStorageError, hasErrno } from '../../base/errors.ts'
+import { asStorageError, hasErrno } from '../../base/errors.ts'
 import { isDigest, type Digest } from '../oci/digest.ts'
 import { writeFileDurably } from '../../base/durable-file.ts'
 
@@ -52,6 +58,7 @@ interface TagChange {
   readonly removeImages?: readonly Digest[]
   readonly setTags?: ReadonlyMap<string, Tag>
   readonly removeTags?: readonly string[]
+  readonly hasLostNames?: false
 }
 
 const FILE_NAME = 'images.json'
@@ -68,6 +75,7 @@ const fileSchema = z.object({
   nameless: z.array(digestSchema).optional(),
   served: z.array(digestSchema).optional(),
   local: z.array(z.string()).optional(),
+  hasLostNames: z.boolean().optional(),
   tags: z.record(
     z.string(),
     z.object({
@@ -88,6 +96,7 @@ export class TagTable {
   #served: ReadonlySet<Digest>
   #local: ReadonlySet<string>
   #tags: ReadonlyMap<string, Tag>
+  #hasLostNames: boolean
   /** The previous write, which the next one waits for. */
   #lastWrite: Promise<void> = Promise.resolve()
 
@@ -96,6 +105,7 @@ export class TagTable {
     this.#directory = directory
     this.#images = new Set(file.images)
     this.#served = new Set(file.served)
+    this.#hasLostNames = file.hasLostNames ?? false
     this.#tags = new Map(Object.entries(file.tags))
     const assigned = [...this.#tags].filter(([, tag]) => !tag.isLearned).map(([name]) => name)
     this.#local = new Set(file.local ?? hubRepositories(assigned))
@@ -103,20 +113,49 @@ export class TagTable {
     this.#nameless = new Set(file.nameless ?? file.images.filter((digest) => !isNamed(digest)))
   }
 
-  /** @throws STORAGE_CORRUPT if the file is malformed */
-  static async open(clock: Clock, directory: string): Promise<TagTable> {
+  /** If the file is damaged, it is rebuilt with the images that `findImages` returns. */
+  static async open(
+    { clock, log }: ClockAndLog,
+    directory: string,
+    findImages: () => Promise<Digest[]>,
+  ): Promise<TagTable> {
+    const path = `${directory}/${FILE_NAME}`
     let text: string
     try {
-      text = await readFile(`${directory}/${FILE_NAME}`, 'utf8')
+      text = await readFile(path, 'utf8')
     } catch (error) {
       if (!hasErrno(error, 'ENOENT')) throw asStorageError(FILE_NAME, error)
       return new TagTable(clock, directory, { version: VERSION, images: [], tags: {} })
     }
-    try {
-      return new TagTable(clock, directory, fileSchema.parse(JSON.parse(text)))
-    } catch (error) {
-      throw new SwarmError('STORAGE_CORRUPT', `${FILE_NAME}: the file is damaged`, { cause: error })
-    }
+    const file = fileSchema.safeParse(tryParseJson(text)).data
+    if (file !== undefined) return new TagTable(clock, directory, file)
+    const images = await findImages()
+    const table = new TagTable(clock, directory, {
+      version: VERSION,
+      images,
+      tags: {},
+      hasLostNames: true,
+    })
+    const effect =
+      'the images are kept; use "skein image tag" for names that the swarm does not know'
+    log.warn({ path, effect }, 'rebuilding a damaged file')
+    // The file is copied and not renamed: after a crash without it, every image would be garbage.
+    await writeFile(path + DAMAGED_SUFFIX, text, { mode: 0o600 })
+      .then(() => table.write(() => ({})))
+      .catch((error: unknown) => log.warn({ path, err: error }, 'cannot save the rebuilt file'))
+    return table
+  }
+
+  /** Gives the images their names back after a rebuild. Otherwise, it does nothing. */
+  async restoreNames(known: () => ReadonlyMap<string, Tag>): Promise<void> {
+    if (!this.#hasLostNames) return
+    await this.write(() => {
+      const lost = [...known()].filter(
+        ([name, { digest }]) =>
+          this.#images.has(digest) && this.#tags.get(name)?.isLearned !== false,
+      )
+      return { setTags: new Map(lost), hasLostNames: false }
+    })
   }
 
   /** Digests of all images, tagged or not. */
@@ -176,12 +215,14 @@ export class TagTable {
     const taggedAt = wallTimeText(this.#clock.wallMs())
     for (const [name, tag] of change.setTags ?? []) tags.set(name, { taggedAt, ...tag })
     for (const name of change.removeTags ?? []) tags.delete(name)
+    const { hasLostNames = this.#hasLostNames } = change
     const file: z.infer<typeof fileSchema> = {
       version: VERSION,
       images: [...images],
       nameless: [...nameless],
       served: [...served],
       local,
+      ...(hasLostNames && { hasLostNames }),
       tags: Object.fromEntries(tags),
     }
     await writeFileDurably(`${this.#directory}/${FILE_NAME}`, Buffer.from(JSON.stringify(file)))
@@ -190,6 +231,7 @@ export class TagTable {
     this.#served = served
     this.#local = new Set(local)
     this.#tags = tags
+    this.#hasLostNames = hasLostNames
   }
 }
 

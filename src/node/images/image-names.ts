@@ -14,6 +14,7 @@ import { isSwarmError } from '../../base/errors.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
 import { isDigest } from '../../image/oci/digest.ts'
 import type { ImageStore } from '../../image/image-store.ts'
+import type { Tag } from '../../image/storage/tag-table.ts'
 import type { ManagedImage, SwarmNames } from '../../image/swarm-interfaces.ts'
 import { features } from '../../store/features.ts'
 import type { LoopHandle } from '../../store/loops/loop.ts'
@@ -38,7 +39,7 @@ type NamesMember = Pick<SwarmMember, 'nodeId' | 'store' | 'loops'> & {
 /** The part of the image store that holds this node's own image names. */
 export type NamedImages = Pick<
   ImageStore,
-  'assignedTags' | 'localRepositories' | 'platformsOf' | 'resetGenerations'
+  'assignedTags' | 'localRepositories' | 'platformsOf' | 'resetGenerations' | 'restoreNames'
 >
 
 /** How long a user waits for a name to be published. Publishing continues after the timeout. */
@@ -161,9 +162,23 @@ export class SwarmImageNames implements SwarmNames {
     return new Map(store.find('imageNames', 'nodeId', nodeId).map((entry) => [entry.name, entry]))
   }
 
+  /** Returns the swarm's names as this node would store them. */
+  #knownTags(): ReadonlyMap<string, Tag> {
+    const own = this.#publishedEntries()
+    const tags = new Map<string, Tag>()
+    for (const entry of this.store?.list('imageNames') ?? []) {
+      const { name } = entry
+      const { digest, generation } = own?.get(name) ?? this.get(name) ?? entry
+      if (isDigest(digest))
+        tags.set(name, { digest, generation, isLearned: own?.has(name) !== true })
+    }
+    return tags
+  }
+
   async #sync(signal: AbortSignal): Promise<void> {
     const waiters = [...this.#waiters]
     const requester = this.#requester
+    await this.#images?.restoreNames(() => this.#knownTags())
     if (this.#isNewMember) {
       await this.#images?.resetGenerations([...this.#images.assignedTags().keys()])
       this.#isNewMember = false
