@@ -15,7 +15,7 @@ import type { MembershipRecord } from './membership-file.ts'
 import { RaftMetrics } from './raft-metrics.ts'
 import { AuthorityGate } from './roles/authority-gate.ts'
 import { ManagerProofs } from './roles/manager-proofs.ts'
-import { assertLogExists, assertUndamaged, raftStores } from './swarm-directory.ts'
+import { assertLogExists, assertUndamaged, locateDamage, raftStores } from './swarm-directory.ts'
 import type { SwarmRaft } from './swarm-raft.ts'
 import { FormatGate } from './upgrade/format-gate.ts'
 import type { FormatLimit } from './upgrade/format-limit.ts'
@@ -97,7 +97,9 @@ export async function openReplica(
       heartbeatTicks: HEARTBEAT_TICKS,
       learnerHeartbeatTicks: WORKER_HEARTBEAT_TICKS,
     },
-  )
+  ).catch((error: unknown) => {
+    throw locateDamage(options.directory, error)
+  })
   try {
     // Wait for the log replay without a timeout, because no decision may be based on a replica
     // that is still replaying its log.

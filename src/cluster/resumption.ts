@@ -27,6 +27,9 @@ const PERMANENT_CODES: ReadonlySet<ErrorCode> = new Set([
   'LOCKED',
 ])
 
+const REJOIN_ADVICE =
+  'if the other managers have a quorum, run `skein swarm leave --force` here and join again'
+
 /** Whether the failure can clear without an operator. */
 export function isTransient(failure: SwarmError): boolean {
   return !PERMANENT_CODES.has(failure.code)
@@ -36,7 +39,8 @@ export function isTransient(failure: SwarmError): boolean {
 export function outageError(summary: string, cause: unknown): SwarmError {
   const failure = isSwarmError(cause) ? cause : new SwarmError('INTERNAL', errorText(cause))
   const next = isTransient(failure) ? ' (this node keeps trying)' : `: ${ERROR_CODES[failure.code]}`
-  return new SwarmError(failure.code, `${summary}${next}`, { cause })
+  const remedy = failure.code === 'STORAGE_CORRUPT' ? ` (${REJOIN_ADVICE})` : ''
+  return new SwarmError(failure.code, `${summary}${next}${remedy}`, { cause })
 }
 
 interface Components extends BaseComponents {

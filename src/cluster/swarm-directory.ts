@@ -20,7 +20,7 @@ import { mkdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { removeDurably } from '../host/files/durable-directory.ts'
 import { writeFileDurably } from '../base/durable-file.ts'
-import { SwarmError } from '../base/errors.ts'
+import { SwarmError, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import { erasingOldContent, readPrivateFile } from '../identity/key-file.ts'
 import { FileSnapshotStore, LevelLogStore, type Stores } from '../raft/index.ts'
@@ -36,8 +36,15 @@ const SNAPSHOTS_DIRECTORY = 'snapshots'
 export function raftStores(directory: string, log: Logger): Stores {
   return {
     logStore: new LevelLogStore({ location: join(directory, RAFT_DIRECTORY), log }),
-    snapshotStore: new FileSnapshotStore({ directory: join(directory, SNAPSHOTS_DIRECTORY) }),
+    snapshotStore: new FileSnapshotStore({ directory: join(directory, SNAPSHOTS_DIRECTORY), log }),
   }
+}
+
+/** Adds the location of the damage to an error from opening the Raft stores. */
+export function locateDamage(directory: string, cause: unknown): unknown {
+  if (!isSwarmError(cause, 'STORAGE_CORRUPT')) return cause
+  const paths = [RAFT_DIRECTORY, SNAPSHOTS_DIRECTORY].map((name) => join(directory, name))
+  return new SwarmError(cause.code, `a file in ${paths.join(' or ')} is damaged`, { cause })
 }
 
 /** Records why the node is no longer in a swarm. It is deleted on the next init or join. */

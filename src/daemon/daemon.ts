@@ -29,6 +29,8 @@ const FEATURES: readonly AnyFeature[] = Object.values(featureList)
 
 /** How long a leaked handle or timer may keep the process alive after shutdown. */
 const EXIT_TIMEOUT_MS = 2_000
+/** The same after a failed start, whose error must first be recorded and printed. */
+const FAILURE_EXIT_TIMEOUT_MS = 10_000
 
 /** Runs the daemon until it receives a signal. @throws the error that prevented it from starting */
 export async function runDaemon(options: DaemonOptions): Promise<void> {
@@ -38,7 +40,11 @@ export async function runDaemon(options: DaemonOptions): Promise<void> {
   process.on('SIGTERM', stopSignal.resolve)
   process.on('SIGINT', stopSignal.resolve)
 
-  await using running = await startNode(options, log)
+  await using running = await startNode(options, log).catch((error: unknown) => {
+    // The signal handlers are in place, so a process that lingered could not even be stopped.
+    forceExitLater(log, FAILURE_EXIT_TIMEOUT_MS, 1)
+    throw error
+  })
   log.info({ dataDirectory: options.dataDirectory }, 'ready')
   await reportReady(log)
 
@@ -48,15 +54,18 @@ export async function runDaemon(options: DaemonOptions): Promise<void> {
   process.on('SIGINT', () => process.exit(1))
   await running.disposeAsync()
   log.info({}, 'stopped')
+  forceExitLater(log, EXIT_TIMEOUT_MS, 0)
+}
 
+function forceExitLater(log: Logger, timeoutMs: number, exitCode: number): void {
   const forceExit = (): void => {
     log.warn(
       { left: process.getActiveResourcesInfo() },
       'handles still open after shutdown; forcing exit',
     )
-    process.exit()
+    process.exit(exitCode)
   }
-  setTimeout(forceExit, EXIT_TIMEOUT_MS).unref()
+  setTimeout(forceExit, timeoutMs).unref()
 }
 
 /**

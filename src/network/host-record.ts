@@ -1,13 +1,14 @@
 /**
  * Records this node's changes to the host in one JSON file in the data directory. The file is
  * written in full and synced before each change, and removed once everything is restored. If the
- * file is damaged, the changed settings are unknown, so reading it fails until an operator deletes
- * it.
+ * file is damaged, the changed settings are unknown, so they stay until the next reboot.
  */
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
+import { setAside } from '../base/damaged-file.ts'
+import type { Logger } from '../base/log.ts'
 import { writeFileDurably } from '../base/durable-file.ts'
-import { SwarmError } from '../base/errors.ts'
+import { errorText } from '../base/errors.ts'
 import { isRecord } from '../base/json.ts'
 import { readPrivateFile } from '../identity/key-file.ts'
 import type { ChangedSetting, HostRecord, HostRecordStore } from './host-settings.ts'
@@ -18,7 +19,7 @@ const VERSION = 1
 /**
  * Returns the record store of a data directory. The directory must exist before the first write.
  */
-export function hostRecordFile(dataDirectory: string): HostRecordStore {
+export function hostRecordFile(dataDirectory: string, log: Logger): HostRecordStore {
   const path = join(dataDirectory, FILE)
   return {
     async read() {
@@ -27,8 +28,9 @@ export function hostRecordFile(dataDirectory: string): HostRecordStore {
       try {
         return decode(JSON.parse(new TextDecoder().decode(bytes)))
       } catch (cause) {
-        const hint = 'compare the settings in it with /etc/sysctl.conf, then delete it'
-        throw new SwarmError('STORAGE_CORRUPT', `file ${path} is damaged; ${hint}`, { cause })
+        const effect = `reboot to undo the kernel settings that it recorded (${errorText(cause)})`
+        await setAside(log, path, effect)
+        return undefined
       }
     },
     write: (record) => {

@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { ExecutionContext } from 'ava'
 
+import { silentLogger } from '../base/log.ts'
 import { HostSettings, memoryRecordStore, type HostRecordStore } from './host-settings.ts'
 import { ensureSettings } from './plane/settings.ts'
 import { kernelTest, type Sandbox } from './netlink/testing/sandbox.ts'
@@ -26,7 +27,7 @@ function createSettings({ native, netns }: Sandbox, store?: HostRecordStore): Ho
 function recordFile(t: ExecutionContext): HostRecordStore {
   const directory = mkdtempSync(join(tmpdir(), 'skein-record-'))
   t.teardown(() => rmSync(directory, { recursive: true }))
-  return hostRecordFile(directory)
+  return hostRecordFile(directory, silentLogger)
 }
 
 /** Sets up a host with three devices, per-device forwarding enabled, and redirects disabled. */

@@ -3,6 +3,9 @@
  * key, which is stored outside the volumes directory and is kept when the node leaves its swarm.
  */
 import { join } from 'node:path'
+import { damagedFileError } from '../base/damaged-file.ts'
+import { isSwarmError } from '../base/errors.ts'
+import { Lazy } from '../base/lazy.ts'
 import type { OptionsCipher } from './volume-directories.ts'
 import type { Random } from '../base/random.ts'
 import { newDataKey, unseal, readDataKey, seal, writeDataKey } from '../identity/sealing.ts'
@@ -15,22 +18,25 @@ export function createOptionsCipher(
   dataDirectory: string,
 ): OptionsCipher {
   const path = join(dataDirectory, 'volumes.key')
-  let keyPromise: Promise<Uint8Array> | undefined
-  const loadOrCreateKey = async (): Promise<Uint8Array> => {
-    const existing = await readDataKey(path)
+  const readKey = (): Promise<Uint8Array | undefined> =>
+    readDataKey(path).catch((error: unknown) => {
+      if (!isSwarmError(error, 'STORAGE_CORRUPT')) throw error
+      throw damagedFileError(path, 'restore it from a backup, or delete it to get a new key')
+    })
+  const sealingKey = new Lazy(async () => {
+    const existing = await readKey()
     if (existing !== undefined) return existing
     const key = newDataKey(components.random)
     await writeDataKey(path, key)
     return key
-  }
+  })
   return {
     async seal(text) {
-      keyPromise ??= loadOrCreateKey()
-      const ciphertext = seal(components, await keyPromise, PURPOSE, Buffer.from(text))
+      const ciphertext = seal(components, await sealingKey.get(), PURPOSE, Buffer.from(text))
       return Buffer.from(ciphertext).toString('base64')
     },
     async open(ciphertext) {
-      const key = await readDataKey(path)
+      const key = await readKey()
       if (key === undefined) return undefined
       const text = unseal(key, PURPOSE, new Uint8Array(Buffer.from(ciphertext, 'base64')))
       return Buffer.from(text).toString('utf8')

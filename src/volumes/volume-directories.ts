@@ -16,24 +16,26 @@
 import { existsSync } from 'node:fs'
 import { readdir, rm, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
+import type { Logger } from '../base/log.ts'
 import { wallTimeText, type Clock } from '../base/clock.ts'
 import { writeFileDurably } from '../base/durable-file.ts'
-import { SwarmError, hasErrno } from '../base/errors.ts'
-import { readJsonFile } from '../base/json-file.ts'
+import { SwarmError, hasErrno, isSwarmError } from '../base/errors.ts'
+import { readTextFile } from '../base/json-file.ts'
+import { tryParseJson } from '../base/json.ts'
 import {
   makeDirectoryDurably,
   removeDurably,
   renameDurably,
 } from '../host/files/durable-directory.ts'
 import { VOLUME_NAME, type Volume, type VolumeRequest } from '../store/specs/local-volume.ts'
+import { isEmpty } from './identity-file.ts'
 import { mountsIn } from './volume-mount.ts'
 
 type VolumeRecord = Pick<Volume, 'createdAt' | 'labels'> & { readonly sealedOptions?: string }
 
-/** Placeholder for options whose key is lost. The volume cannot be mounted, but can be removed. */
-const UNREADABLE_OPTIONS: NonNullable<Volume['options']> = {
-  type: 'none',
-  device: 'unreadable: its options were encrypted on another node; remove and recreate the volume',
+/** Stands in for options that are lost. The volume cannot be mounted, but can be removed. */
+function unreadableOptions(cause: string): NonNullable<Volume['options']> {
+  return { type: 'none', device: `unreadable: ${cause}; remove and recreate the volume` }
 }
 
 /** Encrypts options on disk, because they may contain passwords. */
@@ -48,6 +50,7 @@ export interface OptionsCipher {
 
 interface Components {
   readonly clock: Clock
+  readonly log: Logger
   readonly seal: OptionsCipher
   readonly onCreate: (name: string) => void
 }
@@ -90,14 +93,21 @@ export class VolumeDirectories {
   /** Reads a volume that {@link names} has listed. Returns undefined if it no longer exists. */
   async read(name: string): Promise<Volume | undefined> {
     const mountpoint = this.path(name)
+    const path = this.#recordPath(name)
+    const text = await readTextFile(path)
     // The cast is safe because only this module writes the file.
-    const record = (await readJsonFile(this.#recordPath(name))) as VolumeRecord | undefined
+    const record = tryParseJson(text ?? '') as VolumeRecord | undefined
     if (record !== undefined) {
       const { sealedOptions: sealed, ...fields } = record
       const options = sealed === undefined ? {} : { options: await this.#decryptOptions(sealed) }
       return { name, mountpoint, ...fields, ...options }
     }
     try {
+      if (text !== undefined && (await mayHaveOptions(mountpoint))) {
+        const options = unreadableOptions(`file ${path} is damaged`)
+        return { name, mountpoint, createdAt: wallTimeText((await stat(path)).mtimeMs), options }
+      }
+      if (text !== undefined) await this.#dropRecord(path)
       const { birthtimeMs } = await stat(mountpoint)
       return { name, mountpoint, createdAt: wallTimeText(birthtimeMs) }
     } catch (error) {
@@ -164,13 +174,29 @@ export class VolumeDirectories {
   }
 
   async #decryptOptions(sealed: string): Promise<NonNullable<Volume['options']>> {
-    const text = await this.#components.seal.open(sealed)
-    return text === undefined
-      ? UNREADABLE_OPTIONS
-      : (JSON.parse(text) as NonNullable<Volume['options']>)
+    try {
+      const text = await this.#components.seal.open(sealed)
+      return text === undefined
+        ? unreadableOptions('its options were encrypted on another node')
+        : (JSON.parse(text) as NonNullable<Volume['options']>)
+    } catch (error) {
+      if (isSwarmError(error, 'STORAGE_CORRUPT')) return unreadableOptions(error.message)
+      throw error
+    }
+  }
+
+  /** The record is not set aside, because `NAME.damaged` may be the name of another volume. */
+  async #dropRecord(path: string): Promise<void> {
+    await rm(path, { force: true })
+    this.#components.log.warn({ path }, 'a damaged record was deleted; the volume loses its labels')
   }
 
   #recordPath(name: string): string {
     return join(this.root, '.records', name)
   }
+}
+
+/** Without its options, such a volume would silently put a server's data on the local disk. */
+async function mayHaveOptions(mountpoint: string): Promise<boolean> {
+  return (await mountsIn(mountpoint)).includes(mountpoint) || (await isEmpty({ mountpoint }))
 }

@@ -258,3 +258,28 @@ test('a restore cancels an unfinished copy from the image, which would overwrite
   await volumes.replace('data', (directory) => writeFile(join(directory, 'new'), '2'))
   t.deepEqual(await readdir(pathTo('.unfinished')), [])
 })
+
+test('a damaged record or key neither hides volumes nor makes a share local', async (t) => {
+  const { open, volumes, at: pathTo } = await createFixture(t)
+  const options = { type: 'tmpfs', device: 'tmpfs' }
+  for (const name of ['a', 'b']) await volumes.create({ name, options })
+  await volumes.create({ name: 'c' })
+  await writeFile(pathTo('c', 'rows'), '1')
+  for (const file of ['.records/a', '../volumes.key', '.records/c'])
+    await writeFile(pathTo(file), '')
+  const [a, b, c] = await (await open()).list()
+  t.regex(a?.options?.['device'] ?? '', /\.records\/a is damaged; remove and recreate/)
+  t.regex(b?.options?.['device'] ?? '', /volumes\.key is damaged; restore it/)
+  t.like(c, { name: 'c', options: undefined })
+})
+
+test('a volume cannot be used while the journal of its installation is damaged', async (t) => {
+  const { open, volumes } = await createFixture(t)
+  const journal = join(volumes.copies.journals, 'db.json')
+  await mkdir(volumes.copies.journals, { recursive: true })
+  await writeFile(journal, '[{"na')
+  const { copies } = await open()
+  await t.throwsAsync(copies.beforeWrite('db'), { message: /db\.json is damaged; delete it/ })
+  await rm(journal)
+  await t.notThrowsAsync(copies.beforeWrite('db'))
+})

@@ -1,6 +1,7 @@
 /** The routes' entry points to admission. They load the checks only if the swarm has a policy. */
+import { existsSync } from 'node:fs'
 import { SwarmError } from '../../base/errors.ts'
-import { admissionRules, readAdmitted } from '../../policy/admission/admitted-file.ts'
+import { admissionRules, admittedPath, readAdmitted } from '../../policy/admission/admitted-file.ts'
 import { POLICY_ID } from '../../store/tables/policy.ts'
 import { requireManager } from '../access/manager.ts'
 import type { ApiRequest } from '../../http/request.ts'
@@ -34,8 +35,10 @@ export async function localAdmission(
     return new LocalAdmission(components, request, { store, rules })
   }
   const { state } = components.swarm.status()
-  const known = state === 'inactive' ? undefined : await readAdmitted(components.dataDirectory)
-  if (known === undefined || (store?.index ?? 0) >= known.index) return undefined
+  if (state === 'inactive' || !existsSync(admittedPath(components.dataDirectory))) return undefined
+  // Even a damaged file shows that the swarm has had rules.
+  const known = await readAdmitted(components.dataDirectory)
+  if (store !== undefined && store.index >= (known?.index ?? 0)) return undefined
   const advice = state === 'locked' ? 'run `skein swarm unlock` first' : 'see `skein info`'
   const problem = "this node cannot read the swarm's policy at the moment, so it admits nothing new"
   throw new SwarmError('UNAVAILABLE', `${problem}; ${advice}`)

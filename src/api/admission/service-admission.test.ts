@@ -212,4 +212,6 @@ test('a node that has had admission rules builds nothing while it cannot read th
   const { status, text } = await post('/build', '')
   t.is(status, 503)
   t.regex(text, /cannot read the swarm's policy/)
+  await writeFile(path, '{"ind')
+  t.like(await post('/build', ''), { status, text })
 })

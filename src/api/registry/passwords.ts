@@ -6,6 +6,9 @@
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import * as z from 'zod'
+import { setAside } from '../../base/damaged-file.ts'
+import { tryParseJson } from '../../base/json.ts'
+import type { Logger } from '../../base/log.ts'
 import { writeFileDurably } from '../../base/durable-file.ts'
 import { SwarmError, asStorageError, hasErrno } from '../../base/errors.ts'
 import { newIdentifier, sha256Hex } from '../../base/identifiers.ts'
@@ -41,8 +44,10 @@ export class RegistryPasswords {
     this.#rebuildIndex()
   }
 
-  /** @throws STORAGE_CORRUPT if the file is damaged */
-  static async open(random: Random, directory: string): Promise<RegistryPasswords> {
+  static async open(
+    { random, log }: { readonly random: Random; readonly log: Logger },
+    directory: string,
+  ): Promise<RegistryPasswords> {
     const path = join(directory, FILE_NAME)
     let text: string
     try {
@@ -51,13 +56,9 @@ export class RegistryPasswords {
       if (!hasErrno(error, 'ENOENT')) throw asStorageError(FILE_NAME, error)
       return new RegistryPasswords(random, path, new Map())
     }
-    try {
-      const { passwords } = fileSchema.parse(JSON.parse(text))
-      return new RegistryPasswords(random, path, new Map(Object.entries(passwords)))
-    } catch (cause) {
-      const advice = 'delete it and log in again'
-      throw new SwarmError('STORAGE_CORRUPT', `${path}: the file is damaged; ${advice}`, { cause })
-    }
+    const file = fileSchema.safeParse(tryParseJson(text)).data
+    if (file === undefined) await setAside(log, path, 'log in again with "skein registry password"')
+    return new RegistryPasswords(random, path, new Map(Object.entries(file?.passwords ?? {})))
   }
 
   /**

@@ -29,13 +29,12 @@ interface RegistryAddress {
   readonly port: number
 }
 
-/** Starts the endpoint, even if its address is currently in use. @throws STORAGE_CORRUPT */
+/** Starts the endpoint, even if its address is currently in use. */
 export async function startRegistryServer(
   components: RegistryComponents,
   address: RegistryAddress,
 ): Promise<RegistryServer> {
-  const { random, dataDirectory } = components
-  const passwords = await RegistryPasswords.open(random, dataDirectory)
+  const passwords = await RegistryPasswords.open(components, components.dataDirectory)
   const server = new RegistryServer(components, passwords, address)
   await server.start()
   return server

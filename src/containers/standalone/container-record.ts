@@ -9,11 +9,13 @@
  *   upper, root      its files (oci/overlay.ts); the rest is described in task-files.ts
  * ```
  * Both records are synced to disk, because no replica could restore them. A directory without a
- * readable `container.json` belongs to a container whose creation or removal was interrupted.
+ * `container.json` belongs to a container whose creation or removal was interrupted.
  */
 import { existsSync } from 'node:fs'
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
+import { damagedFileError, setAside } from '../../base/damaged-file.ts'
+import type { Logger } from '../../base/log.ts'
 import { makeDirectoryDurably, removeDurably } from '../../host/files/durable-directory.ts'
 import { writeFileDurably } from '../../base/durable-file.ts'
 import type { ContainerCreateRequest, ImageDefaults } from '../../runtime/standalone-container.ts'
@@ -24,6 +26,10 @@ import { encodeJson, isRecord } from '../../base/json.ts'
 
 /** The record format version. Records of any other version are not read. */
 const RECORD_VERSION = 1
+
+const DEFINITION_REMEDY =
+  'restore it from a backup, or save the files that you need from its directory and delete it, ' +
+  'which makes the daemon remove the container but not its volumes'
 
 /** A container as the user created it. */
 export interface ContainerDefinition {
@@ -70,7 +76,7 @@ export interface ContainerState {
 /** A container as read from disk. */
 interface StoredContainer {
   readonly definition: ContainerDefinition
-  /** Undefined if no state was ever saved, or if it was lost in a power cut. */
+  /** Undefined if no state was ever saved, or if it was damaged. */
   readonly state: ContainerState | undefined
 }
 
@@ -120,6 +126,22 @@ export class ContainerDirectories {
       // Only this module writes these files, so the state needs no validation.
       if (definition?.id !== id) unreadable.push(id)
       else found.push({ definition, state: state as ContainerState | undefined })
+    }
+    return { found, unreadable }
+  }
+
+  /**
+   * Like {@link list}, but deals with damage, so the unreadable directories are safe to delete.
+   * @throws STORAGE_CORRUPT if a definition is damaged
+   */
+  async recover(log: Logger): ReturnType<ContainerDirectories['list']> {
+    const { found, unreadable } = await this.list()
+    const damaged = unreadable.map((id) => join(this.path(id), CONTAINER_FILE)).find(existsSync)
+    if (damaged !== undefined) throw damagedFileError(damaged, DEFINITION_REMEDY)
+    for (const { definition, state } of found) {
+      const effect = `the container counts as never started; run: skein start ${definition.name}`
+      if (state === undefined)
+        await setAside(log, join(this.path(definition.id), 'state.json'), effect)
     }
     return { found, unreadable }
   }

@@ -345,7 +345,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
   }
 
   async #resume(): Promise<void> {
-    const { found, unreadable } = await this.#directories.list()
+    const { found, unreadable } = await this.#directories.recover(this.#components.log)
     for (const id of unreadable) await this.#removeUnreadable(id)
     for (const { definition, state } of found) {
       this.#containers.set(

@@ -65,15 +65,18 @@ export async function openEngine(startup: Startup, host: Host): Promise<Engine> 
   refs.localNetworks.set(localNetworks)
 
   const apiSocket = new ApiSocket(options.socketPath)
-  const [runtimes, { images, ...imageAdapters }] = await Promise.all([
+  const opening = [
     openRuntimes(
       { ...base, networks: kernel.taskNetworks, copyLayers },
       { ...options, swarm: membership, apiSocket: apiSocket.whenListening },
       started,
     ),
     openImages(startup),
-  ])
-  started.defer(() => images.close())
+  ] as const
+  // If one fails, the other must still finish, or nothing would stop what it has started.
+  const [, opened] = await Promise.allSettled(opening)
+  if (opened.status === 'fulfilled') started.use(opened.value.images)
+  const [runtimes, { images, ...imageAdapters }] = await Promise.all(opening)
   logChoices(base.log, host, runtimes.builtin)
 
   const { openPorts } = openPortReader(native)

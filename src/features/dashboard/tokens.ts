@@ -4,6 +4,9 @@
  */
 import { join } from 'node:path'
 import * as z from 'zod'
+import { setAside } from '../../base/damaged-file.ts'
+import { tryParseJson } from '../../base/json.ts'
+import type { Logger } from '../../base/log.ts'
 import { wallTimeText, type Clock } from '../../base/clock.ts'
 import { writeFileDurably } from '../../base/durable-file.ts'
 import { SwarmError, asStorageError } from '../../base/errors.ts'
@@ -34,6 +37,7 @@ export type TokenRecord = Readonly<z.output<typeof recordSchema>>
 interface TokenComponents {
   readonly clock: Clock
   readonly random: Random
+  readonly log: Logger
 }
 
 export class DashboardTokens {
@@ -49,19 +53,15 @@ export class DashboardTokens {
     this.#tokens = new Map(records.map((record) => [record, new AbortController()]))
   }
 
-  /** @throws STORAGE_CORRUPT if the file is damaged */
   static async open(components: TokenComponents, directory: string): Promise<DashboardTokens> {
     const path = join(directory, FILE_NAME)
     const text = await readTextFile(path).catch((error: unknown) => {
       throw asStorageError(FILE_NAME, error)
     })
-    try {
-      const records = text === undefined ? [] : fileSchema.parse(JSON.parse(text)).tokens
-      return new DashboardTokens(components, path, records)
-    } catch {
-      const message = `${path}: the file is damaged; delete it and create new tokens`
-      throw new SwarmError('STORAGE_CORRUPT', message)
-    }
+    const records = text === undefined ? [] : fileSchema.safeParse(tryParseJson(text)).data?.tokens
+    if (records === undefined)
+      await setAside(components.log, path, 'create new tokens with "skein ui token"')
+    return new DashboardTokens(components, path, records ?? [])
   }
 
   list(): readonly TokenRecord[] {

@@ -1,10 +1,10 @@
 /** Directories for files that must never reach a disk. */
 import { mkdir, mkdtemp, statfs } from 'node:fs/promises'
-import { join } from 'node:path'
+import { basename, dirname, join } from 'node:path'
 import { hasErrno } from '../../base/errors.ts'
 
 /** Candidate in-memory directories. Only root can write to the first. */
-export const MEMORY_ROOTS = ['/run/skein', '/dev/shm'] as const
+const MEMORY_ROOTS = ['/run/skein', '/dev/shm'] as const
 
 /** `f_type` of tmpfs and ramfs (statfs(2)). */
 const MEMORY_TYPES: ReadonlySet<number> = new Set([0x01_02_19_94, 0x85_84_58_f6])
@@ -22,4 +22,9 @@ export async function tryCreateMemoryDirectory(): Promise<string | undefined> {
     }
   }
   return undefined
+}
+
+/** Whether {@link tryCreateMemoryDirectory} could have returned `path`. */
+export function isMemoryDirectory(path: string): boolean {
+  return MEMORY_ROOTS.some((root) => root === dirname(path)) && /^files-\w{6}$/.test(basename(path))
 }

@@ -6,6 +6,7 @@
 import { mkdir, readdir, rm } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import * as z from 'zod'
+import { setAside } from '../../base/damaged-file.ts'
 import { makeDirectoryDurably, removeDurably } from '../../host/files/durable-directory.ts'
 import { writeFileDurably } from '../../base/durable-file.ts'
 import { readJsonFile, writeJsonFile } from '../../base/json-file.ts'
@@ -110,12 +111,12 @@ export class NetworkFiles {
 
   /** Reads the stored networks. */
   networks(): Promise<LocalNetwork[]> {
-    return this.#readAll(this.#networksDirectory, networkSchema)
+    return this.#readAll(this.#networksDirectory, networkSchema, 'create the network again')
   }
 
   /** Reads the containers that were connected when the daemon exited. */
   containers(): Promise<ConnectedContainer[]> {
-    return this.#readAll(this.#containersDirectory, containerSchema)
+    return this.#readAll(this.#containersDirectory, containerSchema, 'restart the container')
   }
 
   /** @throws STORAGE_FULL */
@@ -139,7 +140,7 @@ export class NetworkFiles {
     return rm(filePath(this.#containersDirectory, id), { force: true })
   }
 
-  async #readAll<T>(directory: string, schema: z.ZodType<T>): Promise<T[]> {
+  async #readAll<T>(directory: string, schema: z.ZodType<T>, remedy: string): Promise<T[]> {
     await makeDirectoryDurably(directory, 0o700)
     const found: T[] = []
     for (const name of await readdir(directory)) {
@@ -147,7 +148,7 @@ export class NetworkFiles {
       const path = join(directory, name)
       const parsed = schema.safeParse(await readJsonFile(path))
       if (parsed.success) found.push(parsed.data)
-      else this.#log.warn({ path }, 'skipping damaged local network file')
+      else await setAside(this.#log, path, remedy)
     }
     return found
   }

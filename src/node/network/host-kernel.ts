@@ -179,7 +179,7 @@ export class HostKernel {
     const { log, swarm } = components
     const load = loadNative()
     const access = load.type === 'absent' ? procSettings() : nativeSettings(load.native)
-    const settings = new HostSettings(access, hostRecordFile(options.dataDirectory))
+    const settings = new HostSettings(access, hostRecordFile(options.dataDirectory, log))
     const { repairs, firewall } = createWatches(components, load)
     let simpleWatch: Promise<RepairWatch> | undefined
     const watchSimple = async (): Promise<RepairWatch | undefined> =>

@@ -7,9 +7,9 @@ import { createHash } from 'node:crypto'
 import { existsSync } from 'node:fs'
 import { chmod, chown, readFile, rename, rm, symlink, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError, ignoreErrno } from '../../base/errors.ts'
 import { readTextFile } from '../../base/json-file.ts'
-import { MEMORY_ROOTS, tryCreateMemoryDirectory } from '../../host/files/memory-directory.ts'
+import { isMemoryDirectory, tryCreateMemoryDirectory } from '../../host/files/memory-directory.ts'
 import { copyLabel } from '../oci/security/selinux.ts'
 import { readIdMapping, withHostOwner } from './id-mapping.ts'
 import { replaceMount } from './replace-mount.ts'
@@ -71,19 +71,17 @@ export async function writeSensitiveFile(
 }
 
 /** Returns the task's in-memory directory, if it has one. */
-export function memoryDirectoryOf(directory: string): Promise<string | undefined> {
-  return readTextFile(join(directory, POINTER_FILE))
+export async function memoryDirectoryOf(directory: string): Promise<string | undefined> {
+  const path = await readTextFile(join(directory, POINTER_FILE))
+  // A truncated path may name the working directory, or the one that holds every task's files.
+  return path !== undefined && isMemoryDirectory(path) ? path : undefined
 }
 
 /** Deletes the task's in-memory files. The task must not be running. Idempotent. */
 export async function removeMemoryFiles(directory: string): Promise<void> {
-  const pointer = join(directory, POINTER_FILE)
-  const memoryDirectory = await readTextFile(pointer)
-  if (memoryDirectory === undefined) return
-  if (MEMORY_ROOTS.some((root) => memoryDirectory.startsWith(`${root}/`))) {
-    await rm(memoryDirectory, { recursive: true, force: true })
-  }
-  await rm(pointer)
+  const memoryDirectory = await memoryDirectoryOf(directory)
+  if (memoryDirectory !== undefined) await rm(memoryDirectory, { recursive: true, force: true })
+  await rm(join(directory, POINTER_FILE), { force: true }).catch(ignoreErrno('ENOTDIR'))
 }
 
 /**
@@ -134,7 +132,7 @@ function storedName({ path }: InjectedFile): string {
  */
 async function ensureMemoryDirectory(directory: string): Promise<string | undefined> {
   const pointer = join(directory, POINTER_FILE)
-  const existing = await readTextFile(pointer)
+  const existing = await memoryDirectoryOf(directory)
   if (existing !== undefined) return existing
   const memoryDirectory = await tryCreateMemoryDirectory()
   if (memoryDirectory !== undefined) await writeFile(pointer, memoryDirectory, { mode: 0o600 })

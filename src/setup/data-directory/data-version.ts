@@ -9,7 +9,8 @@
  */
 import { join } from 'node:path'
 import { writeFileDurably } from '../../base/durable-file.ts'
-import { SwarmError, errorText } from '../../base/errors.ts'
+import { damagedFileError } from '../../base/damaged-file.ts'
+import { isRecord, tryParseJson } from '../../base/json.ts'
 import { readTextFile } from '../../base/json-file.ts'
 import { packageVersion } from '../../host/program-files.ts'
 import { newerFormatError } from '../../store/format.ts'
@@ -42,17 +43,11 @@ function parse(
   path: string,
   text: string,
 ): { readonly version: number; readonly release: unknown } {
-  try {
-    const value = JSON.parse(text) as {
-      readonly version?: unknown
-      readonly release?: unknown
-    } | null
-    if (typeof value?.version === 'number')
-      return { version: value.version, release: value.release }
-    throw new Error('version is missing')
-  } catch (error) {
-    throw new SwarmError('STORAGE_CORRUPT', `file ${path}: damaged (${errorText(error)})`, {
-      cause: error,
-    })
-  }
+  const value = tryParseJson(text)
+  const { version, release } = isRecord(value) ? value : {}
+  if (typeof version === 'number') return { version, release }
+  throw damagedFileError(
+    path,
+    'install the newest release that has run on this node, then delete it',
+  )
 }

@@ -5,7 +5,8 @@
  */
 import { existsSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
-import { join } from 'node:path'
+import { basename, join } from 'node:path'
+import { damagedFileError } from '../../base/damaged-file.ts'
 import { at } from '../../base/assert.ts'
 import { writeFileDurably } from '../../base/durable-file.ts'
 import { readJsonFile } from '../../base/json-file.ts'
@@ -68,7 +69,13 @@ export async function replayJournal(state: CopyState, path: string): Promise<voi
   // Anything else is the temporary file of a journal that was never committed.
   if (!path.endsWith('.json')) return await rm(path)
   // The cast is safe because only this module writes the file.
-  await finishAll(state, path, (await readJsonFile(path)) as readonly Installation[])
+  const installations = (await readJsonFile(path)) as readonly Installation[] | undefined
+  if (installations !== undefined) return await finishAll(state, path, installations)
+  const names = [...new Set([basename(path, '.json'), ...(await state.incomingVolumes())])]
+  const remedy = `delete it, then remove or restore these partly copied volumes: ${names.join(', ')}`
+  await state.install(names, () =>
+    existsSync(path) ? Promise.reject(damagedFileError(path, remedy)) : Promise.resolve(),
+  )
 }
 
 async function finishAll(

@@ -100,11 +100,11 @@ test('a token stops working even if its revocation cannot be saved', async (t) =
   t.like(await skein('ui token --revoke ann'), { exitCode: 0 })
 })
 
-test('a damaged token file is reported and left as it is', async (t) => {
+test('a damaged token file is set aside, and new tokens can be created', async (t) => {
   const { skein, directory } = await setUp(t)
   writeFileSync(join(directory, 'ui-tokens.json'), '{"ver')
-  t.regex((await skein('ui token')).err, /ui-tokens.json: the file is damaged; delete it/)
-  t.is(readFileSync(join(directory, 'ui-tokens.json'), 'utf8'), '{"ver')
+  t.like(await skein('ui token'), { exitCode: 0 })
+  t.is(readFileSync(join(directory, 'ui-tokens.json.damaged'), 'utf8'), '{"ver')
 })
 
 test('help and completion know both the command and its subcommand', async (t) => {

@@ -7,8 +7,10 @@ import { X509Certificate, createPrivateKey, generateKeyPairSync, sign } from 'no
 import { isIP } from 'node:net'
 import { join } from 'node:path'
 import { DER } from '@noble/curves/abstract/der.js'
+import { setAside } from '../../../base/damaged-file.ts'
+import type { Logger } from '../../../base/log.ts'
 import { writeFileDurably } from '../../../base/durable-file.ts'
-import { SwarmError, asStorageError } from '../../../base/errors.ts'
+import { asStorageError } from '../../../base/errors.ts'
 import { readTextFile } from '../../../base/json-file.ts'
 import type { Random } from '../../../base/random.ts'
 import ipaddr from 'ipaddr.js'
@@ -55,10 +57,10 @@ const { _tlv: tlv } = DER
 /**
  * Returns the node's key and certificate as one PEM text, and generates them if there are none.
  * @param hosts the names and addresses for a new certificate, starting with the node's name
- * @throws STORAGE_CORRUPT, STORAGE_FULL
+ * @throws STORAGE_FULL
  */
 export async function ownCertificate(
-  random: Random,
+  { random, log }: { readonly random: Random; readonly log: Logger },
   directory: string,
   hosts: readonly string[],
 ): Promise<string> {
@@ -66,14 +68,11 @@ export async function ownCertificate(
   const stored = await readTextFile(path).catch((error: unknown) => {
     throw asStorageError(FILE_NAME, error)
   })
-  if (stored === undefined) {
-    const pem = selfSigned(random, hosts)
-    await writeFileDurably(path, Buffer.from(pem))
-    return pem
-  }
-  if (isUsable(stored)) return stored
-  const message = `${path}: the file is damaged; delete it to get a new certificate`
-  throw new SwarmError('STORAGE_CORRUPT', message)
+  if (stored !== undefined && isUsable(stored)) return stored
+  if (stored !== undefined) await setAside(log, path, 'the dashboard gets a new certificate')
+  const pem = selfSigned(random, hosts)
+  await writeFileDurably(path, Buffer.from(pem))
+  return pem
 }
 
 function isUsable(pem: string): boolean {

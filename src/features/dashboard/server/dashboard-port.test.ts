@@ -7,6 +7,7 @@ import { text as readText } from 'node:stream/consumers'
 import { connect as connectTls } from 'node:tls'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
+import { silentLogger } from '../../../base/log.ts'
 import { DashboardTokens } from '../tokens.ts'
 import type { TlsFiles } from '../../../http/port-settings.ts'
 import { until } from '../../../base/testing/until.ts'
@@ -57,7 +58,11 @@ async function setUp(t: ExecutionContext) {
 test('the certificate is generated once, is valid at any date, and cannot issue others', async (t) => {
   const { directory, random, stored, release } = await setUp(t)
   await release()
-  const pem = await ownCertificate(random, directory, ['a'.repeat(63), '10.0.0.1', 'fd00::1'])
+  const pem = await ownCertificate({ random, log: silentLogger }, directory, [
+    'a'.repeat(63),
+    '10.0.0.1',
+    'fd00::1',
+  ])
   const certificate = new X509Certificate(pem)
   t.true(certificate.verify(certificate.publicKey))
   t.false(certificate.ca)
@@ -69,9 +74,11 @@ test('the certificate is generated once, is valid at any date, and cannot issue 
       certificate.checkIP('fd00::1'),
   )
   t.is(statSync(stored).mode & 0o777, 0o600)
-  t.is(await ownCertificate(random, directory, ['renamed']), pem)
+  t.is(await ownCertificate({ random, log: silentLogger }, directory, ['renamed']), pem)
   writeFileSync(stored, pem.slice(0, 300))
-  await t.throwsAsync(ownCertificate(random, directory, ['a']), { message: /damaged; delete it/ })
+  const replacement = await ownCertificate({ random, log: silentLogger }, directory, ['a'])
+  t.is(new X509Certificate(replacement).checkHost('a'), 'a')
+  t.is(statSync(`${stored}.damaged`).size, 300)
 })
 
 test('the port waits for its address, then serves the names of the node and no others', async (t) => {
@@ -98,7 +105,7 @@ test("a certificate from the user replaces the node's own, and its names are ser
   await release()
   const own = join(directory, 'own')
   mkdirSync(own)
-  const pem = await ownCertificate(random, own, [
+  const pem = await ownCertificate({ random, log: silentLogger }, own, [
     'ui.shop.example',
     '*.tills.shop.example',
     '127.0.0.1',

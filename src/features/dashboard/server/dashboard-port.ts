@@ -87,12 +87,12 @@ export async function openDashboardPort(
 }
 
 async function readCredentials(
-  { random, dataDirectory }: PortComponents,
+  components: PortComponents,
   { tls }: DashboardPortOptions,
   hosts: readonly string[],
 ): Promise<{ readonly cert: string; readonly key: string }> {
   if (tls !== undefined) return readTlsOptions('ui', tls)
-  const pem = await ownCertificate(random, dataDirectory, hosts)
+  const pem = await ownCertificate(components, components.dataDirectory, hosts)
   return { cert: pem, key: pem }
 }
 
