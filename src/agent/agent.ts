@@ -35,6 +35,7 @@ import { watchAssignments } from './assignments.ts'
 import { Successors } from './successors.ts'
 import { TaskPlanner, type PlannerComponents, type PlannerOptions } from './task-planner.ts'
 import type { BaseComponents } from '../base/components.ts'
+import { untilSlotFree } from './handover-wait.ts'
 
 /**
  * Number of tasks that are prepared or started concurrently. More of them share each commit
@@ -51,6 +52,7 @@ interface AgentComponents extends BaseComponents, PlannerComponents {
   /** Reads a task's open ports. Defaults to reading them from /proc. */
   readonly openPorts?: OpenPortReader | undefined
   readonly checkHostPorts?: RunnerComponents['checkHostPorts']
+  readonly isCutOff?: RunnerComponents['isCutOff']
   readonly observe?: RunnerComponents['observe']
   readonly taskHooks?: readonly TaskHook[]
 }
@@ -135,6 +137,11 @@ export class Agent {
       files: (task) => buildTaskFiles(this.taskContext(task)),
       predecessorReleased: (task, signal) =>
         this.#successors.untilPredecessorReleased(task, signal),
+      untilSlotFree: (task, signal) => {
+        const runners = () => [...this.#runners.values()].map(({ runner }) => runner)
+        return untilSlotFree({ store, clock, runners }, task, signal)
+      },
+      isCutOff: components.isCutOff,
       onStopRequested: () => this.#notify(),
       onStatus: (runner) => this.#onStatus(runner),
       onEnded: (runner) => {

@@ -4,6 +4,7 @@ import type { Semaphore } from '../base/semaphore.ts'
 import type { Runtimes } from '../runtime/classes/runtimes.ts'
 import type { TaskPlan } from '../runtime/executor.ts'
 import type { TaskRecord } from '../runtime/task-directory.ts'
+import type { RunnerComponents } from './runner-components.ts'
 
 /** The peer that has the image may be briefly offline, or containerd may be starting. */
 const RETRY_MS = 2_000
@@ -13,17 +14,40 @@ const ATTEMPTS_MAX = 5
 
 const SLOW_RETRY_MS = 15_000
 
-/**
- * Returns the delay before the next attempt, or undefined to reject the task. A task that the node
- * has restarted on its own keeps waiting, because no leader can replace it.
- */
-export function planRetryDelayMs(
-  { origin }: Pick<TaskRecord, 'origin'>,
-  { error, attempt }: { readonly error: unknown; readonly attempt: number },
-): number | undefined {
-  if (!isSwarmError(error, 'UNAVAILABLE')) return undefined
-  if (attempt < ATTEMPTS_MAX) return RETRY_MS
-  return origin === 'local' ? SLOW_RETRY_MS : undefined
+/** Counts the failed attempts to plan one task. */
+export class PlanRetries {
+  readonly #isCutOff: RunnerComponents['isCutOff']
+  #attempts = 0
+  #cutOffAttempts = 0
+
+  constructor(isCutOff: RunnerComponents['isCutOff']) {
+    this.#isCutOff = isCutOff
+  }
+
+  /**
+   * Returns the delay before the next attempt, or undefined to reject the task. A task keeps waiting
+   * while no leader could replace it, because the node is cut off or has restarted the task on its
+   * own. An outage therefore does not fail an update.
+   */
+  async nextDelayMs(
+    { origin }: Pick<TaskRecord, 'origin'>,
+    error: unknown,
+    signal: AbortSignal,
+  ): Promise<number | undefined> {
+    const isTransient = isSwarmError(error, 'UNAVAILABLE')
+    // An image is also "not found" if the nodes that have it are out of reach.
+    if (!isSwarmError(error, 'UNAVAILABLE', 'NOT_FOUND', 'TIMED_OUT')) return undefined
+    if ((await this.#isCutOff?.(signal)) === true) {
+      this.#attempts = 0
+      this.#cutOffAttempts += 1
+      return this.#cutOffAttempts < ATTEMPTS_MAX ? RETRY_MS : SLOW_RETRY_MS
+    }
+    // After an earlier failure, the link may have returned only just now.
+    if (!isTransient && this.#attempts + this.#cutOffAttempts === 0) return undefined
+    this.#attempts += 1
+    if (this.#attempts < ATTEMPTS_MAX) return RETRY_MS
+    return origin === 'local' && isTransient ? SLOW_RETRY_MS : undefined
+  }
 }
 
 /**

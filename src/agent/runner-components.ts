@@ -27,6 +27,10 @@ export interface RunnerComponents extends WatchComponents {
   plan(record: TaskRecord, wait: TaskWait): Promise<TaskPlan>
   /** Resolves when the task's predecessor has freed its address. */
   predecessorReleased(task: Task, signal: AbortSignal): Promise<void>
+  /** Resolves when the task may take over its slot. Omit this for standalone containers. */
+  readonly untilSlotFree?: (task: Task, signal: AbortSignal) => Promise<void>
+  /** Whether this node is unable to reach a leader. If omitted, it never is. */
+  readonly isCutOff?: ((signal: AbortSignal) => Promise<boolean>) | undefined
   /** Called when the task should no longer be running. */
   onStopRequested(): void
   /** Called when the task's status changes. */

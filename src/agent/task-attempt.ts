@@ -37,7 +37,7 @@ import type { DeviceGuard, GuardedTask } from './devices/device-guard.ts'
 import { observeExit } from './observations.ts'
 import type { ContractGuard } from './partition/contract-guard.ts'
 import type { TaskExit, TaskPlan } from '../runtime/executor.ts'
-import { planRetryDelayMs, prepareWithRetry } from './plan-retries.ts'
+import { PlanRetries, prepareWithRetry } from './plan-retries.ts'
 import { watchTask, type TaskProcess } from './task-watch.ts'
 import type { RunnerComponents } from './runner-components.ts'
 import type { TaskProgress } from './task-progress.ts'
@@ -185,6 +185,7 @@ export class TaskAttempt {
     if (isEarly) await this.#createContainer(plan, combinedSignal)
     await this.#progress.transition('ready')
     await this.#until(() => this.#task.desiredState !== 'ready' || stopping.aborted)
+    await this.#components.untilSlotFree?.(this.#task, combinedSignal)
     if (!isDelayedFirst) await this.#wait(delayMs, combinedSignal)
     await this.#untilGranted(combinedSignal)
     await volumeLocks?.acquire(this.#task, { signal: combinedSignal, onWaiting: this.#onWaiting })
@@ -243,14 +244,15 @@ export class TaskAttempt {
 
   async #planWithRetries(signal: AbortSignal): Promise<TaskPlan> {
     const { clock } = this.#components
-    for (let attempt = 1; ; attempt += 1) {
+    const retries = new PlanRetries(this.#components.isCutOff)
+    for (;;) {
       try {
         return await this.#components.plan(this.#progress.record, {
           signal,
           onWaiting: this.#onWaiting,
         })
       } catch (error) {
-        const delayMs = planRetryDelayMs(this.#progress.record, { error, attempt })
+        const delayMs = await retries.nextDelayMs(this.#progress.record, error, signal)
         if (delayMs === undefined) throw error
         await this.#onWaiting(errorText(error))
         await delay(clock, delayMs, signal)

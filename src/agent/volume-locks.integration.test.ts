@@ -4,6 +4,7 @@ import type { ServiceSpec } from '../store/specs/spec.ts'
 import { defined } from '../base/assert.ts'
 import type { Draft } from '../store/transactions/transaction.ts'
 import { AgentSuite, NEVER, type AgentFixture } from './testing/agent-fixture.ts'
+import { until } from '../base/testing/until.ts'
 
 const suite = await AgentSuite.prepare('volume-locks', '10.213.91')
 const test = suite.containerTest
@@ -97,4 +98,29 @@ test('a replacement is prepared in advance only on volumes that its slot is usin
   await cluster.setDesiredState(newcomer, 'running')
   await cluster.untilState(newcomer, 'running')
   t.true(prepared.has(newcomer))
+})
+
+test('a handover leaves the volumes alone at first, and then needs no leader', async (t) => {
+  const fixture = await suite.createFixture(t)
+  const { cluster, agent } = fixture
+  const old = await run(fixture)
+  // With another volume, only the handover keeps the two tasks apart.
+  const next = await assign(
+    fixture,
+    { desiredState: 'ready', handover: {}, predecessor: old },
+    'new',
+  )
+  await cluster.untilState(next, 'ready')
+  t.false(prepared.has(next))
+  const stateOf = (id: string) => agent.tasks().find((task) => task.id === id)?.status.state
+  const committed = cluster.propose([
+    { type: 'desireTask', id: old, desiredState: 'shutdown' },
+    { type: 'desireTask', id: next, desiredState: 'running' },
+  ])
+  cluster.partitioned = true
+  await committed
+  await until(() => prepared.has(next))
+  t.is(stateOf(old), 'shutdown')
+  await until(() => stateOf(next) === 'running')
+  cluster.partitioned = false
 })

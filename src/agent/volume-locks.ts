@@ -40,12 +40,13 @@ export class VolumeLocks {
   /**
    * Whether the task's container may be created before the task is certain to start. This step
    * creates missing volumes, fills empty ones from the image and turns copies into plain volumes.
-   * That is harmless only if the slot is already running on all of them, as in an update.
+   * That is harmless only if the slot is already running on all of them, as in an update. A
+   * handover may still be called off, so it leaves the volumes alone.
    */
   mayPrepareEarly(task: Task): boolean {
     const names = this.#volumeNames(task)
     if (names.length === 0) return true
-    if (task.desiredState !== 'ready') return false
+    if (task.desiredState !== 'ready' || task.handover !== undefined) return false
     const inUse = this.#others(task).flatMap((other) => (other.hasStarted ? other.names : []))
     return names.every((name) => inUse.includes(name))
   }

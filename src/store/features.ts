@@ -127,6 +127,8 @@ const FIRST_FORMATS = {
   volumeMoves: 3,
   /** A manager can ask a node whether it could run a task. This depends only on that node. */
   nodeChecks: 4,
+  /** Updates prepare a task before the old one stops. Older nodes would let the two overlap. */
+  handovers: 4,
   /** Nodes report the ID and generation of their volumes, and tasks wait for the right data. */
   volumeIdentities: 4,
   /** Nodes back up volumes and the swarm's state on a schedule. Older ones ignore the labels. */

@@ -298,11 +298,33 @@ test('a pinned task waits for the node that has its volume', async (t) => {
   ])
 })
 
+test('a successor is explained as if it had the room of the task that it replaces', async (t) => {
+  const swarm = await swarmOf({})
+  swarm.behaviours.set('web:2', 'wait')
+  const id = await deploy(swarm, web(1, memory(1000)))
+  swarm.updateService(id, (spec) => withImage(spec, 'web:2'))
+  await swarm.settle()
+  t.deepEqual(waits(await explainNow(swarm, id)), [
+    'an update is under way, with 1 task left to replace',
+    'web.1 fetching its image and preparing, while the previous task still runs',
+  ])
+  const Placement = { Constraints: ['node.labels.disk==ssd'] }
+  swarm.updateService(id, (spec) => ({
+    ...spec,
+    TaskTemplate: { ...spec.TaskTemplate, Placement },
+  }))
+  await swarm.settle()
+  const text = advice(await explainNow(swarm, id)).join()
+  t.regex(text, /disk=ssd/)
+  t.notRegex(text, /memory/)
+})
+
 test('a task that waits for a stopping task gets no advice', async (t) => {
   const swarm = await swarmOf({})
   swarm.behaviours.set('web:1', 'hang')
   const id = await deploy(swarm, web(1))
-  const large = await deploy(swarm, { ...web(1, memory(1000)), Name: 'large' })
+  const Labels = { 'skein.download-first': 'off' }
+  const large = await deploy(swarm, { ...web(1, memory(1000)), Name: 'large', Labels })
   for (const one of [id, large]) swarm.updateService(one, (spec) => withImage(spec, 'web:2'))
   await swarm.settle()
   t.deepEqual(waits(await explainNow(swarm, id)), [

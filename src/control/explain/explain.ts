@@ -35,6 +35,7 @@ import { missingTrouble, waitingNote } from '../volumes/data-conflicts.ts'
 import { ageText, copyText } from '../volumes/move-text.ts'
 import { moveNotice } from '../volumes/volume-notices.ts'
 import { copyTrouble, moveTrouble } from '../volumes/volume-status.ts'
+import { replacedTasks } from '../scheduler/handover-placement.ts'
 
 type Note = Wait & { readonly tasks: readonly Task[] }
 
@@ -90,8 +91,9 @@ export async function explain(
   const blocker = unallocated === undefined ? undefined : allocationWait(plan, service, unallocated)
   const shortage = addresses.shortage === undefined ? undefined : addressWait(addresses.shortage)
   const { kind, placing } = chooseTasks(plan, { ...subject, service }, pending)
-  const placingIds = new Set(placing.map(({ id }) => id))
-  const loads = readLoads(plan, ({ id }) => placingIds.has(id))
+  const replaced = placing.flatMap((task) => replacedTasks(plan, task))
+  const leftOutIds = new Set([...placing, ...replaced].map(({ id }) => id))
+  const loads = readLoads(plan, ({ id }) => leftOutIds.has(id))
   const demands = groupTasks(plan, service, placing)
   const situation = { plan, service, demands, loads }
   const blocked = blocker ? pending : pending.slice(shortage ? addresses.count : pending.length)

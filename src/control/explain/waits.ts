@@ -15,6 +15,7 @@ import { byAge, shouldRun } from '../task-state.ts'
 import { holdAdvice, holdReason } from '../volumes/restored-volumes.ts'
 import { wallTimeText } from '../../base/clock.ts'
 import { isBetweenRuns } from '../../store/tables/schedule-status.ts'
+import { awaitsHandover, isTakingOver } from '../../store/specs/task-handover.ts'
 
 export interface Wait {
   readonly reason: string
@@ -126,7 +127,10 @@ export function taskWait(plan: Plan, service: Service, task: Task): Wait | undef
   }
   if (!shouldRun(task)) return { reason: 'stopping' }
   if (state === 'running') return undefined
-  if (task.desiredState === 'ready' && hasLivePredecessor(plan, task)) {
+  if (awaitsHandover(task))
+    return { reason: 'fetching its image and preparing, while the previous task still runs', error }
+  const isNext = task.desiredState === 'ready' || (isTakingOver(task) && state === 'ready')
+  if (isNext && hasLivePredecessor(plan, task)) {
     return { reason: 'waiting for the previous task to stop' }
   }
   if (health === 'starting') return { reason: 'waiting for its health check to pass', error }

@@ -12,6 +12,7 @@ import type { Commit, StoreView } from '../../store/view.ts'
 import { withTemplateDefaults } from '../orchestrator/task-template.ts'
 import { isUnassigned, shouldRun } from '../task-state.ts'
 import { NS_PER_MS } from '../../base/numbers.ts'
+import { awaitsHandover } from '../../store/specs/task-handover.ts'
 
 /** The leader waits longer than a lease lasts, in case its clock is faster than the holder's. */
 const DRIFT_FRACTION = 0.02
@@ -110,9 +111,14 @@ export class LeaseGranter {
 
   #grantObstacle(task: SingleTask): string | undefined {
     if (!this.#isWanted(task)) return NOT_WANTED
+    // No leader grants such a task a lease, so it is not a rival when its predecessor restarts.
+    if (awaitsHandover(task)) return STILL_HELD
     const { leaseId } = task.partition
     const isRival = (other: Task): boolean =>
-      isSingle(other) && other.partition.leaseId !== leaseId && shouldRun(other)
+      isSingle(other) &&
+      other.partition.leaseId !== leaseId &&
+      shouldRun(other) &&
+      !awaitsHandover(other)
     const others = this.#liveClaims(task).filter((claim) => claim.leaseId !== leaseId)
     if (others.length > 0 || this.#tasksOfSlot(task).some(isRival)) return STILL_HELD
     return this.#mayHaveUnknownHolder(task) ? NEW_LEADER : undefined
@@ -133,7 +139,8 @@ export class LeaseGranter {
   #assumeEarlierGrants(): { startMs: number; startIndex: number } {
     const { store, clock } = this.#components
     for (const task of store.list('tasks')) {
-      if (isSingle(task) && mayBeRunning(task)) this.#record(task, { isGranted: false })
+      if (isSingle(task) && mayBeRunning(task) && !awaitsHandover(task))
+        this.#record(task, { isGranted: false })
     }
     return { startMs: clock.monotonicMs(), startIndex: store.index }
   }

@@ -30,6 +30,8 @@ import { NS_PER_MS } from '../../base/numbers.ts'
 import { slotVolumesId } from '../../store/tables/slot-volumes.ts'
 import { withFields, withoutCopies } from '../volumes/copy-records.ts'
 import { policyOf } from '../volumes/volume-policy.ts'
+import { OLD_TASK_WAIT_MS, awaitsHandover } from '../../store/specs/task-handover.ts'
+import { advanceHandover } from './download-first.ts'
 
 /** A disk that is mounted late in the boot must not cause a failover. */
 export const MISSING_DATA_GRACE_MS = 60_000
@@ -37,12 +39,12 @@ export const MISSING_DATA_GRACE_MS = 60_000
 /** How long a healthy node may take to restart its own task, on top of the policy's delay. */
 export const LEADER_RESTART_GRACE_MS = 15_000
 
-/** How long a replacement waits for its predecessor to stop (SwarmKit: 1 minute). */
-const OLD_TASK_WAIT_MS = 60_000
-
-/** Restarts or replaces the tasks of `slot` that should be running and are not. */
-export function restartInSlot(context: ServiceContext, slot: Slot): void {
+/** Restarts or replaces the tasks of a slot that should be running and are not. */
+export function restartInSlot(context: ServiceContext, before: Slot): void {
+  const slot = advanceHandover(context, before)
+  if (slot === undefined) return
   for (const task of slot.live) {
+    if (awaitsHandover(task)) continue
     if (isLost(context.plan, task)) onLost(context, slot, task)
     else if (isTerminal(task.status.state)) onEnded(context, slot, task)
     else if (isNewestLive(slot, task) && maybeGiveUpOnNode(context, task)) {

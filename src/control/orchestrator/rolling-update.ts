@@ -11,8 +11,9 @@
  *
  * A slot does not block the others if its new task cannot be placed, or if that task fails and the
  * failure is tolerated. Once a new task fits on no node, only slots whose new tasks can be placed
- * are updated, so an unschedulable spec takes down one replica instead of all of them. If the new
- * task fits only in place of the old one, even `start-first` stops the old task first.
+ * are updated, so an unschedulable spec takes down at most one replica. If the new task fits only
+ * in place of the old one, even `start-first` stops the old task first. In either order, the old
+ * task runs until the new one has been prepared (`download-first.ts`).
  *
  * The behaviour follows SwarmKit's `manager/orchestrator/update/updater.go`.
  */
@@ -35,6 +36,8 @@ import { newTaskContract } from './task-contract.ts'
 import { hasSameEndpoint, isDirty } from './outdated-tasks.ts'
 import { persistentMounts } from '../volumes/task-volumes.ts'
 import { awaitsVolumeOf, runsDuringMove } from '../volumes/volume-placement.ts'
+import { awaitsHandover } from '../../store/specs/task-handover.ts'
+import { handOver, prepareSuccessor, taskToKeep } from './download-first.ts'
 
 /** The state needed to judge the slots of one service against one state of the plan. */
 interface UpdateContext extends ServiceContext {
@@ -69,7 +72,7 @@ export function planUpdate(work: ServiceWork): void {
     return
   }
   plan.requeueOnNodeChange(service.id)
-  stopOutdated(plan, unsettled, context.settings)
+  stopOutdated(context, unsettled)
   advance(context, update, unsettled)
 }
 
@@ -240,24 +243,31 @@ function canUpdateSafely(
  *   before learning of the update.
  * - The order is `stop-first` and the replacement is about to use the old task's volume, which its
  *   node does not allow. This happens if that node has returned, or the order has been changed.
+ *
+ * If the replacement needs the old task's resources or volume, a handover takes its place.
  */
-function stopOutdated(
-  plan: Plan,
-  progress: readonly SlotProgress[],
-  settings: UpdateSettings,
-): void {
-  const hasEmptySlot = progress.some(
-    (entry) => entry.state === 'busy' && entry.outdated.length === 0,
-  )
+function stopOutdated(context: UpdateContext, progress: readonly SlotProgress[]): void {
+  const { plan, settings } = context
+  const hasEmptySlot = progress.some(({ state, outdated, upToDate }) => {
+    return state === 'busy' && (outdated.length === 0 || upToDate.some(awaitsHandover))
+  })
   const next = hasEmptySlot ? undefined : progress.find((entry) => entry.state === 'blocked')
   for (const entry of progress) {
-    const isReplacementReady = entry.upToDate.some(({ status, desiredState }) => {
+    const { slot, outdated, upToDate } = entry
+    const successor = upToDate.find(awaitsHandover)
+    if (successor !== undefined) {
+      // An address is the only thing that the two tasks cannot share.
+      if (entry === next && context.fit.lacksAddress(outdated)) handOver(plan, successor, outdated)
+      continue
+    }
+    const isReplacementReady = upToDate.some(({ status, desiredState }) => {
       return status.state === 'running' || desiredState === 'ready'
     })
     const mustReleaseVolume = settings.order === 'stop-first' && blocksVolume(plan, entry)
     if (entry !== next && !isReplacementReady && !mustReleaseVolume) continue
-    for (const task of entry.outdated)
-      if (plan.hasCapacity()) plan.setDesiredState(task, 'shutdown')
+    const kept = isReplacementReady ? undefined : taskToKeep(context, outdated)
+    if (kept !== undefined) prepareSuccessor(context, slot, kept)
+    else for (const task of outdated) if (plan.hasCapacity()) plan.setDesiredState(task, 'shutdown')
   }
 }
 
@@ -287,6 +297,11 @@ function replaceSlot(context: UpdateContext, progress: SlotProgress): void {
   // The move stops the old task, once most of its data is on the new node.
   const isMoving = outdated.some((task) => runsDuringMove(plan, service, task))
   const startFirst = isMoving || (settings.order === 'start-first' && running)
+  const kept = startFirst ? undefined : taskToKeep(context, outdated)
+  if (kept !== undefined) {
+    prepareSuccessor(context, slot, kept)
+    return
+  }
   const seed = {
     number: slot.number,
     nodeId: slot.nodeId,

@@ -95,6 +95,7 @@ interface TaskSeed {
   readonly desiredState: 'ready' | 'running'
   readonly predecessor?: Task | undefined
   readonly attempt?: number
+  readonly handover?: Task['handover']
 }
 
 /**
@@ -144,6 +145,7 @@ export function buildTask(plan: Plan, service: Service, seed: TaskSeed): Task {
   // Spreading the optional fields instead would double the cost of creating a task.
   if (isJob(service.spec)) task.jobIteration = iterationOf(service)
   if (seed.predecessor !== undefined) task.predecessor = seed.predecessor.id
+  if (seed.handover !== undefined) task.handover = seed.handover
   setRestartCounters(plan, task, seed)
   const logDriver = defaultLogDriver(plan, service)
   if (logDriver !== undefined) task.logDriver = logDriver

@@ -20,6 +20,8 @@ import type { Plan } from '../plan.ts'
 import { meetsConstraintExpressions } from '../scheduler/constraints.ts'
 import { wouldFit } from '../scheduler/fit-check.ts'
 import { isUnassigned, shouldRun } from '../task-state.ts'
+import { awaitsHandover } from '../../store/specs/task-handover.ts'
+import { features } from '../../store/features.ts'
 
 /** A service that is being rebalanced, and its update settings. */
 export interface MoveContext extends ServiceContext {
@@ -47,7 +49,9 @@ export function maybeStartMove(
   { plan, service, settings }: MoveContext,
   move: ReplicaMove,
 ): boolean {
+  const isHandover = settings.order === 'stop-first' && features(plan.store).handovers
   return maybeCreateTask(plan, service, {
+    handover: isHandover ? {} : undefined,
     id: move.newTaskId,
     number: move.slot,
     nodeId: move.toNodeId,
@@ -106,7 +110,8 @@ function handOver(context: MoveContext, old: Task, task: Task): boolean {
   }
   if (compareTaskStates(task.status.state, task.desiredState) < 0) return true
   plan.setDesiredState(old, 'shutdown')
-  observations.restartWait(task.id, plan.context.nowMs)
+  if (awaitsHandover(task)) plan.setDesiredState(task, 'running')
+  else observations.restartWait(task.id, plan.context.nowMs)
   return true
 }
 

@@ -15,6 +15,8 @@ import type { Plan } from '../plan.ts'
 import { isUnassigned, shouldRun } from '../task-state.ts'
 import { policyOf } from '../volumes/volume-policy.ts'
 import { findSlotData } from '../volumes/volume-records.ts'
+import { isLeaving } from './handover-placement.ts'
+import { sharesResources } from './node-usage.ts'
 
 /** Rejects the tasks that no longer fit on `node`. */
 export function enforceConstraints(plan: Plan, node: Node): void {
@@ -25,7 +27,7 @@ export function enforceConstraints(plan: Plan, node: Node): void {
   for (const task of plan.tasksOfNode(node.id)) {
     if (!shouldRun(task) || isUnassigned(task)) continue
     const { nanoCpus, memoryBytes } = reservationOf(task)
-    const { genericResources: generic = [] } = task
+    const generic = sharesResources(task) ? [] : (task.genericResources ?? [])
     if (!meetsConstraintExpressions(constraintsOf(plan, task), node)) {
       reject(plan, task, 'assigned node no longer meets constraints')
     } else if (
@@ -43,6 +45,7 @@ export function enforceConstraints(plan: Plan, node: Node): void {
 }
 
 function reservationOf(task: Task): { readonly nanoCpus: number; readonly memoryBytes: number } {
+  if (sharesResources(task) && task.handover?.extra !== undefined) return task.handover.extra
   const reserved = task.spec.Resources?.Reservations
   return { nanoCpus: reserved?.NanoCPUs ?? 0, memoryBytes: reserved?.MemoryBytes ?? 0 }
 }
@@ -51,7 +54,9 @@ function exceeds(reservedTotal: number, requested: number, total: number): boole
   return requested > 0 && reservedTotal + requested > total
 }
 
+/** New constraints do not evict a task whose successor is already being prepared elsewhere. */
 function constraintsOf(plan: Plan, task: Task): readonly string[] | undefined {
+  if (isLeaving(plan, task)) return task.spec.Placement?.Constraints
   const template = plan.get('services', task.serviceId)?.spec.TaskTemplate ?? task.spec
   return template.Placement?.Constraints
 }

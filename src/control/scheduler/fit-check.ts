@@ -44,6 +44,15 @@ export class FitCheck {
     return stopped.some(({ nodeId }) => accepts(nodeId)) || this.#anyNodeHasCapacity(requirements)
   }
 
+  /** Whether a new task could only get an address once the tasks in `running` have ended. */
+  lacksAddress(running: readonly Task[]): boolean {
+    const plan = this.#plan
+    return (
+      typeof withTaskAddresses(plan, this.#service.endpoint?.networks ?? []) === 'string' ||
+      running.some(({ nodeId }) => plan.allocations.usageOf(nodeId)?.hasFreeAddress === false)
+    )
+  }
+
   #anyNodeHasCapacity(requirements: TaskRequirements): boolean {
     const { allocations } = this.#plan
     const { specVersion } = requirements.task

@@ -67,6 +67,7 @@ export class NodeUsage {
     if (address !== undefined) addresses.add(address, amount)
     if (!isHolding) return
     this.#countReservations(task, amount)
+    if (sharesResources(task)) return
     if (shouldRun(task)) {
       this.tasks += amount
       this.services.add(task.serviceId, amount)
@@ -75,9 +76,11 @@ export class NodeUsage {
 
   #countReservations(task: Task, amount: number): void {
     const reserved = task.spec.Resources?.Reservations
-    this.nanoCpus += amount * (reserved?.NanoCPUs ?? 0)
-    this.memoryBytes += amount * (reserved?.MemoryBytes ?? 0)
-    if (task.genericResources !== undefined) this.#grants.add(task.genericResources, amount)
+    const extra = sharesResources(task) ? task.handover?.extra : undefined
+    this.nanoCpus += amount * (extra?.nanoCpus ?? reserved?.NanoCPUs ?? 0)
+    this.memoryBytes += amount * (extra?.memoryBytes ?? reserved?.MemoryBytes ?? 0)
+    const { genericResources } = extra ?? task
+    if (genericResources !== undefined) this.#grants.add(genericResources, amount)
     if (task.ports.length > 0) for (const key of hostPortKeys(task)) this.hostPorts.add(key, amount)
   }
 
@@ -118,6 +121,11 @@ export class NodeUsage {
       last,
     })
   }
+}
+
+/** Whether the task and its predecessor count as one, because they share a node until a handover. */
+export function sharesResources({ handover, desiredState }: Task): boolean {
+  return handover?.extra !== undefined && desiredState === 'ready'
 }
 
 /** Returns `<protocol>/<port>` for each host-mode port of the task. */

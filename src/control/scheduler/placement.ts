@@ -24,6 +24,8 @@ import {
 import type { NodeUsage } from './node-usage.ts'
 import type { Wait } from './pending-queue.ts'
 import type { Ranking } from './ranking.ts'
+import { awaitsHandover } from '../../store/specs/task-handover.ts'
+import { preferSameNode, usageFor, withSharedResources } from './handover-placement.ts'
 
 const NONE: readonly never[] = []
 
@@ -62,7 +64,7 @@ export class Placement {
         continue
       }
       const requirements = buildRequirements(task, service, plan.store)
-      const usage = plan.allocations.usageOf(home.nodeId)
+      const usage = this.#usageFor(task, home.nodeId)
       if (usage && isHomeReady(plan, task, home) && passes(LOAD_FILTERS, requirements, usage)) {
         if (!this.#assign({ service, requirements, wait }, task, usage)) break
         continue
@@ -104,7 +106,7 @@ export class Placement {
       : group.tasks
     for (const task of tasks) {
       const taken = nodesOfOtherReplicas(this.plan, task)
-      const usage = this.#choose(service, task, ranking, [...taken.keys()])
+      const usage = this.#choose(group, task, ranking, [...taken.keys()])
       const passedOver = usage === undefined ? ranking.best()?.node.id : undefined
       if (passedOver !== undefined) {
         const obstacle = `node ${hostnameOf(this.plan, passedOver)} ${taken.get(passedOver)}`
@@ -113,7 +115,14 @@ export class Placement {
         return
       }
       if (usage === undefined) {
-        const reason = explainNoSuitableNode(requirements, allocations.usages())
+        const usages = allocations.usages().map((each) => usageFor(this.plan, task, each))
+        const reason = explainNoSuitableNode(requirements, usages)
+        if (awaitsHandover(task)) {
+          // The next task may still fit in place of its own predecessor.
+          group.wait.release = true
+          if (this.#markPending(task, reason)) continue
+          return
+        }
         this.markAllPending(tasks.slice(tasks.indexOf(task)), reason)
         group.wait.capacity.push(requirements)
         // A home accepts its task even while it is paused, so a release there could help too.
@@ -129,26 +138,45 @@ export class Placement {
   placeOnNamed(group: Group): void {
     const { requirements, wait } = group
     for (const task of group.tasks) {
-      const usage = this.plan.allocations.usageOf(task.nodeId)
+      const usage = this.#usageFor(task, task.nodeId)
       if (usage !== undefined && fitsOn(requirements, usage)) {
         if (!this.#assign(group, task, usage)) return
         continue
       }
+      wait.release ||= awaitsHandover(task)
       if (wait.capacity.at(-1) !== requirements) wait.capacity.push(requirements)
       const reason = explainNoSuitableNode(requirements, usage === undefined ? [] : [usage])
       if (!this.#markPending(task, reason)) return
     }
   }
 
+  #usageFor(task: Task, nodeId: string): NodeUsage | undefined {
+    const usage = this.plan.allocations.usageOf(nodeId)
+    return usage && usageFor(this.plan, task, usage)
+  }
+
   markAllPending(tasks: readonly Task[], reason: string): void {
     for (const task of tasks) if (!this.#markPending(task, reason)) return
+  }
+
+  #choose(
+    { service, requirements }: Group,
+    task: Task,
+    ranking: Ranking,
+    takenIds: readonly string[],
+  ): NodeUsage | undefined {
+    const best = this.#best(service, task, ranking, takenIds)
+    // The rules for placing new volumes come before the predecessor's node.
+    if (!awaitsHandover(task) || (best !== undefined && hasLocalData(this.plan, task))) return best
+    const preferred = preferSameNode(this.plan, task, { requirements, ranking }, best)
+    return preferred !== undefined && takenIds.includes(preferred.node.id) ? best : preferred
   }
 
   /**
    * Avoids the nodes on which the slot has abandoned data, those that its partners may not use, and
    * the node that is restarting for a rollout, unless no other node has capacity.
    */
-  #choose(
+  #best(
     service: Service,
     task: Task,
     ranking: Ranking,
@@ -194,7 +222,8 @@ export class Placement {
     if (networks.length > 0) assigned.networks = networks
     if (resources.length > 0) assigned.genericResources = usage.free.grant(resources) ?? []
     if (address !== undefined) assigned.address = formatIpv4(address)
-    if (!maybeRecordFound(plan, task) || !plan.maybePut('tasks', assigned)) return false
+    if (!maybeRecordFound(plan, task)) return false
+    if (!plan.maybePut('tasks', withSharedResources(plan, assigned))) return false
     if (address !== undefined) this.#observations.recordAddress(nodeId, address)
     return true
   }

@@ -108,6 +108,16 @@ export class Ranking {
     return best
   }
 
+  /** Whether the first node beats the second on failures or replicas. Other load is ignored. */
+  spreadsBetter(nodeId: string, otherId: string): boolean {
+    let [a, b] = [this.#leaves.get(nodeId), this.#leaves.get(otherId)]
+    // The highest level at which they differ decides. Between equal branches, nothing is gained.
+    while (a !== undefined && b !== undefined && a.parent !== b.parent)
+      [a, b] = [a.parent, b.parent]
+    if (a === undefined || b === undefined) return false
+    return (a.failures - b.failures || a.replicas - b.replicas) < 0
+  }
+
   /** Adds a node, or records a change of the node or its load. */
   update(usage: NodeUsage): void {
     const { node } = usage

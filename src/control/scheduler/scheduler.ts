@@ -14,6 +14,7 @@ import { buildRequirements } from './filters.ts'
 import { PendingQueue, type Wait } from './pending-queue.ts'
 import { Placement } from './placement.ts'
 import { RankingCache } from './ranking-cache.ts'
+import { awaitsHandover } from '../../store/specs/task-handover.ts'
 
 /** The orchestrators' results in this pass. */
 export interface SchedulerInput {
@@ -170,8 +171,11 @@ function withoutRetries(batch: Batch, earlier: Wait | undefined): Batch {
   return { ...batch, groups: [], wait: { ...earlier, handover: batch.wait.handover } }
 }
 
-/** Groups tasks by spec version, and by whether they name their node. */
+/** Groups tasks by spec version, by whether they name their node, and by handover. */
 function groupAlike(tasks: readonly Task[]): Task[][] {
-  const groups = Map.groupBy(tasks, (task) => 2 * task.specVersion + Number(task.nodeId === ''))
+  const groups = Map.groupBy(
+    tasks,
+    (task) => 4 * task.specVersion + 2 * Number(awaitsHandover(task)) + Number(task.nodeId === ''),
+  )
   return [...groups.values()]
 }

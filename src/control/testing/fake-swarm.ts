@@ -35,6 +35,8 @@ import { ControlPlane } from '../control-plane.ts'
 import type { Writable } from '../plan.ts'
 import { LeaseHolders } from './lease-holders.ts'
 import { ManualClock } from './manual-clock.ts'
+import { delaysHandover, isTakingOver } from '../../store/specs/task-handover.ts'
+import { hasStopped } from '../orchestrator/slots.ts'
 
 /** How a fake agent treats tasks of an image. */
 type Behaviour = 'run' | 'wait' | 'reject' | 'fail' | 'complete' | 'hang'
@@ -313,12 +315,19 @@ export class FakeSwarm implements Proposer {
       return
     }
     const { state } = task.status
-    if (state === 'ready' && task.desiredState === 'ready') return
+    if (state === 'ready' && this.#mustWait(task)) return
     if (state === 'ready' && !this.holders.maybeStart(task)) return
     const checked = state === 'ready' ? this.admit?.(task) : undefined
     if (checked === undefined) this.#advance(task, this.#behaviour(task))
     else if (checked.missingVolumes === undefined) this.#report(task, 'starting', checked)
     else if (checked.err !== task.status.err) this.#report(task, 'ready', checked)
+  }
+
+  #mustWait(task: Task): boolean {
+    if (!isTakingOver(task)) return task.desiredState === 'ready'
+    return this.tasks(task.serviceId).some(
+      (other) => delaysHandover(task, other) && !hasStopped(this.store, other),
+    )
   }
 
   #advance(task: Task, behaviour: Behaviour): void {

@@ -8,7 +8,7 @@ import { deepStrictEqual, ok } from 'node:assert'
 import { parseIpv4 } from '../../base/ipv4.ts'
 import { seededRandom } from '../../base/random.ts'
 import type { Node } from '../../store/tables/nodes.ts'
-import { holdsResources, isTerminal, type Task } from '../../store/tables/tasks.ts'
+import { holdsResources, isTerminal, slotKey, type Task } from '../../store/tables/tasks.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { Counts } from '../indexes/counts.ts'
@@ -16,7 +16,7 @@ import type { Indexes } from '../indexes/indexes.ts'
 import { slotKeyOf } from '../indexes/slot-index.ts'
 import { isGlobal } from '../orchestrator/service-mode.ts'
 import { Planner } from '../planner.ts'
-import { hostPortKeys } from '../scheduler/node-usage.ts'
+import { hostPortKeys, sharesResources } from '../scheduler/node-usage.ts'
 import { byAge, isPending, isPlaced, isUnassigned, shouldRun } from '../task-state.ts'
 import type { FakeSwarm } from './fake-swarm.ts'
 
@@ -53,13 +53,36 @@ export function watchPlanner(swarm: FakeSwarm): void {
 
 function findOvercommitment(store: StoreView): string | undefined {
   for (const node of store.list('nodes')) {
-    const load = naiveLoad(store, node)
+    const load = peakLoad(store, node)
     const { nanoCpus, memoryBytes } = node.description.resources
     if (load.nanoCpus > nanoCpus) return `${node.id} has too few CPUs for its tasks`
     if (load.memoryBytes > memoryBytes) return `${node.id} has too little memory for its tasks`
     if (hasDuplicates(load.hostPorts)) return `a host port is used twice on ${node.id}`
   }
   return hasDuplicates(naiveAddresses(store)) ? 'a network address is used twice' : undefined
+}
+
+/** The tasks of a slot with a handover run one after the other, so only the largest one counts. */
+function peakLoad(
+  store: StoreView,
+  node: Node,
+): Pick<Load, 'nanoCpus' | 'memoryBytes' | 'hostPorts'> {
+  const tasks = store
+    .find('tasks', 'nodeId', node.id)
+    .filter((task) => !isUnassigned(task) && holdsResources(task))
+  const isWaiting = ({ handover, status }: Task): boolean =>
+    handover !== undefined && status.container === undefined
+  const groups = [...Map.groupBy(tasks, slotKey).values()].flatMap((slot) =>
+    slot.some(isWaiting) ? [slot] : slot.map((task) => [task]),
+  )
+  const reserved = (kind: 'NanoCPUs' | 'MemoryBytes'): number =>
+    groups
+      .map((group) =>
+        Math.max(...group.map(({ spec }) => spec.Resources?.Reservations?.[kind] ?? 0)),
+      )
+      .reduce((sum, amount) => sum + amount, 0)
+  const hostPorts = groups.flatMap((group) => [...new Set(group.flatMap(hostPortKeys))])
+  return { nanoCpus: reserved('NanoCPUs'), memoryBytes: reserved('MemoryBytes'), hostPorts }
 }
 
 function checkIndexes(store: StoreView, indexes: Indexes): void {
@@ -134,17 +157,20 @@ function naiveLoad(store: StoreView, node: Node): Load {
   const tasks = store.list('tasks').filter((task) => task.nodeId === node.id && !isUnassigned(task))
   const holding = tasks.filter(holdsResources)
   const reserved = (kind: 'NanoCPUs' | 'MemoryBytes'): number =>
-    holding.reduce((sum, { spec }) => sum + (spec.Resources?.Reservations?.[kind] ?? 0), 0)
+    holding.reduce((sum, task) => {
+      const extra = task.handover?.extra?.[kind === 'NanoCPUs' ? 'nanoCpus' : 'memoryBytes']
+      return (
+        sum + ((sharesResources(task) ? extra : task.spec.Resources?.Reservations?.[kind]) ?? 0)
+      )
+    }, 0)
+  const counted = tasks.filter((task) => shouldRun(task) && !sharesResources(task))
   const containers = store.list('attachments').filter(({ nodeId }) => nodeId === node.id)
   return {
     version: node.meta.version,
     nanoCpus: reserved('NanoCPUs'),
     memoryBytes: reserved('MemoryBytes'),
-    tasks: tasks.filter(shouldRun).length,
-    services: tasks
-      .filter(shouldRun)
-      .map(({ serviceId }) => serviceId)
-      .toSorted(),
+    tasks: counted.length,
+    services: counted.map(({ serviceId }) => serviceId).toSorted(),
     hostPorts: holding.flatMap(hostPortKeys).toSorted(),
     held: addressesOf([...holding, ...containers]),
     recent: addressesOf(tasks.filter((task) => !holdsResources(task))),

@@ -11,6 +11,7 @@ import { RebalanceOracle } from './rebalance-oracle.ts'
 import { withImage } from './specs.ts'
 import { VolumeOracle } from './volume-oracle.ts'
 import { applyEvent, copiesVolumes, reservesProcessors, type Event } from './world-events.ts'
+import { watchHandovers } from './handover-oracle.ts'
 
 /**
  * Applies `events` and updates all services. Then makes every node healthy and eligible again, and
@@ -27,6 +28,7 @@ export async function converge(
   if (events.some(copiesVolumes)) disks.start()
   const oracle = new VolumeOracle(swarm, disks, maxPerNode)
   watchPlanner(swarm)
+  watchHandovers(swarm)
   const rebalancing = new RebalanceOracle(swarm)
   swarm.latencyMs = latencyMs
   await swarm.start(3)

@@ -144,6 +144,7 @@ for (const [name, [mount, stays]] of Object.entries<readonly [MountSpec, boolean
 })) {
   test(`${name} ${stays ? 'ties' : 'does not tie'} a task to its node`, async (t) => {
     const fixture = await Fixture.start(database({}, mount))
+    await fixture.setAvailability('n1', 'pause')
     await fixture.update((spec) => withImage(spec, 'web:2'))
     t.deepEqual(fixture.nodes, [stays ? 'n1' : 'n0'])
     t.is(fixture.notice, undefined)
@@ -192,8 +193,9 @@ test('scaling up waits until the removed task has left the volume', async (t) =>
 })
 
 test('rejections and a paused node do not move a task', async (t) => {
+  const Labels = { 'skein.download-first': 'off' }
   const fixture = await Fixture.start(
-    withTemplate(database(), { RestartPolicy: { Delay: SECOND_NS / 10 } }),
+    withTemplate({ ...database(), Labels }, { RestartPolicy: { Delay: SECOND_NS / 10 } }),
   )
   await fixture.setAvailability('n1', 'pause')
   fixture.swarm.behaviours.set('web:2', 'reject')

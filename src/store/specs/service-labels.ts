@@ -46,6 +46,9 @@ export const PROXY_PROTOCOL_LABEL = 'skein.proxy-protocol'
  */
 export const CONFIG_UPDATE_LABEL = 'skein.config-update'
 
+/** With the value `off`, an update stops a task before its successor's image is downloaded. */
+export const DOWNLOAD_FIRST_LABEL = 'skein.download-first'
+
 /** With the value `on`, replicas move to nodes that join or return. */
 export const REBALANCE_LABEL = 'skein.rebalance'
 
@@ -124,6 +127,7 @@ export const SERVICE_LABELS: ReadonlyMap<string, LabelRule> = new Map([
   ],
   [DEVICE_RULES_LABEL, { ...parsedBy(parseDeviceRules), since: requiredFormat('runOptions') }],
   [DEVICES_LABEL, { ...parsedBy(parseDevices), since: requiredFormat('runOptions') }],
+  [DOWNLOAD_FIRST_LABEL, { ...oneOf(['on', 'off']), since: requiredFormat('handovers') }],
   [IDENTITY_LABEL, { ...oneOf(['on', 'off']), since: requiredFormat('identities') }],
   [
     PARTITION_LABEL,
@@ -229,6 +233,10 @@ export function copySchedule(labels: Labels | undefined): string | undefined {
   const value = labels?.[VOLUME_COPY_LABEL]
   const expression = value === undefined ? undefined : cronExpression(value)
   return expression === SCHEDULE_OFF ? undefined : expression
+}
+
+export function stopsBeforeDownload(labels: Labels | undefined): boolean {
+  return labels?.[DOWNLOAD_FIRST_LABEL] === 'off'
 }
 
 /** Whether a service's replicas move to nodes that join or return. */

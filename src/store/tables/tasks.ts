@@ -162,6 +162,18 @@ export interface Task extends StoredObject {
    * the `partitionContracts` feature.
    */
   readonly partition?: TaskContract
+  /**
+   * Set if the task is prepared while its predecessor runs (`specs/task-handover.ts`). Requires the
+   * `handovers` feature.
+   */
+  readonly handover?: {
+    /** On the predecessor's node, the task reserves only this much until it is told to start. */
+    readonly extra?: {
+      readonly nanoCpus: number
+      readonly memoryBytes: number
+      readonly genericResources: readonly GenericResource[]
+    }
+  }
 }
 
 /** Returns the IDs of the secrets that a task references but has no key for yet. */
@@ -239,6 +251,7 @@ export const TASK_FIELDS = {
   optionsKey: maybe(text),
   secretKeys: maybe(record),
   reload: maybe(fields({ specVersion: natural, signal: text })),
+  handover: maybe(record),
   partition: maybe(
     fields({ mode: oneOf(['stop', 'single']), durationMs: natural, leaseId: identifier }),
   ),

@@ -1,0 +1,203 @@
+/* Tests that an update keeps the old task running until its successor has been prepared. */
+import test from 'ava'
+import { at, defined } from '../../base/assert.ts'
+import { LATEST_FORMAT } from '../../store/format.ts'
+import type { ServiceSpec } from '../../store/specs/spec.ts'
+import { awaitsHandover } from '../../store/specs/task-handover.ts'
+import { nodeDraft, serviceSpec } from '../../store/testing/fixtures.ts'
+import { FakeSwarm } from '../testing/fake-swarm.ts'
+import { watchHandovers } from '../testing/handover-oracle.ts'
+import { perNode, volume, withImage, withMounts, withTemplate } from '../testing/specs.ts'
+
+const { memoryBytes } = nodeDraft('n').description.resources
+const GLOBAL = { Mode: { Global: {} } }
+const START_FIRST = { UpdateConfig: { Order: 'start-first' } } as const
+const HOST_PORT = {
+  EndpointSpec: { Ports: [{ TargetPort: 80, PublishedPort: 80, PublishMode: 'host' }] },
+} as const
+const SINGLE = { Labels: { 'skein.partition': 'single:5s' } }
+
+/** A service that may only run on the worker `n1`. */
+function web(fields: Partial<ServiceSpec> = {}, replicas = 1): ServiceSpec {
+  return onNode(serviceSpec('web', replicas, fields), 'n1')
+}
+
+function onNode(spec: ServiceSpec, nodeId: string): ServiceSpec {
+  return withTemplate(spec, { Placement: { Constraints: [`node.id==${nodeId}`] } })
+}
+
+function reserving(spec: ServiceSpec, MemoryBytes: number): ServiceSpec {
+  return withTemplate(spec, { Resources: { Reservations: { MemoryBytes } } })
+}
+
+/** Runs the service, and then updates it to an image that does not arrive until `finish`. */
+async function startUpdate(
+  spec: ServiceSpec,
+  change = (next: ServiceSpec) => next,
+  format: number = LATEST_FORMAT,
+) {
+  const swarm = new FakeSwarm(1, 24, format)
+  await swarm.start(2)
+  const id = swarm.createService(spec)
+  await swarm.settle(2_000, 100)
+  const runningIds = () =>
+    swarm
+      .running(id)
+      .map((task) => task.id)
+      .toSorted()
+  const oldIds = runningIds()
+  swarm.behaviours.set('web:2', 'wait')
+  swarm.updateService(id, (current) => change(withImage(current, 'web:2')))
+  await swarm.settle()
+  return {
+    swarm,
+    id,
+    oldIds,
+    runningIds,
+    state: () => swarm.service(id).updateStatus?.state,
+    successor: () => swarm.tasks(id).find(awaitsHandover),
+    finish: async () => {
+      swarm.behaviours.clear()
+      await swarm.settle(15_000, 200)
+      return swarm.running(id).map((task) => `${task.spec.ContainerSpec.Image} ${task.nodeId}`)
+    },
+  }
+}
+
+async function electAgain(swarm: FakeSwarm): Promise<void> {
+  await swarm.depose()
+  swarm.control.start()
+}
+
+const KINDS = {
+  'a replica': web(),
+  'a global task': web(GLOBAL),
+  'a start-first replica': web(START_FIRST),
+  'a replica with a host port': web(HOST_PORT),
+  'a start-first global task with a host port': web({ ...GLOBAL, ...START_FIRST, ...HOST_PORT }),
+  'a replica with a volume': withMounts(web(), volume('data')),
+  'a replica that reserves its whole node': reserving(web(), memoryBytes),
+  'a single replica': web(SINGLE),
+}
+
+for (const [kind, spec] of Object.entries(KINDS)) {
+  test(`${kind} runs throughout a long download and an election`, async (t) => {
+    const { swarm, oldIds, runningIds, state, finish } = await startUpdate(spec)
+    watchHandovers(swarm)
+    await electAgain(swarm)
+    await swarm.settle(70_000, 500)
+    t.deepEqual([runningIds(), oldIds.length, state()], [oldIds, 1, 'updating'])
+    t.deepEqual(await finish(), ['web:2 n1'])
+    t.is(state(), 'completed')
+  })
+
+  if (spec.Labels?.['skein.partition'] !== undefined) continue
+  test(`${kind} outlasts an outage during the download`, async (t) => {
+    const { swarm, oldIds, runningIds, finish } = await startUpdate(spec)
+    watchHandovers(swarm)
+    swarm.unreachable.add('n1')
+    await swarm.settle(70_000, 1_000)
+    swarm.unreachable.clear()
+    await swarm.settle(5_000, 200)
+    t.deepEqual(runningIds(), oldIds)
+    t.deepEqual(await finish(), ['web:2 n1'])
+  })
+}
+
+test('a successor on another node is prepared first, and starts after the old task', async (t) => {
+  const update = await startUpdate(web(), (spec) => onNode(spec, 'n0'))
+  const { swarm, id } = update
+  await electAgain(swarm)
+  await swarm.settle()
+  t.deepEqual(update.runningIds(), update.oldIds)
+  swarm.afterEachStep.push(() => {
+    t.true(swarm.tasks(id).filter((task) => swarm.isRunning(task)).length <= 1)
+  })
+  t.deepEqual(await update.finish(), ['web:2 n0'])
+})
+
+for (const [FailureAction, expected] of [
+  ['pause', 'paused'],
+  ['rollback', 'rollback_completed'],
+] as const) {
+  test(`a failed download leads to a ${FailureAction} without stopping a task`, async (t) => {
+    const update = await startUpdate(web({ UpdateConfig: { FailureAction, Parallelism: 2 } }, 3))
+    update.swarm.behaviours.set('web:2', 'reject')
+    await update.swarm.settle(20_000, 500)
+    t.deepEqual(update.runningIds(), update.oldIds)
+    t.deepEqual([update.state(), update.successor()], [expected, undefined])
+  })
+}
+
+test('a tolerated failure is retried at intervals while the old task runs', async (t) => {
+  const update = await startUpdate(web({ UpdateConfig: { FailureAction: 'continue' } }))
+  update.swarm.behaviours.set('web:2', 'reject')
+  await update.swarm.settle(12_000, 100)
+  t.deepEqual(update.runningIds(), update.oldIds)
+  t.is(update.swarm.tasks(update.id).length, 4)
+  t.deepEqual(await update.finish(), ['web:2 n1'])
+})
+
+test('a rollback cancels the download, and a later rollback downloads first', async (t) => {
+  const { swarm, id, oldIds, runningIds, successor, finish } = await startUpdate(web())
+  for (const awaited of [undefined, 'web:2']) {
+    swarm.updateService(id, (spec) => spec, true)
+    await swarm.settle()
+    t.deepEqual([runningIds(), successor()?.spec.ContainerSpec.Image], [oldIds, awaited])
+  }
+  t.deepEqual(await finish(), ['web:2 n1'])
+})
+
+test('an old task that crashes during the download is restarted, with its lease', async (t) => {
+  const { swarm, id, successor, finish } = await startUpdate(web(SINGLE))
+  const waiting = defined(successor(), 'the successor')
+  swarm.endTask(at(swarm.running(id), 0), 'failed')
+  await swarm.settle(3_000, 100)
+  t.deepEqual([swarm.running(id).length, successor()?.id], [1, waiting.id])
+  t.deepEqual(await finish(), ['web:2 n1'])
+})
+
+test('a task and its successor reserve the larger of their amounts', async (t) => {
+  const quarter = memoryBytes / 4
+  const { swarm } = await startUpdate(reserving(web(), quarter), (spec) =>
+    reserving(spec, 2 * quarter),
+  )
+  const other = swarm.createService(reserving({ ...web({}, 3), Name: 'other' }, quarter))
+  await swarm.settle()
+  t.is(swarm.running(other).length, 2)
+})
+
+test('an update that fits nowhere stops no task', async (t) => {
+  const update = await startUpdate(web({}, 2), (spec) => reserving(spec, 2 * memoryBytes))
+  await update.finish()
+  t.deepEqual([update.runningIds(), update.state()], [update.oldIds, 'updating'])
+})
+
+test('replicas stay on their nodes, unless moving spreads them more evenly', async (t) => {
+  const anywhere = (spec: ServiceSpec) => withTemplate(spec, { Placement: {} })
+  t.deepEqual(await (await startUpdate(web(), anywhere)).finish(), ['web:2 n1'])
+  for (const Parallelism of [0, 1]) {
+    const { swarm, id, finish } = await startUpdate(
+      web({ UpdateConfig: { Parallelism } }, 4),
+      anywhere,
+    )
+    await finish()
+    t.deepEqual(perNode(swarm.running(id)), { n0: 2, n1: 2 })
+  }
+})
+
+test('the label stops the old task first, even if it is added during the download', async (t) => {
+  const Labels = { 'skein.download-first': 'off' }
+  t.deepEqual((await startUpdate(web({ Labels }))).runningIds(), [])
+  const { swarm, id, runningIds, finish } = await startUpdate(web())
+  swarm.updateService(id, (spec) => ({ ...spec, Labels }))
+  await swarm.settle()
+  t.deepEqual(runningIds(), [])
+  t.deepEqual(await finish(), ['web:2 n1'])
+})
+
+test('a swarm with nodes of release 0.3.0 has no handovers', async (t) => {
+  const { swarm, id, finish } = await startUpdate(web(), undefined, 3)
+  t.deepEqual(await finish(), ['web:2 n1'])
+  t.true(swarm.tasks(id).every(({ handover }) => handover === undefined))
+})

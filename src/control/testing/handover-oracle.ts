@@ -1,0 +1,54 @@
+/**
+ * Checks that an update never leaves a slot depending on the network: the transaction that stops a
+ * healthy task for its old image leaves another task that is prepared and has been told to run.
+ */
+import { assert } from '../../base/assert.ts'
+import { features } from '../../store/features.ts'
+import { movesVolumes } from '../../store/specs/service-labels.ts'
+import { compareTaskStates, type Task } from '../../store/tables/tasks.ts'
+import { slotKeyOf } from '../indexes/slot-index.ts'
+import { isUsable } from '../orchestrator/slots.ts'
+import { meetsConstraintExpressions } from '../scheduler/constraints.ts'
+import type { FakeSwarm } from './fake-swarm.ts'
+
+/** Makes `swarm` throw after the step in which the invariant is violated. */
+export function watchHandovers(swarm: FakeSwarm): void {
+  const { store, clock } = swarm
+  /** Object ID → when it last changed. The leader may have decided before a recent change. */
+  const changedMs = new Map<string, number>()
+  const isRecent = (id: string): boolean =>
+    swarm.latencyMs > 0 && (changedMs.get(id) ?? 0) >= clock.monotonicMs() - swarm.latencyMs
+  store.onCommit((commit) => {
+    if (commit.type !== 'changes' || !features(store).handovers) return
+    for (const { table, before, after } of commit.changes) {
+      if (table !== 'tasks' || before?.desiredState !== 'running') continue
+      if (after?.desiredState !== 'shutdown' || [after.id, after.nodeId].some(isRecent)) continue
+      if (!isOnlyOutdated(swarm, after) || hasPreparedSuccessor(swarm, after)) continue
+      const problem = `task ${after.id} was stopped before its successor was prepared`
+      swarm.afterEachStep.push(() => assert(false, problem))
+    }
+    for (const { id } of commit.changes) changedMs.set(id, clock.monotonicMs())
+  })
+}
+
+/** Whether the task's image is the only reason to stop it. */
+function isOnlyOutdated({ store }: FakeSwarm, task: Task): boolean {
+  const [service, node] = [store.get('services', task.serviceId), store.get('nodes', task.nodeId)]
+  if (service === undefined || node === undefined || task.status.state !== 'running') return false
+  const { Labels, TaskTemplate: template } = service.spec
+  return (
+    template.ContainerSpec.Image !== task.spec.ContainerSpec.Image &&
+    isUsable(node) &&
+    meetsConstraintExpressions(template.Placement?.Constraints, node) &&
+    !movesVolumes(Labels)
+  )
+}
+
+function hasPreparedSuccessor(swarm: FakeSwarm, task: Task): boolean {
+  return swarm
+    .tasks(task.serviceId)
+    .filter((other) => slotKeyOf(other) === slotKeyOf(task) && other.desiredState === 'running')
+    .some(({ status, restartDelay }) => {
+      return compareTaskStates(status.state, 'ready') >= 0 || restartDelay !== undefined
+    })
+}
