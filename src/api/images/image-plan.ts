@@ -39,6 +39,7 @@ async function plan(
 ): Promise<ReplyTo<'GET /skein/images/plan'>> {
   const { store, nodeId: localNodeId } = requireManager(components)
   const Image = query.get('image') ?? ''
+  if (Image === '') throw new SwarmError('INVALID_ARGUMENT', 'image: the parameter is required')
   const found = await resolveReference(components, Image, { signal })
   if (found === undefined || (await components.images.find(found.digest)) === undefined) {
     const advice = 'load or pull it here first, or use a manager that has it (skein image inspect)'

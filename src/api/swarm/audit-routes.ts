@@ -91,7 +91,10 @@ function parseSelection(request: ApiRequest): (event: AuditEvent) => boolean {
 
 function tailOf(events: readonly AuditEvent[], { query }: ApiRequest): readonly AuditEvent[] {
   const tail = query.get('tail') ?? ''
-  return /^\d+$/.test(tail) ? events.slice(Math.max(0, events.length - Number(tail))) : events
+  // As for logs, `all` and negative numbers select everything.
+  if (/^(?:all|-\d+)?$/.test(tail)) return events
+  if (/^\d+$/.test(tail)) return events.slice(Math.max(0, events.length - Number(tail)))
+  throw new SwarmError('INVALID_ARGUMENT', `tail: "${tail}" is not a number of events or "all"`)
 }
 
 /** The record has the index of the last lost event, so a reader can resume after it. */

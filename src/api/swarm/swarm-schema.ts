@@ -82,7 +82,7 @@ export const joinBody = z.looseObject({
   Availability: availability,
 })
 
-const role = anyCase(['manager', 'worker'], 'Role: must be "worker" or "manager"')
+const role = anyCase(['manager', 'worker'], 'must be "worker" or "manager"')
 
 /** `POST /swarm/unlock`. */
 const unlockBody = z.looseObject({ UnlockKey: z.string() })
@@ -98,10 +98,7 @@ export const nodeSpec = z.looseObject({
   Name: text.exactOptional(),
   Labels: labels.exactOptional(),
   Role: role,
-  Availability: anyCase(
-    ['active', 'pause', 'drain'],
-    'Availability: must be "active", "pause" or "drain"',
-  ),
+  Availability: anyCase(['active', 'pause', 'drain'], 'must be "active", "pause" or "drain"'),
 })
 
 /** `POST /swarm/init`. */
