@@ -338,6 +338,23 @@ test('a lost quorum arrives without a commit, with the age of the replica', asyn
   t.false(mirror.nodes.get('n0')?.IsLeader)
 })
 
+test('without a leader, unreachable nodes and their tasks are unknown', async (t) => {
+  const node = await TestNode.start(3, 3)
+  const id = await node.create(serviceSpec('web', 3))
+  const mirror = await node.follow(t)
+  node.reachability = 'unreachable'
+  node.freshness = { isCurrent: false }
+  await node.clock.advance(POLL_MS)
+  t.like(
+    [...mirror.nodes.values()],
+    [{ State: 'ready' }, { State: 'unknown' }, { State: 'unknown' }],
+  )
+  t.like(mirror.services.get(id), { RunningTasks: 1, UnknownTasks: 2 })
+  node.reachability = 'reachable'
+  await node.clock.advance(POLL_MS)
+  t.like(mirror.services.get(id), { RunningTasks: 3, UnknownTasks: undefined })
+})
+
 test('the end of a crash loop arrives without a commit', async (t) => {
   const node = await TestNode.start(1)
   const RestartPolicy = { Delay: 0 }

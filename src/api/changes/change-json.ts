@@ -78,6 +78,8 @@ export interface ServiceSummary {
   readonly Mode: 'replicated' | 'global' | 'replicated-job' | 'global-job'
   readonly RunningTasks: number
   readonly DesiredTasks: number
+  /** Without a leader, the number of tasks that were running on nodes that are now unreachable. */
+  readonly UnknownTasks?: number
   /** Only for jobs. */
   readonly CompletedTasks?: number
   readonly IsAutoscaled: boolean

@@ -9,6 +9,7 @@ import type { Change, StoreView } from '../../store/view.ts'
 import type { SwarmControl } from '../../cluster/interfaces.ts'
 import type { NodeSummary, ServiceSummary, TaskSummary } from './change-json.ts'
 import { nodeSummary, serviceSummary, taskSummary } from './summaries.ts'
+import type { Contact } from '../nodes/lost-contact.ts'
 
 export const SUMMARY_TABLES = ['nodes', 'services', 'tasks'] as const
 
@@ -65,10 +66,12 @@ export class ReplicaSummaries {
   readonly services: SummaryTable<'services', ServiceSummary>
   readonly tasks: SummaryTable<'tasks', TaskSummary>
 
-  constructor(store: StoreView, swarm: Pick<SwarmControl, 'leaderId' | 'linkState'>) {
+  constructor(store: StoreView, swarm: Contact & Pick<SwarmControl, 'leaderId' | 'linkState'>) {
     this.store = store
     this.nodes = new SummaryTable(store, 'nodes', (node) => nodeSummary(node, swarm))
-    this.services = new SummaryTable(store, 'services', (service) => serviceSummary(service, store))
+    this.services = new SummaryTable(store, 'services', (service) =>
+      serviceSummary(service, store, swarm),
+    )
     this.tasks = new SummaryTable(store, 'tasks', (task) => taskSummary(task, store))
   }
 
@@ -89,8 +92,12 @@ export class ReplicaSummaries {
   }
 
   refresh(): ChangedIds {
-    const { nodes, services, tasks } = this
-    return { nodes: nodes.refresh(), services: services.refresh(), tasks: tasks.refresh() }
+    const nodes = this.nodes.refresh()
+    // Losing contact with a node changes the counts of services without a commit.
+    for (const id of nodes) {
+      for (const task of this.store.find('tasks', 'nodeId', id)) this.services.mark(task.serviceId)
+    }
+    return { nodes, services: this.services.refresh(), tasks: this.tasks.refresh() }
   }
 
   #onTaskChange({ id, before, after }: Extract<Change, { table: 'tasks' }>): void {

@@ -2,7 +2,6 @@
  * Builds the summaries of nodes, services and tasks. The store does not check the type of every
  * field that a worker reports, so those fields are checked here before they reach a client.
  */
-import { serviceCounts } from '../../control/commands/commands.ts'
 import { isDirty } from '../../control/orchestrator/outdated-tasks.ts'
 import { isJob, serviceMode } from '../../control/orchestrator/service-mode.ts'
 import { AUTOSCALE_LABEL } from '../../store/specs/autoscale-policy.ts'
@@ -15,21 +14,23 @@ import type { SwarmControl } from '../../cluster/interfaces.ts'
 import { reportedDesiredState } from '../services/task-json.ts'
 import type { NodeSummary, ServiceSummary, TaskSummary } from './change-json.ts'
 import { STACK_LABEL } from '../../store/specs/spec.ts'
+import { hasLostContact, knownCounts, type Contact } from '../nodes/lost-contact.ts'
 
 const HEALTH_STATES: ReadonlySet<unknown> = new Set(['starting', 'healthy', 'unhealthy'])
 
 export function nodeSummary(
   node: Node,
-  swarm: Pick<SwarmControl, 'leaderId' | 'linkState'>,
+  swarm: Contact & Pick<SwarmControl, 'leaderId' | 'linkState'>,
 ): NodeSummary {
   const { spec, description } = node
+  const isLost = node.status.state === 'ready' && hasLostContact(swarm, node.id)
   return {
     ID: node.id,
     Name: description.hostname,
     Role: spec.Role,
     IsLeader: swarm.leaderId() === node.id,
     Availability: spec.Availability,
-    State: node.status.state,
+    State: isLost ? 'unknown' : node.status.state,
     Message: nodeStatusJson(node, swarm.linkState?.(node.id)).Message ?? '',
     Address: node.advertiseHost,
     Architecture: description.platform.architecture,
@@ -43,9 +44,13 @@ export function nodeSummary(
   }
 }
 
-export function serviceSummary(service: Service, store: StoreView): ServiceSummary {
+export function serviceSummary(service: Service, store: StoreView, swarm: Contact): ServiceSummary {
   const { spec, meta, updateStatus: update } = service
-  const { runningTasks, desiredTasks, completedTasks } = serviceCounts(store, service)
+  const { runningTasks, desiredTasks, completedTasks, unknownTasks } = knownCounts(
+    swarm,
+    store,
+    service,
+  )
   return {
     ID: service.id,
     Name: spec.Name,
@@ -54,6 +59,7 @@ export function serviceSummary(service: Service, store: StoreView): ServiceSumma
     Mode: serviceMode(spec),
     RunningTasks: runningTasks,
     DesiredTasks: desiredTasks,
+    ...(unknownTasks > 0 && { UnknownTasks: unknownTasks }),
     ...(isJob(spec) && { CompletedTasks: completedTasks }),
     ...(service.scheduleStatus && { IsScheduled: true }),
     IsAutoscaled: spec.Labels?.[AUTOSCALE_LABEL] !== undefined,

@@ -2,7 +2,7 @@
  * Converts services and their endpoints to Docker's API format.
  * Source: `npm run compare`: 254, 258, 356.
  */
-import type { ServiceCounts } from '../../control/commands/commands.ts'
+import type { KnownCounts } from '../nodes/lost-contact.ts'
 import { unservedNodes } from '../../control/commands/port-addresses.ts'
 import { customIngress } from '../../control/allocator/ingress.ts'
 import { holdAdvice, holdReason } from '../../control/volumes/restored-volumes.ts'
@@ -64,7 +64,7 @@ const IPV6_BITS = 128
 export function serviceJson(
   service: Service,
   store: StoreView,
-  options: { readonly insertDefaults?: boolean; readonly counts?: ServiceCounts } = {},
+  options: { readonly insertDefaults?: boolean; readonly counts?: KnownCounts } = {},
 ): ServiceJson {
   const { spec } = service
   // Tools such as shepherd compare `Spec` with `PreviousSpec` to learn whether their update changed
@@ -200,12 +200,13 @@ export function iterationJson(iteration: number): { readonly Index?: number } {
   return iteration === 0 ? {} : { Index: iteration }
 }
 
-function countsJson(counts: ServiceCounts | undefined) {
+function countsJson(counts: KnownCounts | undefined) {
   if (counts === undefined) return undefined
   return {
     RunningTasks: counts.runningTasks,
     DesiredTasks: counts.desiredTasks,
     CompletedTasks: counts.completedTasks,
+    ...(counts.unknownTasks > 0 && { SkeinUnknownTasks: counts.unknownTasks }),
   }
 }
 

@@ -21,7 +21,7 @@ import { networkWarnings } from '../../control/commands/network-warnings.ts'
 import { portAddressWarnings } from '../../control/commands/port-addresses.ts'
 import { sctpWarnings } from '../../control/commands/sctp-ports.ts'
 import { taskWarnings } from '../../control/commands/task-warnings.ts'
-import { removeService, serviceCounts, updateService } from '../../control/commands/commands.ts'
+import { removeService, updateService } from '../../control/commands/commands.ts'
 import { isAutoscaled } from '../../control/orchestrator/autoscaled-count.ts'
 import {
   replicasOf,
@@ -63,6 +63,7 @@ import {
   hasSchedule,
 } from '../../store/specs/job-schedule.ts'
 import { withNetworkIds } from '../../control/allocator/networks.ts'
+import { knownCounts } from '../nodes/lost-contact.ts'
 
 const SERVICE_FILTERS = ['id', 'name', 'label', 'mode', 'runtime'] as const
 
@@ -88,7 +89,11 @@ async function list(components: ApiComponents, request: ApiRequest): Promise<Rep
   const withStatus = flag(request, 'status')
   const services = store.list('services').filter((service) => matches(service, filters))
   return await jsonList(services, (service) =>
-    serviceJson(service, store, withStatus ? { counts: serviceCounts(store, service) } : {}),
+    serviceJson(
+      service,
+      store,
+      withStatus ? { counts: knownCounts(components.swarm, store, service) } : {},
+    ),
   )
 }
 

@@ -30,6 +30,8 @@ export interface TaskJson extends ObjectJson, ReturnType<typeof genericJson> {
   readonly SkeinVolumeMove?: { readonly Message: string; readonly NodeID: string }
   /** Present while the task's node is fetching its image. */
   readonly SkeinImageFetch?: FetchJson
+  /** Set if there is no leader and the task's node is unreachable. `Status` is its last report. */
+  readonly SkeinUnknown?: true
   readonly Status: ReturnType<typeof statusJson>
   readonly Labels: Readonly<Record<string, string>>
   readonly NetworksAttachments?: readonly ReturnType<typeof attachmentJson>[]
@@ -41,13 +43,14 @@ interface TaskView {
   readonly slot?: number
   /** The progress of the task's image. */
   readonly fetch?: FetchJson | undefined
-  /** Whether to repeat the progress in `Err`, for a client that can show it nowhere else. */
+  readonly isUnknown?: boolean
+  /** Whether to repeat those two in `Err`, for a client that can show them nowhere else. */
   readonly isNotice?: boolean
 }
 
 /** Builds one entry of `GET /tasks`. */
 export function taskJson(task: Task, store: StoreView, view: TaskView = {}): TaskJson {
-  const { fetch, isNotice = false, slot = task.slot } = view
+  const { fetch, isUnknown = false, isNotice = false, slot = task.slot } = view
   const networks = taskNetworks(task, store)
   const move = moveNotice(store, task)
   return {
@@ -61,10 +64,12 @@ export function taskJson(task: Task, store: StoreView, view: TaskView = {}): Tas
     ...(slot > 0 ? { Slot: slot } : {}),
     ...(task.nodeId === '' ? {} : { NodeID: task.nodeId }),
     Status: statusJson(task, store, [
+      isNotice && isUnknown ? 'unknown: node is unreachable' : undefined,
       isNotice && fetch ? fetchNotice(fetch) : undefined,
       task.status.err,
       move?.message,
     ]),
+    ...(isUnknown && { SkeinUnknown: true }),
     ...(fetch && { SkeinImageFetch: fetch }),
     ...(move === undefined
       ? {}

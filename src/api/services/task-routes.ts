@@ -15,6 +15,7 @@ import { jsonList } from '../../http/json-list.ts'
 import { json, type Reply } from '../../http/reply.ts'
 import { parameter, type ApiRequest } from '../../http/request.ts'
 import { route, type Route } from '../../http/router.ts'
+import { isTaskUnknown } from '../nodes/lost-contact.ts'
 
 const TASK_FILTERS = [
   'id',
@@ -36,7 +37,8 @@ export function taskRoutes(components: ApiComponents): readonly Route[] {
       const task = findTask(context.store, parameter(request, 'id'))
       const fetches = await taskFetches(components, context, [task])
       const { slot } = numberedFor(request, task)
-      return json(taskJson(task, context.store, { fetch: fetches.get(task.id), slot }))
+      const isUnknown = isTaskUnknown(components.swarm, task)
+      return json(taskJson(task, context.store, { fetch: fetches.get(task.id), isUnknown, slot }))
     }),
   ]
 }
@@ -65,7 +67,8 @@ async function list(components: ApiComponents, request: ApiRequest): Promise<Rep
   const isNotice = request.userAgent.startsWith('Docker-Client/')
   return await jsonList(tasks, (task) => {
     const { slot } = numberedFor(request, task)
-    return taskJson(task, store, { fetch: fetches.get(task.id), isNotice, slot })
+    const isUnknown = isTaskUnknown(components.swarm, task)
+    return taskJson(task, store, { fetch: fetches.get(task.id), isUnknown, isNotice, slot })
   })
 }
 

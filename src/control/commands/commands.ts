@@ -243,14 +243,17 @@ export interface ServiceCounts {
 export function serviceCounts(store: StoreView, service: Service): ServiceCounts {
   const tasks = store.find('tasks', 'serviceId', service.id)
   return {
-    runningTasks: tasks.filter(
-      (task) =>
-        task.status.state === 'running' &&
-        task.desiredState === 'running' &&
-        store.get('nodes', task.nodeId)?.status.state !== 'down',
-    ).length,
+    runningTasks: tasks.filter((task) => countsAsRunning(store, task)).length,
     ...(isJob(service.spec) ? jobCounts(store, service, tasks) : desiredCounts(store, service)),
   }
+}
+
+export function countsAsRunning(store: StoreView, task: Task): boolean {
+  return (
+    task.status.state === 'running' &&
+    task.desiredState === 'running' &&
+    store.get('nodes', task.nodeId)?.status.state !== 'down'
+  )
 }
 
 function desiredCounts(

@@ -134,11 +134,11 @@ async function taskRows(
     const service = servicesById.get(task.ServiceID)
     const row = taskRow(task, { names: resolveNames(task), service, reason, view: display })
     const isNodeDown = task.Status.State === 'running' && downNodes.has(task.NodeID ?? '')
-    return isNodeDown ? { ...row, ...UNKNOWN_STATUS } : row
+    return isNodeDown || task.SkeinUnknown ? { ...row, ...UNKNOWN_STATUS } : row
   })
 }
 
-/** Column overrides for a task that was running when its node stopped responding. */
+/** Column overrides for a task whose node has stopped responding. */
 const UNKNOWN_STATUS = { State: 'unknown', Status: 'Unknown', Reason: 'its node is not responding' }
 
 function taskRow(

@@ -102,7 +102,9 @@ function completedText({ Spec: { Mode: mode }, ServiceStatus: status }: ServiceJ
 
 function replicasText(service: ServiceJson): string {
   const status = service.ServiceStatus
-  const text = `${status?.RunningTasks ?? 0}/${status?.DesiredTasks ?? 0}${completedText(service)}`
+  const counts = `${status?.RunningTasks ?? 0}/${status?.DesiredTasks ?? 0}`
+  const unknown = status?.SkeinUnknownTasks ? ` (${status.SkeinUnknownTasks} unknown)` : ''
+  const text = `${counts}${unknown}${completedText(service)}`
   const maxPerNode = service.Spec.TaskTemplate.Placement?.MaxReplicas ?? 0
   return maxPerNode > 0 ? `${text} (max ${maxPerNode} per node)` : text
 }

@@ -179,8 +179,9 @@ function taskRow(
   const shownError = display.noTrunc ? error : truncate(error, ERROR_LENGTH_MAX)
   const ago = agoText(status.Timestamp, display.nowMs).toLowerCase()
   const fetch = display.showsFetch ? fetchText(task) : undefined
+  const state = `${capitalize(status.State)} ${ago}${fetch === undefined ? '' : ` (${fetch})`}`
   return {
-    CurrentState: `${capitalize(status.State)} ${ago}${fetch === undefined ? '' : ` (${fetch})`}`,
+    CurrentState: task.SkeinUnknown ? `Unknown (was ${status.State})` : state,
     DesiredState: capitalize(task.DesiredState),
     Error: error === '' ? '' : `"${shownError}"`,
     ID: display.noTrunc ? task.ID : shortId(task.ID),

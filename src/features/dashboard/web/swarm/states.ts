@@ -15,6 +15,8 @@ export interface StateLabel {
   readonly text: string
 }
 
+export const UNKNOWN: StateLabel = { tone: 'warning', text: 'unknown' }
+
 const ENDED: Partial<Record<TaskSummary['State'], StateLabel>> = {
   complete: { tone: 'idle', text: 'complete' },
   shutdown: { tone: 'idle', text: 'stopped' },
@@ -36,8 +38,8 @@ export function isWanted({ DesiredState }: TaskSummary): boolean {
 export function taskLabel(task: TaskSummary, { nodes }: Pick<SwarmState, 'nodes'>): StateLabel {
   const ended = ENDED[task.State]
   if (ended !== undefined) return ended
-  // A node that is down cannot report what has become of its tasks.
-  if (nodes.get(task.NodeID)?.State === 'down') return { tone: 'warning', text: 'unknown' }
+  // A node that is down or unreachable cannot report what has become of its tasks.
+  if ((nodes.get(task.NodeID)?.State ?? 'ready') !== 'ready') return UNKNOWN
   if (!isWanted(task)) return { tone: 'busy', text: 'stopping' }
   if (task.Health === 'unhealthy') return { tone: 'bad', text: 'unhealthy' }
   if (task.State === 'running') return { tone: 'good', text: 'running' }
@@ -63,7 +65,7 @@ export function slotKey({ ServiceID, Slot, NodeID }: TaskSummary): string {
 
 export function nodeLabel({ State, Availability }: NodeSummary): StateLabel {
   if (State === 'down') return { tone: 'bad', text: 'down' }
-  if (State === 'unknown') return { tone: 'warning', text: 'unknown' }
+  if (State === 'unknown') return UNKNOWN
   if (Availability === 'drain') return { tone: 'idle', text: 'drained' }
   return Availability === 'pause' ? { tone: 'idle', text: 'paused' } : { tone: 'good', text: State }
 }
@@ -85,6 +87,7 @@ export function serviceLabel(
   { status, tasks }: Pick<SwarmState, 'status' | 'tasks'>,
 ): StateLabel {
   const { RunningTasks: running, Update: update } = service
+  if (service.UnknownTasks !== undefined) return UNKNOWN
   if (update?.State === 'updating') return { tone: 'busy', text: 'updating' }
   if (update?.State === 'rollback_started') return { tone: 'busy', text: 'rolling back' }
   const problems = problemsOf(service.ID, status.Problems)

@@ -208,3 +208,8 @@ test('ages are rounded down, and are never negative', (t) => {
     ['just now', '59 s ago', '1 min ago', '1 h ago', '2 d ago'],
   )
 })
+
+test('the tasks of an unreachable node are unknown', (t) => {
+  const swarm = swarmWith({ nodes: [node('n1', { State: 'unknown' })], tasks: [task('a')] })
+  t.deepEqual(board(swarm), ['n1: web.1 unknown'])
+})

@@ -8,7 +8,10 @@ export function modeText({ Mode, IsAutoscaled }: ServiceSummary): string {
 
 export function replicasText(service: ServiceSummary): string {
   const { RunningTasks: running, DesiredTasks: desired, CompletedTasks: completed = 0 } = service
-  return isJob(service) ? `${running} running, ${completed} complete` : `${running}/${desired}`
+  const text = isJob(service)
+    ? `${running} running, ${completed} complete`
+    : `${running}/${desired}`
+  return service.UnknownTasks === undefined ? text : `${text} (${service.UnknownTasks} unknown)`
 }
 
 export function portsText({ Ports }: ServiceSummary): string {

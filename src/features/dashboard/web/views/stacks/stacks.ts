@@ -1,7 +1,7 @@
 /** Groups the services of the change stream into stacks. */
 import type { ServiceSummary } from '../../../../../api/changes/change-json.ts'
 import { byName } from '../../../../../base/wording.ts'
-import { serviceLabel, type StateLabel } from '../../swarm/states.ts'
+import { UNKNOWN, serviceLabel, type StateLabel } from '../../swarm/states.ts'
 import type { SwarmState } from '../../swarm/swarm-state.ts'
 
 /** A stack's name cannot start with an underscore, so this path never hides one. */
@@ -29,6 +29,7 @@ export function stacksOf(swarm: SwarmState): Stack[] {
 export function stackLabel(labels: readonly StateLabel[]): StateLabel {
   const active = labels.filter(({ tone }) => tone !== 'idle')
   if (active.length === 0) return { tone: 'idle', text: 'idle' }
+  if (active.includes(UNKNOWN)) return UNKNOWN
   if (active.every(({ tone }) => tone === 'bad')) return { tone: 'bad', text: 'down' }
   if (active.some(({ tone }) => tone === 'bad' || tone === 'warning')) {
     return { tone: 'warning', text: 'degraded' }

@@ -106,8 +106,9 @@ function TaskNotice({ task, isRemoved }: TaskProps): JSX.Element | null {
 function situation(task: TaskSummary, { nodes }: SwarmState): string | undefined {
   if (hasEnded(task)) return `This task has ended: ${reasonOf(task) || task.State}`
   const node = nodes.get(task.NodeID)
-  if (node?.State !== 'down') return task.Err
-  return `Node ${node.Name} is down. Its last report said that this task was ${task.State}.`
+  if (node === undefined || node.State === 'ready') return task.Err
+  const state = node.State === 'down' ? 'down' : 'unreachable'
+  return `Node ${node.Name} is ${state}. Its last report said that this task was ${task.State}.`
 }
 
 function TaskLogs({ task }: { readonly task: TaskSummary }): JSX.Element {

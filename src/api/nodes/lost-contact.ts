@@ -1,0 +1,39 @@
+/**
+ * Finds the nodes and tasks whose stored state cannot be trusted. Only a leader marks a node as
+ * down, so without one, a dead node stays ready in the replica and its tasks stay running.
+ */
+import type { SwarmControl } from '../../cluster/interfaces.ts'
+import {
+  countsAsRunning,
+  serviceCounts,
+  type ServiceCounts,
+} from '../../control/commands/commands.ts'
+import type { Service } from '../../store/tables/services.ts'
+import { isTerminal, type Task } from '../../store/tables/tasks.ts'
+import type { StoreView } from '../../store/view.ts'
+
+export type Contact = Pick<SwarmControl, 'freshness' | 'reachability'>
+
+export function hasLostContact(swarm: Contact, nodeId: string): boolean {
+  return !swarm.freshness().isCurrent && swarm.reachability(nodeId) !== 'reachable'
+}
+
+export function isTaskUnknown(swarm: Contact, { nodeId, status }: Task): boolean {
+  return nodeId !== '' && !isTerminal(status.state) && hasLostContact(swarm, nodeId)
+}
+
+export interface KnownCounts extends ServiceCounts {
+  /** The tasks that were running at the last contact. They are not in `runningTasks`. */
+  readonly unknownTasks: number
+}
+
+export function knownCounts(swarm: Contact, store: StoreView, service: Service): KnownCounts {
+  const counts = serviceCounts(store, service)
+  const tasks = swarm.freshness().isCurrent ? [] : store.find('tasks', 'serviceId', service.id)
+  const unknown = tasks.filter((task) => countsAsRunning(store, task) && isTaskUnknown(swarm, task))
+  return {
+    ...counts,
+    runningTasks: counts.runningTasks - unknown.length,
+    unknownTasks: unknown.length,
+  }
+}
