@@ -60,6 +60,7 @@ function sourcesOf(store: Store): ProblemSources {
     swarm: {
       status: () => ({ ...status, state: 'active', controlAvailable: true }),
       leaderId: () => 'n0',
+      freshness: () => ({ isCurrent: true }),
       reachability: () => 'reachable',
     },
     features: Object.values(features),

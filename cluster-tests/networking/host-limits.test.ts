@@ -145,14 +145,48 @@ case $script in *numgen*) echo '/dev/stdin:9:45-66: Error: no integers in keys' 
 echo "$script" | /usr/sbin/nft -f -
 `
 
+/** Returns a wrapper under which the first host finds the programs in `tools` before its own. */
+function withTools(hosts: TestHosts, tools: string): string[] {
+  const script = `mount --bind ${tools} /usr/local/sbin && exec "$@"`
+  const unshare = ['unshare', '--mount', '--propagation', 'slave', 'sh', '-c', script, 'sh']
+  return [...TestHosts.inside(at(hosts.names, 0)), ...unshare]
+}
+
+kernelTest('a network rule that nft rejects fails both checks until it is applied', async (t) => {
+  const tools = mkdtempSync(join(tmpdir(), 'skein-broken-nft-'))
+  t.teardown(() => rmSync(tools, { recursive: true }))
+  const setNft = (script: string): void =>
+    writeFileSync(join(tools, 'nft'), `#!/bin/sh\n${script}\n`, { mode: 0o755 })
+  const working = 'exec /usr/sbin/nft "$@"'
+  setNft(working)
+  using hosts = new TestHosts('skthl', '172.31.158', 1)
+  await using swarm = new HostSwarm(hosts, 1, [{ wrapper: withTools(hosts, tools) }])
+  const node = swarm.node(0)
+  await swarm.start()
+  await swarm.form(1)
+  await swarm.loadImage(node)
+  await skeinOk(node, ...`${CREATE} --name web ${IMAGE}`.split(' '))
+  await swarm.untilRunning(node, 1)
+
+  setNft('echo "Error: out of order" >&2; exit 1')
+  const network = [{ name: 'closed', target: { services: ['web'] }, to: [] }]
+  await api(node.socket, 'POST', '/skein/policy', { network })
+  for (const command of ['status --check', 'policy check']) {
+    const { code, stdout } = await skein(node, ...command.split(' '))
+    t.is(code, 1)
+    t.regex(stdout, /network rules cannot be applied: .*out of order/)
+  }
+  setNft(working)
+  await skeinOk(node, 'policy', 'check')
+  await until('the problem to end', () => skeinOk(node, 'status', '--check'))
+})
+
 kernelTest("a node whose nft rejects the balancer's rules reports nft's error", async (t) => {
   const tools = mkdtempSync(join(tmpdir(), 'skein-old-nft-'))
   t.teardown(() => rmSync(tools, { recursive: true }))
   writeFileSync(join(tools, 'nft'), OLD_NFT, { mode: 0o755 })
   using hosts = new TestHosts('skthl', '172.31.158', 1)
-  const script = `mount --bind ${tools} /usr/local/sbin && exec "$@"`
-  const withOldNft = ['unshare', '--mount', '--propagation', 'slave', 'sh', '-c', script, 'sh']
-  const wrapper = [...TestHosts.inside(at(hosts.names, 0)), ...withOldNft]
+  const wrapper = withTools(hosts, tools)
   const program = { command: [SKEIN], flags: ['--isolation', 'copy', '--balancer', 'nftables'] }
   await using swarm = new HostSwarm(hosts, 1, [{ wrapper, program }])
   const node = swarm.node(0)

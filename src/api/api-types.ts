@@ -56,8 +56,8 @@ type Prefetched = { query: { image: string }; response: CatalogueImage['Copies']
 
 declare module '../http/skein-routes.ts' {
   interface SkeinRoutes {
-    /** Report the health of the swarm and its current problems. */
-    'GET /skein/status': { access: 'read'; response: StatusReport }
+    /** Report the swarm's health and problems. With `confirm=true`, ask the nodes first. */
+    'GET /skein/status': { access: 'read'; query: { confirm?: string }; response: StatusReport }
     /** Stream a summary of the swarm, and then its changes unless `stream=0`. */
     'GET /skein/changes': { access: 'read'; query: { stream?: string }; lines: ChangeFrame }
     /** Explain the placement of the service or task whose name or ID is `name`. */

@@ -16,7 +16,7 @@ import type { RemoteContainers } from '../containers/remote-containers.ts'
 import type { ContainerOperations, NodeContainers } from '../containers/interfaces.ts'
 import type { ContainerInspector } from '../containers/inspector-interfaces.ts'
 import type { ApiFeature } from './feature.ts'
-import type { SwarmContext, SwarmControl } from '../cluster/interfaces.ts'
+import type { SwarmContext, SwarmControl, Unconfirmed } from '../cluster/interfaces.ts'
 import type { LogReader } from '../logs/interfaces.ts'
 import type { BaseComponents } from '../base/components.ts'
 
@@ -89,6 +89,8 @@ export interface ApiComponents extends BaseComponents {
   readonly usage: SwarmUsage
   /** Loads the reader of the nodes' links and storage. The result is undefined outside a swarm. */
   readonly survey: () => Promise<NodeSurvey | undefined>
+  /** Brings the replica up to date with what the nodes know. Gives undefined outside a swarm. */
+  readonly confirm?: (signal: AbortSignal) => Promise<Unconfirmed | undefined>
   /** Records policy violations in the audit log. A dry run has none. */
   readonly refusals?: Refusals | undefined
   readonly logs: LogReader

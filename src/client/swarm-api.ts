@@ -117,9 +117,9 @@ export class SwarmApi {
   }
 
   /** Resolves to undefined if the daemon is older than release 0.3.0. */
-  async status(): Promise<StatusReport | undefined> {
+  async status(query: { readonly confirm?: string } = {}): Promise<StatusReport | undefined> {
     try {
-      return await this.client.request('GET /skein/status')
+      return await this.client.request('GET /skein/status', { query })
     } catch (error) {
       if (error instanceof ApiError && error.status === 404) return undefined
       throw error

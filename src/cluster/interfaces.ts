@@ -146,6 +146,9 @@ export interface ReplicaFreshness {
   readonly ageMs?: number | undefined
 }
 
+/** The reasons why nodes have not confirmed their state, by node ID. */
+export type Unconfirmed = ReadonlyMap<string, string>
+
 /** Controls this node's membership. The requester of a change is recorded in the audit log. */
 export interface SwarmControl {
   status(): SwarmStatus

@@ -45,7 +45,7 @@ import { LEAVE_METHOD, handleLeaveRequest } from './join/leave-cluster.ts'
 import { failuresQuery } from './leader-failures.ts'
 import { Leadership } from './leadership.ts'
 import { MeshLeases } from './mesh-leases.ts'
-import { selfReportLoop, type OnHostChange } from './self-report.ts'
+import { checkReport, selfReportLoop, type OnHostChange } from './self-report.ts'
 import type { ManagerProofs } from './roles/manager-proofs.ts'
 import type { MemberFormats } from './upgrade/member-formats.ts'
 import { MemberLinks } from './links/member-links.ts'
@@ -98,6 +98,8 @@ export class SwarmMember {
   readonly stepDowns: StepDownNotices
   readonly leases: MeshLeases
   readonly loops: LoopRunner
+  /** Returns whether this node's record is up to date, and starts to update it if not. */
+  readonly checkReport: () => boolean
   readonly #context: SwarmContext
   readonly leadership: Leadership
   readonly #notices: OutageNotices
@@ -163,6 +165,7 @@ export class SwarmMember {
     loops.add(raftSettingsLoop(raft, store))
     const self = { store, proposer, loops, describe, onHostChange }
     const report = loops.add(selfReportLoop(self, { nodeId, reachedAt }))
+    this.checkReport = () => checkReport(self, { nodeId, reachedAt }, report)
     const { search } = components
     this.#connect = () =>
       connectMember({ ...shared, loops, introductions, onHostChange, search }, options)

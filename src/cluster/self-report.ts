@@ -54,6 +54,17 @@ export function selfReportLoop(components: Components, identity: Identity): Loop
   }
 }
 
+/** Returns whether the record is up to date, and wakes the loop if it is not. */
+export function checkReport(
+  components: Components,
+  identity: Identity,
+  loop: { wake(): void },
+): boolean {
+  const isCurrent = pendingUpdate(components, identity) === undefined
+  if (!isCurrent) loop.wake()
+  return isCurrent
+}
+
 function pendingUpdate({ store, describe, loops }: Components, { nodeId, reachedAt }: Identity) {
   const node = store.get('nodes', nodeId)
   if (node === undefined) return undefined

@@ -49,6 +49,7 @@ import { LazyRefusals } from '../policy/lazy-refusals.ts'
 import { createStartGate, reportVolumes } from './wiring/volumes.ts'
 import type { MemberHooks, MemberTaskHook } from './member-hooks.ts'
 import type { BaseComponents } from '../base/components.ts'
+import { Confirmations } from '../node/confirmations.ts'
 
 /**
  * Grace period at shutdown for proxied connections from clients and other nodes. It lets short
@@ -68,6 +69,7 @@ export interface MemberServicesComponents extends BaseComponents {
   readonly kernel: HostKernel
   readonly addressWatch: MembershipNetworkComponents['addressWatch']
   readonly events: EventSink
+  readonly limitations: MembershipNetworkComponents['limitations']
   readonly openPorts?: OpenPortReader | undefined
   readonly keeper?: Keeper | undefined
   readonly deadlines: TaskDeadlines
@@ -89,6 +91,7 @@ export class MemberServices implements AttachedServices {
   readonly refusals: LazyRefusals
   readonly #volumeReporter: AsyncDisposable
   readonly admission: AdmissionHook
+  readonly confirmations: Confirmations
   readonly #logServer: LogServer
   readonly #imageLoop: Loop
   #imageReplicator: AsyncDisposable | undefined
@@ -118,6 +121,12 @@ export class MemberServices implements AttachedServices {
     this.#taskHooks = components.hooks.prepare(member, () => this.agent)
     this.#volumeReporter = reportVolumes({ ...shared, volumes: components.volumes }, nodeId)
     this.agent = this.#createAgent(member, dataDirectory)
+    this.confirmations = new Confirmations({
+      member,
+      clock,
+      ownTasks: () => this.agent.tasks(),
+      settleNetwork: async (signal) => await this.#network?.settle(signal),
+    })
     this.logs = new SwarmLogReader({ store, agent: this.agent, mesh, clock }, { nodeId })
     this.#logServer = new LogServer({ agent: this.agent })
     mesh.handleStream(LOGS_METHOD, (header, stream) => this.#logServer.serve(header, stream))
@@ -138,6 +147,7 @@ export class MemberServices implements AttachedServices {
       keeper,
       dialer,
       addressWatch: components.addressWatch,
+      limitations: components.limitations,
       ownTasks: this.agent,
       links,
     }

@@ -26,6 +26,8 @@ interface PortOptions {
   readonly address: ListenAddress
   /** Reads the credentials and creates the server. It is called for each attempt. */
   readonly createServer: () => Promise<HttpServer>
+  /** Called after each attempt. The list is empty if the port is listening. */
+  readonly onAttempt: (problems: readonly string[]) => void
 }
 
 export function portUrl(scheme: string, host: string, port: number): string {
@@ -73,7 +75,7 @@ export class NetworkPort implements PortStatus, AsyncDisposable {
   }
 
   async #attempt(): Promise<void> {
-    const { name, createServer } = this.#options
+    const { name, createServer, onAttempt } = this.#options
     try {
       const server = await createServer()
       await this.#listen(server)
@@ -85,6 +87,7 @@ export class NetworkPort implements PortStatus, AsyncDisposable {
       if (reason !== this.#problem) this.#log.warn({ reason }, `${name} port is not listening`)
       this.#problem = reason
     }
+    onAttempt(this.#problem === undefined ? [] : [`the ${name} port is closed: ${this.#problem}`])
   }
 
   #listen(server: HttpServer): Promise<void> {

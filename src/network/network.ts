@@ -46,6 +46,8 @@ interface NetworkComponents extends ClockAndLog {
   readonly addressWatch?: HostAddresses
   /** Called after the desired servers have changed. */
   readonly onApplied?: () => void
+  /** Called after each attempt, which may have changed the problems. */
+  readonly onPass?: () => void
 }
 
 /** {@link NetworkOptions} plus the kernel's capabilities. */
@@ -90,7 +92,7 @@ export class NetworkReconciler {
     )
     this.#derivation = derivation
     const pass = (): Promise<boolean> => this.#apply()
-    this.#follower = new StoreFollower({ store, clock, ownTasks, links, derivation, pass })
+    this.#follower = new StoreFollower({ ...components, derivation, pass })
   }
 
   /** Tracks how much of the store's state has been applied to the balancer. */

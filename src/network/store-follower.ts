@@ -31,6 +31,7 @@ interface FollowerComponents {
   readonly derivation: Derivation
   /** Derives and applies the desired state. Returns true if there were no failures. */
   readonly pass: () => Promise<boolean>
+  readonly onPass?: (() => void) | undefined
 }
 
 /** Runs passes, one at a time. */
@@ -123,6 +124,7 @@ export class StoreFollower {
     } finally {
       this.#running = undefined
       this.#progress.end()
+      this.#components.onPass?.()
       if (this.#isDirty) this.#schedule(COALESCE_MS)
       else if (!succeeded) this.#schedule(FAILURE_RETRY_MS)
     }

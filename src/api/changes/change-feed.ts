@@ -7,7 +7,7 @@ import { wallTimeText, type Timer } from '../../base/clock.ts'
 import type { LoggedEvent } from '../../base/event-log.ts'
 import type { Commit } from '../../store/view.ts'
 import type { ApiComponents } from '../components.ts'
-import type { SwarmContext, SwarmControl } from '../../cluster/interfaces.ts'
+import type { SwarmContext } from '../../cluster/interfaces.ts'
 import { replicaStatusReport } from '../problems/list-problems.ts'
 import type { StatusReport } from '../problems/status-report.ts'
 import type { ProblemSources } from '../problems/store-facts.ts'
@@ -25,7 +25,6 @@ export const COALESCE_MS = 20
 export const POLL_MS = 1_000
 
 export interface FeedComponents extends ProblemSources, Pick<ApiComponents, 'onCommit' | 'events'> {
-  readonly swarm: ProblemSources['swarm'] & Pick<SwarmControl, 'freshness'>
   context(): Pick<SwarmContext, 'store' | 'sealedStore'> | undefined
 }
 

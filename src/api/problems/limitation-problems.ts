@@ -1,4 +1,4 @@
-/** Reports what nodes cannot do: limitations that affect a service, and loops that keep failing. */
+/** Reports what nodes cannot do: limitations, failures, and loops that keep failing. */
 import { byName, nameList } from '../../base/wording.ts'
 import { affectsAny, serviceNeeds, type ServiceNeeds } from '../../control/commands/limitations.ts'
 import { isUnassigned, shouldRun } from '../../control/task-state.ts'
@@ -32,7 +32,7 @@ export function limitationProblems(
   const workloads = store
     .list('services')
     .map(({ id, spec }) => ({ id, name: spec.Name, ...serviceNeeds(store, spec) }))
-  return [...failing, ...limited.flatMap((node) => nodeProblem(store, node, workloads) ?? [])]
+  return [...failing, ...limited.flatMap((node) => problemsOf(store, node, workloads))]
 }
 
 function loopProblem(
@@ -53,26 +53,29 @@ function loopProblem(
   }
 }
 
-function nodeProblem(
-  store: StoreView,
-  node: Node,
-  workloads: readonly Workload[],
-): Problem | undefined {
-  const all = limitationsOf(node.description)
+function problemsOf(store: StoreView, node: Node, workloads: readonly Workload[]): Problem[] {
+  const relevant = limitationsOf(node.description)
     .map((limitation) => ({ ...limitation, names: affected(store, node, limitation, workloads) }))
-    .filter(({ names }) => names.length > 0)
-  if (all.length === 0) return undefined
-  const unexpected = all.filter(({ isExpected }) => isExpected !== true)
-  const shown = unexpected.length > 0 ? unexpected : all
-  return {
-    Kind: 'node-limited',
-    SubjectID: node.id,
-    Subject: node.description.hostname,
-    State: 'at risk',
-    Reason: shown.map(({ message, names }) => `${message} (affects ${nameList(names)})`).join('; '),
-    Advice: [...new Set(shown.map(({ advice }) => advice))].join('; '),
-    ...(unexpected.length === 0 && { Intended: true }),
-  }
+    .filter(
+      ({ names, isFailure, affects }) => names.length > 0 || (isFailure && affects.length === 0),
+    )
+  const groups = Map.groupBy(relevant, ({ isFailure }) => isFailure === true)
+  return [...groups].map(([isFailure, all]) => {
+    const unexpected = all.filter(({ isExpected }) => isExpected !== true)
+    const shown = unexpected.length > 0 ? unexpected : all
+    const reasons = shown.map(({ message, names }) =>
+      names.length === 0 ? message : `${message} (affects ${nameList(names)})`,
+    )
+    return {
+      Kind: isFailure ? 'node-degraded' : 'node-limited',
+      SubjectID: node.id,
+      Subject: node.description.hostname,
+      State: isFailure ? 'error' : 'at risk',
+      Reason: reasons.join('; '),
+      Advice: [...new Set(shown.map(({ advice }) => advice))].join('; '),
+      ...(unexpected.length === 0 && { Intended: true }),
+    }
+  })
 }
 
 /** Returns the names of the services that a limitation affects. */
@@ -82,7 +85,10 @@ function affected(
   limitation: Limitation,
   workloads: readonly Workload[],
 ): string[] {
-  const candidates = workloads.filter(({ ofOwnNodes }) => affectsAny(limitation, ofOwnNodes))
+  const candidates = workloads.filter(
+    ({ id, ofOwnNodes }) =>
+      affectsAny(limitation, ofOwnNodes) && (limitation.services?.includes(id) ?? true),
+  )
   if (candidates.length === 0) return []
   const tasks = store
     .find('tasks', 'nodeId', node.id)

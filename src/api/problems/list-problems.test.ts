@@ -21,6 +21,7 @@ import type { Problem, ProblemCheck } from './problem.ts'
 import type { ProblemSources } from './store-facts.ts'
 import { STAND_INS } from '../testing/stand-ins.ts'
 import { SwarmError } from '../../base/errors.ts'
+import { networkFailures } from '../../node/network/network-failures.ts'
 
 const HOUR_MS = 3_600_000
 const EXIT = 'task: non-zero exit (1)'
@@ -37,6 +38,7 @@ async function start(nodeCount = 1) {
     swarm: {
       status: () => ({ ...status, state: 'active', controlAvailable: true }),
       leaderId: () => 'n0',
+      freshness: () => ({ isCurrent: true }),
       reachability: () => 'reachable',
     },
     clock: swarm.clock,
@@ -539,4 +541,51 @@ test("a feature's check that fails is a problem, and does not hide other problem
       { Kind: 'effect' },
     ],
   )
+})
+
+test('a port that a node does not serve is a problem of that service alone', async (t) => {
+  const { swarm, problems, create } = await start(2)
+  const publishing = (name: string, PublishedPort: number): ServiceSpec => ({
+    ...cappedSpec(name, 'n0'),
+    EndpointSpec: { Ports: [{ Protocol: 'tcp', TargetPort: 80, PublishedPort }] },
+  })
+  const id = await create(publishing('web', 8080))
+  await create(publishing('api', 8081))
+  const failures = networkFailures({
+    servers: ['', '/ipv6'].map((suffix) => ({ id: `${id}/tcp/8080${suffix}`, message: 'in use' })),
+    dns: ['no task on this node needs it'],
+  })
+  const limitations = Object.values(failures).filter((failure) => failure !== undefined)
+  swarm.updateNode('n1', ({ description }) => ({ description: { ...description, limitations } }))
+  const Reason = 'a published port is not served: in use (affects web)'
+  t.like(problems(), [{ Kind: 'node-degraded', SubjectID: 'n1', Reason }])
+  t.deepEqual(limitationWarnings(swarm.store, publishing('other', 8082)), [])
+})
+
+test('a failure that concerns no service is always a problem', async (t) => {
+  const { problems } = await startLimited({ ...NO_MEMORY_LIMITS, isFailure: true, affects: [] })
+  t.like(problems(), [{ Kind: 'node-degraded', Reason: NO_MEMORY_LIMITS.message }])
+})
+
+test('a node that has lost contact or is behind does not report a healthy swarm', async (t) => {
+  const { swarm, sources } = await start(2)
+  const found = (changes: Partial<ProblemSources['swarm']>, unconfirmed?: Map<string, string>) =>
+    statusReport({ ...sources, swarm: { ...sources.swarm, ...changes } }, unconfirmed)
+      .Problems.flatMap(({ Intended, Kind, SubjectID }) => (Intended ? [] : `${Kind} ${SubjectID}`))
+      .join()
+  t.is(
+    found({ reachability: (id) => (id === 'n0' ? 'reachable' : 'unknown') }),
+    'node-unconfirmed n1',
+  )
+  t.is(found({ freshness: () => ({ isCurrent: false }) }), 'node-unconfirmed n0')
+  t.is(found({}, new Map([['n1', 'no answer']])), 'node-unconfirmed n1')
+
+  const status = () => ({ ...sources.swarm.status(), nodeId: 'n1', controlAvailable: false })
+  t.is(found({ status }), '')
+  t.is(found({ status, leaderId: () => undefined }), 'no-leader managers')
+  t.is(found({ status, reachability: () => 'unreachable' }), 'no-leader managers')
+  t.is(found({ status, freshness: () => ({ isCurrent: false }) }), 'node-unconfirmed n1')
+  t.is(found({ status }, new Map([['n1', 'no answer']])), 'node-unconfirmed n1')
+  swarm.updateNode('n1', () => ({ status: { state: 'down', message: '' } }))
+  t.is(found({ status }), 'node-down n1')
 })

@@ -10,6 +10,11 @@ import { localFacts, nodeFacts, type ProblemSources } from './store-facts.ts'
 import { isMovingVolumes } from './volume-problems.ts'
 import { loadProblemChecks, runProblemChecks } from './feature-problems.ts'
 import { describeFeatures } from '../feature.ts'
+import type { Unconfirmed } from '../../cluster/interfaces.ts'
+import type { Node } from '../../store/tables/nodes.ts'
+import type { LocalFacts } from './facts.ts'
+import { leaderUnreachable, nodeProblems } from './node-problems.ts'
+import { unconfirmedProblems } from './unconfirmed-problems.ts'
 
 /** The API, metrics and alerts share one cache, so that they agree on when a crash loop ends. */
 const caches = new WeakMap<StoreView, ServiceHealthCache>()
@@ -21,20 +26,37 @@ export async function listProblems(components: ProblemSources): Promise<readonly
 }
 
 /** Omits the problems of features until the caller has run `loadProblemChecks`. */
-export function statusReport(components: ProblemSources): StatusReport {
+export function statusReport(components: ProblemSources, unconfirmed?: Unconfirmed): StatusReport {
   const local = localFacts(components)
   const store = components.context()?.store
-  const { controlAvailable, nodeId } = components.swarm.status()
+  const { state, failure, controlAvailable, nodeId } = components.swarm.status()
   if (store !== undefined && controlAvailable) {
-    return swarmReport(local, swarmFacts(components, store), components.clock.wallMs())
+    return swarmReport(local, swarmFacts(components, store, unconfirmed), components.clock.wallMs())
   }
   const report = localReport(local)
   const self = store?.get('nodes', nodeId)
-  if (store === undefined || self === undefined) return report
-  return {
-    ...report,
-    Problems: [...report.Problems, ...limitationProblems(components, store, [self])],
-  }
+  const isActive = state === 'active' && failure === undefined
+  const contact = isActive ? contactProblems(components, local, self, unconfirmed) : []
+  const limits = store && self ? limitationProblems(components, store, [self]) : []
+  return { ...report, Problems: [...report.Problems, ...contact, ...limits] }
+}
+
+/** Reports a worker that does not follow a leader, or that the leader does not count as ready. */
+function contactProblems(
+  components: ProblemSources,
+  local: LocalFacts,
+  self: Node | undefined,
+  unconfirmed: Unconfirmed | undefined,
+): Problem[] {
+  const { swarm, clock } = components
+  const leaderId = swarm.leaderId()
+  const hasLeader = leaderId !== undefined && swarm.reachability(leaderId) === 'reachable'
+  if (!hasLeader || self === undefined) return [leaderUnreachable(local)]
+  const stored = nodeProblems(nodeFacts(self, swarm), { hasQuorum: true, nowMs: clock.wallMs() })
+  return [
+    ...stored.filter(({ Kind }) => Kind === 'node-down' || Kind === 'node-refuses-tasks'),
+    ...unconfirmedProblems(components, [self], unconfirmed),
+  ]
 }
 
 /** Like {@link statusReport}, but a worker also reports the problems that its replica shows. */
@@ -46,7 +68,11 @@ export function replicaStatusReport(components: ProblemSources): StatusReport {
   return workerReport(localFacts(components), facts, components.clock.wallMs())
 }
 
-function swarmFacts(components: ProblemSources, store: StoreView): SwarmFacts {
+function swarmFacts(
+  components: ProblemSources,
+  store: StoreView,
+  unconfirmed?: Unconfirmed,
+): SwarmFacts {
   const { swarm, clock, pullPolicy } = components
   const cache = caches.get(store) ?? new ServiceHealthCache({ store, clock })
   caches.set(store, cache)
@@ -63,7 +89,10 @@ function swarmFacts(components: ProblemSources, store: StoreView): SwarmFacts {
   return {
     nodes,
     services,
-    limitationProblems: limitationProblems(components, store, store.list('nodes')),
+    moreNodeProblems: [
+      ...unconfirmedProblems(components, store.list('nodes'), unconfirmed),
+      ...limitationProblems(components, store, store.list('nodes')),
+    ],
     imageProblems: images,
     checks: runProblemChecks(store, clock.wallMs()),
   }

@@ -4,12 +4,20 @@ import { skeinRoute, type Route } from '../../http/router.ts'
 import type { ApiComponents } from '../components.ts'
 import { statusReport } from './list-problems.ts'
 import { loadProblemChecks } from './feature-problems.ts'
+import { flag } from '../../http/request.ts'
 
 export function problemRoutes(components: ApiComponents): readonly Route[] {
   return [
-    skeinRoute('GET /skein/status', 'read', async () => {
+    skeinRoute('GET /skein/status', 'read', async (request) => {
       await loadProblemChecks(components)
-      return json(statusReport(components))
+      const report = statusReport(components)
+      // Only good news needs confirming, and waiting for a broken node would delay the bad news.
+      const isHealthy = report.Problems.every(({ Intended }) => Intended === true)
+      if (!isHealthy || !flag(request, 'confirm')) return json(report)
+      const unconfirmed = await components.confirm?.(request.signal)
+      // The replica may have caught up with changes that need other checks.
+      await loadProblemChecks(components)
+      return json(statusReport(components, unconfirmed))
     }),
   ]
 }

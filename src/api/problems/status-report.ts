@@ -48,7 +48,8 @@ export function localReport(local: LocalFacts): StatusReport {
 export interface SwarmFacts {
   readonly nodes: readonly NodeFacts[]
   readonly services: readonly ServiceHealth[]
-  readonly limitationProblems?: readonly Problem[]
+  /** The problems of nodes that `NodeFacts` do not show. */
+  readonly moreNodeProblems?: readonly Problem[]
   readonly imageProblems: readonly Problem[]
   readonly checks?: readonly CheckResult[]
 }
@@ -110,7 +111,7 @@ function replicaReport(facts: SwarmFacts, context: ReportContext): StatusReport 
     Services: describeCount(`${converged.length}/${services.length} converged`),
     Problems: [
       ...nodes.flatMap(problemsOf).toSorted(bySubject),
-      ...(facts.limitationProblems ?? []).toSorted(bySubject),
+      ...(facts.moreNodeProblems ?? []).toSorted(bySubject),
       ...[...imageProblems, ...causes].toSorted(bySubject),
       ...serviceProblems.filter(concernsData),
       ...serviceProblems.filter((problem) => !concernsData(problem)),

@@ -16,7 +16,7 @@ import { reportedDesiredState } from '../services/task-json.ts'
 import type { LocalFacts, NodeFacts, ServiceFacts, TaskFacts } from './facts.ts'
 import { describeFeatures } from '../feature.ts'
 
-type Swarm = Pick<SwarmControl, 'status' | 'leaderId' | 'reachability' | 'linkState'>
+type Swarm = Pick<SwarmControl, 'status' | 'leaderId' | 'freshness' | 'reachability' | 'linkState'>
 
 /** The part of the API's components from which problems are derived. */
 export interface ProblemSources extends Pick<

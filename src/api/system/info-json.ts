@@ -364,7 +364,8 @@ function warnings(components: ApiComponents): string[] | null {
       ? [`tasks run as plain processes on this host: ${executor.reason}`]
       : []),
     ...limitationsOf(description)
-      .filter(({ isExpected }) => isExpected !== true)
+      // The component that has a failure describes it elsewhere in the response.
+      .filter(({ isExpected, isFailure }) => isExpected !== true && isFailure !== true)
       .map(({ message, advice }) => `${message}; ${advice}`),
     ...linkWarnings(components),
     ...tpmWarnings(components),

@@ -7,6 +7,8 @@ import type { Node } from '../../store/tables/nodes.ts'
 import type { StoreView } from '../../store/view.ts'
 import { maybeParseConstraints, meetsConstraints } from '../scheduler/constraints.ts'
 import { overlaysOf } from './network-warnings.ts'
+import { enforcedRule, networkRules } from '../../policy/network/restrictions.ts'
+import { serviceWorkload } from '../../policy/workload.ts'
 
 /** Maximum number of nodes named in a warning. The rest are only counted. */
 const NAMES_MAX = 5
@@ -26,6 +28,7 @@ export function serviceNeeds(store: StoreView, spec: ServiceSpec): ServiceNeeds 
     ['tasks', true],
     ['published-ports', ports.length > 0],
     ['overlay-networks', overlaysOf(store, spec).length > 0],
+    ['network-rules', enforcedRule(networkRules(store), serviceWorkload(spec)) !== undefined],
     ['memory-limit', memory > 0],
     ['swap-limit', (resources.SwapBytes ?? -1) >= 0],
     ['swappiness', (resources.MemorySwappiness ?? -1) >= 0],
@@ -52,7 +55,7 @@ export function limitationWarnings(store: StoreView, spec: ServiceSpec): readonl
       : ofAllNodes
   const found = store.list('nodes').flatMap((node) =>
     limitationsOf(node.description)
-      .filter((limitation) => affectsAny(limitation, needsOf(node)))
+      .filter((limitation) => !limitation.isFailure && affectsAny(limitation, needsOf(node)))
       .map(({ message, advice }) => ({ node, text: `${message}; ${advice}` })),
   )
   return [...Map.groupBy(found, ({ text }) => text)].map(([text, group]) => {

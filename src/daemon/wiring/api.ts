@@ -116,6 +116,7 @@ export function buildApiComponents(
     localNetworks,
     networkProblems,
     networkFaults: () => networkProblems().filter((problem) => !isSlowPathNote(problem)),
+    confirm: async (signal) => await swarm.attachment?.confirmations.collect(signal),
     overlayPathTo: (nodeId) => swarm.attachment?.overlayPathTo(nodeId),
     stopTask: async (...request) => await swarm.attachment?.agent.stopContainer(...request),
   }

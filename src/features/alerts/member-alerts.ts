@@ -148,8 +148,9 @@ export class MemberAlerts implements LoopBody {
     // A proposal made after losing the quorum could be committed much later. The loss is confirmed
     // with Raft, because the problem also counts promoted nodes that have no vote yet.
     if (problems.some(isLeaderless) && !(await this.#hasQuorum(signal))) return undefined
+    // A node that stays silent is reported as down, after the grace period that the operator chose.
     return problems
-      .filter(({ Intended }) => Intended !== true)
+      .filter(({ Intended, Kind }) => Intended !== true && Kind !== 'node-unconfirmed')
       .map((each) => ({ ...describe(each), isReportedElsewhere: isLeaderless(each) }))
   }
 

@@ -25,6 +25,7 @@ import type { PolicyCheckJson, PolicyViolationJson } from './api-types.ts'
 import { findClosest } from '../../base/suggestions.ts'
 import { rulesOf } from '../../store/audit/policy-changes.ts'
 import { TRUST_REPOSITORY_ID } from '../../store/tables/trust.ts'
+import { networkRules } from '../../policy/network/restrictions.ts'
 
 /** Maximum number of unknown names that are listed. The rest are counted. */
 const UNKNOWN_NAMES_MAX = 20
@@ -40,6 +41,13 @@ export async function checkPolicy(
   signal: AbortSignal,
 ): Promise<PolicyCheckJson> {
   const { store } = requireManager(components)
+  // Only the nodes know whether they have been able to apply the rules.
+  const hasRules = policy.network.length > 0 && networkRules(store).length > 0
+  const unconfirmed = hasRules ? await components.confirm?.(signal) : undefined
+  const doubts = [...(unconfirmed ?? [])].map(([id, reason]) => {
+    const name = store.get('nodes', id)?.description.hostname ?? id
+    return `node ${name} has not confirmed that it enforces the network rules: ${reason}`
+  })
   using limit = deadline(components.clock, LOOKUPS_TIMEOUT_MS, 'signature lookup', signal)
   const check = new PolicyCheck(components, { store, policy, signal: limit.signal })
   const services = store.list('services').toSorted((a, b) => byName(a.spec.Name, b.spec.Name))
@@ -48,7 +56,7 @@ export async function checkPolicy(
     ...services.map((service) => check.service(service)),
     ...containers.map((container) => check.container(container)),
   ])
-  return { Violations: found.flat(), Warnings: policyWarnings(store, policy) }
+  return { Violations: found.flat(), Warnings: [...doubts, ...policyWarnings(store, policy)] }
 }
 
 interface Scope {

@@ -22,6 +22,7 @@ import { ResolvConf } from './resolv-conf.ts'
 import { Resolver } from './resolver.ts'
 import { Upstream } from './upstream.ts'
 import type { BaseComponents } from '../../base/components.ts'
+import { errorText } from '../../base/errors.ts'
 
 /** Delay between attempts to listen. */
 export const LISTEN_RETRY_MS = 5_000
@@ -36,6 +37,8 @@ interface DnsComponents extends BaseComponents {
   readonly ipv6Of?: (address: string) => string | undefined
   /** Without a keeper, queries go unanswered while the daemon is down. */
   readonly keeper?: NameKeeper | undefined
+  /** Called after each attempt, which may have changed the problems. */
+  readonly onPass?: () => void
 }
 
 /** Identifies the node and its networking capabilities. */
@@ -61,6 +64,7 @@ export class DnsService {
   /** Set while changes are being collected for the keeper. */
   #syncTimer: Timer | undefined
   #closed = false
+  #problems: readonly string[] = []
 
   constructor(components: DnsComponents, options: DnsOptions) {
     const { store, ownTasks, clock, random, keeper, ipv6Of } = components
@@ -86,6 +90,10 @@ export class DnsService {
   /** The name server address for containers; undefined while the resolver is not listening. */
   get address(): string | undefined {
     return this.#resolver === undefined ? undefined : this.#address
+  }
+
+  get problems(): readonly string[] {
+    return this.#problems
   }
 
   /**
@@ -136,11 +144,14 @@ export class DnsService {
     if (address === undefined || this.#closed) return
     try {
       this.#resolver = await this.#startResolver(address)
+      this.#problems = []
     } catch (error) {
       const { clock, log } = this.#components
       log.warn({ address, err: error }, 'resolver cannot listen; will retry')
+      this.#problems = [errorText(error)]
       this.#retry = clock.after(LISTEN_RETRY_MS, () => void this.listen(address))
     }
+    this.#components.onPass?.()
   }
 
   async #stopResolver(): Promise<void> {

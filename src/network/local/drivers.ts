@@ -48,3 +48,21 @@ export async function openDrivers(
     return errorText(error)
   }
 }
+
+export function listProblems(
+  drivers: Drivers | string,
+  resolvers: { readonly problems: readonly string[] },
+): readonly string[] {
+  if (typeof drivers === 'string') return []
+  return [...drivers.kernel.problems, ...drivers.ports.problems, ...resolvers.problems]
+}
+
+/** Returns whether another program had changed the kernel's state. */
+export async function repairDrivers(
+  { kernel, ports }: Drivers,
+  containers: Parameters<LocalKernel['repair']>[0],
+): Promise<boolean> {
+  const wasRepaired = await kernel.repair(containers)
+  await ports.retry()
+  return wasRepaired
+}

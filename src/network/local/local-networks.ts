@@ -29,7 +29,7 @@ import type { EventSink } from '../../base/event-log.ts'
 import type { KnownNames } from '../dns/responder.ts'
 import { assertAddressesFit, connectToBridge } from './bridge-endpoint.ts'
 import { bridgeSettings } from './bridge-options.ts'
-import { openDrivers } from './drivers.ts'
+import { listProblems, openDrivers, repairDrivers } from './drivers.ts'
 import type { DriverComponents, Drivers, LocalNetworksOptions } from './drivers.ts'
 import { toUnavailable } from './local-kernel.ts'
 import { LocalNames, withSwarmNames } from './names.ts'
@@ -254,7 +254,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
 
   /** Returns human-readable descriptions of the current problems. */
   problems(): readonly string[] {
-    return typeof this.#drivers === 'string' ? [] : this.#drivers.kernel.problems
+    return this.#containers.size === 0 ? [] : listProblems(this.#drivers, this.#resolvers)
   }
 
   /**
@@ -264,7 +264,7 @@ export class NodeLocalNetworks implements LocalNetworks, AsyncDisposable {
   repair(): Promise<boolean> {
     return this.#enqueue(async () => {
       if (typeof this.#drivers === 'string') return false
-      const wasRepaired = await this.#drivers.kernel.repair(this.#containers)
+      const wasRepaired = await repairDrivers(this.#drivers, this.#containers)
       await this.#syncResolvers()
       return wasRepaired
     })

@@ -12,7 +12,12 @@ import { LayeredBalancer } from '../layered-balancer.ts'
 import type { Native } from '../../host/addon.ts'
 import { NftablesBalancer } from '../nftables/balancer.ts'
 import { nftAdvice } from '../plane/capabilities.ts'
-import { ANY_ADDRESS, type LoadBalancer, type VirtualServer } from '../interfaces.ts'
+import {
+  ANY_ADDRESS,
+  type BalancerFailure,
+  type LoadBalancer,
+  type VirtualServer,
+} from '../interfaces.ts'
 import type { KernelRepairs } from '../repair/kernel-repairs.ts'
 import { UserspaceBalancer } from '../userspace/balancer.ts'
 import type { BaseComponents } from '../../base/components.ts'
@@ -69,6 +74,7 @@ export class PublishedPorts {
   readonly #families = isIpv6Host() ? (['ipv4', 'ipv6'] as const) : (['ipv4'] as const)
   /** The next port to assign. It rotates, because clients may still try a recently closed port. */
   #nextPort: number
+  #failures: readonly BalancerFailure[] = []
 
   constructor(components: PublishedPortsComponents, options: PublishedPortsOptions) {
     this.#components = components
@@ -111,17 +117,28 @@ export class PublishedPorts {
     if (existing === undefined) return
     this.#published.delete(containerId)
     const removed = this.#buildServers(existing).map(({ id }) => id)
-    if (removed.length > 0) await (await this.#driver()).change({ set: [], removed })
+    if (removed.length > 0)
+      this.#failures = await (await this.#driver()).change({ set: [], removed })
   }
 
   /** Adopts the ports that an earlier daemon opened, and closes any others in its table. */
   async restore(publications: readonly Publication[]): Promise<void> {
     for (const item of publications) this.#published.set(item.container.id, item)
     const servers = publications.flatMap((item) => this.#buildServers(item))
-    const failures = await (await this.#driver()).apply(servers)
-    for (const { message } of failures) {
+    this.#failures = await (await this.#driver()).apply(servers)
+    for (const { message } of this.#failures) {
       this.#components.log.warn({ error: message }, 'could not reopen a published port')
     }
+  }
+
+  /** Describes the ports that could not be reopened. */
+  get problems(): readonly string[] {
+    return this.#failures.map(({ message }) => message)
+  }
+
+  async retry(): Promise<void> {
+    if (this.#failures.length === 0) return
+    this.#failures = await (await this.#driver()).change({ set: [], removed: [] })
   }
 
   /** Stops serving in this process. The kernel keeps forwarding. */

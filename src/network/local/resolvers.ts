@@ -53,12 +53,17 @@ export class LocalResolvers {
   #keeper: { readonly link: NameKeeper; readonly table: KeeperTable } | undefined
   /** The version of each container for which 127.0.0.11 has been set up. */
   readonly #routed = new WeakSet<ConnectedContainer>()
+  #problems: readonly string[] = []
 
   constructor(components: ResolversComponents) {
     const { clock, random } = components
     this.#components = components
     this.#resolvConf = new ResolvConf(clock)
     this.#upstream = new Upstream({ clock, random, servers: () => this.#resolvConf.servers() })
+  }
+
+  get problems(): readonly string[] {
+    return this.#problems
   }
 
   /** Brings the resolvers, the keeper and the containers up to date. Calls must not overlap. */
@@ -123,6 +128,9 @@ export class LocalResolvers {
     for (const address of addresses) {
       if (!this.#resolvers.has(address)) await this.#open(address, port)
     }
+    this.#problems = [...addresses]
+      .filter((address) => !this.#resolvers.has(address))
+      .map((address) => `container names do not resolve: cannot listen on ${address}:${port}`)
   }
 
   async #open(address: string, port: number): Promise<void> {

@@ -34,6 +34,8 @@ interface DataPlaneComponents extends ClockAndLog {
   readonly ownTasks?: OwnTasks
   /** If omitted, every node is reached directly. */
   readonly relays?: PeerRelays
+  /** Called after each attempt, which may have changed the problems. */
+  readonly onPass?: () => void
 }
 
 /** Reports which nodes are reached through other nodes. */
@@ -75,7 +77,7 @@ export class DataPlaneReconciler {
     })
     this.#derivation = derivation
     const pass = (): Promise<boolean> => this.#apply()
-    this.#follower = new StoreFollower({ store, clock, ownTasks, links, derivation, pass })
+    this.#follower = new StoreFollower({ ...components, links, derivation, pass })
   }
 
   /**
@@ -84,6 +86,11 @@ export class DataPlaneReconciler {
    */
   get problems(): readonly string[] {
     return [...this.#problems, ...(this.#desired?.notes ?? [])]
+  }
+
+  /** The problems that have no workaround. Without WireGuard, packets use the mesh. */
+  get faults(): readonly string[] {
+    return this.#problems.filter((problem) => !problem.startsWith('WireGuard'))
   }
 
   /** The store index that the data plane has caught up with. */

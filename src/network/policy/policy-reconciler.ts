@@ -42,6 +42,8 @@ export interface PolicyComponents extends ClockAndLog {
   readonly target: NftTarget
   /** Returns the ranges that the data plane uses, or undefined if it is not set up. */
   readonly layout: () => Layout | undefined
+  /** Called after each attempt, which may have changed the problems. */
+  readonly onPass?: () => void
 }
 
 export class PolicyReconciler {
@@ -68,7 +70,7 @@ export class PolicyReconciler {
     this.#tables = [new PolicyTable(target, names, 'ipv4'), new PolicyTable(target, names, 'ipv6')]
     this.#changes = new ChangeWatch(target.socket)
     const pass = (): Promise<boolean> => this.#pass()
-    this.#follower = new StoreFollower({ store, clock, ownTasks, derivation: own, pass })
+    this.#follower = new StoreFollower({ ...components, derivation: own, pass })
   }
 
   /** Why the last pass could not update the kernel, if it could not. */

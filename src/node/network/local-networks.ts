@@ -14,6 +14,11 @@ import { ignoreProcErrors, findSocketOwner } from '../../host/socket-process.ts'
 import type { LatestMembership } from '../latest-membership.ts'
 import { readFile } from 'node:fs/promises'
 import type { BaseComponents } from '../../base/components.ts'
+import {
+  failureOf,
+  type Limitation,
+  type LimitationReporter,
+} from '../../store/tables/node-limitations.ts'
 
 interface LocalNetworksDependencies
   extends BaseComponents, Pick<LocalNetworksComponents, 'overlays'> {
@@ -21,6 +26,7 @@ interface LocalNetworksDependencies
   readonly kernel: HostKernel
   readonly membership: LatestMembership
   readonly keeper?: Keeper | undefined
+  readonly limitations?: LimitationReporter & { poll(read: () => Limitation | undefined): void }
 }
 
 /** Opens the networks. They stay usable when the node leaves a swarm. @throws STORAGE_FULL */
@@ -34,6 +40,8 @@ export async function openLocalNetworks(
       dependencies.log.warn({ err: error }, 'could not hand local networks to the new keeper')
     })
   })
+  const effect = 'the network of standalone containers is not fully set up'
+  dependencies.limitations?.poll(() => failureOf(networks.problems(), { effect }))
   return networks
 }
 

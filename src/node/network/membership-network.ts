@@ -40,6 +40,12 @@ import { memberFirewallNeeds } from './firewall-needs.ts'
 import { NetworkPolicy } from './network-policy.ts'
 import type { TaskDataPlane } from './plane-task-networks.ts'
 import type { BaseComponents } from '../../base/components.ts'
+import type { Timer } from '../../base/clock.ts'
+import type { LimitationReporter } from '../../store/tables/node-limitations.ts'
+import { missingPaths, networkFailures, type NetworkFaults } from './network-failures.ts'
+
+/** Failures are reported after this delay, which limits the writes that a flapping one causes. */
+const REPORT_DELAY_MS = 1_000
 
 export interface MembershipNetworkComponents extends BaseComponents {
   readonly store: StoreView
@@ -54,6 +60,11 @@ export interface MembershipNetworkComponents extends BaseComponents {
   readonly exchangeKeys: WireguardComponents['exchangeKeys']
   /** Without a keeper, containers cannot resolve names while the daemon is down. */
   readonly keeper?: Keeper | undefined
+  readonly limitations: LimitationReporter
+}
+
+interface Components extends MembershipNetworkComponents {
+  readonly onPass: () => void
 }
 
 interface MembershipNetworkOptions {
@@ -75,7 +86,7 @@ interface KernelNetworking {
 
 /** The running network components of this node's swarm membership. */
 export class MembershipNetwork {
-  readonly #components: MembershipNetworkComponents
+  readonly #components: Components
   readonly #options: MembershipNetworkOptions
   readonly #balancer: LoadBalancer
   readonly #userspace: UserspaceBalancer
@@ -93,9 +104,11 @@ export class MembershipNetwork {
   }
   #unsubscribe: (() => void) | undefined
   #watches: readonly RepairWatch[] = []
+  #reportTimer: Timer | undefined
+  #isStopped = false
 
   private constructor(
-    components: MembershipNetworkComponents,
+    components: Components,
     options: MembershipNetworkOptions,
     kernel: KernelNetworking | undefined,
   ) {
@@ -126,8 +139,9 @@ export class MembershipNetwork {
     components: MembershipNetworkComponents,
     options: MembershipNetworkOptions,
   ): Promise<MembershipNetwork> {
-    const kernel = await openKernel(components, options)
-    const network = new MembershipNetwork(components, options, kernel)
+    const all = { ...components, onPass: (): void => network.#scheduleReport() }
+    const kernel = await openKernel(all, options)
+    const network = new MembershipNetwork(all, options, kernel)
     if (kernel !== undefined)
       network.#watches = await watchKernel(components.kernel, kernel, options)
     const subnet = components.store.get('nodes', options.nodeId)?.subnet
@@ -213,7 +227,20 @@ export class MembershipNetwork {
   problems(): readonly string[] {
     const ports = this.#network.status().failures.map(({ message }) => message)
     const { reconciler, policy } = this.#kernel ?? {}
-    return [...(reconciler?.problems ?? []), ...(policy?.problems ?? []), ...new Set(ports)]
+    const others = [
+      reconciler?.problems,
+      policy?.problems,
+      policy?.removalProblems,
+      this.#dns?.problems,
+    ]
+    return [...others.flatMap((problems) => problems ?? []), ...new Set(ports)]
+  }
+
+  /** Resolves once the replica has been applied, and any failures have been recorded. */
+  async settle(signal: AbortSignal): Promise<void> {
+    await this.programmed.waitForIndex(this.#components.store.index, { signal })
+    await Promise.all([this.policy?.settle(), this.#resolverMove.done])
+    if (!this.#isStopped) this.#report(this.#faults())
   }
 
   async balancerReport(): Promise<BalancerReport> {
@@ -257,6 +284,8 @@ export class MembershipNetwork {
     readonly remove: boolean
     readonly drainMs: number
   }): Promise<DrainResult> {
+    this.#isStopped = true
+    this.#report({})
     this.#unsubscribe?.()
     for (const watch of this.#watches) watch.stop()
     this.#components.kernel.firewall?.delete(this.#firewallNeeds)
@@ -275,6 +304,35 @@ export class MembershipNetwork {
     return drained
   }
 
+  #scheduleReport(): void {
+    if (this.#isStopped) return
+    const { clock } = this.#components
+    this.#reportTimer ??= clock.after(REPORT_DELAY_MS, () => this.#report(this.#faults()))
+  }
+
+  #report(faults: NetworkFaults): void {
+    this.#reportTimer?.cancel()
+    this.#reportTimer = undefined
+    for (const [topic, failure] of Object.entries(networkFailures(faults)))
+      this.#components.limitations.set(topic, failure)
+  }
+
+  #faults(): NetworkFaults {
+    const { reconciler, policy } = this.#kernel ?? {}
+    const { store } = this.#components
+    const hasAllTunnels = (reconciler?.desired?.notes ?? []).length === 0
+    return {
+      servers: this.#network.status().failures,
+      plane: reconciler?.faults,
+      paths: hasAllTunnels
+        ? []
+        : missingPaths(store, this.#options.nodeId, (id) => this.pathTo(id)),
+      dns: this.#dns?.problems,
+      rules: policy?.problems,
+      oldRules: policy?.removalProblems,
+    }
+  }
+
   #updateResolver(): void {
     const subnet = this.#components.store.get('nodes', this.#options.nodeId)?.subnet
     if (this.#dns === undefined || subnet === this.#resolverMove.subnet) return
@@ -288,7 +346,7 @@ export class MembershipNetwork {
   }
 
   #createDns(kernel: KernelNetworking): DnsService {
-    const { store, ownTasks, clock, random, log, keeper } = this.#components
+    const { store, ownTasks, clock, random, log, keeper, onPass } = this.#components
     const { nodeId } = this.#options
     return new DnsService(
       {
@@ -298,6 +356,7 @@ export class MembershipNetwork {
         clock,
         random,
         log,
+        onPass,
         ipv6Of: (address) => {
           const prefix = kernel.reconciler.desired?.ipv6Prefix
           return prefix === undefined ? undefined : toIpv6Address(prefix, address)
@@ -310,10 +369,10 @@ export class MembershipNetwork {
 
 /** Opens the kernel components. Returns undefined in userspace mode or if they cannot be opened. */
 async function openKernel(
-  components: MembershipNetworkComponents,
+  components: Components,
   { nodeId }: MembershipNetworkOptions,
 ): Promise<KernelNetworking | undefined> {
-  const { kernel, store, clock, log, ownTasks, links, exchangeKeys } = components
+  const { kernel, store, clock, log, ownTasks, links, exchangeKeys, onPass } = components
   let plane: DataPlane | undefined
   try {
     const carrier = kernel.openCarrier(components.openPackets)
@@ -324,7 +383,7 @@ async function openKernel(
     const paths = new OverlayPaths({ clock, log, links, openEcho })
     const changed = (): void => reconciler.markDirty()
     const wireguard = new WireguardPaths({ clock, log, links, openEcho, exchangeKeys, changed })
-    const policy = new NetworkPolicy({ store, clock, log, ownTasks, plane }, { nodeId })
+    const policy = new NetworkPolicy({ store, clock, log, ownTasks, plane, onPass }, { nodeId })
     const reconciler = new DataPlaneReconciler(
       {
         store,
@@ -333,6 +392,7 @@ async function openKernel(
         log,
         ownTasks,
         relays: paths,
+        onPass,
       },
       { nodeId },
     )

@@ -4,7 +4,7 @@
  */
 import type { TaskHook } from '../../agent/task-hooks.ts'
 import type { Timer } from '../../base/clock.ts'
-import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 import type { DataPlane } from '../../network/plane/plane.ts'
 import type {
@@ -33,6 +33,7 @@ export class NetworkPolicy {
   #reconciler: PolicyReconciler | undefined
   /** Whether tables may be left from rules that were removed, possibly while no daemon ran. */
   #mayHaveTables = true
+  #removalProblems: readonly string[] = []
   #isStopped = false
   #unsubscribe: (() => void) | undefined
   #retryTimer: Timer | undefined
@@ -45,6 +46,11 @@ export class NetworkPolicy {
   get problems(): readonly string[] {
     const problem = this.#reconciler?.problem
     return problem === undefined ? [] : [`network rules cannot be applied: ${problem}`]
+  }
+
+  /** Why the kernel still has rules that the policy no longer has. */
+  get removalProblems(): readonly string[] {
+    return this.#removalProblems
   }
 
   /** Call this only once this node's tasks are known. */
@@ -70,11 +76,16 @@ export class NetworkPolicy {
   async ensure({ isRestricted }: { readonly isRestricted: boolean }): Promise<void> {
     const { store, plane } = this.#components
     if (networkRules(store).length === 0) return
-    await this.#follow()
-    await this.#reconciler?.ensure()
+    await this.settle()
     const [problem] = this.#isStopped ? ['network rules: this node is stopping'] : this.problems
     if (problem === undefined || (!isRestricted && !(await plane.policyTables.exist()))) return
     throw new SwarmError('UNAVAILABLE', problem)
+  }
+
+  /** Resolves after an attempt to apply the current policy. */
+  async settle(): Promise<void> {
+    await this.#follow()
+    await this.#reconciler?.ensure()
   }
 
   /** Undoes the changes of other programs, and returns whether there were any. */
@@ -101,6 +112,7 @@ export class NetworkPolicy {
     return this.#queue.run(async () => {
       if (this.#isStopped) return
       await (networkRules(store).length > 0 ? this.#enable() : this.#disable())
+      this.#components.onPass?.()
     })
   }
 
@@ -116,6 +128,7 @@ export class NetworkPolicy {
     }
     const components = { ...shared, target: plane.policyTables.target, layout }
     this.#mayHaveTables = true
+    this.#removalProblems = []
     this.#reconciler = new PolicyReconciler(components, { nodeId: this.#nodeId })
     this.#reconciler.start()
   }
@@ -129,9 +142,11 @@ export class NetworkPolicy {
     try {
       await plane.policyTables.remove()
       this.#mayHaveTables = false
+      this.#removalProblems = []
     } catch (error) {
       if (!isSwarmError(error)) throw error
       log.warn({ err: error }, 'cannot remove the network rules')
+      this.#removalProblems = [errorText(error)]
       this.#retryTimer?.cancel()
       if (!this.#isStopped)
         this.#retryTimer = clock.after(FAILURE_RETRY_MS, () => void this.#follow())

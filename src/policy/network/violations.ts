@@ -7,6 +7,8 @@ import type { StoreView } from '../../store/view.ts'
 import { isSelected, serviceWorkload, type Violation } from '../workload.ts'
 import { enforcementObstacle, type NodeSupport } from './node-support.ts'
 import { isTarget } from './restrictions.ts'
+import { limitationsOf } from '../../store/tables/node-limitations.ts'
+import type { NodeDescription } from '../../store/tables/nodes.ts'
 
 /** Traffic on these kinds of network does not pass through the node's firewall for tasks. */
 const UNFILTERED_DRIVERS: ReadonlySet<string> = new Set(['host', 'macvlan', 'ipvlan'])
@@ -53,7 +55,7 @@ export function networkViolations(
 
 /**
  * Returns a violation for each rule and each node that runs a task of the service but cannot
- * enforce the rule. Such a task was started before the rule applied to it.
+ * enforce the rule. Either the task is older than the rule, or the node has failed to apply it.
  */
 export function unenforcedViolations(
   store: Pick<StoreView, 'get' | 'find'>,
@@ -67,12 +69,17 @@ export function unenforcedViolations(
   })
   return [...new Set(running.map(({ nodeId }) => nodeId))].flatMap((nodeId) => {
     const description = store.get('nodes', nodeId)?.description
-    const obstacle = description && enforcementObstacle(description)
+    const obstacle = description && (enforcementObstacle(description) ?? ruleFailure(description))
     if (description === undefined || obstacle === undefined) return []
     const { hostname } = description
     const reason = `a task runs on ${hostname}, which cannot enforce the rule: ${obstacle}`
     return matching.map(({ name, mode }) => ({ rule: name, mode, field: 'NodeID', reason }))
   })
+}
+
+function ruleFailure(description: NodeDescription): string | undefined {
+  return limitationsOf(description).find(({ affects }) => affects.includes('network-rules'))
+    ?.message
 }
 
 /** Returns a violation if a node cannot enforce the rule for one of its tasks. */

@@ -12,6 +12,7 @@ const TEXT_LENGTH_MAX = 600
 
 export class NodeLimitations implements LimitationReporter {
   readonly #byTopic = new Map<string, Limitation>()
+  readonly #polled: (() => Limitation | undefined)[] = []
   readonly #listeners = new Set<() => void>()
   readonly #cgroups: CgroupInfo
 
@@ -26,6 +27,11 @@ export class NodeLimitations implements LimitationReporter {
     for (const listener of this.#listeners) listener()
   }
 
+  /** Adds a source that announces no changes. It is read whenever the node describes itself. */
+  poll(read: () => Limitation | undefined): void {
+    this.#polled.push(read)
+  }
+
   /** Returns a function that unsubscribes `listener`. */
   onChange(listener: () => void): () => void {
     this.#listeners.add(listener)
@@ -38,6 +44,7 @@ export class NodeLimitations implements LimitationReporter {
   ): Pick<NodeDescription, 'limitations'> {
     const limitations = [
       ...[...this.#byTopic.keys()].toSorted().flatMap((topic) => this.#byTopic.get(topic) ?? []),
+      ...this.#polled.flatMap((read) => read() ?? []),
       ...(runtimes.builtin.limitations ?? []),
       ...unenforcedLimits(runtimes, this.#cgroups),
     ].map((limitation) => ({

@@ -1,5 +1,5 @@
 /** What a node reports that it cannot do for its tasks, with the cause and the fix. */
-import { fields, listOf, text } from '../transactions/shape.ts'
+import { fields, listOf, maybe, text } from '../transactions/shape.ts'
 
 /**
  * Something that a service can rely on. Every service relies on `tasks`. Nodes of different
@@ -9,6 +9,7 @@ export type ServiceNeed =
   | 'tasks'
   | 'published-ports'
   | 'overlay-networks'
+  | 'network-rules'
   | 'memory-limit'
   | 'swap-limit'
   | 'swappiness'
@@ -27,6 +28,13 @@ export interface Limitation {
    * but `info` omits it, and its problem is intended.
    */
   readonly isExpected?: true
+  /**
+   * Set if the node has tried to do something and keeps retrying. Such a failure is a problem of
+   * its own kind, and causes no warning at deployment. If `affects` is empty, it always counts.
+   */
+  readonly isFailure?: true
+  /** If set, only the services with these IDs are affected. */
+  readonly services?: readonly string[]
 }
 
 /** Receives the limitations of this node from the components that find them. */
@@ -35,7 +43,26 @@ export interface LimitationReporter {
   set(topic: string, limitation: Limitation | undefined): void
 }
 
-const limitationList = listOf(fields({ affects: listOf(text), message: text, advice: text }))
+/** Builds the report of a failure, or returns undefined if there are no causes. */
+export function failureOf(
+  causes: readonly string[] = [],
+  {
+    effect,
+    ...details
+  }: Partial<Pick<Limitation, 'affects' | 'services' | 'advice'>> & {
+    readonly effect?: string
+  } = {},
+): Limitation | undefined {
+  if (causes.length === 0) return undefined
+  const cause = [...new Set(causes)].toSorted().join('; ')
+  const message = effect === undefined ? cause : `${effect}: ${cause}`
+  const advice = 'the node keeps retrying; run skein info and skein doctor on it'
+  return { isFailure: true, affects: [], message, advice, ...details }
+}
+
+const limitationList = listOf(
+  fields({ affects: listOf(text), message: text, advice: text, services: maybe(listOf(text)) }),
+)
 
 /**
  * Returns the limitations in a node's description. Older releases store the field unchecked, so

@@ -23,13 +23,18 @@ export const status: Command = {
   minimum: 0,
   maximum: 0,
   flags: [
-    { name: 'check', kind: 'boolean', help: 'Exit with status 1 if there is a problem' },
+    {
+      name: 'check',
+      kind: 'boolean',
+      help: 'Confirm with the nodes, and exit with status 1 if there is a problem',
+    },
     OBJECT_FORMAT_FLAG,
   ],
   async run(context, args) {
     const { client, console } = context
     const api = new SwarmApi(client)
-    const report = (await api.status()) ?? (await deriveReport(api, context.now()))
+    const query = args.flag('check') ? { confirm: 'true' } : {}
+    const report = (await api.status(query)) ?? (await deriveReport(api, context.now()))
     const exitCode = args.flag('check') && failsCheck(report) ? 1 : 0
     if (await printObject(context, args, report)) return exitCode
     const colourise = console.hasColours === true ? colouriseState : (text: string): string => text

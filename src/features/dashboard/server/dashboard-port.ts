@@ -18,6 +18,7 @@ import { createDashboardServer, type DashboardComponents } from './dashboard-ser
 import { createHttpsListener } from './https-listener.ts'
 import type { Identity } from './sessions.ts'
 import type { PortStatus, DashboardPortOptions } from '../../../http/port-settings.ts'
+import { failureOf, type LimitationReporter } from '../../../store/tables/node-limitations.ts'
 
 export interface DashboardEndpoint extends PortStatus {
   /** The URLs at which a browser may reach the port, the most likely first. */
@@ -39,7 +40,7 @@ interface PortComponents extends Pick<DashboardComponents, 'clock' | 'random' | 
 }
 
 export async function openDashboardPort(
-  components: PortComponents,
+  components: PortComponents & { readonly limitations?: LimitationReporter },
   options: DashboardPortOptions,
 ): Promise<DashboardEndpoint & AsyncDisposable> {
   const names = ownNames(components.nodeName)
@@ -62,6 +63,7 @@ export async function openDashboardPort(
     name: 'ui',
     scheme: 'https',
     address: options,
+    onAttempt: (problems) => components.limitations?.set('dashboard port', failureOf(problems)),
     createServer,
   })
   const urls = (): readonly string[] => {

@@ -5,12 +5,13 @@ import type { ApiComponents } from '../../../api/components.ts'
 import { MetricsServer } from './metrics-server.ts'
 import type { MetricsComponents } from '../interfaces.ts'
 import type { MetricsPortOptions } from '../../../http/port-settings.ts'
+import { failureOf, type LimitationReporter } from '../../../store/tables/node-limitations.ts'
 
 /** Attempts are not rate-limited, so a token must be too long to guess. */
 const TOKEN = /^[!-~]{16,1024}$/
 
 export function openMetricsPort(
-  components: ApiComponents & MetricsComponents,
+  components: ApiComponents & MetricsComponents & { readonly limitations?: LimitationReporter },
   options: MetricsPortOptions,
 ): Promise<NetworkPort> {
   const { tokenFile, tls: files } = options
@@ -18,6 +19,7 @@ export function openMetricsPort(
     name: 'metrics',
     scheme: files === undefined ? 'http' : 'https',
     address: options,
+    onAttempt: (problems) => components.limitations?.set('metrics port', failureOf(problems)),
     async createServer() {
       const token = tokenFile === undefined ? undefined : await readToken(tokenFile)
       const tls = files === undefined ? undefined : await readTlsOptions('metrics', files)

@@ -13,6 +13,8 @@ const HEADLINES: Readonly<Record<ProblemKind, Headline> & Record<string, Headlin
   'quorum-at-risk': () => 'The swarm cannot afford to lose a manager',
   'no-leader': () => 'The swarm has no leader',
   'node-down': (node, state) => `Node ${node} is ${state === 'down' ? state : 'not ready'}`,
+  'node-unconfirmed': (node) => `The state of node ${node} is unknown`,
+  'node-degraded': (node) => `Part of node ${node} is not working`,
   'node-refuses-tasks': (node) => `Node ${node} refuses tasks`,
   'node-unavailable': (node, state) =>
     `Node ${node} is ${state === 'drain' ? 'drained' : 'paused'}`,
