@@ -164,9 +164,10 @@ upgradeTest(
     t.deepEqual(hub.registry.requests, [])
 
     t.regex(await run('docker service update -d --image shop/app:2 shop_app'), /from Docker Hub/)
-    await untilTasksShow(node, 'shop_app', RUNNING)
-    await run('docker service rollback -d shop_app')
-    await untilTasksShow(node, 'shop_app', /shop\/app:1 +n1 +Running +Rejected.*not found on any/)
+    await swarm.untilRunning(node, 2)
+    const rollback = await skein(node, 'service', 'rollback', 'shop_app')
+    t.regex(rollback.stderr, /rollback paused[^]*shop\/app:1.*not found on any/)
+    t.is((await swarm.running(node)).length, 2)
     t.is(hub.registry.count(/manifests\/1$/), 0)
   },
 )

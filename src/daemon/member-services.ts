@@ -50,6 +50,7 @@ import { createStartGate, reportVolumes } from './wiring/volumes.ts'
 import type { MemberHooks, MemberTaskHook } from './member-hooks.ts'
 import type { BaseComponents } from '../base/components.ts'
 import { Confirmations } from '../node/confirmations.ts'
+import { isCutOff } from '../node/cut-off.ts'
 
 /**
  * Grace period at shutdown for proxied connections from clients and other nodes. It lets short
@@ -185,6 +186,7 @@ export class MemberServices implements AttachedServices {
           ...this.#taskHooks,
         ],
         observe: (readTask) => observeTask({ ...components, store }, readTask),
+        isCutOff: (signal) => isCutOff(member.raft, signal),
         checkHostPorts: (task) => this.checkHostPorts(task),
         decryptTaskEnvironment: (task) => member.decryptTaskEnvironment(task),
         mountsOf: (task) => member.mountsOf(task),
