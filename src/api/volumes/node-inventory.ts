@@ -36,11 +36,13 @@ export async function describeVolumes(
   const byId = new Map(containers.list().map((container) => [container.id, container]))
   return listed.map(({ name: Name, labels: Labels = {}, copy }) => {
     const users = usersOf(Name).flatMap((id) => byId.get(id) ?? [])
+    // The tasks that an update has replaced still hold the volume.
+    const services = users.flatMap(({ task, local }) => (local === undefined ? task.serviceName : []))
     return {
       Name,
       Labels,
       Containers: users.flatMap(({ name, local }) => (local === undefined ? [] : name)),
-      Services: users.flatMap(({ task, local }) => (local === undefined ? task.serviceName : [])),
+      Services: [...new Set(services)],
       Copy: copy && { NodeID: copy.nodeId, CopiedAt: copy.copiedAt },
     }
   })

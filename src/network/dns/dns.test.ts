@@ -388,11 +388,13 @@ test('the service retries until it can listen, and then answers queries', async 
   t.teardown(() => service.close({ permanently: true }))
   await service.listen(host)
   t.is(service.address, undefined)
+  t.regex(service.problems.join(), /cannot listen/)
   blocker.close()
   await once(blocker, 'close')
   timerCallbacks.splice(0)[0]?.()
   await service.listen(host)
   t.is(service.address, host)
+  t.deepEqual(service.problems, [])
   t.deepEqual(data(await sendQuery({ host, port }, FRONT, { name: 'web' })), ['10.96.0.3'])
   const remove = { type: 'remove', table: 'services', id: 'web' } as const
   writeTo(store, remove)

@@ -73,8 +73,10 @@ test('a failed check is repeated without an event, ever more slowly, until it su
   t.is(await fixture.checksDuring(2 * RETRY.minMs), 2)
   await fixture.clock.advance(2 * RETRY.maxMs)
   t.is(await fixture.checksDuring(5 * (RETRY.maxMs + SETTLE_MS)), 5)
+  t.deepEqual(fixture.messages, ['cannot check or repair the table: nft: was killed'])
   isBroken = false
   t.is(await fixture.checksDuring(5 * RETRY.maxMs), 1)
+  t.deepEqual(fixture.messages, [])
 })
 
 test('checks that change nothing or fail are not a conflict', async (t) => {

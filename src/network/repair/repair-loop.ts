@@ -7,8 +7,8 @@
  */
 import { backoffMs } from '../../base/backoff.ts'
 import type { Timer } from '../../base/clock.ts'
-import { isSwarmError } from '../../base/errors.ts'
-import type { LimitationReporter } from '../../store/tables/node-limitations.ts'
+import { errorText, isSwarmError } from '../../base/errors.ts'
+import { failureOf, type LimitationReporter } from '../../store/tables/node-limitations.ts'
 import type { ClockAndLog } from '../../base/components.ts'
 
 /** Delay between an event and the check. A program usually makes several changes in a row. */
@@ -76,6 +76,7 @@ export class RepairLoop {
     this.#timer?.cancel()
     this.#quietTimer?.cancel()
     this.#recheckTimer?.cancel()
+    this.#reportFailure([])
     this.#endConflict()
   }
 
@@ -108,6 +109,7 @@ export class RepairLoop {
     try {
       const wasRepaired = await this.#target.repair()
       this.#failures = 0
+      this.#reportFailure([])
       return wasRepaired
     } catch (error) {
       if (!isSwarmError(error)) throw error
@@ -116,8 +118,16 @@ export class RepairLoop {
         const fields = { subject: this.#target.subject, err: error }
         this.#components.log.warn(fields, 'cannot repair the network; retrying')
       }
+      // A single failure may be a race with the other program.
+      if (this.#failures === 2 && this.#status !== 'stopped') this.#reportFailure([errorText(error)])
       return false
     }
+  }
+
+  #reportFailure(causes: readonly string[]): void {
+    const effect = `cannot check or repair ${this.#target.subject}`
+    const failure = failureOf(causes, { effect, affects: ['tasks', 'published-ports'] })
+    this.#components.limitations?.set(effect, failure)
   }
 
   #countRepair(): void {
