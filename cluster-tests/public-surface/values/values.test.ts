@@ -16,6 +16,10 @@ const INTENDED: readonly { readonly difference: RegExp; readonly guide: string }
     difference: /\/packs\/prepare \{\} body\.message: "(.*): image .*" -> "\1"$/,
     guide: 'A message that already quotes its cause no longer repeats it',
   },
+  {
+    difference: /^errors: GET \/skein\/images\/plan /,
+    guide: 'without `image` returns 400 instead of 404',
+  },
 ]
 
 const recording = readFileSync(join(TESTDATA, `${RELEASE}.json`), 'utf8')

@@ -37,7 +37,9 @@ export async function describeVolumes(
   return listed.map(({ name: Name, labels: Labels = {}, copy }) => {
     const users = usersOf(Name).flatMap((id) => byId.get(id) ?? [])
     // The tasks that an update has replaced still hold the volume.
-    const services = users.flatMap(({ task, local }) => (local === undefined ? task.serviceName : []))
+    const services = users.flatMap(({ task, local }) =>
+      local === undefined ? task.serviceName : [],
+    )
     return {
       Name,
       Labels,

@@ -119,7 +119,8 @@ export class RepairLoop {
         this.#components.log.warn(fields, 'cannot repair the network; retrying')
       }
       // A single failure may be a race with the other program.
-      if (this.#failures === 2 && this.#status !== 'stopped') this.#reportFailure([errorText(error)])
+      if (this.#failures === 2 && this.#status !== 'stopped')
+        this.#reportFailure([errorText(error)])
       return false
     }
   }
