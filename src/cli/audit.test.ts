@@ -38,6 +38,7 @@ test('skein audit shows who changed what, on which node and with which command',
   t.is(lines.length, expected.length, all.out)
   for (const [index, pattern] of expected.entries()) t.regex(lines[index] ?? '', pattern)
   t.false(all.out.includes('horse'))
+  t.is((await send(socketPath, { path: '/skein/audit?tail=x' })).status, 400)
 
   const auditedCommands = async (...args: readonly string[]): Promise<readonly string[]> => {
     const { out, err } = await skein(fixture, 'audit', '--json', ...args)

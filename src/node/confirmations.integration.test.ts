@@ -48,6 +48,7 @@ test('a worker confirms itself only while a leader answers', async (t) => {
   await using swarm = await liveSwarm(1, 1)
   const collect = confirming(swarm.b)
   t.deepEqual(await collect(), {})
+  t.deepEqual(await collect(), {}, "despite the leader's rate limit for reads")
   await swarm.a.stop()
   t.regex((await collect())[swarm.b.id] ?? '', /cannot catch up with a leader/)
 })
