@@ -8,12 +8,10 @@ import { listContainers, readText } from './processes.ts'
 import { describeRows } from './rows.ts'
 import type { World } from './world.ts'
 
-/** The status with which a daemon asks its launcher to start another release. */
-const EXIT_UPGRADE = 75
-
+/** A daemon stops cleanly in order to start another release. */
 export function unexpectedExits({ machines, hasRollout }: World): string[] {
   return machines.flatMap(({ name, exits }) => {
-    const unexpected = exits.filter((status) => !hasRollout || status !== EXIT_UPGRADE)
+    const unexpected = exits.filter((status) => !hasRollout || status !== 0)
     return unexpected.map((status) => `${name} exited with ${status}`)
   })
 }
@@ -41,31 +39,42 @@ export async function compareWithReality(world: World, replica: ChangeFrame): Pr
     ...members.map((machine) => checkPorts(machine, replica)),
     ...members.slice(0, 1).map((machine) => checkRows(world, machine, replica)),
   ]
-  return [...checkProcesses(world, replica), ...(await Promise.all(checks)).flat()]
+  return [
+    ...checkTasks(world, replica),
+    ...checkCounts(replica),
+    ...(await Promise.all(checks)).flat(),
+  ]
 }
 
-function checkProcesses(world: World, { Nodes, Services, Tasks }: ChangeFrame): string[] {
+/** Checks that exactly the running tasks have a process, on one node or on all. */
+export function checkTasks(world: World, { Nodes, Tasks }: ChangeFrame, only?: Machine): string[] {
   const nodes = new Map(Nodes?.Put?.map(({ ID, Name }) => [ID, Name]))
-  const containers = listContainers()
+  const containers = only?.containers() ?? listContainers()
   for (const { env } of containers) world.tasks.add(env.get('TASK') ?? '')
   const real = new Set(containers.map(({ env }) => `${env.get('TASK')} on ${env.get('NODE')}`))
-  const running = Tasks?.Put?.filter(({ State }) => State === 'running') ?? []
+  const running = (Tasks?.Put ?? []).filter(
+    ({ State, NodeID }) =>
+      State === 'running' && (only === undefined || nodes.get(NodeID) === only.name),
+  )
   const claimed = new Set(running.map(({ ID, NodeID }) => `${ID} on ${nodes.get(NodeID)}`))
+  return [
+    ...[...claimed.difference(real)].map((task) => `task ${task} has no process`),
+    ...[...real.difference(claimed)].map(
+      (task) => `task ${task} runs, but is not listed as running`,
+    ),
+  ]
+}
+
+function checkCounts({ Nodes, Services }: ChangeFrame): string[] {
+  const containers = listContainers()
   const active = Nodes?.Put?.filter(({ Availability }) => Availability === 'active').length
-  const counts = (Services?.Put ?? []).flatMap(({ Name, Mode, DesiredTasks }) => {
+  return (Services?.Put ?? []).flatMap(({ Name, Mode, DesiredTasks }) => {
     const count = containers.filter(({ env }) => env.get('SERVICE') === Name).length
     const desired = Mode === 'global' ? active : DesiredTasks
     return Mode.endsWith('job') || count === desired
       ? []
       : `${Name} has ${count} processes instead of ${desired}`
   })
-  return [
-    ...[...claimed.difference(real)].map((task) => `task ${task} has no process`),
-    ...[...real.difference(claimed)].map(
-      (task) => `task ${task} runs, but is not listed as running`,
-    ),
-    ...counts,
-  ]
 }
 
 /** Sends as many requests as there are replicas, so that a stale backend gets one. */

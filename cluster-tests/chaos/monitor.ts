@@ -1,6 +1,6 @@
 /** Checks the invariants that must hold at all times, even during faults. */
 import type { Problem } from '../../src/api/problems/problem.ts'
-import { compareWithReality, overlaps, unexpectedExits } from './invariants.ts'
+import { checkTasks, compareWithReality, overlaps, unexpectedExits } from './invariants.ts'
 import type { Machine } from './machine.ts'
 import { Violation, type World } from './world.ts'
 
@@ -57,6 +57,8 @@ export class StatusMonitor {
     const [replica] = await Promise.allSettled([machine.replica()])
     if (replica.status === 'rejected') return []
     this.#world.counts.greenStatuses += 1
+    // A worker's status is only about itself.
+    if (status.value.Services === '') return checkTasks(this.#world, replica.value, machine)
     return compareWithReality(this.#world, replica.value)
   }
 }

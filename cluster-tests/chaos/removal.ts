@@ -21,10 +21,7 @@ export async function removeEverything(world: World): Promise<void> {
   ])
   await world.must(manager, 'secret', 'rm', ...SECRETS)
   await world.must(manager, 'network', 'rm', NETWORK)
-  await eventually(world, INVARIANT, async () => {
-    for (const machine of world.machines) await world.attempt(machine, 'volume', 'prune', '--all')
-    return world.machines.flatMap(volumeLeftovers)
-  })
+  for (const machine of world.machines) await removeVolumes(world, machine)
   for (const machine of world.machines) await purge(world, machine)
 }
 
@@ -49,11 +46,17 @@ async function taskLeftovers(world: World, machine: Machine): Promise<string[]> 
   })
 }
 
-function volumeLeftovers(machine: Machine): string[] {
-  return describe(machine, {
-    volume: listDirectory(machine.path('volumes')).filter((name) => !name.startsWith('.')),
-    'state of the copy': listDirectory(machine.path('volumes', '.copies')),
-  })
+async function removeVolumes(world: World, machine: Machine): Promise<void> {
+  const volumes = (await world.ask(machine, 'volume', 'ls', '--quiet')).stdout.match(/\S+/g)
+  if (volumes !== null) await world.must(machine, 'volume', 'rm', ...volumes)
+  const list = (path: string): string[] =>
+    listDirectory(machine.path(path)).filter((name) => !name.startsWith('.'))
+  const found = {
+    volume: list('volumes'),
+    'state of the copy': list('volumes/.copies'),
+    journal: list('volumes/.copies/.journals'),
+  }
+  requireNone(INVARIANT, describe(machine, found))
 }
 
 async function purge(world: World, machine: Machine): Promise<void> {

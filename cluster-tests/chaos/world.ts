@@ -93,7 +93,7 @@ export class World {
   async attempt(machine: Machine, ...args: readonly string[]): Promise<boolean> {
     assert(!this.hasEnded)
     const { code, stderr } = await this.ask(machine, ...args)
-    const shown = args.slice(0, args[1] === 'create' ? 5 : undefined).join(' ')
+    const shown = args.join(' ').replace(/ --(?:restart-delay|token) .*/s, ' …')
     const outcome = code === 0 ? '' : ` -> exit ${code}: ${shorten(stderr)}`
     this.note(`${machine.name}$ ${shorten(shown)}${outcome}`)
     this.counts.commands += 1

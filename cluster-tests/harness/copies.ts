@@ -6,23 +6,9 @@
 import { mkdirSync, readFileSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
-import { firstMissing, testUnless } from '../../src/base/testing/needs.ts'
-import { loadNative } from '../../src/host/addon.ts'
-import { findTool } from '../../src/host/find-tool.ts'
-import { findMissingContainerSupport } from '../../src/runtime/testing/executors.ts'
 import { IMAGE, type TestSwarm } from './swarm.ts'
 
 const WRITER = 'while read now _ </proc/uptime; do echo $now >>/copies/$COPY; sleep 0.05; done'
-
-const load = loadNative()
-
-/** Declares a test that needs separate hosts which can enforce leases. */
-export const leaseTest = testUnless(
-  firstMissing('namespaces', 'busybox') ??
-    (load.type === 'absent' ? { need: 'addon', reason: load.reason } : undefined) ??
-    (findTool('conmon') === undefined ? { need: 'conmon', reason: 'not installed' } : undefined) ??
-    (await findMissingContainerSupport()),
-).serial
 
 /** One run of a container. Times are seconds since the machine booted. */
 export interface Copy {

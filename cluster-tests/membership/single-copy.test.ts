@@ -1,6 +1,7 @@
 /** Cuts off two workers that hold leases. `on-demand/partition-contracts.test.ts` has more cases. */
 import { api, skeinOk, until } from '../../scripts/daemon-process.ts'
-import { Copies, leaseTest } from '../harness/copies.ts'
+import { Copies } from '../harness/copies.ts'
+import { leaseTest } from '../harness/lease-test.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 
 leaseTest(

@@ -9,7 +9,8 @@ import { defined } from '../../src/base/assert.ts'
 import { loadNative } from '../../src/host/addon.ts'
 import { connectToKeeper } from '../../src/host/keeper/keeper.ts'
 import { identifyProcess } from '../../src/host/process-identity.ts'
-import { Copies, leaseTest, uptime, type Copy } from '../harness/copies.ts'
+import { Copies, uptime, type Copy } from '../harness/copies.ts'
+import { leaseTest } from '../harness/lease-test.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 
 const LEASE_SECONDS = 20

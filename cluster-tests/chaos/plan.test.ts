@@ -1,0 +1,50 @@
+import test from 'ava'
+import { Expectations } from './expectations.ts'
+import { COMMAND_WEIGHTS, FAULT_WEIGHTS, planRun } from './plan.ts'
+
+const plans = (count: number) => Array.from({ length: count }, (_, seed) => planRun(seed + 1, 30))
+
+test('a seed always gives the same steps, with the requested number of faults', (t) => {
+  t.deepEqual(planRun(7, 20), planRun(7, 20))
+  t.notDeepEqual(planRun(7, 20), planRun(8, 20))
+  t.is(
+    planRun(7, 20)
+      .flat()
+      .filter(({ type }) => type === 'fault').length,
+    20,
+  )
+})
+
+test('the first ten seeds use every command and every fault', (t) => {
+  const kinds = plans(10)
+    .flat(2)
+    .flatMap((step) => ('kind' in step ? step.kind : []))
+  t.deepEqual(
+    [...new Set<string>(kinds)].toSorted(),
+    Object.keys({ ...COMMAND_WEIGHTS, ...FAULT_WEIGHTS }).toSorted(),
+  )
+})
+
+test('a round ends all its faults, and replaces at most one whole disk', (t) => {
+  for (const steps of plans(200).flat()) {
+    const faulty = new Set<number>()
+    for (const step of steps) {
+      if (step.type === 'fault') faulty.add(step.node)
+      if (step.type === 'recover') faulty.delete(step.node)
+    }
+    t.is(faulty.size, 0)
+    t.true(steps.filter((step) => 'kind' in step && step.kind === 'replace-disk').length <= 1)
+  }
+})
+
+test('an acknowledged change is required, and a failed one is allowed', (t) => {
+  const expectations = new Expectations()
+  expectations.record('web', 'version', 'v1', true)
+  expectations.record('web', 'version', 'v2', true)
+  expectations.record('web', 'version', 'v3', false)
+  const mismatches = () =>
+    ['v1', 'v2', 'v3'].flatMap((value) => expectations.check('web', 'version', value))
+  t.deepEqual(mismatches(), ['web has version "v1" instead of "v2" or "v3"'])
+  expectations.forget('web')
+  t.deepEqual(mismatches(), [])
+})
