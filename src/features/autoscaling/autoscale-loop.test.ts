@@ -148,7 +148,7 @@ test('CPU spikes at start-up and counter resets do not count', async (t) => {
 })
 
 for (const fault of ['failing', 'silent'] as const) {
-  test(`a ${fault} node prevents scaling until it answers again`, async (t) => {
+  test(`the load on a ${fault} node does not count until it answers again`, async (t) => {
     const swarm = await ScaledSwarm.create()
     const id = swarm.add('web')
     swarm[fault].add('n1')
@@ -179,16 +179,18 @@ test('one failed round is not a lasting failure, however long the interval is', 
   t.deepEqual(swarm.loops.failing(), [])
 })
 
-test('a crash loop prevents scaling', async (t) => {
+test('a crash loop prevents scaling down, but not scaling up', async (t) => {
   const swarm = await ScaledSwarm.create()
   const id = swarm.add('web')
-  swarm.cores = 5
-  for (let crash = 0; crash < 10; crash += 1) {
-    await swarm.run(2)
-    const task = swarm.running(id).find(({ slot }) => slot === 2)
-    if (task !== undefined) swarm.crashTask(task)
+  for (const cores of [8, 0]) {
+    swarm.cores = cores
+    for (let crash = 0; crash < 10; crash += 1) {
+      await swarm.run(2)
+      const task = swarm.running(id).find(({ slot }) => slot === 2)
+      if (task !== undefined) swarm.crashTask(task)
+    }
+    t.is(swarm.count(id), 10)
   }
-  t.is(swarm.count(id), 2)
   t.regex(swarm.reason(id), /^not scaling, because web\.2 /)
 })
 

@@ -77,7 +77,7 @@ export function planScaling(input: ScalingInput): ScalingPlan {
   return { ...judge(input, demand), loads: demand.loads, measured }
 }
 
-/** Replicas without a node carry none of the load, so `measured` can be less than `count`. */
+/** Replicas without a measurement count as idle, so `measured` can be less than `count`. */
 function neededFor(
   { percent, targetPercent }: ResourceLoad,
   { measured, count }: { readonly measured: number; readonly count: number },
@@ -107,18 +107,20 @@ function judge(input: ScalingInput, demand: Demand): Verdict {
   return scaleDown(input, demand)
 }
 
-/** Returns why the measurements do not describe the whole service, if they do not. */
+/**
+ * Returns why the measurements are not enough for a decision, if they are not. Replicas that are
+ * missing or unmeasured can only add to the load, so they do not prevent scaling up.
+ */
 function measurementGap(
   { service, replicas, isNewSpec }: ScalingInput,
   { needed }: Demand,
 ): string | undefined {
   const [first, ...others] = replicas.filter((replica) => replica.type === 'unmeasured')
-  if (first !== undefined) {
+  const count = replicasOf(service.spec)
+  if (first !== undefined && needed <= count) {
     const more = others.length === 0 ? '' : ` (and ${others.length} more without a measurement)`
     return `${first.reason}${more}`
   }
-  const count = replicasOf(service.spec)
-  // A slot that is not restarted carries no load, so it does not prevent scaling up.
   if (replicas.length > count || (replicas.length < count && needed <= count)) {
     return `the service has ${pluralise(replicas.length, 'task')} for ${pluralise(count, 'replica')}`
   }
