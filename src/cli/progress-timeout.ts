@@ -1,16 +1,7 @@
-/**
- * Decides when the client stops waiting for services that make no progress, and builds the timeout
- * message.
- */
-import { printableLine } from '../base/printable.ts'
+/** The `--timeout` flag of the commands that wait for services. */
+import { TIMEOUT_DEFAULT_MS } from '../stack/progress/progress-timeout.ts'
 import type { Arguments } from './parser/arguments.ts'
 import type { Flag } from './parser/command.ts'
-import { slotKey } from '../api/problems/task-history.ts'
-import type { ServiceJson } from '../api/services/service-json.ts'
-import type { TaskJson } from '../api/services/task-json.ts'
-
-/** Default time to wait for another task to start running. */
-const TIMEOUT_DEFAULT_MS = 300_000
 
 export const TIMEOUT_FLAG: Flag = {
   name: 'timeout',
@@ -18,72 +9,13 @@ export const TIMEOUT_FLAG: Flag = {
   help: 'Stop waiting if no task starts for this long (0 to wait forever) (default 5m)',
 }
 
+export const DEPLOY_TIMEOUT_FLAG: Flag = {
+  ...TIMEOUT_FLAG,
+  help: 'Fail if no task starts, or a dependency is not ready, for this long (0 to wait forever) (default 5m)',
+}
+
 /** Returns the value of `--timeout` in milliseconds. */
 export function progressTimeoutMs(args: Arguments): number {
   const timeoutNs = args.number('timeout', 'duration')
   return timeoutNs === undefined ? TIMEOUT_DEFAULT_MS : timeoutNs / 1e6
-}
-
-/** Tracks the time since any task last started or made progress. */
-export class ProgressTimeout {
-  readonly limitMs: number
-  #lastCheckMs: number
-  #idleMs = 0
-  #maxDoneCount = 0
-
-  constructor(nowMs: number, limitMs: number) {
-    this.#lastCheckMs = nowMs
-    this.limitMs = limitMs
-  }
-
-  /**
-   * Updates the idle time and returns whether it has reached the limit. `done` is the number of
-   * tasks in their desired state.
-   */
-  hasExpired(
-    nowMs: number,
-    snapshot: {
-      readonly services: readonly ServiceJson[]
-      readonly tasks: readonly TaskJson[]
-      readonly done: number
-    },
-  ): boolean {
-    const elapsedMs = nowMs - this.#lastCheckMs
-    this.#lastCheckMs = nowMs
-    if (snapshot.done > this.#maxDoneCount) {
-      this.#maxDoneCount = snapshot.done
-      this.#idleMs = 0
-    } else if (!isAnyInProgress(snapshot.tasks)) {
-      this.#idleMs += elapsedMs
-    }
-    // Allow for the delay between the batches of a rolling update.
-    const delaysNs = snapshot.services.map(({ Spec }) => Spec.UpdateConfig?.Delay ?? 0)
-    return this.limitMs > 0 && this.#idleMs >= this.limitMs + Math.max(0, ...delaysNs) / 1e6
-  }
-
-  /**
-   * Builds the timeout message: why the wait ended, which services are still incomplete and how to
-   * check progress.
-   */
-  message(incomplete: readonly string[], command: string): string {
-    return [
-      `Timed out: no task has started in the last ${this.limitMs / 1000}s.`,
-      ...incomplete.map(printableLine),
-      `Skein will keep trying in the background. Use \`${command}\` to check progress.\n`,
-    ].join('\n')
-  }
-}
-
-/**
- * Returns whether any task is pulling its image or running a job, either of which may take hours. A
- * task that replaces a failed task does not count, because it is likely to fail in the same way.
- * For example, the pull of an image that no node has is retried indefinitely.
- */
-function isAnyInProgress(tasks: readonly TaskJson[]): boolean {
-  const failedSlots = new Set(tasks.filter((task) => (task.Status.Err ?? '') !== '').map(slotKey))
-  return tasks.some((task) => {
-    const { Status, DesiredState } = task
-    const isRunningJob = DesiredState === 'complete' && Status.State === 'running'
-    return isRunningJob || (Status.State === 'preparing' && !failedSlots.has(slotKey(task)))
-  })
 }

@@ -19,7 +19,8 @@ import {
   progressLine,
 } from '../stack/progress/progress-state.ts'
 import type { ProgressOptions, ServiceProgress } from '../stack/progress/progress-state.ts'
-import { ProgressTimeout, progressTimeoutMs } from './progress-timeout.ts'
+import { ProgressTimeout } from '../stack/progress/progress-timeout.ts'
+import { progressTimeoutMs } from './progress-timeout.ts'
 import { taskNotice, taskReason } from '../api/problems/task-history.ts'
 import type { TaskJson } from '../api/services/task-json.ts'
 

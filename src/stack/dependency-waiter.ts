@@ -1,105 +1,193 @@
 /**
- * Waits for a service's dependencies to run. The wait is bounded: after a timeout or Ctrl-C, the
- * deployment continues. It stops only if a dependency fails for good.
+ * Waits for a service's dependencies. `service_healthy` and `service_completed_successfully` are
+ * gates: a failure, a timeout or Ctrl-C stops the deployment. `service_started` only sets the
+ * order, so the deployment continues in those cases.
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { at } from '../base/assert.ts'
 import { printableLine } from '../base/printable.ts'
+import { nameList } from '../base/wording.ts'
 import type { Dependency } from '../compose/start-order.ts'
 import { CommandError } from '../base/command-error.ts'
 import type { DeployContext } from './deploy-context.ts'
-import type { SwarmApi } from '../client/swarm-api.ts'
-import { fetchProgress, progressLine } from './progress/progress-state.ts'
+import { filterQuery, type SwarmApi } from '../client/swarm-api.ts'
+import { fetchProgress, monitorMs, progressLine } from './progress/progress-state.ts'
 import type { Failure, ServiceProgress } from './progress/progress-state.ts'
-import { isJob } from '../api/problems/task-history.ts'
+import { ProgressTimeout } from './progress/progress-timeout.ts'
+import { hasEnded, hasFailed, isJob, latestTask, slotKey } from '../api/problems/task-history.ts'
 
-/**
- * Timeout for one service. It is generous because the image may have to be downloaded over a slow
- * link first.
- */
-const WAIT_TIMEOUT_MS = 120_000
+/** How long to wait for `service_started`. The image may have to cross a slow link first. */
+const START_TIMEOUT_MS = 120_000
 
 /** Interval between polls of the daemon. */
 const POLL_INTERVAL_MS = 250
+
+interface Wait {
+  /** The ID of the service to wait for. */
+  readonly id: string
+  readonly condition: Dependency['condition']
+  readonly dependent: string
+  /** The services that have yet to be deployed, including `dependent`. */
+  readonly remaining: readonly string[]
+}
 
 /** Tracks the dependency waits of one deployment. */
 export class DependencyWaiter {
   readonly #context: DeployContext
   readonly #api: SwarmApi
+  readonly #timeoutMs: number
   readonly #signal: AbortSignal
-  /** Pairs of service and condition that have already been waited for, successfully or not. */
+  /** The waits that are over. A gate is checked again for each dependent. */
   readonly #settled = new Set<string>()
+  /** When each task of a dependency was first seen ready, by task ID. */
+  readonly #readySinceMs = new Map<string, number>()
 
-  constructor(context: DeployContext, api: SwarmApi) {
+  constructor(context: DeployContext, api: SwarmApi, timeoutMs: number) {
     this.#context = context
     this.#api = api
+    this.#timeoutMs = timeoutMs
     this.#signal = context.interruption()
   }
 
-  /**
-   * Waits until a task of the service's current spec is running or has completed.
-   * @throws CommandError if the service can no longer become healthy or complete as required
-   */
-  async waitFor(id: string, condition: Dependency['condition'], dependent: string): Promise<void> {
-    const key = `${id} ${condition}`
-    if (this.#settled.has(key) || this.#signal.aborted) return
+  /** @throws CommandError if the deployment must stop */
+  async waitFor(wait: Wait): Promise<void> {
+    const isGate = wait.condition !== 'service_started'
+    const key = isGate ? `${wait.id} ${wait.dependent}` : wait.id
+    if (this.#settled.has(key)) return
+    await (isGate ? this.#waitAtGate(wait) : this.#waitForStart(wait))
     this.#settled.add(key)
-    const deadlineMs = this.#context.now() + WAIT_TIMEOUT_MS
+  }
+
+  /** Yields the dependency's progress for as long as the caller keeps waiting. */
+  async *#poll({ id, dependent }: Wait): AsyncGenerator<ServiceProgress> {
     for (let isAnnounced = false; ; isAnnounced = true) {
       const progress = at((await fetchProgress(this.#api, [id])).services, 0)
-      const { service, failure } = progress
-      if (failure?.isSettled === true) {
-        // The failure is reported at the end of the deployment in any case.
-        if (condition === 'service_started') return
-        throw await this.#dependencyError(progress, failure, dependent)
-      }
-      if (failure === undefined && isReady(progress, condition)) return
+      yield progress
+      const { Name: name } = progress.service.Spec
       if (!isAnnounced)
-        this.#context.print(`Waiting for service ${service.Spec.Name}: ${dependent} depends on it`)
-      if (this.#context.now() >= deadlineMs) return this.#reportTimeout(progress, dependent)
-      const isInterrupted = await sleep(POLL_INTERVAL_MS, false, { signal: this.#signal }).catch(
-        () => true,
-      )
-      if (isInterrupted)
-        return this.#context.print('Interrupted; no longer waiting for dependencies')
+        this.#context.print(`Waiting for service ${name}: ${dependent} depends on it`)
+      await sleep(POLL_INTERVAL_MS)
     }
   }
 
-  async #dependencyError(
-    { service }: ServiceProgress,
-    failure: Failure,
-    dependent: string,
-  ): Promise<CommandError> {
-    const { describeFailedTask } = await import('./progress/progress-failure.ts')
-    const lines = [
-      `${service.Spec.Name}: ${failure.summary}`,
-      ...(await describeFailedTask(this.#api, service, failure)),
-      `The deployment stopped before ${dependent}, which depends on ${service.Spec.Name}.`,
-    ]
-    return new CommandError(lines.map(printableLine).join('\n'))
+  async #waitForStart(wait: Wait): Promise<void> {
+    const isInterrupted = (): boolean => this.#signal.aborted
+    if (isInterrupted()) return
+    const deadlineMs = this.#context.now() + START_TIMEOUT_MS
+    for await (const progress of this.#poll(wait)) {
+      // A failure is reported at the end of the deployment.
+      if (progress.failure?.isSettled ?? hasStarted(progress)) return
+      if (isInterrupted())
+        return this.#context.print('Interrupted; no longer waiting for dependencies')
+      if (this.#context.now() < deadlineMs) continue
+      const { Name: name } = progress.service.Spec
+      return this.#context.warn(
+        `${this.#notReadyText(progress, START_TIMEOUT_MS)}; continuing with ${wait.dependent}. ` +
+          `Use \`skein service ps ${name}\` to see its tasks.`,
+      )
+    }
   }
 
-  #reportTimeout(progress: ServiceProgress, dependent: string): void {
-    const { Name: name } = progress.service.Spec
+  async #waitAtGate(wait: Wait): Promise<void> {
+    const timeout = new ProgressTimeout(this.#context.now(), this.#timeoutMs)
+    for await (const progress of this.#poll(wait)) {
+      const { service, failure, done } = progress
+      const { Name: name } = service.Spec
+      const stopped = (...reasons: string[]): CommandError => gateError(wait, name, reasons)
+      if (this.#signal.aborted) throw stopped(`Interrupted; ${name} continues in the background.`)
+      if (failure?.isSettled === true)
+        throw stopped(`${name}: ${failure.summary}`, ...(await this.#describe(progress, failure)))
+      if (service.SkeinSchedule !== undefined) {
+        const reason = `Job ${name} runs only on its schedule or on request`
+        return this.#context.warn(
+          `${reason}, so ${wait.dependent} is deployed without waiting for it`,
+        )
+      }
+      if (failure === undefined && (await this.#meetsCondition(progress, wait))) return
+      const { SkeinHold: hold } = service
+      if (hold !== undefined) throw stopped(`${name}: ${hold.Reason}; ${hold.Advice}`)
+      // A running job uses up the time, so that a migration that hangs fails the deployment.
+      const tasks = progress.tasks.filter(({ Status }) => Status.State !== 'running')
+      if (!timeout.hasExpired(this.#context.now(), { services: [service], tasks, done })) continue
+      const taskId = latestTask(tasks.filter(hasFailed))?.ID
+      throw stopped(
+        `Timed out. ${this.#notReadyText(progress, this.#timeoutMs)}.`,
+        'It continues in the background. To wait longer, use --timeout.',
+        ...(await this.#describe(progress, { taskId, hasNoTask: taskId === undefined })),
+      )
+    }
+  }
+
+  async #meetsCondition(progress: ServiceProgress, { condition }: Wait): Promise<boolean> {
+    const { service, slots, done, desired } = progress
+    const { Global, GlobalJob } = service.Spec.Mode ?? {}
+    // Zero replicas are the user's choice, whereas a global service merely has no node.
+    if (desired === 0) return !(Global ?? GlobalJob)
+    if (condition === 'service_completed_successfully')
+      return (isJob(service) ? done : await this.#completedSlots(progress)) >= desired
+    if (isJob(service))
+      return done >= desired || slots.some(({ Status }) => Status.State === 'running')
+    // An update that is still in progress may yet be paused or rolled back.
+    return progress.isConverged && done >= desired && this.#isStable(progress)
+  }
+
+  /**
+   * Counts the slots whose last result is a success of the current spec. After a return to an
+   * earlier spec, that spec's old tasks are up to date again, but are not the last of their slots.
+   */
+  async #completedSlots({ service, tasks }: ServiceProgress): Promise<number> {
+    const completed = tasks.filter(({ Status }) => Status.State === 'complete')
+    if (completed.length === 0) return 0
+    const all = await this.#api.tasks(filterQuery({ service: [service.ID] }))
+    const current = new Set(tasks.map(({ ID }) => ID))
+    const results = all
+      .filter((task) => hasEnded(task) || !current.has(task.ID))
+      .toSorted((a, b) => a.Version.Index - b.Version.Index)
+    const lastIds = new Map(results.map((task) => [slotKey(task), task.ID]))
+    return completed.filter((task) => lastIds.get(slotKey(task)) === task.ID).length
+  }
+
+  /** A service in a crash loop runs now and then, so after a failure its tasks must stay up. */
+  #isStable(progress: ServiceProgress): boolean {
+    if (!progress.tasks.some(hasFailed)) return true
+    const nowMs = this.#context.now()
+    const times = progress.slots.map(({ ID }) => {
+      const sinceMs = this.#readySinceMs.get(ID) ?? nowMs
+      this.#readySinceMs.set(ID, sinceMs)
+      return sinceMs
+    })
+    return nowMs - Math.max(...times) >= monitorMs(progress)
+  }
+
+  async #describe(
+    { service }: ServiceProgress,
+    failure: Pick<Failure, 'taskId' | 'hasNoTask'>,
+  ): Promise<string[]> {
+    const { describeFailedTask } = await import('./progress/progress-failure.ts')
+    return await describeFailedTask(this.#api, service, failure)
+  }
+
+  #notReadyText(progress: ServiceProgress, waitedMs: number): string {
     const reason = printableLine(progressLine(progress, this.#context.now()))
-    this.#context.warn(
-      `Service ${name} is not ready after ${WAIT_TIMEOUT_MS / 1000} s (${reason}); ` +
-        `continuing with ${dependent}. Use \`skein service ps ${name}\` to see its tasks.`,
-    )
+    return `Service ${progress.service.Spec.Name} is not ready after ${waitedMs / 1000} s (${reason})`
   }
 }
 
-/**
- * Whether a dependency meets its condition. One running or completed task is enough, except that
- * `service_completed_successfully` needs every task of a job to complete.
- */
-function isReady(
-  { service, tasks, done, desired }: ServiceProgress,
-  condition: Dependency['condition'],
-): boolean {
-  // A service with no replicas has nothing to wait for.
-  if (desired === 0 || (isJob(service) && done >= desired)) return true
-  const has = (state: string): boolean => tasks.some(({ Status }) => Status.State === state)
-  if (condition !== 'service_completed_successfully') return has('complete') || has('running')
-  return !isJob(service) && has('complete')
+function hasStarted({ tasks, done, desired }: ServiceProgress): boolean {
+  return (
+    done >= desired || tasks.some(({ Status }) => ['running', 'complete'].includes(Status.State))
+  )
+}
+
+function gateError(
+  { dependent, remaining }: Wait,
+  dependency: string,
+  reasons: readonly string[],
+): CommandError {
+  const lines = [
+    ...reasons,
+    `The deployment stopped before ${dependent}, which depends on ${dependency}.`,
+    `Not deployed: ${nameList(remaining, 10)}. To continue, deploy the stack again.`,
+  ]
+  return new CommandError(lines.map(printableLine).join('\n'))
 }

@@ -8,7 +8,7 @@ export interface DeployContext {
   warn(text: string): void
   /** Returns the wall-clock time in milliseconds. */
   now(): number
-  /** Returns a signal that ends the waits for dependencies. The deployment itself continues. */
+  /** Returns a signal that ends the waits for dependencies. */
   interruption(): AbortSignal
 }
 

@@ -5,16 +5,18 @@
  */
 import { setTimeout as sleep } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
+import { defined } from '../base/assert.ts'
 import { indentedMessage } from '../base/printable.ts'
+import { nameList } from '../base/wording.ts'
 import type { LoadedStack } from '../compose/load.ts'
 import { buildServiceSpec } from '../compose/specs/service-spec.ts'
 import { IMAGE_LABEL } from '../compose/stack-names.ts'
-import { dependenciesOf } from '../compose/start-order.ts'
 import type { ServiceSpec } from '../store/specs/spec.ts'
 import { ApiError, type CallOptions } from '../client/connection.ts'
 import { SwarmApi } from '../client/swarm-api.ts'
 import type { DeployContext, ImageBuilds } from './deploy-context.ts'
 import { DependencyWaiter } from './dependency-waiter.ts'
+import { isGated } from './gate-order.ts'
 import { StackPlan, type PlanOptions, type ServiceStep, type Step } from './plan.ts'
 import { conflictsWith, portName, portsOf, withoutPorts } from './port-moves.ts'
 import { rejectionError, validatePlan } from './validation.ts'
@@ -30,6 +32,8 @@ export interface DeployOptions extends PlanOptions {
   readonly registryAuth?: ((image: string) => Readonly<Record<string, string>>) | undefined
   /** Whether to skip waiting for dependencies. */
   readonly detach: boolean
+  /** How long a dependency may take to become healthy or to complete. Zero means no limit. */
+  readonly timeoutMs: number
   /** Whether the client only records the changes, so that there is nothing to wait for. */
   readonly isDryRun: boolean
   /** The images to build first. They are deployed whatever `resolveImage` says. */
@@ -76,12 +80,15 @@ export class Deployment {
       plan = await this.#validatedPlan({ isBuilt: true })
     }
     for (const warning of plan.warnings) this.#warn(warning)
-    const waiter = new DependencyWaiter(this.#context, this.#api)
+    const waiter = new DependencyWaiter(this.#context, this.#api, this.#options.timeoutMs)
     const services = plan.steps.filter((step) => step.type === 'service')
+    this.#warnAboutSkippedGates(services)
     for (const [index, step] of plan.steps.entries()) {
-      // Wait for a service's dependencies before its ports are taken from other services.
-      const next = plan.steps.slice(index).find(({ type }) => type !== 'release')
-      if (next?.type === 'service') await this.#waitForDependencies(next, waiter)
+      // Wait for a service's dependencies before other services make way for it.
+      const next = plan.steps
+        .slice(index)
+        .find(({ type }) => type !== 'release' && type !== 'prune')
+      if (next?.type === 'service') await this.#waitForDependencies(next, services, waiter)
       if (step.type === 'service') await this.#waitForPorts(step, services)
       try {
         await this.#perform(step, plan)
@@ -160,11 +167,25 @@ export class Deployment {
     return current.ID
   }
 
-  async #waitForDependencies({ name, spec }: ServiceStep, waiter: DependencyWaiter): Promise<void> {
+  #warnAboutSkippedGates(services: readonly ServiceStep[]): void {
+    const names = services.filter(isGated).map(({ spec }) => spec.Name)
+    if (!this.#options.detach || this.#options.isDryRun || names.length === 0) return
+    this.#warn(
+      `Warning: --detach skips the depends_on conditions of ${nameList(names, 10)}, so the ` +
+        'deployment continues even if a dependency is not ready or fails. To wait, omit --detach.',
+    )
+  }
+
+  async #waitForDependencies(
+    step: ServiceStep,
+    services: readonly ServiceStep[],
+    waiter: DependencyWaiter,
+  ): Promise<void> {
     if (this.#options.detach) return
-    for (const dependency of dependenciesOf(this.#loaded.stack.services, name)) {
-      const id = this.#serviceIds.get(dependency.name) ?? ''
-      await waiter.waitFor(id, dependency.condition, spec.Name)
+    const remaining = services.slice(services.indexOf(step)).map(({ spec }) => spec.Name)
+    for (const { name, condition } of step.dependencies) {
+      const id = defined(this.#serviceIds.get(name), 'the ID of a deployed dependency')
+      await waiter.waitFor({ id, condition, dependent: step.spec.Name, remaining })
     }
   }
 

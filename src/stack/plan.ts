@@ -9,10 +9,11 @@ import { networkSpecs, secretOrConfigBody } from '../compose/specs/object-specs.
 import type { SecretOrConfigBody } from '../compose/specs/object-specs.ts'
 import { buildServiceSpec } from '../compose/specs/service-spec.ts'
 import { nameInSwarm } from '../compose/stack-names.ts'
-import { startOrder } from '../compose/start-order.ts'
+import { dependenciesOf, startOrder, type Dependency } from '../compose/start-order.ts'
 import type { NetworkSpec, PortConfig, ServiceSpec, ContainerSpec } from '../store/specs/spec.ts'
 import { ApiError } from '../client/connection.ts'
 import { filterQuery, type SwarmApi } from '../client/swarm-api.ts'
+import { portTakersLast, removalIndex } from './gate-order.ts'
 import { differences, networkChanges } from './network-changes.ts'
 import { SECRET_AND_CONFIG_KINDS, fetchStackObjects } from './objects.ts'
 import { conflictsWith, portsOf, withoutPorts } from './port-moves.ts'
@@ -47,6 +48,7 @@ export type Step = { readonly path: Path } & (
       readonly type: 'service'
       /** The name in the stack file. */
       readonly name: string
+      readonly dependencies: readonly Dependency[]
       /** Secrets and configs that do not exist yet have an empty ID. */
       readonly spec: ServiceSpec
       readonly current: ServiceJson | undefined
@@ -102,10 +104,10 @@ export class StackPlan {
     const { name, prune } = options
     const plan = new StackPlan(api, loaded, options)
     const { services, networks } = await fetchStackObjects(api, name)
-    if (prune) plan.#planRemovals(services)
     await plan.#planNetworks(networks)
     for (const kind of SECRET_AND_CONFIG_KINDS) await plan.#planFiles(kind)
     plan.#planServices(services)
+    if (prune) plan.#planRemovals(services)
     return plan
   }
 
@@ -129,7 +131,8 @@ export class StackPlan {
     const keys = Object.keys(this.#loaded.stack.services)
     const declared = new Set(keys.map((key) => nameInSwarm(this.#name, key)))
     for (const current of existing) {
-      if (!declared.has(current.Spec.Name)) this.steps.push({ type: 'prune', path: [], current })
+      if (declared.has(current.Spec.Name)) continue
+      this.steps.splice(removalIndex(this.steps, current), 0, { type: 'prune', path: [], current })
     }
   }
 
@@ -233,10 +236,11 @@ export class StackPlan {
       const spec = this.#attempt(() => buildServiceSpec(name, context))
       if (spec === undefined) return []
       const current = existing.find(({ Spec }) => Spec.Name === spec.Name)
-      return [{ type: 'service', path: ['services', name], name, spec, current }]
+      const dependencies = order === undefined ? [] : dependenciesOf(stack.services, name)
+      return [{ type: 'service', path: ['services', name], name, dependencies, spec, current }]
     }
     const stages = (order ?? [Object.keys(stack.services)]).map((names) => names.flatMap(stepsOf))
-    const steps = stages.flatMap(ownersFirst)
+    const steps = portTakersLast(stages.flatMap(ownersFirst), existing)
     for (const [index, step] of steps.entries()) {
       for (const holder of steps.slice(index + 1)) this.#planRelease(holder, step)
       this.steps.push(step)

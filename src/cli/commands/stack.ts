@@ -17,7 +17,7 @@ import type { Command, CommandContext, Flag } from '../parser/command.ts'
 import { registryAuthHeader } from '../client/docker-credentials.ts'
 import { parseFilters } from '../flags/filters.ts'
 import { byName } from '../output/human.ts'
-import { TIMEOUT_FLAG, progressTimeoutMs } from '../progress-timeout.ts'
+import { DEPLOY_TIMEOUT_FLAG, progressTimeoutMs } from '../progress-timeout.ts'
 import type { DeployContext } from '../../stack/deploy-context.ts'
 import { Deployment, type DeployOptions } from '../../stack/deployment.ts'
 import { checkStackName, stackFilters } from '../../stack/objects.ts'
@@ -80,11 +80,11 @@ export const deploy: Command = withDryRun({
       name: 'detach',
       short: 'd',
       kind: 'boolean',
-      help: 'Exit immediately instead of waiting for the services to converge',
+      help: 'Exit immediately instead of waiting for dependencies and for the services to converge',
     },
     { name: 'prune', kind: 'boolean', help: 'Prune services that are no longer referenced' },
     { name: 'quiet', short: 'q', kind: 'boolean', help: 'Suppress progress output' },
-    TIMEOUT_FLAG,
+    DEPLOY_TIMEOUT_FLAG,
     {
       name: 'resolve-image',
       kind: 'string',
@@ -107,7 +107,7 @@ export const deploy: Command = withDryRun({
     if (options.detach || ids.length === 0) return 0
     return waitForServices(context, options.name, ids, {
       quiet: args.flag('quiet'),
-      timeoutMs: progressTimeoutMs(args),
+      timeoutMs: options.timeoutMs,
     })
   },
 })
@@ -136,6 +136,7 @@ function parseDeployOptions({ environment }: CommandContext, args: Arguments): D
       ? (image) => registryAuthHeader(image, environment)
       : undefined,
     detach: args.flag('detach'),
+    timeoutMs: progressTimeoutMs(args),
     isDryRun: args.flag('dry-run'),
   }
 }

@@ -1,7 +1,7 @@
 /**
  * Runs `stack deploy` inside the daemon, as a client of the API with the permissions of the user
  * who posted the file. A deployment outlives that user's connection, because stopping halfway would
- * leave a mix of old and new services. Only the daemon's shutdown ends it early.
+ * leave a mix of old and new services. The daemon's shutdown does end it early.
  */
 import type { Duplex } from 'node:stream'
 import { redactError } from '../../api/access/reader-view.ts'
@@ -16,6 +16,7 @@ import type { LoadedStack } from '../../compose/load.ts'
 import type { DeployContext } from '../deploy-context.ts'
 import { Deployment } from '../deployment.ts'
 import { checkStackName } from '../objects.ts'
+import { TIMEOUT_DEFAULT_MS } from '../progress/progress-timeout.ts'
 import { RecordingClient } from '../recording-client.ts'
 import { loadInChild } from './loader-process.ts'
 import type { ClockAndLog } from '../../base/components.ts'
@@ -123,7 +124,7 @@ export class PostedStacks implements Stacks {
     }
     const isDryRun = output.client instanceof RecordingClient
     const options = { name, prune, resolveImage: 'always', detach: isDryRun, isDryRun } as const
-    await new Deployment(context, loaded, options).run()
+    await new Deployment(context, loaded, { ...options, timeoutMs: TIMEOUT_DEFAULT_MS }).run()
   }
 
   #signalOf({ signal }: StackRequest): AbortSignal {

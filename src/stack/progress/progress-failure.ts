@@ -20,7 +20,7 @@ const LOG_TIMEOUT_MS = 5000
 export async function describeFailedTask(
   api: SwarmApi,
   service: ServiceJson,
-  { taskId, hasNoTask }: Failure,
+  { taskId, hasNoTask }: Pick<Failure, 'taskId' | 'hasNoTask'>,
 ): Promise<string[]> {
   if (hasNoTask === true) return []
   const [tasks, nodes] = await Promise.all([

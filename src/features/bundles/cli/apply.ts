@@ -16,7 +16,7 @@ import { changeLines } from '../../../stack/prediction-text.ts'
 import { DRY_RUN_FLAGS, EXIT_CHANGED, rejectFormat } from '../../../cli/dry-run/flags.ts'
 import type { Arguments } from '../../../cli/parser/arguments.ts'
 import type { Command, CommandContext, Flag } from '../../../cli/parser/command.ts'
-import { TIMEOUT_FLAG, progressTimeoutMs } from '../../../cli/progress-timeout.ts'
+import { DEPLOY_TIMEOUT_FLAG, progressTimeoutMs } from '../../../cli/progress-timeout.ts'
 import { waitForServices } from '../../../cli/stack/progress.ts'
 import { printObject } from '../../../cli/commands/inspect.ts'
 import { planBundle, type BundlePlan } from './plan.ts'
@@ -37,7 +37,7 @@ const FLAGS: readonly Flag[] = [
     name: 'detach',
     short: 'd',
     kind: 'boolean',
-    help: 'Exit immediately instead of waiting for the services to converge',
+    help: 'Exit immediately instead of waiting for dependencies and for the services to converge',
   },
   { name: 'prune', kind: 'boolean', help: 'Prune services that are no longer in the stack' },
   { name: 'quiet', short: 'q', kind: 'boolean', help: 'Suppress the plan and progress output' },
@@ -48,7 +48,7 @@ const FLAGS: readonly Flag[] = [
     help: 'Make a swarm without a trust repository trust this root.json',
   },
   { name: 'skip-release', kind: 'boolean', help: 'Do not roll out an included release of Skein' },
-  TIMEOUT_FLAG,
+  DEPLOY_TIMEOUT_FLAG,
   ...SITE_FLAGS,
   ...DRY_RUN_FLAGS,
 ]

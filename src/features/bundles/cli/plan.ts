@@ -22,6 +22,7 @@ import { RecordingClient } from '../../../stack/recording-client.ts'
 import { NOTHING_DEPLOYED } from '../../../stack/validation.ts'
 import type { Arguments } from '../../../cli/parser/arguments.ts'
 import { CommandError, type CommandContext } from '../../../cli/parser/command.ts'
+import { progressTimeoutMs } from '../../../cli/progress-timeout.ts'
 import { readRoot } from '../../../cli/signing/trust-directory.ts'
 import { planRelease, type ReleasePlan } from './included-release.ts'
 import { withProgress } from './progress.ts'
@@ -73,6 +74,7 @@ export async function planBundle(
     name,
     prune: args.flag('prune'),
     detach: args.flag('detach'),
+    timeoutMs: progressTimeoutMs(args),
     isDryRun: false,
     // Resolving a tag could contact a registry.
     resolveImage: 'never',

@@ -1,0 +1,75 @@
+/**
+ * Decides when the client stops waiting for services that make no progress, and builds the timeout
+ * message.
+ */
+import { printableLine } from '../../base/printable.ts'
+import { slotKey } from '../../api/problems/task-history.ts'
+import type { ServiceJson } from '../../api/services/service-json.ts'
+import type { TaskJson } from '../../api/services/task-json.ts'
+
+/** Default time to wait for another task to start running. */
+export const TIMEOUT_DEFAULT_MS = 300_000
+
+/** Tracks the time since any task last started or made progress. */
+export class ProgressTimeout {
+  readonly limitMs: number
+  #lastCheckMs: number
+  #idleMs = 0
+  #maxDoneCount = 0
+
+  constructor(nowMs: number, limitMs: number) {
+    this.#lastCheckMs = nowMs
+    this.limitMs = limitMs
+  }
+
+  /**
+   * Updates the idle time and returns whether it has reached the limit. `done` is the number of
+   * tasks in their desired state.
+   */
+  hasExpired(
+    nowMs: number,
+    snapshot: {
+      readonly services: readonly ServiceJson[]
+      readonly tasks: readonly TaskJson[]
+      readonly done: number
+    },
+  ): boolean {
+    const elapsedMs = nowMs - this.#lastCheckMs
+    this.#lastCheckMs = nowMs
+    if (snapshot.done > this.#maxDoneCount) {
+      this.#maxDoneCount = snapshot.done
+      this.#idleMs = 0
+    } else if (!isAnyInProgress(snapshot.tasks)) {
+      this.#idleMs += elapsedMs
+    }
+    // Allow for the delay between the batches of a rolling update.
+    const delaysNs = snapshot.services.map(({ Spec }) => Spec.UpdateConfig?.Delay ?? 0)
+    return this.limitMs > 0 && this.#idleMs >= this.limitMs + Math.max(0, ...delaysNs) / 1e6
+  }
+
+  /**
+   * Builds the timeout message: why the wait ended, which services are still incomplete and how to
+   * check progress.
+   */
+  message(incomplete: readonly string[], command: string): string {
+    return [
+      `Timed out: no task has started in the last ${this.limitMs / 1000}s.`,
+      ...incomplete.map(printableLine),
+      `Skein will keep trying in the background. Use \`${command}\` to check progress.\n`,
+    ].join('\n')
+  }
+}
+
+/**
+ * Returns whether any task is pulling its image or running a job, either of which may take hours. A
+ * task that replaces a failed task does not count, because it is likely to fail in the same way.
+ * For example, the pull of an image that no node has is retried indefinitely.
+ */
+function isAnyInProgress(tasks: readonly TaskJson[]): boolean {
+  const failedSlots = new Set(tasks.filter((task) => (task.Status.Err ?? '') !== '').map(slotKey))
+  return tasks.some((task) => {
+    const { Status, DesiredState } = task
+    const isRunningJob = DesiredState === 'complete' && Status.State === 'running'
+    return isRunningJob || (Status.State === 'preparing' && !failedSlots.has(slotKey(task)))
+  })
+}
