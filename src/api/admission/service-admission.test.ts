@@ -92,6 +92,52 @@ test('a violating service can shrink, be relabelled and be fixed, but starts no 
   await ok('service rm job')
 })
 
+test('the schedule of a violating job can be paused, but not set or changed', async (t) => {
+  const { apply, ok, refused } = await startSwarm(t)
+  await ok('service create -d --name once --mode replicated-job -u 0 web:1')
+  await ok('service create -d --name job --schedule @daily -u 0 web:1')
+  await apply({ admission: { 'root-user': 'enforce' } })
+  await refused('service update -d --schedule @daily once')
+  await refused('service update -d --schedule @hourly job')
+  await refused('service update -d --schedule-timezone Asia/Tokyo job')
+  await refused('service scale -d job=2')
+  await ok('service update -d --schedule-timeout 1h --label-add a=b job')
+  await ok('service update -d --schedule off job')
+  await refused('service rollback -d job')
+})
+
+test('labels cannot make a violating service grow or move', async (t) => {
+  const { apply, ok, refused } = await startSwarm(t)
+  await ok('service create -d --name web --label skein.autoscale=cpu:50%,max:5 -u 0 web:1')
+  await apply({ admission: { 'root-user': 'enforce' } })
+  const update = 'service update -d web --label-add'
+  await refused(`${update} skein.autoscale=cpu:50%,min:3,max:5`)
+  await refused(`${update} skein.autoscale=cpu:1%,max:5`)
+  await refused(`${update} skein.rebalance=on`)
+  await refused('service update -d --label-rm skein.autoscale --replicas 4 web')
+  await ok(`${update} skein.autoscale=cpu:60%,max:4`)
+  await refused('service rollback -d web')
+})
+
+test('a violating service cannot continue a paused update or leave its hold', async (t) => {
+  const { apply, ok, refused, write, service } = await startSwarm(t)
+  const paused = { updateStatus: { state: 'paused', startedAt: '', message: '' } } as const
+  for (const [name, fields] of Object.entries({ paused, held: { awaitedVolumes: [] } })) {
+    await ok(`service create -d --name ${name} -u 0 web:1`)
+    const { meta, ...rest } = service(name)
+    await write({
+      type: 'update',
+      table: 'services',
+      object: { ...rest, ...fields },
+      version: meta.version,
+    })
+  }
+  await apply({ admission: { 'root-user': 'enforce' } })
+  await refused('service resume -d held')
+  await refused('service update -d --label-add a=b paused')
+  await ok('service scale -d paused=0')
+})
+
 test('an unfinished update can be rolled back to a violating spec', async (t) => {
   const { apply, ok, write, service } = await startSwarm(t)
   await ok('service create -d --name web -u 0 web:1')

@@ -5,8 +5,8 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { resolveAttachments } from '../../control/allocator/networks.ts'
-import { autoscalePolicyOf } from '../../control/orchestrator/autoscaled-count.ts'
-import { isJob, replicasOf } from '../../control/orchestrator/service-mode.ts'
+import { rollbackSpec } from '../../control/orchestrator/autoscaled-count.ts'
+import { isJob } from '../../control/orchestrator/service-mode.ts'
 import { isSameTemplate } from '../../control/orchestrator/task-template.ts'
 import { tryParseReference } from '../../image/oci/reference.ts'
 import type { LookupOptions } from '../../image/interfaces.ts'
@@ -17,7 +17,6 @@ import { checkSignature } from '../../policy/admission/signatures.ts'
 import { fieldName } from '../../policy/admission/task-traits.ts'
 import { networkViolations } from '../../policy/network/violations.ts'
 import { serviceWorkload, type Violation } from '../../policy/workload.ts'
-import { hasSchedule } from '../../store/specs/job-schedule.ts'
 import { partitionContract } from '../../store/specs/partition-contract.ts'
 import { CREDENTIALS, type ServiceSpec } from '../../store/specs/spec.ts'
 import type { PolicySpec } from '../../store/tables/policy.ts'
@@ -30,6 +29,7 @@ import { decodeRegistryAuth } from '../images/registry-auth.ts'
 import type { ApiComponents } from '../components.ts'
 import { IMAGE_ID, isUnresolvedError, resolveReference } from '../services/image-pin.ts'
 import type { PinnedSpec } from '../services/image-pin.ts'
+import { addsTasks } from './added-tasks.ts'
 import { findImageUser } from './image-user.ts'
 
 interface Findings {
@@ -52,12 +52,13 @@ export class ServiceAdmission {
     this.#store = requireManager(components).store
   }
 
-  /** Admits a new service, or an update of `current`. The result replaces `requested`. */
-  async admit(requested: PinnedSpec, current?: ServiceSpec): Promise<PinnedSpec> {
+  /** Admits a new service, or an update of `service`. The result replaces `requested`. */
+  async admit(requested: PinnedSpec, service?: Service): Promise<PinnedSpec> {
+    const current = service?.spec
     const found = await this.#examine(requested.spec, (image) => image !== imageOf(current))
-    if (current !== undefined && this.#keepsTasks(requested.spec, current)) {
+    if (service !== undefined && this.#keepsTasks(requested.spec, service.spec)) {
       // Pinning the image would replace the tasks, so it waits for the next change that does.
-      const warnings = await this.#judgeSameTasks({ ...found, spec: requested.spec }, current)
+      const warnings = await this.#judgeSameTasks({ ...found, spec: requested.spec }, service)
       return { spec: requested.spec, warnings: [...requested.warnings, ...warnings] }
     }
     // An image that is pinned only now has either no warning, or one that its digest is unknown.
@@ -71,9 +72,10 @@ export class ServiceAdmission {
 
   /** Returns the warnings. The image may have been superseded since it was admitted. */
   async admitRollback(service: Service): Promise<readonly string[]> {
-    const { spec: current, previousSpec: previous = current, updateStatus } = service
+    const { spec: current, previousSpec = current, updateStatus } = service
+    const previous = rollbackSpec(this.#store, { current, previous: previousSpec })
     const found = { ...(await this.#examine(previous, () => false)), spec: previous }
-    if (this.#keepsTasks(previous, current)) return await this.#judgeSameTasks(found, current)
+    if (this.#keepsTasks(previous, current)) return await this.#judgeSameTasks(found, service)
     // A failed attempt to fix a violation must not leave the service down. An automatic rollback
     // does the same, and only nodes that have run the previous spec accept its tasks.
     const isUnfinished = updateStatus?.state === 'updating' || updateStatus?.state === 'paused'
@@ -111,11 +113,10 @@ export class ServiceAdmission {
     return enforce(workload, violations)
   }
 
-  async #judgeSameTasks(found: Findings, current: ServiceSpec): Promise<string[]> {
+  async #judgeSameTasks(found: Findings, service: Service): Promise<string[]> {
     const { spec, violations } = found
-    const runsJob = isJob(spec) && !hasSchedule(spec.Labels)
-    const addsTasks = runsJob || this.#replicasMax(spec) > this.#replicasMax(current)
-    if (addsTasks || !isRefused(violations)) return this.#judge(found)
+    const { spec: current } = service
+    if (addsTasks(this.#store, service, spec) || !isRefused(violations)) return this.#judge(found)
     // A label can remove an exception, or change a path through a template.
     const before = await this.#settingViolations(current)
     if (ruleFor(this.#policy.admission, 'signatures', serviceWorkload(current)) !== undefined) {
@@ -123,10 +124,6 @@ export class ServiceAdmission {
     }
     const added = violations.filter((item) => !before.some((old) => isSameViolation(old, item)))
     return isRefused(added) ? this.#judge(found) : warningsFor(serviceWorkload(spec), violations)
-  }
-
-  #replicasMax(spec: ServiceSpec): number {
-    return autoscalePolicyOf(this.#store, spec)?.max ?? replicasOf(spec)
   }
 
   /** Whether the leader will leave the service's tasks as they are (`outdated-tasks.ts`). */

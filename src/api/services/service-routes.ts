@@ -207,7 +207,7 @@ async function admitUpdate(
 ): Promise<PinnedSpec> {
   const admission = await serviceAdmission(components, request)
   if (admission === undefined) return proposed
-  if (!rollback) return await admission.admit(proposed, service.spec)
+  if (!rollback) return await admission.admit(proposed, service)
   return { ...proposed, warnings: await admission.admitRollback(service) }
 }
 

@@ -247,6 +247,8 @@ async function resume(components: ApiComponents, request: ApiRequest): Promise<E
     const problem = 'is not waiting for its volumes; to move it, use a constraint'
     throw new SwarmError('FAILED_PRECONDITION', `service "${spec.Name}" ${problem}`)
   }
+  if (awaitedVolumes !== undefined)
+    await (await serviceAdmission(components, request))?.admitStored(spec)
   for (let part = 0; findService(store, id).awaitedVolumes !== undefined; part += 1) {
     try {
       await propose(resumeService(store, findService(store, id), chosen), part)
