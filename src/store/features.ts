@@ -133,6 +133,8 @@ const FIRST_FORMATS = {
   volumeIdentities: 4,
   /** Nodes back up volumes and the swarm's state on a schedule. Older ones ignore the labels. */
   scheduledBackups: 4,
+  /** Scheduled runs wait for their dependencies. Older nodes cannot confirm that a task runs. */
+  jobDependencies: 4,
 } as const
 
 export type Feature = keyof typeof FIRST_FORMATS

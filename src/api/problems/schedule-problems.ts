@@ -39,6 +39,14 @@ export function blockedSchedule(
     const Advice = `correct it; until then, to run the job: skein service run ${name}`
     return { Kind, Reason: schedule.Obstacle, Advice }
   }
+  if (schedule.Waiting?.Overdue === true) {
+    return {
+      Kind,
+      Reason: `a run is waiting, because ${schedule.Waiting.Reason}`,
+      Advice: `fix that service; to run the job without it: skein service run ${name}`,
+      ...since(nowMs, [schedule.QueuedRun]),
+    }
+  }
   const [{ Count: skipped = 0, ScheduledAt } = {}] = schedule.Runs
   if (skipped < SKIPPED_RUNS_MAX || !isRunInProgress(schedule)) return undefined
   return {

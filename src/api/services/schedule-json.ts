@@ -21,8 +21,10 @@ export interface ScheduleJson {
   readonly Expression: string
   readonly Timezone: string
   readonly NextRun?: string | undefined
-  /** The scheduled time of a run that waits for the previous one to end. */
+  /** The scheduled time of a run that waits for the previous one or for a dependency. */
   readonly QueuedRun?: string | undefined
+  /** Set while that run waits for a dependency. It is overdue after five minutes. */
+  readonly Waiting?: { readonly Reason: string; readonly Overdue: boolean } | undefined
   /** Why the leader cannot follow the schedule. */
   readonly Obstacle?: string | undefined
   /** Newest first. */
@@ -37,6 +39,7 @@ export function scheduleJson({ spec, scheduleStatus: status }: Service): Schedul
     Timezone: timezone,
     NextRun: timeJson(status.nextMs),
     QueuedRun: timeJson(status.queuedMs),
+    Waiting: status.waiting && { Reason: status.waiting.reason, Overdue: status.waiting.isOverdue },
     Obstacle: status.obstacle,
     Runs: status.runs.toReversed().map((run) => ({
       State: run.state,

@@ -9,16 +9,18 @@ const SECOND_MS = 1000
 export function nextRunText(schedule: ScheduleJson, nowMs: number): string {
   if (schedule.Expression === SCHEDULE_OFF) return 'schedule off'
   if (schedule.Obstacle !== undefined) return 'schedule blocked'
+  if (schedule.Waiting !== undefined) return 'waiting for a dependency'
   const untilMs = Date.parse(schedule.QueuedRun ?? schedule.NextRun ?? '') - nowMs
   return untilMs > 0 ? `next run in ${durationText(untilMs).toLowerCase()}` : 'next run pending'
 }
 
 /** Returns a sentence with the job's schedule and its next run. */
 export function scheduleLine(name: string, schedule: ScheduleJson, nowMs: number): string {
-  const { Expression, Timezone, NextRun, QueuedRun, Obstacle } = schedule
+  const { Expression, Timezone, NextRun, QueuedRun, Obstacle, Waiting } = schedule
   if (Expression === SCHEDULE_OFF) return `Job ${name} runs only with: skein service run ${name}`
   const subject = `Job ${name} runs at "${Expression}" (${Timezone})`
   if (Obstacle !== undefined) return `${subject}, but ${Obstacle}`
+  if (Waiting !== undefined) return `${subject}; a run is waiting, because ${Waiting.Reason}`
   if (QueuedRun !== undefined) return `${subject}; next run as soon as the previous one has ended`
   const time = NextRun === undefined ? '' : `, at ${localTime(NextRun, Timezone)}`
   return `${subject}; ${nextRunText(schedule, nowMs)}${time}`

@@ -62,6 +62,7 @@ function scheduleFields({ SkeinSchedule: schedule }: ServiceJson): Fields {
     'Time Zone': schedule?.Timezone,
     'Next Run': schedule?.NextRun && localTime(schedule.NextRun, schedule.Timezone),
     Blocked: schedule?.Obstacle,
+    Waiting: schedule?.Waiting?.Reason,
     'Last Run': schedule && runLines(schedule)[0]?.trim(),
   }
 }

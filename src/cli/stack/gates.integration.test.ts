@@ -182,3 +182,19 @@ test('--detach warns if it skips a condition, but a dry run does not', async (t)
   t.regex(output, /--detach skips the depends_on conditions of s_app,/)
   t.deepEqual([code, ...images('app')], [0, 'app:2'])
 })
+
+test('a scheduled job records its dependencies, and nothing waits for its run', async (t) => {
+  const { deploy, service } = await setUp(t)
+  const dep = {
+    image: 'backup:1',
+    depends_on: {
+      db: { condition: HEALTHY },
+      init: { condition: 'service_completed_successfully' },
+    },
+    deploy: { labels: { 'skein.schedule': 'off' } },
+  }
+  const others = { db: { image: 'db:1' }, init: { image: 'complete:1', deploy: JOB } }
+  const { output } = await deploy({ ...stack(dep, 'app:1'), ...others })
+  t.regex(output, /so s_app is deployed without waiting for it/)
+  t.is(service('dep')?.spec.Labels?.['skein.schedule.after'], 's_db,s_init:completed')
+})

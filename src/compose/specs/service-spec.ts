@@ -5,6 +5,7 @@
  */
 import { parseCpus } from '../../formats/quantity.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
+import { dependencyLabels } from '../../store/specs/job-dependencies.ts'
 import { hasSchedule } from '../../store/specs/job-schedule.ts'
 import { parseHostAddress, withPublications } from '../../store/specs/published-addresses.ts'
 import type { Publication } from '../../store/specs/published-addresses.ts'
@@ -15,6 +16,7 @@ import { networkNames } from './object-specs.ts'
 import { PathError, type Path } from '../errors.ts'
 import type { Service } from '../schema.ts'
 import { DEFAULT_NETWORK, IMAGE_LABEL, nameInSwarm, stackLabels } from '../stack-names.ts'
+import { dependenciesOf } from '../start-order.ts'
 import { withoutEmpty } from './without-empty.ts'
 import {
   DEVICES_LABEL,
@@ -51,6 +53,7 @@ export function buildServiceSpec(name: string, context: StackContext): ServiceSp
   const spec = {
     Name: nameInSwarm(context.name, name),
     Labels: {
+      ...(hasSchedule(deploy.labels) && scheduleDependencies(name, context)),
       ...stackLabels(context.name, deploy.labels),
       ...runOptionLabels(service, path),
       [IMAGE_LABEL]: image,
@@ -74,6 +77,16 @@ export function buildServiceSpec(name: string, context: StackContext): ServiceSp
     EndpointSpec: withoutUndefined({ Mode: deploy.endpoint_mode }),
   }
   return withPublications(spec, buildPorts(service, path))
+}
+
+/** The leader starts scheduled runs, so it needs to know their dependencies. */
+function scheduleDependencies(job: string, context: StackContext): Labels {
+  return dependencyLabels(
+    dependenciesOf(context.stack.services, job).map(({ name, condition }) => ({
+      name: nameInSwarm(context.name, name),
+      mustComplete: condition === 'service_completed_successfully',
+    })),
+  )
 }
 
 function buildResources(

@@ -1,5 +1,7 @@
 /** Warnings about service options that Skein does not support. The service runs without them. */
 import { requiredRelease, type Features, type Feature } from '../../store/features.ts'
+import { AFTER_LABEL, jobDependencies } from '../../store/specs/job-dependencies.ts'
+import { SCHEDULE_LABEL, hasSchedule } from '../../store/specs/job-schedule.ts'
 import { maxLogBytes } from '../../store/specs/log-driver.ts'
 import { WINDOW_ATTEMPTS_MAX, initialRestarts } from '../../store/specs/restart-policy.ts'
 import { labelWarnings } from '../../store/specs/service-labels.ts'
@@ -30,6 +32,7 @@ export function taskWarnings(spec: ServiceSpec, available: Features): readonly s
   return [
     ...labelWarnings(spec),
     ...rebalanceWarnings(spec),
+    ...dependencyWarning(spec, available),
     ...logWarnings(task.LogDriver),
     ...warnIf(
       resources.length > 0 && !available.genericResources,
@@ -55,6 +58,19 @@ export function taskWarnings(spec: ServiceSpec, available: Features): readonly s
     ...modeWarning('seccomp', seccomp?.Mode, [...DISABLED_MODES, 'custom']),
     ...modeWarning('AppArmor', appArmor?.Mode, DISABLED_MODES),
   ]
+}
+
+function dependencyWarning(
+  { Labels: labels }: ServiceSpec,
+  available: Features,
+): readonly string[] {
+  if (jobDependencies(labels).length === 0) return []
+  if (!hasSchedule(labels))
+    return [`label ${AFTER_LABEL} has no effect without the label ${SCHEDULE_LABEL}`]
+  return warnIf(
+    !available.jobDependencies,
+    `scheduled runs do not wait for their dependencies ${untilUpgraded('jobDependencies')}`,
+  )
 }
 
 function untilUpgraded(feature: Feature): string {

@@ -1,6 +1,8 @@
 /** Runs jobs on a schedule or on request. See docs/internals/features/schedules.md. */
 import type { Feature } from '../../daemon/feature.ts'
+import { TaskDirectories } from '../../runtime/task-directory.ts'
 import type { Loop } from '../../store/loops/loop.ts'
+import { TASK_RUNNING_METHOD } from './methods.ts'
 import type { ScheduleComponents } from './schedule-loop.ts'
 
 export const schedules: Feature = {
@@ -11,10 +13,24 @@ export const schedules: Feature = {
       load: async () => (await import('./routes.ts')).jobRoutes,
     },
   ],
-  open({ base, whileMember }) {
-    whileMember(({ store, proposer, loops }, running) =>
-      running.use(loops.add(scheduleLoop({ ...base, store, proposer }))),
-    )
+  open({ base, engine, options, whileMember }) {
+    whileMember(({ nodeId, store, proposer, mesh, loops }, running, agent) => {
+      // An agent that has just started has its statuses from disk, so check the process as well.
+      const runsHere = async (taskId: string): Promise<boolean> => {
+        const task = agent()
+          .tasks()
+          .find(({ id }) => id === taskId)
+        if (task?.status.state !== 'running') return false
+        const directory = new TaskDirectories(options.dataDirectory).path(task.id)
+        return (await engine.runtimes.inspect(directory)).state === 'running'
+      }
+      mesh.handle(TASK_RUNNING_METHOD, runsHere)
+      const isRunning: ScheduleComponents['isRunning'] = (task, signal) =>
+        task.nodeId === nodeId
+          ? runsHere(task.id)
+          : mesh.request(task.nodeId, TASK_RUNNING_METHOD, task.id, { signal })
+      running.use(loops.add(scheduleLoop({ ...base, store, proposer, isRunning })))
+    })
     return { components: {} }
   },
 }

@@ -1,6 +1,8 @@
 /** Tests scheduled jobs against the real store and control loop, with a wall clock that jumps. */
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
+import { serviceHealth } from '../../api/problems/service-problems.ts'
+import { serviceFacts } from '../../api/problems/store-facts.ts'
 import { at } from '../../base/assert.ts'
 import { wallTimeText } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
@@ -32,6 +34,8 @@ class World {
   /** The scheduled time of every run that has started. */
   readonly started: string[] = []
   id = ''
+  /** What a node answers about a task that the store shows as running. */
+  isRunning = (): Promise<boolean> => Promise.resolve(true)
   #offsetMs = 0
   #loop: AsyncDisposable | undefined
 
@@ -67,6 +71,27 @@ class World {
     return this.status?.runs.map(({ state }) => state) ?? []
   }
 
+  get problems(): string[] {
+    const facts = serviceFacts(this.swarm.store, this.swarm.service(this.id))
+    const { problems } = serviceHealth(facts, {
+      tasks: [],
+      isNodeDown: () => false,
+      nowMs: this.wallMs,
+    })
+    return problems.map(({ Kind, Reason }) => `${Kind}: ${Reason}`)
+  }
+
+  /** Switches to a format with dependencies, and adds the service `db` with the image `db:1`. */
+  async addDependency(fields: Partial<ServiceSpec> = {}): Promise<void> {
+    this.swarm.write([{ type: 'raiseFormat', cluster: 'cluster', format: 4, release: '0.4.0' }])
+    this.swarm.createService({
+      ...serviceSpec('db'),
+      TaskTemplate: { ContainerSpec: { Image: 'db:1' } },
+      ...fields,
+    })
+    await this.swarm.settle(150)
+  }
+
   tasksWill(behaviour: 'complete' | 'run' | 'fail' | 'hang'): void {
     const { Image } = this.swarm.service(this.id).spec.TaskTemplate.ContainerSpec
     this.swarm.behaviours.set(Image, behaviour)
@@ -80,7 +105,13 @@ class World {
       wallMs: () => this.wallMs + skewMs,
     }
     return testLoops({ store, clock }).add(
-      scheduleLoop({ store, proposer, clock, log: silentLogger }),
+      scheduleLoop({
+        store,
+        proposer,
+        clock,
+        log: silentLogger,
+        isRunning: () => this.isRunning(),
+      }),
     )
   }
 
@@ -164,6 +195,91 @@ test('the policy for missed runs decides whether one late run makes up for them'
     t.like(world.status?.runs, [{ state: expected, scheduledMs: Date.parse('2026-06-05T03:00Z') }])
     t.is(world.states.length, 1)
   }
+})
+
+const AFTER_DB = { ...NIGHTLY, 'skein.schedule.after': 'db' }
+
+test('a run waits until a node confirms its dependency, whatever the store says', async (t) => {
+  const world = await World.create(t, AFTER_DB)
+  await world.addDependency()
+  world.isRunning = () => Promise.reject(new SwarmError('UNAVAILABLE', 'no link'))
+  await world.elect('2026-06-01T05:00Z')
+  t.is(world.status?.waiting?.reason, 'its dependency db is not ready')
+  const { index } = world.swarm.store
+  world.isRunning = () => new Promise(() => {})
+  await world.pass(1)
+  t.deepEqual([world.problems, world.swarm.store.index], [[], index])
+  world.isRunning = () => Promise.resolve(false)
+  await world.pass(4.5)
+  await world.elect('2026-06-02T05:00Z')
+  t.deepEqual(world.problems, [
+    'schedule-blocked: a run is waiting, because its dependency db is not ready',
+  ])
+  world.isRunning = () => Promise.resolve(true)
+  await world.pass(0.5)
+  t.deepEqual(
+    [world.started, world.states, world.problems],
+    [['2026-06-02T03:00'], ['completed'], []],
+  )
+})
+
+for (const [kind, fields] of Object.entries<Partial<ServiceSpec>>({
+  job: { Mode: { ReplicatedJob: {} } },
+  'global job': { Mode: { GlobalJob: {} } },
+  'job that was also missed': { Mode: { ReplicatedJob: {} }, Labels: NIGHTLY },
+  'one-shot service': {
+    TaskTemplate: { ContainerSpec: { Image: 'db:1' }, RestartPolicy: { Condition: 'none' } },
+  },
+})) {
+  test(`a run waits for the completion of a ${kind}`, async (t) => {
+    const world = await World.create(t, { ...NIGHTLY, 'skein.schedule.after': 'db:completed' })
+    await world.addDependency(fields)
+    await world.elect('2026-06-01T05:00Z')
+    await world.pass(0.5)
+    t.deepEqual(world.states, [])
+    world.swarm.behaviours.set('db:1', 'complete')
+    await world.pass(1)
+    t.deepEqual(world.states, ['completed'])
+  })
+}
+
+test('a waiting run fails when it is too late, and a manual run replaces it', async (t) => {
+  const world = await World.create(t, {
+    ...NIGHTLY,
+    'skein.schedule.after': 'gone',
+    'skein.schedule.missed': 'skip',
+  })
+  await world.addDependency()
+  await world.elect('2026-06-01T03:00Z')
+  await world.pass(1.5)
+  t.regex(
+    world.problems.join(),
+    /^job-failed: .*in time, because its dependency gone does not exist$/,
+  )
+  await world.elect('2026-06-02T03:00Z')
+  world.runNow()
+  await world.pass(1.5)
+  t.deepEqual([world.states, world.problems], [['failed', 'completed'], []])
+})
+
+test('a swarm with older nodes accepts dependencies, but does not wait for them', async (t) => {
+  const world = await World.create(t, AFTER_DB)
+  await world.elect('2026-06-01T05:00Z')
+  t.deepEqual([world.states, formatForLabels(AFTER_DB)], [['completed'], 3])
+})
+
+test('a schedule is blocked by three skipped runs, or by a clock that is not set', async (t) => {
+  const world = await World.create(t, EVERY_MINUTE)
+  world.tasksWill('run')
+  await world.pass(3)
+  t.deepEqual(world.problems, [])
+  await world.pass(1)
+  t.regex(world.problems.join(), /^schedule-blocked: 3 runs were skipped/)
+  world.tasksWill('complete')
+  await world.swarm.settle(300)
+  t.deepEqual(world.problems, [])
+  await world.elect('1970-01-01T03:00Z')
+  t.regex(world.problems.join(), /^schedule-blocked: the leader's clock is not set/)
 })
 
 test('a clock that goes back does not repeat a run', async (t) => {
@@ -334,6 +450,7 @@ test('labels are accepted with any case, spacing or quotes, and bad values are r
     'skein.schedule.timeout': '10',
     'skein.schedule.overlap': 'allow',
     'skein.schedule.missed': '5s',
+    'skein.schedule.after': 'db:healthy',
   }
   t.deepEqual([...invalidLabels(invalid).keys()], Object.keys(invalid))
   t.is(parseCron({ expression: '0 0 30 2 *', timezone: 'UTC' }), 'no date matches it')

@@ -1,7 +1,7 @@
 /**
  * Starts and ends the runs of scheduled jobs. It runs on the leader. Everything that decides
- * whether a run starts is in the store; only the time limit is measured in memory, so a new leader
- * gives a run its full time again.
+ * whether a run starts is in the store; only the time limit and the length of a wait are measured
+ * in memory, so a new leader starts counting again.
  */
 import { isDeepStrictEqual } from 'node:util'
 import type { LoopBody, LoopContext } from '../../store/loops/loop.ts'
@@ -9,17 +9,19 @@ import { SCHEDULE_OFF, jobSchedule } from '../../store/specs/job-schedule.ts'
 import { activeRun, type ScheduleStatus } from '../../store/tables/schedule-status.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Proposer } from '../../store/transactions/transaction.ts'
-import type { Change, StoreView } from '../../store/view.ts'
+import type { Change } from '../../store/view.ts'
 import { writeJobState, type JobState } from '../../control/commands/job-commands.ts'
 import { parseCron } from '../../formats/cron.ts'
-import { planSchedule, type ScheduleInput } from './schedule-plan.ts'
-import type { ClockAndLog } from '../../base/components.ts'
+import { unmetDependency, type DependencyComponents } from './dependencies.ts'
+import { planSchedule, startOrWait, startableTime, type ScheduleInput } from './schedule-plan.ts'
 
 /** Timers do not follow the wall clock, so it is read at least this often to notice a jump. */
 const CLOCK_CHECK_MS = 30_000
 
-export interface ScheduleComponents extends ClockAndLog {
-  readonly store: StoreView
+/** How often the dependencies of a waiting run are checked. */
+const DEPENDENCY_CHECK_MS = 2_000
+
+export interface ScheduleComponents extends DependencyComponents {
   readonly proposer: Proposer
 }
 
@@ -29,6 +31,8 @@ interface Watched {
   parsed?: Pick<ScheduleInput, 'schedule' | 'next'> & { readonly specVersion: number }
   /** When this leader first saw the iteration in progress, on the monotonic clock. */
   run?: { readonly iteration: number | undefined; readonly sinceMs: number }
+  /** When this leader first checked the queued run's dependencies, on the monotonic clock. */
+  waitingSinceMs?: number
 }
 
 export class ScheduleLoop implements LoopBody {
@@ -85,11 +89,36 @@ export class ScheduleLoop implements LoopBody {
     const [nowMs, wallMs] = [clock.monotonicMs(), clock.wallMs()]
     const { schedule, next } = parsedSchedule(watched, service)
     const runningMs = runningTimeMs(watched, status, nowMs)
-    const state = planSchedule({ store, service, schedule, next, wallMs, runningMs }, status)
-    if (!isDeepStrictEqual(state.scheduleStatus, status)) return await this.#propose(service, state)
+    const input = { store, service, schedule, next, wallMs, runningMs }
+    const planned = planSchedule(input, status)
+    const scheduledMs = startableTime(input, planned)
+    if (scheduledMs !== undefined)
+      return await this.#planStart(watched, input, planned, scheduledMs)
+    if (!isDeepStrictEqual(planned, status))
+      return await this.#propose(service, { scheduleStatus: planned })
     const untilLimitMs = activeRun(status) === undefined ? Infinity : schedule.timeoutMs - runningMs
     const untilNextMs = (status.nextMs ?? Infinity) - wallMs
     watched.dueMs = nowMs + Math.min(CLOCK_CHECK_MS, untilLimitMs, untilNextMs)
+  }
+
+  async #planStart(
+    watched: Watched,
+    input: ScheduleInput,
+    status: ScheduleStatus,
+    scheduledMs: number,
+  ): Promise<void> {
+    const { service } = input
+    const reason = await unmetDependency(this.#components, service, scheduledMs)
+    const nowMs = this.#components.clock.monotonicMs()
+    watched.waitingSinceMs = (status.waiting && watched.waitingSinceMs) ?? nowMs
+    const state = startOrWait(input, status, {
+      scheduledMs,
+      reason,
+      waitedMs: nowMs - watched.waitingSinceMs,
+    })
+    if (isDeepStrictEqual(state.scheduleStatus, service.scheduleStatus))
+      watched.dueMs = nowMs + DEPENDENCY_CHECK_MS
+    else await this.#propose(service, state)
   }
 
   async #propose(service: Service, state: JobState): Promise<void> {

@@ -33,6 +33,9 @@ const OUTAGE_MS_MAX = 366 * 24 * 3_600_000
  */
 const CLOCK_SKEW_MS = 5 * ON_TIME_MS
 
+/** A dependency may take this long to start before the wait becomes a problem. */
+const OVERDUE_MS = 5 * 60_000
+
 export interface ScheduleInput {
   readonly store: StoreView
   readonly service: Service
@@ -44,16 +47,46 @@ export interface ScheduleInput {
   readonly runningMs: number
 }
 
-export function planSchedule(input: ScheduleInput, stored: ScheduleStatus): JobState {
-  const { store, service, wallMs } = input
-  const status = followSchedule(input, endRun(input, stored))
-  const { queuedMs, ...dequeued } = status
-  const canStart =
-    queuedMs !== undefined &&
-    activeRun(status) === undefined &&
-    store.find('tasks', 'serviceId', service.id).every((task) => hasStopped(store, task))
-  if (!canStart) return { scheduleStatus: status }
-  return startedRun(service, dequeued, { scheduledMs: queuedMs, startedMs: wallMs })
+/** Ends the current run and queues the next one, as far as they are due. */
+export function planSchedule(input: ScheduleInput, stored: ScheduleStatus): ScheduleStatus {
+  return endWait(input, followSchedule(input, endRun(input, stored)))
+}
+
+/** Returns the scheduled time of the queued run, unless an earlier run is in its way. */
+export function startableTime(
+  { store, service }: ScheduleInput,
+  status: ScheduleStatus,
+): number | undefined {
+  if (status.queuedMs === undefined || activeRun(status) !== undefined) return undefined
+  const tasks = store.find('tasks', 'serviceId', service.id)
+  return tasks.every((task) => hasStopped(store, task)) ? status.queuedMs : undefined
+}
+
+/** Starts the queued run, or records the `reason` why it waits for a dependency. */
+export function startOrWait(
+  { service, wallMs }: ScheduleInput,
+  status: ScheduleStatus,
+  run: {
+    readonly scheduledMs: number
+    readonly reason: string | undefined
+    readonly waitedMs: number
+  },
+): JobState {
+  const { scheduledMs, reason, waitedMs } = run
+  const { queuedMs: _queuedMs, waiting, ...dequeued } = status
+  if (reason === undefined) return startedRun(service, dequeued, { scheduledMs, startedMs: wallMs })
+  const isOverdue = waiting?.isOverdue === true || waitedMs >= OVERDUE_MS
+  return { scheduleStatus: { ...status, waiting: { reason, isOverdue } } }
+}
+
+/** A waiting run fails once it is too late to start. A manual run takes its place. */
+function endWait({ schedule, wallMs }: ScheduleInput, status: ScheduleStatus): ScheduleStatus {
+  const { queuedMs, waiting, ...dequeued } = status
+  if (queuedMs === undefined || waiting === undefined) return status
+  if (activeRun(status) !== undefined) return dequeued
+  if (wallMs - queuedMs <= schedule.latenessMsMax) return status
+  const message = `it could not start in time, because ${waiting.reason}`
+  return withRun(dequeued, { state: 'failed', scheduledMs: queuedMs, endedMs: wallMs, message })
 }
 
 function endRun(input: ScheduleInput, status: ScheduleStatus): ScheduleStatus {
@@ -103,6 +136,8 @@ function handleDueTime(
 }
 
 function enqueue(input: ScheduleInput, status: ScheduleStatus, dueMs: number): ScheduleStatus {
+  // The run that waits for a dependency makes up for this time too.
+  if (status.waiting !== undefined) return { ...status, queuedMs: dueMs }
   const { overlap } = input.schedule
   const isOverlapping = activeRun(status) !== undefined
   if (status.queuedMs !== undefined || (isOverlapping && overlap === 'skip'))

@@ -12,6 +12,7 @@ import {
   parseDevices,
   parsePrivileged,
 } from './device-options.ts'
+import { AFTER_LABEL, parseJobDependencies } from './job-dependencies.ts'
 import { SCHEDULE_LABELS, SCHEDULE_OFF, cronExpression, cronLabel } from './job-schedule.ts'
 import { PARTITION_LABEL, PARTITION_VALUES, isPartitionValue } from './partition-contract.ts'
 import { PUBLISH_LABEL, publishValueProblem } from './published-addresses.ts'
@@ -156,6 +157,8 @@ export const SERVICE_LABELS: ReadonlyMap<string, LabelRule> = new Map([
   ...SCHEDULE_LABELS.map(({ label, accepts, expected }): [string, LabelRule] => {
     return [label, { ...accepting(accepts, expected), since: requiredFormat('scheduledJobs') }]
   }),
+  // Existing stack files imply this label, so an older format gets a warning instead of an error.
+  [AFTER_LABEL, parsedBy(parseJobDependencies)],
   [SCHEDULER_LABEL, oneOf(SCHEDULERS)],
   [USERNS_LABEL, { ...oneOf(USERNS_MODES), since: requiredFormat('runOptions') }],
   [VOLUMES_LABEL, { ...oneOf([PIN, MOVE]), since: requiredFormat('slotVolumes') }],

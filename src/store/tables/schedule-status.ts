@@ -16,7 +16,7 @@ const RUN_STATES = [
 
 export interface JobRun {
   readonly state: (typeof RUN_STATES)[number]
-  /** The job iteration of the run's tasks. Absent if the run was skipped or missed. */
+  /** The job iteration of the run's tasks. Absent if the run never started. */
   readonly iteration?: number
   /** Absent if a user started the run. */
   readonly scheduledMs?: number
@@ -42,8 +42,10 @@ export interface ScheduleStatus {
   readonly handled: readonly TimeSpan[]
   /** Oldest first. */
   readonly runs: readonly JobRun[]
-  /** The scheduled time of a run that waits for the previous one to end. */
+  /** The scheduled time of a run that waits for the previous one or for a dependency. */
   readonly queuedMs?: number
+  /** Set while the queued run waits for a dependency. Requires the feature `jobDependencies`. */
+  readonly waiting?: { readonly reason: string; readonly isOverdue: boolean }
   /** The next scheduled time. For display only. */
   readonly nextMs?: number
   /** Why the leader cannot follow the schedule. */
