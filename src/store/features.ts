@@ -125,6 +125,10 @@ const FIRST_FORMATS = {
   trust: 3,
   /** Leaders copy and move the volumes of services. Older leaders would ignore the labels. */
   volumeMoves: 3,
+  /** A change during an unfinished update can keep the previous spec. Older nodes replace it. */
+  amendedUpdates: 4,
+  /** Webhooks can have the types `discord` and `teams`. Older nodes reject them. */
+  chatWebhooks: 4,
   /** A manager can ask a node whether it could run a task. This depends only on that node. */
   nodeChecks: 4,
   /** Updates prepare a task before the old one stops. Older nodes would let the two overlap. */

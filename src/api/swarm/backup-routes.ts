@@ -11,7 +11,11 @@ import {
   saveDefinitions,
   parseDefinitions,
 } from '../../control/commands/backup.ts'
-import { createWebhook } from '../../control/commands/webhook-commands.ts'
+import {
+  createWebhook,
+  webhookFormat,
+  type WebhookDefinition,
+} from '../../control/commands/webhook-commands.ts'
 import { resumeService } from '../../control/volumes/restored-volumes.ts'
 import { requiredFormat } from '../../store/features.ts'
 import { FIRST_FORMAT } from '../../store/format.ts'
@@ -151,16 +155,27 @@ async function restore(components: ApiComponents, request: ApiRequest): Promise<
     })
   }
   for (const [position, saved] of webhooks.entries()) {
-    await recordOutcome(result, `webhook ${saved.spec.Name}`, async () => {
-      if (store.find('webhooks', 'name', saved.spec.Name).length > 0) return 'Kept'
-      const part = objects.length + 1 + position
-      await requireWriter(components, request).propose(createWebhook(saved), part)
-      return 'Restored'
-    })
+    const part = objects.length + 1 + position
+    await recordOutcome(result, `webhook ${saved.spec.Name}`, () =>
+      restoreWebhook(components, request, saved, part),
+    )
   }
   if (result.Restored.includes('policy')) result.Notes.push(...(await violationNotes(components)))
   result.Notes.push(...scheduleNotes(store, swarmLabels))
   return json(result)
+}
+
+async function restoreWebhook(
+  components: ApiComponents,
+  request: ApiRequest,
+  saved: WebhookDefinition,
+  part: number,
+): Promise<'Kept' | 'Restored'> {
+  const minimumFormat = webhookFormat(saved.spec.Type)
+  const { store, propose } = requireWriter(components, request, { minimumFormat })
+  if (store.find('webhooks', 'name', saved.spec.Name).length > 0) return 'Kept'
+  await propose(createWebhook(saved), part)
+  return 'Restored'
 }
 
 /** An existing repository is always kept, because a backup must not undo a revocation. */

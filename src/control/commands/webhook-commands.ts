@@ -1,4 +1,5 @@
 /** Creates the webhooks that receive alerts, and reads their URLs. */
+import { requiredFormat } from '../../store/features.ts'
 import { noDataKeyError } from '../../store/tables/manager-keys.ts'
 import { CONTENT } from '../../store/tables/secrets.ts'
 import { EMPTY_QUEUE, type Webhook, type WebhookSpec } from '../../store/tables/webhooks.ts'
@@ -8,6 +9,11 @@ export interface WebhookDefinition {
   readonly id: string
   readonly spec: WebhookSpec
   readonly url: string
+}
+
+/** Returns the `minimumFormat` for proposing a webhook of this type. */
+export function webhookFormat(type: WebhookSpec['Type']): number {
+  return requiredFormat(type === 'discord' || type === 'teams' ? 'chatWebhooks' : 'alerts')
 }
 
 /** The URL is sealed when the actions are proposed. */

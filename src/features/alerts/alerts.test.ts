@@ -112,6 +112,56 @@ test('a receiver is left alone for as long as it asks', async (t) => {
   t.deepEqual(swarm.history(), ['firing n1', 'firing n2'])
 })
 
+test('a message that is too large for the receiver arrives in parts', async (t) => {
+  const swarm = new SimulatedManagers()
+  swarm.failure = new HttpStatusError({ status: 413, retryAfterMs: 0 })
+  swarm.rejects = (notices) => notices.length > 7
+  const problems = manyProblems(45)
+  await swarm.run(problems, 3 * MINUTE_MS)
+  t.deepEqual(
+    swarm.history(),
+    problems.map(({ Subject }) => `firing ${Subject}`),
+  )
+})
+
+for (const status of [400, 403, 500]) {
+  test(`an alert that always gets a ${status} is reported, and later ones arrive`, async (t) => {
+    const swarm = new SimulatedManagers()
+    swarm.failure = new HttpStatusError({ status, retryAfterMs: 0 })
+    swarm.rejects = (notices) => JSON.stringify(notices).includes('poison')
+    await swarm.run([N1, problem('poison'), N2], 5 * MINUTE_MS)
+    t.deepEqual(swarm.history(), ['firing n1', 'firing webhook', 'firing n2'])
+    t.is(swarm.notices()[1]?.kind, 'alert-rejected')
+  })
+
+  test(`a receiver that answers everything with ${status} for a while loses nothing`, async (t) => {
+    const swarm = new SimulatedManagers()
+    swarm.failure = new HttpStatusError({ status, retryAfterMs: 0 })
+    swarm.unreachable.add('json')
+    await swarm.run([N1, N2], 60 * MINUTE_MS)
+    t.true(swarm.attempts < 50, `${swarm.attempts} attempts`)
+    swarm.unreachable.clear()
+    await swarm.run([N1, N2], 6 * MINUTE_MS)
+    t.deepEqual(swarm.history(), ['firing n1', 'firing n2'])
+  })
+}
+
+test('an alert that is rejected only once is still delivered', async (t) => {
+  const swarm = new SimulatedManagers()
+  swarm.failure = new HttpStatusError({ status: 400, retryAfterMs: 0 })
+  swarm.rejects = () => swarm.attempts === 1
+  await swarm.run([N1], 2 * MINUTE_MS)
+  t.is(swarm.history().at(-1), 'firing n1')
+})
+
+test('Teams gets at most 25 requests in five minutes', async (t) => {
+  const swarm = new SimulatedManagers(['teams'])
+  swarm.failure = new HttpStatusError({ status: 400, retryAfterMs: 0 })
+  swarm.rejects = (notices) => notices.length > 1
+  await swarm.run(manyProblems(40), 6 * MINUTE_MS)
+  t.true(swarm.attempts > 10 && swarm.attempts <= 25, `${swarm.attempts} attempts`)
+})
+
 test('messages wait in order for one webhook, without writes and without delaying another', async (t) => {
   const swarm = new SimulatedManagers(['json', 'slack'])
   swarm.unreachable.add('json')

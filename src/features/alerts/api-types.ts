@@ -41,7 +41,10 @@ export const createBody = z.looseObject({
     .string()
     .regex(/^[a-zA-Z0-9][\w.-]{0,63}$/, NAME_RULE)
     .optional(),
-  /** `json`, `slack`, `ntfy` or `alertmanager`. By default, it is guessed from the URL. */
+  /**
+   * `json`, `slack`, `ntfy`, `alertmanager`, `discord` or `teams`. By default, it is guessed from
+   * the URL.
+   */
   Type: z.string(TYPE_RULE).pipe(z.enum(WEBHOOK_TYPES, TYPE_RULE)).optional(),
   /**
    * How long a problem must last before it causes an alert, in nanoseconds. It must be between 1

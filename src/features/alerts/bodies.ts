@@ -1,8 +1,9 @@
 /** The request that each type of webhook expects. docs/reference/alerts.md has examples. */
 import { wallTimeText } from '../../base/clock.ts'
 import type { WebhookSpec, WebhookType } from '../../store/tables/webhooks.ts'
-import { droppedText, fitsInText, textOf, titleOf } from './message-text.ts'
-import { TEST_KIND, severityOf, type Message, type Notice } from './message.ts'
+import { FITS, discordPayload, slackPayload, teamsPayload, type ChatText } from './chat-formats.ts'
+import { droppedText, textsOf, titleOf } from './message-text.ts'
+import { REJECTED_KIND, TEST_KIND, severityOf, type Message, type Notice } from './message.ts'
 
 /** Recording a delivery may remove one row for each notice, all in one transaction. */
 const NOTICES_MAX = 150
@@ -15,6 +16,9 @@ const ALERTMANAGER_EXPIRY_MS = 24 * 3_600_000
 
 /** The lifetime in Alertmanager of a notice that has no end, such as a test. */
 const ONE_OFF_EXPIRY_MS = 5 * 60_000
+
+/** Stands for the names of the webhook, swarm and reporter while the size of a batch is chosen. */
+const LONGEST_NAME = 'x'.repeat(64)
 
 export interface Body {
   readonly headers: Readonly<Record<string, string>>
@@ -30,7 +34,9 @@ export interface BodyContext {
 
 const BUILDERS: Readonly<Record<WebhookType, (message: Message, context: BodyContext) => Body>> = {
   json: plainBody,
-  slack: slackBody,
+  slack: (message, context) => jsonBody(slackPayload(chatText(message, context))),
+  discord: (message, context) => jsonBody(discordPayload(chatText(message, context))),
+  teams: (message, context) => jsonBody(teamsPayload(chatText(message, context))),
   ntfy: ntfyBody,
   alertmanager: alertmanagerBody,
 }
@@ -42,8 +48,13 @@ export function buildBody(message: Message, context: BodyContext): Body {
 /** Returns how many of the first notices fit in one message. */
 export function batchSize(type: WebhookType, notices: readonly Notice[]): number {
   let size = Math.min(notices.length, NOTICES_MAX)
-  if (type !== 'slack' && type !== 'ntfy') return size
-  while (size > 1 && !fitsInText(notices.slice(0, size))) size = Math.floor(size * 0.75)
+  const fits = FITS[type]
+  if (fits === undefined) return size
+  for (; size > 1; size = Math.floor(size * 0.75)) {
+    const message = { notices: notices.slice(0, size), dropped: 1e9, reporter: LONGEST_NAME }
+    const title = headline(message, LONGEST_NAME)
+    if (textsOf(message, LONGEST_NAME).some((text) => fits({ title, text }))) break
+  }
   return size
 }
 
@@ -63,29 +74,31 @@ function plainBody(message: Message, { spec, swarmId }: BodyContext): Body {
   })
 }
 
-function headline(message: Message, { Name: name }: WebhookSpec): string {
+function headline(message: Message, name: string): string {
   return `Skein (${name}): ${titleOf(message)}`
 }
 
-function slackBody(message: Message, { spec, swarmId }: BodyContext): Body {
-  const text = `${headline(message, spec)}\n${textOf(message, swarmId)}`
-    .replaceAll('&', '&amp;')
-    .replaceAll('<', '&lt;')
-    .replaceAll('>', '&gt;')
-    // Some compatible servers notify everyone on these words. A zero-width space prevents that.
-    .replaceAll(/@(?=all|channel|everyone|here)/gi, '@\u200B')
-  return jsonBody({ text, mrkdwn: false, unfurl_links: false })
+/** Returns the most detailed text that fits. If none does, the summary is cut short. */
+function chatText(message: Message, { spec, swarmId }: BodyContext): ChatText {
+  const title = headline(message, spec.Name)
+  const fits = (text: string): boolean => FITS[spec.Type]?.({ title, text }) ?? true
+  const texts = textsOf(message, swarmId)
+  let text = texts.find(fits) ?? texts.at(-1) ?? ''
+  while (text.length > 1 && !fits(text))
+    text = `${text.slice(0, Math.floor(text.length * 0.9) - 1).toWellFormed()}…`
+  return { title, text }
 }
 
-function ntfyBody(message: Message, { spec, swarmId }: BodyContext): Body {
+function ntfyBody(message: Message, context: BodyContext): Body {
+  const { title, text } = chatText(message, context)
   const firing = message.notices.filter(({ status }) => status === 'firing').map(severityOf)
   const headers = {
     'Content-Type': 'text/plain; charset=utf-8',
-    Title: headerText(headline(message, spec)),
+    Title: headerText(title),
     Priority: firing.includes('critical') ? 'high' : 'default',
     Tags: firing.some((severity) => severity !== 'info') ? 'warning' : 'white_check_mark',
   }
-  return { headers, text: textOf(message, swarmId) }
+  return { headers, text }
 }
 
 /** Applies RFC 2047 unless the text is printable ASCII and cannot be mistaken for encoded text. */
@@ -122,7 +135,7 @@ function alertmanagerBody(message: Message, { swarmId, nowMs }: BodyContext): Bo
 
 function lifetimeOf({ kind, status }: Notice): number {
   if (status === 'resolved') return 0
-  return kind === TEST_KIND ? ONE_OFF_EXPIRY_MS : ALERTMANAGER_EXPIRY_MS
+  return kind === TEST_KIND || kind === REJECTED_KIND ? ONE_OFF_EXPIRY_MS : ALERTMANAGER_EXPIRY_MS
 }
 
 /** Converts `node-down` to `SkeinNodeDown`. */

@@ -2,24 +2,38 @@
  * Sends the queue of one webhook, in order, until the receiver has accepted all of it. A delivery
  * is recorded after the response, so a crash in between repeats the message. A failed attempt
  * writes nothing.
+ *
+ * A rejected message is halved until it is accepted or has a single notice. That notice is skipped
+ * only if the receiver accepts a report of the rejection, and then rejects the notice again. A
+ * receiver that rejects everything therefore loses nothing.
  */
 import { backoffMs } from '../../base/backoff.ts'
 import { delay, type Timer } from '../../base/clock.ts'
 import { errorText, isSwarmError } from '../../base/errors.ts'
-import type { Webhook } from '../../store/tables/webhooks.ts'
+import type { Webhook, WebhookType } from '../../store/tables/webhooks.ts'
 import { batchSize } from './bodies.ts'
 import type { MessageSender } from './message-sender.ts'
 import type { OutboxStorage } from './outbox-storage.ts'
-import { noticeOf, type Notice } from './message.ts'
-import { firingAlerts, queuedEvents, withDelivery } from './outbox.ts'
-import { requestedDelayMs } from './http-status-error.ts'
+import { noticeOf, rejectionNotice, type Notice } from './message.ts'
+import { firingAlerts, queuedEvents, withDelivery, type QueuedEvent } from './outbox.ts'
+import { blamesMessage, requestedDelayMs } from './http-status-error.ts'
 import type { ClockAndLog } from '../../base/components.ts'
 
 /** The longest wait for further alerts, so that one incident causes few messages. */
 const BATCH_DELAY_MAX_MS = 10_000
 
-/** The pause between the messages of a backlog. Slack accepts one message per second. */
+/** The pause between the messages of a backlog. */
 const BACKLOG_INTERVAL_MS = 1_000
+
+/**
+ * The shortest time between two requests. Slack accepts one message per second, a Discord channel
+ * 30 per minute, and the bot of a Teams workflow 25 in five minutes.
+ */
+const REQUEST_INTERVALS_MS: { readonly [T in WebhookType]?: number } = {
+  slack: 1_000,
+  discord: 2_000,
+  teams: 12_000,
+}
 
 const BACKOFF = { minMs: 1_000, maxMs: 60_000 }
 
@@ -48,6 +62,14 @@ export class Delivery {
   #repeatTimer: Timer | undefined
   #isRepeatDue: boolean
   #lastError = ''
+  /** The number of attempts that have failed since the last delivery. */
+  #failures = 0
+  /** Limits the notices in a message. A rejection halves it, and a delivery doubles it. */
+  #batchMax = Number.POSITIVE_INFINITY
+  /** The sequence number of the last event whose rejection the receiver has been told about. */
+  #reportedSequence = 0
+  /** The monotonic time from which the receiver's rate limit allows another request. */
+  #nextRequestMs = 0
 
   constructor(components: DeliveryComponents, webhook: Pick<Webhook, 'id' | 'spec'>) {
     this.#components = components
@@ -82,43 +104,47 @@ export class Delivery {
     const signal = this.#signal
     const batchDelayMs = Math.min(BATCH_DELAY_MAX_MS, this.#webhook.spec.ForMs / 4)
     let waitMs = batchDelayMs
-    let failures = 0
     do {
       try {
         await delay(this.#components.clock, waitMs, signal)
         const hasBacklog = await this.#sendNext()
-        this.#setError('')
-        failures = 0
         waitMs = hasBacklog ? BACKLOG_INTERVAL_MS : batchDelayMs
       } catch (error) {
         if (signal.aborted) break
         this.#setError(errorText(error))
         const isRejected = isSwarmError(error, 'FAILED_PRECONDITION')
         const range = isRejected ? REJECTED_BACKOFF : BACKOFF
-        waitMs = Math.max(backoffMs(failures, range), requestedDelayMs(error))
-        failures += 1
+        waitMs = Math.max(backoffMs(this.#failures, range), requestedDelayMs(error))
+        this.#failures += 1
       }
     } while (this.#hasWork())
+    this.#failures = 0
+    this.#batchMax = Number.POSITIVE_INFINITY
     this.#running = undefined
   }
 
-  /** Resolves to whether the message was full. */
+  /** Resolves to whether there is more to send. */
   async #sendNext(): Promise<boolean> {
     const { outboxes } = this.#components
     const { id, spec } = this.#webhook
     const outbox = outboxes.read(id)
     const queued = queuedEvents(outbox)
-    const batch = queued.slice(0, batchSize(spec.Type, queued.map(noticeOf)))
+    const batch = queued.slice(
+      0,
+      batchSize(spec.Type, queued.slice(0, this.#batchMax).map(noticeOf)),
+    )
     const last = batch.at(-1)
     if (last === undefined) {
       const firing = firingAlerts(outbox).map((alert) => noticeOf({ status: 'firing', alert }))
-      if (this.#isRepeatDue && firing.length > 0) await this.#send(firing, 0)
+      if (this.#isRepeatDue && firing.length > 0) await this.#maybeSend(firing, 0)
       this.#scheduleRepeat()
       return false
     }
     const { dropped } = outbox.queue
-    await this.#send(batch.map(noticeOf), dropped)
-    const receipt = { sequence: last.sequence, dropped }
+    const isAccepted = await this.#maybeSend(batch.map(noticeOf), dropped)
+    this.#batchMax = isAccepted ? this.#batchMax * 2 : Math.ceil(batch.length / 2)
+    if (!isAccepted && (batch.length > 1 || !(await this.#maybeSkip(last)))) return true
+    const receipt = { sequence: last.sequence, dropped: isAccepted ? dropped : 0 }
     await outboxes.update(id, (current) => withDelivery(current, receipt), this.#signal)
     const isComplete = firingAlerts(outbox).every(({ began }) => {
       return began.sequence > outbox.queue.delivered && began.sequence <= last.sequence
@@ -128,10 +154,46 @@ export class Delivery {
     return batch.length < queued.length
   }
 
+  /** Resolves to false if the receiver objects to this message. Other failures are thrown. */
+  async #maybeSend(notices: readonly Notice[], dropped: number): Promise<boolean> {
+    try {
+      await this.#send(notices, dropped)
+      this.#setError('')
+      this.#failures = 0
+      return true
+    } catch (error) {
+      if (!blamesMessage(error, this.#failures)) throw error
+      this.#setError(errorText(error))
+      return false
+    }
+  }
+
+  /** Reports the first rejection of an event to the receiver, and gives up after the second. */
+  async #maybeSkip(event: QueuedEvent): Promise<boolean> {
+    const notice = noticeOf(event)
+    if (this.#reportedSequence !== event.sequence) {
+      await this.#send([rejectionNotice(notice)], 0)
+      this.#reportedSequence = event.sequence
+      return false
+    }
+    const { status, kind, subject } = notice
+    const fields = { webhook: this.#webhook.spec.Name, status, kind, subject, err: this.#lastError }
+    this.#components.log.warn(fields, 'skipped an alert that the receiver rejects')
+    this.#lastError = `skipped the alert ${kind} for ${subject}: ${this.#lastError}`
+    return true
+  }
+
   async #send(notices: readonly Notice[], dropped: number): Promise<void> {
-    const { sender, reporter } = this.#components
+    const { sender, reporter, clock } = this.#components
+    const { id, spec } = this.#webhook
+    const waitMs = this.#nextRequestMs - clock.monotonicMs()
+    if (waitMs > 0) await delay(clock, waitMs, this.#signal)
     const message = { notices, dropped, reporter: reporter() }
-    await sender.send({ webhookId: this.#webhook.id, message }, this.#signal)
+    try {
+      await sender.send({ webhookId: id, message }, this.#signal)
+    } finally {
+      this.#nextRequestMs = clock.monotonicMs() + (REQUEST_INTERVALS_MS[spec.Type] ?? 0)
+    }
   }
 
   #scheduleRepeat(): void {

@@ -11,6 +11,15 @@ const GATEWAY_ERRORS: ReadonlySet<number> = new Set([502, 503, 504])
 /** Captive portals and filtering proxies return these, or a redirect. */
 const INTERCEPTIONS: ReadonlySet<number> = new Set([403, 407, 511])
 
+/** These blame the size or the content of a message. */
+const MESSAGE_ERRORS: ReadonlySet<number> = new Set([400, 413, 422, 431])
+
+/** These usually concern every message, but a filter or a bug can return them for just one. */
+const AMBIGUOUS_ERRORS: ReadonlySet<number> = new Set([403, 404, 406, 409, 415, 451, 500])
+
+/** The number of failures, about a minute's worth, after which such a message is suspected. */
+const AMBIGUOUS_FAILURES_MAX = 6
+
 export interface ErrorResponse {
   readonly status: number
   /** The delay that `Retry-After` asks for, or 0. */
@@ -35,6 +44,16 @@ export class HttpStatusError extends SwarmError {
 /** Returns the delay that the receiver requested with `Retry-After`, or 0. */
 export function requestedDelayMs(error: unknown): number {
   return error instanceof HttpStatusError ? error.response.retryAfterMs : 0
+}
+
+/** Whether the receiver might accept another message. `failures` counts the attempts before. */
+export function blamesMessage(error: unknown, failures: number): boolean {
+  if (!(error instanceof HttpStatusError)) return false
+  const { status } = error.response
+  return (
+    MESSAGE_ERRORS.has(status) ||
+    (AMBIGUOUS_ERRORS.has(status) && failures >= AMBIGUOUS_FAILURES_MAX)
+  )
 }
 
 function statusText(status: number): string {

@@ -1,10 +1,7 @@
-/** Formats messages as human-readable text for Slack and ntfy. */
+/** Formats messages as human-readable text for chat services and ntfy. */
 import { printableLine } from '../../base/printable.ts'
 import { pluralise } from '../../base/wording.ts'
 import { TEST_KIND, type Message, type Notice } from './message.ts'
-
-/** ntfy turns a message of over 4,096 bytes into an attachment. This allows for the footer. */
-const TEXT_BYTES_MAX = 3_800
 
 /** A message with more notices lists only their subjects. */
 const DETAILED_MAX = 8
@@ -24,24 +21,16 @@ export function titleOf({ notices }: Message): string {
   return `${pluralise(firing, 'alert')} firing${resolved === 0 ? '' : `, ${resolved} resolved`}`
 }
 
-export function textOf({ notices, dropped, reporter }: Message, swarmId: string): string {
+/** Returns the texts that could represent the message, with the most detailed one first. */
+export function textsOf({ notices, dropped, reporter }: Message, swarmId: string): string[] {
   const source = reporter === '' ? '' : `, reported by manager ${printableLine(reporter)}`
-  const loss = dropped === 0 ? [] : [droppedText(dropped)]
-  return [noticesText(notices), ...loss, `Swarm ${swarmId}${source}`].join('\n')
+  const footer = [...(dropped === 0 ? [] : [droppedText(dropped)]), `Swarm ${swarmId}${source}`]
+  const detailed = notices.length > DETAILED_MAX ? [] : [notices.map(detailedText).join('\n')]
+  return [...detailed, summaryText(notices)].map((text) => [text, ...footer].join('\n'))
 }
 
 export function droppedText(count: number): string {
   return `The queue was full and discarded ${pluralise(count, 'alert')} that had already ended.`
-}
-
-export function fitsInText(notices: readonly Notice[]): boolean {
-  return Buffer.byteLength(noticesText(notices)) <= TEXT_BYTES_MAX
-}
-
-function noticesText(notices: readonly Notice[]): string {
-  if (notices.length > DETAILED_MAX) return summaryText(notices)
-  const detailed = notices.map(detailedText).join('\n')
-  return Buffer.byteLength(detailed) <= TEXT_BYTES_MAX ? detailed : summaryText(notices)
 }
 
 function detailedText(notice: Notice): string {

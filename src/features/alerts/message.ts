@@ -4,6 +4,9 @@ import type { Description, QueuedEvent } from './outbox.ts'
 /** The kind of the notice that `skein alert test` sends. */
 export const TEST_KIND = 'test'
 
+/** The kind of the notice that reports a notice which the receiver has rejected. */
+export const REJECTED_KIND = 'alert-rejected'
+
 /** The beginning or end of an alert. */
 export interface Notice extends Description {
   /** The alert's ID. It is the same for the beginning and the end, and in every retry. */
@@ -46,4 +49,19 @@ export function noticeOf({ status, alert }: Omit<QueuedEvent, 'sequence'>): Noti
   const notice = { id, status, kind, subjectId, subject, state, reason, advice }
   const end = status === 'resolved' && ended !== undefined ? { endedAt: ended.at } : {}
   return { ...notice, startedAt: began.at, ...end }
+}
+
+/** Reports a rejected notice without any of its text, since that may be the cause. */
+export function rejectionNotice({ id, status, kind, startedAt, endedAt }: Notice): Notice {
+  return {
+    id: `rejected-${status}-${id}`,
+    status: 'firing',
+    kind: REJECTED_KIND,
+    subjectId: id,
+    subject: 'webhook',
+    state: 'rejected',
+    reason: `this receiver rejected the ${status === 'firing' ? 'beginning' : 'end'} of an alert of the kind ${kind}`,
+    advice: 'for the current problems: skein status',
+    startedAt: endedAt ?? startedAt,
+  }
 }

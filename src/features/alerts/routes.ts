@@ -1,7 +1,11 @@
 /** `/skein/alerts`, a Skein extension: manages the webhooks that receive alerts. */
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { identifierFrom } from '../../base/identifiers.ts'
-import { createWebhook, webhookUrl } from '../../control/commands/webhook-commands.ts'
+import {
+  createWebhook,
+  webhookFormat,
+  webhookUrl,
+} from '../../control/commands/webhook-commands.ts'
 import type { Webhook } from '../../store/tables/webhooks.ts'
 import { requireManager, requireWriter } from '../../api/access/manager.ts'
 import { decode } from '../../http/decode.ts'
@@ -76,7 +80,7 @@ async function add(
   components: Components,
   request: ApiRequest,
 ): Promise<ReplyTo<'POST /skein/alerts'>> {
-  const { store, propose } = requireWriter(components, request)
+  const { store } = requireManager(components)
   const body = decode(createBody, await jsonBody(request))
   const parsed = parseWebhookUrl(body.URL)
   const Type = body.Type ?? guessType(parsed)
@@ -92,6 +96,7 @@ async function add(
   }
   const Name = body.Name ?? unusedName(Type, others)
   const ForMs = Math.round((body.For ?? DEFAULT_FOR_NS) / NS_PER_MS)
+  const { propose } = requireWriter(components, request, { minimumFormat: webhookFormat(Type) })
   await propose(createWebhook({ id, spec: { Name, Type, ForMs }, url }))
   return json({ ID: id, Name, Type }, 201)
 }

@@ -94,17 +94,43 @@ test('text stays text for Slack and in the headers for ntfy', async (t) => {
   t.is(ntfy.request.headers['x-email'], undefined)
 })
 
-test('a batch for ntfy stays below the size at which it becomes an attachment', (t) => {
-  const context = { spec: { Name: 'ops', Type: 'ntfy', ForMs: 1 }, swarmId: 's', nowMs: 0 } as const
-  const long = '語'.repeat(300)
-  for (const notice of [FIRING, { ...FIRING, subject: long, reason: long, advice: long }]) {
-    const notices = Array.from({ length: 400 }, (_, index) => {
-      return { ...notice, status: index % 2 === 0 ? 'firing' : 'resolved' } as const
-    })
-    const batch = notices.slice(0, batchSize('ntfy', notices))
-    t.true(Buffer.byteLength(buildBody(messageOf(...batch), context).text) <= 4_096)
-  }
+test('text stays text for Discord and Teams', async (t) => {
+  const { host, requests } = await receiver(t)
+  const message = messageOf({ ...FIRING, reason: '``` @everyone [a](b) <at>x</at> {{DATE(1)}}' })
+  for (const Type of ['discord', 'teams'] as const) await post(`http://${host}/`, { Type, message })
+  const [discord = t.fail(), teams = t.fail()] = requests
+  t.regex(discord.body, /^\{"content":"```.*```","allowed_mentions":\{"parse":\[\]\},"flags":4\}$/)
+  t.is(discord.body.match(/```/g)?.length, 2)
+  const body = [{ inlines: [{ type: 'TextRun', text: 'Skein (ops): node-down: pump-3' }] }]
+  const content = { type: 'AdaptiveCard', body }
+  const attachments = [{ contentType: 'application/vnd.microsoft.card.adaptive', content }]
+  t.like(JSON.parse(teams.body), { type: 'message', attachments })
+  t.notRegex(teams.body, /"TextBlock"|<at>|\{\{/)
 })
+
+const fieldLength = (field: string) => (body: string) =>
+  (JSON.parse(body) as Record<string, string>)[field]?.length ?? Infinity
+
+for (const [Type, limit, sizeOf] of [
+  ['ntfy', 4_096, (body: string) => Buffer.byteLength(body)],
+  ['teams', 28_000, (body: string) => Buffer.byteLength(body)],
+  ['slack', 4_000, fieldLength('text')],
+  ['discord', 2_000, fieldLength('content')],
+] as const) {
+  test(`a batch for ${Type} stays within the size limit, and names all its alerts`, (t) => {
+    const context = { spec: { Name: 'n'.repeat(64), Type, ForMs: 1 }, swarmId: 's', nowMs: 0 }
+    for (const text of ['short', ...['語', '&', '`', '{'].map((each) => each.repeat(300))]) {
+      const notice = { ...FIRING, subject: text, state: text, reason: text, advice: text }
+      const notices = Array.from({ length: 400 }, (_, index) => {
+        return { ...notice, status: index % 2 === 0 ? 'firing' : 'resolved' } as const
+      })
+      const batch = notices.slice(0, batchSize(Type, notices))
+      const body = buildBody({ notices: batch, dropped: 9, reporter: 'a' }, context).text
+      t.true(sizeOf(body) <= limit, text)
+      if (batch.length > 1) t.is(body.match(/\[12345678\]/g)?.length, batch.length)
+    }
+  })
+}
 
 test('a redirect is not followed, and no error repeats the URL or the response', async (t) => {
   const { host, requests, close } = await receiver(t, (response) => {
@@ -127,6 +153,7 @@ test('Retry-After counts for 429 and 503, up to a limit', async (t) => {
   for (const [status, value, expectedMs] of [
     [429, '120', 120_000],
     [503, '9'.repeat(400), RETRY_AFTER_MAX_MS],
+    [429, '1.5', 1_500],
     [429, 'soon', 0],
     [500, '120', 0],
   ] as const) {

@@ -5,6 +5,7 @@ import { HIDDEN } from '../../http/callers.ts'
 
 const URL_LENGTH_MAX = 2_048
 const ALERTMANAGER_PATH = '/api/v2/alerts'
+const DISCORD_HOST = /(?:^|\.)discord(?:app)?\.com$/
 
 /** Some services put the token in the host name, as a long first label that contains digits. */
 const TOKEN_LABEL = /^(?=[^.]*\d)[a-z\d]{12,}(?=\.)/
@@ -24,12 +25,20 @@ export function parseWebhookUrl(text: string): URL {
 /** Recognises the URLs that accept only one type of body. */
 export function guessType({ hostname, pathname }: URL): WebhookType {
   if (hostname === 'hooks.slack.com' && pathname.startsWith('/services/')) return 'slack'
+  if (DISCORD_HOST.test(hostname)) return pathname.endsWith('/slack') ? 'slack' : 'discord'
+  if (hostname.endsWith('.webhook.office.com')) return 'teams'
   if (hostname === 'ntfy.sh') return 'ntfy'
   return pathname.endsWith(ALERTMANAGER_PATH) ? 'alertmanager' : 'json'
 }
 
 /** Returns the URL that messages are posted to. @throws INVALID_ARGUMENT */
 export function endpointOf(url: URL, type: WebhookType): string {
+  if (type === 'discord') {
+    // Otherwise, Discord reports success even for a message that it does not save.
+    const confirmed = new URL(url)
+    confirmed.searchParams.set('wait', 'true')
+    return confirmed.href
+  }
   if (url.pathname !== '/') return url.href
   if (type === 'ntfy') throw invalid('has no ntfy topic; use the form https://HOST/TOPIC')
   return type === 'alertmanager' ? new URL(ALERTMANAGER_PATH + url.search, url).href : url.href

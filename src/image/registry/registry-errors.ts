@@ -82,7 +82,7 @@ export function loginError(context: ErrorContext, response: FailedResponse): Swa
  */
 export function parseRetryAfter(headers: Headers, wallMs: number): number {
   const value = headers.get('retry-after') ?? ''
-  if (/^\d+$/.test(value)) return Number(value) * 1_000
+  if (/^\d+(?:\.\d+)?$/.test(value)) return Number(value) * 1_000
   const nowMs = Date.parse(headers.get('date') ?? '') || wallMs
   return Math.max(0, Date.parse(value) - nowMs || 0)
 }

@@ -11,7 +11,7 @@ import type { SealedContent } from './secrets.ts'
 /** Each webhook has its own rows in the `alerts` table, so this also limits that table. */
 export const WEBHOOKS_MAX = 8
 
-export const WEBHOOK_TYPES = ['json', 'slack', 'ntfy', 'alertmanager'] as const
+export const WEBHOOK_TYPES = ['json', 'slack', 'ntfy', 'alertmanager', 'discord', 'teams'] as const
 
 export type WebhookType = (typeof WEBHOOK_TYPES)[number]
 

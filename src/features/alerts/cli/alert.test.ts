@@ -5,7 +5,11 @@ import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { send } from '../../../api/testing/client.ts'
 import { proposalFormat } from '../../../cluster/upgrade/format-checks.ts'
-import { createWebhook, webhookUrl } from '../../../control/commands/webhook-commands.ts'
+import {
+  createWebhook,
+  webhookFormat,
+  webhookUrl,
+} from '../../../control/commands/webhook-commands.ts'
 import { WEBHOOKS_MAX } from '../../../store/tables/webhooks.ts'
 import { clusterDraft } from '../../../store/testing/fixtures.ts'
 import { Replica } from '../../../store/testing/replica.ts'
@@ -70,7 +74,7 @@ test('bad input is refused without repeating the URL', async (t) => {
     [/line break/, `${valid}\n${valid}`],
     [/longer than 2048/, valid.repeat(100)],
     [/no ntfy topic/, 'https://ntfy.sh'],
-    [/one of json, slack, ntfy, alertmanager/, valid, '--type', 'teams'],
+    [/one of json, slack, ntfy, alertmanager/, valid, '--type', 'pager'],
     [/between 1s and 24h/, valid, '--for', '0s'],
     [/letters, digits/, valid, '--name', 'a b'],
     [/either --webhook or --webhook-file/, valid, '--webhook-file', 'url.txt'],
@@ -125,4 +129,14 @@ test('a swarm of format 2 refuses webhooks and names the nodes to upgrade', (t) 
   const actions = createWebhook({ id: 'ops', spec, url: 'https://hooks.invalid' })
   const components = { store: replica.store, formats: { lacking: () => ['pump-3'] } }
   t.throws(() => proposalFormat(components, actions), { message: /0\.3\.0 .*: pump-3;/ })
+})
+
+test('Discord and Teams are recognised by their URLs, and need format 4', async (t) => {
+  const { add, urls } = await setUp(t)
+  t.regex((await add('https://discord.com/api/webhooks/1/x?thread_id=2')).err, /type discord/)
+  t.deepEqual(urls(), ['https://discord.com/api/webhooks/1/x?thread_id=2&wait=true'])
+  t.regex((await add('https://discord.com/api/webhooks/1/x/slack')).err, /type slack/)
+  t.regex((await add('https://a.webhook.office.com/x')).err, /type teams/)
+  t.regex((await add('https://a.api.powerplatform.com:443/x')).err, /type json[^]*--type teams/)
+  t.deepEqual((['slack', 'discord', 'teams'] as const).map(webhookFormat), [3, 4, 4])
 })

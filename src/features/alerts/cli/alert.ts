@@ -11,6 +11,9 @@ import type { Command, CommandContext } from '../../../cli/parser/command.ts'
 import { runForEach } from '../../../cli/commands/run-for-each.ts'
 import { readContent } from '../../../cli/commands/secret.ts'
 
+/** A Teams workflow has the same kind of URL as other flows, and answers 202 to any body. */
+const FLOW_URL = /^https:\/\/[^/]+\.(?:logic\.azure|api\.powerplatform)\.com[:/]/i
+
 export const add: Command = {
   usage: '[OPTIONS] --webhook URL',
   short: 'Send a message to a webhook when a problem begins and when it ends',
@@ -30,7 +33,7 @@ export const add: Command = {
     {
       name: 'type',
       kind: 'string',
-      help: 'Type of body ("json", "slack", "ntfy", "alertmanager") (default: from the URL)',
+      help: 'Type of body ("json", "slack", "ntfy", "alertmanager", "discord", "teams") (default: from the URL)',
     },
     {
       name: 'webhook',
@@ -57,6 +60,10 @@ export const add: Command = {
     context.console.writeError(
       `Added webhook ${added.Name} of type ${added.Type}. To try it: skein alert test ${added.Name}\n`,
     )
+    if (body.Type === undefined && FLOW_URL.test(body.URL))
+      context.console.writeError(
+        'If this is a Teams workflow, remove it and add it with --type teams.\n',
+      )
     return 0
   },
 }

@@ -37,6 +37,8 @@ export class SimulatedManagers {
   readonly unreachable = new Set<string>()
   /** The error for a request to an unreachable webhook. */
   failure = new SwarmError('UNAVAILABLE', 'no uplink')
+  /** Whether a reachable webhook answers these notices with `failure`. */
+  rejects: (notices: readonly Notice[]) => boolean = () => false
   attempts = 0
   hasQuorum = true
   relays = 0
@@ -123,7 +125,8 @@ export class SimulatedManagers {
     }
     const send = async (request: PostRequest, signal: AbortSignal): Promise<string> => {
       this.attempts += 1
-      if (this.unreachable.has(request.webhookId)) throw this.failure
+      if (this.unreachable.has(request.webhookId) || this.rejects(request.message.notices))
+        throw this.failure
       this.received.push(request)
       return await respond(nodeId, signal)
     }

@@ -57,7 +57,7 @@ export function Alerts(): JSX.Element {
   const resource = useResource(path, { refreshMs: REFRESH_MS })
   const empty = (
     <Empty title="There are no webhooks" command="skein alert add --webhook URL">
-      Add one to receive alerts in Slack, ntfy, Alertmanager or your own service.
+      Add one to receive alerts in Slack, Discord, Teams, ntfy, Alertmanager or your own service.
     </Empty>
   )
   return (
