@@ -74,7 +74,9 @@ async function plantInServices(swarm: TestSwarm, daemon: Daemon): Promise<void> 
   const Test = ['CMD-SHELL', 'echo "$PASSWORD"; exit 1']
   const Healthcheck = { Test, Interval: 100e6, Retries: 1 }
   await create('unhealthy', { Env: [`PASSWORD=${MARKER}health`], Healthcheck })
-  await create('braces', { Env: [`PASSWORD={{${MARKER}template}}`] })
+  // Validation uses one sample for both IDs, so this template fails only on the node.
+  const template = `{{if ne .Task.ID .Service.ID}}{{index 1 "${MARKER}template"}}{{end}}`
+  await create('braces', { Env: [`PASSWORD=${template}`] })
   await create('shares', { Mounts: MOUNTS.toReversed() })
   await create('web', { Env: [`PASSWORD=${MARKER}previous`], Healthcheck: { Test: ['NONE'] } })
   const update = ['service', 'update', '--quiet', '--update-monitor', '1ms']

@@ -242,21 +242,27 @@ function toScalar(node: YamlScalar, location: SourceLocation): Omit<Leaf, 'kind'
 /** Returns the line of the value at a path, or of its nearest existing ancestor. */
 export function lineOf(tree: Tree, path: Path): number {
   const [first, ...rest] = path
-  const next =
-    tree.kind === 'mapping'
-      ? tree.entries.get(String(first))
-      : tree.kind === 'list'
-        ? tree.items[Number(first)]
-        : undefined
-  return first === undefined || next === undefined ? tree.line : lineOf(next, rest)
+  const next = first === undefined ? undefined : childOf(tree, first)
+  return next === undefined ? tree.line : lineOf(next, rest)
+}
+
+/** In a list, a name selects the last item of the form `NAME=value`. */
+function childOf(tree: Tree, key: Path[number]): Tree | undefined {
+  if (tree.kind === 'leaf') return undefined
+  if (tree.kind === 'mapping') return tree.entries.get(String(key))
+  return (
+    tree.items[Number(key)] ??
+    tree.items.findLast(
+      (item) => item.kind === 'leaf' && item.text?.startsWith(`${String(key)}=`) === true,
+    )
+  )
 }
 
 /** Returns whether there is a value at a path. */
 export function hasPath(tree: Tree, path: Path): boolean {
   const [first, ...rest] = path
   if (first === undefined) return true
-  if (tree.kind === 'leaf') return false
-  const next = tree.kind === 'mapping' ? tree.entries.get(String(first)) : tree.items[Number(first)]
+  const next = childOf(tree, first)
   return next !== undefined && hasPath(next, rest)
 }
 

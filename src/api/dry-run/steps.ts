@@ -6,6 +6,7 @@ import { ReadableStream } from 'node:stream/web'
 import * as z from 'zod'
 import { SwarmError } from '../../base/errors.ts'
 import { identifierFrom } from '../../base/identifiers.ts'
+import { withFileIds } from '../../store/specs/file-references.ts'
 import { versionOfSpec } from '../../store/specs/spec-version.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { TABLES, tableNames } from '../../store/tables.ts'
@@ -105,6 +106,8 @@ export class StepRunner {
   readonly #store: StoreView
   readonly #router: Router
   readonly #request: ApiRequest
+  /** The ID of each secret or config that a step has rotated → the ID of its new version. */
+  readonly #rotatedIds = new Map<string, string>()
 
   constructor({ store, components }: ScratchSwarm, routes: StepRoutes, request: ApiRequest) {
     this.#store = store
@@ -137,6 +140,7 @@ export class StepRunner {
       requestId: identifierFrom('dry run', `${this.#request.requestId} ${index}`),
     })
     const { ID, Warnings } = replySchema.parse(reply.type === 'json' ? reply.body : {})
+    if (current !== undefined && ID !== undefined) this.#rotatedIds.set(current.id, ID)
     return { id: ID ?? parameters['id'], warnings: Warnings ?? [] }
   }
 
@@ -149,7 +153,7 @@ export class StepRunner {
   ): { readonly id: string | undefined; readonly spec: ServiceSpec } | undefined {
     const { method, pattern, parameters } = this.#match(step)
     if (method !== 'POST' || !pattern.startsWith('/services/')) return undefined
-    const spec = withFileIds(this.#store, decodeServiceSpec(step.Body ?? {}))
+    const spec = this.#withNewFiles(decodeServiceSpec(step.Body ?? {}))
     return { id: parameters['id'], spec }
   }
 
@@ -158,21 +162,14 @@ export class StepRunner {
     if (match !== undefined) return match
     throw new SwarmError('UNIMPLEMENTED', `${method} ${path}: not supported in a dry run`)
   }
-}
 
-/** Fills in the IDs of the secrets and configs that earlier steps have created. */
-function withFileIds(store: StoreView, spec: ServiceSpec): ServiceSpec {
-  const idOf = (table: 'secrets' | 'configs', name: string): string =>
-    store.find(table, 'name', name)[0]?.id ?? 'missing'
-  const container = spec.TaskTemplate.ContainerSpec
-  const Secrets = container.Secrets?.map((item) => ({
-    ...item,
-    SecretID: item.SecretID || idOf('secrets', item.SecretName),
-  }))
-  const Configs = container.Configs?.map((item) => ({
-    ...item,
-    ConfigID: item.ConfigID || idOf('configs', item.ConfigName),
-  }))
-  const ContainerSpec = { ...container, ...(Secrets && { Secrets }), ...(Configs && { Configs }) }
-  return { ...spec, TaskTemplate: { ...spec.TaskTemplate, ContainerSpec } }
+  /** Fills in the IDs of the secrets and configs that earlier steps have created or rotated. */
+  #withNewFiles(spec: ServiceSpec): ServiceSpec {
+    const ContainerSpec = withFileIds(spec.TaskTemplate.ContainerSpec, ({ kind, id, name }) =>
+      id
+        ? (this.#rotatedIds.get(id) ?? id)
+        : (this.#store.find(`${kind}s`, 'name', name)[0]?.id ?? 'missing'),
+    )
+    return { ...spec, TaskTemplate: { ...spec.TaskTemplate, ContainerSpec } }
+  }
 }

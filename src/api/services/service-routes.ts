@@ -20,6 +20,7 @@ import { limitationWarnings } from '../../control/commands/limitations.ts'
 import { networkWarnings } from '../../control/commands/network-warnings.ts'
 import { portAddressWarnings } from '../../control/commands/port-addresses.ts'
 import { sctpWarnings } from '../../control/commands/sctp-ports.ts'
+import { assertValidTemplates } from '../../control/commands/service-templates.ts'
 import { taskWarnings } from '../../control/commands/task-warnings.ts'
 import { removeService, updateService } from '../../control/commands/commands.ts'
 import { isAutoscaled } from '../../control/orchestrator/autoscaled-count.ts'
@@ -142,6 +143,7 @@ async function create(components: ApiComponents, request: ApiRequest): Promise<R
     ...scheduleWarnings(spec, request),
   ]
   const { id, actions } = createServiceActions(store, { spec, requestId: request.requestId })
+  assertValidTemplates(store, spec)
   const minimumFormat = formatForLabels(spec.Labels)
   await requireWriter(components, request, { minimumFormat }).propose(actions)
   return json({ ID: id, ...(warnings.length === 0 ? {} : { Warnings: warnings }) }, 201)
@@ -193,6 +195,7 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
     ...scheduleWarnings(resulting, { current: service.spec, isSkeinClient: request.isSkeinClient }),
   ]
   if (!rollback) assertValidSpecStrings(spec, service.spec)
+  assertValidTemplates(store, resulting, { service })
   const at = wallTimeText(components.clock.wallMs())
   const minimumFormat = formatForLabels(spec.Labels, service.spec.Labels)
   const { change } = requireWriter(components, request, { minimumFormat })

@@ -17,6 +17,7 @@ import { PathError, type Path } from '../errors.ts'
 import type { Service } from '../schema.ts'
 import { DEFAULT_NETWORK, IMAGE_LABEL, nameInSwarm, stackLabels } from '../stack-names.ts'
 import { dependenciesOf } from '../start-order.ts'
+import { checkTemplates } from './service-templates.ts'
 import { withoutEmpty } from './without-empty.ts'
 import {
   DEVICES_LABEL,
@@ -76,7 +77,9 @@ export function buildServiceSpec(name: string, context: StackContext): ServiceSp
     }),
     EndpointSpec: withoutUndefined({ Mode: deploy.endpoint_mode }),
   }
-  return withPublications(spec, buildPorts(service, path))
+  const complete = withPublications(spec, buildPorts(service, path))
+  checkTemplates(complete, path)
+  return complete
 }
 
 /** The leader starts scheduled runs, so it needs to know their dependencies. */

@@ -118,8 +118,13 @@ export function rewriteFile({ meta: { version }, ...object }: StoredFile): Actio
     : { type: 'update', table: 'secrets', object, version }
 }
 
+/** Returns undefined for a secret that this node cannot decrypt. */
+export function contentOf(file: StoredFile): Uint8Array | undefined {
+  return 'data' in file ? file.data : file[CONTENT]
+}
+
 export function hasContent(file: StoredFile, content: Uint8Array): boolean {
-  const stored = 'data' in file ? file.data : file[CONTENT]
+  const stored = contentOf(file)
   return stored !== undefined && Buffer.compare(stored, content) === 0
 }
 

@@ -33,3 +33,19 @@ export function filePath(kind: FileReference['kind'], target: string): string | 
   const path = posix.resolve(DIRECTORIES[kind], target)
   return path === '/' ? undefined : path
 }
+
+/** Returns the container with the IDs that `idOf` chooses for its secrets and configs. */
+export function withFileIds(
+  container: ContainerSpec,
+  idOf: (reference: Omit<FileReference, 'target'>) => string,
+): ContainerSpec {
+  const Secrets = container.Secrets?.map((use) => ({
+    ...use,
+    SecretID: idOf({ kind: 'secret', id: use.SecretID, name: use.SecretName }),
+  }))
+  const Configs = container.Configs?.map((use) => ({
+    ...use,
+    ConfigID: idOf({ kind: 'config', id: use.ConfigID, name: use.ConfigName }),
+  }))
+  return { ...container, ...(Secrets && { Secrets }), ...(Configs && { Configs }) }
+}

@@ -30,7 +30,7 @@ export interface TemplateValues {
 export function templateValues(inputs: {
   readonly task: Pick<Task, 'id' | 'serviceId' | 'serviceName' | 'slot' | 'nodeId'>
   readonly node: Node | undefined
-  readonly service: Service | undefined
+  readonly service: Pick<Service, 'spec'> | undefined
 }): TemplateValues {
   const { task, node, service } = inputs
   // As in Docker, a global service's task is identified by its node.
