@@ -13,9 +13,9 @@ import type { LinkJson } from './nodes/link-routes.ts'
 import type { MeshReport, StorageReport } from './nodes/survey-json.ts'
 import type { RevocationJson } from './nodes/node-routes.ts'
 import type { LastUpdateJson } from './services/last-update.ts'
-import type { rotationBody } from './secrets/secret-schema.ts'
+import type { jointRotationBody, rotationBody } from './secrets/secret-schema.ts'
 import type { passwordBody } from './registry/password-routes.ts'
-import type { RotationJson } from './secrets/rotation.ts'
+import type { JointRotationJson, RotationJson } from './secrets/rotation.ts'
 import type { DryRunJson } from './dry-run/dry-run.ts'
 import type { StackRequestJson, DeployLineJson } from './stacks/stack-json.ts'
 import type { StackPlanJson } from './stacks/plan-json.ts'
@@ -155,6 +155,12 @@ declare module '../http/skein-routes.ts' {
     'POST /skein/secrets/{id}/rotate': Rotation
     /** Give a config new content, or that of an earlier version, and update its services. */
     'POST /skein/configs/{id}/rotate': Rotation
+    /** Rotate several secrets and configs together, with one update for each service. */
+    'POST /skein/rotations': {
+      access: 'change'
+      request: input<typeof jointRotationBody>
+      response: JointRotationJson
+    }
 
     /** Report which of a series of requests would be rejected. */
     'POST /skein/validate': {

@@ -130,7 +130,7 @@ const CORE_ROUTES: readonly ApiRouteGroup[] = [
     load: async () => (await import('./networks/network-routes.ts')).networkRoutes,
   },
   {
-    areas: ['secrets', 'configs', 'skein/secrets', 'skein/configs'],
+    areas: ['secrets', 'configs', 'skein/secrets', 'skein/configs', 'skein/rotations'],
     needsDataKey: true,
     load: async () => (await import('./secrets/secret-routes.ts')).secretAndConfigRoutes,
   },

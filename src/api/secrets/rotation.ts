@@ -1,4 +1,4 @@
-/** Carries out the rotation of a secret or config for a request. */
+/** Carries out the rotation of secrets and configs for a request. */
 import { isDeepStrictEqual } from 'node:util'
 import { SwarmError } from '../../base/errors.ts'
 import { identifierFrom } from '../../base/identifiers.ts'
@@ -6,65 +6,74 @@ import {
   currentVersion,
   earlierVersions,
   isInStack,
-  moveToCurrentVersion,
+  moveToCurrentVersions,
+  switchVersions,
   switchVersion,
   usersOf,
   versionOf,
 } from '../../control/commands/file-rotation.ts'
-import type { FileName, RotationTarget } from '../../control/commands/file-rotation.ts'
+import type { FileChange } from '../../control/commands/file-rotation.ts'
 import { hasContent, nounOf, updateFile } from '../../control/commands/secret-commands.ts'
 import type { FileSpec, FileTable, StoredFile } from '../../control/commands/secret-commands.ts'
 import { requiredFormat } from '../../store/features.ts'
-import { CONTENT } from '../../store/tables/secrets.ts'
 import type { StoreView } from '../../store/view.ts'
-import { requireManager, requireWriter } from '../access/manager.ts'
-import { serviceAdmission } from '../admission/gates.ts'
-import { checkRotatedSecret } from '../backups/backup-checks.ts'
+import { requireWriter } from '../access/manager.ts'
 import type { ApiRequest } from '../../http/request.ts'
 import type { ApiComponents } from '../components.ts'
+import { checkRotation } from './rotation-checks.ts'
 
 /** Makes `secret create` and `config create` rotate an object that exists. It is not stored. */
 const ROTATE_LABEL = 'skein.rotate'
 
-export interface RotationJson {
+interface VersionJson {
   /** The ID and number of the version that is now current. */
   readonly ID: string
   readonly Version: number
   /** The version that this request replaced. Absent if the content was already current. */
   readonly Previous?: { readonly Name: string; readonly Version: number } | undefined
-  /** Every service that uses the object, and whether this request updated it. */
+}
+
+interface OutcomeJson {
+  /** Every service that uses a rotated object, and whether this request updated it. */
   readonly Services: readonly { readonly ID: string; readonly Updated: boolean }[]
-  /** Violations of policy rules that only warn. */
+  /** Violations of policy rules that only warn, and other objects that a service catches up on. */
   readonly Warnings?: readonly string[]
+}
+
+export interface RotationJson extends VersionJson, OutcomeJson {}
+
+export interface JointRotationJson extends OutcomeJson {
+  /** The secrets and then the configs, each in the order of the request. */
+  readonly Versions: readonly VersionJson[]
 }
 
 export async function rotate(
   components: ApiComponents,
   request: ApiRequest,
-  { file, target }: { readonly file: FileName; readonly target: RotationTarget },
-): Promise<RotationJson> {
+  changes: readonly FileChange[],
+): Promise<JointRotationJson> {
   const minimumFormat = requiredFormat('rotation')
   const { store, change } = requireWriter(components, request, { minimumFormat })
-  const before = currentVersion(store, file)
-  if ('content' in target && !('data' in before))
-    checkRotatedSecret(store, { ...before, [CONTENT]: target.content })
-  const Warnings = await admitUsers(components, request, { file, target })
-  await change(() => switchVersion(store, file, target))
+  const Warnings = await checkRotation(components, request, changes)
+  const replaced = new Set(changes.map((file) => currentVersion(store, file).id))
+  await change(() => switchVersions(store, changes))
   const updated = new Set<string>()
-  for (const { id } of usersOf(store, file)) {
+  for (const { id } of usersOf(store, changes)) {
     // A retried request first gets the results of its earlier transactions, which change nothing.
-    while (moveToCurrentVersion(store, file, id).length > 0) {
-      await change(() => moveToCurrentVersion(store, file, id))
+    while (moveToCurrentVersions(store, changes, id).length > 0) {
+      await change(() => moveToCurrentVersions(store, changes, id))
       updated.add(id)
     }
   }
-  const current = currentVersion(store, file)
-  const previous = earlierVersions(store, file).find(({ id }) => id === before.id)
+  const Versions = changes.map((file): VersionJson => {
+    const current = currentVersion(store, file)
+    const previous = earlierVersions(store, file).find(({ id }) => replaced.has(id))
+    const Previous = previous && { Name: previous.spec.Name, Version: versionOf(previous) }
+    return { ID: current.id, Version: versionOf(current), Previous }
+  })
   return {
-    ID: current.id,
-    Version: versionOf(current),
-    Previous: previous && { Name: previous.spec.Name, Version: versionOf(previous) },
-    Services: usersOf(store, file).map(({ id }) => ({ ID: id, Updated: updated.has(id) })),
+    Versions,
+    Services: usersOf(store, changes).map(({ id }) => ({ ID: id, Updated: updated.has(id) })),
     ...(Warnings.length > 0 && { Warnings }),
   }
 }
@@ -96,27 +105,6 @@ export async function deployContent(
     `The secret ${name.name} has been rotated since it had the given value, so that value is not ` +
     `used. To use it: skein secret rotate ${name.name} FILE`
   return { ID: currentVersion(store, name).id, Warnings: isSuperseded ? [warning] : [] }
-}
-
-/**
- * A rotation replaces tasks, so it is refused as a whole if the nodes would refuse any new task.
- * Returns the warnings. @throws PERMISSION_DENIED
- */
-async function admitUsers(
-  components: ApiComponents,
-  request: ApiRequest,
-  { file, target }: { readonly file: FileName; readonly target: RotationTarget },
-): Promise<readonly string[]> {
-  const { store } = requireManager(components)
-  const admission = await serviceAdmission(components, request)
-  if (admission === undefined) return []
-  const isNewVersion = switchVersion(store, file, target).length > 0
-  const warnings: string[] = []
-  for (const { id, spec } of usersOf(store, file)) {
-    if (!isNewVersion && moveToCurrentVersion(store, file, id).length === 0) continue
-    warnings.push(...(await admission.admitStored(spec)).warnings)
-  }
-  return warnings
 }
 
 /**

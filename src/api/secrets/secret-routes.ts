@@ -1,4 +1,5 @@
 /** `/secrets*` and `/configs*`, which share the same handlers. */
+import { at } from '../../base/assert.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { identifierFrom } from '../../base/identifiers.ts'
 import {
@@ -8,7 +9,9 @@ import {
   updateFile,
   type FileTable,
 } from '../../control/commands/secret-commands.ts'
+import type { FileChange } from '../../control/commands/file-rotation.ts'
 import { secretOrConfigJson } from './secret-json.ts'
+import { decode } from '../../http/decode.ts'
 import { Filters } from '../../http/filters.ts'
 import { findSecretOrConfig } from '../lookup.ts'
 import { requireManager, requireWriter } from '../access/manager.ts'
@@ -21,14 +24,15 @@ import {
   isSupersededContent,
   rotate,
   takeRotateLabel,
+  type JointRotationJson,
   type RotationJson,
 } from './rotation.ts'
-import { decodeRotation, decodeSecretOrConfig } from './secret-schema.ts'
+import { decodeRotation, decodeSecretOrConfig, jointRotationBody } from './secret-schema.ts'
 
 const FILTERS = ['id', 'name', 'names', 'label'] as const
 
 export function secretAndConfigRoutes(components: ApiComponents): readonly Route[] {
-  return (['secrets', 'configs'] as const).flatMap((table) => {
+  const routes = (['secrets', 'configs'] as const).flatMap((table) => {
     const handlers = new SecretOrConfigHandlers(components, table)
     return [
       route('GET', `/${table}`, 'read', (request) => handlers.list(request)),
@@ -41,6 +45,26 @@ export function secretAndConfigRoutes(components: ApiComponents): readonly Route
       ),
     ]
   })
+  return [
+    ...routes,
+    skeinRoute('POST /skein/rotations', 'change', (request) => rotateSeveral(components, request)),
+  ]
+}
+
+async function rotateSeveral(
+  components: ApiComponents,
+  request: ApiRequest,
+): Promise<JsonReply<JointRotationJson>> {
+  const { store } = requireManager(components)
+  const { Secrets = [], Configs = [] } = decode(jointRotationBody, await jsonBody(request))
+  const changesOf = (table: FileTable, entries: typeof Secrets): FileChange[] =>
+    entries.map(({ Name: reference, ...body }) => {
+      const { Name: name } = findSecretOrConfig(store, table, reference).spec
+      const id = identifierFrom(nounOf(table), `${request.requestId} ${name}`)
+      return { table, name, target: { id, ...decodeRotation(body) } }
+    })
+  const changes = [...changesOf('secrets', Secrets), ...changesOf('configs', Configs)]
+  return json(await rotate(components, request, changes))
 }
 
 class SecretOrConfigHandlers {
@@ -89,9 +113,11 @@ class SecretOrConfigHandlers {
       const message = `${nounOf(table)} ${spec.Name}: a rotation cannot change the template driver`
       throw new SwarmError('INVALID_ARGUMENT', message)
     }
-    const file = { table, name: spec.Name }
     const target = { id, content, labels: spec.Labels }
-    return json({ ID: (await rotate(this.#components, request, { file, target })).ID }, 201)
+    const { Versions } = await rotate(this.#components, request, [
+      { table, name: spec.Name, target },
+    ])
+    return json({ ID: at(Versions, 0).ID }, 201)
   }
 
   async rotate(request: ApiRequest): Promise<JsonReply<RotationJson>> {
@@ -99,11 +125,11 @@ class SecretOrConfigHandlers {
     const table = this.#table
     const id = identifierFrom(nounOf(table), request.requestId)
     const target = { id, ...decodeRotation(await jsonBody(request)) }
-    const file = {
-      table,
-      name: findSecretOrConfig(store, table, parameter(request, 'id')).spec.Name,
-    }
-    return json(await rotate(this.#components, request, { file, target }))
+    const { Name: name } = findSecretOrConfig(store, table, parameter(request, 'id')).spec
+    const { Versions, ...outcome } = await rotate(this.#components, request, [
+      { table, name, target },
+    ])
+    return json({ ...at(Versions, 0), ...outcome })
   }
 
   async update(request: ApiRequest): Promise<Reply> {

@@ -61,6 +61,22 @@ export const rotationBody = z.union([
   }),
 ])
 
+const namedRotations = z.array(
+  z.strictObject({
+    /** The name or ID. */
+    Name: text,
+    /** The new content, in base64. */
+    Data: text.optional(),
+    /** Instead of `Data`, the number of the earlier version whose content to use. */
+    Version: z.int().optional(),
+  }),
+)
+
+export const jointRotationBody = z.strictObject({
+  Secrets: namedRotations.optional(),
+  Configs: namedRotations.optional(),
+})
+
 /** @throws INVALID_ARGUMENT */
 export function decodeRotation(
   value: unknown,

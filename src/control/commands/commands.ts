@@ -27,6 +27,7 @@ import { assertValidFileReferences } from './file-references.ts'
 import { assertValidHealthcheck } from './healthcheck.ts'
 import { assertValidMounts, assertVolumeOptionsUnchanged } from './mounts.ts'
 import { portAddressProblem } from './port-addresses.ts'
+import { rollbackTargetFields } from './rollback-target.ts'
 import { assertValidNetworks } from './service-networks.ts'
 import { assertSwapSupported } from './swap.ts'
 import { withNetworkIds } from '../allocator/networks.ts'
@@ -136,7 +137,9 @@ export function updateService(store: StoreView, request: ServiceUpdate): Action[
     spec,
     updatedFrom: service.specVersion,
     ...jobStateAfterUpdate(store, service, { spec, at: request.at }),
-    ...(request.rollback === true ? { updateStatus: rollbackStatus } : {}),
+    ...(request.rollback === true
+      ? { updateStatus: rollbackStatus }
+      : rollbackTargetFields(store, service, spec)),
   }
   return [{ type: 'update', table: 'services', object, version: service.meta.version }]
 }

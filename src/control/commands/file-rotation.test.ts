@@ -2,7 +2,7 @@ import test from 'ava'
 import { serviceSpec } from '../../store/testing/fixtures.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
 import { parseDefinitions, restoreDefinition, saveDefinitions } from './backup.ts'
-import { moveToCurrentVersion, switchVersion } from './file-rotation.ts'
+import { moveToCurrentVersions, switchVersion } from './file-rotation.ts'
 import { createFile } from './secret-commands.ts'
 
 test('a backup keeps the versions of a config, and the schedule of a job that uses one', (t) => {
@@ -23,7 +23,7 @@ test('a backup keeps the versions of a config, and the schedule of a job that us
   const context = { ids: new Map<string, string>(), at: '2026-01-01T00:00:00.000Z' }
   for (const saved of parseDefinitions(saveDefinitions(source.store)).objects)
     target.write(restoreDefinition(target.store, saved, context)?.actions ?? [])
-  target.write(moveToCurrentVersion(target.store, file, id))
+  target.write(moveToCurrentVersions(target.store, [file], id))
   t.like(target.store.get('configs', 'one'), { spec: { Name: 'site.v1' } })
   t.like(target.service(id).spec.TaskTemplate.ContainerSpec.Configs, [{ ConfigID: 'two' }])
   t.deepEqual(target.service(id).scheduleStatus, { handled: [], runs: [] })

@@ -1,23 +1,27 @@
 /**
- * Rotates a secret or config. One transaction gives its name to a new version, and further ones
- * move the services to that version. Each step is derived from the store, so an interrupted
+ * Rotates secrets and configs. One transaction gives their names to new versions, and one more for
+ * each service moves it to all of them. Each step is derived from the store, so an interrupted
  * rotation continues when it is repeated. Tasks and previous specs refer to a version by its ID, so
  * restarts and rollbacks still get the old content.
  */
 import { SwarmError } from '../../base/errors.ts'
-import { withoutUndefined } from '../../base/without-undefined.ts'
-import { STACK_LABEL, type ContainerSpec } from '../../store/specs/spec.ts'
+import { withFileIds } from '../../store/specs/file-references.ts'
+import { STACK_LABEL, type ContainerSpec, type ServiceSpec } from '../../store/specs/spec.ts'
 import { versionName } from '../../store/tables/file-rotation.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { shouldRun } from '../task-state.ts'
+import { rollbackTargetFields } from './rollback-target.ts'
 import { hasContent, newFile, nounOf, rewriteFile } from './secret-commands.ts'
 import type { FileSpec, FileTable, StoredFile } from './secret-commands.ts'
 
 /** Maximum number of old versions that one rotation removes. The next one removes more. */
 const REMOVALS_MAX = 50
+
+/** Maximum number of secrets and configs in one rotation, which must fit in one transaction. */
+const FILES_MAX = 32
 
 /** A secret or config, by the name that its versions share. */
 export interface FileName {
@@ -29,6 +33,10 @@ export interface FileName {
 export type RotationTarget =
   | { readonly id: string; readonly content: Uint8Array; readonly labels?: FileSpec['Labels'] }
   | { readonly version: number }
+
+export interface FileChange extends FileName {
+  readonly target: RotationTarget
+}
 
 /** @throws NOT_FOUND, or INVALID_ARGUMENT if the name is that of an earlier version */
 export function currentVersion(store: StoreView, { table, name }: FileName): StoredFile {
@@ -50,6 +58,21 @@ export function earlierVersions(store: StoreView, { table, name }: FileName): St
 
 export function versionOf({ rotation }: StoredFile): number {
   return rotation?.version ?? 1
+}
+
+/** Like {@link switchVersion}, for several secrets and configs at once. */
+export function switchVersions(store: StoreView, changes: readonly FileChange[]): Action[] {
+  if (changes.length === 0 || changes.length > FILES_MAX) {
+    const message = `a rotation must have between 1 and ${FILES_MAX} secrets and configs`
+    throw new SwarmError('INVALID_ARGUMENT', message)
+  }
+  const names = changes.map(({ table, name }) => `${nounOf(table)} ${name}`)
+  const repeated = names.find((name, index) => names.indexOf(name) < index)
+  if (repeated !== undefined)
+    throw new SwarmError('INVALID_ARGUMENT', `${repeated} is given more than once`)
+  const actions = changes.flatMap((change) => switchVersion(store, change, change.target))
+  const postponed = new Set(actions.filter(({ type }) => type === 'remove').slice(REMOVALS_MAX))
+  return actions.filter((action) => !postponed.has(action))
 }
 
 /**
@@ -123,47 +146,45 @@ export function isInStack({ Labels }: FileSpec): boolean {
   return Labels?.[STACK_LABEL] !== undefined
 }
 
-/** Returns the services that use any version under the shared name, in order of their names. */
-export function usersOf(store: StoreView, file: FileName): Service[] {
+/** Returns the services that use any version under a shared name, in order of their names. */
+export function usersOf(store: StoreView, files: readonly FileName[]): Service[] {
   return store
     .list('services')
-    .filter(({ spec }) => referencedIds(spec.TaskTemplate.ContainerSpec, file).length > 0)
+    .filter(({ spec }) =>
+      files.some((file) => referencedIds(spec.TaskTemplate.ContainerSpec, file).length > 0),
+    )
     .toSorted((a, b) => (a.spec.Name < b.spec.Name ? -1 : 1))
 }
 
 /**
- * Moves a service to the current version, if it uses another. Unlike other updates, this does not
- * run a job.
+ * Updates a service that uses an earlier version of one of `files`. It gets the current versions of
+ * its other secrets and configs too: after the rollback of a certificate, the new key would
+ * otherwise be paired with the old certificate. Unlike other updates, this does not run a job.
  */
-export function moveToCurrentVersion(
+export function moveToCurrentVersions(
   store: StoreView,
-  file: FileName,
+  files: readonly FileName[],
   serviceId: string,
 ): Action[] {
-  const { id } = currentVersion(store, file)
   const service = store.get('services', serviceId)
   if (service === undefined) return []
-  const used = referencedIds(service.spec.TaskTemplate.ContainerSpec, file)
-  if (used.every((other) => other === id)) return []
+  const spec = withCurrentVersions(store, service.spec)
+  const idsIn = ({ TaskTemplate }: ServiceSpec): string =>
+    files.flatMap((file) => referencedIds(TaskTemplate.ContainerSpec, file)).join()
+  if (idsIn(spec) === idsIn(service.spec)) return []
   const { meta, updateStatus: _updateStatus, previousSpec: _previousSpec, ...rest } = service
-  const { TaskTemplate: template } = service.spec
-  const { Secrets, Configs } = template.ContainerSpec
-  const references =
-    file.table === 'secrets'
-      ? {
-          Secrets: Secrets?.map((use) =>
-            use.SecretName === file.name ? { ...use, SecretID: id } : use,
-          ),
-        }
-      : {
-          Configs: Configs?.map((use) =>
-            use.ConfigName === file.name ? { ...use, ConfigID: id } : use,
-          ),
-        }
-  const container = { ...template.ContainerSpec, ...withoutUndefined(references) }
-  const spec = { ...service.spec, TaskTemplate: { ...template, ContainerSpec: container } }
-  const object = { ...rest, spec, updatedFrom: service.specVersion }
+  const kept = rollbackTargetFields(store, service, spec)
+  const object = { ...rest, ...kept, spec, updatedFrom: service.specVersion }
   return [{ type: 'update', table: 'services', object, version: meta.version }]
+}
+
+/** A reference that names a version, such as `site.v1`, stays as it is. */
+export function withCurrentVersions(store: StoreView, spec: ServiceSpec): ServiceSpec {
+  const container = withFileIds(spec.TaskTemplate.ContainerSpec, ({ kind, id, name }) => {
+    const shared = store.get(`${kind}s`, id)?.rotation?.name ?? name
+    return shared === name ? (store.find(`${kind}s`, 'name', name)[0]?.id ?? id) : id
+  })
+  return { ...spec, TaskTemplate: { ...spec.TaskTemplate, ContainerSpec: container } }
 }
 
 function referencedIds({ Secrets, Configs }: ContainerSpec, { table, name }: FileName): string[] {

@@ -40,7 +40,7 @@ export function unfinishedUpdates(store: StoreView): readonly UnfinishedUpdate[]
     .toSorted((a, b) => (a.service.spec.Name < b.service.spec.Name ? -1 : 1))
 }
 
-function unfinishedUpdate(store: StoreView, service: Service): UnfinishedUpdate | undefined {
+export function unfinishedUpdate(store: StoreView, service: Service): UnfinishedUpdate | undefined {
   if (service.previousSpec === undefined || isJob(service.spec)) return undefined
   const tasks = store
     .find('tasks', 'serviceId', service.id)

@@ -11,6 +11,7 @@ import {
   record,
   text,
 } from '../transactions/shape.ts'
+import { featuresAt } from '../features.ts'
 import type { MountSpec, ServiceSpec, UpdateConfig } from '../specs/spec.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
 import { networkAttachments, type NetworkAttachment, type VirtualAddress } from './networks.ts'
@@ -49,6 +50,11 @@ export interface Service extends StoredObject {
   readonly specVersion: number
   readonly previousSpec?: ServiceSpec
   readonly previousSpecVersion?: number
+  /**
+   * Makes a proposal with a new spec keep `previousSpec`, and any `updateStatus` that it has. It is
+   * not stored. Requires the `amendedUpdates` feature.
+   */
+  readonly amendsUpdate?: true
   /**
    * The value of `specVersion` before the user's last update. If it equals the current
    * `specVersion`, that update changed nothing. An automatic rollback sets it to the version that
@@ -198,18 +204,20 @@ function portKeys({ spec, endpoint }: Service): readonly string[] {
  * Sets the service's spec version and previous spec. A new spec clears the previous update's
  * status, and that of a rebalance that has ended.
  */
-function completeService(service: Service, before: Service | undefined): Service {
+function completeService(proposed: Service, before: Service | undefined, format: number): Service {
+  const amends = featuresAt(format).amendedUpdates && proposed.amendsUpdate === true
+  const service = amends ? without(proposed, ['amendsUpdate']) : proposed
   const rest = without(service, ['previousSpec', 'previousSpecVersion', 'updateStatus'])
   const { updateStatus, meta } = service
   if (before === undefined) return { ...rest, specVersion: meta.version }
   const changed = !isDeepStrictEqual(service.spec, before.spec)
-  const stale = changed && isDeepStrictEqual(updateStatus, before.updateStatus)
+  const stale = changed && !amends && isDeepStrictEqual(updateStatus, before.updateStatus)
   return {
     ...(changed && rest.rebalanceStatus?.state !== 'running'
       ? without(rest, ['rebalanceStatus'])
       : rest),
     ...withoutUndefined({ updateStatus: stale ? undefined : updateStatus }),
-    ...(changed
+    ...(changed && !amends
       ? { previousSpec: before.spec, previousSpecVersion: before.specVersion }
       : previousSpecFields(before)),
     specVersion: changed ? meta.version : before.specVersion,

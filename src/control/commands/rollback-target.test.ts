@@ -1,0 +1,89 @@
+import test from 'ava'
+import { LATEST_FORMAT } from '../../store/format.ts'
+import { withReplicas } from '../../store/specs/replicas.ts'
+import { serviceSpec } from '../../store/testing/fixtures.ts'
+import { FakeSwarm } from '../testing/fake-swarm.ts'
+import { moveToCurrentVersions, switchVersion } from './file-rotation.ts'
+import { assertRotationKeepsTarget } from './rollback-target.ts'
+import { createFile } from './secret-commands.ts'
+
+const SITE = { table: 'configs', name: 'site' } as const
+
+/** Starts three replicas of the image `good` with a config, and begins an update to `image`. */
+async function updateTo(image: string, format: number = LATEST_FORMAT) {
+  const swarm = new FakeSwarm(1, 24, format)
+  swarm.behaviours.set('bad', 'fail').set('worse', 'fail').set('slow', 'wait')
+  await swarm.start(1)
+  const config = { id: 'v1', spec: { Name: 'site' }, content: Uint8Array.of(1) }
+  swarm.write(createFile(swarm.store, 'configs', config))
+  const Configs = [{ ConfigID: 'v1', ConfigName: 'site', File: { Name: '/site' } }]
+  const templateOf = (Image: string) => ({ TaskTemplate: { ContainerSpec: { Image, Configs } } })
+  const id = swarm.createService(serviceSpec('web', 3, templateOf('good')))
+  const setImage = (next: string): void =>
+    swarm.updateService(id, (spec) => ({ ...spec, ...templateOf(next) }))
+  await swarm.settle(500)
+  setImage(image)
+  await swarm.settle(500)
+  return {
+    swarm,
+    id,
+    setImage,
+    target: () => swarm.service(id).previousSpec?.TaskTemplate.ContainerSpec.Image,
+    rotate: (version: number): void => {
+      const target = { id: `v${version}`, content: Uint8Array.of(version) }
+      swarm.write(switchVersion(swarm.store, SITE, target))
+      swarm.write(moveToCurrentVersions(swarm.store, [SITE], id))
+    },
+  }
+}
+
+for (const [image, state] of [
+  ['bad', 'paused'],
+  ['slow', 'updating'],
+] as const) {
+  test(`rotations keep the rollback target and its config in the state ${state}`, async (t) => {
+    const { swarm, id, rotate, target } = await updateTo(image)
+    t.is(swarm.service(id).updateStatus?.state, state)
+    for (const version of [2, 4]) {
+      rotate(version)
+      rotate(version + 1)
+      await swarm.settle(500)
+    }
+    t.is(target(), 'good')
+    t.true(swarm.running(id).length >= 2)
+    t.false('amendsUpdate' in swarm.service(id))
+    swarm.updateService(id, (spec) => spec, true)
+    await swarm.settle(1_000)
+    t.deepEqual(
+      swarm.running(id).map(({ spec }) => spec.ContainerSpec.Image),
+      ['good', 'good', 'good'],
+    )
+  })
+
+  test(`scaling and labels keep the rollback target in the state ${state}`, async (t) => {
+    const { swarm, id, target } = await updateTo(image)
+    swarm.updateService(id, (spec) => withReplicas(spec, 4))
+    await swarm.settle(500)
+    t.true(swarm.running(id).length >= 2)
+    swarm.updateService(id, (spec) => ({ ...spec, Labels: { team: 'a' } }))
+    t.is(target(), 'good')
+  })
+}
+
+test('a failed spec does not become the rollback target, but a completed one does', async (t) => {
+  const { swarm, setImage, rotate, target } = await updateTo('bad')
+  for (const image of ['worse', 'fixed']) {
+    setImage(image)
+    await swarm.settle(15_000, 100)
+    t.is(target(), 'good')
+  }
+  rotate(2)
+  t.is(target(), 'fixed')
+})
+
+test('format 3 refuses a rotation that would discard the rollback target', async (t) => {
+  const { swarm, id } = await updateTo('bad', 3)
+  t.throws(() => assertRotationKeepsTarget(swarm.store, swarm.service(id)), {
+    message: /prevent a rollback of the unfinished update of service web/,
+  })
+})
