@@ -15,7 +15,7 @@ import { features } from '../../store/features.ts'
 import { jobDependencies, type JobDependency } from '../../store/specs/job-dependencies.ts'
 import { activeRun, type ScheduleStatus } from '../../store/tables/schedule-status.ts'
 import type { Service } from '../../store/tables/services.ts'
-import type { Task } from '../../store/tables/tasks.ts'
+import { isTerminal, type Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 
 /** Other jobs are not planned while the leader waits for an answer. */
@@ -56,10 +56,12 @@ async function problemOf(
   if (service === undefined) return 'does not exist'
   if (service.scheduleStatus !== undefined)
     return hasRunDue(service.scheduleStatus, dueMs) ? 'has yet to finish its own run' : undefined
-  if (replicasOf(service.spec) === 0 || hasCompleted(store, service)) return undefined
+  if (replicasOf(service.spec) === 0) return undefined
+  const all = store.find('tasks', 'serviceId', service.id)
+  // A server that exited with status 0 and is being restarted is not ready.
+  if ((mustComplete || isJob(service.spec) || !all.some(shouldRun)) && hasCompleted(store, service)) return undefined
   if (mustComplete) return 'has not completed'
-  const tasks = store
-    .find('tasks', 'serviceId', service.id)
+  const tasks = all
     .filter((task) => task.status.state === 'running' && shouldRun(task) && !isLost(store, task))
     .slice(0, ASKED_TASKS_MAX)
   const answers = await Promise.all(tasks.map((task) => isConfirmed(components, task)))
@@ -80,11 +82,9 @@ function hasCompleted(store: StoreView, service: Service): boolean {
       ? completedTasks > 0 && desiredTasks === 0
       : completedTasks >= jobSize(spec).completions
   const tasks = store.find('tasks', 'serviceId', service.id).toSorted(byAge)
-  const latest = [...new Map(tasks.map((task) => [slotKeyOf(task), task])).values()]
-  const finished = latest.filter(
-    (task) =>
-      task.status.state === 'complete' && !shouldRun(task) && !isDirty(store, service, task),
-  )
+  const results = tasks.filter((task) => isTerminal(task.status.state))
+  const latest = [...new Map(results.map((task) => [slotKeyOf(task), task])).values()]
+  const finished = latest.filter((task) => task.status.state === 'complete' && !isDirty(store, service, task))
   return finished.length >= Math.max(1, desiredTasks)
 }
 

@@ -21,8 +21,8 @@ interface Setup {
   readonly serviceNames: () => string[]
 }
 
-async function setUp(t: ExecutionContext): Promise<Setup> {
-  const stacks = new LazyStacks({ clock: systemClock, log: silentLogger })
+async function setUp(t: ExecutionContext, clock = systemClock): Promise<Setup> {
+  const stacks = new LazyStacks({ clock, log: silentLogger })
   const fixture = await manager({
     stacks,
     callers: { identify: () => ({ user: 'ann', access: 'change' }) },
@@ -155,6 +155,16 @@ test.serial('a deployment that the shutdown interrupts ends with an error line',
   const lines = (await reply.setEncoding('utf8').toArray()).join('').trim().split('\n')
   t.regex(lines.at(-1) ?? '', /"error":"the daemon is stopping/)
   t.deepEqual(setup.serviceNames(), ['shop_db'])
+})
+
+test.serial('a dependency that times out ends a deployment with an error line', async (t) => {
+  let nowMs = 0
+  const { post, serviceNames } = await setUp(t, { ...systemClock, wallMs: () => (nowMs += 150_000) })
+  const Content = `${WEB}    depends_on: {db: {condition: service_healthy}}
+  db: {image: "web:1", deploy: {placement: {constraints: [node.id==x]}}}`
+  const { text } = await post('deploy', { Content })
+  t.regex(text, /"error":"Timed out.*Not deployed: shop_web/)
+  t.deepEqual(serviceNames(), ['shop_db'])
 })
 
 test.serial('bad requests get status 400 with the reason, and deploy nothing', async (t) => {

@@ -225,6 +225,7 @@ test('a run waits until a node confirms its dependency, whatever the store says'
 
 for (const [kind, fields] of Object.entries<Partial<ServiceSpec>>({
   job: { Mode: { ReplicatedJob: {} } },
+  'service that is always restarted': {},
   'global job': { Mode: { GlobalJob: {} } },
   'job that was also missed': { Mode: { ReplicatedJob: {} }, Labels: NIGHTLY },
   'one-shot service': {
