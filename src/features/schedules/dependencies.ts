@@ -59,7 +59,8 @@ async function problemOf(
   if (replicasOf(service.spec) === 0) return undefined
   const all = store.find('tasks', 'serviceId', service.id)
   // A server that exited with status 0 and is being restarted is not ready.
-  if ((mustComplete || isJob(service.spec) || !all.some(shouldRun)) && hasCompleted(store, service)) return undefined
+  if ((mustComplete || isJob(service.spec) || !all.some(shouldRun)) && hasCompleted(store, service))
+    return undefined
   if (mustComplete) return 'has not completed'
   const tasks = all
     .filter((task) => task.status.state === 'running' && shouldRun(task) && !isLost(store, task))
@@ -84,7 +85,9 @@ function hasCompleted(store: StoreView, service: Service): boolean {
   const tasks = store.find('tasks', 'serviceId', service.id).toSorted(byAge)
   const results = tasks.filter((task) => isTerminal(task.status.state))
   const latest = [...new Map(results.map((task) => [slotKeyOf(task), task])).values()]
-  const finished = latest.filter((task) => task.status.state === 'complete' && !isDirty(store, service, task))
+  const finished = latest.filter(
+    (task) => task.status.state === 'complete' && !isDirty(store, service, task),
+  )
   return finished.length >= Math.max(1, desiredTasks)
 }
 

@@ -159,7 +159,10 @@ test.serial('a deployment that the shutdown interrupts ends with an error line',
 
 test.serial('a dependency that times out ends a deployment with an error line', async (t) => {
   let nowMs = 0
-  const { post, serviceNames } = await setUp(t, { ...systemClock, wallMs: () => (nowMs += 150_000) })
+  const { post, serviceNames } = await setUp(t, {
+    ...systemClock,
+    wallMs: () => (nowMs += 150_000),
+  })
   const Content = `${WEB}    depends_on: {db: {condition: service_healthy}}
   db: {image: "web:1", deploy: {placement: {constraints: [node.id==x]}}}`
   const { text } = await post('deploy', { Content })
