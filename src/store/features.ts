@@ -131,6 +131,8 @@ const FIRST_FORMATS = {
   chatWebhooks: 4,
   /** A manager can ask a node whether it could run a task. This depends only on that node. */
   nodeChecks: 4,
+  /** The store records which nodes have just returned, and which tasks have missed an update. */
+  returningNodes: 4,
   /** Updates prepare a task before the old one stops. Older nodes would let the two overlap. */
   handovers: 4,
   /** Nodes report the ID and generation of their volumes, and tasks wait for the right data. */
