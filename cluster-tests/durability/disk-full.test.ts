@@ -1,7 +1,7 @@
 /**
- * Checks how a node behaves when its disk is completely full: the error is clear, no acknowledged
- * write is lost, and the swarm keeps running. Once space is freed, the node resumes without a
- * restart.
+ * Checks how a node behaves when its disk is full and its reserves are used up: the error is clear,
+ * no acknowledged write is lost, and the swarm keeps running. Once space is freed, the node resumes
+ * without a restart.
  */
 import { randomBytes } from 'node:crypto'
 import { rmSync } from 'node:fs'
@@ -16,9 +16,16 @@ import { fetchText } from '../harness/http.ts'
 import { SmallDisk } from '../harness/small-disk.ts'
 import { TestSwarm } from '../harness/swarm.ts'
 import { createWeb, nodeIdOf, pids } from '../harness/web.ts'
+import { BALLAST_FILE } from '../../src/host/ballast.ts'
 
 const DISK_MIB = 24
 const diskTest = testRequiring('mounts').serial
+
+/** Without its ballast, a node cannot reopen its log until space is freed. */
+function fillWithoutBallast(disk: SmallDisk, daemon: Daemon): void {
+  rmSync(join(daemon.dataDirectory, BALLAST_FILE), { force: true })
+  disk.fill()
+}
 
 /** Writes until a write is rejected. Returns the number of acknowledged writes and the error. */
 async function writeUntilRejected(
@@ -26,7 +33,7 @@ async function writeUntilRejected(
 ): Promise<{ readonly acknowledged: number; readonly error: string }> {
   const id = await nodeIdOf(daemon)
   for (let count = 0; count < 200; count += 1) {
-    const label = `n${count}=${'x'.repeat(4_000)}`
+    const label = `n${count}=${'x'.repeat(60_000)}`
     const result = await skein(daemon, 'node', 'update', '--label-add', label, id)
     if (result.code !== 0) return { acknowledged: count, error: result.stderr }
   }
@@ -60,7 +67,7 @@ diskTest('a single manager reports a full disk and loses no acknowledged write',
   await swarm.form(1)
   const daemon = swarm.node(0)
   const before = pids(await createWeb(swarm, 2, 8041))
-  disk.fill()
+  fillWithoutBallast(disk, daemon)
   const { acknowledged, error } = await writeUntilRejected(daemon)
   t.log(`${acknowledged} writes acknowledged; then: ${error.trim()}`)
   t.regex(error, /disk is full/)
@@ -110,7 +117,7 @@ diskTest('a node whose disk stays full can leave the swarm and shut down', async
   await swarm.form(1)
   const daemon = swarm.node(0)
   await createWeb(swarm, 1, 8041)
-  disk.fill()
+  fillWithoutBallast(disk, daemon)
   await writeUntilRejected(daemon)
   await until('an attempt to fail', async () =>
     (await skeinOk(daemon, 'info')).includes('could not resume the swarm membership'),
@@ -121,7 +128,7 @@ diskTest('a node whose disk stays full can leave the swarm and shut down', async
   t.deepEqual(swarm.containerPids(), [])
   disk.free()
   await skeinOk(daemon, 'swarm', 'init')
-  disk.fill()
+  fillWithoutBallast(disk, daemon)
   await writeUntilRejected(daemon)
   await daemon.kill('SIGTERM')
   t.regex(daemon.log(), /"msg":"stopped"\}\n$/)
@@ -170,7 +177,7 @@ test.serial(
 )
 
 diskTest(
-  'a daemon fails clearly on a full disk and starts once space is freed (long)',
+  'a daemon starts on a full disk without a ballast, and resumes once space is freed (long)',
   async (t) => {
     using disk = new SmallDisk(DISK_MIB)
     await using swarm = new TestSwarm(1, 42, [{ dataDirectory: join(disk.path, 'n1') }])
@@ -179,14 +186,13 @@ diskTest(
     const daemon = swarm.node(0)
     const before = pids(await createWeb(swarm, 1, 8042))
     await daemon.kill('SIGTERM')
-    disk.fill()
-    const failure = await t.throwsAsync(daemon.start())
-    t.log(daemon.log().trim().split('\n').at(-1))
-    t.regex(failure.message, /disk is full/)
+    fillWithoutBallast(disk, daemon)
+    await daemon.start()
+    t.regex(await skeinOk(daemon, 'info'), /Swarm: error[^]* Error: .*disk is full/)
     for (const pid of before)
       t.notThrows(() => process.kill(pid, 0), 'the container must keep running')
     disk.free()
-    await daemon.start()
+    await untilActive(t, daemon)
     t.deepEqual(pids(await swarm.untilRunning(daemon, 1)), before)
   },
 )
@@ -230,7 +236,7 @@ for (const [role, fullIndex] of [
       const victimPids = pids(tasks.filter((task) => task.NodeID === victimId))
       t.is(victimPids.length, 1)
       const others = swarm.daemons.filter((daemon) => daemon !== victim)
-      disk.fill()
+      fillWithoutBallast(disk, victim)
       const { error } = await writeUntilRejected(victim)
       t.regex(error, /disk is full/)
       t.regex(await skeinOk(victim, 'info'), /Swarm: error[^]* Error: .*disk is full/)

@@ -10,6 +10,7 @@ import { SITE_LABEL } from '../../src/store/specs/node-labels.ts'
 import { earlierRelease } from '../harness/releases.ts'
 import { SmallDisk } from '../harness/small-disk.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
+import { BALLAST_FILE } from '../../src/host/ballast.ts'
 
 const containerTest = testRequiring('root', 'mounts', 'busybox').serial
 const MIB = 1024 ** 2
@@ -103,9 +104,10 @@ containerTest("a worker's disk fills up, which leaves an image on only one node"
   await changeRecord()
   await untilKinds(manager, 'n2', '')
 
+  rmSync(join(worker.dataDirectory, BALLAST_FILE))
   disk.fill()
   await until('the worker to run out of space for its log', async () => {
-    await changeRecord(`${(changes += 1)}${'x'.repeat(4_000)}`)
+    await changeRecord(`${(changes += 1)}${'x'.repeat(100_000)}`)
     return (await kindsOf(worker, 'n2')) === 'node-error,disk-nearly-full'
   })
   await untilKinds(manager, 'n2', 'node-down,disk-nearly-full')

@@ -36,6 +36,7 @@ import { Successors } from './successors.ts'
 import { TaskPlanner, type PlannerComponents, type PlannerOptions } from './task-planner.ts'
 import type { BaseComponents } from '../base/components.ts'
 import { untilSlotFree } from './handover-wait.ts'
+import { shouldLeaveFullDisk } from './disk-wait.ts'
 
 /**
  * Number of tasks that are prepared or started concurrently. More of them share each commit
@@ -54,6 +55,7 @@ interface AgentComponents extends BaseComponents, PlannerComponents {
   readonly checkHostPorts?: RunnerComponents['checkHostPorts']
   readonly isCutOff?: RunnerComponents['isCutOff']
   readonly observe?: RunnerComponents['observe']
+  readonly disk?: RunnerComponents['disk']
   readonly taskHooks?: readonly TaskHook[]
 }
 
@@ -130,6 +132,8 @@ export class Agent {
       openPorts,
       checkHostPorts: components.checkHostPorts,
       observe: components.observe,
+      disk: components.disk,
+      waitsForDisk: ({ origin, task }) => origin === 'local' || !shouldLeaveFullDisk(store, task),
       signal: this.#stopping.signal,
       plan: withHooks(components.taskHooks, (record, { signal }) =>
         this.#planner.plan(record, this.#directories.path(record.task.id), signal),
@@ -179,7 +183,7 @@ export class Agent {
     this.#unwatch?.()
     // Loop, because a task that exits in the meantime may still get a successor.
     while (this.#runners.size > 0 && !this.#stopping.signal.aborted) {
-      for (const { runner } of this.#runners.values()) runner.remove()
+      for (const { runner } of this.#runners.values()) runner.abandon()
       await Promise.all([...this.#runners.values()].map(({ finished }) => finished))
     }
     // Without the final statuses, the swarm would consider the tasks running forever.

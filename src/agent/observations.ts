@@ -57,12 +57,12 @@ function formatExitError(exit: TaskExit, healthError: string | undefined): strin
 
 /**
  * Whether the store has yet to learn of `observed`. Besides reaching a later state, a successor may
- * begin to wait for a device or a volume while its restart is being reported.
+ * begin to wait for a device, a volume or the disk while its restart is being reported.
  */
 export function isAhead(observed: TaskStatus, stored: TaskStatus): boolean {
   const order = compareTaskStates(observed.state, stored.state)
   if (order !== 0) return order > 0
-  const mayWait = observed.state === 'preparing' || observed.state === 'ready'
+  const mayWait = ['accepted', 'preparing', 'ready'].includes(observed.state)
   return mayWait && truncateStatus(observed).err !== stored.err
 }
 

@@ -8,6 +8,7 @@ import type { RunObserver } from './run-observer.ts'
 import type { TaskWait } from './task-hooks.ts'
 import type { WatchComponents } from './task-watch.ts'
 import type { VolumeLocks } from './volume-locks.ts'
+import type { DiskWatch } from '../host/disk-watch.ts'
 
 /** The agent's dependencies and callbacks for a runner. */
 export interface RunnerComponents extends WatchComponents {
@@ -23,6 +24,10 @@ export interface RunnerComponents extends WatchComponents {
   readonly checkHostPorts?: ((task: Task) => Promise<void>) | undefined
   /** Creates a task's observer. `readTask` returns the task with its current status. */
   readonly observe?: ((readTask: () => Task) => RunObserver) | undefined
+  /** If this is omitted, the disk never counts as full. */
+  readonly disk?: Pick<DiskWatch, 'isFull'> | undefined
+  /** Whether a task that cannot start because of the disk waits for it. Otherwise it fails. */
+  waitsForDisk(record: TaskRecord): boolean
   /** Fetches the image and expands the templates. */
   plan(record: TaskRecord, wait: TaskWait): Promise<TaskPlan>
   /** Resolves when the task's predecessor has freed its address. */
@@ -36,9 +41,8 @@ export interface RunnerComponents extends WatchComponents {
   /** Called when the task's status changes. */
   onStatus(runner: TaskRun): void
   /**
-   * Called when the task has exited by itself, to apply the restart policy. Resolves once the
-   * decision is on disk. If the result is a `RestartState`, this run is discarded and the task runs
-   * again under the same ID.
+   * Called when the task has exited by itself, to apply the restart policy. If the result is a
+   * `RestartState`, this run is discarded and the task runs again under the same ID.
    */
   onEnded(runner: TaskRun): Promise<RestartState | undefined>
 }

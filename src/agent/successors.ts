@@ -75,7 +75,10 @@ export class Successors {
     const exists = (): boolean =>
       this.#components.runnerOf(id) !== undefined || store.get('tasks', id) !== undefined
     if (exists()) return undefined
-    await this.#components.directories.write(successor)
+    // The successor's runner saves the record again, and starts nothing until that succeeds.
+    await this.#components.directories.write(successor).catch((error: unknown) => {
+      this.#components.log.warn({ err: error, task: id }, 'cannot save a restarted task yet')
+    })
     // The leader may have created the same successor in the meantime, in which case it is already
     // running.
     if (exists()) return undefined

@@ -29,7 +29,7 @@
 import { delay } from '../base/clock.ts'
 import { rejectOnAbort } from '../base/deadline.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
-import { errorText, isSwarmError } from '../base/errors.ts'
+import { errorText, isDiskError, isSwarmError } from '../base/errors.ts'
 import type { Task, TaskStatus } from '../store/tables/tasks.ts'
 import { classifyExit, classifyUnwatchedExit } from '../runtime/task-runs.ts'
 import type { LogRotation } from '../runtime/output/log-rotation.ts'
@@ -42,6 +42,7 @@ import { watchTask, type TaskProcess } from './task-watch.ts'
 import type { RunnerComponents } from './runner-components.ts'
 import type { TaskProgress } from './task-progress.ts'
 import { NS_PER_MS } from '../base/numbers.ts'
+import { waitingForDisk } from './disk-wait.ts'
 
 /** The exit status of a task that was started but has left no trace on this node. */
 const LOST_EXIT: TaskExit = { exitCode: undefined, outOfMemory: false, isNodeShutdown: true }
@@ -62,6 +63,8 @@ export class TaskAttempt {
   #startedMs: number | undefined
   #exit: TaskExit | undefined
   #failedBeforeStart = false
+  /** False while the task is being prepared or started. */
+  #mayBeRunning = true
   /** Enforces the task's partition contract, if it has one. */
   #guard: ContractGuard | undefined
   /** Watches the task's devices, if it has any. */
@@ -100,7 +103,7 @@ export class TaskAttempt {
 
   /**
    * Returns the task's final status, which the caller must record.
-   * @throws if the agent stops
+   * @throws if the agent stops, or if the process may still be running; call it again in that case
    */
   async run(): Promise<TaskStatus> {
     let last: TaskStatus | undefined
@@ -110,6 +113,8 @@ export class TaskAttempt {
       last = await this.#runToExit()
     } catch (error) {
       this.#components.signal.throwIfAborted()
+      // The process may be fine, and the next call adopts it.
+      if (isDiskError(error) && this.#mayBeRunning) throw error
       last = await this.#failureStatus(error)
     } finally {
       this.#guard?.close({ hasEnded: last !== undefined })
@@ -165,11 +170,12 @@ export class TaskAttempt {
   }
 
   async #prepareAndRun(): Promise<TaskStatus> {
+    this.#mayBeRunning = false
     const stopping = this.#stopping
     const combinedSignal = AbortSignal.any([this.#components.signal, stopping])
     const rejection = await this.#guard?.admit()
     if (rejection !== undefined) return this.#progress.buildStatus('rejected', rejection)
-    await this.#progress.transition('accepted')
+    await this.#withDisk(combinedSignal, () => this.#progress.transition('accepted'))
     await this.#components.predecessorReleased(this.#task, combinedSignal)
     const { delayNs = 0, isDelayedFirst = false } = this.#progress.record
     const delayMs = delayNs / NS_PER_MS
@@ -178,7 +184,7 @@ export class TaskAttempt {
     if (isDelayedFirst) await this.#wait(delayMs, combinedSignal)
     await this.#progress.transition('preparing')
     await this.#untilDevicesPlugged(combinedSignal)
-    const plan = await this.#planWithRetries(combinedSignal)
+    const plan = await this.#withDisk(combinedSignal, () => this.#planWithRetries(combinedSignal))
     this.#recordPlan(plan)
     const { slots, volumeLocks } = this.#components
     const isEarly = volumeLocks?.mayPrepareEarly(this.#task) ?? true
@@ -199,18 +205,33 @@ export class TaskAttempt {
 
   /** This is the only step that touches the task's volumes. */
   async #createContainer(plan: TaskPlan, signal: AbortSignal): Promise<void> {
-    const { volumes } = this.#components
+    const { volumes, runtimes, disk } = this.#components
     const onWaiting = (err: string, missingVolumes: readonly string[]): Promise<void> => {
       // Without a leader, the log is the only place where an operator can see this.
       this.#components.log.warn({ task: this.#task.id, err }, 'a task is waiting for its data')
       return this.#progress.transition(this.#progress.status.state, { err, missingVolumes })
     }
     const opened =
-      volumes && (await rejectOnAbort(signal, volumes.prepare(plan, { signal, onWaiting })))
+      volumes &&
+      (await this.#withDisk(signal, () =>
+        rejectOnAbort(signal, volumes.prepare(plan, { signal, onWaiting })),
+      ))
     if (opened !== undefined)
       await this.#progress.transition(this.#progress.status.state, { volumes: opened })
     const planAgain = (): Promise<TaskPlan> => this.#planWithRetries(signal)
-    await prepareWithRetry(this.#components, plan, { signal, planAgain })
+    await this.#withDisk(signal, async () => {
+      try {
+        await prepareWithRetry(this.#components, plan, { signal, planAgain })
+      } catch (error) {
+        // A task must not wait for the space that its own files have taken.
+        if (disk?.isFull() === true) await runtimes.release(this.#directory)
+        throw error
+      }
+    })
+  }
+
+  #withDisk<T>(signal: AbortSignal, step: () => Promise<T>): Promise<T> {
+    return waitingForDisk(this.#components, this.#progress, signal, step)
   }
 
   async #untilGranted(signal: AbortSignal): Promise<void> {
@@ -264,7 +285,7 @@ export class TaskAttempt {
     await this.#components.checkHostPorts?.(this.#task)
     await this.#devices?.assertUnchanged()
     this.#components.volumeLocks?.onStarted(this.#task)
-    await this.#progress.transition('starting')
+    await this.#withDisk(signal, () => this.#progress.transition('starting'))
     const start = (): Promise<TaskProcess> => this.#components.runtimes.start(plan)
     const process = await (this.#guard?.start(start, signal) ?? start())
     this.#startedMs = this.#components.clock.monotonicMs()
@@ -273,6 +294,7 @@ export class TaskAttempt {
 
   /** `plan` is omitted for a process that an earlier daemon started. */
   async #watch(process: TaskProcess, plan?: TaskPlan): Promise<TaskStatus> {
+    this.#mayBeRunning = true
     const { pid, ports } = process
     // The container's details are recorded here, and reported with the next status change.
     const status = { ...this.#progress.status, container: { id: this.#task.id, pid } }
@@ -323,6 +345,9 @@ export class TaskAttempt {
       const details = { message: 'starting', err: `starting container failed: ${err}` }
       return this.#progress.buildStatus('failed', details)
     }
-    return this.#progress.buildStatus('rejected', { err })
+    // A rejected task waits for the leader, whereas a failed one is restarted by its node.
+    const isLocalFault = this.#progress.record.origin === 'local' && isDiskError(error)
+    const state = this.#failedBeforeStart && !isLocalFault ? 'rejected' : 'failed'
+    return this.#progress.buildStatus(state, { err })
   }
 }

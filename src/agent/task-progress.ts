@@ -21,6 +21,7 @@ export class TaskProgress {
   /** Whether the status is still the one that was read from disk. */
   #isStatusFromDisk = true
   #isRemoved = false
+  #hasSaveFailed = false
 
   constructor(record: TaskRecord, components: ProgressComponents) {
     this.#record = record
@@ -42,6 +43,18 @@ export class TaskProgress {
 
   get isRemoved(): boolean {
     return this.#isRemoved
+  }
+
+  /** Whether the latest attempt to save the record has failed. */
+  get hasSaveFailed(): boolean {
+    return this.#hasSaveFailed
+  }
+
+  /** Reports why the task is not advancing, without using the disk. */
+  explainWait(err: string): void {
+    if (err === this.status.err) return
+    this.amend({ status: { ...this.status, err } })
+    if (err !== this.task.status.err) this.#components.onTransition()
   }
 
   /** Changes the record without saving or reporting it. Pass `base` in order to drop a field. */
@@ -119,6 +132,8 @@ export class TaskProgress {
 
   async save(): Promise<void> {
     if (this.#isRemoved) return
+    this.#hasSaveFailed = true
     await this.#components.directories.write(this.#record)
+    this.#hasSaveFailed = false
   }
 }

@@ -3,7 +3,7 @@
  * (`task-attempt.ts`), releases its resources, and runs it again or deletes its directory.
  *
  * A single loop performs all transitions; `update` and `remove` only change the desired state and
- * wake the loop.
+ * wake the loop. A step that throws is repeated, so that no error leaves a task without a runner.
  */
 import { rejectOnAbort } from '../base/deadline.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
@@ -13,6 +13,7 @@ import type { RunObserver } from './run-observer.ts'
 import type { RestartState, RunnerComponents } from './runner-components.ts'
 import { TaskAttempt } from './task-attempt.ts'
 import { TaskProgress } from './task-progress.ts'
+import { keepTrying } from './keep-trying.ts'
 
 /** Runs one task. */
 export class TaskRunner {
@@ -22,6 +23,8 @@ export class TaskRunner {
   #attempt: TaskAttempt
   /** Aborts when the task should no longer be running. */
   readonly #stopping = new AbortController()
+  readonly #removed = new AbortController()
+  readonly #abandoned = new AbortController()
   #released = Promise.withResolvers<void>()
   #isEnding = false
   #wake: (() => void) | undefined
@@ -92,10 +95,17 @@ export class TaskRunner {
   /** Stops the task and deletes its directory, because it has been removed from the store. */
   remove(): void {
     this.#progress.markRemoved()
+    this.#removed.abort()
     // Other nodes' balancers must reach the current store index before the task is stopped.
     this.#progress.amend({ seenIndex: this.#components.store.index })
     this.#stop()
     this.#wake?.()
+  }
+
+  /** Like `remove`, but gives up on failing steps, so that the node can leave its swarm. */
+  abandon(): void {
+    this.remove()
+    this.#abandoned.abort()
   }
 
   #stop(): void {
@@ -107,17 +117,18 @@ export class TaskRunner {
   /** Runs the task's loop. Resolves when its directory has been deleted or the agent stops. */
   async run(): Promise<void> {
     const { signal, runtimes, directories, log } = this.#components
+    const giveUp = this.#abandoned.signal
     try {
-      for (
-        let next = await this.#runAttempt();
-        next !== undefined;
-        next = await this.#runAttempt()
-      ) {
-        await this.#restart(next)
+      for (;;) {
+        const next = await this.#runAttempt(giveUp)
+        if (next === undefined) break
+        await this.#keepTrying(giveUp, () => this.#restart(next))
       }
       await this.#until(() => this.#progress.isRemoved)
-      await runtimes.remove(directories.path(this.id))
-      await directories.delete(this.id)
+      await this.#keepTrying(giveUp, async () => {
+        await runtimes.remove(directories.path(this.id))
+        await directories.delete(this.id)
+      })
       this.observer?.onRemove?.()
     } catch (error) {
       if (signal.aborted) return
@@ -128,10 +139,14 @@ export class TaskRunner {
 
   /**
    * Runs the task until it ends, but leaves its directory to the caller.
-   * @throws if the agent stops
+   * @throws if the agent stops, or if a step fails after the task was asked to stop
    */
   async runOnce(): Promise<void> {
-    await this.#runAttempt()
+    await this.#runAttempt(this.#stopping.signal)
+  }
+
+  #keepTrying<T>(giveUp: AbortSignal, step: () => Promise<T>): Promise<T> {
+    return keepTrying(this.#components, { task: this.id, giveUp }, step)
   }
 
   #createAttempt(): TaskAttempt {
@@ -141,9 +156,21 @@ export class TaskRunner {
     })
   }
 
-  async #runAttempt(): Promise<RestartState | undefined> {
-    if (isTerminal(this.status.state)) return this.#releaseAndReport()
-    return this.#finish(await this.#attempt.run())
+  /**
+   * Runs the task until it ends, and releases its address before a successor starts. The final
+   * status is saved last, so that a full disk delays neither the report nor the successor.
+   */
+  async #runAttempt(giveUp: AbortSignal): Promise<RestartState | undefined> {
+    const report = () => this.#keepTrying(giveUp, () => this.#releaseAndReport())
+    if (isTerminal(this.status.state)) return report()
+    this.#progress.amend({ status: await this.#keepTrying(giveUp, () => this.#attempt.run()) })
+    const { exit } = this.#attempt
+    if (exit !== undefined) this.observer?.onExit?.(exit, this.ranMs())
+    this.#isEnding = true
+    const next = await report()
+    this.#isEnding = false
+    await this.#keepTrying(this.#removed.signal, () => this.#progress.save())
+    return next
   }
 
   async #restart(next: RestartState): Promise<void> {
@@ -155,21 +182,6 @@ export class TaskRunner {
     this.#progress.amend({ task, status, delayNs, isDelayedFirst }, kept)
     this.#attempt = this.#createAttempt()
     this.#released = Promise.withResolvers()
-  }
-
-  /**
-   * Ends the task with the given status, and releases its address before a successor starts. The
-   * final status is saved only after the successor has been recorded.
-   */
-  async #finish(status: TaskStatus): Promise<RestartState | undefined> {
-    this.#progress.amend({ status })
-    const { exit } = this.#attempt
-    if (exit !== undefined) this.observer?.onExit?.(exit, this.ranMs())
-    this.#isEnding = true
-    const next = await this.#releaseAndReport()
-    this.#isEnding = false
-    await this.#progress.save()
-    return next
   }
 
   /**

@@ -63,6 +63,20 @@ export function ignoreErrno(...names: readonly string[]): (error: unknown) => un
   }
 }
 
+/** Whether `error` or one of its causes says that a disk is full. */
+export function isDiskFullError(error: unknown): boolean {
+  return isCausedBy(error, ['STORAGE_FULL', 'ENOSPC', 'EDQUOT'])
+}
+
+/** Whether `error` or one of its causes says that a disk is full, failing or read-only. */
+export function isDiskError(error: unknown): boolean {
+  return isDiskFullError(error) || isCausedBy(error, ['EIO', 'EROFS', 'LEVEL_IO_ERROR'])
+}
+
+function isCausedBy(error: unknown, codes: readonly string[]): boolean {
+  return error instanceof Error && (hasErrno(error, ...codes) || isCausedBy(error.cause, codes))
+}
+
 export function invalidArgument(message: string): SwarmError {
   return new SwarmError('INVALID_ARGUMENT', message)
 }

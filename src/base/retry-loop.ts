@@ -7,6 +7,8 @@
 import { backoffMs } from './backoff.ts'
 import type { Clock, Timer } from './clock.ts'
 import type { Random } from './random.ts'
+import { isDiskError } from './errors.ts'
+import type { Logger } from './log.ts'
 
 /** The minimum and maximum delay between attempts. */
 export interface BackoffOptions {
@@ -20,7 +22,7 @@ interface RetryableOperation {
   isNeeded(): boolean
   /**
    * Makes one attempt. `failures` is the number of failed attempts so far. The method must handle
-   * all operational errors itself.
+   * its operational errors itself, except that a disk error counts as a failed attempt.
    */
   attempt(failures: number): Promise<void>
 }
@@ -34,6 +36,7 @@ interface RetrySlots {
 interface RetryLoopComponents {
   readonly clock: Clock
   readonly random: Random
+  readonly log: Logger
   /** If omitted, attempts are not limited. */
   readonly slots?: RetrySlots
 }
@@ -121,7 +124,12 @@ export class RetryLoop {
   async #run(): Promise<void> {
     using slot = await this.#components.slots?.take()
     const isGranted = slot?.granted ?? true
-    if (isGranted && this.#operation.isNeeded()) await this.#operation.attempt(this.#failures)
+    try {
+      if (isGranted && this.#operation.isNeeded()) await this.#operation.attempt(this.#failures)
+    } catch (error) {
+      if (!isDiskError(error)) throw error
+      this.#components.log.warn({ err: error }, 'an attempt hit a disk error; retrying')
+    }
     this.#running = undefined
     this.failed()
   }

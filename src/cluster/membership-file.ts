@@ -6,7 +6,7 @@
  */
 import { mkdir } from 'node:fs/promises'
 import { join } from 'node:path'
-import { writeFileDurably as writePrivateFile } from '../base/durable-file.ts'
+import { writeSparedFile } from '../host/files/spared-file.ts'
 import { SwarmError, isSwarmError } from '../base/errors.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import { isRecord } from '../base/json.ts'
@@ -99,7 +99,7 @@ export async function writeMembership(directory: string, record: MembershipRecor
   const { version } = record
   const release = version === FIRST_FORMAT ? undefined : releaseOf(version)
   const text = `${JSON.stringify({ ...record, release }, undefined, 2)}\n`
-  await writePrivateFile(join(directory, MEMBERSHIP_FILE), new TextEncoder().encode(text))
+  await writeSparedFile(join(directory, MEMBERSHIP_FILE), new TextEncoder().encode(text))
 }
 
 /** @throws Error that names the invalid field */

@@ -17,15 +17,16 @@
  */
 import { existsSync } from 'node:fs'
 import { mkdir, rm } from 'node:fs/promises'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { removeDurably } from '../host/files/durable-directory.ts'
 import { writeFileDurably } from '../base/durable-file.ts'
 import { SwarmError, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import { erasingOldContent, readPrivateFile } from '../identity/key-file.ts'
-import { FileSnapshotStore, LevelLogStore, type Stores } from '../raft/index.ts'
+import { FileSnapshotStore, type Stores } from '../raft/index.ts'
 import { MEMBERSHIP_FILE } from './membership-file.ts'
 import { listDirectory } from '../base/json-file.ts'
+import { ReservedLogStore } from './reserved-log-store.ts'
 
 export const NODE_KEY_FILE = 'node.key'
 export const SEALED_KEY_FILE = 'unlock-key.tpm'
@@ -35,7 +36,11 @@ const SNAPSHOTS_DIRECTORY = 'snapshots'
 /** Returns the Raft stores of the replica in `directory`. */
 export function raftStores(directory: string, log: Logger): Stores {
   return {
-    logStore: new LevelLogStore({ location: join(directory, RAFT_DIRECTORY), log }),
+    logStore: new ReservedLogStore({
+      location: join(directory, RAFT_DIRECTORY),
+      dataDirectory: dirname(directory),
+      log,
+    }),
     snapshotStore: new FileSnapshotStore({ directory: join(directory, SNAPSHOTS_DIRECTORY), log }),
   }
 }

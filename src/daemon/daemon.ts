@@ -16,6 +16,7 @@ import { readCgroupInfo } from '../runtime/oci/cgroup-info.ts'
 import type { AnyFeature, OpenFeature } from './feature.ts'
 import * as featureList from './features.ts'
 import type { DaemonOptions } from '../setup/daemon-options.ts'
+import { surviveDiskErrors } from '../setup/system/disk-errors.ts'
 import { NodeLimitations } from '../setup/system/limitations.ts'
 import { openLog } from '../setup/system/open-log.ts'
 import { reportReady } from '../setup/system/report-ready.ts'
@@ -36,6 +37,7 @@ const FAILURE_EXIT_TIMEOUT_MS = 10_000
 export async function runDaemon(options: DaemonOptions): Promise<void> {
   tuneV8()
   const log = openLog(options)
+  surviveDiskErrors(log)
   const stopSignal = Promise.withResolvers<NodeJS.Signals>()
   process.on('SIGTERM', stopSignal.resolve)
   process.on('SIGINT', stopSignal.resolve)

@@ -51,6 +51,7 @@ import type { MemberHooks, MemberTaskHook } from './member-hooks.ts'
 import type { BaseComponents } from '../base/components.ts'
 import { Confirmations } from '../node/confirmations.ts'
 import { isCutOff } from '../node/cut-off.ts'
+import type { DiskWatch } from '../host/disk-watch.ts'
 
 /**
  * Grace period at shutdown for proxied connections from clients and other nodes. It lets short
@@ -63,6 +64,7 @@ const PACKETS_TIMEOUT_MS = 2_000
 
 export interface MemberServicesComponents extends BaseComponents {
   readonly runtimes: Runtimes
+  readonly disk: DiskWatch
   readonly volumes: VolumeStore
   readonly images: Images & NamedImages
   readonly imagePeers: MeshImagePeers
@@ -172,6 +174,7 @@ export class MemberServices implements AttachedServices {
         runtimes,
         volumes: createStartGate({ clock, store, volumes }),
         images,
+        disk: components.disk,
         balancers: this.#drainBarrier,
         contracts: { leases: member.leases, deadlines: components.deadlines },
         openPorts,

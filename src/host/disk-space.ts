@@ -1,7 +1,8 @@
 /** Measures free disk space and defines how much must stay free. */
-import { statfsSync } from 'node:fs'
+import { rmSync, statfsSync, writeFileSync } from 'node:fs'
 import { statfs } from 'node:fs/promises'
-import { systemErrorCode } from '../base/errors.ts'
+import { join } from 'node:path'
+import { isDiskFullError, systemErrorCode } from '../base/errors.ts'
 
 /** Below this, a node is at risk: it stops participating when its Raft log cannot grow. */
 export const FREE_BYTES_MIN = 64 * 1024 ** 2
@@ -59,5 +60,30 @@ export function isLowOnDisk(directory: string, wasLow: boolean): boolean {
     if (systemErrorCode(error) === undefined) throw error
     // A node with a failing disk must still describe itself. Its writes report the failure.
     return wasLow
+  }
+}
+
+/** A disk with less free space than this is full. Starting a task takes about 100 KiB. */
+export const FULL_BYTES = 1024 ** 2
+
+/** Whether the file system that holds `directory` has run out of space or of inodes. */
+export function isDiskFull(directory: string): boolean {
+  try {
+    const { bavail, bfree, bsize, files, ffree } = statfsSync(directory)
+    if (bfree * bsize < FULL_BYTES || (files > 0 && ffree === 0)) return true
+    // Only a write shows whether this process can use the blocks that are reserved for root.
+    if (bavail * bsize < FULL_BYTES) writeAndDelete(join(directory, '.space-probe'))
+    return false
+  } catch (error) {
+    if (systemErrorCode(error) === undefined) throw error
+    return isDiskFullError(error)
+  }
+}
+
+function writeAndDelete(path: string): void {
+  try {
+    writeFileSync(path, Buffer.alloc(FULL_BYTES), { mode: 0o600 })
+  } finally {
+    rmSync(path, { force: true })
   }
 }

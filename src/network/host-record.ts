@@ -12,6 +12,7 @@ import { errorText } from '../base/errors.ts'
 import { isRecord } from '../base/json.ts'
 import { readPrivateFile } from '../identity/key-file.ts'
 import type { ChangedSetting, HostRecord, HostRecordStore } from './host-settings.ts'
+import { withBallast } from '../host/ballast.ts'
 
 const FILE = 'host.json'
 const VERSION = 1
@@ -35,7 +36,9 @@ export function hostRecordFile(dataDirectory: string, log: Logger): HostRecordSt
     },
     write: (record) => {
       const text = `${JSON.stringify({ version: VERSION, ...record }, undefined, 2)}\n`
-      return writeFileDurably(path, new TextEncoder().encode(text))
+      return withBallast(dataDirectory, () =>
+        writeFileDurably(path, new TextEncoder().encode(text)),
+      )
     },
     remove: () => rm(path, { force: true }),
   }

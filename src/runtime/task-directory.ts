@@ -7,13 +7,14 @@
  * that it contained before. A task is considered removed only once the store's index has reached
  * the record's `seenIndex`.
  */
-import { mkdir, readdir, rm } from 'node:fs/promises'
+import { mkdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { writeFileDurably } from '../base/durable-file.ts'
 import type { Task, TaskStatus } from '../store/tables/tasks.ts'
 import type { Readiness } from './health/readiness.ts'
-import { readJsonFile, writeJsonFile } from '../base/json-file.ts'
+import { listDirectory, readJsonFile, writeJsonFile } from '../base/json-file.ts'
 import type { TaskNetworking } from './executor.ts'
+import { ignoreErrno } from '../base/errors.ts'
 
 /** Version of the record format. Records of any other version are treated as unreadable. */
 const RECORD_VERSION = 1
@@ -94,10 +95,10 @@ export class TaskDirectories {
    * about those tasks is their ID, which is the directory's name.
    */
   async list(): Promise<{ readonly records: TaskRecord[]; readonly unreadable: string[] }> {
-    await mkdir(this.#root, { recursive: true, mode: 0o700 })
+    await mkdir(this.#root, { recursive: true, mode: 0o700 }).catch(ignoreErrno('ENOSPC', 'EDQUOT'))
     const records: TaskRecord[] = []
     const unreadable: string[] = []
-    for (const id of await readdir(this.#root)) {
+    for (const id of await listDirectory(this.#root)) {
       const record = decodeRecord(await readJsonFile(join(this.path(id), 'task.json')))
       if (record?.task.id === id) records.push(record)
       else unreadable.push(id)

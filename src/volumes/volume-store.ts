@@ -6,11 +6,11 @@
  * after the last one exits, even if the daemon dies in between.
  */
 import { randomBytes } from 'node:crypto'
-import { realpath, rm } from 'node:fs/promises'
+import { realpath } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
-import { makeDirectoryDurably } from '../host/files/durable-directory.ts'
-import { SwarmError } from '../base/errors.ts'
+import { ensureEmptyDirectory, makeDirectoryDurably } from '../host/files/durable-directory.ts'
+import { SwarmError, ignoreErrno } from '../base/errors.ts'
 import {
   ANONYMOUS_LABEL,
   LOCAL_DRIVER,
@@ -90,7 +90,8 @@ export class VolumeStore implements NodeVolumes {
     await makeDirectoryDurably(root, 0o755)
     const store = new VolumeStore(components, await realpath(root), dataDirectory)
     await store.replacements.recover()
-    await rm(join(root, '.removed'), { recursive: true, force: true })
+    // Create this directory in advance, so that a volume can be removed from a full disk.
+    await ensureEmptyDirectory(join(root, '.removed')).catch(ignoreErrno('ENOSPC', 'EDQUOT'))
     await store.copies.recover(components.log)
     await store.unmountUnused()
     return store

@@ -4,11 +4,12 @@
  * successor will need the data.
  */
 import { existsSync } from 'node:fs'
-import { mkdir, readdir, rm } from 'node:fs/promises'
+import { mkdir, readdir, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { MountSpec } from '../store/specs/spec.ts'
 import { readJsonFile, writeJsonFile } from '../base/json-file.ts'
 import { TaskDirectories } from '../runtime/task-directory.ts'
+import { isDiskFullError } from '../base/errors.ts'
 
 /** The volumes that one task uses. */
 interface UsageRecord {
@@ -54,7 +55,12 @@ export class VolumeUsers {
   async close(taskId: string): Promise<readonly string[]> {
     const usage = await this.#read(taskId)
     if (usage?.isOpen !== true) return []
-    await this.#write(taskId, { ...usage, isOpen: false })
+    const closed = { ...usage, isOpen: false }
+    await this.#write(taskId, closed).catch((error: unknown) => {
+      if (!isDiskFullError(error)) throw error
+      // Reuse the file's block. The new text is longer than the old one, so it replaces all of it.
+      return writeFile(join(this.#directory, taskId), JSON.stringify(closed), { flag: 'r+' })
+    })
     return usage.names
   }
 

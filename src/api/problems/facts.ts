@@ -18,6 +18,8 @@ export interface LocalFacts {
   /** Daemon only. */
   readonly isLowOnDisk?: boolean
   /** Daemon only. */
+  readonly isDiskFull?: boolean
+  /** Daemon only. */
   readonly identityProblem?: string | undefined
 }
 
@@ -34,6 +36,8 @@ export interface NodeFacts {
   readonly ManagerStatus?: { readonly Leader?: boolean; readonly Reachability: string } | undefined
   /** Daemon only. */
   readonly isLowOnDisk?: boolean
+  /** Daemon only. */
+  readonly isDiskFull?: boolean
   /** Daemon only. */
   readonly unlockProblem?: string | undefined
   /** Daemon only: whether the node is drained, but still has volumes that are to move. */

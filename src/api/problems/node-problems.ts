@@ -43,7 +43,7 @@ export function localProblems(local: LocalFacts): Problem[] {
   const error = { Kind: 'node-error', ...subject, State, Reason, Advice } as const
   return [
     ...(isWorker && Reason === '' ? [] : [error]),
-    ...diskProblems(subject, { isLow: local.isLowOnDisk, error: Reason }),
+    ...diskProblems(subject, local, Reason),
     ...identityProblems(subject, local.identityProblem),
   ]
 }
@@ -146,7 +146,7 @@ export function nodeProblems(node: NodeFacts, context: NodeContext): Problem[] {
   const problem = stateProblem(node, context)
   const problems = [
     ...(problem === undefined ? [] : [{ ...problem, ...subject }]),
-    ...diskProblems(subject, { isLow: node.isLowOnDisk, error: node.Status.Message }),
+    ...diskProblems(subject, node, node.Status.Message),
     ...unlockProblems(subject, node),
     ...identityProblems(subject, node.identityProblem),
   ]
@@ -203,16 +203,14 @@ function identityProblems(
 
 function diskProblems(
   subject: Pick<Problem, 'SubjectID' | 'Subject'>,
-  {
-    isLow,
-    error = '',
-  }: { readonly isLow: boolean | undefined; readonly error: string | undefined },
+  { isLowOnDisk, isDiskFull }: Pick<NodeFacts, 'isLowOnDisk' | 'isDiskFull'>,
+  error = '',
 ): Problem[] {
-  const isFull = FULL_DISK.test(error)
-  if (!isFull && isLow !== true) return []
+  const isFull = isDiskFull === true || FULL_DISK.test(error)
+  if (!isFull && isLowOnDisk !== true) return []
   const Reason = isFull
     ? 'the disk that holds the data directory is full'
-    : 'the disk that holds the data directory is nearly full; the node drops out when it is full'
+    : 'the disk that holds the data directory is nearly full; no task can start when it is full'
   const Advice = `free space on ${subject.Subject}; run there: skein system df, skein image prune`
   return [{ Kind: 'disk-nearly-full', ...subject, State: 'at risk', Reason, Advice }]
 }

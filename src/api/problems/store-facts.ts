@@ -29,7 +29,7 @@ export interface ProblemSources extends Pick<
 
 export function localFacts(components: ProblemSources): LocalFacts {
   const { state, nodeId, error, remoteManagers, unlockObstacle } = components.swarm.status()
-  const { hostname, isLowOnDisk } = components.describe()
+  const { hostname, isLowOnDisk, isDiskFull } = components.describe()
   // The reported condition lasts longer than the current one, because of its hysteresis.
   const reported = components.context()?.store.get('nodes', nodeId)?.description
   return {
@@ -40,6 +40,7 @@ export function localFacts(components: ProblemSources): LocalFacts {
       Error: state === 'locked' ? lockedText(unlockObstacle) : error,
       RemoteManagers: remoteManagers.map(({ address }) => ({ Addr: address })),
     },
+    isDiskFull: isDiskFull === true,
     isLowOnDisk: isLowOnDisk === true || reported?.isLowOnDisk === true,
     identityProblem: describeFeatures(components.features).identityProblem,
   }
@@ -55,6 +56,7 @@ export function nodeFacts(node: Node, swarm: Swarm): NodeFacts {
     ManagerStatus: isStillManager(node)
       ? { Leader: swarm.leaderId() === node.id, Reachability: swarm.reachability(node.id) }
       : undefined,
+    isDiskFull: node.description.isDiskFull === true,
     isLowOnDisk: node.description.isLowOnDisk === true,
     unlockProblem: node.description.unlockProblem,
     identityProblem: node.description.identityProblem,

@@ -47,6 +47,8 @@ import { volumeNames } from './container-volumes.ts'
 import { ContainerEvents, EXIT_CODE_LOST, type EventComponents } from '../container-events.ts'
 import { NS_PER_MS } from '../../base/numbers.ts'
 import type { ClockAndLog } from '../../base/components.ts'
+import { keepTrying } from '../../agent/keep-trying.ts'
+import { StateSaver } from './state-saver.ts'
 
 const INITIAL_STATE: Omit<ContainerState, 'bootId'> = {
   restartCount: 0,
@@ -67,7 +69,7 @@ export interface ContainerComponents extends ClockAndLog, EventComponents {
   /** The task runner's dependencies that all containers share. */
   readonly runner: Omit<
     RunnerComponents,
-    'directories' | 'plan' | 'onStopRequested' | 'onStatus' | 'onEnded'
+    'directories' | 'plan' | 'onStopRequested' | 'onStatus' | 'onEnded' | 'waitsForDisk'
   >
   plan(definition: ContainerDefinition, record: TaskRecord, signal: AbortSignal): Promise<TaskPlan>
   /** Called whenever the container's state or definition changes. */
@@ -89,6 +91,11 @@ export class StandaloneContainer {
   #loop: Promise<void> | undefined
   /** Settles when the loop's first run has started or has failed to start. */
   #started = createStartPromise()
+  /** Aborts when a user stops the current loop. */
+  #stopping = new AbortController()
+  /** Whether a user is waiting for the current run to start, and should be told of a failure. */
+  #isStartAwaited = false
+  readonly #saver: StateSaver
   #isRemoving = false
   /**
    * Number of `restart` calls in progress. While there are any, auto-remove does not apply when a
@@ -108,6 +115,7 @@ export class StandaloneContainer {
     this.#definition = definition
     this.#state = state ?? { ...INITIAL_STATE, bootId: bootId() }
     this.#components = components
+    this.#saver = new StateSaver(components, definition.id, () => this.#state)
     this.events = new ContainerEvents(components, () => {
       return { id: this.id, name: this.#definition.name, task: this.task }
     })
@@ -191,7 +199,8 @@ export class StandaloneContainer {
     this.#assertNotRemoving()
     if (this.#loop !== undefined) return false
     this.#startLoop(undefined)
-    await this.#started.promise
+    this.#isStartAwaited = true
+    await this.#started.promise.finally(() => (this.#isStartAwaited = false))
     return true
   }
 
@@ -200,6 +209,7 @@ export class StandaloneContainer {
     if (this.#loop === undefined) return false
     this.#state = { ...this.#state, isStopped: true }
     this.events.isStopping = true
+    this.#stopping.abort()
     const loop = this.#loop
     const runner = this.#runner
     if (runner?.shouldRun === false && runner.status.container !== undefined) {
@@ -275,6 +285,7 @@ export class StandaloneContainer {
     this.#isRemoving = true
     const { directories, runtimes } = this.#components
     await this.#fileAccess.settled()
+    await this.#saver.close()
     await this.#changes.run(async () => {
       await directories.removeDefinition(this.id)
       await this.#components.overlays?.release(this.id)
@@ -307,9 +318,10 @@ export class StandaloneContainer {
     if (isStopRequest(signalName, stopSignal)) this.#state = { ...this.#state, isStopped: true }
   }
 
-  /** Resolves when this process has no more work in progress for the container. */
+  /** Resolves when a stopping daemon has no more work in progress for the container. */
   async settled(): Promise<void> {
     await this.#loop
+    await this.#saver.close()
   }
 
   #assertNotRemoving(): void {
@@ -334,6 +346,7 @@ export class StandaloneContainer {
   /** Starts the run loop. `resumedRun` is a run that an earlier daemon started, if any. */
   #startLoop(resumedRun: TaskRecord | undefined): void {
     this.#started = createStartPromise()
+    this.#stopping = new AbortController()
     if (resumedRun === undefined) {
       this.#state = { ...this.#state, ...INITIAL_STATE, bootId: bootId() }
     }
@@ -378,7 +391,7 @@ export class StandaloneContainer {
       const restartCount = this.#state.restartCount + 1
       this.#state = { ...this.#state, delayMs, restartCount }
       this.#runner = undefined
-      record = { ...(await this.#newRun()), delayNs: delayMs * NS_PER_MS }
+      record = { ...(await this.#keepTrying(() => this.#newRun())), delayNs: delayMs * NS_PER_MS }
       this.#components.onChange(this.id)
     }
     const startsAgain = this.#restartsInProgress > 0 && this.#state.isStopped
@@ -386,6 +399,10 @@ export class StandaloneContainer {
     const shouldRemove =
       this.#definition.request.isBrief && this.#restartsInProgress === 0 && !this.#isRemoving
     if (shouldRemove) await this.#components.onAutoRemove(this.id)
+  }
+
+  #keepTrying<T>(step: () => Promise<T>): Promise<T> {
+    return keepTrying(this.#components, { task: this.id, giveUp: this.#stopping.signal }, step)
   }
 
   /**
@@ -424,6 +441,7 @@ export class StandaloneContainer {
       plan: (record, { signal }) =>
         this.#changes.run(() => this.#components.plan(this.#definition, record, signal)),
       observe: () => this.events.whileRunning,
+      waitsForDisk: () => !this.#isStartAwaited,
       onStopRequested: () => {},
       onStatus: ({ status }) => this.#onStatus(status),
       onEnded: () => Promise.resolve(undefined),
@@ -441,7 +459,7 @@ export class StandaloneContainer {
     const startedAt = state === 'starting' ? { startedAt: timestamp } : {}
     this.#state = { ...this.#state, ...startedAt, run: record }
     // `#recordExit` saves the end of a run, unless a restart follows.
-    if (!isTerminal(state)) await this.#components.directories.writeState(this.id, this.#state)
+    if (!isTerminal(state)) await this.#saver.save()
   }
 
   /**
@@ -455,7 +473,7 @@ export class StandaloneContainer {
   ): Promise<number | undefined> {
     const { clock, directories } = this.#components
     const { status } = runner
-    const { startedMs, exit } = await readRun(directories.path(this.id))
+    const { startedMs, exit } = await this.#keepTrying(() => readRun(directories.path(this.id)))
     const hasRun =
       status.container !== undefined ||
       (resumedRun !== undefined && (startedMs !== undefined || wasInterrupted(resumedRun, status)))
@@ -470,7 +488,7 @@ export class StandaloneContainer {
       exitCode: hasRun ? (exit?.exitCode ?? EXIT_CODE_LOST) : exitCodeWithoutRun,
     }
     const delayMs = this.#restartDelayMs(runner, hasRun)
-    if (delayMs === undefined) await directories.writeState(this.id, this.#state)
+    if (delayMs === undefined) await this.#saver.saveEventually()
     const code = state === 'rejected' || failure.isInvalid ? 'INVALID_ARGUMENT' : 'RUNTIME_FAILED'
     const { exitCode, isOutOfMemory: outOfMemory } = this.#state
     if (hasRun) this.events.emitExit({ exitCode, outOfMemory }, runner.ranMs())

@@ -17,6 +17,9 @@ import { runtimesOf, COMPONENTS } from '../../runtime/testing/executors.ts'
 import { buildTestImage, singleImageStore } from '../../runtime/testing/rootfs.ts'
 import { VolumeStore } from '../../volumes/volume-store.ts'
 import { StandaloneContainers } from './standalone-containers.ts'
+import { injectFault } from '../../agent/testing/disk-faults.ts'
+import { TaskFiles } from '../../runtime/shared/task-files.ts'
+import { ContainerDirectories } from './container-record.ts'
 
 const suite = await AgentSuite.prepare('local', '10.231.71')
 const test = suite.containerTest
@@ -259,4 +262,34 @@ test('work that pauses creation sees a container that was being created', async 
   const names = await node.containers.withCreationPaused(() => Promise.resolve(node.names()))
   await creating
   t.deepEqual(names, ['web'])
+})
+
+test('disk errors delay a restart without using up its attempts', async (t) => {
+  const writes = injectFault(t, ContainerDirectories.prototype, 'writeState', (call) => call === 3)
+  const clears = injectFault(t, TaskFiles.prototype, 'clearRun', (call) => call === 2)
+  const node = await startNode(t)
+  const RestartPolicy = { Name: 'on-failure', MaximumRetryCount: 1 }
+  const script = '[ -e /ran ] && exec sleep 600; echo >/ran; exit 1'
+  await node.containers.start(await node.create('app', script, { RestartPolicy }))
+  await until('the restart', () => writes() === 1 && node.state().status === 'running')
+  t.deepEqual([clears(), node.state().restartCount], [1, 1])
+})
+
+test('a container stops while its state cannot be saved, and the state is saved later', async (t) => {
+  let isBroken = false
+  injectFault(t, ContainerDirectories.prototype, 'writeState', () => isBroken)
+  const node = await startNode(t)
+  const id = await node.create('app')
+  isBroken = true
+  await t.throwsAsync(node.containers.start(id), { message: /EIO/ })
+  isBroken = false
+  await until('the container to start', () => node.containers.start(id))
+  isBroken = true
+  await node.containers.stop(id, NO_GRACE)
+  t.is(node.state().status, 'exited')
+  isBroken = false
+  const path = join(node.containers.directoryOf(id), 'state.json')
+  await until('the state to be saved', () =>
+    readFileSync(path, 'utf8').includes('"isStopped":true'),
+  )
 })

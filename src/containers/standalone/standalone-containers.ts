@@ -69,6 +69,7 @@ interface StandaloneContainersComponents extends BaseComponents {
   /** If omitted, containers cannot join swarm networks. */
   readonly overlays?: AttachableNetworks | undefined
   readonly events: EventSink
+  readonly disk?: ContainerComponents['runner']['disk']
   /** If omitted, open ports are read from `/proc`. */
   readonly openPorts?: OpenPortReader | undefined
 }
@@ -123,6 +124,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
         openPorts,
         volumes,
         signal,
+        disk: components.disk,
         keepsUnhealthy: true,
         // No service routes connections to these containers, and they have no predecessor task.
         store: { index: 0, get: () => undefined },

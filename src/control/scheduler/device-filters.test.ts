@@ -140,3 +140,19 @@ test('a task does not leave its volume behind to reach a device', async (t) => {
   await swarm.settle(2_000)
   t.deepEqual(perNode(swarm.running(id)), { n0: 1 })
 })
+
+test('a task does not leave its volume behind because the disk is full', async (t) => {
+  const swarm = await startSwarm()
+  describe(swarm, 'n1', { isDiskFull: true })
+  const id = await deploy(swarm, withMounts(serviceSpec('db'), volume('rows')), {})
+  describe(swarm, 'n0', { isDiskFull: true })
+  describe(swarm, 'n1', { isDiskFull: false })
+  swarm.updateService(id, (spec) => withImage(spec, 'db:2'))
+  await swarm.settle(2 * MOVE_AFTER_MS)
+  t.deepEqual(reasons(swarm, id), [
+    'waiting for node host-n0, which has volume rows: the disk is full on 1 node',
+  ])
+  describe(swarm, 'n0', { isDiskFull: false })
+  await swarm.settle(2_000)
+  t.deepEqual(perNode(swarm.running(id)), { n0: 1 })
+})

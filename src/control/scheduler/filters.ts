@@ -97,6 +97,12 @@ const ready: Filter = {
   explain: (nodes) => `${nodeCount(nodes)} not available for new tasks`,
 }
 
+export const disk: Filter = {
+  name: 'disk',
+  accepts: (_requirements, { node }) => node.description.isDiskFull !== true,
+  explain: (nodes) => `the disk is full on ${nodeCount(nodes)}`,
+}
+
 /** Rejects a node that cannot give tasks their own filesystem. */
 const executor: Filter = {
   name: 'runtime',
@@ -258,6 +264,7 @@ export const STATIC_FILTERS: readonly Filter[] = [
   leases,
   hostAccess,
   devices,
+  disk,
 ]
 
 /** Filters whose result changes as tasks are assigned to the node. */
@@ -278,6 +285,7 @@ const ALL_FILTERS: readonly Filter[] = [
   leases,
   hostAccess,
   devices,
+  disk,
   hostPort,
   maxReplicas,
   address,

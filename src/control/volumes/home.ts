@@ -9,6 +9,7 @@ import { devices } from '../scheduler/device-filters.ts'
 import {
   LOAD_FILTERS,
   buildRequirements,
+  disk,
   rejectingFilters,
   rejectionReason,
 } from '../scheduler/filters.ts'
@@ -25,8 +26,8 @@ export interface Home extends VolumeLocation {
    * it would otherwise be placed elsewhere.
    */
   readonly obstacle: string | undefined
-  /** Whether a missing device is the only obstacle. */
-  readonly awaitsDevice?: boolean
+  /** Whether the only obstacles are a missing device and a full disk, which the task waits out. */
+  readonly isTemporary?: boolean
   /** Whether the node is only too full. */
   readonly lacksCapacity?: boolean
   /** The monotonic time at which the task stops waiting for the node. */
@@ -47,7 +48,7 @@ function findObstacle(
   service: Service,
   task: Task,
   node: Node | undefined,
-): Pick<Home, 'obstacle' | 'awaitsDevice' | 'lacksCapacity'> {
+): Pick<Home, 'obstacle' | 'isTemporary' | 'lacksCapacity'> {
   if (node === undefined) return { obstacle: 'the node has been removed' }
   if (node.status.state === 'down') return { obstacle: 'the node is down' }
   if (node.spec.Availability === 'drain') return { obstacle: 'the node is drained' }
@@ -61,7 +62,7 @@ function findObstacle(
   )
   return {
     obstacle,
-    awaitsDevice: filters.every((filter) => filter === devices),
+    isTemporary: filters.every((filter) => filter === devices || filter === disk),
     lacksCapacity: filters.every((filter) => LOAD_FILTERS.includes(filter)),
   }
 }

@@ -75,7 +75,7 @@ function nextHome(slot: Claimant): Home | undefined {
 }
 
 function mayLeave({ plan, service, data, home, policy }: Claimant): boolean {
-  if (policy.mode === 'pin' || home.awaitsDevice === true) return false
+  if (policy.mode === 'pin' || home.isTemporary === true) return false
   if (home.obstacle === undefined) return data.isMissing === true
   // Without its volumes, a partner that leaves a full node would work on other files.
   const isTied = policy.mode !== 'move' && sharersOf(plan, service.spec, data.current).length > 0
@@ -83,8 +83,7 @@ function mayLeave({ plan, service, data, home, policy }: Claimant): boolean {
 }
 
 function stayingHome({ home, policy }: Claimant): Home {
-  if (home.obstacle === undefined || home.awaitsDevice === true || policy.mode !== 'pin')
-    return home
+  if (home.obstacle === undefined || home.isTemporary === true || policy.mode !== 'pin') return home
   return { ...home, reason: `${waitingFor(home)} (${policy.waitsBecause}): ${home.obstacle}` }
 }
 

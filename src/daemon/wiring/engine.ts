@@ -25,6 +25,7 @@ import { openPortReader } from '../../node/network/open-ports.ts'
 import { ApiSocket } from './api-socket.ts'
 import type { Host } from './host.ts'
 import type { Startup } from './startup.ts'
+import { DiskWatch } from '../../host/disk-watch.ts'
 
 /** The image store and the adapters that connect it to a swarm while the node is in one. */
 interface ImageComponents {
@@ -36,6 +37,7 @@ interface ImageComponents {
 
 export interface Engine extends ImageComponents {
   readonly apiSocket: ApiSocket
+  readonly disk: DiskWatch
   readonly volumes: VolumeStore
   readonly overlays: NodeAttachableNetworks
   readonly localNetworks: NodeLocalNetworks
@@ -52,6 +54,7 @@ export async function openEngine(startup: Startup, host: Host): Promise<Engine> 
   const { dataDirectory, addressPools } = options
   const { membership, kernel, native, keeper } = host
 
+  const disk = started.use(await DiskWatch.open(base, dataDirectory))
   const seal = createOptionsCipher(base, dataDirectory)
   const volumes = await VolumeStore.open({ ...base, seal }, dataDirectory)
 
@@ -81,7 +84,7 @@ export async function openEngine(startup: Startup, host: Host): Promise<Engine> 
 
   const { openPorts } = openPortReader(native)
   const pauses = await ContainerPauses.open({ runtimes, log: base.log }, dataDirectory)
-  const shared = { runtimes, images, volumes, overlays, openPorts }
+  const shared = { runtimes, images, volumes, overlays, openPorts, disk }
   const standaloneContainers = started.use(
     await StandaloneContainers.open({ ...base, ...shared, networks: localNetworks }, dataDirectory),
   )

@@ -10,7 +10,6 @@ import { LatestMembership } from '../../node/latest-membership.ts'
 import { HostKernel } from '../../node/network/host-kernel.ts'
 import { lockDataDirectory } from '../../setup/data-directory/data-lock.ts'
 import { adoptDataDirectory } from '../../setup/data-directory/data-version.ts'
-import { assertFreeSpace } from '../../setup/data-directory/free-space.ts'
 import { hostAddresses } from '../../setup/system/describe.ts'
 import { isServiceUnit } from '../../setup/system/service-unit.ts'
 import type { Startup } from './startup.ts'
@@ -39,7 +38,6 @@ export async function openHost({ options, base, started, refs }: Startup): Promi
     const { startShutdownUnit } = await import('../../setup/system/shutdown-unit.ts')
     await startShutdownUnit(base.log, dataDirectory)
   }
-  await assertFreeSpace(dataDirectory)
 
   if (process.geteuid?.() === 0) await declareUnmanagedDevices(base.log)
   const membership = new LatestMembership()

@@ -119,6 +119,7 @@ function onHostChange(
     keeper?.onDeadlineProblem(listener),
     runtimes.onChange(listener),
     devices.onChange(listener),
+    sources.disk.onChange(listener),
     limitations.onChange(listener),
     tpm?.onChange(listener),
   ]
@@ -145,7 +146,7 @@ async function removeSwarmLeftovers({ kernel, keeper }: Host, engine: Engine): P
 export function nodeDescriber(
   { options: { hostname, genericResources, dataDirectory }, base }: Startup,
   { kernel, deadlines }: Host,
-  { runtimes, devices }: Engine,
+  { runtimes, devices, disk }: Engine,
   tpm?: TpmUnlock,
 ): (stored?: NodeDescription) => NodeDescription {
   const balancer = (): NodeDescription['balancer'] => {
@@ -157,6 +158,7 @@ export function nodeDescriber(
     ...description,
     balancer: balancer(),
     ...(isLowOnDisk(dataDirectory, stored?.isLowOnDisk === true) ? { isLowOnDisk: true } : {}),
+    ...(disk.isFull() ? { isDiskFull: true } : {}),
     ...(kernel.encrypts && runtimes.builtin.hasNetwork ? { encrypts: true } : {}),
     ...(enforcesNetworkRules(kernel, runtimes.builtin) ? { enforcesNetworkRules: true } : {}),
     ...(deadlines.leaseProblem(runtimes.builtin) === undefined ? { enforcesLeases: true } : {}),

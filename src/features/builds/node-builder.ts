@@ -7,7 +7,7 @@
  */
 import { mkdir, mkdtemp, rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import { SwarmError, errorText, isSwarmError, hasErrno } from '../../base/errors.ts'
+import { SwarmError, errorText, isSwarmError, isDiskFullError } from '../../base/errors.ts'
 import { Semaphore } from '../../base/semaphore.ts'
 import type { PlainImage } from './build-images.ts'
 import { isWasmArchitecture } from '../../formats/wasm-platform.ts'
@@ -85,7 +85,7 @@ export class NodeBuilder implements Builder {
       return await build
     } catch (error) {
       request.signal.throwIfAborted()
-      throw isDiskFull(error) ? diskFull() : error
+      throw isDiskFullError(error) ? diskFull() : error
     } finally {
       this.#builds.delete(build)
     }
@@ -166,7 +166,7 @@ export class NodeBuilder implements Builder {
   /** Clears the cache if it is damaged or has filled the disk. Returns the error to report. */
   async #onFailure(error: unknown): Promise<unknown> {
     const isDamaged = isSwarmError(error, 'STORAGE_CORRUPT')
-    if (isDamaged || isDiskFull(error)) await this.#cache.clear()
+    if (isDamaged || isDiskFullError(error)) await this.#cache.clear()
     if (!isDamaged) return error
     const message = `build: ${errorText(error)}; the build cache has been cleared, so try again`
     return new SwarmError('STORAGE_CORRUPT', message)
@@ -198,8 +198,4 @@ function parsePlatforms(names: readonly string[], host: Platform): readonly Plat
 
 function runsPrograms({ stages }: BuildPlan): boolean {
   return stages.some(({ steps }) => steps.some(({ instruction }) => instruction.keyword === 'RUN'))
-}
-
-function isDiskFull(error: unknown): boolean {
-  return isSwarmError(error, 'STORAGE_FULL') || hasErrno(error, 'ENOSPC', 'EDQUOT')
 }

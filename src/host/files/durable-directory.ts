@@ -1,6 +1,6 @@
 /** Changes to directories that survive a power cut. `durable-file.ts` does the same for files. */
-import { mkdir, rename, rm } from 'node:fs/promises'
-import { dirname } from 'node:path'
+import { mkdir, readdir, rename, rm } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
 import { syncPath } from '../../base/durable-file.ts'
 import { ignoreErrno } from '../../base/errors.ts'
 import { runTool } from '../run-command.ts'
@@ -15,6 +15,13 @@ export async function makeDirectoryDurably(path: string, mode: number): Promise<
   for (let created = path; created.length >= topmost.length; created = dirname(created)) {
     await syncPath(dirname(created))
   }
+}
+
+/** Creates a private directory or deletes its contents. Only creating it needs disk space. */
+export async function ensureEmptyDirectory(path: string): Promise<void> {
+  await makeDirectoryDurably(path, 0o700)
+  for (const name of await readdir(path))
+    await rm(join(path, name), { recursive: true, force: true })
 }
 
 /** Moves a file or a directory within one file system. */

@@ -3,7 +3,7 @@
  * images are removed, and after layers are unpacked and their blobs become redundant.
  */
 import { delay } from '../../base/clock.ts'
-import { isSwarmError } from '../../base/errors.ts'
+import { isDiskError, isSwarmError } from '../../base/errors.ts'
 import type { ReadWriteLock } from '../../base/read-write-lock.ts'
 import type { Digest } from '../oci/digest.ts'
 import { collectGarbage, type PartialLayers } from './garbage.ts'
@@ -53,7 +53,10 @@ export class ImageCollector {
       await delay(this.#components.clock, COLLECTION_INTERVAL_MS, signal).catch(() => undefined)
       if (signal.aborted) return
       await this.collect()
-      await onCollected()
+      await onCollected().catch((error: unknown) => {
+        if (!isDiskError(error)) throw error
+        this.#components.log.warn({ err: error }, 'image garbage collection failed')
+      })
     }
   }
 
@@ -70,7 +73,7 @@ export class ImageCollector {
       } catch (error) {
         // An unreadable image is reported to the user when it is used. Here, the error only
         // postpones the collection.
-        if (!isSwarmError(error)) throw error
+        if (!isSwarmError(error) && !isDiskError(error)) throw error
         log.warn({ err: error }, 'image garbage collection failed')
         return 0
       }
@@ -89,7 +92,7 @@ export class ImageCollector {
       try {
         await lock.shared(() => parts.layers.buildIndex(layerSource(parts, layer), signal))
       } catch (error) {
-        if (!isSwarmError(error)) throw error
+        if (!isSwarmError(error) && !isDiskError(error)) throw error
         log.debug({ layer: layer.diffId, err: error }, 'failed to index layer')
       }
     }
@@ -123,7 +126,7 @@ export class ImageCollector {
           await this.#deleteGarbage(await this.#recentImages())
         })
       } catch (error) {
-        if (!isSwarmError(error)) throw error
+        if (!isSwarmError(error) && !isDiskError(error)) throw error
         log.warn({ err: error }, 'failed to delete the blobs of unpacked layers')
       } finally {
         this.#pendingDrop = undefined

@@ -22,6 +22,7 @@ import { digestHex, digestFromHex, isDigest, sha256, type Digest } from '../oci/
 import { syncPath } from '../../base/durable-file.ts'
 import { abortError } from '../single-flight.ts'
 import { writeAt } from './write-at.ts'
+import { ensureEmptyDirectory } from '../../host/files/durable-directory.ts'
 
 /** Largest blob that is read into memory: manifests, indexes, configs (Docker's limit is 4 MiB). */
 export const MAX_DOCUMENT_BYTES = 4 << 20
@@ -81,8 +82,7 @@ export class ContentStore {
     { directory }: { readonly directory: string },
   ): Promise<ContentStore> {
     const store = new ContentStore(components, directory)
-    await rm(store.#ingestDirectory, { recursive: true, force: true })
-    await mkdir(store.#ingestDirectory, { recursive: true, mode: 0o700 })
+    await ensureEmptyDirectory(store.#ingestDirectory)
     await mkdir(store.#blobsDirectory, { recursive: true, mode: 0o700 })
     await mkdir(store.#downloadsDirectory, { recursive: true, mode: 0o700 })
     for (const name of await readdir(store.#blobsDirectory)) {

@@ -30,7 +30,7 @@ import { DAMAGED_SUFFIX } from '../../base/damaged-file.ts'
 import { wallTimeText, type Clock } from '../../base/clock.ts'
 import { asStorageError, hasErrno } from '../../base/errors.ts'
 import { isDigest, type Digest } from '../oci/digest.ts'
-import { writeFileDurably } from '../../base/durable-file.ts'
+import { prepareSpare, writeSparedFile } from '../../host/files/spared-file.ts'
 
 /** An image, and the generation of the name that refers to it. */
 export interface TagTarget {
@@ -120,6 +120,7 @@ export class TagTable {
     findImages: () => Promise<Digest[]>,
   ): Promise<TagTable> {
     const path = `${directory}/${FILE_NAME}`
+    await prepareSpare(path)
     let text: string
     try {
       text = await readFile(path, 'utf8')
@@ -225,7 +226,7 @@ export class TagTable {
       ...(hasLostNames && { hasLostNames }),
       tags: Object.fromEntries(tags),
     }
-    await writeFileDurably(`${this.#directory}/${FILE_NAME}`, Buffer.from(JSON.stringify(file)))
+    await writeSparedFile(`${this.#directory}/${FILE_NAME}`, Buffer.from(JSON.stringify(file)))
     this.#images = images
     this.#nameless = nameless
     this.#served = served

@@ -196,9 +196,18 @@ export class LevelLogStore implements LogStore {
 
   /** Forces a compaction, because LevelDB keeps deleted data on disk until it merges its files. */
   async purge(): Promise<void> {
+    await this.#mergeFrom(new Uint8Array())
+  }
+
+  /** Waits for the merge that LevelDB may be running in the background. */
+  protected async settle(): Promise<void> {
+    await this.#mergeFrom(LAST_KEY)
+  }
+
+  async #mergeFrom(firstKey: Uint8Array): Promise<void> {
     const database = this.#requireOpen() as Database & Compactable
     try {
-      await database.compactRange(new Uint8Array(), LAST_KEY)
+      await database.compactRange(firstKey, LAST_KEY)
     } catch (error) {
       throw asStorageError('raft log', error)
     }

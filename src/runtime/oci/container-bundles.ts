@@ -100,7 +100,7 @@ export class ContainerBundles implements SecurityCapability {
   async release(directory: string, deleteContainer: () => Promise<void>): Promise<void> {
     const { id } = new TaskFiles(directory)
     const has = (name: string): boolean => existsSync(join(directory, name))
-    if (!['config.json', 'rootfs', ID_MAPPING_FILE].some(has)) return
+    if (!['config.json', 'rootfs', 'rootfs.new', ID_MAPPING_FILE].some(has)) return
     await Promise.all([
       // A standalone container's network namespace is managed elsewhere.
       isStandaloneDirectory(directory) ? undefined : this.components.network.detach(id),

@@ -5,7 +5,7 @@
  * layers are referenced through short symlinks relative to the task directory.
  */
 import { existsSync } from 'node:fs'
-import { mkdir, rename, rm, symlink } from 'node:fs/promises'
+import { mkdir, rename, rm, statfs, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isSwarmError } from '../../base/errors.ts'
 import type { LayerCopier } from '../../image/interfaces.ts'
@@ -13,6 +13,10 @@ import { applyDirectoryAttributes } from '../shared/image-directories.ts'
 import type { TaskPlan } from '../executor.ts'
 import { MOUNT_OPTIONS_BYTES_MAX, type Mounter } from '../../host/mount.ts'
 import { relabel } from './security/selinux.ts'
+import { isDiskFull } from '../../host/disk-space.ts'
+
+/** `f_type` of overlayfs, NFS and FUSE (statfs(2)). */
+const NO_UPPER_TYPES: ReadonlySet<number> = new Set([0x79_4c_76_30, 0x69_69, 0x65_73_55_46])
 
 /** Dependencies for building root file systems on this host. */
 export interface RootComponents {
@@ -69,6 +73,8 @@ function savedRootPath(directory: string): string {
  * itself or on some network file systems.
  */
 export async function canOverlayIn(directory: string, mounter: Mounter): Promise<boolean> {
+  // A full disk has no space for a trial.
+  if (isDiskFull(directory)) return !NO_UPPER_TYPES.has((await statfs(directory)).type)
   const probeDirectory = join(directory, 'overlay-probe')
   const target = join(probeDirectory, 'rootfs')
   try {

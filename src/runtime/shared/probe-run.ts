@@ -4,7 +4,7 @@
  * libraries and no mounts (which some executors do not support). If the daemon is killed during a
  * probe, the next probe removes the leftovers.
  */
-import { mkdir, readdir, rm, writeFile } from 'node:fs/promises'
+import { mkdir, rm, writeFile } from 'node:fs/promises'
 import { endianness } from 'node:os'
 import { join } from 'node:path'
 import { SwarmError, errorText } from '../../base/errors.ts'
@@ -12,6 +12,9 @@ import { newIdentifier } from '../../base/identifiers.ts'
 import type { Random } from '../../base/random.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { Executor, TaskLifecycle, TaskPlan } from '../executor.ts'
+import { listDirectory } from '../../base/json-file.ts'
+import { isDiskFull } from '../../host/disk-space.ts'
+import { tryCreateMemoryDirectory } from '../../host/files/memory-directory.ts'
 
 const PROBE_EXIT_CODE = 7
 const PROBE_TIMEOUT_MS = 30_000
@@ -39,8 +42,11 @@ export async function runProbe(
   program?: Uint8Array,
 ): Promise<void> {
   await removeProbes(executor, dataDirectory)
+  // A full disk must not make a working runtime look broken.
+  const memory = isDiskFull(dataDirectory) ? await tryCreateMemoryDirectory() : undefined
+  const parent = memory ?? dataDirectory
   const id = newIdentifier(random)
-  const probeDirectory = join(dataDirectory, 'probe', id)
+  const probeDirectory = join(parent, 'probe', id)
   const directory = join(probeDirectory, id)
   const layer = join(probeDirectory, 'layer')
   const signal = AbortSignal.timeout(PROBE_TIMEOUT_MS)
@@ -60,7 +66,8 @@ export async function runProbe(
       throw new SwarmError('RUNTIME_FAILED', `the test container exited with code ${exitCode}`)
     }
   } finally {
-    await removeProbes(executor, dataDirectory)
+    await removeProbes(executor, parent)
+    if (memory !== undefined) await rm(memory, { recursive: true })
   }
 }
 
@@ -77,8 +84,7 @@ export async function removeProbes(
   dataDirectory: string,
 ): Promise<void> {
   const probesDirectory = join(dataDirectory, 'probe')
-  await mkdir(probesDirectory, { recursive: true, mode: 0o700 })
-  for (const id of await readdir(probesDirectory))
+  for (const id of await listDirectory(probesDirectory))
     await executor.remove(join(probesDirectory, id, id))
   await rm(probesDirectory, { recursive: true, force: true })
 }

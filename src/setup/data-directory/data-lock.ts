@@ -1,7 +1,7 @@
 /**
  * Ensures one daemon per data directory. The lock records the holder's PID and start time, so that
  * a PID reused after a power cut is not mistaken for a daemon. It is a dangling symlink, which can
- * be created atomically even on a full disk.
+ * be created atomically and on most file systems even on a full disk.
  *
  * A lock whose process has exited is free, and several daemons may race for it. Each first creates
  * its own claim, `daemon.lock.PID`, and takes the lock once no other live process has a claim.
@@ -13,6 +13,7 @@ import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { SwarmError, errorText, isSwarmError, hasErrno } from '../../base/errors.ts'
 import { identifyProcess, identifyStartedProcess } from '../../host/process-identity.ts'
+import { withBallast } from '../../host/ballast.ts'
 
 export const LOCK_FILE = 'daemon.lock'
 const CLAIM_PREFIX = `${LOCK_FILE}.`
@@ -59,7 +60,7 @@ async function readHolder(path: string): Promise<LockHolder | undefined> {
  */
 export async function lockDataDirectory(directory: string): Promise<DataLock> {
   try {
-    return await lock(directory)
+    return await withBallast(directory, () => lock(directory))
   } catch (error) {
     if (isSwarmError(error)) throw error
     const message = `data directory ${directory} cannot be used (${errorText(error)})`

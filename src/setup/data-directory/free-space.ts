@@ -1,19 +1,12 @@
-/**
- * Refuses to start on a full disk. The daemon could not prepare a test container there, so it would
- * conclude that no runtime works and misjudge its running containers. It is better to report the
- * problem and leave the containers alone.
- */
-import { freeBytes } from '../../host/disk-space.ts'
+/** Keeps a node from opening its Raft log when not even the ballast can make room for that. */
 import { SwarmError } from '../../base/errors.ts'
-
-/** Space needed to start: a test container and LevelDB's new files, measured at about 100 KiB. */
-const START_SPACE_BYTES = 1024 * 1024
+import { ballastBytes } from '../../host/ballast.ts'
+import { FULL_BYTES, isDiskFull } from '../../host/disk-space.ts'
 
 /** @throws STORAGE_FULL */
 export async function assertFreeSpace(directory: string): Promise<void> {
-  const free = await freeBytes(directory)
-  if (free >= START_SPACE_BYTES) return
+  if (!isDiskFull(directory) || (await ballastBytes(directory)) >= FULL_BYTES) return
   const problem = `data directory ${directory}: the disk is full`
-  const detail = `${free} bytes free, ${START_SPACE_BYTES} needed to start`
+  const detail = 'the reserved space is used up; remove images, volumes or other files'
   throw new SwarmError('STORAGE_FULL', `${problem}: ${detail}`)
 }

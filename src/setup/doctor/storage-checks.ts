@@ -59,11 +59,7 @@ async function checkSpace(directory: string): Promise<Finding> {
   const free = bavail * bsize
   const message = `${directory}: ${formatMebibytes(free)} free`
   if (free < FREE_BYTES_MIN)
-    return fail(
-      check,
-      message,
-      'free up space: a node with a full disk stops participating in the swarm',
-    )
+    return fail(check, message, 'free up space: a node with a full disk cannot start tasks')
   if (free < LOW_SPACE_BYTES) return warn(check, message, 'keep 1 GiB free for images and the log')
   return pass(check, message)
 }

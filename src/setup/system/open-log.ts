@@ -1,9 +1,12 @@
 /** Creates the daemon's logger. */
-import { Writable } from 'node:stream'
-import { pino } from 'pino'
+import { fstatSync, writeSync } from 'node:fs'
+import { pino, type DestinationStream } from 'pino'
 import type { Logger } from '../../base/log.ts'
 import type { DaemonOptions } from '../daemon-options.ts'
-import { errorText, isSwarmError } from '../../base/errors.ts'
+import { errorText, isDiskError, isSwarmError } from '../../base/errors.ts'
+
+const STDOUT = 1
+const STDERR = 2
 
 const LEVELS: Readonly<Record<number, string>> = {
   20: 'debug',
@@ -22,7 +25,9 @@ export function openLog({
     timestamp: pino.stdTimeFunctions.isoTime,
     formatters: { log: describeError },
   }
-  return logFormat === 'json' ? pino(settings) : pino(settings, textLogStream())
+  return logFormat === 'json'
+    ? pino(settings, maybeFileStream(STDOUT))
+    : pino(settings, textLogStream())
 }
 
 /** The errors that a mistake in the program causes. */
@@ -47,12 +52,23 @@ function findBug(error: unknown): Error | undefined {
 }
 
 /** Converts pino's JSON lines to `time level message key=value …` on standard error. */
-function textLogStream(): Writable {
-  return new Writable({
-    write(chunk: Buffer, _encoding, done) {
-      process.stderr.write(formatLine(chunk.toString()), () => done())
+function textLogStream(): DestinationStream {
+  const stream: DestinationStream = maybeFileStream(STDERR) ?? process.stderr
+  return { write: (json) => stream.write(formatLine(json)) }
+}
+
+/** If the output is redirected to a file, returns a stream that drops what the disk refuses. */
+function maybeFileStream(descriptor: number): DestinationStream | undefined {
+  if (!fstatSync(descriptor).isFile()) return undefined
+  return {
+    write(line) {
+      try {
+        writeSync(descriptor, line)
+      } catch (error) {
+        if (!isDiskError(error)) throw error
+      }
     },
-  })
+  }
 }
 
 function formatLine(json: string): string {

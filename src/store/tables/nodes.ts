@@ -93,6 +93,8 @@ export interface NodeDescription {
    * daemons. The free space itself is not reported, because it changes all the time.
    */
   readonly isLowOnDisk?: boolean
+  /** Whether that file system is too full to start a task. Absent if it is not. */
+  readonly isDiskFull?: boolean
   /** Why the TPM may not unlock this manager after a restart (`--unlock-tpm`). */
   readonly unlockProblem?: string
   /** Lists the SPIFFE identities of the node's tasks that peers will not accept. */

@@ -1,0 +1,125 @@
+/** Fails each step of a task's life cycle in turn. No failure may leave a task without a runner. */
+import { readdirSync } from 'node:fs'
+import { join } from 'node:path'
+import type { ExecutionContext } from 'ava'
+import { defined } from '../base/assert.ts'
+import { until } from '../base/testing/until.ts'
+import { Runtimes } from '../runtime/classes/runtimes.ts'
+import { TaskDirectories } from '../runtime/task-directory.ts'
+import { successorTaskId } from '../store/specs/restart-policy.ts'
+import type { Task } from '../store/tables/tasks.ts'
+import {
+  AgentSuite,
+  NEVER,
+  RESTART_IMMEDIATELY,
+  type AgentFixture,
+} from './testing/agent-fixture.ts'
+import { injectFault } from './testing/disk-faults.ts'
+
+const suite = await AgentSuite.prepare('faults', '10.213.117')
+const SLEEPER = { script: 'exec sleep 600', RestartPolicy: RESTART_IMMEDIATELY }
+
+function kill({ status }: Task): void {
+  process.kill(defined(status.container?.pid, 'the PID'), 'SIGKILL')
+}
+
+async function removeTasks({ cluster, agent }: AgentFixture): Promise<void> {
+  const tasks = cluster.store.list('tasks')
+  await cluster.propose(tasks.map(({ id }) => ({ type: 'remove', table: 'tasks', id })))
+  await until('the runners to end', () => agent.tasks().length === 0)
+}
+
+/** Starts a task, kills it, waits for its successor and removes both. */
+async function assertLifeCycle(t: ExecutionContext, failures: () => number): Promise<void> {
+  const fixture = await suite.createFixture(t)
+  const { cluster } = fixture
+  await fixture.run(SLEEPER)
+  const running = () => cluster.store.list('tasks').find(({ status }) => status.state === 'running')
+  await cluster.until(() => running() !== undefined, 'a running task')
+  const first = defined(running(), 'the task')
+  kill(first)
+  await cluster.untilState(successorTaskId(first.id), 'running')
+  t.is(cluster.task(first.id).status.state, 'failed')
+  await removeTasks(fixture)
+  t.deepEqual(readdirSync(join(fixture.dataDirectory, 'tasks')), [])
+  t.is(failures(), 1)
+}
+
+for (const nth of [1, 2, 3, 4, 5, 6]) {
+  suite.test(`a task is restarted and removed although write ${nth} of a record fails`, (t) =>
+    assertLifeCycle(
+      t,
+      injectFault(t, TaskDirectories.prototype, 'write', (call) => call === nth),
+    ),
+  )
+}
+
+for (const step of ['inspect', 'start', 'wait', 'release', 'remove'] as const) {
+  suite.test(`a task is restarted and removed although the runtime fails to ${step} it`, (t) =>
+    assertLifeCycle(
+      t,
+      injectFault(t, Runtimes.prototype, step, (call) => call === 1),
+    ),
+  )
+}
+
+suite.test(
+  'an exit is reported while no record can be saved, and the successor waits',
+  async (t) => {
+    let isBroken = false
+    injectFault(t, TaskDirectories.prototype, 'write', () => isBroken)
+    const fixture = await suite.createFixture(t)
+    const { cluster } = fixture
+    const id = await fixture.run({ ...SLEEPER, RestartPolicy: { Delay: 0, MaxAttempts: 1 } })
+    const task = await cluster.untilState(id, 'running')
+    isBroken = true
+    kill(task)
+    await cluster.untilState(id, 'failed')
+    const next = successorTaskId(id)
+    await cluster.until(() => cluster.task(next).status.err !== undefined, 'the reason')
+    t.regex(cluster.task(next).status.err ?? '', /^waiting to start: EIO/)
+    isBroken = false
+    t.is((await cluster.untilState(next, 'running')).status.err, undefined)
+  },
+)
+
+suite.test('a task whose end cannot be saved can still be removed', async (t) => {
+  injectFault(t, TaskDirectories.prototype, 'write', (call) => call > 2)
+  const fixture = await suite.createFixture(t)
+  await fixture.cluster.untilState(
+    await fixture.run({ script: 'true', RestartPolicy: NEVER }),
+    'complete',
+  )
+  await removeTasks(fixture)
+  t.deepEqual(readdirSync(join(fixture.dataDirectory, 'tasks')), [])
+})
+
+suite.test('a directory that cannot be deleted does not keep a node in its swarm', async (t) => {
+  injectFault(t, TaskDirectories.prototype, 'delete', () => true)
+  const fixture = await suite.createFixture(t)
+  await fixture.cluster.untilState(await fixture.run(SLEEPER), 'running')
+  await fixture.agent.removeAll()
+  t.deepEqual(fixture.agent.tasks(), [])
+})
+
+suite.test(
+  'a node without a leader restarts a task that a disk error kept from starting',
+  async (t) => {
+    const failures = injectFault(
+      t,
+      Runtimes.prototype,
+      'prepare',
+      (call) => call === 2 || call === 3,
+    )
+    injectFault(t, Runtimes.prototype, 'stop', (call) => call === 1)
+    const fixture = await suite.createFixture(t)
+    const first = await fixture.cluster.untilState(await fixture.run(SLEEPER), 'running')
+    fixture.cluster.partitioned = true
+    kill(first)
+    await until('a successor to run', () =>
+      fixture.agent.tasks().some(({ id, status }) => id !== first.id && status.state === 'running'),
+    )
+    fixture.cluster.partitioned = false
+    t.is(failures(), 2)
+  },
+)
