@@ -3,7 +3,7 @@ import { existsSync } from 'node:fs'
 import { readFile, readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { assert } from '../../base/assert.ts'
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { tarSizeBytes } from '../../image/chunks/layer-index.ts'
 import type { ChunkSource } from '../../image/chunks/local-chunks.ts'
 import type { ExchangeComponents } from '../../image/chunks/transfer/download-peers.ts'
@@ -69,7 +69,12 @@ export class SourceLink {
       const directory = join(packs, name)
       if (!existsSync(join(directory, 'index'))) continue
       const storage = { directory, reserve, layers: localLayers(() => []) }
-      const partial = await PartialLayer.open(storage, await readFile(join(directory, 'index')))
+      const index = await readFile(join(directory, 'index'))
+      const partial = await PartialLayer.open(storage, index).catch((error: unknown) => {
+        // The index is damaged, so the pack's chunks are fetched again.
+        if (!isSwarmError(error, 'INVALID_ARGUMENT')) throw error
+      })
+      if (partial === undefined) continue
       try {
         await partial.dropDamaged()
         if (tarSizeBytes(partial.index) <= PACK_BYTES_MAX) await target.add(partial)
