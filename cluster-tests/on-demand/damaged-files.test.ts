@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import type { ExecutionContext } from 'ava'
 import { api, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
+import { isMemoryDirectory } from '../../src/host/files/memory-directory.ts'
 import * as kinds from '../harness/file-kinds.ts'
 import { fetchText } from '../harness/http.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
@@ -91,6 +92,9 @@ function undo(saved: ReadonlyMap<string, Buffer>, fraction: number): void {
     const wasDropped =
       !existsSync(path) && /(?:\.records\/\w+|passwords.json|tokens.json)$/.test(path)
     if (isUnchanged || wasDropped) writeFileSync(path, content)
+    // A real power cut would have cleared the directory that this file pointed to.
+    else if (isMemoryDirectory(String(content)))
+      rmSync(String(content), { recursive: true, force: true })
   }
 }
 
