@@ -7,6 +7,9 @@ import { pathToFileURL } from 'node:url'
 import { findFailures, FLAKY_PREFIX } from './extended.ts'
 import { isRetried } from './retried-files.ts'
 
+/** Going through npx would cost almost a second of CPU time for each file. */
+const AVA = resolve(import.meta.dirname, '../../node_modules/.bin/ava')
+
 /** The parts of an ava configuration that the runners use. */
 interface Settings {
   readonly files: readonly string[]
@@ -26,7 +29,7 @@ export async function runFile(
   prefix: readonly string[],
 ): Promise<string | undefined> {
   const startedAt = performance.now()
-  const [program, ...args] = [...prefix, 'npx', 'ava', '--config', config, file]
+  const [program, ...args] = [...prefix, process.execPath, AVA, '--config', config, file]
   const child = spawn(program, args, { stdio: ['ignore', 'pipe', 'pipe'] })
   const chunks: Buffer[] = []
   for (const stream of [child.stdout, child.stderr]) {
