@@ -11,7 +11,9 @@ export const TIMEOUT_FLAG: Flag = {
 
 export const DEPLOY_TIMEOUT_FLAG: Flag = {
   ...TIMEOUT_FLAG,
-  help: 'Fail if no task starts, or a dependency is not ready, for this long (0 to wait forever) (default 5m)',
+  help:
+    'Fail if no task starts, or a dependency is not ready, for this long ' +
+    '(0 to wait forever) (default 5m)',
 }
 
 /** Returns the value of `--timeout` in milliseconds. */

@@ -58,7 +58,7 @@ export class DependencyWaiter {
     this.#settled.add(key)
   }
 
-  /** Yields the dependency's progress for as long as the caller keeps waiting. */
+  /** @yields the dependency's progress for as long as the caller keeps waiting. */
   async *#poll({ id, dependent }: Wait): AsyncGenerator<ServiceProgress> {
     for (let isAnnounced = false; ; isAnnounced = true) {
       const progress = at((await fetchProgress(this.#api, [id])).services, 0)

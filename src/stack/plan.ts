@@ -9,53 +9,22 @@ import { networkSpecs, secretOrConfigBody } from '../compose/specs/object-specs.
 import type { SecretOrConfigBody } from '../compose/specs/object-specs.ts'
 import { buildServiceSpec } from '../compose/specs/service-spec.ts'
 import { nameInSwarm } from '../compose/stack-names.ts'
-import { dependenciesOf, startOrder, type Dependency } from '../compose/start-order.ts'
-import type { NetworkSpec, PortConfig, ServiceSpec, ContainerSpec } from '../store/specs/spec.ts'
+import { dependenciesOf, startOrder } from '../compose/start-order.ts'
+import type { NetworkSpec, ServiceSpec, ContainerSpec } from '../store/specs/spec.ts'
 import { ApiError } from '../client/connection.ts'
 import { filterQuery, type SwarmApi } from '../client/swarm-api.ts'
 import { portTakersLast, removalIndex } from './gate-order.ts'
 import { differences, networkChanges } from './network-changes.ts'
 import { SECRET_AND_CONFIG_KINDS, fetchStackObjects } from './objects.ts'
 import { conflictsWith, portsOf, withoutPorts } from './port-moves.ts'
+import type { FileKind, ServiceStep, Step } from './steps.ts'
 import { deviceOptions } from '../store/specs/device-options.ts'
 import { relabellingOf } from '../store/specs/relabel-options.ts'
 import { ORDINARY_RUNTIMES, RUNTIME_LABEL } from '../store/specs/run-options.ts'
 import { USERNS_LABEL } from '../store/specs/user-namespace.ts'
 import { VOLUMES_LABEL } from '../store/specs/service-labels.ts'
 import type { ServiceJson } from '../api/services/service-json.ts'
-import type { SecretOrConfigJson } from '../api/secrets/secret-json.ts'
 import type { NetworkJson } from '../api/networks/network-json.ts'
-
-type FileKind = (typeof SECRET_AND_CONFIG_KINDS)[number]
-
-/** One change. `path` is the location in the stack file at which its errors are reported. */
-export type Step = { readonly path: Path } & (
-  | { readonly type: 'prune'; readonly current: ServiceJson }
-  | { readonly type: 'network'; readonly spec: NetworkSpec }
-  | {
-      readonly type: FileKind
-      readonly spec: SecretOrConfigBody
-      readonly current: SecretOrConfigJson | undefined
-    }
-  | {
-      /** Takes ports from a service, because the next service in the plan publishes them. */
-      readonly type: 'release'
-      readonly ports: readonly PortConfig[]
-      readonly spec: ServiceSpec
-      readonly current: ServiceJson
-    }
-  | {
-      readonly type: 'service'
-      /** The name in the stack file. */
-      readonly name: string
-      readonly dependencies: readonly Dependency[]
-      /** Secrets and configs that do not exist yet have an empty ID. */
-      readonly spec: ServiceSpec
-      readonly current: ServiceJson | undefined
-    }
-)
-
-export type ServiceStep = Extract<Step, { readonly type: 'service' }>
 
 export interface PlanOptions {
   readonly name: string

@@ -4,7 +4,8 @@ import { SwarmError } from '../base/errors.ts'
 import type { LoadedStack } from '../compose/load.ts'
 import type { ServiceSpec } from '../store/specs/spec.ts'
 import { ApiError, type ApiClient } from '../client/connection.ts'
-import type { StackPlan, Step } from './plan.ts'
+import type { StackPlan } from './plan.ts'
+import type { Step } from './steps.ts'
 import { RecordingClient } from './recording-client.ts'
 
 const NO_VALIDATION =

@@ -21,7 +21,7 @@ import type { StoreView } from '../../store/view.ts'
 /** Other jobs are not planned while the leader waits for an answer. */
 const ANSWER_TIMEOUT_MS = 5_000
 
-/** One running task is enough. If these are all gone, the store soon says so and others are asked. */
+/** One running task is enough. Others are asked once the store shows that these are gone. */
 const ASKED_TASKS_MAX = 3
 
 export interface DependencyComponents extends ClockAndLog {
