@@ -4,12 +4,14 @@
  * written. Heartbeats never enter the Raft log.
  */
 import { formatCidr } from '../base/ipv4.ts'
+import { features } from '../store/features.ts'
 import { LEFT_MESSAGE, type Node } from '../store/tables/nodes.ts'
 import { ROLLOUT_ID, turnLimitMs } from '../store/tables/release-rollout.ts'
 import { isTerminal, type Task } from '../store/tables/tasks.ts'
 import { usedRanges } from './allocator/networks.ts'
 import type { Plan } from './plan.ts'
-import { isUnassigned } from './task-state.ts'
+import { RETURN_GRACE_MS, mayReturn } from './returning-nodes.ts'
+import { isUnassigned, shouldRun } from './task-state.ts'
 import { freeSubnets } from './allocator/subnets.ts'
 import { NS_PER_MS } from '../base/numbers.ts'
 
@@ -37,7 +39,7 @@ const RECENT_CONTACT_MS = 2_000
  */
 const NODE_RETURN_HOLD_MS = 30_000
 
-/** How long a node may be down before its tasks are orphaned (SwarmKit: 24 h). */
+/** How long a node may be down before its replaced tasks are orphaned (SwarmKit: 24 h). */
 const ORPHAN_AFTER_MS = 24 * 60 * 60 * 1000
 
 /** Minimum interval between liveness checks of all nodes, however often the store changes. */
@@ -74,6 +76,8 @@ export class NodePlanner {
   readonly #downNodes = new Map<string, { readonly sinceMs: number; silent: boolean }>()
   /** The ready nodes that this leader has not reached yet, and when it last reached one of them. */
   readonly #awaited = new Set<string>()
+  /** Node ID → when this leader first saw the node in its grace period after a return. */
+  readonly #returnedMs = new Map<string, number>()
   #lastArrivalMs = -Infinity
   #checkIntervalMs = 0
   #nextSweepMs = -Infinity
@@ -96,6 +100,7 @@ export class NodePlanner {
     const doubtful = nodes.filter((node) => !this.#isHealthy(node, nowMs))
     const isComplete = plan.fitsAll(() => {
       for (const node of doubtful) this.#updateState(plan, node)
+      for (const node of nodes) this.#expireReturn(plan, node)
       allocateSubnets(plan, nodes)
     })
     const allReachable = doubtful.every(({ id, status }) => {
@@ -121,6 +126,7 @@ export class NodePlanner {
     this.#firstSeenMs.delete(nodeId)
     this.#downNodes.delete(nodeId)
     this.#awaited.delete(nodeId)
+    this.#returnedMs.delete(nodeId)
   }
 
   /**
@@ -163,6 +169,7 @@ export class NodePlanner {
     const outage = this.#reachability.outageOf?.(node.id)
     const mayBecomeReady = this.#mayBecomeReady(node, hasRecentContact, nowMs)
     if (state !== 'ready' && hasRecentContact && mayBecomeReady) {
+      this.#returnedMs.delete(node.id)
       setState(plan, node, 'ready', '')
     } else if (state !== 'down' && unreachableMs > this.#graceMs(plan, node.id)) {
       if (this.#isStillExpected(plan, node.id)) return
@@ -173,6 +180,17 @@ export class NodePlanner {
     } else if (state === 'down' && unreachableMs > ORPHAN_AFTER_MS) {
       orphanTasks(plan, node.id)
     }
+  }
+
+  #expireReturn(plan: Plan, stored: Node): void {
+    if (stored.status.isReturning !== true) return
+    const { nowMs } = plan.context
+    const returnedMs = this.#returnedMs.get(stored.id) ?? nowMs
+    this.#returnedMs.set(stored.id, returnedMs)
+    if (nowMs - returnedMs < RETURN_GRACE_MS) return
+    const node = plan.get('nodes', stored.id) ?? stored
+    const { isReturning: _isReturning, ...status } = node.status
+    plan.maybePut('nodes', { ...node, status })
   }
 
   /**
@@ -223,7 +241,15 @@ export class NodePlanner {
 }
 
 function setState(plan: Plan, node: Node, state: 'ready' | 'down', message: string): void {
-  plan.maybePut('nodes', { ...node, status: { state, message } })
+  plan.maybePut('nodes', { ...node, status: { ...outageFields(plan, node, state), state, message } })
+}
+
+function outageFields({ store }: Plan, node: Node, state: 'ready' | 'down'): Partial<Node['status']> {
+  if (!features(store).returningNodes || node.status.state === 'unknown') return {}
+  if (state === node.status.state) return node.status
+  const isReturning =
+    state === 'ready' && store.list('nodes').some((other) => other.id !== node.id && mayReturn(other))
+  return { sinceIndex: store.index, ...(isReturning && { isReturning }) }
 }
 
 function downGraceMs(plan: Plan): number {
@@ -250,9 +276,10 @@ export function orphanTask(plan: Plan, task: Task): void {
   plan.maybePut('tasks', { ...task, status: plan.finalStatus(task, 'orphaned', 'node is gone') })
 }
 
+/** A task that has not been replaced is spared, because its node would stop it on returning. */
 function orphanTasks(plan: Plan, nodeId: string): void {
   for (const task of plan.tasksOfNode(nodeId)) {
-    if (isTerminal(task.status.state) || isUnassigned(task)) continue
+    if (isTerminal(task.status.state) || isUnassigned(task) || shouldRun(task)) continue
     orphanTask(plan, task)
   }
 }

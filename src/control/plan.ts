@@ -403,7 +403,7 @@ function toUnversionedAction(
   stored: Tables[TableName],
 ): Action | undefined {
   if (!('desiredState' in object) || !('desiredState' in stored)) return undefined
-  const changed = Object.keys(object).filter(
+  const changed = Object.keys({ ...stored, ...object }).filter(
     (name) => Reflect.get(object, name) !== Reflect.get(stored, name),
   )
   const { id, desiredState, reload, spec } = object

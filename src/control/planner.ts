@@ -272,6 +272,7 @@ export class Planner {
     switch (table) {
       case 'tasks':
         this.#onTask(before, after, nowMs)
+        if (after !== undefined) this.#recheckIfDown(after.nodeId)
         return
       case 'services':
         this.#onService(id, before, after)
@@ -330,6 +331,12 @@ export class Planner {
     // The task may still be running, unless its node has been removed too.
     const hasNode = this.#components.store.get('nodes', before.nodeId) !== undefined
     if (hasNode) this.observations.delayAddressReuse(before)
+  }
+
+  /** A returning node may report before the next sweep, and its tasks must not count as lost. */
+  #recheckIfDown(nodeId: string): void {
+    const node = this.#components.store.get('nodes', nodeId)
+    if (node?.status.state === 'down') this.#worklist.nodes.add(nodeId)
   }
 
   /** The slot's tasks may be waiting for a move, a copy or the data's previous node. */

@@ -8,6 +8,8 @@ import { allocateEndpoint } from './allocator/endpoints.ts'
 import type { SlotKey } from './indexes/slot-index.ts'
 import { globalOrchestrator } from './orchestrator/global.ts'
 import { jobOrchestrator } from './orchestrator/jobs.ts'
+import { isFallback } from './orchestrator/late-slots.ts'
+import { planLateSlots } from './orchestrator/late-updates.ts'
 import { replicatedOrchestrator } from './orchestrator/replicated.ts'
 import { serviceMode } from './orchestrator/service-mode.ts'
 import { changedSlots, type Orchestrator, type ServiceWork } from './orchestrator/service-work.ts'
@@ -31,7 +33,9 @@ export function planService(marked: ServiceWork, isLastBatch: boolean): ServiceR
   if (!recordVolumes(plan, stored.service, stored.slotKeys)) return { remaining: 'slots' }
   const overflows = plan.overflows
   const blocked = allocateEndpoint(plan, stored.service)
-  const service = plan.get('services', stored.service.id) ?? stored.service
+  const current = (): Service => plan.get('services', stored.service.id) ?? stored.service
+  planLateSlots({ ...stored, service: current() })
+  const service = current()
   const work = { ...stored, service }
   const orchestrator = orchestratorOf(service)
   orchestrator?.planSlots(work)
@@ -61,6 +65,7 @@ function skipHealthySlots(work: ServiceWork): ReadonlySet<SlotKey> {
       task.specVersion === service.specVersion &&
       task.spec.ContainerSpec.Mounts === undefined &&
       task.spec.RunOptions?.devices === undefined &&
+      !isFallback(task) &&
       !isTerminal(task.status.state) &&
       !isLost(plan, task)
     if (isHealthy) summary.occupied.set(key, true)

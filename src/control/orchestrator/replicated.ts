@@ -20,6 +20,7 @@ import { isJob, replicasOf } from './service-mode.ts'
 import { finishedTask, isOccupied, isLost, isServing, createReplicas, listSlots } from './slots.ts'
 import type { Slot, SlotKey } from '../indexes/slot-index.ts'
 import { hasLocalData, slotsWithData } from '../volumes/volume-records.ts'
+import { isUnneededSuccessor } from '../returning-nodes.ts'
 
 export const replicatedOrchestrator: Orchestrator = {
   planSlots(work) {
@@ -39,6 +40,9 @@ export const replicatedOrchestrator: Orchestrator = {
 /** Reconciles one slot, and returns whether it is occupied. */
 function planSlot(work: ServiceWork, key: SlotKey): boolean {
   const { plan, service } = work
+  for (const task of plan.slots.get(service.id, key)?.live ?? []) {
+    if (isUnneededSuccessor(plan, task) && plan.hasCapacity()) plan.setDesiredState(task, 'shutdown')
+  }
   const before = plan.slots.get(service.id, key)
   if (before === undefined) return false
   if (!isHeldByMove(plan, service, before)) restartInSlot(work, before)

@@ -12,6 +12,7 @@ import { isUnassigned, shouldRun } from '../task-state.ts'
 import { mayHoldLease } from '../leases/handover.ts'
 import { orphanTask } from '../node-planner.ts'
 import { finishedTask, hasStopped } from './slots.ts'
+import { isFallback } from './late-slots.ts'
 
 /** Default number of finished tasks kept per slot. */
 const TASK_HISTORY_DEFAULT = 5
@@ -28,7 +29,7 @@ export function reapTasks(plan: Plan, service: Service, slots: readonly Slot[]):
 function trimHistory(plan: Plan, slot: Slot, limit: number): void {
   const finished = finishedTask(slot)
   const ended = slot.tasks.filter(
-    (task) => !shouldRun(task) && isTerminal(task.status.state) && task.id !== finished?.id,
+    (task) => !shouldRun(task) && isTerminal(task.status.state) && task.id !== finished?.id && !isFallback(task),
   )
   for (const task of ended.slice(0, Math.max(0, ended.length - limit))) maybeDelete(plan, task)
 }

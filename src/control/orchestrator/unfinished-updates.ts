@@ -16,6 +16,7 @@ import { isJob } from './service-mode.ts'
 import { isLost } from './slots.ts'
 import { shouldRun } from '../task-state.ts'
 import { persistentMounts, volumeNames } from '../volumes/task-volumes.ts'
+import { isFallback } from './late-slots.ts'
 
 /** A service whose update or rollback has not finished. */
 export interface UnfinishedUpdate {
@@ -44,7 +45,7 @@ export function unfinishedUpdate(store: StoreView, service: Service): Unfinished
   if (service.previousSpec === undefined || isJob(service.spec)) return undefined
   const tasks = store
     .find('tasks', 'serviceId', service.id)
-    .filter((task) => shouldRun(task) && !isLost(store, task))
+    .filter((task) => (shouldRun(task) || isFallback(task)) && !isLost(store, task))
   const outdated = tasks.filter((task) => isDirty(store, service, task))
   const state = service.updateStatus?.state
   const isAboutToStart = outdated.length > 0 || (tasks.length > 0 && !isAllocated(service))

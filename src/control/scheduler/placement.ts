@@ -1,11 +1,13 @@
 /** Writes the scheduler's decisions into a plan: an assignment, or the reason for waiting. */
 import { formatIpv4 } from '../../base/ipv4.ts'
+import type { Node } from '../../store/tables/nodes.ts'
 import { ROLLOUT_ID } from '../../store/tables/release-rollout.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { usesHostOrNone, withTaskAddresses } from '../allocator/networks.ts'
 import type { Observations } from '../observations.ts'
 import type { Plan, Writable } from '../plan.ts'
+import { absentNodeOf, isUnneededSuccessor, returnWait, waitsFor } from '../returning-nodes.ts'
 import { isHomeReady, reservedNodeId, waitingReason } from '../volumes/home.ts'
 import { hostnameOf } from '../volumes/move-text.ts'
 import { nodesOfOtherReplicas } from '../volumes/other-replicas.ts'
@@ -47,6 +49,8 @@ export class Placement {
   readonly #observations: Observations
   /** Tasks that will be assigned to their home (`nodeId`) once other tasks have stopped there. */
   readonly #awaitingHome: Task[] = []
+  /** Listed on first use. */
+  #returningNodes: readonly Node[] | undefined
 
   constructor(plan: Plan, observations: Observations) {
     this.plan = plan
@@ -58,6 +62,8 @@ export class Placement {
     const { plan } = this
     const others: Task[] = []
     for (const task of tasks) {
+      // The orchestrator is about to delete it.
+      if (isUnneededSuccessor(plan, task)) continue
       const home = findHome(plan, service, task)
       if (home === undefined) {
         others.push(task)
@@ -106,12 +112,13 @@ export class Placement {
       : group.tasks
     for (const task of tasks) {
       const taken = nodesOfOtherReplicas(this.plan, task)
-      const usage = this.#choose(group, task, ranking, [...taken.keys()])
+      const usage = this.#choose(group, task, ranking, [...taken.keys(), ...this.#nodesWaitingFor(task)])
       const passedOver = usage === undefined ? ranking.best()?.node.id : undefined
       if (passedOver !== undefined) {
         const obstacle = `node ${hostnameOf(this.plan, passedOver)} ${taken.get(passedOver)}`
         group.wait.release = true
-        if (this.#markPending(task, `no suitable node (${obstacle})`)) continue
+        const reason = returnWait(this.plan, task, passedOver) ?? `no suitable node (${obstacle})`
+        if (this.#markPending(task, reason)) continue
         return
       }
       if (usage === undefined) {
@@ -194,6 +201,14 @@ export class Placement {
       (abandoned && bestExcept(abandoned)) ??
       (takenIds.length === 0 ? ranking.best() : ranking.bestExcept(takenIds))
     )
+  }
+
+  /** Returns the IDs of the nodes that leave the task's slot to a node that may yet return. */
+  #nodesWaitingFor(task: Task): readonly string[] {
+    const absent = absentNodeOf(this.plan, task)
+    if (absent === undefined) return NONE
+    this.#returningNodes ??= this.plan.list('nodes').filter(({ status }) => status.isReturning)
+    return this.#returningNodes.filter((node) => waitsFor(node, absent)).map(({ id }) => id)
   }
 
   /** Records the reason if it has changed. Returns false if the plan is full. */

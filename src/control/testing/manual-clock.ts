@@ -31,6 +31,11 @@ export class ManualClock implements Clock {
     return this.#timers.size
   }
 
+  /** Skips `durationMs`. The timers that became due fire during the next `advance`. */
+  jump(durationMs: number): void {
+    this.#nowMs += durationMs
+  }
+
   /** Advances by `durationMs`, letting promises settle after each timer. */
   async advance(durationMs: number): Promise<void> {
     const endMs = this.#nowMs + durationMs

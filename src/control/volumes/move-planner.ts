@@ -31,6 +31,7 @@ import { isMovable } from './move-steps.ts'
 import { overlaps, sharingGroups, usersOf } from './shared-volumes.ts'
 import { formatVolumes } from './task-volumes.ts'
 import { findFailover, mustMove } from './volume-placement.ts'
+import { returnWait } from '../returning-nodes.ts'
 
 /** Examines only the nodes whose slots may have to move. */
 export class MovePlanner {
@@ -157,7 +158,8 @@ class MovePass {
       return move?.phase === 'checked' || isPending(live)
     })
     const toNodeId = task && findFailover(this.#plan, task)?.nodeId
-    if (toNodeId === undefined) return undefined
+    if (task === undefined || toNodeId === undefined) return undefined
+    if (returnWait(this.#plan, task, toNodeId) !== undefined) return undefined
     const isSame = move?.toNodeId === toNodeId && !isCopying(record)
     return isSame ? move : { phase: 'checking', toNodeId }
   }

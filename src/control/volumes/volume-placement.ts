@@ -27,6 +27,7 @@ import { ownersOf } from './shared-volumes.ts'
 import { formatVolumes, hasStarted } from './task-volumes.ts'
 import { canGather, policyOf, type VolumePolicy } from './volume-policy.ts'
 import { findSlotData, hasLocalData, locationOf } from './volume-records.ts'
+import { returnWait } from '../returning-nodes.ts'
 
 /** A task whose slot has data. */
 interface Claimant {
@@ -197,6 +198,8 @@ function copyHome(slot: Claimant): Home | undefined {
   const { plan, data } = slot
   const home = newestUsableCopy(slot)
   if (home === undefined) return undefined
+  const wait = returnWait(plan, slot.task, home.nodeId)
+  if (wait !== undefined) return { ...slot.home, reason: wait }
   const { phase, error } = data.move?.toNodeId === home.nodeId ? data.move : {}
   if (phase === 'checked') return home
   const copy = copyText(plan, data, home.nodeId)

@@ -140,6 +140,9 @@ export function requiredImages(
       references.add(previousSpec.TaskTemplate.ContainerSpec.Image)
     }
   }
+  for (const { spec, lateSince } of store.list('tasks')) {
+    if (lateSince !== undefined) references.add(spec.ContainerSpec.Image)
+  }
   return new Set([...references, ...unfinishedTaskImages([...store.list('tasks'), ...ownTasks])])
 }
 

@@ -1,0 +1,48 @@
+/**
+ * A slot is *late* if it missed an update because its node was down, or paused in a global service.
+ * The task that it last ran is its *fallback*, and is marked with `Task.lateSince` until a newer
+ * task has passed its monitoring period (`late-updates.ts`).
+ */
+import { byName } from '../../base/wording.ts'
+import { features } from '../../store/features.ts'
+import type { Node } from '../../store/tables/nodes.ts'
+import type { Service } from '../../store/tables/services.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import type { StoreView } from '../../store/view.ts'
+import { slotKeyOf, type Slot } from '../indexes/slot-index.ts'
+import type { Plan } from '../plan.ts'
+import { isUnassigned, shouldRun } from '../task-state.ts'
+import { isDirty } from './outdated-tasks.ts'
+import { isLost, maySurviveOutage } from './slots.ts'
+
+export function isFallback(task: Task): boolean {
+  return task.lateSince !== undefined
+}
+
+/** Whether an update must leave the task alone until its node returns or its successor runs. */
+export function isOutOfReach(plan: Plan, task: Task): boolean {
+  return maySurviveOutage(plan, task) && features(plan.store).returningNodes
+}
+
+/** Whether the slot's node is down, and no other node has accepted its up-to-date successor. */
+export function awaitsItsNode(plan: Plan, service: Service, { tasks, live }: Slot): boolean {
+  const isAway = (task: Task): boolean =>
+    isOutOfReach(plan, task) || (isFallback(task) && isLost(plan, task))
+  const isStuck = (task: Task): boolean =>
+    isUnassigned(task) && task.status.err !== undefined && !isDirty(plan, service, task)
+  return tasks.some(isAway) && live.every((task) => isAway(task) || isStuck(task))
+}
+
+/** Returns the nodes of the late slots that do not run the service's spec yet, sorted by name. */
+export function outstandingNodes(store: StoreView, service: Service): Node[] {
+  if (service.previousSpec === undefined) return []
+  const tasks = store.find('tasks', 'serviceId', service.id)
+  const fallbacks = tasks.filter(isFallback)
+  if (fallbacks.length === 0) return []
+  const running = tasks.filter((task) => shouldRun(task) && task.status.state === 'running')
+  const updated = new Set(running.filter((task) => !isDirty(store, service, task)).map(slotKeyOf))
+  const late = fallbacks.filter((task) => !updated.has(slotKeyOf(task)))
+  return [...new Set(late.map(({ nodeId }) => nodeId))]
+    .flatMap((nodeId) => store.get('nodes', nodeId) ?? [])
+    .toSorted((a, b) => byName(a.description.hostname, b.description.hostname))
+}
