@@ -46,3 +46,8 @@ export function outstandingNodes(store: StoreView, service: Service): Node[] {
     .flatMap((nodeId) => store.get('nodes', nodeId) ?? [])
     .toSorted((a, b) => byName(a.description.hostname, b.description.hostname))
 }
+
+export function outstandingText(nodes: readonly Node[]): string {
+  const names = nodes.map(({ description }) => description.hostname)
+  return `not yet updated on ${nameList(names, NAMES_MAX)}`
+}
