@@ -12,7 +12,7 @@ const AT_SITE = ['--constraint', 'node.role==worker']
 testRequiring('namespaces').serial(
   'a site whose nodes return apart keeps its processes, and survives a bad update (long)',
   async (t) => {
-    using hosts = new TestHosts('skt-r', '172.31.119', 3)
+    using hosts = new TestHosts('sksit', '172.31.119', 3)
     await using swarm = new HostSwarm(hosts)
     await swarm.start()
     await swarm.form(1)

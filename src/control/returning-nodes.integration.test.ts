@@ -191,6 +191,19 @@ test('a node keeps a task that it reports as restarted before it is marked ready
   t.like(f.task, { nodeId: 'n1', predecessor: task.id, attempt: 1 })
 })
 
+for (const state of ['ready', 'starting']) {
+  test(`a site keeps the new task that was last seen ${state} during an update`, async (t) => {
+    const f = await start(atSite(database({})))
+    f.swarm.updateService(f.id, (spec) => withImage(spec, 'web:2'))
+    const find = () => f.swarm.tasks(f.id).find((task) => task.desiredState === 'running' && task.status.state === state)
+    for (let step = 0; step < 100 && find() === undefined; step += 1) await f.swarm.settle(10)
+    const id = find()?.id
+    await f.lose(...SITE)
+    await heal(f, SITE.toReversed())
+    t.is(id, f.task.id)
+  })
+}
+
 test('a task that has been replaced is orphaned after a day', async (t) => {
   const f = await start(serviceSpec('web', 1))
   await f.lose('n1')

@@ -38,6 +38,7 @@ import { persistentMounts } from '../volumes/task-volumes.ts'
 import { awaitsVolumeOf, runsDuringMove } from '../volumes/volume-placement.ts'
 import { awaitsHandover } from '../../store/specs/task-handover.ts'
 import { handOver, prepareSuccessor, taskToKeep } from './download-first.ts'
+import { awaitsItsNode, isFallback, isOutOfReach } from './late-slots.ts'
 
 /** The state needed to judge the slots of one service against one state of the plan. */
 interface UpdateContext extends ServiceContext {
@@ -50,7 +51,7 @@ export function trackUpdate(work: ServiceWork): void {
   const { plan, service, summary } = work
   if (!isAllocated(service)) return
   const needsUpdate = (slot: Slot): boolean =>
-    presentTasks(slot).some((task) => isDirty(plan, service, task))
+    presentTasks(plan, slot).some((task) => isDirty(plan, service, task))
   if (summary.update === undefined) {
     if (!isInProgress(service.updateStatus?.state) && !changedSlots(work).some(needsUpdate)) return
     summary.update = new UpdateProgress(plan.indexes.slots.keys(service.id))
@@ -95,11 +96,16 @@ function advance(
   }
   // A slot can still be outdated after the update has completed, if its node was paused or the slot
   // was refilled late. As in SwarmKit, it is updated without a change of update status.
-  if (state === undefined) beginUpdate(plan, service)
+  if (state === undefined && !hasOnlyLateSlots(update)) beginUpdate(plan, service)
   const limit = settings.parallelism === 0 ? Infinity : settings.parallelism - busy.length
   for (const entry of [...unassigned, ...nextSlots(context, update, limit)]) {
     if (!plan.fitsAll(() => replaceSlot(context, entry))) return
   }
+}
+
+/** Repeating a deployment clears the update status, but does not make its late slots a new update. */
+function hasOnlyLateSlots({ slots }: UpdateProgress): boolean {
+  return slots.values().every(({ outdated }) => outdated.every(isFallback))
 }
 
 function updateContext({ plan, service, observations }: ServiceContext): UpdateContext {
@@ -115,7 +121,7 @@ function recordSlots(
   const { plan, service } = context
   for (const key of keys) {
     const slot = plan.slots.get(service.id, key)
-    const takesPart = slot !== undefined && slot.tasks.length > 0 && !isSkipped(plan, slot)
+    const takesPart = slot !== undefined && slot.tasks.length > 0 && !isSkipped(context, slot)
     const failed = slot?.all.filter((task) => isUpdateFailure(context, task)) ?? []
     update.record(
       key,
@@ -125,9 +131,10 @@ function recordSlots(
   }
 }
 
-/** Whether this is a global slot on a paused or down node, which updates skip. */
-function isSkipped(plan: Plan, slot: Slot): boolean {
-  const node = slot.nodeId === '' ? undefined : plan.get('nodes', slot.nodeId)
+/** Whether the slot can only be updated later (`late-slots.ts`). */
+function isSkipped({ plan, service }: ServiceContext, slot: Slot): boolean {
+  if (slot.nodeId === '') return awaitsItsNode(plan, service, slot)
+  const node = plan.get('nodes', slot.nodeId)
   return node?.spec.Availability === 'pause' || node?.status.state === 'down'
 }
 
@@ -135,15 +142,15 @@ function isInProgress(state: string | undefined): boolean {
   return state === 'updating' || state === 'rollback_started'
 }
 
-/** Returns the tasks that occupy the slot. */
-function presentTasks(slot: Slot): readonly Task[] {
+/** Returns the tasks that occupy the slot, and that the update may replace. */
+function presentTasks(plan: Plan, slot: Slot): readonly Task[] {
   const finished = finishedTask(slot)
-  return finished === undefined ? slot.live : [finished]
+  return finished === undefined ? slot.live.filter((task) => !isOutOfReach(plan, task)) : [finished]
 }
 
 function slotProgress(context: UpdateContext, slot: Slot): SlotProgress {
   const { plan, service } = context
-  const present = presentTasks(slot)
+  const present = presentTasks(plan, slot)
   const outdated = present.filter((task) => isDirty(plan, service, task))
   const upToDate = present.filter((task) => !outdated.includes(task))
   const slotTasks = { slot, outdated, upToDate }
@@ -352,6 +359,8 @@ function isUpdateFailure(context: UpdateContext, task: Task): boolean {
 
 function maybeComplete(context: UpdateContext, update: UpdateProgress): void {
   const { plan, service, observations, settings } = context
+  // An update that no node has received is not complete.
+  if (update.slots.size === 0 && plan.tasksOfService(service.id).some(isFallback)) return
   let monitorEndMs = 0
   for (const { slot, upToDate } of update.slots.values()) {
     if (hasFailed(context, slot)) continue

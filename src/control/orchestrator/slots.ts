@@ -21,6 +21,7 @@ import type { Plan, Writable } from '../plan.ts'
 import { isUnassigned, shouldRun } from '../task-state.ts'
 import { isJob, iterationOf } from './service-mode.ts'
 import { newTaskContract } from './task-contract.ts'
+import { isTakingOver } from '../../store/specs/task-handover.ts'
 
 /** Returns all slots of the service that are not being removed, ordered by number. */
 export function listSlots(plan: Plan, service: Service): Slot[] {
@@ -62,9 +63,16 @@ export function isLost(store: Pick<StoreView, 'get'>, task: Task): boolean {
  * daemon is offline. If the node returns before a successor is running, it keeps the task.
  */
 export function maySurviveOutage(plan: Plan, task: Task): boolean {
-  if (task.status.state !== 'running' || !shouldRun(task)) return false
+  if (!shouldRun(task) || !isProbablyRunning(plan, task)) return false
   const node = plan.get('nodes', task.nodeId)
   return node?.status.state === 'down' && node.spec.Availability !== 'drain'
+}
+
+/** A task that needed nothing more from the leader has started since its node's last report. */
+function isProbablyRunning({ store }: Plan, task: Task): boolean {
+  const { state, err } = task.status
+  if (state === 'starting') return features(store).returningNodes
+  return state === 'running' || (state === 'ready' && err === undefined && isTakingOver(task))
 }
 
 /** Whether the task is running on a usable node, as far as the leader knows. */

@@ -153,6 +153,11 @@ export interface Task extends StoredObject {
   readonly secretKeys?: Readonly<Record<string, string>>
   /** The most recent replacement of the task's configs, if there has been one. */
   readonly reload?: TaskReload
+  /**
+   * Set if the task missed an update, so that its slot returns to its spec if that update fails.
+   * Only tasks created after this index count as failures. Requires the `returningNodes` feature.
+   */
+  readonly lateSince?: number
   /** The job iteration that the task belongs to. Requires the `jobs` feature. */
   readonly jobIteration?: number
   /** Nanoseconds to wait before `ready` may become `running`; set by the restart policy. */
