@@ -135,7 +135,7 @@ export class ConvergenceWait {
       this.#printErrors([
         `Operation continuing in background${summary === '' ? '' : ` (${summary})`}.`,
         `Use \`${this.#tasksCommand()}\` to check progress.`,
-        ...explainHints(this.#services),
+        ...waitingHints(this.#services),
       ])
       return hasFailed ? 1 : 0
     }
@@ -150,7 +150,7 @@ export class ConvergenceWait {
     this.#pollIntervalMs = Math.max(POLL_INTERVAL_MS, objects / POLLED_OBJECTS_PER_MS)
     const nowMs = this.#context.now()
     // Scripts may read the progress lines, so only a terminal gets the hints while it waits.
-    const hints = this.#context.console.isTerminal ? explainHints(services) : []
+    const hints = this.#context.console.isTerminal ? waitingHints(services) : []
     this.#screen.show([...options.lines(services, nowMs), ...hints])
     this.#screen.showFetches(fetchLines(tasks, nodes), nowMs)
     await this.#describeNewFailures()
@@ -166,7 +166,7 @@ export class ConvergenceWait {
     const incomplete = services.filter(({ isConverged }) => !isConverged)
     const lines = incomplete.map((progress) => progressLine(progress, nowMs))
     this.#context.console.writeError(this.#timeout.message(lines, this.#tasksCommand()))
-    this.#printErrors(explainHints(incomplete))
+    this.#printErrors(waitingHints(incomplete))
     return 1
   }
 
@@ -243,6 +243,15 @@ export class ConvergenceWait {
   }
 }
 
+/** Says which nodes the unconverged services are waiting for, and where to learn more. */
+function waitingHints(services: readonly ServiceProgress[]): string[] {
+  const outstanding = services.flatMap(({ service: { Spec, SkeinOutstanding }, isConverged }) => {
+    if (isConverged || SkeinOutstanding === undefined) return []
+    return printableLine(`${Spec.Name}: ${SkeinOutstanding.Message}`)
+  })
+  return [...outstanding, ...explainHints(services)]
+}
+
 /** Points to `skein explain` for the first service that has a task which cannot be placed. */
 function explainHints(services: readonly ServiceProgress[]): string[] {
   const name = services.find(({ slots }) => {
@@ -256,7 +265,7 @@ function explainHints(services: readonly ServiceProgress[]): string[] {
 function warningLines({ service, slots }: ServiceProgress): string[] {
   const { SkeinHold: hold, Spec: spec } = service
   const notices = hold === undefined ? slots.map(taskNotice) : [`${hold.Reason}; ${hold.Advice}`]
-  return [...new Set(notices)].flatMap((text) =>
+  return [...new Set(notices), service.SkeinOutstanding?.Message ?? ''].flatMap((text) =>
     text === '' ? [] : `WARNING: ${spec.Name}: ${text}`,
   )
 }

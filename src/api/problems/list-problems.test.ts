@@ -85,6 +85,20 @@ function withImage(spec: ServiceSpec, Image: string): ServiceSpec {
   return { ...spec, TaskTemplate: { ...spec.TaskTemplate, ContainerSpec: { Image } } }
 }
 
+test('a node that has missed an update is reported until it has caught up', async (t) => {
+  const { swarm, create, problems, kinds } = await start(2)
+  const id = await create({ ...serviceSpec('agent'), Mode: { Global: {} } })
+  swarm.unreachable.add('n1')
+  await swarm.clock.advance(15_000)
+  swarm.updateService(id, (spec) => ({ ...spec, TaskTemplate: taskSpec({ ForceUpdate: 1 }) }))
+  await swarm.settle(300)
+  t.is(kinds(), 'node-down,update-outstanding')
+  t.like(problems()[1], { Subject: 'agent', Reason: 'not yet updated on host-n1' })
+  swarm.unreachable.clear()
+  await swarm.settle(1_000)
+  t.is(kinds(), '')
+})
+
 test('starting, scaling and updating a service reports nothing but missing replicas', async (t) => {
   const { swarm, watch, kinds } = await start()
   const id = swarm.createService(serviceSpec('web', 2))

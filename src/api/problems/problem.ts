@@ -26,6 +26,7 @@ export const PROBLEM_KINDS = [
   'volume-copy-failing',
   'service-held',
   'rollout-failed',
+  'update-outstanding',
   'job-failed',
   'crash-loop',
   'replicas-missing',

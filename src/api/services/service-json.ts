@@ -22,6 +22,7 @@ import { rebalanceJson, type RebalanceJson } from './rebalance-routes.ts'
 import { scheduleJson, type ScheduleJson } from './schedule-json.ts'
 import { specJson } from './service-spec-json.ts'
 import type { ObjectJson } from '../object-json.ts'
+import { outstandingNodes, outstandingText } from '../../control/orchestrator/late-slots.ts'
 
 export interface PortJson {
   readonly Protocol: string
@@ -51,6 +52,8 @@ export interface ServiceJson extends ObjectJson {
   readonly SkeinHold?: { readonly Reason: string; readonly Advice: string } | undefined
   /** Present if a rebalance has been requested, or one has run since the last update. */
   readonly SkeinRebalance?: RebalanceJson | undefined
+  /** Present if some nodes were down or paused during an update, and still lack it. */
+  readonly SkeinOutstanding?: { readonly NodeIDs: readonly string[]; readonly Message: string } | undefined
   readonly SkeinBackups?: readonly BackupJson[] | undefined
   readonly SkeinSchedule?: ScheduleJson | undefined
   readonly SkeinSpiffeID?: string | undefined
@@ -72,6 +75,7 @@ export function serviceJson(
   const previousSpec = service.updatedFrom === service.specVersion ? spec : service.previousSpec
   const visibleSpec = options.insertDefaults === true ? withServiceDefaults(spec) : spec
   const path = spec.TaskTemplate.RunOptions?.identity
+  const outstanding = outstandingJson(store, service)
   return {
     ID: service.id,
     Version: { Index: versionOfSpec(service) },
@@ -80,10 +84,11 @@ export function serviceJson(
     Spec: specJson(visibleSpec),
     PreviousSpec: previousSpec && specJson(previousSpec),
     Endpoint: endpointJson(service, store),
-    UpdateStatus: updateStatusJson(service.updateStatus),
+    UpdateStatus: updateStatusJson(service.updateStatus, outstanding?.Message),
     JobStatus: jobStatusJson(service),
     ServiceStatus: countsJson(options.counts),
     SkeinHold: holdJson(service),
+    SkeinOutstanding: outstanding,
     SkeinRebalance: rebalanceJson(service),
     SkeinSchedule: scheduleJson(service),
     SkeinBackups: backupsJson(store, service.id),
@@ -174,13 +179,21 @@ export function ipv6WithPrefix(
   return [`${toIpv6Address(deriveIpv6Prefix(cluster.id), address)}/${bits}`]
 }
 
-function updateStatusJson(status: Service['updateStatus']) {
+function outstandingJson(store: StoreView, service: Service): ServiceJson['SkeinOutstanding'] {
+  const nodes = outstandingNodes(store, service)
+  if (nodes.length === 0) return undefined
+  return { NodeIDs: nodes.map(({ id }) => id), Message: outstandingText(nodes) }
+}
+
+function updateStatusJson(status: Service['updateStatus'], note: string | undefined) {
   if (status === undefined) return undefined
+  // Clients read the ID of the failed task from the end of the other states' messages.
+  const hasNote = note !== undefined && (status.state === 'updating' || status.state.endsWith('completed'))
   return {
     State: status.state,
     StartedAt: status.startedAt,
     CompletedAt: status.completedAt,
-    Message: status.message,
+    Message: hasNote ? `${status.message}; ${note}` : status.message,
   }
 }
 

@@ -36,6 +36,7 @@ import { ageText, copyText } from '../volumes/move-text.ts'
 import { moveNotice } from '../volumes/volume-notices.ts'
 import { copyTrouble, moveTrouble } from '../volumes/volume-status.ts'
 import { replacedTasks } from '../scheduler/handover-placement.ts'
+import { returnWait } from '../returning-nodes.ts'
 
 type Note = Wait & { readonly tasks: readonly Task[] }
 
@@ -171,6 +172,9 @@ function withoutStoppingTasks(load: NodeLoad): NodeLoad {
 function pendingWaits(situation: Situation, groups: readonly TaskGroup[]): TaskWait[] {
   const { plan, service } = situation
   const byNode = Map.groupBy(situation.loads, ({ node }) => node.id)
+  const returning = situation.loads.filter(({ node }) => node.status.isReturning)
+  const placeableReason = (task: Task): string =>
+    returning.values().map(({ node }) => returnWait(plan, task, node.id)).find((reason) => reason !== undefined) ?? 'a node has room; waiting for the leader'
   return groups.flatMap((group) => {
     if (group.isHome) {
       return group.tasks.flatMap((task) => {
@@ -184,7 +188,7 @@ function pendingWaits(situation: Situation, groups: readonly TaskGroup[]): TaskW
     const [now, soon] = [count(loads), count(loads.map(withoutStoppingTasks))]
     const rejected = group.nodeId === undefined ? 'no suitable node' : 'rejected by its node'
     return [
-      { reason: 'a node has room; waiting for the leader', tasks: group.tasks.slice(0, now) },
+      ...group.tasks.slice(0, now).map((task) => ({ reason: placeableReason(task), tasks: [task] })),
       { reason: 'waiting for a stopping task to make room', tasks: group.tasks.slice(now, soon) },
       { reason: rejected, tasks: group.tasks.slice(soon) },
     ].filter(({ tasks }) => tasks.length > 0)

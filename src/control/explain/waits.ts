@@ -16,6 +16,7 @@ import { holdAdvice, holdReason } from '../volumes/restored-volumes.ts'
 import { wallTimeText } from '../../base/clock.ts'
 import { isBetweenRuns } from '../../store/tables/schedule-status.ts'
 import { awaitsHandover, isTakingOver } from '../../store/specs/task-handover.ts'
+import { outstandingNodes, outstandingText } from '../orchestrator/late-slots.ts'
 
 export interface Wait {
   readonly reason: string
@@ -48,7 +49,7 @@ export function serviceWaits(plan: Plan, service: Service, tasks: readonly Task[
   if (hold !== undefined) return [{ reason: hold, advice: holdAdvice(service.spec.Name) }]
   const waits = isJob(service.spec)
     ? [jobWait(service, tasks)]
-    : [replicaWait(service, tasks), updateWait(plan, service, tasks), rebalanceWait(service)]
+    : [replicaWait(service, tasks), updateWait(plan, service, tasks), lateWait(plan, service), rebalanceWait(service)]
   return waits.filter((wait) => wait !== undefined)
 }
 
@@ -86,6 +87,11 @@ function updateWait(plan: Plan, service: Service, tasks: readonly Task[]): Wait 
     error: failed?.status.err,
     advice: `fix the cause and update the service again${state === 'paused' ? rollback : ''}`,
   }
+}
+
+function lateWait({ store }: Plan, service: Service): Wait | undefined {
+  const nodes = outstandingNodes(store, service)
+  return nodes.length === 0 ? undefined : { reason: `the service is ${outstandingText(nodes)}` }
 }
 
 function rebalanceWait({ spec, rebalanceStatus: status }: Service): Wait | undefined {

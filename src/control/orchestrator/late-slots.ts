@@ -3,7 +3,7 @@
  * The task that it last ran is its *fallback*, and is marked with `Task.lateSince` until a newer
  * task has passed its monitoring period (`late-updates.ts`).
  */
-import { byName } from '../../base/wording.ts'
+import { byName, nameList } from '../../base/wording.ts'
 import { features } from '../../store/features.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
@@ -14,6 +14,9 @@ import type { Plan } from '../plan.ts'
 import { isUnassigned, shouldRun } from '../task-state.ts'
 import { isDirty } from './outdated-tasks.ts'
 import { isLost, maySurviveOutage } from './slots.ts'
+
+/** The most nodes that a message names. */
+const NAMES_MAX = 10
 
 export function isFallback(task: Task): boolean {
   return task.lateSince !== undefined

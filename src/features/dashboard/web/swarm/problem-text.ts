@@ -37,6 +37,7 @@ const HEADLINES: Readonly<Record<ProblemKind, Headline> & Record<string, Headlin
   'backup-overdue': (subject) => `The backup of ${subject} is overdue`,
   'service-held': (service) => `Service ${service} is waiting for its data`,
   'rollout-failed': (service) => `The update of ${service} has failed`,
+  'update-outstanding': (service) => `Some nodes lack the update of ${service}`,
   'job-failed': (job) => `Job ${job} has failed`,
   'schedule-blocked': (job) => `Job ${job} is not running on schedule`,
   'policy-violation': (service, state) => `Service ${service} ${state}`,
