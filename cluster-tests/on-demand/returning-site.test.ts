@@ -20,10 +20,18 @@ testRequiring('namespaces').serial(
     const manager = swarm.node(0)
     const ok = (...args: string[]): Promise<string> => skeinOk(manager, ...args)
     const untilOutput = (pattern: RegExp, ...args: string[]) =>
-      until(`${args.join(' ')} to show ${pattern}`, async () => pattern.test((await skein(manager, ...args)).stdout), 60_000)
+      until(`${args.join(' ')} to show ${pattern}`, async () =>
+        pattern.test((await skein(manager, ...args)).stdout),
+      )
     const create = (name: string, ...flags: string[]): Promise<string> => {
       const common = ['-d', '--name', name, '-e', 'NODE={{.Node.Hostname}}', '-e', 'BREAKS_ON=none']
       return ok('service', 'create', ...common, ...flags, IMAGE, 'sh', '-c', SCRIPT)
+    }
+    const settingsOn = async (hostname: string): Promise<string> => {
+      const nodeId = (await ok('node', 'inspect', '--format', '{{.ID}}', hostname)).trim()
+      const task = (await runningTasks(manager, 'agent')).find(({ NodeID }) => NodeID === nodeId)
+      if (task === undefined) return ''
+      return (await skein(manager, 'exec', task.ID, 'sh', '-c', 'echo $BREAKS_ON')).stdout.trim()
     }
     const siteTasks = async () =>
       (await Promise.all(['db', 'files', 'web'].map((name) => runningTasks(manager, name)))).flat()
@@ -53,8 +61,7 @@ testRequiring('namespaces').serial(
     for (const name of ['db', 'files', 'web'])
       await untilOutput(/waiting up to 5 minutes for node n2/, 'explain', name)
     await untilOutput(/late update of node n3 paused/, 'status')
-    const setting = ['sh', '-c', 'echo $BREAKS_ON']
-    await untilOutput(/^none$/m, 'exec', 'agent.n3', ...setting)
+    await until('n3 to run its old version', async () => (await settingsOn('n3')) === 'none')
     t.log((await skein(manager, 'status')).stdout)
 
     hosts.setLink(1, 'up')
@@ -65,10 +72,12 @@ testRequiring('namespaces').serial(
     // Once n2 runs a task that was created later, it has acted on everything that it missed.
     await create('probe', '--constraint', 'node.hostname==n2')
     await swarm.untilRunning(manager, 7)
-    t.deepEqual((await siteTasks()).map(({ ID }) => ID), before.map(({ ID }) => ID))
+    t.deepEqual(
+      (await siteTasks()).map(({ ID }) => ID),
+      before.map(({ ID }) => ID),
+    )
     t.is(pids.length, 4)
     for (const pid of pids) t.notThrows(() => process.kill(pid, 0))
-    t.regex(await ok('exec', 'agent.n1', ...setting), /^n3$/m)
-    t.regex(await ok('exec', 'agent.n2', ...setting), /^none$/m)
+    t.deepEqual(await Promise.all(['n1', 'n2', 'n3'].map(settingsOn)), ['n3', 'none', 'none'])
   },
 )

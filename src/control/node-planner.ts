@@ -241,14 +241,22 @@ export class NodePlanner {
 }
 
 function setState(plan: Plan, node: Node, state: 'ready' | 'down', message: string): void {
-  plan.maybePut('nodes', { ...node, status: { ...outageFields(plan, node, state), state, message } })
+  plan.maybePut('nodes', {
+    ...node,
+    status: { ...outageFields(plan, node, state), state, message },
+  })
 }
 
-function outageFields({ store }: Plan, node: Node, state: 'ready' | 'down'): Partial<Node['status']> {
+function outageFields(
+  { store }: Plan,
+  node: Node,
+  state: 'ready' | 'down',
+): Partial<Node['status']> {
   if (!features(store).returningNodes || node.status.state === 'unknown') return {}
   if (state === node.status.state) return node.status
   const isReturning =
-    state === 'ready' && store.list('nodes').some((other) => other.id !== node.id && mayReturn(other))
+    state === 'ready' &&
+    store.list('nodes').some((other) => other.id !== node.id && mayReturn(other))
   return { sinceIndex: store.index, ...(isReturning && { isReturning }) }
 }
 

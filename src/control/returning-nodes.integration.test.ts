@@ -195,7 +195,10 @@ for (const state of ['ready', 'starting']) {
   test(`a site keeps the new task that was last seen ${state} during an update`, async (t) => {
     const f = await start(atSite(database({})))
     f.swarm.updateService(f.id, (spec) => withImage(spec, 'web:2'))
-    const find = () => f.swarm.tasks(f.id).find((task) => task.desiredState === 'running' && task.status.state === state)
+    const find = () =>
+      f.swarm
+        .tasks(f.id)
+        .find((task) => task.desiredState === 'running' && task.status.state === state)
     for (let step = 0; step < 100 && find() === undefined; step += 1) await f.swarm.settle(10)
     const id = find()?.id
     await f.lose(...SITE)
@@ -238,6 +241,15 @@ test('repeating a deployment does not let a late failure roll back the other nod
   await update(f, 'web:3')
   await heal(f)
   t.is(versions(f), '3 1 1 1')
+})
+
+test('a failed fix for a late failure returns each node to the spec that it ran', async (t) => {
+  const f = await missTwoUpdates(GLOBAL, { FailureAction: 'rollback' })
+  await heal(f)
+  f.swarm.behaviours.set('web:4', 'reject')
+  await update(f, 'web:4')
+  t.is(versions(f), '3 1 1 1')
+  t.is(f.swarm.service(f.id).spec.TaskTemplate.ContainerSpec.Image, 'web:3')
 })
 
 test('the failure action continue also applies to late slots', async (t) => {

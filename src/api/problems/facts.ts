@@ -61,6 +61,8 @@ export interface ServiceFacts extends Pick<ServiceJson, 'SkeinHold' | 'SkeinSche
   readonly SkeinRebalance?: { readonly State: string; readonly Message: string } | undefined
   /** Daemon only: whether the swarm, and not a user, started the latest rollback. */
   readonly wasRolledBack?: boolean
+  /** Daemon only: whether the update is paused only for the nodes that missed it. */
+  readonly hasFailedLate?: boolean
 }
 
 export interface TaskFacts {

@@ -85,7 +85,10 @@ function pausedUpdate(service: ServiceFacts, { tasks, nowMs }: ServiceState): Fi
   return {
     Kind: 'rollout-failed',
     Reason: pauseReason(service.UpdateStatus?.Message ?? '', tasks),
-    Advice: `skein service rollback ${service.Spec.Name}`,
+    Advice:
+      service.hasFailedLate === true
+        ? `${listTasks(service)}, fix the cause and update again`
+        : `skein service rollback ${service.Spec.Name}`,
     ...since(nowMs, [service.UpdatedAt]),
   }
 }

@@ -82,6 +82,7 @@ export function serviceFacts(store: StoreView, service: Service): ServiceFacts {
     SkeinRebalance: rebalance && { State: rebalance.state, Message: rebalance.message },
     SkeinSchedule: scheduleJson(service),
     wasRolledBack: wasRolledBack(service),
+    hasFailedLate: update?.isLate === true,
   }
 }
 

@@ -53,7 +53,9 @@ export interface ServiceJson extends ObjectJson {
   /** Present if a rebalance has been requested, or one has run since the last update. */
   readonly SkeinRebalance?: RebalanceJson | undefined
   /** Present if some nodes were down or paused during an update, and still lack it. */
-  readonly SkeinOutstanding?: { readonly NodeIDs: readonly string[]; readonly Message: string } | undefined
+  readonly SkeinOutstanding?:
+    | { readonly NodeIDs: readonly string[]; readonly Message: string }
+    | undefined
   readonly SkeinBackups?: readonly BackupJson[] | undefined
   readonly SkeinSchedule?: ScheduleJson | undefined
   readonly SkeinSpiffeID?: string | undefined
@@ -188,7 +190,8 @@ function outstandingJson(store: StoreView, service: Service): ServiceJson['Skein
 function updateStatusJson(status: Service['updateStatus'], note: string | undefined) {
   if (status === undefined) return undefined
   // Clients read the ID of the failed task from the end of the other states' messages.
-  const hasNote = note !== undefined && (status.state === 'updating' || status.state.endsWith('completed'))
+  const hasNote =
+    note !== undefined && (status.state === 'updating' || status.state.endsWith('completed'))
   return {
     State: status.state,
     StartedAt: status.startedAt,

@@ -21,7 +21,10 @@ export function serviceText(service: ServiceJson): string {
     ...fieldLines(modeFields(spec)),
     ...section('Schedule', scheduleFields(service)),
     ...backupLines(service),
-    ...section('UpdateStatus', { State: update?.State, Message: update?.Message ?? service.SkeinOutstanding?.Message }),
+    ...section('UpdateStatus', {
+      State: update?.State,
+      Message: update?.Message ?? service.SkeinOutstanding?.Message,
+    }),
     ...section('Placement', {
       Constraint: placement?.Constraints,
       Spread: placement?.Preferences?.map(({ Spread }) => Spread?.SpreadDescriptor ?? ''),

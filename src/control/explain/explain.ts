@@ -174,7 +174,10 @@ function pendingWaits(situation: Situation, groups: readonly TaskGroup[]): TaskW
   const byNode = Map.groupBy(situation.loads, ({ node }) => node.id)
   const returning = situation.loads.filter(({ node }) => node.status.isReturning)
   const placeableReason = (task: Task): string =>
-    returning.values().map(({ node }) => returnWait(plan, task, node.id)).find((reason) => reason !== undefined) ?? 'a node has room; waiting for the leader'
+    returning
+      .values()
+      .map(({ node }) => returnWait(plan, task, node.id))
+      .find((reason) => reason !== undefined) ?? 'a node has room; waiting for the leader'
   return groups.flatMap((group) => {
     if (group.isHome) {
       return group.tasks.flatMap((task) => {
@@ -188,7 +191,9 @@ function pendingWaits(situation: Situation, groups: readonly TaskGroup[]): TaskW
     const [now, soon] = [count(loads), count(loads.map(withoutStoppingTasks))]
     const rejected = group.nodeId === undefined ? 'no suitable node' : 'rejected by its node'
     return [
-      ...group.tasks.slice(0, now).map((task) => ({ reason: placeableReason(task), tasks: [task] })),
+      ...group.tasks
+        .slice(0, now)
+        .map((task) => ({ reason: placeableReason(task), tasks: [task] })),
       { reason: 'waiting for a stopping task to make room', tasks: group.tasks.slice(now, soon) },
       { reason: rejected, tasks: group.tasks.slice(soon) },
     ].filter(({ tasks }) => tasks.length > 0)

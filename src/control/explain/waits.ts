@@ -49,7 +49,12 @@ export function serviceWaits(plan: Plan, service: Service, tasks: readonly Task[
   if (hold !== undefined) return [{ reason: hold, advice: holdAdvice(service.spec.Name) }]
   const waits = isJob(service.spec)
     ? [jobWait(service, tasks)]
-    : [replicaWait(service, tasks), updateWait(plan, service, tasks), lateWait(plan, service), rebalanceWait(service)]
+    : [
+        replicaWait(service, tasks),
+        updateWait(plan, service, tasks),
+        lateWait(plan, service),
+        rebalanceWait(service),
+      ]
   return waits.filter((wait) => wait !== undefined)
 }
 

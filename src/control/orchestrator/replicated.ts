@@ -41,7 +41,8 @@ export const replicatedOrchestrator: Orchestrator = {
 function planSlot(work: ServiceWork, key: SlotKey): boolean {
   const { plan, service } = work
   for (const task of plan.slots.get(service.id, key)?.live ?? []) {
-    if (isUnneededSuccessor(plan, task) && plan.hasCapacity()) plan.setDesiredState(task, 'shutdown')
+    if (isUnneededSuccessor(plan, task) && plan.hasCapacity())
+      plan.setDesiredState(task, 'shutdown')
   }
   const before = plan.slots.get(service.id, key)
   if (before === undefined) return false

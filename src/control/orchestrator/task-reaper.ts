@@ -29,7 +29,11 @@ export function reapTasks(plan: Plan, service: Service, slots: readonly Slot[]):
 function trimHistory(plan: Plan, slot: Slot, limit: number): void {
   const finished = finishedTask(slot)
   const ended = slot.tasks.filter(
-    (task) => !shouldRun(task) && isTerminal(task.status.state) && task.id !== finished?.id && !isFallback(task),
+    (task) =>
+      !shouldRun(task) &&
+      isTerminal(task.status.state) &&
+      task.id !== finished?.id &&
+      !isFallback(task),
   )
   for (const task of ended.slice(0, Math.max(0, ended.length - limit))) maybeDelete(plan, task)
 }

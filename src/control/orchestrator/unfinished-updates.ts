@@ -48,12 +48,14 @@ export function unfinishedUpdate(store: StoreView, service: Service): Unfinished
     .filter((task) => (shouldRun(task) || isFallback(task)) && !isLost(store, task))
   const outdated = tasks.filter((task) => isDirty(store, service, task))
   const state = service.updateStatus?.state
-  const isAboutToStart = outdated.length > 0 || (tasks.length > 0 && !isAllocated(service))
+  const isAboutToStart = !outdated.every(isFallback) || (tasks.length > 0 && !isAllocated(service))
   const isUpdating =
     state === undefined ? isAboutToStart : state === 'updating' || state === 'paused'
   const isRollingBack = state === 'rollback_started' || state === 'rollback_paused'
   if (!isUpdating && !isRollingBack && outdated.length === 0) return undefined
-  const rollbackSpec = isUpdating ? service.previousSpec : undefined
+  // After a late failure, the current spec is still the one that works on the other nodes.
+  const rollbackSpec =
+    isUpdating && service.updateStatus?.isLate !== true ? service.previousSpec : undefined
   const templates = [
     service.spec.TaskTemplate,
     ...(rollbackSpec === undefined ? [] : [rollbackSpec.TaskTemplate]),

@@ -112,7 +112,10 @@ export class Placement {
       : group.tasks
     for (const task of tasks) {
       const taken = nodesOfOtherReplicas(this.plan, task)
-      const usage = this.#choose(group, task, ranking, [...taken.keys(), ...this.#nodesWaitingFor(task)])
+      const usage = this.#choose(group, task, ranking, [
+        ...taken.keys(),
+        ...this.#nodesWaitingFor(task),
+      ])
       const passedOver = usage === undefined ? ranking.best()?.node.id : undefined
       if (passedOver !== undefined) {
         const obstacle = `node ${hostnameOf(this.plan, passedOver)} ${taken.get(passedOver)}`

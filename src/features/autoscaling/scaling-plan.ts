@@ -94,7 +94,8 @@ function judge(input: ScalingInput, demand: Demand): Verdict {
   const { service, policy } = input
   const from = replicasOf(service.spec)
   const rollout = ROLLOUT_STATES[service.updateStatus?.state ?? '']
-  if (rollout !== undefined && service.updateStatus?.isLate !== true) return { reason: `not scaling, because ${rollout}` }
+  if (rollout !== undefined && service.updateStatus?.isLate !== true)
+    return { reason: `not scaling, because ${rollout}` }
   if (withinRange(policy, from) !== from) {
     const reason = `the count was outside min:${policy.min} and max:${policy.max}`
     return decide({ from, to: withinRange(policy, from), loads: [], reason })
