@@ -23,15 +23,16 @@ type Target = { readonly kind: Kind; readonly name: string } & (
 )
 
 export function rotateCommand(kind: Kind): Command {
+  const other = OTHER_KIND[kind]
   return {
     usage: `[OPTIONS] ${kind.toUpperCase()} file|- [${kind.toUpperCase()} file...]`,
     short: `Replace the content of a ${kind} and update the services that use it`,
     minimum: 1,
     flags: [
       {
-        name: OTHER_KIND[kind],
+        name: other,
         kind: 'list',
-        help: `Rotate a ${OTHER_KIND[kind]} in the same update (NAME=FILE, or NAME with --to-version)`,
+        help: `Rotate a ${other} in the same update (NAME=FILE, or NAME with --to-version)`,
       },
       {
         name: 'detach',

@@ -33,7 +33,7 @@ export function slackPayload({ title, text }: ChatText): {
   return { text: escaped, mrkdwn: false, unfurl_links: false }
 }
 
-/** Discord renders Markdown except in a code block. Zero-width spaces keep the block from ending. */
+/** Discord renders Markdown except in a code block. Zero-width spaces keep the block open. */
 export function discordPayload({ title, text }: ChatText): {
   readonly content: string
   readonly [field: string]: unknown

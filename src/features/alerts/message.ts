@@ -53,6 +53,7 @@ export function noticeOf({ status, alert }: Omit<QueuedEvent, 'sequence'>): Noti
 
 /** Reports a rejected notice without any of its text, since that may be the cause. */
 export function rejectionNotice({ id, status, kind, startedAt, endedAt }: Notice): Notice {
+  const event = status === 'firing' ? 'beginning' : 'end'
   return {
     id: `rejected-${status}-${id}`,
     status: 'firing',
@@ -60,7 +61,7 @@ export function rejectionNotice({ id, status, kind, startedAt, endedAt }: Notice
     subjectId: id,
     subject: 'webhook',
     state: 'rejected',
-    reason: `this receiver rejected the ${status === 'firing' ? 'beginning' : 'end'} of an alert of the kind ${kind}`,
+    reason: `this receiver rejected the ${event} of an alert of the kind ${kind}`,
     advice: 'for the current problems: skein status',
     startedAt: endedAt ?? startedAt,
   }

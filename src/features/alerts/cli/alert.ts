@@ -33,7 +33,9 @@ export const add: Command = {
     {
       name: 'type',
       kind: 'string',
-      help: 'Type of body ("json", "slack", "ntfy", "alertmanager", "discord", "teams") (default: from the URL)',
+      help:
+        'Type of body ("json", "slack", "ntfy", "alertmanager", "discord", "teams") ' +
+        '(default: from the URL)',
     },
     {
       name: 'webhook',
