@@ -49,6 +49,24 @@ test('services require their current and previous images, and tasks require thei
   t.deepEqual([...required].toSorted(), images)
 })
 
+test('with skein.download-first=off, a worker requires an old image only while it runs it', (t) => {
+  const store = new Store()
+  const task = createTask('old', 'running', 'running')
+  const service = serviceDraft(task.serviceId, specWithImage('old:1'))
+  writeTo(store, { type: 'create', table: 'services', object: service })
+  const spec = { ...specWithImage('new:1'), Labels: { 'skein.download-first': 'off' } }
+  writeTo(store, {
+    type: 'update',
+    table: 'services',
+    object: { ...service, spec },
+    version: store.index,
+  })
+  writeTo(store, { type: 'create', table: 'tasks', object: task })
+  const isKept = (Role: 'manager' | 'worker', ...own: Draft<Task>[]): boolean =>
+    requiredImages(store, own, { spec: { Role, Availability: 'active' } }).has('old:1')
+  t.deepEqual([isKept('worker'), isKept('worker', task), isKept('manager')], [false, true, true])
+})
+
 function assignTask(id: string, nodeId: string, Image: string): Action {
   const object = taskDraft(id, { nodeId, spec: { ContainerSpec: { Image } } })
   return { type: 'create', table: 'tasks', object }

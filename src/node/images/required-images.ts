@@ -17,6 +17,8 @@ import type { RequiredReferences } from '../../image/gc/retention.ts'
 import { features } from '../../store/features.ts'
 import { compareTaskStates, isTerminal, type Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
+import { stopsBeforeDownload } from '../../store/specs/service-labels.ts'
+import type { Node } from '../../store/tables/nodes.ts'
 
 /** Timeout for the leader to confirm that this replica is up to date. */
 const READ_TIMEOUT_MS = 2_000
@@ -109,7 +111,11 @@ export class RequiredImages implements ImageAccess {
       return await member.raft.read(
         // Include this node's own tasks and containers, which the swarm may not know about yet.
         () => {
-          const required = requiredImages(store, attachment.agent.tasks())
+          const required = requiredImages(
+            store,
+            attachment.agent.tasks(),
+            store.get('nodes', nodeId),
+          )
           const containers = this.#standaloneContainers()?.list() ?? []
           const containerImages = containers.map(({ local }) => local.imageId)
           return new Set([...required, ...assignedCopies(store, nodeId), ...containerImages])
@@ -128,22 +134,29 @@ function assignedCopies(store: StoreView, nodeId: string): readonly string[] {
   return store.find('imageCopies', 'nodeId', nodeId).map(({ image }) => image)
 }
 
-/** Returns the references of the images that services or tasks require. */
+/**
+ * Returns the references of the images that services or tasks require on `node`. If a service stops
+ * its tasks before a download, a worker may delete the old image to make room for the new one.
+ */
 export function requiredImages(
   store: Pick<StoreView, 'list'>,
   ownTasks: readonly Pick<Task, 'spec' | 'status' | 'desiredState'>[],
+  node?: Pick<Node, 'spec'>,
 ): Set<string> {
   const references = new Set<string>()
-  for (const { spec, previousSpec } of store.list('services')) {
+  const optedOut = new Set<string>()
+  for (const { id, spec, previousSpec } of store.list('services')) {
     references.add(spec.TaskTemplate.ContainerSpec.Image)
-    if (previousSpec !== undefined) {
+    if (node?.spec.Role === 'worker' && stopsBeforeDownload(spec.Labels)) optedOut.add(id)
+    else if (previousSpec !== undefined) {
       references.add(previousSpec.TaskTemplate.ContainerSpec.Image)
     }
   }
-  for (const { spec, lateSince } of store.list('tasks')) {
+  const tasks = store.list('tasks').filter(({ serviceId }) => !optedOut.has(serviceId))
+  for (const { spec, lateSince } of tasks) {
     if (lateSince !== undefined) references.add(spec.ContainerSpec.Image)
   }
-  return new Set([...references, ...unfinishedTaskImages([...store.list('tasks'), ...ownTasks])])
+  return new Set([...references, ...unfinishedTaskImages([...tasks, ...ownTasks])])
 }
 
 /** Returns the image references of the tasks that are running or may run again. */
