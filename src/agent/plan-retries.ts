@@ -25,7 +25,7 @@ export class PlanRetries {
   }
 
   /**
-   * Returns the delay before the next attempt, or undefined to reject the task. A task keeps waiting
+   * Returns the delay before the next attempt, or undefined to reject the task. A task waits
    * while no leader could replace it, because the node is cut off or has restarted the task on its
    * own. An outage therefore does not fail an update.
    */

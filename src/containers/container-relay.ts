@@ -19,6 +19,7 @@ import { isTerminal, type Task } from '../store/tables/tasks.ts'
 import type { StoreView } from '../store/view.ts'
 import { relayRequest } from './relayed-request.ts'
 import { meshStream, type HeaderOf } from '../base/mesh-method.ts'
+import { awaitsHandover } from '../store/specs/task-handover.ts'
 
 /** Length of a node ID, which is the prefix of every exec ID. */
 const NODE_ID_LENGTH = 25
@@ -178,7 +179,7 @@ function resolveTask(store: StoreView, reference: string): Task | undefined {
     .find('tasks', 'serviceId', service.id)
     .filter((task) => task.nodeId !== '' && (isMatch(task) || hasFullName(task, name)))
     .toSorted((a, b) => b.meta.createdVersion - a.meta.createdVersion)
-  const running = matches.filter((task) => !isTerminal(task.status.state))
+  const running = matches.filter((task) => !isTerminal(task.status.state) && !awaitsHandover(task))
   if (slotOrNode === undefined && running.length > 1) {
     const names = running.map((task) => `${serviceName}.${task.slot || task.nodeId}`)
     const message = `service ${serviceName} has several containers: use one of ${names.join(', ')}`

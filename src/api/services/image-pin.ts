@@ -160,7 +160,8 @@ function unknownImageWarning(
   ]
   return [
     `image ${image} was not found on any reachable node, so its digest is not recorded. ` +
-      'Tasks are retried until a node has the image, and different nodes may run different versions of it.',
+      'Tasks are retried until a node has the image, unless that pauses an update, ' +
+      'and different nodes may run different versions of it.',
     ...explanations.flatMap((text) => text ?? []),
   ].join('\n')
 }

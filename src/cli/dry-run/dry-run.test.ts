@@ -185,7 +185,7 @@ test('an update exits with 10 if a spec or a task would change, and otherwise wi
   t.regex((await dryRun(rollback, 'web')).out, /Replicas: 3 -> 2\n {2}stop {5}web\.3 on host-n2\n/)
 })
 
-test('an update that no node can run is shown to take down one replica and stall', async (t) => {
+test('an update that no node can run is shown to stall without stopping a task', async (t) => {
   const { apply, dryRun } = await setUp(t)
   await apply(create, '-d --name web --replicas 3 web:1')
   t.is(
@@ -193,11 +193,10 @@ test('an update that no node can run is shown to take down one replica and stall
     lines(
       'Update service web',
       '  + Resources.Reservations.NanoCPUs: 9000000000',
-      '  stop     web.1 on host-n0',
       '  pending  web.1: no suitable node (insufficient resources on 3 nodes: cannot reserve 9 CPUs)',
-      '  warning  the update would not finish: 2 tasks would keep the old spec',
+      '  warning  the update would not finish: 3 tasks would keep the old spec',
       '',
-      `Tasks: 1 to stop, 1 pending. ${FOOTER}`,
+      `Tasks: 1 pending. ${FOOTER}`,
     ),
   )
 })

@@ -131,13 +131,17 @@ function forceUpdate({ spec, scheduleStatus }: Service): string {
 
 /** Explains why a task that has a node is not running. Returns undefined if it is, or is done. */
 export function taskWait(plan: Plan, service: Service, task: Task): Wait | undefined {
-  const { state, err: error, health } = task.status
+  const { state } = task.status
   if (isTerminal(state)) return endedWait(service, task)
   if (hasStopped(plan, task)) {
     return { reason: `the node is down or has been removed; the task was last seen ${state}` }
   }
   if (!shouldRun(task)) return { reason: 'stopping' }
-  if (state === 'running') return undefined
+  return state === 'running' ? undefined : startWait(plan, service, task)
+}
+
+function startWait(plan: Plan, service: Service, task: Task): Wait {
+  const { state, err: error, health } = task.status
   if (awaitsHandover(task))
     return { reason: 'fetching its image and preparing, while the previous task still runs', error }
   const isNext = task.desiredState === 'ready' || (isTakingOver(task) && state === 'ready')

@@ -104,6 +104,27 @@ for (const [kind, spec] of Object.entries(KINDS)) {
   })
 }
 
+test('a node that is cut off at any step of a handover keeps a task that it can run', async (t) => {
+  for (const spec of [web(), web(GLOBAL), withMounts(web(), volume('data'))]) {
+    for (let steps = 0; steps < 5; steps += 1) {
+      const { swarm, id, finish } = await startUpdate(spec)
+      const runnable = () =>
+        swarm
+          .tasks(id)
+          .filter(({ desiredState }) => desiredState === 'running')
+          .filter(({ status }) => ['ready', 'starting', 'running'].includes(status.state))
+      swarm.afterEachStep.push(() => t.is(runnable().length, 1, `cut after ${steps} steps`))
+      swarm.behaviours.clear()
+      await swarm.settle(10 * steps)
+      swarm.unreachable.add('n1')
+      await swarm.settle(40_000, 1_000)
+      swarm.unreachable.clear()
+      t.deepEqual(await finish(), ['web:2 n1'])
+      t.is(swarm.tasks(id).filter(({ status }) => status.container !== undefined).length, 2)
+    }
+  }
+})
+
 test('a successor on another node is prepared first, and starts after the old task', async (t) => {
   const update = await startUpdate(web(), (spec) => onNode(spec, 'n0'))
   const { swarm, id } = update

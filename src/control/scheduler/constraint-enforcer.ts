@@ -16,7 +16,7 @@ import { isUnassigned, shouldRun } from '../task-state.ts'
 import { policyOf } from '../volumes/volume-policy.ts'
 import { findSlotData } from '../volumes/volume-records.ts'
 import { isLeaving } from './handover-placement.ts'
-import { sharesResources } from './node-usage.ts'
+import { reservationOf, sharesResources } from './node-usage.ts'
 
 /** Rejects the tasks that no longer fit on `node`. */
 export function enforceConstraints(plan: Plan, node: Node): void {
@@ -42,12 +42,6 @@ export function enforceConstraints(plan: Plan, node: Node): void {
       free.take(generic)
     }
   }
-}
-
-function reservationOf(task: Task): { readonly nanoCpus: number; readonly memoryBytes: number } {
-  if (sharesResources(task) && task.handover?.extra !== undefined) return task.handover.extra
-  const reserved = task.spec.Resources?.Reservations
-  return { nanoCpus: reserved?.NanoCPUs ?? 0, memoryBytes: reserved?.MemoryBytes ?? 0 }
 }
 
 function exceeds(reservedTotal: number, requested: number, total: number): boolean {

@@ -75,11 +75,9 @@ export class NodeUsage {
   }
 
   #countReservations(task: Task, amount: number): void {
-    const reserved = task.spec.Resources?.Reservations
-    const extra = sharesResources(task) ? task.handover?.extra : undefined
-    this.nanoCpus += amount * (extra?.nanoCpus ?? reserved?.NanoCPUs ?? 0)
-    this.memoryBytes += amount * (extra?.memoryBytes ?? reserved?.MemoryBytes ?? 0)
-    const { genericResources } = extra ?? task
+    const { nanoCpus, memoryBytes, genericResources } = reservationOf(task)
+    this.nanoCpus += amount * nanoCpus
+    this.memoryBytes += amount * memoryBytes
     if (genericResources !== undefined) this.#grants.add(genericResources, amount)
     if (task.ports.length > 0) for (const key of hostPortKeys(task)) this.hostPorts.add(key, amount)
   }
@@ -123,7 +121,25 @@ export class NodeUsage {
   }
 }
 
-/** Whether the task and its predecessor count as one, because they share a node until a handover. */
+interface Reservation {
+  readonly nanoCpus: number
+  readonly memoryBytes: number
+  readonly genericResources: readonly GenericResource[] | undefined
+}
+
+/** Returns what the task adds to the reservations on its node. */
+export function reservationOf(task: Task): Reservation {
+  const { spec, handover, genericResources } = task
+  if (handover?.extra !== undefined && sharesResources(task)) return handover.extra
+  const reserved = spec.Resources?.Reservations
+  return {
+    nanoCpus: reserved?.NanoCPUs ?? 0,
+    memoryBytes: reserved?.MemoryBytes ?? 0,
+    genericResources,
+  }
+}
+
+/** Whether the task and its predecessor share a node, and count as one until the handover. */
 export function sharesResources({ handover, desiredState }: Task): boolean {
   return handover?.extra !== undefined && desiredState === 'ready'
 }

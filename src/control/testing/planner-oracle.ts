@@ -70,10 +70,10 @@ function peakLoad(
   const tasks = store
     .find('tasks', 'nodeId', node.id)
     .filter((task) => !isUnassigned(task) && holdsResources(task))
-  const isWaiting = ({ handover, status }: Task): boolean =>
-    handover !== undefined && status.container === undefined
   const groups = [...Map.groupBy(tasks, slotKey).values()].flatMap((slot) =>
-    slot.some(isWaiting) ? [slot] : slot.map((task) => [task]),
+    slot.some(({ handover, status }) => handover !== undefined && status.container === undefined)
+      ? [slot]
+      : slot.map((task) => [task]),
   )
   const reserved = (kind: 'NanoCPUs' | 'MemoryBytes'): number =>
     groups

@@ -10,6 +10,7 @@ import { findService, findTask } from '../../api/lookup.ts'
 import type { ApiComponents } from '../../api/components.ts'
 import type { TraceRecord, TraceTarget } from './api-types.ts'
 import type { MemberTracer } from './member-tracer.ts'
+import { awaitsHandover } from '../../store/specs/task-handover.ts'
 
 export interface TraceComponents {
   tracer(): Promise<MemberTracer>
@@ -59,7 +60,7 @@ function latestInSlot(store: StoreView, reference: string): Task | undefined {
     .flatMap(({ id }) => store.find('tasks', 'serviceId', id))
     .filter((task) => (task.slot > 0 ? String(task.slot) : task.nodeId) === slot)
     .toSorted((a, b) => b.meta.createdVersion - a.meta.createdVersion)
-  return tasks.find((task) => !isTerminal(task.status.state)) ?? tasks[0]
+  return tasks.find((task) => !isTerminal(task.status.state) && !awaitsHandover(task)) ?? tasks[0]
 }
 
 function unlessNotFound<T>(find: () => T): T | undefined {

@@ -63,12 +63,14 @@ export class ProgressTimeout {
 /**
  * Returns whether any task is pulling its image or running a job, either of which may take hours. A
  * task that replaces a failed task does not count, because it is likely to fail in the same way.
- * For example, the pull of an image that no node has is retried indefinitely.
+ * For example, the pull of an image that no node has is retried indefinitely. A download that is
+ * under way always counts, since it may have resumed after an outage.
  */
 function isAnyInProgress(tasks: readonly TaskJson[]): boolean {
   const failedSlots = new Set(tasks.filter((task) => (task.Status.Err ?? '') !== '').map(slotKey))
   return tasks.some((task) => {
-    const { Status, DesiredState } = task
+    const { Status, DesiredState, SkeinImageFetch: fetch } = task
+    if (fetch !== undefined && fetch.CurrentBytes > 0) return true
     const isRunningJob = DesiredState === 'complete' && Status.State === 'running'
     return isRunningJob || (Status.State === 'preparing' && !failedSlots.has(slotKey(task)))
   })
