@@ -111,11 +111,12 @@ export class Agent {
       },
       { nodeId },
     )
+    const runners = () => [...this.#runners.values()].map(({ runner }) => runner)
     this.#contracts = new PartitionContracts({
       ...components,
       reporter: this.#reporter,
       signal: this.#stopping.signal,
-      records: () => [...this.#runners.values()].map(({ runner }) => runner.record),
+      records: () => runners().map(({ record }) => record),
     })
     this.#runnerComponents = {
       contracts: this.#contracts,
@@ -141,10 +142,7 @@ export class Agent {
       files: (task) => buildTaskFiles(this.taskContext(task)),
       predecessorReleased: (task, signal) =>
         this.#successors.untilPredecessorReleased(task, signal),
-      untilSlotFree: (task, signal) => {
-        const runners = () => [...this.#runners.values()].map(({ runner }) => runner)
-        return untilSlotFree({ store, clock, runners }, task, signal)
-      },
+      untilSlotFree: (task, signal) => untilSlotFree({ store, clock, runners }, task, signal),
       isCutOff: components.isCutOff,
       onStopRequested: () => this.#notify(),
       onStatus: (runner) => this.#onStatus(runner),
