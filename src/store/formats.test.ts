@@ -54,9 +54,14 @@ test('each feature is available in its own format and all later ones, even unkno
     'tmpfsOptions',
     'trust',
     'volumeMoves',
+    'amendedUpdates',
+    'chatWebhooks',
     'nodeChecks',
+    'returningNodes',
+    'handovers',
     'volumeIdentities',
     'scheduledBackups',
+    'jobDependencies',
   ])
   t.deepEqual(missingFeatures(LATEST_FORMAT), [])
   t.deepEqual(missingFeatures(LATEST_FORMAT + 1), [])
