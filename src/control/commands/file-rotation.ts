@@ -12,6 +12,7 @@ import type { Service } from '../../store/tables/services.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
+import { isFallback } from '../orchestrator/late-slots.ts'
 import { shouldRun } from '../task-state.ts'
 import { rollbackTargetFields } from './rollback-target.ts'
 import { hasContent, newFile, nounOf, rewriteFile } from './secret-commands.ts'
@@ -126,7 +127,7 @@ function obsoleteVersions(store: StoreView, earlier: readonly StoredFile[]): Sto
     .flatMap(({ spec, previousSpec = spec }) => [spec, previousSpec])
   const tasks = store
     .list('tasks')
-    .filter((task) => shouldRun(task) || !isTerminal(task.status.state))
+    .filter((task) => shouldRun(task) || isFallback(task) || !isTerminal(task.status.state))
   const templates = [
     ...specs.map(({ TaskTemplate }) => TaskTemplate),
     ...tasks.map(({ spec }) => spec),

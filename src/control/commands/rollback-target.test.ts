@@ -87,3 +87,19 @@ test('format 3 refuses a rotation that would discard the rollback target', async
     message: /prevent a rollback of the unfinished update of service web/,
   })
 })
+
+test("a rotation keeps the version that a late slot's stopped fallback needs", async (t) => {
+  const { swarm, id, rotate } = await updateTo('good')
+  for (const version of [2, 3]) {
+    rotate(version)
+    await swarm.settle(15_000, 100)
+  }
+  const { meta, ...task } =
+    swarm.tasks(id).find(({ spec }) => spec.ContainerSpec.Configs?.[0]?.ConfigID === 'v1') ??
+    t.fail()
+  t.is(task.status.state, 'shutdown')
+  const object = { ...task, lateSince: 1 }
+  swarm.write([{ type: 'update', table: 'tasks', object, version: meta.version }])
+  rotate(4)
+  t.truthy(swarm.store.get('configs', 'v1'))
+})
