@@ -3,7 +3,7 @@
  * a whole, and its task history.
  */
 import type { Service } from '../store/tables/services.ts'
-import { isTerminal } from '../store/tables/tasks.ts'
+import { isTerminal, type Task } from '../store/tables/tasks.ts'
 import { allocateEndpoint } from './allocator/endpoints.ts'
 import type { SlotKey } from './indexes/slot-index.ts'
 import { globalOrchestrator } from './orchestrator/global.ts'
@@ -63,15 +63,19 @@ function skipHealthySlots(work: ServiceWork): ReadonlySet<SlotKey> {
     const isHealthy =
       task?.desiredState === 'running' &&
       task.specVersion === service.specVersion &&
-      task.spec.ContainerSpec.Mounts === undefined &&
-      task.spec.RunOptions?.devices === undefined &&
-      !isFallback(task) &&
+      isPlain(task) &&
       !isTerminal(task.status.state) &&
       !isLost(plan, task)
     if (isHealthy) summary.occupied.set(key, true)
     else others.add(key)
   }
   return others
+}
+
+/** Whether the task has nothing that needs attention while it runs. */
+function isPlain(task: Task): boolean {
+  const { ContainerSpec, RunOptions } = task.spec
+  return ContainerSpec.Mounts === undefined && RunOptions?.devices === undefined && !isFallback(task)
 }
 
 /** Stops and deletes the tasks that a removed service has left in the given slots. */

@@ -13,7 +13,7 @@ import type { ServiceJson } from '../../api/services/service-json.ts'
 type Fields = Readonly<Record<string, string | number | readonly string[] | undefined>>
 
 export function serviceText(service: ServiceJson): string {
-  const { Spec: spec, UpdateStatus: update, Endpoint: endpoint } = service
+  const { Spec: spec, Endpoint: endpoint } = service
   const { Placement: placement, Resources: resources, Networks: networks } = spec.TaskTemplate
   return [
     ...fieldLines({ ID: service.ID, Name: spec.Name, 'SPIFFE ID': service.SkeinSpiffeID }),
@@ -21,10 +21,7 @@ export function serviceText(service: ServiceJson): string {
     ...fieldLines(modeFields(spec)),
     ...section('Schedule', scheduleFields(service)),
     ...backupLines(service),
-    ...section('UpdateStatus', {
-      State: update?.State,
-      Message: update?.Message ?? service.SkeinOutstanding?.Message,
-    }),
+    ...section('UpdateStatus', updateStatusFields(service)),
     ...section('Placement', {
       Constraint: placement?.Constraints,
       Spread: placement?.Preferences?.map(({ Spread }) => Spread?.SpreadDescriptor ?? ''),
@@ -82,6 +79,10 @@ function backupFields(backup: BackupJson): Fields {
     'Next Backup': localTime(backup.NextTime, 'UTC'),
     Error: backup.Error,
   }
+}
+
+function updateStatusFields({ UpdateStatus: update, SkeinOutstanding }: ServiceJson): Fields {
+  return { State: update?.State, Message: update?.Message ?? SkeinOutstanding?.Message }
 }
 
 function updateFields(config: UpdateConfig | undefined): Fields {

@@ -47,7 +47,7 @@ export function unfinishedUpdate(store: StoreView, service: Service): Unfinished
     .find('tasks', 'serviceId', service.id)
     .filter((task) => (shouldRun(task) || isFallback(task)) && !isLost(store, task))
   const outdated = tasks.filter((task) => isDirty(store, service, task))
-  const state = service.updateStatus?.state
+  const { state, isLate } = service.updateStatus ?? {}
   const isAboutToStart = !outdated.every(isFallback) || (tasks.length > 0 && !isAllocated(service))
   const isUpdating =
     state === undefined ? isAboutToStart : state === 'updating' || state === 'paused'
@@ -55,7 +55,7 @@ export function unfinishedUpdate(store: StoreView, service: Service): Unfinished
   if (!isUpdating && !isRollingBack && outdated.length === 0) return undefined
   // After a late failure, the current spec is still the one that works on the other nodes.
   const rollbackSpec =
-    isUpdating && service.updateStatus?.isLate !== true ? service.previousSpec : undefined
+    isUpdating && isLate !== true ? service.previousSpec : undefined
   const templates = [
     service.spec.TaskTemplate,
     ...(rollbackSpec === undefined ? [] : [rollbackSpec.TaskTemplate]),
