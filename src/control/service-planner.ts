@@ -75,7 +75,9 @@ function skipHealthySlots(work: ServiceWork): ReadonlySet<SlotKey> {
 /** Whether the task has nothing that needs attention while it runs. */
 function isPlain(task: Task): boolean {
   const { ContainerSpec, RunOptions } = task.spec
-  return ContainerSpec.Mounts === undefined && RunOptions?.devices === undefined && !isFallback(task)
+  return (
+    ContainerSpec.Mounts === undefined && RunOptions?.devices === undefined && !isFallback(task)
+  )
 }
 
 /** Stops and deletes the tasks that a removed service has left in the given slots. */

@@ -103,7 +103,7 @@ function advance(
   }
 }
 
-/** Repeating a deployment clears the update status, but does not make its late slots a new update. */
+/** Repeating a deployment clears the update status, but late slots do not start a new update. */
 function hasOnlyLateSlots({ slots }: UpdateProgress): boolean {
   return slots.values().every(({ outdated }) => outdated.every(isFallback))
 }

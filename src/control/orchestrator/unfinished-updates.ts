@@ -54,8 +54,7 @@ export function unfinishedUpdate(store: StoreView, service: Service): Unfinished
   const isRollingBack = state === 'rollback_started' || state === 'rollback_paused'
   if (!isUpdating && !isRollingBack && outdated.length === 0) return undefined
   // After a late failure, the current spec is still the one that works on the other nodes.
-  const rollbackSpec =
-    isUpdating && isLate !== true ? service.previousSpec : undefined
+  const rollbackSpec = isUpdating && isLate !== true ? service.previousSpec : undefined
   const templates = [
     service.spec.TaskTemplate,
     ...(rollbackSpec === undefined ? [] : [rollbackSpec.TaskTemplate]),
