@@ -85,6 +85,8 @@ export interface TaskFacts {
   }
   /** Daemon only: the task's position in the order of creation, which depends on no clock. */
   readonly position?: number
+  /** Daemon only. */
+  readonly specVersion?: number
   /** Daemon only: how many failures in its slot led up to this task. */
   readonly restarts?: number
   /** Daemon only: how long the task has been running, corrected for its node's clock. */

@@ -139,12 +139,28 @@ test('an update whose tasks fail awaits none, and does not hide the missing repl
   const { swarm, problems, create } = await start()
   swarm.behaviours.set('absent:1', 'reject')
   for (const FailureAction of ['continue', 'pause'] as const) {
-    const id = await create(serviceSpec(FailureAction, 1, { UpdateConfig: { FailureAction } }))
+    const Labels = { 'skein.download-first': 'off' }
+    const id = await create(
+      serviceSpec(FailureAction, 1, { Labels, UpdateConfig: { FailureAction } }),
+    )
     swarm.updateService(id, (spec) => withImage(spec, 'absent:1'))
   }
   await swarm.settle(2_000)
   const missing = { Kind: 'replicas-missing', State: '0/1', AwaitedTask: undefined }
   t.like(problems(), [missing, { Kind: 'rollout-failed', Subject: 'pause' }, missing])
+})
+
+test('an update that cannot get its image is a problem, although the old task runs', async (t) => {
+  const { swarm, problems, watch, create } = await start()
+  swarm.behaviours.set('absent:1', 'reject')
+  const id = await create(serviceSpec('web', 1, { UpdateConfig: { FailureAction: 'continue' } }))
+  swarm.updateService(id, (spec) => withImage(spec, 'absent:1'))
+  await swarm.settle(2_000)
+  t.deepEqual(await watch(12_000), ['task-problem'])
+  t.like(problems(), [{ State: '1/1' }])
+  swarm.updateService(id, (spec) => withImage(spec, 'web:2'))
+  await swarm.settle(2_000)
+  t.deepEqual(problems(), [])
 })
 
 for (const skewMs of [0, -HOUR_MS, HOUR_MS]) {

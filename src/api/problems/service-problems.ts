@@ -151,7 +151,8 @@ function taskProblem(service: ServiceFacts, slots: Slots): Finding | undefined {
   const suspects = slots.current.filter((task) => taskNotice(task) !== '')
   // The desired count of a job is its concurrency, which it need not reach.
   if (isJob(service)) return explainTask(service, slots, [...stopped, ...suspects])
-  if (missingCount <= 0) return explainTask(service, slots, suspects)
+  if (missingCount <= 0)
+    return explainTask(service, slots, suspects) ?? failingSuccessor(service, slots)
   const cause = explainTask(service, slots, [...stopped, ...suspects])
   const { Reason = stopped[0]?.Status.Message ?? '', Advice = listTasks(service) } = cause ?? {}
   const isStarting = cause === undefined && stopped.length > 0 && !stopped.some(hasEnded)
@@ -163,6 +164,28 @@ function taskProblem(service: ServiceFacts, slots: Slots): Finding | undefined {
     ...since(slots.nowMs, missingSince),
     ...(isStarting && { Starting: true }),
     ...awaitedTask(service, { ...slots, missingCount, stopped }),
+  }
+}
+
+/** An old task runs until its successor is prepared, so the count does not show that this fails. */
+function failingSuccessor(service: ServiceFacts, slots: Slots): Finding | undefined {
+  const successors = slots.tasks.filter(
+    ({ DesiredState, Status }) => DesiredState === 'ready' && Status.State !== 'ready',
+  )
+  // The problem lasts during a retry, but the failures of an earlier update do not count.
+  const retried = successors.flatMap((task) => {
+    const last = previousTask(task, slots.historyOf(task))
+    return last !== undefined && hasFailed(last) && last.specVersion === task.specVersion
+      ? last
+      : []
+  })
+  const failed = successors.find((task) => hasFailed(task) || taskError(task) !== '') ?? retried[0]
+  if (failed === undefined) return undefined
+  return {
+    Kind: 'task-problem',
+    Reason: `a new task cannot start: ${taskError(failed) || failed.Status.State}`,
+    Advice: adviceFor(service, failed, slots.historyOf(failed)),
+    ...since(slots.nowMs, [changedAt(failed)]),
   }
 }
 

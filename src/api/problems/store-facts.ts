@@ -143,6 +143,7 @@ function taskFacts(store: StoreView, task: Task): TaskFacts {
       Err: errors.length === 0 ? undefined : errors.join('; '),
       ContainerStatus: status.container,
     },
+    specVersion: task.specVersion,
     restarts: task.attempt - (task.interruptions ?? 0),
   }
 }

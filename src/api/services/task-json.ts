@@ -50,7 +50,7 @@ interface TaskView {
 
 /** Builds one entry of `GET /tasks`. */
 export function taskJson(task: Task, store: StoreView, view: TaskView = {}): TaskJson {
-  const { fetch, isUnknown = false, isNotice = false, slot = task.slot } = view
+  const { fetch, isUnknown, slot = task.slot } = view
   const networks = taskNetworks(task, store)
   const move = moveNotice(store, task)
   return {
@@ -63,12 +63,7 @@ export function taskJson(task: Task, store: StoreView, view: TaskView = {}): Tas
     ServiceID: task.serviceId,
     ...(slot > 0 ? { Slot: slot } : {}),
     ...(task.nodeId === '' ? {} : { NodeID: task.nodeId }),
-    Status: statusJson(task, store, [
-      isNotice && isUnknown ? 'unknown: node is unreachable' : undefined,
-      isNotice && fetch ? fetchNotice(fetch) : undefined,
-      task.status.err,
-      move?.message,
-    ]),
+    Status: statusJson(task, store, [notice(view), task.status.err, move?.message]),
     ...(isUnknown && { SkeinUnknown: true }),
     ...(fetch && { SkeinImageFetch: fetch }),
     ...(move === undefined
@@ -81,6 +76,11 @@ export function taskJson(task: Task, store: StoreView, view: TaskView = {}): Tas
       ? {}
       : { NetworksAttachments: networks.map((taskNetwork) => attachmentJson(taskNetwork, store)) }),
   }
+}
+
+function notice({ isNotice, isUnknown, fetch }: TaskView): string | undefined {
+  if (isNotice !== true) return undefined
+  return isUnknown === true ? 'unknown: node is unreachable' : fetch && fetchNotice(fetch)
 }
 
 /** Returns the desired state as clients expect it: `complete` instead of `running` for a job. */
