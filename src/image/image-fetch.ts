@@ -4,7 +4,8 @@
  * fetched afterwards.
  */
 import { SwarmError, isSwarmError } from '../base/errors.ts'
-import { MAX_DOCUMENT_BYTES, documentTooLarge, type ContentStore } from './storage/content-store.ts'
+import type { ContentStore } from './storage/content-store.ts'
+import { MAX_DOCUMENT_BYTES, documentTooLarge } from './storage/staged-blob.ts'
 import type { Digest } from './oci/digest.ts'
 import type { FetchProgress, MissingLayer } from './fetch-progress.ts'
 import { forEachConcurrently } from './for-each-concurrently.ts'

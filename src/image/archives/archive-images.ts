@@ -10,7 +10,7 @@
 
 import { SwarmError } from '../../base/errors.ts'
 import type { Archive } from './archive.ts'
-import { documentTooLarge, type StagedBlob } from '../storage/content-store.ts'
+import { documentTooLarge, type StagedBlob } from '../storage/staged-blob.ts'
 import { digestHex, isDigest, type Digest } from '../oci/digest.ts'
 import { MAGIC_BYTES, detectFormat, decompress } from './decompression.ts'
 import { readImageTree, type ImageTree } from '../oci/image-tree.ts'

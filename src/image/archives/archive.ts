@@ -4,7 +4,8 @@
  * is buffered in memory, and nothing enters the store until the whole archive has been parsed.
  */
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
-import { documentTooLarge, type ContentStore, type StagedBlob } from '../storage/content-store.ts'
+import type { ContentStore } from '../storage/content-store.ts'
+import { documentTooLarge, type StagedBlob } from '../storage/staged-blob.ts'
 import type { Digest } from '../oci/digest.ts'
 import { decompress } from './decompression.ts'
 import type { BlobReader } from '../oci/image-tree.ts'

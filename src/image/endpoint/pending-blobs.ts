@@ -12,8 +12,9 @@ import { buffer as bytesOf } from 'node:stream/consumers'
 import { syncPath } from '../../base/durable-file.ts'
 import { SwarmError, asStorageError } from '../../base/errors.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
-import { MAX_DOCUMENT_BYTES, documentTooLarge } from '../storage/content-store.ts'
-import type { ContentStore, StagedBlob } from '../storage/content-store.ts'
+import { MAX_DOCUMENT_BYTES, documentTooLarge } from '../storage/staged-blob.ts'
+import type { ContentStore } from '../storage/content-store.ts'
+import type { StagedBlob } from '../storage/staged-blob.ts'
 import { digestHex, digestFromHex, isDigest, type Digest } from '../oci/digest.ts'
 
 interface PendingBlob {

@@ -14,7 +14,8 @@
  */
 import { delay } from '../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
-import type { ContentStore, StagedBlob } from '../storage/content-store.ts'
+import type { ContentStore } from '../storage/content-store.ts'
+import type { StagedBlob } from '../storage/staged-blob.ts'
 import type { LayerExchange } from '../chunks/transfer/layer-exchange.ts'
 import { sha256, type Digest } from '../oci/digest.ts'
 import type { LayerTransfer, MissingLayer } from '../fetch-progress.ts'

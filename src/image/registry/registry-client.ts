@@ -1,6 +1,6 @@
 /** The API of one repository in a registry (OCI distribution-spec 1.1). */
 import { isSwarmError, type SwarmError } from '../../base/errors.ts'
-import { MAX_DOCUMENT_BYTES } from '../storage/content-store.ts'
+import { MAX_DOCUMENT_BYTES } from '../storage/staged-blob.ts'
 import { isDigest, sha256, type Digest } from '../oci/digest.ts'
 import { stallWatchdog, type StallWatchdog } from '../stall-watchdog.ts'
 import { Failover } from './failover.ts'

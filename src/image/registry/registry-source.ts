@@ -4,7 +4,8 @@
  * and size are committed.
  */
 import type { Clock } from '../../base/clock.ts'
-import type { ContentStore, StagedBlob } from '../storage/content-store.ts'
+import type { ContentStore } from '../storage/content-store.ts'
+import type { StagedBlob } from '../storage/staged-blob.ts'
 import type { Digest } from '../oci/digest.ts'
 import type { ImageSource, DocumentRequest } from '../image-fetch.ts'
 import { LayerProgress } from './progress.ts'

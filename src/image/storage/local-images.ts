@@ -1,7 +1,6 @@
 /**
- * Queries over this node's images. It resolves references to digests, digests to trees,
- * and trees to the views that the API and the agent use. It changes nothing, except that it sets aside
- * the damaged blobs that it finds.
+ * Queries over this node's images. It resolves references to digests, digests to trees, and trees
+ * to the views that the API and the agent use. Its only change is to set damaged blobs aside.
  */
 import { at } from '../../base/assert.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'

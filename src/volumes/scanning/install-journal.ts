@@ -72,7 +72,7 @@ export async function replayJournal(state: CopyState, path: string): Promise<voi
   const installations = (await readJsonFile(path)) as readonly Installation[] | undefined
   if (installations !== undefined) return await finishAll(state, path, installations)
   const names = [...new Set([basename(path, '.json'), ...(await state.incomingVolumes())])]
-  const remedy = `delete it, then remove or restore these partly copied volumes: ${names.join(', ')}`
+  const remedy = `delete it, then remove or restore the partly copied volumes: ${names.join(', ')}`
   await state.install(names, () =>
     existsSync(path) ? Promise.reject(damagedFileError(path, remedy)) : Promise.resolve(),
   )
