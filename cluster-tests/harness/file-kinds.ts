@@ -38,7 +38,7 @@ export const SURVIVED = {
     'volumes.key',
   ],
   node: [
-    '{daemon.lock,ballast,images/.images.json.spare}',
+    '{daemon.lock,disk.ballast,{images,swarm}/.*.spare}',
     'host.json',
     'registry-passwords.json',
     'ui-tokens.json',

@@ -41,7 +41,7 @@ async function useNode(daemon: Daemon): Promise<void> {
   for (const line of [
     'registry password',
     'ui token',
-    'network create --driver bridge spare',
+    'network create --driver bridge --scope local spare',
     'volume create --opt type=tmpfs --opt device=tmpfs share',
     `run -d --name local --restart always ${IMAGE}`,
     'exec local touch /precious',
