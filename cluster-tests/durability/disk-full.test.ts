@@ -106,6 +106,20 @@ diskTest('a single manager reports a full disk and loses no acknowledged write',
   await swarm.untilRunning(daemon, 3)
 })
 
+diskTest('a manager whose log runs out of space reopens it with the ballast (long)', async (t) => {
+  using disk = new SmallDisk(128)
+  await using swarm = new TestSwarm(1, 41, [{ dataDirectory: join(disk.path, 'n1') }])
+  await swarm.start()
+  await swarm.form(1)
+  const daemon = swarm.node(0)
+  disk.fill()
+  const { acknowledged, error } = await writeUntilRejected(daemon)
+  t.regex(error, /disk is full/)
+  await untilActive(t, daemon)
+  disk.fill()
+  await skeinOk(daemon, 'node', 'update', '--label-rm', `n${acknowledged - 1}`, 'n1')
+})
+
 interface LabelledJson {
   readonly Spec: { readonly Labels: Readonly<Record<string, string>> }
 }

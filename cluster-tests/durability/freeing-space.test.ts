@@ -69,7 +69,7 @@ diskTest('the only manager reports an exit, frees space and restarts on a full d
   await run('service scale --detach web=0')
   await run('service rm web')
   await untilOutput(daemon, 'volume prune --all --force', /^data$/m)
-  await run('system prune --all --force')
+  await run('image prune --all --force')
   t.is(await run('image ls --quiet'), '')
   t.deepEqual(swarm.containerPids(), [])
 })

@@ -13,7 +13,7 @@ interface Retry {
 
 /**
  * Runs `step` until it succeeds, and logs its first failure.
- * @throws the step's error after the last try, or when `components.signal` aborts
+ * @throws the step's error after the last try, or any error once `components.signal` has aborted
  */
 export async function keepTrying<T>(
   { clock, log, signal }: ClockAndLog & { readonly signal: AbortSignal },
@@ -28,7 +28,7 @@ export async function keepTrying<T>(
       if (isLast || signal.aborted) throw error
       if (failures === 0) log.warn({ err: error, task }, 'a step of a task failed; retrying')
       await pause(clock, backoffMs(failures, BACKOFF), AbortSignal.any([signal, giveUp]))
-      if (signal.aborted) throw error
+      signal.throwIfAborted()
     }
   }
 }

@@ -12,7 +12,7 @@ test('a disk error that escapes an attempt is retried', async (t) => {
   const loop = new RetryLoop(
     { clock: systemClock, random: systemRandom, log: silentLogger },
     { backoffMinMs: 1, backoffMaxMs: 1 },
-    { isNeeded: () => errors.length > 0, attempt: () => Promise.reject(errors.pop() as Error) },
+    { isNeeded: () => errors.length > 0, attempt: () => Promise.reject(errors.pop()) },
   )
   loop.schedule(0)
   await until('every error to be thrown', () => errors.length === 0)

@@ -64,7 +64,7 @@ test('a membership record round-trips, and its file is private', async (t) => {
   t.deepEqual(await readMembership(path), full)
   await writeMembership(path, RECORD)
   t.deepEqual(await readMembership(path), RECORD)
-  t.deepEqual(await readdir(path), ['membership.json'])
+  t.deepEqual(await readdir(path), ['.membership.json.spare', 'membership.json'])
   t.is((await stat(join(path, 'membership.json'))).mode & 0o777, 0o600)
   t.is((await stat(path)).mode & 0o777, 0o700)
 })

@@ -31,6 +31,7 @@ import type {
 import type { SwarmStatus } from './swarm-status.ts'
 import { SwarmError, errorText } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
+import { withBallast } from '../host/ballast.ts'
 import { parseUnlockKey } from '../identity/unlock-key.ts'
 import type { PeerState } from '../mesh/interfaces.ts'
 import type { Requester } from '../identity/requester.ts'
@@ -477,7 +478,10 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
       await this.member?.close({ transfer: false })
       const unlockKey = await this.#unlocker.findKey(enteredKey ?? this.member?.unlockKey)
       const options = { addresses: addressesIn(record), unlockKey }
-      if (!isDeepStrictEqual(record, stored)) await writeMembership(this.#directory, record)
+      if (!isDeepStrictEqual(record, stored))
+        await withBallast(this.#options.dataDirectory, () =>
+          writeMembership(this.#directory, record),
+        )
       const start = await this.#openStartContext(options, log)
       await this.#activate(start, () => openMember(start, record, { bootstrap: false }))
     } catch (error) {

@@ -21,7 +21,7 @@ import type {
   StandaloneContainerState,
   StopOptions,
 } from '../../runtime/standalone-container.ts'
-import { compareTaskStates, isTerminal } from '../../store/tables/tasks.ts'
+import { isTerminal } from '../../store/tables/tasks.ts'
 import type { Task, TaskStatus } from '../../store/tables/tasks.ts'
 import { observe } from '../../agent/observations.ts'
 import type { Runtimes } from '../../runtime/classes/runtimes.ts'
@@ -39,7 +39,7 @@ import type {
   ContainerState,
 } from './container-record.ts'
 import { containerTask } from './container-plan.ts'
-import { restartDelayMs } from './restart-rule.ts'
+import { restartDelayMs, wasInterrupted } from './restart-rule.ts'
 import { closeFiles, openFiles, type OpenRoot } from './stopped-rootfs.ts'
 import { describeStartFailure } from './start-error.ts'
 import { describeNetworks } from './event-networks.ts'
@@ -503,14 +503,6 @@ export class StandaloneContainer {
     const run = { exitCode, ranMs: runner.ranMs(), restartCount, delayMs }
     return restartDelayMs(this.#definition.request.restart, run)
   }
-}
-
-/**
- * Whether a run had started and was ended by a node failure. This checks the record, because a
- * power cut can lose the `started` file.
- */
-function wasInterrupted(resumedRun: TaskRecord, end: TaskStatus): boolean {
-  return compareTaskStates(resumedRun.status.state, 'starting') >= 0 && end.state === 'shutdown'
 }
 
 /** Creates the promise that tracks a start. It may reject while nothing is waiting for it. */

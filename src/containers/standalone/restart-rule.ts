@@ -4,6 +4,8 @@
  */
 import { backoffMs } from '../../base/backoff.ts'
 import type { ContainerRestartPolicy } from '../../runtime/standalone-container.ts'
+import type { TaskRecord } from '../../runtime/task-directory.ts'
+import { compareTaskStates, type TaskStatus } from '../../store/tables/tasks.ts'
 
 /** The delay starts at the minimum and doubles with each restart, up to the maximum. */
 const MIN_DELAY_MS = 100
@@ -31,4 +33,12 @@ export function restartDelayMs(policy: ContainerRestartPolicy, run: EndedRun): n
   const isStable = run.ranMs === undefined || run.ranMs >= STABLE_RUN_MS
   if (isStable || run.delayMs === 0) return MIN_DELAY_MS
   return backoffMs(1, { minMs: run.delayMs, maxMs: MAX_DELAY_MS })
+}
+
+/**
+ * Whether a run had started and was ended by a node failure. This checks the record, because a
+ * power cut can lose the `started` file.
+ */
+export function wasInterrupted(resumedRun: TaskRecord, end: TaskStatus): boolean {
+  return compareTaskStates(resumedRun.status.state, 'starting') >= 0 && end.state === 'shutdown'
 }

@@ -1,6 +1,6 @@
 /**
- * A durable file that can be replaced on a full disk, as long as it does not grow. A spare of at
- * least the same size lies next to it. The spare is overwritten in place and the two are swapped,
+ * A durable file that can be replaced on a full disk, as long as it barely grows. A slightly
+ * larger spare lies next to it. The spare is overwritten in place and the two are swapped,
  * so no space is ever freed that another program could take.
  */
 import { link, open, rename, rm, stat } from 'node:fs/promises'
@@ -8,6 +8,8 @@ import { basename, dirname, join } from 'node:path'
 import { syncPath, writeFileDurably } from '../../base/durable-file.ts'
 import { asStorageError, ignoreErrno, isDiskFullError } from '../../base/errors.ts'
 import { preallocate } from './preallocate.ts'
+
+const HEADROOM_BYTES = 4096
 
 /** Like `writeFileDurably`. The caller must serialise writes. @throws STORAGE_FULL, INTERNAL */
 export async function writeSparedFile(path: string, content: Uint8Array): Promise<void> {
@@ -28,7 +30,8 @@ export async function prepareSpare(path: string): Promise<void> {
   const stats = await stat(path).catch(ignoreErrno('ENOENT'))
   if (stats === undefined) return
   await using spare = await open(sparePath(path), 'a', 0o600).catch(ignoreErrno('ENOSPC', 'EDQUOT'))
-  if (spare !== undefined) await preallocate(spare, stats.size, { keepsSize: false })
+  if (spare !== undefined)
+    await preallocate(spare, stats.size + HEADROOM_BYTES, { keepsSize: false })
 }
 
 async function maybeSwap(path: string, content: Uint8Array): Promise<boolean> {
