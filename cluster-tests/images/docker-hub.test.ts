@@ -167,7 +167,7 @@ upgradeTest(
     await swarm.untilRunning(node, 2)
     const rollback = await skein(node, 'service', 'rollback', 'shop_app')
     t.regex(rollback.stderr, /rollback paused[^]*shop\/app:1.*not found on any/)
-    t.is((await swarm.running(node)).length, 2)
+    await untilTasksShow(node, 'shop_app', /shop_app\.1 +shop\/app:2\S* +n1 +Running +Running/)
     t.is(hub.registry.count(/manifests\/1$/), 0)
   },
 )
