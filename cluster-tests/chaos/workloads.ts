@@ -41,7 +41,7 @@ trap 'exit 0' TERM
 httpd -f & wait`
 
 const volume = (name: string): string[] => ['--mount', `src=${name},dst=/data`]
-const labels = (...texts: readonly string[]): string[] => texts.flatMap((text) => ['--label', text])
+const labels = (...pairs: readonly string[]): string[] => pairs.flatMap((pair) => ['--label', pair])
 
 export const WORKLOADS: readonly Workload[] = [
   {

@@ -30,7 +30,7 @@ const FEATURES: readonly AnyFeature[] = Object.values(featureList)
 
 /** How long a leaked handle or timer may keep the process alive after shutdown. */
 const EXIT_TIMEOUT_MS = 2_000
-/** The same after a failed start, whose error must first be recorded and printed. */
+/** The exit timeout after a failed start, whose error must first be recorded and printed. */
 const FAILURE_EXIT_TIMEOUT_MS = 10_000
 
 /** Runs the daemon until it receives a signal. @throws the error that prevented it from starting */

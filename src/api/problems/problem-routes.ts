@@ -11,7 +11,7 @@ export function problemRoutes(components: ApiComponents): readonly Route[] {
     skeinRoute('GET /skein/status', 'read', async (request) => {
       await loadProblemChecks(components)
       const report = statusReport(components)
-      // Only good news needs confirming, and waiting for a broken node would delay the bad news.
+      // Confirm only a healthy result. Waiting for a broken node would delay known problems.
       const isHealthy = report.Problems.every(({ Intended }) => Intended === true)
       if (!isHealthy || !flag(request, 'confirm')) return json(report)
       const unconfirmed = await components.confirm?.(request.signal)

@@ -61,7 +61,7 @@ export function versionOf({ rotation }: StoredFile): number {
   return rotation?.version ?? 1
 }
 
-/** Like {@link switchVersion}, for several secrets and configs at once. */
+/** Like {@link switchVersion}, for several secrets and configs in one transaction. */
 export function switchVersions(store: StoreView, changes: readonly FileChange[]): Action[] {
   if (changes.length === 0 || changes.length > FILES_MAX) {
     const message = `a rotation must have between 1 and ${FILES_MAX} secrets and configs`

@@ -11,10 +11,10 @@ const GATEWAY_ERRORS: ReadonlySet<number> = new Set([502, 503, 504])
 /** Captive portals and filtering proxies return these, or a redirect. */
 const INTERCEPTIONS: ReadonlySet<number> = new Set([403, 407, 511])
 
-/** These blame the size or the content of a message. */
+/** Statuses that blame the size or the content of a message. */
 const MESSAGE_ERRORS: ReadonlySet<number> = new Set([400, 413, 422, 431])
 
-/** These usually concern every message, but a filter or a bug can return them for just one. */
+/** Statuses that usually concern every message, unless a filter or a bug rejects just one. */
 const AMBIGUOUS_ERRORS: ReadonlySet<number> = new Set([403, 404, 406, 409, 415, 451, 500])
 
 /** The number of failures, about a minute's worth, after which such a message is suspected. */

@@ -1,4 +1,4 @@
-/** Blobs on their way into the content store, and the limits for reading any blob. */
+/** Blobs that are being written to the content store, and the limits for reading any blob. */
 import { createHash, type Hash } from 'node:crypto'
 import { constants, createReadStream } from 'node:fs'
 import { open, readFile, rm, type FileHandle } from 'node:fs/promises'
