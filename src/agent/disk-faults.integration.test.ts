@@ -83,6 +83,24 @@ suite.test(
   },
 )
 
+suite.test('a task that is not yet healthy is checked and stopped on a failing disk', async (t) => {
+  injectFault(t, TaskDirectories.prototype, 'write', (call) => call > 2)
+  const fixture = await suite.createFixture(t)
+  const { cluster } = fixture
+  const id = await cluster.assign(defined(cluster.store.list('nodes')[0], 'the node').id, {
+    ContainerSpec: {
+      Image: 'busybox:1',
+      Command: ['sleep', '600'],
+      StopGracePeriod: 1e8,
+      Healthcheck: { Test: ['CMD-SHELL', 'true'], Interval: 1e8 },
+    },
+  })
+  t.is((await cluster.untilState(id, 'running')).status.health, 'healthy')
+  await cluster.setDesiredState(id, 'shutdown')
+  await cluster.untilState(id, 'shutdown')
+  await removeTasks(fixture)
+})
+
 suite.test('a task whose end cannot be saved can still be removed', async (t) => {
   injectFault(t, TaskDirectories.prototype, 'write', (call) => call > 2)
   const fixture = await suite.createFixture(t)

@@ -114,7 +114,7 @@ export class TaskAttempt {
     } catch (error) {
       this.#components.signal.throwIfAborted()
       // The process may be fine, and the next call adopts it.
-      if (isDiskError(error) && this.#mayBeRunning) throw error
+      if (isDiskError(error) && this.#mayBeRunning && !this.#stopping.aborted) throw error
       last = await this.#failureStatus(error)
     } finally {
       this.#guard?.close({ hasEnded: last !== undefined })

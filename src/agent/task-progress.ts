@@ -89,13 +89,15 @@ export class TaskProgress {
     this.#record = { ...this.#record, status: this.buildStatus(state, { ...kept, ...details }) }
     if (isNewHealth && health !== undefined) this.observer?.onHealthChange(health)
     // Only these states matter to a restarted agent. Skipping the others reduces flash wear.
-    if (state === 'accepted' || state === 'starting') await this.save()
+    const isWaitingForReadiness = state === 'starting' && details.container !== undefined
+    if (isWaitingForReadiness) await this.#saveReadiness()
+    else if (state === 'accepted' || state === 'starting') await this.save()
     this.#components.onTransition()
     if (state === 'running' && this.#record.readiness !== undefined) await this.#saveReadiness()
   }
 
   /**
-   * Saves the fact that the task is ready. A failure is only logged, because a full disk must not
+   * Saves whether the process is ready. A failure is only logged, because a full disk must not
    * stop a running task. A restarted agent then checks readiness again.
    */
   async #saveReadiness(): Promise<void> {
