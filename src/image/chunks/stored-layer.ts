@@ -59,7 +59,7 @@ export class StoredLayer {
       readFile(`${paths.directory}/places`),
       lstat(`${paths.directory}/rest`),
     ]).catch((error: unknown) => {
-      throw hasErrno(error, 'ENOENT') ? damaged(error) : asStorageError(subject, error)
+      throw hasErrno(error, 'ENOENT', 'EIO') ? damaged(error) : asStorageError(subject, error)
     })
     try {
       const layer = new StoredLayer(paths, { index, locations })
@@ -77,7 +77,7 @@ export class StoredLayer {
     let truncated: string | undefined
     await forEachConcurrently(files, MAX_OPEN_FILES, async ({ path, length }) => {
       const stats = await lstat(this.#pathOf(path)).catch((error: unknown) => {
-        if (hasErrno(error, 'ENOENT', 'ENOTDIR')) truncated = path
+        if (hasErrno(error, 'ENOENT', 'ENOTDIR', 'EIO')) truncated = path
         // A container may be able to reach a file that the daemon cannot.
         else if (!hasErrno(error, 'EACCES', 'ENAMETOOLONG')) throw asStorageError('layer', error)
       })
