@@ -89,11 +89,15 @@ export class TaskProgress {
     this.#record = { ...this.#record, status: this.buildStatus(state, { ...kept, ...details }) }
     if (isNewHealth && health !== undefined) this.observer?.onHealthChange(health)
     // Only these states matter to a restarted agent. Skipping the others reduces flash wear.
-    const isWaitingForReadiness = state === 'starting' && details.container !== undefined
-    if (isWaitingForReadiness) await this.#saveReadiness()
-    else if (state === 'accepted' || state === 'starting') await this.save()
+    if (state === 'accepted' || state === 'starting') await this.#saveStart()
     this.#components.onTransition()
     if (state === 'running' && this.#record.readiness !== undefined) await this.#saveReadiness()
+  }
+
+  /** A process starts only after its record is saved, but keeps running if a later save fails. */
+  async #saveStart(): Promise<void> {
+    const { state, container } = this.status
+    await (state === 'starting' && container !== undefined ? this.#saveReadiness() : this.save())
   }
 
   /**
