@@ -206,7 +206,9 @@ test('data from another node or swarm is rejected permanently', async (t) => {
     await swarm.close()
   }
   await writeFile(fixture.file('node.key'), systemRandom.bytes(32))
-  await assertRejected(/see docs\/guides\/troubleshooting\.md \(.*swarm leave --force.*\): node\.key belongs to node/)
+  await assertRejected(
+    /see docs\/guides\/troubleshooting\.md \(.*swarm leave --force.*\): node\.key belongs to node/,
+  )
   await writeFile(fixture.file('node.key'), key)
   const record = await readFile(fixture.file('membership.json'), 'utf8')
   const { clusterId } = JSON.parse(record) as { readonly clusterId: string }

@@ -243,6 +243,15 @@ test('repeating a deployment does not let a late failure roll back the other nod
   t.is(versions(f), '3 1 1 1')
 })
 
+test('scaling does not retry a late failure', async (t) => {
+  const f = await missTwoUpdates(ONE_EACH, { FailureAction: 'rollback' })
+  await heal(f)
+  const before = f.swarm.running(f.id)
+  f.swarm.updateService(f.id, (spec) => ({ ...spec, Mode: { Replicated: { Replicas: 5 } } }))
+  await f.wait(30_000)
+  t.deepEqual([updateState(f), f.swarm.running(f.id)], ['paused', before])
+})
+
 test('a failed fix for a late failure returns each node to the spec that it ran', async (t) => {
   const f = await missTwoUpdates(GLOBAL, { FailureAction: 'rollback' })
   await heal(f)

@@ -27,12 +27,13 @@ export function rollbackTargetFields(
 ): Pick<Service, 'amendsUpdate' | 'updateStatus'> {
   if (!features(store).amendedUpdates) return {}
   const { spec, updateStatus } = service
+  const isScaling = ![0, replicasOf(spec)].includes(replicasOf(next)) && hasSameTasks(spec, next)
+  if (isScaling && updateStatus?.isLate === true) return { amendsUpdate: true, updateStatus }
   const target = unfinishedUpdate(store, service)?.rollbackSpec
   // Every change counts as unfinished until the leader has seen it, even one that replaces no task.
   if (target === undefined || (updateStatus === undefined && hasSameTasks(target, spec))) return {}
   if (updateStatus?.state !== 'paused' || hasRecovered(store, service))
     return isSameWorkload(spec, next) ? { amendsUpdate: true } : {}
-  const isScaling = ![0, replicasOf(spec)].includes(replicasOf(next)) && hasSameTasks(spec, next)
   return { amendsUpdate: true, ...(isScaling && { updateStatus }) }
 }
 

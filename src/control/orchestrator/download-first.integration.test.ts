@@ -159,6 +159,59 @@ test('a tolerated failure is retried at intervals while the old task runs', asyn
   t.deepEqual(await update.finish(), ['web:2 n1'])
 })
 
+test('retried downloads keep the update open, and then respect its parallelism', async (t) => {
+  const { swarm, id, state, finish } = await startUpdate(
+    web({ UpdateConfig: { FailureAction: 'continue', Parallelism: 1 } }, 3),
+  )
+  swarm.behaviours.set('web:2', 'reject')
+  await swarm.settle(12_000, 200)
+  swarm.behaviours.set('web:2', 'wait')
+  await swarm.settle(7_000, 200)
+  t.deepEqual([state(), swarm.tasks(id).filter(awaitsHandover).length], ['updating', 3])
+  swarm.afterEachStep.push(() => t.true(swarm.running(id).length >= 2))
+  t.deepEqual(await finish(), ['web:2 n1', 'web:2 n1', 'web:2 n1'])
+  t.is(state(), 'completed')
+})
+
+test('a deployment that is repeated during the download keeps its failure action', async (t) => {
+  const { swarm, id, state } = await startUpdate(
+    web({ UpdateConfig: { FailureAction: 'rollback' } }),
+  )
+  swarm.updateService(id, (spec) => spec)
+  await swarm.settle()
+  swarm.behaviours.set('web:2', 'reject')
+  await swarm.settle(20_000, 500)
+  t.deepEqual(
+    [state(), swarm.service(id).spec.TaskTemplate.ContainerSpec.Image],
+    ['rollback_completed', 'web:1'],
+  )
+})
+
+test('a successor that completes runs once, although the old task restarted meanwhile', async (t) => {
+  const RestartPolicy = { Condition: 'on-failure', Delay: 0 } as const
+  const { swarm, id, finish } = await startUpdate(withTemplate(web(), { RestartPolicy }))
+  swarm.endTask(at(swarm.running(id), 0), 'failed')
+  await swarm.settle(3_000, 100)
+  t.deepEqual(await finish(), ['web:2 n1'])
+  swarm.endTask(at(swarm.running(id), 0), 'complete')
+  t.deepEqual(await finish(), [])
+})
+
+test('a late rollback ignores a crash of the old version during the download', async (t) => {
+  const { swarm, id, state, finish } = await startUpdate(
+    serviceSpec('web', 1, { ...GLOBAL, UpdateConfig: { Parallelism: 0 } }),
+  )
+  for (const task of swarm.running(id)) swarm.endTask(task, 'failed')
+  await swarm.settle(7_000, 200)
+  await finish()
+  swarm.setAvailability('n0', 'pause')
+  swarm.updateService(id, (spec) => spec, true)
+  await finish()
+  swarm.setAvailability('n0', 'active')
+  t.deepEqual((await finish()).toSorted(), ['web:1 n0', 'web:1 n1'])
+  t.is(state(), 'rollback_completed')
+})
+
 test('a rollback cancels the download, and a later rollback downloads first', async (t) => {
   const { swarm, id, oldIds, runningIds, successor, finish } = await startUpdate(web())
   for (const awaited of [undefined, 'web:2']) {

@@ -20,6 +20,8 @@ import { isUnassigned } from '../task-state.ts'
 import { isDirty } from './outdated-tasks.ts'
 import type { ServiceContext } from './service-work.ts'
 import { isLost, maybeCreateTask } from './slots.ts'
+import type { SlotProgress } from './update-progress.ts'
+import { updateSettings } from './update-settings.ts'
 
 /** The restart policy does not apply to a successor that was never told to start. */
 const RETRY_DELAY_MS = 5_000
@@ -73,7 +75,7 @@ function advancePreparation(
   const { plan, observations } = context
   const old = taskToKeep(context, others)
   if (shouldDrop(context, successor, others)) stop(plan, [successor])
-  else if (old === undefined || isPrepared(context, successor)) {
+  else if (old === undefined || (isPrepared(context, successor) && !hasFailed(context, slot))) {
     // A task on a node that is down stays until its successor runs (`restarts.ts`).
     handOver(
       plan,
@@ -85,6 +87,37 @@ function advancePreparation(
     if (retryAtMs > plan.context.nowMs) plan.requeueSlotAt(successor, retryAtMs)
     else prepareSuccessor(context, slot, old)
   }
+}
+
+/** Whether a task of the current spec failed in this slot and the update continued. */
+export function hasFailed({ service, observations }: ServiceContext, { tasks }: Slot): boolean {
+  // A retry that has been given a new turn is awaited like a first attempt.
+  if (tasks.some(isTakingOver)) return false
+  return tasks.some(({ id, specVersion, status: { state } }) => {
+    const isFailure = state === 'failed' || state === 'rejected'
+    return isFailure && specVersion === service.specVersion && !observations.wasInherited(id)
+  })
+}
+
+/**
+ * A slot loses its turn when its successor fails. Once a retry is prepared, it waits for a new
+ * turn, or all replicas would stop together when a registry comes back.
+ */
+export function maybeHandOverRetried(
+  context: ServiceContext,
+  slots: readonly SlotProgress[],
+): boolean {
+  const { plan, service } = context
+  const { parallelism } = updateSettings(service)
+  const busy = slots.filter(({ state }) => state === 'busy')
+  if (parallelism > 0 && busy.length >= parallelism) return false
+  for (const { state, upToDate, outdated } of slots) {
+    const successor = upToDate.find(awaitsHandover)
+    if (state !== 'done' || successor === undefined || !isPrepared(context, successor)) continue
+    handOver(plan, successor, outdated)
+    return true
+  }
+  return false
 }
 
 function shouldDrop(

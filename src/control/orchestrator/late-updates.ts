@@ -37,7 +37,8 @@ export function planLateSlots(work: ServiceWork): void {
 
 function markIfLate(context: ServiceContext, slot: Slot): void {
   const { plan } = context
-  const task = slot.tasks.findLast(hasStarted)
+  // The newest task may be an old version that was restarted during a download.
+  const task = slot.live.findLast(hasStarted) ?? slot.tasks.findLast(hasStarted)
   if (task?.status.state !== 'running' && task?.status.state !== 'shutdown') return
   const node = plan.get('nodes', task.nodeId)
   const isPaused = slot.nodeId !== '' && node?.spec.Availability === 'pause'
@@ -87,7 +88,7 @@ function findFailure(context: ServiceContext, slot: Slot, fallback: Task): Task 
   return slot.tasks.find((task) => {
     if (task.status.state !== 'failed' && task.status.state !== 'rejected') return false
     if (isDirty(context.plan, context.service, task)) return false
-    const isRestarted = slot.live.some(({ predecessor }) => predecessor === task.id)
+    const isRestarted = slot.live.some((live) => live.predecessor === task.id && !isFallback(live))
     return isRestarted || task.meta.createdVersion > (fallback.lateSince ?? 0)
   })
 }

@@ -37,7 +37,13 @@ import { hasSameEndpoint, isDirty } from './outdated-tasks.ts'
 import { persistentMounts } from '../volumes/task-volumes.ts'
 import { awaitsVolumeOf, runsDuringMove } from '../volumes/volume-placement.ts'
 import { awaitsHandover } from '../../store/specs/task-handover.ts'
-import { handOver, prepareSuccessor, taskToKeep } from './download-first.ts'
+import {
+  handOver,
+  hasFailed,
+  maybeHandOverRetried,
+  prepareSuccessor,
+  taskToKeep,
+} from './download-first.ts'
 import { awaitsItsNode, isFallback, isOutOfReach } from './late-slots.ts'
 
 /** The state needed to judge the slots of one service against one state of the plan. */
@@ -86,11 +92,14 @@ function advance(
   const state = service.updateStatus?.state
   if (state === 'paused' || state === 'rollback_paused') return
   if (isInProgress(state) && maybeFail(context, update)) return
+  if (maybeHandOverRetried(context, unsettled)) return
   // Slots with unassigned tasks do not wait for their turn, because those tasks would otherwise be
   // scheduled with the old spec.
   const unassigned = unsettled.filter((entry) => entry.state === 'dirty')
   const busy = unsettled.filter((entry) => entry.state === 'busy' || entry.state === 'blocked')
-  if (update.queued.size + unassigned.length === 0) {
+  // A download keeps the update open, and begins it again if a repeated deployment has cleared it.
+  const downloading = unsettled.filter(({ upToDate }) => upToDate.some(awaitsHandover))
+  if (update.queued.size + unassigned.length + downloading.length === 0) {
     if (busy.length === 0 && isInProgress(state)) maybeComplete(context, update)
     return
   }
@@ -180,14 +189,6 @@ function slotState(
     return 'busy'
   }
   return 'done'
-}
-
-/** Whether a task of the current spec failed in this slot and the update continued. */
-function hasFailed({ service, observations }: ServiceContext, { tasks }: Slot): boolean {
-  return tasks.some(({ id, specVersion, status: { state } }) => {
-    const isFailure = state === 'failed' || state === 'rejected'
-    return isFailure && specVersion === service.specVersion && !observations.wasInherited(id)
-  })
 }
 
 /** Whether no node accepted the task and no other task in its slot is about to free resources. */

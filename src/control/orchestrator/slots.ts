@@ -43,7 +43,14 @@ function isFinished(task: Task): boolean {
 export function finishedTask(slot: Slot): Task | undefined {
   const newest = slot.tasks.at(-1)
   if (slot.live.length > 0 || newest === undefined) return undefined
-  return isFinished(newest) ? newest : undefined
+  // An old task that was restarted during a download is newer than the task that took over from it.
+  const last =
+    slot.tasks.findLast(({ handover, specVersion, status }) => {
+      return (
+        handover !== undefined && specVersion > newest.specVersion && status.state === 'complete'
+      )
+    }) ?? newest
+  return isFinished(last) ? last : undefined
 }
 
 /** Whether the slot is occupied, and so needs no new task. */

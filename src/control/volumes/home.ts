@@ -63,7 +63,7 @@ function findObstacle(
   return {
     obstacle,
     isTemporary: filters.every((filter) => filter === devices || filter === disk),
-    lacksCapacity: filters.every((filter) => LOAD_FILTERS.includes(filter)),
+    lacksCapacity: filters.every((filter) => filter === disk || LOAD_FILTERS.includes(filter)),
   }
 }
 
