@@ -16,7 +16,7 @@ async function untilCheck(node: Daemon, code: number, pattern: RegExp): Promise<
   })
 }
 
-containerTest('a port that is taken and a lost quorum show on every node (long)', async (t) => {
+containerTest('a port that is taken and a lost quorum show on every node', async (t) => {
   await using swarm = new TestSwarm(3, 146)
   await swarm.start()
   await swarm.form(2)
