@@ -89,7 +89,10 @@ function pickService({ workloads }: World, random: Random): string {
   ).name
 }
 
-export function loadImage(world: World, manager: Machine, image: string): Promise<boolean> {
+/** Loads an image unless the manager has it. Returns whether it has the image now. */
+export async function loadImage(world: World, manager: Machine, image: string): Promise<boolean> {
+  const [lookup] = await Promise.allSettled([manager.call('GET', `/images/${image}/json`)])
+  if (lookup.status === 'fulfilled') return true
   return world.attempt(manager, 'image', 'load', '--input', world.path(image))
 }
 

@@ -14,7 +14,7 @@ import { removeEverything } from './removal.ts'
 import { IMAGES, NETWORK, SECRETS } from './workloads.ts'
 import { World } from './world.ts'
 
-const WRITE_INTERVAL_MS = 200
+const WRITE_INTERVAL_MS = 400
 const MONITOR_INTERVAL_MS = 4_000
 /** The part of each image that no other image has. */
 const IMAGE_CONTENT_BYTES = 2 ** 20

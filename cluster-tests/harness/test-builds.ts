@@ -82,16 +82,8 @@ export async function testBuild(kind: keyof typeof RECIPES): Promise<TestBuild> 
   const { version } = recipe
   const given = process.env['SKEIN_TEST_PROGRAM']
   if (kind === 'current' && given !== undefined) return { path: given, version }
-  const name = `skein-${version}-linux-${process.arch}`
-  if ('edits' in recipe) {
-    const directory = await cached(`${sourceDigest()}-${kind}`, async (staging) => {
-      const { buildExecutable } = await import('../../scripts/executable.ts')
-      execFileSync('sh', ['scripts/build.sh'], { cwd: ROOT, stdio: 'pipe' })
-      const processor = process.arch === 'arm64' ? 'arm64' : 'x64'
-      await buildExecutable({ processor, directory: staging }, recipe)
-    })
-    return { path: join(directory, name), version }
-  }
+  if ('edits' in recipe) return editedBuild(recipe.edits, version)
+  const name = executableName(version)
   const current = await testBuild('current')
   const { ino, mtimeMs } = statSync(current.path)
   const directory = await cached(`${ino}-${mtimeMs}-${kind}`, (staging) => {
@@ -101,6 +93,24 @@ export async function testBuild(kind: keyof typeof RECIPES): Promise<TestBuild> 
     writeFileSync(join(staging, name), bytes, { mode: 0o755 })
   })
   return { path: join(directory, name), version }
+}
+
+/** Builds this checkout with changes to its sources. */
+export async function editedBuild(
+  edits: readonly SourceEdit[],
+  version = packageVersion(),
+): Promise<TestBuild> {
+  const directory = await cached(`${sourceDigest(edits)}-${version}`, async (staging) => {
+    const { buildExecutable } = await import('../../scripts/executable.ts')
+    execFileSync('sh', ['scripts/build.sh'], { cwd: ROOT, stdio: 'pipe' })
+    const processor = process.arch === 'arm64' ? 'arm64' : 'x64'
+    await buildExecutable({ processor, directory: staging }, { version, edits })
+  })
+  return { path: join(directory, executableName(version)), version }
+}
+
+function executableName(version: string): string {
+  return `skein-${version}-linux-${process.arch}`
 }
 
 /** Returns the cache's directory for `key`, which `fill` creates if it is missing. */
@@ -131,7 +141,7 @@ function removeUnused(): void {
   }
 }
 
-function sourceDigest(): string {
+function sourceDigest(edits: readonly SourceEdit[]): string {
   const patterns = [
     '{src,native}/**/*.*',
     'scripts/{bundle,code-cache,elf-segments,executable}.ts',
@@ -143,6 +153,7 @@ function sourceDigest(): string {
     if (/\.test\.ts$|\/test(?:ing|data)\//.test(path)) continue
     hash.update(path).update(readFileSync(join(ROOT, path)))
   }
+  for (const { path, find, replacement } of edits) hash.update(`${path} ${find} ${replacement}`)
   return hash.digest('hex').slice(0, 16)
 }
 

@@ -1,0 +1,43 @@
+/** Bugs that `self-test.ts` builds into Skein, to show that the chaos test detects them. */
+import type { SourceEdit } from '../../scripts/bundle.ts'
+
+export interface Bug {
+  readonly edit: SourceEdit
+  /** Seeds that trigger the bug early. They are tried in order, because placement varies. */
+  readonly seeds: readonly number[]
+  /** What the chaos test has to report. */
+  readonly violation: RegExp
+}
+
+export const BUGS: Readonly<Record<string, Bug>> = {
+  /** A container that exits on a full disk is never restarted, and still counts as running. */
+  'lost-runner': {
+    edit: {
+      path: 'src/agent/task-runner.ts',
+      find: /this\.#attempt\.run\(\)/,
+      replacement: '$&.finally(() => this.#progress.save().catch(() => this.#until(() => false)))',
+    },
+    seeds: [4, 8, 1],
+    violation: /violated: status tells the truth.*has no process/s,
+  },
+  /** The leader gives away a `single` slot without waiting for its lease to expire. */
+  'early-lease': {
+    edit: {
+      path: 'src/control/leases/lease-granter.ts',
+      find: /durationMs \* \(1 \+ DRIFT_FRACTION\) \+ MARGIN_MS/,
+      replacement: '0',
+    },
+    seeds: [7, 8, 9],
+    violation: /violated: "single" never overlaps/,
+  },
+  /** A move skips its final copy, and loses the writes since the first copy. */
+  'no-final-copy': {
+    edit: {
+      path: 'src/control/volumes/move-steps.ts',
+      find: /if \(phase === 'first-copy'\) return .*/,
+      replacement: '',
+    },
+    seeds: [5, 16, 3],
+    violation: /violated: .*acknowledged rows/s,
+  },
+}
