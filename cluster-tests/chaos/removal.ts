@@ -49,11 +49,14 @@ async function taskLeftovers(world: World, machine: Machine): Promise<string[]> 
 async function removeVolumes(world: World, machine: Machine): Promise<void> {
   const volumes = (await world.ask(machine, 'volume', 'ls', '--quiet')).stdout.match(/\S+/g)
   if (volumes !== null) await world.must(machine, 'volume', 'rm', ...volumes)
+  await world.must(machine, 'volume', 'prune', '--all')
   const list = (path: string): string[] =>
     listDirectory(machine.path(path)).filter((name) => !name.startsWith('.'))
   const found = {
     volume: list('volumes'),
-    'state of the copy': list('volumes/.copies'),
+    'state of the copy': list('volumes/.copies').flatMap((name) =>
+      list(`volumes/.copies/${name}`).map((file) => `${name}/${file}`),
+    ),
     journal: list('volumes/.copies/.journals'),
   }
   requireNone(INVARIANT, describe(machine, found))

@@ -18,6 +18,11 @@ export class Semaphore {
     this.#available = size
   }
 
+  /** Whether a caller would get a slot without waiting. */
+  get hasFreeSlot(): boolean {
+    return this.#available > 0
+  }
+
   /** Runs `work` in a slot. @throws the signal's reason while waiting, or what `work` throws */
   async run<T>(signal: AbortSignal, work: () => Promise<T>): Promise<T> {
     using slot = await this.take(signal)

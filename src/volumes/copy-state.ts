@@ -23,6 +23,8 @@ import type { Logger } from '../base/log.ts'
 import { makeDirectoryDurably, removeDurably } from '../host/files/durable-directory.ts'
 import type { Volume, VolumeCopy } from '../store/specs/local-volume.ts'
 import { saveIdentities, type IdentityEntry } from './identity-file.ts'
+import { Semaphore } from '../base/semaphore.ts'
+import { treeSize } from '../host/files/tree-size.ts'
 
 export interface CopyMarker extends VolumeCopy {
   /** A digest of the files' metadata. It reveals changes that were made directly on the host. */
@@ -46,6 +48,7 @@ export class CopyState {
   readonly #installations = new Map<string, Lazy<void>>()
   /** Counts the possible changes to each volume that {@link watch} was called for. */
   readonly #changeCounts = new Map<string, number>()
+  readonly #incomingLocks = new Map<string, Semaphore>()
 
   constructor(root: string, saveRecord: SaveRecord) {
     this.root = root
@@ -80,6 +83,24 @@ export class CopyState {
   /** Lists the volumes for which data has been received and not installed. */
   async incomingVolumes(): Promise<readonly string[]> {
     return (await this.names()).filter((name) => existsSync(this.path(name, 'incoming')))
+  }
+
+  /** Returns the lock that a copy holds while it receives the volume. */
+  incomingLock(name: string): Semaphore {
+    const lock = this.#incomingLocks.get(name) ?? new Semaphore(1)
+    this.#incomingLocks.set(name, lock)
+    return lock
+  }
+
+  /** Deletes received data, unless a copy is using it. Returns the bytes that were freed. */
+  async discardIncoming(name: string): Promise<number> {
+    const [lock, path] = [this.incomingLock(name), this.path(name, 'incoming')]
+    if (!lock.hasFreeSlot || this.#installations.has(name) || !existsSync(path)) return 0
+    using held = new DisposableStack()
+    held.use(await lock.take())
+    const sizeBytes = await treeSize(path)
+    await rm(path, { recursive: true, force: true })
+    return sizeBytes
   }
 
   /** Runs `finish`. If it fails, it runs again before each use of the volumes until it succeeds. */

@@ -189,6 +189,13 @@ export class VolumeStore implements NodeVolumes {
     return this.#users.buildLookup()
   }
 
+  async pruneInterruptedCopies(): Promise<number> {
+    let freedBytes = 0
+    for (const name of await this.copies.incomingVolumes())
+      freedBytes += await this.copies.discardIncoming(name)
+    return freedBytes
+  }
+
   sizeOf({ mountpoint }: Volume, signal?: AbortSignal): Promise<number> {
     return treeSize(mountpoint, signal)
   }

@@ -123,7 +123,8 @@ async function prune(components: Components, request: ApiRequest): Promise<Reply
     return isCandidate && isFree && isSelected({ labels, createdAt })
   })
   const removed: string[] = []
-  let freedBytes = 0
+  const isEverything = includesNamed && !filters.has('label') && !filters.has('label!')
+  let freedBytes = isEverything ? await volumes.pruneInterruptedCopies() : 0
   for (const volume of selected) {
     const sizeBytes = await removeUnused(volumes, volume)
     if (sizeBytes === undefined) continue

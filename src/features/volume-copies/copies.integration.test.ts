@@ -166,6 +166,23 @@ test('an interrupted copy resumes after a restart, even if the volume has change
   t.true(hasSameContent(nodes, 'db/table'))
 })
 
+test('pruning frees the data of an interrupted copy, but not of a running one', async (t) => {
+  await using nodes = await CopyNodes.start()
+  nodes.write('a/db/table', randomBytes(MB))
+  const prune = () => nodes.node('b').volumes.pruneInterruptedCopies()
+  nodes.beforeStep = async ({ type }) => {
+    if (type !== 'build') return
+    t.is(await prune(), 0)
+    await nodes.restart('b')
+  }
+  await t.throwsAsync(nodes.copy())
+  t.true((await prune()) >= MB)
+  t.deepEqual(fs.readdirSync(nodes.path('b/.copies/db')), [])
+  nodes.beforeStep = prune
+  await nodes.copy()
+  t.true(hasSameContent(nodes, 'db/table'))
+})
+
 test('other data is replaced or renamed only on request, and provides chunks', async (t) => {
   await using nodes = await CopyNodes.start()
   nodes.write('a/db/table', randomBytes(MB))

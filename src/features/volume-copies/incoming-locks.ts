@@ -1,8 +1,6 @@
 /** Lets one copy at a time receive a volume, and deletes the data of copies that never resume. */
 import { existsSync } from 'node:fs'
-import { rm } from 'node:fs/promises'
 import type { Timer } from '../../base/clock.ts'
-import { Semaphore } from '../../base/semaphore.ts'
 import type { CopyState } from '../../volumes/copy-state.ts'
 import type { ClockAndLog } from '../../base/components.ts'
 
@@ -15,7 +13,6 @@ interface Components extends ClockAndLog {
 
 export class IncomingLocks implements Disposable {
   readonly #components: Components
-  readonly #locks = new Map<string, Semaphore>()
   readonly #timers = new Map<string, Timer>()
 
   constructor(components: Components) {
@@ -24,9 +21,7 @@ export class IncomingLocks implements Disposable {
 
   /** Waits until no other copy is receiving the volume. */
   async acquire(name: string, signal?: AbortSignal): Promise<Disposable> {
-    const lock = this.#locks.get(name) ?? new Semaphore(1)
-    this.#locks.set(name, lock)
-    const slot = await lock.take(signal)
+    const slot = await this.#components.copies.incomingLock(name).take(signal)
     this.#timers.get(name)?.cancel()
     this.#timers.delete(name)
     return {
@@ -41,7 +36,8 @@ export class IncomingLocks implements Disposable {
     const { clock, log, copies } = this.#components
     if (this.#timers.has(name) || !existsSync(copies.path(name, 'incoming'))) return
     const timer = clock.after(RESUMABLE_MS, () => {
-      this.#expire(name).catch((error: unknown) => {
+      this.#timers.delete(name)
+      copies.discardIncoming(name).catch((error: unknown) => {
         log.warn({ volume: name, err: error }, 'could not delete an abandoned copy')
       })
     })
@@ -50,13 +46,5 @@ export class IncomingLocks implements Disposable {
 
   [Symbol.dispose](): void {
     for (const timer of this.#timers.values()) timer.cancel()
-  }
-
-  async #expire(name: string): Promise<void> {
-    const { copies } = this.#components
-    using held = new DisposableStack()
-    held.use(await this.acquire(name))
-    await copies.beforeRead(name)
-    await rm(copies.path(name, 'incoming'), { recursive: true, force: true })
   }
 }

@@ -68,6 +68,8 @@ export interface NodeVolumes {
    * including exited containers.
    */
   users(): Promise<(name: string) => readonly string[]>
+  /** Deletes what interrupted copies have received. Returns the bytes that were freed. */
+  pruneInterruptedCopies(): Promise<number>
   /** Returns the total size of the volume's files in bytes. */
   sizeOf(volume: Volume, signal?: AbortSignal): Promise<number>
 }
