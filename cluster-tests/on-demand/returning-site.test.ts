@@ -59,7 +59,7 @@ testRequiring('namespaces').serial(
 
     hosts.setLink(2, 'up')
     for (const name of ['db', 'files', 'web'])
-      await untilOutput(/waiting up to 5 minutes for node n2/, 'explain', name)
+      await untilOutput(/waiting up to (5|60) minutes for node n2/, 'explain', name)
     await untilOutput(/late update of node n3 paused/, 'status')
     await until('n3 to run its old version', async () => (await settingsOn('n3')) === 'none')
     t.log((await skein(manager, 'status')).stdout)

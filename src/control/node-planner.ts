@@ -10,7 +10,7 @@ import { ROLLOUT_ID, turnLimitMs } from '../store/tables/release-rollout.ts'
 import { isTerminal, type Task } from '../store/tables/tasks.ts'
 import { usedRanges } from './allocator/networks.ts'
 import type { Plan } from './plan.ts'
-import { RETURN_GRACE_MS, mayReturn } from './returning-nodes.ts'
+import { DATA_GRACE_MS, RETURN_GRACE_MS, mayReturn } from './returning-nodes.ts'
 import { isUnassigned, shouldRun } from './task-state.ts'
 import { freeSubnets } from './allocator/subnets.ts'
 import { NS_PER_MS } from '../base/numbers.ts'
@@ -29,6 +29,9 @@ const NODE_DOWN_GRACE_MIN_MS = 2_000
  * or an upgrade on slow hardware, during which the containers keep running.
  */
 export const NODE_RESTART_GRACE_MS = 30_000
+
+/** A swarm that has no leader for longer than this has had an outage, not just an election. */
+const ELECTION_MAX_MS = 20_000
 
 /** Contact counts as recent for this long. */
 const RECENT_CONTACT_MS = 2_000
@@ -62,6 +65,8 @@ export interface Reachability {
   outageOf?(nodeId: string): string | undefined
   /** Whether the node announced that its daemon is stopping while its containers keep running. */
   isRestarting?(nodeId: string): boolean
+  /** Whether the node has been unreachable ever since this daemon started. */
+  isUnseen?(nodeId: string): boolean
 }
 
 /** Decides the state of each node. One instance exists per leadership term. */
@@ -76,8 +81,8 @@ export class NodePlanner {
   readonly #downNodes = new Map<string, { readonly sinceMs: number; silent: boolean }>()
   /** The ready nodes that this leader has not reached yet, and when it last reached one of them. */
   readonly #awaited = new Set<string>()
-  /** Node ID → when this leader first saw the node in its grace period after a return. */
-  readonly #returnedMs = new Map<string, number>()
+  /** Node ID → when this leader first saw the node in a grace period (`returning-nodes.ts`). */
+  readonly #graceStartMs = new Map<string, number>()
   #lastArrivalMs = -Infinity
   #checkIntervalMs = 0
   #nextSweepMs = -Infinity
@@ -100,7 +105,7 @@ export class NodePlanner {
     const doubtful = nodes.filter((node) => !this.#isHealthy(node, nowMs))
     const isComplete = plan.fitsAll(() => {
       for (const node of doubtful) this.#updateState(plan, node)
-      for (const node of nodes) this.#expireReturn(plan, node)
+      for (const node of nodes) this.#expireGrace(plan, node)
       allocateSubnets(plan, nodes)
     })
     const allReachable = doubtful.every(({ id, status }) => {
@@ -126,7 +131,7 @@ export class NodePlanner {
     this.#firstSeenMs.delete(nodeId)
     this.#downNodes.delete(nodeId)
     this.#awaited.delete(nodeId)
-    this.#returnedMs.delete(nodeId)
+    this.#graceStartMs.delete(nodeId)
   }
 
   /**
@@ -169,28 +174,46 @@ export class NodePlanner {
     const outage = this.#reachability.outageOf?.(node.id)
     const mayBecomeReady = this.#mayBecomeReady(node, hasRecentContact, nowMs)
     if (state !== 'ready' && hasRecentContact && mayBecomeReady) {
-      this.#returnedMs.delete(node.id)
-      setState(plan, node, 'ready', '')
+      this.#graceStartMs.delete(node.id)
+      setState(plan, node, { state: 'ready', message: '' })
     } else if (state !== 'down' && unreachableMs > this.#graceMs(plan, node.id)) {
-      if (this.#isStillExpected(plan, node.id)) return
-      this.#downNodes.set(node.id, { sinceMs: nowMs, silent: true })
-      setState(plan, node, 'down', outage ?? 'heartbeat failure')
+      if (!this.#isStillExpected(plan, node.id)) this.#markDown(plan, node, outage)
     } else if (state === 'down' && outage !== undefined && outage !== message) {
-      setState(plan, node, 'down', outage)
+      setState(plan, node, { state: 'down', message: outage })
     } else if (state === 'down' && unreachableMs > ORPHAN_AFTER_MS) {
       orphanTasks(plan, node.id)
     }
   }
 
-  #expireReturn(plan: Plan, stored: Node): void {
-    if (stored.status.isReturning !== true) return
+  #markDown(plan: Plan, node: Node, message = 'heartbeat failure'): void {
+    this.#downNodes.set(node.id, { sinceMs: plan.context.nowMs, silent: true })
+    this.#graceStartMs.delete(node.id)
+    const hasDataGrace = this.#wasLostWithManagers(plan, node.id)
+    setState(plan, node, { state: 'down', message, ...(hasDataGrace && { hasDataGrace }) })
+  }
+
+  /**
+   * Whether the node went missing while no leader was there to notice: before this daemon started,
+   * or so long before the election that an earlier leader would have marked it down.
+   */
+  #wasLostWithManagers(plan: Plan, nodeId: string): boolean {
+    if (!features(plan.store).returningNodes || !this.#awaited.has(nodeId)) return false
+    if (this.#reachability.isUnseen?.(nodeId) === true) return true
+    const electedMs = this.#firstSeenMs.get(nodeId) ?? plan.context.nowMs
+    const lostMs = this.#reachability.lastReachableMs(nodeId) ?? electedMs
+    return electedMs - lostMs > this.#graceMs(plan, nodeId) + ELECTION_MAX_MS
+  }
+
+  #expireGrace(plan: Plan, stored: Node): void {
+    if (stored.status.hasDataGrace !== true) return
     const { nowMs } = plan.context
-    const returnedMs = this.#returnedMs.get(stored.id) ?? nowMs
-    this.#returnedMs.set(stored.id, returnedMs)
-    if (nowMs - returnedMs < RETURN_GRACE_MS) return
+    const startMs = this.#graceStartMs.get(stored.id) ?? nowMs
+    this.#graceStartMs.set(stored.id, startMs)
     const node = plan.get('nodes', stored.id) ?? stored
-    const { isReturning: _isReturning, ...status } = node.status
-    plan.maybePut('nodes', { ...node, status })
+    const { isReturning, hasDataGrace: _hasDataGrace, ...status } = node.status
+    if (nowMs - startMs >= DATA_GRACE_MS) plan.maybePut('nodes', { ...node, status })
+    else if (isReturning === true && nowMs - startMs >= RETURN_GRACE_MS)
+      plan.maybePut('nodes', { ...node, status: { ...status, hasDataGrace: true } })
   }
 
   /**
@@ -240,24 +263,24 @@ export class NodePlanner {
   }
 }
 
-function setState(plan: Plan, node: Node, state: 'ready' | 'down', message: string): void {
+function setState(plan: Plan, node: Node, status: Node['status']): void {
   plan.maybePut('nodes', {
     ...node,
-    status: { ...outageFields(plan, node, state), state, message },
+    status: { ...outageFields(plan, node, status.state), ...status },
   })
 }
 
 function outageFields(
   { store }: Plan,
   node: Node,
-  state: 'ready' | 'down',
+  state: Node['status']['state'],
 ): Partial<Node['status']> {
   if (!features(store).returningNodes || node.status.state === 'unknown') return {}
   if (state === node.status.state) return node.status
   const isReturning =
     state === 'ready' &&
     store.list('nodes').some((other) => other.id !== node.id && mayReturn(other))
-  return { sinceIndex: store.index, ...(isReturning && { isReturning }) }
+  return { sinceIndex: store.index, ...(isReturning && { isReturning, hasDataGrace: true }) }
 }
 
 function downGraceMs(plan: Plan): number {

@@ -4,7 +4,7 @@ import { at } from '../base/assert.ts'
 import type { ServiceSpec, UpdateConfig } from '../store/specs/spec.ts'
 import { serviceSpec } from '../store/testing/fixtures.ts'
 import { outstandingNodes } from './orchestrator/late-slots.ts'
-import { RETURN_GRACE_MS } from './returning-nodes.ts'
+import { DATA_GRACE_MS, RETURN_GRACE_MS } from './returning-nodes.ts'
 import { watchPlanner } from './testing/planner-oracle.ts'
 import { predict } from './testing/predict.ts'
 import { withImage, withTemplate } from './testing/specs.ts'
@@ -98,7 +98,7 @@ for (const order of ORDERS) {
       const f = await start(...[...databases, serviceSpec('web', 2), GLOBAL].map(atSite))
       t.is(f.copies.length, 1)
       const before = taskIds(f)
-      // The leader rarely notices the loss of all nodes at once.
+      // The leader rarely notices the loss of all nodes at the same time.
       f.swarm.unreachable.add('n1')
       await f.wait(1_000)
       await f.lose(...SITE)
@@ -141,15 +141,88 @@ for (const order of ORDERS) {
   }
 }
 
-for (const spec of [database(HOURLY), serviceSpec('web', 1)].map(atSite)) {
+async function skip(f: Fixture, durationMs: number): Promise<void> {
+  f.swarm.clock.jump(durationMs)
+  await f.wait(DOWN_MS)
+}
+
+/** Outages after which only `n1` is still missing. */
+const OUTAGES = {
+  'the site was cut off': async (f: Fixture) => {
+    await f.lose(...SITE)
+    await heal(f, ['n2', 'n3'])
+  },
+  'the whole swarm lost power': async (f: Fixture) => {
+    f.swarm.unreachable.add('n1')
+    await f.swarm.restartLeader()
+    await f.wait(DOWN_MS)
+  },
+  'the quorum was lost with it': async (f: Fixture) => {
+    await f.swarm.depose()
+    await f.lose('n1')
+    await skip(f, 60_000)
+    f.swarm.control.start()
+    await f.wait(DOWN_MS)
+  },
+}
+
+for (const [outage, suffer] of Object.entries(OUTAGES)) {
+  const specs = [database({}), database(HOURLY, { name: 'copied', source: 'copied' })].map(atSite)
+
+  test(`databases wait for a slow node after ${outage}`, async (t) => {
+    const f = await start(...specs)
+    const before = taskIds(f)
+    await suffer(f)
+    await elect(f)
+    await f.wait(1_000)
+    await skip(f, DATA_GRACE_MS - 60_000)
+    t.regex(f.waiting ?? '', /^waiting up to 60 minutes for node host-n1, /)
+    await f.reconnect('n1')
+    t.deepEqual(taskIds(f), before)
+  })
+
+  test(`databases give up on a dead node later than other tasks after ${outage}`, async (t) => {
+    const f = await start(...specs, atSite(serviceSpec('web', 1)))
+    await suffer(f)
+    await skip(f, RETURN_GRACE_MS)
+    t.is(f.nodes.length, 1)
+    await skip(f, DATA_GRACE_MS)
+    t.is(f.nodes.length, 3)
+  })
+}
+
+test('an ordinary election does not delay the failover of a database', async (t) => {
+  const f = await start(database({}))
+  f.swarm.unreachable.add('n1')
+  await f.wait(3_000)
+  await elect(f)
+  await f.wait(DOWN_MS)
+  t.is(f.nodes.length, 1)
+})
+
+test('a database fails over as usual if its node dies after the swarm has booted', async (t) => {
+  const f = await start(database({}))
+  await OUTAGES['the whole swarm lost power'](f)
+  await f.reconnect('n1')
+  await f.lose('n1')
+  t.is(f.nodes.length, 1)
+})
+
+for (const [spec, graceMs] of [
+  [atSite(database(HOURLY)), DATA_GRACE_MS],
+  [atSite(serviceSpec('web', 1)), RETURN_GRACE_MS],
+] as const) {
   test(`${spec.Name} fails over if its node does not return with the others`, async (t) => {
     const f = await start(spec)
     await f.lose(...SITE)
     await heal(f, ['n2', 'n3'])
-    t.regex(f.waiting ?? '', /^waiting up to 5 minutes for node host-n1, /)
+    t.regex(
+      f.waiting ?? '',
+      new RegExp(`^waiting up to ${graceMs / 60_000} minutes for node host-n1, `),
+    )
     const { services } = await predict(f.swarm, [])
     t.deepEqual(services, [], 'a dry run waits too')
-    await f.wait(RETURN_GRACE_MS)
+    await skip(f, graceMs)
     t.is(f.nodes.length, 1)
   })
 
@@ -162,7 +235,7 @@ for (const spec of [database(HOURLY), serviceSpec('web', 1)].map(atSite)) {
     t.is(f.nodes.length, 1)
   })
 
-  test(`${spec.Name} fails over at once to a node that returned before the loss`, async (t) => {
+  test(`${spec.Name} fails over immediately to a node that returned before the loss`, async (t) => {
     const f = await start(spec)
     await f.lose('n2', 'n3')
     await f.reconnect('n2')

@@ -28,6 +28,8 @@ export interface PeerState {
   /** Whether this node has a link to the member, or expects that it could open one. */
   readonly reachable: boolean
   readonly sinceMs: number
+  /** Whether the member has been unreachable ever since this node started. */
+  readonly isUnseen?: boolean
   /**
    * `none` means that this node does not need a link at the moment. A request to such a member
    * first opens one, which costs both nodes a handshake.

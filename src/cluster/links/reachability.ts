@@ -34,5 +34,6 @@ export function buildReachability(
       return formats.reasonOf(id) ?? notices.reasonOf(id) ?? histories.reasonOf(id)
     },
     isRestarting: (id) => notices.isStopped(id),
+    isUnseen: (id) => mesh.peer(id)?.isUnseen === true,
   }
 }

@@ -36,7 +36,7 @@ import { ageText, copyText } from '../volumes/move-text.ts'
 import { moveNotice } from '../volumes/volume-notices.ts'
 import { copyTrouble, moveTrouble } from '../volumes/volume-status.ts'
 import { replacedTasks } from '../scheduler/handover-placement.ts'
-import { returnWait } from '../returning-nodes.ts'
+import { findAbsence, returnWait, waitsFor } from '../returning-nodes.ts'
 
 type Note = Wait & { readonly tasks: readonly Task[] }
 
@@ -172,12 +172,13 @@ function withoutStoppingTasks(load: NodeLoad): NodeLoad {
 function pendingWaits(situation: Situation, groups: readonly TaskGroup[]): TaskWait[] {
   const { plan, service } = situation
   const byNode = Map.groupBy(situation.loads, ({ node }) => node.id)
-  const returning = situation.loads.filter(({ node }) => node.status.isReturning)
-  const placeableReason = (task: Task): string =>
-    returning
-      .values()
-      .map(({ node }) => returnWait(plan, task, node.id))
-      .find((reason) => reason !== undefined) ?? 'a node has room; waiting for the leader'
+  const placeableReason = (task: Task): string => {
+    const absence = findAbsence(plan, task)
+    const load = absence && situation.loads.find(({ node }) => waitsFor(node, absence))
+    return (
+      (load && returnWait(plan, task, load.node.id)) ?? 'a node has room; waiting for the leader'
+    )
+  }
   return groups.flatMap((group) => {
     if (group.isHome) {
       return group.tasks.flatMap((task) => {

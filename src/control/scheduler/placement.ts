@@ -7,7 +7,7 @@ import type { Task } from '../../store/tables/tasks.ts'
 import { usesHostOrNone, withTaskAddresses } from '../allocator/networks.ts'
 import type { Observations } from '../observations.ts'
 import type { Plan, Writable } from '../plan.ts'
-import { absentNodeOf, isUnneededSuccessor, returnWait, waitsFor } from '../returning-nodes.ts'
+import { findAbsence, isUnneededSuccessor, returnWait, waitsFor } from '../returning-nodes.ts'
 import { isHomeReady, reservedNodeId, waitingReason } from '../volumes/home.ts'
 import { hostnameOf } from '../volumes/move-text.ts'
 import { nodesOfOtherReplicas } from '../volumes/other-replicas.ts'
@@ -208,10 +208,11 @@ export class Placement {
 
   /** Returns the IDs of the nodes that leave the task's slot to a node that may yet return. */
   #nodesWaitingFor(task: Task): readonly string[] {
-    const absent = absentNodeOf(this.plan, task)
-    if (absent === undefined) return NONE
+    const absence = findAbsence(this.plan, task)
+    if (absence === undefined) return NONE
     this.#returningNodes ??= this.plan.list('nodes').filter(({ status }) => status.isReturning)
-    return this.#returningNodes.filter((node) => waitsFor(node, absent)).map(({ id }) => id)
+    const nodes = absence.hasData ? this.plan.list('nodes') : this.#returningNodes
+    return nodes.filter((node) => waitsFor(node, absence)).map(({ id }) => id)
   }
 
   /** Records the reason if it has changed. Returns false if the plan is full. */

@@ -105,6 +105,7 @@ export class FakeSwarm implements Proposer {
           lastReachableMs: (nodeId) => this.#lastReachableMs(nodeId),
           outageOf: (nodeId) => this.outages.get(nodeId),
           isRestarting: (nodeId) => this.restarting.has(nodeId),
+          isUnseen: (nodeId) => !this.#lastHeardMs.has(nodeId),
         },
       },
       this.options,
@@ -229,6 +230,13 @@ export class FakeSwarm implements Proposer {
     const stopped = this.control.stop()
     await this.clock.advance(this.latencyMs)
     await stopped
+  }
+
+  /** Restarts the leader's daemon, which forgets when it last reached each node. */
+  async restartLeader(): Promise<void> {
+    await this.depose()
+    this.#lastHeardMs.clear()
+    this.control.start()
   }
 
   /** Runs the leader and the agents for `durationMs`. A task changes its state once per step. */

@@ -55,6 +55,7 @@ export class Peer {
   #changed: PromiseWithResolvers<void> | undefined
   readonly #joinedMs: number
   #lastUsedMs: number
+  #isUnseen = true
   /** When the member last refused to release the link. */
   #refusedMs = Number.NEGATIVE_INFINITY
   /** The state that listeners were last told about. */
@@ -115,6 +116,7 @@ export class Peer {
       nodeId: this.#member.nodeId,
       reachable: this.isReachable,
       sinceMs: this.#reported.sinceMs,
+      isUnseen: this.#isUnseen,
       link: isUp ? 'up' : link === undefined ? 'none' : 'connecting',
       hub: isUp || this.#hasFailed ? undefined : this.#hub,
       format: details?.format ?? this.#format,
@@ -261,6 +263,7 @@ export class Peer {
     this.#changed = undefined
     const before = this.#reported
     const [reachable, via] = [this.isReachable, this.#link?.session?.via]
+    if (reachable) this.#isUnseen = false
     if (reachable !== before.reachable || via !== before.via || isForced) {
       const sinceMs = reachable === before.reachable ? before.sinceMs : clock.monotonicMs()
       this.#reported = { reachable, sinceMs, via }

@@ -136,11 +136,16 @@ export interface Node extends StoredObject {
     readonly message: string
     /**
      * The store's index when the leader found that the node had gone down or returned. Requires the
-     * `returningNodes` feature, as does `isReturning`.
+     * `returningNodes` feature, as do the next two fields.
      */
     readonly sinceIndex?: number
     /** Set for a grace period if the node returned while others were still down. */
     readonly isReturning?: true
+    /**
+     * Set for the longer grace period of tasks with local volumes. A ready node has it if it returned
+     * while others were down, and a down node if it was lost while the swarm had no leader.
+     */
+    readonly hasDataGrace?: true
   }
   /**
    * Proves that a manager belongs to the cluster: the root key's signature over the manager's peer
