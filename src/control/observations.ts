@@ -7,7 +7,8 @@
 import { parseIpv4 } from '../base/ipv4.ts'
 import { isTerminal, lacksData, type Task } from '../store/tables/tasks.ts'
 import type { StoreView } from '../store/view.ts'
-import { isUnassigned } from './task-state.ts'
+import { slotKeyOf } from './indexes/slot-index.ts'
+import { isUnassigned, shouldRun } from './task-state.ts'
 import { NodeStability } from './rebalancing/node-stability.ts'
 
 /** How long a failure counts against a node: 5 minutes (swarmkit `nodeinfo.go`). */
@@ -31,8 +32,8 @@ export class Observations {
   readonly #runningSinceMs = new Map<string, number>()
   /** Task ID → since when the task is waiting for a node, a predecessor or its data. */
   readonly #firstSeenAtMs = new Map<string, number>()
-  /** Tasks that had finished before this leader started. */
-  readonly #inherited = new Set<string>()
+  /** Tasks that had finished before this leader started, or before their update was resumed. */
+  readonly #excused = new Set<string>()
   /**
    * `<node>/<service>/<spec version>` → failure times. Keys are ordered by most recent failure,
    * oldest first.
@@ -49,7 +50,7 @@ export class Observations {
   /** Total number of entries. */
   get size(): number {
     const tasks = this.#firstSeenAtMs.size + this.#endedAtMs.size + this.#runningSinceMs.size
-    return tasks + this.#inherited.size + this.#failures.size + this.#lastAddress.size
+    return tasks + this.#excused.size + this.#failures.size + this.#lastAddress.size
   }
 
   /** Records every task in the store and forgets all others. */
@@ -58,7 +59,7 @@ export class Observations {
       for (const id of times.keys()) if (store.get('tasks', id) === undefined) this.#forget(id)
     }
     for (const task of store.list('tasks')) {
-      if (isTerminal(task.status.state)) this.#inherited.add(task.id)
+      if (isTerminal(task.status.state)) this.#excused.add(task.id)
       this.onTask(undefined, task, this.startedMs)
     }
   }
@@ -78,7 +79,7 @@ export class Observations {
       if (isNew) this.#runningSinceMs.set(id, nowMs)
     } else if (isTerminal(after.status.state) && !this.#endedAtMs.has(id)) {
       this.#endedAtMs.set(id, nowMs)
-      if (!this.#inherited.has(id)) this.#recordFailure(after, nowMs)
+      if (!this.#excused.has(id)) this.#recordFailure(after, nowMs)
     }
   }
 
@@ -99,8 +100,19 @@ export class Observations {
     return this.#runningSinceMs.get(taskId)
   }
 
-  wasInherited(taskId: string): boolean {
-    return this.#inherited.has(taskId)
+  /**
+   * Keeps the failures that paused an update from pausing it again when it is resumed. A failure
+   * still counts if its slot has no other task.
+   */
+  excuseFailures(tasks: readonly Task[]): void {
+    const active = tasks.filter((task) => shouldRun(task) && !isTerminal(task.status.state))
+    const slotKeys = new Set(active.map(slotKeyOf))
+    for (const task of tasks)
+      if (isTerminal(task.status.state) && slotKeys.has(slotKeyOf(task))) this.#excused.add(task.id)
+  }
+
+  isExcused(taskId: string): boolean {
+    return this.#excused.has(taskId)
   }
 
   /** Counts the failures of this service version on the node in the last five minutes. */
@@ -172,7 +184,7 @@ export class Observations {
     this.#endedAtMs.delete(taskId)
     this.#runningSinceMs.delete(taskId)
     this.#firstSeenAtMs.delete(taskId)
-    this.#inherited.delete(taskId)
+    this.#excused.delete(taskId)
   }
 }
 

@@ -310,6 +310,8 @@ export class Planner {
   }
 
   #onService(id: string, before: Service | undefined, after: Service | undefined): void {
+    if (before?.updateStatus?.state.endsWith('paused') === true)
+      this.observations.excuseFailures(this.#components.store.find('tasks', 'serviceId', id))
     this.#markService(id)
     for (const each of [before, after]) this.#markMounting(each ? plainVolumeNames(each.spec) : [])
     if (!isDeepStrictEqual(before?.endpoint, after?.endpoint)) this.#markUnallocated()

@@ -103,3 +103,39 @@ test("a rotation keeps the version that a late slot's stopped fallback needs", a
   rotate(4)
   t.truthy(swarm.store.get('configs', 'v1'))
 })
+
+test('rolling back an update keeps the scaling that was done during it', async (t) => {
+  const { swarm, id } = await updateTo('bad')
+  const scaleAndRollBack = async (replicas: number): Promise<number> => {
+    swarm.updateService(id, (spec) => withReplicas(spec, replicas))
+    swarm.updateService(id, (spec) => spec, true)
+    await swarm.settle(10_000, 200)
+    return swarm.running(id).length
+  }
+  t.is(await scaleAndRollBack(5), 5)
+  t.is(await scaleAndRollBack(2), 5, 'at other times, scaling is the change that is undone')
+})
+
+test('scaling leaves a failed rollback paused', async (t) => {
+  const { swarm, id } = await updateTo('fixed')
+  swarm.behaviours.set('good', 'fail')
+  swarm.updateService(id, (spec) => spec, true)
+  await swarm.settle(300)
+  const before = swarm.running(id)
+  swarm.updateService(id, (spec) => withReplicas(spec, 4))
+  await swarm.settle(300)
+  t.deepEqual(
+    [swarm.service(id).updateStatus?.state, swarm.running(id)],
+    ['rollback_paused', before],
+  )
+})
+
+test('repeating a deployment that broke the only replica keeps the rollback target', async (t) => {
+  const { swarm, id, setImage, target } = await updateTo('good')
+  swarm.updateService(id, (spec) => withReplicas(spec, 1))
+  for (const image of ['good', 'bad', 'bad', 'worse']) {
+    setImage(image)
+    await swarm.settle(300)
+  }
+  t.is(target(), 'good')
+})

@@ -5,6 +5,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { SwarmError } from '../../base/errors.ts'
+import { withoutUndefined } from '../../base/without-undefined.ts'
 import { features, requiredRelease } from '../../store/features.ts'
 import { withFileIds } from '../../store/specs/file-references.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
@@ -16,25 +17,44 @@ import { isSameTemplate } from '../orchestrator/task-template.ts'
 import { describeUpdate, unfinishedUpdate } from '../orchestrator/unfinished-updates.ts'
 import { shouldRun } from '../task-state.ts'
 
+type Amendment = Pick<Service, 'amendsUpdate' | 'updateStatus' | 'updatedFrom'>
+
 /**
  * Returns the fields with which a change to `next` keeps the rollback target. Scaling also leaves a
- * failed update paused, because resuming it would break another replica.
+ * failed update or rollback paused, because resuming it would break another replica.
  */
 export function rollbackTargetFields(
   store: StoreView,
   service: Service,
   next: ServiceSpec,
-): Pick<Service, 'amendsUpdate' | 'updateStatus'> {
+): Amendment {
   if (!features(store).amendedUpdates) return {}
-  const { spec, updateStatus } = service
-  const isScaling = ![0, replicasOf(spec)].includes(replicasOf(next)) && hasSameTasks(spec, next)
-  if (isScaling && updateStatus?.isLate === true) return { amendsUpdate: true, updateStatus }
+  const { spec, updateStatus, updatedFrom } = service
+  const keepsTasks = hasSameTasks(spec, next)
+  const isScaling = keepsTasks && replicasOf(next) !== replicasOf(spec)
+  const amendsUpdate = isScaling ? 'replicas' : true
+  const hasFailed = isPausedByFailure(store, service)
+  if (hasFailed && isScaling && replicasOf(next) > 0) {
+    // `updatedFrom` tells a manual rollback from an automatic one.
+    return { amendsUpdate, ...withoutUndefined({ updateStatus, updatedFrom }) }
+  }
+  if (!hasTargetToKeep(store, service) || !(hasFailed || isSameWorkload(spec, next))) return {}
+  if (!keepsTasks || updateStatus === undefined) return { amendsUpdate }
+  // If no outdated task is left, nothing else would show that the spec is still on trial.
+  const resumed = { ...updateStatus, state: 'updating', message: 'update in progress' } as const
+  return { amendsUpdate, updateStatus: resumed }
+}
+
+function hasTargetToKeep(store: StoreView, service: Service): boolean {
   const target = unfinishedUpdate(store, service)?.rollbackSpec
+  if (target === undefined) return false
   // Every change counts as unfinished until the leader has seen it, even one that replaces no task.
-  if (target === undefined || (updateStatus === undefined && hasSameTasks(target, spec))) return {}
-  if (updateStatus?.state !== 'paused' || hasRecovered(store, service))
-    return isSameWorkload(spec, next) ? { amendsUpdate: true } : {}
-  return { amendsUpdate: true, ...(isScaling && { updateStatus }) }
+  return service.updateStatus !== undefined || !hasSameTasks(target, service.spec)
+}
+
+function isPausedByFailure(store: StoreView, service: Service): boolean {
+  const { state = '', isLate = false } = service.updateStatus ?? {}
+  return isLate || (state.endsWith('paused') && !hasRecovered(store, service))
 }
 
 /**

@@ -2,6 +2,7 @@
 import test from 'ava'
 import { at, defined } from '../../base/assert.ts'
 import { LATEST_FORMAT } from '../../store/format.ts'
+import { withReplicas } from '../../store/specs/replicas.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { awaitsHandover } from '../../store/specs/task-handover.ts'
 import { nodeDraft, serviceSpec } from '../../store/testing/fixtures.ts'
@@ -187,7 +188,7 @@ test('a deployment that is repeated during the download keeps its failure action
   )
 })
 
-test('a successor that completes runs once, although the old task restarted meanwhile', async (t) => {
+test('a successor that completes runs once, although the old task has restarted', async (t) => {
   const RestartPolicy = { Condition: 'on-failure', Delay: 0 } as const
   const { swarm, id, finish } = await startUpdate(withTemplate(web(), { RestartPolicy }))
   swarm.endTask(at(swarm.running(id), 0), 'failed')
@@ -274,4 +275,77 @@ test('a swarm with nodes of release 0.3.0 has no handovers', async (t) => {
   const { swarm, id, finish } = await startUpdate(web(), undefined, 3)
   t.deepEqual(await finish(), ['web:2 n1'])
   t.true(swarm.tasks(id).every(({ handover }) => handover === undefined))
+})
+
+for (const behaviour of ['reject', 'fail'] as const) {
+  test(`scaling during the download keeps the failure action if tasks ${behaviour}`, async (t) => {
+    const { swarm, id, state } = await startUpdate(
+      web({ UpdateConfig: { FailureAction: 'rollback' } }, 2),
+    )
+    swarm.updateService(id, (spec) => withReplicas(spec, 1))
+    await swarm.settle()
+    swarm.behaviours.set('web:2', behaviour)
+    await swarm.settle(300)
+    t.regex(state() ?? '', /^rollback_/)
+  })
+}
+
+test('repeating a deployment resumes an update that a failed download has paused', async (t) => {
+  const { swarm, id, state, finish } = await startUpdate(web({}, 2))
+  swarm.behaviours.set('web:2', 'reject')
+  await swarm.settle()
+  t.is(state(), 'paused')
+  swarm.updateService(id, (spec) => spec)
+  t.deepEqual([await finish(), state()], [['web:2 n1', 'web:2 n1'], 'completed'])
+})
+
+function withHostPorts(spec: ServiceSpec, ports: readonly number[]): ServiceSpec {
+  const Ports = ports.map(
+    (port) => ({ TargetPort: port, PublishedPort: port, PublishMode: 'host' }) as const,
+  )
+  return { ...spec, EndpointSpec: { Ports } }
+}
+
+/** Runs services on the host ports 80, 81 and so on, and then gives them the ports in `next`. */
+async function changePorts(spec: ServiceSpec, next: readonly (readonly number[])[]) {
+  const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
+  await swarm.start(2)
+  const ids = next.map((_, n) =>
+    swarm.createService(withHostPorts({ ...spec, Name: `s${n}` }, [80 + n])),
+  )
+  await swarm.settle()
+  let fewest = Infinity
+  swarm.afterEachStep.push(() => {
+    fewest = Math.min(fewest, ...ids.map((id) => swarm.running(id).length))
+  })
+  for (const [n, id] of ids.entries()) {
+    swarm.updateService(id, (current) => withHostPorts(current, at(next, n)))
+    await swarm.settle()
+  }
+  await swarm.settle(20_000, 200)
+  return { fewest, states: ids.map((id) => swarm.service(id).updateStatus?.state) }
+}
+
+for (const [kind, spec, fewest] of [
+  ['one replica', web(), 0],
+  ['two replicas', serviceSpec('web', 2), 1],
+  ['volumes', withMounts(serviceSpec('web', 2), volume('{{.Service.Name}}')), 1],
+  ['global tasks', serviceSpec('web', 1, GLOBAL), 1],
+] as const) {
+  test(`services with ${kind} can swap their host ports`, async (t) => {
+    for (const next of [
+      [[81], [80]],
+      [[81], [82], [80]],
+    ])
+      t.deepEqual(await changePorts(spec, next), { fewest, states: next.map(() => 'completed') })
+  })
+}
+
+test('no task stops for a host port that will not become free', async (t) => {
+  for (const next of [
+    [[81], [81]],
+    [[81], [80, 81]],
+    [[81], [80, 82], [82]],
+  ])
+    t.like(await changePorts(web(), next), { fewest: 1 })
 })

@@ -17,7 +17,7 @@ import { compareTaskStates, isTerminal, type Task } from '../../store/tables/tas
 import type { Slot } from '../indexes/slot-index.ts'
 import type { Plan } from '../plan.ts'
 import { isUnassigned } from '../task-state.ts'
-import { isDirty } from './outdated-tasks.ts'
+import { belongsToUpdate, isDirty } from './outdated-tasks.ts'
 import type { ServiceContext } from './service-work.ts'
 import { isLost, maybeCreateTask } from './slots.ts'
 import type { SlotProgress } from './update-progress.ts'
@@ -90,12 +90,16 @@ function advancePreparation(
 }
 
 /** Whether a task of the current spec failed in this slot and the update continued. */
-export function hasFailed({ service, observations }: ServiceContext, { tasks }: Slot): boolean {
+export function hasFailed(
+  { plan, service, observations }: ServiceContext,
+  { tasks }: Slot,
+): boolean {
   // A retry that has been given a new turn is awaited like a first attempt.
   if (tasks.some(isTakingOver)) return false
-  return tasks.some(({ id, specVersion, status: { state } }) => {
+  return tasks.some((task) => {
+    const { state } = task.status
     const isFailure = state === 'failed' || state === 'rejected'
-    return isFailure && specVersion === service.specVersion && !observations.wasInherited(id)
+    return isFailure && belongsToUpdate(plan, service, task) && !observations.isExcused(task.id)
   })
 }
 

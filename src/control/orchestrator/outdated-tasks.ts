@@ -24,6 +24,21 @@ export function isDirty(store: Pick<StoreView, 'get'>, service: Service, task: T
 }
 
 /**
+ * Whether the service's last update created the task. An update spans several spec versions if it
+ * is amended, for example by scaling (`commands/rollback-target.ts`).
+ */
+export function belongsToUpdate(
+  store: Pick<StoreView, 'get'>,
+  service: Service,
+  task: Task,
+): boolean {
+  if (task.specVersion === service.specVersion) return true
+  return (
+    task.specVersion > (service.previousSpecVersion ?? Infinity) && !isDirty(store, service, task)
+  )
+}
+
+/**
  * Whether the task may still be pulling its image with credentials that the service has replaced.
  */
 function isPullingWithOldCredentials(

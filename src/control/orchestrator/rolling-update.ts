@@ -33,7 +33,7 @@ import { FitCheck } from '../scheduler/fit-check.ts'
 import { finishedTask, hasStopped, isLost, maybeCreateTask } from './slots.ts'
 import type { Slot, SlotKey } from '../indexes/slot-index.ts'
 import { newTaskContract } from './task-contract.ts'
-import { hasSameEndpoint, isDirty } from './outdated-tasks.ts'
+import { belongsToUpdate, hasSameEndpoint, isDirty } from './outdated-tasks.ts'
 import { persistentMounts } from '../volumes/task-volumes.ts'
 import { awaitsVolumeOf, runsDuringMove } from '../volumes/volume-placement.ts'
 import { awaitsHandover } from '../../store/specs/task-handover.ts'
@@ -45,6 +45,7 @@ import {
   taskToKeep,
 } from './download-first.ts'
 import { awaitsItsNode, isFallback, isOutOfReach } from './late-slots.ts'
+import { maybeBreakPortCycle } from './port-cycles.ts'
 
 /** The state needed to judge the slots of one service against one state of the plan. */
 interface UpdateContext extends ServiceContext {
@@ -90,14 +91,14 @@ function advance(
 ): void {
   const { plan, service, settings } = context
   const state = service.updateStatus?.state
-  if (state === 'paused' || state === 'rollback_paused') return
+  if (isPaused(state)) return
   if (isInProgress(state) && maybeFail(context, update)) return
-  if (maybeHandOverRetried(context, unsettled)) return
+  if (maybeHandOverRetried(context, unsettled) || maybeBreakPortCycle(context, unsettled)) return
   // Slots with unassigned tasks do not wait for their turn, because those tasks would otherwise be
   // scheduled with the old spec.
   const unassigned = unsettled.filter((entry) => entry.state === 'dirty')
   const busy = unsettled.filter((entry) => entry.state === 'busy' || entry.state === 'blocked')
-  // A download keeps the update open, and begins it again if a repeated deployment has cleared it.
+  // A download keeps the update open, and begins it again if a change has cleared its status.
   const downloading = unsettled.filter(({ upToDate }) => upToDate.some(awaitsHandover))
   if (update.queued.size + unassigned.length + downloading.length === 0) {
     if (busy.length === 0 && isInProgress(state)) maybeComplete(context, update)
@@ -147,6 +148,10 @@ function isSkipped({ plan, service }: ServiceContext, slot: Slot): boolean {
   return node?.spec.Availability === 'pause' || node?.status.state === 'down'
 }
 
+function isPaused(state: string | undefined): boolean {
+  return state === 'paused' || state === 'rollback_paused'
+}
+
 function isInProgress(state: string | undefined): boolean {
   return state === 'updating' || state === 'rollback_started'
 }
@@ -180,7 +185,7 @@ function slotState(
   }
   if (outdated.length > 0) return 'busy'
   for (const task of upToDate) {
-    if (task.specVersion !== service.specVersion || isTerminal(task.status.state)) continue
+    if (!belongsToUpdate(plan, service, task) || isTerminal(task.status.state)) continue
     if (task.status.state !== 'running' || isReloading(task)) return 'busy'
     const readyMs =
       (observations.runningSinceMs(task.id) ?? observations.startedMs) + settings.delayMs
@@ -347,8 +352,8 @@ function maybeFail({ plan, service, settings }: UpdateContext, update: UpdatePro
  * period.
  */
 function isUpdateFailure(context: UpdateContext, task: Task): boolean {
-  const { service, observations, settings } = context
-  if (task.specVersion !== service.specVersion || observations.wasInherited(task.id)) return false
+  const { plan, service, observations, settings } = context
+  if (!belongsToUpdate(plan, service, task) || observations.isExcused(task.id)) return false
   if (hasFailedReload(task)) return true
   const { state } = task.status
   if (compareTaskStates(state, 'failed') < 0 || state === 'orphaned') return false
@@ -366,7 +371,7 @@ function maybeComplete(context: UpdateContext, update: UpdateProgress): void {
   for (const { slot, upToDate } of update.slots.values()) {
     if (hasFailed(context, slot)) continue
     for (const task of upToDate) {
-      if (task.specVersion !== service.specVersion || isTerminal(task.status.state)) continue
+      if (!belongsToUpdate(plan, service, task) || isTerminal(task.status.state)) continue
       if (isDormant(plan, task)) continue
       if (task.status.state !== 'running' || isReloading(task)) return
       const runningMs = observations.runningSinceMs(task.id) ?? observations.startedMs

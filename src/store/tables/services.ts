@@ -52,9 +52,10 @@ export interface Service extends StoredObject {
   readonly previousSpecVersion?: number
   /**
    * Makes a proposal with a new spec keep `previousSpec`, and any `updateStatus` that it has. It is
-   * not stored. Requires the `amendedUpdates` feature.
+   * not stored. With `replicas`, the previous spec also gets the new replica count, so that rolling
+   * back the update does not undo the scaling. Requires the `amendedUpdates` feature.
    */
-  readonly amendsUpdate?: true
+  readonly amendsUpdate?: true | 'replicas'
   /**
    * The value of `specVersion` before the user's last update. If it equals the current
    * `specVersion`, that update changed nothing. An automatic rollback sets it to the version that
@@ -205,7 +206,7 @@ function portKeys({ spec, endpoint }: Service): readonly string[] {
  * status, and that of a rebalance that has ended.
  */
 function completeService(proposed: Service, before: Service | undefined, format: number): Service {
-  const amends = featuresAt(format).amendedUpdates && proposed.amendsUpdate === true
+  const amends = featuresAt(format).amendedUpdates && proposed.amendsUpdate !== undefined
   const service = amends ? without(proposed, ['amendsUpdate']) : proposed
   const rest = without(service, ['previousSpec', 'previousSpecVersion', 'updateStatus'])
   const { updateStatus, meta } = service
@@ -219,15 +220,18 @@ function completeService(proposed: Service, before: Service | undefined, format:
     ...withoutUndefined({ updateStatus: stale ? undefined : updateStatus }),
     ...(changed && !amends
       ? { previousSpec: before.spec, previousSpecVersion: before.specVersion }
-      : previousSpecFields(before)),
+      : previousSpecFields(before, amends ? proposed : undefined)),
     specVersion: changed ? meta.version : before.specVersion,
   }
 }
 
 function previousSpecFields(
   service: Service,
+  amendment: Service | undefined,
 ): Pick<Service, 'previousSpec' | 'previousSpecVersion'> {
-  const { previousSpec, previousSpecVersion } = service
+  const { previousSpec: kept, previousSpecVersion } = service
+  const Mode = amendment?.amendsUpdate === 'replicas' ? amendment.spec.Mode : undefined
+  const previousSpec = kept && Mode ? { ...kept, Mode } : kept
   return withoutUndefined({ previousSpec, previousSpecVersion })
 }
 

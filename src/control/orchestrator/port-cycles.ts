@@ -1,0 +1,78 @@
+/**
+ * Services that swap host-mode ports would wait for each other forever, because each old task runs
+ * until its successor is prepared (`download-first.ts`), and no successor can be placed. One of the
+ * old tasks therefore stops first. A service that merely waits for another one's port keeps running.
+ */
+import { awaitsHandover } from '../../store/specs/task-handover.ts'
+import type { Service } from '../../store/tables/services.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import { slotKeyOf } from '../indexes/slot-index.ts'
+import type { Plan } from '../plan.ts'
+import { meetsConstraintExpressions } from '../scheduler/constraints.ts'
+import { wouldFit } from '../scheduler/fit-check.ts'
+import { hostPortKeys } from '../scheduler/node-usage.ts'
+import { isPending, isUnassigned, shouldRun } from '../task-state.ts'
+import { handOver } from './download-first.ts'
+import type { ServiceContext } from './service-work.ts'
+import type { SlotProgress } from './update-progress.ts'
+
+/** Stops one old task if the update is part of a cycle, and none of its replicas is down yet. */
+export function maybeBreakPortCycle(
+  { plan, service }: ServiceContext,
+  unsettled: readonly SlotProgress[],
+): boolean {
+  const [first] = unsettled
+  const successor = first?.upToDate.find(awaitsHandover)
+  if (first === undefined || successor === undefined) return false
+  if (unsettled.some(({ state, outdated }) => state !== 'stuck' || outdated.length === 0))
+    return false
+  const awaitedIds = new Set(awaitedServiceIds(plan, service.id))
+  for (const id of awaitedIds) for (const next of awaitedServiceIds(plan, id)) awaitedIds.add(next)
+  if (!awaitedIds.has(service.id)) return false
+  handOver(plan, successor, first.outdated)
+  return true
+}
+
+/** Returns the services whose outgoing tasks are all that keeps this one from placing a task. */
+function awaitedServiceIds(plan: Plan, serviceId: string): string[] {
+  const service = plan.get('services', serviceId)
+  const wanted = service === undefined ? [] : portsOf(service)
+  if (service === undefined || wanted.length === 0) return []
+  const pending = plan.tasksOfService(serviceId).filter(isPending)
+  const oldTasks = (task: Task): readonly Task[] =>
+    plan.slots.get(serviceId, slotKeyOf(task))?.live.filter(isActive) ?? []
+  // A service that has already stopped an old task has broken the cycle.
+  const isWaiting = (task: Task): boolean =>
+    oldTasks(task).length > 0 && !wouldFit(plan, service, task, oldTasks(task))
+  if (!pending.every(isWaiting)) return []
+  const holders = plan
+    .list('services')
+    .filter(
+      ({ id, updateStatus }) =>
+        id !== serviceId && updateStatus !== undefined && updateStatus.completedAt === undefined,
+    )
+    .flatMap((other) => outgoingHolders(plan, other, wanted))
+  const wouldHelp =
+    holders.length > 0 &&
+    pending.every((task) => wouldFit(plan, service, task, [...oldTasks(task), ...holders]))
+  return pending.length > 0 && wouldHelp ? holders.map((task) => task.serviceId) : []
+}
+
+/** Returns the tasks that hold one of the ports, and whose successors will not need it there. */
+function outgoingHolders(plan: Plan, service: Service, ports: readonly string[]): Task[] {
+  const isKept = portsOf(service).some((port) => ports.includes(port))
+  const constraints = service.spec.TaskTemplate.Placement?.Constraints
+  return plan.tasksOfService(service.id).filter((task) => {
+    if (!isActive(task) || !hostPortKeys(task).some((port) => ports.includes(port))) return false
+    const node = plan.get('nodes', task.nodeId)
+    return !isKept || (node !== undefined && !meetsConstraintExpressions(constraints, node))
+  })
+}
+
+function portsOf({ endpoint }: Service): string[] {
+  return hostPortKeys({ ports: endpoint?.ports ?? [] })
+}
+
+function isActive(task: Task): boolean {
+  return shouldRun(task) && !isUnassigned(task)
+}
