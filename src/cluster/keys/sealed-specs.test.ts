@@ -471,6 +471,25 @@ test('a secret is sealed, and its key is given to the nodes of tasks that refere
   t.deepEqual(swarm.reseal(), ['unneeded keys'])
 })
 
+test('a successor can read the registry credentials while it awaits its handover', async (t) => {
+  const swarm = await TestCluster.create(t, 2)
+  const service = serviceDraft('web', specWithCredentials(ANN_CREDENTIALS))
+  swarm.write({ type: 'create', table: 'services', object: service })
+  const { TaskTemplate: spec } = swarm.store.get('services', 'web')?.spec ?? fail()
+  const pending = taskDraft('next', {
+    serviceId: 'web',
+    nodeId: '',
+    spec,
+    desiredState: 'ready',
+    handover: {},
+  })
+  swarm.write({ type: 'create', table: 'tasks', object: pending })
+  const stored = (): Task => swarm.store.get('tasks', 'next') ?? fail()
+  const object = { ...pending, nodeId: 'c' }
+  swarm.write({ type: 'update', table: 'tasks', object, version: stored().meta.version })
+  t.is(decryptCredentials(stored(), swarm.keysOf('c')), ANN_CREDENTIALS)
+})
+
 test('format 1 does not store registry credentials', async (t) => {
   const swarm = await TestCluster.create(t, 1)
   swarm.write({
