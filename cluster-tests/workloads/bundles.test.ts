@@ -254,3 +254,22 @@ test("a bundle that lacks the site's own signatures is refused, until they are m
   await create('@6.skein --name shop --merge @export')
   t.regex(await apply('@6.skein'), /Update the trust repository/)
 })
+
+test('a bundle that stops at a gate is listed as incomplete, and can be applied again (long)', async (t) => {
+  const migrate = {
+    image: 'web',
+    command: ['sleep', '0'],
+    deploy: { mode: 'replicated-job', placement: { constraints: ['node.labels.db==up'] } },
+  }
+  const depends_on = { migrate: { condition: 'service_completed_successfully' } }
+  const app = { image: 'web', depends_on, deploy: { replicas: 0 } }
+  writeFileSync(path('gated.yml'), JSON.stringify({ services: { migrate, app } }))
+  await succeed(laptop, 'bundle create -c @gated.yml -o @gated.skein')
+  const { text } = await attempt(site, 'bundle apply @gated.skein --timeout 1s')
+  t.regex(text, /stopped before gated_app/)
+  t.regex(await succeed(site, 'bundle ls'), /^gated +\d+ +Incomplete/m)
+  const nodeId = (await succeed(site, 'node ls -q')).trim()
+  await succeed(site, `node update --label-add db=up ${nodeId}`)
+  t.regex(await succeed(site, 'bundle apply @gated.skein'), /Creating service gated_app/)
+  t.notRegex(await succeed(site, 'bundle ls'), /Incomplete/)
+})

@@ -141,6 +141,8 @@ const FIRST_FORMATS = {
   scheduledBackups: 4,
   /** Scheduled runs wait for their dependencies. Older nodes cannot confirm that a task runs. */
   jobDependencies: 4,
+  /** A bundle's record shows that its stack has not been fully deployed. */
+  incompleteBundles: 4,
 } as const
 
 export type Feature = keyof typeof FIRST_FORMATS

@@ -62,6 +62,7 @@ test('each feature is available in its own format and all later ones, even unkno
     'volumeIdentities',
     'scheduledBackups',
     'jobDependencies',
+    'incompleteBundles',
   ])
   t.deepEqual(missingFeatures(LATEST_FORMAT), [])
   t.deepEqual(missingFeatures(LATEST_FORMAT + 1), [])

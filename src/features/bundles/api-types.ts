@@ -10,6 +10,8 @@ export interface BundleOfferJson {
   readonly Root?: string | undefined
   /** Whether to accept a bundle that is older than the applied one. */
   readonly AllowOlder?: boolean
+  /** Whether to record the bundle as incomplete, until it is sent again without this option. */
+  readonly Incomplete?: boolean
 }
 
 export interface AppliedBundleJson {
@@ -17,6 +19,8 @@ export interface AppliedBundleJson {
   readonly Version: number
   readonly Digest: string
   readonly AppliedAt: string
+  /** Set if the deployment of its stack is in progress, has failed or was interrupted. */
+  readonly Incomplete?: boolean | undefined
 }
 
 export interface BundleCheckJson {

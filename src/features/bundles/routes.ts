@@ -5,7 +5,7 @@
 import * as z from 'zod'
 import { SwarmError } from '../../base/errors.ts'
 import { byName } from '../../base/wording.ts'
-import { requiredFormat } from '../../store/features.ts'
+import { features, requiredFormat } from '../../store/features.ts'
 import type { AppliedBundle } from '../../store/tables/bundles.ts'
 import { TRUST_REPOSITORY_ID } from '../../store/tables/trust.ts'
 import type { BundleAcceptance } from '../../trust/tuf/bundles.ts'
@@ -30,6 +30,7 @@ const offerSchema = z.object({
   }),
   Root: z.string().optional(),
   AllowOlder: z.boolean().optional(),
+  Incomplete: z.boolean().optional(),
 })
 
 export function bundleRoutes(components: ApiComponents): readonly Route[] {
@@ -63,11 +64,12 @@ async function check(
   request: ApiRequest,
 ): Promise<Pick<BundleAcceptance, 'actions'> & { readonly reply: JsonReply<BundleCheckJson> }> {
   const { store } = requireManager(components)
-  const { Manifest, Repository, Root, AllowOlder = false } = await readOffer(request)
+  const { Manifest, Repository, Root, AllowOlder = false, Incomplete } = await readOffer(request)
   // Every dry run loads these routes, and the TUF libraries are large.
   const { acceptBundle } = await import('../../trust/tuf/bundles.ts')
   const files = repositoryFiles(Repository)
-  const offer = { manifest: Manifest, files, root: Root, allowsOlder: AllowOlder }
+  const isIncomplete = Incomplete === true && features(store).incompleteBundles
+  const offer = { manifest: Manifest, files, root: Root, allowsOlder: AllowOlder, isIncomplete }
   const accepted = acceptBundle(store, offer, components.clock.wallMs())
   const { actions, applied, repository, warnings } = accepted
   const reply = json<BundleCheckJson>({
@@ -89,6 +91,18 @@ async function readOffer(request: ApiRequest): Promise<z.output<typeof offerSche
   }
 }
 
-function appliedJson({ name, version, digest, meta }: AppliedBundle): AppliedBundleJson {
-  return { Name: name, Version: version, Digest: digest, AppliedAt: meta.updatedAt }
+function appliedJson({
+  name,
+  version,
+  digest,
+  meta,
+  isIncomplete,
+}: AppliedBundle): AppliedBundleJson {
+  return {
+    Name: name,
+    Version: version,
+    Digest: digest,
+    AppliedAt: meta.updatedAt,
+    Incomplete: isIncomplete,
+  }
 }

@@ -17,7 +17,10 @@ export interface BundleRecord {
   readonly images: readonly string[]
 }
 
-export interface AppliedBundle extends StoredObject, BundleRecord {}
+export interface AppliedBundle extends StoredObject, BundleRecord {
+  /** Set until its stack has been deployed. Requires the `incompleteBundles` feature. */
+  readonly isIncomplete?: true
+}
 
 export const bundles: TableDefinition<AppliedBundle, never> = {
   since: requiredFormat('bundles'),

@@ -53,3 +53,13 @@ test('a manager refuses a changed manifest, and a bundle with a revoked image', 
     message: /image web:1: digest .* was revoked on .* \(leak\)/,
   })
 })
+
+test('a bundle is recorded as incomplete until its deployment is confirmed', (t) => {
+  const store = new Store()
+  const started = { ...offer(), isIncomplete: true }
+  const flags = () => store.list('bundles').map(({ isIncomplete }) => isIncomplete)
+  writeTo(store, ...acceptBundle(store, started, NOW_MS).actions)
+  t.deepEqual([flags(), acceptBundle(store, started, NOW_MS).actions], [[true], []])
+  writeTo(store, ...acceptBundle(store, offer(), NOW_MS).actions)
+  t.deepEqual(flags(), [undefined])
+})

@@ -44,10 +44,12 @@ export interface BundleOffer {
   /** The root that the operator trusts, for a swarm that has no repository yet. */
   readonly root: string | undefined
   readonly allowsOlder: boolean
+  /** Whether the bundle's stack has yet to be deployed. */
+  readonly isIncomplete?: boolean
 }
 
 export interface BundleAcceptance {
-  /** Empty if the bundle is the one that was applied last, and brings no newer metadata. */
+  /** Empty if the bundle's record is up to date, and it brings no newer metadata. */
   readonly actions: readonly Action[]
   readonly applied: AppliedBundle | undefined
   /** The swarm's repository after the actions. */
@@ -85,9 +87,11 @@ export function acceptBundle(
   const isNew = applied?.digest !== bundle.digest
   if (isNew && applied !== undefined && !offer.allowsOlder) assertNewer(bundle, applied)
   if (isNew || repository !== current) assertNotExpired(bundle, repository, nowMs)
+  const { isIncomplete = false } = offer
+  const isRecorded = !isNew && isIncomplete === (applied.isIncomplete === true)
   const actions = [
     ...(repository === current ? [] : [acceptUpdate(store, repository.files, nowMs)]),
-    ...(isNew ? [recordAction(bundle, applied)] : []),
+    ...(isRecorded ? [] : [recordAction(bundle, applied, isIncomplete)]),
   ]
   return { actions, applied, repository, warnings: [...warnings, ...clockWarnings(bundle, nowMs)] }
 }
@@ -232,10 +236,21 @@ function clockWarnings({ createdAt }: Header, nowMs: number): string[] {
   ]
 }
 
-function recordAction(bundle: Header, applied: AppliedBundle | undefined): Action {
+function recordAction(
+  bundle: Header,
+  applied: AppliedBundle | undefined,
+  isIncomplete: boolean,
+): Action {
   const { name, version, digest, content } = bundle
   const images = content.images.map((image) => image.digest)
-  const object = { id: bundleId(name), name, version, digest, images }
+  const object = {
+    id: bundleId(name),
+    name,
+    version,
+    digest,
+    images,
+    ...(isIncomplete && { isIncomplete }),
+  }
   return applied === undefined
     ? { type: 'create', table: 'bundles', object }
     : { type: 'update', table: 'bundles', object, version: applied.meta.version }

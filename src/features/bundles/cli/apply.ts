@@ -112,13 +112,17 @@ async function carryOut(
     )
     for (const warning of warnings) context.warn(warning)
   }
-  await client.request('POST /skein/bundles', { body: plan.offer })
-  // Even an update that changes nothing would replace a service's previous spec.
-  const ids = plan.prediction.Changed
+  const mustDeploy = plan.prediction.Changed || isIncomplete(plan)
+  await client.request('POST /skein/bundles', { body: { ...plan.offer, Incomplete: mustDeploy } })
+  // Even an update that changes nothing would be written to the log.
+  const ids = mustDeploy
     ? await new Deployment(context, plan.loaded, options).run()
     : plan.serviceIds
   const exitCode =
     options.detach || ids.length === 0 ? 0 : await waitForServices(context, name, ids, waiting)
+  // This must not replace the record of a newer bundle that was applied during the wait.
+  if (mustDeploy && exitCode === 0)
+    await client.request('POST /skein/bundles', { body: { ...plan.offer, AllowOlder: false } })
   if (release === undefined) return exitCode
   if (exitCode === 0) return await at(featureHooks('rollOut'), 0)(context, release, options)
   context.warn(`Skein ${release.version} was not rolled out, because the stack has not converged.`)
@@ -162,8 +166,14 @@ async function showDryRun(
   return Changed ? EXIT_CHANGED : 0
 }
 
+function isIncomplete({ check }: BundlePlan): boolean {
+  return check.Applied?.Incomplete === true
+}
+
 function isChanged(bundle: Bundle, plan: BundlePlan): boolean {
-  return plan.check.Applied?.Digest !== bundle.digest || stepLines(plan).length > 0
+  return (
+    plan.check.Applied?.Digest !== bundle.digest || isIncomplete(plan) || stepLines(plan).length > 0
+  )
 }
 
 function stepLines({ check, images, prediction, release }: BundlePlan): string[] {

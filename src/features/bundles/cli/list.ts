@@ -11,8 +11,10 @@ export const list: Command = {
   flags: [FORMAT_FLAG],
   async run(context, args) {
     const applied = await context.client.request('GET /skein/bundles')
-    const rows = applied.map(({ Name, Version, Digest, AppliedAt }) => {
-      return { Name, Version: String(Version), Applied: agoText(AppliedAt, context.now()), Digest }
+    const rows = applied.map(({ Name, Version, Digest, AppliedAt, Incomplete }) => {
+      const ago = agoText(AppliedAt, context.now())
+      const Applied = Incomplete === true ? `Incomplete (started ${ago.toLowerCase()})` : ago
+      return { Name, Version: String(Version), Applied, Digest }
     })
     const columns = [
       ['NAME', 'Name'],
