@@ -44,7 +44,7 @@ export class Machine {
   readonly disk = new PowerDisk(DISK_MIB)
   /** The exit statuses of daemons that the test did not kill. */
   readonly exits: (number | NodeJS.Signals)[] = []
-  /** A link to the `/proc` entry of the machine's first process. */
+  /** A link to the `/proc` entry of the machine's init process. */
   readonly proc: string
   readonly #hosts: TestHosts
   readonly #namespace: string

@@ -17,7 +17,7 @@ export function listPids(): number[] {
     .filter((pid) => pid > 0)
 }
 
-/** Finds the first process of each PID namespace below ours that has started a test workload. */
+/** Finds the init process of each PID namespace below ours that has started a test workload. */
 export function listContainers(): Container[] {
   return listPids().flatMap((pid) => {
     if (!/^NSpid:\t\d+\t1$/m.test(readText(`/proc/${pid}/status`))) return []

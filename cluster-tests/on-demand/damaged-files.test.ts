@@ -130,7 +130,7 @@ async function assertSurvives(
   }
 }
 
-/** The node is off. Restoring its files is safe, because it takes no part in the swarm meanwhile. */
+/** The node is off. Restoring its files is safe, because it does not participate in the swarm. */
 async function assertRefuses(t: ExecutionContext, daemon: Daemon, fraction: number): Promise<void> {
   for (const kind of kinds.STOPS_DAEMON) {
     const saved = truncate(daemon, [kind], fraction)

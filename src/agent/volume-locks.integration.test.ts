@@ -100,7 +100,7 @@ test('a replacement is prepared in advance only on volumes that its slot is usin
   t.true(prepared.has(newcomer))
 })
 
-test('a handover leaves the volumes alone at first, and then needs no leader', async (t) => {
+test('a handover leaves the volumes alone at first, and then works offline', async (t) => {
   const fixture = await suite.createFixture(t)
   const { cluster, agent } = fixture
   const old = await run(fixture)

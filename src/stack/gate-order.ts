@@ -22,11 +22,11 @@ export function portTakersLast(
 ): readonly ServiceStep[] {
   if (!steps.some(isGated)) return steps
   const needed = new Set(steps.flatMap(({ dependencies }) => dependencies.map(({ name }) => name)))
-  const takers = steps.filter(({ name, spec, current }) => {
+  const deferred = steps.filter(({ name, spec, current }) => {
     const held = existing.flatMap((other) => (other === current ? [] : portsOf(other.Spec)))
     return !needed.has(name) && portsOf(spec).some((port) => conflictsWith(port, held))
   })
-  return [...steps.filter((step) => !takers.includes(step)), ...takers]
+  return [...steps.filter((step) => !deferred.includes(step)), ...deferred]
 }
 
 /**

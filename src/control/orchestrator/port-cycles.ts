@@ -1,7 +1,7 @@
 /**
  * Services that swap host-mode ports would wait for each other forever, because each old task runs
  * until its successor is prepared (`download-first.ts`), and no successor can be placed. One of the
- * old tasks therefore stops first. A service that merely waits for another one's port keeps running.
+ * old tasks therefore stops first. A service that merely waits for a port keeps running.
  */
 import { awaitsHandover } from '../../store/specs/task-handover.ts'
 import type { Service } from '../../store/tables/services.ts'

@@ -1,4 +1,4 @@
-/** The markup and size limits of the receivers that show messages to people. */
+/** The markup and size limits of the receivers of human-readable messages. */
 import type { WebhookType } from '../../store/tables/webhooks.ts'
 
 export interface ChatText {
@@ -9,7 +9,7 @@ export interface ChatText {
 /** Discord's message flag that turns link previews off. */
 const SUPPRESS_EMBEDS = 4
 
-/** Whether a text is within the receiver's limit, once it has been escaped. */
+/** Whether a message is within the receiver's limit, once it has been escaped. */
 export const FITS: { readonly [T in WebhookType]?: (chat: ChatText) => boolean } = {
   // Slack splits a longer message.
   slack: (chat) => slackPayload(chat).text.length <= 4_000,

@@ -21,7 +21,7 @@ export function titleOf({ notices }: Message): string {
   return `${pluralise(firing, 'alert')} firing${resolved === 0 ? '' : `, ${resolved} resolved`}`
 }
 
-/** Returns the texts that could represent the message, with the most detailed one first. */
+/** Returns the possible renderings of the message, with the most detailed one first. */
 export function textsOf({ notices, dropped, reporter }: Message, swarmId: string): string[] {
   const source = reporter === '' ? '' : `, reported by manager ${printableLine(reporter)}`
   const footer = [...(dropped === 0 ? [] : [droppedText(dropped)]), `Swarm ${swarmId}${source}`]

@@ -34,7 +34,7 @@ class World {
   /** The scheduled time of every run that has started. */
   readonly started: string[] = []
   id = ''
-  /** What a node answers about a task that the store shows as running. */
+  /** A node's response about a task that the store shows as running. */
   isRunning = (): Promise<boolean> => Promise.resolve(true)
   #offsetMs = 0
   #loop: AsyncDisposable | undefined

@@ -18,7 +18,7 @@ import { planSchedule, startOrWait, startableTime, type ScheduleInput } from './
 /** Timers do not follow the wall clock, so it is read at least this often to notice a jump. */
 const CLOCK_CHECK_MS = 30_000
 
-/** How often the dependencies of a waiting run are checked. */
+/** Interval between checks of a waiting run's dependencies. */
 const DEPENDENCY_CHECK_MS = 2_000
 
 export interface ScheduleComponents extends DependencyComponents {

@@ -142,8 +142,8 @@ export interface Node extends StoredObject {
     /** Set for a grace period if the node returned while others were still down. */
     readonly isReturning?: true
     /**
-     * Set for the longer grace period of tasks with local volumes. A ready node has it if it returned
-     * while others were down, and a down node if it was lost while the swarm had no leader.
+     * Set for the longer grace period of tasks with local volumes. A ready node has it if it
+     * returned while others were down, and a down node if it was lost while there was no leader.
      */
     readonly hasDataGrace?: true
   }
