@@ -86,8 +86,9 @@ export class VolumeIdentities {
     // The file is damaged. Without an identity, the volume's data would count as missing.
     if (match?.directory !== undefined && found === undefined && match.others.length === 0)
       return await this.renew(name, 'changed')
-    // A copy loses its marker when its files are edited, or are used by release 0.3.0.
-    if (found !== undefined && isUnchangedCopy(found) && !existsSync(copies.path(name, 'marker')))
+    // A copy loses its marker when its files are edited, or are used by release 0.3.0. A damaged
+    // marker counts as lost, because it can no longer reveal an edit.
+    if (found !== undefined && isUnchangedCopy(found) && (await copies.marker(name)) === undefined)
       return await this.write(name, { version: newBranch(found.version, random), state: 'changed' })
     this.#publish(name, found)
     return found

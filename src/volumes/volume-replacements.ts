@@ -9,6 +9,7 @@ import { existsSync } from 'node:fs'
 import { lstat, mkdir, readdir, rm } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { wallTimeText } from '../base/clock.ts'
+import { setAside } from '../base/damaged-file.ts'
 import { writeFileDurably } from '../base/durable-file.ts'
 import { SwarmError } from '../base/errors.ts'
 import { newIdentifier } from '../base/identifiers.ts'
@@ -30,6 +31,7 @@ import type { BaseComponents } from '../base/components.ts'
 
 /** Leaves room for the suffix of a kept volume's name. */
 const KEPT_PREFIX_LENGTH_MAX = 200
+const KEPT_SUFFIX = /^-kept-\d{8}-\d{6}(?:-\d+)?$/
 
 export interface ReplaceOptions {
   /** Sets the old files aside instead of deleting them, unless there are none. */
@@ -167,6 +169,12 @@ export class VolumeReplacements {
   async #undo(name: string): Promise<void> {
     const { directories, copies, log } = this.#components
     const keptName = await readTextFile(copies.path(name, 'kept'))
+    // A truncated name could be that of another volume.
+    const prefix = name.slice(0, KEPT_PREFIX_LENGTH_MAX)
+    if (keptName !== undefined && !KEPT_SUFFIX.test(keptName.slice(prefix.length))) {
+      const effect = `if volume ${name} is missing, restore it again; see also ${prefix}-kept-*`
+      return await setAside(log, copies.path(name, 'kept'), effect)
+    }
     const old = keptName === undefined ? directories.removedPath(name) : directories.path(keptName)
     const isMovedAway = (await listEntries(dirname(old))).includes(keptName ?? name)
     if (isMovedAway && !(await directories.names()).includes(name)) {

@@ -283,3 +283,23 @@ test('a volume cannot be used while the journal of its installation is damaged',
   await rm(journal)
   await t.notThrowsAsync(copies.beforeWrite('db'))
 })
+
+testWithMounts(
+  'a shared volume is unmounted after its last user, even on a full disk',
+  async (t) => {
+    const { volumes, at: pathTo, createPlan } = await createFixture(t)
+    await volumes.create({ name: 'share', options: { type: 'tmpfs', device: 'tmpfs' } })
+    const users = pathTo('.users')
+    await mkdir(users, { recursive: true })
+    execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=256k', 'users', users])
+    using _disk = { [Symbol.dispose]: () => void execFileSync('umount', [users]) }
+    const plans = [await createPlan({ Source: 'share' }), await createPlan({ Source: 'share' })]
+    for (const plan of plans) await volumes.prepare(plan)
+    await t.throwsAsync(writeFile(join(users, '.filler'), Buffer.alloc(1e6)), { code: 'ENOSPC' })
+    for (const { task } of plans) {
+      t.deepEqual(await mountsIn(pathTo('share')), [pathTo('share')])
+      await volumes.release(task.id)
+    }
+    t.deepEqual(await mountsIn(pathTo('share')), [])
+  },
+)

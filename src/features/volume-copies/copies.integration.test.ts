@@ -6,6 +6,7 @@ import test from 'ava'
 import koffi from 'koffi'
 import { systemClock } from '../../base/clock.ts'
 import { testRequiring } from '../../base/testing/needs.ts'
+import { truncateFiles } from '../../base/testing/truncate-files.ts'
 import { makeNode, readXattrs, setXattr } from '../../host/system-calls.ts'
 import { CHUNK_METHODS } from '../../image/chunks/transfer/chunk-protocol.ts'
 import { CopyNodes } from './testing/copy-nodes.ts'
@@ -250,6 +251,40 @@ test('an installation that was interrupted is finished before the volume is used
   await nodes.restart('b')
   t.true(hasSameContent(nodes, 'db/table') && hasSameContent(nodes, 'logs/file'))
   t.deepEqual(await nodes.inspect('b', 'db', 'logs'), ['copy', 'copy'])
+})
+
+test('truncated patches are named, and never reach the volume', async (t) => {
+  await using nodes = await CopyNodes.start()
+  const old = randomBytes(MB)
+  nodes.write('a/db/table', old)
+  await nodes.copy()
+  overwrite(nodes.path('a/db/table'), 5, Buffer.from('new'))
+  nodes.beforeStep = ({ type }) =>
+    type === 'install' && truncateFiles(nodes.path('b/.copies/db/incoming/patches'))
+  const message = /patches is damaged; delete \S+db\.json, then/
+  await t.throwsAsync(nodes.copy(), { message })
+  await nodes.restart('b')
+  await t.throwsAsync(nodes.node('b').volumes.copies.beforeRead('db'), { message })
+  t.true(old.equals(fs.readFileSync(nodes.path('b/db/table'))))
+  fs.rmSync(nodes.path('b/.copies/.journals/db.json'))
+  nodes.beforeStep = () => undefined
+  await nodes.copy()
+  t.true(hasSameContent(nodes, 'db/table'))
+})
+
+test('truncated scans and partly received data are replaced', async (t) => {
+  await using nodes = await CopyNodes.start()
+  nodes.write('a/db/small', 'rows')
+  await nodes.copy()
+  nodes.write('a/db/table', randomBytes(4 * MB))
+  const interrupted = t.throwsAsync(nodes.copy())
+  while (nodes.network.totalBytes < 1.1 * MB) await setTimeout(1)
+  await nodes.restart('b')
+  await interrupted
+  for (const kind of ['*/.copies/db/scan', 'b/.copies/db/incoming/**'])
+    truncateFiles(nodes.path(kind))
+  await nodes.copy()
+  t.true(hasSameContent(nodes, 'db/table') && hasSameContent(nodes, 'db/small'))
 })
 
 test('only a manager starts a copy, and only its destination gets the data', async (t) => {

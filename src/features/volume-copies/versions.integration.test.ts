@@ -2,6 +2,7 @@
 import * as fs from 'node:fs'
 import test from 'ava'
 import { defined } from '../../base/assert.ts'
+import { truncateFiles } from '../../base/testing/truncate-files.ts'
 import { includes } from '../../store/specs/volume-version.ts'
 import { CopyNodes } from './testing/copy-nodes.ts'
 import type { Identity } from '../../volumes/identity-file.ts'
@@ -143,6 +144,25 @@ test('a volume whose identity is damaged becomes a different volume', async (t) 
   await using nodes = await startWithCopy()
   nodes.write('b/.copies/db/identity', '[{"dir')
   await t.throwsAsync(nodes.copy(), { code: 'ALREADY_EXISTS', message: /a different volume/ })
+})
+
+test('a damaged marker does not let a copy overwrite edits that were made on the host', async (t) => {
+  await using nodes = await startWithCopy()
+  nodes.write('b/db/file', 'edited on the host')
+  truncateFiles(nodes.path('b/.copies/db/marker'))
+  await t.throwsAsync(nodes.copy(), { code: 'ALREADY_EXISTS' })
+  t.is(read(nodes, 'b/db/file'), 'edited on the host')
+})
+
+test('a damaged record of an interrupted restore moves no other volume', async (t) => {
+  await using nodes = await startWithCopy()
+  for (const rest of ['db', '']) {
+    nodes.write('b/.restored/db2/file', 'restored')
+    nodes.write('b/.copies/db2/kept', rest)
+    await nodes.restart('b')
+    t.is(read(nodes, 'b/db/file'), 'rows')
+    t.is(read(nodes, 'b/.copies/db2/kept.damaged'), rest)
+  }
 })
 
 test('a restore starts a new branch, and can keep the old files', async (t) => {

@@ -4,11 +4,12 @@
  * The volumes cannot be used in between (`copy-state.ts`).
  */
 import { existsSync } from 'node:fs'
-import { rm } from 'node:fs/promises'
+import { rm, stat } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { damagedFileError } from '../../base/damaged-file.ts'
 import { at } from '../../base/assert.ts'
 import { writeFileDurably } from '../../base/durable-file.ts'
+import { ignoreErrno } from '../../base/errors.ts'
 import { readJsonFile } from '../../base/json-file.ts'
 import {
   makeDirectoryDurably,
@@ -72,10 +73,12 @@ export async function replayJournal(state: CopyState, path: string): Promise<voi
   const installations = (await readJsonFile(path)) as readonly Installation[] | undefined
   if (installations !== undefined) return await finishAll(state, path, installations)
   const names = [...new Set([basename(path, '.json'), ...(await state.incomingVolumes())])]
-  const remedy = `delete it, then remove or restore the partly copied volumes: ${names.join(', ')}`
-  await state.install(names, () =>
-    existsSync(path) ? Promise.reject(damagedFileError(path, remedy)) : Promise.resolve(),
-  )
+  const error = damagedFileError(path, remedy('it', names))
+  await state.install(names, () => (existsSync(path) ? Promise.reject(error) : Promise.resolve()))
+}
+
+function remedy(journal: string, names: readonly string[]): string {
+  return `delete ${journal}, then remove or restore the partly copied volumes: ${names.join(', ')}`
 }
 
 async function finishAll(
@@ -85,10 +88,23 @@ async function finishAll(
 ): Promise<void> {
   const names = installations.map(({ name }) => name)
   await state.install(names, async () => {
+    for (const { name, patches } of installations) {
+      const path = stagingPaths(state, name).patches
+      if (!(await isTruncated(path, patches))) continue
+      if (existsSync(journal)) throw damagedFileError(path, remedy(journal, names))
+      return
+    }
     for (const installation of installations) await finish(state, installation)
     await removeDurably(journal)
   })
   for (const name of names) await rm(state.path(name, 'incoming'), { recursive: true, force: true })
+}
+
+/** The missing part of a patch file would be written to the volume as zeros. */
+async function isTruncated(path: string, patches: readonly FilePatch[]): Promise<boolean> {
+  const stats = await stat(path).catch(ignoreErrno('ENOENT'))
+  const expectedBytes = patches.reduce((sum, { patchBytes }) => sum + patchBytes, 0)
+  return stats !== undefined && stats.size < expectedBytes
 }
 
 async function finish(state: CopyState, installation: Installation): Promise<void> {
