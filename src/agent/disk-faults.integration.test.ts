@@ -5,16 +5,17 @@ import type { ExecutionContext } from 'ava'
 import { defined } from '../base/assert.ts'
 import { until } from '../base/testing/until.ts'
 import { Runtimes } from '../runtime/classes/runtimes.ts'
-import { TaskDirectories } from '../runtime/task-directory.ts'
+import { TaskDirectories, type TaskRecord } from '../runtime/task-directory.ts'
 import { successorTaskId } from '../store/specs/restart-policy.ts'
 import type { Task } from '../store/tables/tasks.ts'
+import { START_CONCURRENCY_DEFAULT } from './agent.ts'
 import {
   AgentSuite,
   NEVER,
   RESTART_IMMEDIATELY,
   type AgentFixture,
 } from './testing/agent-fixture.ts'
-import { injectFault } from './testing/disk-faults.ts'
+import { injectFault } from '../base/testing/disk-faults.ts'
 
 const suite = await AgentSuite.prepare('faults', '10.213.117')
 const SLEEPER = { script: 'exec sleep 600', RestartPolicy: RESTART_IMMEDIATELY }
@@ -141,3 +142,16 @@ suite.test(
     t.is(failures(), 2)
   },
 )
+
+suite.test('tasks that wait for the disk do not keep another task from starting', async (t) => {
+  const stuck = new Set<string>()
+  injectFault(t, TaskDirectories.prototype, 'write', (_call, { task, status }: TaskRecord) => {
+    if (status.state !== 'starting') return false
+    if (stuck.size < START_CONCURRENCY_DEFAULT) stuck.add(task.id)
+    return stuck.has(task.id)
+  })
+  const fixture = await suite.createFixture(t)
+  for (let count = 0; count < START_CONCURRENCY_DEFAULT; count++) await fixture.run(SLEEPER)
+  await until('the tasks to wait', () => stuck.size === START_CONCURRENCY_DEFAULT)
+  await t.notThrowsAsync(fixture.cluster.untilState(await fixture.run(SLEEPER), 'running'))
+})

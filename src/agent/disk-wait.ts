@@ -29,7 +29,9 @@ export async function waitingForDisk<T>(
       return await step()
     } catch (cause) {
       const wasFull = isFull()
-      if (signal.aborted || !(wasFull || progress.hasSaveFailed)) throw cause
+      // An earlier attempt's save may have failed, and this attempt for another reason.
+      const isSaveError = progress.saveError === cause
+      if (signal.aborted || !(wasFull || isSaveError)) throw cause
       const error = wasFull ? diskFullError() : cause
       if (failures === 0)
         log.warn({ err: cause, task: progress.task.id }, 'a task cannot use the disk')

@@ -186,7 +186,7 @@ export class TaskAttempt {
     await this.#untilDevicesPlugged(combinedSignal)
     const plan = await this.#withDisk(combinedSignal, () => this.#planWithRetries(combinedSignal))
     this.#recordPlan(plan)
-    const { slots, volumeLocks } = this.#components
+    const { volumeLocks } = this.#components
     const isEarly = volumeLocks?.mayPrepareEarly(this.#task) ?? true
     if (isEarly) await this.#createContainer(plan, combinedSignal)
     await this.#progress.transition('ready')
@@ -199,7 +199,7 @@ export class TaskAttempt {
     // The lease may have run out during the last two steps.
     await this.#untilGranted(combinedSignal)
     return this.createLogRotation().rotateWhile(async () =>
-      this.#watch(await slots.run(combinedSignal, () => this.#start(plan, combinedSignal)), plan),
+      this.#watch(await this.#start(plan, combinedSignal), plan),
     )
   }
 
@@ -281,11 +281,20 @@ export class TaskAttempt {
     }
   }
 
-  async #start(plan: TaskPlan, signal: AbortSignal): Promise<TaskProcess> {
+  /** Returns a start slot. A failure releases it, so that waiting for the disk holds none. */
+  async #enterStarting(signal: AbortSignal): Promise<Disposable> {
+    using held = new DisposableStack()
+    held.use(await this.#components.slots.take(signal))
     await this.#components.checkHostPorts?.(this.#task)
     await this.#devices?.assertUnchanged()
     this.#components.volumeLocks?.onStarted(this.#task)
-    await this.#withDisk(signal, () => this.#progress.transition('starting'))
+    await this.#progress.transition('starting')
+    return held.move()
+  }
+
+  async #start(plan: TaskPlan, signal: AbortSignal): Promise<TaskProcess> {
+    using held = new DisposableStack()
+    held.use(await this.#withDisk(signal, () => this.#enterStarting(signal)))
     const start = (): Promise<TaskProcess> => this.#components.runtimes.start(plan)
     const process = await (this.#guard?.start(start, signal) ?? start())
     this.#startedMs = this.#components.clock.monotonicMs()

@@ -21,7 +21,7 @@ export class TaskProgress {
   /** Whether the status is still the one that was read from disk. */
   #isStatusFromDisk = true
   #isRemoved = false
-  #hasSaveFailed = false
+  #saveError: unknown
 
   constructor(record: TaskRecord, components: ProgressComponents) {
     this.#record = record
@@ -45,9 +45,9 @@ export class TaskProgress {
     return this.#isRemoved
   }
 
-  /** Whether the latest attempt to save the record has failed. */
-  get hasSaveFailed(): boolean {
-    return this.#hasSaveFailed
+  /** Why the latest attempt to save the record failed, or undefined if it succeeded. */
+  get saveError(): unknown {
+    return this.#saveError
   }
 
   /** Reports why the task is not advancing, without using the disk. */
@@ -138,8 +138,12 @@ export class TaskProgress {
 
   async save(): Promise<void> {
     if (this.#isRemoved) return
-    this.#hasSaveFailed = true
-    await this.#components.directories.write(this.#record)
-    this.#hasSaveFailed = false
+    try {
+      await this.#components.directories.write(this.#record)
+      this.#saveError = undefined
+    } catch (error) {
+      this.#saveError = error
+      throw error
+    }
   }
 }

@@ -17,7 +17,7 @@ import { runtimesOf, COMPONENTS } from '../../runtime/testing/executors.ts'
 import { buildTestImage, singleImageStore } from '../../runtime/testing/rootfs.ts'
 import { VolumeStore } from '../../volumes/volume-store.ts'
 import { StandaloneContainers } from './standalone-containers.ts'
-import { injectFault } from '../../agent/testing/disk-faults.ts'
+import { injectFault } from '../../base/testing/disk-faults.ts'
 import { TaskFiles } from '../../runtime/shared/task-files.ts'
 import { ContainerDirectories } from './container-record.ts'
 
