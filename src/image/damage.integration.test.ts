@@ -1,9 +1,15 @@
 /** Truncates each kind of file in the image store. */
-import { cpSync, existsSync, readFileSync, statSync, truncateSync } from 'node:fs'
+import { cpSync, existsSync, promises, readFileSync } from 'node:fs'
+import { syncBuiltinESMExports } from 'node:module'
 import test, { type ExecutionContext } from 'ava'
 import { defined } from '../base/assert.ts'
+import { injectFault } from '../base/testing/disk-faults.ts'
+import { truncateFiles } from '../base/testing/truncate-files.ts'
 import type { ImageStore } from './image-store.ts'
 import { digestHex, sha256 } from './oci/digest.ts'
+import { LocalImages } from './storage/local-images.ts'
+import { SignatureStore } from './storage/signature-store.ts'
+import { TestSigner } from './testing/cosign-signatures.ts'
 import { buildTar, dockerArchive, temporaryDirectory } from './testing/image-fixtures.ts'
 import { PeerNetwork } from './testing/peer-network.ts'
 import { baseLayer, load, open, rejectionOf } from './testing/store-helpers.ts'
@@ -39,7 +45,7 @@ const KINDS = {
 function damagedCopy(t: ExecutionContext, file: string, fraction: number): string {
   const path = `${root.path}/${t.title} ${fraction}`
   cpSync(intact, path, { recursive: true })
-  truncateSync(`${path}/${file}`, Math.floor(statSync(`${path}/${file}`).size * fraction))
+  truncateFiles(`${path}/${file}`, fraction)
   return path
 }
 
@@ -97,4 +103,81 @@ test.serial('lost names are restored once, even after another restart', async (t
   for (const name of ['web:1', 'removed:1'])
     await store.restoreNames(() => new Map([[`docker.io/library/${name}`, tag]]))
   t.deepEqual((await store.find(digest))?.tags, ['web:1'])
+})
+
+test.serial('a layer that is damaged twice keeps the files of both old versions', async (t) => {
+  const path = damagedCopy(t, PROGRAM, 1)
+  await using handles = new AsyncDisposableStack()
+  const inUse: promises.FileHandle[] = []
+  for (const fraction of [0.5, 0]) {
+    truncateFiles(`${path}/${PROGRAM}`, fraction)
+    inUse.push(handles.use(await promises.open(`${path}/${PROGRAM}`)))
+    await using store = await open(path)
+    await load(store, archive)
+  }
+  for (const file of inUse) t.like(await file.stat(), { nlink: 1 })
+  await using store = await open(path)
+  await store.remove('web:1')
+  for (const file of inUse) t.like(await file.stat(), { nlink: 0 })
+})
+
+/** Calls `onPath` before each lstat(2), until the result is disposed of. */
+function interceptLstat(onPath: (path: string) => void): Disposable {
+  const original = promises.lstat
+  const install = (lstat: unknown): void => {
+    Object.assign(promises, { lstat })
+    syncBuiltinESMExports()
+  }
+  install(async (...args: Parameters<typeof original>) => {
+    onPath(String(args[0]))
+    return await original(...args)
+  })
+  return { [Symbol.dispose]: () => install(original) }
+}
+
+for (const kind of ['program', 'header file'] as const) {
+  test.serial(`a layer is replaced if the disk cannot read its ${kind}`, async (t) => {
+    const path = damagedCopy(t, PROGRAM, 1)
+    const isReplaced = (): boolean => existsSync(`${path}/${LAYER}.damaged`)
+    using _fault = interceptLstat((file) => {
+      if (file === `${path}/${KINDS[kind].file}` && !isReplaced())
+        throw Object.assign(new Error('i/o error'), { code: 'EIO' })
+    })
+    await using store = await open(path, network.node('damaged'))
+    await store.ensure(pinned)
+    await store.repair()
+    t.true(isReplaced())
+  })
+}
+
+test.serial("the check of a layer's files stops when its caller gives up", async (t) => {
+  const store = await open(damagedCopy(t, PROGRAM, 1))
+  const caller = new AbortController()
+  let checks = 0
+  using _watch = interceptLstat((file) => {
+    if (file.endsWith('/rest')) queueMicrotask(() => caller.abort())
+    if (file.endsWith(PROGRAM)) checks += 1
+  })
+  await t.throwsAsync(store.ensure(pinned, { signal: caller.signal }), { code: 'ABORTED' })
+  // A removal waits until the preparation has released the store.
+  await store.remove('web:1')
+  await store.close()
+  t.is(checks, 0)
+})
+
+test.serial('truncated signatures count as missing, and can be stored again', async (t) => {
+  const signed = sha256(layer)
+  const store = await SignatureStore.open(root.path)
+  const signatures = [new TestSigner('ci').simple(signed)]
+  await store.add(signed, signatures, 'verified')
+  truncateFiles(`${root.path}/signatures/*`)
+  t.deepEqual(await store.read(signed), [])
+  await store.add(signed, signatures, 'peer')
+  t.deepEqual(await store.read(signed), signatures)
+})
+
+test.serial('a disk error at the start does not end the periodic collection', async (t) => {
+  injectFault(t, LocalImages.prototype, 'tree', () => true)
+  const store = await open(damagedCopy(t, PROGRAM, 1))
+  await t.notThrowsAsync(store.close())
 })

@@ -77,6 +77,7 @@ export class ImagePreparer {
         await lock.shared(() => this.#repairImage(digest, { signal, host: parts.host }))
       } catch (error) {
         if (!isSwarmError(error)) throw error
+        if (error === signal.reason || error.code === 'ABORTED') return
         log.warn({ image: digest, err: error }, 'cannot repair an image; load or pull it again')
       }
     }
@@ -120,7 +121,7 @@ export class ImagePreparer {
 
   async #prepare(reference: string, target: TagTarget, options: FetchOptions): Promise<ReadyImage> {
     const { digest } = target
-    await this.#components.local.verifyLayers(digest)
+    await this.#components.local.verifyLayers(digest, options.signal)
     const wasFetched = await this.#fetchIfMissing(reference, digest, options)
     const image = imageForHost(await this.#components.local.tree(digest), options.host)
     if (image === undefined) throw noMatchingPlatform(`image "${reference}"`, options.host)
@@ -138,7 +139,8 @@ export class ImagePreparer {
 
   async #repairImage(digest: Digest, options: FetchOptions): Promise<void> {
     const { local, parts } = this.#components
-    if ((await local.verifyLayers(digest)) && !(await local.hasDamagedDocuments(digest))) return
+    const hasIntactLayers = await local.verifyLayers(digest, options.signal)
+    if (hasIntactLayers && !(await local.hasDamagedDocuments(digest))) return
     await this.#fetch(digest, digest, {
       content: parts.content,
       subject: `image ${digest}`,

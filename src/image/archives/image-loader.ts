@@ -130,7 +130,7 @@ async function commitLayer(
   const { content, layers } = storage
   const { digest, diffId } = layer
   if (signal?.aborted === true) throw abortError(`layer ${diffId}`, signal)
-  await layers.verify(diffId)
+  await layers.verify(diffId, signal)
   if (!layers.has(diffId)) {
     if (!(await archive.commit(digest))) await archive.commit(diffId)
     await layers.ensure(layerSource(storage, layer), signal)

@@ -71,11 +71,12 @@ export class StoredLayer {
   }
 
   /** Returns a file that is missing or too short, if there is one. No content is read. */
-  async findTruncatedFile(): Promise<string | undefined> {
+  async findTruncatedFile(signal: AbortSignal): Promise<string | undefined> {
     const { sizes, metadataCount } = this.index
     const files = [...this.#map.fileRanges(metadataCount, sizes.length - metadataCount)]
     let truncated: string | undefined
     await forEachConcurrently(files, MAX_OPEN_FILES, async ({ path, length }) => {
+      signal.throwIfAborted()
       const stats = await lstat(this.#pathOf(path)).catch((error: unknown) => {
         if (hasErrno(error, 'ENOENT', 'ENOTDIR', 'EIO')) truncated = path
         // A container may be able to reach a file that the daemon cannot.

@@ -48,15 +48,16 @@ export class ImageCollector {
 
   /** Collects periodically until `signal` aborts, calling `onCollected` after each collection. */
   async runPeriodically(signal: AbortSignal, onCollected: () => Promise<unknown>): Promise<void> {
-    await this.indexOldLayers(signal)
+    const survive = (error: unknown): void => {
+      if (!isDiskError(error)) throw error
+      this.#components.log.warn({ err: error }, 'image garbage collection failed')
+    }
+    await this.indexOldLayers(signal).catch(survive)
     for (;;) {
       await delay(this.#components.clock, COLLECTION_INTERVAL_MS, signal).catch(() => undefined)
       if (signal.aborted) return
       await this.collect()
-      await onCollected().catch((error: unknown) => {
-        if (!isDiskError(error)) throw error
-        this.#components.log.warn({ err: error }, 'image garbage collection failed')
-      })
+      await onCollected().catch(survive)
     }
   }
 

@@ -11,7 +11,8 @@
  * above `diff/` have mode 0700, which keeps host users away from setuid files in images.
  *
  * A damaged layer stays in place until its replacement is complete. It is then renamed to
- * `<hex>.damaged` and kept for as long as the layer, because containers may be running on it.
+ * `<hex>.damaged` and kept for as long as the layer, because containers may be running on it. If
+ * the replacement is damaged too, the earlier version moves into it before it is set aside.
  */
 import { existsSync } from 'node:fs'
 import { chmod, mkdir, readdir, rename, rm } from 'node:fs/promises'
@@ -23,6 +24,7 @@ import {
   asStorageError,
   systemErrorCode,
   hasErrno,
+  ignoreErrno,
   isSwarmError,
 } from '../../base/errors.ts'
 import { digestHex, digestFromHex, isDigest, type Digest } from '../oci/digest.ts'
@@ -32,7 +34,6 @@ import { SingleFlight } from '../single-flight.ts'
 import { INDEX_FILES } from '../unpack/protocol.ts'
 import { unpackLayer, unpackMode } from '../unpack/layer-unpacker.ts'
 import type { LayerSource, UnpackLimits } from '../unpack/layer-unpacker.ts'
-import { Lazy } from '../../base/lazy.ts'
 import { readTextFile } from '../../base/json-file.ts'
 import { tryParseJson } from '../../base/json.ts'
 import type { BaseComponents } from '../../base/components.ts'
@@ -82,7 +83,7 @@ export class LayerStore {
   readonly #tarOnly = new Map<Digest, number>()
   /** The layers to replace. If only its index is damaged, a layer keeps its marker and can run. */
   readonly #damaged = new Set<Digest>()
-  readonly #verifications = new Map<Digest, Lazy<void>>()
+  readonly #unverified = new Set<Digest>()
   /** Recently read indexed layers, least recently used first. */
   readonly #cache = new BoundedMap<Digest, Promise<StoredLayer>>(CACHED_LAYERS_MAX)
 
@@ -113,9 +114,11 @@ export class LayerStore {
   }
 
   /** Checks a layer's index and the sizes of its files, once in the lifetime of the store. */
-  async verify(diffId: Digest): Promise<void> {
-    await this.#verifications.get(diffId)?.get()
-    this.#verifications.delete(diffId)
+  async verify(diffId: Digest, signal?: AbortSignal): Promise<void> {
+    if (!this.#unverified.has(diffId)) return
+    const work = (shared: AbortSignal): Promise<void> => this.#verifyFiles(diffId, shared)
+    await this.#unpacks.run(`check of layer ${diffId}`, work, signal)
+    this.#unverified.delete(diffId)
   }
 
   /** Returns the total size of the layer's files in bytes, or undefined if it is not unpacked. */
@@ -242,7 +245,8 @@ export class LayerStore {
 
   /** Deletes a layer. Idempotent. */
   async delete(diffId: Digest): Promise<void> {
-    await this.#forget(diffId)
+    this.#forget(diffId)
+    await rm(this.#pathOf(diffId) + DAMAGED_SUFFIX, { recursive: true, force: true })
     const trash = `${this.#directory}/old-${this.#temporaryName()}`
     try {
       await rename(this.#pathOf(diffId), trash)
@@ -253,7 +257,7 @@ export class LayerStore {
     await rm(trash, { recursive: true, force: true })
   }
 
-  /** Stops all unpacking. */
+  /** Stops all unpacking and checking. */
   close(): Promise<void> {
     return this.#unpacks.close()
   }
@@ -283,15 +287,16 @@ export class LayerStore {
     // Owners and whiteouts differ between layers unpacked with and without root.
     else if (marker.tarBytes === undefined) return false
     else this.#tarOnly.set(diffId, marker.tarBytes)
-    this.#verifications.set(diffId, new Lazy(() => this.#verifyFiles(diffId)))
+    this.#unverified.add(diffId)
     return true
   }
 
-  async #verifyFiles(diffId: Digest): Promise<void> {
+  async #verifyFiles(diffId: Digest, signal: AbortSignal): Promise<void> {
     if (!this.isIndexed(diffId)) return
-    const file = await (await this.open(diffId).catch(unlessDamaged))?.findTruncatedFile()
+    const stored = await this.open(diffId).catch(unlessDamaged)
     // An idle node should not keep indexes in memory.
     this.#cache.delete(diffId)
+    const file = await stored?.findTruncatedFile(signal)
     if (file === undefined) return
     this.#markers.delete(diffId)
     this.#onDamage(diffId, `${FILES_NAME}/${file}`)
@@ -304,11 +309,9 @@ export class LayerStore {
     this.#components.log.warn(fields, 'a layer is damaged and will be replaced')
   }
 
-  /** Forgets a layer and deletes any version of it that was set aside. */
-  async #forget(diffId: Digest): Promise<void> {
-    const tables = [this.#markers, this.#tarOnly, this.#damaged, this.#verifications, this.#cache]
+  #forget(diffId: Digest): void {
+    const tables = [this.#markers, this.#tarOnly, this.#damaged, this.#unverified, this.#cache]
     for (const table of tables) table.delete(diffId)
-    await rm(this.#pathOf(diffId) + DAMAGED_SUFFIX, { recursive: true, force: true })
   }
 
   #openStored(diffId: Digest): Promise<StoredLayer> {
@@ -361,8 +364,11 @@ export class LayerStore {
   async #publish(directory: string, diffId: Digest, marker: Marker): Promise<void> {
     await this.#writeMarker(directory, marker)
     if (this.isDamaged(diffId)) {
-      await this.#forget(diffId)
-      await setAside(this.#components.log, this.#pathOf(diffId), 'the layer has been replaced')
+      const path = this.#pathOf(diffId)
+      this.#markers.delete(diffId)
+      await rename(path + DAMAGED_SUFFIX, `${path}/earlier`).catch(ignoreErrno('ENOENT'))
+      await setAside(this.#components.log, path, 'the layer has been replaced')
+      this.#forget(diffId)
     } else if (this.#tarOnly.has(diffId)) await this.delete(diffId)
     try {
       await rename(directory, this.#pathOf(diffId))

@@ -86,11 +86,11 @@ export class LocalImages {
   }
 
   /** Checks the unpacked layers of an image, and returns whether none of them is damaged. */
-  async verifyLayers(digest: Digest): Promise<boolean> {
+  async verifyLayers(digest: Digest, signal?: AbortSignal): Promise<boolean> {
     const { content, layers } = this.#storage
     const tree = content.has(digest) ? await this.maybeTree(digest) : undefined
     const diffIds = (tree?.images ?? []).flatMap(layersOf).map(({ diffId }) => diffId)
-    for (const diffId of diffIds) await layers.verify(diffId)
+    for (const diffId of diffIds) await layers.verify(diffId, signal)
     const isIntact = !diffIds.some((diffId) => layers.isDamaged(diffId))
     if (!isIntact) this.clearCache()
     return isIntact
