@@ -8,6 +8,7 @@ import { existsSync } from 'node:fs'
 import { mkdir, rename, rm, statfs, symlink } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isSwarmError } from '../../base/errors.ts'
+import { Lazy } from '../../base/lazy.ts'
 import type { LayerCopier } from '../../image/interfaces.ts'
 import { applyDirectoryAttributes } from '../shared/image-directories.ts'
 import type { TaskPlan } from '../executor.ts'
@@ -23,7 +24,7 @@ export interface RootComponents {
   readonly mounter: Mounter
   readonly copyLayers: LayerCopier
   /** Whether overlayfs can be mounted over the data directory's file system. */
-  readonly canOverlay: boolean
+  readonly canOverlay: () => Promise<boolean>
 }
 
 interface RootRequest {
@@ -40,10 +41,11 @@ export async function createRoot(
 ): Promise<void> {
   const target = join(plan.directory, 'rootfs')
   const hasSavedRoot = ['upper', 'root'].some((name) => existsSync(join(plan.directory, name)))
-  if (canOverlay && plan.image.isCopyOnly !== true) {
-    await mountRoot(plan, mounter, labelOption(label))
-  } else if (existsSync(savedRootPath(plan.directory))) {
+  // A saved copy holds the container's files, even if an overlay has since become possible.
+  if (existsSync(savedRootPath(plan.directory)) && !existsSync(join(plan.directory, 'upper'))) {
     await rename(savedRootPath(plan.directory), target)
+  } else if (plan.image.isCopyOnly !== true && (await canOverlay())) {
+    await mountRoot(plan, mounter, labelOption(label))
   } else {
     const staging = `${target}.new`
     await mkdir(staging, { mode: 0o755 })
@@ -68,13 +70,27 @@ function savedRootPath(directory: string): string {
   return join(directory, 'root')
 }
 
+/** Returns a {@link canOverlayIn} that remembers the result of a trial, but never a guess. */
+export function cachedOverlayCheck(directory: string, mounter: Mounter): () => Promise<boolean> {
+  const trial = new Lazy(() => tryOverlay(directory, mounter))
+  return async () =>
+    (await trial.peek()) ?? (isDiskFull(directory) ? guessOverlay(directory) : trial.get())
+}
+
 /**
  * Whether an overlay can have its upper directory in `directory`. This is not possible on overlayfs
  * itself or on some network file systems.
  */
-export async function canOverlayIn(directory: string, mounter: Mounter): Promise<boolean> {
-  // A full disk has no space for a trial.
-  if (isDiskFull(directory)) return !NO_UPPER_TYPES.has((await statfs(directory)).type)
+export function canOverlayIn(directory: string, mounter: Mounter): Promise<boolean> {
+  return cachedOverlayCheck(directory, mounter)()
+}
+
+/** A full disk has no space for a trial. */
+async function guessOverlay(directory: string): Promise<boolean> {
+  return !NO_UPPER_TYPES.has((await statfs(directory)).type)
+}
+
+async function tryOverlay(directory: string, mounter: Mounter): Promise<boolean> {
   const probeDirectory = join(directory, 'overlay-probe')
   const target = join(probeDirectory, 'rootfs')
   try {

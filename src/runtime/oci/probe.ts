@@ -22,7 +22,7 @@ import { ConmonMonitor } from './conmon.ts'
 import { readHostLimits } from './host-limits.ts'
 import type { Monitor } from './monitor.ts'
 import type { MountContext } from '../shared/mounts.ts'
-import { canOverlayIn } from './overlay.ts'
+import { cachedOverlayCheck } from './overlay.ts'
 import { OciExecutor, type OciComponents } from './oci-executor.ts'
 import { ContainerBundles, type BundleComponents, type BundleOptions } from './container-bundles.ts'
 import { TaskLogs } from '../output/task-logs.ts'
@@ -217,7 +217,7 @@ async function createSharedComponents(
   const mounter = await openMounter()
   return {
     network,
-    roots: { mounter, copyLayers, canOverlay: await canOverlayIn(dataDirectory, mounter) },
+    roots: { mounter, copyLayers, canOverlay: cachedOverlayCheck(dataDirectory, mounter) },
     host: readHostLimits(),
     cgroups: readCgroupInfo(),
     seccomp: cachedSeccomp(),
