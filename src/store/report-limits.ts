@@ -32,3 +32,13 @@ export const REPORTED_REPOSITORIES_MAX = 256
 export function truncateReportText(text: string): string {
   return truncate(text, REPORT_TEXT_MAX)
 }
+
+/**
+ * Removes the paths from an error about a volume's files. A container chooses their names, so they
+ * must not be replicated.
+ */
+export function withoutFileNames(text: string): string {
+  return text
+    .replace(/(?<=cannot reproduce ).*(?= on this node: )/s, '<FILE>')
+    .replace(/(\bE[A-Z\d]+: [^']*, \w+) '.*/s, '$1 <FILE>')
+}

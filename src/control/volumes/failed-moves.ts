@@ -6,6 +6,7 @@
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import { truncate } from '../../base/wording.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
+import { withoutFileNames } from '../../store/report-limits.ts'
 import type { VolumeMove } from '../../store/tables/slot-volumes.ts'
 import type { StoreView } from '../../store/view.ts'
 import { hostnameOf } from './move-text.ts'
@@ -35,7 +36,8 @@ export function rejectedTask(store: StoreView, nodeId: string, reason: string): 
 }
 
 export function storableError(cause: unknown): string {
-  return truncate(errorText(cause), ERROR_LENGTH_MAX)
+  const text = errorText(cause)
+  return truncate(cause instanceof FailedCheck ? text : withoutFileNames(text), ERROR_LENGTH_MAX)
 }
 
 /** `attempts` counts the consecutive failures of the current step, including this one. */

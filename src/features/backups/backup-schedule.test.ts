@@ -8,6 +8,7 @@ import { backupProblems } from './problems.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { silentLogger } from '../../base/log.ts'
 import { seededRandom } from '../../base/random.ts'
+import { truncateFiles } from '../../base/testing/truncate-files.ts'
 import { ManualClock } from '../../control/testing/manual-clock.ts'
 import { LATEST_FORMAT } from '../../store/format.ts'
 import { firstVersion } from '../../store/specs/volume-version.ts'
@@ -133,6 +134,21 @@ test('a failure is written once, and is a problem until a backup succeeds', asyn
   world.failure = undefined
   await world.runNode(MINUTE_MS)
   t.deepEqual(world.problems(), [])
+})
+
+test('a backup is repeated if the file of outcomes is truncated', async (t) => {
+  const world = await startWorld(t)
+  await world.runNode(MINUTE_MS)
+  truncateFiles(join(world.directory, 'outcomes'))
+  await world.runNode(MINUTE_MS)
+  t.deepEqual([world.runs, world.problems()], [2, []])
+})
+
+test("the name of a volume's file is not replicated with a failure", async (t) => {
+  const world = await startWorld(t)
+  world.failure = new SwarmError('INTERNAL', "EIO: i/o error, open '/proc/self/fd/9/it's\nprivate'")
+  await world.runNode(MINUTE_MS)
+  t.like(world.store.list('backups'), [{ status: { error: 'EIO: i/o error, open <FILE>' } }])
 })
 
 test('a backup becomes overdue without any write by its node or a leader', async (t) => {

@@ -7,7 +7,7 @@ import { backoffMs } from '../../base/backoff.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import { readJsonFile, writeJsonFile } from '../../base/json-file.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
-import { truncateReportText } from '../../store/report-limits.ts'
+import { truncateReportText, withoutFileNames } from '../../store/report-limits.ts'
 import type { Backup, BackupStatus } from '../../store/tables/backups.ts'
 import type { Action, Proposer } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -130,7 +130,8 @@ export class BackupSchedule implements LoopBody {
       if (isSwarmError(error, 'ABORTED') && failures < SILENT_FAILURES) return
       log.warn({ volumes: backup.volumes, err: error }, 'a scheduled backup failed')
       const { last } = this.#outcomeOf(backup) ?? {}
-      outcome = withoutUndefined({ last, error: truncateReportText(errorText(error)) })
+      const reason = truncateReportText(withoutFileNames(errorText(error)))
+      outcome = withoutUndefined({ last, error: reason })
     } finally {
       unsubscribe()
     }

@@ -1,6 +1,7 @@
 /** The operations on one restic repository, which other nodes may be using at the same time. */
-import { mkdir } from 'node:fs/promises'
+import { glob, mkdir, rm } from 'node:fs/promises'
 import { uptime } from 'node:os'
+import { join } from 'node:path'
 import { delay, type Clock } from '../../base/clock.ts'
 import { deadline } from '../../base/deadline.ts'
 import { SwarmError } from '../../base/errors.ts'
@@ -27,6 +28,8 @@ const FORGET_LOCK_ATTEMPTS = 3
 const LOCK_EXPIRY_SECONDS = 30 * 60
 
 const LOCKED = /repository is already locked/
+/** Older releases of restic never replace such a file if they read it from their cache. */
+const DAMAGED = /load <(snapshot|index)\/\w+>: invalid data returned/
 const ABSENT = /config.*(?:no such file|(?:file|specified (?:key|bucket)) does not exist)/
 
 export interface RepositoryComponents {
@@ -127,7 +130,14 @@ export class Repository {
     const { clock, cacheDirectory, signal } = this.#components
     using limit = deadline(clock, timeoutMs, `restic ${args[0]}`, signal)
     const options = { signal: limit.signal, directory: '/', cacheDirectory, ...more }
-    return await runRestic(this.#components, args, options)
+    const result = await runRestic(this.#components, args, options)
+    const [, kind] = DAMAGED.exec(result.errors) ?? []
+    if (kind === undefined) return result
+    for await (const file of glob(`*/${kind}*/*/*`, { cwd: cacheDirectory }))
+      await rm(join(cacheDirectory, file), { force: true })
+    // A listing succeeds, but leaves out the snapshots that it cannot read.
+    const isComplete = result.isOk && args[0] !== 'snapshots'
+    return isComplete ? result : await runRestic(this.#components, args, options)
   }
 
   #output({ isOk, output, errors }: ResticResult): string {

@@ -79,7 +79,10 @@ export async function runRestic(
   files.defer(() => signal.removeEventListener('abort', stop))
   let errors = ''
   child.stderr.setEncoding('utf8').on('data', (chunk: string) => {
-    errors = `${errors}${chunk}`.slice(-ERRORS_LENGTH_MAX)
+    errors += chunk
+    // The rest of a line that was cut could be part of a file name or of a setting.
+    if (errors.length > ERRORS_LENGTH_MAX)
+      errors = errors.slice(-ERRORS_LENGTH_MAX).replace(/^.*\n/, '')
     if (!child.killed && errors.split(', retrying after ').length > retriesMax) stop()
   })
   const exit = new Promise((resolve, reject) => child.once('close', resolve).once('error', reject))
@@ -87,14 +90,23 @@ export async function runRestic(
   signal.throwIfAborted()
   if (child.signalCode !== null && !child.killed) errors = `it was killed by ${child.signalCode}`
   const sshErrors = sshLog === '' ? '' : await readFile(sshLog, 'utf8')
-  return { isOk: code === 0, output, errors: `${sshErrors}${withoutJson(errors)}` }
+  return { isOk: code === 0, output, errors: `${sshErrors}${plainErrors(errors)}` }
 }
 
-/** With `--json`, newer releases print their errors as objects. */
-function withoutJson(errors: string): string {
-  return errors.replaceAll(/^\{.*"message":"((?:[^"\\]|\\.)*)".*$/gm, (_line, message: string) => {
-    return String(JSON.parse(`"${message}"`))
-  })
+/**
+ * Converts the objects that restic prints with `--json` to text. Errors about a single file lose
+ * its name, because a container chose it and the result is replicated.
+ */
+export function plainErrors(errors: string): string {
+  return errors
+    .replaceAll(
+      /^.*"during":"(?:scan|archival)".*$/gm,
+      'cannot save a file of the temporary copy; check the disk',
+    )
+    .replaceAll(/(?<=can not obtain extended attribute) .*/g, '')
+    .replaceAll(/^\{.*"message":"((?:[^"\\]|\\.)*)".*$/gm, (_line, message: string) => {
+      return String(JSON.parse(`"${message}"`))
+    })
 }
 
 /** Failures that restic or ssh word obscurely, with their causes. */

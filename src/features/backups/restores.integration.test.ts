@@ -8,6 +8,7 @@ import { systemClock } from '../../base/clock.ts'
 import { silentLogger } from '../../base/log.ts'
 import { systemRandom } from '../../base/random.ts'
 import { testRequiring } from '../../base/testing/needs.ts'
+import { truncateFiles } from '../../base/testing/truncate-files.ts'
 import { parseResticSettings } from '../../formats/restic-settings.ts'
 import { setXattr } from '../../host/system-calls.ts'
 import { SEGMENT_BYTES } from '../../volumes/scanning/segments.ts'
@@ -99,6 +100,7 @@ testRequiring('root', 'restic')('a snapshot comes back with all its metadata', a
     message: /RESTIC_PASSWORD does not open/,
   })
 
+  truncateFiles(`${shared.cacheDirectory}/*/{snapshots,index,data}/*/*`)
   const { KeptAs = '' } = await reader.restore(request, 'db', id)
   t.deepEqual(await describe(volume.mountpoint), expected)
   t.is(fs.statSync(join(volume.mountpoint, 'sparse')).blocks < 10_000, repository.restoresHoles)

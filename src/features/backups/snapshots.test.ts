@@ -1,7 +1,7 @@
 import test from 'ava'
 import { parseMountTable } from '../../host/mount-table.ts'
 import { storageAt } from './backup-run.ts'
-import { failureText } from './restic.ts'
+import { failureText, plainErrors } from './restic.ts'
 import { chooseSnapshot, expiredSnapshots, parseSnapshots, tagsOf } from './snapshots.ts'
 import type { Snapshot, SnapshotContent } from './snapshots.ts'
 
@@ -86,6 +86,17 @@ test("restic's errors lose the repository's settings", (t) => {
     failureText(errors, { variables, location: { type: 's3', certificates: '' } }),
     'restic failed: Get "https://<HOST>/<PATH>/config": refused <RESTIC_PASSWORD>',
   )
+})
+
+test("restic's errors lose the names of a volume's files", (t) => {
+  const path = 'db/private'
+  for (const error of [{ Op: 'open', Path: path, Err: 5 }, { message: `open ${path}: failed` }]) {
+    const line = JSON.stringify({ message_type: 'error', error, during: 'archival', item: path })
+    t.is(
+      plainErrors(`${line}\n{"message":"Fatal: no space"}`),
+      'cannot save a file of the temporary copy; check the disk\nFatal: no space',
+    )
+  }
 })
 
 test('a node that is cut off neither pushes out nor hides the snapshots after a failover', (t) => {
