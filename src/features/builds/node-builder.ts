@@ -69,6 +69,7 @@ export class NodeBuilder implements Builder {
     await builder.#tidy(async () => {
       await buildah.cleanUp()
       await cache.removeUnsynced()
+      await buildah.storage.verify()
     })
     await rm(join(directory, 'work'), { recursive: true, force: true })
     return builder

@@ -7,14 +7,15 @@
  * and CRI-O share one store. Every layer that is read here is verified against its diff ID.
  */
 import { constants, createReadStream } from 'node:fs'
-import { open, readFile } from 'node:fs/promises'
+import { glob, open, readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { createInterface } from 'node:readline'
 import { compose } from 'node:stream'
 import { createGunzip } from 'node:zlib'
 import * as z from 'zod'
 import { SwarmError, errorText } from '../../../base/errors.ts'
-import { readJsonFile } from '../../../base/json-file.ts'
+import { readTextFile } from '../../../base/json-file.ts'
+import { tryParseJson } from '../../../base/json.ts'
 import type { PlainLayer } from '../build-images.ts'
 import { isDigest, type Digest } from '../../../image/oci/digest.ts'
 
@@ -54,6 +55,7 @@ interface TarPart {
   readonly size?: number
 }
 
+const LINK_LENGTH = 26
 const RAW_BYTES_PART = 2
 /** The parts of a tar are joined into chunks of at least this size. */
 const CHUNK_BYTES = 256 * 1024
@@ -82,10 +84,20 @@ export class BuildahStorage {
     return new Map(images.map(({ id, layer }) => [id, { id, layers: chain(layer) }]))
   }
 
+  /** Checks the metadata of images, which Buildah never repairs. @throws STORAGE_CORRUPT */
+  async verify(): Promise<void> {
+    for (const { id, layers } of (await this.images()).values()) {
+      for (const [depth, layer] of layers.entries()) await this.#verifyLinks(layer.id, depth)
+      const cwd = join(this.directory, `${this.driver}-images`, id)
+      const names = ['manifest', `${itemName('manifest-')}*`, itemName(`sha256:${id}`)]
+      for await (const name of glob(names, { cwd })) await readRecord(join(cwd, name))
+    }
+  }
+
   async hasContainers(): Promise<boolean> {
     const directory = join(this.directory, `${this.driver}-containers`)
     for (const name of ['containers.json', 'volatile-containers.json']) {
-      const containers = await readJsonFile(join(directory, name))
+      const containers = await readRecord(join(directory, name))
       if (Array.isArray(containers) && containers.length > 0) return true
     }
     return false
@@ -93,7 +105,7 @@ export class BuildahStorage {
 
   /** @throws STORAGE_CORRUPT */
   async config(id: string): Promise<Uint8Array> {
-    const name = `=${Buffer.from(`sha256:${id}`).toString('base64')}`
+    const name = itemName(`sha256:${id}`)
     try {
       return await readFile(join(this.directory, `${this.driver}-images`, id, name))
     } catch (cause) {
@@ -101,8 +113,18 @@ export class BuildahStorage {
     }
   }
 
+  /** `link` holds an overlay layer's short name, and `lower` those below it, as `l/A:l/B`. */
+  async #verifyLinks(id: string, depth: number): Promise<void> {
+    const lengths = { link: LINK_LENGTH, lower: depth * (LINK_LENGTH + 'l/:'.length) - 1 }
+    for (const [name, length] of Object.entries(lengths)) {
+      const path = join(this.directory, 'overlay', id, name)
+      const text = await readTextFile(path)
+      if (text !== undefined && text.length < length) throw damaged(`file ${path} is damaged`)
+    }
+  }
+
   async #list<T>(kind: 'images' | 'layers', schema: z.ZodType<T[]>): Promise<T[]> {
-    const json = await readJsonFile(join(this.directory, `${this.driver}-${kind}`, `${kind}.json`))
+    const json = await readRecord(join(this.directory, `${this.driver}-${kind}`, `${kind}.json`))
     const parsed = schema.safeParse(json ?? [])
     if (parsed.success) return parsed.data
     throw damaged(parsed.error)
@@ -153,6 +175,20 @@ async function* readContent(path: Buffer, sizeBytes: number): AsyncGenerator<Uin
     position += bytesRead
     yield buffer.subarray(0, bytesRead)
   }
+}
+
+/** Returns the name of the file in which an image stores the item `key`. */
+function itemName(key: string): string {
+  return `=${Buffer.from(key).toString('base64')}`
+}
+
+/** Returns undefined if the file is missing. @throws STORAGE_CORRUPT unless it holds JSON */
+async function readRecord(path: string): Promise<unknown> {
+  const text = await readTextFile(path)
+  if (text === undefined) return undefined
+  const record = tryParseJson(text)
+  if (record === undefined) throw damaged(`file ${path} is damaged`)
+  return record
 }
 
 function damaged(cause: unknown): SwarmError {
