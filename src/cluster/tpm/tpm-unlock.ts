@@ -6,11 +6,13 @@
  * A TPM that fails never keeps the node key from being encrypted. The failure is reported in
  * `status`, and the operation is retried.
  */
+import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
 import type { TpmStatus } from '../swarm-status.ts'
 import { backoffMs } from '../../base/backoff.ts'
 import type { Timer } from '../../base/clock.ts'
+import { damagedFileError } from '../../base/damaged-file.ts'
 import { SwarmError, errorText } from '../../base/errors.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 import { newDataKey } from '../../identity/sealing.ts'
@@ -76,6 +78,8 @@ export class TpmUnlock {
   recover(fits: (unlockKey: Uint8Array) => boolean): Promise<Uint8Array> {
     return this.#queue.run(async () => {
       const file = await readSealedKeyFile(this.#path)
+      if (file === undefined && existsSync(this.#path))
+        throw damagedFileError(this.#path, 'run "skein swarm unlock" to seal the key again')
       if (file === undefined) throw new SwarmError('NOT_FOUND', 'no sealed key was found')
       const { object } = file
       const isCurrent = this.#hasSelectedPcrs(object)

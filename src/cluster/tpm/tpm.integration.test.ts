@@ -4,6 +4,7 @@ import { systemClock } from '../../base/clock.ts'
 import { silentLogger } from '../../base/log.ts'
 import { systemRandom } from '../../base/random.ts'
 import { testRequiring } from '../../base/testing/needs.ts'
+import { truncateFiles } from '../../base/testing/truncate-files.ts'
 import { unlimitedClock, until } from '../../base/testing/until.ts'
 import { ManualClock } from '../../control/testing/manual-clock.ts'
 import { SEALED_KEY_FILE } from '../swarm-directory.ts'
@@ -142,4 +143,16 @@ test('a running manager seals again if its TPM is cleared, but only reports a ch
     problem: 'PCR sha256:7 changed after the key was sealed',
   })
   t.is(file(), second)
+})
+
+test('a truncated key file is named, and the next unlock replaces it', async (t) => {
+  await using device = await SoftwareTpm.create()
+  await boot(device).change(ENABLE, done)
+  truncateFiles(join(device.directory, SEALED_KEY_FILE))
+  const unlock = boot(device)
+  await t.throwsAsync(unlock.recover(equalTo(OLD_KEY)), {
+    message: /unlock-key\.tpm is damaged; run "skein swarm unlock"/,
+  })
+  await unlock.change({ from: OLD_KEY, to: OLD_KEY }, done)
+  t.deepEqual(await boot(device).recover(equalTo(OLD_KEY)), OLD_KEY)
 })

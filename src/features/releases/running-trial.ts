@@ -23,7 +23,7 @@ export async function resumeTrial(
   const trial = await installation.trial()
   if (trial?.state !== 'running') return undefined
   await installation.noteProblem('it did not finish starting')
-  const plan = await readTrialPlan(parts.directory, trial.attemptId)
+  const plan = await readTrialPlan(node.base.log, parts.directory, trial.attemptId)
   const limit = plan && new FormatLimit(plan.format)
   const context = { plan, limit, socketPath: node.options.socketPath }
   const findProblem = (signal: AbortSignal) => findTrialProblem(node, context, signal)
