@@ -592,6 +592,20 @@ test('a port that a node does not serve is a problem of that service alone', asy
   t.deepEqual(limitationWarnings(swarm.store, publishing('other', 8082)), [])
 })
 
+for (const fault of ['plane', 'dns', 'oldRules'] as const) {
+  test(`the network fault "${fault}" is a problem once the node has a task`, async (t) => {
+    const { swarm, problems, create } = await start(2)
+    const limitations = Object.values(networkFailures({ [fault]: ['refused'] })).flatMap(
+      (failure) => failure ?? [],
+    )
+    swarm.updateNode('n1', ({ description }) => ({ description: { ...description, limitations } }))
+    t.deepEqual(problems(), [])
+    await create(cappedSpec('web', 'n1'))
+    t.like(problems(), [{ Kind: 'node-degraded', SubjectID: 'n1' }])
+    t.regex(problems()[0]?.Reason ?? '', /: refused \(affects web\)$/)
+  })
+}
+
 test('a failure that concerns no service is always a problem', async (t) => {
   const { problems } = await startLimited({ ...NO_MEMORY_LIMITS, isFailure: true, affects: [] })
   t.like(problems(), [{ Kind: 'node-degraded', Reason: NO_MEMORY_LIMITS.message }])

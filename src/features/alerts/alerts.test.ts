@@ -4,6 +4,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
 import { silentLogger } from '../../base/log.ts'
+import { truncateFiles } from '../../base/testing/truncate-files.ts'
 import { LocalOutboxStorage } from './local-outbox-storage.ts'
 import { ALERTS_MAX, EMPTY_OUTBOX, FIRING_MAX, withDecisions } from './outbox.ts'
 import { HttpStatusError } from './http-status-error.ts'
@@ -333,9 +334,27 @@ test("a manager's own alerts survive a restart, and a failing disk does not stop
   const path = join(directory, 'alerts.json')
   await (await LocalOutboxStorage.open(components, path)).update('json', () => outbox)
   t.deepEqual((await LocalOutboxStorage.open(components, path)).read('json'), outbox)
+  truncateFiles(path)
+  t.is((await LocalOutboxStorage.open(components, path)).read('json'), EMPTY_OUTBOX)
   await writeFile(path, '[{"id":"json"}]')
   t.is((await LocalOutboxStorage.open(components, path)).read('json'), EMPTY_OUTBOX)
   const unwritable = await LocalOutboxStorage.open(components, join(path, 'below-a-file'))
   await unwritable.update('json', () => outbox)
   t.is(unwritable.read('json'), outbox)
+})
+
+test('the leader reports a webhook that keeps failing, until it delivers again', async (t) => {
+  const swarm = new SimulatedManagers(['json', 'slack'])
+  const reportsAfter = async (minutes: number): Promise<string[]> => {
+    await swarm.run([N1], minutes * MINUTE_MS)
+    return [...swarm.limitations.values()]
+  }
+  const message = 'alerts are not delivered to webhook json: no uplink'
+  swarm.unreachable.add('json')
+  t.deepEqual(await reportsAfter(3), [])
+  t.deepEqual(await reportsAfter(5), [`a: ${message}`])
+  swarm.elect('b')
+  t.deepEqual(await reportsAfter(8), [`b: ${message}`])
+  swarm.unreachable.clear()
+  t.deepEqual(await reportsAfter(2), [])
 })

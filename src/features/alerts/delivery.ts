@@ -1,7 +1,7 @@
 /**
  * Sends the queue of one webhook, in order, until the receiver has accepted all of it. A delivery
  * is recorded after the response, so a crash in between repeats the message. A failed attempt
- * writes nothing.
+ * writes nothing, but a long series of them is reported once as a failure of this node.
  *
  * A rejected message is halved until it is accepted or has a single notice. That notice is skipped
  * only if the receiver accepts a report of the rejection, and then rejects the notice again. A
@@ -10,6 +10,7 @@
 import { backoffMs } from '../../base/backoff.ts'
 import { delay, type Timer } from '../../base/clock.ts'
 import { errorText, isSwarmError } from '../../base/errors.ts'
+import { failureOf, type LimitationReporter } from '../../store/tables/node-limitations.ts'
 import type { Webhook, WebhookType } from '../../store/tables/webhooks.ts'
 import { batchSize } from './bodies.ts'
 import type { MessageSender } from './message-sender.ts'
@@ -40,11 +41,15 @@ const BACKOFF = { minMs: 1_000, maxMs: 60_000 }
 /** A receiver that rejects messages is reachable, so each attempt costs traffic on the uplink. */
 const REJECTED_BACKOFF = { minMs: 1_000, maxMs: 5 * 60_000 }
 
+/** This many failures in a row take four to nine minutes, and become a problem in `status`. */
+const REPORTED_FAILURES = 10
+
 /** Alertmanager forgets its alerts when it restarts, and expects them to be repeated. */
 export const REPEAT_INTERVAL_MS = 5 * 60_000
 
 export interface DeliveryComponents extends ClockAndLog {
   readonly outboxes: OutboxStorage
+  readonly limitations: LimitationReporter
   readonly sender: Pick<MessageSender, 'send'>
   /** Returns the `reporter` of each message. */
   readonly reporter: () => string
@@ -55,6 +60,8 @@ export interface DeliveryComponents extends ClockAndLog {
 export class Delivery {
   readonly #components: DeliveryComponents
   readonly #webhook: Pick<Webhook, 'id' | 'spec'>
+  /** A leader has two deliveries for each webhook, which differ in their reporter. */
+  readonly #topic: string
   readonly #stop = new AbortController()
   readonly #signal: AbortSignal
   /** The loop in progress. It never rejects. */
@@ -74,6 +81,7 @@ export class Delivery {
   constructor(components: DeliveryComponents, webhook: Pick<Webhook, 'id' | 'spec'>) {
     this.#components = components
     this.#webhook = webhook
+    this.#topic = `webhook ${webhook.id} ${components.reporter()}`
     this.#signal = AbortSignal.any([components.signal, this.#stop.signal])
     this.#isRepeatDue = webhook.spec.Type === 'alertmanager'
   }
@@ -115,10 +123,10 @@ export class Delivery {
         const isRejected = isSwarmError(error, 'FAILED_PRECONDITION')
         const range = isRejected ? REJECTED_BACKOFF : BACKOFF
         waitMs = Math.max(backoffMs(this.#failures, range), requestedDelayMs(error))
-        this.#failures += 1
+        this.#countFailure()
       }
     } while (this.#hasWork())
-    this.#failures = 0
+    this.#resetFailures()
     this.#batchMax = Number.POSITIVE_INFINITY
     this.#running = undefined
   }
@@ -159,7 +167,7 @@ export class Delivery {
     try {
       await this.#send(notices, dropped)
       this.#setError('')
-      this.#failures = 0
+      this.#resetFailures()
       return true
     } catch (error) {
       if (!blamesMessage(error, this.#failures)) throw error
@@ -204,6 +212,21 @@ export class Delivery {
       this.#isRepeatDue = true
       this.wake()
     })
+  }
+
+  #countFailure(): void {
+    this.#failures += 1
+    if (this.#failures !== REPORTED_FAILURES) return
+    const failure = failureOf([this.#lastError], {
+      effect: `alerts are not delivered to webhook ${this.#webhook.spec.Name}`,
+      advice: 'the alerts stay queued; see skein alert ls, and repair or remove the webhook',
+    })
+    this.#components.limitations.set(this.#topic, failure)
+  }
+
+  #resetFailures(): void {
+    this.#failures = 0
+    this.#components.limitations.set(this.#topic, undefined)
   }
 
   /** Logs only the first of a series of failures, and the recovery. */

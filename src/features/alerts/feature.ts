@@ -19,10 +19,13 @@ export const alerts: Feature<AlertComponents> = {
       load: async () => (await import('./routes.ts')).alertRoutes,
     },
   ],
-  open({ api, whileMember }) {
+  open({ api, base: { limitations }, whileMember }) {
     const current = whileMember((member, running) =>
       startAlerts(api.log, member, running, async (context) =>
-        (await import('./open-alerts.ts')).openMemberAlerts(api, member, context),
+        (await import('./open-alerts.ts')).openMemberAlerts(api, member, {
+          ...context,
+          limitations,
+        }),
       ),
     )
     return { components: { alerts: () => current().alerts() } }

@@ -13,6 +13,7 @@ import { newIdentifier } from '../../base/identifiers.ts'
 import { printableLine } from '../../base/printable.ts'
 import type { SwarmRaft } from '../../cluster/swarm-raft.ts'
 import type { Mesh } from '../../mesh/interfaces.ts'
+import type { LimitationReporter } from '../../store/tables/node-limitations.ts'
 import type { Proposer } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { Alerter } from './alerter.ts'
@@ -60,6 +61,7 @@ export interface AlertContext extends LoopContext {
 export interface MemberAlertsComponents
   extends BaseComponents, AlertContext, Omit<AlertMember, 'mesh' | 'loops'> {
   readonly proposer: Proposer
+  readonly limitations: LimitationReporter
   readonly sender: Pick<MessageSender, 'send' | 'relay'>
   readonly localOutboxes: OutboxStorage
   /** Resolves to undefined while this member has failed and knows nothing about the swarm. */

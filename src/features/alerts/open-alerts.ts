@@ -4,6 +4,7 @@ import type { ApiComponents } from '../../api/components.ts'
 import { listProblems } from '../../api/problems/list-problems.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
 import { lazyTransport } from '../../image/registry/transport/fetcher.ts'
+import type { LimitationReporter } from '../../store/tables/node-limitations.ts'
 import { MessageSender } from './message-sender.ts'
 import { LocalOutboxStorage } from './local-outbox-storage.ts'
 import { MemberAlerts, type AlertContext } from './member-alerts.ts'
@@ -12,7 +13,7 @@ import { WebhookClient } from './webhook-client.ts'
 export async function openMemberAlerts(
   api: ApiComponents,
   member: SwarmMember,
-  context: AlertContext,
+  context: AlertContext & { readonly limitations: LimitationReporter },
 ): Promise<MemberAlerts> {
   const { clock, random, log } = api
   const { nodeId, store, proposer, raft, mesh } = member

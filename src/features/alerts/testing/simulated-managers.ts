@@ -39,6 +39,8 @@ export class SimulatedManagers {
   failure = new SwarmError('UNAVAILABLE', 'no uplink')
   /** Whether a reachable webhook answers these notices with `failure`. */
   rejects: (notices: readonly Notice[]) => boolean = () => false
+  /** The failures that the managers report about themselves, as `NODE: MESSAGE`. */
+  readonly limitations = new Map<string, string>()
   attempts = 0
   hasQuorum = true
   relays = 0
@@ -140,6 +142,12 @@ export class SimulatedManagers {
         propose: async (actions, options) => respond(this.apply(actions), options?.signal),
       },
       sender: { send, relay: () => Promise.resolve(void (this.relays += 1)) },
+      limitations: {
+        set: (topic, failure) => {
+          if (failure === undefined) this.limitations.delete(nodeId + topic)
+          else this.limitations.set(nodeId + topic, `${nodeId}: ${failure.message}`)
+        },
+      },
       localOutboxes: memoryStorage(),
       listProblems: () => Promise.resolve(this.#problems),
     }

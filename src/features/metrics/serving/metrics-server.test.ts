@@ -13,6 +13,7 @@ import { allRoutes } from '../../../api/routes.ts'
 import { startFixture } from '../../../api/testing/fixture.ts'
 import { firstMissing, testRequiring } from '../../../base/testing/needs.ts'
 import { until } from '../../../base/testing/until.ts'
+import type { Limitation } from '../../../store/tables/node-limitations.ts'
 import { openMetricsPort } from './metrics-port.ts'
 import type { Metrics } from '../interfaces.ts'
 import type { MetricsPortOptions } from '../../../http/port-settings.ts'
@@ -68,7 +69,8 @@ async function start(t: ExecutionContext, options: Partial<MetricsPortOptions> =
   const fixture = await startFixture({ metrics })
   t.teardown(() => fixture.close())
   const port = options.port ?? (await freePort())
-  const components = { ...fixture.components, metrics }
+  const limitations = new Map<string, Limitation | undefined>()
+  const components = { ...fixture.components, metrics, limitations }
   const server = await openMetricsPort(components, {
     host: HOST,
     port,
@@ -212,12 +214,14 @@ testRequiring('openssl')(
 
 test('a port in use is reported, and opened once it is free', async (t) => {
   const { holder, port } = await occupyPort()
-  const { server, get } = await start(t, { port })
+  const { server, components, get } = await start(t, { port })
   t.regex(
     server.problem ?? '',
     /in use by another program; choose another address with --metrics-addr$/,
   )
+  t.like(components.limitations.get('metrics port'), { isFailure: true, affects: [] })
   holder.close()
   await until(() => server.problem === undefined)
+  t.is(components.limitations.get('metrics port'), undefined)
   t.like(await get('/healthz'), { status: 200 })
 })
