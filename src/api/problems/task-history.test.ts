@@ -48,3 +48,13 @@ test('a restart loop is reported until a task has stayed up', (t) => {
   t.is(latestReason(tasks, 51_000), '')
   t.is(latestReason(tasks.slice(1), 25_000), '')
 })
+
+test("a job's run is judged without the earlier runs", (t) => {
+  const runs = (...states: readonly string[]): TaskFacts[] =>
+    history({ Condition: 'none' }, ...states).map((task, Index) => {
+      return Object.assign(task, { JobIteration: { Index } })
+    })
+  t.like(finalTasks(runs('complete complete', 'shutdown failed')), [{ ID: '1' }])
+  t.deepEqual(finalTasks(runs('shutdown failed', 'complete complete')), [])
+  t.is(latestReason(runs('shutdown failed', 'complete starting')), '')
+})

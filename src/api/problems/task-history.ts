@@ -83,12 +83,13 @@ function isSlotInUse(task: TaskFacts, service: ServiceFacts | undefined): boolea
 /**
  * Returns the last task of each slot that the restart policy will not start again. The swarm shuts
  * a task down in the same transaction that creates its successor, so such a slot has no task that
- * is still desired.
+ * is still desired, except those that completed an earlier run of a job.
  */
 export function finalTasks<T extends TaskFacts>(tasks: readonly T[]): T[] {
   return [...Map.groupBy(tasks, slotKey).values()].flatMap((slotTasks) => {
-    const last = slotTasks.some(isDesired) ? undefined : latestTask(slotTasks)
-    return last !== undefined && mayBeFinal(last) ? [last] : []
+    const last = latestTask(slotTasks)
+    if (last === undefined || !mayBeFinal(last)) return []
+    return attemptsOf(last, slotTasks).some(isDesired) ? [] : [last]
   })
 }
 
@@ -99,10 +100,15 @@ function mayBeFinal({ Status, Spec, DesiredState }: TaskFacts): boolean {
   return condition === 'on-failure' && Status.State === 'complete'
 }
 
-/** Returns the task that ran in the slot before `task`. */
+/** Returns the tasks of the same slot and, in a job, of the same run. */
+function attemptsOf(task: TaskFacts, tasks: readonly TaskFacts[]): TaskFacts[] {
+  const [key, run] = [slotKey(task), task.JobIteration?.Index]
+  return tasks.filter((other) => slotKey(other) === key && other.JobIteration?.Index === run)
+}
+
+/** Returns the attempt that came before `task`. */
 export function previousTask(task: TaskFacts, tasks: readonly TaskFacts[]): TaskFacts | undefined {
-  const key = slotKey(task)
-  return latestTask(tasks.filter((other) => slotKey(other) === key && byAge(other, task) < 0))
+  return latestTask(attemptsOf(task, tasks).filter((other) => byAge(other, task) < 0))
 }
 
 /** Returns the task's error, or else the reason why its exit was unexpected. */
@@ -151,11 +157,7 @@ export function crashLoop(
   tasks: readonly TaskFacts[],
   nowMs: number,
 ): readonly TaskFacts[] {
-  const key = slotKey(current)
-  const history = tasks
-    .filter(
-      (task) => slotKey(task) === key && task.JobIteration?.Index === current.JobIteration?.Index,
-    )
+  const history = attemptsOf(current, tasks)
     .filter((task) => (task === current ? hasEnded(task) : byAge(task, current) < 0))
     .toSorted((a, b) => byAge(b, a))
   const lifetimes = history.map((task, index) => lifetimeMs(task, history[index + 1]))

@@ -11,3 +11,9 @@ test('a running task is listed before a newer successor that was cancelled', (t)
   ]
   t.deepEqual([old, cancelled, current].toSorted(currentFirst), [current, cancelled, old])
 })
+
+test("a job's failed run is listed before an earlier one that completed", (t) => {
+  const completed = { DesiredState: 'complete', JobIteration: {} } as never
+  const failed = { DesiredState: 'shutdown', JobIteration: { Index: 1 } } as never
+  t.deepEqual([completed, failed].toSorted(currentFirst), [failed, completed])
+})

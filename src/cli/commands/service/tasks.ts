@@ -142,10 +142,11 @@ export async function printTasks(
 
 /**
  * Orders the tasks of a slot from the current one to the oldest. The current task is not always the
- * newest, because a successor can be cancelled before it starts.
+ * newest, because a successor can be cancelled before it starts. A job's completed tasks are never
+ * retired, so its runs are compared first.
  */
 export function currentFirst(a: TaskJson, b: TaskJson): number {
-  return Number(isRetired(a)) - Number(isRetired(b)) || b.CreatedAt.localeCompare(a.CreatedAt)
+  return (b.JobIteration?.Index ?? 0) - (a.JobIteration?.Index ?? 0) || Number(isRetired(a)) - Number(isRetired(b)) || b.CreatedAt.localeCompare(a.CreatedAt)
 }
 
 function isRetired({ DesiredState: desired }: TaskJson): boolean {
