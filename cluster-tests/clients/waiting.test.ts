@@ -133,6 +133,7 @@ containerTest('a one-shot service succeeds, and a failed one stops its dependent
   t.is(code, 1)
   t.notRegex(stdout, /Creating service bad_seed/)
   t.regex(stderr, /exit \(1\)\nThe task logged nothing\.\nThe deployment stopped before bad_seed/)
+  t.regex(stderr, /first run: skein service update --force bad_migrate$/m)
   t.like(await deploy('good', services('true')), { code: 0 })
   t.is(await problemOf('good_seed'), undefined)
 })

@@ -93,7 +93,7 @@ export class DependencyWaiter {
     for await (const progress of this.#poll(wait)) {
       const { service, failure, done } = progress
       const { Name: name } = service.Spec
-      const stopped = (...reasons: string[]): CommandError => gateError(wait, name, reasons)
+      const stopped = (...reasons: string[]): CommandError => gateError(wait, progress, reasons)
       if (this.#signal.aborted) throw stopped(`Interrupted; ${name} continues in the background.`)
       if (failure?.isSettled === true)
         throw stopped(`${name}: ${failure.summary}`, ...(await this.#describe(progress, failure)))
@@ -179,15 +179,24 @@ function hasStarted({ tasks, done, desired }: ServiceProgress): boolean {
   )
 }
 
+/** A deployment runs a failed job again, but leaves any other unchanged service alone. */
+function needsForcedRetry({ service, slots }: ServiceProgress): boolean {
+  const { Condition, MaxAttempts = 0 } = service.Spec.TaskTemplate.RestartPolicy ?? {}
+  return !isJob(service) && (Condition === 'none' || MaxAttempts > 0) && slots.some(hasFailed)
+}
+
 function gateError(
   { dependent, remaining }: Wait,
-  dependency: string,
+  progress: ServiceProgress,
   reasons: readonly string[],
 ): CommandError {
+  const { Name: dependency } = progress.service.Spec
   const lines = [
     ...reasons,
     `The deployment stopped before ${dependent}, which depends on ${dependency}.`,
     `Not deployed: ${nameList(remaining, 10)}. To continue, deploy the stack again.`,
   ]
+  if (needsForcedRetry(progress))
+    lines.push(`To retry ${dependency} unchanged, first run: skein service update --force ${dependency}`)
   return new CommandError(lines.map(printableLine).join('\n'))
 }
