@@ -16,6 +16,7 @@ import { assertCountApplies, autoscaleWarnings } from '../../control/commands/au
 import { scheduleWarnings } from '../../control/commands/job-commands.ts'
 import { droppedOptionWarnings } from '../../control/commands/mounts.ts'
 import { pinAdvice, volumeLabelWarnings } from '../../control/volumes/volume-labels.ts'
+import { earlierVersionWarnings } from '../../control/commands/file-references.ts'
 import { limitationWarnings } from '../../control/commands/limitations.ts'
 import { networkWarnings } from '../../control/commands/network-warnings.ts'
 import { portAddressWarnings } from '../../control/commands/port-addresses.ts'
@@ -191,7 +192,7 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
     ...(await checkServiceBackups(store, resulting, service.spec)),
     ...limitationWarnings(store, resulting),
     ...portAddressWarnings(store, resulting, service.spec),
-    ...(rollback ? [] : autoscaleWarnings(store, specs)),
+    ...(rollback ? earlierVersionWarnings(store, resulting) : autoscaleWarnings(store, specs)),
     ...scheduleWarnings(resulting, { current: service.spec, isSkeinClient: request.isSkeinClient }),
   ]
   if (!rollback) assertValidSpecStrings(spec, service.spec)

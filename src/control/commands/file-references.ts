@@ -31,6 +31,24 @@ export function assertValidFileReferences(store: StoreView, spec: ServiceSpec): 
   }
 }
 
+/** A rollback leaves the rotated content in place, and it may be what broke the service. */
+export function earlierVersionWarnings(store: StoreView, spec: ServiceSpec): string[] {
+  const earlier = fileReferences(spec.TaskTemplate.ContainerSpec).flatMap(({ kind, id, name }) => {
+    const { spec: stored, rotation } = store.get(`${kind}s`, id) ?? {}
+    return rotation?.name === name && stored?.Name !== name ? { kind, ...rotation } : []
+  })
+  const [first] = earlier
+  if (first === undefined) return []
+  // A single command keeps a certificate and its key together.
+  const args = earlier.map(({ kind, name, version }) => {
+    return `--to-version ${version} ${kind === first.kind ? '' : `--${kind} `}${name}`
+  })
+  return [
+    `The rollback does not undo a rotation, so the next deployment or rotation gives ${spec.Name} ` +
+      `the rotated content again. To undo it: skein ${first.kind} rotate ${[...new Set(args)].join(' ')}`,
+  ]
+}
+
 /**
  * Validates the reference and returns its path in the container.
  * @throws INVALID_ARGUMENT
