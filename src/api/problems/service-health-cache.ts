@@ -13,7 +13,7 @@ import type { ImageUse } from './image-problems.ts'
 import { serviceHealth, type ServiceHealth } from './service-problems.ts'
 import { serviceFacts, suspectTaskFacts } from './store-facts.ts'
 import { volumeProblems } from './volume-problems.ts'
-import { updateProblems } from './update-problems.ts'
+import { updateHealth } from './update-problems.ts'
 
 /** The tables that decide which tasks are desired, or have left data behind. */
 const SHARED_INPUTS: ReadonlySet<Change['table']> = new Set(['cluster', 'slotVolumes', 'volumes'])
@@ -64,8 +64,10 @@ export class ServiceHealthCache {
     const ofVolumes = volumeProblems(store, service).filter(({ Kind }) => {
       return !health.problems.some((problem) => problem.Kind === Kind)
     })
-    const problems = [...health.problems, ...updateProblems(store, service), ...ofVolumes]
-    return { ...health, problems, service, holders, formerHolders }
+    const update = updateHealth(store, service)
+    const isConverged = health.isConverged && update.isConverged
+    const problems = [...health.problems, ...update.problems, ...ofVolumes]
+    return { isConverged, problems, service, holders, formerHolders }
   }
 
   /** Relies on the clock of the task's node only if the task started before the cache existed. */

@@ -1,28 +1,56 @@
-/** Reports the nodes that cannot receive a service's update at the moment. */
-import { outstandingNodes, outstandingText } from '../../control/orchestrator/late-slots.ts'
+/** Reports the nodes that have not received a service's update. */
+import { nodesOfTasks, outstandingNodes, outstandingText } from '../../control/orchestrator/late-slots.ts'
+import { isDirty } from '../../control/orchestrator/outdated-tasks.ts'
+import { isJob } from '../../control/orchestrator/service-mode.ts'
 import { isAvailable } from '../../control/rebalancing/node-stability.ts'
+import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { Problem } from './problem.ts'
+import type { ServiceHealth } from './service-problems.ts'
 
-/** A node that has returned is left out while it catches up, unless a failure is holding it. */
-export function updateProblems(store: StoreView, service: Service): Problem[] {
-  const { id, spec, updateStatus } = service
-  const isHeld = updateStatus?.state.endsWith('paused') === true
-  const nodes = outstandingNodes(store, service).filter((node) => isHeld || !isAvailable(node))
+/** Old tasks run during a download, so the replica count does not show an unfinished update. */
+export function updateHealth(store: StoreView, service: Service): ServiceHealth {
+  const { Name: name } = service.spec
+  const late = outstandingNodes(store, service)
+  if (service.updateStatus?.state.endsWith('paused') === true) {
+    const Advice = `to resume the update: skein service update ${name}`
+    return { isConverged: false, problems: outstanding(service, late, { Advice }) }
+  }
+  const away = late.filter((node) => !isAvailable(node))
+  const updating = (isRollingOut(service) ? outdatedNodes(store, service) : late).filter(isAvailable)
+  const problems =
+    away.length > 0
+      ? outstanding(service, away, {
+          Advice: 'each node is updated once it is ready and active; see: skein node ls',
+          ...(away.every(({ status }) => status.state !== 'down') && { Intended: true }),
+        })
+      : outstanding(service, updating, {
+          Advice: `the update is in progress; see: skein service ps ${name}`,
+          Intended: true,
+        })
+  return { isConverged: updating.length === 0, problems }
+}
+
+/** A job has no rolling updates, so the status that a rollback gives it never changes. */
+function isRollingOut({ spec, updateStatus }: Service): boolean {
+  const { state } = updateStatus ?? {}
+  return !isJob(spec) && (state === 'updating' || state === 'rollback_started')
+}
+
+function outdatedNodes(store: StoreView, service: Service): Node[] {
+  const tasks = store
+    .find('tasks', 'serviceId', service.id)
+    .filter((task) => task.status.state === 'running' && isDirty(store, service, task))
+  return nodesOfTasks(store, tasks)
+}
+
+function outstanding(
+  { id, spec }: Service,
+  nodes: readonly Node[],
+  fields: Pick<Problem, 'Advice' | 'Intended'>,
+): Problem[] {
   if (nodes.length === 0) return []
-  const isIntended = !isHeld && nodes.every(({ status }) => status.state !== 'down')
-  return [
-    {
-      Kind: 'update-outstanding',
-      SubjectID: id,
-      Subject: spec.Name,
-      State: 'outdated',
-      Reason: outstandingText(nodes),
-      Advice: isHeld
-        ? `to resume the update: skein service update ${spec.Name}`
-        : 'each node is updated once it is ready and active; see: skein node ls',
-      ...(isIntended && { Intended: true }),
-    },
-  ]
+  const subject = { SubjectID: id, Subject: spec.Name, State: 'outdated' }
+  return [{ Kind: 'update-outstanding', ...subject, Reason: outstandingText(nodes), ...fields }]
 }

@@ -45,7 +45,12 @@ export function outstandingNodes(store: StoreView, service: Service): Node[] {
   const running = tasks.filter((task) => shouldRun(task) && task.status.state === 'running')
   const updated = new Set(running.filter((task) => !isDirty(store, service, task)).map(slotKeyOf))
   const late = fallbacks.filter((task) => !updated.has(slotKeyOf(task)))
-  return [...new Set(late.map(({ nodeId }) => nodeId))]
+  return nodesOfTasks(store, late)
+}
+
+/** Returns each of the tasks' nodes once, sorted by name. */
+export function nodesOfTasks(store: StoreView, tasks: readonly Task[]): Node[] {
+  return [...new Set(tasks.map(({ nodeId }) => nodeId))]
     .flatMap((nodeId) => store.get('nodes', nodeId) ?? [])
     .toSorted((a, b) => byName(a.description.hostname, b.description.hostname))
 }
