@@ -8,7 +8,6 @@
  * update is still in progress, its own failure action comes first.
  */
 import { features } from '../../store/features.ts'
-import type { TaskSpec } from '../../store/specs/spec.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { isAllocated } from '../allocator/endpoints.ts'
 import type { Slot } from '../indexes/slot-index.ts'
@@ -17,6 +16,7 @@ import { meetsConstraintExpressions } from '../scheduler/constraints.ts'
 import { isUnassigned, shouldRun } from '../task-state.ts'
 import { hostnameOf } from '../volumes/move-text.ts'
 import { hasStarted } from '../volumes/task-volumes.ts'
+import { withSpecOf } from './earlier-spec.ts'
 import { isFallback } from './late-slots.ts'
 import { isDirty } from './outdated-tasks.ts'
 import { isJob } from './service-mode.ts'
@@ -114,27 +114,14 @@ function restore(context: ServiceContext, slot: Slot, fallback: Task): void {
   if (shouldRun(fallback)) {
     if (!mark(plan, fallback, others.length)) return
   } else {
-    if (!hasItsFiles(plan, fallback.spec)) return
+    const earlier = withSpecOf(plan, service, fallback)
+    if (earlier === undefined) return
     const { number, nodeId } = slot
     const seed = { number, nodeId, desiredState: 'ready', predecessor: fallback } as const
-    const task = {
-      ...buildTask(plan, service, seed),
-      // The service's current constraints are enforced on all of its tasks.
-      spec: { ...fallback.spec, Placement: service.spec.TaskTemplate.Placement ?? {} },
-      specVersion: fallback.specVersion,
-      lateSince: plan.store.index,
-    }
+    const task = { ...buildTask(plan, earlier, seed), lateSince: plan.store.index }
     if (!plan.maybeCreateTask(task, others.length)) return
   }
   for (const task of others) plan.setDesiredState(task, 'shutdown')
-}
-
-/** A node that is down does not prevent the removal of the secrets and configs that it uses. */
-function hasItsFiles(plan: Plan, { ContainerSpec: { Secrets, Configs } }: TaskSpec): boolean {
-  return (
-    (Secrets ?? []).every(({ SecretID }) => plan.get('secrets', SecretID) !== undefined) &&
-    (Configs ?? []).every(({ ConfigID }) => plan.get('configs', ConfigID) !== undefined)
-  )
 }
 
 function mark(plan: Plan, task: Task, extraActions = 0): boolean {

@@ -23,6 +23,7 @@ import {
 import { hasLeaseExpired } from '../leases/handover.ts'
 import { runsDuringMove, findFailover } from '../volumes/volume-placement.ts'
 import { shouldFollowDevice } from './device-waits.ts'
+import { replacementSource } from './earlier-spec.ts'
 import type { ServiceContext } from './service-work.ts'
 import { hasStopped, isLost, isServing, maySurviveOutage, maybeCreateTask } from './slots.ts'
 import type { Slot } from '../indexes/slot-index.ts'
@@ -117,7 +118,7 @@ function createSuccessor(
   attempt = predecessor.attempt,
 ): boolean {
   const seed = { number, nodeId, desiredState: 'running', predecessor, attempt } as const
-  return maybeCreateTask(plan, service, seed, 1)
+  return maybeCreateTask(plan, replacementSource(plan, service, predecessor), seed, 1)
 }
 
 /**
