@@ -128,3 +128,13 @@ test("validation checks a service against the content that a bundle's step rotat
   const request = { method: 'POST', path: '/skein/validate', body: { Steps } }
   t.regex((await send(fixture.socketPath, request)).text, /config site: expanding template/)
 })
+
+test('a rollback names one command that undoes the whole rotation', async (t) => {
+  const { skein, file, versions } = await setUp(t)
+  const path = file('new')
+  await skein('secret rotate -d cert', path, 'key', path, `--config=site=${path}`)
+  const { err } = await skein('service rollback -d web')
+  await skein(`${at(err.trim().split('To undo it: skein '), 1)} -d`)
+  await skein('secret rotate -d key', file('newer'))
+  t.deepEqual(versions(), [1, 3, 1])
+})

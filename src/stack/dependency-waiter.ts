@@ -197,6 +197,8 @@ function gateError(
     `Not deployed: ${nameList(remaining, 10)}. To continue, deploy the stack again.`,
   ]
   if (needsForcedRetry(progress))
-    lines.push(`To retry ${dependency} unchanged, first run: skein service update --force ${dependency}`)
+    lines.push(
+      `To retry ${dependency} unchanged, first run: skein service update --force ${dependency}`,
+    )
   return new CommandError(lines.map(printableLine).join('\n'))
 }

@@ -1,5 +1,9 @@
 /** Reports the nodes that have not received a service's update. */
-import { nodesOfTasks, outstandingNodes, outstandingText } from '../../control/orchestrator/late-slots.ts'
+import {
+  nodesOfTasks,
+  outstandingNodes,
+  outstandingText,
+} from '../../control/orchestrator/late-slots.ts'
 import { isDirty } from '../../control/orchestrator/outdated-tasks.ts'
 import { isJob } from '../../control/orchestrator/service-mode.ts'
 import { isAvailable } from '../../control/rebalancing/node-stability.ts'
@@ -18,7 +22,9 @@ export function updateHealth(store: StoreView, service: Service): ServiceHealth 
     return { isConverged: false, problems: outstanding(service, late, { Advice }) }
   }
   const away = late.filter((node) => !isAvailable(node))
-  const updating = (isRollingOut(service) ? outdatedNodes(store, service) : late).filter(isAvailable)
+  const updating = (isRollingOut(service) ? outdatedNodes(store, service) : late).filter(
+    isAvailable,
+  )
   const problems =
     away.length > 0
       ? outstanding(service, away, {

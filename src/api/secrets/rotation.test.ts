@@ -47,7 +47,10 @@ test('a rotation can be rolled back, and repeating it updates only what is left'
 
   const { Version, Spec } = await get<ServiceJson>('/services/web')
   const path = `/services/web/update?version=${Version.Index}&rollback=previous`
-  t.regex((await call('POST', path, Spec)).text, /undo it: skein config rotate --to-version 1 site"/)
+  t.regex(
+    (await call('POST', path, Spec)).text,
+    /undo it: skein config rotate --to-version 1 site"/,
+  )
   t.is(await usedId('web'), firstId)
   t.like((await rotate({ Data: base64('two') })).json(), {
     ID: first.ID,

@@ -11,7 +11,9 @@ async function pauseUpdate() {
   const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
   await swarm.start(3)
   const Placement = { Constraints: ['node.id!=n0'] }
-  const id = swarm.createService(withImage(withTemplate(serviceSpec('web'), { Placement }), 'web:1'))
+  const id = swarm.createService(
+    withImage(withTemplate(serviceSpec('web'), { Placement }), 'web:1'),
+  )
   await swarm.settle(2_000, 100)
   swarm.behaviours.set('web:2', 'reject')
   swarm.updateService(id, (spec) => withImage(spec, 'web:2'))
@@ -20,7 +22,8 @@ async function pauseUpdate() {
   return {
     swarm,
     id,
-    drain: () => swarm.updateNode(nodeId, ({ spec }) => ({ spec: { ...spec, Availability: 'drain' } })),
+    drain: () =>
+      swarm.updateNode(nodeId, ({ spec }) => ({ spec: { ...spec, Availability: 'drain' } })),
     outage: () => swarm.unreachable.add(nodeId),
     imagesElsewhere: async () => {
       await swarm.settle(30_000, 500)

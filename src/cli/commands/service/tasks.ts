@@ -146,7 +146,11 @@ export async function printTasks(
  * retired, so its runs are compared first.
  */
 export function currentFirst(a: TaskJson, b: TaskJson): number {
-  return (b.JobIteration?.Index ?? 0) - (a.JobIteration?.Index ?? 0) || Number(isRetired(a)) - Number(isRetired(b)) || b.CreatedAt.localeCompare(a.CreatedAt)
+  return (
+    (b.JobIteration?.Index ?? 0) - (a.JobIteration?.Index ?? 0) ||
+    Number(isRetired(a)) - Number(isRetired(b)) ||
+    b.CreatedAt.localeCompare(a.CreatedAt)
+  )
 }
 
 function isRetired({ DesiredState: desired }: TaskJson): boolean {

@@ -1,0 +1,31 @@
+import test from 'ava'
+import { FakeSwarm } from '../../control/testing/fake-swarm.ts'
+import { withImage } from '../../control/testing/specs.ts'
+import { LATEST_FORMAT } from '../../store/format.ts'
+import { serviceSpec } from '../../store/testing/fixtures.ts'
+import { ServiceHealthCache } from './service-health-cache.ts'
+
+for (const isLate of [false, true]) {
+  test(`a service has not converged during ${isLate ? 'a late' : 'its'} download`, async (t) => {
+    const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
+    await swarm.start(2)
+    const cache = new ServiceHealthCache(swarm)
+    const id = swarm.createService(serviceSpec('web', 1, { Mode: { Global: {} } }))
+    await swarm.settle(1_000, 100)
+    if (isLate) swarm.unreachable.add('n1')
+    else swarm.behaviours.set('web:2', 'wait')
+    await swarm.settle(15_000, 500)
+    swarm.updateService(id, (spec) => withImage(spec, 'web:2'))
+    await swarm.settle(15_000, 500)
+    swarm.behaviours.set('web:2', 'wait')
+    swarm.unreachable.clear()
+    await swarm.settle(5_000, 500)
+    const Reason = `not yet updated on ${isLate ? '' : 'host-n0 and '}host-n1`
+    const problems = [{ Kind: 'update-outstanding', Reason, Intended: true }]
+    t.like(cache.services(), [{ isConverged: false, problems }])
+    swarm.behaviours.clear()
+    await swarm.settle(15_000, 500)
+    t.like(cache.services(), [{ isConverged: true }])
+    t.deepEqual(cache.services()[0]?.problems, [])
+  })
+}
