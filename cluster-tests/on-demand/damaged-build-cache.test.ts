@@ -29,7 +29,9 @@ test('builds work again after a file of the cache was truncated', async (t) => {
   const source = (text: string): string =>
     sourceFolder(node, { Dockerfile: 'FROM base:1\nRUN echo a > /a\nCOPY text /', text })
   await dockerOk(node, 'build', source('first'))
-  await until('the cache to be saved', () => existsSync(`${node.dataDirectory}/build/cache.json`))
+  await until('the cache to be saved', () =>
+    Promise.resolve(existsSync(`${node.dataDirectory}/build/cache.json`)),
+  )
   await node.restart()
   t.regex(await dockerOk(node, 'build', source('intact')), /Using cache/, node.log())
   for (const kind of KINDS) {
