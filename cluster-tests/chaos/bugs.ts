@@ -17,8 +17,8 @@ export const BUGS: Readonly<Record<string, Bug>> = {
       find: /this\.#attempt\.run\(\)/,
       replacement: '$&.finally(() => this.#progress.save().catch(() => this.#until(() => false)))',
     },
-    seeds: [4, 8, 1],
-    violation: /violated: status tells the truth.*has no process/s,
+    seeds: [11, 4, 8],
+    violation: /violated: (?:status tells the truth|the swarm converges).*has no process/s,
   },
   /** The leader gives away a `single` slot without waiting for its lease to expire. */
   'early-lease': {

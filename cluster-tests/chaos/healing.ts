@@ -7,7 +7,13 @@ import type { ChangeFrame } from '../../src/api/changes/change-json.ts'
 import type { Problem } from '../../src/api/problems/problem.ts'
 import { errorText } from '../../src/base/errors.ts'
 import { activateNodes, admit, create, deployVersion, loadImage } from './commands.ts'
-import { compareWithReality, erasedRows, lostChanges, unfinishedWork } from './invariants.ts'
+import {
+  checkTasks,
+  compareWithReality,
+  erasedRows,
+  lostChanges,
+  unfinishedWork,
+} from './invariants.ts'
 import type { Machine } from './machine.ts'
 import { isUnintended, requireNone } from './monitor.ts'
 import { describeRows, type Rows } from './rows.ts'
@@ -47,7 +53,8 @@ export async function heal(world: World): Promise<void> {
     await undoCommands(world, manager, await manager.replica())
     const problems = (await manager.status()).Problems.filter(isUnintended)
     for (const problem of problems) await followAdvice(world, manager, problem)
-    return problems.length > 0 ? problems.map(describeProblem) : checkConvergence(world)
+    if (problems.length === 0) return checkConvergence(world)
+    return [...problems.map(describeProblem), ...checkTasks(world, await manager.replica())]
   })
   requireNone('no write is overwritten or deleted', erasedRows(world))
   world.removed.clear()
