@@ -7,15 +7,21 @@ import { FakeSwarm } from '../testing/fake-swarm.ts'
 import { withImage, withTemplate } from '../testing/specs.ts'
 
 /** Runs `web:1` on a worker, and lets an update to `web:2` fail. */
-async function pauseUpdate() {
+async function pauseUpdate(
+  Order: 'stop-first' | 'start-first' = 'stop-first',
+  failure: 'reject' | 'fail' = 'reject',
+) {
   const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
   await swarm.start(3)
   const Placement = { Constraints: ['node.id!=n0'] }
   const id = swarm.createService(
-    withImage(withTemplate(serviceSpec('web'), { Placement }), 'web:1'),
+    withImage(
+      withTemplate(serviceSpec('web', 1, { UpdateConfig: { Order } }), { Placement }),
+      'web:1',
+    ),
   )
   await swarm.settle(2_000, 100)
-  swarm.behaviours.set('web:2', 'reject')
+  swarm.behaviours.set('web:2', failure)
   swarm.updateService(id, (spec) => withImage(spec, 'web:2'))
   await swarm.settle(2_000, 100)
   const { nodeId } = at(swarm.running(id), 0)
@@ -43,6 +49,15 @@ for (const event of ['drain', 'outage'] as const) {
     swarm.updateService(id, (spec) => spec)
     t.deepEqual(await imagesElsewhere(), ['web:2'])
   })
+
+  for (const failure of ['reject', 'fail'] as const) {
+    test(`a start-first replica survives its node's ${event} (new tasks: ${failure})`, async (t) => {
+      const { swarm, id, imagesElsewhere, ...events } = await pauseUpdate('start-first', failure)
+      t.is(swarm.service(id).updateStatus?.state, 'paused')
+      events[event]()
+      t.deepEqual(await imagesElsewhere(), ['web:1'])
+    })
+  }
 }
 
 test('a rollback leaves the moved replica alone', async (t) => {

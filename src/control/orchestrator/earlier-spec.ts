@@ -2,9 +2,12 @@
 import { features } from '../../store/features.ts'
 import { fileReferences } from '../../store/specs/file-references.ts'
 import type { Service } from '../../store/tables/services.ts'
-import type { Task } from '../../store/tables/tasks.ts'
+import { isTerminal, type Task } from '../../store/tables/tasks.ts'
+import type { Slot } from '../indexes/slot-index.ts'
 import type { Plan } from '../plan.ts'
+import { runsDuringMove } from '../volumes/volume-placement.ts'
 import { isDirty } from './outdated-tasks.ts'
+import { isLost, isServing, maySurviveOutage } from './slots.ts'
 
 /**
  * Returns the service with the task's spec, to build a task from. The result is undefined if one of
@@ -28,4 +31,24 @@ export function replacementSource(plan: Plan, service: Service, task: Task): Ser
   if (state !== 'paused' || isLate === true || !features(plan.store).handovers) return service
   if (task.status.state === 'rejected' || !isDirty(plan, service, task)) return service
   return withSpecOf(plan, service, task) ?? service
+}
+
+/**
+ * Stops the failing new tasks of a paused `start-first` update once the old task has to move,
+ * because they would count as its successors. Returns the slot as it is afterwards.
+ */
+export function dropFailedSuccessors(plan: Plan, service: Service, slot: Slot): Slot | undefined {
+  if (slot.live.length < 2 || slot.nodeId !== '') return slot
+  const old = slot.live.findLast((task) => isDirty(plan, service, task))
+  if (old === undefined || !isLost(plan, old)) return slot
+  if (replacementSource(plan, service, old) === service) return slot
+  // While the old task stays live, a new one may be on trial because the earlier spec was rejected.
+  const canWait = maySurviveOutage(plan, old) || runsDuringMove(plan, service, old)
+  for (const task of slot.live.slice(slot.live.indexOf(old) + 1)) {
+    const hasFailed = isTerminal(task.status.state) || task.restartDelay !== undefined
+    const isOnTrial = canWait && !hasFailed && !isLost(plan, task)
+    if (!isOnTrial && !isServing(plan, task) && plan.hasCapacity())
+      plan.setDesiredState(task, 'shutdown')
+  }
+  return plan.slots.get(service.id, slot.key)
 }

@@ -23,7 +23,7 @@ import {
 import { hasLeaseExpired } from '../leases/handover.ts'
 import { runsDuringMove, findFailover } from '../volumes/volume-placement.ts'
 import { shouldFollowDevice } from './device-waits.ts'
-import { replacementSource } from './earlier-spec.ts'
+import { dropFailedSuccessors, replacementSource } from './earlier-spec.ts'
 import type { ServiceContext } from './service-work.ts'
 import { hasStopped, isLost, isServing, maySurviveOutage, maybeCreateTask } from './slots.ts'
 import type { Slot } from '../indexes/slot-index.ts'
@@ -42,7 +42,8 @@ export const LEADER_RESTART_GRACE_MS = 15_000
 
 /** Restarts or replaces the tasks of a slot that should be running and are not. */
 export function restartInSlot(context: ServiceContext, before: Slot): void {
-  const slot = advanceHandover(context, before)
+  const advanced = advanceHandover(context, before)
+  const slot = advanced && dropFailedSuccessors(context.plan, context.service, advanced)
   if (slot === undefined) return
   for (const task of slot.live) {
     if (awaitsHandover(task)) continue
