@@ -27,7 +27,9 @@ function waitingReason(service: Service): string | undefined {
   const { Name: name } = service.spec
   const hold = holdReason(service)
   if (hold !== undefined) return `${hold}; ${holdAdvice(name)}`
-  if (service.updateStatus?.state.endsWith('paused') !== true) return undefined
+  const state = service.updateStatus?.state
+  if (state === 'rollback_paused') return 'its rollback is paused; update it again'
+  if (state !== 'paused') return undefined
   return `its update is paused; update it again, or run 'skein service rollback ${name}'`
 }
 

@@ -139,3 +139,19 @@ test('repeating a deployment that broke the only replica keeps the rollback targ
   }
   t.is(target(), 'good')
 })
+
+for (const [behaviour, state] of [
+  ['wait', 'rollback_started'],
+  ['fail', 'rollback_paused'],
+] as const) {
+  test(`redeploying in the state ${state} does not make the failed spec the target`, async (t) => {
+    const { swarm, id, setImage, target } = await updateTo('bad')
+    swarm.behaviours.set('good', behaviour)
+    swarm.updateService(id, (spec) => spec, true)
+    await swarm.settle(500)
+    t.is(swarm.service(id).updateStatus?.state, state)
+    setImage('good')
+    t.is(target(), 'good')
+    t.is(swarm.service(id).updateStatus, undefined, 'clients would report a failed deployment')
+  })
+}

@@ -14,7 +14,11 @@ import type { StoreView } from '../../store/view.ts'
 import { isDirty } from '../orchestrator/outdated-tasks.ts'
 import { replicasOf } from '../orchestrator/service-mode.ts'
 import { isSameTemplate } from '../orchestrator/task-template.ts'
-import { describeUpdate, unfinishedUpdate } from '../orchestrator/unfinished-updates.ts'
+import {
+  describeUpdate,
+  isRollingBack,
+  unfinishedUpdate,
+} from '../orchestrator/unfinished-updates.ts'
 import { shouldRun } from '../task-state.ts'
 
 type Amendment = Pick<Service, 'amendsUpdate' | 'updateStatus' | 'updatedFrom'>
@@ -38,6 +42,8 @@ export function rollbackTargetFields(
     // `updatedFrom` tells a manual rollback from an automatic one.
     return { amendsUpdate, ...withoutUndefined({ updateStatus, updatedFrom }) }
   }
+  // The rollback continues as an ordinary update, which must not fall back to the failed spec.
+  if (isRollingBack(service) && keepsTasks) return { amendsUpdate: 'rollback' }
   if (!hasTargetToKeep(store, service) || !(hasFailed || isSameWorkload(spec, next))) return {}
   if (!keepsTasks || updateStatus === undefined) return { amendsUpdate }
   // If no outdated task is left, nothing else would show that the spec is still on trial.

@@ -51,8 +51,7 @@ export function unfinishedUpdate(store: StoreView, service: Service): Unfinished
   const isAboutToStart = !outdated.every(isFallback) || (tasks.length > 0 && !isAllocated(service))
   const isUpdating =
     state === undefined ? isAboutToStart : state === 'updating' || state === 'paused'
-  const isRollingBack = state === 'rollback_started' || state === 'rollback_paused'
-  if (!isUpdating && !isRollingBack && outdated.length === 0) return undefined
+  if (!isUpdating && !isRollingBack(service) && outdated.length === 0) return undefined
   // After a late failure, the current spec is still the one that works on the other nodes.
   const rollbackSpec = isUpdating && isLate !== true ? service.previousSpec : undefined
   const templates = [
@@ -63,11 +62,16 @@ export function unfinishedUpdate(store: StoreView, service: Service): Unfinished
   return { service, templates, ...withoutUndefined({ rollbackSpec }) }
 }
 
+export function isRollingBack({ updateStatus }: Service): boolean {
+  return updateStatus?.state === 'rollback_started' || updateStatus?.state === 'rollback_paused'
+}
+
 /** Describes the update for an error such as "secret 'x' is in use by …". */
 export function describeUpdate({ service }: UnfinishedUpdate): string {
+  const alternative = isRollingBack(service) ? '' : ' or roll it back'
   const advice =
     service.updateStatus?.state.endsWith('paused') === true
-      ? 'it is paused, so update the service again or roll it back first'
+      ? `it is paused, so update the service again${alternative} first`
       : 'try again when it has finished'
   return `the unfinished update of service ${service.spec.Name} (${advice})`
 }

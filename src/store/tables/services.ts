@@ -53,9 +53,10 @@ export interface Service extends StoredObject {
   /**
    * Makes a proposal with a new spec keep `previousSpec`, and any `updateStatus` that it has. It is
    * not stored. With `replicas`, the previous spec also gets the new replica count, so that rolling
-   * back the update does not undo the scaling. Requires the `amendedUpdates` feature.
+   * back the update does not undo the scaling. With `rollback`, the spec that is being restored
+   * replaces the failed one as the previous spec. Requires the `amendedUpdates` feature.
    */
-  readonly amendsUpdate?: true | 'replicas'
+  readonly amendsUpdate?: true | 'replicas' | 'rollback'
   /**
    * The value of `specVersion` before the user's last update. If it equals the current
    * `specVersion`, that update changed nothing. An automatic rollback sets it to the version that
@@ -229,7 +230,8 @@ function previousSpecFields(
   service: Service,
   amendment: Service | undefined,
 ): Pick<Service, 'previousSpec' | 'previousSpecVersion'> {
-  const { previousSpec: kept, previousSpecVersion } = service
+  const { previousSpecVersion } = service
+  const kept = amendment?.amendsUpdate === 'rollback' ? service.spec : service.previousSpec
   const Mode = amendment?.amendsUpdate === 'replicas' ? amendment.spec.Mode : undefined
   const previousSpec = kept && Mode ? { ...kept, Mode } : kept
   return withoutUndefined({ previousSpec, previousSpecVersion })
