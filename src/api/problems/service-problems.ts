@@ -86,7 +86,7 @@ function pausedUpdate(service: ServiceFacts, { tasks, nowMs }: ServiceState): Fi
     Kind: 'rollout-failed',
     Reason: pauseReason(service.UpdateStatus?.Message ?? '', tasks),
     Advice:
-      service.hasFailedLate === true
+      service.hasFailedLate === true || service.UpdateStatus?.State === 'rollback_paused'
         ? `${listTasks(service)}, fix the cause and update again`
         : `skein service rollback ${service.Spec.Name}`,
     ...since(nowMs, [service.UpdatedAt]),

@@ -58,3 +58,10 @@ test("a job's run is judged without the earlier runs", (t) => {
   t.deepEqual(finalTasks(runs('shutdown failed', 'complete complete')), [])
   t.is(latestReason(runs('shutdown failed', 'complete starting')), '')
 })
+
+test('a restart loop ends as soon as another version runs', (t) => {
+  const tasks = history({}, 'shutdown failed', 'shutdown failed', 'running running').map(
+    (task, index) => Object.assign(task, { specVersion: index < 2 ? 1 : 2 }),
+  )
+  t.is(latestReason(tasks, 25_000), '')
+})

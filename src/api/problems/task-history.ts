@@ -169,6 +169,8 @@ export function crashLoop(
   const isTrimmed = end === -1 && (crashes.at(-1)?.restarts ?? 0) > 0
   if (crashes.length < 2 && !isTrimmed) return []
   if (current.Status.State !== 'running') return crashes
+  // The crashes of another version say nothing about this one.
+  if (crashes[0]?.specVersion !== current.specVersion) return []
   const stableMs = Math.max(STABLE_UPTIME_MS_MIN, 2 * Math.max(...lifetimes.slice(0, 2)))
   const uptimeMs = current.uptimeMs ?? nowMs - Date.parse(current.Status.Timestamp)
   return uptimeMs < stableMs ? crashes : []

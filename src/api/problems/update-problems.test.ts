@@ -29,3 +29,18 @@ for (const isLate of [false, true]) {
     t.deepEqual(cache.services()[0]?.problems, [])
   })
 }
+
+test('the advice for a paused rollback is not another rollback', async (t) => {
+  const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
+  await swarm.start(1)
+  const id = swarm.createService(withImage(serviceSpec('web'), 'web:1'))
+  await swarm.settle(500)
+  swarm.behaviours.set('web:1', 'fail').set('web:2', 'fail')
+  for (const isRollback of [false, true]) {
+    swarm.updateService(id, (spec) => withImage(spec, 'web:2'), isRollback)
+    await swarm.settle(500)
+  }
+  const problem = new ServiceHealthCache(swarm).services()[0]?.problems[0]
+  t.regex(problem?.Reason ?? '', /^rollback paused/)
+  t.regex(problem?.Advice ?? '', /fix the cause and update again$/)
+})

@@ -17,6 +17,7 @@ export type NodeChange = { readonly node: Node } & (
   | { readonly type: 'plug-in'; readonly path: string }
   | { readonly type: 'label'; readonly key: string; readonly value: string | undefined }
   | { readonly type: 'free'; readonly resource: Resource; readonly amount: number }
+  | { readonly type: 'free-disk' }
   | { readonly type: 'free-port'; readonly port: string }
 )
 
@@ -52,11 +53,7 @@ function nodeChangeText(change: NodeChange): string {
     case 'install-runtime':
       return `install crun and conmon on ${hostname}`
     case 'add-runtime':
-      if (change.name === WASM_RUNTIME && !change.isBroken)
-        return `install crun and conmon on ${hostname}`
-      return change.isBroken
-        ? `repair the runtime "${change.name}" on ${hostname}`
-        : `add the runtime "${change.name}" on ${hostname} (see 'skein daemon --help')`
+      return addRuntimeText(change, hostname)
     case 'plug-in':
       return `plug in the device ${change.path} on ${hostname}`
     case 'enable-encryption':
@@ -69,11 +66,24 @@ function nodeChangeText(change: NodeChange): string {
         : `set the label ${change.key}=${change.value} on ${hostname}`
     case 'free':
       return `free ${change.resource.text(change.amount)} on ${hostname}`
+    case 'free-disk':
+      return `free disk space on ${hostname} (run 'skein system df' there to see what uses it)`
     case 'free-port':
       return `free port ${portText(change.port)} on ${hostname}`
     default:
       return change satisfies never
   }
+}
+
+function addRuntimeText(
+  change: Extract<NodeChange, { readonly type: 'add-runtime' }>,
+  hostname: string,
+): string {
+  if (change.name === WASM_RUNTIME && !change.isBroken)
+    return `install crun and conmon on ${hostname}`
+  return change.isBroken
+    ? `repair the runtime "${change.name}" on ${hostname}`
+    : `add the runtime "${change.name}" on ${hostname} (see 'skein daemon --help')`
 }
 
 function serviceChangeText(change: ServiceChange): string {
@@ -162,20 +172,28 @@ function changedNode(node: Node, change: NodeChange): Node {
       }
       return { ...node, ...identity, spec: active, status }
     }
-    case 'label': {
-      const { [change.key]: _previous, ...others } = spec.Labels ?? {}
-      const Labels = change.value === undefined ? others : { ...others, [change.key]: change.value }
-      return { ...node, spec: { ...spec, Labels } }
-    }
+    case 'label':
+      return withLabel(node, change)
     case 'free': {
       const resources = change.resource.withExtra(description.resources, change.amount)
       return { ...node, description: { ...description, resources } }
     }
+    case 'free-disk':
+      return { ...node, description: { ...description, isDiskFull: false } }
     case 'free-port':
       return node
     default:
       return change satisfies never
   }
+}
+
+function withLabel(
+  node: Node,
+  { key, value }: Extract<NodeChange, { readonly type: 'label' }>,
+): Node {
+  const { [key]: _previous, ...others } = node.spec.Labels ?? {}
+  const Labels = value === undefined ? others : { ...others, [key]: value }
+  return { ...node, spec: { ...node.spec, Labels } }
 }
 
 /** Returns the spec as it would be after the change. */

@@ -611,3 +611,9 @@ test('a remapped task avoids the nodes that cannot remap it', async (t) => {
   t.deepEqual(reasons['pi-0'], ['cannot remap users: the kernel is too old'])
   t.regex(String(reasons['pi-1']), /^cannot remap users: a sandbox runtime .* --userns=host/)
 })
+
+test('a full disk has a remedy', async (t) => {
+  const swarm = await swarmOf({ description: { isDiskFull: true } })
+  const id = await deploy(swarm, web(1))
+  t.regex(advice(await explainNow(swarm, id)).join(), /free disk space on pi-0/)
+})

@@ -78,6 +78,7 @@ export function findObstacles(requirements: TaskRequirements, load: NodeLoad): O
 
 const DESCRIPTIONS: Readonly<Record<string, (rejected: Rejected) => readonly Finding[]>> = {
   availability,
+  disk,
   runtime,
   'runtime-class': runtimeClass,
   isolation,
@@ -108,6 +109,10 @@ function availability({ node }: Rejected): Finding[] {
     spec.Availability !== 'active' &&
       finding(inactive, { type: 'activate', node }, EFFORT.nodeSetting),
   ].filter((found) => found !== false)
+}
+
+function disk({ node }: Rejected): Finding[] {
+  return [finding('the disk is full on the node', { type: 'free-disk', node }, EFFORT.amount)]
 }
 
 function runtime({ node }: Rejected): Finding[] {
