@@ -23,6 +23,9 @@ import type { ServiceStep, Step } from './steps.ts'
 import { rejectionError, validatePlan } from './validation.ts'
 import type { ServiceJson } from '../api/services/service-json.ts'
 
+/** The statuses for a lost quorum, a timeout and a full disk, which the file does not cause. */
+const OUTAGE_STATUSES = new Set([503, 504, 507])
+
 export interface DeployOptions extends PlanOptions {
   /**
    * When to resolve an image tag again. With `changed`, it is resolved only if the stack files name
@@ -94,7 +97,7 @@ export class Deployment {
       try {
         await this.#perform(step, plan)
       } catch (error) {
-        if (!(error instanceof ApiError)) throw error
+        if (!(error instanceof ApiError) || OUTAGE_STATUSES.has(error.status)) throw error
         throw rejectionError(this.#loaded, { step, status: error.status, message: error.message })
       }
     }

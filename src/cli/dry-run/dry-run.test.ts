@@ -6,6 +6,7 @@ import { dirname, join } from 'node:path'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import type { ApiFixture } from '../../api/testing/fixture.ts'
+import { SwarmError } from '../../base/errors.ts'
 import { FakeSwarm } from '../../control/testing/fake-swarm.ts'
 import { LATEST_FORMAT } from '../../store/format.ts'
 import { ApiClient } from '../../client/connection.ts'
@@ -314,6 +315,15 @@ test('a dry run fails with the error of the real command', async (t) => {
   t.like(await dryRun(scale, 'web=2 missing=1'), { exitCode: 1, out: '' })
   api.swarm.leaderId = () => undefined
   await t.throwsAsync(dryRun(scale, 'web=2'), { message: /does not have a leader/ })
+})
+
+test('a deployment without a quorum does not blame the stack file', async (t) => {
+  const { swarm, apply, stack } = await setUp(t)
+  swarm.propose = () => Promise.reject(new SwarmError('NO_LEADER', 'no leader'))
+  const { message } = await t.throwsAsync(
+    apply(deploy, await stack('services: {web: {image: "web:1"}}')),
+  )
+  t.regex(message, /^The swarm does not have a leader/)
 })
 
 test('flags that suggest a dry run never make a change silently', async (t) => {
