@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs'
-import { mkdir, mkdtemp, readdir, rm } from 'node:fs/promises'
+import { mkdir, mkdtemp, readdir, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
@@ -105,6 +105,24 @@ withContainers(
     t.false(existsSync(plan.directory))
   },
 )
+
+withContainers("a running task's truncated files are named, and it can be stopped", async (t) => {
+  const runtimes = open(t, flags(['other']))
+  const plan = await planFor('other')
+  const { directory } = plan
+  t.teardown(() => runtimes.remove(directory))
+  await runtimes.prepare(plan, { signal: timeoutSignal() })
+  await runtimes.start(plan)
+  await writeFile(join(directory, 'userns.json'), '{')
+  await t.throwsAsync(runtimes.idMappingOf(directory), {
+    message: /userns.json is damaged; restart/,
+  })
+  await rm(join(directory, 'userns.json'))
+  await writeFile(join(directory, 'runtime.json'), '{')
+  await t.throwsAsync(runtimes.inspect(directory), { message: /runtime.json is damaged; restart/ })
+  await runtimes.stop(directory, { signalName: 'SIGKILL', graceMs: 0 })
+  t.like(await runtimes.inspect(directory), { state: 'exited' })
+})
 
 withContainers('a missing or broken runtime refuses tasks until it works', async (t) => {
   let isInstalled = false

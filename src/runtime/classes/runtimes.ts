@@ -7,8 +7,10 @@ import { existsSync } from 'node:fs'
 import { readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
+import { damagedFileError } from '../../base/damaged-file.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { readJsonFile } from '../../base/json-file.ts'
+import { isAlive } from '../../host/process-identity.ts'
 import { isRecord } from '../../store/plain-value.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
 import { builtinRuntimeName, resolveRuntimeName } from '../../store/tables/node-runtimes.ts'
@@ -29,6 +31,7 @@ import type { TaskLogs } from '../output/task-logs.ts'
 import { ID_MAPPING_FILE, readIdMapping, type IdMapping } from '../shared/id-mapping.ts'
 import { removeProbes } from '../shared/probe-run.ts'
 import { RUNTIME_FILE } from '../shared/task-cleanup.ts'
+import { TaskFiles } from '../shared/task-files.ts'
 import { AddedRuntime, PROBES_DIRECTORY, type AddedRuntimeComponents } from './added-runtime.ts'
 import { Remapping } from './remapping.ts'
 import { WASM, type RuntimeDefinition, type RuntimeOptions } from './runtime-definition.ts'
@@ -221,7 +224,15 @@ export class Runtimes implements TaskLifecycle, AsyncDisposable {
     return started
   }
 
+  /** @throws STORAGE_CORRUPT if a live process has an unknown runtime; `stop` still ends it */
   async inspect(directory: string): Promise<ProcessState> {
+    const path = join(directory, RUNTIME_FILE)
+    if (existsSync(path) && (await this.#owner(directory)) === undefined) {
+      // The built-in runtime would report that the container has exited, and leave it running.
+      const identity = await new TaskFiles(directory).readProcess()
+      if (identity !== undefined && isAlive(identity))
+        throw damagedFileError(path, 'restart the container')
+    }
     return (await this.of(directory)).inspect(directory)
   }
 

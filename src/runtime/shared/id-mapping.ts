@@ -1,7 +1,9 @@
 /** Translates between the user and group IDs of a remapped container and those of the host. */
 import { basename, join } from 'node:path'
+import { damagedFileError } from '../../base/damaged-file.ts'
 import { SwarmError } from '../../base/errors.ts'
-import { readJsonFile } from '../../base/json-file.ts'
+import { readTextFile } from '../../base/json-file.ts'
+import { tryParseJson } from '../../base/json.ts'
 import type { NamespaceMaker } from '../../host/kernel-names.ts'
 
 /** Holds the mapping of a remapped task, from before its first mount until it is released. */
@@ -38,10 +40,15 @@ export function stagingPath(directory: string): string {
   return join(STAGING_ROOT, basename(directory))
 }
 
-/** Returns undefined if the task in `directory` is not remapped. */
+/** Returns undefined if the task in `directory` is not remapped. @throws STORAGE_CORRUPT */
 export async function readIdMapping(directory: string): Promise<IdMapping | undefined> {
+  const path = join(directory, ID_MAPPING_FILE)
+  const text = await readTextFile(path)
+  if (text === undefined) return undefined
+  const mapping = tryParseJson(text)
+  if (mapping === undefined) throw damagedFileError(path, 'restart the container')
   // The cast is safe because only `ContainerBundles` writes the file.
-  return (await readJsonFile(join(directory, ID_MAPPING_FILE))) as IdMapping | undefined
+  return mapping as IdMapping
 }
 
 /** Returns the function that creates the network namespace of a remapped task. */
