@@ -10,6 +10,7 @@ import type { StoreView } from '../store/view.ts'
 import { slotKeyOf } from './indexes/slot-index.ts'
 import { isUnassigned, shouldRun } from './task-state.ts'
 import { NodeStability } from './rebalancing/node-stability.ts'
+import { shouldRestart } from '../store/specs/restart-policy.ts'
 
 /** How long a failure counts against a node: 5 minutes (swarmkit `nodeinfo.go`). */
 export const FAILURE_WINDOW_MS = 5 * 60 * 1000
@@ -102,10 +103,12 @@ export class Observations {
 
   /**
    * Keeps the failures that paused an update from pausing it again when it is resumed. A failure
-   * still counts if its slot has no other task.
+   * still counts if its slot has no other task, and will get none.
    */
   excuseFailures(tasks: readonly Task[]): void {
-    const active = tasks.filter((task) => shouldRun(task) && !isTerminal(task.status.state))
+    const active = tasks.filter(
+      (task) => shouldRun(task) && (!isTerminal(task.status.state) || shouldRestart(task)),
+    )
     const slotKeys = new Set(active.map(slotKeyOf))
     for (const task of tasks)
       if (isTerminal(task.status.state) && slotKeys.has(slotKeyOf(task))) this.#excused.add(task.id)

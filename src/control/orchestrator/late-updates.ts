@@ -1,5 +1,5 @@
 /**
- * Guards the slots that receive an update late (`late-slots.ts`), when nobody is watching and the
+ * Guards the slots that receive an update late (`late-slots.ts`), when no command is waiting and the
  * rest of the service has long been running the new spec. A failure in such a slot pauses the
  * update, which holds the other late slots, and the slot returns to the spec of its fallback. That
  * is not always the service's previous spec, because a slot can miss several updates.
@@ -114,7 +114,7 @@ function restore(context: ServiceContext, slot: Slot, fallback: Task): void {
   if (shouldRun(fallback)) {
     if (!mark(plan, fallback, others.length)) return
   } else {
-    const earlier = withSpecOf(plan, service, fallback)
+    const earlier = withSpecOf(plan.store, service, fallback)
     if (earlier === undefined) return
     const { number, nodeId } = slot
     const seed = { number, nodeId, desiredState: 'ready', predecessor: fallback } as const

@@ -122,14 +122,21 @@ export function removeSlot(plan: Plan, slot: Slot): void {
 }
 
 /**
- * Shuts down duplicate tasks in a slot. Outdated tasks are left to the rolling update, which a job
- * does not have. Tasks on a lost node are not counted.
+ * Shuts down duplicate tasks in a slot. Outdated tasks are left to the rolling update, unless it is
+ * paused or the service is a job. Tasks on a lost node are not counted.
  */
 export function trimSlot(plan: Plan, service: Service, slot: Slot): void {
   if (slot.live.length < 2 || maybeTrimRivals(plan, slot)) return
   const present = slot.live.filter((task) => !isLost(plan, task))
   const rivals = present.filter((task) => isJob(service.spec) || !isDirty(plan, service, task))
-  if (rivals.length < 2) return
+  keepOne(plan, rivals)
+  if (service.updateStatus?.state !== 'paused') return
+  const outdated = present.filter((task) => !rivals.includes(task))
+  for (const alike of Map.groupBy(outdated, ({ specVersion }) => specVersion).values())
+    keepOne(plan, alike)
+}
+
+function keepOne(plan: Plan, rivals: readonly Task[]): void {
   const running = rivals.filter((task) => task.status.state === 'running')
   const kept = running.at(-1) ?? rivals.at(-1)
   for (const task of rivals) {

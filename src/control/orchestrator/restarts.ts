@@ -23,7 +23,7 @@ import {
 import { hasLeaseExpired } from '../leases/handover.ts'
 import { runsDuringMove, findFailover } from '../volumes/volume-placement.ts'
 import { shouldFollowDevice } from './device-waits.ts'
-import { dropFailedSuccessors, replacementSource } from './earlier-spec.ts'
+import { replacementSource } from './earlier-spec.ts'
 import type { ServiceContext } from './service-work.ts'
 import { hasStopped, isLost, isServing, maySurviveOutage, maybeCreateTask } from './slots.ts'
 import type { Slot } from '../indexes/slot-index.ts'
@@ -33,6 +33,7 @@ import { withFields, withoutCopies } from '../volumes/copy-records.ts'
 import { policyOf } from '../volumes/volume-policy.ts'
 import { OLD_TASK_WAIT_MS, awaitsHandover } from '../../store/specs/task-handover.ts'
 import { advanceHandover } from './download-first.ts'
+import { isDirty } from './outdated-tasks.ts'
 
 /** A disk that is mounted late in the boot must not cause a failover. */
 export const MISSING_DATA_GRACE_MS = 60_000
@@ -43,7 +44,7 @@ export const LEADER_RESTART_GRACE_MS = 15_000
 /** Restarts or replaces the tasks of a slot that should be running and are not. */
 export function restartInSlot(context: ServiceContext, before: Slot): void {
   const advanced = advanceHandover(context, before)
-  const slot = advanced && dropFailedSuccessors(context.plan, context.service, advanced)
+  const slot = advanced && dropFailedSuccessors(context, advanced)
   if (slot === undefined) return
   for (const task of slot.live) {
     if (awaitsHandover(task)) continue
@@ -56,6 +57,26 @@ export function restartInSlot(context: ServiceContext, before: Slot): void {
       replace(context, slot, task, task.attempt)
     }
   }
+}
+
+/**
+ * Stops the failing new tasks of a paused `start-first` update once the old task has to move,
+ * because they would count as its successors. Returns the slot as it is afterwards.
+ */
+function dropFailedSuccessors({ plan, service }: ServiceContext, slot: Slot): Slot | undefined {
+  if (slot.live.length < 2 || slot.nodeId !== '') return slot
+  const old = slot.live.findLast((task) => isDirty(plan, service, task))
+  if (old === undefined || !isLost(plan, old)) return slot
+  if (replacementSource(plan.store, service, old) === service) return slot
+  // While the old task stays live, a new one may be on trial because the earlier spec was rejected.
+  const canWait = maySurviveOutage(plan, old) || runsDuringMove(plan, service, old)
+  for (const task of slot.live.slice(slot.live.indexOf(old) + 1)) {
+    const hasFailed = isTerminal(task.status.state) || task.restartDelay !== undefined
+    const isOnTrial = canWait && !hasFailed && !isLost(plan, task)
+    if (!isOnTrial && !isServing(plan, task) && plan.hasCapacity())
+      plan.setDesiredState(task, 'shutdown')
+  }
+  return plan.slots.get(service.id, slot.key)
 }
 
 function onLost(context: ServiceContext, slot: Slot, task: Task): void {
@@ -119,7 +140,7 @@ function createSuccessor(
   attempt = predecessor.attempt,
 ): boolean {
   const seed = { number, nodeId, desiredState: 'running', predecessor, attempt } as const
-  return maybeCreateTask(plan, replacementSource(plan, service, predecessor), seed, 1)
+  return maybeCreateTask(plan, replacementSource(plan.store, service, predecessor), seed, 1)
 }
 
 /**

@@ -20,6 +20,7 @@ import { rankNodes } from '../scheduler/ranking.ts'
 import { completeCopies } from './copy-records.ts'
 import { overlaps, ownersOf, usersOf, volumesOf } from './shared-volumes.ts'
 import { formatVolumes } from './task-volumes.ts'
+import { sourceOfSlot } from '../orchestrator/earlier-spec.ts'
 
 interface Member {
   readonly requirements: TaskRequirements
@@ -44,7 +45,8 @@ export class Destinations {
     this.#members = records.flatMap(({ id, serviceId, slot: number }) => {
       const service = plan.get('services', serviceId)
       if (service === undefined) return []
-      const task = buildTask(plan, service, { id, number, nodeId: '', desiredState: 'running' })
+      const source = sourceOfSlot(plan.store, service, number)
+      const task = buildTask(plan, source, { id, number, nodeId: '', desiredState: 'running' })
       const isUsed = (plan.slots.get(serviceId, number)?.tasks.length ?? 0) > 0
       const requirements = buildRequirements(task, service, plan.store)
       return { requirements, task: isUsed ? task : undefined }

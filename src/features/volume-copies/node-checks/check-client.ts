@@ -26,6 +26,7 @@ import {
   type Verdict,
 } from './check-messages.ts'
 import { parseBody } from '../../../base/mesh-method.ts'
+import { sourceOfSlot } from '../../../control/orchestrator/earlier-spec.ts'
 
 interface Components {
   readonly member: SwarmMember
@@ -48,7 +49,7 @@ export class CheckClient implements NodeChecks {
     const { store, context } = this.#components.member
     const service = store.get('services', query.serviceId)
     if (service === undefined) throw new SwarmError('ABORTED', 'the service has been removed')
-    const task = trialTask(service, query)
+    const task = trialTask(sourceOfSlot(store, service, query.slot), query)
     if (this.#isTooOld(task.nodeId)) {
       const refusal = foreseenRefusal(context.store, task, await this.#checkSignature(task, signal))
       return refusal ?? (await this.#withImageCopy(task, (id) => this.#fetchError(id, signal)))

@@ -19,6 +19,7 @@ import type { AdmissionHook } from '../../../node/admission/admission-hook.ts'
 import { type CheckRequest, CONTAINERS_MAX, trialTask } from './check-messages.ts'
 import type { Verdict, TaskRequest } from './check-messages.ts'
 import type { VolumeUse } from '../../../control/node-checks.ts'
+import { sourceOfSlot } from '../../../control/orchestrator/earlier-spec.ts'
 
 export interface CheckServerComponents {
   readonly member: Pick<SwarmMember, 'nodeId' | 'store' | 'mountsOf' | 'credentialsOf'>
@@ -48,7 +49,8 @@ export class CheckServer {
   async #judge(request: TaskRequest, signal: AbortSignal): Promise<Verdict> {
     const { store, nodeId } = this.#components.member
     await store.waitForIndex(request.index, { signal })
-    const service = store.get('services', request.serviceId)
+    const stored = store.get('services', request.serviceId)
+    const service = stored && sourceOfSlot(store, stored, request.slot)
     if (service?.specVersion !== request.specVersion)
       throw new SwarmError('ABORTED', 'the service has changed during the check')
     const task = { ...trialTask(service, { ...request, nodeId }), ...request.keys }
