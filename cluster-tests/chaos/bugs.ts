@@ -37,7 +37,7 @@ export const BUGS: Readonly<Record<string, Bug>> = {
       find: /if \(phase === 'first-copy'\) return .*/,
       replacement: '',
     },
-    seeds: [5, 16, 3],
+    seeds: [16, 5, 3],
     violation: /violated: .*acknowledged rows/s,
   },
 }

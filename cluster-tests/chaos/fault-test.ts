@@ -53,12 +53,13 @@ export async function runFaultTest(
 
 async function runPlan(world: World, { seed, faults }: FaultTestOptions): Promise<void> {
   const random = seededRandom(seed)
-  const writers = world.databases.map((rows) => () => rows.write(pick(random, world.machines)))
+  const writers = world.databases.map((rows) => () => rows.startWrite(pick(random, world.machines)))
   await setUp(world)
   const rounds = planRun(seed, faults)
   for (const [index, steps] of rounds.entries()) {
     world.note(`== round ${index + 1} of ${rounds.length}`)
     await whileRepeating(writers, WRITE_INTERVAL_MS, runSteps(world, steps))
+    for (const rows of world.databases) await rows.finishWrites()
     world.note('== healing')
     await heal(world)
   }

@@ -14,14 +14,24 @@ export class Rows {
   readonly #destroyed = new Set<number>()
   /** Rows whose loss `status` has reported and the operator has accepted. */
   #accepted = new Set<number>()
+  readonly #writes: Promise<void>[] = []
   #next = 1
 
   constructor(workload: Workload) {
     this.workload = workload
   }
 
+  /** Does not wait, or one unreachable node would stop all writes just when they matter most. */
+  startWrite(through: Machine): void {
+    this.#writes.push(this.#write(through))
+  }
+
+  async finishWrites(): Promise<void> {
+    await Promise.all(this.#writes.splice(0))
+  }
+
   /** Tries to write one row through a node's published port. Faults make many writes fail. */
-  async write(through: Machine): Promise<void> {
+  async #write(through: Machine): Promise<void> {
     const row = this.#next++
     const [answer] = await Promise.allSettled([this.#get(through, `/cgi-bin/put?${row}`)])
     if (answer.status === 'fulfilled' && answer.value === 'stored') this.acknowledged.add(row)
