@@ -21,6 +21,8 @@ import { IMAGES, JOB } from './workloads.ts'
 import { Violation, type World } from './world.ts'
 
 const TIMEOUT_MS = 240_000
+/** A task whose container was killed twice must stay up for as long as this to count as stable. */
+const CRASH_LOOP_MS_MAX = 600_000
 const POLL_MS = 1_500
 /** A longer wait adds what it is waiting for to the history at this interval. */
 const PROGRESS_MS = 30_000
@@ -32,13 +34,16 @@ export async function eventually(
   probe: () => Promise<readonly string[]>,
 ): Promise<void> {
   const startMs = performance.now()
+  let limitMs = TIMEOUT_MS
   for (let notedMs = startMs; ; await sleep(POLL_MS)) {
     const found = await probe().catch((error: unknown) => {
       if (error instanceof Violation) throw error
       return [errorText(error)]
     })
     if (found.length === 0) return
-    if (performance.now() - startMs > TIMEOUT_MS) throw new Violation(invariant, found)
+    if (found.some((text) => text.startsWith('crash-loop:')))
+      limitMs = TIMEOUT_MS + CRASH_LOOP_MS_MAX
+    if (performance.now() - startMs > limitMs) throw new Violation(invariant, found)
     if (performance.now() - notedMs < PROGRESS_MS) continue
     notedMs = performance.now()
     for (const text of found.slice(0, 4)) world.note(`  waiting: ${text}`)
