@@ -30,14 +30,14 @@ export const BUGS: Readonly<Record<string, Bug>> = {
     seeds: [7, 8, 9],
     violation: /violated: "single" never overlaps/,
   },
-  /** A move skips its final copy, and loses the writes since the first copy. */
-  'no-final-copy': {
+  /** A database fails over to older data, and `status` does not report it. */
+  'silent-failover': {
     edit: {
-      path: 'src/control/volumes/move-steps.ts',
-      find: /if \(phase === 'first-copy'\) return .*/,
-      replacement: '',
+      path: 'src/api/problems/status-report.ts',
+      find: /\.\.\.serviceProblems\.filter\(concernsData\),\n.*/,
+      replacement: '...serviceProblems.filter(({ Kind }) => !/-(moved|diverged)$/.test(Kind)),',
     },
-    seeds: [16, 5, 3],
-    violation: /violated: .*acknowledged rows/s,
+    seeds: [4, 1, 2],
+    violation: /violated: status tells the truth.*has lost data/s,
   },
 }

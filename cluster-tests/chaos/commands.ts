@@ -8,6 +8,9 @@ import type { World } from './world.ts'
 
 type Command = (world: World, manager: Machine, random: Random) => Promise<unknown>
 
+/** Most drains pick the node of one of these services, or too few would move a volume. */
+const DRAIN_TARGETS = ['moving', 'moving', 'copied', undefined, undefined]
+
 export const COMMANDS: Readonly<Record<CommandKind, Command>> = {
   async update(world, manager, random) {
     const [service, image] = [pickService(world, random), pick(random, IMAGES)]
@@ -38,7 +41,11 @@ export const COMMANDS: Readonly<Record<CommandKind, Command>> = {
     world.expectations.record(service, 'replicas', replicas, isDone)
   },
   async drain(world, manager, random) {
-    const drained = pick(random, world.machines)
+    const [anyMachine, service] = [pick(random, world.machines), pick(random, DRAIN_TARGETS)]
+    const drained =
+      world.machines.find((machine) =>
+        machine.containers().some(({ env }) => env.get('SERVICE') === service),
+      ) ?? anyMachine
     await activateNodes(world, manager)
     await world.attempt(manager, 'node', 'update', '--availability', 'drain', drained.name)
   },

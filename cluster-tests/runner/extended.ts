@@ -86,6 +86,12 @@ const ON_DEMAND_TESTS: readonly ExtendedTest[] = [
     command: 'npm run chaos -- --seeds 10',
   },
   {
+    name: 'chaos-bugs',
+    minutes: 15,
+    summary: 'the chaos test detects three bugs that are built into Skein on purpose',
+    command: 'node cluster-tests/chaos/self-test.ts',
+  },
+  {
     name: 'leaks',
     minutes: 4,
     summary: 'nothing leaks while services, networks and nodes are added and removed',
