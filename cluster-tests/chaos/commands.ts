@@ -9,7 +9,7 @@ import type { World } from './world.ts'
 type Command = (world: World, manager: Machine, random: Random) => Promise<unknown>
 
 /** Most drains pick the node of one of these services, or too few would move a volume. */
-const DRAIN_TARGETS = ['moving', 'moving', 'copied', undefined, undefined]
+const DRAIN_TARGETS = ['moving', 'moving', 'copied', 'none', 'none']
 
 export const COMMANDS: Readonly<Record<CommandKind, Command>> = {
   async update(world, manager, random) {
