@@ -5,7 +5,7 @@ export interface Bug {
   readonly edit: SourceEdit
   /** Seeds that trigger the bug early. They are tried in order, because placement varies. */
   readonly seeds: readonly number[]
-  /** What the chaos test has to report. */
+  /** The expected report of the chaos test. */
   readonly violation: RegExp
 }
 
@@ -37,7 +37,7 @@ export const BUGS: Readonly<Record<string, Bug>> = {
       find: /\.\.\.serviceProblems\.filter\(concernsData\),\n.*/,
       replacement: '...serviceProblems.filter(({ Kind }) => !/-(moved|diverged)$/.test(Kind)),',
     },
-    seeds: [4, 1, 2],
+    seeds: [11, 4, 1],
     violation: /violated: status tells the truth.*has lost data/s,
   },
 }
