@@ -1,5 +1,5 @@
 /**
- * Guards the slots that receive an update late (`late-slots.ts`), when no command is waiting and the
+ * Guards the slots that receive an update late (`late-slots.ts`), when no command waits and the
  * rest of the service has long been running the new spec. A failure in such a slot pauses the
  * update, which holds the other late slots, and the slot returns to the spec of its fallback. That
  * is not always the service's previous spec, because a slot can miss several updates.
