@@ -47,6 +47,10 @@ const CORE_COMMANDS: Readonly<Record<string, Entry>> = {
     short: 'Run the Skein daemon',
     load: async () => (await import('./daemon.ts')).daemon,
   },
+  deploy: {
+    short: 'Build and deploy a Compose project',
+    load: async () => (await import('./commands/deploy.ts')).deploy,
+  },
   doctor: {
     short: 'Check this host for problems',
     load: async () => (await import('./commands/system/doctor.ts')).doctor,

@@ -22,8 +22,12 @@ import type { Service, StackFile } from './schema.ts'
 import { errorAtPath, readStackSource, type Expansion, type StackSource } from './stack-source.ts'
 import { copyVariables, withDotEnv } from './variable-files.ts'
 
+/** Whose meaning a file has: that of `docker stack`, or that of Docker Compose. */
+export type Dialect = 'swarm' | 'compose'
+
 /** A stack after all of its files have been merged. */
 export interface Stack extends Required<Omit<StackFile, 'name' | 'include'>> {
+  readonly dialect: Dialect
   /** Top-level extension keys (`x-…`). */
   readonly extensions: Readonly<Record<string, unknown>>
 }
@@ -53,6 +57,10 @@ interface LoadOptions {
   readonly onSource?: (source: StackSource) => void
   /** The CLI's environment. */
   readonly environment: Variables
+  /** The default is `swarm`. */
+  readonly dialect?: Dialect | undefined
+  /** Whether `environment` is complete, so that `.env` must not be read. */
+  readonly skipDotEnv?: boolean
   /** Whether to leave variables unexpanded. */
   readonly skipInterpolation?: boolean
   readonly expand?: Expansion
@@ -67,10 +75,12 @@ const INCLUDE_DEPTH_MAX = 16
 /** @throws INVALID_ARGUMENT with file and line */
 export function loadStack(files: readonly string[], options: LoadOptions): LoadedStack {
   const [first = '-'] = files
-  const { access } = options
+  const { access, environment, dialect = 'swarm', skipDotEnv = false } = options
   const directory = first === '-' ? access.workingDirectory() : dirname(resolve(first))
   const loader = new Loader(options)
-  const variables = loader.loadVariables(directory, options.environment)
+  const variables = skipDotEnv
+    ? copyVariables(environment)
+    : loader.loadVariables(directory, environment)
   const load = (): Pick<LoadedStack, 'stack' | 'projectName'> => {
     const {
       include: _include,
@@ -80,7 +90,7 @@ export function loadStack(files: readonly string[], options: LoadOptions): Loade
       directory,
       variables,
     })
-    const stack = { ...EMPTY_STACK, ...merged, extensions: loader.extensions }
+    const stack = { ...EMPTY_STACK, ...merged, dialect, extensions: loader.extensions }
     const services = loader.enabledServices(stack.services, variables)
     const complete = loader.withEnvironments(services, { directory, variables })
     return { stack: { ...stack, services: complete }, projectName }

@@ -51,7 +51,7 @@ const OMITTED_IF_EMPTY: ReadonlySet<string> = new Set([
 ])
 
 /** Returns YAML that ends with a newline. */
-export function formatStack({ extensions, ...stack }: Stack): string {
+export function formatStack({ extensions, dialect: _dialect, ...stack }: Stack): string {
   const sections = Object.entries(toPrintable(stackFile, stack) as Mapping).filter(
     ([, section]) => typeof section === 'string' || Object.keys(section as object).length > 0,
   )

@@ -1,5 +1,4 @@
 /** `skein stack config`, `deploy`, `ls`, `ps`, `rm` and `services` */
-import { withBuiltImageNames } from '../../compose/builds.ts'
 import { loadStack, type LoadedStack } from '../../compose/load.ts'
 import { localFiles } from '../../compose/local-files.ts'
 import { STACK_LABEL } from '../../store/specs/spec.ts'
@@ -11,37 +10,24 @@ import {
   FORMAT_FLAG,
   NO_TRUNC_FLAG,
   QUIET_FLAG,
-  usageError,
 } from '../parser/command.ts'
-import type { Command, CommandContext, Flag } from '../parser/command.ts'
-import { registryAuthHeader } from '../client/docker-credentials.ts'
+import type { Command, CommandContext } from '../parser/command.ts'
 import { parseFilters } from '../flags/filters.ts'
 import { byName } from '../output/human.ts'
-import { DEPLOY_TIMEOUT_FLAG, progressTimeoutMs } from '../progress-timeout.ts'
-import type { DeployContext } from '../../stack/deploy-context.ts'
-import { Deployment, type DeployOptions } from '../../stack/deployment.ts'
-import { checkStackName, stackFilters } from '../../stack/objects.ts'
-import { waitForServices } from '../stack/progress.ts'
+import { stackFilters } from '../../stack/objects.ts'
 import { removeStack } from '../stack/removal.ts'
-import { checkUnbuiltImages } from '../stack/unbuilt-images.ts'
 import { SwarmApi, filterQuery } from '../../client/swarm-api.ts'
 import { printRows } from '../output/table.ts'
 import { printServices } from './service/service-list.ts'
 import { TASK_FLAGS, printTasks } from './service/tasks.ts'
 import { withDryRun } from '../dry-run/command.ts'
-import { featureHooks } from '../commands.ts'
-import { at } from '../../base/assert.ts'
-
-const FILE_FLAG: Flag = {
-  name: 'compose-file',
-  short: 'c',
-  kind: 'list',
-  value: 'file',
-  help: 'Path to a Compose file, or "-" to read from stdin; later files override earlier ones',
-}
-
-/** When to resolve an image tag to a digest. */
-const RESOLVE_CHOICES = ['always', 'changed', 'never'] as const
+import {
+  DEPLOY_FLAGS,
+  FILE_FLAG,
+  composeFiles,
+  deployStack,
+  parseDeployOptions,
+} from '../stack/deploy-stack.ts'
 
 export const config: Command = {
   usage: '[OPTIONS]',
@@ -75,78 +61,20 @@ export const deploy: Command = withDryRun({
       kind: 'boolean',
       help: 'Build the images of the services that have a "build" section before deploying',
     },
-    FILE_FLAG,
-    {
-      name: 'detach',
-      short: 'd',
-      kind: 'boolean',
-      help: 'Exit immediately instead of waiting for dependencies and for the services to converge',
-    },
-    { name: 'prune', kind: 'boolean', help: 'Prune services that are no longer referenced' },
-    { name: 'quiet', short: 'q', kind: 'boolean', help: 'Suppress progress output' },
-    DEPLOY_TIMEOUT_FLAG,
-    {
-      name: 'resolve-image',
-      kind: 'string',
-      help: 'When to resolve tags to digests ("always", "changed", "never") (default "always")',
-    },
-    {
-      name: 'with-registry-auth',
-      kind: 'boolean',
-      help: "Send registry credentials (from skein login) to the swarm's nodes",
-    },
+    ...DEPLOY_FLAGS,
   ],
   async run(context, args) {
-    const options = parseDeployOptions(context, args)
-    const loaded = loadStackFiles(context, args)
-    const named = { ...loaded, stack: withBuiltImageNames(loaded.stack, options.name) }
-    const prepareBuilds = args.flag('build') ? at(featureHooks('prepareBuilds'), 0) : undefined
-    const builds = await prepareBuilds?.(context, named, { quiet: args.flag('quiet') })
-    if (builds === undefined) await checkUnbuiltImages(context, loaded, named.stack)
-    const ids = await new Deployment(deployContext(context), named, { ...options, builds }).run()
-    if (options.detach || ids.length === 0) return 0
-    return waitForServices(context, options.name, ids, {
-      quiet: args.flag('quiet'),
-      timeoutMs: options.timeoutMs,
-    })
+    const options = parseDeployOptions(context, args, args.positionals[0] ?? '')
+    return await deployStack(context, args, loadStackFiles(context, args), options)
   },
 })
-
-function deployContext(context: CommandContext): DeployContext {
-  return {
-    ...context,
-    print: (line) => context.console.write(`${line}\n`),
-    warn: (text) => context.console.writeError(`${text}\n`),
-  }
-}
-
-/** @throws CommandError */
-function parseDeployOptions({ environment }: CommandContext, args: Arguments): DeployOptions {
-  const text = args.text('resolve-image') ?? 'always'
-  const resolveImage = RESOLVE_CHOICES.find((choice) => choice === text)
-  if (resolveImage === undefined) {
-    const message = `must be one of ${RESOLVE_CHOICES.join(', ')}`
-    throw usageError(`invalid argument "${text}" for "--resolve-image" flag: ${message}`)
-  }
-  return {
-    name: checkStackName(args.positionals[0] ?? ''),
-    prune: args.flag('prune'),
-    resolveImage,
-    registryAuth: args.flag('with-registry-auth')
-      ? (image) => registryAuthHeader(image, environment)
-      : undefined,
-    detach: args.flag('detach'),
-    timeoutMs: progressTimeoutMs(args),
-    isDryRun: args.flag('dry-run'),
-  }
-}
 
 /**
  * Loads the stack files and prints a notice for each ignored setting.
  * @throws CommandError, INVALID_ARGUMENT
  */
 function loadStackFiles({ console, environment }: CommandContext, args: Arguments): LoadedStack {
-  const files = args.list('compose-file').flatMap((text) => text.split(','))
+  const files = composeFiles(args)
   if (files.length === 0) throw new CommandError('Specify a Compose file (with --compose-file)')
   const skipInterpolation = args.flag('skip-interpolation')
   const loaded = loadStack(files, { access: localFiles, environment, skipInterpolation })

@@ -26,6 +26,7 @@ export function isDestructive(path: string, args: Arguments): boolean {
       return args.positionals.some((target) => /=0+$/.test(target))
     case 'skein service update':
       return args.flag('rollback') || args.number('replicas', 'uint') === 0
+    case 'skein deploy':
     case 'skein stack deploy':
     case 'skein stack up':
       return args.flag('prune')

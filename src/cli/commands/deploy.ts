@@ -1,0 +1,56 @@
+/** `skein deploy` */
+import { localFiles } from '../../compose/local-files.ts'
+import { loadProject } from '../../compose/project.ts'
+import { withDryRun } from '../dry-run/command.ts'
+import type { Command, Flag } from '../parser/command.ts'
+import {
+  DEPLOY_FLAGS,
+  composeFiles,
+  deployStack,
+  parseDeployOptions,
+} from '../stack/deploy-stack.ts'
+
+const FLAGS: readonly Flag[] = [
+  {
+    name: 'build',
+    kind: 'boolean',
+    help: 'Build the images of the services that have a "build" section (default true)',
+  },
+  {
+    name: 'env-file',
+    kind: 'list',
+    value: 'file',
+    help: 'Read variables from this file instead of .env',
+  },
+  { name: 'file', short: 'f', kind: 'list', value: 'file', help: 'Same as --compose-file' },
+  {
+    name: 'profile',
+    kind: 'list',
+    value: 'name',
+    help: 'Also deploy the services of this profile',
+  },
+]
+
+export const deploy: Command = withDryRun({
+  usage: '[OPTIONS] [NAME]',
+  short: 'Build and deploy a Compose project',
+  minimum: 0,
+  maximum: 1,
+  flags: [...DEPLOY_FLAGS, ...FLAGS],
+  async run(context, args) {
+    const { name, files, loaded } = loadProject({
+      access: localFiles,
+      environment: context.environment,
+      name: args.positionals[0],
+      files: [...composeFiles(args), ...args.list('file')],
+      envFiles: args.list('env-file'),
+      profiles: args.list('profile'),
+    })
+    const options = { ...parseDeployOptions(context, args, name), rotatesFiles: true }
+    context.console.write(`Deploying ${name} from ${files.join(', ')}\n`)
+    for (const notice of loaded.notices) context.console.writeError(`${notice}\n`)
+    const hasBuilds = Object.values(loaded.stack.services).some(({ build }) => build !== undefined)
+    const withBuild = hasBuilds && !args.has('build') ? args.withFlag('build') : args
+    return await deployStack(context, withBuild, loaded, options)
+  },
+})

@@ -1,0 +1,105 @@
+/** What `skein deploy` and `skein stack deploy` share: their flags, and the deployment itself. */
+import { withBuiltImageNames } from '../../compose/builds.ts'
+import type { LoadedStack } from '../../compose/load.ts'
+import type { Arguments } from '../parser/arguments.ts'
+import { usageError } from '../parser/command.ts'
+import type { CommandContext, Flag } from '../parser/command.ts'
+import { registryAuthHeader } from '../client/docker-credentials.ts'
+import { DEPLOY_TIMEOUT_FLAG, progressTimeoutMs } from '../progress-timeout.ts'
+import type { DeployContext } from '../../stack/deploy-context.ts'
+import { Deployment, type DeployOptions } from '../../stack/deployment.ts'
+import { checkStackName } from '../../stack/objects.ts'
+import { waitForServices } from './progress.ts'
+import { checkUnbuiltImages } from './unbuilt-images.ts'
+import { featureHooks } from '../commands.ts'
+import { at } from '../../base/assert.ts'
+
+export const FILE_FLAG: Flag = {
+  name: 'compose-file',
+  short: 'c',
+  kind: 'list',
+  value: 'file',
+  help: 'Path to a Compose file, or "-" to read from stdin; later files override earlier ones',
+}
+
+/** When to resolve an image tag to a digest. */
+const RESOLVE_CHOICES = ['always', 'changed', 'never'] as const
+
+export const DEPLOY_FLAGS: readonly Flag[] = [
+  FILE_FLAG,
+  {
+    name: 'detach',
+    short: 'd',
+    kind: 'boolean',
+    help: 'Exit immediately instead of waiting for dependencies and for the services to converge',
+  },
+  { name: 'prune', kind: 'boolean', help: 'Prune services that are no longer referenced' },
+  { name: 'quiet', short: 'q', kind: 'boolean', help: 'Suppress progress output' },
+  DEPLOY_TIMEOUT_FLAG,
+  {
+    name: 'resolve-image',
+    kind: 'string',
+    help: 'When to resolve tags to digests ("always", "changed", "never") (default "always")',
+  },
+  {
+    name: 'with-registry-auth',
+    kind: 'boolean',
+    help: "Send registry credentials (from skein login) to the swarm's nodes",
+  },
+]
+
+export function composeFiles(args: Arguments): string[] {
+  return args.list('compose-file').flatMap((text) => text.split(','))
+}
+
+/** Builds the images if `--build` is set, deploys the stack and waits. Resolves to the exit code. */
+export async function deployStack(
+  context: CommandContext,
+  args: Arguments,
+  loaded: LoadedStack,
+  options: DeployOptions,
+): Promise<number> {
+  const named = { ...loaded, stack: withBuiltImageNames(loaded.stack, options.name) }
+  const prepareBuilds = args.flag('build') ? at(featureHooks('prepareBuilds'), 0) : undefined
+  const builds = await prepareBuilds?.(context, named, { quiet: args.flag('quiet') })
+  if (builds === undefined) await checkUnbuiltImages(context, loaded, named.stack)
+  const ids = await new Deployment(deployContext(context), named, { ...options, builds }).run()
+  if (options.detach || ids.length === 0) return 0
+  return waitForServices(context, options.name, ids, {
+    quiet: args.flag('quiet'),
+    timeoutMs: options.timeoutMs,
+  })
+}
+
+function deployContext(context: CommandContext): DeployContext {
+  return {
+    ...context,
+    print: (line) => context.console.write(`${line}\n`),
+    warn: (text) => context.console.writeError(`${text}\n`),
+  }
+}
+
+/** @throws CommandError */
+export function parseDeployOptions(
+  { environment }: CommandContext,
+  args: Arguments,
+  name: string,
+): DeployOptions {
+  const text = args.text('resolve-image') ?? 'always'
+  const resolveImage = RESOLVE_CHOICES.find((choice) => choice === text)
+  if (resolveImage === undefined) {
+    const message = `must be one of ${RESOLVE_CHOICES.join(', ')}`
+    throw usageError(`invalid argument "${text}" for "--resolve-image" flag: ${message}`)
+  }
+  return {
+    name: checkStackName(name),
+    prune: args.flag('prune'),
+    resolveImage,
+    registryAuth: args.flag('with-registry-auth')
+      ? (image) => registryAuthHeader(image, environment)
+      : undefined,
+    detach: args.flag('detach'),
+    timeoutMs: progressTimeoutMs(args),
+    isDryRun: args.flag('dry-run'),
+  }
+}
