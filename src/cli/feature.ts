@@ -1,9 +1,10 @@
 import type { Entry, Group } from './parser/entry.ts'
 import type { CommandContext } from './parser/command.ts'
-import type { LoadedStack } from '../compose/load.ts'
+import type { LoadedStack, Stack } from '../compose/load.ts'
 import type { FeatureCheck } from '../setup/doctor/finding.ts'
 import type { RolloutRelease } from '../setup/release-files.ts'
 import type { ImageBuilds } from '../stack/deploy-context.ts'
+import type { Arguments } from './parser/arguments.ts'
 
 /**
  * What an optional feature adds to the CLI. Every run of `skein` loads it, so its file must import
@@ -25,6 +26,12 @@ export interface CliFeature {
     stack: LoadedStack,
     options: { readonly quiet: boolean },
   ) => Promise<ImageBuilds>
+  /** Checks that `skein deploy --sign` can sign, and resolves to the function that does. */
+  readonly prepareSigning?: (
+    context: CommandContext,
+    args: Arguments,
+    images: { readonly stack: Stack; readonly builds: ImageBuilds | undefined },
+  ) => Promise<() => Promise<void>>
   /** Upgrades the nodes to a release that another command supplies. Resolves to the exit code. */
   readonly rollOut?: (
     context: CommandContext,

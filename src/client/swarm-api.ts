@@ -244,8 +244,9 @@ export class SwarmApi {
     table: 'secrets' | 'configs',
     { ID: id, Version: version }: SecretOrConfigJson,
     body: SecretOrConfigBody,
+    rotate: '1' | 'changed',
   ): Promise<{ readonly ID: string; readonly Warnings?: readonly string[] }> {
-    const query = { version: String(version.Index), rotate: '1' }
+    const query = { version: String(version.Index), rotate }
     return castResponse(this.client.call('POST', `/${table}/${id}/update`, { query, body }))
   }
 

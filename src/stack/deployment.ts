@@ -42,6 +42,12 @@ export interface DeployOptions extends PlanOptions {
   readonly isDryRun: boolean
   /** The images to build first. They are deployed whatever `resolveImage` says. */
   readonly builds?: ImageBuilds | undefined
+  /** In a dry run: whether the images have already been built. */
+  readonly isBuilt?: boolean
+  /** Signs the images, once they have been built. */
+  readonly sign?: (() => Promise<void>) | undefined
+  /** Runs when the images are ready and the stack is valid, just before the first change. */
+  readonly beforeChanges?: (() => Promise<void>) | undefined
   /** Pins a service's image in place of the daemon, whatever `resolveImage` says. */
   readonly pin?: (spec: ServiceSpec) => ServiceSpec
 }
@@ -77,13 +83,21 @@ export class Deployment {
    */
   async run(): Promise<string[]> {
     let plan = await this.#validatedPlan({ isBuilt: false })
-    if (this.#options.isDryRun) this.#options.builds?.skip()
-    else if (this.#options.builds !== undefined) {
-      await this.#options.builds.run()
+    const { isDryRun, builds, sign, beforeChanges } = this.#options
+    if (isDryRun && this.#options.isBuilt !== true) builds?.skip()
+    if (!isDryRun && (builds !== undefined || sign !== undefined)) {
+      await builds?.run()
+      await sign?.()
       // The swarm may have changed during a long build.
       plan = await this.#validatedPlan({ isBuilt: true })
     }
     for (const warning of plan.warnings) this.#warn(warning)
+    if (!isDryRun) await beforeChanges?.()
+    await this.#carryOut(plan)
+    return [...this.#serviceIds.values()]
+  }
+
+  async #carryOut(plan: StackPlan): Promise<void> {
     const waiter = new DependencyWaiter(this.#context, this.#api, this.#options.timeoutMs)
     const services = plan.steps.filter((step) => step.type === 'service')
     this.#warnAboutSkippedGates(services)
@@ -101,7 +115,6 @@ export class Deployment {
         throw rejectionError(this.#loaded, { step, status: error.status, message: error.message })
       }
     }
-    return [...this.#serviceIds.values()]
   }
 
   async #validatedPlan({ isBuilt }: { readonly isBuilt: boolean }): Promise<StackPlan> {
@@ -112,7 +125,9 @@ export class Deployment {
         spec: current === undefined ? this.#pinned(spec) : this.#updatedSpec(spec, current.Spec),
         Query: { ...this.#pinQuery(spec), skipUnchangedJob: '1' },
         RegistryAuth: this.#authHeader(spec)['X-Registry-Auth'],
-        awaitsBuild: !isBuilt && this.#options.builds?.includes(image) === true,
+        awaitsBuild:
+          !isBuilt &&
+          (this.#options.sign !== undefined || this.#options.builds?.includes(image) === true),
       }
     })
     return plan
@@ -132,7 +147,7 @@ export class Deployment {
         return await this.#api.createNetwork(step.spec)
       case 'secrets':
       case 'configs':
-        return plan.ids[step.type].set(step.spec.Name, await this.#deployFile(step))
+        return plan.ids[step.type].set(step.spec.Name, await this.#deployFile(step, plan))
       case 'release': {
         const ports = step.ports.map(portName).join(', ')
         this.#context.print(`Releasing port ${ports} from service ${step.spec.Name}`)
@@ -150,14 +165,22 @@ export class Deployment {
   }
 
   /** Creates a secret or config, or updates its labels. Resolves to its ID. */
-  async #deployFile(step: Extract<Step, { type: 'secrets' | 'configs' }>): Promise<string> {
+  async #deployFile(
+    step: Extract<Step, { type: 'secrets' | 'configs' }>,
+    { rotate }: StackPlan,
+  ): Promise<string> {
     const { type: kind, spec, current } = step
     if (current === undefined) {
       this.#context.print(`Creating ${kind.slice(0, -1)} ${spec.Name}`)
       return (await this.#api.createSecretOrConfig(kind, spec)).ID
     }
-    if (this.#options.rotatesFiles === true) {
-      const { ID: id, Warnings = [] } = await this.#api.deploySecretOrConfig(kind, current, spec)
+    if (rotate !== undefined) {
+      const { ID: id, Warnings = [] } = await this.#api.deploySecretOrConfig(
+        kind,
+        current,
+        spec,
+        rotate,
+      )
       if (id !== current.ID) this.#context.print(`Updating ${kind.slice(0, -1)} ${spec.Name}`)
       for (const warning of Warnings) this.#warn(warning)
       return id
@@ -225,14 +248,18 @@ export class Deployment {
     }
     const response = await this.#update(current, (before) => this.#updatedSpec(spec, before), {
       headers,
-      query: { ...query, skipUnchangedJob: '1' },
+      query: {
+        ...query,
+        skipUnchangedJob: '1',
+        ...(stack.dialect === 'compose' && { skipUnchanged: '1' }),
+      },
     })
     const rerun = `skein service update --force ${spec.Name}`
-    this.#context.print(
-      response.SkeinSkipped === true
-        ? `Job ${spec.Name} is unchanged. To run it again: ${rerun}`
-        : `Updating service ${spec.Name} (id: ${current.ID})`,
-    )
+    if (response.SkeinSkipped === true) {
+      this.#context.print(`Job ${spec.Name} is unchanged. To run it again: ${rerun}`)
+    } else if (response.SkeinUnchanged !== true) {
+      this.#context.print(`Updating service ${spec.Name} (id: ${current.ID})`)
+    }
     for (const warning of response.Warnings ?? []) this.#warn(warning)
     return current.ID
   }
@@ -291,7 +318,9 @@ export class Deployment {
     const { resolveImage, builds, isDryRun } = this.#options
     const isBuilt = builds?.includes(spec.TaskTemplate.ContainerSpec.Image) === true
     // An image that a dry run has not built stays unpinned, and so differs from the running one.
-    const isUnpinned = isBuilt ? isDryRun : resolveImage === 'never'
+    const isUnpinned = isBuilt
+      ? isDryRun && this.#options.isBuilt !== true
+      : resolveImage === 'never'
     return isUnpinned ? { noResolveImage: '1' } : {}
   }
 
@@ -309,6 +338,8 @@ interface UpdateResponse {
   readonly Warnings: readonly string[] | null
   /** Set if the service is a job that the update would not have changed. */
   readonly SkeinSkipped?: boolean
+  /** The same for any other service. */
+  readonly SkeinUnchanged?: boolean
 }
 
 /** Keeps the current number of replicas if the stack file does not specify one. */

@@ -30,7 +30,7 @@ export interface PlanOptions {
   readonly name: string
   /** Whether to remove services that are no longer in the files. */
   readonly prune: boolean
-  /** See {@link StackPlan.rotatesFiles}. */
+  /** Whether to rotate secrets and configs, as the Compose dialect always does. */
   readonly rotatesFiles?: boolean
 }
 
@@ -50,8 +50,8 @@ export class StackPlan {
     secrets: new Set<string>(),
     configs: new Set<string>(),
   }
-  /** Whether a secret or config with other content gets a new version, instead of being refused. */
-  readonly rotatesFiles: boolean
+  /** The API's rule for a secret or config with other content. Without one, it is refused. */
+  readonly rotate: '1' | 'changed' | undefined
   readonly #api: SwarmApi
   readonly #loaded: LoadedStack
   /** The stack's name. */
@@ -61,7 +61,8 @@ export class StackPlan {
     this.#api = api
     this.#loaded = loaded
     this.#name = options.name
-    this.rotatesFiles = options.rotatesFiles ?? false
+    if (loaded.stack.dialect === 'compose') this.rotate = 'changed'
+    else if (options.rotatesFiles === true) this.rotate = '1'
   }
 
   /** @throws ApiError */

@@ -43,7 +43,8 @@ export class RecordingClient extends ApiClient {
   async predict(): Promise<PredictionJson> {
     const body = { Steps: this.steps }
     const result = await this.#ask(this.#daemon.request('POST /skein/dry-run', { body }))
-    if (!('Problem' in result)) return result
+    const isDeployment = this.steps.some(({ Query }) => Query?.['rotate'] !== undefined)
+    if (!('Problem' in result)) return isDeployment ? withPlainRotations(result) : result
     throw new ApiError(result.Problem.Status, indentedMessage(result.Problem.Message))
   }
 
@@ -67,4 +68,19 @@ export class RecordingClient extends ApiClient {
       )
     }
   }
+}
+
+/** A rotation renames, creates and removes versions. The plan shows it as one update. */
+function withPlainRotations(prediction: PredictionJson): PredictionJson {
+  const rotations = prediction.Objects.flatMap(({ Kind, Name: retired, Fields }) => {
+    const Name = Fields.find(({ Field }) => Field === 'Name')?.Before
+    if (typeof Name !== 'string' || !retired.startsWith(`${Name}.v`)) return []
+    const change = { Field: 'Data', Before: '(old content)', After: '(new content)' }
+    return { Action: 'update', Kind, Name, Fields: [change] } as const
+  })
+  const others = prediction.Objects.filter(({ Kind, Name }) => {
+    const names = new Set([Name, Name.replace(/\.v\d+$/, '')])
+    return !rotations.some((rotation) => rotation.Kind === Kind && names.has(rotation.Name))
+  })
+  return { ...prediction, Objects: [...rotations, ...others] }
 }

@@ -28,7 +28,7 @@ export type ServiceRequest = (step: Extract<Step, { type: 'service' }>) => Pick<
   'Query' | 'RegistryAuth'
 > & {
   readonly spec: ServiceSpec
-  /** Whether its image has yet to be built, so that the policy cannot judge it. */
+  /** Whether its image has yet to be built or signed, so that the policy cannot judge it. */
   readonly awaitsBuild: boolean
 }
 
@@ -56,13 +56,14 @@ export function rejectionError({ errorAt }: LoadedStack, rejection: Rejection): 
   return errorAt(rejection.step.path, message)
 }
 
-function adviceFor({ step, status }: Rejection): string {
+function adviceFor({ step, status, message }: Rejection): string {
   if (step.type === 'secrets' || step.type === 'configs') {
-    if (step.current === undefined || status !== 400) return ''
+    if (step.current === undefined || !message.includes('only updates to Labels')) return ''
     const { Name: name } = step.spec
     return (
       `. Its content cannot be changed; use another name, such as "name: ${name}-2", ` +
-      `or first run: skein ${step.type.slice(0, -1)} rotate ${name} FILE`
+      `or first run: skein ${step.type.slice(0, -1)} rotate ${name} FILE ` +
+      '(skein deploy rotates edited files by itself)'
     )
   }
   if (step.type !== 'service' || step.current === undefined || status !== 501) return ''
@@ -124,7 +125,7 @@ function stepJson(step: Step, plan: StackPlan, requestOf: ServiceRequest): ApiSt
   return {
     Method: 'POST',
     Path: `/${isService ? 'services' : step.type}/${action}`,
-    ...(isService ? {} : { Query: { [plan.rotatesFiles ? 'rotate' : 'keepRotated']: '1' } }),
+    ...(isService ? {} : { Query: plan.rotate ? { rotate: plan.rotate } : { keepRotated: '1' } }),
     Body: isService ? withoutUnusable(step.spec, plan) : step.spec,
   }
 }

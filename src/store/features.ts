@@ -127,6 +127,8 @@ const FIRST_FORMATS = {
   volumeMoves: 3,
   /** A change during an unfinished update can keep the previous spec. Older nodes replace it. */
   amendedUpdates: 4,
+  /** A rotated secret or config records which of its versions was last deployed. */
+  deployedVersions: 4,
   /** Webhooks can have the types `discord` and `teams`. Older nodes reject them. */
   chatWebhooks: 4,
   /** A manager can ask a node whether it could run a task. This depends only on that node. */

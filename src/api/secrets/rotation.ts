@@ -21,6 +21,7 @@ import { requireWriter } from '../access/manager.ts'
 import type { ApiRequest } from '../../http/request.ts'
 import type { ApiComponents } from '../components.ts'
 import { checkRotation } from './rotation-checks.ts'
+import { isReplacedSinceDeployment, markDeployed } from '../../control/commands/deployed-version.ts'
 
 /** Makes `secret create` and `config create` rotate an object that exists. It is not stored. */
 const ROTATE_LABEL = 'skein.rotate'
@@ -79,9 +80,11 @@ export async function rotate(
 }
 
 /**
- * Gives an object the content and labels from a bundle, and returns the ID of that version. No
- * service is updated, because the deployment does that together with its other changes. A secret
- * never returns to an earlier value this way, since the site may have replaced it after a leak.
+ * Gives an object the content and labels from a deployment, and returns the ID of that version. No
+ * service is updated, because the deployment does that together with its other changes.
+ *
+ * With `rotate=changed`, content is ignored if it has been replaced since the last deployment.
+ * Otherwise a secret never returns to an earlier value, which may have been replaced after a leak.
  */
 export async function deployContent(
   components: ApiComponents,
@@ -93,17 +96,28 @@ export async function deployContent(
   const { store, change } = requireWriter(components, request, { minimumFormat })
   const name = { table, name: file.spec.Name }
   const isSuperseded =
-    table === 'secrets' && isSupersededContent(store, next, { content, isWarned: false })
-  const target = { id: identifierFrom(nounOf(table), request.requestId), content }
-  if (!isSuperseded) await change(() => switchVersion(store, name, target))
+    request.query.get('rotate') === 'changed'
+      ? isReplacedSinceDeployment(store, name, content)
+      : table === 'secrets' && isSupersededContent(store, next, { content, isWarned: false })
+  const target = {
+    id: identifierFrom(nounOf(table), request.requestId),
+    content,
+    isDeployment: true,
+  }
+  if (!isSuperseded) {
+    await change(() => {
+      const actions = switchVersion(store, name, target)
+      return actions.length > 0 ? actions : markDeployed(store, currentVersion(store, name))
+    })
+  }
   await change(() => {
     const { id, meta, spec: current } = currentVersion(store, name)
     if (isDeepStrictEqual(current.Labels, spec.Labels)) return []
     return updateFile(store, { table, id }, { version: meta.version, spec, content: undefined })
   })
   const warning =
-    `The secret ${name.name} has been rotated since it had the given value, so that value is not ` +
-    `used. To use it: skein secret rotate ${name.name} FILE`
+    `The ${nounOf(table)} ${name.name} has been rotated since it had the given value, so that value is not ` +
+    `used. To use it: skein ${nounOf(table)} rotate ${name.name} FILE`
   return { ID: currentVersion(store, name).id, Warnings: isSuperseded ? [warning] : [] }
 }
 

@@ -28,6 +28,7 @@ import {
   type RotationJson,
 } from './rotation.ts'
 import { decodeRotation, decodeSecretOrConfig, jointRotationBody } from './secret-schema.ts'
+import { rememberDeleted } from '../../control/commands/deployed-version.ts'
 
 const FILTERS = ['id', 'name', 'names', 'label'] as const
 
@@ -152,14 +153,18 @@ class SecretOrConfigHandlers {
     if (!isSuperseded || !isWarned) return empty()
     const warning =
       `The ${nounOf(table)} ${spec.Name} has been rotated, so the content in the stack file is not ` +
-      `used. To use it: skein ${nounOf(table)} rotate ${spec.Name} FILE`
+      `used. To use it: skein ${nounOf(table)} rotate ${spec.Name} FILE (skein deploy ` +
+      'rotates edited files by itself)'
     return json({ Warnings: [warning] })
   }
 
   async remove(request: ApiRequest): Promise<Reply> {
     const { store, propose } = requireWriter(this.#components, request)
     const file = findSecretOrConfig(store, this.#table, parameter(request, 'id'))
-    await propose(removeFile(store, this.#table, file))
+    await propose([
+      ...removeFile(store, this.#table, file),
+      ...rememberDeleted(store, this.#table, file),
+    ])
     return empty(204)
   }
 }

@@ -1,5 +1,4 @@
 /** The `/services*` routes, except for logs. */
-import { isDeepStrictEqual } from 'node:util'
 import { features } from '../../store/features.ts'
 import { versionOfSpec } from '../../store/specs/spec-version.ts'
 import { withRunOptions } from '../../store/specs/run-options.ts'
@@ -25,17 +24,11 @@ import { assertValidTemplates } from '../../control/commands/service-templates.t
 import { taskWarnings } from '../../control/commands/task-warnings.ts'
 import { removeService, updateService } from '../../control/commands/commands.ts'
 import { isAutoscaled } from '../../control/orchestrator/autoscaled-count.ts'
-import {
-  replicasOf,
-  serviceMode,
-  isJob,
-  iterationOf,
-  jobSize,
-} from '../../control/orchestrator/service-mode.ts'
+import { replicasOf, serviceMode, isJob } from '../../control/orchestrator/service-mode.ts'
 import { serviceAdmission } from '../admission/gates.ts'
 import { checkServiceBackups } from '../backups/backup-checks.ts'
 import { assertValidSpecStrings, createServiceActions } from '../actions.ts'
-import { toStoredForm, withSwapSettings, specJson } from './service-spec-json.ts'
+import { toStoredForm, withSwapSettings } from './service-spec-json.ts'
 import { serviceJson } from './service-json.ts'
 import { Filters } from '../../http/filters.ts'
 import { withImageLookup } from './image-lookup.ts'
@@ -58,14 +51,9 @@ import { rebalanceRoutes } from './rebalance-routes.ts'
 import { generateServiceName } from './service-name.ts'
 import { assertValidWasmService } from './wasm-services.ts'
 import { SwarmError } from '../../base/errors.ts'
-import {
-  SCHEDULE_LABEL,
-  SCHEDULE_OFF,
-  cronExpression,
-  hasSchedule,
-} from '../../store/specs/job-schedule.ts'
-import { withNetworkIds } from '../../control/allocator/networks.ts'
+import { SCHEDULE_LABEL, SCHEDULE_OFF, cronExpression } from '../../store/specs/job-schedule.ts'
 import { knownCounts } from '../nodes/lost-contact.ts'
+import { isUnchangedJob, isUnchangedService } from './unchanged-services.ts'
 
 const SERVICE_FILTERS = ['id', 'name', 'label', 'mode', 'runtime'] as const
 
@@ -170,9 +158,10 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
     : await pinChangedImage(components, request, { service, requested })
   if (!rollback) assertValidWasmService(pinned.spec)
   const adopted = await withAdoptedNetworks(components, request, pinned.spec)
-  // A Skein extension for `stack deploy`.
-  const maySkip = flag(request, 'skipUnchangedJob') && !rollback
-  if (maySkip && version === versionOfSpec(service) && isUnchangedJob(store, service, adopted)) {
+  // Skein extensions for deployments.
+  const maySkip = (name: string): boolean =>
+    flag(request, name) && !rollback && version === versionOfSpec(service)
+  if (maySkip('skipUnchangedJob') && isUnchangedJob(store, service, adopted)) {
     return json({ Warnings: null, SkeinSkipped: true })
   }
   const proposed = { spec: adopted, warnings: pinned.warnings }
@@ -195,13 +184,17 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
     ...(rollback ? earlierVersionWarnings(store, resulting) : autoscaleWarnings(store, specs)),
     ...scheduleWarnings(resulting, { current: service.spec, isSkeinClient: request.isSkeinClient }),
   ]
+  const Warnings = warnings.length === 0 ? null : warnings
+  if (maySkip('skipUnchanged') && isUnchangedService(store, service, spec)) {
+    return json({ Warnings, SkeinUnchanged: true })
+  }
   if (!rollback) assertValidSpecStrings(spec, service.spec)
   assertValidTemplates(store, resulting, { service })
   const at = wallTimeText(components.clock.wallMs())
   const minimumFormat = formatForLabels(spec.Labels, service.spec.Labels)
   const { change } = requireWriter(components, request, { minimumFormat })
   await change(() => updateService(store, { id: service.id, version, spec, rollback, at }))
-  return json({ Warnings: warnings.length === 0 ? null : warnings })
+  return json({ Warnings })
 }
 
 async function admitUpdate(
@@ -267,45 +260,4 @@ async function assertValidCron(spec: ServiceSpec, current?: ServiceSpec): Promis
     const problem = `label ${label} "${expression}" is invalid: ${parsed}`
     throw new SwarmError('INVALID_ARGUMENT', `service "${spec.Name}": ${problem}`)
   }
-}
-
-/**
- * Every update runs a job again, as in Docker. `stack deploy` asks the daemon to skip an update
- * that changes nothing, because only the daemon knows what the job's image resolves to.
- *
- * Whether `service` is a job that already has this spec, and is complete or still running.
- */
-function isUnchangedJob(store: StoreView, service: Service, next: ServiceSpec): boolean {
-  if (!isJob(service.spec) || hasSchedule(next.Labels) || hasFailures(store, service)) return false
-  const before = service.spec.TaskTemplate.ContainerSpec.Image
-  const image = next.TaskTemplate.ContainerSpec.Image
-  // A tag that cannot be resolved at the moment does not count as a new image.
-  if (before !== image && !before.startsWith(`${image}@`)) return false
-  return isDeepStrictEqual(definitionOf(withNetworkIds(store, next)), definitionOf(service.spec))
-}
-
-/** Returns the spec as clients see it, without the image and the platforms that derive from it. */
-function definitionOf(spec: ServiceSpec): unknown {
-  const { ContainerSpec, Placement: { Platforms: _platforms, ...Placement } = {} } =
-    spec.TaskTemplate
-  const template = {
-    ...spec.TaskTemplate,
-    Placement,
-    ContainerSpec: { ...ContainerSpec, Image: '' },
-  }
-  return JSON.parse(JSON.stringify(specJson({ ...spec, TaskTemplate: template })))
-}
-
-/** Whether a slot of the current run has failed and has not completed since. */
-function hasFailures(store: StoreView, service: Service): boolean {
-  const restored = service.jobStatus?.restored
-  if (restored !== undefined) return restored.completed < jobSize(service.spec).completions
-  const tasks = store
-    .find('tasks', 'serviceId', service.id)
-    .filter((task) => task.jobIteration === iterationOf(service))
-  const slots = Map.groupBy(tasks, ({ slot, nodeId }) => (slot === 0 ? nodeId : slot))
-  return [...slots.values()].some((slot) => {
-    const states = new Set(slot.map(({ status }) => status.state))
-    return !states.has('complete') && (states.has('failed') || states.has('rejected'))
-  })
 }

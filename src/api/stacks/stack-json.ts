@@ -13,6 +13,8 @@ export interface StackRequestJson {
   readonly Variables?: Readonly<Record<string, string>>
   /** Whether to remove the stack's services that are not in the file. */
   readonly Prune?: boolean
+  /** Whether to read the file as `skein deploy` does, instead of by Swarm's rules. */
+  readonly Compose?: boolean
 }
 
 /** A line of a deployment's progress. A failure ends the stream with `{"error"}` instead. */

@@ -18,6 +18,7 @@ const bodySchema = z.strictObject({
   Content: z.string(),
   Variables: z.record(z.string(), z.string()).exactOptional(),
   Prune: z.boolean().exactOptional(),
+  Compose: z.boolean().exactOptional(),
 })
 
 /** A plan needs write access for the same reason as any other dry run. */

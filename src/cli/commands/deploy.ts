@@ -9,6 +9,7 @@ import {
   deployStack,
   parseDeployOptions,
 } from '../stack/deploy-stack.ts'
+import { SIGNING_FLAGS } from '../signing/flags.ts'
 
 const FLAGS: readonly Flag[] = [
   {
@@ -29,6 +30,8 @@ const FLAGS: readonly Flag[] = [
     value: 'name',
     help: 'Also deploy the services of this profile',
   },
+  { name: 'sign', kind: 'boolean', help: 'Sign the images that are new, as skein trust sign does' },
+  ...SIGNING_FLAGS.filter(({ name }) => name !== 'expires'),
 ]
 
 export const deploy: Command = withDryRun({
@@ -46,7 +49,7 @@ export const deploy: Command = withDryRun({
       envFiles: args.list('env-file'),
       profiles: args.list('profile'),
     })
-    const options = { ...parseDeployOptions(context, args, name), rotatesFiles: true }
+    const options = parseDeployOptions(context, args, name)
     context.console.write(`Deploying ${name} from ${files.join(', ')}\n`)
     for (const notice of loaded.notices) context.console.writeError(`${notice}\n`)
     const hasBuilds = Object.values(loaded.stack.services).some(({ build }) => build !== undefined)

@@ -13,6 +13,7 @@ import { waitForServices } from './progress.ts'
 import { checkUnbuiltImages } from './unbuilt-images.ts'
 import { featureHooks } from '../commands.ts'
 import { at } from '../../base/assert.ts'
+import { printChanges } from './preview.ts'
 
 export const FILE_FLAG: Flag = {
   name: 'compose-file',
@@ -63,7 +64,19 @@ export async function deployStack(
   const prepareBuilds = args.flag('build') ? at(featureHooks('prepareBuilds'), 0) : undefined
   const builds = await prepareBuilds?.(context, named, { quiet: args.flag('quiet') })
   if (builds === undefined) await checkUnbuiltImages(context, loaded, named.stack)
-  const ids = await new Deployment(deployContext(context), named, { ...options, builds }).run()
+  const prepareSigning = args.flag('sign') ? at(featureHooks('prepareSigning'), 0) : undefined
+  const sign = await prepareSigning?.(context, args, { stack: named.stack, builds })
+  const reporting = deployContext(context)
+  const beforeChanges = async (): Promise<void> => {
+    if (loaded.stack.dialect !== 'compose' || args.flag('quiet')) return
+    await printChanges(reporting, named, { ...options, builds })
+  }
+  const ids = await new Deployment(reporting, named, {
+    ...options,
+    builds,
+    sign,
+    beforeChanges,
+  }).run()
   if (options.detach || ids.length === 0) return 0
   return waitForServices(context, options.name, ids, {
     quiet: args.flag('quiet'),

@@ -7,7 +7,7 @@
 import { SwarmError } from '../../base/errors.ts'
 import { withFileIds } from '../../store/specs/file-references.ts'
 import { STACK_LABEL, type ContainerSpec, type ServiceSpec } from '../../store/specs/spec.ts'
-import { versionName } from '../../store/tables/file-rotation.ts'
+import { versionName, type FileRotation } from '../../store/tables/file-rotation.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
@@ -17,6 +17,8 @@ import { shouldRun } from '../task-state.ts'
 import { rollbackTargetFields } from './rollback-target.ts'
 import { hasContent, newFile, nounOf, rewriteFile } from './secret-commands.ts'
 import type { FileSpec, FileTable, StoredFile } from './secret-commands.ts'
+import { features } from '../../store/features.ts'
+import { withoutUndefined } from '../../base/without-undefined.ts'
 
 /** Maximum number of old versions that one rotation removes. The next one removes more. */
 const REMOVALS_MAX = 50
@@ -32,7 +34,12 @@ export interface FileName {
 
 /** New content with the ID that it gets, or the number of a version that has been kept. */
 export type RotationTarget =
-  | { readonly id: string; readonly content: Uint8Array; readonly labels?: FileSpec['Labels'] }
+  | {
+      readonly id: string
+      readonly content: Uint8Array
+      readonly labels?: FileSpec['Labels']
+      readonly isDeployment?: boolean
+    }
   | { readonly version: number }
 
 export interface FileChange extends FileName {
@@ -89,7 +96,13 @@ export function switchVersion(store: StoreView, file: FileName, target: Rotation
     'version' in target ? versionOf(other) === target.version : hasContent(other, target.content)
   if (matches(current)) return []
   const lastVersion = Math.max(versionOf(current), ...earlier.map(versionOf))
-  const rotation = current.rotation ?? { name, version: earlier.length > 0 ? lastVersion + 1 : 1 }
+  const first = earlier.length > 0 ? lastVersion + 1 : 1
+  const { deployed, ...rotation } = current.rotation ?? { name, version: first, deployed: first }
+  const rotationTo = (version: number): FileRotation => {
+    if (!features(store).deployedVersions || !isInStack(current.spec)) return { name, version }
+    const isDeployment = 'content' in target && target.isDeployment === true
+    return { name, version, ...withoutUndefined({ deployed: isDeployment ? version : deployed }) }
+  }
   // If a user has taken the version's name, its ID serves instead.
   const isTaken = store.find(table, 'name', versionName(rotation)).length > 0
   const Name = isTaken ? current.id : versionName(rotation)
@@ -97,7 +110,9 @@ export function switchVersion(store: StoreView, file: FileName, target: Rotation
   const labels = { ...current.spec.Labels, ...('labels' in target && target.labels) }
   const spec = { ...current.spec, Labels: labels }
   const revived = earlier.find(matches)
-  const obsolete = obsoleteVersions(store, earlier).filter((other) => other !== revived)
+  const obsolete = obsoleteVersions(store, earlier).filter(
+    (other) => other !== revived && versionOf(other) !== deployed,
+  )
   const actions: Action[] = [
     rewriteFile(retired),
     ...obsolete.map(({ id, meta }): Action => ({
@@ -107,13 +122,14 @@ export function switchVersion(store: StoreView, file: FileName, target: Rotation
       version: meta.version,
     })),
   ]
-  if (revived !== undefined) return [...actions, rewriteFile({ ...revived, spec })]
+  if (revived !== undefined)
+    return [...actions, rewriteFile({ ...revived, spec, rotation: rotationTo(versionOf(revived)) })]
   if ('version' in target) {
     const kept = [...earlier, current].map(versionOf).join(', ')
     const message = `${nounOf(table)} ${name} has no version ${target.version}; it has: ${kept}`
     throw new SwarmError('NOT_FOUND', message)
   }
-  const next = { name, version: Math.max(lastVersion, rotation.version) + 1 }
+  const next = rotationTo(Math.max(lastVersion, rotation.version) + 1)
   return [...actions, newFile(table, { ...target, spec, rotation: next })]
 }
 

@@ -12,13 +12,16 @@ import { BundleFile } from './file/bundle-file.ts'
 import { contentSchema } from './file/content.ts'
 import { templateSchema } from './template/template.ts'
 
-/** Raise it only for a change that older releases must not ignore. */
-export const MANIFEST_FORMAT = 1
+/**
+ * A new format is only for a change that older releases must not ignore. They would deploy a
+ * Compose project by Swarm's rules.
+ */
+export const MANIFEST_FORMATS = { swarm: 1, compose: 2 } as const
 
 const TEXT_BYTES_MAX = 16 * 1024 * 1024
 
 const manifestSchema = bundleHeaderSchema.extend({
-  schemaVersion: z.literal(MANIFEST_FORMAT),
+  schemaVersion: z.literal(Object.values(MANIFEST_FORMATS)),
   /** The bundle whose chunks were left out. */
   base: z
     .object({
@@ -72,7 +75,7 @@ export async function openBundle(path: string): Promise<Bundle> {
     throw damaged(cause)
   }
   const { text, json, repository } = head
-  if (json.schemaVersion > MANIFEST_FORMAT) {
+  if (json.schemaVersion > MANIFEST_FORMATS.compose) {
     const problem = 'a newer release of Skein created this bundle; upgrade Skein first'
     throw new SwarmError('NEWER_FORMAT', `${path}: ${problem}`)
   }

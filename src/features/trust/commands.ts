@@ -1,6 +1,7 @@
 import type { CliFeature } from '../../cli/feature.ts'
 
 export const trust: CliFeature = {
+  prepareSigning: async (...args) => (await import('./cli/sign-stack.ts')).prepareSigning(...args),
   groups: {
     trust: {
       short: 'Sign and verify images and releases',

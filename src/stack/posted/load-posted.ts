@@ -39,7 +39,7 @@ export function loadPosted(request: LoadRequest): LoadReport {
   }
 }
 
-function load({ name, Content, Variables: environment = {} }: LoadRequest): LoadReport {
+function load({ name, Content, Variables: environment = {}, Compose }: LoadRequest): LoadReport {
   const text = Content.replace(/^\uFEFF/, '').replaceAll(/\r\n?/g, '\n')
   const sources: StackSource[] = []
   const readText = (path: string): string => (path === POSTED_FILE ? text : noFiles.readText(path))
@@ -51,6 +51,7 @@ function load({ name, Content, Variables: environment = {} }: LoadRequest): Load
   const loaded = loadStack([POSTED_FILE], {
     access: { ...noFiles, readText },
     environment,
+    dialect: Compose === true ? 'compose' : 'swarm',
     onSource,
   })
   const stack = { ...loaded.stack, extensions: {} }

@@ -29,8 +29,9 @@ const REPORT_BYTES_MAX = 8 * 1024 * 1024
 
 /** @throws INVALID_ARGUMENT with file and line, or the signal's reason */
 export async function loadInChild(request: LoadRequest, signal: AbortSignal): Promise<LoadedStack> {
-  const { name, Content, Variables = {} } = request
-  const report = await runChild({ name, Content, Variables }, signal)
+  const { name, Content, Compose = false } = request
+  const Variables = { ...request.Variables, ...(Compose && { COMPOSE_PROJECT_NAME: name }) }
+  const report = await runChild({ name, Content, Variables, Compose }, signal)
   if (report.type === 'refused') throw new SwarmError('INVALID_ARGUMENT', report.message)
   const errorAt = (path: Path, message: string): Error =>
     sourceError(

@@ -13,6 +13,11 @@ export interface FileRotation {
   readonly name: string
   /** Starts at 1. */
   readonly version: number
+  /**
+   * On the current version of a stack's object: the number of the version that the last deployment
+   * supplied, or a digest of its content once it has been deleted. Requires `deployedVersions`.
+   */
+  readonly deployed?: number | string
 }
 
 export const fileRotation = maybe(fields({ name: text, version: natural }))

@@ -2,7 +2,7 @@
 import { basename, resolve } from 'node:path'
 import { BundleWriter, FAT32_PART_BYTES } from '../file/bundle-writer.ts'
 import { packContent, type ImageRequest } from '../file/pack-content.ts'
-import { MANIFEST_FORMAT, bundleName, openBundle, type Bundle } from '../manifest.ts'
+import { MANIFEST_FORMATS, bundleName, openBundle, type Bundle } from '../manifest.ts'
 import { imagesToPack } from '../stack-images.ts'
 import { packTemplate, type PackedTemplate } from '../template/pack-template.ts'
 import { parseBytes } from '../../../formats/quantity.ts'
@@ -18,8 +18,15 @@ import type { Command, CommandContext, Flag } from '../../../cli/parser/command.
 import { ORPHANED_FLAG, SIGNING_FLAGS } from '../../../cli/signing/flags.ts'
 import { withProgress } from './progress.ts'
 import { prepareSigner, signBundle, type SignedBundle } from './signer.ts'
+import { findProject } from '../../../compose/project.ts'
+import { localFiles } from '../../../compose/local-files.ts'
 
 const FLAGS: readonly Flag[] = [
+  {
+    name: 'compose',
+    kind: 'boolean',
+    help: 'Find and read the files as skein deploy does (default: as in --since, or false)',
+  },
   {
     name: 'compose-file',
     short: 'c',
@@ -109,7 +116,7 @@ export const create: Command = {
     })
     for (const warning of warnings) console.writeError(`WARNING: ${warning}\n`)
     const signed = await signBundle(context, signer, {
-      schemaVersion: MANIFEST_FORMAT,
+      schemaVersion: MANIFEST_FORMATS[packed.stack.dialect],
       name: packed.name,
       base: base && {
         name: base.manifest.name,
@@ -154,17 +161,33 @@ function readTemplate(
   args: Arguments,
   { output, base }: { readonly output: string; readonly base: Bundle | undefined },
 ): PackedTemplate {
-  const paths = args.list('compose-file').flatMap((text) => text.split(','))
+  const files = args.list('compose-file').flatMap((text) => text.split(','))
+  const isCompose = args.has('compose')
+    ? args.flag('compose')
+    : base?.manifest.template.dialect === 'compose'
+  if (isCompose && files.includes('-')) {
+    throw new CommandError('--compose cannot read standard input; save the file first')
+  }
+  const given = args.text('name') ?? base?.manifest.name
+  const project = isCompose
+    ? findProject({ access: localFiles, environment, files, name: given })
+    : undefined
+  const paths = project?.files ?? files
   if (paths.length === 0) throw new CommandError('Specify a Compose file (with --compose-file)')
   const fileName = basename(output).replace(/\.[^.]*$/, '')
   const chooseName = (projectName: string | undefined): string => {
-    const literal = projectName === '' ? undefined : projectName
+    const literal = project?.name ?? (projectName === '' ? undefined : projectName)
     const name = checkStackName(args.text('name') ?? literal ?? base?.manifest.name ?? fileName)
     if (bundleHeaderSchema.shape.name.safeParse(name).success) return name
     throw new CommandError(`the name "${name}" is too long; choose another with --name`)
   }
   const notSecret = args.list('not-secret')
-  const packed = packTemplate(paths, { environment, chooseName, notSecret })
+  const packed = packTemplate(paths, {
+    environment: project?.variables ?? environment,
+    dialect: isCompose ? 'compose' : undefined,
+    chooseName,
+    notSecret,
+  })
   const fixed = packed.template.fixed.map(
     ({ name, value }) =>
       `The variable ${name} names an image or a file, so the bundle fixes it ` +

@@ -144,22 +144,7 @@ async function rehearse(
     detach: true,
     isDryRun: true,
   }).run()
-  return { prediction: withPlainRotations(await client.predict()), serviceIds }
-}
-
-/** A rotation renames, creates and removes versions. The plan shows it as one update. */
-function withPlainRotations(prediction: PredictionJson): PredictionJson {
-  const rotations = prediction.Objects.flatMap(({ Kind, Name: retired, Fields }) => {
-    const Name = Fields.find(({ Field }) => Field === 'Name')?.Before
-    if (typeof Name !== 'string' || !retired.startsWith(`${Name}.v`)) return []
-    const change = { Field: 'Data', Before: '(old content)', After: '(new content)' }
-    return { Action: 'update', Kind, Name, Fields: [change] } as const
-  })
-  const others = prediction.Objects.filter(({ Kind, Name }) => {
-    const names = new Set([Name, Name.replace(/\.v\d+$/, '')])
-    return !rotations.some((rotation) => rotation.Kind === Kind && names.has(rotation.Name))
-  })
-  return { ...prediction, Objects: [...rotations, ...others] }
+  return { prediction: await client.predict(), serviceIds }
 }
 
 /** The daemon cannot validate a stack that lacks a variable, but these can be looked up. */

@@ -24,6 +24,7 @@ const FILES_BYTES_MAX = 10 * 1024 * 1024
 
 export interface TemplateOptions {
   readonly environment: Variables
+  readonly dialect?: Template['dialect']
   /** Chooses the stack's name, given the `name` in its files. */
   readonly chooseName: (projectName: string | undefined) => string
   /** The settings, secrets and files whose findings in `clear-text.ts` the user has dismissed. */
@@ -53,16 +54,25 @@ function pack(paths: readonly string[], options: TemplateOptions): PackedTemplat
   const creator = creatorVariables(join(directory, '.env'), options.environment)
   const files = new RecordingFiles(directory)
   const survey = new VariableSurvey(creator)
-  const environment = { COMPOSE_PROFILES: creator['COMPOSE_PROFILES'] || '*' }
+  const { dialect } = options
+  const project = dialect && { COMPOSE_PROJECT_NAME: creator['COMPOSE_PROJECT_NAME'] }
+  const environment = { ...project, COMPOSE_PROFILES: creator['COMPOSE_PROFILES'] || '*' }
   const loaded = explainUnsetVariables(survey, () =>
-    loadStack(stackFiles.map(loaderPath), { access: files, environment, expand: survey.expand }),
+    loadStack(stackFiles.map(loaderPath), {
+      access: files,
+      environment,
+      dialect,
+      expand: survey.expand,
+    }),
   )
   const name = options.chooseName(loaded.projectName)
   const stack = withBuiltImageNames(loaded.stack, name)
   const fixedNames = new Set(
     survey.uses.filter(({ path }) => decidesContent(path)).map((use) => use.name),
   )
-  const open = survey.uses.filter((use) => !fixedNames.has(use.name))
+  const open = survey.uses.filter(
+    (use) => !fixedNames.has(use.name) && !Object.hasOwn(project ?? {}, use.name),
+  )
   const mistakes = findMistakes({ ...loaded, stack }, name)
   // A value that was left out can make a correct service look wrong.
   const isComplete = !survey.uses.some((use) => use.isMissing && use.path[0] === 'services')
@@ -77,6 +87,7 @@ function pack(paths: readonly string[], options: TemplateOptions): PackedTemplat
   ])
   const needs = siteNeeds(loaded, name, open)
   const template = {
+    ...(dialect && { dialect }),
     stackFiles,
     files: [...files.read].map(([file, bytes]) => ({ name: file, data: bytes.toString('base64') })),
     fixed: [...fixedNames].map((variable) => ({

@@ -61,12 +61,13 @@ class SiteLoader {
   }
 
   load(): SiteStack {
-    const { fixed, stackFiles } = this.#template
+    const { fixed, stackFiles, dialect } = this.#template
     const overrides = fixed.map(({ name, value }) => [name, value ?? undefined] as const)
-    const environment = { ...this.#site.variables, ...Object.fromEntries(overrides) }
+    const project = dialect && { COMPOSE_PROJECT_NAME: this.#name }
+    const environment = { ...this.#site.variables, ...project, ...Object.fromEntries(overrides) }
     const access = this.#bundleFiles()
     const { expand } = this.#survey
-    const loaded = loadStack(stackFiles.map(loaderPath), { access, environment, expand })
+    const loaded = loadStack(stackFiles.map(loaderPath), { access, environment, dialect, expand })
     const isComplete = this.#checkVariables(loaded)
     this.#checkSecretFlags(loaded)
     const secrets = Object.entries(loaded.stack.secrets).map(

@@ -21,6 +21,7 @@ const secretSchema = z.object({
 })
 
 export const templateSchema = z.object({
+  dialect: z.literal('compose').optional(),
   /** The files that were given with `-c`, in order. */
   stackFiles: z.array(z.string()).min(1),
   /** Every file that the stack reads, in Base64. Names are as in `bundle-paths.ts`. */

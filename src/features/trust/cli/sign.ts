@@ -49,15 +49,7 @@ export const sign: Command = {
     for (const image of args.positionals) {
       add(tagPath(image), parseReference(image).digest ?? (await resolveDigest(context, image)))
     }
-    const signedAt = timeText(context.now())
-    await publisher.publish({
-      isGrowing: true,
-      change: (catalogue, serial) =>
-        [...digests].reduce(
-          (result, [path, digest]) => withSignature(result, path, { digest, serial, signedAt }),
-          catalogue,
-        ),
-    })
+    await publishSignatures(context, publisher, digests)
     for (const [path, digest] of digests) context.console.write(`${displayName(path)}@${digest}\n`)
     return 0
   },
@@ -150,7 +142,24 @@ export const publish: Command = {
   },
 }
 
-function tagPath(image: string): string {
+/** @param digests the digest to sign for each path */
+export async function publishSignatures(
+  context: CommandContext,
+  publisher: Publisher,
+  digests: ReadonlyMap<string, string>,
+): Promise<void> {
+  const signedAt = timeText(context.now())
+  await publisher.publish({
+    isGrowing: true,
+    change: (catalogue, serial) =>
+      [...digests].reduce(
+        (result, [path, digest]) => withSignature(result, path, { digest, serial, signedAt }),
+        catalogue,
+      ),
+  })
+}
+
+export function tagPath(image: string): string {
   const reference = parseReference(image)
   if (IMAGE_ID_PATTERN.test(image) || (reference.digest && reference.tag === undefined)) {
     throw new CommandError(`${image}: a signature needs a name and a tag, such as web:1@sha256:…`)
@@ -158,7 +167,7 @@ function tagPath(image: string): string {
   return imagePath(reference)
 }
 
-async function resolveDigest(context: CommandContext, image: string): Promise<string> {
+export async function resolveDigest(context: CommandContext, image: string): Promise<string> {
   const { Digest, Source, Unconfirmed } = await context.client.request('GET /skein/trust/resolve', {
     query: { image },
     headers: registryAuthHeader(image, context.environment),

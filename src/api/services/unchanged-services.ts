@@ -1,0 +1,65 @@
+/** Recognises the updates that a deployment may skip. */
+import { isDeepStrictEqual } from 'node:util'
+import type { Service } from '../../store/tables/services.ts'
+import type { ServiceSpec } from '../../store/specs/spec.ts'
+import type { StoreView } from '../../store/view.ts'
+import { isJob, iterationOf, jobSize } from '../../control/orchestrator/service-mode.ts'
+import { specJson } from './service-spec-json.ts'
+import { hasSchedule } from '../../store/specs/job-schedule.ts'
+import { withNetworkIds } from '../../control/allocator/networks.ts'
+import { serviceSpecChanges } from '../dry-run/spec-changes.ts'
+import { withAutoscaledCount } from '../../control/orchestrator/autoscaled-count.ts'
+
+/** Whether an update would change nothing. It would still resume or clear an update that failed. */
+export function isUnchangedService(store: StoreView, service: Service, next: ServiceSpec): boolean {
+  const { spec, updateStatus: { state } = { state: 'completed' } } = service
+  if (isJob(spec) && !hasSchedule(next.Labels)) return false
+  if (state !== 'completed' && state !== 'updating') return false
+  const stored = withAutoscaledCount(store, withNetworkIds(store, next), spec)
+  const isUnresolved = spec.TaskTemplate.ContainerSpec.Image.startsWith(
+    `${next.TaskTemplate.ContainerSpec.Image}@`,
+  )
+  if (isUnresolved) return isDeepStrictEqual(definitionOf(stored), definitionOf(spec))
+  return serviceSpecChanges(spec, stored).length === 0
+}
+
+/**
+ * Every update runs a job again, as in Docker. `stack deploy` asks the daemon to skip an update
+ * that changes nothing, because only the daemon knows what the job's image resolves to.
+ *
+ * Whether `service` is a job that already has this spec, and is complete or still running.
+ */
+export function isUnchangedJob(store: StoreView, service: Service, next: ServiceSpec): boolean {
+  if (!isJob(service.spec) || hasSchedule(next.Labels) || hasFailures(store, service)) return false
+  const before = service.spec.TaskTemplate.ContainerSpec.Image
+  const image = next.TaskTemplate.ContainerSpec.Image
+  // A tag that cannot be resolved at the moment does not count as a new image.
+  if (before !== image && !before.startsWith(`${image}@`)) return false
+  return isDeepStrictEqual(definitionOf(withNetworkIds(store, next)), definitionOf(service.spec))
+}
+
+/** Returns the spec as clients see it, without the image and the platforms that derive from it. */
+function definitionOf(spec: ServiceSpec): unknown {
+  const { ContainerSpec, Placement: { Platforms: _platforms, ...Placement } = {} } =
+    spec.TaskTemplate
+  const template = {
+    ...spec.TaskTemplate,
+    Placement,
+    ContainerSpec: { ...ContainerSpec, Image: '' },
+  }
+  return JSON.parse(JSON.stringify(specJson({ ...spec, TaskTemplate: template })))
+}
+
+/** Whether a slot of the current run has failed and has not completed since. */
+function hasFailures(store: StoreView, service: Service): boolean {
+  const restored = service.jobStatus?.restored
+  if (restored !== undefined) return restored.completed < jobSize(service.spec).completions
+  const tasks = store
+    .find('tasks', 'serviceId', service.id)
+    .filter((task) => task.jobIteration === iterationOf(service))
+  const slots = Map.groupBy(tasks, ({ slot, nodeId }) => (slot === 0 ? nodeId : slot))
+  return [...slots.values()].some((slot) => {
+    const states = new Set(slot.map(({ status }) => status.state))
+    return !states.has('complete') && (states.has('failed') || states.has('rejected'))
+  })
+}
