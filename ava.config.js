@@ -2,6 +2,7 @@
 // into tiers, and those of its own tests.
 import { withoutProxies } from './src/base/testing/proxy-variables.ts'
 import { countSkips } from './src/base/testing/skip-count.ts'
+import { WITHOUT_DOCKER } from './src/base/testing/without-docker.ts'
 import { withoutSsh } from './src/base/testing/without-ssh.ts'
 
 export default {
@@ -22,6 +23,7 @@ export default {
     ...countSkips(),
     ...withoutProxies(),
     ...withoutSsh(),
+    ...WITHOUT_DOCKER,
     NODE_COMPILE_CACHE: `${import.meta.dirname}/node_modules/.cache/compiled`,
   },
   // Idle timeout. It is longer than the time that a test may wait in `base/testing/until.ts`.

@@ -6,6 +6,7 @@
  */
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
+import { SYSTEM_PATH } from '../../../src/base/testing/system-path.ts'
 import { Daemon } from './daemon.ts'
 
 const DOCKERD = '/usr/sbin/dockerd'
@@ -13,17 +14,29 @@ const DOCKERD = '/usr/sbin/dockerd'
 /** dockerd always writes a key to `/etc/docker`, so a private directory is mounted there. */
 const SCRIPT = `etc=$1; shift
   ip link set lo up && mkdir -p /etc/docker && mount --bind "$etc" /etc/docker &&
-  exec ${DOCKERD} "$@"`
+  exec "$@"`
+
+interface DockerdOptions {
+  /** A folder with another release of dockerd and the programs that it starts. */
+  readonly programs?: string
+  /** The content of `daemon.json`. */
+  readonly configuration?: object
+}
 
 /**
  * Prepares a dockerd that keeps all its files in `directory` and listens on `docker.sock` there.
  * `isolation` is the command prefix that gives it private network and mount namespaces.
  */
-export function privateDockerd(directory: string, isolation: readonly string[]): Daemon {
+export function privateDockerd(
+  directory: string,
+  isolation: readonly string[],
+  { programs, configuration = {} }: DockerdOptions = {},
+): Daemon {
   const socketPath = join(directory, 'docker.sock')
   const settings = join(directory, 'daemon.json')
-  writeFileSync(settings, '{}')
-  const options = [
+  writeFileSync(settings, JSON.stringify(configuration))
+  const command = [
+    programs === undefined ? DOCKERD : join(programs, 'dockerd'),
     `--config-file=${settings}`,
     `--cgroup-parent=/${basename(directory)}`,
     `--data-root=${join(directory, 'data')}`,
@@ -35,7 +48,10 @@ export function privateDockerd(directory: string, isolation: readonly string[]):
   const [file = '', ...prefix] = isolation
   return new Daemon(directory, socketPath, {
     file,
-    args: [...prefix, 'sh', '-c', SCRIPT, 'sh', join(directory, 'etc'), ...options],
-    env: { DOCKER_SERVICE_PREFER_OFFLINE_IMAGE: '1' },
+    args: [...prefix, 'sh', '-c', SCRIPT, 'sh', join(directory, 'etc'), ...command],
+    env: {
+      DOCKER_SERVICE_PREFER_OFFLINE_IMAGE: '1',
+      ...(programs === undefined ? {} : { PATH: `${programs}:${SYSTEM_PATH}` }),
+    },
   })
 }

@@ -60,8 +60,15 @@ export function unmountBelow(directory: string): void {
 export function removeCgroups(name: string): void {
   const hierarchies = readdirSync(CGROUPS).map((child) => `${CGROUPS}/${child}`)
   for (const path of [CGROUPS, ...hierarchies].map((root) => `${root}/${name}`)) {
-    if (existsSync(path)) rmdirSync(path)
+    if (existsSync(path)) removeCgroup(path)
   }
+}
+
+function removeCgroup(path: string): void {
+  for (const entry of readdirSync(path, { withFileTypes: true })) {
+    if (entry.isDirectory()) removeCgroup(`${path}/${entry.name}`)
+  }
+  rmdirSync(path)
 }
 
 /** Reads a file in `/proc`. Returns undefined if the process has exited. */

@@ -3,6 +3,7 @@ import { execFile } from 'node:child_process'
 import { tmpdir } from 'node:os'
 import { fileURLToPath } from 'node:url'
 import { startFixture, type ApiFixture } from '../../api/testing/fixture.ts'
+import { WITHOUT_DOCKER } from '../../base/testing/without-docker.ts'
 import { run } from '../run.ts'
 
 /** Path of the `skein` executable. */
@@ -27,7 +28,12 @@ export function runSkein({
   program = SKEIN,
 }: RunOptions): Promise<Outcome> {
   return new Promise((resolve) => {
-    const env = { PATH: process.env['PATH'] ?? '', HOME: tmpdir(), ...environment }
+    const env = {
+      PATH: process.env['PATH'] ?? '',
+      HOME: tmpdir(),
+      ...WITHOUT_DOCKER,
+      ...environment,
+    }
     execFile(program, args, { env, encoding: 'utf8' }, (error, out, err) => {
       const code = error?.code
       resolve({ exitCode: error === null ? 0 : typeof code === 'number' ? code : 1, out, err })
@@ -48,7 +54,7 @@ export async function runInProcess(
       write: (text) => void (printed.out += text),
       writeError: (text) => void (printed.err += text),
     },
-    environment,
+    environment: { ...WITHOUT_DOCKER, ...environment },
     now: () => Date.now(),
     interruption: () => new AbortController().signal,
   })
