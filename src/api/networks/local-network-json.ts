@@ -31,22 +31,23 @@ export function localNetworkJson(network: LocalNetwork): NetworkJson {
     // As in Docker, user-created networks have empty options and the predefined one has `null`.
     IPAM: {
       Driver: 'default',
-      Options: isPredefined(name) ? null : {},
+      Options: isPredefined(name) ? null : (network.ipamOptions ?? {}),
       Config: subnets.map(subnetJson),
     },
     EnableIPv6: network.hasIpv6 ?? false,
     Internal: network.isInternal ?? false,
+    Attachable: network.isAttachable ?? false,
     Options: options,
     Labels: labels,
   }
 }
 
-function subnetJson({ subnet, ipRange, gateway, auxAddresses }: Subnet) {
+function subnetJson({ subnet, ipRange, gateway, auxAddresses, given }: Subnet) {
   return withoutUndefined({
-    Subnet: subnet,
-    IPRange: ipRange,
-    Gateway: gateway,
-    AuxiliaryAddresses: auxAddresses,
+    Subnet: given?.subnet ?? subnet,
+    IPRange: given?.ipRange ?? ipRange,
+    Gateway: given?.gateway ?? gateway,
+    AuxiliaryAddresses: auxAddresses && (given?.auxAddresses ?? auxAddresses),
   })
 }
 
@@ -100,5 +101,7 @@ export function localNetworkRequest(spec: NetworkSpec): LocalNetworkRequest {
     subnets,
     hasIpv6: spec.EnableIPv6,
     isInternal: spec.Internal,
+    isAttachable: spec.Attachable,
+    ipamOptions: ipam.Options,
   }
 }

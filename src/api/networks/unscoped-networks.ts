@@ -160,10 +160,11 @@ async function maybeAdopt(
   if (network === undefined) return reference
   const { name: Name, labels: Labels, options: Options, isInternal: Internal } = network
   const EnableIPv6 = network.hasIpv6 || undefined
+  const Attachable = network.isAttachable || undefined
   const spec = {
     Name,
     Driver: 'bridge',
-    ...withoutUndefined({ Labels, Options, Internal, EnableIPv6 }),
+    ...withoutUndefined({ Labels, Options, Internal, EnableIPv6, Attachable }),
   }
   await change(() => createNetwork(store, { id, spec }))
   await components.localNetworks.remove(network.id)

@@ -23,6 +23,7 @@ import type {
   Subnet,
   SubnetRequest,
 } from './local-network.ts'
+import { withoutUndefined } from '../../base/without-undefined.ts'
 
 /** A range that cannot be allocated, and the reason. */
 export interface TakenRange {
@@ -68,7 +69,9 @@ export function chooseSubnets(
     const subnet = completeSubnet(name, request)
     assertFree(name, subnet.subnet, unavailable)
     unavailable.push({ range: subnet.subnet, holder: 'another subnet of this network' })
-    return subnet
+    return ipFamily(subnet.subnet) === 'ipv6'
+      ? { ...subnet, given: { ...withoutUndefined(request), subnet: request.subnet } }
+      : subnet
   })
   const families: readonly IpFamily[] = hasIpv6 === true ? ['ipv4', 'ipv6'] : ['ipv4']
   const unexpected = chosen.find(({ subnet }) => !families.includes(ipFamily(subnet)))

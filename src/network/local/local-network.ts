@@ -34,6 +34,8 @@ export interface Subnet extends SubnetRequest {
   readonly gateway: string
   /** Set if the subnet comes from a pool. It may then change while the network is unused. */
   readonly isAutomatic?: boolean | undefined
+  /** An IPv6 subnet's settings as the user spelled them, because clients compare them as text. */
+  readonly given?: SubnetRequest | undefined
 }
 
 /** The parameters for creating a network. */
@@ -48,6 +50,9 @@ export interface LocalNetworkRequest {
   readonly hasIpv6?: boolean | undefined
   /** If set, containers on the network have no external connectivity. */
   readonly isInternal?: boolean | undefined
+  /** This and `ipamOptions` have no effect, but clients expect to read them back. */
+  readonly isAttachable?: boolean | undefined
+  readonly ipamOptions?: StringMap | undefined
 }
 
 /** A network that uses the `bridge` driver. */

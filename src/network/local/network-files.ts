@@ -33,11 +33,16 @@ export interface ConnectedContainer {
 const text = z.string()
 const stringMap = z.record(text, text)
 
-const subnetSchema = z.object({
+const subnetRequestSchema = z.object({
   subnet: text,
-  gateway: text,
+  gateway: text.optional(),
   ipRange: text.optional(),
   auxAddresses: stringMap.optional(),
+})
+
+const subnetSchema = subnetRequestSchema.extend({
+  gateway: text,
+  given: subnetRequestSchema.optional(),
   isAutomatic: z.boolean().optional(),
 })
 
@@ -51,6 +56,8 @@ const storedNetworkSchema = z.object({
   labels: stringMap.optional(),
   options: stringMap.optional(),
   isInternal: z.boolean().optional(),
+  isAttachable: z.boolean().optional(),
+  ipamOptions: stringMap.optional(),
   subnets: z.array(subnetSchema).optional(),
   hasIpv6: z.boolean().optional(),
 })

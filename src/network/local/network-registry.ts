@@ -125,7 +125,8 @@ export class NetworkRegistry {
   /** Replaces the subnets that the user did not choose. The network must be unused. */
   reallocate(network: LocalNetwork): Promise<LocalNetwork> {
     const subnets = network.subnets.filter(({ isAutomatic }) => isAutomatic !== true)
-    return this.#save(network, { ...network, subnets })
+    const requests = subnets.map((subnet) => subnet.given ?? subnet)
+    return this.#save(network, { ...network, subnets: requests })
   }
 
   #assertBridgeNameFree(network: string, device: string | undefined): void {
