@@ -261,7 +261,7 @@ async function settingsApplied({ native }: CaseContext): Promise<void> {
   ]) {
     assert.equal(read(name), '1', name)
   }
-  assert.match(shInNamespace(netns, 'ipvsadm -L --timeout'), /8100 \d+ 60/)
+  assert.match(shInNamespace(netns, 'ipvsadm -L --timeout'), /8100 \d+ 300/)
   await balancer.close()
 }
 

@@ -19,7 +19,5 @@ const CLOSE_WAIT_SETTING = 'net/netfilter/nf_conntrack_tcp_timeout_close_wait'
  * @throws NetlinkError, STORAGE_FULL
  */
 export async function raiseHalfClosedTimeout(settings: HostSettings): Promise<boolean> {
-  const seconds = Number((await settings.read(CLOSE_WAIT_SETTING)) ?? Infinity)
-  if (seconds >= HALF_CLOSED_TIMEOUT_S) return false
-  return await settings.set(CLOSE_WAIT_SETTING, String(HALF_CLOSED_TIMEOUT_S))
+  return await settings.raise(CLOSE_WAIT_SETTING, HALF_CLOSED_TIMEOUT_S)
 }

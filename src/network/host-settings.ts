@@ -106,6 +106,12 @@ export class HostSettings {
     })
   }
 
+  /** Like {@link set}, but leaves a setting alone if it is missing or already high enough. */
+  async raise(name: string, minimum: number): Promise<boolean> {
+    if (Number((await this.read(name)) ?? Infinity) >= minimum) return false
+    return await this.set(name, String(minimum))
+  }
+
   /**
    * Enables forwarding and returns whether it was off. Unless the host was already forwarding, a
    * filter restricts forwarding to container traffic. Containers still work if the filter cannot be

@@ -10,6 +10,8 @@
  * - A port that userspace could not open belongs to another program, so the kernel must not
  *   intercept it.
  * - Neither driver gets the resolver's port, because all containers would lose their DNS.
+ * - Userspace has no sessions on a UDP port while the kernel takes it over. A reply from such a
+ *   session would tie its client to userspace again (`nftables/stray-flows.ts`).
  * - A kernel failure is reported only if userspace cannot take over.
  */
 import { errorText, isSwarmError } from '../base/errors.ts'
@@ -68,12 +70,19 @@ export class LayeredBalancer implements LoadBalancer {
       if (failure === undefined) this.#refused.delete(id)
       else this.#refused.set(id, failure)
     }
-    const failures = [...this.#refused.values(), ...(await this.#changeUserspace(changedIds))]
+    const candidates = [...changedIds, ...this.#failed]
+    const moving = new Set(candidates.filter((id) => this.#isMovingToKernel(id)))
+    const failures = [
+      ...this.#refused.values(),
+      ...(await this.#changeUserspace(changedIds, moving)),
+    ]
     const failed = new Set(failures.map((failure) => failure.id))
     // Revisit ports that another program has just taken or released.
     for (const id of failed.symmetricDifference(this.#failed)) changedIds.add(id)
     this.#failed = failed
     const kernelFailures = await this.#changeKernel(changedIds)
+    const moved = moving.difference(failed)
+    if (moved.size > 0) await this.#changeUserspace(moved)
     const isInUserspace = ({ id }: BalancerFailure): boolean => this.#inUserspace.has(id)
     this.#logMaskedFailures(kernelFailures.filter((failure) => isInUserspace(failure)))
     return [...failures, ...kernelFailures.filter((failure) => !isInUserspace(failure))]
@@ -84,10 +93,20 @@ export class LayeredBalancer implements LoadBalancer {
     await this.#components.kernel.close()
   }
 
-  #changeUserspace(changedIds: ReadonlySet<string>): Promise<readonly BalancerFailure[]> {
-    const updates = this.#selectUpdates(changedIds, (server) =>
-      isForUserspace(server) && !this.#refused.has(server.id) ? server : undefined,
-    )
+  #isMovingToKernel(id: string): boolean {
+    const server = this.#desired.get(id)
+    return server?.protocol === 'udp' && !this.#inKernel.has(id) && kernelPart(server) !== undefined
+  }
+
+  /** The servers in `reservedIds` get their ports, but no backends. */
+  #changeUserspace(
+    changedIds: ReadonlySet<string>,
+    reservedIds?: ReadonlySet<string>,
+  ): Promise<readonly BalancerFailure[]> {
+    const updates = this.#selectUpdates(changedIds, (server) => {
+      if (!isForUserspace(server) || this.#refused.has(server.id)) return undefined
+      return reservedIds?.has(server.id) === true ? { ...server, backends: [] } : server
+    })
     const change = applyUpdates(this.#inUserspace, updates)
     return this.#components.userspace.change(change)
   }

@@ -44,6 +44,8 @@ interface NetworkComponents extends ClockAndLog {
   readonly links?: PeerLinks
   /** If omitted, the host has only loopback addresses. */
   readonly addressWatch?: HostAddresses
+  /** Keeps idle UDP flows in the kernel for longer (`late-replies.ts`). */
+  readonly raiseUdpTimeouts?: () => Promise<void>
   /** Called after the desired servers have changed. */
   readonly onApplied?: () => void
   /** Called after each attempt, which may have changed the problems. */
@@ -143,6 +145,9 @@ export class NetworkReconciler {
     if (this.#derivation.usesHostAddresses) {
       const { clock } = this.#components
       this.#addressPoll ??= clock.after(ADDRESS_POLL_MS, () => this.#checkAddresses())
+    }
+    if (this.#derivation.expectsLateReplies && this.#components.balancer.name !== 'userspace') {
+      await this.#components.raiseUdpTimeouts?.()
     }
     const isEmpty = change.set.length + change.removed.length === 0
     if (isEmpty && this.#hasApplied && this.#failures.length === 0) return true

@@ -44,6 +44,7 @@ import { TableReconciler, type Rejections } from './table-reconciler.ts'
 import { serverStatistics, type ServerStatistics } from './statistics.ts'
 import { DesiredPlacements } from './desired-placements.ts'
 import type { ClockAndLog } from '../../base/components.ts'
+import { StrayFlows } from '../nftables/stray-flows.ts'
 
 /** Interval between checks of the whole table. */
 const CHECK_INTERVAL_MS = 60_000
@@ -105,6 +106,7 @@ export class IpvsBalancer implements LoadBalancer {
   readonly #conntrack: NetlinkSocket
   /** Flows waiting to be flushed. */
   readonly #flowsToFlush: FlushTarget[] = []
+  readonly #strayFlows: StrayFlows
   /** Whether `apply` has been called. Until then, the table holds an earlier run's state. */
   #hasApplied = false
 
@@ -143,6 +145,8 @@ export class IpvsBalancer implements LoadBalancer {
     this.#components = components
     this.#desired = dependencies.desired
     this.#conntrack = dependencies.tracking
+    const { native } = components
+    this.#strayFlows = new StrayFlows({ native, socket: this.#conntrack, netns: options.netns })
     this.#checkIntervalMs = checkIntervalMs ?? CHECK_INTERVAL_MS
     this.reason = reason ?? 'the kernel has IPVS'
     const isOurMark = createMarkFilter(virtualRanges)
@@ -193,7 +197,10 @@ export class IpvsBalancer implements LoadBalancer {
       this.#setRejected(rejected)
       await this.#marks.install()
       const areMarksRepaired = await this.#components.marks.check()
-      if (repaired === 0 && !areMarksRepaired) return false
+      const isRepaired = repaired > 0 || areMarksRepaired
+      if (isRepaired) this.#strayFlows.markDirty(this.#desired.servers.values())
+      await this.#flushFlows()
+      if (!isRepaired) return false
       this.#components.log.warn({ operations: repaired, areMarksRepaired }, 'ipvs table repaired')
       return true
     })
@@ -221,25 +228,24 @@ export class IpvsBalancer implements LoadBalancer {
   async #change(change: ServerChange): Promise<readonly BalancerFailure[]> {
     const { services, marks, dropped } = await this.#desired.change(change)
     this.#flowsToFlush.push(...dropped)
+    this.#strayFlows.markDirty(change.set)
     this.#hasApplied = true
     this.#reconciler.markDirty(services)
     this.#marks.markDirty(marks)
     await this.#marks.removeStale()
     this.#setRejected((await this.#reconciler.reconcile()).rejected)
     await this.#marks.install()
-    await this.#flushDroppedFlows()
+    await this.#flushFlows()
     const rejections = [...this.#rejections].map(([id, message]) => ({ id, message }))
     return [...this.#desired.failures(), ...rejections]
   }
 
-  /**
-   * Flushes flows to removed backends. Otherwise they would move to another backend only on expiry.
-   */
-  async #flushDroppedFlows(): Promise<void> {
+  /** Flushes stray flows and those to removed backends, which would otherwise have to expire. */
+  async #flushFlows(): Promise<void> {
     const dropped = this.#flowsToFlush.splice(0)
-    if (dropped.length === 0) return
     try {
       await flushFlows(this.#conntrack, dropped)
+      await this.#strayFlows.flush(this.#desired.servers)
     } catch (error) {
       if (!isSwarmError(error)) throw error
       this.#components.log.warn({ err: error }, 'could not flush tracked flows')

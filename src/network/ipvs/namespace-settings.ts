@@ -12,7 +12,7 @@
  * - `sloppy_tcp`: with the `mh` scheduler, a connection that lost its IPVS entry continues on the
  *   same backend.
  * - Idle timeouts: 8,100 s for TCP exceeds the two hours after which the kernel sends keepalive
- *   probes. 60 s for UDP lets flows move to another backend quickly. The FIN timeout applies
+ *   probes. UDP flows wait for late replies (`../late-replies.ts`). The FIN timeout applies
  *   only to half-closed connections (`half-close-rules.ts`).
  *
  * Source: `Documentation/networking/ipvs-sysctl.rst`.
@@ -20,9 +20,10 @@
 import { HALF_CLOSED_TIMEOUT_S } from '../half-close.ts'
 import type { HostSettings } from '../host-settings.ts'
 import { IPVS_TIMEOUTS_NAME } from '../setting-access.ts'
+import { UDP_TIMEOUT_S } from '../late-replies.ts'
 
 /** Idle timeouts for connections. */
-const IPVS_TIMEOUTS = { tcpSeconds: 8_100, udpSeconds: 60 } as const
+const IPVS_TIMEOUTS = { tcpSeconds: 8_100, udpSeconds: UDP_TIMEOUT_S } as const
 
 /** Sysctls under `net/ipv4/vs/`. */
 const SETTINGS: Readonly<Record<string, string>> = {

@@ -40,9 +40,17 @@ export async function openDrivers(
   const { native } = load
   const names = localKernelNames(options.dataDirectory)
   try {
-    const kernel = await LocalKernel.open({ ...shared, native }, { ...options, names })
     const portOptions = { table: names.balancerTable, netns: options.netns }
-    return { kernel, ports: new PublishedPorts({ ...shared, native }, portOptions) }
+    const ports = new PublishedPorts({ ...shared, native }, portOptions)
+    const onRulesLoaded = async (): Promise<void> => {
+      await shared.onRulesLoaded?.()
+      await ports.ensureTimeouts()
+    }
+    const kernel = await LocalKernel.open(
+      { ...shared, native, onRulesLoaded },
+      { ...options, names },
+    )
+    return { kernel, ports }
   } catch (error) {
     if (!isNetlinkError(error)) throw error
     return errorText(error)

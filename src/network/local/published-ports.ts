@@ -21,6 +21,7 @@ import {
 import type { KernelRepairs } from '../repair/kernel-repairs.ts'
 import { UserspaceBalancer } from '../userspace/balancer.ts'
 import type { BaseComponents } from '../../base/components.ts'
+import { expectsLateReplies } from '../late-replies.ts'
 
 /** The range for automatically assigned host ports. It matches Linux's ephemeral range. */
 const EPHEMERAL_PORTS = { first: 32_768, last: 60_999 } as const
@@ -49,6 +50,7 @@ export interface PublishedPortsComponents extends BaseComponents {
   readonly limitations?: LimitationReporter | undefined
   /** If omitted, only the periodic check finds the changes of other programs. */
   readonly repairs?: KernelRepairs | undefined
+  readonly raiseUdpTimeouts?: () => Promise<void>
   /** Describes whatever is using a host port, if that is known. */
   readonly holderOf?: ((port: HostPort) => Promise<string | undefined>) | undefined
 }
@@ -104,6 +106,7 @@ export class PublishedPorts {
       for (const request of requests) {
         ports.push(await this.#openPort({ container, ports: [...ports] }, request))
       }
+      await this.#serveUdp({ container, ports })
     } catch (error) {
       await this.unpublish(container.id)
       throw error
@@ -129,6 +132,14 @@ export class PublishedPorts {
     for (const { message } of this.#failures) {
       this.#components.log.warn({ error: message }, 'could not reopen a published port')
     }
+    await this.ensureTimeouts()
+  }
+
+  /** Keeps idle UDP flows in the kernel for longer if a port needs that. */
+  async ensureTimeouts(): Promise<void> {
+    const ports = this.#published.values().flatMap((publication) => publication.ports)
+    if (!ports.some(({ protocol, hostPort }) => expectsLateReplies(protocol, hostPort))) return
+    await this.#components.raiseUdpTimeouts?.()
   }
 
   /** Describes the ports that could not be reopened. */
@@ -144,6 +155,17 @@ export class PublishedPorts {
   /** Stops serving in this process. The kernel keeps forwarding. */
   async close(): Promise<void> {
     await this.#balancer?.close()
+  }
+
+  /**
+   * Gives the reserved UDP ports their backend. They share one change, because each change to a UDP
+   * port reads the whole conntrack table, and a range can have thousands of ports.
+   */
+  async #serveUdp(publication: Publication): Promise<void> {
+    const set = this.#buildServers(publication).filter(({ protocol }) => protocol === 'udp')
+    if (set.length === 0) return
+    await this.ensureTimeouts()
+    this.#failures = await (await this.#driver()).change({ set, removed: [] })
   }
 
   async #openPort(before: Publication, request: HostPortRequest): Promise<HostPort> {
@@ -164,7 +186,9 @@ export class PublishedPorts {
     const holder = this.#findContainerUsing(before, port)
     if (holder !== undefined) return portTakenError(port, `container ${holder}`)
     const publication = { ...before, ports: [...before.ports, port] }
-    const set = this.#buildServers({ ...before, ports: [port] })
+    const set = this.#buildServers({ ...before, ports: [port] }).map((server) =>
+      server.protocol === 'udp' ? { ...server, backends: [] } : server,
+    )
     const ids = set.map(({ id }) => id)
     const driver = await this.#driver()
     const failures = set.length === 0 ? [] : await driver.change({ set, removed: [] })

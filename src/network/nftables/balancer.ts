@@ -42,6 +42,7 @@ import { KernelTable, type Placements, type ReadPlacement } from './kernel-table
 import { formatFrontend, formatTarget, type Placement } from './placement.ts'
 import { DesiredFrontends } from './desired-frontends.ts'
 import type { ClockAndLog } from '../../base/components.ts'
+import { StrayFlows } from './stray-flows.ts'
 
 /** Interval between comparisons of the kernel's table with the desired state. */
 const VERIFY_INTERVAL_MS = 60_000
@@ -88,6 +89,7 @@ export class NftablesBalancer implements LoadBalancer {
   #kernelPlacements: Placements | undefined
   /** Backends whose connections still have to be flushed, by key. */
   readonly #pendingFlushes = new Map<string, FlushTarget>()
+  readonly #strayFlows: StrayFlows
   readonly #queue = new SerialQueue()
   #timer: Timer | undefined
   #watch: RepairWatch | undefined
@@ -134,6 +136,7 @@ export class NftablesBalancer implements LoadBalancer {
     this.#changes = new ChangeWatch(socket)
     this.#slices = new TimeSlices(components.clock)
     const { table, netns } = options
+    this.#strayFlows = new StrayFlows({ native: components.native, socket, netns })
     const target = { socket, netns, slices: this.#slices }
     this.#tables = {
       ipv4: new KernelTable(target, { table, family: 'ipv4' }),
@@ -155,9 +158,12 @@ export class NftablesBalancer implements LoadBalancer {
 
   /** Reads and repairs the kernel's table. Returns the number of frontends that were repaired. */
   verify(): Promise<number> {
-    return this.#enqueue(() => {
+    return this.#enqueue(async () => {
       this.#kernelPlacements = undefined
-      return this.#reconcile()
+      const repaired = await this.#reconcile()
+      if (repaired > 0) this.#strayFlows.markDirty(this.#desired.servers.values())
+      await this.#strayFlows.flush(this.#desired.servers)
+      return repaired
     })
   }
 
@@ -186,8 +192,10 @@ export class NftablesBalancer implements LoadBalancer {
   async #change(change: ServerChange): Promise<readonly BalancerFailure[]> {
     for (const key of await this.#desired.change(change)) this.#dirtyKeys.add(key)
     this.#hasDesiredState = true
+    this.#strayFlows.markDirty(change.set)
     const problems = await this.#ensureIpv6()
     await this.#reconcile()
+    await this.#strayFlows.flush(this.#desired.servers)
     return [...this.#desired.problems(), ...problems]
   }
 
@@ -249,6 +257,7 @@ export class NftablesBalancer implements LoadBalancer {
     const all = await this.#computeChanges(new Map(), new Set(this.#desired.placements.keys()))
     const changes = all.filter((change) => change.family === family)
     await this.#tables[family].replace(changes.flatMap(({ added }) => added))
+    this.#strayFlows.markDirty(this.#desired.servers.values())
     this.#components.log.info({ family }, 'nft table replaced')
     return changes.length
   }

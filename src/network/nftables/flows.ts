@@ -58,15 +58,22 @@ async function flushFamily(
       ? [everything]
       : [...byAddress.keys()].map((replySource) => ({ ...everything, replySource }))
   let count = 0
-  for (const filter of filters) {
-    const unwanted = await unwantedConnections(socket, filter, isUnwanted)
-    const failures = await socket.batch(unwanted.map(deleteConnection))
-    // A connection that has ended by itself is not an error.
-    const [failure] = failures.filter(({ error }) => error.errno !== 'ENOENT')
-    if (failure !== undefined) throw failure.error
-    count += unwanted.length - failures.length
-  }
+  for (const filter of filters) count += await flushMatching(socket, filter, isUnwanted)
   return count
+}
+
+/** Deletes connections without blocking the event loop, and returns their number. */
+export async function flushMatching(
+  socket: NetlinkSocket,
+  filter: ConnectionFilter,
+  isUnwanted: (connection: Connection) => boolean,
+): Promise<number> {
+  const unwanted = await unwantedConnections(socket, filter, isUnwanted)
+  const failures = await socket.batch(unwanted.map(deleteConnection))
+  // A connection that has ended by itself is not an error.
+  const [failure] = failures.filter(({ error }) => error.errno !== 'ENOENT')
+  if (failure !== undefined) throw failure.error
+  return unwanted.length - failures.length
 }
 
 async function unwantedConnections(

@@ -19,6 +19,7 @@ import { hasKernelDataPlane, type ReachabilityLookup } from '../underlay.ts'
 import { serviceServers } from './desired-servers.ts'
 import type { TunnelReachability } from '../paths/tunnel-prober.ts'
 import type { LinkState, NetworkOptions, NetworkInputs } from './desired-servers.ts'
+import { expectsLateReplies } from '../late-replies.ts'
 
 /** The inputs that the desired state is derived from. */
 interface DerivationSources {
@@ -57,6 +58,8 @@ export class ServerDerivation {
   readonly #links = new Map<string, ObservedLink>()
   /** Services whose servers depend on this host's addresses. */
   readonly #addressUsers = new Set<string>()
+  /** IDs of the services that may send late UDP replies. */
+  readonly #lateRepliers = new Set<string>()
   /** This host's addresses, which are read at most once per refresh. */
   #hostAddresses: readonly string[] | undefined
 
@@ -74,6 +77,11 @@ export class ServerDerivation {
   /** Whether any server depends on this host's addresses. */
   get usesHostAddresses(): boolean {
     return this.#addressUsers.size > 0
+  }
+
+  /** Ports that only other nodes open count too, because their replicas may run here. */
+  get expectsLateReplies(): boolean {
+    return this.#lateRepliers.size > 0
   }
 
   /** Total number of entries retained. Nothing is retained for objects that have been removed. */
@@ -226,6 +234,10 @@ export class ServerDerivation {
       },
     }
     const servers = service === undefined ? [] : serviceServers(inputs, service, this.#options)
+    const { ports = [] } = service?.endpoint ?? {}
+    if (ports.some((port) => expectsLateReplies(port.protocol, port.publishedPort))) {
+      this.#lateRepliers.add(serviceId)
+    } else this.#lateRepliers.delete(serviceId)
     const ids = servers.map(({ id }) => id)
     for (const id of this.#serverIds.get(serviceId) ?? []) {
       if (!ids.includes(id)) this.#replace(id, undefined, before)

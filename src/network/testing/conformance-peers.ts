@@ -310,6 +310,8 @@ interface DatagramClient {
   /** Sends a datagram and waits for the reply. */
   request(text: string): Promise<string>
   send(text: string): void
+  /** Sends datagrams until the port is reported as closed. */
+  untilRefused(): Promise<void>
   close(): void
 }
 
@@ -333,6 +335,14 @@ export async function datagramClient(
       socket.send(text)
       await until('a datagram', () => response !== undefined)
       return response ?? ''
+    },
+    async untilRefused() {
+      let isRefused = false
+      socket.once('error', () => (isRefused = true))
+      await until('a refusal', () => {
+        if (!isRefused) socket.send('anyone?')
+        return isRefused
+      })
     },
     send: (text) => socket.send(text),
     close: () => socket.close(),

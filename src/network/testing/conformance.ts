@@ -372,4 +372,21 @@ const CASES: readonly Case[] = [
       t.deepEqual([...new Set(after)], ['b 2'])
     },
   },
+  {
+    title: 'a UDP client that began before its port was balanced reaches the replica',
+    only: 'kernel',
+    async run(t, fixture) {
+      const peer = await udpBackend('a', backendHost(fixture.topology, 0))
+      t.teardown(() => peer.close())
+      const port = await freePort()
+      const client = await datagramClient(port, fixture.topology.clients)
+      t.teardown(() => client.close())
+      for (const round of ['first start', 'restart']) {
+        await fixture.balancer.apply([])
+        await client.untilRefused()
+        await fixture.balancer.apply([buildServer(fixture, port, [peer.backend], 'udp')])
+        t.is(await client.request(round), `a ${round}`)
+      }
+    },
+  },
 ]

@@ -28,6 +28,7 @@ import { SelfDialDetector } from './self-dial.ts'
 import { TcpFrontend } from './tcp-frontend.ts'
 import { UdpFrontend } from './udp-frontend.ts'
 import type { BaseComponents } from '../../base/components.ts'
+import { cachedHostAddresses } from './udp-listener.ts'
 
 interface UserspaceComponents extends BaseComponents {
   readonly dialer: RemoteDialer
@@ -87,7 +88,8 @@ export class UserspaceBalancer implements LoadBalancer {
     const budget = new ConnectionBudget(limits.connectionsMax)
     this.reason = reason ?? 'needs neither kernel modules nor privileges'
     const readBuffer = new Uint8Array(READ_BYTES_MAX)
-    this.#context = { ...components, limits, scheduling, budget, readBuffer }
+    const hostAddresses = cachedHostAddresses(components.clock)
+    this.#context = { ...components, hostAddresses, limits, scheduling, budget, readBuffer }
   }
 
   /** Number of open proxied TCP connections. */

@@ -29,6 +29,8 @@ export interface FrontendContext extends BaseComponents, DialResources {
   readonly limits: UserspaceLimits
   readonly scheduling: Scheduling
   readonly budget: ConnectionBudget
+  /** Returns the addresses that clients may call. A new array means that they may have changed. */
+  readonly hostAddresses: () => readonly string[]
 }
 
 /**

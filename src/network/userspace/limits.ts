@@ -3,6 +3,7 @@
  * options can override them, as the tests do.
  */
 import { readFileSync } from 'node:fs'
+import { UDP_TIMEOUT_S } from '../late-replies.ts'
 
 /** The driver's resource limits and timeouts. */
 export interface UserspaceLimits {
@@ -22,6 +23,8 @@ export interface UserspaceLimits {
   readonly flushMs: number
   /** A UDP session expires after this long without a datagram in either direction. */
   readonly udpIdleMs: number
+  /** Replaces `udpIdleMs` on port 53, where every query opens a session. */
+  readonly dnsIdleMs: number
   /**
    * Maximum number of UDP sessions per virtual server. At the limit, the least recently used
    * session is closed.
@@ -38,7 +41,8 @@ export const USERSPACE_LIMITS: UserspaceLimits = {
   dialTriesMax: 8,
   cooldownMs: 2_000,
   flushMs: 10_000,
-  udpIdleMs: 90_000,
+  udpIdleMs: UDP_TIMEOUT_S * 1_000,
+  dnsIdleMs: 90_000,
   udpSessionsMax: 4_096,
   udpPendingMax: 16,
 }

@@ -3,19 +3,15 @@
  * backend, so that replies can be routed back. A session ends when it is idle, when its backend is
  * dropped, or when the backend refuses a datagram. In the last case the backend is avoided briefly
  * and the next datagram goes elsewhere.
- *
- * Known weakness: on a wildcard address with several interfaces, the kernel chooses the source
- * address of replies.
  */
-import { createSocket, type RemoteInfo, type Socket } from 'node:dgram'
-import { isIPv6 } from 'node:net'
-import { sendDatagram } from '../../base/datagram.ts'
 import type { Timer } from '../../base/clock.ts'
 import type { VirtualServer } from '../interfaces.ts'
 import { BackendSet, type BackendEntry } from './backend-set.ts'
 import { SocketLink, StreamLink, type DatagramLink } from './datagram-link.ts'
 import { dialDatagrams } from './dial.ts'
-import { admitsClient, describeBindError, type Frontend, type FrontendContext } from './frontend.ts'
+import { admitsClient, type Frontend, type FrontendContext } from './frontend.ts'
+import { UdpListener, type UdpPeer } from './udp-listener.ts'
+import { expectsLateReplies } from '../late-replies.ts'
 
 /** A UDP virtual server. */
 export class UdpFrontend implements Frontend {
@@ -24,8 +20,8 @@ export class UdpFrontend implements Frontend {
   /** Sessions by client, ordered from least to most recently used. */
   readonly #sessions = new Map<string, UdpSession>()
   #server: VirtualServer
-  #socket: Socket | undefined
-  #binding: Promise<string | undefined> | undefined
+  readonly #listener: UdpListener
+  readonly #idleMs: number
   #sweep: Timer | undefined
   #closed = false
 
@@ -34,6 +30,8 @@ export class UdpFrontend implements Frontend {
     this.#context = context
     const { scheduling, limits } = context
     this.#backends = new BackendSet(context, { scheduling, cooldownMs: limits.cooldownMs })
+    this.#listener = new UdpListener(server, context, (data, peer) => this.#onDatagram(data, peer))
+    this.#idleMs = expectsLateReplies('udp', server.port) ? limits.udpIdleMs : limits.dnsIdleMs
     this.update(server)
   }
 
@@ -42,13 +40,8 @@ export class UdpFrontend implements Frontend {
     this.#backends.update(server)
   }
 
-  async listen(): Promise<string | undefined> {
-    if (this.#socket === undefined && !this.#closed) {
-      this.#binding ??= this.#bind().finally(() => {
-        this.#binding = undefined
-      })
-    }
-    return await this.#binding
+  listen(): Promise<string | undefined> {
+    return this.#listener.listen()
   }
 
   /** Does nothing. UDP flows have no end to wait for, so they continue until `close`. */
@@ -59,44 +52,19 @@ export class UdpFrontend implements Frontend {
     this.#sweep?.cancel()
     for (const session of this.#sessions.values()) session.close()
     this.#sessions.clear()
-    const socket = this.#socket
-    const stopped = new Promise<void>((resolve) => {
-      if (socket === undefined) resolve()
-      else socket.close(() => resolve())
-    })
-    await Promise.all([stopped, this.#binding])
+    await this.#listener.close()
   }
 
-  #bind(): Promise<string | undefined> {
-    return new Promise((resolve) => {
-      const { address, port } = this.#server
-      const socket = createSocket(
-        isIPv6(address) ? { type: 'udp6', ipv6Only: true } : { type: 'udp4' },
-      )
-      socket.once('error', (error) => {
-        socket.close()
-        resolve(describeBindError(this.#server, error))
-      })
-      socket.bind({ address, port }, () => {
-        socket.removeAllListeners('error')
-        socket.on('error', (err) => this.#context.log.warn({ err, port }, 'udp socket failed'))
-        socket.on('message', (datagram, client) => this.#onDatagram(socket, datagram, client))
-        if (this.#closed) socket.close()
-        else this.#socket = socket
-        resolve(undefined)
-      })
-    })
-  }
-
-  #onDatagram(socket: Socket, datagram: Buffer, client: RemoteInfo): void {
-    const key = `${client.address} ${client.port}`
-    const session = this.#sessions.get(key) ?? this.#openSession(socket, key, client)
+  #onDatagram(datagram: Buffer, peer: UdpPeer): void {
+    const key = `${peer.client.address} ${peer.client.port} ${peer.localAddress}`
+    const session = this.#sessions.get(key) ?? this.#openSession(key, peer)
     if (session === undefined) return
     this.#touch(key, session)
     session.send(datagram)
   }
 
-  #openSession(socket: Socket, key: string, client: RemoteInfo): UdpSession | undefined {
+  #openSession(key: string, peer: UdpPeer): UdpSession | undefined {
+    const { client } = peer
     if (!admitsClient(this.#server, client.address)) return undefined
     const entry = this.#backends.pick(new Set(), { remoteAddress: client.address })
     if (entry === undefined) return undefined
@@ -105,8 +73,7 @@ export class UdpFrontend implements Frontend {
     const session = new UdpSession(entry, this.#context, {
       onReply: (reply) => {
         this.#touch(key, session)
-        // A client that has gone away is not an error, and other failures surface on the socket.
-        if (!this.#closed) sendDatagram(socket, reply, client, () => {})
+        this.#listener.send(reply, peer)
       },
       onClose: (failed) => {
         if (failed) this.#backends.startCooldown(entry)
@@ -130,8 +97,8 @@ export class UdpFrontend implements Frontend {
     if (this.#sweep !== undefined || this.#closed) return
     const oldest = this.#sessions.values().next().value
     if (oldest === undefined) return
-    const { clock, limits } = this.#context
-    const delayMs = oldest.usedMs + limits.udpIdleMs - clock.monotonicMs()
+    const { clock } = this.#context
+    const delayMs = oldest.usedMs + this.#idleMs - clock.monotonicMs()
     this.#sweep = clock.after(Math.max(1, delayMs), () => {
       this.#sweep = undefined
       this.#closeIdle()
@@ -140,7 +107,7 @@ export class UdpFrontend implements Frontend {
   }
 
   #closeIdle(): void {
-    const cutoffMs = this.#context.clock.monotonicMs() - this.#context.limits.udpIdleMs
+    const cutoffMs = this.#context.clock.monotonicMs() - this.#idleMs
     for (const session of this.#sessions.values()) {
       if (session.usedMs > cutoffMs) return
       session.close()

@@ -37,6 +37,7 @@ import { watchSimpleBridge } from './simple-bridge-watch.ts'
 import { hostRecordFile } from '../../network/host-record.ts'
 import { PlaneTaskNetworks } from './plane-task-networks.ts'
 import type { ClockAndLog } from '../../base/components.ts'
+import { raiseUdpTimeouts } from '../../network/late-replies.ts'
 
 interface KernelComponents extends ClockAndLog {
   readonly limitations?: LimitationReporter
@@ -172,6 +173,16 @@ export class HostKernel {
   /** Raises the timeout of half-closed connections until {@link leave}. */
   async raiseHalfClosedTimeout(): Promise<void> {
     await raiseHalfClosedTimeout(this.#host.settings)
+  }
+
+  /** Raises the timeouts of UDP flows until {@link leave}. Ports still work if this fails. */
+  async raiseUdpTimeouts(): Promise<void> {
+    try {
+      await raiseUdpTimeouts(this.#host.settings)
+    } catch (error) {
+      if (!isSwarmError(error)) throw error
+      this.#components.log.warn({ err: error }, 'cannot raise the timeouts of udp flows')
+    }
   }
 
   /** Probes the kernel's capabilities. A missing capability is not an error. */

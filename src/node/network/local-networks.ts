@@ -68,6 +68,7 @@ function buildComponents({
     keeper: () => keeper?.local(),
     enableForwarding: (family) => kernel.enableForwarding(family),
     onRulesLoaded: () => kernel.raiseHalfClosedTimeout(),
+    raiseUdpTimeouts: () => kernel.raiseUdpTimeouts(),
     swarmRanges: () => [
       ...membership.addressPools(),
       ...(membership.store?.list('networks') ?? []).flatMap(({ subnet }) => subnet ?? []),

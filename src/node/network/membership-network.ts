@@ -127,7 +127,13 @@ export class MembershipNetwork {
     const links = kernel?.paths ?? components.links
     const onApplied = (): void => host.firewall?.onNeedsChanged()
     this.#network = new NetworkReconciler(
-      { ...shared, balancer: this.#balancer, links, onApplied },
+      {
+        ...shared,
+        balancer: this.#balancer,
+        links,
+        onApplied,
+        raiseUdpTimeouts: () => host.raiseUdpTimeouts(),
+      },
       { ...options, routed },
     )
     this.#firewallNeeds = memberFirewallNeeds(this.#network, kernel?.reconciler, host)
