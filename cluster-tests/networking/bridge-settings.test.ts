@@ -32,7 +32,8 @@ testRequiring(...NEEDS).serial(
     const skein = (line: string): Promise<string> => skeinOk(node, ...line.split(' '))
     t.regex(await skein('info'), /Default Address Pools:\n +Base: 10.9.0.0\/16, Size: 24/)
     await skein('network create --scope local --ipv6 pooled')
-    const subnets = '--subnet 10.1.0.0/24 --subnet 10.2.0.0/24 --ipv6 --subnet fd00:1::/64'
+    const subnets =
+      '--subnet 10.1.0.0/24 --subnet 10.2.0.0/24 --ipv6 --subnet fd00:01::/64 --attachable'
     await skein(
       `network create -d bridge ${subnets} --gateway 10.2.0.9 --ip-range 10.1.0.64/26 lab`,
     )
@@ -56,6 +57,8 @@ testRequiring(...NEEDS).serial(
     await until('the keeper to answer', async () => (await resolveLink()).includes('fd00:1::99'))
     await node.start()
     await until('the new daemon to answer', async () => (await resolveLink()).includes('10.1.0.65'))
+    t.regex(await skein('network inspect lab'), /"Subnet": "fd00:01::\/64"/)
+    t.regex(await skein('network inspect lab'), /"Attachable": true/)
     t.regex(await inWeb('busybox ping6 -c 1 fd00:1::99'), /1 packets received/)
   },
 )

@@ -7,6 +7,7 @@ import { NameWatch, queryFrom, startNameServer } from '../harness/dns-probe.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { earlierRelease } from '../harness/releases.ts'
 import { IMAGE } from '../harness/swarm.ts'
+import { nodeIdOf } from '../harness/web.ts'
 
 const kernelTest = testRequiring('namespaces', 'nftables').serial
 const FAST_STOP = '--no-healthcheck --stop-signal KILL'
@@ -75,6 +76,30 @@ kernelTest('127.0.0.11 answers over UDP and TCP, also while the daemon is down',
   await api(node.socket, 'POST', '/containers/box/rename?name=crate')
   await node.kill('SIGTERM')
   t.deepEqual(await queryFrom(container, ['crate', 'web']), { crate: box, web })
+})
+
+kernelTest("a container can join a task's network, and gets its names", async (t) => {
+  using hosts = new TestHosts('sktdn', '172.31.153', 2)
+  await using swarm = await HostSwarm.formed(hosts, 2)
+  const node = swarm.node(0)
+  await createNetworks(node)
+  const names = '--hostname mail --sysctl kernel.domainname=example.org'
+  await startService(swarm, `${names} --constraint node.id==${await nodeIdOf(node)}`)
+  const run = `run -d ${FAST_STOP} --name side --network container:web.1 --entrypoint sleep ${IMAGE} 600`
+  await command(node, run)
+  const inSide = (script: string) => skeinOk(node, 'exec', 'side', 'sh', '-c', script)
+  t.regex(
+    await inSide(
+      'hostname; hostname -f; hostname -d; wget -qO- http://127.0.0.1/; busybox nslookup web',
+    ),
+    /^mail\nmail.example.org\nexample.org\nreplica mail.*172.30.9.2/s,
+  )
+  await t.throwsAsync(command(swarm.node(1), run), { message: /web.1: it is on node / })
+  await command(node, 'service rm web')
+  await until(
+    "the task's address to be freed",
+    async () => !(await inSide('cat /proc/net/dev')).includes('eth0'),
+  )
 })
 
 kernelTest('clients that keep their socket recover from a firewall reload (long)', async (t) => {

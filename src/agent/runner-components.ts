@@ -36,6 +36,8 @@ export interface RunnerComponents extends WatchComponents {
   readonly untilSlotFree?: (task: Task, signal: AbortSignal) => Promise<void>
   /** Whether this node is unable to reach a leader. If omitted, it never is. */
   readonly isCutOff?: ((signal: AbortSignal) => Promise<boolean>) | undefined
+  /** Resolves when the files of a task that has ended may be unmounted. */
+  readonly untilFilesClosed?: () => Promise<void>
   /** Called when the task should no longer be running. */
   onStopRequested(): void
   /** Called when the task's status changes. */

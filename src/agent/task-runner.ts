@@ -204,6 +204,7 @@ export class TaskRunner {
    */
   async #release(): Promise<void> {
     await this.#attempt.createLogRotation().finish()
+    await this.#components.untilFilesClosed?.()
     try {
       await this.#components.runtimes.release(this.#components.directories.path(this.id))
       const volumes = await this.#components.volumes?.release(this.id)

@@ -1,4 +1,5 @@
 /** Lists and looks up all containers on this node, both standalone ones and those of tasks. */
+import { join } from 'node:path'
 import type { NodeContainer, NodeContainers } from './interfaces.ts'
 import { taskName } from '../store/task-names.ts'
 import { at } from '../base/assert.ts'
@@ -43,4 +44,9 @@ export function taskContainers(tasks: () => readonly Task[]): ContainerSource {
       const { container } = task.status
       return container === undefined ? [] : [{ id: container.id, name: taskName(task), task }]
     })
+}
+
+/** Returns the directory by which executors identify a container. */
+export function containerDirectory(dataDirectory: string, { id, local }: NodeContainer): string {
+  return join(dataDirectory, local === undefined ? 'tasks' : 'containers', id)
 }

@@ -15,6 +15,7 @@ import { defaultPropagation } from '../runtime/shared/propagation.ts'
 import { preparedNetworkNamespace, readRun, taskPaths, taskStorage } from '../runtime/task-runs.ts'
 import type { MountSpec } from '../store/specs/spec.ts'
 import type { Task } from '../store/tables/tasks.ts'
+import { containerDirectory } from './all-containers.ts'
 
 interface InspectorComponents {
   readonly runtimes: Runtimes
@@ -116,8 +117,8 @@ export class NodeContainerInspector implements ContainerInspector {
     }
   }
 
-  #directory({ id, local }: NodeContainer): string {
-    return join(this.#dataDirectory, local === undefined ? 'tasks' : 'containers', id)
+  #directory(container: NodeContainer): string {
+    return containerDirectory(this.#dataDirectory, container)
   }
 }
 

@@ -56,7 +56,7 @@ function operationsFor(
     containers: new AllContainers([() => list]),
     images: singleImageStore(buildTestImage(rootfs)),
     lifecycle: {
-      openRoot: () => Promise.resolve(undefined),
+      openRoot: () => Promise.reject(new Error('this test has no standalone files')),
       onChange: () => () => {},
       onSignal: () => {},
       ...lifecycle,

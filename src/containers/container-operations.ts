@@ -4,9 +4,8 @@
  */
 import { access, constants } from 'node:fs/promises'
 import { existsSync } from 'node:fs'
-import { join } from 'node:path'
 import type { StandaloneContainers } from './standalone/standalone-containers.ts'
-import type { OpenRoot } from './standalone/stopped-rootfs.ts'
+import { openRunningRoot, type OpenRoot } from './open-root.ts'
 import { requireCapability, type Runtimes } from '../runtime/classes/runtimes.ts'
 import type { Capabilities, ProcessTable, WritableLayer } from '../runtime/capabilities.ts'
 import { isUp } from './container-state.ts'
@@ -19,7 +18,7 @@ import type {
   NodeContainers,
 } from './interfaces.ts'
 import type { LogOptions, LogRecord } from '../logs/interfaces.ts'
-import { wallTimeText, type Clock } from '../base/clock.ts'
+import { delay, wallTimeText, type Clock } from '../base/clock.ts'
 import { SwarmError, errorText, isSwarmError, hasErrno } from '../base/errors.ts'
 import type {
   ContainerUsage,
@@ -40,8 +39,9 @@ import { listProcesses } from './process-table.ts'
 import { statInRoot, packPath, packRoot } from './tar-out.ts'
 import { unpackInRoot } from './tar-in.ts'
 import { containerEvent } from './local-events.ts'
-import { readMountTable } from '../host/mount-table.ts'
+import { isRunAlive } from '../runtime/task-runs.ts'
 import { syncFileSystems } from '../host/files/durable-directory.ts'
+import { containerDirectory } from './all-containers.ts'
 
 export interface ContainerOperationsComponents {
   readonly runtimes: Runtimes
@@ -204,15 +204,29 @@ export class NodeContainerOperations implements ContainerOperations {
   }
 
   async *#whilePaused<T>(container: NodeContainer, items: AsyncIterable<T>): AsyncGenerator<T> {
-    await using pauses = new AsyncDisposableStack()
+    await using _pause = isUp(container) ? await this.#pauseUnlessExiting(container) : undefined
+    yield* items
+  }
+
+  async #pauseUnlessExiting(container: NodeContainer): Promise<AsyncDisposable | undefined> {
     try {
-      if (isUp(container)) pauses.use(await this.pauseTemporarily(container))
+      return await this.pauseTemporarily(container)
     } catch (cause) {
+      if (isSwarmError(cause, 'FAILED_PRECONDITION') || (await this.#isExiting(container)))
+        return undefined
       if (!isSwarmError(cause, 'UNAVAILABLE')) throw cause
       const message = `${errorText(cause)}; to commit it without pausing, use --pause=false`
       throw new SwarmError('UNAVAILABLE', message, { cause })
     }
-    yield* items
+  }
+
+  /** A process leaves its cgroup shortly before it ends, and cannot be paused in between. */
+  async #isExiting(container: NodeContainer): Promise<boolean> {
+    for (let waitedMs = 0; waitedMs < EXIT_TIMEOUT_MS; waitedMs += EXIT_POLL_MS) {
+      if (!(await isRunAlive(this.#directory(container)))) return true
+      await delay(this.#components.clock, EXIT_POLL_MS)
+    }
+    return false
   }
 
   async stat(container: NodeContainer, path: string): Promise<ContainerFile> {
@@ -225,6 +239,7 @@ export class NodeContainerOperations implements ContainerOperations {
     yield* path === undefined
       ? packRoot(root.path, root.mapping)
       : packPath(root.path, path, root.mapping)
+    await root.assertIntact?.()
   }
 
   async write(
@@ -240,7 +255,8 @@ export class NodeContainerOperations implements ContainerOperations {
     const owner = ownedByUser ? (user ?? '') : undefined
     await using root = await this.#openRoot(container, true)
     await unpackInRoot(root.path, path, { tar, noOverwriteDirNonDir, owner, mapping: root.mapping })
-    await syncRoot(root.path)
+    await syncRoot(root)
+    await root.assertIntact?.()
   }
 
   #require<Name extends keyof Capabilities>(
@@ -262,23 +278,24 @@ export class NodeContainerOperations implements ContainerOperations {
     return (isFrozen) => this.#emit(container, isFrozen ? 'pause' : 'unpause')
   }
 
-  async #openRoot(container: NodeContainer, withMounts: boolean): Promise<OpenRoot> {
-    const stoppedRoot =
-      container.local && (await this.#components.lifecycle.openRoot(container.id, withMounts))
-    if (stoppedRoot !== undefined) return stoppedRoot
-    const copy = await this.#require(container, 'copy')
-    const path = await copy.root(this.#directory(container), { withMounts })
-    const mapping = await this.#components.runtimes.idMappingOf(this.#directory(container))
-    return { path, mapping, [Symbol.asyncDispose]: () => Promise.resolve() }
+  #openRoot(container: NodeContainer, withMounts: boolean): Promise<OpenRoot> {
+    const { lifecycle, runtimes } = this.#components
+    return container.local === undefined
+      ? openRunningRoot(runtimes, this.#directory(container), withMounts)
+      : lifecycle.openRoot(container.id, withMounts)
   }
 
-  #directory({ id, local }: NodeContainer): string {
-    return join(this.#dataDirectory, local === undefined ? 'tasks' : 'containers', id)
+  #directory(container: NodeContainer): string {
+    return containerDirectory(this.#dataDirectory, container)
   }
 }
 
 /** Timeout for getting the layers of a container's image, which are already on this node. */
 const IMAGE_TIMEOUT_MS = 10_000
+
+/** How long a container that cannot be paused has to exit before its commit fails. */
+const EXIT_TIMEOUT_MS = 2_000
+const EXIT_POLL_MS = 20
 
 function cannotCommitError({ name }: NodeContainer, reason: string): SwarmError {
   const advice = 'use "docker export CONTAINER | docker import - IMAGE" instead'
@@ -292,10 +309,9 @@ function cannotCommitError({ name }: NodeContainer, reason: string): SwarmError 
  * and the container's symbolic links can lead into any of them.
  * @throws RUNTIME_FAILED
  */
-async function syncRoot(root: string): Promise<void> {
-  const [, pid] = /^\/proc\/(\d+)\/root$/.exec(root) ?? []
+async function syncRoot({ path: root, mountPoints = [] }: OpenRoot): Promise<void> {
   const directories = [root]
-  for (const { point } of pid === undefined ? [] : await readMountTable(pid)) {
+  for (const point of mountPoints) {
     const path = `${root}${point}/.`
     if (!/^\/(proc|sys)(\/|$)/.test(point) && (await isReadable(path))) directories.push(path)
   }

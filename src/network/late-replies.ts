@@ -1,6 +1,6 @@
 /**
  * Keeps idle UDP flows alive in the kernel. A replica may answer long after a client's last
- * datagram, as a LoRaWAN server does with a downlink. Connection tracking forgets a flow after 30 s.
+ * datagram, as a LoRaWAN server does with a downlink. Connection tracking drops a flow after 30 s.
  * The reply would then leave from the replica's own node and port, and the client would discard it.
  *
  * Timeouts for single flows need an optional kernel feature, so the host's timeouts are raised

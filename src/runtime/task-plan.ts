@@ -30,6 +30,8 @@ export interface TaskPlan {
   readonly local?: StandaloneSettings
   /** Namespaces to join. By default a container gets its own. */
   readonly namespaces?: SharedNamespaces
+  /** Set if the container joins another container's network. */
+  readonly joinedNetwork?: JoinedNetwork | undefined
   /** Set by `Runtimes` if the task runs in a user namespace. */
   readonly idMapping?: IdMapping
 }
@@ -41,6 +43,13 @@ export interface TaskPlan {
  */
 export type SharedNamespaces = {
   readonly [kind in 'network' | 'pid' | 'ipc' | 'uts' | 'cgroup']?: string
+}
+
+/** The name settings of the container that owns a network namespace. */
+export interface JoinedNetwork {
+  readonly hostname: string
+  readonly hosts: string
+  readonly resolvConf: string
 }
 
 /** A secret or config file that is mounted read-only into a container. */

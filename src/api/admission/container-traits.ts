@@ -3,6 +3,7 @@ import { taskTraits, type TaskSettings } from '../../policy/admission/task-trait
 import type { Trait } from '../../policy/admission/traits.ts'
 import type { ContainerCreateRequest } from '../../runtime/standalone-container.ts'
 import type { NodeContainers } from '../../containers/interfaces.ts'
+import { isOnHostNetwork } from '../../store/tables/tasks.ts'
 
 type ContainerSettings = Pick<ContainerCreateRequest, 'spec' | 'local' | 'network'>
 
@@ -11,11 +12,10 @@ const RUNTIME_ANNOTATION =
   /^(?:run\.oci|org\.systemd|module\.wasm|dev\.gvisor|io\.katacontainers)\./
 
 export function settingsOf({ spec, local, network }: ContainerSettings): TaskSettings {
-  const isOnHostNetwork = network.type === 'host'
   return {
     kind: 'container',
     spec,
-    isOnHostNetwork,
+    isOnHostNetwork: network.type === 'host',
     access: local,
     cpuQuota: local.limits?.cpuQuota,
   }
@@ -70,8 +70,15 @@ function traitsOf(
   visited: readonly string[],
 ): Trait[] {
   const { id, task, local: state } = containers.find(reference)
-  // The namespaces of a service's task cannot be shared, so such a container fails to start.
-  if (state === undefined || visited.includes(id)) return []
+  if (state === undefined) {
+    // Only the network of a service's task can be shared.
+    return taskTraits({
+      kind: 'container',
+      spec: task.spec,
+      isOnHostNetwork: isOnHostNetwork(task),
+    })
+  }
+  if (visited.includes(id)) return []
   const other = { ...state, spec: task.spec }
   return [
     ...taskTraits(settingsOf(other)),

@@ -5,6 +5,7 @@ import { containerLabels } from '../../containers/container-state.ts'
 import type { NodeContainer } from '../../containers/interfaces.ts'
 import type { ContainerDetails } from '../../containers/inspector-interfaces.ts'
 import { exposedPorts } from './port-json.ts'
+import { domainNameOf } from '../../store/specs/name-settings.ts'
 
 interface ConfigJson extends ReturnType<typeof processJson> {
   readonly Hostname: string
@@ -34,7 +35,7 @@ export function configJson(
   const defaults = imageDefaults(container, image)
   const ports = exposedPorts(container, image)
   return {
-    Domainname: '',
+    Domainname: domainNameOf(spec),
     AttachStdin: false,
     AttachStdout: false,
     AttachStderr: false,

@@ -27,6 +27,7 @@ import { decodeContainerChanges, decodeContainerCreate } from './schemas/contain
 import { pruneEvent } from '../../containers/local-events.ts'
 import { limitWarnings } from './schemas/container-limits.ts'
 import { assertBindSourcesExist } from './schemas/container-mounts.ts'
+import { withNetworkOwner } from './network-owner.ts'
 
 /** The routes that do not name an existing container. */
 export function containerCollectionRoutes(components: ApiComponents): readonly Route[] {
@@ -65,10 +66,8 @@ export function containerLifecycleRoutes(components: ApiComponents): readonly Ro
 
 async function create(components: ApiComponents, request: ApiRequest): Promise<Reply> {
   const { lifecycle } = components
-  const createRequest = decodeContainerCreate(
-    await jsonBody(request),
-    request.query.get('name') ?? '',
-  )
+  const decoded = decodeContainerCreate(await jsonBody(request), request.query.get('name') ?? '')
+  const createRequest = withNetworkOwner(components, decoded)
   const gate = await localAdmission(components, request)
   gate?.checkRequest(createRequest)
   assertBindSourcesExist(createRequest.spec.ContainerSpec.Mounts)

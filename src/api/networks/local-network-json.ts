@@ -102,6 +102,6 @@ export function localNetworkRequest(spec: NetworkSpec): LocalNetworkRequest {
     hasIpv6: spec.EnableIPv6,
     isInternal: spec.Internal,
     isAttachable: spec.Attachable,
-    ipamOptions: ipam.Options,
+    ipamOptions: ipam.Options ?? undefined,
   }
 }

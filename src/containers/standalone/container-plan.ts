@@ -12,6 +12,7 @@ import { commandLine } from '../../runtime/shared/command-line.ts'
 import { readinessCondition } from '../../runtime/health/readiness.ts'
 import type { SharedNamespaces, TaskNetworking, TaskPlan } from '../../runtime/executor.ts'
 import type { ContainerDefinition } from './container-record.ts'
+import type { JoinedNetwork } from '../../runtime/task-plan.ts'
 
 /** Number of leading digits of the ID that form the default hostname. */
 const HOSTNAME_DIGITS = 12
@@ -43,6 +44,7 @@ interface RunContext {
   readonly directory: string
   readonly networking: TaskNetworking | undefined
   readonly namespaces: SharedNamespaces
+  readonly joinedNetwork?: JoinedNetwork
   /** Additional lines for the hosts file. */
   readonly hosts?: readonly string[]
   /** Additional environment variables. The container's own take precedence. */
@@ -53,7 +55,7 @@ interface RunContext {
 export function containerPlan(definition: ContainerDefinition, context: RunContext): TaskPlan {
   const { request } = definition
   const { ContainerSpec: container } = request.spec
-  const { image, directory, networking, namespaces, hosts = [], env = [] } = context
+  const { image, directory, networking, namespaces, joinedNetwork, hosts = [], env = [] } = context
   commandLine(image.config, container)
   const Hosts = [...(container.Hosts ?? []), ...hosts]
   const spec = { ...request.spec, ContainerSpec: { ...container, Hosts } }
@@ -61,7 +63,8 @@ export function containerPlan(definition: ContainerDefinition, context: RunConte
     task: { ...containerTask(definition), spec },
     image,
     directory,
-    hostname: containerHostname(definition),
+    hostname: container.Hostname || joinedNetwork?.hostname || containerHostname(definition),
+    joinedNetwork,
     env: [...env, ...(container.Env ?? [])],
     networking,
     namespaces,

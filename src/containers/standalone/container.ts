@@ -40,7 +40,7 @@ import type {
 } from './container-record.ts'
 import { containerTask } from './container-plan.ts'
 import { restartDelayMs, wasInterrupted } from './restart-rule.ts'
-import { closeFiles, openFiles, type OpenRoot } from './stopped-rootfs.ts'
+import { closeFiles } from './stopped-rootfs.ts'
 import { describeStartFailure } from './start-error.ts'
 import { describeNetworks } from './event-networks.ts'
 import { volumeNames } from './container-volumes.ts'
@@ -49,6 +49,7 @@ import { NS_PER_MS } from '../../base/numbers.ts'
 import type { ClockAndLog } from '../../base/components.ts'
 import { keepTrying } from '../../agent/keep-trying.ts'
 import { StateSaver } from './state-saver.ts'
+import { FileAccess, type FilesState } from './file-access.ts'
 
 const INITIAL_STATE: Omit<ContainerState, 'bootId'> = {
   restartCount: 0,
@@ -83,6 +84,7 @@ type Redefinition = Partial<Pick<ContainerDefinition, 'name' | 'request' | 'allo
 /** A standalone container and the loop that runs it. */
 export class StandaloneContainer {
   readonly events: ContainerEvents
+  readonly files: FileAccess
   readonly #components: ContainerComponents
   #definition: ContainerDefinition
   #state: ContainerState
@@ -104,8 +106,6 @@ export class StandaloneContainer {
   #restartsInProgress = 0
   /** Serialises changes to the definition, the planning of runs, and removal. */
   readonly #changes = new SerialQueue()
-  /** Serialises access to the container's files between runs. Start and removal wait for it. */
-  readonly #fileAccess = new SerialQueue()
 
   constructor(
     definition: ContainerDefinition,
@@ -115,6 +115,7 @@ export class StandaloneContainer {
     this.#definition = definition
     this.#state = state ?? { ...INITIAL_STATE, bootId: bootId() }
     this.#components = components
+    this.files = new FileAccess(components.runner, () => this.#filesState())
     this.#saver = new StateSaver(components, definition.id, () => this.#state)
     this.events = new ContainerEvents(components, () => {
       return { id: this.id, name: this.#definition.name, task: this.task }
@@ -247,31 +248,6 @@ export class StandaloneContainer {
     }
   }
 
-  /**
-   * Opens the root file system of a stopped container, using a plan from `stopped-rootfs.ts`.
-   * Returns undefined if the container is running or being removed.
-   */
-  async openRoot(plan: TaskPlan): Promise<OpenRoot | undefined> {
-    if (this.#loop !== undefined || this.#isRemoving) return undefined
-    const { runner } = this.#components
-    const done = Promise.withResolvers<void>()
-    const opening = this.#fileAccess.run(() => openFiles(runner, plan))
-    const closing = this.#fileAccess.run(async () => {
-      await done.promise
-      await closeFiles(runner, plan.directory)
-    })
-    const close = (): Promise<void> => {
-      done.resolve()
-      return closing
-    }
-    try {
-      return { path: await opening, [Symbol.asyncDispose]: close }
-    } catch (error) {
-      await close()
-      throw error
-    }
-  }
-
   /** Kills the container and deletes everything except its volumes. */
   async remove(): Promise<void> {
     this.#isRemoving = true
@@ -284,7 +260,7 @@ export class StandaloneContainer {
   async discard(): Promise<void> {
     this.#isRemoving = true
     const { directories, runtimes } = this.#components
-    await this.#fileAccess.settled()
+    await this.files.settled()
     await this.#saver.close()
     await this.#changes.run(async () => {
       await directories.removeDefinition(this.id)
@@ -327,6 +303,17 @@ export class StandaloneContainer {
   #assertNotRemoving(): void {
     if (!this.#isRemoving) return
     throw new SwarmError('FAILED_PRECONDITION', `container ${this.id} is being removed`)
+  }
+
+  /** @throws FAILED_PRECONDITION if the container is being removed */
+  #filesState(): FilesState {
+    this.#assertNotRemoving()
+    if (this.#loop === undefined) return 'unmounted'
+    const status = this.#runner?.status
+    if (status === undefined || isTerminal(status.state)) return 'changing'
+    if (status.container !== undefined) return 'mounted'
+    // A run stays in the state `accepted` during its restart delay.
+    return status.state === 'accepted' && this.#state.delayMs > 0 ? 'unmounted' : 'changing'
   }
 
   #status(): ContainerStatus {
@@ -421,7 +408,7 @@ export class StandaloneContainer {
   /** Clears the files of the last run and returns the record of a new one. */
   async #newRun(): Promise<TaskRecord> {
     const { directories, clock } = this.#components
-    await this.#fileAccess.settled()
+    await this.files.settled()
     await this.closeAbandonedFiles()
     await clearRun(directories.path(this.id))
     const status = observe(clock, 'accepted')
@@ -438,8 +425,11 @@ export class StandaloneContainer {
         write: (record) => this.#save(record),
         delete: () => Promise.resolve(),
       },
-      plan: (record, { signal }) =>
-        this.#changes.run(() => this.#components.plan(this.#definition, record, signal)),
+      plan: async (record, { signal }) => {
+        await this.files.settled()
+        return this.#changes.run(() => this.#components.plan(this.#definition, record, signal))
+      },
+      untilFilesClosed: () => this.files.settled(),
       observe: () => this.events.whileRunning,
       waitsForDisk: () => !this.#isStartAwaited,
       onStopRequested: () => {},

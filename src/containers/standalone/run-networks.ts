@@ -14,7 +14,7 @@ import {
 import type { ReadyImage } from '../../image/interfaces.ts'
 import type { ContainerNetworkMode, SharedNamespace } from '../../runtime/standalone-container.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
-import { safeHostname } from '../../store/specs/name-settings.ts'
+import { ownHostNames } from '../../store/specs/name-settings.ts'
 import { replaceNameservers } from '../../runtime/task-runs.ts'
 import type { SharedNamespaces, TaskNetworking } from '../../runtime/executor.ts'
 import { containerHostname, primaryNetworkConfig } from './container-plan.ts'
@@ -24,8 +24,20 @@ import { describeNetwork } from './event-networks.ts'
 import { linkEnvironment, linkHostsLine, updateLinkAddress } from './legacy-links.ts'
 import type { ResolvedLink } from './legacy-links.ts'
 import type { NamespaceMaker } from '../../host/kernel-names.ts'
+import type { JoinedNetwork } from '../../runtime/task-plan.ts'
+import type { NodeContainer } from '../interfaces.ts'
+import { readJoinedNetwork } from './joined-network.ts'
 
-type Components = Pick<ContainerComponents, 'networks' | 'overlays' | 'directories' | 'runtimes'>
+/** A container whose namespaces another one joins. */
+type NamespaceOwner = NodeContainer & { readonly directory: string }
+
+interface Components extends Pick<
+  ContainerComponents,
+  'networks' | 'overlays' | 'directories' | 'runtimes'
+> {
+  /** Finds a standalone container or a task on this node. @throws NOT_FOUND, INVALID_ARGUMENT */
+  readonly findOwner: (reference: string) => NamespaceOwner
+}
 
 /** A sandbox copies the configuration of its network devices once, when it starts. */
 const CHANGE_NETWORKS = 'its networks can be changed only while it is stopped'
@@ -46,7 +58,7 @@ export class RunNetworks {
    * @throws NOT_FOUND or INVALID_ARGUMENT, among others
    */
   resolve(requested: ContainerNetworkMode): ContainerNetworkMode {
-    if (requested.type === 'container') this.#findContainer(requested.reference)
+    if (requested.type === 'container') this.#components.findOwner(requested.reference)
     if (requested.type !== 'networks') return requested
     try {
       return {
@@ -91,6 +103,7 @@ export class RunNetworks {
   ): Promise<{
     readonly networking: TaskNetworking | undefined
     readonly namespaces: SharedNamespaces
+    readonly joinedNetwork?: JoinedNetwork
     readonly hosts?: readonly string[]
     readonly env?: readonly string[]
   }> {
@@ -102,8 +115,10 @@ export class RunNetworks {
       ...(local.hasHostCgroups === true ? { cgroup: '' } : {}),
     }
     if (network.type === 'container') {
-      const other = await this.#sharedNamespace('net', { container: network.reference })
-      return { networking: undefined, namespaces: { ...shared, network: other['net'] ?? '' } }
+      const owner = this.#components.findOwner(network.reference)
+      const namespaces = { ...shared, network: await this.#namespacePath(owner, 'net') }
+      const joinedNetwork = await readJoinedNetwork(owner.directory)
+      return { networking: undefined, namespaces, joinedNetwork }
     }
     if (network.type !== 'networks') return { networking: undefined, namespaces: shared }
     const { endpoints, ports } = network
@@ -116,12 +131,12 @@ export class RunNetworks {
     const namespaces = { ...shared, network: attached.namespace }
     await this.#updateLinksTo(definition, attached)
     const ipv6Addresses = attached.endpoints.flatMap(({ ipv6 }) => ipv6?.address ?? [])
-    const hostname = safeHostname(containerHostname(definition))
+    const names = ownHostNames(containerHostname(definition), definition.request.spec.ContainerSpec)
     return {
       networking: primaryNetworkConfig(attached, network),
       namespaces,
       hosts: [
-        ...ipv6Addresses.map((address) => `${address}\t${hostname}`),
+        ...ipv6Addresses.map((address) => `${address}\t${names}`),
         ...links.map(linkHostsLine),
       ],
       env: links.flatMap((link) => linkEnvironment(definition.name, link)),
@@ -315,9 +330,12 @@ export class RunNetworks {
   }
 
   /** @throws FAILED_PRECONDITION */
-  async #assertNotSandboxed(id: string, consequence: string): Promise<void> {
-    const { runtimes, directories } = this.#components
-    if ((await runtimes.of(directories.path(id))).isolation !== 'sandbox') return
+  async #assertNotSandboxed(
+    id: string,
+    consequence: string,
+    directory = this.#components.directories.path(id),
+  ): Promise<void> {
+    if ((await this.#components.runtimes.of(directory)).isolation !== 'sandbox') return
     const message = `container ${id} runs in a sandbox, so ${consequence}`
     throw new SwarmError('FAILED_PRECONDITION', message)
   }
@@ -339,13 +357,22 @@ export class RunNetworks {
   ): Promise<Readonly<Record<string, string>>> {
     if (requested === undefined) return {}
     if (requested === 'host') return { [kind]: '' }
-    const { id, task } = this.#findContainer(requested.container)
+    const owner = this.#components.findOwner(requested.container)
+    if (owner.local !== undefined) return { [kind]: await this.#namespacePath(owner, kind) }
+    const problem = `container ${owner.name} is a task, so only its network can be joined`
+    throw new SwarmError('FAILED_PRECONDITION', `${problem}; use exec instead of --${kind}`)
+  }
+
+  async #namespacePath(
+    { id, name, task, directory }: NamespaceOwner,
+    kind: string,
+  ): Promise<string> {
     // The process on the host is only the sandbox's kernel, which may use the host's namespaces.
-    await this.#assertNotSandboxed(id, 'other containers cannot join its namespaces')
+    await this.#assertNotSandboxed(id, 'other containers cannot join its namespaces', directory)
     const { status } = task
     const pid = status.container?.pid ?? 0
-    if (pid > 0 && !isTerminal(status.state)) return { [kind]: `/proc/${pid}/ns/${kind}` }
-    const message = `cannot join the namespaces of stopped container ${requested.container}`
+    if (pid > 0 && !isTerminal(status.state)) return `/proc/${pid}/ns/${kind}`
+    const message = `cannot join the namespaces of stopped container ${name}`
     throw new SwarmError('FAILED_PRECONDITION', message)
   }
 }

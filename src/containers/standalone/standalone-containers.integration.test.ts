@@ -293,3 +293,39 @@ test('a container stops while its state cannot be saved, and the state is saved 
     readFileSync(path, 'utf8').includes('"isStopped":true'),
   )
 })
+
+for (const [withMounts, file] of [
+  [false, '/note'],
+  [true, '/data/note'],
+] as const) {
+  test(`${file} stays readable if the container exits while its root is open`, async (t) => {
+    const node = await startNode(t)
+    const id = await node.create('app', `echo kept >${file}; sleep 600`, { Binds: ['data:/data'] })
+    await node.containers.start(id)
+    await using opened = new AsyncDisposableStack()
+    const root = opened.use(await node.containers.openRoot(id, withMounts))
+    await until(
+      'the file',
+      () => existsSync(root.path + file) && readFileSync(root.path + file).length > 0,
+    )
+    const stopping = node.containers.stop(id, NO_GRACE)
+    await until('the exit', () => at(node.containers.list(), 0).task.status.state === 'shutdown')
+    const reopening = node.containers.openRoot(id, withMounts)
+    t.is(readFileSync(root.path + file, 'utf8'), 'kept\n')
+    await opened.disposeAsync()
+    await stopping
+    await using reopened = await reopening
+    t.is(readFileSync(reopened.path + file, 'utf8'), 'kept\n')
+  })
+}
+
+test('the files of a container in a crash loop can be opened at any moment', async (t) => {
+  const node = await startNode(t)
+  const id = await node.create('app', 'echo >>/runs', { RestartPolicy: { Name: 'always' } })
+  await node.containers.start(id)
+  await until('three runs', async () => {
+    await using root = await node.containers.openRoot(id, true)
+    t.true(existsSync(join(root.path, 'bin')))
+    return existsSync(join(root.path, 'runs')) && readFileSync(join(root.path, 'runs')).length >= 3
+  })
+})

@@ -50,13 +50,15 @@ import {
 } from './container-volumes.ts'
 import { chooseName } from './container-name.ts'
 import { StandaloneContainer, type ContainerComponents } from './container.ts'
-import { buildFileAccessPlan, type OpenRoot } from './stopped-rootfs.ts'
+import type { OpenRoot } from '../open-root.ts'
+import { buildFileAccessPlan } from './stopped-rootfs.ts'
 import { withSharedLabel } from './shared-label.ts'
 import { withRuntime } from './container-runtime.ts'
 import { RunNetworks } from './run-networks.ts'
 import { describeNetworks } from './event-networks.ts'
 import { namespaceMakerFor, withUserNamespace } from './container-userns.ts'
 import type { BaseComponents } from '../../base/components.ts'
+import { AllContainers, containerDirectory, taskContainers } from '../all-containers.ts'
 
 const ID_BYTES = 32
 
@@ -69,6 +71,8 @@ interface StandaloneContainersComponents extends BaseComponents {
   /** If omitted, containers cannot join swarm networks. */
   readonly overlays?: AttachableNetworks | undefined
   readonly events: EventSink
+  /** Returns this node's tasks, whose networks containers can join. */
+  readonly tasks?: () => readonly Task[]
   readonly disk?: ContainerComponents['runner']['disk']
   /** If omitted, open ports are read from `/proc`. */
   readonly openPorts?: OpenPortReader | undefined
@@ -105,8 +109,16 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     const { signal } = this.#stopping
     this.#components = components
     this.#directories = new ContainerDirectories(dataDirectory)
+    const all = new AllContainers([
+      taskContainers(() => components.tasks?.() ?? []),
+      () => this.list(),
+    ])
+    const findOwner = (reference: string) => {
+      const owner = all.find(reference)
+      return { ...owner, directory: containerDirectory(dataDirectory, owner) }
+    }
     this.#networks = new RunNetworks(
-      { networks, overlays, runtimes, directories: this.#directories },
+      { networks, overlays, runtimes, directories: this.#directories, findOwner },
       (reference) => this.#find(reference),
     )
     this.#containerComponents = {
@@ -168,15 +180,18 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     return this.#directories.path(id)
   }
 
-  /** Opens the files of a stopped container. Returns undefined if it is running. */
-  async openRoot(id: string, withMounts: boolean): Promise<OpenRoot | undefined> {
+  /** Opens the files of a container in any state. */
+  async openRoot(id: string, withMounts: boolean): Promise<OpenRoot> {
     const container = this.#get(id)
     const { definition } = container
     const { signal } = this.#stopping
     this.#assertCanRunContainers()
     const image = await this.#imageOf(definition, signal)
     const directory = this.directoryOf(id)
-    return container.openRoot(buildFileAccessPlan(definition, { image, directory, withMounts }))
+    return container.files.open(
+      buildFileAccessPlan(definition, { image, directory, withMounts }),
+      withMounts,
+    )
   }
 
   #imageOf({ image, request }: ContainerDefinition, signal: AbortSignal): Promise<ReadyImage> {

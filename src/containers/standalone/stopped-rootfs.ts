@@ -7,7 +7,6 @@ import { basename } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
 import type { ReadyImage } from '../../image/interfaces.ts'
 import type { TaskPlan } from '../../runtime/executor.ts'
-import type { IdMapping } from '../../runtime/shared/id-mapping.ts'
 import { clearRun } from '../../runtime/task-runs.ts'
 import type { RunnerComponents } from '../../agent/runner-components.ts'
 import { containerTask } from './container-plan.ts'
@@ -19,13 +18,6 @@ import type { ContainerDefinition } from './container-record.ts'
 const PLACEHOLDER_COMMAND = '/proc/self/exe'
 
 type Components = Pick<RunnerComponents, 'runtimes' | 'volumes' | 'signal'>
-
-/** A container's root directory, which stays accessible until it is disposed of. */
-export interface OpenRoot extends AsyncDisposable {
-  readonly path: string
-  /** Set if the files have the owners of a user namespace. A stopped container's never do. */
-  readonly mapping?: IdMapping | undefined
-}
 
 /**
  * Builds a plan with only the container's files: no network, user, limits or log. It uses the

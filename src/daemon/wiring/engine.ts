@@ -86,7 +86,10 @@ export async function openEngine(startup: Startup, host: Host): Promise<Engine> 
   const pauses = await ContainerPauses.open({ runtimes, log: base.log }, dataDirectory)
   const shared = { runtimes, images, volumes, overlays, openPorts, disk }
   const standaloneContainers = started.use(
-    await StandaloneContainers.open({ ...base, ...shared, networks: localNetworks }, dataDirectory),
+    await StandaloneContainers.open(
+      { ...base, ...shared, networks: localNetworks, tasks: () => refs.tasks.get()?.() ?? [] },
+      dataDirectory,
+    ),
   )
   refs.standaloneContainers.set(standaloneContainers)
 

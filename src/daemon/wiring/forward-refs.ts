@@ -7,6 +7,7 @@ import type { ContainerServer } from '../../containers/container-relay.ts'
 import type { StandaloneContainers } from '../../containers/standalone/standalone-containers.ts'
 import type { NodeLocalNetworks } from '../../network/local/local-networks.ts'
 import type { ImageSwarm } from '../../node/images/required-images.ts'
+import type { Task } from '../../store/tables/tasks.ts'
 
 class ForwardRef<T> {
   #target: T | undefined
@@ -29,6 +30,8 @@ export class ForwardRefs {
   readonly standaloneContainers = new ForwardRef<StandaloneContainers>()
   /** The swarm's tasks need the image store, which asks the swarm which images are required. */
   readonly swarm = new ForwardRef<ImageSwarm>()
+  /** The swarm needs the engine, whose standalone containers can join the networks of its tasks. */
+  readonly tasks = new ForwardRef<() => readonly Task[]>()
   /** The API needs the swarm, whose mesh delivers container requests from managers to the API. */
   readonly containerServer = new ForwardRef<ContainerServer>()
 }

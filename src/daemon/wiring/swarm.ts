@@ -99,6 +99,7 @@ export async function resumeSwarm(
 ): Promise<void> {
   await swarm.resume().finally(() => engine.overlays.onOpened())
   refs.swarm.set(swarm)
+  refs.tasks.set(() => swarm.attachment?.agent.tasks() ?? [])
   if (swarm.status().state === 'inactive') await removeSwarmLeftovers(host, engine)
 }
 

@@ -5,7 +5,12 @@
  */
 import { writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { isOneLine, safeHostname } from '../../store/specs/name-settings.ts'
+import {
+  domainNameOf,
+  isOneLine,
+  ownHostNames,
+  safeHostname,
+} from '../../store/specs/name-settings.ts'
 import type { DnsConfig } from '../../store/specs/spec.ts'
 import { readTextFile } from '../../base/json-file.ts'
 import type { TaskPlan } from '../executor.ts'
@@ -55,11 +60,13 @@ export async function replaceNameservers(
  * servers) with the spec's overrides applied. On other networks, the file lists the host's search
  * domains and the plan's resolver, which forwards to the spec's servers. With `ndots:0`, a name is
  * tried without the search domains first, so that `web` resolves to the swarm's service.
+ * A container on another container's network treats that container as the host.
  */
 async function buildResolvConf(plan: TaskPlan): Promise<string> {
   const { Nameservers: servers = [], ...dnsOptions } = plan.task.spec.ContainerSpec.DNSConfig ?? {}
-  const host = (await readTextFile('/etc/resolv.conf')) ?? ''
-  if (!isOnHostNetwork(plan.task)) {
+  const joined = plan.joinedNetwork?.resolvConf
+  const host = joined ?? (await readTextFile('/etc/resolv.conf')) ?? ''
+  if (joined === undefined && !isOnHostNetwork(plan.task)) {
     const Nameservers = plan.networking?.nameservers ?? []
     if (dnsOptions.Search !== undefined) return formatResolverLines({ ...dnsOptions, Nameservers })
     const { Options: options = [] } = dnsOptions
@@ -97,17 +104,22 @@ function formatResolverLines(config: DnsConfig): string {
   ].join('')
 }
 
-/** Builds the hosts file. On the host network, it includes the host's entries. */
+/** Builds the hosts file. On a shared network, it includes the entries of the network's owner. */
 async function buildHostsFile(plan: TaskPlan): Promise<string> {
   const hosts = plan.task.spec.ContainerSpec.Hosts ?? []
   const extra = hosts.filter(isOneLine).map((line) => formatExtraHost(line, hostGateway(plan)))
-  if (isOnHostNetwork(plan.task)) {
-    const host = (await readTextFile('/etc/hosts')) ?? LOCAL_HOSTS
-    return [host.replace(/\n*$/, '\n'), ...extra].join('')
-  }
-  const address = plan.networking?.cidr.split('/')[0]
-  const ownEntry = address === undefined ? '' : `${address}\t${safeHostname(plan.hostname)}\n`
-  return LOCAL_HOSTS + ownEntry + extra.join('')
+  const shared = isOnHostNetwork(plan.task)
+    ? await readTextFile('/etc/hosts')
+    : plan.joinedNetwork?.hosts
+  return [(shared ?? LOCAL_HOSTS).trimEnd(), '\n', formatOwnHost(plan), ...extra].join('')
+}
+
+/** A container without an address needs an entry only so that its domain name can be looked up. */
+function formatOwnHost({ task, networking, hostname }: TaskPlan): string {
+  const { ContainerSpec: spec } = task.spec
+  const address = isOnHostNetwork(task) ? undefined : networking?.cidr.split('/')[0]
+  if (address === undefined && domainNameOf(spec) === '') return ''
+  return `${address ?? '127.0.1.1'}\t${ownHostNames(hostname, spec)}\n`
 }
 
 /** Formats an entry such as `[fd00::1] db` or `host-gateway host.docker.internal`. */

@@ -237,5 +237,6 @@ function seccompSection(
 }
 
 function networkSysctls({ plan, host }: SpecInputs): Readonly<Record<string, string>> {
-  return host.canSetNetworkSysctls && !isOnHostNetwork(plan.task) ? DEFAULT_NETWORK_SYSCTLS : {}
+  const ownsNetwork = !isOnHostNetwork(plan.task) && plan.joinedNetwork === undefined
+  return host.canSetNetworkSysctls && ownsNetwork ? DEFAULT_NETWORK_SYSCTLS : {}
 }

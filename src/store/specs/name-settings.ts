@@ -25,6 +25,19 @@ export function safeHostname(hostname: string): string {
   return hostname.replaceAll(/[\s\p{Cc}]/gu, '-')
 }
 
+/** Returns a container's domain name, which is stored as a sysctl. It is empty if there is none. */
+export function domainNameOf({ Sysctls }: ContainerSpec): string {
+  return Sysctls?.['kernel.domainname'] ?? ''
+}
+
+/** Returns the names for a container's own line in /etc/hosts. `hostname -f` prints the first. */
+export function ownHostNames(hostname: string, spec: ContainerSpec): string {
+  const domain = domainNameOf(spec)
+  const fullName = domain === '' ? hostname : `${hostname}.${domain}`
+  const names = new Set([fullName, hostname.replace(/\..*/s, ''), hostname])
+  return [...names].map(safeHostname).join(' ')
+}
+
 /**
  * Validates a spec's host name, extra hosts and DNS settings. `before` is the spec that an update
  * replaces. Values that it already has are exempt, so that a service accepted by an earlier release
@@ -37,10 +50,13 @@ export function assertNameSettings(spec: ContainerSpec, before?: ContainerSpec):
   if (problem !== undefined) throw new SwarmError('INVALID_ARGUMENT', problem)
 }
 
-function findProblems({ Hostname, Hosts, DNSConfig: dns }: ContainerSpec): string[] {
+function findProblems(spec: ContainerSpec): string[] {
+  const { Hostname, Hosts, DNSConfig: dns } = spec
+  const oneWord = 'must not contain spaces or control characters'
   const oneLine = 'must not contain line breaks or control characters'
   const rules = [
-    ['hostname', [Hostname ?? ''], isHostname, 'must not contain spaces or control characters'],
+    ['hostname', [Hostname ?? ''], isHostname, oneWord],
+    ['domain name', [domainNameOf(spec)], isHostname, oneWord],
     ['extra host', Hosts, isHostsLine, 'must be an IP address and host names, on one line'],
     ['DNS server', dns?.Nameservers, isNameserver, 'must be an IP address'],
     ['DNS search domain', dns?.Search, isOneLine, oneLine],
