@@ -4,11 +4,13 @@
  */
 import { PathError } from './errors.ts'
 import type { FileAccess } from './file-access.ts'
+import type { Dialect } from './load.ts'
 import type { Service } from './schema.ts'
 import { absolutePath, mapValues, type PathScope } from './specs/resolve-content.ts'
-import { parseEnvFile, type EnvFileEntry } from './variable-files.ts'
+import { parseComposeEnvFile, parseEnvFile, type EnvFileEntry } from './variable-files.ts'
 
 interface Scope extends PathScope {
+  readonly dialect: Dialect
   readonly access: FileAccess
   readonly notice: (message: string) => void
 }
@@ -32,8 +34,12 @@ const NAMES_MAX = 5
 export function withEnvironment(service: Service, name: string, scope: Scope): Service {
   const { environment: declared = {} } = service
   const environment = {
-    ...Object.fromEntries(fileVariables(service, name, scope)),
+    ...readFiles(service, name, 'env_file', scope),
     ...mapValues(declared, (value, variable) => value ?? scope.variables[variable] ?? null),
+  }
+  if (scope.dialect === 'compose') {
+    const labels = { ...readFiles(service, name, 'label_file', scope), ...service.labels }
+    return { ...service, environment, labels }
   }
   for (const [variable, value] of Object.entries(environment)) {
     if (value !== '' || (scope.variables[variable] ?? '') === '') continue
@@ -45,25 +51,29 @@ export function withEnvironment(service: Service, name: string, scope: Scope): S
   return Object.keys(environment).length === 0 ? service : { ...service, environment }
 }
 
-/** @yields the variables of the service's files, except those that `environment` overrides. */
-function* fileVariables(service: Service, name: string, scope: Scope): Generator<[string, string]> {
-  const { env_file: files = [], environment: declared = {} } = service
+/** Reads a service's files of variables or labels. Later files override earlier ones. */
+function readFiles(service: Service, name: string, key: 'env_file' | 'label_file', scope: Scope): Record<string, string> {
+  const { [key]: files = [], environment: declared = {} } = service
+  const found = new Map<string, string>()
   for (const entry of files) {
     const { path = '', required, format } = typeof entry === 'string' ? { path: entry } : entry
     const file = absolutePath(path, scope)
     if (scope.access.kindOf(file) === undefined) {
       if (required === false) continue
-      throw new PathError(['services', name, 'env_file'], `file not found: ${file}`)
+      throw new PathError(['services', name, key], `file not found: ${file}`)
     }
-    const entries = parseEnvFile(scope.access.readText(file), file).filter(
-      (item) => !Object.hasOwn(declared, item.name),
-    )
-    if (format !== 'raw') for (const text of syntaxNotices(file, entries)) scope.notice(text)
+    const text = scope.access.readText(file)
+    const syntax = format ?? scope.dialect
+    const outer = { ...scope.variables, ...Object.fromEntries(found) }
+    const entries = syntax === 'compose' ? parseComposeEnvFile({ file, text }, outer, scope.notice) : parseEnvFile(text, file)
+    const used = entries.filter((item) => !Object.hasOwn(declared, item.name))
+    if (syntax === 'swarm') for (const notice of syntaxNotices(file, used)) scope.notice(notice)
     for (const item of entries) {
       const value = item.value ?? scope.variables[item.name]
-      if (value !== undefined) yield [item.name, value]
+      if (value !== undefined) found.set(item.name, value)
     }
   }
+  return Object.fromEntries(found)
 }
 
 /** The notices name the variables but not their values, which may be passwords. */
@@ -75,7 +85,7 @@ function syntaxNotices(file: string, entries: readonly EnvFileEntry[]): string[]
     const more = found.length > NAMES_MAX ? ` and ${found.length - NAMES_MAX} more` : ''
     return [
       `${file}:${found[0].line}: ${names.join(', ')}${more}: ${kept} stay in the value, as with ` +
-        'docker stack. Remove them, or set "format: raw" on the env_file if that is intended.',
+        'docker stack. Remove them, use skein deploy, or set "format: raw" on the env_file if that is intended.',
     ]
   })
 }

@@ -3,6 +3,7 @@
  * because there is another way to express them. The messages are Docker's. Source: docker/cli
  * `cli/compose/types/types.go`.
  */
+import { SERVICE_KEYS } from './dialect/keys.ts'
 import type { StackFile } from './schema.ts'
 import type { Service } from './service-schema.ts'
 import { hasIgnoredSecurityOption } from './specs/security-options.ts'
@@ -44,7 +45,7 @@ const UNSUPPORTED: readonly string[] = [
   'uts',
 ]
 
-const LIMITS_ADVICE = 'Set resource limits using deploy.resources'
+const LIMITS_ADVICE = 'Set resource limits using deploy.resources.'
 
 /** Options that are rejected. */
 export const FORBIDDEN: Readonly<Record<string, string>> = {
@@ -67,6 +68,18 @@ export const FORBIDDEN: Readonly<Record<string, string>> = {
   mem_reservation: LIMITS_ADVICE,
   oom_kill_disable: LIMITS_ADVICE,
   pids_limit: LIMITS_ADVICE,
+  models: 'Run the model server as a service.',
+  provider: 'Run the server as a service.',
+  pull_refresh_after: 'Remove this option, and deploy again to update the image.',
+}
+
+/** Returns a sentence to append to a message, if `skein deploy` supports any of the options. */
+export function deployHint(options: readonly string[]): string {
+  const supported = options.filter((option) => {
+    const { outcome, values } = SERVICE_KEYS.get(option) ?? {}
+    return outcome === 'works' || (outcome === 'refused' && values !== undefined)
+  })
+  return supported.length === 0 ? '' : ` To apply ${supported.join(', ')}, use skein deploy.`
 }
 
 /**
@@ -124,20 +137,21 @@ export function ignoredOptionNotices(services: Readonly<Record<string, Service>>
     ...UNSUPPORTED_NESTED.map(([option, predicate]) => [option, servicesWhere(predicate)] as const),
   ].filter(([, names]) => names !== '')
   const deprecated = Object.entries(DEPRECATED).filter(([option]) => servicesUsing(option) !== '')
+  const hint = deployHint(unsupported.map(([option]) => option))
   const restarted = servicesWhere(disablesRestart)
   return [
     ...(unsupported.length === 0
       ? []
       : [
           'Ignoring unsupported options: ' +
-            unsupported.map(([option, names]) => `${option} (${names})`).join(', '),
+            unsupported.map(([option, names]) => `${option} (${names})`).join(', ') + (hint && `.${hint}`),
         ]),
-    ...deprecated.map(([option, reason]) => `Ignoring deprecated option ${option}: ${reason}`),
+    ...deprecated.map(([option, reason]) => `Ignoring deprecated option ${option}: ${reason}${deployHint([option])}`),
     ...(restarted === ''
       ? []
       : [
           `Ignoring restart: "no" (${restarted}), as docker stack does. To prevent restarts, ` +
-            'write deploy: {restart_policy: {condition: none}}.',
+            'write deploy: {restart_policy: {condition: none}}, or use skein deploy.',
         ]),
   ]
 }

@@ -4,6 +4,8 @@
  * `.env` file next to the first file supplies variables that are not set in the CLI's environment.
  */
 import { dirname, join, resolve } from 'node:path'
+import { invalidArgument } from '../base/errors.ts'
+import { translateStack } from './dialect/translate.ts'
 import { toTypedData } from './document.ts'
 import { withEnvironment } from './environment.ts'
 import { extendedServices } from './extends.ts'
@@ -26,7 +28,7 @@ import { copyVariables, withDotEnv } from './variable-files.ts'
 export type Dialect = 'swarm' | 'compose'
 
 /** A stack after all of its files have been merged. */
-export interface Stack extends Required<Omit<StackFile, 'name' | 'include'>> {
+export interface Stack extends Required<Omit<StackFile, 'name' | 'include' | 'models'>> {
   readonly dialect: Dialect
   /** Top-level extension keys (`x-…`). */
   readonly extensions: Readonly<Record<string, unknown>>
@@ -37,6 +39,8 @@ export interface LoadedStack {
   readonly stack: Stack
   /** The files' top-level `name`, which `stack deploy` does not use. */
   readonly projectName?: string | undefined
+  /** The services that are left out of `stack`, because none of their profiles is on. */
+  readonly disabledServices: readonly string[]
   /** The directory of the first file, against which build contexts are resolved. */
   readonly directory: string
   /** The CLI's environment, plus the variables from `.env`. */
@@ -84,6 +88,7 @@ export function loadStack(files: readonly string[], options: LoadOptions): Loade
   const load = (): Pick<LoadedStack, 'stack' | 'projectName'> => {
     const {
       include: _include,
+      models: _models,
       name: projectName,
       ...merged
     } = loader.load(files, {
@@ -93,18 +98,21 @@ export function loadStack(files: readonly string[], options: LoadOptions): Loade
     const stack = { ...EMPTY_STACK, ...merged, dialect, extensions: loader.extensions }
     const services = loader.enabledServices(stack.services, variables)
     const complete = loader.withEnvironments(services, { directory, variables })
-    return { stack: { ...stack, services: complete }, projectName }
+    const enabled = { ...stack, services: complete }
+    if (dialect === 'swarm') return { stack: enabled, projectName }
+    return { stack: loader.translate(enabled, stack.services, { directory, variables }), projectName }
   }
   const { stack, projectName } = loader.withLocation(load)
   return {
     stack,
     projectName,
+    disabledServices: loader.disabledServices,
     directory,
     variables,
     access,
     notices: [
       ...loader.notices,
-      ...ignoredOptionNotices(stack.services),
+      ...(dialect === 'swarm' ? ignoredOptionNotices(stack.services) : []),
       ...externalNotices(stack),
     ],
     withLocation: (action) => loader.withLocation(action),
@@ -135,6 +143,7 @@ class Loader {
   readonly #sources: StackSource[] = []
   /** The variables of the first file that defines each service. An included file has its own. */
   readonly #serviceVariables = new Map<string, Variables>()
+  readonly disabledServices: string[] = []
   readonly notices = new Set<string>()
   readonly extensions: Record<string, unknown> = {}
   readonly #notice = (message: string): void => void this.notices.add(message)
@@ -158,9 +167,9 @@ class Loader {
   }
 
   load(files: readonly string[], scope: FileScope): StackFile {
-    const { access, skipInterpolation = false, onSource, expand } = this.#options
+    const { access, skipInterpolation = false, onSource, expand, dialect } = this.#options
     const variables = skipInterpolation ? undefined : scope.variables
-    const reading = { access, variables, onNotice: this.#notice, expand }
+    const reading = { access, variables, onNotice: this.#notice, expand, dialect }
     let merged: StackFile = {}
     for (const path of files) {
       const source = readStackSource(path, reading)
@@ -211,8 +220,10 @@ class Loader {
     const isEnabled = ([name, { profiles = [] }]: readonly [string, Service]): boolean => {
       const isAlwaysEnabled = profiles.length === 0 || enabled.includes('*')
       if (isAlwaysEnabled || profiles.some((profile) => enabled.includes(profile))) return true
-      const reason = `none of its profiles (${profiles.join(', ')}) is in COMPOSE_PROFILES`
+      const state = this.#options.dialect === 'compose' ? 'enabled' : 'in COMPOSE_PROFILES'
+      const reason = `none of its profiles (${profiles.join(', ')}) is ${state}`
       this.notices.add(`Skipping service ${name}: ${reason}.`)
+      this.disabledServices.push(name)
       return false
     }
     return Object.fromEntries(Object.entries(services).filter(isEnabled))
@@ -221,9 +232,22 @@ class Loader {
   withEnvironments(services: Stack['services'], scope: FileScope): Stack['services'] {
     return mapValues(services, (service, name) => {
       const variables = this.#serviceVariables.get(name) ?? scope.variables
-      const { access } = this.#options
-      return withEnvironment(service, name, { ...scope, access, variables, notice: this.#notice })
+      const { access, dialect = 'swarm' } = this.#options
+      return withEnvironment(service, name, { ...scope, access, dialect, variables, notice: this.#notice })
     })
+  }
+
+  /** Gives the stack its meaning in Compose. @throws INVALID_ARGUMENT with a line per problem */
+  translate(stack: Stack, declared: Stack['services'], scope: FileScope): Stack {
+    const problems: string[] = []
+    const report = {
+      refuse: (path: Path, text: string) => void problems.push(this.errorAt(path, text).message),
+      notice: (path: Path, text: string) => this.#notice(this.errorAt(path, text).message),
+    }
+    const { access } = this.#options
+    const translated = translateStack(stack, { ...scope, access, declared, report })
+    if (problems.length === 0) return translated
+    throw invalidArgument(problems.toSorted((a, b) => a.localeCompare(b, 'en', { numeric: true })).join('\n'))
   }
 
   withLocation<T>(action: () => T): T {

@@ -91,6 +91,7 @@ export const stackFile = mapping({
   version: text,
   name: text,
   include: includes,
+  models: z.unknown(),
   services: namedObjects(service),
   networks: namedObjects(maybeExternal(network)),
   volumes: namedObjects(maybeExternal(volume)),

@@ -145,6 +145,7 @@ const mount: z.ZodType<Mount> = mapping({
     selinux: text,
   }),
   volume: mapping({ nocopy: flag, subpath: text, labels }),
+  image: mapping({ subpath: text }),
   tmpfs: mapping({ size: field.size, mode: fileMode }),
 })
 
@@ -197,8 +198,8 @@ const build = z
   })
 
 /**
- * An option that has no effect in a swarm (see `ignored.ts`). It is parsed only so that `stack
- * config` can print it.
+ * An option that `stack deploy` does not act on (see `ignored.ts`). For `skein deploy`,
+ * `dialect/settings.ts` parses its value.
  */
 const ignored = z.unknown()
 
@@ -275,7 +276,7 @@ export const service = mapping({
   cgroup: ignored,
   develop: ignored,
   gpus: ignored,
-  label_file: ignored,
+  label_file: stringOrList,
   platform: ignored,
   post_start: ignored,
   pre_stop: ignored,
@@ -283,6 +284,25 @@ export const service = mapping({
   storage_opt: ignored,
   use_api_socket: ignored,
   uts: ignored,
+  // Compose options that `stack deploy` rejects.
+  cpu_count: ignored,
+  cpu_percent: ignored,
+  cpu_period: ignored,
+  cpu_quota: ignored,
+  cpu_rt_period: ignored,
+  cpu_rt_runtime: ignored,
+  cpu_shares: ignored,
+  cpus: ignored,
+  cpuset: ignored,
+  mem_limit: ignored,
+  mem_reservation: ignored,
+  models: ignored,
+  oom_kill_disable: ignored,
+  pids_limit: ignored,
+  provider: ignored,
+  pull_refresh_after: ignored,
+  volume_driver: ignored,
+  volumes_from: ignored,
 })
 
 /** A service, with all short syntax expanded. */

@@ -4,9 +4,10 @@ import type { Leaf, Source, Tree } from './document.ts'
 import type { FileAccess } from './file-access.ts'
 import { describeIssue } from './fields.ts'
 import { withOctalModes } from './file-modes.ts'
-import { FORBIDDEN } from './ignored.ts'
+import { FORBIDDEN, deployHint } from './ignored.ts'
 import { interpolate, type InterpolationOptions, type Variables } from './interpolate.ts'
 import { formatPath, sourceError, type Path } from './errors.ts'
+import type { Dialect } from './load.ts'
 import { stackFile, type StackFile } from './schema.ts'
 
 /** Maximum number of problems listed in one error. */
@@ -23,6 +24,7 @@ interface ReadOptions {
   readonly variables: Variables | undefined
   readonly onNotice: (message: string) => void
   readonly expand: Expansion | undefined
+  readonly dialect: Dialect | undefined
 }
 
 /** Replaces interpolation, for a caller that does not have every variable. */
@@ -31,7 +33,7 @@ export type Expansion = (tree: Tree, options: InterpolationOptions) => Tree
 /** @throws INVALID_ARGUMENT with file and line */
 export function readStackSource(
   path: string,
-  { access, variables, onNotice, expand = interpolate }: ReadOptions,
+  { access, variables, onNotice, expand = interpolate, dialect }: ReadOptions,
   /** If given, the rest of the file is left out. */
   onlyService?: string,
 ): StackSource {
@@ -52,7 +54,7 @@ export function readStackSource(
   const onMode = (line: number, message: string): void => onNotice(`${file}:${line}: ${message}`)
   const tree = withOctalModes(expanded, onMode) as Source['tree']
   const source = { ...parsed, tree, cleared: [...parsed.cleared, ...findNullCommands(tree)] }
-  const forbidden = findForbiddenOptions(tree)
+  const forbidden = dialect === 'compose' ? [] : findForbiddenOptions(tree)
   if (forbidden.length > 0) throw combinedError(source, forbidden)
   for (const { path: numberPath, leaf } of findChangedNumbers(tree)) {
     onNotice(
@@ -118,7 +120,7 @@ function findNullCommands(tree: Source['tree']): Path[] {
 function findForbiddenOptions(tree: Source['tree']): Issue[] {
   return servicesOf(tree).flatMap(([name, service]) =>
     Object.entries(FORBIDDEN).flatMap(([option, reason]) =>
-      hasPath(service, [option]) ? [[['services', name, option], reason] as const] : [],
+      hasPath(service, [option]) ? [[['services', name, option], reason + deployHint([option])] as const] : [],
     ),
   )
 }

@@ -2,7 +2,7 @@
  * Parses files of variables. A `.env` file next to a stack file defines variables for
  * interpolation, in Compose's syntax with quotes, comments and `export`. The variables in the files
  * listed in `env_file` are passed to containers verbatim, so quotes are part of the value. `docker
- * stack deploy` and `docker run` treat such files in the same way.
+ * stack deploy` and `docker run` treat such files in the same way. Compose reads them like `.env`.
  */
 import { interpolateText, type Variables } from './interpolate.ts'
 import { sourceError, type SourceLocation } from './errors.ts'
@@ -29,8 +29,8 @@ const ESCAPES: Readonly<Record<string, string>> = {
 interface Assignment {
   readonly name: string
   readonly line: number
-  /** The value before interpolation, with a literal dollar as `$$`. */
-  readonly template: string
+  /** The value before interpolation, with a literal dollar as `$$`. Absent for a bare name. */
+  readonly template?: string
 }
 
 /**
@@ -46,16 +46,44 @@ export function withDotEnv(
 ): Variables {
   const variables = copyVariables({ ...earlier, ...outer })
   for (const { name, line, template } of parseAssignments(text, file)) {
-    if (Object.hasOwn(outer, name) && outer[name] !== undefined) continue
+    if (template === undefined || (Object.hasOwn(outer, name) && outer[name] !== undefined)) continue
+    variables[name] = expandValue(template, { file, line, subject: name }, variables, onNotice)
+  }
+  return variables
+}
+
+/**
+ * Reads a service's `env_file` as Compose does. Unlike in `.env`, an assignment overrides `outer`,
+ * although references still prefer `outer`.
+ * @throws INVALID_ARGUMENT
+ */
+export function parseComposeEnvFile(
+  { file, text }: { readonly file: string; readonly text: string },
+  outer: Variables,
+  onNotice: (message: string) => void,
+): EnvFileEntry[] {
+  const variables = copyVariables(outer)
+  return Array.from(parseAssignments(text, file), ({ name, line, template }) => {
+    if (template === undefined) return { name, line, value: variables[name] ?? null }
+    const value = expandValue(template, { file, line, subject: name }, variables, onNotice)
+    if (!Object.hasOwn(outer, name)) variables[name] = value
+    return { name, line, value }
+  })
+}
+
+function expandValue(
+  template: string,
+  location: SourceLocation & { readonly subject: string },
+  variables: Variables,
+  onNotice: (message: string) => void,
+): string {
+    const { file, line, subject: name } = location
     const onMissing = (missing: string): void =>
       onNotice(
         `${file}:${line}: ${name}: the variable ${missing} is not set and is replaced by an ` +
           'empty string. For a literal "$", write "$$" or put the value in single quotes.',
       )
-    const options = { variables, onMissing }
-    variables[name] = interpolateText(template, { file, line, subject: name }, options)
-  }
-  return variables
+  return interpolateText(template, location, { variables, onMissing })
 }
 
 /** Returns a copy without a prototype, so that names such as `constructor` are unset. */
@@ -75,8 +103,8 @@ function* parseAssignments(text: string, file: string): Generator<Assignment> {
     const [, name, value] = LINE.exec(content) ?? []
     if (name === undefined)
       throw sourceError({ file, line }, 'a line must have the form NAME=value')
-    if (value === undefined) continue
-    if (/^["']/.test(value)) {
+    if (value === undefined) yield { name, line }
+    else if (/^["']/.test(value)) {
       const valueStart = end - value.length
       const quoted = parseQuotedValue(text.slice(valueStart), { file, line }, name)
       valueEnd = valueStart + quoted.length

@@ -19,6 +19,7 @@ import { SECRET_AND_CONFIG_KINDS, fetchStackObjects } from './objects.ts'
 import { conflictsWith, portsOf, withoutPorts } from './port-moves.ts'
 import type { FileKind, ServiceStep, Step } from './steps.ts'
 import { deviceOptions } from '../store/specs/device-options.ts'
+import { hostExposures, kernelOptions } from '../store/specs/kernel-options.ts'
 import { relabellingOf } from '../store/specs/relabel-options.ts'
 import { ORDINARY_RUNTIMES, RUNTIME_LABEL } from '../store/specs/run-options.ts'
 import { USERNS_LABEL } from '../store/specs/user-namespace.ts'
@@ -98,7 +99,9 @@ export class StackPlan {
   }
 
   #planRemovals(existing: readonly ServiceJson[]): void {
-    const keys = Object.keys(this.#loaded.stack.services)
+    const { stack, disabledServices } = this.#loaded
+    const spared = stack.dialect === 'compose' ? disabledServices : []
+    const keys = [...Object.keys(stack.services), ...spared]
     const declared = new Set(keys.map((key) => nameInSwarm(this.#name, key)))
     for (const current of existing) {
       if (declared.has(current.Spec.Name)) continue
@@ -163,6 +166,8 @@ export class StackPlan {
     const names = objects.map(({ name }) => name)
     const existing = await this.#api.secretsOrConfigs(kind, filterQuery({ names }))
     for (const { key, object, name } of objects) {
+      // Compose reads only the files that a running service mounts.
+      if (stack.dialect === 'compose' && !this.#isUsed(kind, key)) continue
       const path = [kind, key]
       const current = existing.find(({ Spec }) => Spec.Name === name)
       this.ids[kind].set(name, current?.ID ?? '')
@@ -185,14 +190,17 @@ export class StackPlan {
     }
   }
 
-  /** Reports a missing external secret or config, unless no service uses it. */
-  #reportMissing(kind: FileKind, key: string, name: string): void {
-    const isUsed = Object.values(this.#loaded.stack.services).some(
+  #isUsed(kind: FileKind, key: string): boolean {
+    return Object.values(this.#loaded.stack.services).some(
       (service) =>
         service[kind]?.some(({ source }) => source === key) === true ||
         (kind === 'configs' && service.credential_spec?.config === key),
     )
-    if (!isUsed) return
+  }
+
+  /** Reports a missing external secret or config, unless no service uses it. */
+  #reportMissing(kind: FileKind, key: string, name: string): void {
+    if (!this.#isUsed(kind, key)) return
     const noun = kind.slice(0, -1)
     const advice = `create it first: skein ${noun} create ${name} FILE`
     this.#report([kind, key], `${noun} "${name}" not found in the swarm; ${advice}`)
@@ -270,6 +278,7 @@ function grants({ Labels: labels = {}, TaskTemplate: template }: ServiceSpec): s
     ...(isPrivileged ? ['be privileged, with full access to its nodes'] : []),
     ...devices.map(({ source }) => `get the device ${source}, and run only on nodes that have it`),
     ...deviceRules.map((rule) => `be allowed to use the devices that match "${rule}"`),
+    ...hostExposures(kernelOptions(labels)).map(({ subject }) => `get ${subject}`),
     ...(runtime === undefined ? [] : [runtimeGrant(runtime)]),
     ...(labels[USERNS_LABEL] === 'host' ? ['run without a user namespace on every node'] : []),
     ...selinuxGrants(template.ContainerSpec).map((grant) => `${grant} on nodes that use SELinux`),

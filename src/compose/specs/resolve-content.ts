@@ -59,12 +59,13 @@ export function withAbsolutePaths(content: StackFile, scope: PathScope): StackFi
       ? absolutePath(entry, scope)
       : { ...entry, path: absolutePath(entry.path ?? '', scope) }
   const services = mapValues(content.services ?? {}, (service): Service => {
-    const { build, env_file: files } = service
+    const { build, env_file: files, label_file: labelFiles } = service
     const context = build?.['context'] ?? '.'
     const hasContext = build !== undefined && typeof context === 'string'
     return {
       ...service,
       ...(hasContext && { build: { ...build, context: contextPath(context, scope) } }),
+      ...(labelFiles && { label_file: labelFiles.map((path) => absolutePath(path, scope)) }),
       ...(files && { env_file: files.map(resolveEntry) }),
     }
   })

@@ -11,6 +11,7 @@ import { parseHostAddress, withPublications } from '../../store/specs/published-
 import type { Publication } from '../../store/specs/published-addresses.ts'
 import type { ServiceSpec, TaskSpec, UpdateConfig, Labels } from '../../store/specs/spec.ts'
 import { buildContainerSpec } from './container-spec.ts'
+import { withComposeSettings } from '../dialect/spec-settings.ts'
 import type { StackContext } from '../file-references.ts'
 import { networkNames } from './object-specs.ts'
 import { PathError, type Path } from '../errors.ts'
@@ -78,6 +79,7 @@ export function buildServiceSpec(name: string, context: StackContext): ServiceSp
     EndpointSpec: withoutUndefined({ Mode: deploy.endpoint_mode }),
   }
   const complete = withPublications(spec, buildPorts(service, path))
+  if (context.stack.dialect === 'compose') return withComposeSettings(complete, service)
   checkTemplates(complete, path)
   return complete
 }

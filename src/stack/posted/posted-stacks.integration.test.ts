@@ -77,7 +77,7 @@ test.serial('a plan matches the dry run of the CLI and changes nothing', async (
   const { Notices, ...prediction } = (await post('plan', shop('a'))).json() as StackPlanJson
   t.deepEqual(prediction, JSON.parse(cli.out))
   t.is(prediction.Objects.length, 4)
-  t.deepEqual(Notices, ['Ignoring unsupported options: ipc (web)'])
+  t.deepEqual(Notices, ['Ignoring unsupported options: ipc (web). To apply ipc, use skein deploy.'])
   t.deepEqual(serviceNames(), [])
 })
 
@@ -91,7 +91,7 @@ test.serial(
       .split('\n')
       .map((line) => JSON.parse(line) as unknown)
     t.deepEqual(lines.slice(0, 3), [
-      { warning: 'Ignoring unsupported options: ipc (web)' },
+      { warning: 'Ignoring unsupported options: ipc (web). To apply ipc, use skein deploy.' },
       { status: 'Creating network shop_default' },
       { status: 'Creating secret shop_key' },
     ])

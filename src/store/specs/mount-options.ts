@@ -1,5 +1,6 @@
 /** The types and options that a mount may have, for both services and standalone containers. */
 import { resolve } from 'node:path'
+import { parseBytes } from '../../formats/quantity.ts'
 import type { MountSpec } from './spec.ts'
 
 export const IMAGE_MOUNT_PROBLEM =
@@ -28,6 +29,29 @@ const TMPFS_OPTIONS: readonly RegExp[] = [
 /** Returns the options of a tmpfs as mount(8) spells them, such as `noatime` and `uid=1000`. */
 export function tmpfsOptions({ TmpfsOptions: options }: MountSpec): readonly string[] {
   return (options?.Options ?? []).map((parts) => parts.join('='))
+}
+
+/** Parses options in the syntax of mount(8), such as `rw,noexec,size=64m,uid=1000`. */
+export function parseTmpfsMount(target: string, options: string): MountSpec {
+  const Options = options
+    .split(',')
+    .filter((option) => option !== '')
+    .map(splitTmpfsOption)
+  const access = Options.findLast(([name]) => name === 'ro' || name === 'rw')
+  return {
+    Type: 'tmpfs',
+    Target: target,
+    ...(access?.[0] === 'ro' ? { ReadOnly: true } : {}),
+    TmpfsOptions: { Options },
+  }
+}
+
+/** Splits `name=value`. A size may have a form that the kernel does not read, such as `1.5gb`. */
+function splitTmpfsOption(option: string): readonly string[] {
+  const [, name, value = ''] = /^([^=]*)=(.*)$/s.exec(option) ?? []
+  if (name === undefined) return [option]
+  const bytes = name === 'size' ? parseBytes(value) : Number.NaN
+  return [name, Number.isNaN(bytes) ? value : String(bytes)]
 }
 
 /** Explains why no node can provide a mount's type or options. Returns undefined if all can. */

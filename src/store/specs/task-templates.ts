@@ -82,8 +82,17 @@ export function expandVariable(entry: string, values: TemplateValues): string {
 
 /** Expands the fields of a mount that may contain templates. @throws INVALID_ARGUMENT */
 export function expandMount(mount: MountSpec, values: TemplateValues): MountSpec {
-  const expand = (text: string): string =>
-    expandTemplate(text, values, { isSecret: withoutPasswords(text) !== text })
+  return mapMountTemplates(mount, (text) =>
+    expandTemplate(text, values, { isSecret: withoutPasswords(text) !== text }))
+}
+
+/** Returns the template that expands to `text`. */
+export function escapeTemplate(text: string): string {
+  return text.replaceAll('{{', '{{"{{"}}')
+}
+
+/** Applies `expand` to each field of a mount that is a template. */
+export function mapMountTemplates(mount: MountSpec, expand: (text: string) => string): MountSpec {
   const { Source, VolumeOptions: options } = mount
   const Target = expand(mount.Target)
   const paths = Source === undefined ? { Target } : { Target, Source: expand(Source) }

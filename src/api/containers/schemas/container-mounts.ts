@@ -2,9 +2,8 @@
 import { existsSync } from 'node:fs'
 import { isAbsolute, resolve } from 'node:path'
 import { invalidArgument, type SwarmError } from '../../../base/errors.ts'
-import { parseBytes } from '../../../formats/quantity.ts'
 import { withoutUndefined } from '../../../base/without-undefined.ts'
-import { isDockerSocket, mountOptionProblem } from '../../../store/specs/mount-options.ts'
+import { isDockerSocket, mountOptionProblem, parseTmpfsMount } from '../../../store/specs/mount-options.ts'
 import type { MountSpec } from '../../../store/specs/spec.ts'
 import type { ContainerBody, HostConfig } from './container-body.ts'
 import { isEmpty } from '../../../base/json.ts'
@@ -104,29 +103,6 @@ function parseVolumeSpec(spec: string): MountSpec {
   }
   const BindOptions = withoutUndefined({ Propagation: propagation, CreateMountpoint: true })
   return { ...common, Type: 'bind', BindOptions }
-}
-
-/** Parses options in the syntax of mount(8), such as `rw,noexec,size=64m,uid=1000`. */
-function parseTmpfsMount(target: string, options: string): MountSpec {
-  const Options = options
-    .split(',')
-    .filter((option) => option !== '')
-    .map(splitTmpfsOption)
-  const access = Options.findLast(([name]) => name === 'ro' || name === 'rw')
-  return {
-    Type: 'tmpfs',
-    Target: target,
-    ...(access?.[0] === 'ro' ? { ReadOnly: true } : {}),
-    TmpfsOptions: { Options },
-  }
-}
-
-/** Splits `name=value`. A size may have a form that the kernel does not read, such as `1.5gb`. */
-function splitTmpfsOption(option: string): readonly string[] {
-  const [, name, value = ''] = /^([^=]*)=(.*)$/s.exec(option) ?? []
-  if (name === undefined) return [option]
-  const bytes = name === 'size' ? parseBytes(value) : Number.NaN
-  return [name, Number.isNaN(bytes) ? value : String(bytes)]
 }
 
 function invalidMountError({ Type: type }: MountSpec, problem: string): SwarmError {

@@ -1,0 +1,161 @@
+/** Translates the networks of a Compose project, and the names that services have on them. */
+import type { Path } from '../errors.ts'
+import type { Stack } from '../load.ts'
+import type { Network } from '../schema.ts'
+import { networkNames } from '../specs/object-specs.ts'
+import { mapValues } from '../specs/resolve-content.ts'
+import type { ComposeService, ComposeServices, Report } from './settings.ts'
+
+/** Stands in for Docker's default bridge, which is separate from the project's default network. */
+const DEFAULT_BRIDGE = 'default-bridge'
+
+const OVERLAY_OPTION = /^(?:encrypted|com\.docker\.network\.driver\.mtu)=/
+const IPV6_OPTION = 'com.docker.network.enable_ipv6'
+
+/** Bridge options that ask for what an overlay does anyway. */
+const IMPLIED_OPTION =
+  /\.(?:enable_(?:icc|ip_masquerade)=(?:true|1)|host_binding_ipv4=0\.0\.0\.0|default_bridge=false|gateway_mode_ipv[46]=nat|enable_ipv6=.*)$/
+
+export function translateNetworks(
+  written: ComposeServices,
+  declared: Stack['networks'],
+  report: Report,
+): { readonly services: ComposeServices; readonly networks: Stack['networks'] } {
+  const used = new Set(Object.values(written).flatMap((service) => networkNames(service.networks)))
+  const networks = mapValues(declared, (network, key) =>
+    used.has(key) ? asOverlay(network, ['networks', key], report) : network,
+  )
+  const attached = mapValues(written, (service, name): ComposeService => {
+    const { network_mode: mode, ports = [] } = service
+    if (mode === undefined) return service
+    if (Object.keys(service.networks ?? {}).length > 0) {
+      report.refuse(['services', name, 'network_mode'], 'conflicts with "networks"; remove one')
+    }
+    const isBridge = mode === 'bridge' || mode === 'default'
+    const key = isBridge ? DEFAULT_BRIDGE : `network_mode.${mode}`
+    networks[key] ??= isBridge ? {} : { external: true, name: mode }
+    if (!hasOwnAddress(service) && ports.length > 0) {
+      report.notice(['services', name, 'ports'], `ignored with network_mode ${mode}, as in Compose`)
+    }
+    return { ...service, networks: { [key]: null }, ports: hasOwnAddress(service) ? ports : [] }
+  })
+  noticeHostServices(attached, report)
+  const aliases = collectAliases(attached, report)
+  const services = mapValues(attached, (service, name) =>
+    hasOwnAddress(service) ? withOwnName(withAliases(service, name, aliases), name) : service,
+  )
+  return { services, networks }
+}
+
+function hasOwnAddress({ network_mode: mode }: ComposeService): boolean {
+  return mode !== 'host' && mode !== 'none'
+}
+
+/** A bridge connects all of a project's containers, which takes an overlay on several nodes. */
+function asOverlay(network: Network, path: Path, report: Report): Network {
+  const { driver, driver_opts: options = {}, ipam, ...rest } = network
+  if (network.external === true || (driver || 'bridge') !== 'bridge') return network
+  if ((ipam?.config ?? []).length > 0) {
+    report.notice(
+      [...path, 'ipam'],
+      "ignored; containers get addresses from the swarm's address pool, so update any setting " +
+        'that names this subnet, such as a list of trusted proxies',
+    )
+  }
+  const kept: Record<string, string> = {}
+  for (const [name, value] of Object.entries(options)) {
+    const [option, optionPath] = [`${name}=${value}`, [...path, 'driver_opts', name]]
+    if (OVERLAY_OPTION.test(option)) kept[name] = value
+    else if (name.endsWith('.bridge.name')) {
+      report.notice(optionPath, 'ignored; the network has no device of its own on the nodes')
+    } else if (!IMPLIED_OPTION.test(option)) {
+      report.refuse(
+        optionPath,
+        'a network that spans nodes does not have this option; to restrict traffic, use ' +
+          '"internal: true", separate networks or an address in "ports"',
+      )
+    }
+  }
+  return {
+    ...(options[IPV6_OPTION] === 'true' && { enable_ipv6: true }),
+    ...rest,
+    ...(Object.keys(kept).length > 0 && { driver_opts: kept }),
+  }
+}
+
+/** On one machine, every service can reach one that is on the host's network. In a swarm it may not. */
+function noticeHostServices(services: ComposeServices, report: Report): void {
+  const callers = Object.entries(services).filter(
+    ([, { network_mode: mode, extra_hosts: hosts = [] }]) =>
+      mode === 'host' || hosts.some((entry) => entry.endsWith(':host-gateway')),
+  )
+  for (const [name, { network_mode: mode, deploy = {} }] of callers) {
+    const others = callers.flatMap(([other]) => (other === name ? [] : other))
+    const isPlaced = deploy.mode === 'global' || deploy.placement?.constraints !== undefined
+    if (mode !== 'host' || others.length === 0 || isPlaced) continue
+    report.notice(
+      ['services', name, 'network_mode'],
+      `${others.join(', ')} can reach this service at localhost or host-gateway only from the ` +
+        'same node; if that is needed, give them the same deploy.placement.constraints',
+    )
+  }
+}
+
+interface Alias {
+  readonly network: string
+  readonly name: string
+  readonly service: string
+}
+
+/** Returns every name that a service has on a network, including its own. */
+function collectAliases(services: ComposeServices, report: Report): Alias[] {
+  const aliases = Object.entries(services).flatMap(([service, { networks, container_name }]) =>
+    networkNames(networks).flatMap((network) =>
+      [...(networks?.[network]?.aliases ?? []), service, container_name || service].map((name) => ({ network, name, service })),
+    ),
+  )
+  for (const [caller, { links = [], networks }] of Object.entries(services)) {
+    for (const [index, link] of links.entries()) {
+      const [service = '', name = service] = link.split(':')
+      const path = ['services', caller, 'links', index]
+      const target = services[service]
+      if (target === undefined) report.refuse(path, `there is no service "${service}" in this stack`)
+      if (target === undefined || name === service) continue
+      const shared = networkNames(target.networks).filter((key) => networkNames(networks).includes(key))
+      const rival = aliases.find(
+        (alias) => alias.name === name && alias.service !== service && shared.includes(alias.network),
+      )
+      if (rival !== undefined) {
+        const problem = `"${name}" already means ${rival.service} on the network ${rival.network}`
+        report.refuse(path, `${problem}; use another alias or separate networks`)
+      }
+      aliases.push(...shared.map((network) => ({ network, name, service })))
+    }
+  }
+  return aliases
+}
+
+function withAliases(service: ComposeService, name: string, all: readonly Alias[]): ComposeService {
+  const own = all.filter((alias) => alias.service === name && alias.name !== name)
+  const entries = networkNames(service.networks).map((network) => {
+    const names = own.flatMap((alias) => (alias.network === network ? alias.name : []))
+    return [network, { aliases: [...new Set(names)] }] as const
+  })
+  return { ...service, networks: Object.fromEntries(entries) }
+}
+
+/**
+ * In Compose, a container's own name resolves to its address. A virtual IP cannot be listened on,
+ * and does not answer until the health check has passed. A service that addresses itself by name
+ * therefore gets that name as its hostname, which /etc/hosts resolves.
+ */
+function withOwnName(service: ComposeService, name: string): ComposeService {
+  const { healthcheck, command = [], environment = {}, container_name: alias = name } = service
+  const settings = [...command, ...Object.values(environment)].join(' ')
+  const hosts = new Set([
+    ...(healthcheck?.test ?? []).join(' ').split(/[^\w.-]/),
+    ...settings.split(/[^\w.:-]/).map((word) => /^([\w.-]+):\d+$/.exec(word)?.[1]),
+  ])
+  const hostname = service.hostname || [name, alias].find((candidate) => hosts.has(candidate))
+  return hostname ? { ...service, hostname } : service
+}

@@ -1,0 +1,73 @@
+/**
+ * Rewrites a Compose project as the stack that has the same meaning. The few settings that a stack
+ * file cannot express are added to the finished spec by `spec-settings.ts`.
+ */
+import { hasSchedule } from '../../store/specs/job-schedule.ts'
+import type { Stack } from '../load.ts'
+import type { Service } from '../schema.ts'
+import { mapValues } from '../specs/resolve-content.ts'
+import { withKernelSettings, withLimits, withSecurityOptions, type FileScope } from './kernel.ts'
+import { findUnsupported } from './keys.ts'
+import { translateNetworks } from './networks.ts'
+import { parseSettings, type ComposeService, type Report } from './settings.ts'
+import { translateVolumes } from './volumes.ts'
+
+interface Scope extends FileScope {
+  readonly report: Report
+  /** Includes the services whose profiles are off. */
+  readonly declared: Stack['services']
+}
+
+export function translateStack(stack: Stack, scope: Scope): Stack {
+  const { report } = scope
+  for (const [path, { outcome, advice }] of findUnsupported(stack)) {
+    if (outcome === 'refused') report.refuse(path, advice)
+    else report.notice(path, `ignored; ${advice}`)
+  }
+  const services = mapValues(stack.services, ({ credential_spec: _spec, isolation: _isolation, ...written }, name) => {
+    const own: Report = {
+      refuse: (path, message) => report.refuse(['services', name, ...path], message),
+      notice: (path, message) => report.notice(['services', name, ...path], message),
+    }
+    if (written.entrypoint?.join('') === '' && (written.command ?? []).length === 0) {
+      own.refuse(['entrypoint'], 'an empty entrypoint leaves nothing to run; set "command"')
+    }
+    const limited = withKernelSettings(withLimits(parseSettings(written, own), own))
+    const service = withImpliedDependencies(withSecurityOptions(limited, scope, own))
+    return withLifecycle(service, isAwaited(name, scope.declared))
+  })
+  const connected = translateNetworks(services, stack.networks, report)
+  return { ...stack, ...connected, ...translateVolumes(connected.services, stack.volumes, report) }
+}
+
+/** A service's mode cannot be changed, so it must not depend on which profiles are on. */
+function isAwaited(name: string, services: Readonly<Record<string, Service>>): boolean {
+  return Object.values(services).some(
+    (other) => other.depends_on?.[name]?.condition === 'service_completed_successfully',
+  )
+}
+
+/**
+ * Compose's default is never to restart. After a power cut, that would leave a service down because
+ * it started before its database, so the default here is to restart after a failure. An awaited job
+ * keeps Compose's default, because the deployment reports its failure.
+ */
+function withLifecycle(service: ComposeService, isJob: boolean): ComposeService {
+  const { restart = '' } = service
+  const deploy = { ...service.deploy }
+  if (isJob) deploy.mode = deploy.mode?.startsWith('global') ? 'global-job' : 'replicated-job'
+  if (restart === 'no' || restart === 'false') deploy.restart_policy ??= { condition: 'none' }
+  if (restart === '' && !hasSchedule(deploy.labels)) {
+    deploy.restart_policy ??= { condition: isJob ? 'none' : 'on-failure' }
+  }
+  return { ...service, deploy }
+}
+
+/** These are not `required`, because a missing service is reported at the key that names it. */
+function withImpliedDependencies(service: ComposeService): ComposeService {
+  const { links = [], volumes_from: sources = [] } = service
+  const implied = [...links, ...sources].map(
+    (entry) => [entry.replace(/:.*/, ''), { required: false }] as const,
+  )
+  return { ...service, depends_on: { ...Object.fromEntries(implied), ...service.depends_on } }
+}
