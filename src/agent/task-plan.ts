@@ -12,6 +12,7 @@ import { isEncrypted, type Network } from '../store/tables/networks.ts'
 import { hostAccessText, needsHostAccess, offersHostAccess } from '../store/tables/node-devices.ts'
 import type { Node } from '../store/tables/nodes.ts'
 import type { Service } from '../store/tables/services.ts'
+import { hostNamespaces } from '../store/specs/kernel-options.ts'
 import { isOnHostNetwork, type Task } from '../store/tables/tasks.ts'
 import { readinessCondition } from '../runtime/health/readiness.ts'
 import { buildInjectedFiles, type ContentSources } from './secret-files.ts'
@@ -63,12 +64,14 @@ export function buildPlan(inputs: PlanInputs): TaskPlan {
     ...withoutUndefined({ LogDriver: logDriverOf(task) }),
     ContainerSpec: container.Mounts === undefined ? container : { ...container, Mounts: mounts },
   }
+  const shared = hostNamespaces(spec.RunOptions).map((kind) => [kind, ''] as const)
   return {
     task: { ...task, spec },
     image,
     directory,
     ...settings,
     files: buildTaskFiles(inputs),
+    ...(shared.length > 0 && { namespaces: Object.fromEntries(shared) }),
     networking,
     readiness: readinessCondition(task, image.config),
   }
@@ -84,7 +87,8 @@ export function resolveSettings(context: TaskContext): TaskSettings {
   const { task, environment } = context
   const { Hostname: requested = '', Mounts: mounts = [] } = task.spec.ContainerSpec
   const values = templateValues(context)
-  const defaultHostname = isOnHostNetwork(task) ? hostname() : task.id.slice(0, HOSTNAME_LENGTH)
+  const hasHostName = isOnHostNetwork(task) || task.spec.RunOptions?.hasHostName === true
+  const defaultHostname = hasHostName ? hostname() : task.id.slice(0, HOSTNAME_LENGTH)
   return {
     hostname: requested === '' ? defaultHostname : expandTemplate(requested, values),
     env: environment.map((entry) => expandVariable(entry, values)),

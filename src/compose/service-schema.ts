@@ -269,6 +269,7 @@ export const service = mapping({
   userns_mode: usernsMode,
   volumes: field.listOf<Mount>(parseMount, mount),
   working_dir: text,
+  'x-skein-templates': flag,
   // Compose options that swarms do not support.
   annotations: ignored,
   attach: ignored,

@@ -131,6 +131,8 @@ const FIRST_FORMATS = {
   deployedVersions: 4,
   /** Webhooks can have the types `discord` and `teams`. Older nodes reject them. */
   chatWebhooks: 4,
+  /** Tasks can have CPU shares or their node's namespaces. Older nodes would ignore them. */
+  kernelOptions: 4,
   /** A manager can ask a node whether it could run a task. This depends only on that node. */
   nodeChecks: 4,
   /** The store records which nodes have just returned, and which tasks have missed an update. */

@@ -157,6 +157,7 @@ function taskHostConfig(task: Task, { settings }: ContainerDetails): HostConfig 
     NanoCpus: NanoCPUs,
     PidsLimit: Pids,
     ...deviceSettings(task.spec.RunOptions),
+    ...kernelSettings(task.spec.RunOptions),
     Mounts: mounts.length === 0 ? undefined : mounts,
     ...processSettings(container),
   }
@@ -170,6 +171,17 @@ function deviceSettings({ isPrivileged, devices, deviceRules }: RunOptions = {})
     Privileged: isPrivileged === true,
     Devices: Devices ?? null,
     DeviceCgroupRules: deviceRules ?? null,
+  }
+}
+
+function kernelSettings(options: RunOptions = {}): HostConfig {
+  return {
+    PidMode: options.processes ?? '',
+    IpcMode: options.ipc ?? '',
+    UTSMode: options.hasHostName === true ? 'host' : '',
+    CgroupnsMode: options.hasHostCgroups === true ? 'host' : '',
+    CpuShares: options.limits?.cpuShares ?? 0,
+    CpusetCpus: options.limits?.cpus ?? '',
   }
 }
 

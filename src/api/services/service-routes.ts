@@ -114,7 +114,7 @@ async function create(components: ApiComponents, request: ApiRequest): Promise<R
   const { store } = requireManager(components)
   const decoded = decodeServiceSpec(await jsonBody(request))
   const Name = decoded.Name || generateServiceName(store, request.requestId)
-  const named = withRunOptions({ ...decoded, Name }, features(store).runOptions)
+  const named = withRunOptions({ ...decoded, Name }, features(store))
   await assertValidCron(named)
   const withAuth = withRequestCredentials(withImageLookup(components, named), request)
   const resolved = await pinImage(components, withAuth, request)
@@ -147,7 +147,7 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
   const completed = request.isSkeinClient ? decoded : withSwapSettings(decoded, service.spec)
   // An unchanged template gets its stored `RunOptions` back, even if their labels were removed.
   const stored = toStoredForm(completed, service.spec)
-  const submitted = withRunOptions(stored, features(store).runOptions)
+  const submitted = withRunOptions(stored, features(store))
   const rollback = request.query.get('rollback') === 'previous'
   const requested = rollback
     ? submitted

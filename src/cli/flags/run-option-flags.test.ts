@@ -1,6 +1,8 @@
 /** Tests the path of devices and privileges from flags to labels, run options and `--pretty`. */
 import test from 'ava'
 import { deviceText, parseDevice } from '../../store/specs/device-options.ts'
+import { featuresAt } from '../../store/features.ts'
+import { LATEST_FORMAT } from '../../store/format.ts'
 import { withRunOptions } from '../../store/specs/run-options.ts'
 import { labelProblem } from '../../store/specs/service-labels.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
@@ -41,7 +43,7 @@ test('the flags set labels, which become run options and appear in --pretty', (t
   const flags = ['--device', `${BY_PATH}:/dev/gps:r`, '--device', '/dev//snd/', '--privileged']
   const spec = apply(PLAIN, ...flags, '--device-cgroup-rule', ' c 188:*  rw', '--runtime', 'runc')
   t.is(labelProblem(spec.Labels ?? {}), undefined)
-  t.deepEqual(withRunOptions(spec, true).TaskTemplate.RunOptions, {
+  t.deepEqual(withRunOptions(spec, featuresAt(LATEST_FORMAT)).TaskTemplate.RunOptions, {
     runtime: 'runc',
     isPrivileged: true,
     devices: [

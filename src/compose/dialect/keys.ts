@@ -130,12 +130,6 @@ export const SERVICE_KEYS: ReadonlyMap<string, KeyRule> = new Map([
 export const COMPOSE_KEYS: ReadonlyMap<string, KeyRule> = new Map([
   ...rule('works', 'name include services networks volumes secrets configs'),
   ...rule('irrelevant', 'version models'),
-  ...rule(
-    'refused',
-    'volumes.*.name',
-    'Compose has no templates; use a plain name, or "skein stack deploy"',
-    /\{\{/,
-  ),
   ...[...SERVICE_KEYS].map(([key, entry]) => [`services.*.${key}`, entry] as const),
 ])
 

@@ -139,7 +139,7 @@ function withAliases(service: ComposeService, name: string, all: readonly Alias[
   const own = all.filter((alias) => alias.service === name && alias.name !== name)
   const entries = networkNames(service.networks).map((network) => {
     const names = own.flatMap((alias) => (alias.network === network ? alias.name : []))
-    return [network, { aliases: [...new Set(names)] }] as const
+    return [network, { aliases: Array.from(new Set(names)) }] as const
   })
   return { ...service, networks: Object.fromEntries(entries) }
 }

@@ -12,13 +12,14 @@ export function withComposeSettings(spec: ServiceSpec, service: Service): Servic
   const { TaskTemplate: template } = spec
   const { Env, Hostname = '', Mounts = [], Privileges = {} } = template.ContainerSpec
   const privileges = [options].flat().flatMap((option) => parseSecurityOption(String(option)) ?? [])
+  const escape = service['x-skein-templates'] === true ? String : escapeTemplate
   const mounts = [...Mounts, ...tmpfs.map(tmpfsMount)]
   const ContainerSpec = {
     ...template.ContainerSpec,
     ...withoutEmpty({
-      Env: Env?.map(escapeTemplate),
-      Hostname: escapeTemplate(Hostname),
-      Mounts: mounts.map((mount) => mapMountTemplates(mount, escapeTemplate)),
+      Env: Env?.map(escape),
+      Hostname: escape(Hostname),
+      Mounts: mounts.map((mount) => mapMountTemplates(mount, escape)),
     }),
     Privileges: mergePrivileges([Privileges, ...privileges]),
   }

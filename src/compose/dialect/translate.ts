@@ -3,6 +3,7 @@
  * file cannot express are added to the finished spec by `spec-settings.ts`.
  */
 import { hasSchedule } from '../../store/specs/job-schedule.ts'
+import type { Path } from '../errors.ts'
 import type { Stack } from '../load.ts'
 import type { Service } from '../schema.ts'
 import { mapValues } from '../specs/resolve-content.ts'
@@ -11,6 +12,8 @@ import { findUnsupported } from './keys.ts'
 import { translateNetworks } from './networks.ts'
 import { parseSettings, type ComposeService, type Report } from './settings.ts'
 import { translateVolumes } from './volumes.ts'
+
+const SWARM_TEMPLATE = /\{\{[^{}]*\.(?:Node|Service|Task)\./
 
 interface Scope extends FileScope {
   readonly report: Report
@@ -32,12 +35,29 @@ export function translateStack(stack: Stack, scope: Scope): Stack {
     if (written.entrypoint?.join('') === '' && (written.command ?? []).length === 0) {
       own.refuse(['entrypoint'], 'an empty entrypoint leaves nothing to run; set "command"')
     }
+    checkBraces(written, stack, own)
     const limited = withKernelSettings(withLimits(parseSettings(written, own), own))
     const service = withImpliedDependencies(withSecurityOptions(limited, scope, own))
     return withLifecycle(service, isAwaited(name, scope.declared))
   })
   const connected = translateNetworks(services, stack.networks, report)
   return { ...stack, ...connected, ...translateVolumes(connected.services, stack.volumes, report) }
+}
+
+/** Points out Swarm's templates, which are plain text in Compose. */
+function checkBraces(service: Service, stack: Stack, report: Report): void {
+  if (service['x-skein-templates'] === true) return
+  const text = '{{ }} is plain text; to expand it, set "x-skein-templates: true" on the service'
+  const check = (path: Path, value: unknown): void => {
+    if (SWARM_TEMPLATE.test(String(value))) report.notice(path, text)
+  }
+  check(['hostname'], service.hostname)
+  for (const [name, value] of Object.entries(service.environment ?? {})) check(['environment', name], value)
+  for (const [index, { source = '', target }] of (service.volumes ?? []).entries()) {
+    const volume = stack.volumes[source]
+    check(['volumes', index], JSON.stringify([source, target, volume]))
+    if (volume?.name?.includes('{{')) report.refuse(['volumes', index], `invalid name: ${text}`)
+  }
 }
 
 /** A service's mode cannot be changed, so it must not depend on which profiles are on. */

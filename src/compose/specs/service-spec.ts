@@ -78,8 +78,9 @@ export function buildServiceSpec(name: string, context: StackContext): ServiceSp
     }),
     EndpointSpec: withoutUndefined({ Mode: deploy.endpoint_mode }),
   }
-  const complete = withPublications(spec, buildPorts(service, path))
-  if (context.stack.dialect === 'compose') return withComposeSettings(complete, service)
+  const published = withPublications(spec, buildPorts(service, path))
+  const isCompose = context.stack.dialect === 'compose'
+  const complete = isCompose ? withComposeSettings(published, service) : published
   checkTemplates(complete, path)
   return complete
 }

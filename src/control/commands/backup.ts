@@ -196,7 +196,7 @@ export function restoreDefinition(
   }
   // An older release may have stored any value in a label that it did not know.
   const invalid = invalidLabels(saved.spec.Labels)
-  const valid = withRunOptions(withoutLabels(saved.spec, invalid), features(store).runOptions)
+  const valid = withRunOptions(withoutLabels(saved.spec, invalid), features(store))
   const supported = withSupportedLookup(store, valid)
   const spec = withMappedIds(supported, saved.account, ids)
   const { completed = 0, lastExecution = at } = saved.job ?? {}

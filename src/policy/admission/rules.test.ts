@@ -4,6 +4,8 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
+import { featuresAt } from '../../store/features.ts'
+import { LATEST_FORMAT } from '../../store/format.ts'
 import { withRunOptions } from '../../store/specs/run-options.ts'
 import type { ContainerSpec, Labels, MountSpec } from '../../store/specs/spec.ts'
 import { Store } from '../../store/store.ts'
@@ -25,7 +27,7 @@ const { admission: RULES } = parsePolicy({
 
 function violationsOf(container: Partial<ContainerSpec>, labels: Labels = {}) {
   const TaskTemplate = { ContainerSpec: { Image: 'web:1', ...container } }
-  const spec = withRunOptions({ Name: 'web', Labels: labels, TaskTemplate }, true)
+  const spec = withRunOptions({ Name: 'web', Labels: labels, TaskTemplate }, featuresAt(LATEST_FORMAT))
   return serviceViolations(new Store(), RULES, { spec })
 }
 

@@ -1,5 +1,6 @@
 /** Derives the traits of a service's task or a standalone container from its settings. */
 import type { HostAccess } from '../../store/specs/device-options.ts'
+import { hostExposures } from '../../store/specs/kernel-options.ts'
 import { isCustom, isDisabled } from '../../store/specs/security-modes.ts'
 import type { ContainerSpec, TaskSpec } from '../../store/specs/spec.ts'
 import { mountTraits } from './mount-traits.ts'
@@ -75,6 +76,9 @@ function accessTraits({ kind, spec, access = spec.RunOptions ?? {} }: TaskSettin
   for (const rule of access.deviceRules ?? []) {
     const subject = `the device cgroup rule "${rule}"`
     traits.push({ type: 'device', field: fieldName(kind, 'deviceRules'), subject })
+  }
+  for (const { label, subject } of hostExposures(spec.RunOptions)) {
+    traits.push({ type: 'privilege', field: `Labels[${label}]`, subject })
   }
   if (spec.RunOptions?.userns === 'host') {
     const subject = "the host's user namespace"

@@ -5,7 +5,9 @@
  */
 import { posix } from 'node:path'
 import { withoutUndefined } from '../../base/without-undefined.ts'
+import type { Features } from '../features.ts'
 import { deviceOptions } from './device-options.ts'
+import { kernelOptions } from './kernel-options.ts'
 import type { Labels, RunOptions, ServiceSpec } from './spec.ts'
 import { identityPath } from './spiffe-id.ts'
 import { USERNS_LABEL, parseUsernsMode } from './user-namespace.ts'
@@ -30,11 +32,12 @@ export function isRuntimeName(name: string): boolean {
 }
 
 /** Sets `RunOptions` from the spec's labels, replacing any value that a client has sent. */
-export function withRunOptions(spec: ServiceSpec, isSupported: boolean): ServiceSpec {
+export function withRunOptions(spec: ServiceSpec, available: Features): ServiceSpec {
   const { RunOptions: _sent, ...template } = spec.TaskTemplate
   const labels = spec.Labels ?? {}
   const identity = labels[IDENTITY_LABEL] === 'on' ? identityPath(spec) : undefined
-  const options = isSupported ? withoutUndefined({ ...parseRunOptions(labels), identity }) : {}
+  const kernel = available.kernelOptions ? kernelOptions(labels) : {}
+  const options = available.runOptions ? withoutUndefined({ ...parseRunOptions(labels), ...kernel, identity }) : {}
   const isEmpty = Object.keys(options).length === 0
   return { ...spec, TaskTemplate: isEmpty ? template : { ...template, RunOptions: options } }
 }

@@ -14,6 +14,7 @@ import {
 } from './device-options.ts'
 import { AFTER_LABEL, parseJobDependencies } from './job-dependencies.ts'
 import { SCHEDULE_LABELS, SCHEDULE_OFF, cronExpression, cronLabel } from './job-schedule.ts'
+import { KERNEL_LABELS } from './kernel-options.ts'
 import { PARTITION_LABEL, PARTITION_VALUES, isPartitionValue } from './partition-contract.ts'
 import { PUBLISH_LABEL, publishValueProblem } from './published-addresses.ts'
 import { RELABEL_LABEL, relabelWarnings } from './relabel-options.ts'
@@ -130,6 +131,9 @@ export const SERVICE_LABELS: ReadonlyMap<string, LabelRule> = new Map([
   [DEVICES_LABEL, { ...parsedBy(parseDevices), since: requiredFormat('runOptions') }],
   [DOWNLOAD_FIRST_LABEL, { ...oneOf(['on', 'off']), since: requiredFormat('handovers') }],
   [IDENTITY_LABEL, { ...oneOf(['on', 'off']), since: requiredFormat('identities') }],
+  ...KERNEL_LABELS.map(({ label, accepts, expected }): [string, LabelRule] => {
+    return [label, { ...accepting(accepts, expected), since: requiredFormat('kernelOptions') }]
+  }),
   [
     PARTITION_LABEL,
     {

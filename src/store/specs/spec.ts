@@ -9,6 +9,7 @@
  * act on yet pass through. Sources: Docker Engine API 1.50; swarmkit `api/specs.proto`.
  */
 import type { HostAccess } from './device-options.ts'
+import type { KernelOptions } from './kernel-options.ts'
 
 /**
  * Free-form key-value pairs. Skein features that have no Docker field are configured with `skein.*`
@@ -252,7 +253,7 @@ export interface NetworkAttachment {
 }
 
 /** Settings of a task that Docker's service API has no fields for; see `run-options.ts`. */
-export interface RunOptions extends HostAccess {
+export interface RunOptions extends HostAccess, KernelOptions {
   /** Defaults to the node's default runtime. */
   readonly runtime?: string
   /** Whether the task runs in a user namespace. Defaults to the node's setting. */

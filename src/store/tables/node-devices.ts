@@ -1,4 +1,5 @@
 /** Compares the devices that tasks need with those that nodes have reported. */
+import { hostExposures } from '../specs/kernel-options.ts'
 import type { TaskSpec } from '../specs/spec.ts'
 import type { NodeDescription, RuntimeReport } from './nodes.ts'
 
@@ -14,8 +15,10 @@ export function missingDevices(spec: Selection, { devices = [] }: NodeDescriptio
   return devicePaths(spec).filter((path) => !devices.includes(path))
 }
 
-/** Whether the task is privileged, or has devices, device cgroup rules or a Workload API socket. */
-export function needsHostAccess({ RunOptions: options = {} }: Selection): boolean {
+/** Whether the task is privileged, or has devices, host namespaces or a Workload API socket. */
+export function needsHostAccess({ RunOptions: options }: Selection): boolean {
+  if (options === undefined) return false
+  if (hostExposures(options).length > 0) return true
   const { isPrivileged, devices, deviceRules, identity } = options
   return isPrivileged === true || (devices ?? deviceRules ?? identity) !== undefined
 }
@@ -32,6 +35,8 @@ export function offersHostAccess({ isolation }: Pick<RuntimeReport, 'isolation'>
 /** Completes the sentence "the runtime cannot …" for a task that needs host access. */
 export function hostAccessText({ RunOptions: options = {} }: Selection): string {
   if (options.isPrivileged === true) return 'run privileged tasks'
+  const [exposure] = hostExposures(options)
+  if (exposure !== undefined) return `give tasks ${exposure.subject}`
   const hasDevices = (options.devices ?? options.deviceRules) !== undefined
   return hasDevices ? 'pass devices to tasks' : 'give tasks a private Workload API socket'
 }
