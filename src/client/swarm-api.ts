@@ -9,6 +9,7 @@ import {
   PRIVILEGED_LABEL,
 } from '../store/specs/device-options.ts'
 import { SCHEDULE_LABEL } from '../store/specs/job-schedule.ts'
+import { KERNEL_LABELS } from '../store/specs/kernel-options.ts'
 import { PUBLISH_LABEL } from '../store/specs/published-addresses.ts'
 import { RUNTIME_LABEL } from '../store/specs/run-options.ts'
 import type { RotationJson } from '../api/secrets/rotation.ts'
@@ -33,16 +34,22 @@ import type { NetworkJson } from '../api/networks/network-json.ts'
 import type { ContainerJson } from '../api/containers/container-list-json.ts'
 import type { ContainerDetailsJson } from '../api/containers/container-json.ts'
 
-/** Labels that decide where a service listens, and how or when it runs. They are new in 0.3.0. */
-const RECENT_LABELS = [
-  PUBLISH_LABEL,
-  RUNTIME_LABEL,
-  USERNS_LABEL,
-  PRIVILEGED_LABEL,
-  DEVICES_LABEL,
-  DEVICE_RULES_LABEL,
-  SCHEDULE_LABEL,
-]
+/** Labels that decide where a service listens, and how or when it runs, newest release first. */
+const RECENT_LABELS = new Map<string, readonly string[]>([
+  ['0.4.0', KERNEL_LABELS.map(({ label }) => label)],
+  [
+    '0.3.0',
+    [
+      PUBLISH_LABEL,
+      RUNTIME_LABEL,
+      USERNS_LABEL,
+      PRIVILEGED_LABEL,
+      DEVICES_LABEL,
+      DEVICE_RULES_LABEL,
+      SCHEDULE_LABEL,
+    ],
+  ],
+])
 
 /** Encodes filters as Docker clients do. */
 export function filterQuery(filters: Readonly<Record<string, readonly string[]>>): Query {
@@ -170,15 +177,17 @@ export class SwarmApi {
 
   /** An older daemon would store these labels and ignore them. */
   async #assertLabelsSupported(spec: ServiceSpec, current?: ServiceSpec): Promise<void> {
-    const label = RECENT_LABELS.find((name) => {
-      const value = spec.Labels?.[name]
-      return value !== undefined && value !== current?.Labels?.[name]
-    })
-    if (label === undefined) return
-    const { SkeinVersion } = await this.version()
-    if (SkeinVersion !== undefined && !SkeinVersion.startsWith('0.2.')) return
-    const problem = `this daemon would ignore ${label}=${spec.Labels?.[label]}`
-    throw new ApiError(501, `${problem}; upgrade it to Skein 0.3.0 or later`)
+    for (const [release, labels] of RECENT_LABELS) {
+      const label = labels.find((name) => {
+        const value = spec.Labels?.[name]
+        return value !== undefined && value !== current?.Labels?.[name]
+      })
+      if (label === undefined) continue
+      const { SkeinVersion = '' } = await this.version()
+      if (SkeinVersion.localeCompare(release, 'en', { numeric: true }) >= 0) return
+      const problem = `this daemon would ignore ${label}=${spec.Labels?.[label]}`
+      throw new ApiError(501, `${problem}; upgrade it to Skein ${release} or later`)
+    }
   }
 
   /** Reverts a service to the spec that it had before its last update. */

@@ -52,7 +52,12 @@ export function withEnvironment(service: Service, name: string, scope: Scope): S
 }
 
 /** Reads a service's files of variables or labels. Later files override earlier ones. */
-function readFiles(service: Service, name: string, key: 'env_file' | 'label_file', scope: Scope): Record<string, string> {
+function readFiles(
+  service: Service,
+  name: string,
+  key: 'env_file' | 'label_file',
+  scope: Scope,
+): Record<string, string> {
   const { [key]: files = [], environment: declared = {} } = service
   const found = new Map<string, string>()
   for (const entry of files) {
@@ -65,7 +70,10 @@ function readFiles(service: Service, name: string, key: 'env_file' | 'label_file
     const text = scope.access.readText(file)
     const syntax = format ?? scope.dialect
     const outer = { ...scope.variables, ...Object.fromEntries(found) }
-    const entries = syntax === 'compose' ? parseComposeEnvFile({ file, text }, outer, scope.notice) : parseEnvFile(text, file)
+    const entries =
+      syntax === 'compose'
+        ? parseComposeEnvFile({ file, text }, outer, scope.notice)
+        : parseEnvFile(text, file)
     const used = entries.filter((item) => !Object.hasOwn(declared, item.name))
     if (syntax === 'swarm') for (const notice of syntaxNotices(file, used)) scope.notice(notice)
     for (const item of entries) {

@@ -144,9 +144,13 @@ export function ignoredOptionNotices(services: Readonly<Record<string, Service>>
       ? []
       : [
           'Ignoring unsupported options: ' +
-            unsupported.map(([option, names]) => `${option} (${names})`).join(', ') + (hint && `.${hint}`),
+            unsupported.map(([option, names]) => `${option} (${names})`).join(', ') +
+            (hint && `.${hint}`),
         ]),
-    ...deprecated.map(([option, reason]) => `Ignoring deprecated option ${option}: ${reason}${deployHint([option])}`),
+    ...deprecated.map(
+      ([option, reason]) =>
+        `Ignoring deprecated option ${option}: ${reason}${deployHint([option])}`,
+    ),
     ...(restarted === ''
       ? []
       : [

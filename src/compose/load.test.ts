@@ -325,7 +325,10 @@ test('notices report ignored options and numbers that lose their leading zeros',
     stack: `${WEB}    ipc: host\n    tmpfs: /run\n    container_name: a\n    environment: {M: 0440}\n`,
   })
   t.regex(notices[0] ?? '', /:7: services\.web\.environment\.M: the number 0440 becomes 288/)
-  t.is(notices[1], 'Ignoring unsupported options: ipc (web), tmpfs (web). To apply ipc, tmpfs, use skein deploy.')
+  t.is(
+    notices[1],
+    'Ignoring unsupported options: ipc (web), tmpfs (web). To apply ipc, tmpfs, use skein deploy.',
+  )
   t.regex(notices[2] ?? '', /^Ignoring deprecated option container_name: /)
 })
 

@@ -100,7 +100,10 @@ export function loadStack(files: readonly string[], options: LoadOptions): Loade
     const complete = loader.withEnvironments(services, { directory, variables })
     const enabled = { ...stack, services: complete }
     if (dialect === 'swarm') return { stack: enabled, projectName }
-    return { stack: loader.translate(enabled, stack.services, { directory, variables }), projectName }
+    return {
+      stack: loader.translate(enabled, stack.services, { directory, variables }),
+      projectName,
+    }
   }
   const { stack, projectName } = loader.withLocation(load)
   return {
@@ -233,7 +236,13 @@ class Loader {
     return mapValues(services, (service, name) => {
       const variables = this.#serviceVariables.get(name) ?? scope.variables
       const { access, dialect = 'swarm' } = this.#options
-      return withEnvironment(service, name, { ...scope, access, dialect, variables, notice: this.#notice })
+      return withEnvironment(service, name, {
+        ...scope,
+        access,
+        dialect,
+        variables,
+        notice: this.#notice,
+      })
     })
   }
 
@@ -247,7 +256,9 @@ class Loader {
     const { access } = this.#options
     const translated = translateStack(stack, { ...scope, access, declared, report })
     if (problems.length === 0) return translated
-    throw invalidArgument(problems.toSorted((a, b) => a.localeCompare(b, 'en', { numeric: true })).join('\n'))
+    throw invalidArgument(
+      problems.toSorted((a, b) => a.localeCompare(b, 'en', { numeric: true })).join('\n'),
+    )
   }
 
   withLocation<T>(action: () => T): T {

@@ -203,6 +203,8 @@ test('only the label entries of security_opt apply, and the others are reported'
   for (const value of ['[no-new-privileges, seccomp=unconfined]', '[label=nested]', '{a: b}']) {
     const other = convert(`security_opt: ${value}`)
     t.deepEqual(other.container.Privileges, { NoNewPrivileges: false })
-    t.deepEqual(other.notices, ['Ignoring unsupported options: security_opt (web). To apply security_opt, use skein deploy.'])
+    t.deepEqual(other.notices, [
+      'Ignoring unsupported options: security_opt (web). To apply security_opt, use skein deploy.',
+    ])
   }
 })

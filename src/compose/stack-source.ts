@@ -120,7 +120,9 @@ function findNullCommands(tree: Source['tree']): Path[] {
 function findForbiddenOptions(tree: Source['tree']): Issue[] {
   return servicesOf(tree).flatMap(([name, service]) =>
     Object.entries(FORBIDDEN).flatMap(([option, reason]) =>
-      hasPath(service, [option]) ? [[['services', name, option], reason + deployHint([option])] as const] : [],
+      hasPath(service, [option])
+        ? [[['services', name, option], reason + deployHint([option])] as const]
+        : [],
     ),
   )
 }

@@ -46,7 +46,8 @@ export function withDotEnv(
 ): Variables {
   const variables = copyVariables({ ...earlier, ...outer })
   for (const { name, line, template } of parseAssignments(text, file)) {
-    if (template === undefined || (Object.hasOwn(outer, name) && outer[name] !== undefined)) continue
+    if (template === undefined || (Object.hasOwn(outer, name) && outer[name] !== undefined))
+      continue
     variables[name] = expandValue(template, { file, line, subject: name }, variables, onNotice)
   }
   return variables
@@ -77,12 +78,12 @@ function expandValue(
   variables: Variables,
   onNotice: (message: string) => void,
 ): string {
-    const { file, line, subject: name } = location
-    const onMissing = (missing: string): void =>
-      onNotice(
-        `${file}:${line}: ${name}: the variable ${missing} is not set and is replaced by an ` +
-          'empty string. For a literal "$", write "$$" or put the value in single quotes.',
-      )
+  const { file, line, subject: name } = location
+  const onMissing = (missing: string): void =>
+    onNotice(
+      `${file}:${line}: ${name}: the variable ${missing} is not set and is replaced by an ` +
+        'empty string. For a literal "$", write "$$" or put the value in single quotes.',
+    )
   return interpolateText(template, location, { variables, onMissing })
 }
 

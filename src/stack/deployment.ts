@@ -299,7 +299,8 @@ export class Deployment {
     if (this.#options.resolveImage === 'always' || !isSameImage || isBuilt)
       return { ...spec, TaskTemplate: template }
     const { ContainerSpec: container, Placement: placement } = current.TaskTemplate
-    const platforms = placement?.Platforms
+    // A Compose file does specify the platform.
+    const platforms = this.#loaded.stack.dialect === 'compose' ? undefined : placement?.Platforms
     return {
       ...spec,
       TaskTemplate: {

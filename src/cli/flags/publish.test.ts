@@ -131,6 +131,7 @@ test('labels are not sent to a daemon that would ignore them', async (t) => {
     [{ SkeinVersion: '0.2.0' }, { 'skein.publish': '127.0.0.1:81:80' }],
     [{ SkeinVersion: '0.2.0' }, { 'skein.runtime': 'gvisor' }],
     [{ SkeinVersion: '0.2.0' }, { 'skein.devices': '/dev/gps' }],
+    [{ SkeinVersion: '0.3.0' }, { 'skein.host-namespaces': 'pid' }],
   ] as const) {
     const spec = serviceSpec('web', 1, { Labels })
     const client = new ApiClient('old', 'service create')

@@ -1,7 +1,13 @@
 /** Translates the limits, namespaces and security options of a Compose service. */
 import { isSwarmError } from '../../base/errors.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
-import { CPUSET_LABEL, CPU_SHARES_LABEL, HOST_NAMESPACES, HOST_NAMESPACES_LABEL, SYSTEM_PATHS_LABEL } from '../../store/specs/kernel-options.ts'
+import {
+  CPUSET_LABEL,
+  CPU_SHARES_LABEL,
+  HOST_NAMESPACES,
+  HOST_NAMESPACES_LABEL,
+  SYSTEM_PATHS_LABEL,
+} from '../../store/specs/kernel-options.ts'
 import { parseSecurityOption } from '../../store/specs/security-options.ts'
 import type { FileAccess } from '../file-access.ts'
 import { absolutePath, type PathScope } from '../specs/resolve-content.ts'
@@ -58,7 +64,11 @@ export function withKernelSettings(service: ComposeService): ComposeService {
 }
 
 /** Checks `security_opt`, and replaces the path of a seccomp profile with the profile. */
-export function withSecurityOptions(service: ComposeService, scope: FileScope, report: Report): ComposeService {
+export function withSecurityOptions(
+  service: ComposeService,
+  scope: FileScope,
+  report: Report,
+): ComposeService {
   const options = service.security_opt?.flatMap((option, index) => {
     const path = ['security_opt', index]
     const file = /^seccomp[=:](?!unconfined$|builtin$)(.*)/.exec(option)?.[1]

@@ -111,7 +111,11 @@ interface Alias {
 function collectAliases(services: ComposeServices, report: Report): Alias[] {
   const aliases = Object.entries(services).flatMap(([service, { networks, container_name }]) =>
     networkNames(networks).flatMap((network) =>
-      [...(networks?.[network]?.aliases ?? []), service, container_name || service].map((name) => ({ network, name, service })),
+      [...(networks?.[network]?.aliases ?? []), service, container_name || service].map((name) => ({
+        network,
+        name,
+        service,
+      })),
     ),
   )
   for (const [caller, { links = [], networks }] of Object.entries(services)) {
@@ -119,11 +123,15 @@ function collectAliases(services: ComposeServices, report: Report): Alias[] {
       const [service = '', name = service] = link.split(':')
       const path = ['services', caller, 'links', index]
       const target = services[service]
-      if (target === undefined) report.refuse(path, `there is no service "${service}" in this stack`)
+      if (target === undefined)
+        report.refuse(path, `there is no service "${service}" in this stack`)
       if (target === undefined || name === service) continue
-      const shared = networkNames(target.networks).filter((key) => networkNames(networks).includes(key))
+      const shared = networkNames(target.networks).filter((key) =>
+        networkNames(networks).includes(key),
+      )
       const rival = aliases.find(
-        (alias) => alias.name === name && alias.service !== service && shared.includes(alias.network),
+        (alias) =>
+          alias.name === name && alias.service !== service && shared.includes(alias.network),
       )
       if (rival !== undefined) {
         const problem = `"${name}" already means ${rival.service} on the network ${rival.network}`

@@ -23,7 +23,12 @@ const schema = z
     cpus: z.string().refine((text) => parseCpus(text) >= 0, 'must be a number such as 0.5'),
     cpuset: field.text,
     domainname: field.text,
-    ipc: z.string().regex(/^(?:host|private|shareable|(?:service|container):.*)$/, 'must be host, private or shareable'),
+    ipc: z
+      .string()
+      .regex(
+        /^(?:host|private|shareable|(?:service|container):.*)$/,
+        'must be host, private or shareable',
+      ),
     links: field.stringList,
     mem_limit: field.sizeOrUnlimited,
     mem_reservation: field.size,

@@ -49,26 +49,41 @@ function specOf({ stack }: LoadedStack, name = 'web'): ServiceSpec {
 const task = (web: string): TaskSpec => specOf(load({ web })).TaskTemplate
 const container = (web: string): ContainerSpec => task(web).ContainerSpec
 const read = (path: string): string => readFileSync(new URL(path, import.meta.url), 'utf8')
-const subjects = (lines: readonly string[]): string[] => lines.map((line) => line.split(': ', 2).join(' '))
+const subjects = (lines: readonly string[]): string[] =>
+  lines.map((line) => line.split(': ', 2).join(' '))
 
 test('the table and the parser cover every key of the Compose specification', (t) => {
-  for (const [, parent = '', names = ''] of read('../testdata/compose-keys.txt').matchAll(/^(\S*): (.*)$/gm)) {
+  for (const [, parent = '', names = ''] of read('../testdata/compose-keys.txt').matchAll(
+    /^(\S*): (.*)$/gm,
+  )) {
     for (const name of names.split(' ')) {
       const parts = [...parent.split('.').filter(Boolean), name]
       const listed = parts.slice(0, parts[0] === 'services' ? 3 : 1).join('.')
       t.true(COMPOSE_KEYS.has(listed.replace('[]', '')), listed)
       const file = parts.reduceRight<unknown>(
-        (inner, part) => part.endsWith('[]') ? { [part.slice(0, -2)]: [inner] } : { [part.replace('*', 'a')]: inner },
+        (inner, part) =>
+          part.endsWith('[]')
+            ? { [part.slice(0, -2)]: [inner] }
+            : { [part.replace('*', 'a')]: inner },
         null,
       )
-      t.notRegex(stackFile.safeParse(file).error?.message ?? '', /unknown option|invalid_type/, parts.join('.'))
+      t.notRegex(
+        stackFile.safeParse(file).error?.message ?? '',
+        /unknown option|invalid_type/,
+        parts.join('.'),
+      )
     }
   }
 })
 
 test('the reference lists every key in the section for its outcome', (t) => {
   const sections = read('../../../docs/reference/compose-keys.md').split(/^## /m)
-  const titles = { works: 'Supported', irrelevant: 'Ignored', ignored: 'Ignored', refused: 'Refused' }
+  const titles = {
+    works: 'Supported',
+    irrelevant: 'Ignored',
+    ignored: 'Ignored',
+    refused: 'Refused',
+  }
   for (const [key, { outcome }] of COMPOSE_KEYS) {
     const section = sections.find((text) => text.startsWith(titles[outcome]))
     t.true(section?.includes(`\`${key.replace('services.*.', '')}\``), key)
@@ -139,29 +154,44 @@ test('a service that addresses itself by name has that name as its hostname', (t
 })
 
 test('a service restarts after a failure by default, and an awaited one is a job', (t) => {
-  const conditions = { '': 'on-failure', no: 'none', always: 'any', 'unless-stopped': 'any' } as const
+  const conditions = {
+    '': 'on-failure',
+    no: 'none',
+    always: 'any',
+    'unless-stopped': 'any',
+  } as const
   for (const [value, Condition] of Object.entries(conditions)) {
     t.deepEqual(task(`restart: "${value}"`).RestartPolicy, { Condition })
   }
   t.is(task('restart: "on-failure:3"').RestartPolicy?.MaxAttempts, 3)
   const app = 'profiles: [off], depends_on: {web: {condition: service_completed_successfully}}'
   const job = specOf(load({ web: '', app }))
-  t.deepEqual([job.Mode, job.TaskTemplate.RestartPolicy], [{ ReplicatedJob: {} }, { Condition: 'none' }])
+  t.deepEqual(
+    [job.Mode, job.TaskTemplate.RestartPolicy],
+    [{ ReplicatedJob: {} }, { Condition: 'none' }],
+  )
 })
 
 test('limits become resources, and a platform selects the nodes', (t) => {
-  t.deepEqual(task('mem_limit: 1k, memswap_limit: 3k, mem_reservation: 512, cpus: 1.5, pids_limit: 9').Resources, {
-    Limits: { MemoryBytes: 1024, NanoCPUs: 1.5e9, Pids: 9 },
-    Reservations: { MemoryBytes: 512 },
-    SwapBytes: 2048,
-  })
+  t.deepEqual(
+    task('mem_limit: 1k, memswap_limit: 3k, mem_reservation: 512, cpus: 1.5, pids_limit: 9')
+      .Resources,
+    {
+      Limits: { MemoryBytes: 1024, NanoCPUs: 1.5e9, Pids: 9 },
+      Reservations: { MemoryBytes: 512 },
+      SwapBytes: 2048,
+    },
+  )
   t.deepEqual(task('cpu_quota: 25000, pids_limit: -1').Resources, { Limits: { NanoCPUs: 0.25e9 } })
-  t.deepEqual(task('platform: linux/arm/v7').Placement?.Platforms, [{ OS: 'linux', Architecture: 'arm' }])
+  t.deepEqual(task('platform: linux/arm/v7').Placement?.Platforms, [
+    { OS: 'linux', Architecture: 'arm' },
+  ])
 })
 
 test('security options take either separator, and a seccomp profile is read from its file', (t) => {
   for (const mark of ':=') {
-    const options = '"no-new-privileges:true", "apparmor:unconfined", "label:disable", "seccomp:profile.json"'
+    const options =
+      '"no-new-privileges:true", "apparmor:unconfined", "label:disable", "seccomp:profile.json"'
     t.deepEqual(container(`security_opt: [${options.replaceAll(':', mark)}]`).Privileges, {
       NoNewPrivileges: true,
       AppArmor: { Mode: 'disabled' },
@@ -172,26 +202,40 @@ test('security options take either separator, and a seccomp profile is read from
 })
 
 test('access to the host needs format 4 and a container, and the policy sees it', (t) => {
-  for (const web of ['pid: host', 'ipc: host', 'uts: host', 'cgroup: host', 'security_opt: [systempaths=unconfined]']) {
+  for (const web of [
+    'pid: host',
+    'ipc: host',
+    'uts: host',
+    'cgroup: host',
+    'security_opt: [systempaths=unconfined]',
+  ]) {
     const service = specOf(load({ web }))
     const spec = withRunOptions(service, featuresAt(4)).TaskTemplate
     t.is(formatForLabels(service.Labels), 4)
     t.is(withRunOptions(service, featuresAt(3)).TaskTemplate.RunOptions, undefined)
     t.true(needsHostAccess(spec))
     const traits = taskTraits({ kind: 'service', spec, isOnHostNetwork: false })
-    t.true(traits.some(({ type }) => type === 'privilege'), web)
+    t.true(
+      traits.some(({ type }) => type === 'privilege'),
+      web,
+    )
   }
 })
 
 test('tmpfs and shm_size become mounts', (t) => {
   const { Mounts = [] } = container('shm_size: 1mb, tmpfs: [/run, "/run:exec,size=2k,uid=5"]')
-  t.deepEqual(Mounts.map((mount) => `${mount.Target} ${tmpfsOptions(mount).join()}`), ['/dev/shm size=1048576', '/run exec,size=2048,uid=5'])
+  t.deepEqual(
+    Mounts.map((mount) => `${mount.Target} ${tmpfsOptions(mount).join()}`),
+    ['/dev/shm size=1048576', '/run exec,size=2048,uid=5'],
+  )
   t.is(container('shm_size: 1m, ipc: host').Mounts, undefined)
 })
 
 test('an anonymous volume has a lasting name, and volumes_from shares it', (t) => {
   const loaded = load({ web: 'volumes_from: ["db:ro"]', db: 'volumes: [/data]' })
-  const [own, shared] = ['db', 'web'].map((name) => specOf(loaded, name).TaskTemplate.ContainerSpec.Mounts?.[0])
+  const [own, shared] = ['db', 'web'].map(
+    (name) => specOf(loaded, name).TaskTemplate.ContainerSpec.Mounts?.[0],
+  )
   t.regex(own?.Source ?? '', /^s_db-\w{8}$/)
   t.like(shared, { Source: own?.Source, Target: '/data', ReadOnly: true })
 })
@@ -201,15 +245,29 @@ test('braces reach the container as they were written, unless it asks for templa
     const loaded = load({ web: `environment: {A: '${text}'}, tmpfs: '/${text}'` })
     const spec = specOf(loaded)
     const { Env = [], Mounts = [] } = spec.TaskTemplate.ContainerSpec
-    t.deepEqual(Env.map((entry) => expandVariable(entry, sampleValues(spec))), [`A=${text}`])
-    t.deepEqual(Mounts.map((mount) => expandMount(mount, sampleValues(spec)).Target), [`/${text}`])
+    t.deepEqual(
+      Env.map((entry) => expandVariable(entry, sampleValues(spec))),
+      [`A=${text}`],
+    )
+    t.deepEqual(
+      Mounts.map((mount) => expandMount(mount, sampleValues(spec)).Target),
+      [`/${text}`],
+    )
     t.is(loaded.notices.length, text.includes('.Task') ? 1 : 0)
   }
   t.is(container('x-skein-templates: true, hostname: "{{.Node.ID}}"').Hostname, '{{.Node.ID}}')
 })
 
 test('env_file and label_file have quotes, comments and variables', (t) => {
-  t.deepEqual(container('env_file: [one.env, two.env]').Env, ['A=a b', 'B=a b', 'C=$A', 'D=shell', 'E=file', 'SHELL_A=file', 'SHELL_B=b'])
+  t.deepEqual(container('env_file: [one.env, two.env]').Env, [
+    'A=a b',
+    'B=a b',
+    'C=$A',
+    'D=shell',
+    'E=file',
+    'SHELL_A=file',
+    'SHELL_B=b',
+  ])
   t.deepEqual(container('env_file: [{path: two.env, format: raw}]').Env, ['E=$SHELL_A # note'])
   t.like(container('label_file: one.env, labels: {B: own}').Labels, { A: 'a b', B: 'own' })
 })

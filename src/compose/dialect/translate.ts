@@ -27,19 +27,22 @@ export function translateStack(stack: Stack, scope: Scope): Stack {
     if (outcome === 'refused') report.refuse(path, advice)
     else report.notice(path, `ignored; ${advice}`)
   }
-  const services = mapValues(stack.services, ({ credential_spec: _spec, isolation: _isolation, ...written }, name) => {
-    const own: Report = {
-      refuse: (path, message) => report.refuse(['services', name, ...path], message),
-      notice: (path, message) => report.notice(['services', name, ...path], message),
-    }
-    if (written.entrypoint?.join('') === '' && (written.command ?? []).length === 0) {
-      own.refuse(['entrypoint'], 'an empty entrypoint leaves nothing to run; set "command"')
-    }
-    checkBraces(written, stack, own)
-    const limited = withKernelSettings(withLimits(parseSettings(written, own), own))
-    const service = withImpliedDependencies(withSecurityOptions(limited, scope, own))
-    return withLifecycle(service, isAwaited(name, scope.declared))
-  })
+  const services = mapValues(
+    stack.services,
+    ({ credential_spec: _spec, isolation: _isolation, ...written }, name) => {
+      const own: Report = {
+        refuse: (path, message) => report.refuse(['services', name, ...path], message),
+        notice: (path, message) => report.notice(['services', name, ...path], message),
+      }
+      if (written.entrypoint?.join('') === '' && (written.command ?? []).length === 0) {
+        own.refuse(['entrypoint'], 'an empty entrypoint leaves nothing to run; set "command"')
+      }
+      checkBraces(written, stack, own)
+      const limited = withKernelSettings(withLimits(parseSettings(written, own), own))
+      const service = withImpliedDependencies(withSecurityOptions(limited, scope, own))
+      return withLifecycle(service, isAwaited(name, scope.declared))
+    },
+  )
   const connected = translateNetworks(services, stack.networks, report)
   return { ...stack, ...connected, ...translateVolumes(connected.services, stack.volumes, report) }
 }
@@ -52,7 +55,8 @@ function checkBraces(service: Service, stack: Stack, report: Report): void {
     if (SWARM_TEMPLATE.test(String(value))) report.notice(path, text)
   }
   check(['hostname'], service.hostname)
-  for (const [name, value] of Object.entries(service.environment ?? {})) check(['environment', name], value)
+  for (const [name, value] of Object.entries(service.environment ?? {}))
+    check(['environment', name], value)
   for (const [index, { source = '', target }] of (service.volumes ?? []).entries()) {
     const volume = stack.volumes[source]
     check(['volumes', index], JSON.stringify([source, target, volume]))

@@ -60,13 +60,20 @@ function checkMounts(services: ComposeServices, name: string, report: Report): v
     if (services[other] === undefined) {
       report.refuse(path, `there is no service "${other}" in this stack`)
     } else if (mountsOf(services, other).length === 0) {
-      report.refuse(path, `an image's volumes are not shared; list them in the "volumes" of ${other}`)
+      report.refuse(
+        path,
+        `an image's volumes are not shared; list them in the "volumes" of ${other}`,
+      )
     }
   }
 }
 
 /** Includes the mounts from `volumes_from`. A cycle is reported later, as one of dependencies. */
-function mountsOf(services: ComposeServices, name: string, visited: readonly string[] = []): Mount[] {
+function mountsOf(
+  services: ComposeServices,
+  name: string,
+  visited: readonly string[] = [],
+): Mount[] {
   if (visited.includes(name)) return []
   const { volumes: own = [], volumes_from: sources = [] } = services[name] ?? {}
   const inherited = new Map<string, Mount>()
@@ -84,7 +91,8 @@ function mountsOf(services: ComposeServices, name: string, visited: readonly str
 /** The last entry for a path wins. `shm_size` applies unless /dev/shm comes from elsewhere. */
 function tmpfsEntries(service: ComposeService, mounts: readonly Mount[]): string[] {
   const { tmpfs = [], shm_size: size = 0, ipc } = service
-  const isReplaced = ipc === 'host' || mounts.some((mount) => /^\/dev(?:\/shm)?$/.test(targetOf(mount)))
+  const isReplaced =
+    ipc === 'host' || mounts.some((mount) => /^\/dev(?:\/shm)?$/.test(targetOf(mount)))
   const entries = [...(size === 0 || isReplaced ? [] : [`/dev/shm:size=${size}`]), ...tmpfs]
   return [...new Map(entries.map((entry) => [tmpfsMount(entry).Target, entry])).values()]
 }

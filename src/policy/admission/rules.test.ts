@@ -27,7 +27,10 @@ const { admission: RULES } = parsePolicy({
 
 function violationsOf(container: Partial<ContainerSpec>, labels: Labels = {}) {
   const TaskTemplate = { ContainerSpec: { Image: 'web:1', ...container } }
-  const spec = withRunOptions({ Name: 'web', Labels: labels, TaskTemplate }, featuresAt(LATEST_FORMAT))
+  const spec = withRunOptions(
+    { Name: 'web', Labels: labels, TaskTemplate },
+    featuresAt(LATEST_FORMAT),
+  )
   return serviceViolations(new Store(), RULES, { spec })
 }
 

@@ -218,7 +218,7 @@ function linuxSection(inputs: SpecInputs, capabilities: readonly string[]): OciS
 }
 
 function resourcesSection({ plan, cgroups, devices }: SpecInputs): object {
-  const limits = { resources: plan.task.spec.Resources, kernel: plan.local?.limits }
+  const limits = { resources: plan.task.spec.Resources, kernel: settingsOf(plan).limits }
   return {
     ...cgroupResources(limits, cgroups, devices.limits),
     devices: [{ allow: false, access: 'rwm' }, ...devices.rules],

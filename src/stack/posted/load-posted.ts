@@ -62,7 +62,13 @@ function load({ name, Content, Variables: environment = {}, Compose }: LoadReque
   loaded.withLocation(() => {
     for (const spec of specsOf(loaded, name)) measure(spec)
   })
-  return { type: 'loaded', stack, outline, notices: [...loaded.notices, ...unsetNotices(stack)] }
+  return {
+    type: 'loaded',
+    stack,
+    disabledServices: loaded.disabledServices,
+    outline,
+    notices: [...loaded.notices, ...unsetNotices(stack)],
+  }
 }
 
 function outlineOf(tree: Tree): Outline {

@@ -40,6 +40,7 @@ export async function loadInChild(request: LoadRequest, signal: AbortSignal): Pr
     )
   return {
     stack: report.stack,
+    disabledServices: report.disabledServices,
     notices: report.notices,
     variables: copyVariables(Variables),
     access: noFiles,

@@ -13,6 +13,7 @@ export type LoadReport =
   | {
       readonly type: 'loaded'
       readonly stack: Stack
+      readonly disabledServices: readonly string[]
       readonly notices: readonly string[]
       readonly outline: Outline
     }

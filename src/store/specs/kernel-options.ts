@@ -23,17 +23,20 @@ export interface KernelOptions {
 export const KERNEL_LABELS = [
   {
     label: CPU_SHARES_LABEL,
-    accepts: (value: string): boolean => /^\d+$/.test(value) && Number(value) >= 2 && Number(value) <= 262_144,
+    accepts: (value: string): boolean =>
+      /^\d+$/.test(value) && Number(value) >= 2 && Number(value) <= 262_144,
     expected: 'a number from 2 to 262144',
   },
   {
     label: CPUSET_LABEL,
-    accepts: (value: string): boolean => value.split(',').every((item) => /^\d+(?:-\d+)?$/.test(item)),
+    accepts: (value: string): boolean =>
+      value.split(',').every((item) => /^\d+(?:-\d+)?$/.test(item)),
     expected: 'a list of CPUs, such as "0-2,5"',
   },
   {
     label: HOST_NAMESPACES_LABEL,
-    accepts: (value: string): boolean => new Set(value.split(',')).isSubsetOf(new Set(HOST_NAMESPACES)),
+    accepts: (value: string): boolean =>
+      new Set(value.split(',')).isSubsetOf(new Set(HOST_NAMESPACES)),
     expected: `a list of namespaces, such as "${HOST_NAMESPACES.join(',')}"`,
   },
   {

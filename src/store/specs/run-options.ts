@@ -37,7 +37,9 @@ export function withRunOptions(spec: ServiceSpec, available: Features): ServiceS
   const labels = spec.Labels ?? {}
   const identity = labels[IDENTITY_LABEL] === 'on' ? identityPath(spec) : undefined
   const kernel = available.kernelOptions ? kernelOptions(labels) : {}
-  const options = available.runOptions ? withoutUndefined({ ...parseRunOptions(labels), ...kernel, identity }) : {}
+  const options = available.runOptions
+    ? withoutUndefined({ ...parseRunOptions(labels), ...kernel, identity })
+    : {}
   const isEmpty = Object.keys(options).length === 0
   return { ...spec, TaskTemplate: isEmpty ? template : { ...template, RunOptions: options } }
 }

@@ -83,7 +83,8 @@ export function expandVariable(entry: string, values: TemplateValues): string {
 /** Expands the fields of a mount that may contain templates. @throws INVALID_ARGUMENT */
 export function expandMount(mount: MountSpec, values: TemplateValues): MountSpec {
   return mapMountTemplates(mount, (text) =>
-    expandTemplate(text, values, { isSecret: withoutPasswords(text) !== text }))
+    expandTemplate(text, values, { isSecret: withoutPasswords(text) !== text }),
+  )
 }
 
 /** Returns the template that expands to `text`. */

@@ -3,7 +3,11 @@ import { existsSync } from 'node:fs'
 import { isAbsolute, resolve } from 'node:path'
 import { invalidArgument, type SwarmError } from '../../../base/errors.ts'
 import { withoutUndefined } from '../../../base/without-undefined.ts'
-import { isDockerSocket, mountOptionProblem, parseTmpfsMount } from '../../../store/specs/mount-options.ts'
+import {
+  isDockerSocket,
+  mountOptionProblem,
+  parseTmpfsMount,
+} from '../../../store/specs/mount-options.ts'
 import type { MountSpec } from '../../../store/specs/spec.ts'
 import type { ContainerBody, HostConfig } from './container-body.ts'
 import { isEmpty } from '../../../base/json.ts'
