@@ -55,6 +55,7 @@ test('each feature is available in its own format and all later ones, even unkno
     'trust',
     'volumeMoves',
     'amendedUpdates',
+    'deployedVersions',
     'chatWebhooks',
     'nodeChecks',
     'returningNodes',

@@ -257,3 +257,18 @@ test('literal secrets are distinguished from references to them', (t) => {
   )
   t.deepEqual(references.filter(isFlagged), [])
 })
+
+test('a Compose project keeps its dialect and its name at a site', (t) => {
+  const text = 'services: {web: {image: web, mem_limit: 64m, hostname: "$COMPOSE_PROJECT_NAME"}}'
+  const path = join(directoryWith(t, { 'compose.yaml': text }), 'compose.yaml')
+  const { template } = packTemplate([path], {
+    environment: { COMPOSE_PROJECT_NAME: 'shop' },
+    dialect: 'compose',
+    notSecret: [],
+    chooseName: () => 'shop',
+  })
+  t.deepEqual(template.variables, [])
+  const { loaded, problems } = atSite(template)
+  t.deepEqual(problems, [])
+  t.like(loaded.stack, { dialect: 'compose', services: { web: { hostname: 'shop' } } })
+})

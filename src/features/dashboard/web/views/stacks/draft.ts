@@ -11,6 +11,8 @@ export interface Draft {
   /** The text of a `.env` file. */
   readonly variables: string
   readonly prune: boolean
+  /** Whether the file has the meaning that it has in Compose. */
+  readonly compose: boolean
 }
 
 export type TextField = 'content' | 'variables'
@@ -58,12 +60,12 @@ export function requestOf(draft: Draft): {
   const file = { file: VARIABLES_FILE, text: draft.variables }
   const entries = Object.entries(withDotEnv(file, {}, (notice) => notices.push(notice)))
   const Variables = Object.fromEntries(entries.map(([name, value = '']) => [name, value]))
-  return { body: { Content: draft.content, Variables, Prune: draft.prune }, notices }
+  return { body: { Content: draft.content, Variables, Prune: draft.prune, Compose: draft.compose }, notices }
 }
 
-export function deployCommand({ name, prune }: Draft, ...flags: readonly string[]): string {
+export function deployCommand({ name, prune, compose }: Draft, ...flags: readonly string[]): string {
   const words = [...flags, ...(prune ? ['--prune'] : []), '-c', POSTED_FILE, name.trim() || 'NAME']
-  return commandLine(['stack', 'deploy', ...words])
+  return commandLine([...(compose ? [] : ['stack']), 'deploy', ...words])
 }
 
 export interface Location {

@@ -70,6 +70,10 @@ export function StackForm({ draft, isLocked, onChange, onSubmit }: StackFormProp
           <span class="muted">Optional. One on each line, as in a .env file.</span>
         </div>
         <label>
+          <input type="checkbox" checked={draft.compose} disabled={isLocked} onChange={(event) => onChange({ compose: event.currentTarget.checked })} />
+          Use Compose rules, as skein deploy does
+        </label>
+        <label>
           <input
             type="checkbox"
             checked={draft.prune}

@@ -5,7 +5,7 @@ import { deployCommand, lineRange, locate, readFile, requestOf } from './draft.t
 import { deployStack } from './stack-requests.ts'
 import { stackLabel } from './stacks.ts'
 
-const DRAFT = { name: 'shop', content: 'services:\n', variables: '', prune: false }
+const DRAFT = { name: 'shop', content: 'services:\n', variables: '', prune: false, compose: false }
 
 function fileOf(content: string | Uint8Array, name = 'stack.yml'): File {
   return new File([typeof content === 'string' ? content : new Uint8Array(content)], name)
@@ -58,6 +58,8 @@ test('the equivalent command has the options and quotes the name', (t) => {
     deployCommand({ ...DRAFT, name: 'a;b', prune: true }, '--dry-run'),
     "skein stack deploy --dry-run --prune -c stack.yml 'a;b'",
   )
+  t.is(deployCommand({ ...DRAFT, compose: true }), 'skein deploy -c stack.yml shop')
+  t.true(requestOf({ ...DRAFT, compose: true }).body.Compose)
 })
 
 test('a deployment succeeds only if its stream ends with a confirmation', async (t) => {

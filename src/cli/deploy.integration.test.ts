@@ -1,0 +1,128 @@
+/** Tests `skein deploy` against a real API server and store. */
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import test from 'ava'
+import type { ExecutionContext } from 'ava'
+import { send } from '../api/testing/client.ts'
+import { at } from '../base/assert.ts'
+import { contentOf } from '../control/commands/secret-commands.ts'
+import { fileReferences } from '../store/specs/file-references.ts'
+import { manager, runInProcess } from './testing/skein.ts'
+
+async function setUp(t: ExecutionContext, project: object) {
+  const fixture = await manager()
+  t.teardown(() => fixture.close())
+  const { dataDirectory: directory } = fixture.components
+  const { store } = fixture.swarm
+  const write = (name: string, text: string): string => {
+    writeFileSync(join(directory, name), text)
+    return join(directory, name)
+  }
+  const file = write('compose.yaml', JSON.stringify({ name: 's', ...project }))
+  const environment = {
+    HOME: directory,
+    SKEIN_TRUST_DIR: join(directory, 'keys'),
+    SKEIN_HOST: `unix://${fixture.socketPath}`,
+    COMPOSE_FILE: file,
+  }
+  const run = async (line: string, expected = 0): Promise<string> => {
+    const { exitCode, out, err } = await runInProcess(line.split(' '), environment)
+    t.is(exitCode, expected, `${line}: ${out}${err}`)
+    return out + err
+  }
+  const versions = () =>
+    (['services', 'secrets', 'configs', 'networks', 'trust'] as const).flatMap((table) =>
+      store.list(table).map(({ meta }) => meta.version),
+    )
+  return { fixture, store, file, write, run, versions }
+}
+
+const WEB = { image: 'web:1' }
+
+test('it shows what changes, and a second run writes nothing', async (t) => {
+  const nightly = { mode: 'replicated-job', labels: { 'skein.schedule': '0 3 * * *' } }
+  const { write, run, versions } = await setUp(t, {
+    services: {
+      web: { ...WEB, environment: { KEY: '${KEY:-a}' }, secrets: ['f'], ports: ['80', '81:81'] },
+      job: { ...WEB, deploy: nightly },
+    },
+    secrets: { f: { content: 'one' } },
+  })
+  t.regex(await run('deploy -d'), /Changes:[^]*Create service s_web/)
+  const before = versions()
+  t.regex(await run('deploy -d'), /No changes\./)
+  await run('deploy --dry-run')
+  t.deepEqual(versions(), before)
+  write('.env', 'KEY=hunter2')
+  const output = await run('deploy -d')
+  t.regex(output, /~ Env\.KEY: \(hidden\)/)
+  t.notRegex(output, /hunter2|Updating service s_job/)
+})
+
+for (const kind of ['secret', 'config'] as const) {
+  test(`an edited ${kind} is rotated, and an unchanged one never undoes a rotation`, async (t) => {
+    const table = `${kind}s` as const
+    const { store, write, run } = await setUp(t, {
+      services: { web: { ...WEB, [table]: ['f'] } },
+      [table]: { f: { file: 'f' } },
+    })
+    const deploy = async (text: string): Promise<string> => {
+      write('f', text)
+      await run('deploy -d')
+      const { ContainerSpec } = at(store.list('services'), 0).spec.TaskTemplate
+      const used = store.get(table, at(fileReferences(ContainerSpec), 0).id)
+      return Buffer.from((used && contentOf(used)) ?? []).toString()
+    }
+    const rotate = (text: string) => run(`${kind} rotate -d s_f ${write('next', text)}`)
+    for (const text of ['one', 'two', 'one', 'two']) t.is(await deploy(text), text)
+
+    for (const text of ['a', 'b', 'c', 'd']) await rotate(text)
+    t.is(await deploy('two'), 'd')
+    t.regex(await run('deploy -d'), /has been rotated/)
+    await run(`${kind} rm s_f.v2`)
+    await rotate('e')
+    t.is(await deploy('two'), 'e', 'a version that was deleted after a leak stays away')
+
+    t.is(await deploy('e'), 'e')
+    for (const text of ['f', 'g', 'h', 'i']) await rotate(text)
+    t.is(await deploy('e'), 'i')
+    t.is(await deploy('three'), 'three')
+    await run(`${kind} rotate -d --to-version 1 s_f`)
+    t.is(await deploy('three'), 'one')
+  })
+}
+
+test('--sign signs what is new, and needs a repository before it changes anything', async (t) => {
+  const { store, run, versions } = await setUp(t, { services: { web: WEB } })
+  t.regex(await run('deploy -d --sign', 1), /skein trust init/)
+  t.deepEqual(store.list('services'), [])
+  await run('trust init')
+  t.notRegex(await run('deploy --dry-run --sign', 10), /Signed/)
+  t.regex(await run('deploy -d --sign'), /Signed web:1@sha256/)
+  await run('trust verify web:1')
+  const before = versions()
+  await run('deploy -d --sign')
+  t.deepEqual(versions(), before)
+})
+
+test("a project is not silently redeployed by Swarm's rules", async (t) => {
+  const services = { web: { ...WEB, network_mode: 'none' } }
+  const { fixture, file, run } = await setUp(t, { services })
+  await run('deploy -d')
+  t.regex(await run(`stack deploy -d -c ${file} s`, 1), /deployed with Compose rules/)
+  const plan = (Compose: boolean) => {
+    const body = { Content: JSON.stringify({ services }), Compose }
+    return send(fixture.socketPath, { method: 'POST', path: '/skein/stacks/s/plan', body })
+  }
+  t.is((await plan(false)).status, 400)
+  t.like((await plan(true)).json(), { Changed: false })
+})
+
+test('services that have left the file are named, and removed only with --prune', async (t) => {
+  const { store, write, run } = await setUp(t, { services: { web: WEB, old: WEB } })
+  await run('deploy -d')
+  write('compose.yaml', JSON.stringify({ name: 's', services: { web: WEB } }))
+  t.regex(await run('deploy -d'), /No longer in the stack: s_old\. Add --prune/)
+  t.regex(await run('deploy -d --prune'), /Remove service s_old/)
+  t.is(store.list('services').length, 1)
+})
