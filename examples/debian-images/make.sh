@@ -5,9 +5,10 @@ set -euo pipefail
 
 usage() {
   cat <<'TEXT'
-Usage: examples/debian-images/make.sh FILE
+Usage: examples/debian-images/make.sh FILE [PACKAGE...]
 
 Writes the images postgres:debian, redis:debian, nginx:debian and java:debian to FILE, for `skein image load --input FILE`.
+Any PACKAGE is installed too, and the image debian:local is then added to run it.
 Requires root, debootstrap and 2 GB of free space in the directory of FILE.
 TEXT
 }
@@ -40,7 +41,7 @@ install_debian() {
   mkdir "$1/etc/postgresql-common"
   echo 'create_main_cluster = false' >"$1/etc/postgresql-common/createcluster.conf"
   chroot "$1" apt-get update
-  chroot "$1" apt-get install --yes --no-install-recommends postgresql redis-server nginx openjdk-17-jre-headless
+  chroot "$1" apt-get install --yes --no-install-recommends postgresql redis-server nginx openjdk-17-jre-headless "${@:2}"
   chroot "$1" apt-get clean
   rm -r "$1"/var/lib/apt/lists/* "$1/etc/resolv.conf" "$1/etc/hostname"
   ln -sf /dev/stdout "$1/var/log/nginx/access.log"
@@ -48,7 +49,7 @@ install_debian() {
 }
 
 echo 'installing Debian and the packages'
-unshare --mount --pid --fork --kill-child bash -c "$(declare -f install_debian); install_debian \"\$1\"" - "$root" \
+unshare --mount --pid --fork --kill-child bash -c "$(declare -f install_debian); install_debian \"\$@\"" - "$root" "${@:2}" \
   >"$work/log" 2>&1 || { tail "$work/log" >&2; exit 1; }
 
 digest() { sha256sum "$1" | cut -d' ' -f1; }
@@ -90,6 +91,14 @@ image nginx '{"Entrypoint":["docker-entrypoint.sh"],"Cmd":["nginx","-g","daemon 
 "Env":['"$path"'],"ExposedPorts":{"80/tcp":{}}}'
 image java '{"Entrypoint":["java","/usr/local/bin/Notes.java"],"User":"nobody","Env":['"$path"'],
 "ExposedPorts":{"8080/tcp":{}},"WorkingDir":"/notes","Volumes":{"/notes":{}}}' nobody /notes
+
+if [ $# -gt 1 ]; then
+  cat >"$work/image/debian.json" <<JSON
+{"architecture":"$(dpkg --print-architecture)","os":"linux","config":{"Cmd":["bash"],"Env":[$path]},
+"rootfs":{"type":"layers","diff_ids":["sha256:$debian"]}}
+JSON
+  manifest+=',{"Config":"debian.json","RepoTags":["debian:local"],"Layers":["debian.tar"]}'
+fi
 
 echo "[$manifest]" >"$work/image/manifest.json"
 tar -C "$work/image" -cf "$work/images.tar" .

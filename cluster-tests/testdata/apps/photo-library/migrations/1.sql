@@ -1,0 +1,2 @@
+create table if not exists albums (name text);
+insert into albums values ('Harbour');
