@@ -12,7 +12,8 @@ import { writeStandInGpu } from '../../src/runtime/testing/stand-in-gpu.ts'
 import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { installFakeSsh } from '../harness/ssh.ts'
 
-const PACKAGES = 'busybox cron dnsmasq-base mosquitto mosquitto-clients prometheus-node-exporter rsyslog'
+const PACKAGES =
+  'busybox cron dnsmasq-base mosquitto mosquitto-clients prometheus-node-exporter rsyslog'
 const IMAGES = join(process.env['SKEIN_CONTAINER_PLACE'] ?? '/var/tmp/skein-container', 'apps.tar')
 const SUBNET = '198.51.100'
 const TIMEOUT_MS = 800_000
@@ -85,7 +86,11 @@ async function startSite() {
   if (!existsSync(IMAGES)) await succeed(make, [IMAGES, ...PACKAGES.split(' ')])
   const directory = mkdtempSync(join(tmpdir(), 'skein-apps-'))
   resources.defer(() => rmSync(directory, { recursive: true }))
-  const [laptop, cdi, bin] = [join(directory, 'laptop'), join(directory, 'cdi'), join(directory, 'bin')]
+  const [laptop, cdi, bin] = [
+    join(directory, 'laptop'),
+    join(directory, 'cdi'),
+    join(directory, 'bin'),
+  ]
   cpSync(join(ROOT, 'cluster-tests/testdata/apps'), laptop, { recursive: true })
   mkdirSync(cdi)
   writeStandInGpu(cdi)

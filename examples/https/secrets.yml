@@ -18,11 +18,8 @@ configs:
   certificates:
     file: ./traefik-certificates.yml
 
-# A secret cannot be changed. To replace the certificate, deploy with another CERTIFICATE_VERSION.
 secrets:
   certificate:
-    name: certificate_${CERTIFICATE_VERSION:-1}
     file: ./certificate.pem
   key:
-    name: key_${CERTIFICATE_VERSION:-1}
     file: ./key.pem

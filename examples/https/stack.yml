@@ -27,6 +27,7 @@ services:
   blog:
     image: hello:1
     hostname: blog
+    x-skein-templates: true
     environment:
       NODE: '{{.Node.Hostname}}'
     networks: [proxy]
@@ -42,6 +43,7 @@ services:
   shop:
     image: hello:1
     hostname: shop
+    x-skein-templates: true
     environment:
       NODE: '{{.Node.Hostname}}'
     networks: [proxy]

@@ -33,13 +33,12 @@ services:
     secrets: [grafana_password]
     volumes: ['grafana:/var/lib/grafana']
 
-# A config cannot be changed. After you edit a file, deploy with a new REVISION.
 configs:
-  prometheus: { file: prometheus.yml, name: 'monitoring_prometheus_${REVISION:-1}' }
-  alerts: { file: alerts.yml, name: 'monitoring_alerts_${REVISION:-1}' }
-  datasources: { file: grafana-datasources.yml, name: 'monitoring_datasources_${REVISION:-1}' }
-  dashboards: { file: grafana-dashboards.yml, name: 'monitoring_dashboards_${REVISION:-1}' }
-  dashboard: { file: dashboard.json, name: 'monitoring_dashboard_${REVISION:-1}' }
+  prometheus: { file: prometheus.yml }
+  alerts: { file: alerts.yml }
+  datasources: { file: grafana-datasources.yml }
+  dashboards: { file: grafana-dashboards.yml }
+  dashboard: { file: dashboard.json }
 
 secrets:
   metrics_token: { external: true }

@@ -8,9 +8,14 @@ import { at } from '../base/assert.ts'
 import { contentOf } from '../control/commands/secret-commands.ts'
 import { fileReferences } from '../store/specs/file-references.ts'
 import { manager, runInProcess } from './testing/skein.ts'
+import { LazyStacks } from '../stack/lazy-stacks.ts'
+import { systemClock } from '../raft/base/clock.ts'
+import { silentLogger } from '../raft/base/log.ts'
 
 async function setUp(t: ExecutionContext, project: object) {
-  const fixture = await manager()
+  const fixture = await manager({
+    stacks: new LazyStacks({ clock: systemClock, log: silentLogger }),
+  })
   t.teardown(() => fixture.close())
   const { dataDirectory: directory } = fixture.components
   const { store } = fixture.swarm

@@ -8,7 +8,9 @@ const WEB = 'services: {web: {image: "web:${TAG:-1}"}}\n'
 
 /** The files are relative to the working directory. Standard input can be read only once. */
 function options(files: Record<string, string>, directory = '/home/My App.2'): ProjectOptions {
-  const contents = new Map(Object.entries(files).map(([name, text]) => [resolve(directory, name), text]))
+  const contents = new Map(
+    Object.entries(files).map(([name, text]) => [resolve(directory, name), text]),
+  )
   return {
     environment: {},
     access: {
@@ -57,7 +59,11 @@ test('the name comes from the argument, the variable, the file or the directory'
 
 test('named variable files replace .env, and the shell overrides them', (t) => {
   const files = { 'compose.yml': WEB, '.env': 'TAG=2', a: 'A=a\nB=a\nC=a', b: 'B=b' }
-  const { loaded } = loadProject({ ...options(files), envFiles: ['a', 'b'], environment: { C: 'c' } })
+  const { loaded } = loadProject({
+    ...options(files),
+    envFiles: ['a', 'b'],
+    environment: { C: 'c' },
+  })
   t.like(loaded.variables, { A: 'a', B: 'b', C: 'c', TAG: undefined })
 })
 

@@ -8,14 +8,19 @@ import type { LoadedStack } from '../compose/load.ts'
 import { networkSpecs, secretOrConfigBody } from '../compose/specs/object-specs.ts'
 import type { SecretOrConfigBody } from '../compose/specs/object-specs.ts'
 import { buildServiceSpec } from '../compose/specs/service-spec.ts'
-import { nameInSwarm } from '../compose/stack-names.ts'
+import { PROJECT_LABEL, nameInSwarm } from '../compose/stack-names.ts'
 import { dependenciesOf, startOrder } from '../compose/start-order.ts'
 import type { NetworkSpec, ServiceSpec, ContainerSpec } from '../store/specs/spec.ts'
 import { ApiError } from '../client/connection.ts'
 import { filterQuery, type SwarmApi } from '../client/swarm-api.ts'
 import { portTakersLast, removalIndex } from './gate-order.ts'
 import { differences, networkChanges } from './network-changes.ts'
-import { SECRET_AND_CONFIG_KINDS, fetchStackObjects } from './objects.ts'
+import {
+  SECRET_AND_CONFIG_KINDS,
+  fetchStackObjects,
+  leftoverServices,
+  leftoverWarning,
+} from './objects.ts'
 import { conflictsWith, portsOf, withoutPorts } from './port-moves.ts'
 import type { FileKind, ServiceStep, Step } from './steps.ts'
 import { deviceOptions } from '../store/specs/device-options.ts'
@@ -78,7 +83,11 @@ export class StackPlan {
     await plan.#planNetworks(networks)
     for (const kind of SECRET_AND_CONFIG_KINDS) await plan.#planFiles(kind)
     plan.#planServices(services)
-    if (prune) plan.#planRemovals(services)
+    const leftovers = leftoverServices(loaded, name, services)
+    if (prune) plan.#planRemovals(leftovers)
+    else if (leftovers.length > 0 && loaded.stack.dialect === 'compose') {
+      plan.warnings.add(leftoverWarning(leftovers))
+    }
     return plan
   }
 
@@ -98,13 +107,8 @@ export class StackPlan {
     }
   }
 
-  #planRemovals(existing: readonly ServiceJson[]): void {
-    const { stack, disabledServices } = this.#loaded
-    const spared = stack.dialect === 'compose' ? disabledServices : []
-    const keys = [...Object.keys(stack.services), ...spared]
-    const declared = new Set(keys.map((key) => nameInSwarm(this.#name, key)))
-    for (const current of existing) {
-      if (declared.has(current.Spec.Name)) continue
+  #planRemovals(leftovers: readonly ServiceJson[]): void {
+    for (const current of leftovers) {
       this.steps.splice(removalIndex(this.steps, current), 0, { type: 'prune', path: [], current })
     }
   }
@@ -222,6 +226,7 @@ export class StackPlan {
     for (const [index, step] of steps.entries()) {
       for (const holder of steps.slice(index + 1)) this.#planRelease(holder, step)
       this.steps.push(step)
+      this.#compareDialects(step)
       this.#compareVolumeLabels(step)
       for (const text of runOptionNotices(step.spec, step.current?.Spec)) this.warnings.add(text)
     }
@@ -239,6 +244,16 @@ export class StackPlan {
     )
     const spec = withoutPorts(earlier?.type === 'release' ? earlier.spec : current.Spec, ports)
     this.steps.push({ type: 'release', path, ports, spec, current })
+  }
+
+  #compareDialects({ spec, current, path }: ServiceStep): void {
+    if (current?.Spec.Labels?.[PROJECT_LABEL] !== this.#name) return
+    if (spec.Labels?.[PROJECT_LABEL] !== undefined) return
+    this.#report(
+      path,
+      'this service was deployed with Compose rules, and could lose its volumes and settings; use ' +
+        `skein deploy, or first run: skein service update --label-rm ${PROJECT_LABEL} ${spec.Name}`,
+    )
   }
 
   #compareVolumeLabels({ spec, current }: ServiceStep): void {

@@ -16,7 +16,13 @@ import type { StackContext } from '../file-references.ts'
 import { networkNames } from './object-specs.ts'
 import { PathError, type Path } from '../errors.ts'
 import type { Service } from '../schema.ts'
-import { DEFAULT_NETWORK, IMAGE_LABEL, nameInSwarm, stackLabels } from '../stack-names.ts'
+import {
+  DEFAULT_NETWORK,
+  IMAGE_LABEL,
+  PROJECT_LABEL,
+  nameInSwarm,
+  stackLabels,
+} from '../stack-names.ts'
 import { dependenciesOf } from '../start-order.ts'
 import { checkTemplates } from './service-templates.ts'
 import { withoutEmpty } from './without-empty.ts'
@@ -59,6 +65,7 @@ export function buildServiceSpec(name: string, context: StackContext): ServiceSp
       ...stackLabels(context.name, deploy.labels),
       ...runOptionLabels(service, path),
       [IMAGE_LABEL]: image,
+      ...(context.stack.dialect === 'compose' && { [PROJECT_LABEL]: context.name }),
     },
     TaskTemplate: {
       ContainerSpec: buildContainerSpec(service, context, path),

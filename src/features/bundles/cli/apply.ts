@@ -3,15 +3,13 @@
  * metadata, deploys the stack and rolls out the release. Every step can be repeated.
  */
 import { indentedMessage, printableLine } from '../../../base/printable.ts'
-import { nameList } from '../../../base/wording.ts'
 import { importImages } from '../file/import-images.ts'
 import { bundleName, openBundle, type Bundle } from '../manifest.ts'
 import { errorWithFileNames } from '../template/bundle-paths.ts'
 import { SwarmApi, filterQuery } from '../../../client/swarm-api.ts'
-import { nameInSwarm } from '../../../compose/stack-names.ts'
 import type { DeployContext } from '../../../stack/deploy-context.ts'
 import { Deployment } from '../../../stack/deployment.ts'
-import { stackFilters } from '../../../stack/objects.ts'
+import { leftoverServices, leftoverWarning, stackFilters } from '../../../stack/objects.ts'
 import { changeLines } from '../../../stack/prediction-text.ts'
 import { DRY_RUN_FLAGS, EXIT_CHANGED, rejectFormat } from '../../../cli/dry-run/flags.ts'
 import type { Arguments } from '../../../cli/parser/arguments.ts'
@@ -133,16 +131,10 @@ async function warnAboutLeftovers(
   context: Context,
   { loaded, options }: BundlePlan,
 ): Promise<void> {
-  const keys = Object.keys(loaded.stack.services)
-  const declared = new Set(keys.map((key) => nameInSwarm(options.name, key)))
   const query = filterQuery(stackFilters(options.name))
-  const leftovers = (await new SwarmApi(context.client).services(query))
-    .map(({ Spec }) => Spec.Name)
-    .filter((name) => !declared.has(name))
-  if (leftovers.length === 0) return
-  context.warn(
-    `No longer in the stack: ${nameList(leftovers, 10)}. Add --prune to remove such services.`,
-  )
+  const services = await new SwarmApi(context.client).services(query)
+  const leftovers = leftoverServices(loaded, options.name, services)
+  if (leftovers.length > 0) context.warn(leftoverWarning(leftovers))
 }
 
 async function showDryRun(

@@ -60,10 +60,16 @@ export function requestOf(draft: Draft): {
   const file = { file: VARIABLES_FILE, text: draft.variables }
   const entries = Object.entries(withDotEnv(file, {}, (notice) => notices.push(notice)))
   const Variables = Object.fromEntries(entries.map(([name, value = '']) => [name, value]))
-  return { body: { Content: draft.content, Variables, Prune: draft.prune, Compose: draft.compose }, notices }
+  return {
+    body: { Content: draft.content, Variables, Prune: draft.prune, Compose: draft.compose },
+    notices,
+  }
 }
 
-export function deployCommand({ name, prune, compose }: Draft, ...flags: readonly string[]): string {
+export function deployCommand(
+  { name, prune, compose }: Draft,
+  ...flags: readonly string[]
+): string {
   const words = [...flags, ...(prune ? ['--prune'] : []), '-c', POSTED_FILE, name.trim() || 'NAME']
   return commandLine([...(compose ? [] : ['stack']), 'deploy', ...words])
 }

@@ -16,6 +16,11 @@ const PRIVATE_TEXT = {
   autocorrect: 'off',
 } as const
 
+const CHECKBOXES = [
+  ['compose', 'Use Compose rules, as skein deploy does'],
+  ['prune', 'Remove services that are no longer in the file'],
+] as const
+
 interface StackFormProps {
   readonly draft: Draft
   readonly isLocked: boolean
@@ -69,19 +74,17 @@ export function StackForm({ draft, isLocked, onChange, onSubmit }: StackFormProp
           <textarea {...textProps('variables')} rows={3} wrap="off" placeholder="TAG=1.4" />
           <span class="muted">Optional. One on each line, as in a .env file.</span>
         </div>
-        <label>
-          <input type="checkbox" checked={draft.compose} disabled={isLocked} onChange={(event) => onChange({ compose: event.currentTarget.checked })} />
-          Use Compose rules, as skein deploy does
-        </label>
-        <label>
-          <input
-            type="checkbox"
-            checked={draft.prune}
-            disabled={isLocked}
-            onChange={(event) => onChange({ prune: event.currentTarget.checked })}
-          />
-          Remove services that are no longer in the file
-        </label>
+        {CHECKBOXES.map(([option, text]) => (
+          <label key={option}>
+            <input
+              type="checkbox"
+              checked={draft[option]}
+              disabled={isLocked}
+              onChange={(event) => onChange({ [option]: event.currentTarget.checked })}
+            />
+            {text}
+          </label>
+        ))}
       </form>
     </Card>
   )

@@ -34,7 +34,13 @@ export function useDeployment(initialName: string): Deployment {
   const { api, swarm, notify } = useDashboard()
   const reportLate = useLateFailure()
   const [draft, setDraft] = useState<Draft>(
-    unfinished.get(initialName) ?? { name: initialName, content: '', variables: '', prune: false, compose: false },
+    unfinished.get(initialName) ?? {
+      name: initialName,
+      content: '',
+      variables: '',
+      prune: false,
+      compose: false,
+    },
   )
   const latest = useRef(draft)
   const [result, setResult] = useState<{ readonly draft: Draft; readonly stage: Stage }>()
