@@ -1,3 +1,4 @@
+import type { BuilderName } from './flags/builder-flag.ts'
 import type { Entry, Group } from './parser/entry.ts'
 import type { CommandContext } from './parser/command.ts'
 import type { LoadedStack, Stack } from '../compose/load.ts'
@@ -24,7 +25,7 @@ export interface CliFeature {
   readonly prepareBuilds?: (
     context: CommandContext,
     stack: LoadedStack,
-    options: { readonly quiet: boolean },
+    options: { readonly quiet: boolean; readonly builder: BuilderName | undefined },
   ) => Promise<ImageBuilds>
   /** Checks that `skein deploy --sign` can sign, and resolves to the function that does. */
   readonly prepareSigning?: (

@@ -4,12 +4,13 @@
  * builder. Source: compose-spec `build.md`.
  */
 import * as z from 'zod'
+import { BUILDKIT_FIELDS, buildKitOptions, type BuildKitOptions } from './buildkit-options.ts'
 import { PathError, type Path } from './errors.ts'
 import * as field from './fields.ts'
 import type { LoadedStack, Stack } from './load.ts'
 import { extraHosts, ulimits } from './service-schema.ts'
 import { buildUlimits } from './specs/container-spec.ts'
-import { absolutePath, contextPath } from './specs/resolve-content.ts'
+import { absolutePath, contextPath, isRemoteContext } from './specs/resolve-content.ts'
 
 /** The build of one service's image. */
 export interface ServiceBuild {
@@ -22,12 +23,15 @@ export interface ServiceBuild {
   readonly recipe: Recipe
   /** Options that are set but have no effect. */
   readonly ignored: readonly string[]
+  readonly needsBuildKit: boolean
+  /** The service's placement constraints. */
+  readonly constraints: readonly string[]
 }
 
 interface Recipe {
-  /** An absolute path. */
+  /** An absolute path or a URL. */
   readonly context: string
-  /** An absolute path, inline content, or undefined for the default. */
+  /** An absolute path, a path in a remote context, inline content, or undefined for the default. */
   readonly dockerfile: string | Uint8Array | undefined
   readonly args: Readonly<Record<string, string>>
   readonly labels: Readonly<Record<string, string>>
@@ -39,13 +43,11 @@ interface Recipe {
   readonly ulimits: ReturnType<typeof buildUlimits>
   readonly noCache: boolean
   readonly pull: boolean
+  readonly buildKit: BuildKitOptions
 }
 
 /** Options that do not affect the content of the image. */
-const IGNORED = ['cache_from', 'cache_to', 'isolation', 'provenance', 'sbom']
-
-/** Options without which the build would fail or produce a different image. */
-const REJECTED = ['additional_contexts', 'entitlements', 'privileged', 'secrets', 'ssh']
+const IGNORED = ['cache_to', 'isolation', 'provenance', 'sbom']
 
 const buildSection = field.mapping({
   context: field.text,
@@ -62,7 +64,9 @@ const buildSection = field.mapping({
   ulimits,
   no_cache: field.flag,
   pull: field.flag,
-  ...Object.fromEntries([...IGNORED, ...REJECTED].map((name) => [name, z.unknown()])),
+  cache_from: field.stringList,
+  ...BUILDKIT_FIELDS,
+  ...Object.fromEntries(IGNORED.map((name) => [name, z.unknown()])),
 })
 
 /** Names the image of each service that has `build` but no `image`, as Compose does. */
@@ -81,20 +85,36 @@ export function withBuiltImageNames(stack: Stack, stackName: string): Stack {
 
 /**
  * Returns the builds of a stack whose images have been named.
+ * @param buildKitProblem the error for options that need BuildKit, or undefined if it is available
  * @throws PathError
  */
-export function serviceBuilds(loaded: LoadedStack): ServiceBuild[] {
-  return Object.entries(loaded.stack.services).flatMap(([service, { build, image = '' }]) => {
+export function serviceBuilds(loaded: LoadedStack, buildKitProblem: string | undefined): ServiceBuild[] {
+  return Object.entries(loaded.stack.services).flatMap(([service, settings]) => {
+    const { build, image = '', platform, deploy } = settings
     if (build === undefined) return []
     const path = ['services', service, 'build']
     if (image.includes('@')) {
       const message = 'the name of an image that is built cannot include a digest'
       throw new PathError(['services', service, 'image'], message)
     }
-    const section = parseSection(build, path)
-    const ignored = IGNORED.filter((option) => isSet(build[option]))
-    const recipe = toRecipe(section, loaded)
-    return [{ service, image, tags: section.tags ?? [], recipe, ignored }]
+    const buildKitKey = Object.keys(BUILDKIT_FIELDS).find((option) => isSet(build[option]))
+    if (buildKitProblem !== undefined && buildKitKey !== undefined) {
+      throw new PathError([...path, buildKitKey], buildKitProblem)
+    }
+    const unused = buildKitProblem === undefined ? IGNORED : ['cache_from', ...IGNORED]
+    const ignored = unused.filter((option) => isSet(build[option]))
+    const used = Object.entries(build).filter(([option, value]) =>
+ option in BUILDKIT_FIELDS ? isSet(value) : !unused.includes(option))
+    const section = parseSection(Object.fromEntries(used), path)
+    const hasPlatform = loaded.stack.dialect === 'compose' && typeof platform === 'string'
+    const platforms = hasPlatform && platform !== '' ? [platform] : []
+    const recipe = toRecipe({ platforms, ...section }, loaded, path)
+    if (buildKitProblem !== undefined && isRemoteContext(recipe.context)) {
+      throw new PathError([...path, 'context'], `URLs are ${buildKitProblem}`)
+    }
+    const needsBuildKit = buildKitKey !== undefined
+    const constraints = deploy?.placement?.constraints ?? []
+    return [{ service, image, tags: section.tags ?? [], recipe, ignored, needsBuildKit, constraints }]
   })
 }
 
@@ -102,11 +122,6 @@ type BuildSection = z.output<typeof buildSection>
 
 /** @throws PathError */
 function parseSection(build: Readonly<Record<string, unknown>>, path: Path): BuildSection {
-  const rejected = REJECTED.find((option) => isSet(build[option]))
-  if (rejected !== undefined) {
-    const advice = 'build this image with docker buildx and deploy without --build'
-    throw new PathError([...path, rejected], `not supported: ${advice}`)
-  }
   const result = buildSection.safeParse(build)
   if (!result.success) {
     const [issue] = result.error.issues
@@ -125,10 +140,11 @@ function isSet(value: unknown): boolean {
   return typeof value === 'string' && value !== '' && field.flag.safeParse(value).data !== false
 }
 
-function toRecipe(section: BuildSection, { directory, variables }: LoadedStack): Recipe {
+function toRecipe(section: BuildSection, loaded: LoadedStack, path: Path): Recipe {
+  const { directory, variables } = loaded
   const { dockerfile, dockerfile_inline: inline } = section
   const context = contextPath(section.context ?? '.', { directory, variables })
-  const file = dockerfile && absolutePath(dockerfile, { directory: context, variables })
+  const file = isRemoteContext(context) ? dockerfile : dockerfile && absolutePath(dockerfile, { directory: context, variables })
   // An argument without a value takes it from the environment, or else from the Dockerfile.
   const args = Object.entries(section.args ?? {}).flatMap(([name, declared]) => {
     const value = declared ?? variables[name]
@@ -147,5 +163,6 @@ function toRecipe(section: BuildSection, { directory, variables }: LoadedStack):
     ulimits: buildUlimits(section.ulimits),
     noCache: section.no_cache ?? false,
     pull: section.pull ?? false,
+    buildKit: buildKitOptions(section, loaded, path),
   }
 }

@@ -27,7 +27,7 @@ export interface FileReference {
   readonly mode?: number
 }
 
-const fileReferences = field.listOf<FileReference>(
+export const fileReferences = field.listOf<FileReference>(
   (source) => [{ source }],
   mapping({ source: text, target: text, uid: text, gid: text, mode: fileMode }),
 )

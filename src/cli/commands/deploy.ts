@@ -1,6 +1,7 @@
 /** `skein deploy` */
 import { localFiles } from '../../compose/local-files.ts'
 import { loadProject } from '../../compose/project.ts'
+import { builderFlag } from '../flags/builder-flag.ts'
 import { withDryRun } from '../dry-run/command.ts'
 import type { Command, Flag } from '../parser/command.ts'
 import {
@@ -17,6 +18,7 @@ const FLAGS: readonly Flag[] = [
     kind: 'boolean',
     help: 'Build the images of the services that have a "build" section (default true)',
   },
+  builderFlag('auto'),
   {
     name: 'env-file',
     kind: 'list',

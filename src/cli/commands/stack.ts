@@ -20,6 +20,7 @@ import { SwarmApi, filterQuery } from '../../client/swarm-api.ts'
 import { printRows } from '../output/table.ts'
 import { printServices } from './service/service-list.ts'
 import { TASK_FLAGS, printTasks } from './service/tasks.ts'
+import { builderFlag } from '../flags/builder-flag.ts'
 import { withDryRun } from '../dry-run/command.ts'
 import {
   DEPLOY_FLAGS,
@@ -61,6 +62,7 @@ export const deploy: Command = withDryRun({
       kind: 'boolean',
       help: 'Build the images of the services that have a "build" section before deploying',
     },
+    builderFlag('node'),
     ...DEPLOY_FLAGS,
   ],
   async run(context, args) {

@@ -5,6 +5,7 @@ import type { Arguments } from '../parser/arguments.ts'
 import { usageError } from '../parser/command.ts'
 import type { CommandContext, Flag } from '../parser/command.ts'
 import { registryAuthHeader } from '../client/docker-credentials.ts'
+import { parseBuilder } from '../flags/builder-flag.ts'
 import { DEPLOY_TIMEOUT_FLAG, progressTimeoutMs } from '../progress-timeout.ts'
 import type { DeployContext } from '../../stack/deploy-context.ts'
 import { Deployment, type DeployOptions } from '../../stack/deployment.ts'
@@ -62,7 +63,8 @@ export async function deployStack(
 ): Promise<number> {
   const named = { ...loaded, stack: withBuiltImageNames(loaded.stack, options.name) }
   const prepareBuilds = args.flag('build') ? at(featureHooks('prepareBuilds'), 0) : undefined
-  const builds = await prepareBuilds?.(context, named, { quiet: args.flag('quiet') })
+  const builder = parseBuilder(args) ?? (loaded.stack.dialect === 'compose' ? 'auto' : undefined)
+  const builds = await prepareBuilds?.(context, named, { quiet: args.flag('quiet'), builder })
   if (builds === undefined) await checkUnbuiltImages(context, loaded, named.stack)
   const prepareSigning = args.flag('sign') ? at(featureHooks('prepareSigning'), 0) : undefined
   const sign = await prepareSigning?.(context, args, { stack: named.stack, builds })

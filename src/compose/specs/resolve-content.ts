@@ -1,5 +1,6 @@
 /** Resolves the relative paths in a stack file. */
 import { isAbsolute, join, resolve } from 'node:path'
+import * as field from '../fields.ts'
 import type { Variables } from '../interpolate.ts'
 import type { Service, StackFile } from '../schema.ts'
 import type { EnvironmentFile } from '../service-schema.ts'
@@ -64,12 +65,27 @@ export function withAbsolutePaths(content: StackFile, scope: PathScope): StackFi
     const hasContext = build !== undefined && typeof context === 'string'
     return {
       ...service,
-      ...(hasContext && { build: { ...build, context: contextPath(context, scope) } }),
+      ...(hasContext && { build: { ...withBuildKitPaths(build, scope), context: contextPath(context, scope) } }),
       ...(labelFiles && { label_file: labelFiles.map((path) => absolutePath(path, scope)) }),
       ...(files && { env_file: files.map(resolveEntry) }),
     }
   })
   return { ...content, services }
+}
+
+type Build = NonNullable<Service['build']>
+
+/** Resolves the paths of named contexts and SSH keys. */
+function withBuildKitPaths(build: Build, scope: PathScope): Build {
+  return mapValues(build, (value, key) => {
+    const hasPaths = key === 'additional_contexts' || key === 'ssh'
+    const paths = hasPaths ? field.variables.safeParse(value).data : undefined
+    if (paths === undefined) return value
+    return Object.entries(paths).map(([name, path]) => {
+      if (!path) return name
+      return `${name}=${path.startsWith('service:') ? path : contextPath(path, scope)}`
+    })
+  })
 }
 
 export function mapValues<T, R>(

@@ -33,8 +33,11 @@ export const builds: CliFeature = {
       run: async (name) => (await import('./doctor-check.ts')).checkBuilds(name),
     },
   ],
-  prepareBuilds: async (...args) =>
-    new (await import('./cli/stack-builds.ts')).StackBuilds(...args),
+  async prepareBuilds(context, stack, { builder, quiet }) {
+    const { chooseBuilder } = await import('./cli/image-builder.ts')
+    const { StackBuilds } = await import('./cli/stack-builds.ts')
+    return new StackBuilds(context, stack, { ...(await chooseBuilder(context, builder)), quiet })
+  },
   async purge(dataDirectory) {
     const { buildDirectory } = await import('./feature.ts')
     const { removeBuildCgroup } = await import('./buildah/cgroup.ts')

@@ -22,6 +22,11 @@ export interface BuiltPack extends Pick<Catalogue, 'unchanged' | 'entries'> {
   readonly frames: AsyncIterable<Uint8Array>
 }
 
+interface PlannedEntry {
+  readonly entry: Entry
+  readonly source: ChunkSource
+}
+
 interface PackOptions {
   readonly since: readonly Summary[]
   /** The layers that can be read as dictionaries. */
@@ -50,7 +55,7 @@ export async function buildPack(
   const planner = new Planner([...since.filter((old) => !isKept(old)), ...since.filter(isKept)])
   const dictionaries = new Set(layers.indexedLayers().filter((diffId) => !digests.has(diffId)))
   const unchanged: Summary[] = []
-  const planned: { readonly entry: Entry; readonly source: ChunkSource }[] = []
+  const planned: PlannedEntry[] = []
   for (const { identity, open } of distinct) {
     const old = since.find(({ digest }) => digest === identity.digest)
     // The receiver of a file always asks for its index.
@@ -69,18 +74,24 @@ export async function buildPack(
     }
     planned.push({ entry, source })
   }
-  async function* frames(): AsyncGenerator<Uint8Array, void> {
-    const packer = new FramePacker(layers)
-    for (const { entry, source } of planned) {
-      const receiver = { isThin: true, bases: dictionariesOf(entry) }
-      for (const run of runsOf(source.index, entry)) {
-        const frame = await packer.buildFrame(source, run, receiver)
-        yield Buffer.concat([encodeHeader(frame), frame.packed])
-      }
-      yield END_OF_ENTRY
+  const entries = planned.map(({ entry }) => entry)
+  return { unchanged, entries, frames: packFrames(planned, layers) }
+}
+
+/** @yields the frames of the chunks that each entry carries */
+export async function* packFrames(
+  planned: readonly PlannedEntry[],
+  layers: LocalLayers,
+): AsyncGenerator<Uint8Array, void> {
+  const packer = new FramePacker(layers)
+  for (const { entry, source } of planned) {
+    const receiver = { isThin: true, bases: dictionariesOf(entry) }
+    for (const run of runsOf(source.index, entry)) {
+      const frame = await packer.buildFrame(source, run, receiver)
+      yield Buffer.concat([encodeHeader(frame), frame.packed])
     }
+    yield END_OF_ENTRY
   }
-  return { unchanged, entries: planned.map(({ entry }) => entry), frames: frames() }
 }
 
 export function dictionariesOf({ dictionary }: Entry): Digest[] {

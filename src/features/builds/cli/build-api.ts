@@ -3,6 +3,7 @@ import type { Readable } from 'node:stream'
 import type { ContainerSpec, Labels } from '../../../store/specs/spec.ts'
 import { ConnectionError } from '../../../client/connection.ts'
 import type { ApiClient, CallOptions, Query } from '../../../client/connection.ts'
+import type { BuildKitOptions } from '../../../compose/buildkit-options.ts'
 import { hasErrno } from '../../../base/errors.ts'
 
 /** The settings of a build, apart from its context and Dockerfile. */
@@ -21,6 +22,7 @@ export interface BuildOptions {
   readonly ulimits: NonNullable<ContainerSpec['Ulimits']>
   readonly noCache: boolean
   readonly pull: boolean
+  readonly buildKit: BuildKitOptions
 }
 
 /** One line of the response to `POST /build`. */
@@ -78,6 +80,11 @@ export class BuildApi {
       const message = `lost the connection to ${this.#client.host} during the build`
       throw new ConnectionError(message, { cause: error })
     }
+  }
+
+  async imageId(image: string): Promise<string> {
+    const response = await this.#client.get(`/images/${encodeURIComponent(image)}/json`)
+    return (response as { readonly Id: string }).Id
   }
 
   /** Returns the digests under which this node has an image. */

@@ -15,7 +15,22 @@ export interface BuildContext {
   /** Files are read only when the archive is. It can be read once. */
   readonly archive: Iterable<Uint8Array> | AsyncIterable<Uint8Array>
   readonly isCompressed: boolean
+  /** Undefined for a stream. */
+  readonly location?: SourceLocation
 }
+
+/** Where Docker finds the files of a build. */
+export interface SourceLocation {
+  /** A directory or a URL. */
+  readonly context: string
+  /** The path of the Dockerfile, if it is a regular file. */
+  readonly file?: string | undefined
+  /** The content of the Dockerfile, unless that is in a remote context. */
+  readonly content?: Uint8Array | undefined
+}
+
+/** A remote context has only a location, so it cannot be sent to a node. */
+export type BuildSource = BuildContext | { readonly location: SourceLocation }
 
 /** A Dockerfile: the path of a file, or content that has no file. */
 type Dockerfile = string | Uint8Array
@@ -33,6 +48,16 @@ const TAR_MAGIC = { text: 'ustar', start: 257, end: 262 } as const
 const DOCKERFILE_BYTES_MAX = 16 * 1024 * 1024
 
 /**
+ * Prepares a directory or a URL as the source of a build.
+ * @throws CommandError, INVALID_ARGUMENT
+ */
+export function buildSource(context: string, dockerfile?: Dockerfile): BuildSource {
+  if (!isRemoteContext(context)) return directoryContext(context, dockerfile)
+  const given = typeof dockerfile === 'string' ? { file: dockerfile } : { content: dockerfile }
+  return { location: { context, ...given } }
+}
+
+/**
  * Prepares a directory as a build context.
  * @throws CommandError, INVALID_ARGUMENT
  */
@@ -41,16 +66,18 @@ export function directoryContext(directory: string, specified?: Dockerfile): Bui
   const dockerfile = specified ?? defaultDockerfile(directory)
   const isFile = typeof dockerfile === 'string'
   const content = isFile ? readBytes(dockerfile) : dockerfile
+  const file = isFile && statSync(dockerfile).isFile() ? dockerfile : undefined
+  const location = { context: directory, file, content }
   const hasOwnRules = isFile && existsSync(dockerfile + IGNORE_FILE)
   const rules = readRules(hasOwnRules ? dockerfile + IGNORE_FILE : join(directory, IGNORE_FILE))
-  const path = isFile && !hasOwnRules ? pathInside(directory, dockerfile) : undefined
+  const path = file !== undefined && !hasOwnRules ? pathInside(directory, file) : undefined
   if (path !== undefined) {
     // The daemon needs both files, and hides them from the build if the rules exclude them.
     const archive = packDirectory(directory, rules.keeping([path, IGNORE_FILE]), new Map())
-    return { dockerfile: path, archive, isCompressed: false }
+    return { dockerfile: path, archive, isCompressed: false, location }
   }
   const archive = packDirectory(directory, rules, hiddenDockerfile(content))
-  return { dockerfile: ADDED_DOCKERFILE, archive, isCompressed: false }
+  return { dockerfile: ADDED_DOCKERFILE, archive, isCompressed: false, location }
 }
 
 /**
@@ -77,10 +104,6 @@ export async function streamContext(input: Readable, dockerfile?: string): Promi
 }
 
 function checkDirectory(directory: string): void {
-  if (isRemoteContext(directory)) {
-    const advice = 'clone or download it, and build from the directory'
-    throw new CommandError(`build context ${directory}: URLs are not supported; ${advice}`)
-  }
   let isDirectory: boolean
   try {
     isDirectory = statSync(directory).isDirectory()
@@ -101,9 +124,8 @@ function readRules(path: string): IgnoreRules {
   return IgnoreRules.parse(existsSync(path) ? decodeSource(readBytes(path), path) : '', path)
 }
 
-/** Returns the path of a file relative to `directory`, or undefined if it is not a file in it. */
+/** Returns the path of a file relative to `directory`, or undefined if it is outside. */
 function pathInside(directory: string, file: string): string | undefined {
-  if (!statSync(file).isFile()) return undefined
   const path = relative(realpathSync.native(directory), realpathSync.native(file))
   return path.startsWith('../') ? undefined : path
 }

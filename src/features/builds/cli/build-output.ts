@@ -11,17 +11,18 @@ import type { Console } from '../../../cli/parser/command.ts'
 const WITHHELD_LENGTH_MAX = 64 * 1024
 /** Marks the daemon's warnings, which a quiet build prints too. */
 const WARNING_PREFIX = '[Warning] '
-/** The amount of context that is sent between two updates of the progress line. */
+/** The amount of data that is sent between two updates of the progress line. */
 const REDRAW_BYTES = 500_000
 
-/** Shows the upload and then the daemon's messages. A quiet build shows them only if it fails. */
+/** Shows the upload and the builder's messages. A quiet build shows them only if it fails. */
 export class BuildOutput {
   readonly #device: Console
   readonly #console: Console
-  /** Redraws the upload's progress on a terminal, until the daemon's first message. */
+  /** Redraws the upload's progress on a terminal, until the next message. */
   #upload: Canvas | undefined
   /** The pull of a base image that is in progress. */
   #transfer: TransferScreen | undefined
+  #uploadSubject = ''
   #drawnBytes = 0
   #withheld = ''
   #isMidLine = false
@@ -33,13 +34,28 @@ export class BuildOutput {
     }
     this.#device = console
     this.#console = options.quiet ? { ...console, isTerminal: false, write: withhold } : console
-    this.#upload = this.#console.isTerminal ? new Canvas(console) : undefined
+  }
+
+  print(line: string): void {
+    this.#endLine()
+    this.onMessage({ stream: `${line}\n` })
+  }
+
+  warn(text: string): void {
+    this.print(WARNING_PREFIX + text)
+  }
+
+  /** `subject` completes "Sending …". */
+  beginUpload(subject: string): void {
+    this.#endLine()
+    this.#uploadSubject = subject
+    this.#upload = this.#console.isTerminal ? new Canvas(this.#device) : undefined
   }
 
   onSent(totalBytes: number, options: { readonly isComplete: boolean }): void {
     if (!options.isComplete && totalBytes < this.#drawnBytes + REDRAW_BYTES) return
     this.#drawnBytes = totalBytes
-    const line = `Sending build context to the daemon: ${sizeText(totalBytes)}`
+    const line = `Sending ${this.#uploadSubject}: ${sizeText(totalBytes)}`
     if (this.#upload !== undefined) this.#upload.draw([line])
     else if (options.isComplete) this.#console.write(`${line}\n`)
   }

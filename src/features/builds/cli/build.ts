@@ -1,8 +1,9 @@
 /** `skein image build` */
 import { rm, writeFile } from 'node:fs/promises'
 import { describeFileError, readBytes } from '../../../compose/source-text.ts'
-import { directoryContext, streamContext, type BuildContext } from './build-context.ts'
-import { ImageBuilder } from './image-builder.ts'
+import { buildSource, streamContext, type BuildSource } from './build-context.ts'
+import { builderFlag, parseBuilder } from '../../../cli/flags/builder-flag.ts'
+import { ImageBuilder, buildKitProblem, chooseBuilder } from './image-builder.ts'
 import type { BuildOptions } from './build-api.ts'
 import { parseUlimit } from '../../../cli/flags/container-flags.ts'
 import type { Arguments } from '../../../cli/parser/arguments.ts'
@@ -10,8 +11,11 @@ import { CommandError, QUIET_FLAG, usageError } from '../../../cli/parser/comman
 import type { Command, CommandContext } from '../../../cli/parser/command.ts'
 import { openInput } from '../../../cli/commands/image/image.ts'
 
+/** The flags that the node's builder does not support. */
+const BUILDKIT_FLAGS = ['build-context', 'cache-from', 'secret', 'ssh']
+
 export const build: Command = {
-  usage: '[OPTIONS] PATH | -',
+  usage: '[OPTIONS] PATH | URL | -',
   short: 'Build an image from a Dockerfile',
   minimum: 1,
   maximum: 1,
@@ -22,6 +26,9 @@ export const build: Command = {
       kind: 'list',
       help: 'Set a build argument (NAME=VALUE, or NAME to take the value from the environment)',
     },
+    { name: 'build-context', kind: 'list', help: 'Add a named context (NAME=PATH); needs Docker' },
+    builderFlag('node'),
+    { name: 'cache-from', kind: 'list', help: 'Use an external build cache; needs Docker' },
     {
       name: 'file',
       short: 'f',
@@ -39,7 +46,9 @@ export const build: Command = {
     },
     { name: 'pull', kind: 'boolean', help: 'Always try to pull newer versions of the base images' },
     { ...QUIET_FLAG, help: 'Print only the image ID, or the output if the build fails' },
+    { name: 'secret', kind: 'list', help: 'Pass a secret to RUN (id=ID,src=PATH); needs Docker' },
     { name: 'shm-size', kind: 'bytes', help: 'Size of /dev/shm for RUN instructions' },
+    { name: 'ssh', kind: 'list', help: 'Pass an SSH agent or key to RUN (default or ID=PATH); needs Docker' },
     { name: 'tag', short: 't', kind: 'list', help: 'Name of the image (NAME[:TAG])' },
     { name: 'target', kind: 'string', help: 'Stage of the Dockerfile to build' },
     { name: 'ulimit', kind: 'list', help: 'Set a ulimit for RUN instructions (NAME=SOFT[:HARD])' },
@@ -51,7 +60,15 @@ export const build: Command = {
     const idFile = args.text('iidfile')
     // An ID from an earlier build must not survive a failure.
     if (idFile !== undefined) await checkIdFile(idFile, rm(idFile, { force: true }))
-    const id = await new ImageBuilder(context, { quiet }).build(source, options)
+    const choice = await chooseBuilder(context, parseBuilder(args))
+    const flag = BUILDKIT_FLAGS.find((name) => args.has(name))
+    const needsBuildKit = flag !== undefined || !('archive' in source)
+    const problem = needsBuildKit ? buildKitProblem(choice) : undefined
+    if (problem !== undefined) {
+      throw new CommandError(`${flag === undefined ? 'URLs are' : `--${flag} is`} ${problem}`)
+    }
+    await using builder = new ImageBuilder(context, { ...choice, quiet })
+    const id = await builder.build({ source, options, needsBuildKit })
     if (quiet) context.console.write(`${id}\n`)
     if (idFile !== undefined) await checkIdFile(idFile, writeFile(idFile, id))
     return 0
@@ -71,6 +88,14 @@ function parseBuildOptions({ environment }: CommandContext, args: Arguments): Bu
     ulimits: args.list('ulimit').map(parseUlimit),
     noCache: args.flag('no-cache'),
     pull: args.flag('pull'),
+    buildKit: {
+      secrets: args.list('secret'),
+      variables: {},
+      ssh: args.list('ssh'),
+      contexts: parsePairs(args, 'build-context', () => ''),
+      entitlements: [],
+      cacheFrom: args.list('cache-from'),
+    },
   }
 }
 
@@ -92,10 +117,10 @@ function parsePairs(
   return Object.fromEntries(pairs)
 }
 
-async function openContext(args: Arguments): Promise<BuildContext> {
+async function openContext(args: Arguments): Promise<BuildSource> {
   const [path = ''] = args.positionals
   const file = args.text('file')
-  if (path !== '-') return directoryContext(path, file === '-' ? readBytes(file) : file)
+  if (path !== '-') return buildSource(path, file === '-' ? readBytes(file) : file)
   if (file === '-') {
     throw new CommandError('stdin cannot supply both the build context and the Dockerfile')
   }

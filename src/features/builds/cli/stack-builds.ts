@@ -8,8 +8,13 @@ import { serviceBuilds, type ServiceBuild } from '../../../compose/builds.ts'
 import type { LoadedStack } from '../../../compose/load.ts'
 import { taggedImage } from '../../../compose/specs/container-spec.ts'
 import type { ImageBuilds } from '../../../stack/deploy-context.ts'
-import { directoryContext, type BuildContext } from './build-context.ts'
-import { EXIT_INTERRUPTED, ImageBuilder } from './image-builder.ts'
+import { buildSource, type BuildSource } from './build-context.ts'
+import { EXIT_INTERRUPTED, ImageBuilder, buildKitProblem } from './image-builder.ts'
+import type { BuilderChoice } from './image-builder.ts'
+import { dockerfileNeeds, imageKey } from './dockerfile-needs.ts'
+import { eligiblePlatforms } from './node-platforms.ts'
+import { SwarmApi } from '../../../client/swarm-api.ts'
+import { hostPlatform } from '../../../image/oci/platform.ts'
 import { BuildApi } from './build-api.ts'
 import { ApiError } from '../../../client/connection.ts'
 import { CommandError, type CommandContext } from '../../../cli/parser/command.ts'
@@ -17,24 +22,26 @@ import { CommandError, type CommandContext } from '../../../cli/parser/command.t
 /** One build, and the services that share it. */
 interface Job {
   readonly services: [ServiceBuild, ...ServiceBuild[]]
-  readonly source: BuildContext
+  readonly source: BuildSource
 }
+
+type Options = BuilderChoice & { readonly quiet: boolean }
 
 /** The builds of one deployment. */
 export class StackBuilds implements ImageBuilds {
   readonly #context: CommandContext
   readonly #loaded: LoadedStack
-  readonly #quiet: boolean
+  readonly #options: Options
   readonly #jobs: Job[] = []
   /** The digests of the images that have been built, by name. */
   readonly #digests = new Map<string, readonly string[]>()
 
   /** @throws INVALID_ARGUMENT with file and line */
-  constructor(context: CommandContext, loaded: LoadedStack, options: { readonly quiet: boolean }) {
+  constructor(context: CommandContext, loaded: LoadedStack, options: Options) {
     this.#context = context
     this.#loaded = loaded
-    this.#quiet = options.quiet
-    const builds = loaded.withLocation(() => serviceBuilds(loaded))
+    this.#options = options
+    const builds = loaded.withLocation(() => serviceBuilds(loaded, buildKitProblem(options)))
     for (const build of builds) this.#add(build)
     if (builds.length === 0) this.#warn('Nothing to build: no service has a "build" section.')
     const ignored = builds.flatMap(({ service, ignored: names }) =>
@@ -46,13 +53,19 @@ export class StackBuilds implements ImageBuilds {
   /** @throws CommandError if a build fails */
   async run(): Promise<void> {
     if (this.#jobs.length === 0) return
-    const builder = new ImageBuilder(this.#context, { quiet: this.#quiet })
-    for (const { services, source } of this.#jobs) {
+    // Unless a builder is chosen, the node builds for its own platform.
+    const api = new SwarmApi(this.#context.client)
+    const nodes = this.#options.name === undefined ? [] : await api.nodes()
+    await using builder = new ImageBuilder(this.#context, this.#options)
+    for (const { services, source } of basesFirst(this.#jobs)) {
+      const [{ recipe, needsBuildKit }] = services
+      const platforms = services.flatMap(({ constraints }) => eligiblePlatforms(nodes, constraints))
+      const nodePlatforms = [...new Set(platforms)].toSorted()
       const names = services.map(({ service }) => service).join(', ')
       const tags = [...new Set(services.flatMap(imageNames))]
       this.#context.console.write(`Building ${names}\n`)
       const id = await builder
-        .build(source, { ...services[0].recipe, tags })
+        .build({ source, options: { ...recipe, tags }, needsBuildKit, nodePlatforms })
         .catch((error: unknown) => Promise.reject(buildFailure(error, names)))
       const digests = await new BuildApi(this.#context.client).localDigests(id)
       for (const tag of tags) this.#digests.set(tag, digests)
@@ -104,7 +117,7 @@ export class StackBuilds implements ImageBuilds {
     }
     try {
       const { context, dockerfile } = build.recipe
-      this.#jobs.push({ services: [build], source: directoryContext(context, dockerfile) })
+      this.#jobs.push({ services: [build], source: buildSource(context, dockerfile) })
     } catch (error) {
       if (!(error instanceof CommandError) && !isSwarmError(error)) throw error
       throw this.#loaded.errorAt(path, error.message)
@@ -114,6 +127,22 @@ export class StackBuilds implements ImageBuilds {
   #warn(message: string): void {
     this.#context.console.writeError(`${message}\n`)
   }
+}
+
+/** Keeps the order of the file, except that an image is built before those that start from it. */
+function basesFirst(jobs: readonly Job[]): Job[] {
+  const platforms = { platform: hostPlatform(), host: hostPlatform() }
+  const visited = new Set<Job>()
+  const visit = (job: Job): Job[] => {
+    if (visited.has(job)) return []
+    visited.add(job)
+    const dockerfile = job.source.location?.content
+    const { images } = dockerfileNeeds(dockerfile, job.services[0].recipe, platforms)
+    const isNeeded = (name: string): boolean => images.some(({ key }) => key === imageKey(name))
+    const bases = jobs.filter(({ services }) => services.flatMap(imageNames).some(isNeeded))
+    return [...bases.flatMap(visit), job]
+  }
+  return jobs.flatMap(visit)
 }
 
 function imageNames({ image, tags }: ServiceBuild): string[] {
