@@ -13,7 +13,7 @@ const SELINUX = '/sys/fs/selinux/enforce'
  * Returns the calls of the package manager and the warnings, on a host with SELinux. The package
  * manager fails to install `unavailable`.
  */
-async function install(programs: readonly string[], unavailable: string): Promise<string[]> {
+async function install(programs: readonly string[], unavailable: string, installsBuilder = false): Promise<string[]> {
   await using directory = await temporaryDirectory()
   const log = join(directory.path, 'log')
   const body = `echo "\${0##*/} $*" >>${log}
@@ -38,7 +38,7 @@ case $* in *${unavailable}*) echo 'no such package' >&2; exit 1 ;; esac`
     fail() {},
     warn: (text: string) => void warnings.push(text),
   }
-  await installPackages({ run, attempt }, reporter)
+  await installPackages({ run, attempt }, reporter, { installsBuilder })
   return [...readFileSync(log, 'utf8').trim().split('\n'), ...warnings]
 }
 
@@ -50,6 +50,11 @@ test("zypper gets SUSE's names, and a recommended package may be unavailable", a
       'cannot install container-selinux, needed for confining containers on hosts with SELinux: no such package',
     ),
   )
+})
+
+test('Buildah is installed on request, unless the machine has it', async (t) => {
+  t.regex((await install(['dnf'], 'nothing', true))[0] ?? '', / install .* buildah$/)
+  t.notRegex((await install(['dnf', 'buildah'], 'nothing', true)).join('\n'), /buildah/)
 })
 
 test('container-selinux is installed only on a host with SELinux that has such a package', (t) => {

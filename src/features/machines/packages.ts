@@ -3,14 +3,21 @@ import { nameList } from '../../base/wording.ts'
 import {
   ALL_PROGRAMS,
   PACKAGE_MANAGERS,
+  PROGRAMS,
   missingPrograms,
   packageManagerOf,
   packageNames,
 } from '../../host/requirements/programs.ts'
 import type { HasFile, PackageManager } from '../../host/requirements/programs.ts'
-import { CommandError } from '../../cli/parser/command.ts'
+import { CommandError, type Flag } from '../../cli/parser/command.ts'
 import type { Reporter } from './progress.ts'
 import type { RemoteShell } from './remote-shell.ts'
+
+export const INSTALL_BUILDER_FLAG: Flag = {
+  name: 'install-builder',
+  kind: 'boolean',
+  help: 'Also install Buildah, so that the machine can build images',
+}
 
 /** A new machine often runs unattended upgrades, which hold the package manager's lock. */
 const LOCK_TIMEOUT_SECONDS = 600
@@ -48,10 +55,12 @@ unlocked apt-get -qq install --no-install-recommends --no-remove`,
 type Shell = Pick<RemoteShell, 'run' | 'attempt'>
 
 /** @throws CommandError if a required package cannot be installed */
-export async function installPackages(shell: Shell, reporter: Reporter): Promise<void> {
+export async function installPackages(shell: Shell, reporter: Reporter, { installsBuilder }: { readonly installsBuilder: boolean }): Promise<void> {
   const has = await findFiles(shell)
   const manager = packageManagerOf(has)
-  const required = packageNames(missingPrograms(has, 'containers', 'required'), manager)
+  const missing = missingPrograms(has, 'containers', 'required')
+  if (installsBuilder && !PROGRAMS.buildah.files.some(has)) missing.push(PROGRAMS.buildah)
+  const required = packageNames(missing, manager)
   if (manager === undefined) {
     if (required.length === 0) return
     throw new CommandError(

@@ -20,6 +20,7 @@ import type { InfoJson } from '../../api/system/info-json.ts'
 export interface Provisioning {
   readonly executables: Executables
   readonly daemonFlags: readonly string[]
+  readonly installsBuilder: boolean
   /** Called before anything is changed on a machine that is in a swarm. Throws to refuse it. */
   readonly assertOwnSwarm: (swarm: InfoJson['Swarm']) => void | Promise<void>
   /** Whether the machine holds the identity of a node that the swarm has removed. */
@@ -45,7 +46,7 @@ export async function provision(machine: Machine, plan: Provisioning): Promise<R
   const isOlder = version === undefined || compareVersions(version, executables.version) < 0
   const file = isOlder && !isMember ? await executables.find(before.architecture) : undefined
   if (file === undefined) assertCanSave(before, daemonFlags)
-  await installPackages(shell, reporter)
+  await installPackages(shell, reporter, plan)
   if (file === undefined) {
     reporter.step(`Skein ${version} is already installed`)
     if (isOlder) reporter.warn(`to install ${executables.version}, run "skein machine upgrade"`)

@@ -5,6 +5,8 @@ import { findTool } from '../../../host/find-tool.ts'
 import { installCommandFor, isOlder, readVersion } from '../../../host/requirements/installed.ts'
 import { PROGRAMS } from '../../../host/requirements/programs.ts'
 
+const OVER_SSH = 'repeat "skein machine init" or "skein machine add" with --install-builder'
+
 export interface Installation {
   readonly path: string
   /** For example `1.28.2`. */
@@ -20,7 +22,7 @@ export interface Installation {
 export async function findBuildah(known?: Installation): Promise<Installation> {
   const path = findTool('buildah')
   if (path === undefined) {
-    const advice = `install it (${installCommandFor(PROGRAMS.buildah)})`
+    const advice = `install it (${installCommandFor(PROGRAMS.buildah)}, or ${OVER_SSH})`
     throw cannotBuild('Buildah is not installed on this node', advice)
   }
   if (process.geteuid?.() !== 0) {
@@ -40,6 +42,6 @@ export async function findBuildah(known?: Installation): Promise<Installation> {
 }
 
 function cannotBuild(reason: string, advice: string): SwarmError {
-  const alternative = 'or build elsewhere and run: docker save IMAGE | skein image load'
+  const alternative = 'or build with Docker on your computer (skein build --builder docker)'
   return new SwarmError('FAILED_PRECONDITION', `build: ${reason}; ${advice}, ${alternative}`)
 }

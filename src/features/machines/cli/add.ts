@@ -12,6 +12,7 @@ import { Machine } from '../machine.ts'
 import { enterSwarm, warnIfAddressIgnored } from '../membership.ts'
 import { isReachableManager, nodeName, readInventory } from '../nodes.ts'
 import { Progress } from '../progress.ts'
+import { INSTALL_BUILDER_FLAG } from '../packages.ts'
 import { provision, reportDoctor, type Provisioning, type RunningState } from '../provision.ts'
 import { exitOnInterrupt, waitUntilClear } from '../waiting.ts'
 import type { Arguments } from '../../../cli/parser/arguments.ts'
@@ -43,6 +44,7 @@ export const add: Command = {
   flags: [
     { name: 'manager', kind: 'boolean', help: 'Add the machines as managers instead of workers' },
     ...DAEMON_FLAGS,
+    INSTALL_BUILDER_FLAG,
     RELEASE_FLAG,
   ],
   async run(context, args) {
@@ -57,7 +59,8 @@ export const add: Command = {
       joins: new Semaphore(1),
       daemonFlags: requestedDaemonFlags(args),
       executables: await openExecutables(args.text('release')),
-      assertOwnSwarm: (swarm) => assertOwnSwarm(manager, swarm),
+      installsBuilder: args.flag('install-builder'),
+ assertOwnSwarm: (swarm) => assertOwnSwarm(manager, swarm),
       isFormerNode: (swarm) => isFormerNode(manager, swarm),
     }
     exitOnInterrupt(context)

@@ -9,6 +9,7 @@ import { knownMachines, rememberMachine, useContextFor } from '../known-machines
 import { Machine } from '../machine.ts'
 import { enterSwarm, warnIfAddressIgnored } from '../membership.ts'
 import { Progress } from '../progress.ts'
+import { INSTALL_BUILDER_FLAG } from '../packages.ts'
 import { provision, reportDoctor } from '../provision.ts'
 import { exitOnInterrupt } from '../waiting.ts'
 import { CommandError, invalidFlag } from '../../../cli/parser/command.ts'
@@ -26,6 +27,7 @@ export const init: Command = {
   maximum: 1,
   flags: [
     ...DAEMON_FLAGS,
+    INSTALL_BUILDER_FLAG,
     RELEASE_FLAG,
     {
       name: 'context',
@@ -54,7 +56,8 @@ export const init: Command = {
       const state = await provision(machine, {
         executables,
         daemonFlags,
-        assertOwnSwarm: (swarm) => assertOwnSwarm(context, swarm, host),
+        installsBuilder: args.flag('install-builder'),
+ assertOwnSwarm: (swarm) => assertOwnSwarm(context, swarm, host),
       })
       const isNew = state.info.Swarm.LocalNodeState === 'inactive'
       const advertiseAddress = args.text('advertise-addr')

@@ -147,7 +147,7 @@ async function prepare(plan: Upgrade, machine: Machine, target: Target): Promise
     return { state, node, program: undefined }
   }
   await assertQuorum(manager, node)
-  await installPackages(machine.shell, machine.reporter)
+  await installPackages(machine.shell, machine.reporter, { installsBuilder: false })
   const program = await uploadExecutable(machine, file)
   // The upload may have taken long.
   await assertQuorum(manager, node)
