@@ -1,5 +1,5 @@
 /** Implements `login`, `pull` and `push`, which connect this node to registries. */
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import type { ApiComponents } from '../components.ts'
 import { decodeCredentials, decodeRegistryAuth, decodeServerAddress } from './registry-auth.ts'
 import { json, type Reply } from '../../http/reply.ts'
@@ -28,8 +28,18 @@ async function pull({ registries }: ApiComponents, request: ApiRequest): Promise
   const platform = query.get('platform') || undefined
   return await progressStream(async (onStep) => {
     const options = { onStep, signal, requester, credentials, platform }
-    for (const status of await registries.pull(reference, options)) onStep({ status })
+    const statuses = await registries.pull(reference, options).catch((error: unknown) => {
+      throw withBuilderAdvice(error, reference)
+    })
+    for (const status of statuses) onStep({ status })
   })
+}
+
+/** buildx and Compose pull BuildKit's image before a build, although the user never named it. */
+function withBuilderAdvice(error: unknown, reference: string): unknown {
+  if (!isSwarmError(error) || !reference.includes('moby/buildkit:buildx-')) return error
+  const advice = "to use the node's builder, which does not need this image, set DOCKER_BUILDKIT=0"
+  return new SwarmError(error.code, `${errorText(error)}; ${advice}`)
 }
 
 /** Checks credentials against the registry for `docker login`. The client stores them. */
