@@ -31,7 +31,11 @@ type Section = Partial<z.output<z.ZodObject<typeof BUILDKIT_FIELDS>>> & {
 }
 
 /** @throws PathError */
-export function buildKitOptions(section: Section, loaded: LoadedStack, path: Path): BuildKitOptions {
+export function buildKitOptions(
+  section: Section,
+  loaded: LoadedStack,
+  path: Path,
+): BuildKitOptions {
   const { entitlements = [], privileged = false } = section
   const contexts = Object.entries(section.additional_contexts ?? {}).map(([name, value]) => {
     return [name, namedContext(value, loaded, [...path, 'additional_contexts', name])] as const

@@ -88,7 +88,10 @@ export function withBuiltImageNames(stack: Stack, stackName: string): Stack {
  * @param buildKitProblem the error for options that need BuildKit, or undefined if it is available
  * @throws PathError
  */
-export function serviceBuilds(loaded: LoadedStack, buildKitProblem: string | undefined): ServiceBuild[] {
+export function serviceBuilds(
+  loaded: LoadedStack,
+  buildKitProblem: string | undefined,
+): ServiceBuild[] {
   return Object.entries(loaded.stack.services).flatMap(([service, settings]) => {
     const { build, image = '', platform, deploy } = settings
     if (build === undefined) return []
@@ -104,7 +107,8 @@ export function serviceBuilds(loaded: LoadedStack, buildKitProblem: string | und
     const unused = buildKitProblem === undefined ? IGNORED : ['cache_from', ...IGNORED]
     const ignored = unused.filter((option) => isSet(build[option]))
     const used = Object.entries(build).filter(([option, value]) =>
- option in BUILDKIT_FIELDS ? isSet(value) : !unused.includes(option))
+      option in BUILDKIT_FIELDS ? isSet(value) : !unused.includes(option),
+    )
     const section = parseSection(Object.fromEntries(used), path)
     const hasPlatform = loaded.stack.dialect === 'compose' && typeof platform === 'string'
     const platforms = hasPlatform && platform !== '' ? [platform] : []
@@ -114,7 +118,9 @@ export function serviceBuilds(loaded: LoadedStack, buildKitProblem: string | und
     }
     const needsBuildKit = buildKitKey !== undefined
     const constraints = deploy?.placement?.constraints ?? []
-    return [{ service, image, tags: section.tags ?? [], recipe, ignored, needsBuildKit, constraints }]
+    return [
+      { service, image, tags: section.tags ?? [], recipe, ignored, needsBuildKit, constraints },
+    ]
   })
 }
 
@@ -144,7 +150,9 @@ function toRecipe(section: BuildSection, loaded: LoadedStack, path: Path): Recip
   const { directory, variables } = loaded
   const { dockerfile, dockerfile_inline: inline } = section
   const context = contextPath(section.context ?? '.', { directory, variables })
-  const file = isRemoteContext(context) ? dockerfile : dockerfile && absolutePath(dockerfile, { directory: context, variables })
+  const file = isRemoteContext(context)
+    ? dockerfile
+    : dockerfile && absolutePath(dockerfile, { directory: context, variables })
   // An argument without a value takes it from the environment, or else from the Dockerfile.
   const args = Object.entries(section.args ?? {}).flatMap(([name, declared]) => {
     const value = declared ?? variables[name]

@@ -65,7 +65,9 @@ export function withAbsolutePaths(content: StackFile, scope: PathScope): StackFi
     const hasContext = build !== undefined && typeof context === 'string'
     return {
       ...service,
-      ...(hasContext && { build: { ...withBuildKitPaths(build, scope), context: contextPath(context, scope) } }),
+      ...(hasContext && {
+        build: { ...withBuildKitPaths(build, scope), context: contextPath(context, scope) },
+      }),
       ...(labelFiles && { label_file: labelFiles.map((path) => absolutePath(path, scope)) }),
       ...(files && { env_file: files.map(resolveEntry) }),
     }

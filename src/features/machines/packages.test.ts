@@ -13,7 +13,11 @@ const SELINUX = '/sys/fs/selinux/enforce'
  * Returns the calls of the package manager and the warnings, on a host with SELinux. The package
  * manager fails to install `unavailable`.
  */
-async function install(programs: readonly string[], unavailable: string, installsBuilder = false): Promise<string[]> {
+async function install(
+  programs: readonly string[],
+  unavailable: string,
+  installsBuilder = false,
+): Promise<string[]> {
   await using directory = await temporaryDirectory()
   const log = join(directory.path, 'log')
   const body = `echo "\${0##*/} $*" >>${log}

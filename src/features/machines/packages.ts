@@ -55,7 +55,11 @@ unlocked apt-get -qq install --no-install-recommends --no-remove`,
 type Shell = Pick<RemoteShell, 'run' | 'attempt'>
 
 /** @throws CommandError if a required package cannot be installed */
-export async function installPackages(shell: Shell, reporter: Reporter, { installsBuilder }: { readonly installsBuilder: boolean }): Promise<void> {
+export async function installPackages(
+  shell: Shell,
+  reporter: Reporter,
+  { installsBuilder }: { readonly installsBuilder: boolean },
+): Promise<void> {
   const has = await findFiles(shell)
   const manager = packageManagerOf(has)
   const missing = missingPrograms(has, 'containers', 'required')

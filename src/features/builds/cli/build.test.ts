@@ -367,7 +367,10 @@ test('a mistake on the command line is reported before anything is sent', async 
     [[empty], /no file named Dockerfile/],
     [[join(empty, 'x')], /^build context .*x: no such file or directory/],
     [['-f', join(empty, 'x'), empty], /x: no such file or directory/],
-    [['https://git.test/a.git'], /URLs are not supported by the node's builder; pass --builder docker/],
+    [
+      ['https://git.test/a.git'],
+      /URLs are not supported by the node's builder; pass --builder docker/,
+    ],
     [['-f', '-', '-'], /stdin cannot supply both/],
     [['--build-arg', '=1', empty], /"--build-arg" flag: the name is missing/],
   ] as const) {

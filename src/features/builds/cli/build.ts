@@ -48,7 +48,11 @@ export const build: Command = {
     { ...QUIET_FLAG, help: 'Print only the image ID, or the output if the build fails' },
     { name: 'secret', kind: 'list', help: 'Pass a secret to RUN (id=ID,src=PATH); needs Docker' },
     { name: 'shm-size', kind: 'bytes', help: 'Size of /dev/shm for RUN instructions' },
-    { name: 'ssh', kind: 'list', help: 'Pass an SSH agent or key to RUN (default or ID=PATH); needs Docker' },
+    {
+      name: 'ssh',
+      kind: 'list',
+      help: 'Pass an SSH agent or key to RUN (default or ID=PATH); needs Docker',
+    },
     { name: 'tag', short: 't', kind: 'list', help: 'Name of the image (NAME[:TAG])' },
     { name: 'target', kind: 'string', help: 'Stage of the Dockerfile to build' },
     { name: 'ulimit', kind: 'list', help: 'Set a ulimit for RUN instructions (NAME=SOFT[:HARD])' },

@@ -41,7 +41,10 @@ export async function buildOnNode(
 }
 
 /** Opens the archive, and compresses it if it has to cross a network. */
-function openBody({ client, output }: BuildCall, { archive, isCompressed }: BuildContext): Readable {
+function openBody(
+  { client, output }: BuildCall,
+  { archive, isCompressed }: BuildContext,
+): Readable {
   const plain = Readable.from(reportProgress(archive, output), { objectMode: false })
   if (isCompressed || !client.host.startsWith('ssh:')) return plain
   // The returned stream emits any error, so the callback has nothing to do.

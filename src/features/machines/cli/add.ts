@@ -60,7 +60,7 @@ export const add: Command = {
       daemonFlags: requestedDaemonFlags(args),
       executables: await openExecutables(args.text('release')),
       installsBuilder: args.flag('install-builder'),
- assertOwnSwarm: (swarm) => assertOwnSwarm(manager, swarm),
+      assertOwnSwarm: (swarm) => assertOwnSwarm(manager, swarm),
       isFormerNode: (swarm) => isFormerNode(manager, swarm),
     }
     exitOnInterrupt(context)

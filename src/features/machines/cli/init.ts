@@ -57,7 +57,7 @@ export const init: Command = {
         executables,
         daemonFlags,
         installsBuilder: args.flag('install-builder'),
- assertOwnSwarm: (swarm) => assertOwnSwarm(context, swarm, host),
+        assertOwnSwarm: (swarm) => assertOwnSwarm(context, swarm, host),
       })
       const isNew = state.info.Swarm.LocalNodeState === 'inactive'
       const advertiseAddress = args.text('advertise-addr')

@@ -115,7 +115,9 @@ export class DockerBuilder implements AsyncDisposable {
     const { cli, context, version } = this.#docker
     const { buildKit } = options
     const platform = platformText(variant.platform)
-    output.print(`Using Docker ${version} (context ${context}), which has BuildKit, for ${platform}`)
+    output.print(
+      `Using Docker ${version} (context ${context}), which has BuildKit, for ${platform}`,
+    )
     const contexts = { ...buildKit.contexts, ...(await this.#provideBases(variant, output)) }
     // BuildKit's own --pull would look for the swarm's images in a registry too.
     const pull = options.pull && variant.bases.length === 0
@@ -169,7 +171,9 @@ export class DockerBuilder implements AsyncDisposable {
       .then((members) => readSavedImage(members, signal))
       .catch((error: unknown) => {
         if (!hasErrno(error, 'ENOSPC', 'EDQUOT')) throw error
-        throw new CommandError(`${tmpdir()} has no room for the image; set TMPDIR to another folder`)
+        throw new CommandError(
+          `${tmpdir()} has no room for the image; set TMPDIR to another folder`,
+        )
       })
     if (choosePlatform([image], platform) === undefined) {
       throw new CommandError(
