@@ -7,16 +7,15 @@ import type { Loop, LoopBody } from '../store/loops/loop.ts'
 import { devicePaths } from '../store/tables/node-devices.ts'
 import type { NodeDescription } from '../store/tables/nodes.ts'
 import type { Change, StoreView } from '../store/view.ts'
-import type { DevicePoller } from './devices/device-poller.ts'
-import type { ClockAndLog } from '../base/components.ts'
+import type { DevicePoller, PollerComponents } from './devices/device-poller.ts'
 
 export class DeviceReports {
-  readonly #components: ClockAndLog
+  readonly #components: PollerComponents
   readonly #listeners = new Set<() => void>()
   /** Undefined until the first check, so that a restart does not withdraw the stored list. */
   #present: readonly string[] | undefined
 
-  constructor(components: ClockAndLog) {
+  constructor(components: PollerComponents) {
     this.#components = components
   }
 

@@ -26,12 +26,15 @@
  * a running container is adopted untouched. Source: swarmkit `agent/exec/controller.go`,
  * `design/task_model.md`.
  */
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
 import { delay } from '../base/clock.ts'
 import { rejectOnAbort } from '../base/deadline.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import { errorText, isDiskError, isSwarmError } from '../base/errors.ts'
 import type { Task, TaskStatus } from '../store/tables/tasks.ts'
 import { classifyExit, classifyUnwatchedExit } from '../runtime/task-runs.ts'
+import { MIRROR_FILE } from '../runtime/oci/devices.ts'
 import type { LogRotation } from '../runtime/output/log-rotation.ts'
 import type { DeviceGuard, GuardedTask } from './devices/device-guard.ts'
 import { observeExit } from './observations.ts'
@@ -309,6 +312,10 @@ export class TaskAttempt {
     const status = { ...this.#progress.status, container: { id: this.#task.id, pid } }
     this.#progress.amend({ status: ports === undefined ? status : { ...status, ports } })
     if (plan !== undefined) this.#progress.observer?.onStart(plan.task)
+    // A standalone container needs a guard only for its device directories.
+    if (this.#devices === undefined && existsSync(join(this.#directory, MIRROR_FILE))) {
+      await this.#guardDevices()
+    }
     const watched = watchTask(this.#components, {
       observer: this.#progress.observer,
       directory: this.#directory,

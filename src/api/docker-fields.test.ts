@@ -97,9 +97,10 @@ const FIELDS_BY_READER: Readonly<Record<string, readonly string[]>> = {
     ...hostConfigFields(
       'Runtime OomScoreAdj ShmSize Init AutoRemove Privileged ReadonlyRootfs ConsoleSize ' +
         'DeviceCgroupRules VolumesFrom CapAdd CapDrop Dns DnsOptions DnsSearch ExtraHosts GroupAdd ' +
-        'MaskedPaths ReadonlyPaths Sysctls Annotations Devices Ulimits LogConfig CgroupParent',
+        'MaskedPaths ReadonlyPaths Sysctls Annotations Ulimits LogConfig CgroupParent',
     ),
   ],
+  'api/containers/schemas/container-devices.ts': hostConfigFields('Devices DeviceRequests'),
   'api/containers/schemas/container-limits.ts': hostConfigFields(
     'CpusetCpus CpusetMems CpuShares CpuPeriod CpuQuota NanoCpus PidsLimit Memory MemoryReservation ' +
       'MemorySwap MemorySwappiness OomKillDisable BlkioWeight BlkioWeightDevice BlkioDeviceReadBps ' +
@@ -118,7 +119,7 @@ const FIELDS_BY_READER: Readonly<Record<string, readonly string[]>> = {
     ...hostConfigFields(
       'VolumeDriver CgroupnsMode IpcMode Cgroup PidMode UTSMode UsernsMode Isolation ' +
         'CpuRealtimePeriod CpuRealtimeRuntime KernelMemoryTCP SecurityOpt StorageOpt ' +
-        'DeviceRequests RestartPolicy',
+        'RestartPolicy',
     ),
   ],
   // Ports that are exposed but not published are only displayed.

@@ -11,14 +11,10 @@ import { RUNTIME_NAME_FORM, isRuntimeName } from '../store/specs/run-options.ts'
 import { parseUsernsMode } from '../store/specs/user-namespace.ts'
 import { ParseError, listOf, mapping, parsedString, text } from './fields.ts'
 
-/** A name of the Container Device Interface, such as `nvidia.com/gpu=all`. */
-const CDI_NAME = /^[\w.-]+\/[\w.-]+=/
-
 function checkDevice(entry: string): string {
   const device = parseServiceDevice(entry)
   if (typeof device !== 'string') return entry.trim()
-  const problem = CDI_NAME.test(entry) ? 'is a CDI name; list the paths in /dev instead' : device
-  throw new ParseError(`"${entry}" ${problem}`)
+  throw new ParseError(`"${entry}" ${device}`)
 }
 
 const longDevice = mapping({ source: text, target: text, permissions: text })

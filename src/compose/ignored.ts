@@ -139,6 +139,7 @@ export function ignoredOptionNotices(services: Readonly<Record<string, Service>>
   const deprecated = Object.entries(DEPRECATED).filter(([option]) => servicesUsing(option) !== '')
   const hint = deployHint(unsupported.map(([option]) => option))
   const restarted = servicesWhere(disablesRestart)
+  const withNvidia = servicesWhere(({ runtime }) => runtime === 'nvidia')
   return [
     ...(unsupported.length === 0
       ? []
@@ -151,6 +152,12 @@ export function ignoredOptionNotices(services: Readonly<Record<string, Service>>
       ([option, reason]) =>
         `Ignoring deprecated option ${option}: ${reason}${deployHint([option])}`,
     ),
+    ...(withNvidia === ''
+      ? []
+      : [
+          `runtime: nvidia (${withNvidia}) needs nodes with a runtime of that name. To pass GPUs ` +
+            'without one, write devices: [nvidia.com/gpu=all] instead, or use skein deploy.',
+        ]),
     ...(restarted === ''
       ? []
       : [

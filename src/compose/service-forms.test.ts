@@ -173,7 +173,7 @@ test('an invalid device or a contradicting label is refused with its location', 
   for (const [options, message] of [
     ['devices: ["/dev/a:ro"]', /:2: .*devices.*must have the form/],
     ['devices: [{target: /dev/a}]', /:2: .*devices.*must have the form/],
-    ['devices: [nvidia.com/gpu=all]', /is a CDI name/],
+    ['devices: [nvidia.com/gpu]', /or VENDOR\/CLASS=NAME/],
     ['device_cgroup_rules: ["c 188 rw"]', /TYPE MAJOR:MINOR ACCESS/],
     ['privileged: false, deploy: {labels: {skein.privileged: "true"}}', /conflicts with/],
   ] as const) {

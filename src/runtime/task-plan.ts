@@ -2,6 +2,7 @@
 import type { NamespaceMaker } from '../host/kernel-names.ts'
 import type { ReadyImage } from '../image/interfaces.ts'
 import type { Task } from '../store/tables/tasks.ts'
+import type { DeviceEdits } from './cdi/device-edits.ts'
 import type { Readiness } from './health/readiness.ts'
 import type { StandaloneSettings } from './standalone-container.ts'
 import type { IdMapping } from './shared/id-mapping.ts'
@@ -34,6 +35,8 @@ export interface TaskPlan {
   readonly joinedNetwork?: JoinedNetwork | undefined
   /** Set by `Runtimes` if the task runs in a user namespace. */
   readonly idMapping?: IdMapping
+  /** Set by `Runtimes` if the task has CDI devices. */
+  readonly deviceEdits?: DeviceEdits
 }
 
 /**

@@ -129,6 +129,8 @@ const FIRST_FORMATS = {
   amendedUpdates: 4,
   /** A rotated secret or config records which of its versions was last deployed. */
   deployedVersions: 4,
+  /** A service's devices can have CDI names. Older managers would drop all of its devices. */
+  cdiDevices: 4,
   /** Webhooks can have the types `discord` and `teams`. Older nodes reject them. */
   chatWebhooks: 4,
   /** Tasks can have CPU shares or their node's namespaces. Older nodes would ignore them. */

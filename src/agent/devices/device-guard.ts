@@ -4,13 +4,16 @@
  * policy, and no attempt is used up. The successor waits on this node until the devices are back.
  *
  * The device is not replaced in the running container, because the program's file descriptor would
- * stay dead, and many programs never open the device again.
+ * stay dead, and many programs never open the device again. A program that is given a whole
+ * directory looks for devices itself, so a directory is mirrored into the container instead.
  */
 import { isDeepStrictEqual } from 'node:util'
 import { delay } from '../../base/clock.ts'
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError, errorText } from '../../base/errors.ts'
 import type { StopRequest } from '../../runtime/executor.ts'
+import { DirectoryMirror } from '../../runtime/hotplug/directory-mirror.ts'
 import type { PluggedDevice, TaskRecord } from '../../runtime/task-directory.ts'
+import { isCdiName } from '../../store/specs/device-options.ts'
 import { devicePaths, devicesText } from '../../store/tables/node-devices.ts'
 import type { TaskStatus } from '../../store/tables/tasks.ts'
 import { pause } from '../../base/deadline.ts'
@@ -29,6 +32,9 @@ const STOPPING_POLL_MS = 25
  */
 const REMOVAL_WAIT_MS = 500
 
+/** After this many failures in a row, a service's task is replaced to get the current devices. */
+const MIRROR_FAILURES_MAX = 8
+
 type Components = Pick<WatchComponents, 'clock' | 'log' | 'runtimes' | 'signal'>
 
 export interface GuardedTask {
@@ -40,7 +46,10 @@ export interface GuardedTask {
 export class DeviceGuard {
   readonly #components: Components
   readonly #task: GuardedTask
+  /** Paths and CDI names. Empty for a standalone container, which is never stopped. */
   readonly #paths: readonly string[]
+  #mirror: DirectoryMirror | undefined
+  #mirrorFailures = 0
   /** Describes the first change that was seen. */
   #change: string | undefined
   #wasSignalled = false
@@ -61,13 +70,24 @@ export class DeviceGuard {
     signal: AbortSignal,
   ): Promise<PluggedDevice[]> {
     for (let reported = ''; ; await delay(this.#components.clock, POLL_MS, signal)) {
-      const plugged = await scanDevices(this.#paths)
-      const missing = this.#paths.filter((path) => devicesAt(path, plugged).length === 0)
-      if (missing.length === 0) return plugged
-      const reason = `waiting for ${devicesText(missing)}`
-      if (reason !== reported) await onWaiting(reason)
-      reported = reason
+      const found = await this.#findAll()
+      if (typeof found !== 'string') return found
+      if (found !== reported) await onWaiting(`waiting for ${found}`)
+      reported = found
     }
+  }
+
+  /** Returns the devices, including the nodes of CDI devices, or describes the missing ones. */
+  async #findAll(): Promise<PluggedDevice[] | string> {
+    const names = this.#paths.filter(isCdiName)
+    const paths = this.#paths.filter((path) => !isCdiName(path))
+    const catalogue = names.length > 0 ? await this.#components.runtimes.cdi.read() : undefined
+    const edits = await catalogue?.editsFor(names)
+    if (typeof edits === 'string') return edits
+    const hostPaths = edits?.nodes.map(({ hostPath }) => hostPath) ?? []
+    const plugged = await scanDevices([...new Set([...paths, ...hostPaths])])
+    const missing = paths.filter((path) => devicesAt(path, plugged).length === 0)
+    return missing.length === 0 ? plugged : devicesText(missing)
   }
 
   /** @throws UNAVAILABLE if a device has changed since the task was prepared */
@@ -97,10 +117,10 @@ export class DeviceGuard {
     // Repeating a job that has reported success could be harmful.
     const isDone = task.jobIteration !== undefined && state === 'complete' && !this.#wasSignalled
     if (devices === undefined || state === 'shutdown' || isDone) return undefined
-    await this.#tryScan()
+    await this.#tryScan({ hasExited: true })
     if (this.#change !== undefined) return this.#change
     await delay(this.#components.clock, REMOVAL_WAIT_MS, this.#components.signal)
-    await this.#tryScan()
+    await this.#tryScan({ hasExited: true })
     return this.#change
   }
 
@@ -108,6 +128,7 @@ export class DeviceGuard {
     let stopped: Promise<void> | undefined
     do {
       const plugged = await this.#tryScan()
+      await this.#updateMirror()
       if (plugged === undefined || this.#change === undefined) continue
       if (this.#canReachOtherDevice(plugged))
         await this.#stop({ signalName: 'SIGKILL', graceMs: 0 })
@@ -116,11 +137,29 @@ export class DeviceGuard {
     await stopped
   }
 
+  async #updateMirror(): Promise<void> {
+    try {
+      await this.#mirror?.update()
+      this.#mirrorFailures = 0
+    } catch (error) {
+      this.#mirrorFailures += 1
+      if (this.#mirrorFailures !== MIRROR_FAILURES_MAX) return
+      const message = 'cannot update a device directory in the running container'
+      this.#components.log.warn({ err: error, task: this.#task.record().task.id }, message)
+      if (this.#paths.length > 0) this.#change ??= `${message}: ${errorText(error)}`
+    }
+  }
+
+  /** Returns the devices that must not change while the task runs. */
+  #fixedDevices(): PluggedDevice[] {
+    const { devices = [] } = this.#task.record()
+    return devices.filter(({ path }) => this.#mirror?.covers(path) !== true)
+  }
+
   /** A container is granted device numbers, which the kernel reuses for the next device. */
   #canReachOtherDevice(plugged: readonly PluggedDevice[]): boolean {
     const own = new Set(plugged.map(({ number }) => number))
-    const { devices: granted = [] } = this.#task.record()
-    return granted.some(({ number }) => !own.has(number) && isNumberInUse(number))
+    return this.#fixedDevices().some(({ number }) => !own.has(number) && isNumberInUse(number))
   }
 
   async #stop(options: StopRequest): Promise<void> {
@@ -139,9 +178,10 @@ export class DeviceGuard {
   }
 
   /** A failure, such as a lack of memory, is only logged, because the devices may be fine. */
-  async #tryScan(): Promise<readonly PluggedDevice[] | undefined> {
+  async #tryScan({ hasExited = false } = {}): Promise<readonly PluggedDevice[] | undefined> {
     try {
       const plugged = await this.#scan()
+      if (hasExited) await this.#checkDirectories()
       this.#isFailing = false
       return plugged
     } catch (error) {
@@ -152,10 +192,19 @@ export class DeviceGuard {
     }
   }
 
+  /** A task that exits while one of its directories is empty has probably lost its device. */
+  async #checkDirectories(): Promise<void> {
+    for (const path of this.#paths.filter((item) => this.#mirror?.covers(item))) {
+      if ((await scanDevices([path])).length === 0) this.#change ??= `device ${path} was unplugged`
+    }
+  }
+
   async #scan(): Promise<readonly PluggedDevice[]> {
-    const plugged = await scanDevices(this.#paths)
-    const { devices: granted = plugged } = this.#task.record()
-    for (const path of this.#paths) {
+    this.#mirror ??= await DirectoryMirror.open(this.#task.directory)
+    const granted = this.#fixedDevices()
+    const paths = [...new Set(granted.map(({ path }) => path))]
+    const plugged = await scanDevices(paths)
+    for (const path of paths) {
       const current = devicesAt(path, plugged)
       if (isDeepStrictEqual(current, devicesAt(path, granted))) continue
       const event = current.length === 0 ? 'was unplugged' : 'was plugged in again or replaced'

@@ -2,12 +2,16 @@
  * Tests tasks with devices in real containers. Links to the kernel's memory devices stand in for
  * udev's links, so removing one looks like a device whose number another device has taken.
  */
-import { mkdtempSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, readFileSync, renameSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'ava'
 import { silentLogger } from '../../base/log.ts'
 import { systemClock } from '../../base/clock.ts'
 import { timeoutSignal, until } from '../../base/testing/until.ts'
+import { CdiDevices } from '../../runtime/classes/cdi-devices.ts'
+import { StandInBus, tryOpening } from '../../runtime/testing/stand-in-bus.ts'
+import { writeStandInGpu } from '../../runtime/testing/stand-in-gpu.ts'
+import { cdiDevice } from '../../store/specs/device-options.ts'
 import { successorTaskId } from '../../store/specs/restart-policy.ts'
 import type { RunOptions } from '../../store/specs/spec.ts'
 import { serviceDraft, serviceSpec, taskSpec } from '../../store/testing/fixtures.ts'
@@ -21,6 +25,12 @@ const suite = await AgentSuite.prepare('devices', '10.213.135', ['auto', 'proces
 
 const NO_RESTART = { ...NEVER, Delay: 0 }
 const PRINT_NUMBER = 'stat -c %t:%T /dev/sensor'
+const POLLER = {
+  clock: systemClock,
+  log: silentLogger,
+  cdi: new CdiDevices([]),
+  limitations: { set: (): void => {} },
+}
 
 class Link {
   readonly path = join(mkdtempSync(join(suite.base, 'by-id-')), 'usb-0:1')
@@ -110,6 +120,59 @@ suite.containerTest('a task that exits after losing its device has not failed', 
   t.is(status.err, `device ${link.path} was unplugged`)
 })
 
+suite.containerTest('a task waits for its CDI spec, and then gets all of its edits', async (t) => {
+  const fixture = await suite.createFixture(t)
+  const id = await fixture.run({
+    script: `echo $GPU_DRIVER $(cat /usr/lib/libgpu.so; id -G; ls /dev/nv*; stat -c %u:%a /dev/nvidia0
+      true >/dev/nvidiactl && echo opened)`,
+    ContainerSpec: { Image: 'busybox:1', User: '7:7' },
+    RunOptions: { devices: [cdiDevice('nvidia.com/gpu=0')] },
+    RestartPolicy: NEVER,
+  })
+  const reason = 'waiting for device nvidia.com/gpu=0: no CDI spec'
+  await fixture.cluster.until(
+    () => fixture.cluster.task(id).status.err?.startsWith(reason) === true,
+    reason,
+  )
+  writeStandInGpu(join(fixture.dataDirectory, 'cdi'))
+  t.is(
+    await firstLine(fixture, id),
+    'stand-in library 7 44 /dev/nvidia0 /dev/nvidiactl 7:660 opened',
+  )
+  t.is(readFileSync(join(fixture.dataDirectory, 'cdi/hooks'), 'utf8'), 'ran\n')
+})
+
+suite.containerTest(
+  'a task outlives changes in its directory, unless they cannot be applied',
+  async (t) => {
+    const fixture = await suite.createFixture(t)
+    using bus = new StandInBus()
+    bus.plugIn('001/001', '60:0')
+    const id = await fixture.run({
+      script: `while sleep 0.05; do ${tryOpening('/dev/bus/usb/002/001')}; done`,
+      RunOptions: { devices: [bus.mapping] },
+      RestartPolicy: NO_RESTART,
+    })
+    const { status } = await fixture.cluster.untilState(id, 'running')
+    const untilResult = (text: string) =>
+      until(text, async () => (await readLogLines(fixture, id)).at(-1) === text)
+    bus.unplug('001')
+    bus.plugIn('002/001', '1:11')
+    await untilResult('opened')
+    await fixture.agent.stop()
+    bus.unplug('002')
+    await fixture.restart()
+    await untilResult('missing')
+    t.is(fixture.cluster.task(id).status.state, 'running')
+
+    writeFileSync(`/proc/${status.container?.pid}/root/dev/bus/usb/003`, '')
+    bus.plugIn('003/001', '60:1')
+    const ended = await fixture.cluster.untilState(id, 'shutdown')
+    t.regex(ended.status.err ?? '', /^cannot update a device directory.*003 is not a directory/)
+    await fixture.cluster.untilState(successorTaskId(id), 'running')
+  },
+)
+
 suite.test('a node that runs plain processes rejects a privileged task', async (t) => {
   const fixture = await suite.createFixture(t)
   const { cluster, dataDirectory } = fixture
@@ -135,7 +198,7 @@ suite.containerTest('only a privileged task runs without a seccomp filter', asyn
 test.serial('a node reports only the devices that a service asks for', async (t) => {
   const cluster = new TestCluster()
   await cluster.bootstrap(suite.nodeId, suite.subnet)
-  const reports = new DeviceReports({ clock: systemClock, log: silentLogger })
+  const reports = new DeviceReports(POLLER)
   await using loops = testLoops({ store: cluster.store, clock: systemClock })
   loops.add(reports.loop(cluster.store))
   const paths = ['/dev/null', '/dev/no-such-device', '/etc/passwd', '/']
@@ -148,23 +211,32 @@ test.serial('a node reports only the devices that a service asks for', async (t)
   await until('an empty report', () => reports.describe().devices === undefined)
 })
 
-test.serial('a device is withdrawn only after it has been missing for a while', async (t) => {
+test.serial('a device is withdrawn, and a damaged spec reported, only after a while', async (t) => {
   const link = new Link().pointTo('/dev/null')
+  const specs = join(suite.base, 'specs')
+  writeStandInGpu(specs)
+  writeFileSync(join(specs, 'damaged.json'), '{')
+  const gpu = 'nvidia.com/gpu=1'
+  let fault = ''
   let nowMs = 0
   let result = Promise.withResolvers<readonly string[]>()
   await using poller = new DevicePoller({
     clock: { ...systemClock, monotonicMs: () => nowMs },
     log: silentLogger,
+    cdi: new CdiDevices([specs]),
+    limitations: { set: (_topic, limitation) => void (fault = limitation?.message ?? '') },
     onResult: (present) => result.resolve(present),
   })
   const checkAt = (atMs: number): Promise<readonly string[]> => {
     nowMs = atMs
     result = Promise.withResolvers()
-    poller.watch([link.path])
+    poller.watch([link.path, gpu, 'nvidia.com/gpu=2'])
     return result.promise
   }
-  t.deepEqual(await checkAt(0), [link.path])
+  t.deepEqual(await checkAt(0), [link.path, gpu])
   rmSync(link.path)
-  t.deepEqual(await checkAt(MISSING_AFTER_MS - 1), [link.path])
-  t.deepEqual(await checkAt(MISSING_AFTER_MS), [])
+  t.deepEqual(await checkAt(MISSING_AFTER_MS - 1), [link.path, gpu])
+  t.is(fault, '')
+  t.deepEqual(await checkAt(MISSING_AFTER_MS), [gpu])
+  t.regex(fault, /^cannot read the CDI spec .*damaged.json/)
 })

@@ -125,7 +125,10 @@ export class AgentSuite {
       images,
       taskHooks: this.taskHooks,
       volumes: this.volumes,
-      runtimes: runtimesOf(executor, dataDirectory),
+      runtimes: runtimesOf(executor, dataDirectory, {
+        added: [],
+        cdiDirectories: [join(dataDirectory, 'cdi')],
+      }),
     }
     const agent = new Agent({ ...components, contracts }, { nodeId: this.nodeId, dataDirectory })
     await agent.start()

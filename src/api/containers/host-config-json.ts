@@ -2,6 +2,7 @@
 import { memoryAndSwapBytes } from '../../runtime/standalone-container.ts'
 import type { StandaloneContainerState } from '../../runtime/standalone-container.ts'
 import { logDriverOf } from '../../store/specs/log-driver.ts'
+import { cdiNames, isCdiName } from '../../store/specs/device-options.ts'
 import type { RunOptions, ContainerSpec } from '../../store/specs/spec.ts'
 import { isOnHostNetwork, type Task } from '../../store/tables/tasks.ts'
 import type { NodeContainer } from '../../containers/interfaces.ts'
@@ -164,12 +165,15 @@ function taskHostConfig(task: Task, { settings }: ContainerDetails): HostConfig 
 }
 
 function deviceSettings({ isPrivileged, devices, deviceRules }: RunOptions = {}): HostConfig {
-  const Devices = devices?.map(({ source, target, access }) => {
+  const DeviceIDs = cdiNames(devices)
+  const paths = devices?.filter(({ source }) => !isCdiName(source))
+  const Devices = paths?.map(({ source, target, access }) => {
     return { PathOnHost: source, PathInContainer: target, CgroupPermissions: access }
   })
   return {
     Privileged: isPrivileged === true,
     Devices: Devices ?? null,
+    ...(DeviceIDs.length > 0 && { DeviceRequests: [{ Driver: 'cdi', Count: 0, DeviceIDs }] }),
     DeviceCgroupRules: deviceRules ?? null,
   }
 }

@@ -176,7 +176,7 @@ function parseBoolean(value: string): boolean {
  * Splits a line into fields. A quoted field may contain commas: `a,"b=c,d"`. Returns undefined if
  * the quotes are unbalanced.
  */
-function parseCsvLine(line: string): readonly string[] | undefined {
+export function parseCsvLine(line: string): readonly string[] | undefined {
   const fields: string[] = []
   const field = /(?:"((?:[^"]|"")*)"|([^",]*))(,|$)/y
   for (;;) {

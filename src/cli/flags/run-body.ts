@@ -7,9 +7,10 @@ import type { ContainerBody, HostConfig } from '../../api/containers/schemas/con
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import { readSource } from '../../compose/source-text.ts'
 import { readEnvFile } from '../../compose/local-files.ts'
-import { DEVICE_FORM, parseDevice } from '../../store/specs/device-options.ts'
+import { DEVICE_FORM, isCdiName, parseDevice } from '../../store/specs/device-options.ts'
 import type { Arguments } from '../parser/arguments.ts'
 import { CommandError, invalidFlag } from '../parser/command.ts'
+import { parseGpus } from './gpu-flag.ts'
 import { applyLogDriverFlags, parseOomScore } from './container-flags.ts'
 import { parseHealthcheckFlags } from './healthcheck.ts'
 import { parseInteger, parseRunLimits } from './limit-flags.ts'
@@ -135,7 +136,7 @@ function buildHostConfig(args: Arguments): HostConfig {
     RestartPolicy: parseRestart(args),
     Privileged: args.flag('privileged'),
     ReadonlyRootfs: args.flag('read-only'),
-    Devices: args.list('device').map(parseDeviceFlag),
+    ...parseDevices(args),
     SecurityOpt: args.list('security-opt').map(inlineSeccompProfile),
     Sysctls: parsePairs(args.list('sysctl')),
     Annotations: parsePairs(args.list('annotation')),
@@ -166,6 +167,15 @@ function parseRestart(args: Arguments): NonNullable<HostConfig['RestartPolicy']>
   }
   const [Name = '', count = '0'] = text.split(':')
   return { Name, MaximumRetryCount: Number(count) }
+}
+
+function parseDevices(args: Arguments): HostConfig {
+  const devices = args.list('device')
+  const DeviceIDs = [...devices.filter(isCdiName), ...args.list('gpus').flatMap(parseGpus)]
+  return {
+    Devices: devices.filter((text) => !isCdiName(text)).map(parseDeviceFlag),
+    ...(DeviceIDs.length > 0 && { DeviceRequests: [{ Driver: 'cdi', DeviceIDs }] }),
+  }
 }
 
 function parseDeviceFlag(text: string): NonNullable<HostConfig['Devices']>[number] {

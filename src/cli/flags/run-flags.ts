@@ -133,8 +133,13 @@ const LIMIT_FLAGS: readonly Flag[] = [
 
 const ISOLATION_FLAGS: readonly Flag[] = [
   { name: 'cgroupns', kind: 'string', help: 'Cgroup namespace: "host" or "private"' },
-  { name: 'device', kind: 'list', help: 'Add a device of the node: /dev/NAME[:/path][:rwm]' },
+  {
+    name: 'device',
+    kind: 'list',
+    help: 'Add a device of the node: /dev/NAME[:/path][:rwm] or VENDOR/CLASS=NAME',
+  },
   { name: 'device-cgroup-rule', kind: 'list', help: 'Add a rule to the allowed devices' },
+  { name: 'gpus', kind: 'list', help: 'Add GPUs of the node: "all", a number or device=ID' },
   { name: 'group-add', kind: 'list', help: 'Add supplementary groups' },
   { name: 'ipc', kind: 'string', help: 'IPC namespace: "host" or "container:NAME"' },
   { name: 'pid', kind: 'string', help: 'PID namespace: "host" or "container:NAME"' },

@@ -1,10 +1,11 @@
 /** Tests the path of devices and privileges from flags to labels, run options and `--pretty`. */
 import test from 'ava'
+import { requiredFormat } from '../../store/features.ts'
 import { deviceText, parseDevice } from '../../store/specs/device-options.ts'
 import { featuresAt } from '../../store/features.ts'
 import { LATEST_FORMAT } from '../../store/format.ts'
 import { withRunOptions } from '../../store/specs/run-options.ts'
-import { labelProblem } from '../../store/specs/service-labels.ts'
+import { formatForLabels, labelProblem } from '../../store/specs/service-labels.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { serviceText } from '../output/service-text.ts'
 import { parseArguments } from '../parser/parse-arguments.ts'
@@ -37,6 +38,33 @@ test('colons in a device name are distinguished from separators', (t) => {
   for (const text of ['', 'ttyS0', '/dev/a:', '/dev/a:ro', '/dev/a:dev/b', '/a:/b:/c', '/a:/b:x']) {
     t.is(parseDevice(text), undefined, text)
   }
+})
+
+test('--gpus selects CDI devices, which older swarms refuse', (t) => {
+  for (const [value, label] of [
+    ['all', 'nvidia.com/gpu=all'],
+    ['2', 'nvidia.com/gpu=0,nvidia.com/gpu=1'],
+    ['"device=1:0,GPU-3a"', 'nvidia.com/gpu=1:0,nvidia.com/gpu=GPU-3a'],
+    ['all,"capabilities=compute,utility"', 'nvidia.com/gpu=all'],
+    ['driver=amd', 'amd.com/gpu=0'],
+  ] as const) {
+    const { Labels = {} } = apply(PLAIN, '--gpus', value)
+    t.deepEqual(Labels, { 'skein.devices': label })
+    t.is(labelProblem(Labels), undefined)
+    t.is(formatForLabels(Labels), requiredFormat('cdiDevices'))
+  }
+  t.is(formatForLabels({ 'skein.devices': '/dev/dri' }), requiredFormat('runOptions'))
+  for (const value of ['', 'some', '99999999999', 'device=1,0', 'device=', 'gpu=1', 'driver=cdi']) {
+    t.throws(() => apply(PLAIN, '--gpus', value), { message: /--gpus/ }, value)
+  }
+})
+
+test('in an update, --gpus replaces the GPUs and keeps the other devices', (t) => {
+  const spec = apply(PLAIN, '--gpus', '2', '--device', 'hailo.ai/npu=0')
+  const after = (...flags: string[]) => apply(spec, ...flags).Labels?.['skein.devices']
+  t.is(after('--gpus', 'all'), 'hailo.ai/npu=0,nvidia.com/gpu=all')
+  t.is(after('--gpus', '0'), 'hailo.ai/npu=0')
+  t.is(after('--device-rm', 'nvidia.com/gpu=0'), 'nvidia.com/gpu=1,hailo.ai/npu=0')
 })
 
 test('the flags set labels, which become run options and appear in --pretty', (t) => {

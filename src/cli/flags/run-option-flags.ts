@@ -5,6 +5,7 @@ import {
   DEVICE_RULES_LABEL,
   PRIVILEGED_LABEL,
   RULE_PROBLEM,
+  cdiDevice,
   deviceText,
   listItems,
   parseDeviceRule,
@@ -16,10 +17,16 @@ import type { Labels, ServiceSpec } from '../../store/specs/spec.ts'
 import { USERNS_LABEL, parseUsernsMode } from '../../store/specs/user-namespace.ts'
 import type { Arguments } from '../parser/arguments.ts'
 import { CommandError, invalidFlag, type Flag } from '../parser/command.ts'
+import { parseGpus } from './gpu-flag.ts'
 
 export const RUN_OPTION_FLAGS: readonly Flag[] = [
   { name: 'device', kind: 'list', help: `Add a device of the node: ${DEVICE_FORM}` },
   { name: 'device-cgroup-rule', kind: 'list', help: 'Allow devices by number: "c 188:* rw"' },
+  {
+    name: 'gpus',
+    kind: 'list',
+    help: 'GPUs of each task: "all", a number or device=ID (0 for none)',
+  },
   {
     name: 'privileged',
     kind: 'boolean',
@@ -64,19 +71,24 @@ function parseRuntime(args: Arguments): string | undefined {
   throw invalidFlag('runtime', name, `must be ${RUNTIME_NAME_FORM}`)
 }
 
-/** `--device-add` replaces the device that has the same path in the container. */
+/** `--device-add` replaces the device with the same target, and `--gpus` replaces all GPUs. */
 function updateDevices(args: Arguments, labels: Labels): string | undefined {
   const parse = (flag: string): DeviceMapping[] =>
     args.list(flag).map((text) => parseDeviceFlag(flag, text))
   const [created, added, removed] = [parse('device'), parse('device-add'), parse('device-rm')]
-  if (created.length + added.length + removed.length === 0) return undefined
+  const gpus = args.has('gpus') ? args.list('gpus').flatMap(parseGpus).map(cdiDevice) : undefined
+  if (created.length + added.length + removed.length === 0 && gpus === undefined) return undefined
   const current = listItems(labels[DEVICES_LABEL]).map((text) => parseDeviceFlag('label', text))
   const unknown = removed.find((pattern) => !current.some((device) => matches(device, pattern)))
   if (unknown !== undefined) {
     throw notFoundError(`device ${deviceText(unknown)}`, current.map(deviceText))
   }
-  const kept = current.filter((device) => !removed.some((pattern) => matches(device, pattern)))
-  const byTarget = new Map([...kept, ...added].map((device) => [device.target, device]))
+  const kept = current
+    .filter((device) => !removed.some((pattern) => matches(device, pattern)))
+    .filter(({ source }) => gpus === undefined || !/^[^/]+\/gpu=/.test(source))
+  const byTarget = new Map(
+    [...kept, ...added, ...(gpus ?? [])].map((device) => [device.target, device]),
+  )
   return [...byTarget.values(), ...created].map(deviceText).join(',')
 }
 

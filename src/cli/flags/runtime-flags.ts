@@ -1,5 +1,6 @@
 /** The daemon's flags for the runtimes that a node offers. */
 import {
+  CDI_DIRECTORIES_DEFAULT,
   CONTAINERD_SOCKET_DEFAULT,
   parseRuntimeFlags,
   type RuntimeOptions,
@@ -30,6 +31,14 @@ export const RUNTIME_FLAGS: readonly Flag[] = [
       `(default ${CONTAINERD_SOCKET_DEFAULT}, if a runtime needs one)`,
   },
   {
+    name: 'cdi-spec-dir',
+    kind: 'list',
+    value: 'path',
+    help:
+      'Directory with the CDI specs of GPUs and other devices ' +
+      `(default ${CDI_DIRECTORIES_DEFAULT.join(' and ')})`,
+  },
+  {
     name: 'userns-remap',
     kind: 'string',
     value: 'user[:group]',
@@ -49,5 +58,6 @@ export function runtimeOptions(
     defaultName: option('default-runtime'),
     address: option('containerd'),
     remap: option('userns-remap'),
+    cdiDirectories: options('cdi-spec-dir'),
   })
 }

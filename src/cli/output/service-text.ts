@@ -1,6 +1,7 @@
 /** The output of `service inspect --pretty`. It has Docker's sections, and the run options. */
 import type { BackupJson } from '../../api/services/backup-json.ts'
 import { formatGoDuration } from '../../formats/quantity.ts'
+import { isCdiName } from '../../store/specs/device-options.ts'
 import { parseRunOptions } from '../../store/specs/run-options.ts'
 import type { ResourceSpec, ServiceSpec, TaskSpec, UpdateConfig } from '../../store/specs/spec.ts'
 import { memoryText } from './human.ts'
@@ -125,7 +126,7 @@ function runOptionFields({ Labels: labels = {} }: ServiceSpec): Fields {
     'User Namespace': options.userns,
     Privileged: options.isPrivileged === true ? 'Yes' : undefined,
     Device: options.devices?.map(({ source, target, access }) => {
-      return `${source} -> ${target} (${access})`
+      return isCdiName(source) ? source : `${source} -> ${target} (${access})`
     }),
     'Device Cgroup Rule': options.deviceRules,
   }

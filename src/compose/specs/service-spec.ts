@@ -13,6 +13,7 @@ import type { ServiceSpec, TaskSpec, UpdateConfig, Labels } from '../../store/sp
 import { buildContainerSpec } from './container-spec.ts'
 import { withComposeSettings } from '../dialect/spec-settings.ts'
 import type { StackContext } from '../file-references.ts'
+import { withGpuDevices } from '../gpu-requests.ts'
 import { networkNames } from './object-specs.ts'
 import { PathError, type Path } from '../errors.ts'
 import type { Service } from '../schema.ts'
@@ -63,7 +64,10 @@ export function buildServiceSpec(name: string, context: StackContext): ServiceSp
     Labels: {
       ...(hasSchedule(deploy.labels) && scheduleDependencies(name, context)),
       ...stackLabels(context.name, deploy.labels),
-      ...runOptionLabels(service, path),
+      ...runOptionLabels(
+        context.stack.dialect === 'compose' ? withGpuDevices(service, path) : service,
+        path,
+      ),
       [IMAGE_LABEL]: image,
       ...(context.stack.dialect === 'compose' && { [PROJECT_LABEL]: context.name }),
     },

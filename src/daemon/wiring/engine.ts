@@ -97,7 +97,7 @@ export async function openEngine(startup: Startup, host: Host): Promise<Engine> 
     ...shared,
     ...imageAdapters,
     apiSocket,
-    devices: new DeviceReports(base),
+    devices: new DeviceReports({ ...base, cdi: runtimes.cdi }),
     localNetworks,
     pauses,
     standaloneContainers,

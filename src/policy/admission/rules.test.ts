@@ -112,6 +112,7 @@ test('weaker confinement counts as privileged, and an exception covers only its 
   ]
   for (const Privileges of weaker) t.deepEqual(broken({ Privileges }), ['privileged'])
   t.deepEqual(broken({}, { 'skein.userns': 'host' }), ['privileged'])
+  t.deepEqual(broken({}, { 'skein.devices': 'nvidia.com/gpu=all' }), ['devices'])
   t.deepEqual(broken({}, { 'skein.device-cgroup-rules': 'b *:* rw' }), ['devices'])
   const excepted = { 'skein.privileged': 'true', 'com.docker.stack.namespace': 'infra' }
   t.deepEqual(broken({}, excepted), ['devices', 'capabilities'])

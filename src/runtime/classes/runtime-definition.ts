@@ -5,6 +5,8 @@ import { isRuntimeName } from '../../store/specs/run-options.ts'
 
 export const CONTAINERD_SOCKET_DEFAULT = '/run/containerd/containerd.sock'
 
+export const CDI_DIRECTORIES_DEFAULT: readonly string[] = ['/etc/cdi', '/var/run/cdi']
+
 /** The shim of the runtime named `containerd`. */
 export const RUNC_SHIM = 'io.containerd.runc.v2'
 
@@ -47,6 +49,8 @@ export interface RuntimeOptions {
   readonly defaultName?: string | undefined
   /** Set if tasks run in a user namespace by default: `default` or `USER[:GROUP]`. */
   readonly remap?: string | undefined
+  /** Replaces {@link CDI_DIRECTORIES_DEFAULT}. */
+  readonly cdiDirectories?: readonly string[]
 }
 
 interface RuntimeFlags {
@@ -57,6 +61,8 @@ interface RuntimeFlags {
   readonly address: string | undefined
   /** Value of `--userns-remap`. */
   readonly remap?: string | undefined
+  /** Values of `--cdi-spec-dir`. */
+  readonly cdiDirectories?: readonly string[]
 }
 
 /** @throws INVALID_ARGUMENT */
@@ -84,7 +90,18 @@ export function parseRuntimeFlags(flags: RuntimeFlags): RuntimeOptions {
     const reason = defaultName === WASM.name ? 'it runs only WebAssembly images' : advice
     throw invalid('default-runtime', defaultName, reason)
   }
-  return { added: definitions, defaultName, remap: parseRemap(flags.remap) }
+  return {
+    added: definitions,
+    defaultName,
+    remap: parseRemap(flags.remap),
+    ...parseCdiDirectories(flags),
+  }
+}
+
+function parseCdiDirectories({ cdiDirectories = [] }: RuntimeFlags): Partial<RuntimeOptions> {
+  const relative = cdiDirectories.find((path) => !isAbsolute(path))
+  if (relative !== undefined) throw invalid('cdi-spec-dir', relative, 'expected an absolute path')
+  return cdiDirectories.length === 0 ? {} : { cdiDirectories }
 }
 
 /** As in dockerd, an empty value turns remapping off. */

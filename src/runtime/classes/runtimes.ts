@@ -33,6 +33,7 @@ import { removeProbes } from '../shared/probe-run.ts'
 import { RUNTIME_FILE } from '../shared/task-cleanup.ts'
 import { TaskFiles } from '../shared/task-files.ts'
 import { AddedRuntime, PROBES_DIRECTORY, type AddedRuntimeComponents } from './added-runtime.ts'
+import { CdiDevices } from './cdi-devices.ts'
 import { Remapping } from './remapping.ts'
 import { WASM, type RuntimeDefinition, type RuntimeOptions } from './runtime-definition.ts'
 import type { BaseComponents } from '../../base/components.ts'
@@ -64,6 +65,7 @@ type Selection = Pick<TaskSpec, 'RunOptions'>
 
 export class Runtimes implements TaskLifecycle, AsyncDisposable {
   readonly remapping: Remapping
+  readonly cdi: CdiDevices
   readonly #components: RuntimesComponents
   readonly #defaultName: string | undefined
   readonly #offered: readonly AddedRuntime[]
@@ -71,13 +73,15 @@ export class Runtimes implements TaskLifecycle, AsyncDisposable {
   readonly #retired: AddedRuntime[] = []
   readonly #listeners = new Set<() => void>()
 
-  constructor(components: RuntimesComponents, { added, defaultName, remap }: RuntimeOptions) {
+  constructor(components: RuntimesComponents, options: RuntimeOptions) {
+    const { added, defaultName, remap, cdiDirectories } = options
     this.#components = components
     this.#defaultName = defaultName
     this.#offered = [...added, WASM].map((definition) => this.#create(definition))
     const probeDirectory = join(components.dataDirectory, PROBES_DIRECTORY, USERNS_PROBE)
     const onChange = (): void => this.#notify()
     this.remapping = new Remapping({ ...components, probeDirectory, onChange }, remap)
+    this.cdi = new CdiDevices(cdiDirectories)
   }
 
   get builtin(): Executor {
@@ -197,7 +201,8 @@ export class Runtimes implements TaskLifecycle, AsyncDisposable {
   async prepare(plan: TaskPlan, options: { readonly signal: AbortSignal }): Promise<void> {
     const { directory } = plan
     const runtime = this.#find({ RunOptions: { runtime: this.nameFor(plan) } })
-    const complete = await this.remapping.apply(plan, (await runtime?.ready()) ?? this.builtin)
+    const executor = (await runtime?.ready()) ?? this.builtin
+    const complete = await this.cdi.apply(await this.remapping.apply(plan, executor), executor)
     if ((await this.#owner(directory)) !== runtime) {
       await this.stop(directory, { signalName: 'SIGKILL', graceMs: 0 })
       await this.release(directory)
@@ -287,7 +292,8 @@ export class Runtimes implements TaskLifecycle, AsyncDisposable {
     const builtinName = builtinRuntimeName(this.builtin)
     if (added !== undefined || name === builtinName) return added
     const names = [builtinName, ...available.map(({ definition }) => definition.name)].join(', ')
-    const advice = 'to add one, see "skein daemon --help"'
+    const advice =
+      name === 'nvidia' ? 'use --gpus all instead' : 'to add one, see "skein daemon --help"'
     const message = `runtime "${name}": this node has no such runtime, only ${names}; ${advice}`
     throw new SwarmError('INVALID_ARGUMENT', message)
   }

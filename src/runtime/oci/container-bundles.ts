@@ -14,14 +14,19 @@ import type { TaskNetworks, TaskPlan, TaskSecurity } from '../executor.ts'
 import { commandLine, CONTAINER_PATH_DEFAULT, mergeEnvironment } from '../shared/command-line.ts'
 import { ID_MAPPING_FILE, networkNamespaceMaker } from '../shared/id-mapping.ts'
 import { removeMemoryFiles, writeSensitiveFile, writeMemoryFiles } from '../shared/memory-files.ts'
-import { resolveSpecMounts, withImageVolumes, type MountContext } from '../shared/mounts.ts'
+import {
+  resolveSpecMounts,
+  withImageVolumes,
+  withoutReplaced,
+  type MountContext,
+} from '../shared/mounts.ts'
 import { cleanUpAfterExit, isStandaloneDirectory } from '../shared/task-cleanup.ts'
 import { TaskFiles } from '../shared/task-files.ts'
 import { resolveUser, type ContainerUser } from '../shared/user.ts'
 import type { CgroupInfo } from './cgroup-info.ts'
 import { writeCheckProcess } from './check-container.ts'
 import { writeContainerFiles } from './container-files.ts'
-import { resolveDevices } from './devices.ts'
+import { MIRROR_FILE, resolveDevices } from './devices.ts'
 import { runtimeJson, type HostLimits } from './host-limits.ts'
 import { initMount } from './init.ts'
 import { createRoot, type RootComponents } from './overlay.ts'
@@ -82,6 +87,8 @@ export class ContainerBundles implements SecurityCapability {
       this.#buildSpecInputs(plan, labels, settings),
       this.#attach(plan),
     )
+    const { mirror } = inputs.devices
+    if (mirror) await writeSensitiveFile(plan.directory, MIRROR_FILE, JSON.stringify(mirror))
     const complete = networkNamespace === undefined ? inputs : { ...inputs, networkNamespace }
     if (idMapping === undefined) return buildOciSpec(complete)
     const { buildRemappedSpec } = await import('../userns/remapped-bundle.ts')
@@ -162,9 +169,8 @@ export class ContainerBundles implements SecurityCapability {
       root: join(plan.directory, 'rootfs'),
       labels: this.#mountLabels(plan),
     }
-    const [user, devices, etcFiles, injected, requested] = await Promise.all([
+    const [user, etcFiles, injected, requested] = await Promise.all([
       lookUpUser(plan),
-      resolveDevices(settingsOf(plan)),
       writeContainerFiles(plan),
       writeMemoryFiles(plan.directory, plan.files ?? []),
       resolveSpecMounts(withImageVolumes(container.Mounts ?? [], config.volumes), mountContext),
@@ -176,24 +182,22 @@ export class ContainerBundles implements SecurityCapability {
     }
     const cwd = container.Dir || config.workingDirectory
     const usedDestinations = new Set([...mounts, ...injected].map((mount) => mount.destination))
+    const { deviceEdits: edits } = plan
+    const added = [...withoutReplaced(edits?.mounts ?? [], [...mounts, ...injected]), ...mounts]
+    const devices = await resolveDevices(settingsOf(plan), { edits, user, mounts: added })
     const init = container.Init ? await initMount(plan.directory, labels?.files) : undefined
     const command = commandLine(config, container)
     return {
       plan,
       argv: init === undefined ? command : [init.destination, '--', ...command],
-      env: mergeEnvironment(
-        [`PATH=${CONTAINER_PATH_DEFAULT}`, `HOSTNAME=${plan.hostname}`, `HOME=${user.home}`],
-        hasTerminal ? ['TERM=xterm'] : [],
-        config.env,
-        plan.env,
-      ),
+      env: environmentOf(plan, user, hasTerminal),
       cwd: isAbsolute(cwd) ? cwd : `/${cwd}`,
       user,
       devices,
       rootPath: 'rootfs',
       mounts: [
         ...etcFiles.filter((mount) => !usedDestinations.has(mount.destination)),
-        ...mounts,
+        ...added,
         ...injected,
         ...(init === undefined ? [] : [init]),
       ],
@@ -217,6 +221,16 @@ async function awaitBoth<A, B>(first: Promise<A>, second: Promise<B>): Promise<[
   return [await first, await second]
 }
 
+function environmentOf(plan: TaskPlan, user: ContainerUser, hasTerminal: boolean): string[] {
+  return mergeEnvironment(
+    [`PATH=${CONTAINER_PATH_DEFAULT}`, `HOSTNAME=${plan.hostname}`, `HOME=${user.home}`],
+    hasTerminal ? ['TERM=xterm'] : [],
+    plan.image.config.env,
+    plan.env,
+    plan.deviceEdits?.env ?? [],
+  )
+}
+
 async function lookUpUser(plan: TaskPlan): Promise<ContainerUser> {
   const container = plan.task.spec.ContainerSpec
   const root = join(plan.directory, 'rootfs')
@@ -225,5 +239,6 @@ async function lookUpUser(plan: TaskPlan): Promise<ContainerUser> {
     readTextInRoot(root, '/etc/group'),
   ])
   const user = container.User || plan.image.config.user
-  return resolveUser({ user, groups: container.Groups ?? [], passwd, group })
+  const groups = [...(container.Groups ?? []), ...(plan.deviceEdits?.groups.map(String) ?? [])]
+  return resolveUser({ user, groups, passwd, group })
 }

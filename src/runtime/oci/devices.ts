@@ -6,12 +6,15 @@ import { readdir, realpath, stat } from 'node:fs/promises'
 import { existsSync, type Stats } from 'node:fs'
 import { join, resolve } from 'node:path'
 import { SwarmError, hasErrno } from '../../base/errors.ts'
-import { DEVICE_RULE, type DeviceMapping } from '../../store/specs/device-options.ts'
+import { isAtOrBelow } from '../../host/mount-table.ts'
+import { DEVICE_RULE, isCdiName, type DeviceMapping } from '../../store/specs/device-options.ts'
+import type { DeviceEdits } from '../cdi/device-edits.ts'
+import { ROOT, type Owner } from '../shared/id-mapping.ts'
 import type { OciMount } from '../shared/mounts.ts'
 import type { BlockDeviceLimit, StandaloneSettings } from '../standalone-container.ts'
 
 /** A device node in a container's /dev. */
-interface DeviceNode {
+export interface DeviceNode {
   readonly path: string
   readonly type: 'b' | 'c'
   readonly major: number
@@ -35,6 +38,35 @@ export interface ContainerDevices {
   readonly mounts?: readonly OciMount[]
   readonly rules: readonly DeviceRule[]
   readonly limits?: BlockDeviceLimits
+  /** Set if the container has a directory of devices. */
+  readonly mirror?: MirrorRecord | undefined
+}
+
+export interface GrantedDevice {
+  readonly node: DeviceNode
+  readonly access: string
+}
+
+/** The file in a task's directory that holds its {@link MirrorRecord}. */
+export const MIRROR_FILE = 'devices.json'
+
+/** The state of a container's device directories; see `hotplug/directory-mirror.ts`. */
+export interface MirrorRecord {
+  readonly directories: readonly DeviceMapping[]
+  /** The devices in them that the container has. */
+  readonly granted: readonly GrantedDevice[]
+  /** Devices that the container may or may not have, because a change was interrupted. */
+  readonly pending?: readonly GrantedDevice[]
+  /** The container's other rules. Undefined if it may open every device. */
+  readonly fixedRules: readonly DeviceRule[] | undefined
+  /** The container's mounts and other devices, which must be left alone. */
+  readonly reservedPaths: readonly string[]
+}
+
+interface DeviceContext {
+  readonly edits?: DeviceEdits | undefined
+  readonly user: Owner
+  readonly mounts: readonly OciMount[]
 }
 
 /** The lists in `linux.resources.blockIO`, by the kind of limit that each one holds. */
@@ -51,7 +83,7 @@ export type BlockDeviceLimits = Partial<
 >
 
 /** A device cgroup rule. Later rules take precedence. */
-interface DeviceRule {
+export interface DeviceRule {
   readonly allow: boolean
   readonly type?: string
   readonly major?: number
@@ -66,29 +98,68 @@ const PRIVATE_ENTRIES: ReadonlySet<string> = new Set(['pts', 'shm', 'fd', 'mqueu
  * Looks up the requested devices.
  * @throws INVALID_ARGUMENT if a device does not exist
  */
-export async function resolveDevices(settings: StandaloneSettings = {}): Promise<ContainerDevices> {
+export async function resolveDevices(
+  settings: StandaloneSettings,
+  context: DeviceContext = { user: ROOT, mounts: [] },
+): Promise<ContainerDevices> {
   const { isPrivileged = false, devices = [], deviceRules = [] } = settings
-  const allDevices = { source: '/dev', target: '/dev', access: 'rwm' }
-  const nodes: DeviceNode[] = []
+  const fixed = cdiGrants(context)
+  const mirrored: GrantedDevice[] = []
+  const directories: DeviceMapping[] = []
   const mounts: OciMount[] = []
-  const rules: DeviceRule[] = []
-  if (isPrivileged) {
-    nodes.push(...(await listDevices(allDevices)).map(({ node }) => node))
-    rules.push({ allow: true, access: 'rwm' })
+  for (const mapping of devices.filter(({ source }) => !isCdiName(source))) {
+    const found = await requireDevices(mapping)
+    const grants = found.map(({ node }) => ({ node, access: mapping.access }))
+    if (canMirror(mapping, found)) {
+      directories.push({ ...mapping, target: resolve('/', mapping.target) })
+      mirrored.push(...grants)
+    } else fixed.push(...grants)
+    for (const terminal of found.filter(isPseudoTerminal))
+      mounts.push(await terminalMount(terminal))
   }
-  for (const mapping of devices) {
-    for (const device of await requireDevices(mapping)) {
-      const { path, type, major, minor } = device.node
-      // A requested device replaces the one that a privileged container would have at its path.
-      const replaced = nodes.findIndex((node) => node.path === path)
-      if (replaced >= 0) nodes.splice(replaced, 1)
-      if (isPseudoTerminal(device)) mounts.push(await terminalMount(device))
-      else nodes.push(device.node)
-      rules.push({ allow: true, type, major, minor, access: mapping.access })
-    }
+  const all = isPrivileged ? await listDevices({ source: '/dev', target: '/dev', access: '' }) : []
+  // Of several devices at one path, the last one wins.
+  const nodes = new Map([...all, ...mirrored, ...fixed].map(({ node }) => [node.path, node]))
+  for (const { destination } of mounts) nodes.delete(destination)
+  const rules = [
+    ...(isPrivileged ? [{ allow: true, access: 'rwm' }] : []),
+    ...fixed.filter(({ access }) => access !== '').map(ruleFor),
+    ...deviceRules.flatMap(parseRule),
+  ]
+  const mirror = {
+    directories,
+    granted: mirrored,
+    fixedRules: isPrivileged ? undefined : rules,
+    reservedPaths: reservedPaths(context, fixed),
   }
-  const limits = await resolveBlockLimits(settings.limits?.blockDevices ?? [])
-  return { nodes, mounts, rules: [...rules, ...deviceRules.flatMap(parseRule)], limits }
+  return {
+    nodes: [...nodes.values()],
+    mounts,
+    rules: [...rules, ...mirrored.map(ruleFor)],
+    limits: await resolveBlockLimits(settings.limits?.blockDevices ?? []),
+    ...(directories.length > 0 && { mirror }),
+  }
+}
+
+function reservedPaths({ mounts }: DeviceContext, fixed: readonly GrantedDevice[]): string[] {
+  const binds = mounts.filter(({ type }) => type === 'bind')
+  return [...binds.map(({ destination }) => destination), ...fixed.map(({ node }) => node.path)]
+}
+
+function cdiGrants({ edits, user }: DeviceContext): GrantedDevice[] {
+  return (edits?.nodes ?? []).map(({ hostPath: _hostPath, access, uid, gid, ...node }) => {
+    return { node: { ...node, uid: uid ?? user.uid, gid: gid ?? user.gid }, access }
+  })
+}
+
+/** A directory outside /dev could be too large to poll, and a pseudo-terminal needs a mount. */
+function canMirror({ source }: DeviceMapping, found: readonly HostDevice[]): boolean {
+  const isDirectory = found.every((device) => device.source !== source)
+  return isDirectory && isAtOrBelow(source, '/dev') && !found.some(isPseudoTerminal)
+}
+
+export function ruleFor({ node: { type, major, minor }, access }: GrantedDevice): DeviceRule {
+  return { allow: true, type, major, minor, access }
 }
 
 /** Device numbers can change when the machine boots, so they are looked up at every start. */
@@ -182,7 +253,7 @@ function toDeviceNode(path: string, { rdev, mode, uid, gid }: Stats): DeviceNode
 }
 
 /** Parses a rule such as `c 1:3 rwm`, where `*` matches any number. */
-function parseRule(text: string): DeviceRule[] {
+export function parseRule(text: string): DeviceRule[] {
   const match = DEVICE_RULE.exec(text)
   if (match === null) {
     throw new SwarmError('INVALID_ARGUMENT', `invalid device cgroup rule format: '${text}'`)

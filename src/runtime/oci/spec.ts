@@ -127,6 +127,7 @@ export function buildOciSpec(inputs: SpecInputs): OciSpec {
       'skein.task.id': plan.task.id,
       [IMAGE_ANNOTATION]: plan.image.digest,
     },
+    ...(plan.deviceEdits && { hooks: plan.deviceEdits.hooks }),
     linux: linuxSection(inputs, capabilities),
   }
 }

@@ -4,19 +4,19 @@
  * crun 1.8 and runc 1.1 cannot make them.
  */
 import { existsSync, closeSync } from 'node:fs'
-import { mkdir, rmdir, chmod, chown, stat, writeFile } from 'node:fs/promises'
+import { mkdir, rmdir, chown, stat, writeFile } from 'node:fs/promises'
 import { join, relative, dirname, resolve } from 'node:path'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import { MOUNT_OPTIONS_BYTES_MAX, type Mounter } from '../../host/mount.ts'
 import { makeNode } from '../../host/system-calls.ts'
 import { OPT_OUT_ADVICE } from '../../store/specs/user-namespace.ts'
 import type { TaskPlan } from '../executor.ts'
-import type { ContainerDevices } from '../oci/devices.ts'
 import { buildOciSpec, type OciSpec, type SpecInputs } from '../oci/spec.ts'
 import { ROOT, idCount, withHostOwner, type IdMapping } from '../shared/id-mapping.ts'
 import { withImageVolumes, type OciMount } from '../shared/mounts.ts'
 import { privateNullPath } from '../shared/private-null.ts'
 import { openMountNamespace, pinCommonOwner } from './namespaces.ts'
+import { stageDevices } from './staged-devices.ts'
 import { Staging } from './staging.ts'
 import { labelOption, lowerDirectories, overlayOptions } from '../oci/overlay.ts'
 import { bindMount } from './kernel-calls.ts'
@@ -63,7 +63,7 @@ export async function buildRemappedSpec(
   const rootPath = await staging.bind({ source: join(plan.directory, 'rootfs') })
   const mounts: OciMount[] = []
   for (const mount of inputs.mounts) mounts.push(await stageMount(mount, plan, context))
-  for (const node of devices.nodes) mounts.push(await stageDevice(node, context))
+  mounts.push(...(await stageDevices(devices, staging, mapping)))
   await staging.open(withHostOwner(ROOT, mapping).gid)
 
   const spec = buildOciSpec({ ...inputs, rootPath, mounts, devices: { ...devices, nodes: [] } })
@@ -149,29 +149,6 @@ async function assertAccessible(
   const reason = 'a remapped container may not open this pseudo-terminal'
   const advice = `run "chown ${uid} ${source}" on the node, or ${OPT_OUT_ADVICE}`
   throw new SwarmError('INVALID_ARGUMENT', `device ${source}: ${reason}; ${advice}`)
-}
-
-/**
- * A runtime cannot create devices in a user namespace. It would bind the host's node, which the
- * container may not open, so the container gets a node of its own.
- */
-async function stageDevice(
-  node: ContainerDevices['nodes'][number],
-  { staging, mapping }: BundleContext,
-): Promise<OciMount> {
-  const { path, type, major, minor, fileMode } = node
-  // If the container lacks the ID that owns the host's node, its root takes that ID's place.
-  const owner = {
-    uid: node.uid < idCount(mapping.uids) ? node.uid : ROOT.uid,
-    gid: node.gid < idCount(mapping.gids) ? node.gid : ROOT.gid,
-  }
-  const { uid, gid } = withHostOwner(owner, mapping)
-  const source = staging.nextPath()
-  const kind = type === 'c' ? 'characterDevice' : 'blockDevice'
-  makeNode(Buffer.from(source), fileMode, { type: kind, major, minor })
-  await chown(source, uid, gid)
-  await chmod(source, fileMode)
-  return { destination: path, type: 'bind', source, options: ['bind', 'rprivate'] }
 }
 
 /**

@@ -4,9 +4,9 @@ import { withoutUndefined } from '../../base/without-undefined.ts'
 
 /** A host device that a container may use. */
 export interface DeviceMapping {
-  /** Path on the host. A directory selects all the devices in it. */
+  /** A CDI name, or a path on the host. A directory selects all the devices in it. */
   readonly source: string
-  /** Path in the container. */
+  /** Path in the container, or the CDI name again. */
   readonly target: string
   /** Any combination of `r` (read), `w` (write) and `m` (mknod). */
   readonly access: string
@@ -29,14 +29,15 @@ export const DEVICE_RULES_LABEL = 'skein.device-cgroup-rules'
 /** With the value `true`, tasks get all capabilities and all devices of their node. */
 export const PRIVILEGED_LABEL = 'skein.privileged'
 
-export const DEVICE_FORM = '/dev/NAME[:/path][:rwm]'
+export const CDI_FORM = 'VENDOR/CLASS=NAME'
+export const DEVICE_FORM = `/dev/NAME[:/path][:rwm] or ${CDI_FORM}`
 export const FULL_ACCESS = 'rwm'
 
 /** Captures the type, the major and minor numbers, and the access of a device cgroup rule. */
 export const DEVICE_RULE = /^([abc]) (\d+|\*):(\d+|\*) ([rwm]{1,3})$/
 
 /** These limits exist because every node polls and reports the devices that services ask for. */
-const DEVICES_MAX = 32
+export const DEVICES_MAX = 32
 const PATH_BYTES_MAX = 255
 
 /**
@@ -49,8 +50,24 @@ const SHORT_FORM = new RegExp(`^(${PATH})(?::(${PATH}))?(?::([rwm]{1,3}))?$`)
 /** With all three parts present, a colon in a path is unambiguous unless a slash follows it. */
 const FULL_FORM = /^(\/(?:(?!:\/).)*):(\/(?:(?!:\/).)*):([rwm]{1,3})$/
 
-/** Parses `SOURCE[:TARGET][:ACCESS]`. Returns undefined if the text has another form. */
+/** Whether the text is a name of the Container Device Interface, such as `nvidia.com/gpu=all`. */
+export function isCdiName(text: string): boolean {
+  return /^[a-z][\w.-]*\/[a-z][\w.-]*=[a-z\d](?:[\w.:-]*[a-z\d])?$/i.test(text)
+}
+
+/** The node's CDI spec decides on the paths and the access of such a device. */
+export function cdiDevice(name: string): DeviceMapping {
+  return { source: name, target: name, access: FULL_ACCESS }
+}
+
+/** Returns the distinct CDI names among the devices. */
+export function cdiNames(devices: readonly DeviceMapping[] = []): string[] {
+  return [...new Set(devices.map(({ source }) => source).filter(isCdiName))]
+}
+
+/** Parses a CDI name or `SOURCE[:TARGET][:ACCESS]`. Returns undefined for any other text. */
 export function parseDevice(text: string): DeviceMapping | undefined {
+  if (isCdiName(text)) return cdiDevice(text)
   const [, source, target = source, access = FULL_ACCESS] =
     SHORT_FORM.exec(text) ?? FULL_FORM.exec(text) ?? []
   return source === undefined || target === undefined ? undefined : { source, target, access }
@@ -88,7 +105,9 @@ export function parseDevices(value: string): readonly DeviceMapping[] | string {
   for (const item of listItems(value)) {
     const device = parseServiceDevice(item)
     if (typeof device === 'string') return `"${item}" ${device}`
-    if (byTarget.has(device.target)) return `two devices have the path ${device.target}`
+    if (byTarget.has(device.target) && !isCdiName(item)) {
+      return `two devices have the path ${device.target}`
+    }
     byTarget.set(device.target, device)
   }
   if (byTarget.size > DEVICES_MAX) return `a service can have at most ${DEVICES_MAX} devices`

@@ -8,6 +8,8 @@ import {
   DEVICES_LABEL,
   DEVICE_RULES_LABEL,
   PRIVILEGED_LABEL,
+  isCdiName,
+  listItems,
   parseDeviceRules,
   parseDevices,
   parsePrivileged,
@@ -198,6 +200,9 @@ export function labelProblem(labels: Labels, before: Labels = {}): string | unde
 export function formatForLabels(labels: Labels = {}, before: Labels = {}): number {
   const changed = Object.keys(labels).filter((label) => labels[label] !== before[label])
   const formats = changed.map((label) => SERVICE_LABELS.get(label)?.since ?? FIRST_FORMAT)
+  if (changed.includes(DEVICES_LABEL) && listItems(labels[DEVICES_LABEL]).some(isCdiName)) {
+    formats.push(requiredFormat('cdiDevices'))
+  }
   return Math.max(FIRST_FORMAT, ...new Set(formats))
 }
 

@@ -44,7 +44,17 @@ const resources = {
       .exactPartial(),
   ),
   DeviceCgroupRules: stringList,
-  DeviceRequests: z.array(z.looseObject({ Driver: text }).exactPartial()),
+  DeviceRequests: z.array(
+    z
+      .looseObject({
+        Driver: text,
+        Count: integer,
+        DeviceIDs: stringList,
+        Capabilities: z.array(stringList),
+        Options: labels,
+      })
+      .exactPartial(),
+  ),
   KernelMemory: integer,
   KernelMemoryTCP: integer,
   MemoryReservation: integer,

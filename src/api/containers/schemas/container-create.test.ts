@@ -70,13 +70,26 @@ test('docker run options are converted to a task spec, or rejected with a reason
 
   const errorMessage = (HostConfig: object): string =>
     t.throws(() => decodeContainerCreate({ Image: 'hello:1', HostConfig }, '')).message
-  t.regex(errorMessage({ DeviceRequests: [{ Driver: 'nvidia' }] }), /--device/)
+  t.regex(errorMessage({ DeviceRequests: [{ Driver: 'other' }] }), /not nvidia, amd or cdi/)
   t.regex(errorMessage({ PidMode: 'other' }), /PidMode: "other" is not supported/)
   t.regex(errorMessage({ Binds: ['x:y'] }), /invalid volume specification/)
   t.regex(errorMessage({ Binds: ['a:/x'], Tmpfs: { '/x/': '' } }), /Duplicate mount point/)
   t.regex(
     errorMessage({ AutoRemove: true, RestartPolicy: { Name: 'always' } }),
     /can't create 'AutoRemove' container with restart policy/,
+  )
+})
+
+test('device requests become CDI devices', (t) => {
+  const DeviceRequests = [
+    { Driver: '', Count: -1, DeviceIDs: null, Capabilities: [['tpu'], ['gpu']], Options: {} },
+    { Driver: 'cdi', Count: 0, DeviceIDs: ['hailo.ai/npu=0'], Capabilities: null, Options: null },
+  ]
+  const HostConfig = { DeviceRequests, Devices: [{ PathOnHost: '/dev/dri' }] }
+  const { devices = [] } = decodeContainerCreate({ Image: 'hello:1', HostConfig }, '').local
+  t.deepEqual(
+    devices.map(({ source }) => source),
+    ['/dev/dri', 'nvidia.com/gpu=all', 'hailo.ai/npu=0'],
   )
 })
 

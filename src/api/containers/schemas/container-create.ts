@@ -13,6 +13,7 @@ import { assertNameSettings } from '../../../store/specs/name-settings.ts'
 import type { ContainerSpec, TaskSpec } from '../../../store/specs/spec.ts'
 import { parseUsernsMode } from '../../../store/specs/user-namespace.ts'
 import { containerBody, updateBody, type ContainerBody, type HostConfig } from './container-body.ts'
+import { toDevices } from './container-devices.ts'
 import { assertLimitsInRange, toKernelLimits, toResources } from './container-limits.ts'
 import { parseMounts } from './container-mounts.ts'
 import { parseNetworkMode } from './container-network.ts'
@@ -66,6 +67,7 @@ const FIXED_FIELDS: ReadonlySet<string> = new Set([
   'BlkioDeviceWriteIOps',
   'BlkioWeightDevice',
   'DeviceCgroupRules',
+  'DeviceRequests',
   'Devices',
   'MemorySwappiness',
   'OomKillDisable',
@@ -174,9 +176,7 @@ function logDriver({ LogConfig: log }: HostConfig): Pick<TaskSpec, 'LogDriver'> 
 function toStandaloneSettings(host: HostConfig): StandaloneSettings {
   const settings = {
     isPrivileged: host.Privileged,
-    devices: host.Devices?.map(({ PathOnHost: source = '', PathInContainer: target, ...rest }) => {
-      return { source, target: target || source, access: rest.CgroupPermissions || 'rwm' }
-    }),
+    devices: toDevices(host),
     deviceRules: host.DeviceCgroupRules,
     shmBytes: host.ShmSize || undefined,
     limits: toKernelLimits(host),

@@ -12,7 +12,6 @@ const UNSUPPORTED_FIELDS: Readonly<Partial<Record<keyof HostConfig, string>>> = 
   Cgroup: 'joining the cgroup of another container is not supported',
   CpuRealtimePeriod: 'realtime scheduling is not supported; use --cpus or --cpu-shares',
   CpuRealtimeRuntime: 'realtime scheduling is not supported; use --cpus or --cpu-shares',
-  DeviceRequests: 'device drivers (--gpus) are not supported; add the devices with --device',
   KernelMemory:
     'kernel memory limits are not supported, as current kernels lack them; use --memory',
   KernelMemoryTCP:

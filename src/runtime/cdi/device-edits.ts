@@ -1,0 +1,25 @@
+/** The edits of CDI devices, in the form that a task's plan carries. */
+import type { OciMount } from '../shared/mounts.ts'
+
+export interface CdiNode {
+  readonly path: string
+  readonly type: 'b' | 'c'
+  readonly major: number
+  readonly minor: number
+  readonly fileMode: number
+  readonly hostPath: string
+  readonly access: string
+  /** By default, the container's user owns the node. */
+  readonly uid?: number | undefined
+  readonly gid?: number | undefined
+}
+
+/** Everything that a container's CDI devices add to it. */
+export interface DeviceEdits {
+  readonly env: readonly string[]
+  readonly groups: readonly number[]
+  readonly nodes: readonly CdiNode[]
+  readonly mounts: readonly OciMount[]
+  /** The `hooks` section of `config.json`. */
+  readonly hooks: Readonly<Record<string, readonly object[]>>
+}
