@@ -1,7 +1,10 @@
 /** Takes `examples/build` from its source folder to a running service, with each client. */
+import { randomBytes } from 'node:crypto'
 import { cpSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { testRequiring } from '../../src/base/testing/needs.ts'
+import { fakeDocker } from '../../src/features/builds/cli/testing/fake-docker.ts'
+import { buildTar, dockerArchive } from '../../src/image/testing/image-fixtures.ts'
 import { ROOT, SKEIN, api, run, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { CommandResult } from '../../scripts/daemon-process.ts'
 import { fetchText } from '../harness/http.ts'
@@ -15,7 +18,7 @@ const REPLICAS = 2
 /** A swarm with the demo image, and a copy of the example. */
 class Project extends TestSwarm {
   readonly source = join(this.directory, 'greeter')
-  readonly stackFile = join(this.source, 'stack.yml')
+  readonly stackFile = join(this.source, 'compose.yaml')
 
   async setUp(): Promise<void> {
     cpSync(join(ROOT, 'examples/build'), this.source, { recursive: true })
@@ -32,8 +35,14 @@ class Project extends TestSwarm {
 
   /** Runs `skein stack deploy --build` as on a laptop. */
   deploy(): Promise<CommandResult> {
-    const args = ['stack', 'deploy', '--build', '--compose-file', this.stackFile, 'greeter']
-    const env = { PATH: `${this.directory}/bin:${process.env['PATH'] ?? ''}` }
+    return this.overSsh(['stack', 'deploy', '--build', '--compose-file', this.stackFile, 'greeter'])
+  }
+
+  overSsh(
+    args: readonly string[],
+    variables: Readonly<Record<string, string>> = {},
+  ): Promise<CommandResult> {
+    const env = { ...variables, PATH: `${this.directory}/bin:${process.env['PATH'] ?? ''}` }
     return run(SKEIN, ['--host', 'ssh://ship', ...args], { env })
   }
 
@@ -77,6 +86,28 @@ testRequiring(...PREREQUISITES).serial(
   },
 )
 
+testRequiring('root').serial("only the changed chunks of Docker's image are sent", async (t) => {
+  await using project = new Project(1, 171)
+  installFakeSsh(join(project.directory, 'bin'), project.node(0))
+  await project.start()
+  writeFileSync(join(project.directory, 'Dockerfile'), 'FROM scratch')
+  const files = ['a', 'b'].map((path) => ({ path, content: randomBytes(1_000_000) }))
+  const build = async (content: string): Promise<string> => {
+    const layers = [files.slice(0, 1), [{ path: 'text', content }, ...files.slice(1)]]
+    const archive = dockerArchive(
+      [],
+      layers.map((entries) => buildTar(entries)),
+    )
+    writeFileSync(join(project.directory, 'docker.tar'), archive)
+    const args = ['build', '--builder=docker', '--tag=app', project.directory]
+    const { code, stdout, stderr } = await project.overSsh(args, fakeDocker(project.directory))
+    t.is(code, 0, stderr)
+    return stdout
+  }
+  t.regex(await build('one'), /the swarm lacks: 2(\.\d+)?MB$/m)
+  t.regex(await build('another'), /the swarm lacks: \d(\.\d+)?kB$/m)
+})
+
 testRequiring(...PREREQUISITES).serial(
   'a stack is built for two platforms without emulation, and other nodes run it (long)',
   async (t) => {
@@ -102,7 +133,7 @@ testRequiring(...PREREQUISITES).serial(
       project.source,
     )
     project.edit(
-      'stack.yml',
+      'compose.yaml',
       'args:',
       `platforms: [${platforms}]\n      args:\n        BASE: base:1`,
     )

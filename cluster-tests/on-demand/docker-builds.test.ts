@@ -17,6 +17,7 @@ import { firstMissing, testUnless } from '../../src/base/testing/needs.ts'
 import { buildTar, dockerArchive } from '../../src/image/testing/image-fixtures.ts'
 import { busyboxLayer, inspect, processesWith, runIn, sourceFolder } from '../builds/fixture.ts'
 import { missingBuilders, startDocker, type TestDocker } from '../harness/builders.ts'
+import { earlierRelease } from '../harness/releases.ts'
 import { TestSwarm } from '../harness/swarm.ts'
 
 const STORES = ['classic', 'containerd'] as const
@@ -217,6 +218,44 @@ dockerTest('a build can come from a Git repository, and use an SSH key and a cac
   t.is(await runIn(node, 'git-app', 'cat /from'), 'git\n')
 })
 
+dockerTest('a layer that only another node has is not sent', async (t) => {
+  const docker = await dockerWith('classic')
+  const folder = sourceFolder(node, {
+    Dockerfile: 'FROM scratch\nCOPY a /',
+    a: randomBytes(1_000_000),
+  })
+  const args = ['build', '--builder=docker', folder]
+  const first = await run(SKEIN, ['--host', `unix://${swarm.node(1).socket}`, ...args], docker)
+  t.true(sentBytes(first.stdout) >= 1_000_000, first.stderr)
+  t.true(sentBytes(await ok(docker, ...args)) < 10_000)
+})
+
+for (const [release, expected] of [
+  ['0.2.0', /too old to receive a build from Docker/],
+  ['0.3.0', /^Successfully built app/m],
+] as const) {
+  const program = earlierRelease(release)
+  testUnless(missing ?? ('need' in program ? program : undefined)).serial(
+    `Docker builds for a node on ${release}, or says why not`,
+    async (t) => {
+      await using old = new TestSwarm(1, 173, 'need' in program ? [] : [{ program }])
+      await old.start()
+      await old.loadImage()
+      const folder = sourceFolder(node, { Dockerfile: 'FROM hello:1\nRUN echo >/a' })
+      const args = [
+        '--host',
+        `unix://${old.node(0).socket}`,
+        'build',
+        '--builder=docker',
+        '--tag=app',
+        folder,
+      ]
+      const { stdout, stderr } = await run(SKEIN, args, await dockerWith('classic'))
+      t.regex(stdout + stderr, expected)
+    },
+  )
+}
+
 const hasEmulator = existsSync(`/proc/sys/fs/binfmt_misc/qemu-${FOREIGN}`)
 
 testUnless(
@@ -296,5 +335,24 @@ dockerTest(
       t.regex((await run(program, args, { env })).stderr, /set DOCKER_BUILDKIT=0/)
       t.like(await run(program, args, { env: { ...env, DOCKER_BUILDKIT: '0' } }), { code: 0 })
     }
+  },
+)
+
+dockerTest(
+  "a policy that requires signatures admits Docker's image only with --sign",
+  async (t) => {
+    const folder = sourceFolder(node, {
+      Dockerfile: 'FROM hello:1\nENV SIGNED=1',
+      'compose.yaml': 'services: {web: {build: .}}',
+      'policy.yml': 'admission: {signatures: enforce}',
+    })
+    const env = { ...(await dockerWith('classic')).env, SKEIN_TRUST_DIR: join(folder, 'trust') }
+    await ok({ env }, 'trust', 'init', '--new-root-keys=1', '--threshold=1')
+    await ok({ env }, 'policy', 'apply', join(folder, 'policy.yml'))
+    const deploy = ['deploy', '-f', join(folder, 'compose.yaml'), 'shop']
+    const refused = await skein({ env }, ...deploy)
+    t.is(refused.code, 1)
+    t.regex(refused.stderr, /shop-web.* sign/)
+    t.regex(await ok({ env }, ...deploy, '--sign'), /^Creating service shop_web/m)
   },
 )

@@ -1,7 +1,7 @@
 # Any image with BusyBox will do. hello:1 is the demo image, which needs no registry.
 ARG BASE=hello:1
 
-# This stage runs on the platform of the node that builds, whatever the target platform is.
+# This stage runs on the platform of the machine that builds, whatever the target platform is.
 FROM --platform=$BUILDPLATFORM ${BASE} AS build
 ARG VERSION=dev
 COPY greeter.sh /work/

@@ -19,6 +19,10 @@ import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import type { ApiFixture } from '../../../api/testing/fixture.ts'
 import { testRequiring } from '../../../base/testing/needs.ts'
+import { WITHOUT_DOCKER } from '../../../base/testing/without-docker.ts'
+import { ApiClient } from '../../../client/connection.ts'
+import { SwarmApi } from '../../../client/swarm-api.ts'
+import { fakeDocker } from './testing/fake-docker.ts'
 import { run } from '../../../cli/run.ts'
 import { manager } from '../../../cli/testing/skein.ts'
 import { directoryContext, streamContext, type BuildContext } from './build-context.ts'
@@ -64,6 +68,8 @@ class TestDaemon {
   readonly fixture: ApiFixture
   /** If set, it handles the builds instead. */
   respond: ((request: IncomingMessage, response: ServerResponse) => void) | undefined
+  /** The architectures of further nodes to list. */
+  otherNodes: readonly string[] = []
   /** The digest of each image that has been built, by ID. */
   readonly #digests = new Map<string, string>()
 
@@ -93,7 +99,7 @@ class TestDaemon {
         write: (text) => void (printed.out += text),
         writeError: (text) => void (printed.err += text),
       },
-      environment: { HOME: dirname(this.socket), ...environment },
+      environment: { HOME: dirname(this.socket), ...WITHOUT_DOCKER, ...environment },
       now: () => Date.now(),
       interruption: () => this.interruption.signal,
     })
@@ -114,11 +120,21 @@ class TestDaemon {
     )
   }
 
+  async #nodes(): Promise<object[]> {
+    const [own] = await new SwarmApi(new ApiClient(this.fixture.socketPath, 'test')).nodes()
+    return ['x86_64', ...this.otherNodes].map((Architecture) => ({
+      ...own,
+      Description: { ...own?.Description, Platform: { OS: 'linux', Architecture } },
+    }))
+  }
+
   async #handle(request: IncomingMessage, response: ServerResponse): Promise<void> {
     const { method, headers, url: path = '' } = request
     const { pathname, searchParams: query } = new URL(path, 'http://skein')
     const digest = this.#digests.get(decodeURIComponent(pathname.split('/')[3] ?? ''))
     if (digest !== undefined) response.end(JSON.stringify({ RepoDigests: [`image@${digest}`] }))
+    else if (pathname.endsWith('/nodes')) response.end(JSON.stringify(await this.#nodes()))
+    else if (pathname.endsWith('/packs/check')) response.end('{}')
     else if (!pathname.endsWith('/build')) {
       const options = { socketPath: this.fixture.socketPath, method, path, headers }
       request.pipe(
@@ -489,4 +505,102 @@ test('without --build, any build option is accepted and a missing image is expla
   const { exitCode, err } = await daemon.skein(deploy(stack('{build: .}')))
   t.is(exitCode, 1)
   t.regex(err, /:1: services\.a\.build: this node has no image shop-a: pass --build to build it/)
+})
+
+function deployProject(directory: string, ...flags: readonly string[]): string[] {
+  return ['deploy', '-d', '-f', join(directory, 'compose.yaml'), ...flags, 'shop']
+}
+
+test('deploy builds on the node if Docker cannot build, and says why', async (t) => {
+  const daemon = await TestDaemon.start(t)
+  const directory = folder(t, { Dockerfile: '', 'compose.yaml': 'services: {a: {build: .}}' })
+  for (const [docker, reason] of [
+    [undefined, 'Docker is not installed'],
+    [{ failing: 'version' }, 'Docker is not available (docker version: it failed)'],
+    [{ failing: 'buildx' }, "Docker's buildx plugin is not installed"],
+    [{ components: ['Engine', 'skein'] }, 'the docker command points to a Skein node'],
+    [{ components: ['Podman Engine'] }, 'the docker command points to an engine without BuildKit'],
+  ] as const) {
+    const environment = docker && fakeDocker(directory, docker)
+    const { out } = await daemon.skein(deployProject(directory), environment)
+    t.true(out.includes(`Using the node's builder, because ${reason}`), out)
+    const { err } = await daemon.skein(deployProject(directory, '--builder=docker'), environment)
+    t.true(err.startsWith(`Cannot build with Docker, because ${reason}`), err)
+  }
+  t.is(daemon.builds.length, 5)
+  t.like(await daemon.skein(deployProject(directory, '--builder=x')), { exitCode: 125 })
+})
+
+test('build and stack deploy leave Docker alone by default, and build a base image first', async (t) => {
+  const daemon = await TestDaemon.start(t)
+  const directory = folder(t, {
+    Dockerfile: 'FROM shop-b',
+    'stack.yml': 'services: {a: {build: .}, b: {build: {dockerfile_inline: FROM scratch}}}',
+  })
+  for (const args of [deploy(directory, '--build'), ['build', directory]]) {
+    t.notRegex((await daemon.skein(args, fakeDocker(directory))).out, /Using/)
+  }
+  t.false(existsSync(join(directory, 'docker.log')))
+  t.deepEqual(
+    daemon.builds.map(({ query }) => query.get('t')),
+    ['shop-b:latest', 'shop-a:latest', null],
+  )
+})
+
+test('Docker gets the options that need BuildKit, and the node never does', async (t) => {
+  const daemon = await TestDaemon.start(t)
+  const directory = folder(t, {
+    'compose.yaml': 'include: [a/compose.yaml]',
+    'a/Dockerfile': 'FROM scratch\nRUN --mount=type=secret,id=s true',
+    'a/compose.yaml': `
+secrets: {s: {environment: TOKEN}}
+services:
+  a:
+    platform: \${PLATFORM:-linux/arm/v7}
+    build: {secrets: [s], ssh: [default, k=key], additional_contexts: {x: x}, cache_from: [c]}`,
+  })
+  const docker = { ...fakeDocker(directory, { failing: 'buildx build' }), TOKEN: 'hidden' }
+  const failure = async (environment: Readonly<Record<string, string>>): Promise<string> =>
+    (await daemon.skein(deployProject(directory), environment)).err
+  t.regex(await failure(docker), /exit status 1\nFailed to build a\. Nothing was deployed/)
+  const log = readFileSync(join(directory, 'docker.log'), 'utf8').replaceAll(directory, '')
+  t.regex(log, /^buildx build --builder=desktop .* --platform=linux\/arm\/v7 /m)
+  t.regex(
+    log,
+    /"id=s","env=\w+" --ssh=default --ssh=k=\/a\/key --cache-from=c --build-context=x=\/a\/x -- \/a$/m,
+  )
+  t.notRegex(log, /hidden/)
+  t.regex(
+    await failure({ TOKEN: 'a' }),
+    /:6: .*needs Docker with BuildKit, but Docker is not installed/,
+  )
+  t.regex(
+    await failure({ ...docker, PLATFORM: 'arm64' }),
+    /needs Docker with BuildKit, but .* no emulator/,
+  )
+  t.regex(
+    (await daemon.skein(['build', '--ssh=default', join(directory, 'a')])).err,
+    /pass --builder docker/,
+  )
+  t.deepEqual(daemon.builds, [])
+})
+
+test('deploy builds for the nodes that a service can run on', async (t) => {
+  const daemon = await TestDaemon.start(t)
+  daemon.otherNodes = ['armv7l', 'aarch64']
+  const directory = folder(t, {
+    Dockerfile: 'FROM scratch\nRUN true',
+    'compose.yaml':
+      'services: {a: {build: ., deploy: {placement: {constraints: ["node.platform.arch$IS"]}}}}',
+  })
+  const docker = fakeDocker(directory, { failing: 'buildx build' })
+  const output = async (IS: string): Promise<string> =>
+    (await daemon.skein(deployProject(directory), { ...docker, IS })).out
+  t.regex(await output('==armv7l'), /^Using Docker 28\.0\.0 .* for linux\/arm\/v7$/m)
+  t.regex(await output('==aarch64'), /^Using the node's builder, because Docker has no emulator/m)
+  t.regex(await output('!=armv7l'), /the image is not built for the linux\/arm64\/v8 nodes/)
+  t.deepEqual(
+    daemon.builds.map(({ query }) => query.get('platform')),
+    ['linux/arm64/v8', null],
+  )
 })
