@@ -65,7 +65,10 @@ containerTest(
       /not found/,
     )
     t.is(await inspect('wrong', '{{.State.Status}} {{.State.ExitCode}}'), 'created 127')
-    t.regex(await expectFailure('create', '--gpus', 'all', IMAGE), /--device/)
+    t.regex(
+      await expectFailure('create', '--gpus', 'driver=other', IMAGE),
+      /not nvidia, amd or cdi/,
+    )
 
     await run('failing', '--restart', 'on-failure:2', IMAGE, 'sh', '-c', 'exit 4')
     await run('brief', '--rm', '-v', '/gone', IMAGE, 'true')

@@ -27,7 +27,7 @@ prints plain 'mknod /dev/copy c 1 11; true >/dev/copy' '*not permitted'
 mkdir $bus/002 && mknod $bus/002/001 c 1 11 && mknod $bus/002/002 c 60 2
 for container in "$nvr" plain other remapped; do
   eventually skein exec "$container" test -c $bus/002/002
-  skein update --pids-limit 90 other
+  api /containers/other/update -d '{"PidsLimit": 90}'
   prints "$container" "cd $bus/002; true >001 && echo opened; true >002; true <002" \
     $'opened\n*No such device*\n*not permitted'
 done
