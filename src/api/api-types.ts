@@ -231,11 +231,21 @@ declare module '../http/skein-routes.ts' {
       query: { pause?: string }
       produces: 'application/x-tar'
     }
-    /** Restore a volume from an archive. The response has a body only if there are warnings. */
+    /**
+     * Restore a volume from an archive. With `create=1`, an existing volume is an error. The
+     * response has a body only if there are warnings.
+     */
     'POST /skein/volumes/{name}/files': {
       access: 'change'
+      query: { create?: string }
       consumes: 'application/x-tar'
       response: { Warnings: readonly string[] } | undefined
+    }
+    /** Check which of the paths a node lacks, and whether it meets the placement constraints. */
+    'GET /skein/nodes/{node}/paths': {
+      access: 'change'
+      query: { path?: readonly string[]; constraint?: readonly string[] }
+      response: { Missing: readonly string[]; MeetsConstraints: boolean }
     }
     /** List the volumes of one node, and measure them with `size=1`. */
     'GET /skein/nodes/{node}/volumes': {

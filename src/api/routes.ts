@@ -42,7 +42,7 @@ const CONTAINER_ROUTES: readonly ApiRouteGroup[] = [
   },
 ]
 
-/** The groups with routes for a volume on any node (`volumes/any-node.ts`). */
+/** The groups with routes for a volume or a path on any node (`volumes/any-node.ts`). */
 const VOLUME_ROUTES: readonly ApiRouteGroup[] = [
   {
     areas: ['volumes', 'skein/nodes'],
@@ -55,6 +55,10 @@ const VOLUME_ROUTES: readonly ApiRouteGroup[] = [
   {
     areas: ['skein/volumes', 'skein/nodes'],
     load: async () => (await import('./volumes/location-routes.ts')).volumeLocationRoutes,
+  },
+  {
+    areas: ['skein/nodes'],
+    load: async () => (await import('./nodes/path-routes.ts')).nodePathRoutes,
   },
 ]
 

@@ -11,4 +11,22 @@ export interface FileAccess {
   readText(path: string): string
   /** @throws INVALID_ARGUMENT */
   readBytes(path: string): Buffer
+  /**
+   * Examines the source of a bind mount. The method is absent if there are no local files.
+   * @throws INVALID_ARGUMENT
+   */
+  describe?(path: string, options: { readonly followsLink: boolean }): FileInfo | undefined
+  /** Reads a file that may be too large for `readBytes`. @throws INVALID_ARGUMENT */
+  readChunks?(path: string): AsyncIterable<Uint8Array>
+}
+
+export interface FileInfo {
+  readonly type: 'file' | 'directory' | 'symlink' | 'special'
+  readonly mode: number
+  /** Zero for anything but a file. */
+  readonly sizeBytes: number
+  /** Empty for anything but a symbolic link. */
+  readonly linkPath: string
+  /** The sorted entries of a directory. */
+  readonly names: readonly string[]
 }

@@ -1,10 +1,19 @@
 /** Gives the loader access to the files of this machine. */
-import { existsSync, statSync } from 'node:fs'
-import type { FileAccess } from './file-access.ts'
-import { readBytes, readSource } from './source-text.ts'
+import {
+  createReadStream,
+  existsSync,
+  lstatSync,
+  readdirSync,
+  readlinkSync,
+  statSync,
+} from 'node:fs'
+import { sep } from 'node:path'
+import { fileError } from './errors.ts'
+import type { FileAccess, FileInfo } from './file-access.ts'
+import { describeFileError, readBytes, readSource } from './source-text.ts'
 import { parseEnvFile } from './variable-files.ts'
 
-export const localFiles: FileAccess = {
+export const localFiles: Required<FileAccess> = {
   workingDirectory: () => process.cwd(),
   kindOf(path) {
     if (!existsSync(path)) return undefined
@@ -12,6 +21,39 @@ export const localFiles: FileAccess = {
   },
   readText: readSource,
   readBytes,
+  describe(path, { followsLink }) {
+    try {
+      return describe(path, followsLink)
+    } catch (error) {
+      throw fileError(path, describeFileError(error as NodeJS.ErrnoException))
+    }
+  },
+  async *readChunks(path) {
+    try {
+      yield* createReadStream(path)
+    } catch (error) {
+      throw fileError(path, describeFileError(error as NodeJS.ErrnoException))
+    }
+  },
+}
+
+function describe(path: string, followsLink: boolean): FileInfo | undefined {
+  const own = lstatSync(path, { throwIfNoEntry: false })
+  if (own === undefined) return undefined
+  const stats = followsLink ? statSync(path) : own
+  // Windows has no execute permission, so any file may be a script.
+  const mode = process.platform === 'win32' ? 0o755 : stats.mode & 0o777
+  const info = { mode, sizeBytes: 0, linkPath: '', names: [] }
+  if (stats.isFile()) return { ...info, type: 'file', sizeBytes: stats.size }
+  if (stats.isDirectory())
+    return { ...info, type: 'directory', names: readdirSync(path).toSorted() }
+  if (!stats.isSymbolicLink()) return { ...info, type: 'special' }
+  return {
+    ...info,
+    type: 'symlink',
+    mode: 0o777,
+    linkPath: readlinkSync(path).replaceAll(sep, '/'),
+  }
 }
 
 /** Reads an `env_file`. If a name is repeated, the last value wins. @throws INVALID_ARGUMENT */

@@ -76,6 +76,8 @@ function parsePortRange(text: string, entry: string): number[] {
 export interface Mount {
   readonly type?: string
   readonly source?: string
+  /** In the Compose dialect, the source as it was written if it is on the client. */
+  readonly localSource?: string
   readonly target?: string
   readonly read_only?: boolean
   readonly consistency?: string
@@ -115,9 +117,10 @@ function parseMountOptions(options: string, entry: string): Mount {
   let mount: Mount = {}
   for (const option of options.split(',').filter((item) => item !== '')) {
     if (option === 'ro') mount = { ...mount, read_only: true }
+    else if (option === 'rw') mount = { read_only: false, ...mount }
     else if (option === 'nocopy') mount = { ...mount, volume: { nocopy: true } }
     else if (PROPAGATIONS.includes(option)) mount = { ...mount, bind: { propagation: option } }
-    else if (!['rw', 'z', 'Z', 'cached', 'delegated', 'consistent'].includes(option)) {
+    else if (!['z', 'Z', 'cached', 'delegated', 'consistent'].includes(option)) {
       throw new ParseError(`"${entry}": unknown option "${option}"`)
     }
   }

@@ -9,6 +9,7 @@ import { interpolate, type InterpolationOptions, type Variables } from './interp
 import { formatPath, sourceError, type Path } from './errors.ts'
 import type { Dialect } from './load.ts'
 import { stackFile, type StackFile } from './schema.ts'
+import { markLocalMounts, withRelativeSources } from './local-mounts.ts'
 
 /** Maximum number of problems listed in one error. */
 const ISSUES_MAX = 10
@@ -48,7 +49,9 @@ export function readStackSource(
   }
   const onMissing = (name: string): void =>
     onNotice(`The variable ${name} is not set. Defaulting to an empty string.`)
-  const selected = onlyService === undefined ? parsed.tree : selectService(parsed.tree, onlyService)
+  const hasLocalMounts = dialect === 'compose'
+  const whole = onlyService === undefined ? parsed.tree : selectService(parsed.tree, onlyService)
+  const selected = hasLocalMounts ? withRelativeSources(whole) : whole
   const expanded =
     variables === undefined ? selected : expand(selected, { file, variables, onMissing, onNotice })
   const onMode = (line: number, message: string): void => onNotice(`${file}:${line}: ${message}`)
@@ -63,7 +66,8 @@ export function readStackSource(
     )
   }
   const result = stackFile.safeParse(toStringData(tree))
-  if (result.success) return { ...source, content: result.data }
+  if (result.success)
+    return { ...source, content: hasLocalMounts ? markLocalMounts(result.data) : result.data }
   const issues = result.error.issues.map(
     (issue) => [issue.path as Path, describeIssue(issue)] as const,
   )

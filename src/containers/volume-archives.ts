@@ -52,14 +52,19 @@ export class NodeVolumeFiles implements VolumeFiles {
     return paused.every(Boolean) ? files : await this.#copyWhilePaused(volume, { files, signal })
   }
 
-  async replace(name: string, archive: AsyncIterable<Uint8Array>): Promise<readonly string[]> {
+  async replace(
+    name: string,
+    archive: AsyncIterable<Uint8Array>,
+    options?: { readonly mustBeNew: boolean },
+  ): Promise<readonly string[]> {
     const { unpackVolumeFiles } = await import('./volume-tar-in.ts')
     const maxOutputBytes = Math.max(0, await bytesAboveReserve(this.#dataDirectory))
     const tar = decompress(archive, { subject: `volume ${name}`, maxOutputBytes })
     let warnings: readonly string[] = []
-    await this.#components.volumes.replace(name, async (directory) => {
+    const fill = async (directory: string): Promise<void> => {
       warnings = await unpackVolumeFiles(directory, tar)
-    })
+    }
+    await this.#components.volumes.replace(name, fill, options)
     return warnings
   }
 

@@ -22,6 +22,8 @@ import { conflictsWith, portName, portsOf, withoutPorts } from './port-moves.ts'
 import type { ServiceStep, Step } from './steps.ts'
 import { rejectionError, validatePlan } from './validation.ts'
 import type { ServiceJson } from '../api/services/service-json.ts'
+import { planBindMounts, type MountPlan } from './mounts/bind-mounts.ts'
+import { serveUploads } from './mounts/uploads.ts'
 
 /** The statuses for a lost quorum, a timeout and a full disk, which the file does not cause. */
 const OUTAGE_STATUSES = new Set([503, 504, 507])
@@ -63,7 +65,8 @@ const PORT_POLL_INTERVAL_MS = 50
 export class Deployment {
   readonly #context: DeployContext
   readonly #api: SwarmApi
-  readonly #loaded: LoadedStack
+  /** The first step of {@link run} replaces the stack's bind mounts. */
+  #loaded: LoadedStack
   readonly #options: DeployOptions
   /** The IDs of the services that have been deployed, by their name in the stack file. */
   readonly #serviceIds = new Map<string, string>()
@@ -82,6 +85,8 @@ export class Deployment {
    * @throws ApiError, INVALID_ARGUMENT
    */
   async run(): Promise<string[]> {
+    const mounts = await planBindMounts(this.#api, this.#loaded, this.#options.name)
+    this.#loaded = mounts.loaded
     let plan = await this.#validatedPlan({ isBuilt: false })
     const { isDryRun, builds, sign, beforeChanges } = this.#options
     if (isDryRun && this.#options.isBuilt !== true) builds?.skip()
@@ -91,13 +96,13 @@ export class Deployment {
       // The swarm may have changed during a long build.
       plan = await this.#validatedPlan({ isBuilt: true })
     }
-    for (const warning of plan.warnings) this.#warn(warning)
+    for (const warning of [...mounts.notices, ...plan.warnings]) this.#warn(warning)
     if (!isDryRun) await beforeChanges?.()
-    await this.#carryOut(plan)
+    await this.#carryOut(plan, mounts)
     return [...this.#serviceIds.values()]
   }
 
-  async #carryOut(plan: StackPlan): Promise<void> {
+  async #carryOut(plan: StackPlan, { uploads }: MountPlan): Promise<void> {
     const waiter = new DependencyWaiter(this.#context, this.#api, this.#options.timeoutMs)
     const services = plan.steps.filter((step) => step.type === 'service')
     this.#warnAboutSkippedGates(services)
@@ -114,6 +119,10 @@ export class Deployment {
         if (!(error instanceof ApiError) || OUTAGE_STATUSES.has(error.status)) throw error
         throw rejectionError(this.#loaded, { step, status: error.status, message: error.message })
       }
+      const { isDryRun, timeoutMs } = this.#options
+      if (step.type !== 'service' || isDryRun) continue
+      const id = defined(this.#serviceIds.get(step.name), 'the ID of a deployed service')
+      await serveUploads(this.#context, uploads, { id, spec: step.spec, timeoutMs })
     }
   }
 

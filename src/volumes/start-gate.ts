@@ -13,6 +13,8 @@ import { isUnchangedCopy, type VolumeReport } from '../store/tables/volumes.ts'
 import type { StoreView } from '../store/view.ts'
 import { reportOf } from './volume-identities.ts'
 import type { VolumeStore } from './volume-store.ts'
+import { UPLOAD, anchoredPathOf, archiveOf, uploadRequest } from '../store/specs/compose-mounts.ts'
+import { VOLUME_NAME } from '../store/specs/local-volume.ts'
 
 /** A waiting task checks this often without a cause, because a disk may have been mounted. */
 const RECHECK_MS = 3_000
@@ -24,6 +26,7 @@ type Step =
   | { readonly type: 'start-empty'; readonly volumeId: string }
 type Wait = { readonly type: 'wait'; readonly reason: string; readonly volumes: readonly string[] }
 type Verdict = Wait | { readonly type: 'start'; readonly steps: ReadonlyMap<string, Step> }
+type Plan = Pick<TaskPlan, 'task' | 'files'>
 type Found = ReadonlyMap<string, VolumeReport | undefined>
 type Opened = { readonly type: 'opened'; readonly volumes: NonNullable<TaskStatus['volumes']> }
 
@@ -35,6 +38,7 @@ export interface GateComponents {
   readonly dataMountsOf: (task: Task) => readonly MountSpec[]
   /** Implemented by `control/volumes/start-check.ts`. */
   readonly checkStart: (store: StoreView, task: Task, found: Found) => Verdict
+  readonly expectsData: (store: StoreView, task: Task, volume: string) => boolean
 }
 
 interface GateWait {
@@ -50,12 +54,11 @@ export class StartGate {
   }
 
   /** Returns the versions on which the task starts. @throws INVALID_ARGUMENT, RUNTIME_FAILED */
-  async prepare(plan: Pick<TaskPlan, 'task'>, wait: GateWait): Promise<TaskStatus['volumes']> {
+  async prepare(plan: Plan, wait: GateWait): Promise<TaskStatus['volumes']> {
     const { store, volumes, dataMountsOf } = this.#components
     const mounts = features(store).volumeIdentities ? dataMountsOf(plan.task) : []
     try {
-      const opened =
-        mounts.length === 0 ? undefined : await this.#untilOpened(plan.task, mounts, wait)
+      const opened = mounts.length === 0 ? undefined : await this.#untilOpened(plan, mounts, wait)
       await volumes.prepareFor(plan.task, 'live')
       return opened?.volumes
     } finally {
@@ -68,17 +71,17 @@ export class StartGate {
     return this.#components.volumes.release(taskId)
   }
 
-  async #untilOpened(task: Task, mounts: readonly MountSpec[], wait: GateWait): Promise<Opened> {
+  async #untilOpened(plan: Plan, mounts: readonly MountSpec[], wait: GateWait): Promise<Opened> {
     const { clock, volumes } = this.#components
     const byName = new Map(mounts.map((mount) => [mount.Source ?? '', mount]))
     let reason: string | undefined
     for (;;) {
       using change = this.#watch(wait.signal)
       const result = await volumes.exclusively([...byName.keys()], () =>
-        this.#tryToOpen(task, byName, wait.signal),
+        this.#tryToOpen(plan, byName, wait.signal),
       )
       if (result.type === 'opened') return result
-      if (reason === undefined) await volumes.useNone(task.id)
+      if (reason === undefined) await volumes.useNone(plan.task.id)
       wait.signal.throwIfAborted()
       if (reason !== result.reason) await wait.onWaiting(result.reason, result.volumes)
       reason = result.reason
@@ -88,12 +91,13 @@ export class StartGate {
   }
 
   async #tryToOpen(
-    task: Task,
+    plan: Plan,
     mounts: ReadonlyMap<string, MountSpec>,
     signal: AbortSignal,
   ): Promise<Opened | Wait> {
     const { volumes } = this.#components
     const { identities } = volumes
+    const { task } = plan
     const verdict = await this.#check(task, [...mounts.keys()])
     signal.throwIfAborted()
     if (verdict.type === 'wait') return verdict
@@ -103,6 +107,8 @@ export class StartGate {
       const reason = await this.#startEmpty(mount, step.volumeId)
       if (reason !== undefined) return { type: 'wait', reason, volumes: [name] }
     }
+    const wait = (await this.#checkHostPaths(task)) ?? (await this.#fillNewVolumes(plan, mounts))
+    if (wait !== undefined) return wait
     await volumes.use(task)
     const opened = []
     for (const [name, mount] of mounts) {
@@ -114,6 +120,38 @@ export class StartGate {
       if (version !== undefined) opened.push({ name, version })
     }
     return { type: 'opened', volumes: opened }
+  }
+
+  async #checkHostPaths({ nodeId, spec }: Task): Promise<Wait | undefined> {
+    const { store, volumes } = this.#components
+    const mounts = spec.ContainerSpec.Mounts ?? []
+    if (!mounts.some(anchoredPathOf)) return undefined
+    const { findLostDirectories } = await import('../runtime/shared/host-directories.ts')
+    const lost = await findLostDirectories(mounts, volumes.copies.root)
+    if (lost[0] === undefined) return undefined
+    const hostname = store.get('nodes', nodeId)?.description.hostname ?? nodeId
+    const reason =
+      `waiting for its data: ${lost[0].path} has disappeared from node ${hostname}; ` +
+      'mount its disk, or create the directory'
+    return { type: 'wait', reason, volumes: [...new Set(lost.map(({ anchor }) => anchor))] }
+  }
+
+  /** A volume appears with all of its first files or not at all. They never replace lost data. */
+  async #fillNewVolumes(
+    { task, files }: Plan,
+    mounts: ReadonlyMap<string, MountSpec>,
+  ): Promise<Wait | undefined> {
+    const { store, volumes, expectsData } = this.#components
+    for (const [name, mount] of mounts) {
+      const archive = archiveOf(mount)
+      if (archive === undefined || !VOLUME_NAME.test(name)) continue
+      if ((await volumes.find(name)) !== undefined || expectsData(store, task, name)) continue
+      if (archive === UPLOAD) return { type: 'wait', reason: uploadRequest(name), volumes: [] }
+      const { partsOf, unpackArchive } = await import('../runtime/shared/deployed-files.ts')
+      const fill = (directory: string) => unpackArchive(directory, partsOf(mount, files))
+      await volumes.replacements.replace(name, fill, { labels: mount.VolumeOptions?.Labels })
+    }
+    return undefined
   }
 
   /** Listing the files of a copy is slow, so it is done only if the task could start. */

@@ -2,6 +2,7 @@
 import * as fs from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { brotliCompressSync } from 'node:zlib'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { systemClock } from '../base/clock.ts'
@@ -20,6 +21,8 @@ import { StartGate, type GateComponents } from './start-gate.ts'
 import { VolumeReporter } from './volume-reporter.ts'
 import { VolumeStore } from './volume-store.ts'
 import { until } from '../base/testing/until.ts'
+import { tarEnd, tarMember } from '../formats/tar/tar-writer.ts'
+import { FILES_LABEL, UPLOAD, archivePartPath } from '../store/specs/compose-mounts.ts'
 
 const SYSTEM = { clock: systemClock, log: silentLogger, random: systemRandom }
 const FORMAT = requiredFormat('volumeIdentities')
@@ -32,6 +35,7 @@ class TestNode {
   readonly stopping = new AbortController()
   volumes!: VolumeStore
   checkStart: GateComponents['checkStart'] = () => START
+  expectsData = false
   hasLeader = true
   proposals = 0
   #reporter: VolumeReporter | undefined
@@ -67,9 +71,13 @@ class TestNode {
     return join(this.directory, 'volumes', file)
   }
 
-  /** Prepares a task that mounts `db`. */
-  async prepare() {
-    const Mounts = [{ Type: 'volume' as const, Source: 'db', Target: '/data' }]
+  /** Prepares a task that mounts `db`, optionally with an archive for its first files. */
+  async prepare(archive?: string, tar: readonly Uint8Array[] = []) {
+    const options = archive ? { VolumeOptions: { Labels: { [FILES_LABEL]: archive } } } : {}
+    const content = brotliCompressSync(Buffer.concat(tar))
+    const path = archivePartPath(archive ?? '', 0)
+    const files = [{ path, content, uid: 0, gid: 0, mode: 0, isSecret: true }]
+    const Mounts = [{ Type: 'volume' as const, Source: 'db', Target: '/data', ...options }]
     const fixture = { dataDirectory: this.directory, rootfs: '/none' }
     const plan = await testPlan(fixture, { container: { Mounts } })
     const record = { version: 1, task: plan.task, status: {}, seenIndex: 1 }
@@ -78,11 +86,15 @@ class TestNode {
       ...SYSTEM,
       store: this.store,
       volumes: this.volumes,
+      expectsData: () => this.expectsData,
       dataMountsOf: () => Mounts,
       checkStart: (...inputs) => this.checkStart(...inputs),
     })
     const onWaiting = (reason: string) => Promise.resolve(void this.reasons.push(reason))
-    const opened = await gate.prepare(plan, { signal: this.stopping.signal, onWaiting })
+    const opened = await gate.prepare(
+      { ...plan, files },
+      { signal: this.stopping.signal, onWaiting },
+    )
     return {
       version: opened?.[0]?.version,
       end: () => fs.rmSync(plan.directory, { recursive: true }),
@@ -209,4 +221,35 @@ test('a task that is stopped while it opens its volume does not remain a user', 
   await node.prepare()
   t.true(node.stopping.signal.aborted)
   t.is((await node.volumes.activeVolumes()).size, 0)
+})
+
+const SEED = [tarMember({ path: 'file' }, Buffer.from('seed')), tarEnd()]
+
+test('a new volume gets all of its first files or none, and gets them only once', async (t) => {
+  const node = await TestNode.start(t)
+  await t.throwsAsync(node.prepare('seed', SEED.slice(0, 1)), { code: 'INVALID_ARGUMENT' })
+  t.false(fs.existsSync(node.path('db')))
+  await node.prepare('seed', SEED)
+  t.is(fs.readFileSync(node.path('db/file'), 'utf8'), 'seed')
+  fs.rmSync(node.path('db/file'))
+  await node.prepare('seed', SEED)
+  t.deepEqual(fs.readdirSync(node.path('db')), [])
+})
+
+test('the first files never take the place of lost data', async (t) => {
+  const node = await TestNode.start(t)
+  node.expectsData = true
+  await node.prepare('seed', SEED)
+  t.deepEqual(fs.readdirSync(node.path('db')), [])
+})
+
+test('a task waits for an upload, which cannot replace a volume', async (t) => {
+  const node = await TestNode.start(t)
+  const prepared = node.prepare(UPLOAD)
+  await until(() => node.reasons.length > 0)
+  t.regex(node.reasons.join(), /^waiting for skein deploy to fill volume db/)
+  const upload = () => node.volumes.replace('db', async () => {}, { mustBeNew: true })
+  await upload()
+  await prepared
+  await t.throwsAsync(upload(), { code: 'ALREADY_EXISTS' })
 })

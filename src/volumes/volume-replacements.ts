@@ -36,6 +36,10 @@ const KEPT_SUFFIX = /^-kept-\d{8}-\d{6}(?:-\d+)?$/
 export interface ReplaceOptions {
   /** Sets the old files aside instead of deleting them, unless there are none. */
   readonly keepsOld?: boolean
+  /** Fails with ALREADY_EXISTS instead of replacing a volume. */
+  readonly mustBeNew?: boolean
+  /** The labels for the volume, if it is new. */
+  readonly labels?: Volume['labels']
 }
 
 interface Components extends BaseComponents {
@@ -64,11 +68,14 @@ export class VolumeReplacements {
   async replace(
     name: string,
     fill: (directory: string) => Promise<void>,
-    { keepsOld = false }: ReplaceOptions,
+    options: ReplaceOptions,
   ): Promise<string | undefined> {
     const { directories, copies, identities, assertReplaceable } = this.#components
     await copies.beforeRead(name)
     const existing = await directories.find(name)
+    if (existing !== undefined && options.mustBeNew === true) {
+      throw new SwarmError('ALREADY_EXISTS', `volume ${name} already exists, and was not changed`)
+    }
     if (existing !== undefined) await assertReplaceable(existing)
     // Files left by an earlier removal must not be mistaken for this volume's old files.
     await removeDurably(directories.removedPath(name))
@@ -80,7 +87,7 @@ export class VolumeReplacements {
       await syncFileSystems([directories.root])
       // A container may have started while the archive was unpacked.
       if (existing !== undefined) await assertReplaceable(existing)
-      return await this.#swap(name, staging, keepsOld)
+      return await this.#swap(name, staging, options)
     } finally {
       await this.#undo(name)
       await removeDurably(staging)
@@ -119,7 +126,11 @@ export class VolumeReplacements {
     return { name: keptName, labels, identities: replaced, marker: await copies.marker(name) }
   }
 
-  async #swap(name: string, staging: string, keepsOld: boolean): Promise<string | undefined> {
+  async #swap(
+    name: string,
+    staging: string,
+    { keepsOld = false, labels }: ReplaceOptions,
+  ): Promise<string | undefined> {
     const { directories, copies, identities } = this.#components
     const existing = await directories.find(name)
     const identity = await this.#restoredIdentity(name)
@@ -130,7 +141,7 @@ export class VolumeReplacements {
     await saveIdentities(copies.path(name, 'identity'), next.toSpliced(1, 0, ...replaced))
     await copies.beforeWrite(name)
     const moveIn = (): Promise<void> => renameDurably(staging, directories.path(name))
-    if (existing === undefined) await directories.create(name, {}, staging)
+    if (existing === undefined) await directories.create(name, { labels }, staging)
     else if (kept === undefined) await directories.discardFiles(existing, moveIn)
     else {
       await makeDirectoryDurably(dirname(copies.path(name, 'kept')), 0o700)

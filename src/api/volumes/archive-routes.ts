@@ -19,7 +19,8 @@ export function volumeFileRoutes({
       return { type: 'stream', status: 200, contentType: 'application/x-tar', chunks }
     }),
     skeinRoute('POST /skein/volumes/{name}/files', 'change', async (request) => {
-      const Warnings = await volumeFiles.replace(parameter(request, 'name'), request.body)
+      const options = { mustBeNew: flag(request, 'create') }
+      const Warnings = await volumeFiles.replace(parameter(request, 'name'), request.body, options)
       return Warnings.length === 0 ? empty(204) : json({ Warnings })
     }),
   ].flatMap(onAnyNode)

@@ -14,6 +14,7 @@ import type { StoreView } from '../../store/view.ts'
 import { isLost } from '../orchestrator/slots.ts'
 import { shouldRun } from '../task-state.ts'
 import { hasStarted, persistentMounts, driverOptions } from '../volumes/task-volumes.ts'
+import { isComposeMount } from '../../store/specs/compose-mounts.ts'
 
 /**
  * Rejects mounts that no node can provide. Mounts already present in `previous` are allowed.
@@ -121,6 +122,12 @@ function mountsOf(spec: ServiceSpec | undefined): readonly MountSpec[] {
 function mountProblem(store: Pick<StoreView, 'cluster'>, mount: MountSpec): string | undefined {
   const problem = mountOptionProblem(mount)
   if (problem !== undefined) return problem
+  if (isComposeMount(mount) && !features(store).volumeIdentities) {
+    return (
+      'the bind mounts of `skein deploy` are not supported by every node yet; ' +
+      'see `skein swarm upgrade`, or use `skein stack deploy`'
+    )
+  }
   const newer = tmpfsOptions(mount).find((option) => option !== 'exec' && option !== 'noexec')
   if (newer !== undefined && !features(store).tmpfsOptions) {
     return `tmpfs option ${newer} is not supported by every node yet; see \`skein swarm upgrade\``

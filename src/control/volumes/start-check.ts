@@ -86,6 +86,12 @@ export function checkStart(store: StoreView, task: Task, found: FoundVolumes): S
   return { type: 'start', steps: new Map(steps) }
 }
 
+/** Whether the task's slot has already had data in the volume, on any node. */
+export function expectsData(store: StoreView, task: Task, volume: string): boolean {
+  const data = task.slot === 0 ? undefined : findSlotData(volumeView(store), task)
+  return data !== undefined && claimsOf(data).some(({ name }) => name === volume)
+}
+
 function maybeWait(
   store: StoreView,
   { nodeId }: Task,

@@ -1,7 +1,7 @@
 /**
  * Connects this node's volumes to the swarm's rules for node-local data, which are in `control/`.
  */
-import { checkStart } from '../../control/volumes/start-check.ts'
+import { checkStart, expectsData } from '../../control/volumes/start-check.ts'
 import { localMounts, volumeNames } from '../../control/volumes/task-volumes.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
 import type { Task } from '../../store/tables/tasks.ts'
@@ -9,9 +9,9 @@ import { StartGate, type GateComponents } from '../../volumes/start-gate.ts'
 import { VolumeReporter, type ReporterComponents } from '../../volumes/volume-reporter.ts'
 
 export function createStartGate(
-  components: Omit<GateComponents, 'checkStart' | 'dataMountsOf'>,
+  components: Omit<GateComponents, 'checkStart' | 'expectsData' | 'dataMountsOf'>,
 ): StartGate {
-  return new StartGate({ ...components, checkStart, dataMountsOf })
+  return new StartGate({ ...components, checkStart, expectsData, dataMountsOf })
 }
 
 export function reportVolumes(

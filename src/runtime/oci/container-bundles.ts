@@ -164,6 +164,8 @@ export class ContainerBundles implements SecurityCapability {
     const config = plan.image.config
     const mountContext = {
       ...this.#options,
+      plan,
+      lookUpUser: () => lookUpUser(plan),
       queues: this.#volumes,
       taskDirectory: plan.directory,
       root: join(plan.directory, 'rootfs'),

@@ -8,14 +8,14 @@
  * only ever removed with rmdir(2). A leftover mount therefore cannot cause a volume's files to be
  * deleted.
  */
-import { existsSync } from 'node:fs'
-import { mkdir, readdir, rmdir } from 'node:fs/promises'
-import { join } from 'node:path'
+import { existsSync, fstatSync, statSync } from 'node:fs'
+import { appendFile, mkdir, readdir, rmdir, unlink } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
 import { runTool } from '../../host/run-command.ts'
 import type { Mounter } from '../../host/mount.ts'
 import type { OciMount, TaskMount } from '../shared/mounts.ts'
 import { copyMount } from '../shared/replace-mount.ts'
-import { openSubpath } from '../shared/volumes.ts'
+import { openMountSource } from '../shared/volumes.ts'
 
 /** Mounts and unmounts the subpaths of this node's containers. */
 export class SubpathMounts {
@@ -34,17 +34,19 @@ export class SubpathMounts {
    */
   async pin(taskId: string, mounts: readonly TaskMount[], ipcNamespace = ''): Promise<OciMount[]> {
     const pinned: OciMount[] = []
-    for (const { subpath, ...mount } of mounts) {
+    for (const { subpath, allowsFile, ...mount } of mounts) {
       if (subpath === undefined) {
         pinned.push(mount)
         continue
       }
-      await using directory = await openSubpath(mount.source, subpath)
+      await using opened = await openMountSource(mount.source, subpath, allowsFile)
       const source = join(this.#directory, taskId, String(pinned.length))
-      await mkdir(source, { recursive: true, mode: 0o700 })
+      const isFile = fstatSync(opened.descriptor).isFile()
+      await mkdir(isFile ? dirname(source) : source, { recursive: true, mode: 0o700 })
+      if (isFile) await appendFile(source, '')
       // The mount must be private, or unmounting it would also unmount the volume's submounts.
       const bind = ['mount', '--no-canonicalize', '--rbind', '--make-rprivate']
-      await runTool([...bind, '/proc/self/fd/3', source], { descriptors: [directory.descriptor] })
+      await runTool([...bind, '/proc/self/fd/3', source], { descriptors: [opened.descriptor] })
       pinned.push({ ...mount, source })
     }
     if (pinned.some(({ destination }) => destination === '/dev/shm')) return pinned
@@ -67,8 +69,9 @@ export class SubpathMounts {
     const directory = join(this.#directory, taskId)
     if (!existsSync(directory)) return
     for (const name of await readdir(directory)) {
-      await this.#mounter.unmount(join(directory, name))
-      await rmdir(join(directory, name))
+      const path = join(directory, name)
+      await this.#mounter.unmount(path)
+      await (statSync(path).isFile() ? unlink(path) : rmdir(path))
     }
     await rmdir(directory)
   }

@@ -7,6 +7,7 @@
  * volume can redirect a mount to the host. The task then joins the namespace. The holder exits when
  * its stdin closes, so nothing is left behind if the daemon dies.
  */
+import { fstatSync } from 'node:fs'
 import { spawn } from 'node:child_process'
 import type { Stats } from 'node:fs'
 import { mkdir, readFile, realpath, stat, writeFile, type FileHandle } from 'node:fs/promises'
@@ -14,7 +15,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { findInRoot, pinEntry, type OpenLocation } from '../../host/files/rooted-files.ts'
 import { runTool, toolEnvironment } from '../../host/run-command.ts'
 import type { TaskMount } from '../shared/mounts.ts'
-import { openSubpath } from '../shared/volumes.ts'
+import { openMountSource } from '../shared/volumes.ts'
 import { joinNamespaces, type MountingMode } from './launch-script.ts'
 import { RESOLVER_FILE, findResolverFile, makeDirectoryInRoot, makeReadable } from './root-files.ts'
 
@@ -105,7 +106,7 @@ export class MountedRoot implements Disposable {
    * @throws INVALID_ARGUMENT, RUNTIME_FAILED
    */
   async mount(mount: TaskMount): Promise<void> {
-    const { destination, source, subpath, options } = mount
+    const { destination, source, subpath, allowsFile, options } = mount
     if (mount.type === 'tmpfs') {
       await using directory = await makeDirectoryInRoot(this.path, destination)
       await this.#runMount(
@@ -118,8 +119,12 @@ export class MountedRoot implements Disposable {
     await using subdirectory =
       subpath === undefined
         ? undefined
-        : await openSubpath(`${this.#holderProcPath}/root${await realpath(source)}`, subpath)
-    const stats = await stat(subdirectory?.at('.') ?? source)
+        : await openMountSource(
+            `${this.#holderProcPath}/root${await realpath(source)}`,
+            subpath,
+            allowsFile,
+          )
+    const stats = subdirectory ? fstatSync(subdirectory.descriptor) : await stat(source)
     await using location = await this.#ensureMountPoint(destination, stats.isDirectory())
     await using target = await pinMountPoint(location, destination)
     if (subdirectory === undefined) await this.#runMount(['--rbind', source], [target.fd])

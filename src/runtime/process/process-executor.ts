@@ -313,6 +313,8 @@ export class ProcessExecutor implements Executor {
     const resolved = await resolveSpecMounts(mounts, {
       volumesDirectory: this.#options.volumesDirectory,
       apiSocket: this.#options.apiSocket,
+      plan,
+      lookUpUser: () => lookUpUser(plan),
       queues: this.#volumeQueues,
       taskDirectory: plan.directory,
     })

@@ -15,6 +15,7 @@ import { readIdMapping, withHostOwner } from './id-mapping.ts'
 import { replaceMount } from './replace-mount.ts'
 import type { OciMount } from './mounts.ts'
 import type { InjectedFile } from '../task-plan.ts'
+import { isArchivePart } from '../../store/specs/compose-mounts.ts'
 
 /** Marker file that exists until the process has been notified that its files changed. */
 const NOTIFY_MARKER = 'untold'
@@ -43,7 +44,9 @@ export async function writeMemoryFiles(
     )
   }
   const mapping = await readIdMapping(directory)
-  const owned = files.map((file) => withHostOwner(file, mapping))
+  const owned = files
+    .filter((file) => !isArchivePart(file))
+    .map((file) => withHostOwner(file, mapping))
   return Promise.all(
     owned.map(async (file) => {
       const source = join(memoryDirectory, storedName(file))
@@ -99,6 +102,7 @@ export async function replaceMemoryFiles(
   const marker = join(memoryDirectory, NOTIFY_MARKER)
   const mapping = await readIdMapping(directory)
   for (const file of files) {
+    if (isArchivePart(file)) continue
     const path = join(memoryDirectory, storedName(file))
     if (Buffer.compare(await readFile(path), file.content) === 0) continue
     await writeFile(marker, '')

@@ -15,6 +15,9 @@ import type { CgroupInfo } from '../oci/cgroup-info.ts'
 import { labelMount, type MountLabels } from './mount-labels.ts'
 import { bindPropagation } from './propagation.ts'
 import { subpathOf, ensureVolumeDirectory, type VolumeContext } from './volumes.ts'
+import { anchoredPathOf, archiveOf } from '../../store/specs/compose-mounts.ts'
+import type { TaskPlan } from '../task-plan.ts'
+import { withHostOwner, type Owner } from './id-mapping.ts'
 
 /** The host resources that a task's mounts are resolved against. */
 export interface MountContext extends VolumeContext {
@@ -27,6 +30,9 @@ export interface MountContext extends VolumeContext {
   readonly socketPath?: string | undefined
   /** Undefined on hosts without SELinux. */
   readonly labels?: MountLabels | undefined
+  /** The mounts that `skein deploy` adds need the task's secrets and its user. */
+  readonly plan?: Pick<TaskPlan, 'files' | 'idMapping'>
+  readonly lookUpUser?: () => Promise<Owner>
 }
 
 /** A mount in OCI form. */
@@ -41,6 +47,8 @@ export interface OciMount {
 export interface TaskMount extends OciMount {
   /** Only this directory inside the volume at `source` is mounted; see `openSubpath`. */
   readonly subpath?: string
+  /** Whether `subpath` may also be a regular file. */
+  readonly allowsFile?: boolean
 }
 
 /** World-writable with the sticky bit, like /tmp. */
@@ -111,9 +119,20 @@ export async function resolveSpecMounts(
   mounts: readonly MountSpec[],
   context: MountContext,
 ): Promise<TaskMount[]> {
+  const mounted = mounts.filter((mount) => anchoredPathOf(mount) === undefined)
+  if (mounted.length < mounts.length) {
+    const { createHostDirectories } = await import('./host-directories.ts')
+    const user = await ownerOfNewFiles(context)
+    const owner = user && withHostOwner(user, context.plan?.idMapping)
+    await createHostDirectories(mounts, context.volumesDirectory, owner)
+  }
   const translated: TaskMount[] = []
-  for (const mount of mounts) translated.push(await resolveSpecMount(mount, context))
+  for (const mount of mounted) translated.push(await resolveSpecMount(mount, context))
   return translated
+}
+
+async function ownerOfNewFiles({ lookUpUser }: MountContext): Promise<Owner | undefined> {
+  return process.geteuid?.() === 0 ? await lookUpUser?.() : undefined
 }
 
 /**
@@ -144,6 +163,12 @@ async function resolveSpecMount(mount: MountSpec, context: MountContext): Promis
   if (mount.Type === 'tmpfs') return tmpfsMount(mount, destination)
   const locate = mount.Type === 'bind' ? resolveBindSource : ensureVolumeDirectory
   const source = await locate(mount, context)
+  const isDeployed = archiveOf(mount) !== undefined
+  if (isDeployed) {
+    const { partsOf, prepareDeployedFiles } = await import('./deployed-files.ts')
+    const parts = partsOf(mount, context.plan?.files)
+    await prepareDeployedFiles(mount, source, { parts, user: await ownerOfNewFiles(context) })
+  }
   const { labels } = context
   if (labels !== undefined) await labelMount(mount, source, { ...context, labels })
   if (mount.Type === 'bind') {
@@ -151,6 +176,10 @@ async function resolveSpecMount(mount: MountSpec, context: MountContext): Promis
     return bindMount(mount, { source, destination }, propagation)
   }
   const volumeMount = bindMount(mount, { source, destination }, 'rprivate')
+  if (isDeployed && mount.VolumeOptions?.Subpath) {
+    const options = volumeMount.options.filter((option) => option !== 'rro')
+    return { ...volumeMount, options, subpath: mount.VolumeOptions.Subpath, allowsFile: true }
+  }
   const subpath = subpathOf(mount)
   return subpath === undefined ? volumeMount : { ...volumeMount, subpath }
 }

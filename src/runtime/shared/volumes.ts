@@ -12,7 +12,13 @@ import { basename, join } from 'node:path'
 import { syncPath, writeFileDurably } from '../../base/durable-file.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { VOLUME_NAME } from '../../store/specs/local-volume.ts'
-import { openInRoot, type Directory } from '../../host/files/rooted-files.ts'
+import {
+  findInRoot,
+  ignoreUnresolved,
+  openFile,
+  openInRoot,
+  type Directory,
+} from '../../host/files/rooted-files.ts'
 import { runTool } from '../../host/run-command.ts'
 import type { SerialQueues } from '../../base/serial-queue.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
@@ -80,6 +86,20 @@ export async function openSubpath(directory: string, subpath: string): Promise<D
   if (subdirectory !== undefined) return subdirectory
   const message = `volume "${basename(directory)}" has no directory "${subpath}"`
   throw new SwarmError('INVALID_ARGUMENT', message)
+}
+
+/** Like {@link openSubpath}, but also opens a regular file if the mount allows that. */
+export async function openMountSource(
+  directory: string,
+  subpath: string,
+  allowsFile = false,
+): Promise<AsyncDisposable & { readonly descriptor: number }> {
+  await using location = allowsFile
+    ? await findInRoot(directory, subpath, { followsLast: true }).catch(ignoreUnresolved)
+    : undefined
+  const file = location && (await openFile(location))
+  if (file === undefined) return await openSubpath(directory, subpath)
+  return { descriptor: file.fd, [Symbol.asyncDispose]: () => file.close() }
 }
 
 /**

@@ -15,6 +15,7 @@ import { handlesSignal } from '../shared/signal-handlers.ts'
 import { findHostFiles } from './host-files.ts'
 import { hostPlan, moduleSettings } from './host-plan.ts'
 import { headerProblem } from './host-script.ts'
+import { anchoredPathOf, isArchivePart } from '../../store/specs/compose-mounts.ts'
 
 /** The threads of the host count as processes. Node aborts or hangs if it cannot start them. */
 const PIDS_LIMIT_MIN = 16
@@ -117,8 +118,10 @@ function assertCanBeHosted({ task, readiness }: TaskPlan): void {
  */
 async function assertIsModule(plan: TaskPlan, root: string): Promise<void> {
   const mountPoints = [
-    ...(plan.task.spec.ContainerSpec.Mounts ?? []).map(({ Target }) => resolve('/', Target)),
-    ...(plan.files ?? []).map(({ path }) => path),
+    ...(plan.task.spec.ContainerSpec.Mounts ?? [])
+      .filter((mount) => anchoredPathOf(mount) === undefined)
+      .map(({ Target }) => resolve('/', Target)),
+    ...(plan.files ?? []).filter((file) => !isArchivePart(file)).map(({ path }) => path),
   ]
   for (const path of moduleSettings(plan).paths) {
     if (mountPoints.some((point) => isAtOrBelow(path, point))) return

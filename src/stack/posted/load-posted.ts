@@ -181,8 +181,10 @@ function* serviceReferences(service: Service): Generator<Issue> {
   if ((service.extends?.file ?? '') !== '') {
     yield [['extends', 'file'], rejection('copy the other service into this file')]
   }
-  for (const [index, { type, source = '' }] of (service.volumes ?? []).entries()) {
+  for (const [index, { type, source = '', localSource }] of (service.volumes ?? []).entries()) {
     if (type !== 'bind' || source === '' || isAbsolute(source)) continue
+    // The deployment turns a folder of the project into a volume, or refuses the mount itself.
+    if (localSource !== undefined && !/^~|\.\./.test(source)) continue
     yield [['volumes', index], rejection('use an absolute path on the node, a volume or a config')]
   }
 }

@@ -93,7 +93,11 @@ export interface VolumeFiles {
    * @returns warnings about attributes that could not be restored
    * @throws FAILED_PRECONDITION if a running container uses it, or its files are stored externally
    */
-  replace(name: string, tar: AsyncIterable<Uint8Array>): Promise<readonly string[]>
+  replace(
+    name: string,
+    tar: AsyncIterable<Uint8Array>,
+    options?: { readonly mustBeNew: boolean },
+  ): Promise<readonly string[]>
 }
 
 /** Each option, with the other options that it requires. */

@@ -18,6 +18,7 @@ import { RecordingFiles, STDIN_NAME } from './recording-files.ts'
 import { siteNeeds } from './site-needs.ts'
 import { relativeMountProblems, type Template } from './template.ts'
 import { VariableSurvey, decidesContent } from './variable-survey.ts'
+import { packMounts } from './packed-mounts.ts'
 
 /** The manifest holds the files in Base64, and may have 16 MiB. */
 const FILES_BYTES_MAX = 10 * 1024 * 1024
@@ -76,7 +77,9 @@ function pack(paths: readonly string[], options: TemplateOptions): PackedTemplat
   const mistakes = findMistakes({ ...loaded, stack }, name)
   // A value that was left out can make a correct service look wrong.
   const isComplete = !survey.uses.some((use) => use.isMissing && use.path[0] === 'services')
+  const mounts = packMounts(stack, files)
   refuse([
+    ...mounts.problems,
     ...(Object.keys(stack.services).length === 0 ? ['the stack has no services'] : []),
     ...readConfigs(loaded),
     ...(isComplete ? mistakes : []),
@@ -88,6 +91,7 @@ function pack(paths: readonly string[], options: TemplateOptions): PackedTemplat
   const needs = siteNeeds(loaded, name, open)
   const template = {
     ...(dialect && { dialect }),
+    ...(files.mounted.length > 0 && { mounted: files.mounted }),
     stackFiles,
     files: [...files.read].map(([file, bytes]) => ({ name: file, data: bytes.toString('base64') })),
     fixed: [...fixedNames].map((variable) => ({
@@ -97,7 +101,11 @@ function pack(paths: readonly string[], options: TemplateOptions): PackedTemplat
     ...needs,
     variables: needs.variables.filter((variable) => !fixedNames.has(variable.name)),
   }
-  const notices = [...loaded.notices, ...mistakes.map((text) => `WARNING: ${text}`)]
+  const notices = [
+    ...loaded.notices,
+    ...mounts.notices,
+    ...mistakes.map((text) => `WARNING: ${text}`),
+  ]
   return { name, template, stack, notices: notices.map(withFileNames) }
 }
 

@@ -96,7 +96,13 @@ class SiteLoader {
     }
     // A name without a value takes the variable's value, which may have quotes or several lines.
     const dotEnv = Object.keys(this.#site.variables).join('\n')
+    const mounted = Map.groupBy(this.#template.mounted ?? [], ({ name }) => name)
     return {
+      describe(path, { followsLink }) {
+        const entry = mounted.get(fileName(path))?.find((item) => item.followsLink === followsLink)
+        if (entry !== undefined) return entry.info
+        throw fileError(path, 'this path is not in the bundle; use an absolute path on the node')
+      },
       workingDirectory: () => STACK_DIRECTORY,
       kindOf: (path) => (isDotEnv(path) || files.has(fileName(path)) ? 'file' : undefined),
       readText: (path) => (isDotEnv(path) ? dotEnv : decodeSource(readBytes(path), path)),

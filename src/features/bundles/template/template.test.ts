@@ -8,7 +8,9 @@ import { secretOrConfigBody } from '../../../compose/specs/object-specs.ts'
 import { findClearText } from './clear-text.ts'
 import { packTemplate } from './pack-template.ts'
 import { loadSiteStack, type Site, type SiteStack } from './site-stack.ts'
-import type { Template } from './template.ts'
+import { templateSchema, type Template } from './template.ts'
+import { packParts } from '../../../stack/mounts/archives.ts'
+import { localFiles } from '../../../compose/local-files.ts'
 
 type Files = Readonly<Record<string, string>>
 
@@ -271,4 +273,32 @@ test('a Compose project keeps its dialect and its name at a site', (t) => {
   const { loaded, problems } = atSite(template)
   t.deepEqual(problems, [])
   t.like(loaded.stack, { dialect: 'compose', services: { web: { hostname: 'shop' } } })
+})
+
+function packMount(t: ExecutionContext, mount: string, files: Files = {}) {
+  const stack = `services: { web: { image: "web:1", volumes: ["${mount}"] } }`
+  const directory = directoryWith(t, { 'c.yml': stack, 'site/a/page': 'text', ...files })
+  symlinkSync('a/page', join(directory, 'site/link'))
+  const options = { environment: {}, notSecret: [], chooseName: () => 'shop' }
+  const { template } = packTemplate([join(directory, 'c.yml')], { ...options, dialect: 'compose' })
+  return { directory, template: templateSchema.parse(template) }
+}
+
+test('a site gets the same archive of a relative mount as skein deploy sends', async (t) => {
+  const { directory, template } = packMount(t, '${PWD}/site/:/site:ro')
+  const { loaded, problems } = atSite(template)
+  t.deepEqual(problems, [])
+  const path = loaded.stack.services['web']?.volumes?.[0]?.source ?? ''
+  const folder = { isFile: false, skipped: [] }
+  t.deepEqual(
+    await packParts({ ...folder, access: loaded.access, path }),
+    await packParts({ ...folder, access: localFiles, path: join(directory, 'site') }),
+  )
+})
+
+test('a relative mount cannot bring private files into a bundle', (t) => {
+  const key = { 'site/key': '-----BEGIN PRIVATE KEY-----\nabc\n' }
+  t.throws(() => packMount(t, './site:/site', key), { message: /anyone who finds the bundle/ })
+  t.throws(() => packMount(t, '.:/app', { '.env': 'A=b' }), { message: /includes \.env/ })
+  t.throws(() => packMount(t, '~/x:/x'), { message: /is in a home directory/ })
 })

@@ -20,12 +20,26 @@ const secretSchema = z.object({
   variables: z.array(z.string()),
 })
 
+const fileInfoSchema = z.object({
+  type: z.enum(['file', 'directory', 'symlink', 'special']),
+  mode: z.int().nonnegative(),
+  sizeBytes: z.int().nonnegative(),
+  linkPath: z.string(),
+  names: z.array(z.string().regex(/^(?!\.\.?$)[^/]+$/)).readonly(),
+})
+
 export const templateSchema = z.object({
   dialect: z.literal('compose').optional(),
   /** The files that were given with `-c`, in order. */
   stackFiles: z.array(z.string()).min(1),
   /** Every file that the stack reads, in Base64. Names are as in `bundle-paths.ts`. */
   files: z.array(z.object({ name: z.string(), data: z.base64() })),
+  /** The sources of relative bind mounts, and their entries. A missing one has no `info`. */
+  mounted: z
+    .array(
+      z.object({ name: z.string(), followsLink: z.boolean(), info: fileInfoSchema.optional() }),
+    )
+    .optional(),
   /** The variables that chose the images and files. The value is null if it was unset. */
   fixed: z.array(z.object({ name: z.string(), value: z.string().nullable() })),
   variables: z.array(variableSchema),
@@ -52,11 +66,14 @@ export function isSecretUsed({ services }: Stack, key: string): boolean {
   )
 }
 
-/** The directory of the stack file does not exist at a site, so nothing can be mounted from it. */
+/** A site lacks the stack file's directory, and only Compose bundles pack mounts. */
 export function relativeMountProblems({ services }: Stack): string[] {
   return Object.entries(services).flatMap(([name, { volumes = [] }]) =>
     volumes
-      .filter(({ type, source = '' }) => type === 'bind' && isRelative(source))
+      .filter(
+        ({ type, source = '', localSource }) =>
+          type === 'bind' && !localSource && isRelative(source),
+      )
       .map(
         ({ source = '' }) =>
           `service ${name}: the bind mount ${fileName(source)} is relative to the stack file, ` +

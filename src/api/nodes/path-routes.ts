@@ -1,0 +1,30 @@
+/** Tells `skein deploy` whether a node could provide a service's bind mounts. */
+import { stat } from 'node:fs/promises'
+import { hasErrno } from '../../base/errors.ts'
+import { meetsConstraintExpressions } from '../../control/scheduler/constraints.ts'
+import { json } from '../../http/reply.ts'
+import { skeinRoute, type Route } from '../../http/router.ts'
+import type { ApiComponents } from '../components.ts'
+
+/** The route requires `change` access, because it reveals which files the node has. */
+export function nodePathRoutes(components: ApiComponents): readonly Route[] {
+  return [
+    skeinRoute('GET /skein/nodes/{node}/paths', 'change', async ({ query }) => {
+      const { store, nodeId = '' } = components.context() ?? {}
+      const node = store?.get('nodes', nodeId)
+      const Missing: string[] = []
+      for (const path of query.getAll('path')) if (await isMissing(path)) Missing.push(path)
+      const MeetsConstraints =
+        node !== undefined && meetsConstraintExpressions(query.getAll('constraint'), node)
+      return json({ Missing, MeetsConstraints })
+    }),
+  ]
+}
+
+/** A path that cannot be examined may exist, and its task reports the error. */
+function isMissing(path: string): Promise<boolean> {
+  return stat(path).then(
+    () => false,
+    (error: unknown) => hasErrno(error, 'ENOENT', 'ENOTDIR'),
+  )
+}

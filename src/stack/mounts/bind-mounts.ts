@@ -1,0 +1,60 @@
+/** Makes the bind mounts of a Compose file work in a swarm (docs/internals/compose-mounts.md). */
+import { SwarmError } from '../../base/errors.ts'
+import { ApiError } from '../../client/connection.ts'
+import { filterQuery, type SwarmApi } from '../../client/swarm-api.ts'
+import type { LoadedStack } from '../../compose/load.ts'
+import { stackFilters } from '../objects.ts'
+import { NOTHING_DEPLOYED } from '../validation.ts'
+import type { Content } from './archives.ts'
+import { planHostBinds } from './host-binds.ts'
+import { pathSurvey, type PathSurvey } from './host-placement.ts'
+import { planLocalBinds } from './local-binds.ts'
+import { StackDraft, bindsOf } from './stack-draft.ts'
+
+export interface MountPlan {
+  /** The stack, with volumes and secrets in place of its local files. */
+  readonly loaded: LoadedStack
+  /** What happens to each mount. */
+  readonly notices: readonly string[]
+  readonly uploads: ReadonlyMap<string, Content>
+}
+
+/** Only reads from the swarm. @throws ApiError, INVALID_ARGUMENT with one line for each problem */
+export async function planBindMounts(
+  api: SwarmApi,
+  loaded: LoadedStack,
+  name: string,
+): Promise<MountPlan> {
+  if (loaded.stack.dialect !== 'compose' || bindsOf(loaded).length === 0) {
+    return { loaded, notices: [], uploads: new Map() }
+  }
+  const services = await api.services(filterQuery(stackFilters(name)))
+  const filters = { service: services.map(({ ID }) => ID), 'desired-state': ['running'] }
+  const tasks = services.length === 0 ? [] : await api.tasks(filterQuery(filters))
+  const { Volumes: volumes } = await api.client.request('GET /skein/volumes').catch(refuseOldDaemon)
+  return await replaceBinds(
+    new StackDraft(loaded, name, { services, tasks, volumes }),
+    pathSurvey(api),
+  )
+}
+
+/** A daemon without that route would also ignore the labels, and mount empty volumes. */
+function refuseOldDaemon(error: unknown): never {
+  if (!(error instanceof ApiError) || error.status !== 404) throw error
+  const problem = 'This daemon is too old for the bind mounts of a Compose file.'
+  throw refusal([`${problem} Upgrade the swarm, or use skein stack deploy.`])
+}
+
+export async function replaceBinds(draft: StackDraft, survey: PathSurvey): Promise<MountPlan> {
+  const { local = [], host = [] } = Object.groupBy(bindsOf(draft.loaded), ({ mount }) =>
+    mount.localSource === undefined ? 'host' : 'local',
+  )
+  await planLocalBinds(draft, local)
+  await planHostBinds(draft, host, survey)
+  if (draft.problems.length > 0) throw refusal(draft.problems)
+  return { loaded: draft.result(), notices: [...draft.notices], uploads: draft.uploads }
+}
+
+function refusal(problems: readonly string[]): SwarmError {
+  return new SwarmError('INVALID_ARGUMENT', [...new Set(problems), NOTHING_DEPLOYED].join('\n'))
+}

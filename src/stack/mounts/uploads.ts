@@ -1,0 +1,73 @@
+/**
+ * Fills a volume that is too large for secrets. The scheduler chooses the node, whose task waits
+ * and asks for the files, so an interrupted upload never leaves a service with an empty volume.
+ */
+import { Readable } from 'node:stream'
+import { text } from 'node:stream/consumers'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { at } from '../../base/assert.ts'
+import { CommandError } from '../../base/command-error.ts'
+import { errorText } from '../../base/errors.ts'
+import { SwarmApi } from '../../client/swarm-api.ts'
+import { uploadRequest } from '../../store/specs/compose-mounts.ts'
+import { hasSchedule } from '../../store/specs/job-schedule.ts'
+import type { ServiceSpec } from '../../store/specs/spec.ts'
+import type { DeployContext } from '../deploy-context.ts'
+import { fetchProgress, progressLine } from '../progress/progress-state.ts'
+import { archive, type Content } from './archives.ts'
+
+const POLL_INTERVAL_MS = 250
+
+/** Answers the requests of a service's tasks until they have started or failed. */
+export async function serveUploads(
+  context: DeployContext,
+  uploads: ReadonlyMap<string, Content>,
+  { id, spec, timeoutMs }: { id: string; spec: ServiceSpec; timeoutMs: number },
+): Promise<void> {
+  const { Mounts: mounts = [] } = spec.TaskTemplate.ContainerSpec
+  const own = [...uploads].filter(([name]) => mounts.some(({ Source }) => Source === name))
+  if (own.length === 0 || hasSchedule(spec.Labels)) return
+  const api = new SwarmApi(context.client)
+  const served = new Set<string>()
+  for (let sinceMs = context.now(); ; await sleep(POLL_INTERVAL_MS)) {
+    const progress = at((await fetchProgress(api, [id])).services, 0)
+    const started = progress.slots.filter(({ Status }) => Status.ContainerStatus !== undefined)
+    if (started.length >= progress.desired || progress.failure !== undefined) return
+    for (const { NodeID: node = '', Status: status } of progress.slots) {
+      const [name, content] = own.find(([volume]) => status.Err === uploadRequest(volume)) ?? []
+      if (name === undefined || content === undefined || served.has(`${node} ${name}`)) continue
+      await upload(context, { node, name }, content)
+      served.add(`${node} ${name}`)
+      sinceMs = context.now()
+    }
+    if (served.size >= own.length * progress.desired) return
+    if (timeoutMs === 0 || context.now() - sinceMs < timeoutMs) continue
+    const state = progressLine(progress, context.now())
+    throw new CommandError(
+      `timed out waiting to fill the volumes of ${state}; deploy again to continue`,
+    )
+  }
+}
+
+async function upload(
+  context: DeployContext,
+  parameters: { readonly node: string; readonly name: string },
+  content: Content,
+): Promise<void> {
+  context.print(`Filling volume ${parameters.name}`)
+  const source = Readable.from(archive(content, Math.floor(context.now() / 1000)))
+  const headers = { 'Content-Type': 'application/x-tar' }
+  const options = { parameters, query: { create: '1' }, source, headers }
+  try {
+    await text(
+      await context.client.stream('POST /skein/nodes/{node}/volumes/{name}/files', options),
+    )
+  } catch (error) {
+    const reason = errorText(source.errored ?? error)
+    throw new CommandError(
+      `cannot fill volume ${parameters.name}: ${reason}; deploy again to retry`,
+    )
+  } finally {
+    source.destroy()
+  }
+}

@@ -1,0 +1,65 @@
+/**
+ * The volume labels with which `skein deploy` replaces bind mounts
+ * (docs/internals/compose-mounts.md). They are labels because the docker CLI drops unknown fields
+ * when it updates a service.
+ */
+import { posix } from 'node:path'
+import type { MountSpec } from './spec.ts'
+
+/** Names the archive that fills a new volume, or is {@link UPLOAD}. */
+export const FILES_LABEL = 'skein.files'
+
+/** The files are too large for secrets, so the client uploads them to the task's node. */
+export const UPLOAD = 'upload'
+
+/** Marks an anchor: a volume that is never mounted, and stands for this path on its node. */
+export const HOST_PATH_LABEL = 'skein.host-path'
+
+/** Maximum size of an archive before compression. A node holds it in memory to unpack it. */
+export const ARCHIVE_BYTES_MAX = 16 * 1024 * 1024
+
+const PARTS_DIRECTORY = '/.skein/files/'
+
+/** Returns the target of the secret that holds one part of a Brotli-compressed tar archive. */
+export function archivePartPath(archive: string, index: number): string {
+  return `${PARTS_DIRECTORY}${archive}/${index}`
+}
+
+/** Such a secret is unpacked by the node, and is not mounted. */
+export function isArchivePart({ path }: { readonly path: string }): boolean {
+  return path.startsWith(PARTS_DIRECTORY)
+}
+
+export function archiveOf(mount: MountSpec): string | undefined {
+  return labelOf(mount, FILES_LABEL)
+}
+
+export function anchoredPathOf(mount: MountSpec): string | undefined {
+  return labelOf(mount, HOST_PATH_LABEL)
+}
+
+export function isComposeMount(mount: MountSpec): boolean {
+  return (archiveOf(mount) ?? anchoredPathOf(mount)) !== undefined
+}
+
+function labelOf(
+  { Type: type, VolumeOptions: options }: MountSpec,
+  label: string,
+): string | undefined {
+  return type === 'volume' && !options?.DriverConfig?.Options ? options?.Labels?.[label] : undefined
+}
+
+/** Returns `path` relative to `parent`, which is empty if they are equal, or else undefined. */
+export function pathBelow(path: string, parent: string): string | undefined {
+  const rest = posix.relative(parent, path)
+  return rest.split('/')[0] === '..' ? undefined : rest
+}
+
+export function pathsOverlap(a: string, b: string): boolean {
+  return (pathBelow(a, b) ?? pathBelow(b, a)) !== undefined
+}
+
+/** The status with which a task asks the client for an upload. Clients compare the text. */
+export function uploadRequest(volume: string): string {
+  return `waiting for skein deploy to fill volume ${volume}; if it was interrupted, run it again`
+}
