@@ -21,6 +21,7 @@ import {
 import type { Labels, ServiceSpec } from '../../store/specs/spec.ts'
 import { CONTENT, type Secret } from '../../store/tables/secrets.ts'
 import type { StoreView } from '../../store/view.ts'
+import { anchoredPathOf } from '../../store/specs/compose-mounts.ts'
 
 /** The key is not stretched, so it must be too long to guess. */
 const KEY_LENGTH_MIN = 20
@@ -41,9 +42,10 @@ export async function checkServiceBackups(
       ? [`no backups are made until you add a schedule with the label ${BACKUP_LABEL}`]
       : []
   }
-  const mounts = localMounts(spec.TaskTemplate)
+  const mounts = localMounts(spec.TaskTemplate).filter((mount) => !anchoredPathOf(mount))
   const copied = mounts.filter((mount) => Object.keys(driverOptions(mount)).length === 0)
   const skipped = (spec.TaskTemplate.ContainerSpec.Mounts ?? []).filter((mount) => {
+    if (anchoredPathOf(mount) !== undefined) return false
     return mount.Type !== 'tmpfs' && mount.ReadOnly !== true && !copied.includes(mount)
   })
   const rule = 'only named volumes without driver options are backed up'

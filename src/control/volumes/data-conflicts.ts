@@ -16,6 +16,7 @@ import { formatVolumes } from './task-volumes.ts'
 import { policyOf } from './volume-policy.ts'
 import { volumeView } from './volume-records.ts'
 import type { VolumeTrouble } from './volume-status.ts'
+import { isComposeMount } from '../../store/specs/compose-mounts.ts'
 
 /** Returns the volumes on other nodes to which a task has written what the slot's volume lacks. */
 export function divergedVolumes(store: StoreView, record: SlotVolumes): StoredVolume[] {
@@ -79,8 +80,13 @@ export function waitingNote(
   const { current, move } = record
   if (!features(store).volumeIdentities || move !== undefined || startsAfresh(record))
     return undefined
-  const isDown = store.get('nodes', current.nodeId)?.status.state === 'down'
-  if (!isDown || !store.find('tasks', 'slot', slotKey(record)).some(isPending)) return undefined
+  const node = store.get('nodes', current.nodeId)
+  // `skein deploy` pins such a service by itself, so a drain needs the same explanation.
+  const isHeld =
+    node?.spec.Availability === 'drain' &&
+    service.spec.TaskTemplate.ContainerSpec.Mounts?.some(isComposeMount) === true
+  const isAway = node?.status.state === 'down' || isHeld
+  if (!isAway || !store.find('tasks', 'slot', slotKey(record)).some(isPending)) return undefined
   const reason = `the latest data is on node ${current.hostname}`
   return choiceTrouble(store, service, record, { reason, names: current.volumes })
 }
