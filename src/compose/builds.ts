@@ -110,8 +110,7 @@ export function serviceBuilds(
       option in BUILDKIT_FIELDS ? isSet(value) : !unused.includes(option),
     )
     const section = parseSection(Object.fromEntries(used), path)
-    const hasPlatform = loaded.stack.dialect === 'compose' && typeof platform === 'string'
-    const platforms = hasPlatform && platform !== '' ? [platform] : []
+    const platforms = loaded.stack.dialect === 'compose' ? platformList(platform) : []
     const recipe = toRecipe({ platforms, ...section }, loaded, path)
     if (buildKitProblem !== undefined && isRemoteContext(recipe.context)) {
       throw new PathError([...path, 'context'], `URLs are ${buildKitProblem}`)
@@ -139,6 +138,10 @@ function parseSection(build: Readonly<Record<string, unknown>>, path: Path): Bui
     throw new PathError([...path, 'dockerfile_inline'], message)
   }
   return result.data
+}
+
+function platformList(platform: unknown): string[] {
+  return typeof platform === 'string' && platform !== '' ? [platform] : []
 }
 
 function isSet(value: unknown): boolean {
