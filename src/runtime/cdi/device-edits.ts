@@ -1,5 +1,11 @@
 /** The edits of CDI devices, in the form that a task's plan carries. */
-import type { OciMount } from '../shared/mounts.ts'
+
+interface CdiMount {
+  readonly source: string
+  readonly destination: string
+  readonly type: string
+  readonly options: readonly string[]
+}
 
 export interface CdiNode {
   readonly path: string
@@ -19,7 +25,7 @@ export interface DeviceEdits {
   readonly env: readonly string[]
   readonly groups: readonly number[]
   readonly nodes: readonly CdiNode[]
-  readonly mounts: readonly OciMount[]
+  readonly mounts: readonly CdiMount[]
   /** The `hooks` section of `config.json`. */
   readonly hooks: Readonly<Record<string, readonly object[]>>
 }
