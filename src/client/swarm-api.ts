@@ -2,6 +2,7 @@
  * Typed wrappers for the API calls that commands make. The daemon is trusted to respond in Docker's
  * format, so its JSON is cast to the types that the daemon builds it with.
  */
+import { byName } from '../base/wording.ts'
 import type { StatusReport } from '../api/problems/status-report.ts'
 import {
   DEVICES_LABEL,
@@ -184,7 +185,7 @@ export class SwarmApi {
       })
       if (label === undefined) continue
       const { SkeinVersion = '' } = await this.version()
-      if (SkeinVersion.localeCompare(release, 'en', { numeric: true }) >= 0) return
+      if (byName(SkeinVersion, release) >= 0) return
       const problem = `this daemon would ignore ${label}=${spec.Labels?.[label]}`
       throw new ApiError(501, `${problem}; upgrade it to Skein ${release} or later`)
     }

@@ -5,6 +5,7 @@
  */
 import { dirname, join, resolve } from 'node:path'
 import { invalidArgument } from '../base/errors.ts'
+import { byName } from '../base/wording.ts'
 import { translateStack } from './dialect/translate.ts'
 import { toTypedData } from './document.ts'
 import { withEnvironment } from './environment.ts'
@@ -257,7 +258,7 @@ class Loader {
     const translated = translateStack(stack, { ...scope, access, declared, report })
     if (problems.length === 0) return translated
     throw invalidArgument(
-      problems.toSorted((a, b) => a.localeCompare(b, 'en', { numeric: true })).join('\n'),
+      problems.toSorted(byName).join('\n'),
     )
   }
 

@@ -1,7 +1,9 @@
 /** Translates the networks of a Compose project, and the names that services have on them. */
+import { parseHostAddress } from '../../store/specs/published-addresses.ts'
 import type { Path } from '../errors.ts'
 import type { Stack } from '../load.ts'
 import type { Network } from '../schema.ts'
+import type { Port } from '../short-forms.ts'
 import { networkNames } from '../specs/object-specs.ts'
 import { mapValues } from '../specs/resolve-content.ts'
 import type { ComposeService, ComposeServices, Report } from './settings.ts'
@@ -26,8 +28,9 @@ export function translateNetworks(
     used.has(key) ? asOverlay(network, ['networks', key], report) : network,
   )
   const attached = mapValues(written, (service, name): ComposeService => {
-    const { network_mode: mode, ports = [] } = service
-    if (mode === undefined) return service
+    const { network_mode: mode } = service
+    const ports = distinctPorts(service)
+    if (mode === undefined) return { ...service, ports }
     if (Object.keys(service.networks ?? {}).length > 0) {
       report.refuse(['services', name, 'network_mode'], 'conflicts with "networks"; remove one')
     }
@@ -45,6 +48,15 @@ export function translateNetworks(
     hasOwnAddress(service) ? withOwnName(withAliases(service, name, aliases), name) : service,
   )
   return { services, networks }
+}
+
+/** Compose files list `0.0.0.0` and `[::]` separately, but in a swarm either one means both. */
+function distinctPorts({ ports = [] }: ComposeService): Port[] {
+  const entries = ports.map((port) => {
+    const { host_ip: text = '', published, target, protocol = 'tcp' } = port
+    return [JSON.stringify([parseHostAddress(text), published, target, protocol]), port] as const
+  })
+  return [...new Map(entries).values()]
 }
 
 function hasOwnAddress({ network_mode: mode }: ComposeService): boolean {

@@ -124,6 +124,11 @@ test('the network modes host and none have no ports, aliases or project network'
   t.is(task('network_mode: ""').Networks?.[0]?.Target, 's_default')
 })
 
+test('a port that is listed for both IP versions is published once', (t) => {
+  const spec = specOf(load({ web: 'ports: ["0.0.0.0:81:80", "[::]:81:80", "81:80", "81:80/udp"]' }))
+  t.deepEqual(spec.EndpointSpec?.Ports?.map(({ Protocol }) => Protocol), ['tcp', 'udp'])
+})
+
 function loadBridge(option: string): LoadedStack {
   return load(
     { web: '' },
