@@ -2,7 +2,6 @@
  * Typed wrappers for the API calls that commands make. The daemon is trusted to respond in Docker's
  * format, so its JSON is cast to the types that the daemon builds it with.
  */
-import { byName } from '../base/wording.ts'
 import type { StatusReport } from '../api/problems/status-report.ts'
 import {
   DEVICES_LABEL,
@@ -36,21 +35,10 @@ import type { ContainerJson } from '../api/containers/container-list-json.ts'
 import type { ContainerDetailsJson } from '../api/containers/container-json.ts'
 
 /** Labels that decide where a service listens, and how or when it runs, newest release first. */
-const RECENT_LABELS = new Map<string, readonly string[]>([
-  ['0.4.0', KERNEL_LABELS.map(({ label }) => label)],
-  [
-    '0.3.0',
-    [
-      PUBLISH_LABEL,
-      RUNTIME_LABEL,
-      USERNS_LABEL,
-      PRIVILEGED_LABEL,
-      DEVICES_LABEL,
-      DEVICE_RULES_LABEL,
-      SCHEDULE_LABEL,
-    ],
-  ],
-])
+const RECENT_LABELS = [
+  { release: '0.4.0', older: /^0\.[23]\./, labels: KERNEL_LABELS.map(({ label }) => label) },
+  { release: '0.3.0', older: /^0\.2\./, labels: [PUBLISH_LABEL, RUNTIME_LABEL, USERNS_LABEL, PRIVILEGED_LABEL, DEVICES_LABEL, DEVICE_RULES_LABEL, SCHEDULE_LABEL] },
+]
 
 /** Encodes filters as Docker clients do. */
 export function filterQuery(filters: Readonly<Record<string, readonly string[]>>): Query {
@@ -158,7 +146,7 @@ export class SwarmApi {
     headers: CallOptions['headers'] = {},
     query: CallOptions['query'] = {},
   ): Promise<{ readonly ID: string; readonly Warnings?: string[] }> {
-    await this.#assertLabelsSupported(spec)
+    await this.assertLabelsSupported(spec)
     return castResponse(
       this.client.call('POST', '/services/create', { query, body: spec, headers }),
     )
@@ -170,22 +158,22 @@ export class SwarmApi {
     headers: CallOptions['headers'] = {},
     extraQuery: CallOptions['query'] = {},
   ): Promise<{ readonly Warnings: readonly string[] | null }> {
-    await this.#assertLabelsSupported(spec, service.Spec)
+    await this.assertLabelsSupported(spec, service.Spec)
     const query = { ...extraQuery, version: String(service.Version.Index) }
     const path = `/services/${service.ID}/update`
     return castResponse(this.client.call('POST', path, { query, body: spec, headers }))
   }
 
   /** An older daemon would store these labels and ignore them. */
-  async #assertLabelsSupported(spec: ServiceSpec, current?: ServiceSpec): Promise<void> {
-    for (const [release, labels] of RECENT_LABELS) {
+  async assertLabelsSupported(spec: ServiceSpec, current?: ServiceSpec): Promise<void> {
+    for (const { release, older, labels } of RECENT_LABELS) {
       const label = labels.find((name) => {
         const value = spec.Labels?.[name]
         return value !== undefined && value !== current?.Labels?.[name]
       })
       if (label === undefined) continue
-      const { SkeinVersion = '' } = await this.version()
-      if (byName(SkeinVersion, release) >= 0) return
+      const { SkeinVersion } = await this.version()
+      if (SkeinVersion !== undefined && !older.test(SkeinVersion)) return
       const problem = `this daemon would ignore ${label}=${spec.Labels?.[label]}`
       throw new ApiError(501, `${problem}; upgrade it to Skein ${release} or later`)
     }

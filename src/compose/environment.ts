@@ -7,10 +7,12 @@ import type { FileAccess } from './file-access.ts'
 import type { Dialect } from './load.ts'
 import type { Service } from './schema.ts'
 import { absolutePath, mapValues, type PathScope } from './specs/resolve-content.ts'
+import type { Expansion } from './stack-source.ts'
 import { parseComposeEnvFile, parseEnvFile, type EnvFileEntry } from './variable-files.ts'
 
 interface Scope extends PathScope {
   readonly dialect: Dialect
+  readonly expand?: Expansion | undefined
   readonly access: FileAccess
   readonly notice: (message: string) => void
 }
@@ -72,7 +74,7 @@ function readFiles(
     const outer = { ...scope.variables, ...Object.fromEntries(found) }
     const entries =
       syntax === 'compose'
-        ? parseComposeEnvFile({ file, text }, outer, scope.notice)
+        ? parseComposeEnvFile({ file, text }, outer, scope.notice, scope.expand)
         : parseEnvFile(text, file)
     const used = entries.filter((item) => !Object.hasOwn(declared, item.name))
     if (syntax === 'swarm') for (const notice of syntaxNotices(file, used)) scope.notice(notice)

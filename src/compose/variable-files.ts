@@ -4,7 +4,8 @@
  * listed in `env_file` are passed to containers verbatim, so quotes are part of the value. `docker
  * stack deploy` and `docker run` treat such files in the same way. Compose reads them like `.env`.
  */
-import { interpolateText, type Variables } from './interpolate.ts'
+import { toStringData } from './document.ts'
+import { interpolate, interpolateText, type Variables } from './interpolate.ts'
 import { sourceError, type SourceLocation } from './errors.ts'
 
 /**
@@ -48,7 +49,9 @@ export function withDotEnv(
   for (const { name, line, template } of parseAssignments(text, file)) {
     if (template === undefined || (Object.hasOwn(outer, name) && outer[name] !== undefined))
       continue
-    variables[name] = expandValue(template, { file, line, subject: name }, variables, onNotice)
+    const onMissing = (missing: string): void => onNotice(unsetNotice({ file, line }, name, missing))
+    const options = { variables, onMissing }
+    variables[name] = interpolateText(template, { file, line, subject: name }, options)
   }
   return variables
 }
@@ -62,29 +65,29 @@ export function parseComposeEnvFile(
   { file, text }: { readonly file: string; readonly text: string },
   outer: Variables,
   onNotice: (message: string) => void,
+  expand = interpolate,
 ): EnvFileEntry[] {
   const variables = copyVariables(outer)
   return Array.from(parseAssignments(text, file), ({ name, line, template }) => {
     if (template === undefined) return { name, line, value: variables[name] ?? null }
-    const value = expandValue(template, { file, line, subject: name }, variables, onNotice)
+    const onMissing = (missing: string): void => onNotice(unsetNotice({ file, line }, name, missing))
+    const leaf = { kind: 'leaf', line, value: template, text: template } as const
+    const value = String(toStringData(expand(leaf, { file, variables, onMissing, onNotice }, ['env_file', name])))
     if (!Object.hasOwn(outer, name)) variables[name] = value
     return { name, line, value }
   })
 }
 
-function expandValue(
-  template: string,
-  location: SourceLocation & { readonly subject: string },
-  variables: Variables,
-  onNotice: (message: string) => void,
-): string {
-  const { file, line, subject: name } = location
-  const onMissing = (missing: string): void =>
-    onNotice(
-      `${file}:${line}: ${name}: the variable ${missing} is not set and is replaced by an ` +
-        'empty string. For a literal "$", write "$$" or put the value in single quotes.',
-    )
-  return interpolateText(template, location, { variables, onMissing })
+/** Returns the names without a value in a file that has Compose's syntax. */
+export function bareNames(text: string, file: string): string[] {
+  return [...parseAssignments(text, file)].flatMap(({ name, template }) => template === undefined ? name : [])
+}
+
+function unsetNotice({ file, line }: SourceLocation, name: string, missing: string): string {
+  return (
+    `${file}:${line}: ${name}: the variable ${missing} is not set and is replaced by an ` +
+    'empty string. For a literal "$", write "$$" or put the value in single quotes.'
+  )
 }
 
 /** Returns a copy without a prototype, so that names such as `constructor` are unset. */

@@ -50,6 +50,10 @@ export class ImagePreparer {
     return this.#services.resolve(reference, options)
   }
 
+  remoteVolumes(reference: string, options: LookupOptions): Promise<readonly string[] | undefined> {
+    return this.#services.volumes(reference, options)
+  }
+
   /** Prepares an image for this node's platform. */
   async ensure(reference: string, options: LookupOptions): Promise<ReadyImage> {
     const { parts, retention } = this.#components

@@ -35,6 +35,7 @@ import { NameLookup } from './name-lookup.ts'
 import type { PackComponents } from './packs/image-packs.ts'
 import type { ImagePacks } from './packs/interfaces.ts'
 import { PeerTransfer } from './peers/peer-transfer.ts'
+import { declaredVolumes } from './oci/image-tree.ts'
 import { availablePlatforms } from './peers/peer-server.ts'
 import { hostPlatform, parsePlatform, type Platform } from './oci/platform.ts'
 import type {
@@ -260,6 +261,13 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     const platforms =
       resolution.platforms ?? availablePlatforms(await this.#local.tree(resolution.digest))
     return { digest, platforms, ...withoutUndefined({ origin, manifest, source }) }
+  }
+
+  async volumes(reference: string, options: LookupOptions = {}): Promise<readonly string[] | undefined> {
+    this.#checkOpen()
+    const found = await this.#local.lookup(reference)
+    const local = found && declaredVolumes((await this.#local.tree(found.digest)).images)
+    return local ?? (await this.#preparer.remoteVolumes(reference, options))
   }
 
   async signatures(

@@ -16,7 +16,7 @@ import { flag, type ApiRequest } from '../../http/request.ts'
 import { decodeRegistryAuth } from '../images/registry-auth.ts'
 
 /** Timeout for resolving an image. If it expires, each node resolves the image itself. */
-const RESOLVE_TIMEOUT_MS = 5000
+export const RESOLVE_TIMEOUT_MS = 5000
 
 /** A full image ID, which always refers to the same content. */
 export const IMAGE_ID = /^(sha256:)?[0-9a-f]{64}$/
@@ -42,9 +42,8 @@ export async function pinImage(
   if (flag(request, 'noResolveImage')) return { spec, warnings: [] }
   const template = spec.TaskTemplate
   const image = template.ContainerSpec.Image
-  const credentials = decodeRegistryAuth(template.ContainerSpec[CREDENTIALS] ?? '')
+  const options = lookupOptions(template, request.signal)
   const lookup = template.ImageLookup ?? 'legacy'
-  const options = { signal: request.signal, credentials, lookup } as const
   const [, name, digest] = PINNED_NAME.exec(image) ?? []
   if (name !== undefined) {
     const found = await tryResolveImage(components, name, options)
@@ -61,6 +60,11 @@ export async function pinImage(
     spec: withSupportedPlatforms(components, pinned),
     warnings: originWarnings(components, image, resolved),
   }
+}
+
+export function lookupOptions(template: TaskSpec, signal: AbortSignal): ResolveOptions {
+  const credentials = decodeRegistryAuth(template.ContainerSpec[CREDENTIALS] ?? '')
+  return { signal, credentials, lookup: template.ImageLookup ?? 'legacy' }
 }
 
 /** Moves the image's platforms into the placement if the swarm cannot store them separately. */

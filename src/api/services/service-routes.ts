@@ -33,6 +33,7 @@ import { serviceJson } from './service-json.ts'
 import { Filters } from '../../http/filters.ts'
 import { withImageLookup } from './image-lookup.ts'
 import { pinImage, type PinnedSpec } from './image-pin.ts'
+import { withKeptVolumes } from './image-volumes.ts'
 import { findService } from '../lookup.ts'
 import { requireManager, requireWriter } from '../access/manager.ts'
 import type { ApiComponents } from '../components.ts'
@@ -117,7 +118,8 @@ async function create(components: ApiComponents, request: ApiRequest): Promise<R
   const named = withRunOptions({ ...decoded, Name }, features(store))
   await assertValidCron(named)
   const withAuth = withRequestCredentials(withImageLookup(components, named), request)
-  const resolved = await pinImage(components, withAuth, request)
+  const withDigest = await pinImage(components, withAuth, request)
+  const resolved = await withKeptVolumes(components, request, withDigest)
   assertValidWasmService(resolved.spec)
   const pinned = (await (await serviceAdmission(components, request))?.admit(resolved)) ?? resolved
   const spec = await withAdoptedNetworks(components, request, pinned.spec)
@@ -232,9 +234,11 @@ async function pinChangedImage(
       ...requested.TaskTemplate,
       ...(keepsPlatforms ? { ImagePlatforms } : {}),
     }
-    return { spec: { ...requested, TaskTemplate }, warnings: [] }
+    const unchanged = { spec: { ...requested, TaskTemplate }, warnings: [] }
+    return await withKeptVolumes(components, request, unchanged, service.spec)
   }
-  return await pinImage(components, requested, request)
+  const pinned = await pinImage(components, requested, request)
+  return await withKeptVolumes(components, request, pinned, service.spec)
 }
 
 async function remove(components: ApiComponents, request: ApiRequest): Promise<Reply> {

@@ -35,6 +35,10 @@ export class MemoryImages implements Images {
     return { digest: image.digest, platforms: [image.platform] }
   }
 
+  volumes(): ReturnType<Images['volumes']> {
+    return Promise.resolve([])
+  }
+
   signatures(): ReturnType<Images['signatures']> {
     return Promise.resolve({ signatures: [], problems: [] })
   }

@@ -16,13 +16,10 @@ export function translateVolumes(
   const volumes = { ...declared }
   // Compose hands an anonymous volume on to the next container, but a swarm deletes it with its task.
   const named = mapValues(written, (service, name): ComposeService => {
-    const mounts = (service.volumes ?? []).map((mount, index) => {
+    const mounts = (service.volumes ?? []).map((mount) => {
       if ((mount.type ?? 'volume') !== 'volume' || mount.source) return mount
-      if ((service.deploy?.replicas ?? service.scale ?? 1) > 1) {
-        const text = 'each replica gets an empty volume at every start; name the volume to keep it'
-        report.notice(['services', name, 'volumes', index], text)
-        return mount
-      }
+      // The daemon gives each of several replicas a volume of its own.
+      if ((service.deploy?.replicas ?? service.scale ?? 1) > 1) return mount
       const source = `${name}-${hash('sha256', targetOf(mount)).slice(0, 8)}`
       volumes[source] = {}
       return { ...mount, source }

@@ -51,6 +51,8 @@ export const METHODS = {
           platforms: z
             .array(z.object({ os: z.string(), architecture: z.string() }))
             .max(MAX_PLATFORMS),
+          /** Nodes older than 0.4.0 leave this out. */
+          volumes: z.array(z.string()).optional(),
         })
         .nullable(),
   }),

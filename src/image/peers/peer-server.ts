@@ -7,7 +7,7 @@ import { MAX_RESPONSE_BYTES, METHODS } from './peer-protocol.ts'
 import type { ContentStore } from '../storage/content-store.ts'
 import type { Digest } from '../oci/digest.ts'
 import type { FetchGuard } from './fetch-guard.ts'
-import type { ImageTree } from '../oci/image-tree.ts'
+import { declaredVolumes, type ImageTree } from '../oci/image-tree.ts'
 import type { LocalImages } from '../storage/local-images.ts'
 import type { SignatureStore } from '../storage/signature-store.ts'
 import type { ImagePeers } from '../interfaces.ts'
@@ -35,11 +35,13 @@ export function serveImages({
     const found = await local.lookup(reference)
     if (found === undefined) return null
     onPeerRequest(found.digest)
+    const tree = await local.tree(found.digest)
     return {
       digest: found.digest,
       generation: found.tag?.generation ?? 0,
       isLearned: found.tag?.isLearned ?? false,
-      platforms: availablePlatforms(await local.tree(found.digest)),
+      platforms: availablePlatforms(tree),
+      volumes: declaredVolumes(tree.images) ?? [],
     }
   })
   peers.handle(METHODS.manifest, async (request, nodeId) => {

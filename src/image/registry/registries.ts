@@ -2,6 +2,7 @@
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import type { Digest } from '../oci/digest.ts'
 import { decodeConfig, decodeImageDocument, mayReferenceImage } from '../oci/oci-document.ts'
+import type { ConfigDocument } from '../oci/oci-document.ts'
 import { isImagePlatform, normalisePlatform, type Platform } from '../oci/platform.ts'
 import { DEFAULT_TAG, parseReference } from '../oci/reference.ts'
 import type { ProgressHandler, RegistryCredentials } from '../interfaces.ts'
@@ -175,11 +176,36 @@ export async function remotePlatforms(
         : [],
     )
   }
-  const digest: Digest = document.manifest.config.digest
+  const { digest } = document.manifest.config
+  return [normalisePlatform(await fetchConfig(components, repository, digest, signal))]
+}
+
+/**
+ * Returns the config of an image in a registry. For an index, it is that of the first Linux image.
+ * @throws the same errors as `Repository`
+ */
+export async function remoteConfig(
+  components: LookupComponents,
+  { manifest, repository }: RemoteImage,
+  signal: AbortSignal,
+): Promise<ConfigDocument | undefined> {
+  let document = decodeImageDocument(manifest.bytes, `manifest ${manifest.digest}`)
+  if (document.type === 'index') {
+    const digest = document.index.manifests.find(({ platform }) => platform?.os === 'linux')?.digest
+    if (digest === undefined) return undefined
+    const download = async () => (await repository.manifest(digest, signal)).bytes
+    const bytes = await findDocument(components, digest, download)
+    document = decodeImageDocument(bytes, `manifest ${digest}`)
+  }
+  if (document.type === 'index') return undefined
+  return await fetchConfig(components, repository, document.manifest.config.digest, signal)
+}
+
+async function fetchConfig(components: LookupComponents, repository: Repository, digest: Digest, signal: AbortSignal): Promise<ConfigDocument> {
   const bytes = await findDocument(components, digest, () =>
     repository
       .failover({ limitMs: SERVICE_RETRY_MS, signal })
       .run((candidate) => candidate.fetchSmallBlob(digest, signal)),
   )
-  return [normalisePlatform(decodeConfig(bytes, `config ${digest}`))]
+  return decodeConfig(bytes, `config ${digest}`)
 }

@@ -30,7 +30,8 @@ import type { TagTarget } from '../storage/tag-table.ts'
 import { HUB_HOST } from './endpoints.ts'
 import { PullArbiter } from './pull-arbiter.ts'
 import { RejectedLookups } from './rejected-lookups.ts'
-import { remotePlatforms, type Registries, type RemoteImage } from './registries.ts'
+import { declaredVolumes } from '../oci/image-tree.ts'
+import { remoteConfig, remotePlatforms, type Registries, type RemoteImage } from './registries.ts'
 import { RegistrySource } from './registry-source.ts'
 import type { BaseComponents } from '../../base/components.ts'
 
@@ -129,6 +130,22 @@ export class ServiceImages {
       log.debug({ image: reference, err: error }, 'failed to refresh name from registry')
       return swarmResult
     }
+  }
+
+  /** Asks the peers, and then a registry, which volumes a pinned image declares. */
+  async volumes(reference: string, options: LookupOptions): Promise<readonly string[] | undefined> {
+    const { fetcher, policy, log, parts } = this.#components
+    const { signal = NEVER_ABORTED } = options
+    const decision = policy.decide(reference, options.lookup)
+    const mayPull = this.#mayPull(decision)
+    const held = await fetcher?.resolve(reference, signal, mayPull).catch((error: unknown) => {
+      if (isMissing(error)) return undefined
+      throw error
+    })
+    if (held?.volumes !== undefined || !mayPull) return held?.volumes
+    const found = await this.#find(reference, decision, options)
+    const config = await remoteConfig({ log, content: parts.content }, found, signal)
+    return config && declaredVolumes([{ config }])
   }
 
   /** Fetches the image for `fetch.host` from a node that has it, or else from a registry. */

@@ -4,7 +4,7 @@ import type { LoadedStack } from '../../../compose/load.ts'
 import { networkSpecs } from '../../../compose/specs/object-specs.ts'
 import { absolutePath } from '../../../compose/specs/resolve-content.ts'
 import { nameInSwarm } from '../../../compose/stack-names.ts'
-import { parseEnvFile } from '../../../compose/variable-files.ts'
+import { bareNames, parseEnvFile } from '../../../compose/variable-files.ts'
 import { fileName } from './bundle-paths.ts'
 import { dotEnvOf, envFilesOf, isSecretUsed, type Template } from './template.ts'
 import { secretOf, type VariableUse } from './variable-survey.ts'
@@ -30,7 +30,7 @@ export function siteNeeds(loaded: LoadedStack, name: string, uses: readonly Vari
         name: nameInSwarm(name, key, object),
       })),
   )
-  const networks = networkSpecs(stack, name).external.map((item) => ({
+  const networks = networkSpecs(stack, name).external.filter((item) => stack.dialect === 'swarm' || !['host', 'none'].includes(item)).map((item) => ({
     kind: 'network',
     name: item,
   }))
@@ -73,11 +73,12 @@ const PROFILES = 'COMPOSE_PROFILES'
 /** A name without a value, in `environment` or an `env_file`, is passed on if the site sets it. */
 function optionalNames(loaded: LoadedStack): string[] {
   return Object.values(loaded.stack.services).flatMap((service) => {
-    const inFiles = envFilesOf(service)
-      .map(({ path = '' }) => absolutePath(path, loaded))
-      .filter((path) => loaded.access.kindOf(path) === 'file')
-      .flatMap((path) => parseEnvFile(loaded.access.readText(path), path))
-      .map(({ name, value }) => [name, value] as const)
+    const inFiles = envFilesOf(service).flatMap(({ path = '', format = loaded.stack.dialect }) => {
+      const file = absolutePath(path, loaded)
+      const text = loaded.access.kindOf(file) === 'file' ? loaded.access.readText(file) : ''
+      if (format === 'compose') return bareNames(text, file).map((name) => [name, null] as const)
+      return parseEnvFile(text, file).map(({ name, value }) => [name, value] as const)
+    })
     const names = [...Object.entries(service.environment ?? {}), ...inFiles]
       .filter(([, value]) => value === null)
       .map(([name]) => name)

@@ -302,3 +302,17 @@ test('a relative mount cannot bring private files into a bundle', (t) => {
   t.throws(() => packMount(t, '.:/app', { '.env': 'A=b' }), { message: /includes \.env/ })
   t.throws(() => packMount(t, '~/x:/x'), { message: /is in a home directory/ })
 })
+
+test("a site supplies the variables in a Compose project's env_file", (t) => {
+  const directory = directoryWith(t, {
+    'c.yml': 'services: {web: {image: web, env_file: web.env, network_mode: host}}',
+    'web.env': 'export PLACE="at ${SITE:?}"\nDEBUG',
+  })
+  const options = { environment: {}, notSecret: [], chooseName: () => 'shop' }
+  const { template } = packTemplate([join(directory, 'c.yml')], { ...options, dialect: 'compose' })
+  t.deepEqual(template.variables.map(({ name }) => name), ['DEBUG', 'SITE'])
+  t.deepEqual(template.externals, [])
+  t.regex(atSite(template).problems.join(), /SITE is not set/)
+  const { stack } = atSite(template, { variables: { SITE: 'sea' } }).loaded
+  t.deepEqual(stack.services['web']?.environment, { PLACE: 'at sea' })
+})

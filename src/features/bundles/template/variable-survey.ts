@@ -34,9 +34,10 @@ export class VariableSurvey {
     this.#creator = creator
   }
 
-  readonly expand = (tree: Tree, options: InterpolationOptions): Tree => {
-    this.files.add(options.file)
-    return this.#expand(tree, options, []) ?? tree
+  readonly expand = (tree: Tree, options: InterpolationOptions, path: Path = []): Tree => {
+    // The values of an `env_file` arrive one at a time, each with a path.
+    if (path.length === 0) this.files.add(options.file)
+    return this.#expand(tree, options, path) ?? tree
   }
 
   #expand(tree: Tree, options: InterpolationOptions, path: Path): Tree | undefined {
@@ -84,7 +85,7 @@ export class VariableSurvey {
 /** Whether the value names an image or a file, so that a site cannot choose it. */
 export function decidesContent([section, , field]: Path): boolean {
   if (section === 'services')
-    return field === 'image' || field === 'extends' || field === 'env_file'
+    return ['image', 'extends', 'env_file', 'label_file'].includes(String(field))
   return section === 'include' || (section === 'configs' && field === 'file')
 }
 
