@@ -12,9 +12,9 @@ import { TestRegistry, send } from '../testing/test-registry.ts'
 const MANIFEST_DOWNLOAD = /^GET .*\/manifests\//
 
 /** Publishes `web:1` as an index with one manifest, and returns the index's digest. */
-function publishIndex(registry: TestRegistry): Digest {
+function publishIndex(registry: TestRegistry, config: object = {}): Digest {
   const layout = new Layout()
-  const image = layout.image([{ blob: baseLayer, tar: baseLayer, type: MEDIA_TYPES.layer }])
+  const image = layout.image([{ blob: baseLayer, tar: baseLayer, type: MEDIA_TYPES.layer }], { config })
   const root = layout.index([{ ...image, platform: hostPlatform() }])
   registry.add('web', '1', { layout, root })
   return root.digest
@@ -86,4 +86,19 @@ test('a registry that rejects HEAD or omits the digest is asked with GET', async
     const store = await fixture.store()
     t.is((await store.resolve(`${registry.host}/web:1`))?.digest, digest)
   }
+})
+
+test("an image's volumes are read from the registry, or from a node that has it", async (t) => {
+  await using registry = await TestRegistry.start()
+  await using fixture = await registryFixture()
+  const name = `${registry.host}/web:1@${publishIndex(registry, { Volumes: { '/data': {} } })}`
+  const network = new PeerNetwork()
+  const holder = await fixture.store({ peers: network.node('a') })
+  const other = await fixture.store({ peers: network.node('b') })
+  t.deepEqual(await holder.volumes(name), ['/data'])
+  t.is(registry.count(/^GET .*\/blobs\//), 1, 'only the config')
+  await holder.ensure(name)
+  const requests = registry.count(/./)
+  t.deepEqual([await holder.volumes(name), await other.volumes(name)], [['/data'], ['/data']])
+  t.is(registry.count(/./), requests)
 })
