@@ -313,11 +313,7 @@ export interface Images {
   find(reference: string): Promise<ImageSummary | undefined>
   /** Like `find`, but also queries peers and then a registry. The content need not be local. */
   resolve(reference: string, options?: LookupOptions): Promise<ResolvedImage | undefined>
-
-  /**
-   * Returns the paths that an image declares as volumes, without fetching its layers. Returns
-   * undefined if no node has the image and no registry may be asked.
-   */
+  /** Returns an image's `VOLUME` paths without fetching layers, or undefined if it is unknown. */
   volumes(reference: string, options?: LookupOptions): Promise<readonly string[] | undefined>
   /** Searches this node, its peers and then the image's registry for a trusted signature. */
   signatures(reference: string, options: SignatureQuery & LookupOptions): Promise<FoundSignatures>

@@ -15,8 +15,10 @@ const OVERLAY_OPTION = /^(?:encrypted|com\.docker\.network\.driver\.mtu)=/
 const IPV6_OPTION = 'com.docker.network.enable_ipv6'
 
 /** Bridge options that ask for what an overlay does anyway. */
-const IMPLIED_OPTION =
-  /\.(?:enable_(?:icc|ip_masquerade)=(?:true|1)|host_binding_ipv4=0\.0\.0\.0|default_bridge=false|gateway_mode_ipv[46]=nat|enable_ipv6=.*)$/
+const IMPLIED_OPTIONS = [
+  /\.enable_(?:icc|ip_masquerade)=(?:true|1)$/,
+  /\.(?:host_binding_ipv4=0\.0\.0\.0|default_bridge=false|gateway_mode_ipv[46]=nat)$/,
+]
 
 export function translateNetworks(
   written: ComposeServices,
@@ -80,7 +82,7 @@ function asOverlay(network: Network, path: Path, report: Report): Network {
     if (OVERLAY_OPTION.test(option)) kept[name] = value
     else if (name.endsWith('.bridge.name')) {
       report.notice(optionPath, 'ignored; the network has no device of its own on the nodes')
-    } else if (!IMPLIED_OPTION.test(option)) {
+    } else if (name !== IPV6_OPTION && !IMPLIED_OPTIONS.some((form) => form.test(option))) {
       report.refuse(
         optionPath,
         'a network that spans nodes does not have this option; to restrict traffic, use ' +
@@ -95,7 +97,7 @@ function asOverlay(network: Network, path: Path, report: Report): Network {
   }
 }
 
-/** On one machine, every service can reach one that is on the host's network. In a swarm it may not. */
+/** A service on the host's network is local only to the services on its own node. */
 function noticeHostServices(services: ComposeServices, report: Report): void {
   const callers = Object.entries(services).filter(
     ([, { network_mode: mode, extra_hosts: hosts = [] }]) =>

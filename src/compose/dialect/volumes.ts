@@ -1,4 +1,4 @@
-/** Translates the anonymous volumes, `volumes_from`, `tmpfs` and `shm_size` of a Compose project. */
+/** Translates the anonymous volumes, `volumes_from`, `tmpfs` and `shm_size` of a project. */
 import { hash } from 'node:crypto'
 import { posix } from 'node:path'
 import { mountOptionProblem, parseTmpfsMount } from '../../store/specs/mount-options.ts'
@@ -14,7 +14,7 @@ export function translateVolumes(
   report: Report,
 ): Pick<Stack, 'services' | 'volumes'> {
   const volumes = { ...declared }
-  // Compose hands an anonymous volume on to the next container, but a swarm deletes it with its task.
+  // Compose keeps an anonymous volume for the next container, but a swarm deletes it with its task.
   const named = mapValues(written, (service, name): ComposeService => {
     const mounts = (service.volumes ?? []).map((mount) => {
       if ((mount.type ?? 'volume') !== 'volume' || mount.source) return mount

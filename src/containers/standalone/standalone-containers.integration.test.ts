@@ -45,7 +45,6 @@ async function startNode(t: ExecutionContext) {
   const seal = createOptionsCipher(COMPONENTS, directory)
   const volumes = await VolumeStore.open({ ...COMPONENTS, seal }, directory)
   const images: Images = {
-    volumes: () => Promise.resolve([]),
     ...singleImageStore(buildTestImage(suite.rootfs)),
     find: (id) => Promise.resolve({ id } as ImageSummary),
   }

@@ -66,7 +66,7 @@ export function singleImageStore(image: ReadyImage): Images {
         : Promise.reject(new SwarmError('NOT_FOUND', `No such image: ${reference}`)),
     find: throwUnexpectedCall,
     resolve: throwUnexpectedCall,
-    signatures: throwUnexpectedCall,
+    signatures: throwUnexpectedCall, volumes: throwUnexpectedCall,
     list: throwUnexpectedCall,
     load: throwUnexpectedCall,
     remove: throwUnexpectedCall,

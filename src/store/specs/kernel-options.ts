@@ -1,6 +1,5 @@
 /** The service labels that share a node's namespaces with a task, or divide its CPUs. */
 import { withoutUndefined } from '../../base/without-undefined.ts'
-import type { Labels } from './spec.ts'
 
 export const HOST_NAMESPACES_LABEL = 'skein.host-namespaces'
 export const SYSTEM_PATHS_LABEL = 'skein.system-paths'
@@ -47,7 +46,7 @@ export const KERNEL_LABELS = [
 ] as const
 
 /** Skips invalid values, which only a release that did not know the label can have stored. */
-export function kernelOptions(labels: Labels): KernelOptions {
+export function kernelOptions(labels: Readonly<Record<string, string>>): KernelOptions {
   const valid = KERNEL_LABELS.filter(({ label, accepts }) => accepts(labels[label] ?? ''))
   const values = new Map(valid.map(({ label }) => [label, labels[label]]))
   const shared = new Set(values.get(HOST_NAMESPACES_LABEL)?.split(','))
