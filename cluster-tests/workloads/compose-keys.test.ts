@@ -37,34 +37,37 @@ secrets:
   unused: {file: missing}
 `
 
-containerTest('Compose keys apply, and a container that exits with 0 is not a failure', async (t) => {
-  await using swarm = new TestSwarm(1, 177)
-  await swarm.start()
-  await swarm.form(1)
-  await swarm.loadImage()
-  const [node, file] = [swarm.node(0), join(swarm.directory, 'compose.yaml')]
-  const run = (name: string, script: string): Promise<string> =>
-    skeinOk(node, 'exec', `s_${name}.1`, 'sh', '-c', script)
+containerTest(
+  'Compose keys apply, and a container that exits with 0 is not a failure',
+  async (t) => {
+    await using swarm = new TestSwarm(1, 177)
+    await swarm.start()
+    await swarm.form(1)
+    await swarm.loadImage()
+    const [node, file] = [swarm.node(0), join(swarm.directory, 'compose.yaml')]
+    const run = (name: string, script: string): Promise<string> =>
+      skeinOk(node, 'exec', `s_${name}.1`, 'sh', '-c', script)
 
-  writeFileSync(file, FILE.replace('$WORD', 'first'))
-  await skeinOk(node, 'deploy', '--profile', 'tools', '-c', file, 's')
-  const app = await run('app', 'echo "$TEXT"; cat /proc/mounts /proc/1/status')
-  t.regex(app, /^\{\{ value \}\}$/m)
-  t.regex(app, / \/dev\/shm .*size=3072k/)
-  t.regex(app, / \/scratch .*size=2048k.*uid=7/)
-  t.regex(app, /^NoNewPrivs:\t1$/m)
-  t.regex(app, /^Groups:.*\b44\b/m)
-  t.regex(app, /^Cpus_allowed_list:\t0$/m)
-  t.regex(app, / \/proc\/sys /)
+    writeFileSync(file, FILE.replace('$WORD', 'first'))
+    await skeinOk(node, 'deploy', '--profile', 'tools', '-c', file, 's')
+    const app = await run('app', 'echo "$TEXT"; cat /proc/mounts /proc/1/status')
+    t.regex(app, /^\{\{ value \}\}$/m)
+    t.regex(app, / \/dev\/shm .*size=3072k/)
+    t.regex(app, / \/scratch .*size=2048k.*uid=7/)
+    t.regex(app, /^NoNewPrivs:\t1$/m)
+    t.regex(app, /^Groups:.*\b44\b/m)
+    t.regex(app, /^Cpus_allowed_list:\t0$/m)
+    t.regex(app, / \/proc\/sys /)
 
-  // The monitor's profile is off now, which is no reason to prune it.
-  writeFileSync(file, FILE.replace('$WORD', 'second'))
-  await skeinOk(node, 'deploy', '--prune', '-c', file, 's')
-  const logs = await skeinOk(node, 'service', 'logs', '--raw', 's_once')
-  t.deepEqual(logs.trim().split('\n').toSorted(), ['first', 'second'])
-  const monitor = await run('monitor', 'ls -l /proc/self/ns; cat /proc/mounts')
-  for (const kind of ['pid', 'ipc', 'uts']) {
-    t.true(monitor.includes(readlinkSync(`/proc/self/ns/${kind}`)), kind)
-  }
-  t.notRegex(monitor, / \/proc\/sys /)
-})
+    // The monitor's profile is off now, which is no reason to prune it.
+    writeFileSync(file, FILE.replace('$WORD', 'second'))
+    await skeinOk(node, 'deploy', '--prune', '-c', file, 's')
+    const logs = await skeinOk(node, 'service', 'logs', '--raw', 's_once')
+    t.deepEqual(logs.trim().split('\n').toSorted(), ['first', 'second'])
+    const monitor = await run('monitor', 'ls -l /proc/self/ns; cat /proc/mounts')
+    for (const kind of ['pid', 'ipc', 'uts']) {
+      t.true(monitor.includes(readlinkSync(`/proc/self/ns/${kind}`)), kind)
+    }
+    t.notRegex(monitor, / \/proc\/sys /)
+  },
+)

@@ -37,7 +37,19 @@ import type { ContainerDetailsJson } from '../api/containers/container-json.ts'
 /** Labels that decide where a service listens, and how or when it runs, newest release first. */
 const RECENT_LABELS = [
   { release: '0.4.0', older: /^0\.[23]\./, labels: KERNEL_LABELS.map(({ label }) => label) },
-  { release: '0.3.0', older: /^0\.2\./, labels: [PUBLISH_LABEL, RUNTIME_LABEL, USERNS_LABEL, PRIVILEGED_LABEL, DEVICES_LABEL, DEVICE_RULES_LABEL, SCHEDULE_LABEL] },
+  {
+    release: '0.3.0',
+    older: /^0\.2\./,
+    labels: [
+      PUBLISH_LABEL,
+      RUNTIME_LABEL,
+      USERNS_LABEL,
+      PRIVILEGED_LABEL,
+      DEVICES_LABEL,
+      DEVICE_RULES_LABEL,
+      SCHEDULE_LABEL,
+    ],
+  },
 ]
 
 /** Encodes filters as Docker clients do. */

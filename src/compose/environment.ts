@@ -4,8 +4,7 @@
  */
 import { PathError } from './errors.ts'
 import type { FileAccess } from './file-access.ts'
-import type { Dialect } from './load.ts'
-import type { Service } from './schema.ts'
+import type { Service, Dialect } from './schema.ts'
 import { absolutePath, mapValues, type PathScope } from './specs/resolve-content.ts'
 import type { Expansion } from './stack-source.ts'
 import { parseComposeEnvFile, parseEnvFile, type EnvFileEntry } from './variable-files.ts'

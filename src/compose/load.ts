@@ -21,19 +21,11 @@ import {
   withAbsolutePaths,
 } from './specs/resolve-content.ts'
 import { PathError, type Path } from './errors.ts'
-import type { Service, StackFile } from './schema.ts'
+import type { Dialect, Service, Stack, StackFile } from './schema.ts'
 import { errorAtPath, readStackSource, type Expansion, type StackSource } from './stack-source.ts'
 import { copyVariables, withDotEnv } from './variable-files.ts'
 
-/** Whose meaning a file has: that of `docker stack`, or that of Docker Compose. */
-export type Dialect = 'swarm' | 'compose'
-
-/** A stack after all of its files have been merged. */
-export interface Stack extends Required<Omit<StackFile, 'name' | 'include' | 'models'>> {
-  readonly dialect: Dialect
-  /** Top-level extension keys (`x-…`). */
-  readonly extensions: Readonly<Record<string, unknown>>
-}
+export type { Dialect, Stack }
 
 /** A stack, with notices for the user and helpers for reporting errors. */
 export interface LoadedStack {
@@ -236,11 +228,12 @@ class Loader {
   withEnvironments(services: Stack['services'], scope: FileScope): Stack['services'] {
     return mapValues(services, (service, name) => {
       const variables = this.#serviceVariables.get(name) ?? scope.variables
-      const { access, dialect = 'swarm' } = this.#options
+      const { access, expand, dialect = 'swarm' } = this.#options
       return withEnvironment(service, name, {
         ...scope,
         access,
         dialect,
+        expand,
         variables,
         notice: this.#notice,
       })
@@ -257,9 +250,7 @@ class Loader {
     const { access } = this.#options
     const translated = translateStack(stack, { ...scope, access, declared, report })
     if (problems.length === 0) return translated
-    throw invalidArgument(
-      problems.toSorted(byName).join('\n'),
-    )
+    throw invalidArgument(problems.toSorted(byName).join('\n'))
   }
 
   withLocation<T>(action: () => T): T {

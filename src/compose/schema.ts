@@ -103,3 +103,13 @@ export type { Service }
 export type Network = z.output<typeof network>
 export type SecretOrConfig = z.output<typeof secretOrConfig>
 export type StackFile = z.output<typeof stackFile>
+
+/** Whose meaning a file has: that of `docker stack`, or that of Docker Compose. */
+export type Dialect = 'swarm' | 'compose'
+
+/** A stack after all of its files have been merged. */
+export interface Stack extends Required<Omit<StackFile, 'name' | 'include' | 'models'>> {
+  readonly dialect: Dialect
+  /** Top-level extension keys (`x-…`). */
+  readonly extensions: Readonly<Record<string, unknown>>
+}

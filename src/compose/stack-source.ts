@@ -7,8 +7,7 @@ import { withOctalModes } from './file-modes.ts'
 import { FORBIDDEN, deployHint } from './ignored.ts'
 import { interpolate, type InterpolationOptions, type Variables } from './interpolate.ts'
 import { formatPath, sourceError, type Path } from './errors.ts'
-import type { Dialect } from './load.ts'
-import { stackFile, type StackFile } from './schema.ts'
+import { stackFile, type StackFile, type Dialect } from './schema.ts'
 import { markLocalMounts, withRelativeSources } from './local-mounts.ts'
 
 /** Maximum number of problems listed in one error. */

@@ -49,7 +49,8 @@ export function withDotEnv(
   for (const { name, line, template } of parseAssignments(text, file)) {
     if (template === undefined || (Object.hasOwn(outer, name) && outer[name] !== undefined))
       continue
-    const onMissing = (missing: string): void => onNotice(unsetNotice({ file, line }, name, missing))
+    const onMissing = (missing: string): void =>
+      onNotice(unsetNotice({ file, line }, name, missing))
     const options = { variables, onMissing }
     variables[name] = interpolateText(template, { file, line, subject: name }, options)
   }
@@ -70,9 +71,12 @@ export function parseComposeEnvFile(
   const variables = copyVariables(outer)
   return Array.from(parseAssignments(text, file), ({ name, line, template }) => {
     if (template === undefined) return { name, line, value: variables[name] ?? null }
-    const onMissing = (missing: string): void => onNotice(unsetNotice({ file, line }, name, missing))
+    const onMissing = (missing: string): void =>
+      onNotice(unsetNotice({ file, line }, name, missing))
     const leaf = { kind: 'leaf', line, value: template, text: template } as const
-    const value = String(toStringData(expand(leaf, { file, variables, onMissing, onNotice }, ['env_file', name])))
+    const value = String(
+      toStringData(expand(leaf, { file, variables, onMissing, onNotice }, ['env_file', name])),
+    )
     if (!Object.hasOwn(outer, name)) variables[name] = value
     return { name, line, value }
   })
@@ -80,7 +84,9 @@ export function parseComposeEnvFile(
 
 /** Returns the names without a value in a file that has Compose's syntax. */
 export function bareNames(text: string, file: string): string[] {
-  return [...parseAssignments(text, file)].flatMap(({ name, template }) => template === undefined ? name : [])
+  return [...parseAssignments(text, file)].flatMap(({ name, template }) =>
+    template === undefined ? name : [],
+  )
 }
 
 function unsetNotice({ file, line }: SourceLocation, name: string, missing: string): string {

@@ -263,7 +263,10 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     return { digest, platforms, ...withoutUndefined({ origin, manifest, source }) }
   }
 
-  async volumes(reference: string, options: LookupOptions = {}): Promise<readonly string[] | undefined> {
+  async volumes(
+    reference: string,
+    options: LookupOptions = {},
+  ): Promise<readonly string[] | undefined> {
     this.#checkOpen()
     const found = await this.#local.lookup(reference)
     const local = found && declaredVolumes((await this.#local.tree(found.digest)).images)

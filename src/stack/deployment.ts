@@ -331,7 +331,10 @@ export class Deployment {
     const isUnpinned = isBuilt
       ? isDryRun && this.#options.isBuilt !== true
       : resolveImage === 'never'
-    return isUnpinned ? { noResolveImage: '1' } : {}
+    return {
+      ...(isUnpinned && { noResolveImage: '1' }),
+      ...(this.#loaded.stack.dialect === 'compose' && { keepVolumes: '1' }),
+    }
   }
 
   #authHeader(spec: ServiceSpec): Readonly<Record<string, string>> {

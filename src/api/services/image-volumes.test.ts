@@ -15,8 +15,10 @@ test("a deployment names an image's volumes, and keeps them if it cannot read th
   const body = { Name: 'db', TaskTemplate: { ContainerSpec } }
   const post = (path: string) => send(fixture.socketPath, { method: 'POST', path, body })
   const service = () => at(fixture.swarm.store.list('services'), 0)
-  const update = (query: string) => post(`/services/db/update?version=${versionOfSpec(service())}&${query}`)
-  const sources = () => service().spec.TaskTemplate.ContainerSpec.Mounts?.flatMap(({ Source }) => Source ?? [])
+  const update = (query: string) =>
+    post(`/services/db/update?version=${versionOfSpec(service())}&${query}`)
+  const sources = () =>
+    service().spec.TaskTemplate.ContainerSpec.Mounts?.flatMap(({ Source }) => Source ?? [])
 
   await post('/services/create?keepVolumes=1')
   t.deepEqual(sources(), ['db-bd47413b-{{.Task.Slot}}'])

@@ -7,11 +7,16 @@ import { hash } from 'node:crypto'
 import { isJob } from '../../control/orchestrator/service-mode.ts'
 import { deadline } from '../../base/deadline.ts'
 import { flag, type ApiRequest } from '../../http/request.ts'
-import { withImageVolumes } from '../../runtime/shared/mounts.ts'
+import { withImageVolumes } from '../../store/specs/mount-options.ts'
 import { STACK_LABEL, type MountSpec, type ServiceSpec } from '../../store/specs/spec.ts'
 import { escapeTemplate } from '../../store/specs/task-templates.ts'
 import type { ApiComponents } from '../components.ts'
-import { isUnresolvedError, lookupOptions, RESOLVE_TIMEOUT_MS, type PinnedSpec } from './image-pin.ts'
+import {
+  isUnresolvedError,
+  lookupOptions,
+  RESOLVE_TIMEOUT_MS,
+  type PinnedSpec,
+} from './image-pin.ts'
 
 /** Also names the spec's own anonymous volumes. `current` is the spec that an update replaces. */
 export async function withKeptVolumes(
@@ -31,7 +36,9 @@ export async function withKeptVolumes(
     .filter((mount) => mount.Source === volumeName(spec, mount))
     .map(({ Target }) => Target)
   const paths = declared?.map(escapeTemplate).toSorted() ?? earlier
-  const Mounts = withImageVolumes(container.Mounts ?? [], paths).map((mount) => withName(spec, mount))
+  const Mounts = withImageVolumes(container.Mounts ?? [], paths).map((mount) =>
+    withName(spec, mount),
+  )
   const ContainerSpec = Mounts.length === 0 ? container : { ...container, Mounts }
   const warning =
     `service ${spec.Name}: could not read which volumes its image declares; to be sure that ` +
@@ -61,7 +68,11 @@ async function readVolumes(
 function withName(spec: ServiceSpec, mount: MountSpec): MountSpec {
   if (mount.Type !== 'volume' || mount.Source) return mount
   const Labels = { ...mount.VolumeOptions?.Labels, [STACK_LABEL]: spec.Labels?.[STACK_LABEL] ?? '' }
-  return { ...mount, Source: volumeName(spec, mount), VolumeOptions: { ...mount.VolumeOptions, Labels } }
+  return {
+    ...mount,
+    Source: volumeName(spec, mount),
+    VolumeOptions: { ...mount.VolumeOptions, Labels },
+  }
 }
 
 /** Each replica has its own volume. */

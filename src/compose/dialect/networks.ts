@@ -1,8 +1,7 @@
 /** Translates the networks of a Compose project, and the names that services have on them. */
 import { parseHostAddress } from '../../store/specs/published-addresses.ts'
 import type { Path } from '../errors.ts'
-import type { Stack } from '../load.ts'
-import type { Network } from '../schema.ts'
+import type { Network, Stack } from '../schema.ts'
 import type { Port } from '../short-forms.ts'
 import { networkNames } from '../specs/object-specs.ts'
 import { mapValues } from '../specs/resolve-content.ts'

@@ -126,7 +126,10 @@ test('the network modes host and none have no ports, aliases or project network'
 
 test('a port that is listed for both IP versions is published once', (t) => {
   const spec = specOf(load({ web: 'ports: ["0.0.0.0:81:80", "[::]:81:80", "81:80", "81:80/udp"]' }))
-  t.deepEqual(spec.EndpointSpec?.Ports?.map(({ Protocol }) => Protocol), ['tcp', 'udp'])
+  t.deepEqual(
+    spec.EndpointSpec?.Ports?.map(({ Protocol }) => Protocol),
+    ['tcp', 'udp'],
+  )
 })
 
 function loadBridge(option: string): LoadedStack {

@@ -4,8 +4,7 @@
  */
 import { hasSchedule } from '../../store/specs/job-schedule.ts'
 import type { Path } from '../errors.ts'
-import type { Stack } from '../load.ts'
-import type { Service } from '../schema.ts'
+import type { Service, Stack } from '../schema.ts'
 import { mapValues } from '../specs/resolve-content.ts'
 import { withKernelSettings, withLimits, withSecurityOptions, type FileScope } from './kernel.ts'
 import { findUnsupported } from './keys.ts'

@@ -2,12 +2,16 @@
 import { isSwarmError } from '../../base/errors.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Labels, NetworkSpec, SecretSpec } from '../../store/specs/spec.ts'
-import type { LoadedStack, Stack } from '../load.ts'
 import { PathError } from '../errors.ts'
-import type { SecretOrConfig, Network } from '../schema.ts'
+import type { FileAccess } from '../file-access.ts'
+import type { Variables } from '../interpolate.ts'
+import type { SecretOrConfig, Network, Stack } from '../schema.ts'
 import { DEFAULT_NETWORK, nameInSwarm, stackLabels } from '../stack-names.ts'
 
-type ContentSources = Pick<LoadedStack, 'variables' | 'access'>
+interface ContentSources {
+  readonly variables: Variables
+  readonly access: FileAccess
+}
 
 /** The request body that creates a secret or config. */
 export interface SecretOrConfigBody extends SecretSpec {

@@ -6,7 +6,7 @@ import { resolve } from 'node:path'
 import { isSwarmError } from '../../base/errors.ts'
 import type { NodeVolumes } from '../../store/specs/local-volume.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
-import { withImageVolumes } from '../../runtime/shared/mounts.ts'
+import { withImageVolumes } from '../../store/specs/mount-options.ts'
 import type { ContainerDefinition } from './container-record.ts'
 import { namedVolumes } from '../../volumes/volume-users.ts'
 

@@ -218,7 +218,9 @@ function checkLayers(
 }
 
 /** Returns the paths that the images declare as volumes, or undefined if there is no image. */
-export function declaredVolumes(images: readonly Pick<PlatformImage, 'config'>[]): string[] | undefined {
+export function declaredVolumes(
+  images: readonly Pick<PlatformImage, 'config'>[],
+): string[] | undefined {
   const paths = images.flatMap(({ config }) => Object.keys(config.config?.Volumes ?? {}))
   return images.length === 0 ? undefined : [...new Set(paths)]
 }

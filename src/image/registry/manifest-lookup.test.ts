@@ -14,7 +14,9 @@ const MANIFEST_DOWNLOAD = /^GET .*\/manifests\//
 /** Publishes `web:1` as an index with one manifest, and returns the index's digest. */
 function publishIndex(registry: TestRegistry, config: object = {}): Digest {
   const layout = new Layout()
-  const image = layout.image([{ blob: baseLayer, tar: baseLayer, type: MEDIA_TYPES.layer }], { config })
+  const image = layout.image([{ blob: baseLayer, tar: baseLayer, type: MEDIA_TYPES.layer }], {
+    config,
+  })
   const root = layout.index([{ ...image, platform: hostPlatform() }])
   registry.add('web', '1', { layout, root })
   return root.digest

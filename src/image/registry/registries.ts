@@ -201,7 +201,12 @@ export async function remoteConfig(
   return await fetchConfig(components, repository, document.manifest.config.digest, signal)
 }
 
-async function fetchConfig(components: LookupComponents, repository: Repository, digest: Digest, signal: AbortSignal): Promise<ConfigDocument> {
+async function fetchConfig(
+  components: LookupComponents,
+  repository: Repository,
+  digest: Digest,
+  signal: AbortSignal,
+): Promise<ConfigDocument> {
   const bytes = await findDocument(components, digest, () =>
     repository
       .failover({ limitMs: SERVICE_RETRY_MS, signal })

@@ -14,12 +14,8 @@ import type { TaskNetworks, TaskPlan, TaskSecurity } from '../executor.ts'
 import { commandLine, CONTAINER_PATH_DEFAULT, mergeEnvironment } from '../shared/command-line.ts'
 import { ID_MAPPING_FILE, networkNamespaceMaker } from '../shared/id-mapping.ts'
 import { removeMemoryFiles, writeSensitiveFile, writeMemoryFiles } from '../shared/memory-files.ts'
-import {
-  resolveSpecMounts,
-  withImageVolumes,
-  withoutReplaced,
-  type MountContext,
-} from '../shared/mounts.ts'
+import { withImageVolumes } from '../../store/specs/mount-options.ts'
+import { resolveSpecMounts, withoutReplaced, type MountContext } from '../shared/mounts.ts'
 import { cleanUpAfterExit, isStandaloneDirectory } from '../shared/task-cleanup.ts'
 import { TaskFiles } from '../shared/task-files.ts'
 import { resolveUser, type ContainerUser } from '../shared/user.ts'

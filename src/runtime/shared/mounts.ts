@@ -95,23 +95,6 @@ export function systemMounts(cgroups: CgroupInfo): OciMount[] {
 }
 
 /**
- * Adds an anonymous volume for each of the image's volume directories. Directories at or below one
- * of the spec's mounts are skipped: a volume there would hide the service's data, and new files
- * would be deleted with the task.
- */
-export function withImageVolumes(
-  mounts: readonly MountSpec[],
-  directories: readonly string[],
-): readonly MountSpec[] {
-  const targets = mounts.map(({ Target: target }) => resolve('/', target))
-  const isCovered = (path: string): boolean => targets.some((target) => isAtOrBelow(path, target))
-  const missing = new Set(
-    directories.map((path) => resolve('/', path)).filter((path) => !isCovered(path)),
-  )
-  return [...mounts, ...[...missing].map((Target): MountSpec => ({ Type: 'volume', Target }))]
-}
-
-/**
  * Converts the spec's mounts to OCI form, creating volume directories as needed.
  * @throws INVALID_ARGUMENT
  */

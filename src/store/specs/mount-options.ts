@@ -1,6 +1,7 @@
 /** The types and options that a mount may have, for both services and standalone containers. */
 import { resolve } from 'node:path'
 import { parseBytes } from '../../formats/quantity.ts'
+import { pathBelow } from './compose-mounts.ts'
 import type { MountSpec } from './spec.ts'
 
 export const IMAGE_MOUNT_PROBLEM =
@@ -67,4 +68,22 @@ export function mountOptionProblem(mount: MountSpec): string | undefined {
 /** Whether `path` is Docker's API socket. On a node without Docker, Skein's is mounted instead. */
 export function isDockerSocket(path: string): boolean {
   return ['/var/run/docker.sock', '/run/docker.sock'].includes(resolve(path))
+}
+
+/**
+ * Adds an anonymous volume for each of the image's volume directories. Directories at or below one
+ * of the spec's mounts are skipped: a volume there would hide the service's data, and new files
+ * would be deleted with the task.
+ */
+export function withImageVolumes(
+  mounts: readonly MountSpec[],
+  directories: readonly string[],
+): readonly MountSpec[] {
+  const targets = mounts.map(({ Target: target }) => resolve('/', target))
+  const isCovered = (path: string): boolean =>
+    targets.some((target) => pathBelow(path, target) !== undefined)
+  const missing = new Set(
+    directories.map((path) => resolve('/', path)).filter((path) => !isCovered(path)),
+  )
+  return [...mounts, ...[...missing].map((Target): MountSpec => ({ Type: 'volume', Target }))]
 }

@@ -30,10 +30,12 @@ export function siteNeeds(loaded: LoadedStack, name: string, uses: readonly Vari
         name: nameInSwarm(name, key, object),
       })),
   )
-  const networks = networkSpecs(stack, name).external.filter((item) => stack.dialect === 'swarm' || !['host', 'none'].includes(item)).map((item) => ({
-    kind: 'network',
-    name: item,
-  }))
+  const networks = networkSpecs(stack, name)
+    .external.filter((item) => stack.dialect === 'swarm' || !['host', 'none'].includes(item))
+    .map((item) => ({
+      kind: 'network',
+      name: item,
+    }))
   return {
     variables: variablesOf(loaded, uses),
     secrets,

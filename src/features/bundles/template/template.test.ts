@@ -310,7 +310,10 @@ test("a site supplies the variables in a Compose project's env_file", (t) => {
   })
   const options = { environment: {}, notSecret: [], chooseName: () => 'shop' }
   const { template } = packTemplate([join(directory, 'c.yml')], { ...options, dialect: 'compose' })
-  t.deepEqual(template.variables.map(({ name }) => name), ['DEBUG', 'SITE'])
+  t.deepEqual(
+    template.variables.map(({ name }) => name),
+    ['DEBUG', 'SITE'],
+  )
   t.deepEqual(template.externals, [])
   t.regex(atSite(template).problems.join(), /SITE is not set/)
   const { stack } = atSite(template, { variables: { SITE: 'sea' } }).loaded
