@@ -218,6 +218,13 @@ dockerTest('a build can come from a Git repository, and use an SSH key and a cac
   t.is(await runIn(node, 'git-app', 'cat /from'), 'git\n')
 })
 
+dockerTest("the swarm's images can be pinned to a digest, and mounted", async (t) => {
+  const [pinned] = (await inspect(node, 'hello:1')).RepoDigests
+  const Dockerfile = `FROM ${pinned}\nRUN --mount=from=hello:1,target=/m test -e /m/bin/busybox`
+  const folder = sourceFolder(node, { Dockerfile })
+  await t.notThrowsAsync(ok(await dockerWith('classic'), 'build', '--builder=docker', folder))
+})
+
 dockerTest('a layer that only another node has is not sent', async (t) => {
   const docker = await dockerWith('classic')
   const folder = sourceFolder(node, {

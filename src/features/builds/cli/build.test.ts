@@ -585,6 +585,18 @@ services:
   t.deepEqual(daemon.builds, [])
 })
 
+test("Docker is not used if the swarm's image would replace a stage of the same name", async (t) => {
+  const daemon = await TestDaemon.start(t)
+  daemon.fixture.images.add('base:latest')
+  const Dockerfile = 'FROM base AS base\nFROM scratch\nRUN --mount=from=base,target=$DIR true'
+  const directory = folder(t, { Dockerfile })
+  const { err } = await daemon.skein(
+    ['build', '--builder=docker', directory],
+    fakeDocker(directory),
+  )
+  t.regex(err, /a stage is named like the swarm's image base/)
+})
+
 test('deploy builds for the nodes that a service can run on', async (t) => {
   const daemon = await TestDaemon.start(t)
   daemon.otherNodes = ['armv7l', 'aarch64']

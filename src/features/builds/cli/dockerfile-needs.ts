@@ -13,6 +13,8 @@ export interface NeededImage {
   /** The result of {@link imageKey} for the image, which a named context may have replaced. */
   readonly key: string
   readonly platform: Platform
+  /** Whether a stage has the same name, as in `FROM base AS base`. */
+  readonly isShadowed?: boolean
 }
 
 export interface DockerfileNeeds {
@@ -47,7 +49,9 @@ export function dockerfileNeeds(
   }
   const named = stages.flatMap(sourcesOf).flatMap(({ source }): NeededImage[] => {
     if (source.type !== 'image') return []
-    return [{ name: source.reference, key: imageKey(source.reference), platform: source.platform }]
+    const key = imageKey(source.reference)
+    const isShadowed = stages.some(({ name }) => name !== undefined && imageKey(name) === key)
+    return [{ name: source.reference, key, platform: source.platform, isShadowed }]
   })
   const runsOn = stages
     .filter(({ steps }) => steps.some(({ instruction }) => instruction.keyword === 'RUN'))
@@ -80,7 +84,10 @@ function neededStages(bytes: Uint8Array, options: Options, platforms: Platforms)
     .filter(({ keyword }) => ['ARG', 'FROM', 'COPY', 'RUN'].includes(keyword))
     .map((instruction) => ({
       ...instruction,
-      flags: instruction.flags.filter((flag) => /\b(?:from|platform)=/.test(flag)),
+      flags: instruction.flags.flatMap((flag) => {
+        const [option] = /(?<=^--|[=,]"?)(?:from|platform)=[^,]+/.exec(flag) ?? []
+        return option === undefined ? [] : `--${option.replaceAll('"', '')}`
+      }),
     }))
   const settings = { target: options.target, buildArgs: new Map(Object.entries(options.args)) }
   return planBuild({ ...parsed, instructions }, { ...settings, ...platforms }).stages

@@ -32,6 +32,10 @@ export async function findSwarmBases(
   const bases = new Map<string, SwarmBase>()
   for (const image of images.filter(({ key }) => known.has(key))) {
     const query = { image: familiarName(image.key), platform: [formatPlatform(image.platform)] }
+    // A named context would replace the whole stage, and its steps would be skipped.
+    if (image.isShadowed === true) {
+      return `a stage is named like the swarm's image ${image.name} (rename the stage)`
+    }
     try {
       const prepared = await client.request('POST /skein/packs/prepare', { query, signal })
       const manifest = at(prepared.manifests, 0)
