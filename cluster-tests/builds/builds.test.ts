@@ -24,13 +24,17 @@ FROM unknown:1 AS unused
 FROM \${BASE}:1 AS compile
 ARG GREETING=hello
 COPY . /source
-WORKDIR /work
-RUN --mount=source=name,target=mounted echo "$GREETING $(cat mounted)" > /greeting
+VOLUME /source
+WORKDIR /source
+RUN --mount=source=name,target=mounted --mount=source=name,target=.dockerignore <<END
+echo "$GREETING $(cat mounted)" > /greeting
+echo > written
+END
 
 FROM registry.example:5000/base:1
-COPY --from=1 /greeting /greeting
+COPY --link --from=1 /greeting /greeting
 COPY --from=compile /source /source
-HEALTHCHECK CMD cat /greeting
+HEALTHCHECK --start-interval=1s CMD cat /greeting
 `
 
 test('docker build makes a multi-stage image that runs, and repeats it from the cache', async (t) => {
@@ -86,7 +90,7 @@ test('docker build makes a multi-stage image that runs, and repeats it from the 
   t.deepEqual(image.Config.Healthcheck?.Test, ['CMD-SHELL', 'cat /greeting'])
   t.is(
     await runIn(node, 'shop/app', 'cat /greeting; cd /source; find . -type f | busybox sort'),
-    'hello world\n./.containerignore\n./.dockerignore\n./name\n',
+    'hello world\n./.containerignore\n./.dockerignore\n./name\n./written\n',
   )
 
   t.is(await dockerOk(node, 'build', ...options, '-q', '-t', 'app:1', folder), `${image.Id}\n`)
@@ -94,7 +98,7 @@ test('docker build makes a multi-stage image that runs, and repeats it from the 
   const touched = sourceFolder(node, { name: 'world' }, folder)
   t.regex(
     await dockerOk(node, 'build', ...options, '-t', 'app:1', touched),
-    /> \/greeting\n--> Using cache/,
+    /<<END\n--> Using cache/,
   )
   t.deepEqual((await inspect(node, 'app:1')).RepoDigests, image.RepoDigests)
 
@@ -298,7 +302,7 @@ test('system df shows the build cache, and builder prune removes the least recen
   }
   t.is(await cache(), '')
   for (const name of ['first', 'second', 'first']) await build(name)
-  t.regex(await dockerOk(node, 'system', 'df'), /Build Cache +6 +0 +1\d\.\d+MB/)
+  t.regex(await dockerOk(node, 'system', 'df'), /Build Cache +7 +0 +1\d\.\d+MB/)
 
   t.regex(await dockerOk(node, 'builder', 'prune', '-f', '--filter', 'until=1h'), /: 0B/)
   t.regex(await dockerOk(node, 'builder', 'prune', '-f', '--keep-storage', '8MB'), /: 4\.\d+MB/)

@@ -31,7 +31,7 @@ function startEndlessBuild(node: Daemon): {
   readonly stop: () => Promise<void>
 } {
   const folder = sourceFolder(node, {
-    Dockerfile: 'FROM base:1\nENV CACHED=1\nRUN sleep $((86400 - 1)) & wait',
+    Dockerfile: 'FROM base:1\nWORKDIR /cached\nRUN sleep $((86400 - 1)) & wait',
   })
   const client = spawn(
     'docker',
@@ -92,7 +92,7 @@ test('a build ends with its client or its daemon, and leaves nothing behind', as
     await untilClean(node)
   }
   t.notRegex(await dockerOk(node, 'images'), /endless|<none>/)
-  const next = sourceFolder(node, { Dockerfile: 'FROM base:1\nENV CACHED=1\nRUN echo done' })
+  const next = sourceFolder(node, { Dockerfile: 'FROM base:1\nWORKDIR /cached\nRUN echo done' })
   t.regex(await dockerOk(node, 'build', next), /Using cache[^]*\ndone\n/)
 
   const purged = startEndlessBuild(node)
@@ -115,6 +115,14 @@ test('a bad Dockerfile or option is reported with its cause', async (t) => {
       ],
       ['FROM base:1\nRUN ["absent"]', /line 2: RUN \["absent"\]: exit code/],
       ['FROM base:1\nCOPY --from=absent:1 / /', /line 2: image "absent:1": not found/],
+      [
+        'FROM base:1\nRUN --mount=from=base:1,source=absent,target=/m ls',
+        /line 2: RUN --mount.*: cannot mount "absent"/,
+      ],
+      [
+        'FROM base:1\nRUN <<END\necho why\nexit 3\nEND',
+        /\nwhy\n(?![^]*echo why)[^]*line 2: RUN <<END: exit code 3/,
+      ],
       ['FROM dir:/etc', /line 1: image "dir:\/etc": invalid reference format/],
       ['FROM base:1\nRUNN x', /line 2: unknown instruction "RUNN"/],
       ['FROM base:1 AS a', /no stage is named "b"; the stages are a/, '--target', 'b'],

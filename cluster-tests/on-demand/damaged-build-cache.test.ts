@@ -1,5 +1,5 @@
 /** Truncates each kind of file in the build cache. */
-import { existsSync } from 'node:fs'
+import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { until } from '../../scripts/daemon-process.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import { truncateFiles } from '../../src/base/testing/truncate-files.ts'
@@ -21,7 +21,7 @@ const KINDS = [
   'storage/overlay/*/lower',
 ]
 
-test('builds work again after a file of the cache was truncated', async (t) => {
+test('builds work again after a file of the cache was truncated or became outdated', async (t) => {
   await using swarm = new TestSwarm(1, 148)
   await swarm.start()
   const node = swarm.node(0)
@@ -34,6 +34,14 @@ test('builds work again after a file of the cache was truncated', async (t) => {
   )
   await node.restart()
   t.regex(await dockerOk(node, 'build', source('intact')), /Using cache/, node.log())
+
+  // The cache of 0.3.0 has no version, and may hold wrong layers.
+  await node.kill('SIGTERM')
+  const state = `${node.dataDirectory}/build/cache.json`
+  writeFileSync(state, readFileSync(state, 'utf8').replace(/"version": ?\d+,/, ''))
+  await node.start()
+  t.notRegex(await dockerOk(node, 'build', source('intact')), /Using cache/)
+
   for (const kind of KINDS) {
     await node.kill('SIGTERM')
     truncateFiles(`${node.dataDirectory}/build/${kind}`)

@@ -11,13 +11,13 @@ import { toDescriptor, type Descriptor } from '../../image/oci/oci-document.ts'
 import { formatPlatform, type Platform } from '../../image/oci/platform.ts'
 import { parseReference, tryParseReference } from '../../image/oci/reference.ts'
 import { PeerDeniedError } from '../../image/peers/peer-denied-error.ts'
-import type { RegistryCredentials } from '../../image/interfaces.ts'
+import type { ImageSettings, RegistryCredentials } from '../../image/interfaces.ts'
 import { parseServerAddress, splitName } from '../../image/registry/endpoints.ts'
 import type { Buildah } from './buildah/buildah.ts'
-import { withCompleteHistory } from './image-config.ts'
+import { configForBuildah, imageSettings } from './image-config.ts'
 import type { BuildRequest } from './interfaces.ts'
 
-/** Docker's media types, without which Buildah would drop a base image's HEALTHCHECK and SHELL. */
+/** The format in which Buildah builds. */
 const DOCKER_TYPES = {
   manifest: 'application/vnd.docker.distribution.manifest.v2+json',
   config: 'application/vnd.docker.container.image.v1+json',
@@ -37,6 +37,7 @@ export interface BaseImage extends PlainImage {
   readonly id: string
   /** The name that the Dockerfile uses. */
   readonly reference: string
+  readonly settings: ImageSettings
 }
 
 /** The base images of one build. Each name is resolved once for each platform. */
@@ -76,8 +77,9 @@ export class BaseImages {
     })
     warn(this.#request, await gate?.admitImage({ field, reference, digest, credentials }))
     const image = await images.open(digest, platform)
-    const config = withCompleteHistory(image.config)
-    return { ...image, config, reference, id: digestHex(sha256(config)) }
+    const config = configForBuildah(image.config)
+    const settings = imageSettings(image.config)
+    return { ...image, config, settings, reference, id: digestHex(sha256(config)) }
   }
 
   /** Pulls the image again, unless the swarm does not take this name from a registry. */

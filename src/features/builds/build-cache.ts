@@ -16,11 +16,14 @@ import { LatestTask } from '../../base/latest-task.ts'
 import { bytesAboveReserve } from '../../host/disk-space.ts'
 import { runTool } from '../../host/run-command.ts'
 import type { Buildah } from './buildah/buildah.ts'
+import { withoutCacheKeys } from './dockerfile/cache-keys.ts'
 import { lastInstruction } from './image-config.ts'
 import type { CachePruning, CacheRecord } from './interfaces.ts'
 import { totalBytes } from '../../base/numbers.ts'
 import type { ClockAndLog } from '../../base/components.ts'
 
+/** A cache with another version is discarded. Raise this when cached layers may be wrong. */
+const CACHE_VERSION = 2
 const CACHE_BYTES_MAX = 10 * 1024 ** 3
 /** The share of the space for replaceable data that the cache may take. */
 const CACHE_FRACTION_MAX = 1 / 4
@@ -39,6 +42,7 @@ const usageSchema = z.object({
   usageCount: z.number(),
 })
 const stateSchema = z.object({
+  version: z.literal(CACHE_VERSION),
   usage: z.record(z.string(), usageSchema),
   /** Oldest first. */
   results: z.array(z.object({ inputs: z.string(), id: z.string(), uses: z.array(z.string()) })),
@@ -49,7 +53,7 @@ type State = z.infer<typeof stateSchema>
 /** A finished build: a hash of its inputs, its image, and the IDs of all records that it used. */
 export type BuildResult = State['results'][number]
 
-const EMPTY: State = { usage: {}, results: [], cacheMountBytes: 0 }
+const EMPTY: State = { version: CACHE_VERSION, usage: {}, results: [], cacheMountBytes: 0 }
 
 /** The caller must not call the methods that change the cache concurrently. */
 export class BuildCache {
@@ -136,7 +140,11 @@ export class BuildCache {
     for (const id of (await storage.images()).keys()) {
       const known = this.#state.usage[id]
       if (known !== undefined && !used.has(id)) usage[id] = known
-      else touch(id, known ?? this.#newUsage(lastInstruction(await storage.config(id))))
+      else
+        touch(
+          id,
+          known ?? this.#newUsage(withoutCacheKeys(lastInstruction(await storage.config(id)))),
+        )
     }
     const mounts = this.#state.usage[CACHE_MOUNTS_ID]
     if (usedCacheMounts) touch(CACHE_MOUNTS_ID, mounts ?? this.#newUsage('RUN --mount=type=cache'))

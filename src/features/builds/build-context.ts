@@ -11,6 +11,7 @@ import {
   fromByteString,
   ignoreUnresolved,
   openFile,
+  openInRoot,
 } from '../../host/files/rooted-files.ts'
 import { TreeReader } from '../../host/files/tree-reader.ts'
 import { decompress } from '../../image/archives/decompression.ts'
@@ -82,13 +83,46 @@ export async function unpackContext(
 
 /** Returns a path with its links resolved inside the context, or undefined if it does not exist. */
 export async function findFile(
-  { directory }: BuildContext,
+  { directory }: Pick<BuildContext, 'directory'>,
   path: string,
 ): Promise<string | undefined> {
   await using location = await findInRoot(directory, path, { followsLast: true }).catch(
     ignoreUnresolved,
   )
   return location?.stats === undefined ? undefined : fromByteString(location.path) || '.'
+}
+
+/** Finds the files that a source of COPY names. Its wildcards do not match a slash. */
+export async function matchFiles(
+  { directory }: BuildContext,
+  pattern: string,
+): Promise<{ isFile: boolean; mode: number }[]> {
+  let paths = ['']
+  for (const part of posix.resolve('/', pattern).split('/').slice(1)) {
+    const children: string[][] = []
+    for (const parent of paths) {
+      const names = /[*?[\\]/.test(part) ? await matchNames(directory, parent, part) : [part]
+      children.push(names.map((name) => `${parent}/${name}`))
+    }
+    paths = children.flat()
+  }
+  const matches = []
+  for (const path of paths) {
+    await using found = await findInRoot(directory, path, { followsLast: false }).catch(
+      ignoreUnresolved,
+    )
+    // A link may lead to a file.
+    if (found?.stats) matches.push({ isFile: !found.stats.isDirectory(), mode: found.stats.mode })
+  }
+  return matches
+}
+
+async function matchNames(root: string, parent: string, pattern: string): Promise<string[]> {
+  // An ignore file has the same wildcards. The slashes keep "#", "!" and spaces literal.
+  const rules = IgnoreRules.parse(`/${pattern.replaceAll(/\*+/g, '*')}/`, 'the source of COPY')
+  await using directory = await openInRoot(root, parent || '/')
+  const names = (await directory?.names()) ?? []
+  return names.map(fromByteString).filter((name) => rules.excludes(name))
 }
 
 /** Hashes the names, modes and contents of the files at `path`, but not their times. */

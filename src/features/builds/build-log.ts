@@ -4,20 +4,24 @@ import { formatPlatform } from '../../image/oci/platform.ts'
 import type { BaseImage } from './base-images.ts'
 import { diskFull } from './disk-guard.ts'
 import { withoutCacheKeys } from './dockerfile/cache-keys.ts'
-import { formatInstruction, type Instruction } from './dockerfile/instructions.ts'
-import type { BuildPlan, Source, Stage } from './dockerfile/stages.ts'
+import { USE_DOCKER, formatInstruction } from './dockerfile/instructions.ts'
+import type { Origins } from './dockerfile/rewrite.ts'
+import { lineageOf, type BuildPlan, type Source, type Stage } from './dockerfile/stages.ts'
 
 interface LogComponents {
   readonly plan: BuildPlan
+  readonly origins: Origins
   readonly bases: ReadonlyMap<Source, BaseImage>
   readonly onOutput: (text: string) => void
   readonly onCacheHit: (id: string) => void
 }
 
 /** For example `[1/2] STEP 3/5: RUN make`. A build with one stage has no brackets. */
-const STEP = /^(?:\[(\d+)\/\d+\] )?STEP (\d+)(?:\/\d+)?: (?=[A-Z]{3,} )/
-/** Buildah expands the variables of a step before it announces the step. */
-const UNRESOLVED_STEP = /^resolving step \{.* EndLine:\d+[^}]*\}: (.*)/s
+const STEP = /^(?:\[(\d+)\/\d+\] )?STEP (\d+)\/(\d+): (?=[A-Z]{3,} )/
+/** How Buildah reports a pattern that matches nothing in a stage or an image. */
+const NO_MATCH = /^checking (?:on )?sources? .*(?:[*?[].*no such file|no glob matches)|^no sources /
+/** Buildah 1.28 reads the names that a pattern has matched as patterns again. */
+const WILDCARD_IN_NAME = /copier: get: globs \[(.*)\] matched nothing/
 const CACHE_HIT = /^--> Using cache ([0-9a-f]{64})$/m
 /** The exit code of a process that SIGKILL ended. */
 const KILLED = '137'
@@ -26,9 +30,12 @@ const FILE_LIMIT = /file too large|file size limit exceeded|runtime: exit status
 
 export class BuildLog {
   readonly #components: LogComponents
-  #current: { readonly stage: Stage; readonly instruction: Instruction } | undefined
   /** The last step that Buildah announced. A stage's FROM has the number 1. */
   #position: { readonly stage: Stage; readonly number: number } | undefined
+  /** The index of the last of the user's steps that has been shown, or -1 for FROM. */
+  #shown = -1
+  /** Whether more of Buildah's steps will follow for the user's current one. */
+  #isPartial = false
   #hasFormatError = false
   #wasKilled = false
   #hasReachedFileLimit = false
@@ -46,62 +53,74 @@ export class BuildLog {
     this.#wasKilled ||= line.startsWith('container exited on killed')
     this.#hasReachedFileLimit ||= FILE_LIMIT.test(line)
     const step = STEP.exec(line)
-    onOutput(step === null ? line : this.#beginStep(step, line))
+    if (step !== null && this.#maybeBeginStep(step)) return
+    if (cached === undefined || !this.#isPartial) onOutput(line)
   }
 
-  /** Returns the line to print. */
-  #beginStep([prefix, stageNumber = '1', stepNumber]: RegExpExecArray, line: string): string {
+  /** Returns false for output of a RUN step that only looks like Buildah's. */
+  #maybeBeginStep([, stageNumber = '1', stepNumber, total]: RegExpExecArray): boolean {
     const stage = this.#components.plan.stages[Number(stageNumber) - 1]
+    const origins = stage && this.#components.origins.get(stage)
     const number = Number(stepNumber)
     const previous = this.#position
-    // The line may be the output of a RUN step that looks like Buildah's.
-    if (stage === undefined || (stage === previous?.stage && number <= previous.number)) return line
+    if (stage === undefined || origins?.length !== Number(total) - 1) return false
+    if (stage === previous?.stage && number <= previous.number) return false
+    if (stage !== previous?.stage) {
+      if (previous !== undefined) this.#showUpTo(previous.stage, previous.stage.steps.length - 1)
+      this.#show(stage, -1)
+    }
+    this.#showUpTo(stage, origins[number - 2] ?? -1)
     this.#position = { stage, number }
+    this.#isPartial = origins[number - 1] === this.#shown
     this.#hasFormatError = false
     this.#wasKilled = false
     this.#hasReachedFileLimit = false
-    const instruction = number === 1 ? stage.from : stage.steps[number - 2]?.instruction
-    const text = this.#restore(line.slice(prefix.length))
-    // Buildah inserts steps of its own, such as those of ONBUILD, which shift the numbers.
-    const isKnown = instruction !== undefined && (number === 1 || announces(text, instruction))
-    this.#current = isKnown ? { stage, instruction } : undefined
-    const hasImage = number === 1 && stage.base.type === 'image'
-    return prefix + (isKnown && !hasImage ? `${formatInstruction(instruction)}\n` : text)
+    return true
+  }
+
+  #showUpTo(stage: Stage, index: number): void {
+    while (this.#shown < index) this.#show(stage, this.#shown + 1)
+  }
+
+  #show(stage: Stage, index: number): void {
+    const { plan, onOutput } = this.#components
+    const { stages } = plan
+    const prefix = stages.length > 1 ? `[${stages.indexOf(stage) + 1}/${stages.length}] ` : ''
+    const step = stage.steps[index]
+    const text = step === undefined ? formatFrom(stage) : formatInstruction(step.instruction)
+    this.#shown = index
+    onOutput(`${prefix}STEP ${index + 2}/${stage.steps.length + 1}: ${text}\n`)
   }
 
   /** Rewords Buildah's error to name the line, and the likely cause if there is one. */
   explain(error: SwarmError): SwarmError {
     if (this.#hasReachedFileLimit || FILE_LIMIT.test(error.message)) return diskFull()
-    const message = this.#restore(error.message)
-    const [, unresolved] = UNRESOLVED_STEP.exec(message) ?? []
-    const instruction =
-      unresolved === undefined ? this.#current?.instruction : this.#nextInstruction()
-    if (instruction === undefined)
-      return new SwarmError(error.code, `build: ${withoutPaths(message)}`)
-    const reason =
-      unresolved ??
-      this.#exitReason(message) ??
-      withoutPaths(message).replace(/^building at STEP ".*?": /s, '')
+    const message = withoutPaths(this.#restore(error.message))
+    const stage = this.#position?.stage
+    if (stage === undefined) return new SwarmError(error.code, `build: ${message}`)
+    const instruction = stage.steps[this.#shown]?.instruction ?? stage.from
     const step = `Dockerfile line ${instruction.line}: ${formatInstruction(instruction)}`
-    return new SwarmError(error.code, `${step}: ${reason}`)
+    return new SwarmError(error.code, `${step}: ${this.#reason(stage, message)}`)
   }
 
-  #nextInstruction(): Instruction | undefined {
-    if (this.#current === undefined || this.#position === undefined) return undefined
-    return this.#position.stage.steps[this.#position.number - 1]?.instruction
-  }
-
-  #exitReason(message: string): string | undefined {
+  #reason(stage: Stage, message: string): string {
     const [, reported] = /while running runtime: exit status (\d+)$/.exec(message) ?? []
     const code = this.#wasKilled ? KILLED : reported
-    if (code === undefined || this.#current === undefined) return undefined
-    return `exit code ${code}${this.#likelyCause(this.#current.stage, code)}`
+    if (code !== undefined) return `exit code ${code}${this.#likelyCause(stage, code)}`
+    const reason = message.replace(/^building at STEP ".*?": /s, '')
+    const [, name] = WILDCARD_IN_NAME.exec(reason) ?? []
+    if (name !== undefined) {
+      return `Buildah cannot copy "${name}" by name; copy its whole directory, ${USE_DOCKER}`
+    }
+    if (!NO_MATCH.test(reason)) return reason
+    return `Buildah needs a match for each pattern; remove the one that has none, ${USE_DOCKER}`
   }
 
   #likelyCause(stage: Stage, exitCode: string): string {
     if (exitCode === KILLED) return '; the step was killed, probably because it ran out of memory'
     if (!this.#hasFormatError) return ''
-    const platform = this.#components.bases.get(rootOf(stage).base)?.platform ?? stage.platform
+    const platform =
+      this.#components.bases.get(lineageOf(stage)[0].base)?.platform ?? stage.platform
     if (platform.architecture === this.#components.plan.host.architecture) return ''
     return (
       `; this node cannot run ${formatPlatform(platform)} programs. Install an emulator ` +
@@ -111,7 +130,7 @@ export class BuildLog {
   }
 
   #restore(text: string): string {
-    let restored = withoutCacheKeys(text).replace(/ AS stage-\d+$/m, '')
+    let restored = withoutCacheKeys(text)
     for (const { id, reference } of this.#components.bases.values()) {
       restored = restored.replaceAll(id, () => reference)
     }
@@ -119,9 +138,10 @@ export class BuildLog {
   }
 }
 
-/** Buildah follows an instruction with the start of each here-document, in parentheses. */
-function announces(text: string, { rest, hereDocuments }: Instruction): boolean {
-  return text.trimEnd().endsWith(rest) || (hereDocuments.length > 0 && text.includes(`${rest} (`))
+/** Shows the name of a base image with its variables expanded. */
+function formatFrom({ base, name, from }: Stage): string {
+  if (base.type !== 'image') return formatInstruction(from)
+  return `FROM ${base.reference}${name === undefined ? '' : ` AS ${name}`}`
 }
 
 /** Removes the paths of the build's temporary files, which mean nothing to the user. */
@@ -129,8 +149,4 @@ function withoutPaths(message: string): string {
   return message
     .replace(/^parsing main Dockerfile: \/.*?\/Dockerfile: /, 'invalid Dockerfile: ')
     .replace(/under "\/.*?": .*?copier: /, 'in the context: ')
-}
-
-function rootOf(stage: Stage): Stage {
-  return stage.base.type === 'stage' ? rootOf(stage.base.stage) : stage
 }

@@ -6,28 +6,32 @@
  * ```
  */
 import { hash } from 'node:crypto'
-import { readFile, writeFile } from 'node:fs/promises'
-import { join } from 'node:path'
+import { chmod, mkdir, readFile, writeFile } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import type { PlainImage } from './build-images.ts'
-import { choosePlatform, formatPlatform, type Platform } from '../../image/oci/platform.ts'
+import { choosePlatform, formatPlatform } from '../../image/oci/platform.ts'
 import type { Confinement } from '../../runtime/confinement.ts'
 import { relabel } from '../../runtime/oci/security/selinux.ts'
 import { BaseImages, copyToBuildah, warn } from './base-images.ts'
 import type { BaseImage, ImageSources } from './base-images.ts'
 import { runSteps } from './build-admission.ts'
 import type { BuildCache } from './build-cache.ts'
-import { findFile, hashFiles, type BuildContext } from './build-context.ts'
+import { findFile, hashFiles, matchFiles, type BuildContext } from './build-context.ts'
 import { BuildLog } from './build-log.ts'
 import { buildArguments } from './buildah/build-arguments.ts'
 import type { Buildah } from './buildah/buildah.ts'
 import { securityOptions } from './buildah/confinement.ts'
+import { checkDestinations } from './buildah/destinations.ts'
+import { StepHooks } from './buildah/step-hooks.ts'
 import type { DiskGuard } from './disk-guard.ts'
+import { assertSupported } from './dockerfile/features.ts'
 import { dockerfileError, type Dockerfile } from './dockerfile/instructions.ts'
-import { rewriteDockerfile } from './dockerfile/rewrite.ts'
-import { mayDownload, planBuild, sourcesOf } from './dockerfile/stages.ts'
+import { rewriteDockerfile, type Rewritten } from './dockerfile/rewrite.ts'
+import { lineageOf, planBuild, sourcesOf } from './dockerfile/stages.ts'
 import type { BuildPlan, Source, Stage } from './dockerfile/stages.ts'
-import { finishConfig, stageSettings } from './image-config.ts'
+import { EMPTY_DIRECTORY, StepFiles } from './dockerfile/step-files.ts'
+import { finishConfig } from './image-config.ts'
 import type { BuildRequest } from './interfaces.ts'
 
 interface BuildComponents extends ImageSources {
@@ -61,30 +65,44 @@ export class Build {
 
   /** Builds the image for one platform. */
   async run(draft: BuildPlan): Promise<PlainImage> {
-    const { buildah, context, workDirectory } = this.#components
+    const { buildah } = this.#components
     const { storage } = buildah
-    await this.#resolveBases(draft)
-    const plan = this.#completePlan(draft)
+    let plan = draft
+    while (plan.isDraft) {
+      await this.#resolveBases(plan)
+      plan = this.#completePlan(plan)
+    }
+    assertSupported(plan, (await buildah.installation()).version)
     const bases = await this.#resolveBases(plan)
-    warn(this.#request, this.#request.gate?.admitRunSteps(runSteps(plan, bases)))
+    warn(this.#request, this.#request.gate?.admitRunSteps(runSteps(plan)))
     this.#checkPlatforms(plan, bases)
-    const dockerfile = await rewriteDockerfile(plan, {
-      imageIds: new Map([...bases].map(([source, { id }]) => [source, id])),
-      buildId: workDirectory,
-      findInContext: (path) => findFile(context, path),
-      hashContext: (path) => this.#hashContext(path),
-    })
-    const id = await this.#reuseOrBuild(plan, bases, dockerfile)
+    const rewritten = await this.#rewrite(plan, bases)
+    const id = await this.#reuseOrBuild(plan, bases, rewritten)
     const layers = (await storage.images()).get(id)?.layers
     if (layers === undefined) {
       throw new SwarmError('STORAGE_CORRUPT', `build cache: image ${id} is missing`)
     }
-    const isRequested = this.#request.platforms.length > 0
-    const platform = isRequested
-      ? plan.platform
-      : inheritedPlatform(plan.stages.at(-1) as Stage, bases)
-    const config = finishConfig(await storage.config(id), platform, this.#request.labels)
+    const { platforms, labels } = this.#request
+    const stage = plan.stages.at(-1) as Stage
+    const inherited = bases.get(lineageOf(stage)[0].base)?.platform ?? stage.platform
+    const platform = platforms.length > 0 ? plan.platform : inherited
+    const { origins } = rewritten
+    const config = finishConfig(await storage.config(id), { stage, origins, platform, labels })
     return { platform, config, layers }
+  }
+
+  #rewrite(
+    plan: BuildPlan,
+    bases: Bases,
+    linkTargets?: ReadonlyMap<string, string>,
+  ): Promise<Rewritten> {
+    const { context, workDirectory } = this.#components
+    const contextFiles = {
+      find: (path: string) => findFile(context, path),
+      hash: (path: string) => this.#hashContext(path),
+      match: (pattern: string) => matchFiles(context, pattern),
+    }
+    return rewriteDockerfile(plan, new StepFiles(contextFiles, bases, linkTargets), workDirectory)
   }
 
   #hashContext(path: string): Promise<string> {
@@ -93,7 +111,7 @@ export class Build {
     return result
   }
 
-  /** Plans again, with the environment and the working directory of each base image. */
+  /** Plans again, with the settings of the base images. They may lead to further images. */
   #completePlan({ platform, host }: BuildPlan): BuildPlan {
     const { target, buildArgs } = this.#request
     return planBuild(this.#components.dockerfile, {
@@ -101,18 +119,15 @@ export class Build {
       buildArgs,
       platform,
       host,
-      settingsOf: (reference, wanted) => {
-        const image = this.#bases.find(reference, wanted)
-        return image && stageSettings(image.config)
-      },
+      settingsOf: (reference, wanted) => this.#bases.find(reference, wanted)?.settings,
     })
   }
 
-  async #resolveBases({ stages }: BuildPlan): Promise<Bases> {
+  async #resolveBases({ stages, isDraft }: BuildPlan): Promise<Bases> {
     const bases = new Map<Source, BaseImage>()
     for (const { source, instruction } of stages.flatMap(sourcesOf)) {
-      if (source.type !== 'image') continue
       const field = instruction.keyword
+      if (source.type !== 'image' || (isDraft && field !== 'FROM')) continue
       try {
         bases.set(source, await this.#bases.get(source.reference, source.platform, field))
       } catch (error) {
@@ -143,27 +158,51 @@ export class Build {
   }
 
   /** Returns the ID of the image in Buildah's storage. */
-  async #reuseOrBuild(plan: BuildPlan, bases: Bases, dockerfile: string): Promise<string> {
+  async #reuseOrBuild(plan: BuildPlan, bases: Bases, rewritten: Rewritten): Promise<string> {
     const { buildah, cache, context } = this.#components
     const { usesCache, onOutput } = this.#request
-    const inputs = hash('sha256', JSON.stringify([dockerfile, [...plan.args], context.archiveHash]))
+    const inputs = hash('sha256', JSON.stringify([rewritten.text, context.archiveHash]))
     if (!usesCache) cache.forgetResults()
     const before = await buildah.storage.images()
     let result = cache.findResult(inputs)
     if (result !== undefined && before.has(result.id)) {
       onOutput(`Nothing has changed since an earlier build\n--> Using cache ${result.id}\n`)
     } else {
-      const id = await this.#runBuildah(plan, bases, dockerfile)
-      const added = [...(await buildah.storage.images()).keys()].filter((key) => !before.has(key))
-      result = { inputs, id, uses: [...new Set([...this.used, ...added, id])] }
+      const id = await this.#build(plan, bases, rewritten)
+      result = { inputs, id, uses: [...new Set([...this.used, id])] }
     }
     for (const id of result.uses) this.used.add(id)
-    const instructions = plan.stages.flatMap(({ steps }) => steps.map((step) => step.instruction))
-    if (!mayDownload(instructions)) cache.addResult(result)
+    if (!rewritten.hasDownloads) cache.addResult(result)
     return result.id
   }
 
-  async #runBuildah(plan: BuildPlan, bases: Bases, dockerfile: string): Promise<string> {
+  /** Runs Buildah, and does so again if a COPY step has replaced a link that it should follow. */
+  async #build(plan: BuildPlan, bases: Bases, first: Rewritten): Promise<string> {
+    const { storage } = this.#components.buildah
+    const linkTargets = new Map<string, string>()
+    for (let rewritten = first; ; rewritten = await this.#rewrite(plan, bases, linkTargets)) {
+      const before = await storage.images()
+      const steps = new Set<string>()
+      const onStep = (image: string): void => {
+        steps.add(image)
+        this.used.add(image)
+      }
+      const id = await this.#runBuildah(plan, bases, rewritten, onStep)
+      for (const image of (await storage.images()).keys()) if (!before.has(image)) onStep(image)
+      const unchecked = [...rewritten.files.destinations].filter(([key]) => !linkTargets.has(key))
+      const found = await checkDestinations(storage, steps, new Map(unchecked))
+      if (found.size === 0) return id
+      for (const [key, target] of found) linkTargets.set(key, target)
+      this.#request.onOutput('Building again, because the destination of a COPY step is a link\n')
+    }
+  }
+
+  async #runBuildah(
+    plan: BuildPlan,
+    bases: Bases,
+    rewritten: Rewritten,
+    onCacheHit: (id: string) => void,
+  ): Promise<string> {
     const { buildah, guard, confinement, context, workDirectory } = this.#components
     const { signal, onOutput } = this.#request
     for (const image of bases.values()) {
@@ -175,24 +214,25 @@ export class Build {
     const files = {
       directory: buildah.directory,
       context: context.directory,
+      generated: join(workDirectory, 'generated'),
       dockerfile: join(workDirectory, 'Dockerfile'),
       imageId: join(workDirectory, 'image-id'),
     }
-    await writeFile(files.dockerfile, dockerfile)
-    this.usedCacheMounts ||= dockerfile.includes('type=cache')
-    // Buildah warns about unused arguments, which must not include the predefined ones.
-    const args = [...plan.args].filter(
-      ([name]) => this.#request.buildArgs.has(name) || dockerfile.includes(name),
-    )
+    const { text, origins, args } = rewritten
+    const planned = rewritten.files.mounts
+    await writeFile(files.dockerfile, text)
+    await writeGenerated(files.generated, rewritten.files)
+    this.usedCacheMounts ||= text.includes('type=cache')
     // Buildah does not label the context for the steps that mount it. Its parent is private.
-    if (confinement.labels !== undefined && dockerfile.includes('--mount')) {
-      await relabel(confinement.labels.files, [context.directory])
+    if (confinement.labels !== undefined && planned.size > 0) {
+      await relabel(confinement.labels.files, [files.context, files.generated])
     }
     const security = await securityOptions(confinement, workDirectory)
-    const log = new BuildLog({ plan, bases, onOutput, onCacheHit: (id) => this.used.add(id) })
+    const log = new BuildLog({ plan, origins, bases, onOutput, onCacheHit })
     try {
-      await buildah.run(buildArguments(this.#request, new Map(args), files, security), {
+      await buildah.run(buildArguments(this.#request, args, files, security), {
         signal,
+        hooks: new StepHooks({ planned, directories: files, proxies: plan.proxies, signal }),
         onLine: (line) => log.write(line),
         fileBytesMax: await guard.availableBytes(),
       })
@@ -203,8 +243,12 @@ export class Build {
   }
 }
 
-/** Returns the platform of the image that a stage starts from. */
-function inheritedPlatform({ base, platform }: Stage, bases: Bases): Platform {
-  if (base.type === 'stage') return inheritedPlatform(base.stage, bases)
-  return bases.get(base)?.platform ?? platform
+async function writeGenerated(directory: string, { generated }: StepFiles): Promise<void> {
+  await mkdir(join(directory, EMPTY_DIRECTORY), { recursive: true })
+  for (const [name, { content, mode }] of generated) {
+    const path = join(directory, name)
+    await mkdir(dirname(path), { recursive: true })
+    await writeFile(path, content)
+    await chmod(path, mode)
+  }
 }

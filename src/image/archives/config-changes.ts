@@ -147,7 +147,7 @@ function parseCommand(argument: string): string[] {
 }
 
 /** Returns undefined unless the text is a JSON array of strings. */
-function parseJsonArray(argument: string): string[] | undefined {
+export function parseJsonArray(argument: string): string[] | undefined {
   if (!argument.startsWith('[')) return undefined
   try {
     const list: unknown = JSON.parse(argument)

@@ -1,6 +1,5 @@
 /** Converts the options of a build to the command line of `buildah build`. */
 import { join } from 'node:path'
-import { findTool } from '../../../host/find-tool.ts'
 import { clampLimits, readHostLimits, type HostLimits } from '../../../runtime/oci/host-limits.ts'
 import type { Variables } from '../dockerfile/variables.ts'
 import type { BuildOptions, RunSettings } from '../interfaces.ts'
@@ -10,6 +9,7 @@ export interface BuildFiles {
   /** The builder's directory. */
   readonly directory: string
   readonly context: string
+  readonly generated: string
   readonly dockerfile: string
   /** Receives the ID of the image. */
   readonly imageId: string
@@ -21,8 +21,6 @@ export function buildArguments(
   files: BuildFiles,
   securityOptions: readonly string[],
 ): string[] {
-  // runc comes first because it works with every cgroup layout.
-  const runtime = findTool('runc') ?? findTool('crun')
   return [
     'build',
     '--layers',
@@ -31,11 +29,12 @@ export function buildArguments(
     '--http-proxy=false',
     '--isolation=oci',
     '--identity-label=false',
-    // Unlike the OCI format, Docker's keeps HEALTHCHECK, SHELL and ONBUILD.
     '--format=docker',
     // The client has already filtered the context.
     '--ignorefile=/dev/null',
-    ...(runtime === undefined ? [] : [`--runtime=${runtime}`]),
+    `--build-context=context=${files.context}`,
+    `--build-context=generated=${files.generated}`,
+    `--runtime=${join(files.directory, 'run', 'state', 'runtime.sh')}`,
     `--runtime-flag=root=${join(files.directory, 'run', 'state', 'runtime')}`,
     `--cgroup-parent=${buildCgroup(files.directory)}`,
     ...(usesCache ? [] : ['--no-cache']),

@@ -9,8 +9,10 @@ import { once } from 'node:events'
 import { existsSync } from 'node:fs'
 import { mkdir, readdir, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import type { Duplex } from 'node:stream'
 import { SwarmError, isSwarmError } from '../../../base/errors.ts'
 import { readTextFile } from '../../../base/json-file.ts'
+import { findTool } from '../../../host/find-tool.ts'
 import { HIDE_UNIFIED_TREE } from '../../../host/hybrid-cgroups.ts'
 import { openMounter } from '../../../host/mount.ts'
 import { toolEnvironment } from '../../../host/run-command.ts'
@@ -18,17 +20,19 @@ import { canOverlayIn } from '../../../runtime/oci/overlay.ts'
 import { removeBuildCgroup } from './cgroup.ts'
 import { CAPABILITIES } from './confinement.ts'
 import { findBuildah, type Installation } from './installation.ts'
+import { HOOK_DESCRIPTOR, runtimeScript, serveHooks, type RuntimeHooks } from './runtime-hooks.ts'
 import { BuildahStorage } from './storage.ts'
 
 /**
  * Runs inside the namespaces. When memory runs out, the kernel must kill the build rather than the
  * daemon, whose protection it would otherwise inherit. Buildah syncs its blob cache and its runtime
  * state many times in each step, so both are on a tmpfs. crun 1.8 rejects hosts that have a cgroup
- * v2 tree as well as v1. `ulimit -f` counts in blocks.
+ * v2 tree as well as v1. `ulimit -f` counts in blocks. The data directory may be mounted `noexec`.
  */
 const SETUP_SCRIPT = `
   echo 1000 > /proc/self/oom_score_adj
   mount -t tmpfs -o mode=700 tmpfs "$HOME/state" || exit
+  cp "$HOME/runtime.sh" "$HOME/state" || exit
   cache=/var/lib/containers/cache
   { { [ -d $cache ] || mkdir -p $cache; } && mount -t tmpfs tmpfs $cache; } 2> /dev/null
   if [ -d /sys/fs/cgroup/unified ] && ! command -v runc > /dev/null; then
@@ -70,6 +74,8 @@ interface RunOptions {
   readonly onLine?: (line: string) => void
   /** The size that no file may exceed. */
   readonly fileBytesMax?: number
+  /** Required for a command that runs steps. */
+  readonly hooks?: RuntimeHooks
 }
 
 export class Buildah {
@@ -99,30 +105,44 @@ export class Buildah {
 
   /** @throws RUNTIME_FAILED with Buildah's message; the signal's reason */
   async run(args: readonly string[], options: RunOptions = {}): Promise<void> {
-    const { signal, onLine, fileBytesMax } = options
+    const { signal, onLine, fileBytesMax, hooks } = options
     const { path } = await this.installation()
     const env = await this.#prepareEnvironment()
     const blocks =
       fileBytesMax === undefined ? 'none' : Math.ceil(fileBytesMax / ULIMIT_BLOCK_BYTES)
     const argv = [...CONFINED, String(blocks), path, ...this.#globalOptions(), ...args]
     signal?.throwIfAborted()
+    const unused = Array.from({ length: HOOK_DESCRIPTOR - 3 }, () => 'ignore' as const)
     const child = spawn('setpriv', argv, {
       env,
       cwd: '/',
-      stdio: ['ignore', 'pipe', 'pipe'],
+      stdio: ['ignore', 'pipe', 'pipe', ...unused, hooks ? 'pipe' : 'ignore'],
       detached: true,
     })
     const kill = (): void => void killInit(child)
     signal?.addEventListener('abort', kill)
     try {
       let errors = ''
-      readLines(child.stdout, (line) => onLine?.(line))
-      readLines(child.stderr, (line) => {
+      let hasFailed = false
+      readLines(child.stdout as Duplex, (line) => onLine?.(line))
+      readLines(child.stderr as Duplex, (line) => {
         errors = (errors + line).slice(-ERROR_CHARACTERS_MAX)
-        if (!FINAL_ERROR.test(line)) onLine?.(line)
+        hasFailed ||= FINAL_ERROR.test(line)
+        if (!hasFailed) onLine?.(line)
       })
+      const hookFailure = new AbortController()
+      const onHookError = (error: unknown): void => {
+        hookFailure.abort(error)
+        kill()
+      }
+      const socket = child.stdio.at(HOOK_DESCRIPTOR) as Duplex
+      const served =
+        hooks &&
+        serveHooks(socket.on('error', onHookError), child.pid ?? 0, hooks).catch(onHookError)
       const [code] = (await once(child, 'close')) as [number | null]
+      await served
       signal?.throwIfAborted()
+      hookFailure.signal.throwIfAborted()
       if (code !== 0) throw new SwarmError('RUNTIME_FAILED', failureText(code, errors))
     } finally {
       signal?.removeEventListener('abort', kill)
@@ -181,6 +201,9 @@ export class Buildah {
     const [run, tmp] = [join(this.directory, 'run'), join(this.directory, 'tmp')]
     for (const path of [join(run, 'state'), tmp]) await mkdir(path, { recursive: true })
     await writeFile(join(run, 'netavark'), UNUSED_NETAVARK, { mode: 0o700 })
+    // runc comes first because it works with every cgroup layout.
+    const script = runtimeScript(findTool('runc') ?? 'crun')
+    await writeFile(join(run, 'runtime.sh'), script, { mode: 0o700 })
     const files = {
       CONTAINERS_CONF: [
         '[containers]',

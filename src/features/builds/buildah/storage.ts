@@ -113,6 +113,17 @@ export class BuildahStorage {
     }
   }
 
+  /** Returns the directories that make up an image, the topmost first. */
+  directoriesOf(layers: readonly StoredLayer[]): string[] {
+    // A vfs layer includes the files of those below it.
+    const needed = this.driver === 'vfs' ? layers.slice(-1) : layers.toReversed()
+    return needed.map(({ id }) => this.#directoryOf(id))
+  }
+
+  #directoryOf(id: string): string {
+    return join(this.directory, this.driver === 'vfs' ? `vfs/dir/${id}` : `overlay/${id}/diff`)
+  }
+
   /** `link` holds an overlay layer's short name, and `lower` those below it, as `l/A:l/B`. */
   async #verifyLinks(id: string, depth: number): Promise<void> {
     const lengths = { link: LINK_LENGTH, lower: depth * (LINK_LENGTH + 'l/:'.length) - 1 }
@@ -149,10 +160,7 @@ export class BuildahStorage {
   }
 
   async *#readParts(id: string): AsyncGenerator<Uint8Array, void> {
-    const files = join(
-      this.directory,
-      this.driver === 'vfs' ? `vfs/dir/${id}` : `overlay/${id}/diff`,
-    )
+    const files = this.#directoryOf(id)
     const path = join(this.directory, `${this.driver}-layers`, `${id}.tar-split.gz`)
     await using input = compose(createReadStream(path), createGunzip())
     for await (const line of createInterface({ input })) {

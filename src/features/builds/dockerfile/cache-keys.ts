@@ -1,35 +1,26 @@
 /**
  * Makes Buildah's layer cache notice every input of a step.
  *
- * Buildah 1.28 identifies a cached step mostly by its unexpanded text. It therefore reuses
- * `ENV V=$V` after the build argument has changed, and `RUN --mount` after the mounted files have.
- * To prevent that, such a step gets a reference to an unset variable that is named after a hash of
- * those inputs. The reference changes the text but expands to nothing.
+ * Buildah 1.28 identifies a cached step mostly by its text. It therefore reuses `COPY` after its
+ * flags have changed, and `RUN --mount` after the mounted files have. To prevent that, the text of
+ * such a step includes a hash of those inputs.
  */
 import { hash } from 'node:crypto'
-import type { Step } from './stages.ts'
 
 const KEY_DIGITS = 32
-const KEY = /\$\{SKEIN_CACHE_KEY_[0-9a-f]{32}\}/g
+const KEY = /\$\{SKEIN_CACHE_KEY_([0-9a-f]{32})\}/g
 
-/** The instructions whose variables the builder expands, and that the cache can get wrong. */
-const EXPANDED = /^(?:ADD|COPY|ENV|EXPOSE|LABEL|STOPSIGNAL|USER|VOLUME|WORKDIR)$/
-
-/** Appends a key for `inputs` to the last word of `text`, which may be a JSON array. */
-export function withCacheKey(text: string, inputs: unknown): string {
-  const key = `\${SKEIN_CACHE_KEY_${hash('sha256', JSON.stringify(inputs)).slice(0, KEY_DIGITS)}}`
-  // A literal dollar sign must stay last, or it would combine with the key.
-  const ending = /^\[\s*"/.test(text) ? /(?:\\*\$)?"\s*\]$|$/ : /(?:\\?\$)?$/
-  return text.replace(ending, (end) => key + end)
+export function cacheKey(inputs: unknown): string {
+  return hash('sha256', JSON.stringify(inputs)).slice(0, KEY_DIGITS)
 }
 
-/** Returns the text after a step's flags, with a key if variables or flags affect its result. */
-export function keyedArguments({ instruction, args }: Step): string {
-  const { keyword, flags, rest, hereDocuments } = instruction
-  const usesVariables = [...flags, rest, ...hereDocuments].some((text) => text.includes('$'))
-  if (!EXPANDED.test(keyword) || (!usesVariables && flags.length === 0)) return rest
-  const ownFlags = flags.filter((flag) => !flag.startsWith('--from='))
-  return withCacheKey(rest, [ownFlags, usesVariables ? [...args] : []])
+/** Appends a reference to an unset variable, which changes the text but expands to nothing. */
+export function withCacheKey(word: string, key: string): string {
+  return `${word}\${SKEIN_CACHE_KEY_${key}}`
+}
+
+export function cacheKeyIn(text: string): string | undefined {
+  return [...text.matchAll(KEY)].at(-1)?.[1]
 }
 
 /** Removes the keys from text that users see. */

@@ -1,7 +1,4 @@
-/**
- * Splits a Dockerfile into instructions. It reads only as much as is needed to find stages, images
- * and flags; Buildah interprets the rest. Source: Docker's Dockerfile reference.
- */
+/** Splits a Dockerfile into instructions. Source: Docker's Dockerfile reference. */
 import { SwarmError } from '../../../base/errors.ts'
 
 export interface Instruction {
@@ -13,8 +10,16 @@ export interface Instruction {
   readonly flags: readonly string[]
   /** The text after the flags, with continuation lines joined. */
   readonly rest: string
-  /** The lines of the instruction's here-documents, including their terminators. */
-  readonly hereDocuments: readonly string[]
+  readonly hereDocuments: readonly HereDocument[]
+}
+
+interface HereDocument {
+  /** The terminator, which is also a valid file name. */
+  readonly name: string
+  /** As written, without the terminator. */
+  readonly text: string
+  readonly isQuoted: boolean
+  readonly stripsTabs: boolean
 }
 
 export interface Dockerfile {
@@ -32,7 +37,8 @@ const KEYWORDS: ReadonlySet<string> = new Set(
 
 /** Matches a word. Whitespace inside quotes, or after a backslash, does not end it. */
 const WORD = /(?:"(?:[^"\\]|\\.)*"|'[^']*'|\\.|\S)+/g
-const HERE_DOCUMENT = /^\d*<<(-?)(["']?)([A-Za-z_][\w.-]*)\2(?:[>|;&].*)?$/
+const BACKTICK_WORD = /(?:"(?:[^"`]|`.)*"|'[^']*'|`.|\S)+/g
+const HERE_DOCUMENT = /^\d*<<(-?)(\\?)(["']?)(\.?[A-Za-z_][\w.-]*)\3(?:[>|;&].*)?$/
 
 /** At a line of this size, Buildah 1.28 stops reading and builds what it has read so far. */
 const LINE_BYTES_MAX = 64 * 1024 - 1
@@ -42,6 +48,13 @@ const LONG_LINE = /.{8000,}?[^\\`](?=[^\s#])/gsuy
 /** Returns the error for a problem with one instruction. */
 export function dockerfileError(line: number, reason: string): SwarmError {
   return new SwarmError('INVALID_ARGUMENT', `Dockerfile line ${line}: ${reason}`)
+}
+
+export const USE_DOCKER = 'or build on your computer with --builder docker'
+
+/** Returns the error for a valid instruction that a node cannot build correctly. */
+export function unsupported(line: number, reason: string, workaround: string): SwarmError {
+  return dockerfileError(line, `${reason}; ${workaround}, ${USE_DOCKER}`)
 }
 
 /** @throws INVALID_ARGUMENT */
@@ -58,15 +71,35 @@ export function parseDockerfile(text: string): Dockerfile {
   return { escape, instructions }
 }
 
-/** @throws INVALID_ARGUMENT */
-export function formatDockerfile({ escape, instructions }: Dockerfile): string {
-  const lines = instructions.flatMap((instruction) => {
-    const wrapped = formatInstruction(instruction).replaceAll(LONG_LINE, `$&${escape}\n`)
-    const own = [...wrapped.split('\n'), ...instruction.hereDocuments]
-    if (own.every((line) => Buffer.byteLength(line) < LINE_BYTES_MAX)) return own
-    throw dockerfileError(instruction.line, 'a line is longer than the limit of 64 KiB')
-  })
-  return [`# escape=${escape}`, ...lines, ''].join('\n')
+/** Parses the text after ONBUILD, as if it were at `line`. @throws INVALID_ARGUMENT */
+export function parseTrigger(text: string, line: number): Instruction {
+  const [first = '', ...others] = text.split('\n')
+  const instruction = parseInstruction(line, first)
+  if (['FROM', 'MAINTAINER', 'ONBUILD'].includes(instruction.keyword)) {
+    throw dockerfileError(line, `${instruction.keyword} is not allowed after ONBUILD`)
+  }
+  return { ...instruction, hereDocuments: readHereDocuments(instruction, others.entries()) }
+}
+
+/** Splits an instruction into lines that Buildah can read. @throws INVALID_ARGUMENT */
+export function wrapLine(text: string, line: number): string {
+  if (text.includes('\n')) throw dockerfileError(line, 'USER or WORKDIR contains a line break')
+  const wrapped = text.replaceAll(LONG_LINE, '$&\\\n')
+  if (wrapped.split('\n').every((part) => Buffer.byteLength(part) < LINE_BYTES_MAX)) return wrapped
+  throw dockerfileError(line, 'a line is longer than the limit of 64 KiB')
+}
+
+/** Returns the text after the flags, followed by the here-documents, as a shell expects them. */
+export function withHereDocuments({ rest, hereDocuments }: Instruction): string {
+  return [rest, ...hereDocuments.map(({ text, name }) => text + name)].join('\n')
+}
+
+export function contentOf({ text, stripsTabs }: HereDocument): string {
+  return stripsTabs ? text.replaceAll(/^\t+/gm, '') : text
+}
+
+export function isHereDocument(word: string): boolean {
+  return HERE_DOCUMENT.test(word)
 }
 
 export function formatInstruction({ keyword, flags, rest }: Instruction): string {
@@ -74,8 +107,8 @@ export function formatInstruction({ keyword, flags, rest }: Instruction): string
 }
 
 /** Splits text into words, keeping their quotes. */
-export function splitWords(text: string): readonly string[] {
-  return text.match(WORD) ?? []
+export function splitWords(text: string, escape = '\\'): readonly string[] {
+  return text.match(escape === '`' ? BACKTICK_WORD : WORD) ?? []
 }
 
 /** Returns the value of `flag` if it is `--name=value`. */
@@ -128,24 +161,29 @@ function parseInstruction(line: number, text: string): Instruction {
     flags.push(flag)
     rest = rest.slice(flag.length).trimStart()
   }
+  if (rest === '' && !['CMD', 'ENTRYPOINT', 'FROM', 'RUN'].includes(keyword)) {
+    throw dockerfileError(line, `${keyword} requires at least one argument`)
+  }
   return { line, keyword, flags, rest, hereDocuments: [] }
 }
 
-function readHereDocuments({ line, keyword, rest }: Instruction, remaining: Lines): string[] {
+function readHereDocuments({ line, keyword, rest }: Instruction, remaining: Lines): HereDocument[] {
   if (!['RUN', 'COPY', 'ADD', 'ONBUILD'].includes(keyword)) return []
-  const lines: string[] = []
   // A space may follow the operator, but then it must not be a shift in `$((a << b))`.
   const text = rest.includes('((') ? rest : rest.replaceAll(/(?<=<<-?)\s+/g, '')
-  for (const word of splitWords(text)) {
-    const [, dash, , name] = HERE_DOCUMENT.exec(word) ?? []
-    if (name === undefined) continue
-    let isTerminated = false
-    for (const [, next] of remaining) {
-      lines.push(next)
-      isTerminated = (dash === '-' ? next.replace(/^\t+/, '') : next) === name
-      if (isTerminated) break
+  return splitWords(text).flatMap((word) => {
+    const [, dash, backslash, quote, name] = HERE_DOCUMENT.exec(word) ?? []
+    if (name === undefined) return []
+    const document = {
+      name,
+      text: '',
+      isQuoted: Boolean(backslash || quote),
+      stripsTabs: dash === '-',
     }
-    if (!isTerminated) throw dockerfileError(line, `the here-document ${name} is not terminated`)
-  }
-  return lines
+    for (const [, next] of remaining) {
+      if (contentOf({ ...document, text: next }) === name) return [document]
+      document.text += `${next}\n`
+    }
+    throw dockerfileError(line, `the here-document ${name} is not terminated`)
+  })
 }

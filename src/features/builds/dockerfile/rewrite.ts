@@ -1,90 +1,137 @@
 /**
- * Writes the Dockerfile that Buildah runs. It has only the stages that the build needs, and refers
- * to images by their IDs in Buildah's storage, so Buildah never has a name to look up.
+ * Writes the Dockerfile that Buildah runs. It has only the stages that the build needs, and only
+ * the steps that change files, with their variables expanded. Each RUN is preceded by the ENV, USER
+ * and WORKDIR that it needs. Those do not reach the image, whose settings come from the plan.
  */
-import { assert } from '../../../base/assert.ts'
-import { keyedArguments, withCacheKey } from './cache-keys.ts'
-import { dockerfileError, formatDockerfile, type Instruction } from './instructions.ts'
-import { formatMount, type Mount } from './mounts.ts'
-import { mayDownload } from './stages.ts'
-import type { BuildPlan, Source, Stage, Step, StepInput } from './stages.ts'
+import { cacheKey } from './cache-keys.ts'
+import { downloads, rewriteCopy, rewriteWorkdir } from './copy-steps.ts'
+import { wrapLine } from './instructions.ts'
+import { rewriteRun } from './run-steps.ts'
+import { initialState, workingDirectoryOf } from './stage-state.ts'
+import type { BuildPlan, Stage, Step } from './stages.ts'
+import type { StepFiles } from './step-files.ts'
+import { quoteWord, type Variables } from './variables.ts'
 
-interface RewriteInputs {
-  /** The ID of every image that the plan refers to. */
-  readonly imageIds: ReadonlyMap<Source, string>
-  /** Differs for every build. */
-  readonly buildId: string
-  /** Resolves the links in a path of the context, which Buildah 1.28 would follow on the host. */
-  readonly findInContext: (path: string) => Promise<string | undefined>
-  /** Returns a hash of the files at a path in the context. */
-  readonly hashContext: (path: string) => Promise<string>
+/** A Dockerfile cannot spell a line break in a value, so Buildah gets one as this argument. */
+const NEWLINE = 'SKEIN_NEWLINE'
+
+/** For each instruction after FROM, the index of the user's step that it belongs to. */
+export type Origins = ReadonlyMap<Stage, readonly number[]>
+
+export interface Rewritten {
+  readonly text: string
+  readonly origins: Origins
+  readonly files: StepFiles
+  /** The build arguments for Buildah. They include the unused ones, for it to warn about. */
+  readonly args: Variables
+  readonly hasDownloads: boolean
 }
 
-export async function rewriteDockerfile(plan: BuildPlan, inputs: RewriteInputs): Promise<string> {
-  const instructions = [...plan.preamble]
-  const nameOf = (source: Source): string => {
-    if (source.type === 'scratch') return 'scratch'
-    const name =
-      source.type === 'stage' ? stageName(source.stage, plan) : inputs.imageIds.get(source)
-    assert(name !== undefined, 'every image has been resolved')
-    return name
+/** The settings that Buildah has been given. */
+interface Process {
+  readonly variables: Variables
+  readonly user: string
+  readonly directory: string
+}
+
+/** `buildId` differs for every build. @throws INVALID_ARGUMENT */
+export function rewriteDockerfile(
+  plan: BuildPlan,
+  files: StepFiles,
+  buildId: string,
+): Promise<Rewritten> {
+  return new Rewriter(plan, files, buildId).rewrite()
+}
+
+class Rewriter {
+  readonly #plan: BuildPlan
+  readonly #files: StepFiles
+  readonly #buildId: string
+  readonly #lines: string[] = []
+  readonly #args: Map<string, string>
+  readonly #processes = new Map<Stage, Process>()
+  #hasDownloads = false
+
+  constructor(plan: BuildPlan, files: StepFiles, buildId: string) {
+    this.#plan = plan
+    this.#files = files
+    this.#buildId = buildId
+    this.#args = new Map(plan.unusedArgs.map((name) => [name, '']))
   }
-  const rewriteInput = async ({ source, mount }: StepInput, line: number): Promise<string> => {
-    const from = source === undefined ? [] : [['from', nameOf(source)] as const]
-    if (mount === undefined) return `--${from.flat().join('=')}`
-    const options = new Map([...mount, ...from])
-    if (mount.get('type') !== 'bind' || source?.type === 'image') return formatMount(options, line)
-    if (source === undefined) {
-      const written = mount.get('source') ?? '.'
-      const path = await inputs.findInContext(written)
-      if (path === undefined) {
-        throw dockerfileError(line, `cannot mount "${written}": not found in the build context`)
+
+  async rewrite(): Promise<Rewritten> {
+    const origins = new Map<Stage, readonly number[]>()
+    for (const stage of this.#plan.stages) origins.set(stage, await this.#writeStage(stage))
+    const text = `${this.#lines.join('\n')}\n`
+    return { text, origins, files: this.#files, args: this.#args, hasDownloads: this.#hasDownloads }
+  }
+
+  async #writeStage(stage: Stage): Promise<number[]> {
+    const name = this.#files.nameOf({ type: 'stage', stage })
+    this.#lines.push(`FROM ${this.#files.nameOf(stage.base)} AS ${name}`)
+    const origins: number[] = []
+    for (const [index, step] of stage.steps.entries()) {
+      for (const text of await this.#rewriteStep(stage, step)) {
+        this.#lines.push(wrapLine(text, step.instruction.line))
+        origins.push(index)
       }
-      return keyedMount(options.set('source', path), line, await inputs.hashContext(path))
     }
-    // The files of a stage are not known yet, so the key covers all that can affect them.
-    const earlier = formatDockerfile({ escape: plan.escape, instructions })
-    const downloads = mayDownload(instructions) ? inputs.buildId : ''
-    const key = [earlier, downloads, [...plan.args], await inputs.hashContext('.')]
-    return keyedMount(options, line, key)
+    const last = stage.steps.length - 1
+    const isTarget = stage === this.#plan.stages.at(-1)
+    // This gives new settings a new creation time. Buildah would add a layer to an empty stage.
+    if (origins.length === 0 || (isTarget && origins.at(-1) !== last)) {
+      this.#lines.push(`LABEL settings=${isTarget ? cacheKey(stage.state.settings) : 'none'}`)
+      origins.push(last)
+    }
+    return origins
   }
-  for (const stage of plan.stages) {
-    instructions.push({
-      ...stage.from,
-      flags: [],
-      rest: `${nameOf(stage.base)} AS ${stageName(stage, plan)}`,
-    })
-    for (const step of stage.steps) instructions.push(await rewriteStep(step, rewriteInput))
+
+  async #rewriteStep(stage: Stage, step: Step): Promise<string[]> {
+    const { instruction, scope, settings } = step
+    if (instruction.keyword === 'RUN') {
+      const [user, directory] = [settings.User ?? '', workingDirectoryOf(settings)]
+      const run = await rewriteRun(step, this.#files, () => this.#stageKey())
+      return [...this.#switchTo(stage, { variables: scope.variables, user, directory }), run]
+    }
+    if (!['ADD', 'COPY', 'WORKDIR'].includes(instruction.keyword)) return []
+    this.#hasDownloads ||= downloads(step)
+    const isWorkdir = instruction.keyword === 'WORKDIR'
+    const copies = isWorkdir
+      ? rewriteWorkdir(step, this.#files)
+      : await rewriteCopy(step, this.#files)
+    // Every step of Buildah would bring back a working directory that a RUN step has deleted.
+    return copies.length === 0 ? [] : [...this.#switchTo(stage, { directory: '/' }), ...copies]
   }
-  return formatDockerfile({ escape: plan.escape, instructions })
-}
 
-/** The key follows the target, because Buildah 1.39 reads `source` and `from` unexpanded. */
-function keyedMount(mount: Mount, line: number, inputs: unknown): string {
-  const others = [...mount].filter(([name]) => name !== 'target')
-  const ordered = new Map([...others, ['target', mount.get('target') ?? '']])
-  return withCacheKey(formatMount(ordered, line), inputs)
-}
-
-async function rewriteStep(
-  step: Step,
-  rewriteInput: (input: StepInput, line: number) => Promise<string>,
-): Promise<Instruction> {
-  const flags: string[] = []
-  for (const flag of step.instruction.flags) {
-    const input = step.inputs.find((candidate) => candidate.flag === flag)
-    flags.push(input === undefined ? flag : await rewriteInput(input, step.instruction.line))
+  /** Returns the instructions that change Buildah's settings. */
+  #switchTo(stage: Stage, changes: Partial<Process>): string[] {
+    const before = this.#processOf(stage)
+    const after = { ...before, ...changes }
+    this.#processes.set(stage, after)
+    const env = [...after.variables]
+      .filter(([name, value]) => before.variables.get(name) !== value)
+      .map((assignment) => assignment.map(quoteWord).join('='))
+      .join(' ')
+    if (env.includes('\n')) this.#args.set(NEWLINE, '\n')
+    return [
+      ...(env.includes('\n') ? [`ARG ${NEWLINE}`] : []),
+      ...(env === '' ? [] : [`ENV ${env.replaceAll('\n', `\${${NEWLINE}}`)}`]),
+      ...(after.user === before.user ? [] : [`USER ${quoteWord(after.user || '0')}`]),
+      ...(after.directory === before.directory ? [] : [`WORKDIR ${quoteWord(after.directory)}`]),
+    ]
   }
-  return { ...step.instruction, flags, rest: keyedArguments(step) }
-}
 
-/**
- * Every stage gets a name of its own, because leaving out unused stages changes their numbers. The
- * user's name is kept unless it is ambiguous.
- */
-function stageName(stage: Stage, { stages }: BuildPlan): string {
-  const { name, index } = stage
-  const isShared = stages.some((other) => other !== stage && other.name === name)
-  const isUsable = name !== undefined && !isShared && !/^(?:scratch|stage-\d+)$/.test(name)
-  return isUsable ? name : `stage-${index}`
+  #processOf(stage: Stage): Process {
+    const known = this.#processes.get(stage)
+    if (known !== undefined) return known
+    if (stage.base.type === 'stage') return this.#processOf(stage.base.stage)
+    // Buildah's copy of a base image has no settings.
+    return { variables: initialState({}).variables, user: '', directory: '/' }
+  }
+
+  /** The files of a stage are not known yet, so the key covers all that can affect them. */
+  async #stageKey(): Promise<string> {
+    const context = await this.#files.context.hash('.')
+    return cacheKey([this.#lines, this.#hasDownloads ? this.#buildId : '', context])
+  }
 }

@@ -1,11 +1,16 @@
 /** Finds the stages of a Dockerfile that a build needs, and the images that they refer to. */
-import { posix } from 'node:path'
-import { SwarmError } from '../../../base/errors.ts'
+import { SwarmError, isSwarmError } from '../../../base/errors.ts'
+import type { ImageSettings } from '../../../image/interfaces.ts'
 import { formatPlatform, parsePlatform, type Platform } from '../../../image/oci/platform.ts'
-import { dockerfileError, flagValue, splitWords } from './instructions.ts'
+import { dockerfileError, flagValue, formatInstruction, splitWords } from './instructions.ts'
+import { parseTrigger, withHereDocuments } from './instructions.ts'
 import type { Dockerfile, Instruction } from './instructions.ts'
 import { parseMount, type Mount } from './mounts.ts'
-import { expandWord, splitAssignment, type Variables } from './variables.ts'
+import { initialState, nextState, workingDirectoryOf, type StageState } from './stage-state.ts'
+import { expandWord, splitAssignment, type Scope, type Variables } from './variables.ts'
+
+/** The build arguments that RUN steps get without an ARG instruction. */
+const PROXY_ARG = /^(?:https?|ftp|no|all)_proxy$/i
 
 /** The origin of a stage's files, or of those that a step copies or mounts. */
 export type Source =
@@ -15,7 +20,6 @@ export type Source =
 
 /** A `--from` or `--mount` flag. */
 export interface StepInput {
-  readonly flag: string
   /** Undefined if the flag names neither a stage nor an image. */
   readonly source: Source | undefined
   /** The options of a mount, with variables expanded. Undefined for `--from`. */
@@ -25,8 +29,10 @@ export interface StepInput {
 export interface Step {
   readonly instruction: Instruction
   readonly inputs: readonly StepInput[]
-  /** The build arguments that the stage has declared so far. */
-  readonly args: Variables
+  /** The variables before the step. */
+  readonly scope: Scope
+  /** The image's settings after the step. */
+  readonly settings: ImageSettings
 }
 
 export interface Stage {
@@ -37,7 +43,10 @@ export interface Stage {
   readonly base: Source
   /** The platform of the programs that RUN steps start. */
   readonly platform: Platform
+  /** These start with the ONBUILD instructions of the base, which have the line of FROM. */
   readonly steps: readonly Step[]
+  /** The state after the last step. */
+  readonly state: StageState
 }
 
 export interface BuildPlan {
@@ -45,37 +54,25 @@ export interface BuildPlan {
   readonly platform: Platform
   /** The platform of this node. */
   readonly host: Platform
-  readonly escape: string
-  /** The ARG instructions before the first stage. */
-  readonly preamble: readonly Instruction[]
+  /** Whether a base image's settings were unknown. If so, variables may have wrong values. */
+  readonly isDraft: boolean
   /** The target stage comes last, and every stage comes after those that it depends on. */
   readonly stages: readonly Stage[]
-  /** The build arguments, together with the predefined ones such as TARGETARCH. */
-  readonly args: Variables
+  /** Proxy settings for RUN steps, as `NAME=VALUE`. They affect neither the cache nor the image. */
+  readonly proxies: readonly string[]
+  readonly unusedArgs: readonly string[]
 }
-
-/** The settings that a stage inherits from its base. */
-export interface StageSettings {
-  readonly env: Variables
-  readonly workingDirectory: string
-}
-
-const NO_SETTINGS: StageSettings = { env: new Map(), workingDirectory: '/' }
 
 interface PlanOptions {
   readonly target: string | undefined
   readonly buildArgs: Variables
   readonly platform: Platform
   readonly host: Platform
-  /** The settings of the base images. Without them, the paths of mounts may be wrong. */
-  readonly settingsOf?: (reference: string, platform: Platform) => StageSettings | undefined
+  /** Returns the settings of a base image, if they are known. */
+  readonly settingsOf?: (reference: string, platform: Platform) => ImageSettings | undefined
 }
 
-/** The position of a step, and the settings that apply to it. */
-interface StepScope extends Pick<Stage, 'index' | 'platform'> {
-  readonly variables: Variables
-  readonly workingDirectory: string
-}
+type Position = Pick<Stage, 'index' | 'platform'>
 
 /** The instructions of a stage, before their variables are expanded. */
 interface Section {
@@ -97,21 +94,22 @@ export function sourcesOf(stage: Stage): { source: Source; instruction: Instruct
   return [{ source: stage.base, instruction: stage.from }, ...ofSteps]
 }
 
-/** Whether an ADD may fetch a URL, whose content can change while the Dockerfile stays the same. */
-export function mayDownload(instructions: readonly Instruction[]): boolean {
-  return instructions.some(({ keyword, rest }) => keyword === 'ADD' && /[$:]/.test(rest))
+/** Returns a stage and the stages that it is based on, the earliest first. */
+export function lineageOf(stage: Stage): readonly [Stage, ...Stage[]] {
+  return stage.base.type === 'stage' ? [...lineageOf(stage.base.stage), stage] : [stage]
 }
 
 class Planner {
   readonly #escape: string
   readonly #options: PlanOptions
-  readonly #preamble: Instruction[] = []
   readonly #sections: Section[] = []
   /** The variables that FROM can use. */
   readonly #globals: Map<string, string>
-  readonly #args: Variables
-  /** The stages that have been needed so far, each with its final settings, by index. */
-  readonly #stages = new Map<number, StageSettings & { readonly stage: Stage }>()
+  /** The names in the ARG instructions that have been evaluated. */
+  readonly #declared = new Set<string>()
+  /** The stages that have been needed so far, by index. */
+  readonly #stages = new Map<number, Stage>()
+  #isDraft = false
 
   constructor({ escape, instructions }: Dockerfile, options: PlanOptions) {
     this.#escape = escape
@@ -120,35 +118,36 @@ class Planner {
       ...platformArgs('BUILD', options.host),
       ...platformArgs('TARGET', options.platform),
     ])
-    this.#args = new Map([...this.#globals, ...options.buildArgs])
+    for (const [name, value] of options.buildArgs) {
+      if (this.#globals.has(name)) this.#globals.set(name, value)
+    }
     for (const instruction of instructions) this.#add(instruction)
   }
 
   plan(): BuildPlan {
     this.#stage(this.#targetIndex())
-    const stages = [...this.#stages.values()].map(({ stage }) => stage)
-    stages.sort((a, b) => a.index - b.index)
-    const { platform, host } = this.#options
-    return {
-      platform,
-      host,
-      escape: this.#escape,
-      preamble: this.#preamble,
-      stages,
-      args: this.#args,
-    }
+    const stages = [...this.#stages.values()].toSorted((a, b) => a.index - b.index)
+    const { platform, host, buildArgs } = this.#options
+    const proxies = [...buildArgs]
+      .filter(([name, value]) => PROXY_ARG.test(name) && value !== '')
+      .flatMap(([name, value]) => [
+        `${name.toUpperCase()}=${value}`,
+        `${name.toLowerCase()}=${value}`,
+      ])
+    const unusedArgs = [...buildArgs.keys()].filter(
+      (name) => !PROXY_ARG.test(name) && !this.#declared.has(name),
+    )
+    return { platform, host, isDraft: this.#isDraft, stages, proxies, unusedArgs }
   }
 
   #add(instruction: Instruction): void {
     const { keyword, line } = instruction
     const section = this.#sections.at(-1)
+    if (keyword === 'ONBUILD') parseTrigger(withHereDocuments(instruction), line)
     if (keyword === 'FROM') this.#sections.push(parseFrom(instruction))
     else if (section !== undefined) section.body.push(instruction)
     else if (keyword !== 'ARG') throw dockerfileError(line, `${keyword} must come after FROM`)
-    else {
-      this.#preamble.push(instruction)
-      this.#declareArgs(instruction, this.#globals, this.#globals)
-    }
+    else this.#declareArgs(instruction, this.#globals, this.#globals)
   }
 
   #targetIndex(): number {
@@ -166,32 +165,44 @@ class Planner {
 
   #stage(index: number): Stage {
     const known = this.#stages.get(index)
-    if (known !== undefined) return known.stage
+    if (known !== undefined) return known
     const { name, from, body } = this.#sections[index] as Section
     const { base, platform } = this.#resolveBase(from, index)
-    const inherited = this.#settingsOf(base) ?? NO_SETTINGS
-    const env = new Map(inherited.env)
-    let { workingDirectory } = inherited
-    const args = new Map<string, string>()
-    const steps = body.map((instruction): Step => {
-      const variables = new Map([...args, ...env])
-      if (instruction.keyword === 'ARG') this.#declareArgs(instruction, args, variables)
-      if (instruction.keyword === 'ENV') this.#declareEnv(instruction, env, variables)
-      if (instruction.keyword === 'WORKDIR') {
-        const path = this.#preview(instruction.rest, instruction, variables)
-        workingDirectory = posix.resolve(workingDirectory, path)
+    const inherited = this.#stateOf(base)
+    const { OnBuild, ...settings } = inherited.settings
+    const triggers = (OnBuild ?? []).map((text) => parseTrigger(text, from.line))
+    let state: StageState = { ...inherited, settings, hasOwnCommand: false }
+    const steps = [...triggers, ...body].map((instruction): Step => {
+      const scope = { variables: state.variables, escape: this.#escape, line: instruction.line }
+      try {
+        state = this.#apply(state, instruction, scope)
+        const step = { instruction, scope, settings: state.settings }
+        return { ...step, inputs: this.#inputs(step, { index, platform }) }
+      } catch (error) {
+        // The step may need a variable of the base image. If not, the final plan reports the error.
+        const mayBeValid = this.#isDraft && formatInstruction(instruction).includes('$')
+        if (!mayBeValid || !isSwarmError(error, 'INVALID_ARGUMENT')) throw error
+        return { instruction, scope, settings: state.settings, inputs: [] }
       }
-      const inputs = this.#inputs(instruction, { index, platform, variables, workingDirectory })
-      return { instruction, inputs, args: new Map(args) }
     })
-    const stage = { index, name, from, base, platform, steps }
-    this.#stages.set(index, { stage, env, workingDirectory })
+    const stage = { index, name, from, base, platform, steps, state }
+    this.#stages.set(index, stage)
     return stage
   }
 
-  #settingsOf(base: Source): StageSettings | undefined {
-    if (base.type === 'image') return this.#options.settingsOf?.(base.reference, base.platform)
-    return base.type === 'stage' ? this.#stages.get(base.stage.index) : undefined
+  #stateOf(base: Source): StageState {
+    if (base.type === 'stage') return base.stage.state
+    if (base.type === 'scratch') return initialState({ WorkingDir: '/' })
+    const settings = this.#options.settingsOf?.(base.reference, base.platform)
+    this.#isDraft ||= settings === undefined
+    return initialState(settings ?? {})
+  }
+
+  #apply(state: StageState, instruction: Instruction, scope: Scope): StageState {
+    if (instruction.keyword !== 'ARG') return nextState(state, instruction, scope)
+    const variables = new Map(state.variables)
+    this.#declareArgs(instruction, variables, state.variables)
+    return { ...state, variables }
   }
 
   #resolveBase(from: Instruction, index: number): Pick<Stage, 'base' | 'platform'> {
@@ -214,21 +225,20 @@ class Planner {
     return index < 0 ? undefined : this.#stage(index)
   }
 
-  #inputs(instruction: Instruction, scope: StepScope): StepInput[] {
-    return instruction.flags.flatMap((flag) => {
+  #inputs({ instruction, scope, settings }: Omit<Step, 'inputs'>, position: Position): StepInput[] {
+    return instruction.flags.flatMap((flag): StepInput[] => {
       const value = flagValue(flag, 'from') ?? flagValue(flag, 'mount')
       if (value === undefined) return []
-      const text = this.#expand(value, instruction, scope.variables)
-      const mount = flag.startsWith('--mount')
-        ? parseMount(text, scope.workingDirectory, instruction.line)
-        : undefined
-      const name = mount === undefined ? text : mount.get('from')
-      const source = name === undefined ? undefined : this.#source(name, instruction, scope)
-      return [{ flag, source, mount }]
+      const text = expandWord(value, scope)
+      const find = (name: string): Source => this.#source(name, instruction, position)
+      if (flag.startsWith('--from')) return [{ source: find(text), mount: undefined }]
+      const mount = parseMount(text, workingDirectoryOf(settings), instruction.line)
+      if (mount === undefined) return []
+      return [{ source: mount.from === undefined ? undefined : find(mount.from), mount }]
     })
   }
 
-  #source(name: string, { line }: Instruction, current: Pick<Stage, 'index' | 'platform'>): Source {
+  #source(name: string, { line }: Instruction, current: Position): Source {
     if (name === '') throw dockerfileError(line, '"from" is empty; name a stage or an image')
     const isNumber = /^\d+$/.test(name)
     const stage =
@@ -243,33 +253,13 @@ class Planner {
   }
 
   #declareArgs(instruction: Instruction, args: Map<string, string>, variables: Variables): void {
-    for (const word of splitWords(instruction.rest)) {
-      const [name, text] = splitAssignment(word)
-      const fallback =
-        text === undefined ? this.#globals.get(name) : this.#preview(text, instruction, variables)
-      const value = this.#args.get(name) ?? fallback
+    for (const [name, text] of splitWords(instruction.rest, this.#escape).map(splitAssignment)) {
+      this.#declared.add(name)
+      const value =
+        this.#options.buildArgs.get(name) ??
+        (text === undefined ? this.#globals.get(name) : this.#expand(text, instruction, variables))
       if (value !== undefined) args.set(name, value)
     }
-  }
-
-  #declareEnv(instruction: Instruction, env: Map<string, string>, variables: Variables): void {
-    const words = splitWords(instruction.rest)
-    const [first = '', ...others] = words
-    if (!first.includes('=') && others.length === 0) {
-      throw dockerfileError(instruction.line, 'expected ENV NAME=VALUE')
-    }
-    const assignments = first.includes('=') ? words : [`${first}=${others.join(' ')}`]
-    for (const [name, text = ''] of assignments.map(splitAssignment)) {
-      env.set(name, this.#preview(text, instruction, variables))
-    }
-  }
-
-  /**
-   * Expands a value that Buildah expands for itself. Text that needs a substitution unknown to
-   * Skein is returned as it is, because the installed Buildah may support it.
-   */
-  #preview(text: string, instruction: Instruction, variables: Variables): string {
-    return /\$\{\w+[#%/]/.test(text) ? text : this.#expand(text, instruction, variables)
   }
 
   #expand(word: string, { line }: Instruction, variables: Variables): string {

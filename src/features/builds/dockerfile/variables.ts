@@ -1,4 +1,4 @@
-/** Expands the variables in a word of a Dockerfile and removes its quotes. */
+/** Expands the variables in the text of a Dockerfile, by the rules of BuildKit. */
 import { dockerfileError } from './instructions.ts'
 
 export type Variables = ReadonlyMap<string, string>
@@ -6,37 +6,30 @@ export type Variables = ReadonlyMap<string, string>
 /** Linux's limit for one environment variable. It also stops a value from doubling without end. */
 const VALUE_LENGTH_MAX = 128 * 1024
 
-interface Scope {
+/** The shell's parameters, such as `$1` and `$@`, count as variables that are not set. */
+const NAME = /\d+|[@*#?$!-]|[\p{L}\d_]*/uy
+const MODIFIER = /\}|:?[-+?]|##?|%%?|\/\/?/y
+
+export interface Scope {
   readonly variables: Variables
   readonly escape: string
   /** The line to name in errors. */
   readonly line: number
 }
 
-/**
- * Supports `$NAME`, `${NAME}` and the modifiers `-`, `+` and `?`, with or without a colon.
- * @throws INVALID_ARGUMENT
- */
+/** Also removes the word's quotes. @throws INVALID_ARGUMENT */
 export function expandWord(word: string, scope: Scope): string {
-  let result = ''
-  let quote = ''
-  for (let at = 0; at < word.length;) {
-    const character = word.charAt(at)
-    at += 1
-    if (character === quote) quote = ''
-    else if (quote === "'") result += character
-    else if (quote === '' && `"'`.includes(character)) quote = character
-    else if (character === scope.escape) result += word.charAt(at++)
-    else if (character === '$') {
-      const { value, length } = expandVariable(word.slice(at), scope)
-      result += value
-      at += length
-      if (result.length > VALUE_LENGTH_MAX) {
-        throw dockerfileError(scope.line, 'a value is longer than the limit of 128 KiB')
-      }
-    } else result += character
-  }
-  return result
+  return new Expander(word, scope, `"'`).readUntil('')
+}
+
+/** Quotes are ordinary characters in a here-document. @throws INVALID_ARGUMENT */
+export function expandDocument(text: string, scope: Scope): string {
+  return new Expander(text, { ...scope, escape: '\\' }, '').readUntil('')
+}
+
+/** Returns a word that expands to `text`. */
+export function quoteWord(text: string): string {
+  return /^[\w/.:*@+,][\w/.:*@+,-]*$/.test(text) ? text : `"${text.replaceAll(/["$\\]/g, '\\$&')}"`
 }
 
 export function splitAssignment(word: string): readonly [name: string, value?: string] {
@@ -44,35 +37,97 @@ export function splitAssignment(word: string): readonly [name: string, value?: s
   return at < 0 ? [word] : [word.slice(0, at), word.slice(at + 1)]
 }
 
-/** Expands the variable at the start of `text`, which follows a dollar sign. */
-function expandVariable(text: string, scope: Scope): { value: string; length: number } {
-  if (!text.startsWith('{')) {
-    const [name = ''] = /^\w*/.exec(text) ?? []
-    return { value: name === '' ? '$' : (scope.variables.get(name) ?? ''), length: name.length }
-  }
-  const end = closingBrace(text)
-  const match = end < 0 ? null : /^(\w+)(?:(:?)([-+?])(.*))?$/.exec(text.slice(1, end))
-  if (match === null) throw dockerfileError(scope.line, `unsupported substitution in $${text}`)
-  return { value: substitute(match, scope), length: end + 1 }
-}
+class Expander {
+  readonly #text: string
+  readonly #scope: Scope
+  readonly #quotes: string
+  #at = 0
 
-function substitute(match: RegExpExecArray, scope: Scope): string {
-  const [, name = '', colon, modifier, operand = ''] = match
-  const value = scope.variables.get(name)
-  const isSet = value !== undefined && (colon === '' || value !== '')
-  if (modifier === '?' && !isSet) {
-    throw dockerfileError(scope.line, `${name}: ${operand || 'a value is required'}`)
+  constructor(text: string, scope: Scope, quotes: string) {
+    this.#text = text
+    this.#scope = scope
+    this.#quotes = quotes
   }
-  const usesOperand = modifier === (isSet ? '+' : '-')
-  return usesOperand ? expandWord(operand, scope) : (value ?? '')
-}
 
-/** Returns the position of the brace that closes the first one, or -1. */
-function closingBrace(text: string): number {
-  let depth = 0
-  for (const { 0: brace, index } of text.matchAll(/[{}]/g)) {
-    depth += brace === '{' ? 1 : -1
-    if (depth === 0) return index
+  /** Consumes the character `end`, which is empty for the end of the text. */
+  readUntil(end: string, isPattern = false): string {
+    const { escape, line } = this.#scope
+    let result = ''
+    for (let character = this.#next(); character !== end; character = this.#next()) {
+      if (character === '') throw dockerfileError(line, `a closing ${end} is missing`)
+      if (end === "'") result += character
+      else if (character === '$') result += this.#readVariable()
+      else if (character === escape) result += (isPattern ? '\\' : '') + this.#readEscaped(end)
+      else if (end !== '"' && this.#quotes.includes(character)) result += this.readUntil(character)
+      else result += character
+      this.#checkLength(result.length)
+    }
+    return result
   }
-  return -1
+
+  #readEscaped(end: string): string {
+    const { escape } = this.#scope
+    const isLiteral = end === '"' && !`"$${escape}`.includes(this.#text.charAt(this.#at))
+    return isLiteral ? escape : this.#next()
+  }
+
+  #readVariable(): string {
+    const { variables, line } = this.#scope
+    const hasBraces = this.#take(/\{/y) !== ''
+    const name = this.#take(NAME)
+    const value = variables.get(name)
+    if (!hasBraces) return name === '' ? '$' : (value ?? '')
+    const modifier = this.#take(MODIFIER)
+    if (name === '' || modifier === '') {
+      throw dockerfileError(line, `unsupported substitution in \${${name}${this.#take(/\S*/y)}`)
+    }
+    if (modifier === '}') return value ?? ''
+    if (/[#%/]/.test(modifier)) return this.#applyPattern(modifier, value ?? '')
+    return this.#applyCondition(modifier, name)
+  }
+
+  #applyCondition(modifier: string, name: string): string {
+    const { variables, line } = this.#scope
+    const value = variables.get(name)
+    const operand = this.readUntil('}')
+    const isSet = value !== undefined && (value !== '' || !modifier.startsWith(':'))
+    if (modifier.endsWith('?') && !isSet) {
+      throw dockerfileError(line, `${name}: ${operand || 'a value is required'}`)
+    }
+    return modifier.endsWith(isSet ? '+' : '-') ? operand : (value ?? '')
+  }
+
+  #applyPattern(modifier: string, value: string): string {
+    const pattern = this.readUntil(modifier.startsWith('/') ? '/' : '}', true)
+    const source = pattern.replaceAll(/\*+|\\?(.)/gsu, (token, character?: string) => {
+      if (character === undefined) return modifier === '#' ? '.*?' : '.*'
+      return token === '?' ? '.' : `\\u{${character.codePointAt(0)?.toString(16)}}`
+    })
+    if (modifier.startsWith('#')) return value.replace(new RegExp(`^${source}`, 'su'), '')
+    if (modifier === '%') return value.replace(new RegExp(`^(.*)${source}$`, 'su'), '$1')
+    if (modifier === '%%') return value.replace(new RegExp(`${source}$`, 'su'), '')
+    const replacement = this.readUntil('}')
+    let added = 0
+    return value.replace(new RegExp(source, modifier === '/' ? 'su' : 'gsu'), () => {
+      added += replacement.length
+      this.#checkLength(added)
+      return replacement
+    })
+  }
+
+  #checkLength(length: number): void {
+    if (length <= VALUE_LENGTH_MAX) return
+    throw dockerfileError(this.#scope.line, 'a value is longer than the limit of 128 KiB')
+  }
+
+  #next(): string {
+    return this.#text.charAt(this.#at++)
+  }
+
+  #take(sticky: RegExp): string {
+    sticky.lastIndex = this.#at
+    const [text = ''] = sticky.exec(this.#text) ?? []
+    this.#at += text.length
+    return text
+  }
 }

@@ -1,0 +1,117 @@
+/**
+ * Puts the mounts of a RUN step in place, and removes their mount points afterwards.
+ *
+ * After a step, Buildah deletes the target of each mount, with whatever the image had there, but
+ * leaves the parent directories that were created for it. A Dockerfile cannot prevent both, so
+ * Buildah is given placeholders, and the real targets go into the OCI spec that it has written.
+ * So do the proxy settings, which must not be recorded in the cache.
+ */
+import { readFile, rmdir, unlink, writeFile } from 'node:fs/promises'
+import { join, posix } from 'node:path'
+import { SwarmError, ignoreErrno } from '../../../base/errors.ts'
+import { findInRoot, ignoreUnresolved } from '../../../host/files/rooted-files.ts'
+import { runTool } from '../../../host/run-command.ts'
+import { findFile } from '../build-context.ts'
+import type { NamedDirectory, PlannedMount } from '../dockerfile/step-files.ts'
+import type { RuntimeCall, RuntimeHooks } from './runtime-hooks.ts'
+
+/** Copying a large context on an SD card takes minutes. */
+const COPY_TIMEOUT_MS = 3_600_000
+/** BuildKit leaves these mount points in the image. */
+const KERNEL_MOUNTS = /^\/(?:dev|proc|sys)(?:\/|$)/
+
+interface SpecMount {
+  readonly destination: string
+  readonly type?: string
+  readonly source: string
+  readonly options?: readonly string[]
+}
+
+interface Spec {
+  readonly process: { readonly env: string[] }
+  readonly root: { readonly path: string }
+  readonly mounts: readonly SpecMount[]
+}
+
+interface HookOptions {
+  readonly planned: ReadonlyMap<string, PlannedMount>
+  readonly directories: Readonly<Record<NamedDirectory, string>>
+  readonly proxies: readonly string[]
+  readonly signal: AbortSignal
+}
+
+export class StepHooks implements RuntimeHooks {
+  readonly #options: HookOptions
+  /** The paths that the runtime creates for the mounts of the current step, children first. */
+  #mountPoints: readonly string[] = []
+
+  constructor(options: HookOptions) {
+    this.#options = options
+  }
+
+  /** @throws RUNTIME_FAILED if the source of a mount does not exist */
+  async beforeCreate(call: RuntimeCall): Promise<void> {
+    const spec = await readSpec(call)
+    const mounts: SpecMount[] = []
+    for (const mount of spec.mounts) {
+      // This file is Buildah's own, and its mount point would stop a step from replacing /run.
+      if (mount.destination !== '/run/.containerenv') mounts.push(await this.#replace(mount, call))
+    }
+    mounts.sort((a, b) => withParents(a.destination).length - withParents(b.destination).length)
+    spec.process.env.push(...this.#options.proxies)
+    await writeFile(join(call.bundle, 'config.json'), JSON.stringify({ ...spec, mounts }))
+    const image = { directory: call.root + spec.root.path }
+    const missing: string[] = []
+    for (const path of new Set(mounts.flatMap(({ destination }) => withParents(destination)))) {
+      if (!KERNEL_MOUNTS.test(path) && (await findFile(image, path)) === undefined)
+        missing.push(path)
+    }
+    this.#mountPoints = missing.toReversed()
+  }
+
+  async afterDelete(call: RuntimeCall): Promise<void> {
+    const root = call.root + (await readSpec(call)).root.path
+    for (const path of this.#mountPoints) {
+      await using found = await findInRoot(root, path, { followsLast: true }).catch(
+        ignoreUnresolved,
+      )
+      if (found?.stats === undefined) continue
+      const address = found.directory.at(found.name)
+      if (found.stats.isDirectory()) await rmdir(address).catch(ignoreErrno('ENOTEMPTY'))
+      else if (found.stats.size === 0) await unlink(address)
+    }
+  }
+
+  async #replace(mount: SpecMount, { root, bundle }: RuntimeCall): Promise<SpecMount> {
+    const { planned, directories, signal } = this.#options
+    const wanted = planned.get(mount.destination)
+    if (wanted === undefined) return mount
+    const { target: destination, isWritable, bind } = wanted
+    const access = isWritable ? 'rw' : 'ro'
+    if (bind === undefined) {
+      const others = (mount.options ?? []).filter((name) => !['rw', 'tmpcopyup'].includes(name))
+      return { ...mount, destination, options: [...others, access] }
+    }
+    const directory = bind.directory === undefined ? mount.source : directories[bind.directory]
+    const path = await findFile({ directory: root + directory }, bind.path)
+    if (path === undefined) {
+      throw new SwarmError('RUNTIME_FAILED', `cannot mount "${bind.path}": no such file`)
+    }
+    const original = join(directory, path)
+    // Writes must not reach later steps, so they go to a copy that is removed with the bundle.
+    const source = isWritable ? join(bundle, mount.destination) : original
+    if (isWritable) {
+      await runTool(['cp', '-a', root + original, source], { signal, timeoutMs: COPY_TIMEOUT_MS })
+    }
+    return { destination, type: 'bind', source, options: ['rbind', 'rprivate', access] }
+  }
+}
+
+async function readSpec({ bundle }: RuntimeCall): Promise<Spec> {
+  return JSON.parse(await readFile(join(bundle, 'config.json'), 'utf8')) as Spec
+}
+
+/** Returns `/a` and `/a/b` for `/a/b`. */
+function withParents(path: string): string[] {
+  return path === '/' ? [] : [...withParents(posix.dirname(path)), path]
+}
