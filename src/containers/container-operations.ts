@@ -204,7 +204,8 @@ export class NodeContainerOperations implements ContainerOperations {
   }
 
   async *#whilePaused<T>(container: NodeContainer, items: AsyncIterable<T>): AsyncGenerator<T> {
-    await using _pause = isUp(container) ? await this.#pauseUnlessExiting(container) : undefined
+    await using pauses = new AsyncDisposableStack()
+    if (isUp(container)) pauses.use(await this.#pauseUnlessExiting(container))
     yield* items
   }
 

@@ -25,11 +25,7 @@ import { linkEnvironment, linkHostsLine, updateLinkAddress } from './legacy-link
 import type { ResolvedLink } from './legacy-links.ts'
 import type { NamespaceMaker } from '../../host/kernel-names.ts'
 import type { JoinedNetwork } from '../../runtime/task-plan.ts'
-import type { NodeContainer } from '../interfaces.ts'
-import { readJoinedNetwork } from './joined-network.ts'
-
-/** A container whose namespaces another one joins. */
-type NamespaceOwner = NodeContainer & { readonly directory: string }
+import { readJoinedNetwork, type NamespaceOwner } from './joined-network.ts'
 
 interface Components extends Pick<
   ContainerComponents,

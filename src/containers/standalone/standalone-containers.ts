@@ -58,7 +58,7 @@ import { RunNetworks } from './run-networks.ts'
 import { describeNetworks } from './event-networks.ts'
 import { namespaceMakerFor, withUserNamespace } from './container-userns.ts'
 import type { BaseComponents } from '../../base/components.ts'
-import { AllContainers, containerDirectory, taskContainers } from '../all-containers.ts'
+import { ownerFinder } from './joined-network.ts'
 
 const ID_BYTES = 32
 
@@ -109,14 +109,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
     const { signal } = this.#stopping
     this.#components = components
     this.#directories = new ContainerDirectories(dataDirectory)
-    const all = new AllContainers([
-      taskContainers(() => components.tasks?.() ?? []),
-      () => this.list(),
-    ])
-    const findOwner = (reference: string) => {
-      const owner = all.find(reference)
-      return { ...owner, directory: containerDirectory(dataDirectory, owner) }
-    }
+    const findOwner = ownerFinder(dataDirectory, () => this.list(), components.tasks)
     this.#networks = new RunNetworks(
       { networks, overlays, runtimes, directories: this.#directories, findOwner },
       (reference) => this.#find(reference),

@@ -10,7 +10,7 @@
  * whereas the kernel destroys namespaces asynchronously. A failed attempt to connect a task cleans
  * up after itself.
  */
-import { closeSync, openSync } from 'node:fs'
+import { closeSync, existsSync, openSync } from 'node:fs'
 import { join } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
 import { createNamespace, removeNamespace } from '../namespaces.ts'
@@ -29,6 +29,7 @@ import {
   vethName,
   type NamespaceMaker,
 } from '../../host/kernel-names.ts'
+import { isNetlinkError } from '../netlink/netlink-error.ts'
 
 const DEFAULT_VETH_END: VethEnd = { device: 'eth0', ranges: ['0.0.0.0/0'] }
 
@@ -144,7 +145,22 @@ export class TaskLinks implements AsyncDisposable {
   /** Disconnects a task. Does nothing when it is not connected. @throws NetlinkError */
   async detach(taskId: string): Promise<void> {
     await deleteDevice(this.#socket, vethName(taskId))
+    await this.#deleteExtras(this.namespacePath(taskId))
     await removeNamespace(this.#native, this.namespacePath(taskId))
+  }
+
+  /** A container that has joined the namespace would otherwise keep the task's addresses in use. */
+  async #deleteExtras(netns: string): Promise<void> {
+    if (!existsSync(netns)) return
+    try {
+      await using inside = await NetlinkSocket.open(this.#native, { protocol: 'route', netns })
+      for (let index = 1; (await findLink(inside, `eth${index}`)) !== undefined; index += 1) {
+        await deleteDevice(inside, `eth${index}`)
+      }
+    } catch (error) {
+      // The namespace is already gone, or a crash has left only its mount point.
+      if (!isNetlinkError(error, 'ENOENT') && !isNetlinkError(error, 'EINVAL')) throw error
+    }
   }
 
   /**

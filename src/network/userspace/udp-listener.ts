@@ -121,6 +121,11 @@ export class UdpListener {
       socket.close()
       throw error
     }
+    await this.#serve(address, socket)
+  }
+
+  async #serve(address: string, socket: Socket): Promise<void> {
+    const { port } = this.#server
     socket.on('error', (err) => this.#context.log.warn({ err, port }, 'udp socket failed'))
     socket.on('message', (datagram, client) => {
       this.#onDatagram(datagram, { client, localAddress: address })
