@@ -102,8 +102,11 @@ async function startSite() {
   ]
   const swarm = resources.use(
     new HostSwarm(hosts, 2, [
-      { wrapper: wrapper(0, 'true') },
-      { wrapper: wrapper(1, DEVICES), flags: ['--cdi-spec-dir', cdi] },
+      { wrapper: wrapper(0, 'true'), program: { command: [SKEIN], flags: [] } },
+      {
+        wrapper: wrapper(1, DEVICES),
+        program: { command: [SKEIN], flags: ['--cdi-spec-dir', cdi] },
+      },
     ]),
   )
   await swarm.start()

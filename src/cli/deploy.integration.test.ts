@@ -9,8 +9,9 @@ import { contentOf } from '../control/commands/secret-commands.ts'
 import { fileReferences } from '../store/specs/file-references.ts'
 import { manager, runInProcess } from './testing/skein.ts'
 import { LazyStacks } from '../stack/lazy-stacks.ts'
-import { systemClock } from '../raft/base/clock.ts'
-import { silentLogger } from '../raft/base/log.ts'
+import { systemClock } from '../base/clock.ts'
+import { silentLogger } from '../base/log.ts'
+import { TABLES, tableNames } from '../store/tables.ts'
 
 async function setUp(t: ExecutionContext, project: object) {
   const fixture = await manager({
@@ -36,9 +37,7 @@ async function setUp(t: ExecutionContext, project: object) {
     return out + err
   }
   const versions = () =>
-    (['services', 'secrets', 'configs', 'networks', 'trust'] as const).flatMap((table) =>
-      store.list(table).map(({ meta }) => meta.version),
-    )
+    tableNames(TABLES).flatMap((table) => store.list(table).map(({ meta }) => meta.version))
   return { fixture, store, file, write, run, versions }
 }
 

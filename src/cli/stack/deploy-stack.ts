@@ -54,7 +54,7 @@ export function composeFiles(args: Arguments): string[] {
   return args.list('compose-file').flatMap((text) => text.split(','))
 }
 
-/** Builds the images if `--build` is set, deploys the stack and waits. Resolves to the exit code. */
+/** Builds the images if `--build` is set, deploys and waits. Resolves to the exit code. */
 export async function deployStack(
   context: CommandContext,
   args: Arguments,
@@ -68,7 +68,7 @@ export async function deployStack(
   if (builds === undefined) await checkUnbuiltImages(context, loaded, named.stack)
   const prepareSigning = args.flag('sign') ? at(featureHooks('prepareSigning'), 0) : undefined
   const sign = await prepareSigning?.(context, args, { stack: named.stack, builds })
-  const reporting = deployContext(context)
+  const reporting = withReporting(context)
   const beforeChanges = async (): Promise<void> => {
     if (loaded.stack.dialect !== 'compose' || args.flag('quiet')) return
     await printChanges(reporting, named, { ...options, builds })
@@ -86,11 +86,16 @@ export async function deployStack(
   })
 }
 
-function deployContext(context: CommandContext): DeployContext {
+/** A preview and the deployment find the same warnings, which are printed once. */
+export function withReporting(context: CommandContext): CommandContext & DeployContext {
+  const printed = new Set<string>()
   return {
     ...context,
     print: (line) => context.console.write(`${line}\n`),
-    warn: (text) => context.console.writeError(`${text}\n`),
+    warn(text) {
+      if (!printed.has(text)) context.console.writeError(`${text}\n`)
+      printed.add(text)
+    },
   }
 }
 

@@ -1,5 +1,5 @@
 /** Shows what a deployment is about to change, by running it as a dry run first. */
-import { printableLine } from '../../base/printable.ts'
+import { indentedMessage, printableLine } from '../../base/printable.ts'
 import { ApiError } from '../../client/connection.ts'
 import type { LoadedStack } from '../../compose/load.ts'
 import type { DeployContext } from '../../stack/deploy-context.ts'
@@ -21,9 +21,11 @@ export async function printChanges(
       isDryRun: true,
       isBuilt: true,
     }).run()
-    const lines = changeLines(await client.predict())
+    const prediction = await client.predict()
+    const lines = changeLines(prediction)
     context.print(lines.length === 0 ? 'No changes.' : 'Changes:')
     for (const line of lines) context.print(`  ${printableLine(line)}`)
+    for (const warning of prediction.Warnings) context.warn(indentedMessage(warning))
   } catch (error) {
     if (!(error instanceof ApiError)) throw error
     // The stack is valid, and dry runs have limits that deployments do not have.

@@ -22,6 +22,7 @@ import { withProgress } from './progress.ts'
 import { SITE_FLAGS } from './site.ts'
 import { featureHooks } from '../../../cli/commands.ts'
 import { at } from '../../../base/assert.ts'
+import { withReporting } from '../../../cli/stack/deploy-stack.ts'
 
 type Context = CommandContext & DeployContext
 
@@ -74,19 +75,6 @@ export const apply: Command = {
       throw errorWithFileNames(error)
     }
   },
-}
-
-/** The rehearsal and the deployment find the same warnings, which are printed once. */
-function withReporting(context: CommandContext): Context {
-  const printed = new Set<string>()
-  return {
-    ...context,
-    print: (line) => context.console.write(`${line}\n`),
-    warn(text) {
-      if (!printed.has(text)) context.console.writeError(`${text}\n`)
-      printed.add(text)
-    },
-  }
 }
 
 interface Application {
