@@ -71,14 +71,18 @@ export const COMMANDS: Readonly<Record<CommandKind, Command>> = {
     if (await world.attempt(worker, 'swarm', 'leave')) await admit(world, manager, worker)
   },
   'run-job': (world, manager) => world.attempt(manager, 'service', 'run', '-d', JOB),
-  async bundle(world, manager, random) {
+  async deploy(world, manager, random) {
     const [image, version] = [pick(random, IMAGES), world.newValue()]
     const [file, bundle] = [world.path('stack.yml'), world.path(`${STACK.name}.skein`)]
     writeFileSync(file, stackFile(image, version))
+    writeFileSync(world.path('version'), version)
     rmSync(bundle, { force: true })
     if (!(await loadImage(world, manager, image))) return
-    if (!(await world.attempt(manager, 'bundle', 'create', '-c', file, '-o', bundle))) return
-    const isDone = await world.attempt(manager, 'bundle', 'apply', '-d', bundle)
+    const isBundled = random.integer(2) === 0
+    const pack = ['bundle', 'create', '--compose', '-c', file, '-o', bundle]
+    if (isBundled && !(await world.attempt(manager, ...pack))) return
+    const command = isBundled ? ['bundle', 'apply', bundle] : ['deploy', '--sign', '-c', file]
+    const isDone = await world.attempt(manager, ...command, '-d')
     world.expectations.record(STACK.service, 'version', version, isDone)
   },
   async release(world, manager) {

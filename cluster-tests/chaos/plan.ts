@@ -36,7 +36,7 @@ export const COMMAND_WEIGHTS = {
   recreate: 2,
   rejoin: 1,
   'run-job': 1,
-  bundle: 1,
+  deploy: 1,
   /** Every run has exactly one. */
   release: 0,
 } as const

@@ -91,13 +91,17 @@ export function createCommand({ name, port, flags, script = SERVER }: Workload):
   ]
 }
 
+/** The app starts only if the local file `version` has travelled with the same deployment. */
 export function stackFile(image: string, version: string): string {
+  const script = `[ "$(cat /version)" = "$VERSION" ] || exit 4\n${SERVER}`
   const app = {
     image,
-    command: ['sh', '-c', SERVER.replaceAll('$', () => '$$')],
+    command: ['sh', '-c', script.replaceAll('$', () => '$$')],
+    volumes: ['./version:/version'],
+    'x-skein-templates': true,
     environment: [...IDENTITY, `VERSION=${version}`],
     ports: [`${STACK.port}:80`],
     deploy: { restart_policy: { delay: '1s' }, update_config: { order: 'start-first' } },
   }
-  return JSON.stringify({ services: { app } })
+  return JSON.stringify({ name: STACK.name, services: { app } })
 }
