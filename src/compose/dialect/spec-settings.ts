@@ -2,12 +2,17 @@
 import { mergePrivileges, parseSecurityOption } from '../../store/specs/security-options.ts'
 import type { Placement, ServiceSpec } from '../../store/specs/spec.ts'
 import { escapeTemplate, mapMountTemplates } from '../../store/specs/task-templates.ts'
-import type { Service } from '../schema.ts'
+import type { Service, Stack } from '../schema.ts'
 import { withoutEmpty } from '../specs/without-empty.ts'
 import { tmpfsMount } from './volumes.ts'
+import { PIN, VOLUMES_LABEL } from '../../store/specs/service-labels.ts'
 
 /** `service` has been through `translateStack`, which checks these settings. */
-export function withComposeSettings(spec: ServiceSpec, service: Service): ServiceSpec {
+export function withComposeSettings(
+  spec: ServiceSpec,
+  service: Service,
+  stack: Stack,
+): ServiceSpec {
   const { tmpfs = [], security_opt: options = [], platform } = service
   const { TaskTemplate: template } = spec
   const { Env, Hostname = '', Mounts = [], Privileges = {} } = template.ContainerSpec
@@ -24,7 +29,28 @@ export function withComposeSettings(spec: ServiceSpec, service: Service): Servic
     Privileges: mergePrivileges([Privileges, ...privileges]),
   }
   const placement = { ...template.Placement, ...placementFor(platform) }
-  return { ...spec, TaskTemplate: { ...template, ContainerSpec, Placement: placement } }
+  const Labels = { ...spec.Labels, ...(needsPin(service, stack) && { [VOLUMES_LABEL]: PIN }) }
+  return { ...spec, Labels, TaskTemplate: { ...template, ContainerSpec, Placement: placement } }
+}
+
+/**
+ * Compose never gives a container an empty volume in place of its data. A lone replica therefore
+ * waits for its node, unless a user of the volume has its own rule for failovers.
+ */
+function needsPin(service: Service, { services, volumes }: Stack): boolean {
+  const { mode = 'replicated', replicas = service.scale ?? 1 } = service.deploy ?? {}
+  const local = volumeNames(service).filter((name) => volumes[name]?.driver_opts === undefined)
+  if (mode !== 'replicated' || replicas > 1 || local.length === 0) return false
+  return Object.values(services)
+    .filter((other) => volumeNames(other).some((name) => local.includes(name)))
+    .flatMap(({ deploy }) => Object.entries(deploy?.labels ?? {}))
+    .every(([label, value]) => !label.startsWith(VOLUMES_LABEL) || value === PIN)
+}
+
+function volumeNames({ volumes = [] }: Service): string[] {
+  return volumes.flatMap(({ type = 'volume', source }) =>
+    type === 'volume' && source ? source : [],
+  )
 }
 
 /** Nodes do not emulate other processors, so a platform selects the nodes. */

@@ -279,3 +279,15 @@ test('env_file and label_file have quotes, comments and variables', (t) => {
   t.deepEqual(container('env_file: [{path: two.env, format: raw}]').Env, ['E=$SHELL_A # note'])
   t.like(container('label_file: one.env, labels: {B: own}').Labels, { A: 'a b', B: 'own' })
 })
+
+test('a lone replica waits for its volume, unless the file has another rule', (t) => {
+  const volumes = 'volumes: {data: {}, nfs: {driver_opts: {type: nfs}}}'
+  const rule = (services: Texts) => specOf(load(services, volumes)).Labels?.['skein.volumes']
+  const web = 'volumes: ["data:/data"]'
+  const moving = `${web}, deploy: {labels: [skein.volumes=move]}`
+  t.is(rule({ web }), 'pin')
+  t.is(rule({ web: moving }), 'move')
+  t.is(rule({ web, moving }), undefined)
+  t.is(rule({ web: `${web}, scale: 2` }), undefined)
+  t.is(rule({ web: 'volumes: ["nfs:/data"]' }), undefined)
+})

@@ -91,7 +91,7 @@ export function buildServiceSpec(name: string, context: StackContext): ServiceSp
   }
   const published = withPublications(spec, buildPorts(service, path))
   const isCompose = context.stack.dialect === 'compose'
-  const complete = isCompose ? withComposeSettings(published, service) : published
+  const complete = isCompose ? withComposeSettings(published, service, context.stack) : published
   checkTemplates(complete, path)
   return complete
 }
