@@ -33,17 +33,26 @@ export function withRelativeSources(tree: Tree, depth = 0): Tree {
   return { ...tree, entries: new Map(entries) }
 }
 
-export function markLocalMounts(content: StackFile): StackFile {
-  const services = mapValues(content.services ?? {}, (service) =>
-    service.volumes ? { ...service, volumes: service.volumes.map(marked) } : service,
-  )
+/** `tree` is the source of `content`. Only it shows an explicit `:rw`, which the parser drops. */
+export function markLocalMounts(content: StackFile, tree: Tree): StackFile {
+  const services = mapValues(content.services ?? {}, (service, name) => {
+    const list = ['services', name, 'volumes'].reduce<Tree | undefined>(childOf, tree)
+    const items = list?.kind === 'list' ? list.items : []
+    const volumes = service.volumes?.map((mount, index) => marked(mount, items[index]))
+    return { ...service, ...(volumes && { volumes }) }
+  })
   return { ...content, services }
 }
 
-function marked(mount: Mount): Mount {
+function childOf(tree: Tree | undefined, key: string): Tree | undefined {
+  return tree?.kind === 'mapping' ? tree.entries.get(key) : undefined
+}
+
+function marked(mount: Mount, written: Tree | undefined): Mount {
   const { type, source = '' } = mount
   if (type !== 'bind' || source === '' || source.startsWith('/')) return mount
-  return { ...mount, localSource: source }
+  const options = written?.kind === 'leaf' ? written.text?.split(':')[2]?.split(',') : undefined
+  return { ...(options?.includes('rw') && { read_only: false }), ...mount, localSource: source }
 }
 
 export interface LocalFile extends FileInfo {

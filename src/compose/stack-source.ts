@@ -66,7 +66,7 @@ export function readStackSource(
   }
   const result = stackFile.safeParse(toStringData(tree))
   if (result.success)
-    return { ...source, content: hasLocalMounts ? markLocalMounts(result.data) : result.data }
+    return { ...source, content: hasLocalMounts ? markLocalMounts(result.data, tree) : result.data }
   const issues = result.error.issues.map(
     (issue) => [issue.path as Path, describeIssue(issue)] as const,
   )

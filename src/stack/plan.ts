@@ -31,6 +31,7 @@ import { USERNS_LABEL } from '../store/specs/user-namespace.ts'
 import { VOLUMES_LABEL } from '../store/specs/service-labels.ts'
 import type { ServiceJson } from '../api/services/service-json.ts'
 import type { NetworkJson } from '../api/networks/network-json.ts'
+import { FILES_LABEL } from '../store/specs/compose-mounts.ts'
 
 export interface PlanOptions {
   readonly name: string
@@ -264,6 +265,8 @@ export class StackPlan {
     for (const { Source, VolumeOptions } of spec.TaskTemplate.ContainerSpec.Mounts ?? []) {
       const old = before.find((mount) => mount.Source === Source)?.VolumeOptions?.Labels
       if (Source === undefined || old === undefined || VolumeOptions?.Labels === undefined) continue
+      // These labels describe the mount, and are not the user's.
+      if (FILES_LABEL in VolumeOptions.Labels) continue
       const labels = differences(VolumeOptions.Labels, old)
       if (labels.length === 0) continue
       this.warnings.add(

@@ -7,7 +7,12 @@ import { badTar } from '../../formats/tar/tar-error.ts'
 import { TarReader } from '../../formats/tar/tar-reader.ts'
 import { Directory, findInRoot, type FileLocation } from '../../host/files/rooted-files.ts'
 import { TreeWriter } from '../../host/files/tree-writer.ts'
-import { ARCHIVE_BYTES_MAX, archiveOf, archivePartPath } from '../../store/specs/compose-mounts.ts'
+import {
+  ARCHIVE_BYTES_MAX,
+  archiveOf,
+  archivePartPath,
+  deployedSubpathOf,
+} from '../../store/specs/compose-mounts.ts'
 import type { MountSpec } from '../../store/specs/spec.ts'
 import type { Owner } from './id-mapping.ts'
 import type { InjectedFile } from '../task-plan.ts'
@@ -64,16 +69,17 @@ export async function unpackArchive(
  * with a slash.
  */
 export async function prepareDeployedFiles(
-  { Source: name = '', ReadOnly: isReadOnly = false, VolumeOptions: options }: MountSpec,
+  mount: MountSpec,
   directory: string,
   { parts, user }: { readonly parts: readonly Uint8Array[]; readonly user: Owner | undefined },
 ): Promise<void> {
+  const { Source: name = '', ReadOnly: isReadOnly = false } = mount
   if (name === '') {
     await rm(directory, { recursive: true })
     await mkdir(directory, { mode: 0o755 })
     await unpackArchive(directory, parts)
   }
-  const subpath = options?.Subpath || '.'
+  const subpath = deployedSubpathOf(mount) || '.'
   await using found = await findInRoot(directory, subpath.replace(/\/$/, ''), {
     followsLast: true,
     onCreate: (parent) => parent.directory.chmod(parent.name, 0o755),

@@ -15,7 +15,7 @@ import type { CgroupInfo } from '../oci/cgroup-info.ts'
 import { labelMount, type MountLabels } from './mount-labels.ts'
 import { bindPropagation } from './propagation.ts'
 import { subpathOf, ensureVolumeDirectory, type VolumeContext } from './volumes.ts'
-import { anchoredPathOf, archiveOf } from '../../store/specs/compose-mounts.ts'
+import { anchoredPathOf, archiveOf, deployedSubpathOf } from '../../store/specs/compose-mounts.ts'
 import type { TaskPlan } from '../task-plan.ts'
 import { withHostOwner, type Owner } from './id-mapping.ts'
 
@@ -146,8 +146,7 @@ async function resolveSpecMount(mount: MountSpec, context: MountContext): Promis
   if (mount.Type === 'tmpfs') return tmpfsMount(mount, destination)
   const locate = mount.Type === 'bind' ? resolveBindSource : ensureVolumeDirectory
   const source = await locate(mount, context)
-  const isDeployed = archiveOf(mount) !== undefined
-  if (isDeployed) {
+  if (archiveOf(mount) !== undefined) {
     const { partsOf, prepareDeployedFiles } = await import('./deployed-files.ts')
     const parts = partsOf(mount, context.plan?.files)
     await prepareDeployedFiles(mount, source, { parts, user: await ownerOfNewFiles(context) })
@@ -159,9 +158,10 @@ async function resolveSpecMount(mount: MountSpec, context: MountContext): Promis
     return bindMount(mount, { source, destination }, propagation)
   }
   const volumeMount = bindMount(mount, { source, destination }, 'rprivate')
-  if (isDeployed && mount.VolumeOptions?.Subpath) {
+  const deployed = deployedSubpathOf(mount)
+  if (deployed !== undefined) {
     const options = volumeMount.options.filter((option) => option !== 'rro')
-    return { ...volumeMount, options, subpath: mount.VolumeOptions.Subpath, allowsFile: true }
+    return { ...volumeMount, options, subpath: deployed, allowsFile: true }
   }
   const subpath = subpathOf(mount)
   return subpath === undefined ? volumeMount : { ...volumeMount, subpath }

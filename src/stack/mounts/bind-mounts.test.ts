@@ -14,6 +14,7 @@ import { noFiles } from '../posted/no-files.ts'
 import { replaceBinds } from './bind-mounts.ts'
 import type { PathSurvey } from './host-placement.ts'
 import { StackDraft, type SwarmFacts } from './stack-draft.ts'
+import { deployedSubpathOf } from '../../store/specs/compose-mounts.ts'
 
 type Services = Record<string, string[] | object>
 
@@ -105,10 +106,10 @@ class Project {
 
 function summary({ TaskTemplate }: ServiceSpec): string[] {
   return (TaskTemplate.ContainerSpec.Mounts ?? []).map((mount) => {
-    const { Source = 'copy', Target, ReadOnly, VolumeOptions } = mount
+    const { Source = 'copy', Target, ReadOnly } = mount
     const words = [
       Source,
-      VolumeOptions?.Subpath,
+      deployedSubpathOf(mount),
       !Target.startsWith('/.skein') && Target,
       ReadOnly && 'ro',
     ]

@@ -14,7 +14,7 @@ import { StackDraft, bindsOf } from './stack-draft.ts'
 export interface MountPlan {
   /** The stack, with volumes and secrets in place of its local files. */
   readonly loaded: LoadedStack
-  /** What happens to each mount. */
+  /** One or more lines about each mount. */
   readonly notices: readonly string[]
   readonly uploads: ReadonlyMap<string, Content>
 }
@@ -42,7 +42,7 @@ export async function planBindMounts(
 function refuseOldDaemon(error: unknown): never {
   if (!(error instanceof ApiError) || error.status !== 404) throw error
   const problem = 'This daemon is too old for the bind mounts of a Compose file.'
-  throw refusal([`${problem} Upgrade the swarm, or use skein stack deploy.`])
+  throw deploymentError([`${problem} Upgrade the swarm, or use skein stack deploy.`])
 }
 
 export async function replaceBinds(draft: StackDraft, survey: PathSurvey): Promise<MountPlan> {
@@ -51,10 +51,10 @@ export async function replaceBinds(draft: StackDraft, survey: PathSurvey): Promi
   )
   await planLocalBinds(draft, local)
   await planHostBinds(draft, host, survey)
-  if (draft.problems.length > 0) throw refusal(draft.problems)
+  if (draft.problems.length > 0) throw deploymentError(draft.problems)
   return { loaded: draft.result(), notices: [...draft.notices], uploads: draft.uploads }
 }
 
-function refusal(problems: readonly string[]): SwarmError {
+function deploymentError(problems: readonly string[]): SwarmError {
   return new SwarmError('INVALID_ARGUMENT', [...new Set(problems), NOTHING_DEPLOYED].join('\n'))
 }

@@ -1,7 +1,7 @@
 /** Turns a writable local folder or file into a volume that is filled once. */
 import { nameList, shellWord } from '../../base/wording.ts'
 import { at } from '../../base/assert.ts'
-import { FILES_LABEL, UPLOAD, archiveOf } from '../../store/specs/compose-mounts.ts'
+import { FILES_LABEL, SUBPATH_LABEL, UPLOAD, archiveOf } from '../../store/specs/compose-mounts.ts'
 import { hasSchedule } from '../../store/specs/job-schedule.ts'
 import { VOLUMES_LABEL, copySchedule } from '../../store/specs/service-labels.ts'
 import { FILE_NAME, SIZE_LIMIT_TEXT, filesOf, packParts, type Content } from './archives.ts'
@@ -35,7 +35,8 @@ export async function planDataVolume(draft: StackDraft, volume: DataVolume): Pro
     const inner = root.isFile ? FILE_NAME : (localPathBelow(bind.path, root.path) ?? '')
     const subpath = inner === '' || bind.isFile ? inner : `${inner}/`
     const { target = '', read_only = false } = bind.mount
-    const options = { nocopy: true, subpath, labels: { [FILES_LABEL]: archive } }
+    const labels = { [FILES_LABEL]: archive, ...(subpath !== '' && { [SUBPATH_LABEL]: subpath }) }
+    const options = { nocopy: true, labels }
     draft.replace(bind, { type: 'volume', source: name, target, read_only, volume: options })
     draft.addArchive(bind.service, name, parts)
     if (!hasOwnPolicy) draft.pin(bind.service)

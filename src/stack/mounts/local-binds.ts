@@ -3,7 +3,7 @@ import { posix } from 'node:path'
 import { at } from '../../base/assert.ts'
 import { isSwarmError } from '../../base/errors.ts'
 import type { TarMember } from '../../formats/tar/tar-writer.ts'
-import { FILES_LABEL, pathBelow } from '../../store/specs/compose-mounts.ts'
+import { FILES_LABEL, SUBPATH_LABEL, pathBelow } from '../../store/specs/compose-mounts.ts'
 import { FILE_NAME, SIZE_LIMIT_TEXT, filesOf, packParts, type Content } from './archives.ts'
 import { planDataVolume } from './data-volumes.ts'
 import { contentOf, examine, findRoots, localPathBelow } from './local-sources.ts'
@@ -107,8 +107,8 @@ async function planCopy(
     )
   }
   const archive = draft.objectName(exists ? 'copy' : 'empty', label)
-  const labels = { [FILES_LABEL]: archive }
-  const volume = { nocopy: true, subpath: isFile ? FILE_NAME : '', labels }
+  const labels = { [FILES_LABEL]: archive, ...(isFile && { [SUBPATH_LABEL]: FILE_NAME }) }
+  const volume = { nocopy: true, labels }
   for (const bind of users) {
     draft.replace(bind, {
       type: 'volume',

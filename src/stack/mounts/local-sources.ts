@@ -8,7 +8,7 @@ const DATA_FILE = /(?:\.(?:db|sqlite3?|log)|\bacme\.json)$/i
 
 export interface Source {
   readonly path: string
-  /** The same path on every client, such as `./data` or `~/data`. */
+  /** A path that is equal on every client, such as `./data` or `~/data`. */
   readonly label: string
   readonly isFile: boolean
 }
@@ -33,16 +33,23 @@ function hasVolume(draft: StackDraft, source: Source): boolean {
   return draft.locationsOf(volumeName(draft, source)).length > 0
 }
 
-/** @throws INVALID_ARGUMENT */
-export function examine(draft: StackDraft, bind: Bind): LocalBind {
-  const { access, directory, variables } = draft.loaded
-  const { source = '', localSource = '', read_only: isReadOnly, target } = bind.mount
+function locate({ loaded }: StackDraft, { mount }: Bind): Omit<Source, 'isFile'> {
+  const { directory, variables } = loaded
+  const { source = '', localSource = '' } = mount
   const home = localSource.startsWith('~')
     ? (variables['HOME'] ?? variables['USERPROFILE'])
     : undefined
   const path = join(home === undefined ? source : home + localSource.slice(1), '.')
   const written = localSource.startsWith('~') ? localSource : relative(directory, path)
   const label = toLabel(written.replaceAll(sep, '/'))
+  return { path, label }
+}
+
+/** @throws INVALID_ARGUMENT */
+export function examine(draft: StackDraft, bind: Bind): LocalBind {
+  const { access } = draft.loaded
+  const { read_only: isReadOnly, target } = bind.mount
+  const { path, label } = locate(draft, bind)
   const info = access.describe?.(path, { followsLink: true })
   const wasDataFile = hasVolume(draft, { path, label, isFile: true })
   const isFile = info === undefined ? wasDataFile : info.type !== 'directory'

@@ -26,7 +26,7 @@ export interface Bind {
 export interface SwarmFacts {
   /** The stack's services. */
   readonly services: readonly ServiceJson[]
-  /** Their tasks that should be running. */
+  /** The stack's tasks that should be running. */
   readonly tasks: readonly TaskJson[]
   readonly volumes: readonly ListedVolumeJson[]
 }

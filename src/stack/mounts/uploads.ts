@@ -24,8 +24,8 @@ export async function serveUploads(
   uploads: ReadonlyMap<string, Content>,
   { id, spec, timeoutMs }: { id: string; spec: ServiceSpec; timeoutMs: number },
 ): Promise<void> {
-  const { Mounts: mounts = [] } = spec.TaskTemplate.ContainerSpec
-  const own = [...uploads].filter(([name]) => mounts.some(({ Source }) => Source === name))
+  const { Mounts: mounts } = spec.TaskTemplate.ContainerSpec
+  const own = [...uploads].filter(([name]) => mounts?.some(({ Source }) => Source === name))
   if (own.length === 0 || hasSchedule(spec.Labels)) return
   const api = new SwarmApi(context.client)
   const served = new Set<string>()

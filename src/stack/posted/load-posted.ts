@@ -181,6 +181,10 @@ function* serviceReferences(service: Service): Generator<Issue> {
   if ((service.extends?.file ?? '') !== '') {
     yield [['extends', 'file'], rejection('copy the other service into this file')]
   }
+  yield* mountReferences(service)
+}
+
+function* mountReferences(service: Service): Generator<Issue> {
   for (const [index, { type, source = '', localSource }] of (service.volumes ?? []).entries()) {
     if (type !== 'bind' || source === '' || isAbsolute(source)) continue
     // The deployment turns a folder of the project into a volume, or refuses the mount itself.

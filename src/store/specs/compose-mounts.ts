@@ -9,6 +9,12 @@ import type { MountSpec } from './spec.ts'
 /** Names the archive that fills a new volume, or is {@link UPLOAD}. */
 export const FILES_LABEL = 'skein.files'
 
+/**
+ * The part of such a volume to mount. A directory ends with a slash. It replaces `Subpath`, which
+ * docker CLIs before version 26 drop, and which cannot be a file.
+ */
+export const SUBPATH_LABEL = 'skein.files.subpath'
+
 /** The files are too large for secrets, so the client uploads them to the task's node. */
 export const UPLOAD = 'upload'
 
@@ -32,6 +38,10 @@ export function isArchivePart({ path }: { readonly path: string }): boolean {
 
 export function archiveOf(mount: MountSpec): string | undefined {
   return labelOf(mount, FILES_LABEL)
+}
+
+export function deployedSubpathOf(mount: MountSpec): string | undefined {
+  return archiveOf(mount) === undefined ? undefined : labelOf(mount, SUBPATH_LABEL)
 }
 
 export function anchoredPathOf(mount: MountSpec): string | undefined {
