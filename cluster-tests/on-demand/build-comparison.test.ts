@@ -61,7 +61,8 @@ async function buildWithBuildKit(
   { docker, swarm }: Builders,
   folder: string,
 ): Promise<ImageContents> {
-  const key = hash('sha256', readFileSync(join(folder, 'Dockerfile')))
+  const inputs = [readFileSync(join(folder, 'Dockerfile')), CONTEXT, ...baseArchives()]
+  const key = hash('sha256', Buffer.concat([...inputs, Buffer.from(BUILD_ARGS.join())]))
   const file = join(process.env['BUILDKIT_RESULTS'] ?? swarm.directory, `${key}.tar`)
   if (!existsSync(file)) {
     await docker.ok('buildx', 'build', '--network=host', '-t', 'built', ...BUILD_ARGS, folder)
@@ -103,3 +104,12 @@ for (const section of readFileSync(CONSTRUCTS, 'utf8').split(/^=== /m).slice(1))
     t.deepEqual((await Promise.all(problems)).flat(), [])
   })
 }
+
+test('a new directory that lacks only the setgid bit causes a warning', async (t) => {
+  const { swarm } = await (started ??= startBuilders())
+  const folder = contextWith(swarm, 'FROM base:1\nRUN mkdir -m 2775 /a\nUSER app\nWORKDIR /a/b')
+  t.regex(
+    await dockerOk(swarm.node(0), 'build', folder),
+    /Warning\] Dockerfile line 4: .*setgid bit/,
+  )
+})

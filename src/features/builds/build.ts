@@ -190,7 +190,9 @@ export class Build {
       const id = await this.#runBuildah(plan, bases, rewritten, onStep)
       for (const image of (await storage.images()).keys()) if (!before.has(image)) onStep(image)
       const unchecked = [...rewritten.files.destinations].filter(([key]) => !linkTargets.has(key))
-      const found = await checkDestinations(storage, steps, new Map(unchecked))
+      const found = await checkDestinations(storage, steps, new Map(unchecked), (text) =>
+        warn(this.#request, [text]),
+      )
       if (found.size === 0) return id
       for (const [key, target] of found) linkTargets.set(key, target)
       this.#request.onOutput('Building again, because the destination of a COPY step is a link\n')

@@ -3,6 +3,7 @@
  * files of earlier steps. BuildKit writes through a link to a file, which Buildah replaces. Only
  * with BuildKit does a new directory inherit the group of a setgid parent.
  */
+import type { Stats } from 'node:fs'
 import { lstat, readlink } from 'node:fs/promises'
 import { join, posix } from 'node:path'
 import { ignoreErrno } from '../../../base/errors.ts'
@@ -21,8 +22,8 @@ interface ResolvedPath {
   readonly path: string
   readonly isLink: boolean
   readonly isDirectory: boolean
-  /** The modes of the directories along the path, as far as they exist. */
-  readonly modes: readonly number[]
+  /** The directories along the path, as far as they exist. */
+  readonly existing: readonly Stats[]
 }
 
 /**
@@ -34,6 +35,7 @@ export async function checkDestinations(
   storage: BuildahStorage,
   ids: ReadonlySet<string>,
   destinations: ReadonlyMap<string, Destination>,
+  onWarning: (text: string) => void,
 ): Promise<ReadonlyMap<string, string>> {
   const targets = new Map<string, string>()
   for (const { id, layers } of (await storage.images()).values()) {
@@ -43,14 +45,26 @@ export async function checkDestinations(
     const before = await resolvePath(storage.directoriesOf(layers.slice(0, -1)), destination.path)
     if (before.isLink && !before.isDirectory && !destination.path.endsWith('/')) {
       targets.set(key, before.path)
-    } else if ((before.modes.at(-1) ?? 0) & SETGID) {
+    } else if ((before.existing.at(-1)?.mode ?? 0) & SETGID) {
       const after = await resolvePath(storage.directoriesOf(layers), before.path)
-      if ((after.modes[before.modes.length] ?? SETGID) & SETGID) continue
-      const reason = 'Buildah does not give a new directory the group of its setgid parent'
-      throw unsupported(destination.line, reason, 'create the directory in a RUN step first')
+      checkInheritance(destination, after.existing.slice(before.existing.length - 1), onWarning)
     }
   }
   return targets
+}
+
+function checkInheritance(
+  { line, hasOwner }: Destination,
+  [parent, created]: readonly Stats[],
+  onWarning: (text: string) => void,
+): void {
+  if (created === undefined || created.mode & SETGID) return
+  const hasRightGroup = hasOwner === true || created.gid === parent?.gid
+  const lost = hasRightGroup ? 'setgid bit of its parent' : 'group of its setgid parent'
+  const reason = `Buildah does not give a new directory the ${lost}`
+  const error = unsupported(line, reason, 'create the directory in a RUN step first')
+  if (!hasRightGroup) throw error
+  onWarning(error.message)
 }
 
 /** Resolves a path in an overlay of `layers`, the topmost first. The path need not exist. */
@@ -60,7 +74,7 @@ async function resolvePath(
   links = 0,
 ): Promise<ResolvedPath> {
   const names = path.split('/').filter((name) => name !== '')
-  const modes: number[] = []
+  const existing: Stats[] = []
   let directories = layers
   for (const [index, name] of names.entries()) {
     const found = await lookUp(directories, name)
@@ -71,10 +85,10 @@ async function resolvePath(
       return { ...resolved, isLink: resolved.isLink || index === names.length - 1 }
     }
     if (found[0] === undefined) break
-    modes.push((await lstat(found[0])).mode)
+    existing.push(await lstat(found[0]))
     directories = found
   }
-  return { path, isLink: false, isDirectory: modes.length === names.length, modes }
+  return { path, isLink: false, isDirectory: existing.length === names.length, existing }
 }
 
 /** Returns the target of a link, or else the directories that overlayfs merges under `name`. */

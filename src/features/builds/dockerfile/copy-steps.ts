@@ -35,10 +35,9 @@ export function copyPaths({ instruction, scope, settings }: Step): {
     throw dockerfileError(line, `expected ${keyword} SOURCE... DESTINATION`)
   }
   const path = posix.resolve(workingDirectoryOf(settings), last)
-  // BuildKit takes `/a/.` for a directory, but not `a/.`.
   return {
     sources,
-    destination: /^(?:\.?|.*\/|\/.*\/\.)$/.test(last) ? posix.join(path, '/') : path,
+    destination: /(?:^|\/)\.?$/.test(last) ? posix.join(path, '/') : path,
   }
 }
 
@@ -138,6 +137,10 @@ function formatCopy(
   destination: Destination,
   files: StepFiles,
 ): string {
-  const paths = [...sources.map(quoteWord), files.destination(destination, [flags, sources])]
+  const hasOwner = flags.some((flag) => flag.startsWith('--chown='))
+  const paths = [
+    ...sources.map(quoteWord),
+    files.destination({ ...destination, hasOwner }, [flags, sources]),
+  ]
   return [command, ...flags, JSON.stringify(paths)].join(' ')
 }

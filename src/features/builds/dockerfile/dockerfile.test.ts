@@ -164,6 +164,11 @@ test('Buildah gets only the steps that change files, and the image gets the sett
   })
 })
 
+test('the rules of later BuildKit releases apply where 0.13 differs', async (t) => {
+  const text = 'FROM a AS app\nARG TARGETSTAGE A=1 B=x$A\nCOPY file $TARGETSTAGE/$B/.'
+  t.regex(linesOf(await rewrite(plan(text))).join(), /"\/app\/x1\/"/)
+})
+
 test('here-documents become files', async (t) => {
   const text = 'FROM golang\nCOPY <<A <<-"B" /\n"$GOPATH"\nA\n\t$GOPATH\n\tB\nRUN <<C\n#!/x\nC'
   t.deepEqual(

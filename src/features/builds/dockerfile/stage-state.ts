@@ -92,14 +92,16 @@ function changedSettings(
       return { User: expand(rest) }
     case 'VOLUME':
       return { Volumes: { ...settings.Volumes, ...parseVolumes(rest, scope) } }
-    case 'WORKDIR': {
-      const path = expand(rest)
-      const isAbsolute = path.startsWith('/')
-      return { WorkingDir: isAbsolute ? path : posix.resolve(workingDirectoryOf(settings), path) }
-    }
+    case 'WORKDIR':
+      return { WorkingDir: makeAbsolute(expand(rest), settings) }
     default:
       return {}
   }
+}
+
+/** As in BuildKit, an absolute path stays as it was written. */
+function makeAbsolute(path: string, settings: ImageSettings): string {
+  return path.startsWith('/') ? path : posix.resolve(workingDirectoryOf(settings), path)
 }
 
 function parseShell({ rest, line }: Instruction): string[] {

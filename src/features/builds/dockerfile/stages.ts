@@ -114,7 +114,9 @@ class Planner {
   constructor({ escape, instructions }: Dockerfile, options: PlanOptions) {
     this.#escape = escape
     this.#options = options
+    const last = instructions.findLast(({ keyword }) => keyword === 'FROM')
     this.#globals = new Map([
+      ['TARGETSTAGE', options.target ?? (last && parseFrom(last).name) ?? 'default'],
       ...platformArgs('BUILD', options.host),
       ...platformArgs('TARGET', options.platform),
     ])
@@ -147,7 +149,7 @@ class Planner {
     if (keyword === 'FROM') this.#sections.push(parseFrom(instruction))
     else if (section !== undefined) section.body.push(instruction)
     else if (keyword !== 'ARG') throw dockerfileError(line, `${keyword} must come after FROM`)
-    else this.#declareArgs(instruction, this.#globals, this.#globals)
+    else this.#declareArgs(instruction, this.#globals)
   }
 
   #targetIndex(): number {
@@ -201,7 +203,7 @@ class Planner {
   #apply(state: StageState, instruction: Instruction, scope: Scope): StageState {
     if (instruction.keyword !== 'ARG') return nextState(state, instruction, scope)
     const variables = new Map(state.variables)
-    this.#declareArgs(instruction, variables, state.variables)
+    this.#declareArgs(instruction, variables)
     return { ...state, variables }
   }
 
@@ -252,12 +254,12 @@ class Planner {
     return { type: 'image', reference: name, platform: current.platform }
   }
 
-  #declareArgs(instruction: Instruction, args: Map<string, string>, variables: Variables): void {
+  #declareArgs(instruction: Instruction, args: Map<string, string>): void {
     for (const [name, text] of splitWords(instruction.rest, this.#escape).map(splitAssignment)) {
       this.#declared.add(name)
       const value =
         this.#options.buildArgs.get(name) ??
-        (text === undefined ? this.#globals.get(name) : this.#expand(text, instruction, variables))
+        (text === undefined ? this.#globals.get(name) : this.#expand(text, instruction, args))
       if (value !== undefined) args.set(name, value)
     }
   }

@@ -37,6 +37,8 @@ export interface Destination {
   /** Ends with a slash if it must be a directory. */
   readonly path: string
   readonly line: number
+  /** Whether `--chown` or USER decides who owns new directories. */
+  readonly hasOwner?: boolean
 }
 
 export class StepFiles {
@@ -78,10 +80,11 @@ export class StepFiles {
   }
 
   /** Returns the last word of a COPY, which changes with `inputs`. */
-  destination({ path, line }: Destination, inputs: unknown): string {
+  destination(destination: Destination, inputs: unknown): string {
+    const { path } = destination
     let key = cacheKey([path, inputs])
     while (this.destinations.has(key)) key = cacheKey(key)
-    this.destinations.set(key, { path, line })
+    this.destinations.set(key, destination)
     return withCacheKey(quoteWord(this.#linkTargets.get(key) ?? path), key)
   }
 
