@@ -2,7 +2,7 @@
  * Creates and removes device nodes below a container's root. No link is followed, because it could
  * lead into a volume or a directory of the host.
  */
-import { lchown, mkdir, rename, unlink } from 'node:fs/promises'
+import { lchown, mkdir, rename, stat, unlink } from 'node:fs/promises'
 import { basename, dirname } from 'node:path'
 import { SwarmError, ignoreErrno } from '../../base/errors.ts'
 import { toByteString, type Directory } from '../../host/files/rooted-files.ts'
@@ -27,6 +27,7 @@ export async function placeNode(
       `${dirname(path)} is not a directory in the container`,
     )
   }
+  if (await isHostDev(parent)) return
   const temporary = parent.at(TEMPORARY_NAME)
   await unlink(temporary).catch(ignoreErrno('ENOENT'))
   makeNode(temporary, 0, { type: type === 'c' ? 'characterDevice' : 'blockDevice', major, minor })
@@ -38,8 +39,13 @@ export async function placeNode(
 
 export async function removeNode(root: Directory, path: string): Promise<void> {
   await using parent = await openParent(root, path)
-  if (parent === undefined) return
+  if (parent === undefined || (await isHostDev(parent))) return
   await unlink(parent.at(toByteString(basename(path)))).catch(ignoreErrno('ENOENT'))
+}
+
+/** A privileged container can mount the host's devtmpfs, whose nodes belong to the kernel. */
+async function isHostDev(directory: Directory): Promise<boolean> {
+  return (await directory.entry('.')).stats?.dev === (await stat('/dev')).dev
 }
 
 /** If the container lacks the ID that owns the host's node, its root takes that ID's place. */
