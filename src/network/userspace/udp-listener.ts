@@ -12,7 +12,7 @@ import type { Clock } from '../../base/clock.ts'
 import { sendDatagram } from '../../base/datagram.ts'
 import { hasErrno } from '../../base/errors.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
-import { globalAddresses } from '../../host/host-addresses.ts'
+import { globalAddresses, namedBridgeAddresses } from '../../host/host-addresses.ts'
 import { ANY_ADDRESS, addressFamily, type VirtualServer } from '../interfaces.ts'
 import { describeBindError, type FrontendContext } from './frontend.ts'
 
@@ -26,7 +26,7 @@ export function cachedHostAddresses(clock: Clock): () => readonly string[] {
   return () => {
     // Node cannot share a port between sockets on macOS.
     if (process.platform === 'linux' && clock.monotonicMs() >= expiresMs) {
-      addresses = globalAddresses().map(({ address }) => address)
+      addresses = [...globalAddresses(), ...namedBridgeAddresses()].map(({ address }) => address)
       expiresMs = clock.monotonicMs() + ADDRESS_CACHE_MS
     }
     return addresses
