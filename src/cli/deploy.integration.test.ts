@@ -130,3 +130,16 @@ test('services that have left the file are named, and removed only with --prune'
   t.regex(await run('deploy -d --prune'), /Remove service s_old/)
   t.is(store.list('services').length, 1)
 })
+
+test('the first replica keeps its anonymous volume when the service is scaled', async (t) => {
+  const web = { ...WEB, volumes: ['/data/'] }
+  const { store, write, run } = await setUp(t, { services: { web } })
+  const source = async () => {
+    await run('deploy -d')
+    const { Mounts = [] } = at(store.list('services'), 0).spec.TaskTemplate.ContainerSpec
+    return at(Mounts, 0).Source ?? ''
+  }
+  const single = await source()
+  write('compose.yaml', JSON.stringify({ name: 's', services: { web: { ...web, scale: 2 } } }))
+  t.is(await source(), single.replace(/1$/, '{{.Task.Slot}}'))
+})

@@ -158,7 +158,7 @@ export class SwarmApi {
     headers: CallOptions['headers'] = {},
     query: CallOptions['query'] = {},
   ): Promise<{ readonly ID: string; readonly Warnings?: string[] }> {
-    await this.assertLabelsSupported(spec)
+    await this.#assertLabelsSupported(spec)
     return castResponse(
       this.client.call('POST', '/services/create', { query, body: spec, headers }),
     )
@@ -170,14 +170,14 @@ export class SwarmApi {
     headers: CallOptions['headers'] = {},
     extraQuery: CallOptions['query'] = {},
   ): Promise<{ readonly Warnings: readonly string[] | null }> {
-    await this.assertLabelsSupported(spec, service.Spec)
+    await this.#assertLabelsSupported(spec, service.Spec)
     const query = { ...extraQuery, version: String(service.Version.Index) }
     const path = `/services/${service.ID}/update`
     return castResponse(this.client.call('POST', path, { query, body: spec, headers }))
   }
 
   /** An older daemon would store these labels and ignore them. */
-  async assertLabelsSupported(spec: ServiceSpec, current?: ServiceSpec): Promise<void> {
+  async #assertLabelsSupported(spec: ServiceSpec, current?: ServiceSpec): Promise<void> {
     for (const { release, older, labels } of RECENT_LABELS) {
       const label = labels.find((name) => {
         const value = spec.Labels?.[name]

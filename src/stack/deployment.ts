@@ -20,7 +20,7 @@ import { isGated } from './gate-order.ts'
 import { StackPlan, type PlanOptions } from './plan.ts'
 import { conflictsWith, portName, portsOf, withoutPorts } from './port-moves.ts'
 import type { ServiceStep, Step } from './steps.ts'
-import { rejectionError, validatePlan } from './validation.ts'
+import { assertSupportsCompose, rejectionError, validatePlan } from './validation.ts'
 import type { ServiceJson } from '../api/services/service-json.ts'
 import { planBindMounts, type MountPlan } from './mounts/bind-mounts.ts'
 import { serveUploads } from './mounts/uploads.ts'
@@ -85,6 +85,7 @@ export class Deployment {
    * @throws ApiError, INVALID_ARGUMENT
    */
   async run(): Promise<string[]> {
+    if (this.#loaded.stack.dialect === 'compose') await assertSupportsCompose(this.#api)
     const mounts = await planBindMounts(this.#api, this.#loaded, this.#options.name)
     this.#loaded = mounts.loaded
     let plan = await this.#validatedPlan({ isBuilt: false })

@@ -84,9 +84,6 @@ export class StackPlan {
     await plan.#planNetworks(networks)
     for (const kind of SECRET_AND_CONFIG_KINDS) await plan.#planFiles(kind)
     plan.#planServices(services)
-    for (const step of plan.steps) {
-      if (step.type === 'service') await api.assertLabelsSupported(step.spec, step.current?.Spec)
-    }
     const leftovers = leftoverServices(loaded, name, services)
     if (prune) plan.#planRemovals(leftovers)
     else if (leftovers.length > 0 && loaded.stack.dialect === 'compose') {

@@ -7,6 +7,7 @@ import { ApiError, type ApiClient } from '../client/connection.ts'
 import type { StackPlan } from './plan.ts'
 import type { Step } from './steps.ts'
 import { RecordingClient } from './recording-client.ts'
+import type { SwarmApi } from '../client/swarm-api.ts'
 
 const NO_VALIDATION =
   'This daemon is too old to validate the whole stack in advance. If it rejects a change, the ' +
@@ -30,6 +31,17 @@ export type ServiceRequest = (step: Extract<Step, { type: 'service' }>) => Pick<
   readonly spec: ServiceSpec
   /** Whether its image has yet to be built or signed, so that the policy cannot judge it. */
   readonly awaitsBuild: boolean
+}
+
+/** An older daemon would drop volumes and undo rotations. @throws INVALID_ARGUMENT */
+export async function assertSupportsCompose(api: SwarmApi): Promise<void> {
+  const { SkeinVersion: version } = await api.version()
+  if (version !== undefined && !/^0\.[23]\./.test(version)) return
+  throw new SwarmError(
+    'INVALID_ARGUMENT',
+    'Compose rules require Skein 0.4.0 or later on this manager. Upgrade the swarm, or use ' +
+      `skein stack deploy.\n${NOTHING_DEPLOYED}`,
+  )
 }
 
 /** @throws INVALID_ARGUMENT with one line for each problem */

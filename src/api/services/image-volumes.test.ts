@@ -11,7 +11,12 @@ test("a deployment names an image's volumes, and keeps them if it cannot read th
   await send(fixture.socketPath, { method: 'POST', path: '/swarm/init', body: {} })
   fixture.images.add('db:1', `sha256:${'d'.repeat(64)}`)
   fixture.images.volumes = () => Promise.resolve(['/data/', '/run'])
-  const ContainerSpec = { Image: 'db:1', Mounts: [{ Type: 'tmpfs', Target: '/run' }] }
+  const sent = {
+    Type: 'volume',
+    Target: '/sent',
+    VolumeOptions: { Labels: { 'skein.files': 'a' } },
+  }
+  const ContainerSpec = { Image: 'db:1', Mounts: [{ Type: 'tmpfs', Target: '/run' }, sent] }
   const body = { Name: 'db', TaskTemplate: { ContainerSpec } }
   const post = (path: string) => send(fixture.socketPath, { method: 'POST', path, body })
   const service = () => at(fixture.swarm.store.list('services'), 0)

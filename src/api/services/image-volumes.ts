@@ -4,6 +4,7 @@
  * the scheduler knows where the data is.
  */
 import { hash } from 'node:crypto'
+import { posix } from 'node:path'
 import { isJob } from '../../control/orchestrator/service-mode.ts'
 import { deadline } from '../../base/deadline.ts'
 import { flag, type ApiRequest } from '../../http/request.ts'
@@ -17,6 +18,7 @@ import {
   RESOLVE_TIMEOUT_MS,
   type PinnedSpec,
 } from './image-pin.ts'
+import { isComposeMount } from '../../store/specs/compose-mounts.ts'
 
 /** Also names the spec's own anonymous volumes. `current` is the spec that an update replaces. */
 export async function withKeptVolumes(
@@ -66,7 +68,8 @@ async function readVolumes(
 }
 
 function withName(spec: ServiceSpec, mount: MountSpec): MountSpec {
-  if (mount.Type !== 'volume' || mount.Source) return mount
+  // The files that travel with a deployment are unpacked anew for each task.
+  if (mount.Type !== 'volume' || mount.Source || isComposeMount(mount)) return mount
   const Labels = { ...mount.VolumeOptions?.Labels, [STACK_LABEL]: spec.Labels?.[STACK_LABEL] ?? '' }
   return {
     ...mount,
@@ -77,5 +80,5 @@ function withName(spec: ServiceSpec, mount: MountSpec): MountSpec {
 
 /** Each replica has its own volume. */
 function volumeName({ Name }: ServiceSpec, { Target }: MountSpec): string {
-  return `${Name}-${hash('sha256', Target).slice(0, 8)}-{{.Task.Slot}}`
+  return `${Name}-${hash('sha256', posix.resolve('/', Target)).slice(0, 8)}-{{.Task.Slot}}`
 }

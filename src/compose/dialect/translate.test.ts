@@ -244,7 +244,7 @@ test('an anonymous volume has a lasting name, and volumes_from shares it', (t) =
   const [own, shared] = ['db', 'web'].map(
     (name) => specOf(loaded, name).TaskTemplate.ContainerSpec.Mounts?.[0],
   )
-  t.regex(own?.Source ?? '', /^s_db-\w{8}$/)
+  t.regex(own?.Source ?? '', /^s_db-\w{8}-1$/)
   t.like(shared, { Source: own?.Source, Target: '/data', ReadOnly: true })
 })
 

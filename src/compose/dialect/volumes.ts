@@ -18,9 +18,9 @@ export function translateVolumes(
   const named = mapValues(written, (service, name): ComposeService => {
     const mounts = (service.volumes ?? []).map((mount) => {
       if ((mount.type ?? 'volume') !== 'volume' || mount.source) return mount
-      // The daemon gives each of several replicas a volume of its own.
+      // The daemon gives each of several replicas a volume of its own, and the first this one.
       if ((service.deploy?.replicas ?? service.scale ?? 1) > 1) return mount
-      const source = `${name}-${hash('sha256', targetOf(mount)).slice(0, 8)}`
+      const source = `${name}-${hash('sha256', targetOf(mount)).slice(0, 8)}-1`
       volumes[source] = {}
       return { ...mount, source }
     })

@@ -248,3 +248,18 @@ test('services share a host path unless they are constrained to different nodes'
     ['s_host-srv-x', 's_host-srv-y'],
   )
 })
+
+test('a reader stays with the data of a writer whose profile is off', async (t) => {
+  const project = new Project(t)
+  const backup = ['./data:/d:ro']
+  const { mounts } = await project.deploy({ backup, db: ['./data:/d'] })
+  t.deepEqual((await project.deploy({ backup })).mounts, mounts.slice(0, 1))
+})
+
+test('a file that travels does not silently hide one that a service writes', async (t) => {
+  const project = new Project(t, { 'data/token': 'x' })
+  const { text } = await project.deploy({ w: ['./data:/d'], r: ['./data/token:/t'] })
+  t.regex(text, /does not show what services write to \.\/data/)
+  project.run([realBind('/srv/token')])
+  await t.throwsAsync(project.deploy({ w: ['./data/token:/d'] }), { message: /in \/srv\/token on/ })
+})

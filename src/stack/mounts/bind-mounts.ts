@@ -1,6 +1,5 @@
 /** Makes the bind mounts of a Compose file work in a swarm (docs/internals/compose-mounts.md). */
 import { SwarmError } from '../../base/errors.ts'
-import { ApiError } from '../../client/connection.ts'
 import { filterQuery, type SwarmApi } from '../../client/swarm-api.ts'
 import type { LoadedStack } from '../../compose/load.ts'
 import { stackFilters } from '../objects.ts'
@@ -31,18 +30,11 @@ export async function planBindMounts(
   const services = await api.services(filterQuery(stackFilters(name)))
   const filters = { service: services.map(({ ID }) => ID), 'desired-state': ['running'] }
   const tasks = services.length === 0 ? [] : await api.tasks(filterQuery(filters))
-  const { Volumes: volumes } = await api.client.request('GET /skein/volumes').catch(refuseOldDaemon)
+  const { Volumes: volumes } = await api.client.request('GET /skein/volumes')
   return await replaceBinds(
     new StackDraft(loaded, name, { services, tasks, volumes }),
     pathSurvey(api),
   )
-}
-
-/** A daemon without that route would also ignore the labels, and mount empty volumes. */
-function refuseOldDaemon(error: unknown): never {
-  if (!(error instanceof ApiError) || error.status !== 404) throw error
-  const problem = 'This daemon is too old for the bind mounts of a Compose file.'
-  throw deploymentError([`${problem} Upgrade the swarm, or use skein stack deploy.`])
 }
 
 export async function replaceBinds(draft: StackDraft, survey: PathSurvey): Promise<MountPlan> {

@@ -50,7 +50,7 @@ export async function planDataVolume(draft: StackDraft, volume: DataVolume): Pro
 }
 
 /** `stack deploy` mounts a relative source from the node, where the service's data still is. */
-function checkEarlierBind(draft: StackDraft, bind: LocalBind): void {
+export function checkEarlierBind(draft: StackDraft, bind: LocalBind): void {
   const { service, mount, label } = bind
   const old = draft.deployed(service)?.ContainerSpec.Mounts?.find(({ Type, Target, ReadOnly }) => {
     return Type === 'bind' && Target === mount.target && ReadOnly !== true
@@ -58,8 +58,8 @@ function checkEarlierBind(draft: StackDraft, bind: LocalBind): void {
   if (old === undefined) return
   draft.refuse(
     bind,
-    `the service keeps this data in ${old.Source} on its node, and ${label} would become a new ` +
-      'volume. To keep the data where it is, write that absolute path. To start from the local ' +
+    `the service keeps this data in ${old.Source} on its node, and ${label} would take its ` +
+      'place. To keep the data where it is, write that absolute path. To start from the local ' +
       `files, first run: skein service rm ${draft.fullName(service)}`,
   )
 }

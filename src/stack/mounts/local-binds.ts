@@ -5,7 +5,7 @@ import { isSwarmError } from '../../base/errors.ts'
 import type { TarMember } from '../../formats/tar/tar-writer.ts'
 import { FILES_LABEL, SUBPATH_LABEL, pathBelow } from '../../store/specs/compose-mounts.ts'
 import { FILE_NAME, SIZE_LIMIT_TEXT, filesOf, packParts, type Content } from './archives.ts'
-import { planDataVolume } from './data-volumes.ts'
+import { checkEarlierBind, planDataVolume } from './data-volumes.ts'
 import { contentOf, examine, findRoots, localPathBelow } from './local-sources.ts'
 import { rootOf, rootsInside, volumeName, type LocalBind, type Source } from './local-sources.ts'
 import type { Bind, StackDraft } from './stack-draft.ts'
@@ -22,6 +22,13 @@ export async function planLocalBinds(draft: StackDraft, declared: readonly Bind[
     for (const bind of users) checkMissing(draft, bind, root)
     await attempt(draft, first, () => {
       if (root !== undefined) return planDataVolume(draft, { root, content, users })
+      const folder = roots.find(({ path }) => localPathBelow(first.path, path) !== undefined)
+      if (folder !== undefined) {
+        draft.notices.add(
+          `${first.label}: this mount does not show what services write to ${folder.label}. ` +
+            'To share the file with them, mount it with :rw.',
+        )
+      }
       const mountPoints = users.flatMap((user) => mountPointsIn(draft, user, binds))
       return planCopy(draft, users, { ...content, mountPoints })
     })
@@ -110,6 +117,7 @@ async function planCopy(
   const labels = { [FILES_LABEL]: archive, ...(isFile && { [SUBPATH_LABEL]: FILE_NAME }) }
   const volume = { nocopy: true, labels }
   for (const bind of users) {
+    if (bind.mount.read_only !== true) checkEarlierBind(draft, bind)
     draft.replace(bind, {
       type: 'volume',
       target: bind.mount.target ?? '',

@@ -87,7 +87,11 @@ export function findRoots(draft: StackDraft, binds: readonly LocalBind[]): Sourc
     const outermost = chain.findLast(({ path }) => written.some((other) => other.path === path))
     return chain.find((source) => hasVolume(draft, source)) ?? outermost ?? bind
   })
-  const distinct = new Map(roots.map((root) => [root.path, root]))
+  // A reader stays with the data while its writer runs, even if the writer's profile is off.
+  const live = binds
+    .flatMap(withParents)
+    .filter((source) => draft.hasUnlistedWriter(volumeName(draft, source)))
+  const distinct = new Map([...live, ...roots].map((root) => [root.path, root]))
   return [...distinct.values()].toSorted((a, b) => b.path.length - a.path.length)
 }
 

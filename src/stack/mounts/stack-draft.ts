@@ -112,6 +112,15 @@ export class StackDraft {
     )
   }
 
+  /** Whether a service that is not part of this deployment writes to the volume. */
+  hasUnlistedWriter(volume: string): boolean {
+    const listed = new Set(Object.keys(this.#services).map((service) => this.fullName(service)))
+    return this.swarm.services
+      .filter(({ Spec }) => !listed.has(Spec.Name))
+      .flatMap(({ Spec }) => Spec.TaskTemplate.ContainerSpec.Mounts ?? [])
+      .some(({ Source, ReadOnly }) => Source === volume && ReadOnly !== true)
+  }
+
   locationsOf(volume: string): ListedVolumeJson[] {
     return this.swarm.volumes.filter(({ Name }) => Name === volume)
   }
