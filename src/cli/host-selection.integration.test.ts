@@ -61,6 +61,7 @@ const ARGUMENTS: Readonly<Record<string, string>> = {
   'image build': join(directory, 'files'),
   cp: `x:/x ${directory}`,
   daemon: '--balancer x',
+  deploy: `-c ${file}`,
   doctor: 'x',
   'identity update': '--trust-domain x',
   import: file,

@@ -23,6 +23,8 @@ export interface FileAccess {
 export interface FileInfo {
   readonly type: 'file' | 'directory' | 'symlink' | 'special'
   readonly mode: number
+  /** Absent in a bundle. */
+  readonly modifiedSeconds?: number
   /** Zero for anything but a file. */
   readonly sizeBytes: number
   /** Empty for anything but a symbolic link. */

@@ -43,7 +43,8 @@ function describe(path: string, followsLink: boolean): FileInfo | undefined {
   const stats = followsLink ? statSync(path) : own
   // Windows has no execute permission, so any file may be a script.
   const mode = process.platform === 'win32' ? 0o755 : stats.mode & 0o777
-  const info = { mode, sizeBytes: 0, linkPath: '', names: [] }
+  const modifiedSeconds = Math.max(0, Math.floor(stats.mtimeMs / 1000))
+  const info = { mode, modifiedSeconds, sizeBytes: 0, linkPath: '', names: [] }
   if (stats.isFile()) return { ...info, type: 'file', sizeBytes: stats.size }
   if (stats.isDirectory())
     return { ...info, type: 'directory', names: readdirSync(path).toSorted() }

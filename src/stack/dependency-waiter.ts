@@ -179,8 +179,8 @@ function hasStarted({ tasks, done, desired }: ServiceProgress): boolean {
   )
 }
 
-/** A deployment runs a failed job again, but leaves any other unchanged service alone. */
-function needsForcedRetry({ service, slots }: ServiceProgress): boolean {
+/** Whether a service has failed, and may have no restart attempts left. */
+export function needsForcedRetry({ service, slots }: ServiceProgress): boolean {
   const { Condition, MaxAttempts = 0 } = service.Spec.TaskTemplate.RestartPolicy ?? {}
   return !isJob(service) && (Condition === 'none' || MaxAttempts > 0) && slots.some(hasFailed)
 }

@@ -24,6 +24,8 @@ import { assertSupportsCompose, rejectionError, validatePlan } from './validatio
 import type { ServiceJson } from '../api/services/service-json.ts'
 import { planBindMounts, type MountPlan } from './mounts/bind-mounts.ts'
 import { serveUploads } from './mounts/uploads.ts'
+import { retryIfStopped } from './stopped-services.ts'
+import { CommandError } from '../base/command-error.ts'
 
 /** The statuses for a lost quorum, a timeout and a full disk, which the file does not cause. */
 const OUTAGE_STATUSES = new Set([503, 504, 507])
@@ -114,6 +116,7 @@ export class Deployment {
         .find(({ type }) => type !== 'release' && type !== 'prune')
       if (next?.type === 'service') await this.#waitForDependencies(next, services, waiter)
       if (step.type === 'service') await this.#waitForPorts(step, services)
+      this.#stopIfInterrupted()
       try {
         await this.#perform(step, plan)
       } catch (error) {
@@ -141,6 +144,12 @@ export class Deployment {
       }
     })
     return plan
+  }
+
+  /** With Swarm's rules, Ctrl-C only ends the waits. */
+  #stopIfInterrupted(): void {
+    if (this.#loaded.stack.dialect !== 'compose' || !this.#context.interruption().aborted) return
+    throw new CommandError('Interrupted. To make the remaining changes, deploy again.')
   }
 
   #warn(message: string): void {
@@ -269,7 +278,7 @@ export class Deployment {
       this.#context.print(`Job ${spec.Name} is unchanged. To run it again: ${rerun}`)
     } else if (response.SkeinUnchanged !== true) {
       this.#context.print(`Updating service ${spec.Name} (id: ${current.ID})`)
-    }
+    } else await retryIfStopped(this.#context, current.ID)
     for (const warning of response.Warnings ?? []) this.#warn(warning)
     return current.ID
   }

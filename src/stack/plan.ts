@@ -32,6 +32,7 @@ import { VOLUMES_LABEL } from '../store/specs/service-labels.ts'
 import type { ServiceJson } from '../api/services/service-json.ts'
 import type { NetworkJson } from '../api/networks/network-json.ts'
 import { FILES_LABEL } from '../store/specs/compose-mounts.ts'
+import { replacedVolumes, rivalWriters } from './mounts/data-conflicts.ts'
 
 export interface PlanOptions {
   readonly name: string
@@ -86,9 +87,7 @@ export class StackPlan {
     plan.#planServices(services)
     const leftovers = leftoverServices(loaded, name, services)
     if (prune) plan.#planRemovals(leftovers)
-    else if (leftovers.length > 0 && loaded.stack.dialect === 'compose') {
-      plan.warnings.add(leftoverWarning(leftovers))
-    }
+    if (loaded.stack.dialect === 'compose') plan.#checkProject(prune ? [] : leftovers)
     return plan
   }
 
@@ -105,6 +104,14 @@ export class StackPlan {
       else if (isSwarmError(error)) this.problems.push(error)
       else throw error
       return undefined
+    }
+  }
+
+  #checkProject(leftovers: readonly ServiceJson[]): void {
+    if (leftovers.length > 0) this.warnings.add(leftoverWarning(leftovers))
+    for (const { spec, current, path } of this.steps.filter((step) => step.type === 'service')) {
+      const problems = current ? replacedVolumes(spec, current.Spec) : rivalWriters(spec, leftovers)
+      for (const problem of problems) this.#report([...path, 'volumes'], problem)
     }
   }
 

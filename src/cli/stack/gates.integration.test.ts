@@ -11,7 +11,7 @@ import { run } from '../run.ts'
 import { manager } from '../testing/skein.ts'
 
 /** An image's name says what its tasks do. Those of other images keep running. */
-async function setUp(t: ExecutionContext) {
+async function setUp(t: ExecutionContext, command = 'stack deploy') {
   const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
   await swarm.start(1)
   swarm.write([
@@ -36,7 +36,7 @@ async function setUp(t: ExecutionContext) {
     const ctrlC = new AbortController()
     const state = { output: '', minutes: 0, isDone: false }
     const write = (text: string): void => void (state.output += text)
-    const args = `stack deploy -q --resolve-image=never ${flags} s -c`.split(' ')
+    const args = `${command} -q --resolve-image=never ${flags} s -c`.split(' ')
     const exit = run([...args, file], {
       console: { isTerminal: false, columns: 80, write, writeError: write },
       environment: { SKEIN_HOST: `unix://${fixture.socketPath}` },
@@ -197,4 +197,30 @@ test('a scheduled job records its dependencies, and nothing waits for its run', 
   const { output } = await deploy({ ...stack(dep, 'app:1'), ...others })
   t.regex(output, /so s_app is deployed without waiting for it/)
   t.is(service('dep')?.spec.Labels?.['skein.schedule.after'], 's_db,s_init:completed')
+})
+
+test('skein deploy retries a service that has failed, and names one that has exited', async (t) => {
+  const { swarm, deploy } = await setUp(t, 'deploy')
+  const services = { a: { image: 'fail:1', restart: 'no' }, b: { image: 'complete:1' } }
+  t.is((await deploy(services)).code, 1)
+  swarm.behaviours.delete('fail:1')
+  const { code, output } = await deploy(services)
+  t.is(code, 0, output)
+  t.regex(output, /Restarting service s_a[^]*s_b has exited with status 0/)
+})
+
+test('Ctrl-C stops skein deploy before its next change', async (t) => {
+  const { service, deploy } = await setUp(t, 'deploy')
+  const services = { a: { image: 'a:1' }, b: { image: 'b:1', depends_on: ['a'] } }
+  const { code, output } = await deploy(services, undefined, (ctrlC) => ctrlC.abort())
+  t.is(code, 1, output)
+  t.is(service('b'), undefined)
+})
+
+test('skein deploy does not run a renamed service beside its old self', async (t) => {
+  const { deploy } = await setUp(t, 'deploy')
+  const db = { image: 'db:1', volumes: ['data:/data'] }
+  await deploy({ db }, '-d')
+  t.regex((await deploy({ renamed: db }, '-d')).output, /s_db is no longer.*--prune/)
+  t.is((await deploy({ renamed: db }, '-d --prune')).code, 0)
 })

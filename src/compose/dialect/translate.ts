@@ -11,6 +11,7 @@ import { findUnsupported } from './keys.ts'
 import { translateNetworks } from './networks.ts'
 import { parseSettings, type ComposeService, type Report } from './settings.ts'
 import { translateVolumes } from './volumes.ts'
+import { isDockerSocket } from '../../store/specs/mount-options.ts'
 
 const SWARM_TEMPLATE = /\{\{[^{}]*\.(?:Node|Service|Task)\./
 
@@ -36,7 +37,11 @@ export function translateStack(stack: Stack, scope: Scope): Stack {
       if (written.entrypoint?.join('') === '' && (written.command ?? []).length === 0) {
         own.refuse(['entrypoint'], 'an empty entrypoint leaves nothing to run; set "command"')
       }
+      if (name.includes('.')) {
+        own.refuse([], `a name cannot contain a dot; rename it, and set "container_name: ${name}"`)
+      }
       checkBraces(written, stack, own)
+      checkSocket(written, own)
       const limited = withKernelSettings(withLimits(parseSettings(written, own), own))
       const service = withImpliedDependencies(withSecurityOptions(limited, scope, own))
       return withLifecycle(service, isAwaited(name, scope.declared))
@@ -61,6 +66,17 @@ function checkBraces(service: Service, stack: Stack, report: Report): void {
     check(['volumes', index], JSON.stringify([source, target, volume]))
     if (volume?.name?.includes('{{')) report.refuse(['volumes', index], `invalid name: ${text}`)
   }
+}
+
+/** Proxies and updaters written for one Docker host expect the socket to list every container. */
+function checkSocket({ volumes = [], deploy }: Service, report: Report): void {
+  const index = volumes.findIndex(({ source = '' }) => isDockerSocket(source))
+  if (index === -1 || deploy?.mode === 'global' || deploy?.placement !== undefined) return
+  report.notice(
+    ['volumes', index],
+    "the socket lists only its own node's containers. With several nodes, give this service and " +
+      'those that it watches the same deploy.placement.constraints, or use its Swarm mode',
+  )
 }
 
 /** A service's mode cannot be changed, so it must not depend on which profiles are on. */

@@ -33,8 +33,8 @@ function refuseSpecialFile(): never {
 }
 
 /**
- * Fills a new directory that no container can access. The archive has no times, so that it depends
- * only on the content. Files get the directory's time, because web servers derive ETags from it.
+ * Fills a new directory that no container can access. A file without a time gets that of the
+ * directory, because web servers derive ETags from it.
  * @throws INVALID_ARGUMENT
  */
 export async function unpackArchive(
@@ -47,12 +47,13 @@ export async function unpackArchive(
     throw badTar('the deployed files are damaged or incomplete; run skein deploy again')
   })
   await using root = await Directory.openRoot(directory)
-  const modifiedSeconds = ((await root.entry('.')).stats?.mtimeMs ?? 0) / 1000
+  const nowSeconds = ((await root.entry('.')).stats?.mtimeMs ?? 0) / 1000
   const rules = { setsOwners: false, isSparse: true, makeNode: refuseSpecialFile }
   await using writer = new TreeWriter(root, rules)
   const reader = new TarReader({ maxEntries: Infinity, maxContentBytes: ARCHIVE_BYTES_MAX })
   for (const event of reader.push(tar)) {
     if (event.type === 'entry') {
+      const modifiedSeconds = event.entry.modifiedSeconds || nowSeconds
       const entry = { ...event.entry, mode: event.entry.mode & 0o777, modifiedSeconds }
       await writer.create(entry, await writer.locate(entry.path))
     } else if (event.type === 'data') await writer.write(event.bytes)

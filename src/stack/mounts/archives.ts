@@ -24,6 +24,8 @@ export interface Content {
   readonly isFile: boolean
   /** The paths inside a folder that have volumes of their own. */
   readonly skipped: readonly string[]
+  /** Data keeps its times. Other files do not, so that a new checkout is not a change. */
+  readonly keepsTimes?: boolean
   /** Empty entries to add unless they exist. Nothing can be created in a read-only mount. */
   readonly mountPoints?: readonly TarMember[]
 }
@@ -44,7 +46,7 @@ export async function* archive(content: Content, modifiedSeconds = 0): AsyncGene
   const missing = new Map(mountPoints.map((member) => [member.path, member]))
   for (const file of filesOf(content)) {
     missing.delete(file.name)
-    yield headerOf(file, modifiedSeconds)
+    yield headerOf(file, (content.keepsTimes && file.modifiedSeconds) || modifiedSeconds)
     if (file.type !== 'file') continue
     let sizeBytes = 0
     for await (const chunk of access.readChunks?.(file.path) ?? [access.readBytes(file.path)]) {

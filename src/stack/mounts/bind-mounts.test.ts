@@ -15,6 +15,9 @@ import { replaceBinds } from './bind-mounts.ts'
 import type { PathSurvey } from './host-placement.ts'
 import { StackDraft, type SwarmFacts } from './stack-draft.ts'
 import { deployedSubpathOf } from '../../store/specs/compose-mounts.ts'
+import { at } from '../../base/assert.ts'
+import { replacedVolumes } from './data-conflicts.ts'
+import { unpackArchive } from '../../runtime/shared/deployed-files.ts'
 
 type Services = Record<string, string[] | object>
 
@@ -262,4 +265,22 @@ test('a file that travels does not silently hide one that a service writes', asy
   t.regex(text, /does not show what services write to \.\/data/)
   project.run([realBind('/srv/token')])
   await t.throwsAsync(project.deploy({ w: ['./data/token:/d'] }), { message: /in \/srv\/token on/ })
+})
+
+test('another source must not replace the volume of a data folder', async (t) => {
+  const project = new Project(t)
+  const specFor = async (mount: string) => at((await project.deploy({ w: [mount] })).specs, 0)
+  const current = await specFor('./data:/d')
+  for (const mount of ['./data/:/d', './data:/e', './data:/d:ro'])
+    t.deepEqual(replacedVolumes(await specFor(mount), current), [])
+  for (const mount of ['../data:/d', '/srv/data:/d'])
+    t.regex(replacedVolumes(await specFor(mount), current).join(), /is in volume s_data-/)
+})
+
+test('a data folder keeps its modification times', async (t) => {
+  const project = new Project(t)
+  fs.utimesSync(project.write('data/photo', 'x'), 1000, 1000)
+  const { sent } = await project.deploy({ w: ['./data:/d'] })
+  await unpackArchive(project.directory, sent)
+  t.is(fs.statSync(join(project.directory, 'photo')).mtimeMs, 1_000_000)
 })

@@ -21,7 +21,10 @@ export async function planLocalBinds(draft: StackDraft, declared: readonly Bind[
     const content = contentOf(draft, root ?? first, roots)
     for (const bind of users) checkMissing(draft, bind, root)
     await attempt(draft, first, () => {
-      if (root !== undefined) return planDataVolume(draft, { root, content, users })
+      const isFilled = root && draft.locationsOf(volumeName(draft, root)).length > 0
+      if (!isFilled) checkLinks(draft, root ?? first, content)
+      if (root !== undefined)
+        return planDataVolume(draft, { root, content: { ...content, keepsTimes: true }, users })
       const folder = roots.find(({ path }) => localPathBelow(first.path, path) !== undefined)
       if (folder !== undefined) {
         draft.notices.add(
@@ -80,7 +83,7 @@ function mountPointsIn(draft: StackDraft, bind: LocalBind, all: readonly LocalBi
 function checkMissing(draft: StackDraft, bind: LocalBind, root: Source | undefined): void {
   const { label, exists, mount } = bind
   if (exists || (root && draft.locationsOf(volumeName(draft, root)).length > 0)) return
-  const looksLikeFile = !['', '.d'].includes(posix.extname(label))
+  const looksLikeFile = !['', '.d'].includes(posix.extname(label)) || /\/[A-Z]\w+file$/.test(label)
   if (draft.loaded.access.describe === undefined && (root === undefined || looksLikeFile)) {
     const advice = 'use skein deploy, a config, a volume or an absolute path on the node'
     draft.refuse(bind, `${label} is a local file, which is not uploaded with the stack; ${advice}`)
@@ -133,6 +136,9 @@ async function planCopy(
     ? ''
     : ' If the service writes to it, add :rw to keep it in a volume.'
   draft.notices.add(`${label}: ${result}.${advice}`)
+}
+
+function checkLinks(draft: StackDraft, { label }: Source, content: Content): void {
   const link = filesOf(content).find(({ name, linkPath }) => {
     return linkPath.startsWith('/') || posix.join(name, '..', linkPath).startsWith('../')
   })

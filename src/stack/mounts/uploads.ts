@@ -14,7 +14,7 @@ import { hasSchedule } from '../../store/specs/job-schedule.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { DeployContext } from '../deploy-context.ts'
 import { fetchProgress, progressLine } from '../progress/progress-state.ts'
-import { archive, type Content } from './archives.ts'
+import { archive, filesOf, type Content } from './archives.ts'
 
 const POLL_INTERVAL_MS = 250
 
@@ -30,6 +30,11 @@ export async function serveUploads(
   const api = new SwarmApi(context.client)
   const served = new Set<string>()
   for (let sinceMs = context.now(); ; await sleep(POLL_INTERVAL_MS)) {
+    if (context.interruption().aborted) {
+      throw new CommandError(
+        `Interrupted. ${spec.Name} waits for its files until you deploy again.`,
+      )
+    }
     const progress = at((await fetchProgress(api, [id])).services, 0)
     const started = progress.slots.filter(({ Status }) => Status.ContainerStatus !== undefined)
     if (started.length >= progress.desired || progress.failure !== undefined) return
@@ -54,16 +59,18 @@ async function upload(
   parameters: { readonly node: string; readonly name: string },
   content: Content,
 ): Promise<void> {
-  context.print(`Filling volume ${parameters.name}`)
+  const sizeBytes = filesOf(content).reduce((sum, file) => sum + file.sizeBytes, 0)
+  context.print(`Filling volume ${parameters.name} (${Math.ceil(sizeBytes / 1e6)} MB)`)
+  const signal = context.interruption()
   const source = Readable.from(archive(content, Math.floor(context.now() / 1000)))
   const headers = { 'Content-Type': 'application/x-tar' }
-  const options = { parameters, query: { create: '1' }, source, headers }
+  const options = { parameters, query: { create: '1' }, source, headers, signal }
   try {
     await text(
       await context.client.stream('POST /skein/nodes/{node}/volumes/{name}/files', options),
     )
   } catch (error) {
-    const reason = errorText(source.errored ?? error)
+    const reason = signal.aborted ? 'interrupted' : errorText(source.errored ?? error)
     throw new CommandError(
       `cannot fill volume ${parameters.name}: ${reason}; deploy again to retry`,
     )

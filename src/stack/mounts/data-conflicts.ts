@@ -1,0 +1,37 @@
+/** Finds the edits to a Compose file that would endanger a deployed service's data. */
+import type { ServiceJson } from '../../api/services/service-json.ts'
+import { archiveOf } from '../../store/specs/compose-mounts.ts'
+import type { MountSpec, ServiceSpec } from '../../store/specs/spec.ts'
+
+/** A data folder's volume is named after its path, so moving the folder does not move the data. */
+export function replacedVolumes(next: ServiceSpec, current: ServiceSpec): string[] {
+  const { Mounts: mounts = [] } = next.TaskTemplate.ContainerSpec
+  return writtenVolumes(current).flatMap((old) => {
+    const mount = mounts.find(({ Target }) => Target === old.Target)
+    if (!mount?.Source || mounts.some(({ Source }) => Source === old.Source)) return []
+    if ((archiveOf(old) ?? archiveOf(mount)) === undefined) return []
+    return (
+      `the data at ${old.Target} is in volume ${old.Source}, which the new source would replace. ` +
+      'To keep it, restore the earlier source or mount that volume as an external one. To start ' +
+      `without it, first run: skein service rm ${next.Name}`
+    )
+  })
+}
+
+/** A service that has been renamed would run beside its old self, on the same files. */
+export function rivalWriters(created: ServiceSpec, leftovers: readonly ServiceJson[]): string[] {
+  const names = new Set(writtenVolumes(created).map(({ Source }) => Source))
+  return leftovers.flatMap(({ Spec: spec }) => {
+    const shared = writtenVolumes(spec).find(({ Source }) => names.has(Source))
+    if (shared === undefined) return []
+    return (
+      `service ${spec.Name} is no longer in the file, but still writes to volume ` +
+      `${shared.Source}; add --prune to remove it, or put it back in the file`
+    )
+  })
+}
+
+function writtenVolumes({ TaskTemplate }: ServiceSpec): MountSpec[] {
+  const { Mounts: mounts = [] } = TaskTemplate.ContainerSpec
+  return mounts.filter(({ Type, Source, ReadOnly }) => Type === 'volume' && Source && !ReadOnly)
+}

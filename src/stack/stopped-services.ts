@@ -1,0 +1,26 @@
+/** Handles an unchanged Compose service whose containers have all stopped. */
+import { hasEnded, isJob } from '../api/problems/task-history.ts'
+import { at } from '../base/assert.ts'
+import { SwarmApi } from '../client/swarm-api.ts'
+import { needsForcedRetry } from './dependency-waiter.ts'
+import type { DeployContext } from './deploy-context.ts'
+import { fetchProgress } from './progress/progress-state.ts'
+
+/** Retries a failed service. One that has succeeded may be a one-off task, so it is only named. */
+export async function retryIfStopped(context: DeployContext, id: string): Promise<void> {
+  const api = new SwarmApi(context.client)
+  const progress = at((await fetchProgress(api, [id])).services, 0)
+  const { service, slots } = progress
+  if (isJob(service) || slots.length === 0 || !slots.every(hasEnded)) return
+  const { Name: name, TaskTemplate: template } = service.Spec
+  if (needsForcedRetry(progress)) {
+    context.print(`Restarting service ${name}, which has failed`)
+    const TaskTemplate = { ...template, ForceUpdate: (template.ForceUpdate ?? 0) + 1 }
+    await api.updateService(service, { ...service.Spec, TaskTemplate })
+  } else if (slots.every(({ Status }) => Status.State === 'complete')) {
+    context.warn(
+      `Service ${name} has exited with status 0, and is not running. To keep it running, set ` +
+        `"restart: always". To start it once more: skein service update --force ${name}`,
+    )
+  }
+}
