@@ -106,6 +106,7 @@ export class Deployment {
   }
 
   async #carryOut(plan: StackPlan, { uploads }: MountPlan): Promise<void> {
+    const signal = this.#context.interruption()
     const waiter = new DependencyWaiter(this.#context, this.#api, this.#options.timeoutMs)
     const services = plan.steps.filter((step) => step.type === 'service')
     this.#warnAboutSkippedGates(services)
@@ -116,7 +117,7 @@ export class Deployment {
         .find(({ type }) => type !== 'release' && type !== 'prune')
       if (next?.type === 'service') await this.#waitForDependencies(next, services, waiter)
       if (step.type === 'service') await this.#waitForPorts(step, services)
-      this.#stopIfInterrupted()
+      this.#stopIfInterrupted(signal)
       try {
         await this.#perform(step, plan)
       } catch (error) {
@@ -126,7 +127,7 @@ export class Deployment {
       const { isDryRun, timeoutMs } = this.#options
       if (step.type !== 'service' || isDryRun) continue
       const id = defined(this.#serviceIds.get(step.name), 'the ID of a deployed service')
-      await serveUploads(this.#context, uploads, { id, spec: step.spec, timeoutMs })
+      await serveUploads({ ...this.#context, signal }, uploads, { id, spec: step.spec, timeoutMs })
     }
   }
 
@@ -147,8 +148,8 @@ export class Deployment {
   }
 
   /** With Swarm's rules, Ctrl-C only ends the waits. */
-  #stopIfInterrupted(): void {
-    if (this.#loaded.stack.dialect !== 'compose' || !this.#context.interruption().aborted) return
+  #stopIfInterrupted(signal: AbortSignal): void {
+    if (this.#loaded.stack.dialect !== 'compose' || !signal.aborted) return
     throw new CommandError('Interrupted. To make the remaining changes, deploy again.')
   }
 

@@ -15,7 +15,7 @@ export async function retryIfStopped(context: DeployContext, id: string): Promis
   const { Name: name, TaskTemplate: template } = service.Spec
   if (needsForcedRetry(progress)) {
     context.print(`Restarting service ${name}, which has failed`)
-    const TaskTemplate = { ...template, ForceUpdate: (template.ForceUpdate ?? 0) + 1 }
+    const TaskTemplate = { ...template, ForceUpdate: Number(template.ForceUpdate ?? 0) + 1 }
     await api.updateService(service, { ...service.Spec, TaskTemplate })
   } else if (slots.every(({ Status }) => Status.State === 'complete')) {
     context.warn(

@@ -56,6 +56,9 @@ export const deploy: Command = withDryRun({
     for (const notice of loaded.notices) context.console.writeError(`${notice}\n`)
     const hasBuilds = Object.values(loaded.stack.services).some(({ build }) => build !== undefined)
     const withBuild = hasBuilds && !args.has('build') ? args.withFlag('build') : args
-    return await deployStack(context, withBuild, loaded, options)
+    // All phases share one signal, so that a Ctrl-C between two of them is not lost.
+    let signal: AbortSignal | undefined
+    const interruption = (): AbortSignal => (signal ??= context.interruption())
+    return await deployStack({ ...context, interruption }, withBuild, loaded, options)
   },
 })

@@ -18,9 +18,11 @@ import { archive, filesOf, type Content } from './archives.ts'
 
 const POLL_INTERVAL_MS = 250
 
+type UploadContext = DeployContext & { readonly signal: AbortSignal }
+
 /** Answers the requests of a service's tasks until they have started or failed. */
 export async function serveUploads(
-  context: DeployContext,
+  context: UploadContext,
   uploads: ReadonlyMap<string, Content>,
   { id, spec, timeoutMs }: { id: string; spec: ServiceSpec; timeoutMs: number },
 ): Promise<void> {
@@ -30,7 +32,7 @@ export async function serveUploads(
   const api = new SwarmApi(context.client)
   const served = new Set<string>()
   for (let sinceMs = context.now(); ; await sleep(POLL_INTERVAL_MS)) {
-    if (context.interruption().aborted) {
+    if (context.signal.aborted) {
       throw new CommandError(
         `Interrupted. ${spec.Name} waits for its files until you deploy again.`,
       )
@@ -55,13 +57,13 @@ export async function serveUploads(
 }
 
 async function upload(
-  context: DeployContext,
+  context: UploadContext,
   parameters: { readonly node: string; readonly name: string },
   content: Content,
 ): Promise<void> {
   const sizeBytes = filesOf(content).reduce((sum, file) => sum + file.sizeBytes, 0)
   context.print(`Filling volume ${parameters.name} (${Math.ceil(sizeBytes / 1e6)} MB)`)
-  const signal = context.interruption()
+  const { signal } = context
   const source = Readable.from(archive(content, Math.floor(context.now() / 1000)))
   const headers = { 'Content-Type': 'application/x-tar' }
   const options = { parameters, query: { create: '1' }, source, headers, signal }
