@@ -59,7 +59,8 @@ export class NodeVolumeFiles implements VolumeFiles {
   ): Promise<readonly string[]> {
     const { unpackVolumeFiles } = await import('./volume-tar-in.ts')
     const maxOutputBytes = Math.max(0, await bytesAboveReserve(this.#dataDirectory))
-    const tar = decompress(archive, { subject: `volume ${name}`, maxOutputBytes })
+    const advice = ", which is all that the node's disk has free; free some space there"
+    const tar = decompress(archive, { subject: `volume ${name}`, maxOutputBytes, advice })
     let warnings: readonly string[] = []
     const fill = async (directory: string): Promise<void> => {
       warnings = await unpackVolumeFiles(directory, tar)

@@ -32,6 +32,8 @@ interface DecompressionLimits {
   /** Prefix for error messages, such as `layer sha256:…`. */
   readonly subject: string
   readonly maxOutputBytes: number
+  /** Explains the limit at the end of its error message. */
+  readonly advice?: string
 }
 
 /** log2 of the largest zstd window in bytes. */
@@ -62,7 +64,7 @@ export async function* decompress(
       outputBytes += chunk.length
       if (outputBytes > limits.maxOutputBytes) {
         const message = `${limits.subject}: more than ${limits.maxOutputBytes} bytes uncompressed`
-        throw new SwarmError('RESOURCE_EXHAUSTED', message)
+        throw new SwarmError('RESOURCE_EXHAUSTED', message + (limits.advice ?? ''))
       }
       yield chunk
     }
