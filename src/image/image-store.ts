@@ -32,7 +32,6 @@ import { loadArchive, type LoadOptions } from './archives/image-loader.ts'
 import { LayerStore } from './storage/layer-store.ts'
 import { LocalImages, type ImageStorage } from './storage/local-images.ts'
 import { NameLookup } from './name-lookup.ts'
-import type { PackComponents } from './packs/image-packs.ts'
 import type { ImagePacks } from './packs/interfaces.ts'
 import { PeerTransfer } from './peers/peer-transfer.ts'
 import { declaredVolumes } from './oci/image-tree.ts'
@@ -63,12 +62,13 @@ import { Retention, type RequiredReferences } from './gc/retention.ts'
 import { NO_PULL_RULES, NO_SWARM_NAMES, OPEN_ACCESS } from './swarm-interfaces.ts'
 import type { ImageAccess, SwarmNames, SwarmPullRules } from './swarm-interfaces.ts'
 import { ImageEvents } from './image-events.ts'
-import type { FinderComponents, SignatureFinder } from './signatures/signature-finder.ts'
+import type { SignatureFinder } from './signatures/signature-finder.ts'
 import { SignatureStore } from './storage/signature-store.ts'
 import { TagTable, type Tag } from './storage/tag-table.ts'
 import { DEFAULT_UNPACK_LIMITS, type UnpackLimits } from './unpack/layer-unpacker.ts'
 import { UnfinishedImages } from './storage/unfinished-images.ts'
 import type { BaseComponents } from '../base/components.ts'
+import { lazyPacks, lazySignatureFinder } from './lazy-parts.ts'
 
 /**
  * Dependencies of the store. Without `peers`, the store only has the images loaded on this node.
@@ -469,20 +469,6 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     if (this.#closing.signal.aborted)
       throw new SwarmError('SHUTTING_DOWN', 'images: the store is closed')
   }
-}
-
-function lazySignatureFinder(components: FinderComponents): Lazy<SignatureFinder> {
-  return new Lazy(async () => {
-    const loaded = await import('./signatures/signature-finder.ts')
-    return new loaded.SignatureFinder(components)
-  })
-}
-
-function lazyPacks(components: PackComponents): Lazy<ImagePacks> {
-  return new Lazy(async () => {
-    const loaded = await import('./packs/image-packs.ts')
-    return new loaded.LocalImagePacks(components)
-  })
 }
 
 /** Extends the required references with the digests of the managers' images. */

@@ -46,7 +46,7 @@ export interface DeployOptions extends PlanOptions {
   readonly isDryRun: boolean
   /** The images to build first. They are deployed whatever `resolveImage` says. */
   readonly builds?: ImageBuilds | undefined
-  /** In a dry run: whether the images have already been built. */
+  /** Whether the images of a dry run have already been built. */
   readonly isBuilt?: boolean
   /** Signs the images, once they have been built. */
   readonly sign?: (() => Promise<void>) | undefined
@@ -362,7 +362,7 @@ interface UpdateResponse {
   readonly Warnings: readonly string[] | null
   /** Set if the service is a job that the update would not have changed. */
   readonly SkeinSkipped?: boolean
-  /** The same for any other service. */
+  /** Set if an update of any other service would have changed nothing. */
   readonly SkeinUnchanged?: boolean
 }
 

@@ -5,6 +5,7 @@ import { SwarmApi } from '../client/swarm-api.ts'
 import { needsForcedRetry } from './dependency-waiter.ts'
 import type { DeployContext } from './deploy-context.ts'
 import { fetchProgress } from './progress/progress-state.ts'
+import { nextForceUpdate } from '../client/service-changes.ts'
 
 /** Retries a failed service. One that has succeeded may be a one-off task, so it is only named. */
 export async function retryIfStopped(context: DeployContext, id: string): Promise<void> {
@@ -15,7 +16,7 @@ export async function retryIfStopped(context: DeployContext, id: string): Promis
   const { Name: name, TaskTemplate: template } = service.Spec
   if (needsForcedRetry(progress)) {
     context.print(`Restarting service ${name}, which has failed`)
-    const TaskTemplate = { ...template, ForceUpdate: Number(template.ForceUpdate ?? 0) + 1 }
+    const TaskTemplate = { ...template, ForceUpdate: nextForceUpdate(template.ForceUpdate ?? 0) }
     await api.updateService(service, { ...service.Spec, TaskTemplate })
   } else if (slots.every(({ Status }) => Status.State === 'complete')) {
     context.warn(

@@ -217,7 +217,7 @@ test('Ctrl-C stops skein deploy before its next change', async (t) => {
   t.is(service('b'), undefined)
 })
 
-test('skein deploy does not run a renamed service beside its old self', async (t) => {
+test('skein deploy does not let a renamed service write to a volume twice', async (t) => {
   const { deploy } = await setUp(t, 'deploy')
   const db = { image: 'db:1', volumes: ['data:/data'] }
   await deploy({ db }, '-d')

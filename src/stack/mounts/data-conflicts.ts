@@ -18,7 +18,7 @@ export function replacedVolumes(next: ServiceSpec, current: ServiceSpec): string
   })
 }
 
-/** A service that has been renamed would run beside its old self, on the same files. */
+/** After a rename, the old and the new service would both write to the same files. */
 export function rivalWriters(created: ServiceSpec, leftovers: readonly ServiceJson[]): string[] {
   const names = new Set(writtenVolumes(created).map(({ Source }) => Source))
   return leftovers.flatMap(({ Spec: spec }) => {

@@ -32,11 +32,7 @@ export async function serveUploads(
   const api = new SwarmApi(context.client)
   const served = new Set<string>()
   for (let sinceMs = context.now(); ; await sleep(POLL_INTERVAL_MS)) {
-    if (context.signal.aborted) {
-      throw new CommandError(
-        `Interrupted. ${spec.Name} waits for its files until you deploy again.`,
-      )
-    }
+    stopIfInterrupted(context, spec)
     const progress = at((await fetchProgress(api, [id])).services, 0)
     const started = progress.slots.filter(({ Status }) => Status.ContainerStatus !== undefined)
     if (started.length >= progress.desired || progress.failure !== undefined) return
@@ -54,6 +50,11 @@ export async function serveUploads(
       `timed out waiting to fill the volumes of ${state}; deploy again to continue`,
     )
   }
+}
+
+function stopIfInterrupted({ signal }: UploadContext, { Name: name }: ServiceSpec): void {
+  if (!signal.aborted) return
+  throw new CommandError(`Interrupted. ${name} waits for its files until you deploy again.`)
 }
 
 async function upload(
@@ -74,7 +75,7 @@ async function upload(
   } catch (error) {
     const reason = signal.aborted ? 'interrupted' : errorText(source.errored ?? error)
     throw new CommandError(
-      `cannot fill volume ${parameters.name}: ${reason}; deploy again to retry`,
+      `cannot fill volume ${parameters.name} on node ${parameters.node}: ${reason}; deploy again to retry`,
     )
   } finally {
     source.destroy()

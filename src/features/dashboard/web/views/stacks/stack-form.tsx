@@ -74,19 +74,27 @@ export function StackForm({ draft, isLocked, onChange, onSubmit }: StackFormProp
           <textarea {...textProps('variables')} rows={3} wrap="off" placeholder="TAG=1.4" />
           <span class="muted">Optional. One on each line, as in a .env file.</span>
         </div>
-        {CHECKBOXES.map(([option, text]) => (
-          <label key={option}>
-            <input
-              type="checkbox"
-              checked={draft[option]}
-              disabled={isLocked}
-              onChange={(event) => onChange({ [option]: event.currentTarget.checked })}
-            />
-            {text}
-          </label>
-        ))}
+        <Checkboxes draft={draft} isLocked={isLocked} onChange={onChange} />
       </form>
     </Card>
+  )
+}
+
+function Checkboxes({ draft, isLocked, onChange }: Omit<StackFormProps, 'onSubmit'>): JSX.Element {
+  return (
+    <>
+      {CHECKBOXES.map(([option, text]) => (
+        <label key={option}>
+          <input
+            type="checkbox"
+            checked={draft[option]}
+            disabled={isLocked}
+            onChange={(event) => onChange({ [option]: event.currentTarget.checked })}
+          />
+          {text}
+        </label>
+      ))}
+    </>
   )
 }
 
