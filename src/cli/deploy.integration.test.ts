@@ -97,15 +97,21 @@ for (const kind of ['secret', 'config'] as const) {
 }
 
 test('--sign signs what is new, and needs a repository before it changes anything', async (t) => {
-  const { store, run, versions } = await setUp(t, { services: { web: WEB } })
+  const { fixture, store, write, run, versions } = await setUp(t, { services: { web: WEB } })
   t.regex(await run('deploy -d --sign', 1), /skein trust init/)
   t.deepEqual(store.list('services'), [])
   await run('trust init')
-  t.notRegex(await run('deploy --dry-run --sign', 10), /Signed/)
+  await run(`policy apply ${write('policy.yml', 'admission: {signatures: enforce}')}`)
+  await run('deploy --dry-run', 1)
+  const body = { Name: 'x', TaskTemplate: { ContainerSpec: { Image: 'web:1' } } }
+  const path = '/services/create?assumeSigned=1'
+  t.is((await send(fixture.socketPath, { method: 'POST', path, body })).status, 403)
+  t.notRegex(await run('deploy --dry-run --sign', 10), /signed/i)
   t.regex(await run('deploy -d --sign'), /Signed web:1@sha256/)
   await run('trust verify web:1')
   const before = versions()
   await run('deploy -d --sign')
+  await run('deploy --dry-run --sign')
   t.deepEqual(versions(), before)
 })
 

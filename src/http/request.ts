@@ -23,6 +23,8 @@ const JSON_BODY_BYTES_MAX = 4 * 1024 * 1024
 const JSON_VALUES_MAX = 20_000
 
 export interface ApiRequest {
+  /** Set for a step of a dry run, which changes only a copy of the store. */
+  readonly isDryRun?: boolean
   readonly method: string
   /** The path without its version prefix. */
   readonly path: string

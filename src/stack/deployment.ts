@@ -336,13 +336,13 @@ export class Deployment {
 
   /** The daemon pins every new image to its digest unless the request says otherwise. */
   #pinQuery(spec: ServiceSpec): Readonly<Record<string, string>> {
-    const { resolveImage, builds, isDryRun } = this.#options
+    const { resolveImage, builds, sign, isDryRun } = this.#options
     const isBuilt = builds?.includes(spec.TaskTemplate.ContainerSpec.Image) === true
+    const isAssumed = isDryRun && this.#options.isBuilt !== true
     // An image that a dry run has not built stays unpinned, and so differs from the running one.
-    const isUnpinned = isBuilt
-      ? isDryRun && this.#options.isBuilt !== true
-      : resolveImage === 'never'
+    const isUnpinned = isBuilt ? isAssumed : resolveImage === 'never'
     return {
+      ...(isAssumed && (isBuilt || sign !== undefined) && { assumeSigned: '1' }),
       ...(isUnpinned && { noResolveImage: '1' }),
       ...(this.#loaded.stack.dialect === 'compose' && { keepVolumes: '1' }),
     }

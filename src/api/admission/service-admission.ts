@@ -24,7 +24,7 @@ import type { Service } from '../../store/tables/services.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { requireManager } from '../access/manager.ts'
-import type { ApiRequest } from '../../http/request.ts'
+import { flag, type ApiRequest } from '../../http/request.ts'
 import { decodeRegistryAuth } from '../images/registry-auth.ts'
 import type { ApiComponents } from '../components.ts'
 import { IMAGE_ID, isUnresolvedError, resolveReference } from '../services/image-pin.ts'
@@ -179,6 +179,9 @@ export class ServiceAdmission {
 
   /** Only a new image needs unexpired metadata and the newest signature of its tag. */
   async #verifyImage(spec: ServiceSpec, isNew: (image: string) => boolean): Promise<Findings> {
+    // A dry run builds and signs nothing, so it cannot check the images that would result.
+    if (this.#request.isDryRun && flag(this.#request, 'assumeSigned'))
+      return { spec, violations: [] }
     const { images, clock } = this.#components
     const rule = ruleFor(this.#policy.admission, 'signatures', serviceWorkload(spec))
     if (rule === undefined || this.#isFromForbiddenRegistry(spec)) return { spec, violations: [] }

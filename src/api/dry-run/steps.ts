@@ -131,6 +131,7 @@ export class StepRunner {
     const body = this.serviceOf(step)?.spec ?? step.Body ?? {}
     const reply = await handler({
       ...this.#request,
+      isDryRun: true,
       method: step.Method,
       path: step.Path,
       parameters,

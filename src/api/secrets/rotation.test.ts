@@ -110,3 +110,12 @@ test('a rollback to a deleted version does not claim that the config is gone', a
   const path = `/services/job/update?version=${Version.Index}&rollback=previous`
   t.regex((await call('POST', path, Spec)).text, /config not found: an earlier version of site/)
 })
+
+test("a deployment restores a bind mount's archive even after a rotation", async (t) => {
+  const Labels = { ...STACK, 'skein.files': 'site' }
+  const { call, rotate, firstId } = await startSwarm(t, Labels)
+  await rotate({ Data: base64('two') })
+  const body = { Name: 'site', Labels, Data: base64('one') }
+  const reply = await call('POST', '/configs/site/update?version=0&rotate=changed', body)
+  t.deepEqual(reply.json(), { ID: firstId, Warnings: [] })
+})

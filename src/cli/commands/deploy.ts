@@ -59,6 +59,7 @@ export const deploy: Command = withDryRun({
     // All phases share one signal, so that a Ctrl-C between two of them is not lost.
     let signal: AbortSignal | undefined
     const interruption = (): AbortSignal => (signal ??= context.interruption())
-    return await deployStack({ ...context, interruption }, withBuild, loaded, options)
+    const exitCode = await deployStack({ ...context, interruption }, withBuild, loaded, options)
+    return signal?.aborted === true ? 1 : exitCode
   },
 })

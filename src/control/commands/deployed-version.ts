@@ -9,6 +9,7 @@ import type { StoreView } from '../../store/view.ts'
 import { currentVersion, earlierVersions, versionOf, type FileName } from './file-rotation.ts'
 import { contentOf, hasContent, rewriteFile } from './secret-commands.ts'
 import type { FileTable, StoredFile } from './secret-commands.ts'
+import { FILES_LABEL } from '../../store/specs/compose-mounts.ts'
 
 /** Whether a rotation has replaced this content since the last deployment. */
 export function isReplacedSinceDeployment(
@@ -18,6 +19,8 @@ export function isReplacedSinceDeployment(
 ): boolean {
   const current = currentVersion(store, file)
   if (current.rotation === undefined || hasContent(current, content)) return false
+  // The archive of a bind mount always follows the local files.
+  if (current.spec.Labels?.[FILES_LABEL] !== undefined) return false
   const { deployed, version } = current.rotation
   if (deployed === version) return false
   if (deployed === digestOf(file.name, content)) return true

@@ -8,6 +8,7 @@ import { filePath, fileReferences, type FileReference } from '../../store/specs/
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { versionName } from '../../store/tables/file-rotation.ts'
 import type { StoreView } from '../../store/view.ts'
+import { FILES_LABEL } from '../../store/specs/compose-mounts.ts'
 
 /** @throws INVALID_ARGUMENT */
 export function assertValidFileReferences(store: StoreView, spec: ServiceSpec): void {
@@ -35,6 +36,7 @@ export function assertValidFileReferences(store: StoreView, spec: ServiceSpec): 
 export function earlierVersionWarnings(store: StoreView, spec: ServiceSpec): string[] {
   const earlier = fileReferences(spec.TaskTemplate.ContainerSpec).flatMap(({ kind, id, name }) => {
     const { spec: stored, rotation } = store.get(`${kind}s`, id) ?? {}
+    if (stored?.Labels?.[FILES_LABEL] !== undefined) return []
     return rotation?.name === name && stored?.Name !== name ? { kind, ...rotation } : []
   })
   const [first] = earlier

@@ -112,9 +112,9 @@ function describe(draft: StackDraft, name: string, { root, content, users }: Dat
     )
   }
   const kept = `volume ${name} on ${nodes} keeps its data and is not changed.`
-  if (!hasContent) return kept
-  const { service, mount, label, isFile } =
-    users.find((user) => !user.mount.read_only) ?? at(users, 0)
+  const writer = users.find((user) => !user.mount.read_only)
+  if (!hasContent || writer === undefined) return kept
+  const { service, mount, label, isFile } = writer
   const task = `${draft.fullName(service)}.1`
   const command = isFile
     ? `skein exec -i ${task} tee ${shellWord(mount.target ?? '')} < ${shellWord(label)}`

@@ -7,7 +7,7 @@ import type { LoadedStack } from '../../compose/load.ts'
 import type { SecretOrConfig, Service } from '../../compose/schema.ts'
 import type { Mount } from '../../compose/short-forms.ts'
 import { nameInSwarm } from '../../compose/stack-names.ts'
-import { archivePartPath } from '../../store/specs/compose-mounts.ts'
+import { FILES_LABEL, archivePartPath } from '../../store/specs/compose-mounts.ts'
 import { PIN, VOLUMES_LABEL } from '../../store/specs/service-labels.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
 import type { Content } from './archives.ts'
@@ -151,7 +151,10 @@ export class StackDraft {
     for (const [index, part] of parts.entries()) {
       const name = `${archive}.${index}`
       const file = `archive ${name}`
-      this.#secrets[name] = part === undefined ? { name, external: true } : { name, file }
+      this.#secrets[name] =
+        part === undefined
+          ? { name, external: true }
+          : { name, file, labels: { [FILES_LABEL]: archive } }
       if (part !== undefined) this.#parts.set(file, part)
       const others = (this.service(service).secrets ?? []).filter(({ source }) => source !== name)
       const reference = { source: name, target: archivePartPath(archive, index) }

@@ -104,7 +104,7 @@ function pack(paths: readonly string[], options: TemplateOptions): PackedTemplat
   const notices = [
     ...loaded.notices,
     ...mounts.notices,
-    ...mistakes.map((text) => `WARNING: ${text}`),
+    ...[...mistakes, ...unbuiltWarnings(stack)].map((text) => `WARNING: ${text}`),
   ]
   return { name, template, stack, notices: notices.map(withFileNames) }
 }
@@ -132,6 +132,16 @@ function explainUnsetVariables(survey: VariableSurvey, load: () => LoadedStack):
         ),
     )
   }
+}
+
+function unbuiltWarnings({ services }: Stack): string[] {
+  return Object.entries(services)
+    .filter(([, { build }]) => build !== undefined)
+    .map(
+      ([name, { image }]) =>
+        `service ${name} is not built, so the bundle gets the existing image ${image}; if its ` +
+        'source has changed, run skein build or skein deploy first',
+    )
 }
 
 function refuse(problems: readonly string[]): void {

@@ -319,3 +319,13 @@ test("a site supplies the variables in a Compose project's env_file", (t) => {
   const { stack } = atSite(template, { variables: { SITE: 'sea' } }).loaded
   t.deepEqual(stack.services['web']?.environment, { PLACE: 'at sea' })
 })
+
+test('a bundle warns that it does not build its images', (t) => {
+  const path = join(directoryWith(t, { 'c.yml': 'services: {web: {build: .}}' }), 'c.yml')
+  const { notices } = packTemplate([path], {
+    environment: {},
+    notSecret: [],
+    chooseName: () => 's',
+  })
+  t.regex(notices.join(), /web is not built, so the bundle gets the existing image s-web/)
+})
