@@ -71,7 +71,7 @@ async function untilAnswered(clients: readonly Client[], round: string): Promise
 }
 
 testRequiring('namespaces', 'nftables')(
-  'early UDP clients keep their address through updates, and get late replies (long)',
+  'early UDP clients keep their address through updates, and get late replies',
   async (t) => {
     t.timeout(300_000)
     using hosts = new TestHosts('sktuc', '172.31.157', 3)
