@@ -72,30 +72,33 @@ dataTest('a task waits for a lost volume, until it returns or the operator choos
   t.is(readFileSync(join(volumePath(manager, kept), 'log'), 'utf8'), 'start\nstart\n')
 })
 
-dataTest('a job runs with its service, and a node that joins again is recognised', async (t) => {
-  await using swarm = new VolumeSwarm(242)
-  await swarm.prepare()
-  const [manager, worker] = [swarm.node(0), swarm.node(1)]
-  await swarm.ok('swarm', 'update', '--wait-for-volumes')
-  await swarm.createService('db', 'n1')
-  const job = ['--mode', 'replicated-job', '--mount', 'src=db,dst=/data,ro', '--name', 'dump']
-  await swarm.ok('service', 'create', '-d', ...job, IMAGE, 'cat', '/data/log')
-  await swarm.untilOutput(/@n2 +\| start/, 'logs', 'dump')
+dataTest(
+  'a job runs with its service, and a node that joins again is recognised (long)',
+  async (t) => {
+    await using swarm = new VolumeSwarm(242)
+    await swarm.prepare()
+    const [manager, worker] = [swarm.node(0), swarm.node(1)]
+    await swarm.ok('swarm', 'update', '--wait-for-volumes')
+    await swarm.createService('db', 'n1')
+    const job = ['--mode', 'replicated-job', '--mount', 'src=db,dst=/data,ro', '--name', 'dump']
+    await swarm.ok('service', 'create', '-d', ...job, IMAGE, 'cat', '/data/log')
+    await swarm.untilOutput(/@n2 +\| start/, 'logs', 'dump')
 
-  const rejoin = async (...removal: readonly string[]): Promise<void> => {
-    await skeinOk(worker, 'swarm', 'leave')
-    await swarm.ok('node', ...removal, 'n2')
-    await swarm.join(worker, 'worker')
-  }
-  await rejoin('rm', '--force')
-  await untilStarts(swarm, 2)
-  t.notRegex((await skein(manager, 'status')).stdout, /^(db|dump) /m)
+    const rejoin = async (...removal: readonly string[]): Promise<void> => {
+      await skeinOk(worker, 'swarm', 'leave')
+      await swarm.ok('node', ...removal, 'n2')
+      await swarm.join(worker, 'worker')
+    }
+    await rejoin('rm', '--force')
+    await untilStarts(swarm, 2)
+    t.notRegex((await skein(manager, 'status')).stdout, /^(db|dump) /m)
 
-  await rejoin('revoke', '--force')
-  await swarm.untilOutput(/was revoked; node n2 has a version of volume db/, 'status')
-  await swarm.ok('service', 'accept-volumes', '--node', 'n2', 'db')
-  await untilStarts(swarm, 3)
-})
+    await rejoin('revoke', '--force')
+    await swarm.untilOutput(/was revoked; node n2 has a version of volume db/, 'status')
+    await swarm.ok('service', 'accept-volumes', '--node', 'n2', 'db')
+    await untilStarts(swarm, 3)
+  },
+)
 
 dataTest('a global task waits for a lost volume too', async (t) => {
   await using swarm = new VolumeSwarm(242, [], 1)
@@ -112,31 +115,34 @@ dataTest('a global task waits for a lost volume too', async (t) => {
   t.notRegex((await skein(node, 'status')).stdout, /^db (waiting|at risk)/m)
 })
 
-dataTest('a forced new cluster that missed a move does not start on the leftover', async (t) => {
-  await using swarm = new VolumeSwarm(242, [], 3)
-  await swarm.start()
-  await swarm.form(3)
-  await swarm.loadImage()
-  const [first, second, third] = [swarm.node(0), swarm.node(1), swarm.node(2)]
-  await swarm.setAvailability('n3', 'pause')
-  await swarm.createService('db', 'n1', '--label', 'skein.volumes=move')
-  await swarm.setAvailability('n3', 'active')
-  await swarm.setAvailability('n1', 'pause')
-  await first.kill()
-  await until('the drain', async () => {
-    return (await skein(second, 'node', 'update', '--availability', 'drain', 'n2')).code === 0
-  })
-  await until('the move', async () => {
-    return (await skein(third, 'exec', 'db.1', 'cat', '/data/log')).stdout === 'start\nstart\n'
-  })
-  await third.kill()
-  await skeinOk(second, 'swarm', 'leave', '--force')
-  await first.start()
-  await swarm.ok('swarm', 'init', '--force-new-cluster')
-  await until('n2 to be removed', async () => {
-    return (await skein(first, 'node', 'rm', '--force', 'n2')).code === 0
-  })
-  await swarm.join(second, 'worker')
-  await swarm.untilOutput(/db waiting: .* node n2 has a copy/, 'status')
-  t.is(readFileSync(join(volumePath(second), 'log'), 'utf8'), 'start\n')
-})
+dataTest(
+  'a forced new cluster that missed a move does not start on the leftover (long)',
+  async (t) => {
+    await using swarm = new VolumeSwarm(242, [], 3)
+    await swarm.start()
+    await swarm.form(3)
+    await swarm.loadImage()
+    const [first, second, third] = [swarm.node(0), swarm.node(1), swarm.node(2)]
+    await swarm.setAvailability('n3', 'pause')
+    await swarm.createService('db', 'n1', '--label', 'skein.volumes=move')
+    await swarm.setAvailability('n3', 'active')
+    await swarm.setAvailability('n1', 'pause')
+    await first.kill()
+    await until('the drain', async () => {
+      return (await skein(second, 'node', 'update', '--availability', 'drain', 'n2')).code === 0
+    })
+    await until('the move', async () => {
+      return (await skein(third, 'exec', 'db.1', 'cat', '/data/log')).stdout === 'start\nstart\n'
+    })
+    await third.kill()
+    await skeinOk(second, 'swarm', 'leave', '--force')
+    await first.start()
+    await swarm.ok('swarm', 'init', '--force-new-cluster')
+    await until('n2 to be removed', async () => {
+      return (await skein(first, 'node', 'rm', '--force', 'n2')).code === 0
+    })
+    await swarm.join(second, 'worker')
+    await swarm.untilOutput(/db waiting: .* node n2 has a copy/, 'status')
+    t.is(readFileSync(join(volumePath(second), 'log'), 'utf8'), 'start\n')
+  },
+)

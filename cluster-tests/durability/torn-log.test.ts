@@ -57,7 +57,7 @@ test.serial(
 )
 
 test.serial(
-  'a node that lost an acknowledged write refuses to participate, but can leave and rejoin',
+  'a node that lost an acknowledged write refuses to participate, but can leave and rejoin (long)',
   async (t) => {
     await using swarm = new TestSwarm(3, 46)
     const victim = await startAndKillManager(swarm, 8046)

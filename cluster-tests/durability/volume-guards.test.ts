@@ -74,7 +74,7 @@ dataTest('a drain keeps the task running until every check has passed', async (t
 })
 
 dataTest(
-  'a worker fetches the image, and judges it, while the task is still running',
+  'a worker fetches the image, and judges it, while the task is still running (long)',
   async (t) => {
     await using swarm = new VolumeSwarm(229, [], 4)
     await swarm.start()
@@ -103,7 +103,7 @@ dataTest(
 const earlier = earlierRelease('0.3.0')
 
 testUnless('need' in earlier ? earlier : undefined).serial(
-  'the leader applies the policy for a destination that runs 0.3.0',
+  'the leader applies the policy for a destination that runs 0.3.0 (long)',
   async (t) => {
     await using swarm = new VolumeSwarm(
       229,

@@ -47,15 +47,19 @@ for (const tier of GUEST_KINDS) {
     },
   )
 
-  declareTest('a guest that hangs is killed, and one that panics raises an error', async (t) => {
-    const [timedOut, panicked] = await Promise.all([
-      t.throwsAsync(run('echo before; sleep 1000', { timeoutMs: HANG_TIMEOUT_MS[tier] }), {
-        instanceOf: GuestError,
-      }),
-      t.throwsAsync(run('echo c >/proc/sysrq-trigger; sleep 1000'), { instanceOf: GuestError }),
-    ])
-    t.true(timedOut.message.includes(`did not end within ${HANG_TIMEOUT_MS[tier]} ms`))
-    t.regex(timedOut.message, /before/)
-    t.regex(panicked.message, /ended without a status/)
-  })
+  const tag = tier === 'qemu' ? ' (long)' : ''
+  declareTest(
+    `a guest that hangs is killed, and one that panics raises an error${tag}`,
+    async (t) => {
+      const [timedOut, panicked] = await Promise.all([
+        t.throwsAsync(run('echo before; sleep 1000', { timeoutMs: HANG_TIMEOUT_MS[tier] }), {
+          instanceOf: GuestError,
+        }),
+        t.throwsAsync(run('echo c >/proc/sysrq-trigger; sleep 1000'), { instanceOf: GuestError }),
+      ])
+      t.true(timedOut.message.includes(`did not end within ${HANG_TIMEOUT_MS[tier]} ms`))
+      t.regex(timedOut.message, /before/)
+      t.regex(panicked.message, /ended without a status/)
+    },
+  )
 }

@@ -17,7 +17,7 @@ const IMAGE = `${HOST}/shop/hello:1`
 const ONLINE = { env: { SKEIN_OFFLINE: 'false' } }
 
 testRequiring('docker', 'docker-registry').serial(
-  'docker pushes to a registry, another node pulls, and a service runs from it',
+  'docker pushes to a registry, another node pulls, and a service runs from it (long)',
   async (t) => {
     const directory = mkdtempSync(join(tmpdir(), 'skein-registry-'))
     t.teardown(() => rmSync(directory, { recursive: true }))

@@ -54,9 +54,10 @@ function parseTap(text: string): Results {
 
 for (const tier of GUEST_KINDS) {
   const tierTest = guestTest(tier)
+  const tag = tier === 'qemu' ? ' (long)' : ''
   let running: Promise<Results> | undefined
   for (const title of TITLES) {
-    tierTest(`${tier}: ${title}`, async (t) => {
+    tierTest(`${tier}: ${title}${tag}`, async (t) => {
       t.timeout(GUEST_TIMEOUT_MS)
       running ??= retryOnCrash(tier, () => runSuite(tier))
       t.is((await running).get(title), '')

@@ -116,34 +116,37 @@ containerTest("a worker's disk fills up, which leaves an image on only one node"
   disk.free()
 })
 
-containerTest('a worker that cannot save its membership is reported until it can', async (t) => {
-  await using swarm = new TestSwarm(2, 59)
-  await swarm.start()
-  await swarm.form(1)
-  const [manager, worker] = [swarm.node(0), swarm.node(1)]
-  const path = join(worker.dataDirectory, 'swarm', 'membership.json')
-  const setSite = (site: string): Promise<string> =>
-    skeinOk(manager, 'node', 'update', '--label-add', `${SITE_LABEL}=${site}`, 'n1')
-  await setSite('north')
-  await until('the worker to save the site', async () =>
-    (await readFile(path, 'utf8')).includes('north'),
-  )
-  rmSync(path)
-  mkdirSync(path)
-  await setSite('south')
-  await untilKinds(manager, 'n2', 'loop-failing')
-  for (const node of [manager, worker])
-    t.regex(await skeinOk(node, 'status'), /the membership file keeps failing: .*EISDIR/)
+containerTest(
+  'a worker that cannot save its membership is reported until it can (long)',
+  async (t) => {
+    await using swarm = new TestSwarm(2, 59)
+    await swarm.start()
+    await swarm.form(1)
+    const [manager, worker] = [swarm.node(0), swarm.node(1)]
+    const path = join(worker.dataDirectory, 'swarm', 'membership.json')
+    const setSite = (site: string): Promise<string> =>
+      skeinOk(manager, 'node', 'update', '--label-add', `${SITE_LABEL}=${site}`, 'n1')
+    await setSite('north')
+    await until('the worker to save the site', async () =>
+      (await readFile(path, 'utf8')).includes('north'),
+    )
+    rmSync(path)
+    mkdirSync(path)
+    await setSite('south')
+    await untilKinds(manager, 'n2', 'loop-failing')
+    for (const node of [manager, worker])
+      t.regex(await skeinOk(node, 'status'), /the membership file keeps failing: .*EISDIR/)
 
-  rmSync(path, { recursive: true })
-  await untilKinds(manager, 'n2', '')
-  t.regex(await readFile(path, 'utf8'), /south/)
-})
+    rmSync(path, { recursive: true })
+    await untilKinds(manager, 'n2', '')
+    t.regex(await readFile(path, 'utf8'), /south/)
+  },
+)
 
 const previous = earlierRelease('0.2.0')
 
 testUnless('need' in previous ? previous : undefined).serial(
-  'status reports the problems of a daemon of release 0.2.0',
+  'status reports the problems of a daemon of release 0.2.0 (long)',
   async (t) => {
     if ('need' in previous) return
     const program = { ...previous, flags: ['--isolation', 'copy'] }

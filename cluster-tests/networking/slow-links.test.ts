@@ -96,7 +96,7 @@ testRequiring('namespaces', 'nftables').serial(
 )
 
 testRequiring('namespaces').serial(
-  'a node joins over a 1 kB/s link, reports its progress and stays connected',
+  'a node joins over a 1 kB/s link, reports its progress and stays connected (long)',
   async (t) => {
     using hosts = new TestHosts('slow', '10.67.10', 2)
     await using swarm = new HostSwarm(hosts)

@@ -36,9 +36,9 @@ const CI_TESTS: readonly ExtendedTest[] = [
   },
   {
     name: 'install',
-    minutes: 6,
-    summary: 'each installation method in the README works on a minimal Debian',
-    command: 'cluster-tests/install/run.sh npm git executable debian',
+    minutes: 4,
+    summary: 'the npm package, the executable and the Debian package work on a minimal Debian',
+    command: 'cluster-tests/install/run.sh npm executable debian',
   },
   {
     name: 'daemons',
@@ -48,7 +48,7 @@ const CI_TESTS: readonly ExtendedTest[] = [
   },
   {
     name: 'guests',
-    minutes: 11,
+    minutes: 8,
     summary: 'IPVS, WireGuard, and NFS and CIFS volumes work on guest kernels that support them',
     command: `${RUN_PARALLEL}/guests.config.js`,
   },
@@ -63,8 +63,8 @@ const CI_TESTS: readonly ExtendedTest[] = [
 const ON_DEMAND_TESTS: readonly ExtendedTest[] = [
   {
     name: 'long',
-    minutes: 25,
-    summary: 'the daemon tests that are too long for CI',
+    minutes: 35,
+    summary: 'the daemon and guest tests that are too long for CI',
     command: withDaemons('on-demand.config.js'),
   },
   {
@@ -108,6 +108,12 @@ const ON_DEMAND_TESTS: readonly ExtendedTest[] = [
     minutes: 5,
     summary: 'images arrive intact with random file trees, 100 kills, and many nodes losing links',
     command: 'cluster-tests/layers.sh',
+  },
+  {
+    name: 'git',
+    minutes: 3,
+    summary: 'the latest npm installs Skein from git on a minimal Debian',
+    command: 'cluster-tests/install/run.sh git',
   },
   {
     name: 'older-npm',

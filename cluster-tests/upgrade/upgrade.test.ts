@@ -44,7 +44,7 @@ function readFormat(daemon: Daemon): number {
   return (JSON.parse(readFileSync(path, 'utf8')) as { readonly version: number }).version
 }
 
-upgradeTest('a 0.1.0 swarm is upgraded node by node', async (t) => {
+upgradeTest('a 0.1.0 swarm is upgraded node by node (long)', async (t) => {
   if ('need' in oldRelease) return
   const old = { program: oldRelease }
   await using swarm = new TestSwarm(4, 91, [old, old, {}, old])
@@ -139,34 +139,47 @@ upgradeTest('a 0.1.0 swarm is upgraded node by node', async (t) => {
   )
 })
 
-upgradeTest('a forced upgrade excludes an offline node until that node is upgraded', async (t) => {
-  if ('need' in oldRelease) return
-  await using swarm = new TestSwarm(2, 92, [{ program: oldRelease }, { program: oldRelease }])
-  const [first, second] = [swarm.node(0), swarm.node(1)]
-  await swarm.start()
-  await swarm.form(1)
-  await swarm.loadImage()
-  await skeinOk(first, 'service', 'create', '--detach', '--name', 'web', '--mode', 'global', IMAGE)
-  await swarm.untilRunning(first, 2)
-  const pids = swarm.containerPids([second])
+upgradeTest(
+  'a forced upgrade excludes an offline node until that node is upgraded (long)',
+  async (t) => {
+    if ('need' in oldRelease) return
+    await using swarm = new TestSwarm(2, 92, [{ program: oldRelease }, { program: oldRelease }])
+    const [first, second] = [swarm.node(0), swarm.node(1)]
+    await swarm.start()
+    await swarm.form(1)
+    await swarm.loadImage()
+    await skeinOk(
+      first,
+      'service',
+      'create',
+      '--detach',
+      '--name',
+      'web',
+      '--mode',
+      'global',
+      IMAGE,
+    )
+    await swarm.untilRunning(first, 2)
+    const pids = swarm.containerPids([second])
 
-  await second.kill()
-  await first.upgrade()
-  const rejected = await skein(first, 'swarm', 'upgrade')
-  t.regex(rejected.stderr, /not every node runs Skein 0\.4\.0 or later: n2 \(is offline\)/)
-  const forced = await skeinOk(first, 'swarm', 'upgrade', '--force')
-  t.regex(forced, /These nodes are excluded until they are upgraded: n2 \(is offline\)/)
+    await second.kill()
+    await first.upgrade()
+    const rejected = await skein(first, 'swarm', 'upgrade')
+    t.regex(rejected.stderr, /not every node runs Skein 0\.4\.0 or later: n2 \(is offline\)/)
+    const forced = await skeinOk(first, 'swarm', 'upgrade', '--force')
+    t.regex(forced, /These nodes are excluded until they are upgraded: n2 \(is offline\)/)
 
-  await second.start()
-  await until('the old node to be marked down as outdated', async () => {
-    const text = await skeinOk(first, 'node', 'inspect', 'n2')
-    return text.includes('runs an older release') && text.includes('"down"')
-  })
-  t.deepEqual(swarm.containerPids([second]), pids, 'its container must keep running')
-  await second.upgrade()
-  await swarm.untilReady(first, 2)
-  await swarm.untilRunning(first, 2)
-})
+    await second.start()
+    await until('the old node to be marked down as outdated', async () => {
+      const text = await skeinOk(first, 'node', 'inspect', 'n2')
+      return text.includes('runs an older release') && text.includes('"down"')
+    })
+    t.deepEqual(swarm.containerPids([second]), pids, 'its container must keep running')
+    await second.upgrade()
+    await swarm.untilReady(first, 2)
+    await swarm.untilRunning(first, 2)
+  },
+)
 
 const previous = earlierRelease('0.2.0')
 

@@ -200,7 +200,7 @@ const KINDS: readonly BalancerKind[] = [
 
 for (const { name, run, test, action, tag } of KINDS) {
   test.serial(
-    `${name}: slow programs receive no connections before they listen${tag}`,
+    `${name}: slow programs receive no connections before they listen (long)`,
     async (t) => {
       await run(t, scaleAndRoll)
     },

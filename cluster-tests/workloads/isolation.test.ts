@@ -55,7 +55,7 @@ rootTest(
 )
 
 upgradeTest(
-  'services that 0.1.0 ran without containers keep running after the upgrade',
+  'services that 0.1.0 ran without containers keep running after the upgrade (long)',
   async (t) => {
     if ('need' in oldRelease) return
     await using swarm = new TestSwarm(1, 94, [{ wrapper, program: oldRelease }])

@@ -157,16 +157,19 @@ timestampTest('--tail and --since apply to each task (long)', async (t) => {
   t.true(counts(recent, '1').length < 10 && !recent.includes('hello'))
 })
 
-testRequiring('docker').serial('the docker CLI also gets the logs from all nodes', async (t) => {
-  await using swarm = new TestSwarm(2, 36)
-  await swarm.start()
-  await swarm.form(1)
-  await startCounters(swarm, 2)
-  const { stdout, stderr } = await docker(swarm.node(0), 'service', 'logs', '--tail', '5', 'web')
-  t.deepEqual(slots(stdout), ['1', '2'], stderr)
-})
+testRequiring('docker').serial(
+  'the docker CLI also gets the logs from all nodes (long)',
+  async (t) => {
+    await using swarm = new TestSwarm(2, 36)
+    await swarm.start()
+    await swarm.form(1)
+    await startCounters(swarm, 2)
+    const { stdout, stderr } = await docker(swarm.node(0), 'service', 'logs', '--tail', '5', 'web')
+    t.deepEqual(slots(stdout), ['1', '2'], stderr)
+  },
+)
 
-test.serial('--follow picks up new tasks and resumes after a node was down', async (t) => {
+test.serial('--follow picks up new tasks and resumes after a node was down (long)', async (t) => {
   await using swarm = new TestSwarm(2, 37)
   await swarm.start()
   await swarm.form(1)

@@ -1,4 +1,4 @@
-/** `cluster-tests/monitoring/prometheus.test.ts` also runs the example against real nodes. */
+/** `cluster-tests/on-demand/prometheus.test.ts` also runs the example against real nodes. */
 import { spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import test from 'ava'
