@@ -1,6 +1,7 @@
 /** Lets optional features take part in starting a task, without the agent importing them. */
 import type { TaskPlan } from '../runtime/executor.ts'
 import type { TaskRecord } from '../runtime/task-directory.ts'
+import type { LocalPairs, PairCopies } from './standby/interfaces.ts'
 
 /**
  * `admit` and `complete` run before every start of a task, but not when a running task is adopted.
@@ -18,6 +19,8 @@ export interface TaskHook {
     signal: AbortSignal,
     onWaiting: TaskWait['onWaiting'],
   ): Promise<TaskPlan>
+  /** Runs when this node first belongs to a pair, before any of the pair's tasks starts. */
+  openPairCopies?(pairs: LocalPairs): Promise<PairCopies>
 }
 
 /** For a hook that delays a task. */

@@ -143,6 +143,8 @@ const FIRST_FORMATS = {
   handovers: 4,
   /** Nodes report the ID and generation of their volumes, and tasks wait for the right data. */
   volumeIdentities: 4,
+  /** A slot may have a standby. An older node would start it immediately. */
+  standbys: 4,
   /** Nodes back up volumes and the swarm's state on a schedule. Older ones ignore the labels. */
   scheduledBackups: 4,
   /** Scheduled runs wait for their dependencies. Older nodes cannot confirm that a task runs. */

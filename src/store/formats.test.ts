@@ -63,6 +63,7 @@ test('each feature is available in its own format and all later ones, even unkno
     'returningNodes',
     'handovers',
     'volumeIdentities',
+    'standbys',
     'scheduledBackups',
     'jobDependencies',
     'incompleteBundles',

@@ -89,6 +89,28 @@ export interface TaskStatus {
   readonly volumes?: readonly { readonly name: string; readonly version: VolumeVersion }[]
   /** The volumes for which the task is waiting, because its node lacks the expected data. */
   readonly missingVolumes?: readonly string[]
+  /** Read it with `pairReportOf`. Requires the `standbys` feature. */
+  readonly pair?: PairReport
+}
+
+/** What a node knows about the pair of a task's slot. */
+export interface PairReport {
+  readonly id: string
+  /** The highest turn that the node has heard of. */
+  readonly turn: number
+  /** Whether the node waits as the standby, and has the image and the data to take over. */
+  readonly isReady: boolean
+}
+
+/** Marks a task as its slot's standby, and thereby defines a pair (`specs/standby.ts`). */
+export interface TaskStandby {
+  /** Stays the same for as long as the same two nodes share the slot. */
+  readonly pairId: string
+  /** The primary: the node that runs the slot in `turn`. */
+  readonly partnerNodeId: string
+  /** The number of takeovers that the leader has adopted. */
+  readonly turn: number
+  readonly delayMs: number
 }
 
 /** A replacement of a running task's configs. */
@@ -167,6 +189,8 @@ export interface Task extends StoredObject {
    * the `partitionContracts` feature.
    */
   readonly partition?: TaskContract
+  /** Requires the `standbys` feature. */
+  readonly standby?: TaskStandby
   /**
    * Set if the task is prepared while its predecessor runs (`specs/task-handover.ts`). Requires the
    * `handovers` feature.
@@ -257,6 +281,9 @@ export const TASK_FIELDS = {
   secretKeys: maybe(record),
   reload: maybe(fields({ specVersion: natural, signal: text })),
   handover: maybe(record),
+  standby: maybe(
+    fields({ pairId: identifier, partnerNodeId: identifier, turn: natural, delayMs: natural }),
+  ),
   partition: maybe(
     fields({ mode: oneOf(['stop', 'single']), durationMs: natural, leaseId: identifier }),
   ),

@@ -1,0 +1,76 @@
+/** This node's pairs, as the volume copies and the API see them. */
+import type { Pair } from '../../store/specs/standby.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import type { Activity, DataState, PairMessage, Verdict } from '../../store/takeover-rule.ts'
+
+/** A snapshot of one pair. */
+export interface LocalPair {
+  readonly pair: Pair
+  readonly partnerNodeId: string
+  /** The highest turn that this node has heard of, and whether it is this node's. */
+  readonly turn: number
+  readonly isPrimary: boolean
+  /** A standby whose verdict is `run` is trying to take over. */
+  readonly verdict: Verdict
+  /** The slot's task on this node that is furthest along, with its latest status. */
+  readonly task: Task | undefined
+  readonly activity: Activity
+  /** Whether none of the slot's containers on this node is starting, running or stopping. */
+  readonly isStopped: boolean
+  /** Undefined while the partner is silent. */
+  readonly partner: PairMessage | undefined
+}
+
+export interface LocalPairs {
+  list(): readonly LocalPair[]
+  /** Calls `listener` when the result of `list` changes. Returns a function that unsubscribes. */
+  onChange(listener: () => void): () => void
+}
+
+export interface PairCopy {
+  /** The state of the standby's copy. On the primary, it is the last that the standby confirmed. */
+  readonly state: DataState
+  /** When its snapshot was taken, by this node's wall clock. For display only. */
+  readonly takenMs?: number | undefined
+  /** Why copies are failing or overdue, or why this one cannot be used. */
+  readonly error?: string | undefined
+  /** The volumes under which the standby has kept diverged data, for as long as they exist. */
+  readonly keptAs?: readonly string[] | undefined
+  /** On a primary that hands over: the partner's request, once a final copy has been made. */
+  readonly granted?: string | undefined
+}
+
+/** Keeps the standbys' volumes current. Implemented by the volume copies feature. */
+export interface PairCopies extends AsyncDisposable {
+  /** It is called several times a second, so it must not use the disk. */
+  copyOf(local: LocalPair): PairCopy
+}
+
+export interface PairState extends LocalPair {
+  readonly copy: PairCopy
+  /** Why this node could not take over by itself now. Undefined on the primary. */
+  readonly obstacle: string | undefined
+}
+
+/** What an operator can see and do on one node, with or without a leader. */
+export interface LocalControls {
+  pairs(): readonly PairState[]
+  heldTasks(): readonly Task[]
+  /**
+   * Stops any task of a service. It and its local successors then wait, across reboots, until
+   * `release`. Resolves once the container has stopped.
+   * @throws NOT_FOUND, FAILED_PRECONDITION, STORAGE_FULL
+   */
+  hold(taskId: string, signal: AbortSignal): Promise<void>
+  /** @throws NOT_FOUND, FAILED_PRECONDITION, STORAGE_FULL */
+  release(taskId: string): Promise<void>
+  /**
+   * Resolves once this node is the primary of the task's slot. A reachable primary first stops and
+   * makes a final copy, unless `acceptsStale` is set. If `signal` aborts, that primary resumes.
+   * @throws NOT_FOUND, FAILED_PRECONDITION; the signal's reason
+   */
+  takeOver(
+    taskId: string,
+    options: { readonly acceptsStale: boolean; readonly signal: AbortSignal },
+  ): Promise<void>
+}

@@ -1,0 +1,89 @@
+/**
+ * A slot with a standby belongs to a *pair* of nodes, which take *turns* to run it. Each takeover
+ * starts the next turn, so a turn's number says which node is the *primary*. The standby's task
+ * defines the pair (docs/internals/standbys.md).
+ */
+import { NS_PER_MS } from '../../base/numbers.ts'
+import { parseDuration } from '../../formats/quantity.ts'
+import { isTerminal, slotKey, type PairReport, type Task } from '../tables/tasks.ts'
+import type { StoreView } from '../view.ts'
+import type { Labels } from './spec.ts'
+
+export const STANDBY_LABEL = 'skein.standby'
+
+/** A node label with the IP addresses that prove to a standby that it is on its network. */
+export const CHECK_ADDRESSES_LABEL = 'skein.standby.check-addresses'
+
+const DELAY_DEFAULT_MS = 30_000
+/** A shorter delay could not tell a late heartbeat from a death. */
+const DELAY_MIN_MS = 3_000
+const DELAY_MAX_MS = 3_600_000
+
+/** Describes the label's values, for error messages. */
+export const STANDBY_VALUES = '"on", "off" or a delay from 3s to 1h, such as "5s"'
+
+/** Returns undefined if the value is invalid. */
+export function parseStandby(value: string): number | 'off' | undefined {
+  if (value === 'off') return value
+  if (value === 'on') return DELAY_DEFAULT_MS
+  const delayMs = Math.round(parseDuration(value) / NS_PER_MS)
+  return delayMs >= DELAY_MIN_MS && delayMs <= DELAY_MAX_MS ? delayMs : undefined
+}
+
+/** Returns undefined if the service has no standbys. */
+export function standbyDelayMs(labels: Labels | undefined): number | undefined {
+  const parsed = parseStandby(labels?.[STANDBY_LABEL] ?? 'off')
+  return parsed === 'off' ? undefined : parsed
+}
+
+/** A pair as the leader has recorded it. Its nodes may have reached a later turn. */
+export interface Pair {
+  readonly id: string
+  readonly serviceId: string
+  readonly slot: number
+  readonly turn: number
+  readonly primaryNodeId: string
+  readonly standbyNodeId: string
+  readonly delayMs: number
+}
+
+/** Returns undefined unless the task is a standby that has a node and is still wanted. */
+export function pairDefinedBy(task: Task): Pair | undefined {
+  const { standby, serviceId, slot, nodeId: standbyNodeId } = task
+  if (standby === undefined || standbyNodeId === '' || isTerminal(task.desiredState))
+    return undefined
+  const { pairId: id, partnerNodeId: primaryNodeId, turn, delayMs } = standby
+  return { id, serviceId, slot, turn, primaryNodeId, standbyNodeId, delayMs }
+}
+
+export function findPair(
+  store: Pick<StoreView, 'find'>,
+  slot: Pick<Task, 'serviceId' | 'slot'>,
+): Pair | undefined {
+  return store.find('tasks', 'slot', slotKey(slot)).flatMap((task) => pairDefinedBy(task) ?? [])[0]
+}
+
+/** Returns the node that runs the slot in `turn`. */
+export function primaryIn(pair: Pair, turn: number): string {
+  return (turn - pair.turn) % 2 === 0 ? pair.primaryNodeId : pair.standbyNodeId
+}
+
+/** Returns undefined if the node is not in the pair. */
+export function partnerOf(pair: Pair, nodeId: string): string | undefined {
+  if (nodeId === pair.primaryNodeId) return pair.standbyNodeId
+  return nodeId === pair.standbyNodeId ? pair.primaryNodeId : undefined
+}
+
+/** Returns the task's report about this pair. The store accepts any value, so it is checked here. */
+export function pairReportOf({ status }: Task, pairId: string): PairReport | undefined {
+  const report = status.pair
+  return report?.id === pairId && Number.isSafeInteger(report.turn) ? report : undefined
+}
+
+/** Whether the task is a standby whose node has reported that it is now the primary. */
+export function hasTakenOver(task: Task): boolean {
+  const pair = pairDefinedBy(task)
+  const turn = pair && pairReportOf(task, pair.id)?.turn
+  if (pair === undefined || turn === undefined) return false
+  return turn > pair.turn && primaryIn(pair, turn) === task.nodeId
+}
