@@ -3,4 +3,8 @@ import guests from './guests.config.js'
 
 const names = ['ipvs-daemons/ipvs-daemons', 'ipvs/ipvs-qemu']
 
-export default { ...guests, files: names.map((name) => `cluster-tests/${name}.test.ts`) }
+export default {
+  ...guests,
+  match: ['*'],
+  files: names.map((name) => `cluster-tests/${name}.test.ts`),
+}

@@ -1,7 +1,7 @@
 /** The commands. They do not wait for their effects, and any of them may fail during a fault. */
 import { rmSync, writeFileSync } from 'node:fs'
 import type { Random } from '../../src/base/random.ts'
-import type { Machine } from './machine.ts'
+import type { Machine } from '../harness/machine.ts'
 import { MANAGERS, WORKERS, pick, type CommandKind } from './plan.ts'
 import { IMAGES, JOB, SECRETS, STACK, createCommand, stackFile } from './workloads.ts'
 import type { World } from './world.ts'

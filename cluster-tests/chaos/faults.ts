@@ -1,9 +1,9 @@
 /** The faults. Each belongs to one machine, and lasts until that machine recovers. */
 import { rmSync } from 'node:fs'
 import type { Random } from '../../src/base/random.ts'
-import type { Machine } from './machine.ts'
+import type { Machine } from '../harness/machine.ts'
 import { NODES, pick, type FaultKind } from './plan.ts'
-import { listDirectory, signalAll } from './processes.ts'
+import { listDirectory, signalAll } from '../harness/processes.ts'
 import type { World } from './world.ts'
 
 type Fault = (machine: Machine, world: World, random: Random) => Promise<void> | void

@@ -14,7 +14,7 @@ import {
   lostChanges,
   unfinishedWork,
 } from './invariants.ts'
-import type { Machine } from './machine.ts'
+import type { Machine } from '../harness/machine.ts'
 import { isUnintended, requireNone } from './monitor.ts'
 import { describeRows, type Rows } from './rows.ts'
 import { IMAGES, JOB } from './workloads.ts'

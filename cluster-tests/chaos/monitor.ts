@@ -1,7 +1,7 @@
 /** Checks the invariants that must hold at all times, even during faults. */
 import type { Problem } from '../../src/api/problems/problem.ts'
 import { checkTasks, compareWithReality, overlaps, unexpectedExits } from './invariants.ts'
-import type { Machine } from './machine.ts'
+import type { Machine } from '../harness/machine.ts'
 import { Violation, type World } from './world.ts'
 
 /** How long a green status may lag behind a fault. A lost node is marked down after 10 s. */

@@ -2,9 +2,9 @@
 import { SKEIN, run } from '../../scripts/daemon-process.ts'
 import { fetchText } from '../harness/http.ts'
 import { eventually } from './healing.ts'
-import type { Machine } from './machine.ts'
+import type { Machine } from '../harness/machine.ts'
 import { requireNone } from './monitor.ts'
-import { cgroupsOf, listDirectory, readText } from './processes.ts'
+import { cgroupsOf, listDirectory, readText } from '../harness/processes.ts'
 import { NETWORK, SECRETS, STACK, WORKLOADS } from './workloads.ts'
 import type { World } from './world.ts'
 

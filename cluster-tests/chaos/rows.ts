@@ -1,7 +1,7 @@
 /** Writes numbered rows to a database, and remembers which of them it has to keep. */
 import { fetchText } from '../harness/http.ts'
-import type { Machine } from './machine.ts'
-import { listDirectory, readText } from './processes.ts'
+import type { Machine } from '../harness/machine.ts'
+import { listDirectory, readText } from '../harness/processes.ts'
 import type { Workload } from './workloads.ts'
 
 export class Rows {

@@ -5,9 +5,10 @@ import { join } from 'node:path'
 import { SKEIN, run, type CommandResult } from '../../scripts/daemon-process.ts'
 import { Copies } from '../harness/copies.ts'
 import { TestHosts } from '../harness/hosts.ts'
+import { launchedProgram } from '../harness/launched-program.ts'
 import type { TestBuild } from '../harness/test-builds.ts'
 import { Expectations } from './expectations.ts'
-import { Machine } from './machine.ts'
+import { Machine } from '../harness/machine.ts'
 import { NODES } from './plan.ts'
 import { Rows } from './rows.ts'
 import { DATABASES, WORKLOADS, type Workload } from './workloads.ts'
@@ -27,7 +28,10 @@ export class Violation extends Error {
 
 export class World {
   readonly hosts = new TestHosts('skt-c', '172.31.90', NODES.length)
-  readonly machines = NODES.map((index) => new Machine(this.hosts, index, SKEIN))
+  readonly machines = NODES.map((index) => {
+    const options = { directory: this.path('logs'), program: launchedProgram(SKEIN, []) }
+    return new Machine(this.hosts, index, { name: `n${index + 1}`, ...options })
+  })
   readonly databases = DATABASES.map((workload) => new Rows(workload))
   readonly expectations = new Expectations()
   /** The runs of the service with the contract `single`. */

@@ -17,15 +17,24 @@ export const missingPostgres = hasServer
   : { need: 'PostgreSQL', reason: 'apt install postgresql' }
 
 export const SUBNET = 199
+export const PASSWORD = 'password-of-the-database'
 const PORT = 15_432
 export const TIMEOUT_MS = 90_000
 const RECONNECT_MS = 50
-/** The client connects through the third node, which is never drained. */
-const SERVER = `postgresql://postgres:secret@127.${SUBNET}.0.3:${PORT}?connect_timeout=2`
-const PSQL_FLAGS = ['-qAtX', '-v', 'ON_ERROR_STOP=1', SERVER]
 
-export async function sql(statement: string): Promise<string> {
-  const { code, stdout, stderr } = await run(PSQL, [...PSQL_FLAGS, '-c', statement])
+/** Returns the arguments for `env` that run psql against a host, optionally through a wrapper. */
+export function psqlCommand(host: string, wrapper: readonly string[] = []): readonly string[] {
+  // A server that loses power does not close its connections.
+  const timeouts = 'connect_timeout=2&keepalives_idle=1&keepalives_interval=1&tcp_user_timeout=5000'
+  const server = `postgresql://postgres:${PASSWORD}@${host}:${PORT}?${timeouts}`
+  return [...wrapper, PSQL, '-qAtX', '-v', 'ON_ERROR_STOP=1', server]
+}
+
+/** By default, clients connect through the third node, which is never drained. */
+const THROUGH_THIRD_NODE = psqlCommand(`127.${SUBNET}.0.3`)
+
+export async function sql(statement: string, psql = THROUGH_THIRD_NODE): Promise<string> {
+  const { code, stdout, stderr } = await run('env', [...psql, '-c', statement])
   if (code !== 0) throw new Error(stderr)
   return stdout
 }
@@ -38,7 +47,13 @@ export class Client implements AsyncDisposable {
   #lastMs = performance.now()
   #next = 1
   #isStopped = false
-  readonly #done = this.#reconnect()
+  readonly #command: readonly string[]
+  readonly #done: Promise<void>
+
+  constructor(psql = THROUGH_THIRD_NODE) {
+    this.#command = psql
+    this.#done = this.#reconnect()
+  }
 
   async untilMoreRows(): Promise<void> {
     const count = this.acknowledged.length + 200
@@ -58,7 +73,7 @@ export class Client implements AsyncDisposable {
   }
 
   async #insertUntilDisconnected(): Promise<void> {
-    const psql = spawn(PSQL, PSQL_FLAGS, { stdio: ['pipe', 'pipe', 'ignore'] })
+    const psql = spawn('env', this.#command, { stdio: ['pipe', 'pipe', 'ignore'] })
     // The pipe breaks when psql loses its connection and exits, which also ends its output.
     psql.stdin.on('error', () => psql.kill())
     const insert = (): unknown =>
@@ -74,7 +89,9 @@ export class Client implements AsyncDisposable {
   }
 }
 
-export function serviceFlags(): string[] {
+const MOVING = ['--label', 'skein.volumes=move', '--env', `POSTGRES_PASSWORD=${PASSWORD}`]
+
+export function serviceFlags(flags: readonly string[] = MOVING): string[] {
   const entrypoint = join(ROOT, 'examples/debian-images/postgres/docker-entrypoint.sh')
   const hostFiles = ['/usr', '/lib', ...globSync('/lib64'), '/etc/passwd', '/etc/group']
   const binds = [
@@ -82,9 +99,9 @@ export function serviceFlags(): string[] {
     `src=${entrypoint},dst=/start`,
   ]
   return [
-    ...['--name', 'db', '--label', 'skein.volumes=move', '--mount', 'src=db,dst=/data'],
+    ...['--name', 'db', ...flags, '--mount', 'src=db,dst=/data'],
     ...binds.flatMap((bind) => ['--mount', `type=bind,readonly,${bind}`]),
-    ...['--env', 'PGDATA=/data/pgdata', '--env', 'POSTGRES_PASSWORD=secret'],
+    ...['--env', 'PGDATA=/data/pgdata'],
     ...['--publish', `${PORT}:5432`, '--stop-signal', 'SIGINT', '--stop-grace-period', '60s'],
     ...['--constraint', 'node.hostname!=n3', IMAGE, '/usr/bin/dash', '/start', 'postgres'],
     ...['-c', 'unix_socket_directories='],

@@ -9,7 +9,7 @@ import { api, until, type Daemon } from '../../../scripts/daemon-process.ts'
 import { runInside, type HostSwarm, type TestHosts } from '../../harness/hosts.ts'
 import type { Measurements, Snapshot } from './growth.ts'
 import type { MemoryReport } from './probe.ts'
-import { cgroupsOf, listDirectory, listPids, readText } from '../processes.ts'
+import { cgroupsOf, listDirectory, listPids, readText } from '../../harness/processes.ts'
 
 /**
  * Parts of the data directory that are excluded from the measurements. Their size is bounded, but

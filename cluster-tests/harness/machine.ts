@@ -6,14 +6,12 @@ import { spawn } from 'node:child_process'
 import { randomUUID } from 'node:crypto'
 import { once } from 'node:events'
 import { existsSync, rmSync, rmdirSync, symlinkSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
-import { join } from 'node:path'
-import { Daemon, api, until } from '../../scripts/daemon-process.ts'
+import { dirname, join } from 'node:path'
+import { Daemon, api, until, type Program } from '../../scripts/daemon-process.ts'
 import type { ChangeFrame } from '../../src/api/changes/change-json.ts'
 import type { StatusReport } from '../../src/api/problems/status-report.ts'
-import { TestHosts } from '../harness/hosts.ts'
-import { launchedProgram } from '../harness/launched-program.ts'
-import { PowerDisk } from '../harness/power-disk.ts'
+import { TestHosts } from './hosts.ts'
+import { PowerDisk } from './power-disk.ts'
 import {
   cgroupsOf,
   ignoreMissing,
@@ -30,12 +28,19 @@ const REQUEST_TIMEOUT_MS = 8_000
 
 /** Keeps the mount namespace alive. It drops the other machines' disks, or they would stay busy. */
 const INIT = `set -e
-  for disk in "$TMPDIR"/skein-disk-*/mounted; do
-    if [ "$disk" != "$1" ] && mountpoint -q "$disk"; then umount "$disk"; fi
+  for disk in "$1"/../../skein-disk-*/mounted; do
+    if ! [ "$disk" -ef "$1" ] && mountpoint -q "$disk"; then umount "$disk"; fi
   done
   umount --lazy /run; mount -t tmpfs tmpfs /run; mkdir /run/lock
   echo "$2" >/run/boot-id; mount --bind /run/boot-id /proc/sys/kernel/random/boot_id
   echo ready; exec sleep infinity`
+
+interface MachineOptions {
+  readonly name: string
+  /** The directory for the daemon's log. */
+  readonly directory: string
+  readonly program: Program
+}
 
 export class Machine {
   readonly index: number
@@ -50,24 +55,23 @@ export class Machine {
   readonly #namespace: string
   #state: 'off' | 'no-daemon' | 'paused' | 'up' = 'off'
 
-  constructor(hosts: TestHosts, index: number, executable: string) {
+  constructor(hosts: TestHosts, index: number, { name, directory, program }: MachineOptions) {
     this.index = index
-    this.name = `n${index + 1}`
-    this.proc = join(tmpdir(), `${this.name}.init`)
+    this.name = name
+    this.proc = join(dirname(this.disk.path), 'init')
     this.#hosts = hosts
     this.#namespace = hosts.names[index] ?? ''
-    const program = launchedProgram(executable, [])
     const beforeRestart = (status: number | NodeJS.Signals): void => {
       this.exits.push(status)
       program.beforeRestart?.(status)
     }
     this.daemon = new Daemon({
-      name: this.name,
-      directory: join(tmpdir(), 'logs'),
+      name,
+      directory,
       dataDirectory: join(this.disk.path, 'skein'),
       listenAddress: `${hosts.addresses[index]}:2377`,
       wrapper: [...TestHosts.inside(this.#namespace), `--mount=${this.proc}/ns/mnt`],
-      program: { ...program, beforeRestart },
+      program: program.beforeRestart === undefined ? program : { ...program, beforeRestart },
     })
   }
 
@@ -95,11 +99,15 @@ export class Machine {
     await this.daemon.kill()
   }
 
+  setCable(state: 'up' | 'down'): void {
+    this.#hosts.setLink(this.index, state)
+  }
+
   async cutPower(): Promise<void> {
     if (this.#state === 'off') return
     this.#state = 'off'
     // Peers must not see the connections close, and no process may react to another's death.
-    this.#hosts.setLink(this.index, 'down')
+    this.setCable('down')
     signalAll(this.processes(), 'SIGSTOP')
     const doomed = this.processes()
     await this.daemon.kill()
