@@ -55,6 +55,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { SCHEDULE_LABEL, SCHEDULE_OFF, cronExpression } from '../../store/specs/job-schedule.ts'
 import { knownCounts } from '../nodes/lost-contact.ts'
 import { isUnchangedJob, isUnchangedService } from './unchanged-services.ts'
+import { standbyWarnings } from '../../control/commands/standby-rules.ts'
 
 const SERVICE_FILTERS = ['id', 'name', 'label', 'mode', 'runtime'] as const
 
@@ -106,6 +107,7 @@ function specWarnings(store: StoreView, spec: ServiceSpec): readonly string[] {
     ...credentialWarnings(store, spec),
     ...taskWarnings(spec, features(store)),
     ...volumeLabelWarnings(store, spec),
+    ...standbyWarnings(store, spec),
     ...sctpWarnings(store, spec),
     ...networkWarnings(store, spec),
   ]

@@ -6,6 +6,7 @@ import type { Service, Stack } from '../schema.ts'
 import { withoutEmpty } from '../specs/without-empty.ts'
 import { tmpfsMount } from './volumes.ts'
 import { PIN, VOLUMES_LABEL } from '../../store/specs/service-labels.ts'
+import { wantsStandby } from '../../store/specs/standby.ts'
 
 /** `service` has been through `translateStack`, which checks these settings. */
 export function withComposeSettings(
@@ -41,8 +42,11 @@ function needsPin(service: Service, { services, volumes }: Stack): boolean {
   const { mode = 'replicated', replicas = service.scale ?? 1 } = service.deploy ?? {}
   const local = volumeNames(service).filter((name) => volumes[name]?.driver_opts === undefined)
   if (mode !== 'replicated' || replicas > 1 || local.length === 0) return false
-  return Object.values(services)
-    .filter((other) => volumeNames(other).some((name) => local.includes(name)))
+  const users = Object.values(services).filter((other) =>
+    volumeNames(other).some((name) => local.includes(name)),
+  )
+  if (users.some(({ deploy }) => wantsStandby(deploy?.labels))) return false
+  return users
     .flatMap(({ deploy }) => Object.entries(deploy?.labels ?? {}))
     .every(([label, value]) => !label.startsWith(VOLUMES_LABEL) || value === PIN)
 }

@@ -12,6 +12,7 @@ import { translateNetworks } from './networks.ts'
 import { parseSettings, type ComposeService, type Report } from './settings.ts'
 import { translateVolumes } from './volumes.ts'
 import { isDockerSocket } from '../../store/specs/mount-options.ts'
+import { STANDBY_LABEL } from '../../store/specs/standby.ts'
 
 const SWARM_TEMPLATE = /\{\{[^{}]*\.(?:Node|Service|Task)\./
 
@@ -44,7 +45,7 @@ export function translateStack(stack: Stack, scope: Scope): Stack {
       checkSocket(written, own)
       const limited = withKernelSettings(withLimits(parseSettings(written, own), own))
       const service = withImpliedDependencies(withSecurityOptions(limited, scope, own))
-      return withLifecycle(service, isAwaited(name, scope.declared))
+      return withLifecycle(withStandbyLabel(service), isAwaited(name, scope.declared))
     },
   )
   const connected = translateNetworks(services, stack.networks, report)
@@ -100,6 +101,14 @@ function withLifecycle(service: ComposeService, isJob: boolean): ComposeService 
     deploy.restart_policy ??= { condition: isJob ? 'none' : 'on-failure' }
   }
   return { ...service, deploy }
+}
+
+/** Compose users write `labels`, which belong to the containers, where this one has no effect. */
+function withStandbyLabel(service: ComposeService): ComposeService {
+  const { [STANDBY_LABEL]: value, ...labels } = service.labels ?? {}
+  if (value === undefined) return service
+  const serviceLabels = { [STANDBY_LABEL]: value, ...service.deploy?.labels }
+  return { ...service, labels, deploy: { ...service.deploy, labels: serviceLabels } }
 }
 
 /** These are not `required`, because a missing service is reported at the key that names it. */

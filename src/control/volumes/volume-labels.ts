@@ -16,6 +16,7 @@ import { partnersOf } from './partners.ts'
 import { sharingWarnings } from './sharing-warnings.ts'
 import { PER_NODE, driverOptions, formatVolumes, localMounts } from './task-volumes.ts'
 import { volumeView } from './volume-records.ts'
+import { wantsStandby } from '../../store/specs/standby.ts'
 
 /** Returns the labels that make the swarm copy the service's volumes. */
 function copyingLabels({ Labels: labels }: ServiceSpec): string[] {
@@ -80,10 +81,11 @@ function unusedLimitWarnings({ Labels: labels = {} }: ServiceSpec): string[] {
 export function pinAdvice(store: StoreView, spec: ServiceSpec): readonly string[] {
   const names = localNames(spec)
   const isSingle = serviceMode(spec) === 'replicated' && replicasOf(spec) === 1
-  if (names.length === 0 || !isSingle || activeLabels(spec).length > 0) return []
+  if (names.length === 0 || !isSingle) return []
   if (store.list('nodes').length < 2 || store.cluster()?.spec.WaitForVolumes === true) return []
   const partners = partnersOf(volumeView(store), spec, names)
-  if (partners.some(({ service }) => activeLabels(service.spec).length > 0)) return []
+  const specs = [spec, ...partners.map(({ service }) => service.spec)]
+  if (specs.some((each) => activeLabels(each).length > 0 || wantsStandby(each.Labels))) return []
   return [
     `service ${spec.Name} keeps ${formatVolumes(names)} on one node. If that node is ` +
       'lost or drained, the service starts on another node without its data. To make it wait ' +

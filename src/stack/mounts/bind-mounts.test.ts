@@ -284,3 +284,17 @@ test('a data folder keeps its modification times', async (t) => {
   await unpackArchive(project.directory, sent)
   t.is(fs.statSync(join(project.directory, 'photo')).mtimeMs, 1_000_000)
 })
+
+test('a service with a standby and its jobs are not pinned, and its host paths are refused', async (t) => {
+  const project = new Project(t, { 'data/a': 'a' })
+  const volumes = ['./data:/data']
+  const job = { volumes, deploy: { mode: 'replicated-job' } }
+  t.deepEqual((await project.deploy({ db: volumes, job })).pinned, ['s_db'])
+  const labels = { 'skein.standby': 'on' }
+  const { pinned, specs } = await project.deploy({ db: { volumes, labels }, job })
+  t.deepEqual(pinned, [])
+  t.like(at(specs, 0).Labels, labels)
+  await t.throwsAsync(project.deploy({ other: { volumes: ['/srv/a:/a'], labels } }), {
+    message: /cannot be copied to a standby/,
+  })
+})

@@ -7,6 +7,7 @@ import { VOLUMES_LABEL, copySchedule } from '../../store/specs/service-labels.ts
 import { FILE_NAME, SIZE_LIMIT_TEXT, filesOf, packParts, type Content } from './archives.ts'
 import { localPathBelow, volumeName, type LocalBind, type Source } from './local-sources.ts'
 import type { StackDraft } from './stack-draft.ts'
+import { wantsStandby } from '../../store/specs/standby.ts'
 
 interface DataVolume {
   readonly root: Source
@@ -28,8 +29,9 @@ export async function planDataVolume(draft: StackDraft, volume: DataVolume): Pro
   draft.addVolume(name)
   const hasOwnPolicy = users.some(({ service }) => {
     const { labels } = draft.service(service).deploy ?? {}
-    return (labels?.[VOLUMES_LABEL] ?? copySchedule(labels)) !== undefined
+    return (labels?.[VOLUMES_LABEL] ?? copySchedule(labels)) !== undefined || wantsStandby(labels)
   })
+  const hasOwner = users.some(({ service }) => draft.hasOneTask(service) && !draft.isJob(service))
   for (const bind of users) {
     if (draft.locationsOf(name).length === 0) checkEarlierBind(draft, bind)
     const inner = root.isFile ? FILE_NAME : (localPathBelow(bind.path, root.path) ?? '')
@@ -39,7 +41,9 @@ export async function planDataVolume(draft: StackDraft, volume: DataVolume): Pro
     const options = { nocopy: true, labels }
     draft.replace(bind, { type: 'volume', source: name, target, read_only, volume: options })
     draft.addArchive(bind.service, name, parts)
-    if (!hasOwnPolicy) draft.pin(bind.service)
+    // A job stays with the service. Its own pin would block a standby that is added later.
+    const isFollower = hasOwner && draft.isJob(bind.service) && draft.hasOneTask(bind.service)
+    if (!hasOwnPolicy && !isFollower) draft.pin(bind.service)
   }
   draft.notices.add(`${root.label}: ${describe(draft, name, volume)}`)
   for (const { label, path, service } of users) {

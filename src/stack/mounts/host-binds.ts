@@ -4,19 +4,12 @@
  */
 import { posix } from 'node:path'
 import { nameList } from '../../base/wording.ts'
-import { HOST_PATH_LABEL, pathsOverlap } from '../../store/specs/compose-mounts.ts'
+import { isSystemPath, HOST_PATH_LABEL, pathsOverlap } from '../../store/specs/compose-mounts.ts'
 import { isDockerSocket } from '../../store/specs/mount-options.ts'
 import { MOVE, VOLUMES_LABEL, movesVolumes } from '../../store/specs/service-labels.ts'
 import { placeService, type HostBind, type NodePaths, type PathSurvey } from './host-placement.ts'
 import type { Bind, StackDraft } from './stack-draft.ts'
-
-/** These paths are interfaces of whichever node runs the task, and hold no application's data. */
-const SYSTEM_PATHS = [
-  /^\/(?:dev|proc|sys|(?:var\/)?run(?!\/media))(?:\/|$)/,
-  /^\/(?:(?:usr\/)?lib\/modules|usr\/share\/zoneinfo)(?:\/|$)/,
-  /^\/etc\/(?:localtime|timezone|machine-id|hostname|hosts|resolv\.conf|os-release|passwd|group)$/,
-  /^\/(?:tmp\/\.X11-unix)?$|\.sock(?:et)?$/,
-]
+import { STANDBY_LABEL, wantsStandby } from '../../store/specs/standby.ts'
 
 /** Compose files mount these out of habit, and Docker tolerates a host that lacks them. */
 const OPTIONAL_PATH =
@@ -24,10 +17,6 @@ const OPTIONAL_PATH =
 
 /** A directory in memory, which has to be created again after each boot. */
 const RUNTIME_DIRECTORY = /^\/(?:(?:var\/)?run|dev\/shm)\/[^./]+$/
-
-function isSystemPath(path: string): boolean {
-  return SYSTEM_PATHS.some((pattern) => pattern.test(path))
-}
 
 export async function planHostBinds(
   draft: StackDraft,
@@ -102,6 +91,10 @@ function anchor(
   if (movesVolumes(draft.service(service).deploy?.labels)) {
     const advice = `use a named volume, or remove the label ${VOLUMES_LABEL}=${MOVE}`
     draft.refuse(bind, `${path} cannot move to another node; ${advice}`)
+  }
+  if (wantsStandby(draft.service(service).deploy?.labels)) {
+    const advice = `use a named volume, or remove the label ${STANDBY_LABEL}`
+    draft.refuse(bind, `${path} cannot be copied to a standby; ${advice}`)
   }
   draft.pin(service)
   for (const [source, anchored] of anchors) {

@@ -93,6 +93,10 @@ export class StackDraft {
     return this.service(service).deploy?.mode?.startsWith('global') === true
   }
 
+  isJob(service: string): boolean {
+    return this.service(service).deploy?.mode?.endsWith('-job') === true
+  }
+
   hasOneTask(service: string): boolean {
     const { deploy, scale = 1 } = this.service(service)
     return !this.isGlobal(service) && (deploy?.replicas ?? scale) <= 1

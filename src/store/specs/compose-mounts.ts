@@ -73,3 +73,15 @@ export function pathsOverlap(a: string, b: string): boolean {
 export function uploadRequest(volume: string): string {
   return `waiting for skein deploy to fill volume ${volume}; if it was interrupted, run it again`
 }
+
+/** These paths are interfaces of whichever node runs the task, and hold no application's data. */
+const SYSTEM_PATHS = [
+  /^\/(?:dev|proc|sys|(?:var\/)?run(?!\/media))(?:\/|$)/,
+  /^\/(?:(?:usr\/)?lib\/modules|usr\/share\/zoneinfo)(?:\/|$)/,
+  /^\/etc\/(?:localtime|timezone|machine-id|hostname|hosts|resolv\.conf|os-release|passwd|group)$/,
+  /^\/(?:tmp\/\.X11-unix)?$|\.sock(?:et)?$/,
+]
+
+export function isSystemPath(path: string): boolean {
+  return SYSTEM_PATHS.some((pattern) => pattern.test(path))
+}

@@ -29,6 +29,7 @@ import {
   FAILOVER_VALUES,
   parseFailoverMs,
 } from './volume-failover.ts'
+import { STANDBY_LABEL, STANDBY_VALUES, parseStandby } from './standby.ts'
 
 /**
  * With the value `client-ip`, a client is always sent to the same replica, whichever node it
@@ -166,6 +167,13 @@ export const SERVICE_LABELS: ReadonlyMap<string, LabelRule> = new Map([
   // Existing stack files imply this label, so an older format gets a warning instead of an error.
   [AFTER_LABEL, parsedBy(parseJobDependencies)],
   [SCHEDULER_LABEL, oneOf(SCHEDULERS)],
+  [
+    STANDBY_LABEL,
+    {
+      ...accepting((value) => parseStandby(value) !== undefined, STANDBY_VALUES),
+      since: requiredFormat('standbys'),
+    },
+  ],
   [USERNS_LABEL, { ...oneOf(USERNS_MODES), since: requiredFormat('runOptions') }],
   [VOLUMES_LABEL, { ...oneOf([PIN, MOVE]), since: requiredFormat('slotVolumes') }],
   ...[cronLabel(VOLUME_COPY_LABEL)].map(({ label, accepts, expected }): [string, LabelRule] => {

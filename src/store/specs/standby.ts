@@ -36,6 +36,10 @@ export function standbyDelayMs(labels: Labels | undefined): number | undefined {
   return parsed === 'off' ? undefined : parsed
 }
 
+export function wantsStandby(labels: Labels | undefined): boolean {
+  return standbyDelayMs(labels) !== undefined
+}
+
 /** A pair as the leader has recorded it. Its nodes may have reached a later turn. */
 export interface Pair {
   readonly id: string
@@ -86,4 +90,9 @@ export function hasTakenOver(task: Task): boolean {
   const turn = pair && pairReportOf(task, pair.id)?.turn
   if (pair === undefined || turn === undefined) return false
   return turn > pair.turn && primaryIn(pair, turn) === task.nodeId
+}
+
+/** Whether a stored task is only a standby. Its stored state may be `running` from an earlier turn. */
+export function isWaitingStandby(task: Task): boolean {
+  return task.standby !== undefined && !hasTakenOver(task)
 }
