@@ -5,7 +5,10 @@ import { votersOf } from '../../src/cluster/roles/votes.ts'
 import type { SimulatedNode } from '../../src/cluster/testing/simulation/simulated-node.ts'
 import { createService } from '../../src/control/commands/commands.ts'
 import { serviceSpec } from '../../src/store/testing/fixtures.ts'
-import { MANAGERS, type SimulatedSwarm } from './simulation-swarm.ts'
+import {
+  MANAGERS,
+  type SimulatedSwarm,
+} from '../../src/cluster/testing/simulation/simulated-swarm.ts'
 
 /** Number of workers that join at the same time. */
 const JOIN_BATCH = 20

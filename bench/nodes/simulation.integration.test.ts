@@ -3,7 +3,7 @@ import { at, defined } from '../../src/base/assert.ts'
 import { TEST_SEED } from '../../src/base/testing/seed.ts'
 import { SERVER_CPU } from '../../src/mesh/testing/simulation/simulated-process.ts'
 import { PHASES, runPhase } from './simulation-scenario.ts'
-import { SimulatedSwarm } from './simulation-swarm.ts'
+import { SimulatedSwarm } from '../../src/cluster/testing/simulation/simulated-swarm.ts'
 
 test.serial('a simulated swarm survives dead nodes, a partition and a mass reboot', async (t) => {
   const cpus = { managerCpu: SERVER_CPU, workerCpu: SERVER_CPU }

@@ -5,7 +5,7 @@ import type { CpuCosts } from '../../src/mesh/testing/simulation/simulated-proce
 import { FULL_MESH_MEMBERS_MAX } from '../../src/mesh/topology/topology.ts'
 import { exitWithUsage, HELP, parseCommandLine } from '../../scripts/usage.ts'
 import { PHASES, runPhase } from './simulation-scenario.ts'
-import { SimulatedSwarm } from './simulation-swarm.ts'
+import { SimulatedSwarm } from '../../src/cluster/testing/simulation/simulated-swarm.ts'
 
 const USAGE = `Usage: node bench/nodes/simulation.ts [OPTIONS]
 

@@ -180,6 +180,19 @@ export interface SwarmControl {
   links?(nodeId?: string): Promise<readonly LinkReport[]>
 }
 
+/** How far a node's wall clock is ahead of this node's, give or take `errorMs`. */
+export interface ClockOffset {
+  readonly nodeId: string
+  readonly aheadMs: number
+  readonly errorMs: number
+}
+
+export interface ClockSurvey {
+  /** Repeats the old measurements. If forced, it repeats all of them, and waits for slow nodes. */
+  refresh(options?: { readonly isForced?: boolean }): Promise<void>
+  offsets(): readonly ClockOffset[]
+}
+
 /** The replica, and the proposer that writes to it. A node outside a swarm has no context. */
 export interface SwarmContext {
   readonly nodeId: string
@@ -187,6 +200,8 @@ export interface SwarmContext {
   /** The replica as it is stored, which is the same on every node. Defaults to `store`. */
   readonly sealedStore?: StoreView
   readonly proposer: Proposer
+  /** Only a manager may refresh it. */
+  readonly clocks?: ClockSurvey
   /** Lists this node's failing loops, even if it cannot write them to the store. */
   readonly failingLoops?: () => readonly FailingLoop[]
   /**

@@ -21,6 +21,8 @@ import type { SwarmRaft } from './swarm-raft.ts'
 import { resealingLoop } from './keys/resealing.ts'
 import { roleLoop } from './roles/role-reconciler.ts'
 import type { BaseComponents } from '../base/components.ts'
+import { Lazy } from '../base/lazy.ts'
+import { managerTarget } from '../store/specs/manager-target.ts'
 
 interface Components extends BaseComponents {
   readonly raft: SwarmRaft
@@ -56,6 +58,22 @@ export class Leadership {
     const queue = new SerialQueue()
     const exclusive = <T>(work: () => Promise<T>): Promise<T> => queue.run(work)
     loops.add(roleLoop({ ...components, isBehind, exclusive }, nodeId))
+    const repair = new Lazy(async () => {
+      const { ManagerRepair } = await import('./roles/manager-repair.ts')
+      return new ManagerRepair({ ...components, isBehind }, nodeId)
+    })
+    loops.add({
+      name: 'manager replacement',
+      runsOn: 'leader',
+      wakesOn: ['cluster', 'nodes'],
+      isNeeded: () =>
+        managerTarget(store) !== undefined ||
+        store.list('nodes').some(({ promotion }) => promotion !== undefined),
+      load: async ({ signal }) => {
+        const body = await repair.get()
+        return { pass: () => exclusive(() => body.pass(signal)) }
+      },
+    })
     this.#format = loops.add(formatLoop({ ...components, exclusive }))
     loops.add(resealingLoop(components))
     loops.add(imageCopyLoop(components))

@@ -65,6 +65,7 @@ import { StepDownNotices } from './links/step-down-notices.ts'
 import type { TpmUnlock } from './tpm/tpm-unlock.ts'
 import { serveUpgrades } from './upgrade/upgrade.ts'
 import { recordDamage } from './swarm-directory.ts'
+import { PeerClocks } from './links/peer-clocks.ts'
 
 export interface MemberComponents extends ReplicaComponents {
   readonly keys: ClusterKeys
@@ -151,8 +152,9 @@ export class SwarmMember {
     this.leadership = new Leadership({ ...shared, reachability, loops }, nodeId)
     this.leases = new MeshLeases({ raft, mesh, leadership: this.leadership }, nodeId)
     const leaderFailures = failuresQuery({ ...shared, leadership: this.leadership }, nodeId)
-    const failures = { leaderFailures, failingLoops: () => loops.failing() }
-    this.#context = { nodeId, store: decrypted, sealedStore: store, proposer, ...failures }
+    const clocks = new PeerClocks(shared)
+    const observed = { leaderFailures, clocks, failingLoops: () => loops.failing() }
+    this.#context = { nodeId, store: decrypted, sealedStore: store, proposer, ...observed }
     const reachedAt = (node: Node) =>
       publishedAddresses(inferAddressOrigin(options.addresses, node), node.advertiseHost)
     const onRemoved = (manager: string): void => this.#onRemoved?.(manager)

@@ -9,13 +9,15 @@ import type { Node } from './tables/nodes.ts'
 import type { UpdateAction } from './transactions/transaction.ts'
 import type { StoreView } from './view.ts'
 import { waitUntil } from './wait-until.ts'
+import { demotedSpec } from './specs/node-labels.ts'
 
 /** Timeout for the leader's steps, which may include a leadership transfer. */
 const DEMOTION_TIMEOUT_MS = 10_000
 
 /** Returns the action that updates `node` to `role`. */
 export function withRole({ meta, ...node }: Node, role: Node['spec']['Role']): UpdateAction {
-  const object = { ...node, spec: { ...node.spec, Role: role } }
+  const spec = role === 'worker' ? demotedSpec(node.spec) : { ...node.spec, Role: role }
+  const object = { ...node, spec }
   return { type: 'update', table: 'nodes', object, version: meta.version }
 }
 

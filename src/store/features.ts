@@ -133,6 +133,8 @@ const FIRST_FORMATS = {
   cdiDevices: 4,
   /** Webhooks can have the types `discord` and `teams`. Older nodes reject them. */
   chatWebhooks: 4,
+  /** Leaders replace managers that stay down. Older leaders would ignore the setting. */
+  managerRepair: 4,
   /** Tasks can have CPU shares or their node's namespaces. Older nodes would ignore them. */
   kernelOptions: 4,
   /** A manager can ask a node whether it could run a task. This depends only on that node. */

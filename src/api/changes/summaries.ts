@@ -14,7 +14,7 @@ import type { SwarmControl } from '../../cluster/interfaces.ts'
 import { reportedDesiredState } from '../services/task-json.ts'
 import type { NodeSummary, ServiceSummary, TaskSummary } from './change-json.ts'
 import { STACK_LABEL } from '../../store/specs/spec.ts'
-import { hasLostContact, knownCounts, type Contact } from '../nodes/lost-contact.ts'
+import { isNodeUnknown, knownCounts, type Contact } from '../nodes/lost-contact.ts'
 
 const HEALTH_STATES: ReadonlySet<unknown> = new Set(['starting', 'healthy', 'unhealthy'])
 
@@ -23,7 +23,7 @@ export function nodeSummary(
   swarm: Contact & Pick<SwarmControl, 'leaderId' | 'linkState'>,
 ): NodeSummary {
   const { spec, description } = node
-  const isLost = node.status.state === 'ready' && hasLostContact(swarm, node.id)
+  const isLost = isNodeUnknown(swarm, node)
   return {
     ID: node.id,
     Name: description.hostname,

@@ -11,11 +11,16 @@ import {
 import type { Service } from '../../store/tables/services.ts'
 import { isTerminal, type Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
+import type { Node } from '../../store/tables/nodes.ts'
 
 export type Contact = Pick<SwarmControl, 'freshness' | 'reachability'>
 
 export function hasLostContact(swarm: Contact, nodeId: string): boolean {
   return !swarm.freshness().isCurrent && swarm.reachability(nodeId) !== 'reachable'
+}
+
+export function isNodeUnknown(swarm: Contact, { id, status }: Node): boolean {
+  return status.state === 'ready' && hasLostContact(swarm, id)
 }
 
 export function isTaskUnknown(swarm: Contact, { nodeId, status }: Task): boolean {

@@ -13,12 +13,15 @@ import type { LinkState, SwarmControl } from '../../cluster/interfaces.ts'
 import { PLUGINS } from '../system/plugins.ts'
 import type { ObjectJson } from '../object-json.ts'
 import type { NodeSpec } from '../../store/specs/spec.ts'
+import { isNodeUnknown, type Contact } from './lost-contact.ts'
 
 export interface NodeJson extends ObjectJson {
   readonly Spec: NodeSpec
   readonly Description: ReturnType<typeof descriptionJson>
   readonly Status: NodeStatusJson
   readonly ManagerStatus?: ReturnType<typeof managerJson>
+  /** Set if `Status.State` is `ready` only because there is no leader to mark the node as down. */
+  readonly SkeinUnknown?: true
 }
 
 export type TlsInfoJson = Partial<
@@ -31,7 +34,7 @@ type GenericJson =
 
 /** The information needed to format a node, besides its record. */
 interface NodeJsonContext {
-  readonly swarm: Pick<SwarmControl, 'status' | 'leaderId' | 'reachability' | 'linkState'>
+  readonly swarm: Contact & Pick<SwarmControl, 'status' | 'leaderId' | 'linkState'>
   readonly cluster: Cluster | undefined
 }
 
@@ -49,6 +52,7 @@ export function nodeJson(node: Node, context: NodeJsonContext): NodeJson {
     Description: descriptionJson(node.description, context.cluster),
     Status: nodeStatusJson(node, context.swarm.linkState?.(node.id)),
     ...(isStillManager(node) ? { ManagerStatus: managerJson(node, context) } : {}),
+    ...(isNodeUnknown(context.swarm, node) ? { SkeinUnknown: true } : {}),
   }
 }
 

@@ -7,7 +7,10 @@ import type { ProblemSources } from './store-facts.ts'
 /** Reports are built synchronously, from the checks that were last loaded for the store. */
 const loaded = new WeakMap<StoreView, readonly (ProblemCheck & { find: FindProblems })[]>()
 
-/** Never rejects: a check that cannot be loaded becomes a problem itself. */
+/**
+ * Prepares for a report, which includes measuring the nodes' clocks. A check that cannot be loaded
+ * becomes a problem itself.
+ */
 export async function loadProblemChecks(sources: ProblemSources): Promise<void> {
   const store = sources.context()?.store
   if (store === undefined) return
@@ -17,6 +20,7 @@ export async function loadProblemChecks(sources: ProblemSources): Promise<void> 
     return { ...check, find }
   })
   loaded.set(store, await Promise.all(loading))
+  if (sources.swarm.status().controlAvailable) await sources.context()?.clocks?.refresh()
 }
 
 export interface CheckResult extends Pick<ProblemCheck, 'isCause'> {

@@ -15,6 +15,8 @@ import type { Node } from '../../store/tables/nodes.ts'
 import type { LocalFacts } from './facts.ts'
 import { leaderUnreachable, nodeProblems } from './node-problems.ts'
 import { unconfirmedProblems } from './unconfirmed-problems.ts'
+import { clockProblems } from './clock-problems.ts'
+import { repairProblems, targetSummary } from './repair-problems.ts'
 
 /** The API, metrics and alerts share one cache, so that they agree on when a crash loop ends. */
 const caches = new WeakMap<StoreView, ServiceHealthCache>()
@@ -31,7 +33,9 @@ export function statusReport(components: ProblemSources, unconfirmed?: Unconfirm
   const store = components.context()?.store
   const { state, failure, controlAvailable, nodeId } = components.swarm.status()
   if (store !== undefined && controlAvailable) {
-    return swarmReport(local, swarmFacts(components, store, unconfirmed), components.clock.wallMs())
+    const facts = swarmFacts(components, store, unconfirmed)
+    const full = swarmReport(local, facts, components.clock.wallMs())
+    return { ...full, Swarm: full.Swarm + targetSummary(store) }
   }
   const report = localReport(local)
   const self = store?.get('nodes', nodeId)
@@ -77,7 +81,8 @@ function swarmFacts(
   const cache = caches.get(store) ?? new ServiceHealthCache({ store, clock })
   caches.set(store, cache)
   const services = cache.services()
-  const { nodeId } = swarm.status()
+  const { nodeId, controlAvailable } = swarm.status()
+  const offsets = controlAvailable ? components.context()?.clocks?.offsets() : undefined
   const nodes = store.list('nodes').map((node) => {
     const facts = { ...nodeFacts(node, swarm), isMovingVolumes: isMovingVolumes(store, node) }
     // Without a leader, this node cannot update its record.
@@ -90,6 +95,8 @@ function swarmFacts(
     nodes,
     services,
     moreNodeProblems: [
+      ...repairProblems(store),
+      ...clockProblems(store, offsets ?? [], { nodeId, nowMs: clock.wallMs() }),
       ...unconfirmedProblems(components, store.list('nodes'), unconfirmed),
       ...limitationProblems(components, store, store.list('nodes')),
     ],

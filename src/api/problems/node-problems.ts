@@ -84,7 +84,7 @@ export function leaderUnreachable({ Swarm }: LocalFacts): Problem {
 export function quorumProblems(quorum: Quorum, nodeCount: number, nowMs: number): Problem[] {
   if (quorum.tolerance < 0) return [quorumLost(quorum)]
   return [
-    ...(quorum.tolerance === 0 && nodeCount > 1 ? [quorumAtRisk(quorum, nowMs)] : []),
+    ...(quorum.tolerance === 0 && nodeCount > 1 ? [quorumAtRisk(quorum, nodeCount, nowMs)] : []),
     ...(quorum.leader === undefined ? [NO_LEADER] : []),
   ]
 }
@@ -111,6 +111,7 @@ function unreachableText(managers: readonly NodeFacts[]): string {
 
 function quorumAtRisk(
   { managers: { length: count }, unreachable }: Quorum,
+  nodeCount: number,
   nowMs: number,
 ): Problem {
   const Reason =
@@ -118,10 +119,12 @@ function quorumAtRisk(
       ? 'the swarm has only one manager'
       : `${count - unreachable.length} of ${count} managers are reachable` +
         `${unreachableText(unreachable)}; one more failure loses the quorum`
-  const Advice =
-    count < 3
-      ? 'run at least three managers: skein node promote NODE'
-      : 'bring the unreachable managers back'
+  const growth =
+    nodeCount < 3
+      ? 'running services continue without a quorum; ' +
+        'to keep making changes too, add a third machine and run three managers'
+      : 'run at least three managers: skein node promote NODE'
+  const Advice = count < 3 ? growth : 'bring the unreachable managers back'
   const problem = { Kind: 'quorum-at-risk', ...MANAGERS, State: 'at risk', Reason, Advice } as const
   if (unreachable.length === 0) return { ...problem, Intended: true }
   // The risk began when the last of them went down.

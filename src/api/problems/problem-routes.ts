@@ -14,7 +14,11 @@ export function problemRoutes(components: ApiComponents): readonly Route[] {
       // Confirm only a healthy result. Waiting for a broken node would delay known problems.
       const isHealthy = report.Problems.every(({ Intended }) => Intended === true)
       if (!isHealthy || !flag(request, 'confirm')) return json(report)
-      const unconfirmed = await components.confirm?.(request.signal)
+      const { controlAvailable } = components.swarm.status()
+      const [unconfirmed] = await Promise.all([
+        components.confirm?.(request.signal),
+        controlAvailable ? components.context()?.clocks?.refresh({ isForced: true }) : undefined,
+      ])
       // The replica may have caught up with changes that need other checks.
       await loadProblemChecks(components)
       return json(statusReport(components, unconfirmed))

@@ -24,7 +24,7 @@ export interface ProblemSources extends Pick<
   'features' | 'describe' | 'clock' | 'pullPolicy'
 > {
   readonly swarm: Swarm
-  context(): Pick<SwarmContext, 'store' | 'failingLoops'> | undefined
+  context(): Pick<SwarmContext, 'store' | 'failingLoops' | 'clocks'> | undefined
 }
 
 export function localFacts(components: ProblemSources): LocalFacts {

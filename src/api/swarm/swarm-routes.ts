@@ -74,6 +74,8 @@ async function inspect(components: ManagerComponents): Promise<Reply> {
 const SKEIN_SETTINGS = [
   { name: 'Offline', flag: '--offline', feature: 'offlineSetting' },
   { name: 'WaitForVolumes', flag: '--wait-for-volumes', feature: 'volumeIdentities' },
+  { name: 'Managers', flag: '--managers', feature: 'managerRepair' },
+  { name: 'ManagerTimeout', flag: '--manager-timeout', feature: 'managerRepair' },
 ] as const
 
 async function init(components: ManagerComponents, request: ApiRequest): Promise<Reply> {
@@ -179,7 +181,8 @@ async function update(components: ManagerComponents, request: ApiRequest): Promi
   const spec = { ...requested }
   const enabled = SKEIN_SETTINGS.filter(({ name }) => requested[name] ?? cluster.spec[name])
   for (const { name } of SKEIN_SETTINGS) delete spec[name]
-  for (const { name } of enabled) spec[name] = true
+  for (const { name } of enabled)
+    Object.assign(spec, { [name]: requested[name] ?? cluster.spec[name] })
   assertSpecSize('swarm', spec, cluster.spec)
   assertBuiltInCa(spec, cluster.spec)
   for (const { feature } of enabled.filter((setting) => !features(store)[setting.feature])) {

@@ -14,6 +14,7 @@ import {
   stringList,
   nonNegativeInt,
 } from '../../http/schema-fields.ts'
+import { MANAGER_COUNTS } from '../../store/specs/manager-target.ts'
 
 const text = z.string()
 const availability = anyCase(['', 'active', 'pause', 'drain']).default('')
@@ -55,6 +56,12 @@ export const clusterSpec = z
     EncryptionConfig: z.looseObject({ AutoLockManagers: z.boolean() }).exactPartial(),
     Offline: z.boolean(),
     WaitForVolumes: z.boolean(),
+    Managers: nonNegativeInt.refine(
+      (count) => count === 0 || MANAGER_COUNTS.includes(count),
+      'must be 3, 5 or 7, or 0 to turn replacement off: fewer than three managers cannot ' +
+        'replace one, and an even number survives no more failures than one fewer',
+    ),
+    ManagerTimeout: nonNegativeInt,
   })
   .exactPartial()
 

@@ -23,6 +23,9 @@ import { lockedText } from '../../http/status.ts'
 import { DOCKER_VERSION, fieldsUntil } from '../../http/version.ts'
 import { PLUGINS } from './plugins.ts'
 import { tpmJson, type TpmJson } from './tpm-json.ts'
+import { NS_PER_MS } from '../../base/numbers.ts'
+import { formatGoDuration } from '../../formats/quantity.ts'
+import { managerTarget } from '../../store/specs/manager-target.ts'
 
 export interface InfoJson
   extends
@@ -77,6 +80,7 @@ export function infoJson(
       ...imageRates(components.settings),
       ...offlineStatus(components),
       ...volumeStatus(components),
+      ...managerStatus(components),
       ...(tpm === undefined ? [] : [['TPM Unlock', tpm.Summary]]),
       ...(components.callers === undefined ? [['Socket', NO_ACCESS_CONTROL_TEXT]] : []),
     ],
@@ -143,6 +147,16 @@ function imageRates({ imageRates: rates }: DaemonSettings): readonly string[][] 
 function volumeStatus(components: ApiComponents): readonly string[][] {
   const waits = components.context()?.store.cluster()?.spec.WaitForVolumes === true
   return waits ? [['Wait for Volumes', 'true']] : []
+}
+
+function managerStatus(components: ApiComponents): readonly string[][] {
+  const store = components.context()?.store
+  const target = store && managerTarget(store)
+  if (target === undefined) return []
+  return [
+    ['Manager Target', String(target.count)],
+    ['Manager Timeout', formatGoDuration(target.timeoutMs * NS_PER_MS)],
+  ]
 }
 
 function offlineStatus(components: ApiComponents): readonly string[][] {

@@ -17,7 +17,7 @@ export function nodeText(node: NodeJson): string {
     field('Hostname', description.Hostname),
     field('Joined at', node.CreatedAt),
     'Status:',
-    field(' State', capitalize(status.State)),
+    field(' State', node.SkeinUnknown ? 'Unknown (was ready)' : capitalize(status.State)),
     ...(status.Message === undefined ? [] : [field(' Message', status.Message)]),
     field(' Availability', capitalize(spec.Availability)),
     field(' Address', status.Addr),

@@ -15,6 +15,7 @@ import { managerCannotLeave, voterCannotLeave } from '../membership-errors.ts'
 import type { SwarmRaft } from '../swarm-raft.ts'
 import { downVotersNeeded, votersOf, type VotingMember } from '../roles/votes.ts'
 import { absentOr, ignored, meshMethod } from '../../base/mesh-method.ts'
+import { demotedSpec } from '../../store/specs/node-labels.ts'
 
 /** The parts of a member that are needed to leave. */
 interface LeavingMember {
@@ -73,7 +74,7 @@ export async function announceLeave(
         table: 'nodes',
         object: {
           ...draft,
-          spec: { ...node.spec, Role: 'worker', Availability: 'drain' },
+          spec: { ...demotedSpec(node.spec), Availability: 'drain' },
           status: { state: 'down', message: LEFT_MESSAGE },
         },
         version: meta.version,

@@ -60,6 +60,7 @@ function assessExposure(member: Revoker, id: string): NodeRevocation {
   if (node === undefined) throw new SwarmError('NOT_FOUND', `node ${id} not found`)
   const wasManager =
     node.spec.Role === 'manager' ||
+    node.wasManager === true ||
     node.certificate !== undefined ||
     store.get('managerKeys', id) !== undefined ||
     votersOf(member).includes(id)

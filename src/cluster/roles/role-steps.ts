@@ -12,6 +12,11 @@
  * counts towards the quorum size without helping to reach it, so a learner is only promoted when it
  * is responding and has nearly the whole log. A voter is only removed when a majority of the
  * remaining voters is responding. Sources: swarmkit `manager/role_manager.go`; Ongaro §4.2.1.
+ *
+ * Nobody watches when the leader promotes a candidate (`repair-plan.ts`), so the quorum must not
+ * come to depend on that node. Once it has caught up, the dead manager therefore loses its vote
+ * first: two live voters are a majority of two and of three, but not of four. That manager keeps
+ * its role until the candidate votes, so it regains its vote if the candidate fails and it returns.
  */
 import type { MemberProgress, Server } from '../../raft/index.ts'
 import type { Node } from '../../store/tables/nodes.ts'
@@ -53,6 +58,10 @@ export function roleSteps(
   const nodeIds = new Set(nodes.map((node) => node.id))
   const steps = [
     ...nodes.flatMap((node) => stepsForNode(node, suffrage.get(node.id))),
+    ...nodes
+      .filter(({ id, status }) => suffrage.get(id) === 'voter' && status.state === 'down')
+      .filter(({ id }) => nodes.some(({ promotion }) => promotion?.replaces === id))
+      .map(({ id }): RoleStep => ({ type: 'demoteVoter', id })),
     ...group.servers
       .filter(({ id }) => !nodeIds.has(id))
       .map(({ id }): RoleStep => ({ type: 'removeServer', id })),
@@ -68,7 +77,9 @@ export function nextRoleStep(
   group: Group,
   isHeld: (step: RoleStep) => boolean = () => false,
 ): RoleStep | undefined {
-  return roleSteps(nodes, group).find((step) => isAllowed(step, group) && !isHeld(step))
+  return roleSteps(nodes, group).find(
+    (step) => isAllowed(step, group) && isSafeRepair(step, nodes, group) && !isHeld(step),
+  )
 }
 
 /** Returns the node that a step applies to, or undefined for a leadership transfer. */
@@ -110,6 +121,31 @@ function isAllowed(step: RoleStep, group: Group): boolean {
   }
 }
 
+/** Checks the further conditions for the steps of an automatic promotion. */
+function isSafeRepair(step: RoleStep, nodes: readonly Node[], group: Group): boolean {
+  const isReady = (node: Node): boolean =>
+    node.spec.Role === 'manager' &&
+    node.certificate !== undefined &&
+    (node.id === group.self || isCaughtUp(node, group.progressOf(node.id)))
+  const areCandidatesReady = (): boolean =>
+    nodes.every((node) => node.promotion === undefined || isReady(node))
+  if (step.type === 'demoteVoter') {
+    const isReplaced = nodes.some(({ id, spec }) => id === step.id && spec.Role === 'manager')
+    return !isReplaced || (areCandidatesReady() && !isResponding(step.id, group))
+  }
+  if (step.type !== 'addVoter' || step.node.promotion === undefined) return true
+  const { replaces } = step.node.promotion
+  const voters = group.servers.filter(({ suffrage }) => suffrage === 'voter')
+  if (!areCandidatesReady() || voters.some(({ id }) => id === replaces)) return false
+  // A single voter cannot get to three without depending on the second one for a moment.
+  const active = voters.filter(({ id }) => isResponding(id, group))
+  return voters.length === 1 || active.length * 2 > voters.length + 1
+}
+
+function isResponding(id: string, { self, progressOf }: Group): boolean {
+  return id === self || progressOf(id)?.recentActive === true
+}
+
 /**
  * Whether a learner is ready for promotion. Raft counts a member as active for a while after it
  * dies, and also counts a new member as active before its first message. The node must therefore
@@ -123,12 +159,11 @@ function isCaughtUp(node: Node, progress: MemberProgress | undefined): boolean {
 }
 
 /** Whether a majority of the other voters is responding. */
-function keepsQuorum(id: string, { servers, self, progressOf }: Group): boolean {
+function keepsQuorum(id: string, group: Group): boolean {
+  const { servers } = group
   const leaving = servers.find((server) => server.id === id)
   if (leaving?.suffrage !== 'voter') return true
   const remaining = servers.filter((server) => server.suffrage === 'voter' && server.id !== id)
-  const active = remaining.filter((server) => {
-    return server.id === self || progressOf(server.id)?.recentActive === true
-  })
+  const active = remaining.filter((server) => isResponding(server.id, group))
   return active.length * 2 > remaining.length
 }

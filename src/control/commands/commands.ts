@@ -10,7 +10,7 @@ import { features, requiredRelease } from '../../store/features.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import { nodeLabelProblem } from '../../store/specs/node-labels.ts'
+import { demotedSpec, nodeLabelProblem } from '../../store/specs/node-labels.ts'
 import { REPLICAS_MAX } from '../../store/specs/replicas.ts'
 import { IDENTITY_LABEL, socketMountProblem } from '../../store/specs/run-options.ts'
 import { identityPathProblem } from '../../store/specs/spiffe-id.ts'
@@ -191,7 +191,7 @@ export function updateNode(
     )
   }
   const { meta: _meta, ...rest } = node
-  const object = { ...rest, spec: request.spec }
+  const object = { ...rest, spec: isDemotion ? demotedSpec(request.spec) : request.spec }
   return [{ type: 'update', table: 'nodes', object, version: node.meta.version }]
 }
 

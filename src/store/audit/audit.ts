@@ -219,7 +219,7 @@ function describeChange({ table, id, before, after }: Change): AuditedChange | u
 /** Fields that are derived from others or written automatically. */
 const DERIVED_FIELDS: ReadonlySet<string> = new Set(
   'meta specVersion previousSpec previousSpecVersion updateStatus raisedVersion generation '
-    .concat('rebalanceStatus scheduleStatus signerId ')
+    .concat('rebalanceStatus scheduleStatus signerId promotion wasManager ')
     .concat('updatedFrom description addresses advertiseHost message certificate rootSuccessions')
     .split(' '),
 )

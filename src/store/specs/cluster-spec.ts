@@ -34,4 +34,11 @@ export interface ClusterSpec {
    * volume. Requires the `volumeIdentities` feature.
    */
   readonly WaitForVolumes?: boolean
+  /**
+   * A Skein extension: the number of managers to maintain by promoting candidates. Requires the
+   * `managerRepair` feature, as does the next field. Read both with `managerTarget`.
+   */
+  readonly Managers?: number
+  /** How long a manager may be down before it is replaced, in nanoseconds. */
+  readonly ManagerTimeout?: number
 }

@@ -11,6 +11,15 @@ const METERED = 'metered'
  * Names the node's site; the value is arbitrary. Metered workers at the same site share one link.
  */
 export const SITE_LABEL = 'skein.site'
+/** The value `candidate` lets the leader promote the node (`manager-target.ts`). */
+export const MANAGER_LABEL = 'skein.manager'
+export const CANDIDATE = 'candidate'
+
+/** A node that a user demotes stops being a candidate, or the leader would promote it again. */
+export function demotedSpec(spec: Node['spec']): Node['spec'] {
+  const { [MANAGER_LABEL]: value, ...Labels } = spec.Labels ?? {}
+  return { ...spec, Role: 'worker', ...(value === CANDIDATE && { Labels }) }
+}
 
 /** Whether traffic to and from `node` costs money. */
 export function isMetered({ spec }: Pick<Node, 'spec'>): boolean {
@@ -26,7 +35,12 @@ export function nodeLabelProblem(
   labels: NodeLabels = {},
   before: NodeLabels = {},
 ): string | undefined {
-  const value = labels[LINK_LABEL]
-  if (value === undefined || value === METERED || value === before[LINK_LABEL]) return undefined
-  return `label ${LINK_LABEL} "${value}" is not "${METERED}"`
+  for (const [name, only] of Object.entries({
+    [LINK_LABEL]: METERED,
+    [MANAGER_LABEL]: CANDIDATE,
+  })) {
+    const value = labels[name] ?? only
+    if (value !== only && value !== before[name]) return `label ${name} "${value}" is not "${only}"`
+  }
+  return undefined
 }

@@ -153,6 +153,13 @@ export interface Node extends StoredObject {
    */
   readonly certificate?: Uint8Array
   /**
+   * Set while the leader is promoting this candidate, with the ID of the manager that it replaces,
+   * if any. Requires the `managerRepair` feature, as does the next field.
+   */
+  readonly promotion?: { readonly replaces?: string }
+  /** Set once the leader has demoted the node, which may still have a manager's keys. */
+  readonly wasManager?: true
+  /**
    * The node's container subnet in CIDR notation. The allocator takes it from the cluster's pool.
    */
   readonly subnet?: string

@@ -5,6 +5,7 @@ import { revokeNode, setNodeRole, updateNode } from '../../../client/node-change
 import { SwarmApi } from '../../../client/swarm-api.ts'
 import { runForEach } from '../run-for-each.ts'
 import { withDryRun } from '../../dry-run/command.ts'
+import { QuorumWatch } from './quorum-warning.ts'
 
 export const promote: Command = {
   usage: 'NODE [NODE...]',
@@ -40,6 +41,8 @@ export const update: Command = withDryRun({
   async run(context, args) {
     const api = new SwarmApi(context.client)
     const [reference = ''] = args.positionals
+    const changesRole = args.has('role') && !args.flag('dry-run')
+    const quorum = changesRole ? await QuorumWatch.start(context) : undefined
     await updateNode(api, reference, {
       addedLabels: args.list('label-add').map((text) => {
         const [key = '', ...value] = text.split('=')
@@ -50,6 +53,8 @@ export const update: Command = withDryRun({
       role: parseChoice('role', args.text('role'), ROLES),
     })
     context.console.write(`${reference}\n`)
+    await quorum?.update()
+    quorum?.report()
     return 0
   },
 })
@@ -68,7 +73,7 @@ export const remove: Command = {
   ],
   run(context, args) {
     const query = args.flag('force') ? { force: '1' } : {}
-    return runForEach(context, args.positionals, async (reference) => {
+    return changeMembers(context, args.positionals, async (reference) => {
       await context.client.call('DELETE', `/nodes/${encodeURIComponent(reference)}`, { query })
       return reference
     })
@@ -107,7 +112,7 @@ export const revoke: Command = {
     },
   ],
   run: (context, args) =>
-    runForEach(context, args.positionals, (reference) =>
+    changeMembers(context, args.positionals, (reference) =>
       revokeNode(new SwarmApi(context.client), reference, { isForced: args.flag('force') }),
     ),
 }
@@ -121,7 +126,23 @@ function changeRole(
   role: NodeSpec['Role'],
 ): Promise<number> {
   const api = new SwarmApi(context.client)
-  return runForEach(context, references, (reference) => setNodeRole(api, reference, role))
+  return changeMembers(context, references, (reference) => setNodeRole(api, reference, role))
+}
+
+/** Like {@link runForEach}, but warns if the result cannot survive the loss of a manager. */
+async function changeMembers(
+  context: CommandContext,
+  references: readonly string[],
+  change: (reference: string) => Promise<string>,
+): Promise<number> {
+  const quorum = await QuorumWatch.start(context)
+  const exitCode = await runForEach(context, references, async (reference) => {
+    const result = await change(reference)
+    await quorum.update()
+    return result
+  })
+  quorum.report()
+  return exitCode
 }
 
 /** @throws CommandError if `text` is not one of `choices` */

@@ -1,7 +1,7 @@
 /** `skein node ls` and `skein node inspect` */
 import { printableLine } from '../../../base/printable.ts'
 import { CommandError, FILTER_FLAG, FORMAT_FLAG, QUIET_FLAG } from '../../parser/command.ts'
-import type { Command } from '../../parser/command.ts'
+import type { Command, CommandContext } from '../../parser/command.ts'
 import { parseFilters } from '../../flags/filters.ts'
 import { byName, capitalize } from '../../output/human.ts'
 import { nodeText } from '../../output/node-text.ts'
@@ -11,6 +11,7 @@ import { INSPECT_FLAGS, PRETTY_FLAG, inspectAll } from '../inspect.ts'
 import { printLinks } from './links.ts'
 import type { NodeJson } from '../../../api/nodes/node-json.ts'
 import type { InfoJson } from '../../../api/system/info-json.ts'
+import { nameList } from '../../../base/wording.ts'
 
 export const list: Command = {
   usage: '[OPTIONS]',
@@ -49,13 +50,14 @@ export const list: Command = {
         columns: [
           ['ID', (row) => `${row['ID']}${row['Self'] === true ? ' *' : ''}`],
           ['HOSTNAME', 'Hostname'],
-          ['STATUS', 'Status', 'state'],
+          ['STATUS', statusCell(nodes), 'state'],
           ['AVAILABILITY', 'Availability', 'state'],
           ['MANAGER STATUS', 'ManagerStatus', 'state'],
           ['ENGINE VERSION', 'EngineVersion'],
         ],
       },
     )
+    if (!args.flag('quiet')) warnOfUnknownNodes(context, sorted)
     if (!args.flag('quiet') && args.text('format') === undefined) {
       for (const { Description, Status } of sorted) {
         if (Status.Refuses === undefined) continue
@@ -79,6 +81,23 @@ export const inspect: Command = {
       text: nodeText,
     })
   },
+}
+
+/** Only the table shows a node as unknown. Scripts that use `--format` get the stored state. */
+export function statusCell(nodes: readonly NodeJson[]): (row: Row) => string {
+  const unknown = new Set<unknown>(
+    nodes.flatMap(({ ID, SkeinUnknown }) => (SkeinUnknown ? ID : [])),
+  )
+  return (row) => (unknown.has(row['ID']) ? 'Unknown' : String(row['Status']))
+}
+
+function warnOfUnknownNodes({ console }: CommandContext, nodes: readonly NodeJson[]): void {
+  const names = nodes.flatMap((node) => (node.SkeinUnknown ? node.Description.Hostname : []))
+  if (names.length === 0) return
+  console.writeError(
+    'WARNING: this list may be out of date, because this node receives no updates from a leader. ' +
+      `It cannot reach ${printableLine(nameList(names))}. See: skein status\n`,
+  )
 }
 
 function nodeRow(node: NodeJson, info: InfoJson | undefined): Row {

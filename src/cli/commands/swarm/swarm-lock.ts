@@ -6,6 +6,7 @@ import { SwarmApi } from '../../../client/swarm-api.ts'
 import { SETTING_FLAGS, applySettingFlags } from './swarm-settings.ts'
 import { STATE_BACKUP_FLAGS } from '../../../store/specs/backup-labels.ts'
 import type { Arguments } from '../../parser/arguments.ts'
+import { printQuorumWarning } from '../node/quorum-warning.ts'
 
 const BACKUP_FLAGS: readonly Flag[] = [
   {
@@ -62,6 +63,8 @@ export const update: Command = {
     })
     context.console.write('Swarm updated.\n')
     if (autolock === true) context.console.write(unlockKeyText(await fetchUnlockKey(context)))
+    if (args.has('managers') || autolock === true)
+      await warnAboutRepair(context, { ...spec, ...changes })
     return 0
   },
 }
@@ -123,6 +126,26 @@ function autolockDisabledError(): CommandError {
   return new CommandError(
     'no unlock key is set: enable autolock with `skein swarm update --autolock`',
   )
+}
+
+/** Says what could keep the swarm from maintaining its managers. */
+async function warnAboutRepair(context: CommandContext, spec: ClusterSpec): Promise<void> {
+  if ((spec.Managers ?? 0) === 0) return
+  const api = new SwarmApi(context.client)
+  const [report, { DriverStatus }] = await Promise.all([api.status(), api.info()])
+  const lack = report?.Problems.find(({ Kind }) => Kind === 'no-manager-candidate')
+  const warnings = [
+    lack && `${lack.Reason}; ${lack.Advice}`,
+    // An older daemon stores settings that it does not know.
+    DriverStatus.some(([name]) => name === 'Manager Target')
+      ? undefined
+      : 'no manager will be replaced until all nodes are upgraded',
+    spec.EncryptionConfig?.AutoLockManagers === true
+      ? 'with autolock, a promoted candidate stays locked after a restart, unless its daemon ' +
+        'can unlock itself, for example with --unlock-tpm'
+      : undefined,
+  ]
+  for (const warning of warnings) printQuorumWarning(context, warning)
 }
 
 /** Returns the new labels, if the flags change any. */

@@ -21,6 +21,16 @@ export const SETTING_FLAGS: readonly Flag[] = [
     help: 'Number of log entries between Raft snapshots',
   },
   {
+    name: 'managers',
+    kind: 'uint',
+    help: 'Keep 3, 5 or 7 managers by promoting nodes labelled skein.manager=candidate (0 for off)',
+  },
+  {
+    name: 'manager-timeout',
+    kind: 'duration',
+    help: 'How long a manager may be down before a candidate replaces it (default 1h)',
+  },
+  {
     name: 'offline',
     kind: 'boolean',
     help: 'Stop all nodes from asking registries and mirrors for images automatically',
@@ -60,6 +70,12 @@ export function applySettingFlags(
   }
   const number = (name: string, kind: 'uint' | 'duration'): number | undefined =>
     args.number(name, kind)
+  if (number('manager-timeout', 'duration') === 0)
+    throw new CommandError(
+      '--manager-timeout must be positive; to replace no managers, use --managers 0',
+    )
+  if (args.has('manager-timeout') && !(number('managers', 'uint') ?? current.Managers))
+    throw new CommandError('--manager-timeout has no effect without --managers')
   return withoutUndefined({
     Orchestration: mergeSection(current.Orchestration, {
       TaskHistoryRetentionLimit: number('task-history-limit', 'uint'),
@@ -72,6 +88,8 @@ export function applySettingFlags(
       KeepOldSnapshots: number('max-snapshots', 'uint'),
     }),
     CAConfig: mergeSection(current.CAConfig, { NodeCertExpiry: number('cert-expiry', 'duration') }),
+    Managers: number('managers', 'uint'),
+    ManagerTimeout: number('manager-timeout', 'duration'),
     Offline: args.has('offline') ? args.flag('offline') : undefined,
     WaitForVolumes: args.has('wait-for-volumes') ? args.flag('wait-for-volumes') : undefined,
   })

@@ -8,6 +8,7 @@ import { SwarmApi } from '../../../client/swarm-api.ts'
 import { SETTING_FLAGS, applySettingFlags } from './swarm-settings.ts'
 import { unlockKeyText, fetchUnlockKey } from './swarm-lock.ts'
 import type { JoinTokenRequest } from '../../../api/swarm/swarm-schema.ts'
+import { QuorumWatch, printQuorumWarning, quorumWarning } from '../node/quorum-warning.ts'
 
 /** Interval between progress messages while joining. */
 const PROGRESS_INTERVAL_MS = 5_000
@@ -94,6 +95,7 @@ export const init: Command = {
         'and follow the instructions.\n\n',
     )
     if (args.flag('autolock')) console.write(unlockKeyText(await fetchUnlockKey(context)))
+    if (args.flag('force-new-cluster')) printQuorumWarning(context, quorumWarning([node]))
     return 0
   },
 }
@@ -124,6 +126,12 @@ export const join: Command = {
     const { Swarm: swarm } = await new SwarmApi(client).info()
     const role = swarm.ControlAvailable ? 'manager' : 'worker'
     console.write(`This node joined a swarm as a ${role}.\n`)
+    if (swarm.ControlAvailable) {
+      // This node may not have connected to the other managers yet, so it relies on the leader.
+      const nodes = await new SwarmApi(client).nodes()
+      const warning = quorumWarning(nodes, ({ Status }) => Status.State !== 'down')
+      printQuorumWarning(context, warning)
+    }
     return 0
   },
 }
@@ -167,10 +175,14 @@ export const leave: Command = {
       help: 'Force this node to leave the swarm, ignoring warnings',
     },
   ],
-  async run({ client, console }, args) {
+  async run(context, args) {
+    const { client, console } = context
+    const quorum = await QuorumWatch.start(context)
     const query = args.flag('force') ? { force: '1' } : {}
     await client.call('POST', '/swarm/leave', { query })
     console.write('Node left the swarm.\n')
+    await quorum.update()
+    quorum.report()
     return 0
   },
 }

@@ -20,6 +20,7 @@ import { CommandError, invalidFlag } from '../../../cli/parser/command.ts'
 import type { Command, CommandContext } from '../../../cli/parser/command.ts'
 import { createSingleUseToken } from '../../../cli/commands/swarm/swarm.ts'
 import type { InfoJson } from '../../../api/system/info-json.ts'
+import { printQuorumWarning, quorumWarning } from '../../../cli/commands/node/quorum-warning.ts'
 
 /** How many machines are set up concurrently. They share the uplink of the user's computer. */
 const CONCURRENCY = 4
@@ -66,11 +67,8 @@ export const add: Command = {
     exitOnInterrupt(context)
     await readInventory(context, manager)
     const failed = await addMachines(addition, hosts)
-    if (addition.role === 'manager' && (await manager.info()).Swarm.Managers === 2) {
-      context.console.writeError(
-        'WARNING: a swarm with two managers needs both to accept changes; add a third one\n',
-      )
-    }
+    if (addition.role === 'manager')
+      printQuorumWarning(context, quorumWarning(await manager.nodes()))
     if (failed.length === 0 || hosts.length === 1) return failed.length
     const names = nameList(failed.map(destinationText), Infinity)
     throw new CommandError(

@@ -5,6 +5,7 @@ import { destinationText } from '../destination.ts'
 import { nodeName, readInventory } from '../nodes.ts'
 import { printRows } from '../../../cli/output/table.ts'
 import { FORMAT_FLAG, QUIET_FLAG, type Command } from '../../../cli/parser/command.ts'
+import { statusCell } from '../../../cli/commands/node/node-list.ts'
 
 export const list: Command = {
   usage: '[OPTIONS]',
@@ -32,7 +33,7 @@ export const list: Command = {
           ['ID', 'ID'],
           ['NAME', 'Name'],
           ['ROLE', 'Role'],
-          ['STATUS', 'Status', 'state'],
+          ['STATUS', statusCell(nodes), 'state'],
           ['VERSION', 'Version'],
           ['SSH', 'SSH'],
         ],

@@ -21,6 +21,7 @@ import { exitOnInterrupt, timeoutFlagMs } from '../waiting.ts'
 import type { Arguments } from '../../../cli/parser/arguments.ts'
 import { CommandError, type Command, type CommandContext } from '../../../cli/parser/command.ts'
 import type { NodeJson } from '../../../api/nodes/node-json.ts'
+import { printQuorumWarning, quorumWarning } from '../../../cli/commands/node/quorum-warning.ts'
 
 const DRAIN_TIMEOUT_MS = 600_000
 
@@ -115,7 +116,7 @@ async function removeGone(removal: Removal): Promise<void> {
   const manager = new SwarmApi(context.client)
   await confirm(removal, await strandedData(manager, node.ID, { willDrain: false }))
   // Its volumes cannot move, so there is nothing to wait for.
-  await removeNode(manager, node, reporter)
+  await removeNode(manager, node, removal)
   redirectContexts(removal, node, context.client.host)
   forgetMachine(context.environment, target.host)
   reporter.step(
@@ -125,7 +126,7 @@ async function removeGone(removal: Removal): Promise<void> {
 }
 
 async function removeMachine(removal: Removal): Promise<void> {
-  const { context, args, inventory, target, reporter } = removal
+  const { context, args, inventory, target } = removal
   if (target.node !== undefined) assertRemovable(inventory, target.node)
   using logins = new DisposableStack()
   const machine = logins.use(await connect(removal))
@@ -158,7 +159,7 @@ async function removeMachine(removal: Removal): Promise<void> {
     rememberMachine(context.environment, record)
     if (willDrain) await drainNode(manager, node.ID, removal)
     redirectContexts(removal, node, managerHost)
-    await removeNode(manager, node, reporter)
+    await removeNode(manager, node, removal)
   }
   await uninstall(machine, state, { shouldPurge: args.flag('purge') })
   if (isLast) redirectContexts(removal, node, undefined)
@@ -245,7 +246,11 @@ async function confirm(
   if (!/^y(?:es)?$/i.test(answer)) throw new CommandError('nothing was changed')
 }
 
-async function removeNode(manager: SwarmApi, node: NodeJson, reporter: Reporter): Promise<void> {
+async function removeNode(
+  manager: SwarmApi,
+  node: NodeJson,
+  { context, reporter }: Removal,
+): Promise<void> {
   if (node.Spec.Role === 'manager') {
     // Another manager may have failed during the drain.
     const problem = quorumProblem(await manager.nodes(), node, 'removal')
@@ -255,6 +260,8 @@ async function removeNode(manager: SwarmApi, node: NodeJson, reporter: Reporter)
   }
   await manager.client.call('DELETE', `/nodes/${node.ID}`, { query: { force: '1' } })
   reporter.step('Removed the node from the swarm')
+  if (node.Spec.Role === 'manager')
+    printQuorumWarning(context, quorumWarning(await manager.nodes()))
 }
 
 /** Keeps the user's contexts from pointing at the removed machine. */

@@ -1,15 +1,15 @@
 /** A swarm of simulated nodes, and the counters that the simulation reports. */
 import type { Connection } from '@libp2p/interface'
-import { errorText } from '../../src/base/errors.ts'
-import type { Logger } from '../../src/base/log.ts'
-import type { SwarmMember } from '../../src/cluster/member.ts'
-import { SimulatedDisks } from '../../src/cluster/testing/simulation/simulated-disks.ts'
-import { SimulatedNode } from '../../src/cluster/testing/simulation/simulated-node.ts'
-import { machineIp } from '../../src/mesh/testing/simulation/simulated-meshes.ts'
-import { SimulatedNetwork } from '../../src/mesh/testing/simulation/simulated-network.ts'
-import type { CpuCosts } from '../../src/mesh/testing/simulation/simulated-process.ts'
-import { Simulation } from '../../src/mesh/testing/simulation/simulation.ts'
-import { Rng } from '../../src/raft/testing/sim/rng.ts'
+import { errorText } from '../../../base/errors.ts'
+import type { Logger } from '../../../base/log.ts'
+import type { SwarmMember } from '../../member.ts'
+import { SimulatedDisks } from './simulated-disks.ts'
+import { SimulatedNode } from './simulated-node.ts'
+import { machineIp } from '../../../mesh/testing/simulation/simulated-meshes.ts'
+import { SimulatedNetwork } from '../../../mesh/testing/simulation/simulated-network.ts'
+import type { CpuCosts } from '../../../mesh/testing/simulation/simulated-process.ts'
+import { Simulation } from '../../../mesh/testing/simulation/simulation.ts'
+import { Rng } from '../../../raft/testing/sim/rng.ts'
 
 export const MANAGERS = 3
 

@@ -1,0 +1,34 @@
+/** Replaces a dead manager in a swarm of real daemons, one of which has a wrong clock. */
+import test from 'ava'
+import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
+import { TestSwarm } from '../harness/swarm.ts'
+import { CLOCK_AT_1970 } from '../harness/wrong-clock.ts'
+
+test('a candidate replaces a dead leader, and the swarm survives another loss', async (t) => {
+  await using swarm = new TestSwarm(4, 223, [{}, {}, { env: CLOCK_AT_1970 }])
+  await swarm.start()
+  await swarm.form(3)
+  const survivor = swarm.node(1)
+  const run = (line: string): Promise<string> => skeinOk(survivor, ...line.split(' '))
+  const untilShown = (line: string, pattern: RegExp): Promise<unknown> =>
+    until(`${line} to show ${pattern}`, async () => pattern.test(await run(line)), 60_000)
+  await untilShown('status', /n3 at risk: its clock is \d+ years behind/)
+  await run('node update --label-add skein.manager=candidate n4')
+  await run('swarm update --autolock --managers 3 --manager-timeout 2s --dispatcher-heartbeat 2s')
+
+  await swarm.node(0).kill('SIGKILL')
+  await untilShown('status', /3 managers \(target 3, 0 candidates\)/)
+  t.regex(await run('status'), /no candidate is available.*n1 demoted: .*root key/s)
+  const audit = await run('audit')
+  t.regex(audit, /promote candidate.*node n4 changed \(Role\)/)
+  t.regex(audit, /replace manager.*node n1 changed \(Role\)/)
+
+  await swarm.node(2).kill('SIGKILL')
+  await untilShown('node ls', /n3 +Down/)
+  const { stdout, stderr } = await skein(survivor, 'node', 'revoke', 'n1')
+  t.regex(stdout, /Replaced the root key/)
+  t.regex(stderr, /1 of 3 unreachable \(n3\)/)
+
+  await swarm.node(3).kill('SIGKILL')
+  await untilShown('node ls', /n4 +Unknown/)
+})

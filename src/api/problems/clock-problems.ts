@@ -1,0 +1,43 @@
+/** Finds the nodes whose wall clocks differ from the rest of the swarm. */
+import type { ClockOffset } from '../../cluster/interfaces.ts'
+import { durationText } from '../../formats/quantity.ts'
+import type { StoreView } from '../../store/view.ts'
+import type { Problem } from './problem.ts'
+
+const SKEW_MS_MAX = 10_000
+
+/** A clock that shows an earlier time has never been set. */
+const EARLIEST_MS = Date.UTC(2025, 0)
+
+/**
+ * The reference is the median of the clocks that are set, so that every manager names the same
+ * nodes, including itself. Of two clocks it is the later one, because a machine without a battery
+ * falls behind.
+ */
+export function clockProblems(
+  store: Pick<StoreView, 'get'>,
+  peers: readonly ClockOffset[],
+  { nodeId, nowMs }: { readonly nodeId: string; readonly nowMs: number },
+): Problem[] {
+  const own = { nodeId, aheadMs: 0, errorMs: 0 }
+  const clocks = [own, ...peers].toSorted((a, b) => a.aheadMs - b.aheadMs)
+  const set = clocks.filter(({ aheadMs }) => nowMs + aheadMs >= EARLIEST_MS)
+  const trusted = set.length > 0 ? set : clocks
+  const reference = trusted[Math.floor(trusted.length / 2)] ?? own
+  const nameOf = ({ nodeId: id }: ClockOffset): string =>
+    store.get('nodes', id)?.description.hostname ?? id
+  const others = clocks.length === 2 ? `the clock of ${nameOf(reference)}` : "the swarm's time"
+  return clocks.flatMap((clock) => {
+    const aheadMs = clock.aheadMs - reference.aheadMs
+    if (Math.abs(aheadMs) - clock.errorMs - reference.errorMs <= SKEW_MS_MAX) return []
+    const amount = durationText(Math.round(Math.abs(aheadMs) / 1000) * 1000).toLowerCase()
+    return {
+      Kind: 'clock-skew',
+      SubjectID: clock.nodeId,
+      Subject: nameOf(clock),
+      State: 'at risk',
+      Reason: `its clock is ${amount} ${aheadMs > 0 ? 'ahead of' : 'behind'} ${others}`,
+      Advice: "synchronise the nodes' clocks; at an offline site, use chrony's orphan mode",
+    }
+  })
+}

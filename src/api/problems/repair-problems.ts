@@ -1,0 +1,59 @@
+/** Reports the progress of manager replacement, and a lack of candidates for it. */
+import { pluralise } from '../../base/wording.ts'
+import { growthStep, isAvailableCandidate } from '../../store/specs/manager-target.ts'
+import { managerTarget } from '../../store/specs/manager-target.ts'
+import { CANDIDATE, MANAGER_LABEL } from '../../store/specs/node-labels.ts'
+import type { Node } from '../../store/tables/nodes.ts'
+import type { StoreView } from '../../store/view.ts'
+import type { Problem } from './problem.ts'
+
+export function repairProblems(store: StoreView): Problem[] {
+  return [...candidateProblems(store), ...store.list('nodes').flatMap(formerManagerProblems)]
+}
+
+/** Returns the text that follows the number of managers in the summary. */
+export function targetSummary(store: StoreView): string {
+  const target = managerTarget(store)
+  if (target === undefined) return ''
+  const candidates = store.list('nodes').filter(isAvailableCandidate)
+  return ` (target ${target.count}, ${pluralise(candidates.length, 'candidate')})`
+}
+
+function candidateProblems(store: StoreView): Problem[] {
+  const target = managerTarget(store)
+  if (target === undefined) return []
+  const nodes = store.list('nodes')
+  const { length: managers } = nodes.filter(({ spec }) => spec.Role === 'manager')
+  const { length: available } = nodes.filter(isAvailableCandidate)
+  const isShort = managers < target.count
+  const needed = isShort ? growthStep(managers) : 1
+  if (available >= needed || managers > target.count) return []
+  const Reason = isShort
+    ? `the swarm has ${managers} of ${target.count} managers, and needs ` +
+      `${pluralise(needed - available, 'more candidate')} before it promotes any`
+    : 'no candidate is available to replace a manager'
+  const Advice =
+    'label a trusted worker that is ready and has free disk space: ' +
+    `skein node update --label-add ${MANAGER_LABEL}=${CANDIDATE} NODE; ` +
+    'or turn replacement off: skein swarm update --managers 0'
+  const subject = { SubjectID: 'managers', Subject: 'managers' }
+  return [{ Kind: 'no-manager-candidate', ...subject, State: 'at risk', Reason, Advice }]
+}
+
+/** This is only a note, because `node-down` already fails the check. */
+function formerManagerProblems({ id, spec, status, description, wasManager }: Node): Problem[] {
+  if (wasManager !== true || spec.Role === 'manager' || status.state !== 'down') return []
+  return [
+    {
+      Kind: 'manager-replaced',
+      SubjectID: id,
+      Subject: description.hostname,
+      State: 'demoted',
+      Reason:
+        'the swarm has demoted this manager, but its disk may still hold the root key, ' +
+        'the join tokens and every secret from that time',
+      Advice: `if the machine is stolen or discarded: skein node revoke ${id}`,
+      Intended: true,
+    },
+  ]
+}
