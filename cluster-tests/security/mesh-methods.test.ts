@@ -34,7 +34,7 @@ const OPEN_TO_WORKERS = Object.entries({
   ],
   leases: ['renew'],
   mesh: ['links', 'packet', 'relays', 'release', 'suspect', 'tunnel'],
-  network: ['dial', 'packets', 'peersProgrammed', 'programmed', 'wireguard'],
+  network: ['dial', 'packets', 'peersProgrammed', 'programmed', 'taskStates', 'wireguard'],
   raft: ['feed', 'snapshot', 'unfed'],
   release: CHUNK_EXCHANGE,
   store: ['propose'],

@@ -45,6 +45,7 @@ import type { MeshImagePeers } from '../node/images/mesh-image-peers.ts'
 import { networkPolicyHook } from '../node/network/network-policy.ts'
 import type { RuleCount } from '../network/policy/policy-reconciler.ts'
 import { MeshPeerLinks } from '../node/network/peer-links.ts'
+import { TaskSharing } from '../node/network/task-sharing.ts'
 import { LazyRefusals } from '../policy/lazy-refusals.ts'
 import { createStartGate, reportVolumes } from './wiring/volumes.ts'
 import type { MemberHooks, MemberTaskHook } from './member-hooks.ts'
@@ -100,6 +101,7 @@ export class MemberServices implements AttachedServices {
   #imageReplicator: AsyncDisposable | undefined
   readonly #startNetwork: () => Promise<MembershipNetwork>
   #network: MembershipNetwork | undefined
+  readonly #sharing: TaskSharing
   readonly #dialServer: DialServer
   readonly #components: MemberServicesComponents
   readonly #drainBarrier: DrainBarrier
@@ -111,7 +113,7 @@ export class MemberServices implements AttachedServices {
   ) {
     this.#components = components
     const { clock, random, log, images, kernel, keeper } = components
-    const { nodeId, store, proposer, mesh } = member
+    const { nodeId, store, proposer, mesh, raft } = member
     const { dataDirectory } = options
     const shared = { store, proposer, loops: member.loops, clock, random, log }
     this.refusals = new LazyRefusals(shared, { nodeId, dataDirectory })
@@ -140,12 +142,13 @@ export class MemberServices implements AttachedServices {
     const dialer = new StreamDialer((to, request, { signal }) =>
       mesh.openStream(to, DIAL_METHOD, request, { signal }),
     )
-    this.#dialServer = new DialServer({ store, clock }, { nodeId })
+    this.#sharing = new TaskSharing({ ...shared, mesh, raft, ownTasks: this.agent }, { nodeId })
+    this.#dialServer = new DialServer({ store: this.#sharing.view, clock }, { nodeId })
     mesh.handleStream(DIAL_METHOD, (header, stream) => this.#dialServer.serve(header, stream))
-    const networkClients = this.#registerNetworkHandlers(mesh)
     const networkComponents = {
       ...shared,
-      ...networkClients,
+      ...this.#registerNetworkHandlers(mesh),
+      live: this.#sharing.view,
       kernel,
       keeper,
       dialer,
@@ -234,6 +237,7 @@ export class MemberServices implements AttachedServices {
       components.imageNames.attach(member, components.images)
       services.#network = await services.#startNetwork()
       await services.agent.start()
+      services.#sharing.start()
       services.#network.startServing()
       for (const hook of services.#taskHooks) await hook.resume?.()
       services.#imageReplicator = member.loops.add(services.#imageLoop)
@@ -290,6 +294,7 @@ export class MemberServices implements AttachedServices {
       this.#network?.stop({ remove: options.purge, drainMs: DRAIN_MS }),
       this.#dialServer.drain(DRAIN_MS),
     ])
+    this.#sharing[Symbol.dispose]()
     if (clients.open + nodes.open > 0) {
       log.info({ clients, nodes }, 'drained proxied connections')
     }

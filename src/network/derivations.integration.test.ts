@@ -32,7 +32,7 @@ import {
   type EventBatch,
 } from './testing/changing-cluster.ts'
 import { TimeSlices } from '../base/time-slices.ts'
-import type { LinkState } from './servers/desired-servers.ts'
+import type { LinkState } from './servers/usable-links.ts'
 
 const OPTIONS = {
   nodeId: LOCAL_NODE,

@@ -38,7 +38,7 @@ export interface Backend {
    */
   readonly weight: number
   /**
-   * Set if the weight is 0 because the link to the backend's node is down and another backend is
+   * Set if the weight is 0 because the path to the backend's node is down and another backend is
    * serving. Flows that have had no reply move to another backend when the client retries. Flows
    * that have had a reply stay, because the link may recover. A backend that drains for any other
    * reason is alive and may still have a reply in flight.

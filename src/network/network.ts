@@ -14,7 +14,8 @@ import { ServerDerivation } from './servers/server-derivation.ts'
 import { StoreFollower } from './store-follower.ts'
 import { TimeSlices } from '../base/time-slices.ts'
 import type { TunnelReachability } from './paths/tunnel-prober.ts'
-import type { LinkState, NetworkOptions } from './servers/desired-servers.ts'
+import type { NetworkOptions } from './servers/desired-servers.ts'
+import type { LinkState } from './servers/usable-links.ts'
 import type { ClockAndLog } from '../base/components.ts'
 
 /**

@@ -10,6 +10,8 @@ const FIRST_FORMATS = {
   compressedFrames: 2,
   /** The peer expects fewer heartbeats on metered links. Older peers need the usual rate. */
   pacedHeartbeats: 2,
+  /** The peer accepts reports of this node's task states. */
+  taskStates: 4,
 } as const
 
 /** Round-trip time above which compression is worth its CPU cost. */

@@ -12,6 +12,7 @@ import type { Timer } from '../../base/clock.ts'
 import { RESOLVER_PORT } from '../../base/resolver-port.ts'
 import type { StoreView } from '../../store/view.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
+import type { PeerLinks } from '../network.ts'
 import type { OwnTasks } from '../own-tasks.ts'
 import { TimeSlices } from '../../base/time-slices.ts'
 import { KeeperNameSync, type NameKeeper } from './keeper-name-sync.ts'
@@ -33,6 +34,8 @@ const KEEPER_SYNC_MS = 100
 interface DnsComponents extends BaseComponents {
   readonly store: StoreView
   readonly ownTasks: OwnTasks
+  /** If omitted, every node is assumed to be reachable. */
+  readonly links?: PeerLinks
   /** Maps one of the swarm's IPv4 addresses to its IPv6 counterpart. Omitted without IPv6. */
   readonly ipv6Of?: (address: string) => string | undefined
   /** Without a keeper, queries go unanswered while the daemon is down. */
@@ -55,7 +58,7 @@ export class DnsService {
   readonly #components: DnsComponents
   readonly #port: number
   readonly #upstream: Upstream
-  readonly #unsubscribes: readonly (() => void)[]
+  readonly #unsubscribes: readonly ((() => void) | undefined)[]
   readonly #names: Names
   #resolver: Resolver | undefined
   #address: string | undefined
@@ -67,12 +70,17 @@ export class DnsService {
   #problems: readonly string[] = []
 
   constructor(components: DnsComponents, options: DnsOptions) {
-    const { store, ownTasks, clock, random, keeper, ipv6Of } = components
+    const { store, ownTasks, links, clock, random, keeper, ipv6Of } = components
     this.#components = components
     this.#port = options.port ?? RESOLVER_PORT
     const resolvConf = new ResolvConf(clock)
     this.#upstream = new Upstream({ clock, random, servers: () => resolvConf.servers() })
-    const sources = { store, slices: new TimeSlices(clock), ownTasks: () => ownTasks.tasks() }
+    const sources = {
+      store,
+      slices: new TimeSlices(clock),
+      ownTasks: () => ownTasks.tasks(),
+      linkTo: links && ((id: string) => links.linkTo(id)),
+    }
     const names = new Names(sources, options, keeper && new KeeperNameSync(keeper, ipv6Of))
     this.#names = names
     this.#unsubscribes = [
@@ -82,6 +90,10 @@ export class DnsService {
       }),
       ownTasks.onChange(() => {
         names.onOwnTasksChanged()
+        this.#scheduleSync()
+      }),
+      links?.onChange(() => {
+        names.onLinksChanged()
         this.#scheduleSync()
       }),
     ]
@@ -119,7 +131,7 @@ export class DnsService {
   async close({ permanently }: { readonly permanently: boolean }): Promise<void> {
     this.#closed = true
     this.#syncTimer?.cancel()
-    for (const unsubscribe of this.#unsubscribes) unsubscribe()
+    for (const unsubscribe of this.#unsubscribes) unsubscribe?.()
     const address = this.#address
     await this.listen(undefined)
     if (permanently) this.#closeKeeperSockets(address)

@@ -79,6 +79,31 @@ test('a change re-derives only its own service, and a restored store is read aga
   t.is(names.lookup(caller, 'large7'), undefined)
 })
 
+test('tasks on an unreachable node are left out, unless there are no others', async (t) => {
+  const { store, sources } = createLargeStore(1)
+  const { meta: _meta, ...first } = at(store.list('tasks'), 0)
+  const object = { ...first, id: 'second', nodeId: 'n2', address: '10.40.2.2' }
+  writeTo(store, { type: 'create', table: 'nodes', object: nodeDraft('n2') })
+  writeTo(store, { type: 'create', table: 'tasks', object })
+  let lost: readonly string[] = []
+  const names = new Names(
+    { ...sources, linkTo: (id) => (lost.includes(id) ? 'none' : 'direct') },
+    OPTIONS,
+  )
+  const caller = { taskId: '', networkIds: ['front'], outside: true }
+  const countsWithout = async (...nodeIds: string[]): Promise<unknown> => {
+    lost = nodeIds
+    names.onLinksChanged()
+    await names.refresh()
+    return ['', 'tasks.', 'peers.'].map(
+      (prefix) => names.lookup(caller, `${prefix}large0`)?.addresses.length,
+    )
+  }
+  t.deepEqual(await countsWithout(), [2, 2, 2])
+  t.deepEqual(await countsWithout('n1'), [1, 1, 2])
+  t.deepEqual(await countsWithout('n1', 'n2'), [2, 2, 2])
+})
+
 test('a query during a long derivation waits for it to finish', async (t) => {
   const { sources } = createLargeStore(200)
   let nowMs = 0

@@ -18,6 +18,7 @@ import type { Change, Commit, StoreView } from '../../store/view.ts'
 import { isIpv6Network } from '../../store/ipv6.ts'
 import { TaskSnapshot } from '../own-tasks.ts'
 import type { TimeSlices } from '../../base/time-slices.ts'
+import type { LinkState } from '../servers/usable-links.ts'
 import { Claims } from './claims.ts'
 import { containerScopeId, containerNames, indexNetworkScopes } from './container-names.ts'
 import { hasStarted, mergeEntries, nameKey, buildServiceNames } from './service-names.ts'
@@ -30,6 +31,7 @@ export interface NamesSources {
   readonly slices: Pick<TimeSlices, 'maybeYield'>
   /** This node's local view of its tasks. If omitted, they are read from the store. */
   readonly ownTasks?: () => readonly Task[]
+  readonly linkTo?: NameContext['linkTo']
 }
 
 /** Identifies the node and its networking capabilities. */
@@ -88,6 +90,9 @@ export class Names {
    * kept here, because queries may be rare and their IDs would pile up.
    */
   readonly #stale = new Set<string>()
+  /** The link states that the names were derived from, by node ID. */
+  readonly #links = new Map<string, LinkState>()
+  #areLinksStale = false
   #isAllStale = true
   #activeRefresh: Promise<void> | undefined
 
@@ -117,10 +122,15 @@ export class Names {
     this.#ownTasks.markStale()
   }
 
+  onLinksChanged(): void {
+    this.#areLinksStale = true
+  }
+
   /** Derives any stale names. Returns immediately if there are none. */
   async refresh(): Promise<void> {
     while (
       this.#isAllStale ||
+      this.#areLinksStale ||
       this.#ownTasks.isStale ||
       this.#stale.size > 0 ||
       this.#activeRefresh !== undefined
@@ -218,6 +228,7 @@ export class Names {
   }
 
   #invalidateTasksOn(nodeId: string): void {
+    this.#links.delete(nodeId)
     for (const { id } of this.#sources.store.find('attachments', 'nodeId', nodeId))
       this.#stale.add(id)
     for (const task of this.#sources.store.find('tasks', 'nodeId', nodeId)) {
@@ -248,12 +259,27 @@ export class Names {
       for (const owner of this.#forward.owners()) this.#stale.add(owner)
     }
     this.#refreshOwnTasks()
+    this.#refreshLinks()
     // The loop also picks up IDs that are added while it yields.
     for (const id of this.#stale) {
       this.#stale.delete(id)
       this.#derive(id)
       await slices.maybeYield()
     }
+  }
+
+  #refreshLinks(): void {
+    if (!this.#areLinksStale) return
+    this.#areLinksStale = false
+    for (const [nodeId, link] of this.#links) {
+      if (link !== this.#sources.linkTo?.(nodeId)) this.#invalidateTasksOn(nodeId)
+    }
+  }
+
+  readonly #linkTo = (nodeId: string): LinkState => {
+    const link = this.#links.get(nodeId) ?? this.#sources.linkTo?.(nodeId) ?? 'direct'
+    this.#links.set(nodeId, link)
+    return link
   }
 
   #refreshOwnTasks(): void {
@@ -325,7 +351,9 @@ export class Names {
     const { store, ownTasks } = this.#sources
     const service = store.get('services', id)
     const own = ownTasks && this.#ownTasks.forService(id)
-    return service && buildServiceNames({ ...this.#options, store, own }, service)
+    return (
+      service && buildServiceNames({ ...this.#options, store, own, linkTo: this.#linkTo }, service)
+    )
   }
 
   #containerNames(id: string): ServiceNames | undefined {

@@ -12,6 +12,7 @@ import { expandTemplate, templateValues } from '../../store/specs/task-templates
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
+import { usableAmong, type LinkState } from '../servers/usable-links.ts'
 
 /** Length of the task ID prefix that the agent uses as the default hostname. */
 export const HOSTNAME_LENGTH = 12
@@ -22,6 +23,8 @@ export interface NameContext {
   readonly nodeId: string
   /** This node's local view of the service's tasks. If omitted, they are read from the store. */
   readonly own?: readonly Task[] | undefined
+  /** If omitted, every node is assumed to be reachable. */
+  readonly linkTo?: ((nodeId: string) => LinkState) | undefined
   /** Whether this node supports virtual addresses. If not, services resolve to their tasks. */
   readonly hasVirtualAddresses: boolean
   /** Whether containers here can reach tasks on other nodes. If not, only local tasks resolve. */
@@ -65,7 +68,7 @@ export function buildServiceNames(context: NameContext, service: Service): Servi
     const members = started.filter(
       (task) => isOn(task, networkId) && (spansNodes || task.nodeId === context.nodeId),
     )
-    const healthy = members.filter(isHealthy)
+    const healthy = servingTasks(context, members)
     const tasks = taskEntry(healthy, networkId)
     const virtual = context.hasVirtualAddresses
       ? service.endpoint?.virtualAddresses?.find((attachment) => attachment.networkId === networkId)
@@ -85,6 +88,7 @@ export function buildServiceNames(context: NameContext, service: Service): Servi
       builder,
       networkId,
       Map.groupBy(members, (task) => hostnames.get(task)),
+      context,
     )
   }
   return builder
@@ -120,11 +124,12 @@ function addHostnames(
   builder: ServiceNamesBuilder,
   networkId: string,
   tasksByHostname: ReadonlyMap<string | undefined, readonly Task[]>,
+  context: NameContext,
 ): void {
   for (const [hostname, tasks] of tasksByHostname) {
     // A hostname must not add a task's address to the name of its service.
     if (hostname === undefined || builder.named.has(nameKey(networkId, hostname))) continue
-    const preferred = tasks.some(isHealthy) ? tasks.filter(isHealthy) : tasks
+    const preferred = tasks.some(isHealthy) ? servingTasks(context, tasks) : tasks
     builder.add(nameKey(networkId, hostname), taskEntry(preferred, networkId))
   }
 }
@@ -145,6 +150,15 @@ function hostnameOf({ store }: NameContext, service: Service, task: Task): strin
     if (isSwarmError(error)) return undefined
     throw error
   }
+}
+
+/** Returns the healthy tasks, without the unreachable ones if there are others. */
+function servingTasks({ nodeId, linkTo }: NameContext, tasks: readonly Task[]): readonly Task[] {
+  const linkOf = (task: Task): LinkState =>
+    task.nodeId === nodeId ? 'direct' : (linkTo?.(task.nodeId) ?? 'direct')
+  const healthy = tasks.filter(isHealthy)
+  const isUsable = usableAmong(healthy.map(linkOf))
+  return healthy.filter((task) => isUsable(linkOf(task)))
 }
 
 function isHealthy({ status }: Task): boolean {

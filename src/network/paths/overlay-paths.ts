@@ -13,7 +13,7 @@ import type { Logger } from '../../base/log.ts'
 import type { PeerLinks } from '../network.ts'
 import type { PeerRelays } from '../plane/plane-reconciler.ts'
 import type { DesiredDataPlane } from '../plane/desired-plane.ts'
-import type { LinkState } from '../servers/desired-servers.ts'
+import type { LinkState } from '../servers/usable-links.ts'
 import type { EchoSocket, EchoReply } from './echo-socket.ts'
 import { OPEN_CHECK_MS, TunnelProber, type TunnelReachability } from './tunnel-prober.ts'
 
@@ -54,6 +54,8 @@ interface Peer {
    * and will check its links by itself, so the whole swarm need not dial it.
    */
   isNew: boolean
+  /** Whether the tunnel has yet to answer, after a join, a lost link or unanswered probes. */
+  isSilent: boolean
   tunnelAddress: string
   /**
    * A key for everything that the tunnel depends on. When it changes, the tunnel is probed again.
@@ -63,6 +65,20 @@ interface Peer {
 
 /** The paths to all other nodes. */
 export class OverlayPaths implements PeerLinks, PeerRelays {
+  /** The links as balancers and DNS see them, which includes whether each tunnel answers. */
+  readonly tested: PeerLinks = {
+    linkTo: (nodeId) => this.#testedLinkTo(nodeId),
+    reachabilityOf: (nodeId) => this.reachabilityOf(nodeId),
+    onChange: (listener) => {
+      this.#silenceListeners.add(listener)
+      const unsubscribe = this.onChange(listener)
+      return () => {
+        this.#silenceListeners.delete(listener)
+        unsubscribe()
+      }
+    },
+  }
+  readonly #silenceListeners = new Set<() => void>()
   readonly #components: PathComponents
   readonly #peers = new Map<string, Peer>()
   readonly #listeners = new Set<() => void>()
@@ -128,7 +144,9 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
     const current = new Set(desired.peers.map(({ nodeId }) => nodeId))
     for (const nodeId of this.#peers.keys()) if (!current.has(nodeId)) this.#removePeer(nodeId)
     this.#probeChangedPaths()
-    if (isFirst) for (const peer of this.#peers.values()) peer.isNew = false
+    if (!isFirst) return
+    // Tunnels outlive the daemon, so a restart must not move any traffic.
+    for (const peer of this.#peers.values()) Object.assign(peer, { isNew: false, isSilent: false })
   }
 
   close(): void {
@@ -138,6 +156,19 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
     for (const nodeId of this.#peers.keys()) this.#removePeer(nodeId)
     this.#dataPlane = undefined
     this.#closeEcho()
+  }
+
+  #testedLinkTo(nodeId: string): LinkState {
+    const peer = this.#peers.get(nodeId)
+    const isAwaited = peer?.isSilent === true && peer.pathKey !== ''
+    if (!isAwaited || peer.prober.reachability !== 'all') return this.linkTo(nodeId)
+    return peer.isNew ? 'joining' : 'silent'
+  }
+
+  #setSilent(peer: Peer, isSilent: boolean): void {
+    if (peer.isSilent === isSilent) return
+    peer.isSilent = isSilent
+    for (const listener of this.#silenceListeners) listener()
   }
 
   /** Starts probing each tunnel whose path has changed. */
@@ -154,6 +185,8 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
       const peer = this.#peers.get(nodeId) ?? this.#addPeer(nodeId, tunnelAddress)
       if (pathKey === peer.pathKey) continue
       Object.assign(peer, { pathKey, tunnelAddress })
+      // The node may be rebooting, in which case its link returns before its tunnel does.
+      if (link === 'none' || peer.isNew) this.#setSilent(peer, true)
       if (pathKey === '') peer.prober.pause()
       else void this.#startProbing(peer, desired.tunnelAddress, mtu)
     }
@@ -173,6 +206,7 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
       clock: this.#components.clock,
       sendProbe: (bytes) => this.#openedEcho?.send(peer.tunnelAddress, bytes),
       changed: () => this.#onProbeResult(nodeId),
+      onSilence: (isSilent) => this.#setSilent(peer, isSilent),
       onDoubt: () => {
         if (!peer.isNew) this.#onDoubt(nodeId)
       },
@@ -180,7 +214,7 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
       tunnelCount: () => this.#peers.size,
       minIntervalMs: () => METERED_PROBE_INTERVALS * this.#components.links.meteredMs(nodeId),
     })
-    const peer: Peer = { prober, isNew: true, tunnelAddress, pathKey: '' }
+    const peer: Peer = { prober, isNew: true, isSilent: false, tunnelAddress, pathKey: '' }
     this.#peers.set(nodeId, peer)
     return peer
   }
@@ -209,7 +243,8 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
       this.#echo = { address, opened: this.#openEchoSocket(address) }
     }
     this.#openedEcho = await this.#echo.opened
-    if (this.#openedEcho !== undefined && peer.pathKey === pathKey) peer.prober.begin(mtu)
+    if (this.#openedEcho === undefined) this.#setSilent(peer, false)
+    else if (peer.pathKey === pathKey) peer.prober.begin(mtu)
   }
 
   async #openEchoSocket(address: string): Promise<EchoSocket | undefined> {

@@ -4,7 +4,7 @@ import { at } from '../../base/assert.ts'
 import { silentLogger } from '../../base/log.ts'
 import { ManualClock } from '../../control/testing/manual-clock.ts'
 import type { DataPlanePeer } from '../plane/desired-peers.ts'
-import type { LinkState } from '../servers/desired-servers.ts'
+import type { LinkState } from '../servers/usable-links.ts'
 import type { EchoReply } from './echo-socket.ts'
 import { OverlayPaths } from './overlay-paths.ts'
 import {
@@ -171,6 +171,37 @@ test('a silent tunnel makes the mesh check its link, unless the peer has only ju
   fixture.paths.follow({ ...plane, peers: [PEER, joined] }, MTU)
   await fixture.clock.advance((PROBE_ATTEMPTS - 1) * PROBE_INTERVAL_MS)
   t.deepEqual(fixture.checkedLinks, ['remote'])
+})
+
+test('a new node is avoided until another path replaces its blocked tunnel', async (t) => {
+  const fixture = new Fixture()
+  const { tested } = fixture.paths
+  const seen = new Set<LinkState>()
+  tested.onChange(() => seen.add(tested.linkTo('remote')))
+  fixture.passes = () => false
+  fixture.paths.follow({ ...fixture.plane(), peers: [] }, MTU)
+  fixture.paths.follow(fixture.plane(), MTU)
+  await fixture.clock.advance((PROBE_ATTEMPTS - 1) * PROBE_INTERVAL_MS)
+  t.deepEqual([...seen], ['joining'])
+  await fixture.clock.advance(2 * PROBE_INTERVAL_MS)
+  t.deepEqual([...seen, fixture.passing], ['joining', 'direct', 'none'])
+})
+
+test('a node that returns is avoided until its tunnel answers', async (t) => {
+  const fixture = new Fixture()
+  const { tested } = fixture.paths
+  fixture.paths.follow(fixture.plane(), MTU)
+  t.is(tested.linkTo('remote'), 'direct', 'restarting this daemon moves no traffic')
+  await fixture.clock.advance(PROBE_INTERVAL_MS)
+  fixture.passes = () => false
+  fixture.setLink('none')
+  t.is(tested.linkTo('remote'), 'none')
+  fixture.setLink('direct')
+  t.is(tested.linkTo('remote'), 'silent')
+  await fixture.clock.advance(9 * PROBE_INTERVAL_MS)
+  fixture.passes = () => true
+  await fixture.clock.advance(2 * PROBE_INTERVAL_MS)
+  t.is(tested.linkTo('remote'), 'direct')
 })
 
 test('a peer that comes up after the last large probe is not taken for one that drops them', async (t) => {

@@ -63,6 +63,8 @@ interface ProberComponents {
   readonly changed: () => void
   /** Called when a tunnel that was thought to work has not replied for a few seconds. */
   readonly onDoubt?: () => void
+  /** Called with true when replies are overdue, and with false when the tunnel's state is known. */
+  readonly onSilence?: (isSilent: boolean) => void
   /** Returns the number of tunnels that this node probes. */
   readonly tunnelCount: () => number
   /** Any integer. It determines the batch in which this tunnel is checked. */
@@ -84,6 +86,7 @@ export class TunnelProber {
   #backoffSteps = 0
   /** Whether a small probe has been answered since the path last changed. */
   #hasSmallReply = false
+  #hasWorked = false
   #checkCount = 0
 
   constructor(components: ProberComponents, presumed: TunnelReachability = 'all') {
@@ -157,14 +160,21 @@ export class TunnelProber {
       this.#onTimeout(probing.size)
       return
     }
-    const isInDoubt = PROBE_ATTEMPTS - probing.remaining === DOUBT_ATTEMPTS
-    if (isInDoubt && this.#reachability === 'all') this.#components.onDoubt?.()
+    const unanswered = PROBE_ATTEMPTS - probing.remaining
+    if (this.#reachability === 'all') this.#reportUnanswered(unanswered)
     probing.remaining -= 1
     if (probing.size === 'large' && isPowerOfTwo(PROBE_ATTEMPTS - probing.remaining))
       sendProbe(this.#largeBytes)
-    if (probing.size === 'small' || probing.remaining < SMALL_PROBE_ATTEMPTS)
+    // Small probes fill the gaps between the large ones, so that a peer is noticed once it is up.
+    const isWaiting = unanswered > 0 && !this.#hasSmallReply
+    if (probing.size === 'small' || isWaiting || probing.remaining < SMALL_PROBE_ATTEMPTS)
       sendProbe(ECHO_BYTES_MIN)
     this.#timer = clock.after(PROBE_INTERVAL_MS, () => this.#sendAttempt())
+  }
+
+  #reportUnanswered(count: number): void {
+    if (count === (this.#hasWorked ? DOUBT_ATTEMPTS : 1)) this.#components.onSilence?.(true)
+    if (count === DOUBT_ATTEMPTS) this.#components.onDoubt?.()
   }
 
   #onTimeout(size: 'small' | 'large'): void {
@@ -177,6 +187,8 @@ export class TunnelProber {
   }
 
   #scheduleOpenCheck(): void {
+    this.#hasWorked = true
+    this.#components.onSilence?.(false)
     const { clock, position, tunnelCount } = this.#components
     const batches = Math.ceil((OPEN_CHECK_PER_TUNNEL_MS * tunnelCount()) / BATCH_INTERVAL_MS)
     const intervalMs = batches * BATCH_INTERVAL_MS
@@ -204,6 +216,7 @@ export class TunnelProber {
   #setReachability(reachability: TunnelReachability): void {
     if (reachability === this.#reachability) return
     this.#reachability = reachability
+    this.#components.onSilence?.(false)
     this.#components.changed()
   }
 }

@@ -5,7 +5,7 @@ import type { Task } from '../../store/tables/tasks.ts'
 import { LOOPBACK } from '../testing/conformance-peers.ts'
 import type { Backend } from '../interfaces.ts'
 import { desiredServers } from '../testing/full-derivation.ts'
-import type { LinkState } from './desired-servers.ts'
+import type { LinkState } from './usable-links.ts'
 import { OPTIONS, ServiceFixture, fail, port, running, ended } from '../testing/service-fixture.ts'
 
 function backendsIn(fixture: ServiceFixture): string[] {
@@ -71,6 +71,23 @@ test('replicas are reached over the mesh if no tunnel to their node is possible'
     named: false,
     other: false,
   })
+})
+
+test('a replica behind a silent tunnel is used only if no other has a better path', (t) => {
+  const fixture = new ServiceFixture()
+  for (const id of ['here', 'a', 'b']) fixture.node(id)
+  fixture.service([port(8080)])
+  for (const nodeId of ['a', 'b']) fixture.task(nodeId, { nodeId })
+  const backends = (a: LinkState, b: LinkState): string[] => {
+    const linkTo = (id: string): LinkState => (id === 'a' ? a : b)
+    return desiredServers({ store: fixture.store, routed: true, linkTo }, OPTIONS)
+      .flatMap((server) => server.backends.filter(({ weight }) => weight > 0))
+      .map(({ taskId, routed }) => `${taskId} ${routed === true ? 'routed' : 'proxied'}`)
+  }
+  t.deepEqual(backends('joining', 'relayed'), ['b routed'])
+  t.deepEqual(backends('silent', 'direct'), ['b routed'])
+  t.deepEqual(backends('silent', 'none'), ['a routed'])
+  t.deepEqual(backends('joining', 'none'), ['a proxied'])
 })
 
 test('a process task is reached only on the loopback ports that its node reported', (t) => {

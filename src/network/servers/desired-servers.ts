@@ -15,6 +15,7 @@
  *   even if it was already draining. Clients waiting for its first response are sent to another
  *   replica. The exception is when no other replica is serving, so that restarting a daemon for an
  *   upgrade, while its containers keep running, causes no outage.
+ * - The same applies to a replica whose overlay path does not work yet (`usable-links.ts`).
  * - UDP flows have no end to wait for, so they are moved off a draining replica immediately if
  *   another replica is serving.
  */
@@ -34,6 +35,7 @@ import type { Backend, Scheduler, VirtualServer } from '../interfaces.ts'
 import { buildIpv6PortServer, buildIpv6VirtualServer, type Ipv6Context } from './ipv6-servers.ts'
 import { overlayPath, type ReachabilityLookup } from '../underlay.ts'
 import { matchAddresses, ownLoopback } from '../../store/port-addresses.ts'
+import { usableAmong, type LinkState } from './usable-links.ts'
 
 /** Weight of a replica on this node or on a directly linked node. */
 const WEIGHT_DIRECT = 4
@@ -49,9 +51,6 @@ export interface NetworkOptions {
   /** Whether published ports also listen on all of this node's IPv6 addresses. */
   readonly hasIpv6?: boolean
 }
-
-/** How another node is currently reachable. */
-export type LinkState = 'direct' | 'relayed' | 'none'
 
 /** The inputs that virtual servers are derived from. */
 export interface NetworkInputs {
@@ -187,8 +186,7 @@ function buildBackends(
     const target = query.target(task)
     if (target === undefined) continue
     const local = task.nodeId === options.nodeId
-    const link = local ? 'direct' : (inputs.linkTo?.(task.nodeId) ?? 'direct')
-    const routed = local || isRouted(inputs, node, options)
+    const { link, routed } = local ? LOCAL_PATH : remotePath(context, node, { ...query, ...target })
     const isServing = task.desiredState === 'running' && task.status.health !== 'unhealthy'
     const weight = isServing ? linkWeight(link) : 0
     const backend = { taskId: task.id, nodeId: task.nodeId, local, ...target, routed, weight }
@@ -199,6 +197,22 @@ function buildBackends(
   return omitsDraining ? backends.filter(({ weight }) => weight > 0) : backends
 }
 
+const LOCAL_PATH = { link: 'direct', routed: true } as const
+
+function remotePath(
+  { inputs, options }: ServiceContext,
+  node: Node,
+  { protocol, address }: Pick<VirtualServer, 'protocol' | 'address'>,
+): { readonly link: LinkState; readonly routed: boolean } {
+  const link = inputs.linkTo?.(node.id) ?? 'direct'
+  const routed = isRouted(inputs, node, options)
+  if (link !== 'silent' && link !== 'joining') return { link, routed }
+  // The userspace proxy connects over the mesh, so it does not need the tunnel.
+  if (!routed || address === LOOPBACK) return { link: 'direct', routed }
+  const usesProxy = link === 'joining' && (protocol === 'tcp' || protocol === 'udp')
+  return { link, routed: !usesProxy }
+}
+
 /** Whether this node's kernel has a route to the tasks on `node`. */
 function isRouted(inputs: NetworkInputs, node: Node, options: NetworkOptions): boolean {
   if (inputs.routed !== true) return false
@@ -206,16 +220,15 @@ function isRouted(inputs: NetworkInputs, node: Node, options: NetworkOptions): b
   return self === undefined || overlayPath(node, self, inputs.reachabilityOf).kind !== 'none'
 }
 
-/** Marks backends behind dead links as lost, unless no other backend is serving. */
+/** Marks a backend as lost if a serving backend has a path that is more likely to work. */
 function markLostBackends(
   found: readonly { readonly backend: Backend; readonly link: LinkState }[],
 ): Backend[] {
-  const hasReachableBackend = found.some(
-    ({ backend, link }) => link !== 'none' && backend.weight > 0,
+  const isUsable = usableAmong(
+    found.flatMap(({ backend, link }) => (backend.weight > 0 ? link : [])),
   )
-  if (!hasReachableBackend) return found.map(({ backend }) => backend)
   return found.map(({ backend, link }) =>
-    link === 'none' ? { ...backend, weight: 0, lost: true } : backend,
+    isUsable(link) ? backend : { ...backend, weight: 0, lost: true },
   )
 }
 

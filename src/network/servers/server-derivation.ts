@@ -18,7 +18,8 @@ import type { TimeSlices } from '../../base/time-slices.ts'
 import { hasKernelDataPlane, type ReachabilityLookup } from '../underlay.ts'
 import { serviceServers } from './desired-servers.ts'
 import type { TunnelReachability } from '../paths/tunnel-prober.ts'
-import type { LinkState, NetworkOptions, NetworkInputs } from './desired-servers.ts'
+import type { NetworkOptions, NetworkInputs } from './desired-servers.ts'
+import type { LinkState } from './usable-links.ts'
 import { expectsLateReplies } from '../late-replies.ts'
 
 /** The inputs that the desired state is derived from. */

@@ -26,7 +26,7 @@ import {
 } from '../../store/testing/fixtures.ts'
 import type { Action, CreateAction, Draft } from '../../store/transactions/transaction.ts'
 import type { Commit } from '../../store/view.ts'
-import type { LinkState } from '../servers/desired-servers.ts'
+import type { LinkState } from '../servers/usable-links.ts'
 
 /** The node under test. */
 export const LOCAL_NODE = 'n0'

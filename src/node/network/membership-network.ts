@@ -49,6 +49,11 @@ const REPORT_DELAY_MS = 1_000
 
 export interface MembershipNetworkComponents extends BaseComponents {
   readonly store: StoreView
+  /**
+   * The store with the task states that nodes report directly. Routes and rules do not need it,
+   * because they cover a task's address from its assignment until its end is committed.
+   */
+  readonly live: StoreView
   readonly kernel: HostKernel
   /** This node's local view of its tasks. */
   readonly ownTasks: Pick<Agent, 'tasks' | 'onChange'>
@@ -124,11 +129,12 @@ export class MembershipNetwork {
         ? userspace
         : new LayeredBalancer({ kernel: kernel.balancer, userspace, log })
     const routed = kernel !== undefined
-    const links = kernel?.paths ?? components.links
+    const links = kernel?.paths.tested ?? components.links
     const onApplied = (): void => host.firewall?.onNeedsChanged()
     this.#network = new NetworkReconciler(
       {
         ...shared,
+        store: components.live,
         balancer: this.#balancer,
         links,
         onApplied,
@@ -352,12 +358,13 @@ export class MembershipNetwork {
   }
 
   #createDns(kernel: KernelNetworking): DnsService {
-    const { store, ownTasks, clock, random, log, keeper, onPass } = this.#components
+    const { live, ownTasks, clock, random, log, keeper, onPass } = this.#components
     const { nodeId } = this.#options
     return new DnsService(
       {
         keeper,
-        store,
+        store: live,
+        links: kernel.paths.tested,
         ownTasks,
         clock,
         random,

@@ -5,7 +5,7 @@ import type { DrainPeers } from '../../network/drain/peer-progress.ts'
 import { PROGRAMMED_METHOD } from '../../network/drain/drain-request.ts'
 import { PEERS_PROGRAMMED_METHOD } from '../../network/drain/hub-progress.ts'
 import type { PathLinks } from '../../network/paths/overlay-paths.ts'
-import type { LinkState } from '../../network/servers/desired-servers.ts'
+import type { LinkState } from '../../network/servers/usable-links.ts'
 import { featuresAt } from '../../store/features.ts'
 
 type LinkSource = Pick<MeshHost, 'peers' | 'peer' | 'onPeer' | 'request' | 'connect'>
