@@ -37,6 +37,8 @@ import { TaskPlanner, type PlannerComponents, type PlannerOptions } from './task
 import type { BaseComponents } from '../base/components.ts'
 import { untilSlotFree } from './handover-wait.ts'
 import { shouldLeaveFullDisk } from './disk-wait.ts'
+import { NodeGate } from './node-gate.ts'
+import type { LocalControls, PartnerSupport } from './standby/interfaces.ts'
 
 /**
  * Number of tasks that are prepared or started concurrently. More of them share each commit
@@ -50,6 +52,8 @@ interface AgentComponents extends BaseComponents, PlannerComponents {
   readonly balancers?: Balancers
   readonly volumes?: TaskVolumes | undefined
   readonly contracts?: ContractSupport | undefined
+  /** Without this, a standby never starts. */
+  readonly partners?: PartnerSupport | undefined
   /** Reads a task's open ports. Defaults to reading them from /proc. */
   readonly openPorts?: OpenPortReader | undefined
   readonly checkHostPorts?: RunnerComponents['checkHostPorts']
@@ -75,6 +79,8 @@ interface TrackedRunner {
 
 /** Runs this node's tasks. */
 export class Agent {
+  readonly controls: LocalControls
+  readonly #gate: NodeGate
   readonly #components: AgentComponents
   readonly #options: AgentOptions
   readonly #directories: TaskDirectories
@@ -95,7 +101,6 @@ export class Agent {
 
   constructor(components: AgentComponents, options: AgentOptions) {
     const { nodeId, dataDirectory } = options
-    const { runtimes, clock, log, openPorts, store, balancers, volumes } = components
     this.#components = components
     this.#options = options
     this.#directories = new TaskDirectories(dataDirectory)
@@ -118,7 +123,16 @@ export class Agent {
       signal: this.#stopping.signal,
       records: () => runners().map(({ record }) => record),
     })
-    this.#runnerComponents = {
+    this.#gate = new NodeGate({ ...components, runners }, options)
+    this.controls = this.#gate
+    this.#runnerComponents = this.#buildRunnerComponents(runners)
+  }
+
+  #buildRunnerComponents(runners: () => readonly TaskRunner[]): RunnerComponents {
+    const [components, options] = [this.#components, this.#options]
+    const { runtimes, clock, log, openPorts, store, balancers, volumes } = components
+    return {
+      gate: this.#gate,
       contracts: this.#contracts,
       runtimes,
       clock,
@@ -158,6 +172,7 @@ export class Agent {
     const { records, unreadable } = await this.#directories.list()
     for (const id of unreadable) await this.#removeUnreadable(id)
     for (const hook of this.#components.taskHooks ?? []) await hook.recover?.(records)
+    await this.#gate.open()
     for (const record of records) this.#launch(record)
     this.#unwatch = watchAssignments(this.#components, this.#options.nodeId, {
       onTask: (task) => this.#onTask(task),
@@ -173,6 +188,7 @@ export class Agent {
   async stop(): Promise<void> {
     this.#unwatch?.()
     this.#stopping.abort(new SwarmError('SHUTTING_DOWN', 'agent: stopping'))
+    await this.#gate.close()
     while (this.#activeLoops.size > 0) await Promise.all(this.#activeLoops)
   }
 
@@ -188,6 +204,7 @@ export class Agent {
     const timeout = pause(this.#components.clock, FINAL_REPORT_TIMEOUT_MS, this.#stopping.signal)
     await Promise.race([this.#reporter.settled(), timeout])
     await this.stop()
+    await this.#gate.forget()
     await this.#components.runtimes.builtin.dispose()
   }
 
@@ -297,6 +314,7 @@ export class Agent {
   }
 
   #notify(): void {
+    this.#gate.onTasksChanged()
     for (const listener of this.#listeners) listener()
   }
 

@@ -87,6 +87,7 @@ export function successorRecord(
     delayNs,
     isDelayedFirst: ended.ranMs === 0,
     ...withoutUndefined({ networking, imageStopSignal, imageDigest }),
+    ...(ended.record.isHeld === true && { isHeld: true }),
   }
 }
 

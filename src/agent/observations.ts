@@ -1,8 +1,9 @@
 /** Builds the task statuses that this node observes, using SwarmKit's messages. */
+import { isDeepStrictEqual } from 'node:util'
 import { wallTimeText, type Clock } from '../base/clock.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import { truncateReportText } from '../store/report-limits.ts'
-import { compareTaskStates, type TaskState, type TaskStatus } from '../store/tables/tasks.ts'
+import { compareTaskStates, isTerminal, type TaskState, type TaskStatus } from '../store/tables/tasks.ts'
 import type { TaskExit } from '../runtime/executor.ts'
 
 /** The human-readable message for each state. */
@@ -62,6 +63,7 @@ function formatExitError(exit: TaskExit, healthError: string | undefined): strin
 export function isAhead(observed: TaskStatus, stored: TaskStatus): boolean {
   const order = compareTaskStates(observed.state, stored.state)
   if (order !== 0) return order > 0
+  if (!isTerminal(observed.state) && !isDeepStrictEqual(observed.pair, stored.pair)) return true
   const mayWait = ['accepted', 'preparing', 'ready'].includes(observed.state)
   return mayWait && truncateStatus(observed).err !== stored.err
 }

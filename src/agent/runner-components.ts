@@ -16,6 +16,8 @@ export interface RunnerComponents extends WatchComponents {
   readonly slots: Semaphore
   /** Omit this if no task has a partition contract. */
   readonly contracts?: Pick<PartitionContracts, 'guard'>
+  /** Omit this for standalone containers, which have no standbys and cannot be held. */
+  readonly gate?: TaskGate | undefined
   /** Omit this if tasks have no volumes that need preparing. */
   readonly volumes?: TaskVolumes | undefined
   /** Omit this for standalone containers, which have no slots. */
@@ -47,6 +49,19 @@ export interface RunnerComponents extends WatchComponents {
    * `RestartState`, this run is discarded and the task runs again under the same ID.
    */
   onEnded(runner: TaskRun): Promise<RestartState | undefined>
+}
+
+/** Why a task may not start, although the leader wants it to run. */
+export interface Restraint {
+  readonly status: Pick<TaskStatus, 'message' | 'err'>
+  /** If set, a task that is already running ends in SHUTDOWN with this error. */
+  readonly stopReason?: string
+}
+
+/** This node's own say in whether a task runs. It calls `TaskRunner.recheck` after a change. */
+export interface TaskGate {
+  restraintOn(record: TaskRecord): Restraint | undefined
+  reportOf(task: Task): TaskStatus['pair']
 }
 
 /** The part of a runner that its callbacks see. */

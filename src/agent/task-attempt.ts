@@ -19,6 +19,9 @@
  * A task with named volumes stays READY while another task of its slot uses them, and normally does
  * not touch them until it is about to start (`volume-locks.ts`).
  *
+ * A standby or a held task stays READY, and a running task ends in SHUTDOWN if it becomes one
+ * (`gate-guard.ts`).
+ *
  * A task stays PREPARING until its devices are plugged in, and ends in SHUTDOWN if one of them
  * changes (`devices/device-guard.ts`).
  *
@@ -46,6 +49,7 @@ import type { RunnerComponents } from './runner-components.ts'
 import type { TaskProgress } from './task-progress.ts'
 import { NS_PER_MS } from '../base/numbers.ts'
 import { waitingForDisk } from './disk-wait.ts'
+import { GateGuard } from './gate-guard.ts'
 
 /** The exit status of a task that was started but has left no trace on this node. */
 const LOST_EXIT: TaskExit = { exitCode: undefined, outOfMemory: false, isNodeShutdown: true }
@@ -59,6 +63,7 @@ interface DesiredState {
 }
 
 export class TaskAttempt {
+  readonly gate: GateGuard
   readonly #components: RunnerComponents
   readonly #progress: TaskProgress
   readonly #stopping: AbortSignal
@@ -78,7 +83,8 @@ export class TaskAttempt {
   constructor(components: RunnerComponents, progress: TaskProgress, desired: DesiredState) {
     this.#components = components
     this.#progress = progress
-    this.#stopping = desired.stopping
+    this.gate = new GateGuard(components.gate, progress)
+    this.#stopping = AbortSignal.any([desired.stopping, this.gate.signal])
     this.#until = desired.until
   }
 
@@ -122,7 +128,7 @@ export class TaskAttempt {
     } finally {
       this.#guard?.close({ hasEnded: last !== undefined })
     }
-    const err = this.#stopping.aborted ? undefined : await this.#devices?.explain(last)
+    const err = this.#stopping.aborted ? this.gate.stopReason : await this.#devices?.explain(last)
     if (err === undefined) return last
     const details = withoutUndefined({ container: last.container, err })
     return this.#progress.buildStatus('shutdown', details)
@@ -151,6 +157,7 @@ export class TaskAttempt {
     const { runtimes, signal } = this.#components
     const presence = await runtimes.inspect(this.#directory)
     await this.#guard?.adopt(presence.state)
+    if (presence.state === 'running' || presence.state === 'exited') this.gate.adopt()
     signal.throwIfAborted()
     switch (presence.state) {
       case 'exited':
@@ -190,12 +197,13 @@ export class TaskAttempt {
     const plan = await this.#withDisk(combinedSignal, () => this.#planWithRetries(combinedSignal))
     this.#recordPlan(plan)
     const { volumeLocks } = this.#components
-    const isEarly = volumeLocks?.mayPrepareEarly(this.#task) ?? true
+    const isEarly = !this.gate.restraint && volumeLocks?.mayPrepareEarly(this.#task) !== false
     if (isEarly) await this.#createContainer(plan, combinedSignal)
     await this.#progress.transition('ready')
     await this.#until(() => this.#task.desiredState !== 'ready' || stopping.aborted)
     await this.#components.untilSlotFree?.(this.#task, combinedSignal)
     if (!isDelayedFirst) await this.#wait(delayMs, combinedSignal)
+    await this.gate.pass((condition) => this.#until(condition, combinedSignal))
     await this.#untilGranted(combinedSignal)
     await volumeLocks?.acquire(this.#task, { signal: combinedSignal, onWaiting: this.#onWaiting })
     if (!isEarly) await this.#createContainer(plan, combinedSignal)

@@ -1,6 +1,8 @@
 /** A task's record on this node: how its status advances, and which changes are saved to disk. */
+import { isDeepStrictEqual } from 'node:util'
+import { SerialQueue } from '../base/serial-queue.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
-import { compareTaskStates } from '../store/tables/tasks.ts'
+import { compareTaskStates, isTerminal } from '../store/tables/tasks.ts'
 import type { Task, TaskState, TaskStatus } from '../store/tables/tasks.ts'
 import { observe } from './observations.ts'
 import type { TaskRecord } from '../runtime/task-directory.ts'
@@ -9,7 +11,7 @@ import type { RunnerComponents } from './runner-components.ts'
 
 interface ProgressComponents extends Pick<
   RunnerComponents,
-  'clock' | 'log' | 'directories' | 'observe'
+  'clock' | 'log' | 'directories' | 'observe' | 'gate'
 > {
   onTransition(): void
 }
@@ -22,6 +24,7 @@ export class TaskProgress {
   #isStatusFromDisk = true
   #isRemoved = false
   #saveError: unknown
+  readonly #saves = new SerialQueue()
 
   constructor(record: TaskRecord, components: ProgressComponents) {
     this.#record = record
@@ -116,7 +119,21 @@ export class TaskProgress {
   }
 
   buildStatus(state: TaskState, details: Partial<TaskStatus> = {}): TaskStatus {
-    return this.withVolumes(observe(this.#components.clock, state, details))
+    return this.#withPair(this.withVolumes(observe(this.#components.clock, state, details)))
+  }
+
+  /** Reports a change in the task's pair. A status from disk is reported once it is confirmed. */
+  refreshPair(): void {
+    if (this.#isStatusFromDisk || isTerminal(this.status.state)) return
+    const status = this.#withPair(this.status)
+    if (isDeepStrictEqual(status.pair, this.status.pair)) return
+    this.amend({ status })
+    this.#components.onTransition()
+  }
+
+  #withPair({ pair: _earlier, ...status }: TaskStatus): TaskStatus {
+    const pair = this.#components.gate?.reportOf(this.task)
+    return pair === undefined ? status : { ...status, pair }
   }
 
   /**
@@ -139,7 +156,7 @@ export class TaskProgress {
   async save(): Promise<void> {
     if (this.#isRemoved) return
     try {
-      await this.#components.directories.write(this.#record)
+      await this.#saves.run(() => this.#components.directories.write(this.#record))
       this.#saveError = undefined
     } catch (error) {
       this.#saveError = error

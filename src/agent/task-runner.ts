@@ -14,6 +14,7 @@ import type { RestartState, RunnerComponents } from './runner-components.ts'
 import { TaskAttempt } from './task-attempt.ts'
 import { TaskProgress } from './task-progress.ts'
 import { keepTrying } from './keep-trying.ts'
+import type { GatePosition } from './gate-guard.ts'
 
 /** Runs one task. */
 export class TaskRunner {
@@ -31,9 +32,10 @@ export class TaskRunner {
 
   constructor(record: TaskRecord, components: RunnerComponents) {
     this.#components = components
-    const { clock, log, directories, observe } = components
+    const { clock, log, directories, observe, gate } = components
     const onTransition = (): void => components.onStatus(this)
-    this.#progress = new TaskProgress(record, { clock, log, directories, observe, onTransition })
+    const parts = { clock, log, directories, observe, gate, onTransition }
+    this.#progress = new TaskProgress(record, parts)
     this.observer = this.#progress.observer
     this.#attempt = this.#createAttempt()
     if (shouldStop(record.task)) this.#stopping.abort()
@@ -68,7 +70,34 @@ export class TaskRunner {
 
   /** Whether the task should keep running. Becomes false as soon as it is asked to stop. */
   get shouldRun(): boolean {
-    return !this.#stopping.signal.aborted
+    const isRecalled = this.gatePosition === 'recalled' && !isTerminal(this.status.state)
+    return !this.#stopping.signal.aborted && !isRecalled
+  }
+
+  get gatePosition(): GatePosition {
+    return this.#attempt.gate.position
+  }
+
+  /** Follows a change in the node's gate. */
+  recheck(): void {
+    if (isTerminal(this.status.state)) return
+    if (this.#attempt.gate.recheck()) this.#components.onStopRequested()
+    this.#progress.refreshPair()
+    this.#wake?.()
+  }
+
+  /** @throws if the record cannot be saved, in which case the hold is unchanged */
+  async setHeld(isHeld: boolean): Promise<void> {
+    const wasHeld = this.record.isHeld === true
+    this.#progress.amend({ isHeld })
+    try {
+      await this.#progress.save()
+    } catch (error) {
+      this.#progress.amend({ isHeld: wasHeld })
+      throw error
+    } finally {
+      this.recheck()
+    }
   }
 
   /**
@@ -109,7 +138,7 @@ export class TaskRunner {
   }
 
   #stop(): void {
-    if (!this.shouldRun) return
+    if (this.#stopping.signal.aborted) return
     this.#stopping.abort()
     this.#components.onStopRequested()
   }

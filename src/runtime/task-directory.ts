@@ -63,6 +63,8 @@ export interface TaskRecord {
   readonly networking?: TaskNetworking
   /** The devices with which the current run was prepared, if the task has any. */
   readonly devices?: readonly PluggedDevice[]
+  /** Whether an operator keeps the task and its local successors stopped. False once released. */
+  readonly isHeld?: boolean
 }
 
 /** All task directories of a node. */
@@ -83,10 +85,10 @@ export class TaskDirectories {
     await mkdir(directory, { recursive: true, mode: 0o700 })
     const path = join(directory, 'task.json')
     const content = { version: RECORD_VERSION, ...record }
-    // Sync the record of a finished task. While there is no leader, only this record stops the task
-    // from running again after a reboot.
+    // Sync the record of a finished or held task. While there is no leader, only this record stops
+    // the task from running again after a reboot.
     const hasEnded = record.status.state === 'complete' || record.status.state === 'failed'
-    if (hasEnded) await writeFileDurably(path, Buffer.from(JSON.stringify(content)))
+    if (hasEnded || record.isHeld !== undefined) await writeFileDurably(path, Buffer.from(JSON.stringify(content)))
     else await writeJsonFile(path, content)
   }
 

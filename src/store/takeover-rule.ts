@@ -25,10 +25,8 @@ export const RECONNECT_WAIT_MS = 30_000
 /** A takeover needs a probe that began at most this long ago. */
 const PROBE_AGE_MAX_MS = 3_000
 
-export const ACTIVITIES = ['idle', 'stuck', 'starting', 'running'] as const
-
 /** A `stuck` task may run, but lacks something on its node. A task that is stopping is `idle`. */
-export type Activity = (typeof ACTIVITIES)[number]
+export type Activity = 'idle' | 'stuck' | 'starting' | 'running'
 
 export interface PairMessage {
   readonly id: string
@@ -76,8 +74,8 @@ export class TakeoverRule {
   /** Since when this node has been watching without a sign that its partner can run the task. */
   #absentSinceMs: number
   #isolatedMs = -Infinity
-  /** Undefined until the first decision, because an earlier daemon may have been trying. */
-  #isTrying: boolean | undefined
+  /** It is not stored: by the time that this node is back, its partner may have run for days. */
+  #isTrying = false
 
   constructor(pair: Pair, own: { readonly nodeId: string; readonly turn: number }, nowMs: number) {
     this.#nodeId = own.nodeId
@@ -135,8 +133,9 @@ export class TakeoverRule {
   }
 
   /** Call it when this node was frozen, because the silence was then its own. */
-  onStall(nowMs: number): void {
+  onStall(durationMs: number, nowMs: number): void {
     this.#absentSinceMs = nowMs
+    if (durationMs >= PRIMARY_BOOT_WAIT_MS) this.#isTrying = false
   }
 
   /** Starts the next turn if this node has taken over. */
@@ -144,7 +143,6 @@ export class TakeoverRule {
     if (this.isPrimary) return this.#decideAsPrimary(nowMs)
     const { activity, data } = situation
     const isUsable = data === 'unneeded' || data === 'current'
-    this.#isTrying ??= isUsable && (activity === 'starting' || activity === 'running')
     if (isUsable && this.#isPrimaryGone(data, nowMs)) this.#isTrying = true
     const mayRun =
       this.#isTrying || this.#isRequested(situation, nowMs) || this.#runsAlone(situation, nowMs)

@@ -2,6 +2,7 @@
 import type { Pair } from '../../store/specs/standby.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { Activity, DataState, PairMessage, Verdict } from '../../store/takeover-rule.ts'
+import type { Mesh } from '../../mesh/interfaces.ts'
 
 /** A snapshot of one pair. */
 export interface LocalPair {
@@ -73,4 +74,17 @@ export interface LocalControls {
     taskId: string,
     options: { readonly acceptsStale: boolean; readonly signal: AbortSignal },
   ): Promise<void>
+}
+
+/** Examines the network between this node and a partner. */
+export interface PartnerProbes {
+  /** Whether anything other than the partner answers. */
+  isConnected(partnerNodeId: string, signal: AbortSignal): Promise<boolean>
+  /** Whether the partner's machine answers, and its daemon is listening or is being restarted. */
+  isUp(partnerNodeId: string, signal: AbortSignal): Promise<boolean>
+}
+
+export interface PartnerSupport {
+  readonly mesh: Pick<Mesh, 'request' | 'handle'>
+  readonly loadProbes: () => Promise<PartnerProbes>
 }

@@ -9,6 +9,7 @@ import type { Mesh } from '../../mesh/interfaces.ts'
 import type { StoreView } from '../../store/view.ts'
 import { OUTAGE_NOTICE_TIMEOUT_MS, STOP_NOTICE_TIMEOUT_MS } from '../limits.ts'
 import { ignored, meshMethod } from '../../base/mesh-method.ts'
+import { pairsOf, partnerOf } from '../../store/specs/standby.ts'
 
 const METHOD = meshMethod({
   name: 'cluster.outage',
@@ -27,7 +28,7 @@ const STOP_REASON = 'its daemon was stopped'
 const REASON_LENGTH_MAX = 256
 
 interface Components {
-  readonly mesh: Pick<Mesh, 'handle' | 'onPeer' | 'request'>
+  readonly mesh: Pick<Mesh, 'self' | 'handle' | 'onPeer' | 'request'>
   readonly store: StoreView
 }
 
@@ -63,7 +64,7 @@ export class OutageNotices {
     return this.#notices.get(nodeId)?.isStop === true
   }
 
-  /** Notifies all reachable managers. Resolves after a short timeout even if none replies. */
+  /** Notifies the managers and standby partners. Resolves after a short timeout at the latest. */
   notify(reason: string): Promise<void> {
     return this.#send(METHOD, reason, OUTAGE_NOTICE_TIMEOUT_MS)
   }
@@ -76,9 +77,10 @@ export class OutageNotices {
   async #send(method: typeof METHOD, reason: string, timeoutMs: number): Promise<void> {
     const { mesh, store } = this.#components
     const managers = store.list('nodes').filter((node) => node.spec.Role === 'manager')
-    const sendTo = ({ id }: { readonly id: string }) =>
-      mesh.request(id, method, reason, { timeoutMs })
-    await Promise.allSettled(managers.map(sendTo))
+    const { nodeId } = mesh.self
+    const partners = pairsOf(store, nodeId).flatMap((pair) => partnerOf(pair, nodeId) ?? [])
+    const ids = new Set([...managers.map(({ id }) => id), ...partners])
+    await Promise.allSettled([...ids].map((id) => mesh.request(id, method, reason, { timeoutMs })))
   }
 
   #onNotice(body: string, from: string, isStop: boolean): void {

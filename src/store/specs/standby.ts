@@ -96,3 +96,16 @@ export function hasTakenOver(task: Task): boolean {
 export function isWaitingStandby(task: Task): boolean {
   return task.standby !== undefined && !hasTakenOver(task)
 }
+
+/** Returns the node's pairs among the services that have the label or are in `serviceIds`. */
+export function pairsOf(
+  store: Pick<StoreView, 'list' | 'find'>,
+  nodeId: string,
+  serviceIds: readonly string[] = [],
+): Pair[] {
+  const labelled = store.list('services').filter(({ spec }) => spec.Labels?.[STANDBY_LABEL])
+  return [...new Set([...serviceIds, ...labelled.map(({ id }) => id)])]
+    .flatMap((id) => store.find('tasks', 'serviceId', id))
+    .flatMap((task) => pairDefinedBy(task) ?? [])
+    .filter((pair) => partnerOf(pair, nodeId) !== undefined)
+}

@@ -1,7 +1,7 @@
 /**
  * Requests and replies for neighbours (IP address → MAC) and forwarding entries (MAC → tunnel
  * endpoint or bridge port). This module is pure. The requests are for a `NetlinkSocket` of protocol
- * `route`. All entries that we create are permanent.
+ * `route`. All entries that we set are permanent.
  */
 import {
   AF_BRIDGE,
@@ -18,8 +18,8 @@ import { hostOrder } from '../byte-order.ts'
 import type { MessageWriter, NetlinkRequest } from '../message-writer.ts'
 import { NLM_F_CREATE, NLM_F_DUMP, NLM_F_REPLACE, headerView } from '../message.ts'
 import type { NetlinkMessage } from '../message.ts'
-import { NDA, NTF_MASTER, NTF_SELF, NTF_STICKY } from './route-layout.ts'
-import { NUD_NOARP, NUD_PERMANENT, RTM } from './route-layout.ts'
+import { NDA, NTF_MASTER, NTF_SELF, NTF_STICKY, NTF_USE } from './route-layout.ts'
+import { NUD_NOARP, NUD_PERMANENT, NUD_REACHABLE, RTM } from './route-layout.ts'
 
 const HEADER_BYTES = 12
 
@@ -75,6 +75,24 @@ export function setNeighbour(neighbour: Neighbour): NetlinkRequest {
       writer.bytesOf(NDA.macAddress, macBytes(neighbour.macAddress))
     },
   }
+}
+
+/** Makes the kernel ask for a neighbour's MAC address, as if a packet were waiting for it. */
+export function resolveNeighbour({ link, address }: Omit<Neighbour, 'macAddress'>): NetlinkRequest {
+  return {
+    operation: `resolve neighbour ${address} on device ${link}`,
+    type: RTM.newNeighbour,
+    flags: NLM_F_CREATE,
+    body: (writer) => {
+      neighbourHeader(writer, { family: familyOf(address), link, state: 0, flags: NTF_USE })
+      writer.bytesOf(NDA.destination, addressBytes(address))
+    },
+  }
+}
+
+/** Whether a neighbour has answered recently. @throws NetlinkError EBADMSG */
+export function isReachableNeighbour(message: NetlinkMessage): boolean {
+  return (hostOrder.u16(headerView(message, HEADER_BYTES), 8) & NUD_REACHABLE) !== 0
 }
 
 /** Removes a neighbour. Fails with ENOENT if it does not exist. */

@@ -139,6 +139,8 @@ export const FRA = {
 export const FR_ACT_TO_TABLE = 1
 
 export const NDA = { destination: 1, macAddress: 2, port: 6, vni: 7, device: 8, master: 9 } as const
+export const NTF_USE = 0x01
+export const NUD_REACHABLE = 0x02
 export const NUD_NOARP = 0x40
 export const NUD_PERMANENT = 0x80
 export const NTF_SELF = 0x2

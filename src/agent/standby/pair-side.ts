@@ -1,0 +1,193 @@
+/** This node's side of one pair: feeds the takeover rule, and puts its verdict into words. */
+import { isDeepStrictEqual } from 'node:util'
+import type { BaseComponents } from '../../base/components.ts'
+import { rejectOnAbort } from '../../base/deadline.ts'
+import { SwarmError } from '../../base/errors.ts'
+import { newIdentifier } from '../../base/identifiers.ts'
+import { CHECK_ADDRESSES_LABEL, partnerOf, type Pair } from '../../store/specs/standby.ts'
+import type { PairReport } from '../../store/tables/tasks.ts'
+import { TakeoverRule, type PairMessage, type TakeoverRequest } from '../../store/takeover-rule.ts'
+import type { StoreView } from '../../store/view.ts'
+import type { Restraint } from '../runner-components.ts'
+import type { LocalPair, PairCopy, PairState } from './interfaces.ts'
+import { slotActivity, type SlotRunner } from './slot-activity.ts'
+
+export interface SideComponents extends BaseComponents {
+  readonly store: Pick<StoreView, 'get'>
+  copyOf(local: LocalPair): PairCopy
+  /** Whether the last routine check found nothing but the partner on the network. */
+  isAlone(partnerNodeId: string): boolean
+  wake(): void
+}
+
+interface PendingRequest extends TakeoverRequest {
+  readonly outcome: PromiseWithResolvers<void>
+  /** The failed tasks from before the request. */
+  readonly failures: ReadonlySet<SlotRunner>
+}
+
+export class PairSide {
+  readonly rule: TakeoverRule
+  readonly partnerNodeId: string
+  readonly #components: SideComponents
+  #pair: Pair
+  #state: PairState
+  #runners: readonly SlotRunner[] = []
+  #request: PendingRequest | undefined
+
+  constructor(
+    components: SideComponents,
+    saved: { readonly pair: Pair; readonly turn: number; readonly nodeId: string },
+  ) {
+    this.#components = components
+    this.#pair = saved.pair
+    this.partnerNodeId = partnerOf(saved.pair, saved.nodeId) ?? ''
+    this.rule = new TakeoverRule(saved.pair, saved, components.clock.monotonicMs())
+    const local = this.#observe(this.rule.isPrimary ? 'await-partner' : 'stand-by')
+    this.#state = { ...local, copy: { state: 'missing' }, obstacle: 'its node has just started' }
+  }
+
+  get pair(): Pair {
+    return this.#pair
+  }
+
+  get state(): PairState {
+    return this.#state
+  }
+
+  get message(): PairMessage {
+    const { pair, turn, activity, copy } = this.#state
+    return { id: pair.id, turn, activity, request: this.#request?.id, granted: copy.granted }
+  }
+
+  get report(): PairReport {
+    const { pair, turn, isPrimary, obstacle } = this.#state
+    return { id: pair.id, turn, isReady: !isPrimary && obstacle === undefined }
+  }
+
+  get restraint(): Restraint | undefined {
+    const { verdict } = this.#state
+    const partner = this.#partnerName()
+    if (verdict === 'run') return undefined
+    if (verdict === 'await-partner') return { status: { message: `waiting for ${partner}` } }
+    const message = `${verdict === 'hand-over' ? 'handing over to' : 'standing by for'} ${partner}`
+    return { status: { message }, stopReason: message }
+  }
+
+  onRecorded(pair: Pair): void {
+    this.#pair = pair
+    this.rule.onRecorded(pair, this.#components.clock.monotonicMs())
+  }
+
+  /** Decides again, and returns whether the state has changed. */
+  update(runners: readonly SlotRunner[]): boolean {
+    const { clock, log } = this.#components
+    const before = this.#state
+    this.#runners = runners
+    const seen = this.#observe(this.rule.turn === before.turn ? before.verdict : 'stand-by')
+    const { state: data } = this.#components.copyOf(seen)
+    const situation = { activity: seen.activity, data, request: this.#request }
+    const local = this.#observe(this.rule.decide(situation, clock.monotonicMs()))
+    const copy = this.#components.copyOf(local)
+    const { turn, isPrimary, verdict, task } = local
+    const obstacle = isPrimary
+      ? undefined
+      : (this.#taskObstacle() ?? this.#dataObstacle(copy) ?? this.#networkObstacle())
+    this.#state = { ...local, copy, obstacle }
+    if (turn !== before.turn || verdict !== before.verdict) {
+      const slot = { service: task?.serviceName ?? this.#pair.serviceId, slot: this.#pair.slot }
+      log.info({ ...slot, turn, isPrimary, verdict }, 'this node’s role in a pair has changed')
+    }
+    this.#settleRequest()
+    return !isDeepStrictEqual(before, this.#state)
+  }
+
+  /** @throws FAILED_PRECONDITION; the signal's reason */
+  async takeOver(options: {
+    readonly acceptsStale: boolean
+    readonly signal: AbortSignal
+  }): Promise<void> {
+    const { acceptsStale, signal } = options
+    const refusal = this.#refusal(acceptsStale)
+    if (refusal !== undefined) throw cannotTakeOver(refusal)
+    const outcome = Promise.withResolvers<void>()
+    const failures = new Set(this.#runners.filter(hasFailed))
+    this.#request = { id: newIdentifier(this.#components.random), acceptsStale, outcome, failures }
+    this.#components.wake()
+    try {
+      await rejectOnAbort(signal, outcome.promise)
+    } finally {
+      this.#request = undefined
+      this.#components.wake()
+    }
+  }
+
+  close(reason: string): void {
+    this.#request?.outcome.reject(cannotTakeOver(reason))
+  }
+
+  #refusal(acceptsStale: boolean): string | undefined {
+    const { isPrimary, partner, copy } = this.#state
+    if (isPrimary) return 'this node is already the primary'
+    if (this.#request !== undefined) return 'another takeover is in progress'
+    const obstacle = this.#taskObstacle()
+    // A primary that hands over makes a new copy.
+    if (obstacle !== undefined || (partner !== undefined && !acceptsStale)) return obstacle
+    if (copy.state !== 'stale') return this.#dataObstacle(copy)
+    if (acceptsStale) return undefined
+    return `${this.#dataObstacle(copy)}; add --accept-stale to start without the newer writes`
+  }
+
+  #settleRequest(): void {
+    const request = this.#request
+    if (request === undefined) return
+    const failed = this.#runners.find((each) => hasFailed(each) && !request.failures.has(each))
+    if (this.rule.isPrimary) request.outcome.resolve()
+    else if (failed !== undefined) this.close(`the task failed: ${failed.status.err}`)
+  }
+
+  #observe(verdict: LocalPair['verdict']): LocalPair {
+    const { runner, activity, isStopped } = slotActivity(this.#runners)
+    const { pair, partnerNodeId, rule } = this
+    const { turn, isPrimary } = rule
+    const task = runner && { ...runner.task, status: runner.status }
+    const partner = rule.partner(this.#components.clock.monotonicMs())
+    return { pair, partnerNodeId, turn, isPrimary, verdict, task, activity, isStopped, partner }
+  }
+
+  #taskObstacle(): string | undefined {
+    const { runner, activity } = slotActivity(this.#runners)
+    if (runner === undefined) return 'its task has not arrived yet'
+    const { state, err } = runner.status
+    if (activity === 'starting' || activity === 'running') return undefined
+    if (state === 'ready' || err !== undefined) return err
+    return 'its task is not prepared yet'
+  }
+
+  #dataObstacle({ state, error }: PairCopy): string | undefined {
+    const cause = error === undefined ? '' : ` (${error})`
+    if (state === 'missing') return `it has no copy of the data${cause}`
+    return state === 'stale' ? `${this.#partnerName()} has newer data${cause}` : undefined
+  }
+
+  #networkObstacle(): string | undefined {
+    if (!this.rule.isIsolated && !this.#components.isAlone(this.partnerNodeId)) return undefined
+    return (
+      'no other host on its network answers, so it cannot rule out that its own link is down; ' +
+      `check its cable, or name a host in the node label ${CHECK_ADDRESSES_LABEL}`
+    )
+  }
+
+  #partnerName(): string {
+    const node = this.#components.store.get('nodes', this.partnerNodeId)
+    return `node ${node?.description.hostname ?? this.partnerNodeId}`
+  }
+}
+
+function hasFailed({ status: { state } }: SlotRunner): boolean {
+  return state === 'failed' || state === 'rejected'
+}
+
+function cannotTakeOver(reason: string): SwarmError {
+  return new SwarmError('FAILED_PRECONDITION', `the standby cannot take over: ${reason}`)
+}

@@ -1,0 +1,166 @@
+/** Tells a standby whether its partner has died, or whether it has lost the network itself. */
+import { once } from 'node:events'
+import { connect } from 'node:net'
+import { networkInterfaces } from 'node:os'
+import type { PartnerProbes } from '../../agent/standby/interfaces.ts'
+import type { Clock } from '../../base/clock.ts'
+import { deadline, discountingStalls } from '../../base/deadline.ts'
+import { hasErrno } from '../../base/errors.ts'
+import { blockContains, formatIp, ipBlock, parseIp } from '../../base/ip-block.ts'
+import { loadNative } from '../../host/addon.ts'
+import { parseMultiaddr, type HostPort } from '../../mesh/addresses.ts'
+import type { Mesh } from '../../mesh/interfaces.ts'
+import { anyHostAnswers, findLan, knownHosts } from '../../network/lan-probe.ts'
+import { NetlinkSocket } from '../../network/netlink/socket.ts'
+import { SITE_LABEL } from '../../store/specs/node-labels.ts'
+import { CHECK_ADDRESSES_LABEL } from '../../store/specs/standby.ts'
+import type { StoreView } from '../../store/view.ts'
+import { isLinkLocal } from '../../host/host-addresses.ts'
+
+/** Allows for one lost SYN. */
+const CONNECT_TIMEOUT_MS = 1_200
+/** A refusal proves as much as a connection does, and this port is the least often filtered. */
+const CHECK_PORT = 443
+const MEMBERS_MAX = 8
+
+interface Components {
+  readonly clock: Clock
+  readonly nodeId: string
+  readonly store: Pick<StoreView, 'get' | 'list'>
+  readonly mesh: Pick<Mesh, 'peer'>
+  /** Whether the node's daemon has announced that it stops, but leaves its containers running. */
+  hasStopped(nodeId: string): boolean
+}
+
+export class HostPartnerProbes implements PartnerProbes {
+  readonly #components: Components
+  /** The address of each partner's last direct link, which the store may be too old to have. */
+  readonly #lastHosts = new Map<string, string>()
+
+  constructor(components: Components) {
+    this.#components = components
+  }
+
+  async isUp(partnerNodeId: string, signal: AbortSignal): Promise<boolean> {
+    const endpoint = this.#endpointOf(partnerNodeId)
+    const answer = endpoint && (await this.#connect(endpoint, signal))
+    if (answer === 'accepted') return true
+    // A firewall may drop connections to a closed port, so silence proves nothing here.
+    return this.#components.hasStopped(partnerNodeId)
+  }
+
+  async isConnected(partnerNodeId: string, signal: AbortSignal): Promise<boolean> {
+    const { store, nodeId } = this.#components
+    const label = store.get('nodes', nodeId)?.spec.Labels?.[CHECK_ADDRESSES_LABEL] ?? ''
+    const named = label.split(',').flatMap((text) => canonical(text.trim()) ?? [])
+    if (named.length > 0) {
+      const others = named.filter((address) => !isOwn(address))
+      return await anyOf(others, signal, (host, each) => this.#hostAnswers(host, each))
+    }
+    const partner = canonical(this.#endpointOf(partnerNodeId)?.host ?? '')
+    if (partner !== undefined && isOwn(partner)) return true
+    const members = this.#otherMembers(partnerNodeId)
+    const answer = partner && (await this.#askLan(partner, members, signal))
+    if (typeof answer === 'boolean') return answer
+    return await anyOf(members, signal, (id, each) => this.#memberAnswers(id, each))
+  }
+
+  #endpointOf(nodeId: string): HostPort | undefined {
+    const { store, mesh } = this.#components
+    const linked = mesh.peer(nodeId)?.address
+    if (linked !== undefined && !isLinkLocal(linked)) this.#lastHosts.set(nodeId, linked)
+    const [address] = store.get('nodes', nodeId)?.addresses ?? []
+    if (address === undefined) return undefined
+    const { host, port } = parseMultiaddr(address)
+    return { host: this.#lastHosts.get(nodeId) ?? host, port }
+  }
+
+  #otherMembers(partnerNodeId: string): readonly string[] {
+    const { store, mesh, nodeId } = this.#components
+    const site = store.get('nodes', nodeId)?.spec.Labels?.[SITE_LABEL]
+    return store
+      .list('nodes')
+      .filter(({ id, spec }) => id !== partnerNodeId && spec.Labels?.[SITE_LABEL] === site)
+      .flatMap(({ id }) => (mesh.peer(id)?.reachable === true ? id : []))
+      .slice(0, MEMBERS_MAX)
+  }
+
+  /** Returns undefined if the two nodes share no Ethernet network, or it cannot be probed. */
+  async #askLan(
+    partner: string,
+    members: readonly string[],
+    signal: AbortSignal,
+  ): Promise<boolean | undefined> {
+    const { clock } = this.#components
+    await using socket = await openRoutes()
+    const lan = socket && (await findLan(socket, partner))
+    if (socket === undefined || lan === undefined) return undefined
+    const neighbours = members
+      .flatMap((id) => canonical(this.#endpointOf(id)?.host ?? '') ?? [])
+      .filter((host) => blockContains(ipBlock(lan.subnet), ipBlock(host)))
+    const hosts = [...neighbours, ...(await knownHosts(socket, lan, partner))]
+    return await anyHostAnswers({ socket, clock }, { ...lan, hosts }, signal)
+  }
+
+  async #hostAnswers(host: string, signal: AbortSignal): Promise<boolean> {
+    const { clock } = this.#components
+    await using socket = await openRoutes()
+    const lan = socket && (await findLan(socket, host))
+    if (socket !== undefined && lan !== undefined)
+      return await anyHostAnswers({ socket, clock }, { ...lan, hosts: [host] }, signal)
+    return (await this.#connect({ host, port: CHECK_PORT }, signal)) !== 'silent'
+  }
+
+  async #memberAnswers(nodeId: string, signal: AbortSignal): Promise<boolean> {
+    const endpoint = this.#endpointOf(nodeId)
+    return endpoint !== undefined && (await this.#connect(endpoint, signal)) === 'accepted'
+  }
+
+  async #connect(to: HostPort, signal: AbortSignal): Promise<'accepted' | 'refused' | 'silent'> {
+    const clock = discountingStalls(this.#components.clock)
+    using timeout = deadline(clock, CONNECT_TIMEOUT_MS, to.host, signal)
+    const socket = connect(to)
+    try {
+      await once(socket, 'connect', { signal: timeout.signal })
+      return 'accepted'
+    } catch (error) {
+      signal.throwIfAborted()
+      return hasErrno(error, 'ECONNREFUSED') ? 'refused' : 'silent'
+    } finally {
+      socket.destroy()
+    }
+  }
+}
+
+/** Resolves as soon as one test succeeds, and cancels the others. */
+async function anyOf<T>(
+  items: readonly T[],
+  signal: AbortSignal,
+  test: (item: T, signal: AbortSignal) => Promise<boolean>,
+): Promise<boolean> {
+  const found = new AbortController()
+  const either = AbortSignal.any([signal, found.signal])
+  const results = await Promise.allSettled(
+    items.map(async (item) => (await test(item, either)) && found.abort()),
+  )
+  if (found.signal.aborted) return true
+  for (const result of results) if (result.status === 'rejected') throw result.reason
+  return false
+}
+
+/** Returns undefined if this daemon may not change the neighbour table. */
+async function openRoutes(): Promise<NetlinkSocket | undefined> {
+  const load = loadNative()
+  if (load.type === 'absent' || process.getuid?.() !== 0) return undefined
+  return await NetlinkSocket.open(load.native, { protocol: 'route' })
+}
+
+function canonical(text: string): string | undefined {
+  const address = parseIp(text)
+  return address && formatIp(address.family, address.first)
+}
+
+function isOwn(host: string): boolean {
+  const own = Object.values(networkInterfaces()).flat()
+  return host.startsWith('127.') || own.some((entry) => entry?.address === host)
+}
