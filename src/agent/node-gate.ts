@@ -16,8 +16,10 @@ import { HEARTBEAT_METHOD } from './standby/heartbeat-method.ts'
 import type { LocalControls, PairState, PartnerSupport } from './standby/interfaces.ts'
 import type { NodePairs, PairComponents } from './standby/node-pairs.ts'
 import type { TaskRunner } from './task-runner.ts'
+import { delay } from '../base/clock.ts'
 
 const PAIRS_FILE = 'standbys.json'
+const SUCCESSOR_POLL_MS = 10
 
 const HELD: Restraint = {
   status: { message: 'held', err: 'held by an operator; run "skein task release" on its node' },
@@ -93,7 +95,10 @@ export class NodeGate implements TaskGate, LocalControls {
   async hold(taskId: string, signal: AbortSignal): Promise<void> {
     const runner = this.#liveRunner(taskId)
     await runner.setHeld(true)
-    if (runner.gatePosition === 'recalled') await runner.untilReleased(signal)
+    if (runner.gatePosition !== 'recalled') return
+    await runner.untilReleased(signal)
+    // Until the successor exists, there would be no task to release.
+    while (runner.isEnding) await delay(this.#components.clock, SUCCESSOR_POLL_MS, signal)
   }
 
   async release(taskId: string): Promise<void> {

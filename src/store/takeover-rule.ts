@@ -18,12 +18,12 @@ export const SILENCE_MS = 2_500
 export const PRIMARY_BOOT_WAIT_MS = 10_000
 /** After a boot, a standby with data waits this long, so that the boot order loses no writes. */
 export const STANDBY_BOOT_WAIT_MS = 300_000
-/** The extra wait for a partner whose containers are probably still running. */
+/** How long to wait for a silent partner whose containers are probably running. */
 export const DAEMON_GRACE_MS = 120_000
 /** Switch ports do not all return at once, so a node that was isolated waits at least this long. */
 export const RECONNECT_WAIT_MS = 30_000
 /** A takeover needs a probe that began at most this long ago. */
-const PROBE_AGE_MAX_MS = 3_000
+const PROBE_AGE_MAX_MS = 6_000
 
 /** A `stuck` task may run, but lacks something on its node. A task that is stopping is `idle`. */
 export type Activity = 'idle' | 'stuck' | 'starting' | 'running'
@@ -73,6 +73,8 @@ export class TakeoverRule {
   #probe: Probe | undefined
   /** Since when this node has been watching without a sign that its partner can run the task. */
   #absentSinceMs: number
+  /** When the silent partner was first found to be up. A boot loop does not move it. */
+  #upSinceMs: number | undefined
   #isolatedMs = -Infinity
   /** It is not stored: by the time that this node is back, its partner may have run for days. */
   #isTrying = false
@@ -127,6 +129,7 @@ export class TakeoverRule {
   onProbe(probe: Probe, nowMs: number): void {
     if (probe.startedMs < (this.#heard?.atMs ?? -Infinity)) return
     this.#probe = probe
+    if (probe.isPartnerUp) this.#upSinceMs ??= nowMs
     if (probe.isConnected) return
     this.#isolatedMs = nowMs
     this.#restartWait(nowMs)
@@ -134,8 +137,7 @@ export class TakeoverRule {
 
   /** Call it when this node was frozen, because the silence was then its own. */
   onStall(durationMs: number, nowMs: number): void {
-    this.#absentSinceMs = nowMs
-    if (durationMs >= PRIMARY_BOOT_WAIT_MS) this.#isTrying = false
+    if (!this.#isTrying || durationMs >= PRIMARY_BOOT_WAIT_MS) this.#restartWait(nowMs)
   }
 
   /** Starts the next turn if this node has taken over. */
@@ -159,14 +161,14 @@ export class TakeoverRule {
   }
 
   #isPrimaryGone(data: DataState, nowMs: number): boolean {
-    const overdueMs = nowMs - this.#absentSinceMs - this.#pair.delayMs
-    if (this.partner(nowMs) !== undefined) return overdueMs >= 0
+    if (nowMs - this.#absentSinceMs < this.#pair.delayMs) return false
+    if (this.partner(nowMs) !== undefined) return true
     const probe = this.#probe
     if (probe === undefined || nowMs - probe.startedMs > PROBE_AGE_MAX_MS) return false
     if (nowMs - this.#isolatedMs < RECONNECT_WAIT_MS) return false
     const isBooting = this.#heard === undefined && nowMs - this.#startedMs < STANDBY_BOOT_WAIT_MS
     if (isBooting && data !== 'unneeded') return false
-    return overdueMs >= (probe.isPartnerUp ? DAEMON_GRACE_MS : 0)
+    return !probe.isPartnerUp || nowMs - (this.#upSinceMs ?? nowMs) >= DAEMON_GRACE_MS
   }
 
   #isRequested({ request, data }: Situation, nowMs: number): boolean {
@@ -191,6 +193,7 @@ export class TakeoverRule {
 
   #restartWait(nowMs: number): void {
     this.#absentSinceMs = nowMs
+    this.#upSinceMs = undefined
     this.#isTrying = false
   }
 }

@@ -27,7 +27,7 @@ type Job = 'heartbeat' | 'probe'
 export class PartnerLink {
   readonly #components: LinkComponents
   readonly #partner: Partner
-  readonly #jobs = new Map<Job, Promise<void>>()
+  readonly #jobs = new Map<Job, Promise<unknown>>()
   #calledMs = -Infinity
   #checkDueMs = -Infinity
   #isAlone = false
@@ -95,17 +95,20 @@ export class PartnerLink {
     const { clock, probes } = this.#components
     const { nodeId, signal } = this.#partner
     const startedMs = clock.monotonicMs()
-    const [isPartnerUp] = await Promise.all([probes.isUp(nodeId, signal), this.#check()])
-    const probe = { startedMs, isPartnerUp, isConnected: isPartnerUp || !this.#isAlone }
+    // The partner's silence counts only if the network works both before and after it.
+    const wasConnected = await this.#check()
+    const isPartnerUp = await probes.isUp(nodeId, signal)
+    const probe = { startedMs, isPartnerUp, isConnected: wasConnected && (await this.#check()) }
     for (const { rule } of this.#partner.sides()) rule.onProbe(probe, clock.monotonicMs())
     this.#partner.onChange()
   }
 
-  async #check(): Promise<void> {
+  async #check(): Promise<boolean> {
     const { clock, probes } = this.#components
     let isConnected = false
     try {
       isConnected = await probes.isConnected(this.#partner.nodeId, this.#partner.signal)
+      return isConnected
     } finally {
       this.#isAlone = !isConnected
       const intervalMs = isConnected ? CHECK_INTERVAL_MS : RECHECK_INTERVAL_MS
@@ -114,7 +117,7 @@ export class PartnerLink {
   }
 
   /** Does nothing while the job's previous run is in progress. */
-  #run(job: Job, work: () => Promise<void>): void {
+  #run(job: Job, work: () => Promise<unknown>): void {
     const { nodeId, signal } = this.#partner
     if (this.#jobs.has(job) || signal.aborted) return
     const done = work().catch((error: unknown) => {

@@ -26,6 +26,7 @@ import {
 } from '../../runtime/testing/executors.ts'
 import { buildTestImage, makeRootfs, singleImageStore } from '../../runtime/testing/rootfs.ts'
 import { TestCluster } from './test-cluster.ts'
+import type { PartnerSupport } from '../standby/interfaces.ts'
 
 export const NEVER: RestartPolicy = { Condition: 'none' }
 export const RESTART_IMMEDIATELY: RestartPolicy = { Condition: 'any', Delay: 0 }
@@ -46,6 +47,8 @@ export class AgentSuite {
   readonly taskHooks: TaskHook[] = []
   /** Prepares the volumes for all agents that this suite starts. */
   volumes: TaskVolumes | undefined
+  /** Connects all agents that this suite starts to their partners. */
+  partners: PartnerSupport | undefined
   readonly #missingPrerequisite: MissingPrerequisite | undefined = firstMissing('busybox')
   #nextHost = 10
 
@@ -125,6 +128,7 @@ export class AgentSuite {
       images,
       taskHooks: this.taskHooks,
       volumes: this.volumes,
+      partners: this.partners,
       runtimes: runtimesOf(executor, dataDirectory, {
         added: [],
         cdiDirectories: [join(dataDirectory, 'cdi')],

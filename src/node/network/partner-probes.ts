@@ -1,10 +1,11 @@
 /** Tells a standby whether its partner has died, or whether it has lost the network itself. */
 import { once } from 'node:events'
+import { readFile } from 'node:fs/promises'
 import { connect } from 'node:net'
 import { networkInterfaces } from 'node:os'
 import type { PartnerProbes } from '../../agent/standby/interfaces.ts'
 import type { Clock } from '../../base/clock.ts'
-import { deadline, discountingStalls } from '../../base/deadline.ts'
+import { deadline, discountingStalls, pause } from '../../base/deadline.ts'
 import { hasErrno } from '../../base/errors.ts'
 import { blockContains, formatIp, ipBlock, parseIp } from '../../base/ip-block.ts'
 import { loadNative } from '../../host/addon.ts'
@@ -19,9 +20,11 @@ import { isLinkLocal } from '../../host/host-addresses.ts'
 
 /** Allows for one lost SYN. */
 const CONNECT_TIMEOUT_MS = 1_200
+const CONNECT_RETRY_MS = 100
 /** A refusal proves as much as a connection does, and this port is the least often filtered. */
 const CHECK_PORT = 443
 const MEMBERS_MAX = 8
+const CAP_NET_ADMIN = 1n << 12n
 
 interface Components {
   readonly clock: Clock
@@ -119,16 +122,20 @@ export class HostPartnerProbes implements PartnerProbes {
   async #connect(to: HostPort, signal: AbortSignal): Promise<'accepted' | 'refused' | 'silent'> {
     const clock = discountingStalls(this.#components.clock)
     using timeout = deadline(clock, CONNECT_TIMEOUT_MS, to.host, signal)
-    const socket = connect(to)
-    try {
-      await once(socket, 'connect', { signal: timeout.signal })
-      return 'accepted'
-    } catch (error) {
-      signal.throwIfAborted()
-      return hasErrno(error, 'ECONNREFUSED') ? 'refused' : 'silent'
-    } finally {
-      socket.destroy()
-    }
+    // An ARP request from before the link came back can make a connection fail early.
+    do {
+      const socket = connect(to)
+      try {
+        await once(socket, 'connect', { signal: timeout.signal })
+        return 'accepted'
+      } catch (error) {
+        if (hasErrno(error, 'ECONNREFUSED')) return 'refused'
+      } finally {
+        socket.destroy()
+      }
+    } while (await pause(clock, CONNECT_RETRY_MS, timeout.signal))
+    signal.throwIfAborted()
+    return 'silent'
   }
 }
 
@@ -151,7 +158,8 @@ async function anyOf<T>(
 /** Returns undefined if this daemon may not change the neighbour table. */
 async function openRoutes(): Promise<NetlinkSocket | undefined> {
   const load = loadNative()
-  if (load.type === 'absent' || process.getuid?.() !== 0) return undefined
+  const [, granted = '0'] = /^CapEff:\s*(\w+)/m.exec(await readFile('/proc/self/status', 'utf8')) ?? []
+  if (load.type === 'absent' || (BigInt(`0x${granted}`) & CAP_NET_ADMIN) === 0n) return undefined
   return await NetlinkSocket.open(load.native, { protocol: 'route' })
 }
 

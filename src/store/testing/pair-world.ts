@@ -1,0 +1,171 @@
+/**
+ * Two machines that run the takeover rule over a network with delays and slow reconnections. Each
+ * step checks the invariants that hold whatever happens.
+ */
+import assert from 'node:assert/strict'
+import { seededRandom, type Random } from '../../base/random.ts'
+import { primaryIn, type Pair } from '../specs/standby.ts'
+import { HEARTBEAT_MS, type PairMessage, type TakeoverRule } from '../takeover-rule.ts'
+import { PairMachine } from './pair-machine.ts'
+
+export const COPY_INTERVAL_MS = 60_000
+const RECONNECT_MAX_MS = 40_000
+const LATENCY_MAX_MS = 900
+/** How long a probe waits for a host that does not answer. */
+const PARTNER_TIMEOUT_MS = 1_200
+const LAN_TIMEOUT_MS = 2_300
+
+export interface WorldOptions {
+  readonly seed: number
+  readonly delayMs: number
+  readonly startMs: number
+  readonly hasData: boolean
+}
+
+interface Delivery {
+  readonly to: PairMachine
+  readonly atMs: number
+  readonly message: PairMessage
+}
+
+export class PairWorld {
+  readonly machines: readonly [PairMachine, PairMachine]
+  readonly #options: WorldOptions
+  readonly #random: Random
+  nowMs = 0
+  /** Both machines have neighbours, but cannot reach each other. */
+  isSplit = false
+  #recorded: Pair
+  #linkedAtMs: number | undefined = 0
+  #copiedMs = 0
+  #inFlight: Delivery[] = []
+
+  constructor(options: WorldOptions) {
+    this.#options = options
+    this.#random = seededRandom(options.seed)
+    const slot = { id: 'pair', serviceId: 'db', slot: 1, delayMs: options.delayMs }
+    this.#recorded = { ...slot, turn: 0, primaryNodeId: 'a', standbyNodeId: 'b' }
+    this.machines = [new PairMachine('a', this.#recorded), new PairMachine('b', this.#recorded)]
+    this.machines[0].volume = { turn: 0, writtenMs: 0 }
+  }
+
+  get running(): readonly PairMachine[] {
+    return this.machines.filter(({ activity }) => activity === 'running')
+  }
+
+  get turn(): number {
+    return Math.max(...this.machines.map(({ rule, savedTurn }) => rule?.turn ?? savedTurn))
+  }
+
+  get primary(): PairMachine {
+    return this.machines[primaryIn(this.#recorded, this.turn) === 'a' ? 0 : 1]
+  }
+
+  other(machine: PairMachine): PairMachine {
+    return this.machines[machine.id === 'a' ? 1 : 0]
+  }
+
+  stopDaemon(machine: PairMachine): void {
+    if (this.#isLinked()) this.other(machine).hasStopNotice = true
+    machine.stopDaemon()
+  }
+
+  /** The machine reaches a leader for a moment, which adopts its turn and updates its replica. */
+  meetLeader(machine: PairMachine): void {
+    const rule = machine.awake
+    if (rule === undefined) return
+    if (rule.isPrimary && rule.turn > this.#recorded.turn) {
+      const nodes = { primaryNodeId: machine.id, standbyNodeId: this.other(machine).id }
+      this.#recorded = { ...this.#recorded, ...nodes, turn: rule.turn }
+    }
+    machine.recorded = this.#recorded
+    rule.onRecorded(this.#recorded, this.nowMs)
+  }
+
+  run(durationMs: number): void {
+    for (const endMs = this.nowMs + durationMs; this.nowMs < endMs; this.nowMs += HEARTBEAT_MS) {
+      this.#deliver()
+      for (const machine of this.machines) if (machine.awake) this.#step(machine, machine.awake)
+    }
+  }
+
+  #hasPath(): boolean {
+    return !this.isSplit && this.machines.every(({ isOn, isPlugged }) => isOn && isPlugged)
+  }
+
+  #isLinked(): boolean {
+    if (!this.#hasPath() || this.machines.some(({ awake }) => !awake)) this.#linkedAtMs = undefined
+    else this.#linkedAtMs ??= this.nowMs + this.#random.integer(RECONNECT_MAX_MS)
+    return this.nowMs >= (this.#linkedAtMs ?? Infinity)
+  }
+
+  #deliver(): void {
+    if (!this.#isLinked()) this.#inFlight = []
+    for (const { to, message } of this.#inFlight.filter(({ atMs }) => atMs <= this.nowMs)) {
+      to.hasStopNotice = false
+      to.rule?.onMessage(message, this.nowMs)
+    }
+    this.#inFlight = this.#inFlight.filter(({ atMs }) => atMs > this.nowMs)
+  }
+
+  #step(machine: PairMachine, rule: TakeoverRule): void {
+    const { nowMs } = this
+    // The write takes a step, so a power cut can lose a turn that has been announced.
+    machine.savedTurn = rule.turn
+    this.#probe(machine, rule)
+    if (machine.activity === 'starting' && nowMs >= machine.healthyAtMs && !machine.isBroken)
+      machine.activity = 'running'
+    const data = this.#options.hasData ? machine.dataState(rule) : 'unneeded'
+    const { activity, request } = machine
+    machine.verdict = rule.decide({ activity, request, data }, nowMs)
+    assert(rule.turn === machine.savedTurn || activity === 'running', 'a turn without a task')
+    this.#obey(machine, rule)
+    if (!this.#isLinked()) return
+    this.#copy(machine, rule)
+    const atMs = nowMs + this.#random.integer(LATENCY_MAX_MS)
+    this.#inFlight.push({ to: this.other(machine), atMs, message: machine.message(rule) })
+  }
+
+  #obey(machine: PairMachine, rule: TakeoverRule): void {
+    const { verdict, activity, volume } = machine
+    if (rule.isPrimary) machine.request = undefined
+    if (verdict !== 'hand-over') machine.granted = undefined
+    if (verdict === 'stand-by' || verdict === 'hand-over') machine.activity = 'idle'
+    else if (activity === 'running') machine.volume = { turn: rule.turn, writtenMs: this.nowMs }
+    else if (verdict === 'run' && activity === 'idle') {
+      const isCurrent = volume !== undefined && volume.turn >= machine.savedTurn
+      assert(isCurrent || !this.#options.hasData, `${machine.id} starts on missing or stale data`)
+      machine.activity = 'starting'
+      machine.healthyAtMs = this.nowMs + this.#options.startMs
+      machine.starts += 1
+    }
+  }
+
+  #copy(from: PairMachine, rule: TakeoverRule): void {
+    const to = this.other(from)
+    if (!rule.isPrimary || to.rule?.turn !== rule.turn || to.verdict !== 'stand-by') return
+    if (from.verdict === 'hand-over') from.granted = rule.partner(this.nowMs)?.request
+    const isDue = this.nowMs - this.#copiedMs >= COPY_INTERVAL_MS || from.granted !== undefined
+    if (!isDue && to.volume?.turn === rule.turn) return
+    to.volume = from.volume
+    this.#copiedMs = this.nowMs
+  }
+
+  #probe(machine: PairMachine, rule: TakeoverRule): void {
+    const { nowMs } = this
+    const { pendingProbe, hasStopNotice, isPlugged } = machine
+    if (pendingProbe !== undefined && nowMs >= pendingProbe.doneMs) {
+      rule.onProbe(pendingProbe, nowMs)
+      machine.pendingProbe = undefined
+    }
+    if (pendingProbe !== undefined || !rule.needsProbe(nowMs)) return
+    const isListening = this.#hasPath() && this.other(machine).rule !== undefined
+    const timeoutMs = isPlugged ? PARTNER_TIMEOUT_MS : LAN_TIMEOUT_MS
+    machine.pendingProbe = {
+      startedMs: nowMs,
+      doneMs: nowMs + (this.#hasPath() ? 0 : timeoutMs),
+      isConnected: isPlugged,
+      isPartnerUp: isListening || hasStopNotice,
+    }
+  }
+}
