@@ -16,6 +16,8 @@ const LOADED_ON_DEMAND = [
   'node_modules/ws/',
   'node_modules/yaml/',
   'src/agent/devices/',
+  'src/agent/standby/pair-side.ts',
+  'src/network/lan-probe.ts',
   'src/api/admission/',
   'src/api/backups/',
   'src/api/changes/',

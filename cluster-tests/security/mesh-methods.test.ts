@@ -37,6 +37,7 @@ const OPEN_TO_WORKERS = Object.entries({
   network: ['dial', 'packets', 'peersProgrammed', 'programmed', 'taskStates', 'wireguard'],
   raft: ['feed', 'snapshot', 'unfed'],
   release: CHUNK_EXCHANGE,
+  standby: ['heartbeat'],
   store: ['propose'],
   volume: [...CHUNK_EXCHANGE, 'pack'],
 }).flatMap(([area, names]) => names.map((name) => `${area}.${name}`))

@@ -45,7 +45,7 @@ async function startStandby(t: ExecutionContext, command = 'sleep') {
   const fields = { standby, address: suite.nextAddress() }
   const id = await cluster.assign(suite.nodeId, { ContainerSpec, RestartPolicy }, fields)
   await cluster.until(() => cluster.task(id).status.pair?.isReady === true, 'a ready standby')
-  await until(() => partner.heard !== undefined, 'a heartbeat')
+  await until('a heartbeat', () => partner.heard !== undefined)
   return { fixture, cluster, partner, id }
 }
 
@@ -58,7 +58,7 @@ suite.test('a standby takes over, keeps its turn through a restart, and yields',
   t.like(cluster.task(id).status, { state: 'ready', message: 'standing by for node partner' })
   cluster.partitioned = true
   partner.says = undefined
-  await until(() => statusOf(fixture, id)?.pair?.turn === 1, 'the takeover')
+  await until('the takeover', () => statusOf(fixture, id)?.pair?.turn === 1)
   const { container } = statusOf(fixture, id) ?? t.fail('no status')
 
   cluster.partitioned = false
@@ -74,7 +74,7 @@ suite.test('a standby takes over, keeps its turn through a restart, and yields',
   t.is(countTasks(fixture.agent).running, 0)
 
   await cluster.setDesiredState(successor.id, 'shutdown')
-  await until(() => !existsSync(join(fixture.dataDirectory, 'standbys.json')), 'no pairs')
+  await until('no pairs', () => !existsSync(join(fixture.dataDirectory, 'standbys.json')))
   t.is((await cluster.untilState(successor.id, 'shutdown')).status.container, undefined)
 })
 
@@ -84,7 +84,9 @@ suite.test('an operator can override a lost network and stale data, but not no d
   const takeOver = (acceptsStale: boolean) =>
     controls.takeOver(id, { acceptsStale, signal: timeoutSignal() })
   const untilObstacle = (text: string) =>
-    until(() => controls.pairs().some((each) => !each.partner && each.obstacle?.includes(text)), text)
+    until(text, () =>
+      controls.pairs().some((each) => !each.partner && each.obstacle?.includes(text)),
+    )
   Object.assign(partner, { says: undefined, isConnected: false })
   await untilObstacle('no other host')
   partner.data = 'missing'
@@ -102,11 +104,11 @@ suite.test('a requested takeover is called off if the task cannot start', async 
   const { fixture, partner, id } = await startStandby(t, '/missing')
   const options = { acceptsStale: false, signal: timeoutSignal() }
   const failed = t.throwsAsync(fixture.agent.controls.takeOver(id, options), { message: /missing/ })
-  await until(() => partner.heard?.request !== undefined, 'the request')
+  await until('the request', () => partner.heard?.request !== undefined)
   t.is(statusOf(fixture, id)?.state, 'ready')
   partner.says = { ...PRIMARY, activity: 'idle', granted: partner.heard?.request }
   await failed
-  await until(() => partner.heard?.request === undefined, 'the withdrawal')
+  await until('the withdrawal', () => partner.heard?.request === undefined)
   t.is(partner.heard?.turn, 0)
 })
 
@@ -122,9 +124,9 @@ suite.test('a held task stays stopped through a restart, with no leader', async 
 
   await fixture.restart()
   const next = successorTaskId(id)
-  await until(() => statusOf(fixture, next)?.message === 'held', 'the held successor')
+  await until('the held successor', () => statusOf(fixture, next)?.message === 'held')
   await fixture.agent.controls.release(next)
-  await until(() => statusOf(fixture, next)?.state === 'running', 'the start')
+  await until('the start', () => statusOf(fixture, next)?.state === 'running')
   t.deepEqual(fixture.agent.controls.heldTasks(), [])
   fixture.cluster.partitioned = false
 })

@@ -3,7 +3,12 @@ import { isDeepStrictEqual } from 'node:util'
 import { wallTimeText, type Clock } from '../base/clock.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import { truncateReportText } from '../store/report-limits.ts'
-import { compareTaskStates, isTerminal, type TaskState, type TaskStatus } from '../store/tables/tasks.ts'
+import {
+  compareTaskStates,
+  isTerminal,
+  type TaskState,
+  type TaskStatus,
+} from '../store/tables/tasks.ts'
 import type { TaskExit } from '../runtime/executor.ts'
 
 /** The human-readable message for each state. */

@@ -103,7 +103,7 @@ export class SwarmMember {
   readonly checkReport: () => boolean
   readonly #context: SwarmContext
   readonly leadership: Leadership
-  readonly #notices: OutageNotices
+  readonly notices: OutageNotices
   #failure: SwarmError | undefined
   /** Resolves when a failed member has disconnected. */
   #disconnected: Promise<void> | undefined
@@ -145,10 +145,10 @@ export class SwarmMember {
     const shared = { raft, mesh, store, keys, formats, clock, random, log, proposer, sealedSpecs }
     const loops = new LoopRunner({ ...shared, onFailingChange: (): void => report.wake() }, nodeId)
     this.loops = loops
-    this.#notices = new OutageNotices({ mesh, store })
+    this.notices = new OutageNotices({ mesh, store })
     this.duplicates = new DuplicateNotices(shared)
     this.stepDowns = new StepDownNotices(shared, nodeId)
-    const reachability = buildReachability({ ...shared, histories, notices: this.#notices }, nodeId)
+    const reachability = buildReachability({ ...shared, histories, notices: this.notices }, nodeId)
     this.leadership = new Leadership({ ...shared, reachability, loops }, nodeId)
     this.leases = new MeshLeases({ raft, mesh, leadership: this.leadership }, nodeId)
     const leaderFailures = failuresQuery({ ...shared, leadership: this.leadership }, nodeId)
@@ -215,7 +215,7 @@ export class SwarmMember {
    * Notifies the managers that the daemon is stopping but its containers are not. Never rejects.
    */
   announceStop(): Promise<void> {
-    return this.#notices.notifyStop()
+    return this.notices.notifyStop()
   }
 
   /** Raises the swarm's format. Leader only. @throws NOT_LEADER, FAILED_PRECONDITION */
@@ -329,7 +329,7 @@ export class SwarmMember {
 
   async #disconnect(cause: SwarmError): Promise<void> {
     await recordDamage(this.#directory, cause, this.#log)
-    await this.#notices.notify(errorText(cause))
+    await this.notices.notify(errorText(cause))
     try {
       await this.mesh.close()
     } catch (error) {

@@ -53,6 +53,7 @@ import type { BaseComponents } from '../base/components.ts'
 import { Confirmations } from '../node/confirmations.ts'
 import { isCutOff } from '../node/cut-off.ts'
 import type { DiskWatch } from '../host/disk-watch.ts'
+import { partnerSupport } from './wiring/standbys.ts'
 
 /**
  * Grace period at shutdown for proxied connections from clients and other nodes. It lets short
@@ -180,6 +181,7 @@ export class MemberServices implements AttachedServices {
         disk: components.disk,
         balancers: this.#drainBarrier,
         contracts: { leases: member.leases, deadlines: components.deadlines },
+        partners: partnerSupport(clock, member),
         openPorts,
         taskHooks: [
           this.admission,

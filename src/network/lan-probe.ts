@@ -73,7 +73,8 @@ export async function anyHostAnswers(
   if (asked.size === 0) return false
   const targets = [...asked].map((address) => ({ link, address }))
   const requests = targets.flatMap((target) => [deleteNeighbour(target), resolveNeighbour(target)])
-  for (const { error } of await socket.batch(requests)) if (!isNetlinkError(error, 'ENOENT')) throw error
+  for (const { error } of await socket.batch(requests))
+    if (!isNetlinkError(error, 'ENOENT')) throw error
   for (let waitedMs = 0; waitedMs < TIMEOUT_MS; waitedMs += POLL_MS) {
     await delay(clock, POLL_MS, signal)
     const answers = (await socket.dump(dumpNeighbours(link))).filter(isReachableNeighbour)

@@ -88,7 +88,8 @@ export class TaskDirectories {
     // Sync the record of a finished or held task. While there is no leader, only this record stops
     // the task from running again after a reboot.
     const hasEnded = record.status.state === 'complete' || record.status.state === 'failed'
-    if (hasEnded || record.isHeld !== undefined) await writeFileDurably(path, Buffer.from(JSON.stringify(content)))
+    if (hasEnded || record.isHeld !== undefined)
+      await writeFileDurably(path, Buffer.from(JSON.stringify(content)))
     else await writeJsonFile(path, content)
   }
 

@@ -14,7 +14,18 @@ const anyOptions = fc.record({
   startMs: fc.constantFrom(500, 4_000, 20_000),
   hasData: fc.boolean(),
 })
-const anyPause = fc.constantFrom(0, 500, 1_000, 2_000, 3_500, 6_000, 20_000, 35_000, 90_000, 400_000)
+const anyPause = fc.constantFrom(
+  0,
+  500,
+  1_000,
+  2_000,
+  3_500,
+  6_000,
+  20_000,
+  35_000,
+  90_000,
+  400_000,
+)
 
 type Fault = (machine: PairMachine, world: PairWorld) => unknown
 

@@ -18,6 +18,8 @@ export interface LocalPair {
   readonly activity: Activity
   /** Whether none of the slot's containers on this node is starting, running or stopping. */
   readonly isStopped: boolean
+  /** Whether an operator is asking this node to take over, whatever the age of its data. */
+  readonly acceptsStale: boolean
   /** Undefined while the partner is silent. */
   readonly partner: PairMessage | undefined
 }

@@ -152,7 +152,8 @@ export class PairSide {
     const { turn, isPrimary } = rule
     const task = runner && { ...runner.task, status: runner.status }
     const partner = rule.partner(this.#components.clock.monotonicMs())
-    return { pair, partnerNodeId, turn, isPrimary, verdict, task, activity, isStopped, partner }
+    const role = { turn, isPrimary, verdict, acceptsStale: this.#request?.acceptsStale === true }
+    return { ...role, pair, partnerNodeId, task, activity, isStopped, partner }
   }
 
   #taskObstacle(): string | undefined {

@@ -158,7 +158,8 @@ async function anyOf<T>(
 /** Returns undefined if this daemon may not change the neighbour table. */
 async function openRoutes(): Promise<NetlinkSocket | undefined> {
   const load = loadNative()
-  const [, granted = '0'] = /^CapEff:\s*(\w+)/m.exec(await readFile('/proc/self/status', 'utf8')) ?? []
+  const [, granted = '0'] =
+    /^CapEff:\s*(\w+)/m.exec(await readFile('/proc/self/status', 'utf8')) ?? []
   if (load.type === 'absent' || (BigInt(`0x${granted}`) & CAP_NET_ADMIN) === 0n) return undefined
   return await NetlinkSocket.open(load.native, { protocol: 'route' })
 }
