@@ -38,6 +38,11 @@ class Scenario extends SimulatedSwarm {
   /** Starts with one manager, and lets the swarm promote the others. */
   async form(): Promise<void> {
     await this.simulation.complete('the swarm is formed', this.#configure(), LIMIT_MS)
+    const candidate = await this.#nextCandidate()
+    await this.#untilVoter(candidate)
+    this.cutPower(candidate)
+    await this.#untilRepaired('a candidate dies during growth', [])
+    await this.#boot(this.nodes)
     await this.#untilRepaired('growth', [])
   }
 
@@ -47,10 +52,9 @@ class Scenario extends SimulatedSwarm {
     const voters = votersOf(this.#member)
     for (let lost = 0; lost < (this.#count - 1) / 2; lost += 1)
       this.cutPower(rng.pick(this.running.filter(({ id }) => voters.includes(id))))
-    await simulation.runUntil('a promotion', () => this.#candidate !== undefined, LIMIT_MS)
-    const candidate = defined(this.#candidate, 'candidate')
+    const candidate = await this.#nextCandidate()
     const leader = defined(this.leader, 'leader')
-    await simulation.runFor(rng.integer(0, 200))
+    await (rng.chance(0.5) ? simulation.runFor(rng.integer(0, 200)) : this.#untilVoter(candidate))
     const fault = rng.pick(FAULTS)
     const isCutOff = fault === 'candidate is cut off'
     if (isCutOff) network.partition((from, to) => [from, to].includes(candidate.ip))
@@ -64,6 +68,16 @@ class Scenario extends SimulatedSwarm {
     network.partition()
     await this.#boot(this.nodes)
     await this.#untilRepaired(`healing (${fault})`, [])
+  }
+
+  async #nextCandidate(): Promise<SimulatedNode> {
+    await this.simulation.runUntil('a promotion', () => this.#candidate !== undefined, LIMIT_MS)
+    return defined(this.#candidate, 'candidate')
+  }
+
+  /** This usually ends while Raft's configuration is joint. */
+  async #untilVoter({ id }: SimulatedNode): Promise<void> {
+    await this.simulation.runUntil('a vote', () => votersOf(this.#member).includes(id), LIMIT_MS)
   }
 
   async #configure(): Promise<void> {

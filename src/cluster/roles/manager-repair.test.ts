@@ -107,6 +107,10 @@ class World {
     if (step?.type === 'certify') this.put({ ...step.node, ...CERTIFIED })
     if (step?.type === 'addVoter') this.voters.add(step.node.id)
     if (step?.type === 'demoteVoter') this.voters.delete(step.id)
+    if (step?.type === 'moveVotes') {
+      for (const { id } of step.to) this.voters.add(id)
+      for (const { id } of step.from) this.voters.delete(id)
+    }
     if (step?.type !== 'uncertify') return
     const { certificate: _removed, ...node } = step.node
     this.put(node)
@@ -152,7 +156,7 @@ test('a manager is replaced after a full hour, and is a candidate when it return
   world.set('c', 'ready')
   world.set('c', 'down')
   t.deepEqual(await world.run(HOUR_MS - 1), [])
-  t.deepEqual(await world.run(1), ['abcd/abc', 'abcd/ab', 'abcd/abd', 'abd/abd'])
+  t.deepEqual(await world.run(1), ['abcd/abc', 'abcd/abd', 'abd/abd'])
   world.set('c', 'ready')
   t.deepEqual(await world.run(HOUR_MS), [])
   world.set('b', 'down')
@@ -172,7 +176,7 @@ const INTERRUPTIONS: readonly (readonly [string, (world: World) => void, string]
 
 for (const [title, interrupt, expected] of INTERRUPTIONS) {
   test(`a replacement finishes if ${title} at any point`, async (t) => {
-    for (const point of ['abcd/abc', 'abcd/ab', 'abcd/abd']) {
+    for (const point of ['abcd/abc', 'abcd/abd']) {
       const world = await replacing(point)
       interrupt(world)
       await world.run()
@@ -182,17 +186,19 @@ for (const [title, interrupt, expected] of INTERRUPTIONS) {
   })
 }
 
-test('a manager that returns before its replacement votes stays a manager', async (t) => {
-  for (const point of ['abcd/abc', 'abcd/ab']) {
-    for (const count of [3, 0]) {
-      const world = await replacing(point)
-      world.setTarget(count)
-      if (count === 0) await world.run()
-      world.set('c', 'ready')
-      await world.run()
-      t.is(world.roles, 'abc/abc')
-    }
-  }
+test('a replacement is cancelled if the manager returns or the setting is turned off', async (t) => {
+  const [returned, turnedOff] = [await replacing('abcd/abc'), await replacing('abcd/abc')]
+  returned.set('c', 'ready')
+  turnedOff.setTarget(0)
+  t.deepEqual([await returned.run(), await turnedOff.run()], [['abc/abc'], ['abc/abc']])
+})
+
+test('a manager regains its vote if it returns after its successor has failed', async (t) => {
+  const world = await replacing('abcd/abd', 'd')
+  world.set('d', 'down')
+  await world.run()
+  world.set('c', 'ready')
+  t.deepEqual(await world.run(), ['abc/abc'])
 })
 
 test('a node cannot nominate itself, and a manager is not demoted without a successor', async (t) => {
@@ -215,7 +221,7 @@ test('live managers beyond the target are kept, and a demoted one is not promote
 
 test('one manager grows to three or not at all', async (t) => {
   t.deepEqual(await new World('a', 'b', 3).run(HOUR_MS), [])
-  t.is((await new World('a', 'bcdef', 5).run(60_000)).at(-1), 'abc/abc')
+  t.deepEqual(await new World('a', 'bcdef', 5).run(60_000), ['abc/a', 'abc/abc'])
   const world = new World('a', 'bc', 3)
   await world.run(60_000, 'abc/a')
   world.lagging.add('c')

@@ -47,8 +47,9 @@ export class ManagerRepair {
 
   /** Returns the milliseconds until the next pass. */
   async pass(signal: AbortSignal): Promise<number> {
-    const { proposer, log } = this.#components
+    const { raft, proposer, log } = this.#components
     signal.throwIfAborted()
+    if (raft.configuration.joint) return ROLE_RETRY_MS
     const facts = this.#observe()
     const repair = planRepair(facts)
     if (repair !== undefined) {

@@ -40,16 +40,18 @@ export function planRepair(facts: RepairFacts): Repair | undefined {
     return undefined
   const managers = nodes.filter(isManager)
   const working = workingManagers(facts)
-  // A manager that has already lost its vote comes first, so that no second one loses it too.
   const overdue = managers.filter((node) => isOverdue(node) && !isFollowing(node))
-  const lost = overdue.find(({ id }) => !voters.has(id)) ?? overdue[0]
+  const lost = overdue.find(({ id }) => voters.has(id)) ?? overdue[0]
   if (lost !== undefined) {
-    if (working.length >= target.count) return { type: 'retire', nodes: [demoted(lost)] }
+    // A successor to a manager without a vote must not make the number of voters even.
+    const isSpare = !voters.has(lost.id) && voters.size % 2 === 1
+    if (isSpare || working.length >= target.count) return { type: 'retire', nodes: [demoted(lost)] }
     // A user may have promoted a replacement that is about to get its vote.
     if (managers.some((node) => !voters.has(node.id) && isFollowing(node))) return undefined
     return promote(facts, { working, count: 1, lost })
   }
-  if (managers.length >= target.count || !facts.mayGrow) return undefined
+  if (managers.length >= target.count || managers.length !== voters.size || !facts.mayGrow)
+    return undefined
   const count = growthStep(managers.length)
   if (count > 1 && working.length < managers.length) return undefined
   return promote(facts, { working, count })

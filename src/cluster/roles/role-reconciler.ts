@@ -29,6 +29,7 @@ export type RoleRaft = Pick<
   | 'progressOf'
   | 'addLearner'
   | 'addVoter'
+  | 'changeMembership'
   | 'demoteVoter'
   | 'removeServer'
   | 'transferLeadership'
@@ -155,6 +156,17 @@ export class RoleReconciler {
         break
       case 'addVoter':
         await raft.addVoter(step.node.id, step.node.peerId, options)
+        break
+      case 'moveVotes':
+        await raft.changeMembership(
+          [
+            ...step.to.map(
+              ({ id, peerId }) => ({ type: 'addVoter', id, address: peerId }) as const,
+            ),
+            ...step.from.map(({ id }) => ({ type: 'demoteVoter', id }) as const),
+          ],
+          options,
+        )
         break
       case 'demoteVoter':
         await raft.demoteVoter(step.id, options)

@@ -13,10 +13,10 @@
  * is responding and has nearly the whole log. A voter is only removed when a majority of the
  * remaining voters is responding. Sources: swarmkit `manager/role_manager.go`; Ongaro §4.2.1.
  *
- * Nobody watches when the leader promotes a candidate (`repair-plan.ts`), so the quorum must not
- * come to depend on that node. Once it has caught up, the dead manager therefore loses its vote
- * first: two live voters are a majority of two and of three, but not of four. That manager keeps
- * its role until the candidate votes, so it regains its vote if the candidate fails and it returns.
+ * Nobody is watching when the leader promotes candidates (`repair-plan.ts`), so the quorum must
+ * never depend on one of them. It would if the votes changed one at a time, at two voters on the
+ * way from one to three, or at four voters of which one is dead. They therefore change together, by
+ * joint consensus (Ongaro §4.3).
  */
 import type { MemberProgress, Server } from '../../raft/index.ts'
 import type { Node } from '../../store/tables/nodes.ts'
@@ -28,6 +28,14 @@ export type RoleStep =
   | { readonly type: 'addLearner' | 'addVoter'; readonly node: Node }
   | { readonly type: 'demoteVoter' | 'removeServer'; readonly id: string }
   | { readonly type: 'transfer' }
+  | VoteMove
+
+/** Gives candidates their votes, and takes those of the managers that they replace. */
+interface VoteMove {
+  readonly type: 'moveVotes'
+  readonly to: readonly Node[]
+  readonly from: readonly Node[]
+}
 
 /** The Raft group as its leader sees it. */
 export interface Group {
@@ -41,6 +49,7 @@ const ORDER: readonly RoleStep['type'][] = [
   'certify',
   'addLearner',
   'addVoter',
+  'moveVotes',
   'demoteVoter',
   'removeServer',
   'uncertify',
@@ -58,10 +67,7 @@ export function roleSteps(
   const nodeIds = new Set(nodes.map((node) => node.id))
   const steps = [
     ...nodes.flatMap((node) => stepsForNode(node, suffrage.get(node.id))),
-    ...nodes
-      .filter(({ id, status }) => suffrage.get(id) === 'voter' && status.state === 'down')
-      .filter(({ id }) => nodes.some(({ promotion }) => promotion?.replaces === id))
-      .map(({ id }): RoleStep => ({ type: 'demoteVoter', id })),
+    ...voteMoves(nodes, (id) => suffrage.get(id) === 'voter'),
     ...group.servers
       .filter(({ id }) => !nodeIds.has(id))
       .map(({ id }): RoleStep => ({ type: 'removeServer', id })),
@@ -77,14 +83,13 @@ export function nextRoleStep(
   group: Group,
   isHeld: (step: RoleStep) => boolean = () => false,
 ): RoleStep | undefined {
-  return roleSteps(nodes, group).find(
-    (step) => isAllowed(step, group) && isSafeRepair(step, nodes, group) && !isHeld(step),
-  )
+  return roleSteps(nodes, group).find((step) => isAllowed(step, group) && !isHeld(step))
 }
 
 /** Returns the node that a step applies to, or undefined for a leadership transfer. */
 export function targetNodeId(step: RoleStep): string | undefined {
   if ('node' in step) return step.node.id
+  if (step.type === 'moveVotes') return step.to[0]?.id
   return 'id' in step ? step.id : undefined
 }
 
@@ -96,7 +101,8 @@ function stepsForNode(node: Node, suffrage: Server['suffrage'] | undefined): Rol
   const isCertified = node.certificate !== undefined
   if (isManager && !isCertified) steps.push({ type: 'certify', node })
   if (suffrage === undefined) steps.push({ type: 'addLearner', node })
-  if (isManager && isCertified && suffrage === 'learner') steps.push({ type: 'addVoter', node })
+  if (isManager && isCertified && suffrage === 'learner' && node.promotion === undefined)
+    steps.push({ type: 'addVoter', node })
   if (!isManager && suffrage === 'voter') steps.push({ type: 'demoteVoter', id: node.id })
   // Keep the certificate until the vote is gone. With it, the node is still shown as a manager,
   // which warns users not to shut it down yet.
@@ -104,10 +110,20 @@ function stepsForNode(node: Node, suffrage: Server['suffrage'] | undefined): Rol
   return steps
 }
 
+function voteMoves(nodes: readonly Node[], isVoter: (id: string) => boolean): VoteMove[] {
+  const to = nodes.filter(({ id, promotion }) => promotion !== undefined && !isVoter(id))
+  if (to.length === 0) return []
+  const replaced = new Set(to.map(({ promotion }) => promotion?.replaces))
+  const from = nodes.filter(({ id }) => replaced.has(id) && isVoter(id))
+  return [{ type: 'moveVotes', to, from }]
+}
+
 function isAllowed(step: RoleStep, group: Group): boolean {
   switch (step.type) {
     case 'addVoter':
       return isCaughtUp(step.node, group.progressOf(step.node.id))
+    case 'moveVotes':
+      return isSafeMove(step, group)
     case 'demoteVoter':
     case 'removeServer':
       return keepsQuorum(step.id, group)
@@ -121,31 +137,6 @@ function isAllowed(step: RoleStep, group: Group): boolean {
   }
 }
 
-/** Checks the further conditions for the steps of an automatic promotion. */
-function isSafeRepair(step: RoleStep, nodes: readonly Node[], group: Group): boolean {
-  const isReady = (node: Node): boolean =>
-    node.spec.Role === 'manager' &&
-    node.certificate !== undefined &&
-    (node.id === group.self || isCaughtUp(node, group.progressOf(node.id)))
-  const areCandidatesReady = (): boolean =>
-    nodes.every((node) => node.promotion === undefined || isReady(node))
-  if (step.type === 'demoteVoter') {
-    const isReplaced = nodes.some(({ id, spec }) => id === step.id && spec.Role === 'manager')
-    return !isReplaced || (areCandidatesReady() && !isResponding(step.id, group))
-  }
-  if (step.type !== 'addVoter' || step.node.promotion === undefined) return true
-  const { replaces } = step.node.promotion
-  const voters = group.servers.filter(({ suffrage }) => suffrage === 'voter')
-  if (!areCandidatesReady() || voters.some(({ id }) => id === replaces)) return false
-  // A single voter cannot get to three without depending on the second one for a moment.
-  const active = voters.filter(({ id }) => isResponding(id, group))
-  return voters.length === 1 || active.length * 2 > voters.length + 1
-}
-
-function isResponding(id: string, { self, progressOf }: Group): boolean {
-  return id === self || progressOf(id)?.recentActive === true
-}
-
 /**
  * Whether a learner is ready for promotion. Raft counts a member as active for a while after it
  * dies, and also counts a new member as active before its first message. The node must therefore
@@ -156,6 +147,22 @@ function isCaughtUp(node: Node, progress: MemberProgress | undefined): boolean {
   if (progress === undefined || !progress.recentActive) return false
   const { mode, match, behind } = progress
   return mode !== 'snapshot' && match >= node.meta.version && behind <= PROMOTION_BEHIND_MAX
+}
+
+/** Whether the candidates are ready, and the new voters would have a quorum without any one. */
+function isSafeMove({ to, from }: VoteMove, group: Group): boolean {
+  const isReady = (node: Node): boolean =>
+    node.spec.Role === 'manager' &&
+    node.certificate !== undefined &&
+    isCaughtUp(node, group.progressOf(node.id))
+  if (!to.every(isReady) || from.some(({ id }) => isResponding(id, group))) return false
+  const voters = group.servers.filter(({ suffrage }) => suffrage === 'voter')
+  const active = voters.filter(({ id }) => isResponding(id, group))
+  return (active.length + to.length - 1) * 2 > voters.length + to.length - from.length
+}
+
+function isResponding(id: string, { self, progressOf }: Group): boolean {
+  return id === self || progressOf(id)?.recentActive === true
 }
 
 /** Whether a majority of the other voters is responding. */

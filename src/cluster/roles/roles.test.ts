@@ -140,6 +140,10 @@ class FakeRaft implements RoleRaft {
     return this.#change('addVoter', id, 'voter')
   }
 
+  changeMembership(): Promise<number> {
+    throw new Error("a user's role changes must move one vote at a time")
+  }
+
   demoteVoter(id: string): Promise<number> {
     return this.#change('demoteVoter', id, 'learner')
   }
