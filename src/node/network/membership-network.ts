@@ -7,10 +7,8 @@
  * place on shutdown, so upgrading the daemon drops no packets. The state is removed when the node
  * leaves the swarm.
  */
-import type { Agent } from '../../agent/agent.ts'
-import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { SwarmError } from '../../base/errors.ts'
 import type { BalancerReport } from '../../network/balancer-report.ts'
-import type { CarrierComponents, PacketCarrier } from '../../network/carrier/packet-carrier.ts'
 import { DnsService } from '../../network/dns/dns-service.ts'
 import type { KnownNames } from '../../network/dns/responder.ts'
 import { combineProgress, type AppliedProgress } from '../../network/drain/progress.ts'
@@ -20,49 +18,34 @@ import { NetworkReconciler, type HostAddresses } from '../../network/network.ts'
 import { isLoopbackAddress, matchAddresses, ownLoopback } from '../../store/port-addresses.ts'
 import { toIpv6Address } from '../../store/ipv6.ts'
 import { gatewayOf } from '../../base/ipv4.ts'
-import type { DataPlane } from '../../network/plane/plane.ts'
-import { DataPlaneReconciler } from '../../network/plane/plane-reconciler.ts'
-import type { ReconciledDataPlane } from '../../network/plane/plane-reconciler.ts'
 import type { LoadBalancer, RemoteConnection, RemoteDialer } from '../../network/interfaces.ts'
 import type { RepairWatch } from '../../network/repair/kernel-repairs.ts'
-import { kernelNames } from '../../host/kernel-names.ts'
 import { overlayPath, withWireguard, type OverlayPath } from '../../network/underlay.ts'
 import { UserspaceBalancer } from '../../network/userspace/balancer.ts'
-import { OverlayPaths, type PathLinks } from '../../network/paths/overlay-paths.ts'
-import { WireguardPaths } from '../../network/wireguard/wireguard-paths.ts'
-import type { WireguardComponents } from '../../network/wireguard/wireguard-paths.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { Keeper } from '../../host/keeper/keeper.ts'
-import type { KernelBalancer, HostKernel } from './host-kernel.ts'
 import type { FirewallNeeds } from '../../network/host-firewall/firewall-watch.ts'
 import { memberFirewallNeeds } from './firewall-needs.ts'
 import { NetworkPolicy } from './network-policy.ts'
-import type { TaskDataPlane } from './plane-task-networks.ts'
 import type { BaseComponents } from '../../base/components.ts'
 import type { Timer } from '../../base/clock.ts'
 import type { LimitationReporter } from '../../store/tables/node-limitations.ts'
 import { missingPaths, networkFailures, type NetworkFaults } from './network-failures.ts'
+import { openKernel, watchKernel } from './kernel-networking.ts'
+import type { KernelComponents, KernelNetworking } from './kernel-networking.ts'
 
 /** Failures are reported after this delay, which limits the writes that a flapping one causes. */
 const REPORT_DELAY_MS = 1_000
 
-export interface MembershipNetworkComponents extends BaseComponents {
-  readonly store: StoreView
+export interface MembershipNetworkComponents extends BaseComponents, KernelComponents {
   /**
    * The store with the task states that nodes report directly. Routes and rules do not need it,
    * because they cover a task's address from its assignment until its end is committed.
    */
   readonly live: StoreView
-  readonly kernel: HostKernel
-  /** This node's local view of its tasks. */
-  readonly ownTasks: Pick<Agent, 'tasks' | 'onChange'>
   readonly dialer: RemoteDialer
-  readonly links: PathLinks
   readonly addressWatch: HostAddresses
-  /** Opens a stream to another node's {@link MembershipNetwork.accept}. @throws UNAVAILABLE */
-  readonly openPackets: CarrierComponents['openStream']
-  readonly exchangeKeys: WireguardComponents['exchangeKeys']
   /** Without a keeper, containers cannot resolve names while the daemon is down. */
   readonly keeper?: Keeper | undefined
   readonly limitations: LimitationReporter
@@ -79,15 +62,6 @@ interface MembershipNetworkOptions {
   readonly hasIpv6: boolean
 }
 
-interface KernelNetworking {
-  readonly plane: DataPlane
-  readonly carrier: PacketCarrier | undefined
-  readonly balancer: KernelBalancer
-  readonly reconciler: DataPlaneReconciler
-  readonly policy: NetworkPolicy
-  readonly paths: OverlayPaths
-  readonly wireguard: WireguardPaths
-}
 
 /** The running network components of this node's swarm membership. */
 export class MembershipNetwork {
@@ -152,10 +126,10 @@ export class MembershipNetwork {
     options: MembershipNetworkOptions,
   ): Promise<MembershipNetwork> {
     const all = { ...components, onPass: (): void => network.#scheduleReport() }
-    const kernel = await openKernel(all, options)
+    const kernel = await openKernel(all, options.nodeId)
     const network = new MembershipNetwork(all, options, kernel)
     if (kernel !== undefined)
-      network.#watches = await watchKernel(components.kernel, kernel, options)
+      network.#watches = await watchKernel(components.kernel, kernel, options.nodeId)
     const subnet = components.store.get('nodes', options.nodeId)?.subnet
     if (kernel === undefined && subnet !== undefined)
       await components.kernel.adoptSimpleBridge(options.nodeId, subnet)
@@ -380,105 +354,3 @@ export class MembershipNetwork {
   }
 }
 
-/** Opens the kernel components. Returns undefined in userspace mode or if they cannot be opened. */
-async function openKernel(
-  components: Components,
-  { nodeId }: MembershipNetworkOptions,
-): Promise<KernelNetworking | undefined> {
-  const { kernel, store, clock, log, ownTasks, links, exchangeKeys, onPass } = components
-  let plane: DataPlane | undefined
-  try {
-    const carrier = kernel.openCarrier(components.openPackets)
-    plane = await kernel.openPlane(nodeId, carrier)
-    const balancer = await kernel.openBalancer(nodeId)
-    if (plane === undefined || balancer === undefined) return undefined
-    const openEcho = kernel.openEcho.bind(kernel)
-    const paths = new OverlayPaths({ clock, log, links, openEcho })
-    const changed = (): void => reconciler.markDirty()
-    const wireguard = new WireguardPaths({ clock, log, links, openEcho, exchangeKeys, changed })
-    const policy = new NetworkPolicy({ store, clock, log, ownTasks, plane, onPass }, { nodeId })
-    const reconciler = new DataPlaneReconciler(
-      {
-        store,
-        plane: withFollowers({ paths, wireguard, policy }, plane, kernel),
-        clock,
-        log,
-        ownTasks,
-        relays: paths,
-        onPass,
-      },
-      { nodeId },
-    )
-    const opened = { plane, carrier, balancer, reconciler, policy, paths, wireguard }
-    kernel.fallBack(undefined)
-    if (kernel.networks !== undefined) kernel.networks.plane = toTaskDataPlane(opened)
-    return opened
-  } catch (error) {
-    if (!isSwarmError(error)) throw error
-    log.error({ err: error }, 'cannot balance in the kernel; using userspace')
-    kernel.fallBack(error)
-    await plane?.[Symbol.asyncDispose]()
-    return undefined
-  }
-}
-
-/** Has the data plane and the network rules repaired when another program changes them. */
-async function watchKernel(
-  { repairs }: HostKernel,
-  { plane, reconciler, policy }: KernelNetworking,
-  { nodeId }: MembershipNetworkOptions,
-): Promise<readonly RepairWatch[]> {
-  if (repairs === undefined) return []
-  const { policyTable } = kernelNames(nodeId)
-  const subject = "the overlay's devices, routes or nftables rules"
-  return [
-    await repairs.watch({ subject, repair: () => reconciler.repair() }, plane.events),
-    await repairs.watch(
-      { subject: `the table ${policyTable}`, repair: () => policy.repair() },
-      {
-        sockets: plane.events.sockets,
-        isAffectedBy: (event) => event.type === 'table' && event.name === policyTable,
-      },
-    ),
-  ]
-}
-
-/** Wraps the data plane so that the components that depend on it learn of each applied state. */
-function withFollowers(
-  { paths, wireguard, policy }: Pick<KernelNetworking, 'paths' | 'wireguard' | 'policy'>,
-  plane: DataPlane,
-  { firewall }: HostKernel,
-): ReconciledDataPlane {
-  return {
-    apply: async (desired, touched) => {
-      const report = await plane.apply({ ...desired, wireguard: wireguard.peers }, touched)
-      policy.onPlaneApplied()
-      firewall?.onNeedsChanged()
-      if (plane.mtu !== undefined) paths.follow(desired, plane.mtu)
-      await wireguard.follow(desired, plane.tunnels)
-      return report
-    },
-    forget: () => plane.forget(),
-    forgetIfChanged: () => plane.forgetIfChanged(),
-  }
-}
-
-/** Adapts the data plane to the interface used for connecting tasks. */
-function toTaskDataPlane({ plane, reconciler, policy }: KernelNetworking): TaskDataPlane {
-  return {
-    ensure: async () => {
-      await reconciler.ensure()
-      await policy.ensure({ isRestricted: false })
-    },
-    guards: (taskId) => plane.guards(taskId),
-    get mtu() {
-      return plane.mtu
-    },
-    get encrypts() {
-      return plane.encrypts
-    },
-    get ipv6Prefix() {
-      return reconciler.desired?.ipv6Prefix
-    },
-  }
-}
