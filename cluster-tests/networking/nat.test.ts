@@ -9,6 +9,8 @@ import { testRequiring } from '../../src/base/testing/needs.ts'
 import { api, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { ReachabilityCheck } from '../harness/reachability.ts'
 import { HostSwarm, TestHosts, runInside } from '../harness/hosts.ts'
+import { describeFailure, nowMs } from '../harness/load.ts'
+import { startLoad } from '../harness/load-process.ts'
 import { IMAGE, type TaskJson } from '../harness/swarm.ts'
 import { namespaceOf, resolve } from '../harness/task-dns.ts'
 import { runningTasks } from '../harness/running-tasks.ts'
@@ -103,12 +105,11 @@ testRequiring('namespaces', 'nftables').serial(
     const fixture = { swarm, hosts: hosts.names, tasks }
 
     await checkAllServices(t, fixture)
-    const outside = fetchWho(at(internet.names, CLIENT), `${first.host}:${PORT + 2}`)
-    t.is(
-      outside,
-      `${internet.addresses[CLIENT]} on-n3`,
-      "the replica must see the client's address",
-    )
+    // The proxy serves the port for the first seconds after the join.
+    await until("the replica to see the client's address", () => {
+      const outside = fetchWho(at(internet.names, CLIENT), `${first.host}:${PORT + 2}`)
+      return Promise.resolve(outside === `${internet.addresses[CLIENT]} on-n3`)
+    })
     const isRelayed = async (index: number, to: number): Promise<boolean> => {
       const { Warnings } = (await api(swarm.node(index).socket, 'GET', '/info')) as {
         readonly Warnings: readonly string[] | null
@@ -141,6 +142,54 @@ testRequiring('namespaces', 'nftables').serial(
     }
     await checkAllServices(t, fixture)
     t.true(await isRelayed(1, 2))
+  },
+)
+
+testRequiring('namespaces', 'nftables').serial(
+  'no request hangs when replicas start on a node that has just joined from behind NAT (long)',
+  async (t) => {
+    using internet = new TestHosts('skt-n', '203.0.113', 4)
+    using site = new TestHosts('skt-o', '192.168.1', 1)
+    site.routeThrough(at(internet.names, ROUTERS[0]))
+    await using swarm = new HostSwarm({
+      names: [at(internet.names, 0), ...site.names],
+      addresses: [at(internet.addresses, 0), ...site.addresses],
+    })
+    await swarm.start()
+    const [first, client] = [swarm.node(0), at(internet.names, CLIENT)]
+    await skeinOk(first, 'swarm', 'init')
+    await swarm.loadImage()
+    const create = ['service', 'create', '--mode', 'global', '--name']
+    await skeinOk(first, ...create, 'both', '--publish', `${PORT}:80`, IMAGE)
+    await skeinOk(
+      first,
+      ...[...create, 'remote', '--detach', '--constraint', 'node.hostname==n2'],
+      ...['--publish', `${PORT + 1}:80`, IMAGE, 'sh', '-c', whoServer('remote')],
+    )
+    const options = { clients: 2, timeoutMs: 3_000, pauseMs: 50 }
+    const load = startLoad({ wrapper: TestHosts.inside(client), host: first.host, port: PORT, options })
+    t.teardown(async () => void (await load.stop()))
+    await load.started
+
+    await swarm.join(swarm.node(1), 'worker')
+    await swarm.untilRunning(first, 3, TIMEOUT_MS)
+    const runningMs = nowMs()
+    const fetchRemote = (): string => fetchWho(client, `${first.host}:${PORT + 1}`)
+    const answer = await until('an answer', () => Promise.resolve(fetchRemote()))
+    t.regex(answer, / remote$/)
+    t.log(`the only replica answered after ${Math.round(nowMs() - runningMs)} ms`)
+    await until('the kernel to take over, which preserves the client’s address', () =>
+      Promise.resolve(fetchRemote() === `${internet.addresses[CLIENT]} remote`),
+    )
+    const bodies = new Set<string>()
+    await until('both replicas to answer', () => {
+      bodies.add(runInside(client, 'curl', '-sS', '-m', '3', `http://${first.host}:${PORT}/`))
+      return Promise.resolve(bodies.size === 2)
+    })
+    t.log(`both replicas answered after ${Math.round(nowMs() - runningMs)} ms`)
+    const { requests, failures, slowest } = await load.stop()
+    t.log(`${requests} requests, of which the slowest took ${slowest?.durationMs.toFixed(0)} ms`)
+    t.deepEqual(failures.map((failure) => describeFailure(failure, runningMs)), [])
   },
 )
 

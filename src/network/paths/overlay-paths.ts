@@ -24,6 +24,9 @@ const BATCH_MS = 4_000
 /** On a metered link, a tunnel is probed at most once in this many keepalive intervals. */
 const METERED_PROBE_INTERVALS = 8
 
+/** Time for both ends to set up the fallback path, because the peer's probes may end later. */
+export const FALLBACK_SETUP_MS = 3_000
+
 /** The mesh's links. */
 export interface PathLinks extends PeerLinks, PeerRelays {
   /**
@@ -56,6 +59,8 @@ interface Peer {
   isNew: boolean
   /** Whether the tunnel has yet to answer, after a join, a lost link or unanswered probes. */
   isSilent: boolean
+  /** Set for `FALLBACK_SETUP_MS` after the tunnel was found to be blocked. */
+  fallbackTimer?: Timer | undefined
   tunnelAddress: string
   /**
    * A key for everything that the tunnel depends on. When it changes, the tunnel is probed again.
@@ -160,8 +165,9 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
 
   #testedLinkTo(nodeId: string): LinkState {
     const peer = this.#peers.get(nodeId)
-    const isAwaited = peer?.isSilent === true && peer.pathKey !== ''
-    if (!isAwaited || peer.prober.reachability !== 'all') return this.linkTo(nodeId)
+    if (peer?.isSilent !== true || peer.pathKey === '') return this.linkTo(nodeId)
+    const hasFallback = peer.prober.reachability !== 'all' && peer.fallbackTimer === undefined
+    if (hasFallback) return this.linkTo(nodeId)
     return peer.isNew ? 'joining' : 'silent'
   }
 
@@ -197,6 +203,7 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
     if (peer === undefined) return
     peer.pathKey = ''
     peer.prober.pause()
+    peer.fallbackTimer?.cancel()
     this.#linkChecks.cancel(nodeId)
     this.#peers.delete(nodeId)
   }
@@ -205,7 +212,7 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
     const prober = new TunnelProber({
       clock: this.#components.clock,
       sendProbe: (bytes) => this.#openedEcho?.send(peer.tunnelAddress, bytes),
-      changed: () => this.#onProbeResult(nodeId),
+      changed: () => this.#onProbeResult(nodeId, peer),
       onSilence: (isSilent) => this.#setSilent(peer, isSilent),
       onDoubt: () => {
         if (!peer.isNew) this.#onDoubt(nodeId)
@@ -274,9 +281,15 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
     }
   }
 
-  #onProbeResult(nodeId: string): void {
+  #onProbeResult(nodeId: string, peer: Peer): void {
     const passing = this.reachabilityOf(nodeId)
     if (passing !== 'all') this.#usesMeshCarrier = true
+    if (passing !== 'all' && peer.isSilent) {
+      peer.fallbackTimer ??= this.#components.clock.after(FALLBACK_SETUP_MS, () => {
+        peer.fallbackTimer = undefined
+        this.#setSilent(peer, false)
+      })
+    }
     this.#components.log.info({ peer: nodeId, passing }, 'overlay path to a node changed')
     this.#notify()
   }

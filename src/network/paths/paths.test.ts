@@ -6,7 +6,7 @@ import { ManualClock } from '../../control/testing/manual-clock.ts'
 import type { DataPlanePeer } from '../plane/desired-peers.ts'
 import type { LinkState } from '../servers/usable-links.ts'
 import type { EchoReply } from './echo-socket.ts'
-import { OverlayPaths } from './overlay-paths.ts'
+import { FALLBACK_SETUP_MS, OverlayPaths } from './overlay-paths.ts'
 import {
   BLOCKED_CHECK_MS,
   BLOCKED_CHECK_MS_MAX,
@@ -181,10 +181,10 @@ test('a new node is avoided until another path replaces its blocked tunnel', asy
   fixture.passes = () => false
   fixture.paths.follow({ ...fixture.plane(), peers: [] }, MTU)
   fixture.paths.follow(fixture.plane(), MTU)
-  await fixture.clock.advance((PROBE_ATTEMPTS - 1) * PROBE_INTERVAL_MS)
-  t.deepEqual([...seen], ['joining'])
-  await fixture.clock.advance(2 * PROBE_INTERVAL_MS)
-  t.deepEqual([...seen, fixture.passing], ['joining', 'direct', 'none'])
+  await fixture.clock.advance((PROBE_ATTEMPTS + 1) * PROBE_INTERVAL_MS)
+  t.deepEqual([...seen, fixture.passing], ['joining', 'none'])
+  await fixture.clock.advance(FALLBACK_SETUP_MS)
+  t.deepEqual([...seen], ['joining', 'direct'])
 })
 
 test('a node that returns is avoided until its tunnel answers', async (t) => {

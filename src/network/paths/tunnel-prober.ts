@@ -63,7 +63,7 @@ interface ProberComponents {
   readonly changed: () => void
   /** Called when a tunnel that was thought to work has not replied for a few seconds. */
   readonly onDoubt?: () => void
-  /** Called with true when replies are overdue, and with false when the tunnel's state is known. */
+  /** Called with true when replies are overdue, and with false when the tunnel has answered. */
   readonly onSilence?: (isSilent: boolean) => void
   /** Returns the number of tunnels that this node probes. */
   readonly tunnelCount: () => number
@@ -216,7 +216,6 @@ export class TunnelProber {
   #setReachability(reachability: TunnelReachability): void {
     if (reachability === this.#reachability) return
     this.#reachability = reachability
-    this.#components.onSilence?.(false)
     this.#components.changed()
   }
 }
