@@ -56,7 +56,10 @@ function untilResolves(service: ServiceName, count: number): Promise<number> {
 }
 
 /** Sends requests while `action` runs, and returns its result with the client's report. */
-async function underLoad<T>(service: ServiceName, action: () => Promise<T>): Promise<[T, LoadReport]> {
+async function underLoad<T>(
+  service: ServiceName,
+  action: () => Promise<T>,
+): Promise<[T, LoadReport]> {
   const options = { clients: 3, timeoutMs: 300, pauseMs: 50 }
   const host = at(site.lan.addresses, 0)
   const load = startLoad({ wrapper: site.onClient, host, port: PORTS[service], options })
@@ -83,7 +86,10 @@ async function measureLoss(
     return faultMs
   })
   const answered = responses.filter(({ responseBody }) => responseBody.includes(container.task))
-  const times = [...failures.map(({ startedMs }) => startedMs), ...answered.map(({ lastMs }) => lastMs)]
+  const times = [
+    ...failures.map(({ startedMs }) => startedMs),
+    ...answered.map(({ lastMs }) => lastMs),
+  ]
   record(`${name}: balancer`, Math.max(startMs, ...times) - startMs)
 }
 
@@ -112,7 +118,9 @@ for (let round = 0; round < Number(values.rounds); round += 1) {
   })
   await measureReturn('Restart')
   await untilResolves('checked', 2)
-  await measureLoss('Unhealthy', 'checked', ({ pid }) => writeFileSync(`/proc/${pid}/root/tmp/w/sick`, ''))
+  await measureLoss('Unhealthy', 'checked', ({ pid }) =>
+    writeFileSync(`/proc/${pid}/root/tmp/w/sick`, ''),
+  )
   await measureLoss('Power cut', 'plain', () => neighbour.cutPower())
   await measureReturn('Reboot')
 }

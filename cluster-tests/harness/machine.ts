@@ -31,7 +31,8 @@ const INIT = `set -e
   for disk in "$1"/../../skein-disk-*/mounted; do
     if ! [ "$disk" -ef "$1" ] && mountpoint -q "$disk"; then umount "$disk"; fi
   done
-  umount --lazy /run; mount -t tmpfs tmpfs /run; mkdir /run/lock
+  if mountpoint -q /run; then umount --lazy /run; fi
+  mount -t tmpfs tmpfs /run; mkdir /run/lock
   echo "$2" >/run/boot-id; mount --bind /run/boot-id /proc/sys/kernel/random/boot_id
   echo ready; exec sleep infinity`
 

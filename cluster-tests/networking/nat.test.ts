@@ -167,7 +167,12 @@ testRequiring('namespaces', 'nftables').serial(
       ...['--publish', `${PORT + 1}:80`, IMAGE, 'sh', '-c', whoServer('remote')],
     )
     const options = { clients: 2, timeoutMs: 3_000, pauseMs: 50 }
-    const load = startLoad({ wrapper: TestHosts.inside(client), host: first.host, port: PORT, options })
+    const load = startLoad({
+      wrapper: TestHosts.inside(client),
+      host: first.host,
+      port: PORT,
+      options,
+    })
     t.teardown(async () => void (await load.stop()))
     await load.started
 
@@ -189,7 +194,10 @@ testRequiring('namespaces', 'nftables').serial(
     t.log(`both replicas answered after ${Math.round(nowMs() - runningMs)} ms`)
     const { requests, failures, slowest } = await load.stop()
     t.log(`${requests} requests, of which the slowest took ${slowest?.durationMs.toFixed(0)} ms`)
-    t.deepEqual(failures.map((failure) => describeFailure(failure, runningMs)), [])
+    t.deepEqual(
+      failures.map((failure) => describeFailure(failure, runningMs)),
+      [],
+    )
   },
 )
 

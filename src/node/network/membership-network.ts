@@ -62,7 +62,6 @@ interface MembershipNetworkOptions {
   readonly hasIpv6: boolean
 }
 
-
 /** The running network components of this node's swarm membership. */
 export class MembershipNetwork {
   readonly #components: Components
@@ -353,4 +352,3 @@ export class MembershipNetwork {
     )
   }
 }
-
