@@ -37,7 +37,12 @@ export interface GateComponents {
   /** Returns the mounts that hold a planned task's node-local data. */
   readonly dataMountsOf: (task: Task) => readonly MountSpec[]
   /** Implemented by `control/volumes/start-check.ts`. */
-  readonly checkStart: (store: StoreView, task: Task, found: Found) => Verdict
+  readonly checkStart: (
+    store: StoreView,
+    task: Task,
+    found: Found,
+    verified?: readonly string[],
+  ) => Verdict
   readonly expectsData: (store: StoreView, task: Task, volume: string) => boolean
 }
 
@@ -158,19 +163,24 @@ export class StartGate {
   async #check(task: Task, names: readonly string[]): Promise<Verdict> {
     const { store, volumes, checkStart } = this.#components
     const { identities } = volumes
+    const paired = await volumes.pairs?.beforeStart(task, names)
+    if (paired?.type === 'wait') return paired
+    const verified = paired?.verified
     const found = new Map<string, VolumeReport | undefined>()
     for (const name of names) {
       const identity = await identities.ensure(name)
       found.set(name, identity && reportOf(identity))
     }
-    const verdict = checkStart(store, task, found)
-    const copies = [...found].filter(([, report]) => report && isUnchangedCopy(report))
+    const verdict = checkStart(store, task, found, verified)
+    const copies = [...found].filter(([name, report]) => {
+      return report && isUnchangedCopy(report) && verified?.includes(name) !== true
+    })
     if (verdict.type === 'wait' || copies.length === 0) return verdict
     for (const [name] of copies) {
       const identity = await identities.verify(name)
       found.set(name, identity && reportOf(identity))
     }
-    return checkStart(store, task, found)
+    return checkStart(store, task, found, verified)
   }
 
   /** Returns the reason if the existing volume cannot be set aside now. */

@@ -29,6 +29,7 @@ import { isUnchangedCopy } from '../store/tables/volumes.ts'
 import type { EventSink } from '../base/event-log.ts'
 import type { TaskPlan } from '../runtime/executor.ts'
 import { CopyState } from './copy-state.ts'
+import type { PairGuard } from './pair-guard.ts'
 import { VolumeDirectories, type OptionsCipher } from './volume-directories.ts'
 import { VolumeIdentities, type Writer } from './volume-identities.ts'
 import { VolumeReplacements, type ReplaceOptions } from './volume-replacements.ts'
@@ -48,6 +49,8 @@ interface Components extends BaseComponents {
 }
 
 export class VolumeStore implements NodeVolumes {
+  /** Set once this node has belonged to a pair. */
+  pairs: PairGuard | undefined
   readonly copies: CopyState
   readonly identities: VolumeIdentities
   readonly replacements: VolumeReplacements

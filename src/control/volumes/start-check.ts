@@ -46,10 +46,19 @@ interface Situation {
   /** Whether the task must not start without its data. */
   readonly isStrict: boolean
   readonly isPinned: boolean
+  readonly verified: readonly string[] | undefined
 }
 
-/** `task` must have its volume options decrypted. */
-export function checkStart(store: StoreView, task: Task, found: FoundVolumes): StartVerdict {
+/**
+ * `task` must have its volume options decrypted. `verified` is set if the task belongs to a pair,
+ * and lists the volumes that hold the pair's data, whatever the slot's record says.
+ */
+export function checkStart(
+  store: StoreView,
+  task: Task,
+  found: FoundVolumes,
+  verified?: readonly string[],
+): StartVerdict {
   const view = volumeView(store)
   const service = store.get('services', task.serviceId)
   if (service === undefined || !features(store).volumeIdentities) return START
@@ -72,8 +81,12 @@ export function checkStart(store: StoreView, task: Task, found: FoundVolumes): S
   const data = findSlotData(view, task)
   if (data === undefined) return START
   const { mode, waitsBecause } = policyOf(view, service, data)
-  const situation = { store, task, data, isStrict: !!waitsBecause, isPinned: mode === 'pin' }
-  const claims = claimsOf(data).filter(({ name }) => names.includes(name))
+  const isStrict = waitsBecause !== undefined || verified !== undefined
+  const situation = { store, task, data, isStrict, verified, isPinned: mode === 'pin' }
+  const claims = claimsOf(data)
+    .filter(({ name }) => names.includes(name))
+    // The pair has moved on since any choice that the replica still holds for these volumes.
+    .map((claim): VolumeClaim => (verified?.includes(claim.name) ? { name: claim.name } : claim))
   const causes = claims.map(
     (claim) => [claim.name, obstacle(situation, claim, found.get(claim.name))] as const,
   )
@@ -112,6 +125,10 @@ function obstacle(
 ): string | undefined {
   const { store, task, data, isStrict } = situation
   const { name, version, choice } = claim
+  if (situation.verified?.includes(name)) {
+    const isOlder = found !== undefined && isRolledBack(store, name, found)
+    return isOlder ? mismatchText(store, name, { type: 'older' }) : undefined
+  }
   if (task.nodeId === data.current.nodeId) {
     const mismatch = findMismatch(store, data, claim, found)
     const waits = mismatch && (choice !== undefined || mustWait(situation, mismatch))
@@ -124,6 +141,14 @@ function obstacle(
   if (found === undefined) return mismatchText(store, name, { type: 'missing' })
   const isSameVolume = (version ?? found.version).volumeId === found.version.volumeId
   return isSameVolume ? undefined : mismatchText(store, name, { type: 'different' })
+}
+
+/** Only this node writes to its branch, so a later generation elsewhere proves a loss here. */
+function isRolledBack(store: StoreView, name: string, found: VolumeReport): boolean {
+  if (isUnchangedCopy(found)) return false
+  return reportsNamed(store, name).some(({ version }) => {
+    return version.branch === found.version.branch && isNewer(version, found.version)
+  })
 }
 
 function isFailover({ task, data: { move }, isPinned }: Situation): boolean {

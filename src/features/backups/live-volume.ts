@@ -32,6 +32,8 @@ export async function findLiveVolume(
     return shouldRun(task) && missingVolumesOf(task).includes(name)
   })
   if (isAwaited) throw notLive('lacks the data that its task is waiting for')
+  const paired = await volumes.pairs?.examine(name)
+  if (paired?.obstacle !== undefined) throw new SwarmError('ABORTED', `the node ${paired.obstacle}`)
   const identity = await volumes.identities.ensure(name)
   const volume = await volumes.find(name)
   if (volume !== undefined && isExternalVolume(volume.options)) throw mountedStorageError(name)
@@ -39,7 +41,8 @@ export async function findLiveVolume(
   if (isUnchangedCopy(identity)) throw notLive('is only a copy')
   // An idle job or a service that is scaled down has no task that would wait for its data.
   const record = store.find('slotVolumes', 'serviceId', serviceId).find((one) => one.slot === slot)
-  if (record !== undefined) {
+  // A pair knows of takeovers that the record lacks.
+  if (record !== undefined && paired === undefined) {
     if (record.current.nodeId !== nodeId) throw notLive('has moved to another node')
     const claim = claimsOf(record).find((one) => one.name === name)
     const mismatch = claim && findMismatch(store, record, claim, identity)

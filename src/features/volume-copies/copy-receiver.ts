@@ -7,7 +7,12 @@ import type { Mesh } from '../../mesh/interfaces.ts'
 import { PACK_METHOD, type Snapshot } from './methods.ts'
 import type { PlannedPack } from './chunk-plan.ts'
 import type { IncomingLocks } from './incoming-locks.ts'
-import { IncomingVolume, assertSpace, type IncomingComponents } from './incoming-volume.ts'
+import {
+  IncomingVolume,
+  assertSpace,
+  type CopyHistory,
+  type IncomingComponents,
+} from './incoming-volume.ts'
 import { install, type Installation } from '../../volumes/scanning/install-journal.ts'
 import type { Message, ReceiveStep, Step, StepContext } from './messages.ts'
 
@@ -19,10 +24,12 @@ export interface ReceiverComponents extends IncomingComponents {
   readonly locks: IncomingLocks
 }
 
+type ReceiveRequest = ReceiveStep & { readonly history: CopyHistory | undefined }
+
 export class CopyReceiver implements AsyncDisposable {
   readonly #components: ReceiverComponents
   readonly #id: string
-  readonly #request: ReceiveStep
+  readonly #request: ReceiveRequest
   readonly #resources = new AsyncDisposableStack()
   readonly #incoming: IncomingVolume[] = []
   #nextStep: Step['type'] | undefined = 'receive'
@@ -30,7 +37,7 @@ export class CopyReceiver implements AsyncDisposable {
   #sentBytes = 0
   #onBytes: ((bytes: number) => void) | undefined
 
-  constructor(components: ReceiverComponents, id: string, request: ReceiveStep) {
+  constructor(components: ReceiverComponents, id: string, request: ReceiveRequest) {
     this.#components = components
     this.#id = id
     this.#request = request

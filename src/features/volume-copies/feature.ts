@@ -1,4 +1,6 @@
-/** Lets managers copy volumes between nodes. The code is loaded by the first copy. */
+/** Lets managers and pairs copy volumes between nodes. The code is loaded on first use. */
+import { join } from 'node:path'
+import type { LocalPairs } from '../../agent/standby/interfaces.ts'
 import { transferLoop } from '../../control/volumes/transfer-loop.ts'
 import type { VolumeCopier, CopierComponents } from './interfaces.ts'
 import { Lazy } from '../../base/lazy.ts'
@@ -6,7 +8,8 @@ import type { SwarmMember } from '../../cluster/member.ts'
 import { VolumePauses } from '../../containers/volume-pauses.ts'
 import { lazyChannel } from '../../image/peers/channel.ts'
 import type { NodeCopies } from './node-copies.ts'
-import { CHECK_STREAM, COPY_METHOD, PACK_METHOD } from './methods.ts'
+import { CHECK_STREAM, COPY_METHOD, PACK_METHOD, PAIR_METHOD, unknownPairError } from './methods.ts'
+import type { PairCopier } from './pairs/pair-copier.ts'
 import type { NodeChecks } from '../../control/node-checks.ts'
 import type { Feature, FeatureNode } from '../../daemon/feature.ts'
 
@@ -43,6 +46,7 @@ async function openVolumeCopies(node: FeatureNode): Promise<VolumeCopier> {
   })
   started.defer(async () => await (await copies.peek())?.[Symbol.asyncDispose]())
   whileMember((current, running) => serveCopies(current, running, copies))
+  servePairs(node, copies)
   // The data of an interrupted copy must expire even if no other copy follows.
   if ((await volumes.copies.incomingVolumes()).length > 0) await copies.get()
 
@@ -82,9 +86,38 @@ function serveCopies(
   running.defer(async () => await (await copies.peek())?.closeSessions())
   running.defer(
     mesh.onPeer(({ nodeId, reachable }) => {
-      if (!reachable) void copies.peek().then((loaded) => loaded?.onNodeLost(nodeId))
+      if (!reachable) void copies.peek().then((loaded) => loaded?.closeSessionsOf(nodeId))
     }),
   )
+}
+
+function servePairs(node: FeatureNode, copies: Lazy<NodeCopies>): void {
+  const {
+    base,
+    engine: { volumes },
+    options,
+  } = node
+  let opened: PairCopier | undefined
+  node.addTaskHook((member) => ({
+    async openPairCopies(pairs: LocalPairs) {
+      const { nodeId, store, mesh, loops } = member
+      const mountsOf = member.mountsOf.bind(member)
+      const components = { ...base, nodeId, store, mesh, loops, volumes, pairs, mountsOf }
+      const module = await import('./pairs/pair-copier.ts')
+      opened = await module.PairCopier.open(
+        { ...components, loadCopies: () => copies.get() },
+        join(options.dataDirectory, 'swarm', 'pair-copies'),
+      )
+      return opened
+    },
+  }))
+  node.whileMember(({ mesh }, running) => {
+    running.defer(() => void (opened = undefined))
+    mesh.handle(PAIR_METHOD, async (...request) => {
+      if (opened === undefined) throw unknownPairError()
+      return await opened.onRequest(...request)
+    })
+  })
 }
 
 /** Serves other managers' checks, and returns the client for this node's own. */

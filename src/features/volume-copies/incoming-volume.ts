@@ -12,6 +12,7 @@ import type { Digest } from '../../image/oci/digest.ts'
 import { DiskReserve } from '../../image/storage/disk-reserve.ts'
 import type { Volume, VolumeCopy } from '../../store/specs/local-volume.ts'
 import type { VolumeVersion } from '../../store/specs/volume-version.ts'
+import type { KeptVolume } from '../../volumes/copy-state.ts'
 import { saveIdentities, type Identity } from '../../volumes/identity-file.ts'
 import { mountsIn } from '../../volumes/volume-mount.ts'
 import type { VolumeStore } from '../../volumes/volume-store.ts'
@@ -28,15 +29,24 @@ import { SourceLink } from './source-link.ts'
 import { buildTree } from './tree-builder.ts'
 import { treeFingerprint } from '../../volumes/scanning/tree-listing.ts'
 import { VolumeScanner } from '../../volumes/scanning/volume-scanner.ts'
-import type { Snapshot } from './methods.ts'
+import type { PairVolume, Snapshot } from './methods.ts'
 
 export interface IncomingComponents extends ExchangeComponents {
   readonly volumes: VolumeStore
 }
 
+/** What a pair knows about the destination's volumes. */
+export interface CopyHistory {
+  /** A volume that still equals its last snapshot counts as an unchanged copy of that version. */
+  readonly snapshots: readonly PairVolume[]
+  /** A volume that is kept gets this label, with its former name as the value. */
+  readonly keptLabel: string
+}
+
 interface IncomingOptions extends Pick<ReceiveStep, 'fromNodeId' | 'existing' | 'identifies'> {
   /** The source's version when the copy began. */
   readonly announced: VolumeVersion | undefined
+  readonly history: CopyHistory | undefined
   readonly onBytes: (bytes: number) => void
 }
 
@@ -118,6 +128,7 @@ export class IncomingVolume implements AsyncDisposable {
     await scanner.save()
     const { labels } = this.#existing.volume
     this.#old = { entries, layer: await layerOfBytes(await encodeManifest({ labels, entries })) }
+    this.#keeps &&= this.#problemWith(this.#options.announced) !== undefined
   }
 
   async fetchManifest(digest: Digest, signal: AbortSignal): Promise<void> {
@@ -188,7 +199,7 @@ export class IncomingVolume implements AsyncDisposable {
   }
 
   async installation(copy: VolumeCopy): Promise<Installation> {
-    const { identities, replacements } = this.#components.volumes
+    const { identities } = this.#components.volumes
     const { labels } = required(this.#new).manifest
     const old = this.#existing?.volume
     const isRecorded = old !== undefined && isDeepStrictEqual(old.labels, labels)
@@ -197,7 +208,7 @@ export class IncomingVolume implements AsyncDisposable {
       copy,
       patches: this.#patches,
       record: isRecorded ? undefined : { labels },
-      kept: this.#keeps ? await replacements.planKept(required(old)) : undefined,
+      kept: this.#keeps ? await this.#planKept(required(old)) : undefined,
       identities: (await identities.planSwap(this.name, this.#paths.tree, this.#identity)).next,
     }
   }
@@ -258,7 +269,17 @@ export class IncomingVolume implements AsyncDisposable {
 
   #problemWith(source: VolumeVersion | undefined): string | undefined {
     const existing = this.#existing
-    return existing?.isVacant === false ? replacementProblem(existing, source) : undefined
+    if (existing?.isVacant !== false) return undefined
+    const last = this.#options.history?.snapshots.find(({ name }) => name === this.name)
+    const isUnchanged =
+      last?.manifest !== undefined && last.manifest === this.#old?.layer.indexDigest
+    return replacementProblem(isUnchanged ? { ...last, isCopy: true } : existing, source)
+  }
+
+  #planKept(volume: Volume): Promise<KeptVolume> {
+    const label = this.#options.history?.keptLabel
+    const labelled = label && { labels: { ...volume.labels, [label]: this.name } }
+    return this.#components.volumes.replacements.planKept({ ...volume, ...labelled })
   }
 
   /** Applies the request's choice for other data. @throws ALREADY_EXISTS */

@@ -6,6 +6,7 @@ import type { CopyProgress, CopyRequest, CopyResult, VolumeCopier } from './inte
 import type { Timer } from '../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
+import type { Digest } from '../../image/oci/digest.ts'
 import type { RequestOptions } from '../../mesh/interfaces.ts'
 import { VOLUME_NAME } from '../../store/specs/local-volume.ts'
 import { type SessionRequest, decodeMessage, type Message, type Step } from './messages.ts'
@@ -31,7 +32,15 @@ export interface CopierComponents extends BaseComponents {
   readonly hostnameOf: (nodeId: string) => string
 }
 
-type CopyOptions = Parameters<VolumeCopier['copy']>[1]
+type CopyOptions = Parameters<VolumeCopier['copy']>[1] & {
+  /** Runs after the final pass. If it throws, nothing is installed. */
+  readonly afterSnapshot?: () => Promise<void>
+}
+
+interface MeshCopyResult extends CopyResult {
+  /** The digest of each volume's snapshot. */
+  readonly manifests: readonly Digest[]
+}
 
 export class MeshCopier implements VolumeCopier {
   readonly #components: CopierComponents
@@ -40,7 +49,7 @@ export class MeshCopier implements VolumeCopier {
     this.#components = components
   }
 
-  async copy(request: CopyRequest, options: CopyOptions): Promise<CopyResult> {
+  async copy(request: CopyRequest, options: CopyOptions): Promise<MeshCopyResult> {
     const { fromNodeId, toNodeId, existing, containers, markSource = false } = request
     const { clock, random, logIndex } = this.#components
     const volumes = checkedNames(request.volumes)
@@ -59,6 +68,7 @@ export class MeshCopier implements VolumeCopier {
     const snapshotMs = clock.monotonicMs()
     const takenMs = Math.floor(clock.wallMs())
     const { manifests, snapshots = [], ...figures } = await source.scan({ isFinal: true, takenMs })
+    await options.afterSnapshot?.()
     const { sentBytes } = await destination.fetch({ manifests, isFinal: true })
     await destination.run({ type: 'build' }, 'install')
     if (containers === 'stopped') await source.run({ type: 'confirm', marks: false })
@@ -72,7 +82,7 @@ export class MeshCopier implements VolumeCopier {
       }),
     )
     const ageMs = Math.ceil(clock.monotonicMs() - snapshotMs)
-    return { ...figures, sentBytes, keptAs, versions, ageMs }
+    return { ...figures, sentBytes, keptAs, versions, ageMs, manifests }
   }
 
   async inspect(

@@ -4,11 +4,13 @@ import {
   VOLUMES_MAX,
   count,
   manifests,
+  pairVolumes,
   snapshots,
   versions,
   volumes,
   type COPY_METHOD,
   type PACK_METHOD,
+  type PAIR_METHOD,
 } from './methods.ts'
 import { parseBody } from '../../base/mesh-method.ts'
 
@@ -26,12 +28,22 @@ const schemas = {
   }),
   fetchResult: z.object({ chunkBytes: count(), sentBytes: count() }),
   installResult: z.object({ keptAs: volumes() }),
+  standbyState: z.object({
+    state: z.enum(['unneeded', 'missing', 'stale', 'current']),
+    /** The volumes that the standby's task mounts. */
+    wanted: volumes(),
+    /** The snapshots that it has received in this turn, and the names of the untouched ones. */
+    held: pairVolumes(),
+    unchanged: volumes(),
+    keptAs: volumes(),
+  }),
   inspectResult: z.array(z.enum(['copy', 'other', 'missing'])).max(VOLUMES_MAX),
 }
 
 export type Message<Name extends keyof typeof schemas> = z.infer<(typeof schemas)[Name]>
 export type SessionRequest = z.output<ReturnType<typeof COPY_METHOD.request>>
 export type PackRequest = z.output<ReturnType<typeof PACK_METHOD.request>>
+export type PairRequest = z.output<ReturnType<typeof PAIR_METHOD.request>>
 export type Step = Extract<SessionRequest, { type: 'start' }>['step']
 export type SendStep = Extract<Step, { type: 'send' }>
 export type ReceiveStep = Extract<Step, { type: 'receive' }>

@@ -4,6 +4,7 @@
  * the chunk exchange. The fields about versions are optional, because release 0.3.0 lacks them.
  */
 import * as z from 'zod'
+import { SwarmError } from '../../base/errors.ts'
 import { meshMethod, meshStream, unboundedList } from '../../base/mesh-method.ts'
 import { isDigest, type Digest } from '../../image/oci/digest.ts'
 import { VOLUME_NAME } from '../../store/specs/local-volume.ts'
@@ -17,7 +18,9 @@ export const VOLUMES_MAX = 64
 /** The source holds one pack in memory. These limits also bound the time to assemble it. */
 export const PACK_BYTES_MAX = 16 << 20
 export const PACK_CHUNKS_MAX = 2_048
+export const ERROR_LENGTH_MAX = 1_000
 
+export type PairVolume = z.infer<ReturnType<typeof pairVolume>>
 export type Snapshot = z.infer<ReturnType<typeof snapshot>>
 
 export const id = (): z.ZodString => z.string().max(64)
@@ -38,6 +41,16 @@ export const snapshots = (): z.ZodOptional<z.ZodType<(Snapshot | null)[]>> =>
   z.array(snapshot().nullable()).max(VOLUMES_MAX).optional()
 /** Whether the swarm has volume identities. A node's own replica may not know that yet. */
 const identifies = () => z.boolean().optional()
+
+const pairVolume = () =>
+  z.object({
+    name: volume(),
+    version: version(),
+    /** Set if the version is that of a snapshot. */
+    manifest: digest().optional(),
+    hasFiles: z.boolean(),
+  })
+export const pairVolumes = (): z.ZodType<PairVolume[]> => z.array(pairVolume()).max(VOLUMES_MAX)
 
 const sendStep = () =>
   z.object({
@@ -91,6 +104,33 @@ export const COPY_METHOD = meshMethod({
   /** It depends on the request and the step, so the manager decodes it with `messages.ts`. */
   response: () => z.unknown(),
 })
+
+/** A node answers only its partner in that pair, and only in the same turn (`pairs/`). */
+export const PAIR_METHOD = meshMethod({
+  name: 'volume.pair',
+  callers: 'members',
+  request: () =>
+    z.object({
+      pairId: id(),
+      turn: count(),
+      body: z.discriminatedUnion('type', [
+        /** The standby lacks a current copy. All other messages come from the primary. */
+        z.object({ type: z.literal('ask') }),
+        /** Describes the task that has written the data. */
+        z.object({ type: z.literal('offer'), image: z.string(), specVersion: count() }),
+        z.object({ type: z.literal('session'), request: COPY_METHOD.request() }),
+        /** The primary's volumes equalled these snapshots `ageMs` ago. */
+        z.object({ type: z.literal('confirm'), volumes: pairVolumes(), ageMs: count() }),
+        z.object({ type: z.literal('failure'), error: z.string().max(ERROR_LENGTH_MAX) }),
+      ]),
+    }),
+  /** It depends on the request, so the primary decodes it with `messages.ts`. */
+  response: () => z.unknown(),
+})
+
+export function unknownPairError(): SwarmError {
+  return new SwarmError('UNAVAILABLE', 'it has not heard of this standby yet')
+}
 
 /** The source answers only the destination that the manager has named. */
 export const PACK_METHOD = meshMethod({

@@ -1,7 +1,8 @@
 /**
- * This node's part in copies, as a source or a destination. Only a manager can open a session, and
- * only the destination that it named can fetch from a source's session. A session ends when the
- * manager closes it, becomes unreachable or stops polling, so an abandoned copy installs nothing.
+ * This node's part in copies, as a source or a destination. Only a manager or a pair (`pairs/`) can
+ * open a session, and only the destination that it named can fetch from a source's session. A
+ * session ends when its owner closes it, becomes unreachable or stops polling, so an abandoned copy
+ * installs nothing.
  */
 import type { Timer } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
@@ -11,11 +12,12 @@ import { CopyReceiver, type ReceiverComponents } from './copy-receiver.ts'
 import { CopySender, type SenderComponents } from './copy-sender.ts'
 import { CopySession, interruptedError } from './copy-session.ts'
 import { IncomingLocks } from './incoming-locks.ts'
+import type { CopyHistory } from './incoming-volume.ts'
 import { localLayers } from './memory-layer.ts'
 import type { PackRequest, SessionRequest, Message, Step } from './messages.ts'
 import type { Digest } from '../../image/oci/digest.ts'
 
-/** A session ends if its manager has not polled for this long. */
+/** A session ends if its owner has not polled for this long. */
 const LEASE_MS = 30_000
 /** Each session needs memory for a manifest and a pack. More are refused. */
 const SESSIONS_MAX = 16
@@ -23,7 +25,7 @@ const SESSIONS_MAX = 16
 type NodeCopyComponents = SenderComponents & Omit<ReceiverComponents, 'locks'>
 
 interface OpenSession {
-  readonly managerId: string
+  readonly owner: string
   readonly session: CopySession
   lease?: Timer
 }
@@ -47,13 +49,14 @@ export class NodeCopies implements AsyncDisposable {
     return copies
   }
 
-  /** Answers a manager. @throws INVALID_ARGUMENT, or the error of a step */
-  async onRequest(request: SessionRequest, from: string): Promise<unknown> {
+  /** Answers a session's owner. @throws INVALID_ARGUMENT, or the error of a step */
+  async onRequest(request: SessionRequest, from: string, history?: CopyHistory): Promise<unknown> {
     if (request.type === 'inspect') return await this.#inspect(request)
     const { id } = request
-    if (request.type === 'start' && !this.#sessions.has(id)) this.#open(id, request.step, from)
+    if (request.type === 'start' && !this.#sessions.has(id))
+      this.#open(id, request.step, from, history)
     const open = this.#sessions.get(id)
-    if (open?.managerId !== from) throw interruptedError()
+    if (open?.owner !== from) throw interruptedError()
     if (request.type === 'close') return await this.#close(id).then(() => null)
     open.lease?.cancel()
     open.lease = this.#components.clock.after(LEASE_MS, () => void this.#close(id))
@@ -68,9 +71,9 @@ export class NodeCopies implements AsyncDisposable {
     return await side.pack(request)
   }
 
-  /** Ends the sessions of a manager that has become unreachable. */
-  onNodeLost(nodeId: string): void {
-    for (const [id, { managerId }] of this.#sessions) if (managerId === nodeId) void this.#close(id)
+  /** Aborts the sessions immediately, and cleans up in the background. */
+  closeSessionsOf(owner: string): void {
+    for (const [id, open] of this.#sessions) if (open.owner === owner) void this.#close(id)
   }
 
   /** Ends all sessions. Paused containers resume. */
@@ -84,7 +87,7 @@ export class NodeCopies implements AsyncDisposable {
     this.#locks[Symbol.dispose]()
   }
 
-  #open(id: string, step: Step, managerId: string): void {
+  #open(id: string, step: Step, owner: string, history?: CopyHistory): void {
     if (step.type !== 'send' && step.type !== 'receive') return
     if (new Set(step.volumes).size < step.volumes.length)
       throw new SwarmError('INVALID_ARGUMENT', 'copy: a volume is listed twice')
@@ -94,8 +97,8 @@ export class NodeCopies implements AsyncDisposable {
     const side =
       step.type === 'send'
         ? new CopySender(components, step)
-        : new CopyReceiver(components, id, step)
-    this.#sessions.set(id, { managerId, session: new CopySession(components.clock, side) })
+        : new CopyReceiver(components, id, { ...step, history })
+    this.#sessions.set(id, { owner, session: new CopySession(components.clock, side) })
   }
 
   /** Never rejects. */

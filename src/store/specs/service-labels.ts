@@ -25,6 +25,7 @@ import type { Labels, ServiceSpec } from './spec.ts'
 import { USERNS_LABEL, USERNS_MODES } from './user-namespace.ts'
 import {
   COPY_AGE_LABEL,
+  COPY_INTERVAL_LABEL,
   FAILOVER_DELAY_LABEL,
   FAILOVER_VALUES,
   parseFailoverMs,
@@ -116,6 +117,11 @@ function oneOf(values: readonly string[]): LabelRule {
   return accepting((value) => values.includes(value), expected)
 }
 
+const FAILOVER_DURATION = accepting(
+  (value) => parseFailoverMs(value) !== undefined,
+  FAILOVER_VALUES,
+)
+
 /** Every service label that Skein interprets. */
 export const SERVICE_LABELS: ReadonlyMap<string, LabelRule> = new Map([
   [AFFINITY_LABEL, oneOf(['client-ip'])],
@@ -174,14 +180,14 @@ export const SERVICE_LABELS: ReadonlyMap<string, LabelRule> = new Map([
       since: requiredFormat('standbys'),
     },
   ],
+  [COPY_INTERVAL_LABEL, { ...FAILOVER_DURATION, since: requiredFormat('standbys') }],
   [USERNS_LABEL, { ...oneOf(USERNS_MODES), since: requiredFormat('runOptions') }],
   [VOLUMES_LABEL, { ...oneOf([PIN, MOVE]), since: requiredFormat('slotVolumes') }],
   ...[cronLabel(VOLUME_COPY_LABEL)].map(({ label, accepts, expected }): [string, LabelRule] => {
     return [label, { ...accepting(accepts, expected), since: requiredFormat('volumeMoves') }]
   }),
   ...[FAILOVER_DELAY_LABEL, COPY_AGE_LABEL].map((label): [string, LabelRule] => {
-    const rule = accepting((value) => parseFailoverMs(value) !== undefined, FAILOVER_VALUES)
-    return [label, { ...rule, since: requiredFormat('volumeIdentities') }]
+    return [label, { ...FAILOVER_DURATION, since: requiredFormat('volumeIdentities') }]
   }),
 ])
 

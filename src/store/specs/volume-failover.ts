@@ -9,6 +9,10 @@ export const FAILOVER_DELAY_LABEL = 'skein.volumes.failover-delay'
 /** The age beyond which a copy is not used for a failover. */
 export const COPY_AGE_LABEL = 'skein.volumes.max-copy-age'
 
+/** How often a primary copies its volumes to its standby. */
+export const COPY_INTERVAL_LABEL = 'skein.standby.copy-interval'
+const COPY_INTERVAL_DEFAULT_MS = 60_000
+
 /** Keeps a delay within the range of a timer, which is about 24 days. */
 const DURATION_MAX_MS = 7 * 24 * 3_600_000
 const DURATION_MIN_MS = 1_000
@@ -24,6 +28,12 @@ export function parseFailoverMs(value: string): number | undefined {
 
 export function failoverDelayMs(labels: Labels | undefined): number {
   return parseFailoverMs(labels?.[FAILOVER_DELAY_LABEL] ?? '') ?? 0
+}
+
+/** Copies are made often enough to stay below the maximum age. */
+export function copyIntervalMs(labels: Labels | undefined): number {
+  const intervalMs = parseFailoverMs(labels?.[COPY_INTERVAL_LABEL] ?? '')
+  return Math.min(intervalMs ?? COPY_INTERVAL_DEFAULT_MS, maxCopyAgeMs(labels) / 2)
 }
 
 export function maxCopyAgeMs(labels: Labels | undefined): number {

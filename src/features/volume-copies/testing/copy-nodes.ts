@@ -41,6 +41,8 @@ export class CopyNodes implements AsyncDisposable {
   hasIdentities = false
   beforeStep: (step: Step, id: string) => unknown = () => undefined
   beforePack: (request: PackRequest) => unknown = () => undefined
+  /** The number of times that a source has paused its containers. */
+  pauses = 0
   readonly #nodes = new Map<string, TestNode>()
 
   /** Starts the nodes `a` and `b`, optionally with data directories on other disks. */
@@ -78,7 +80,12 @@ export class CopyNodes implements AsyncDisposable {
       peers: this.network.node(name),
       access: { index: 0 },
       waitForIndex: () => Promise.resolve(),
-      pauses: { whilePaused: (_, work) => work().then(() => 0) },
+      pauses: {
+        whilePaused: (_, work) => {
+          this.pauses += 1
+          return work().then(() => 0)
+        },
+      },
       mesh,
     })
     mesh.handle(COPY_METHOD, (request, from) => copies.onRequest(request, from))

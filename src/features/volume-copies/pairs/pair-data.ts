@@ -1,0 +1,226 @@
+/**
+ * Compares one pair's volumes on this node with the pair's record. The record is written after the
+ * volumes, and counts only for those that descend from its versions, so it never claims too much.
+ */
+import { join } from 'node:path'
+import { isDeepStrictEqual } from 'node:util'
+import type { LocalPair, PairCopy } from '../../../agent/standby/interfaces.ts'
+import type { BaseComponents } from '../../../base/components.ts'
+import { errorText, isSwarmError } from '../../../base/errors.ts'
+import { mismatchText } from '../../../control/volumes/claims.ts'
+import { ageText } from '../../../control/volumes/move-text.ts'
+import { driverOptions, localMounts, volumeNames } from '../../../control/volumes/task-volumes.ts'
+import type { Mesh } from '../../../mesh/interfaces.ts'
+import { anchoredPathOf } from '../../../store/specs/compose-mounts.ts'
+import type { Labels, MountSpec } from '../../../store/specs/spec.ts'
+import { COPY_AGE_LABEL, maxCopyAgeMs } from '../../../store/specs/volume-failover.ts'
+import { includes, type VolumeVersion } from '../../../store/specs/volume-version.ts'
+import { slotVolumesId, type VolumeClaim } from '../../../store/tables/slot-volumes.ts'
+import type { Task } from '../../../store/tables/tasks.ts'
+import type { StoreView } from '../../../store/view.ts'
+import { isEmpty } from '../../../volumes/identity-file.ts'
+import type { VolumeStore } from '../../../volumes/volume-store.ts'
+import type { PairVolume } from '../methods.ts'
+import type { NodeCopies } from '../node-copies.ts'
+import type { PairRecord, PairRecords } from './pair-records.ts'
+
+/** Marks a volume in which a standby has kept diverged data. The value is the original name. */
+export const KEPT_LABEL = 'skein.standby.kept-from'
+
+/** The stored time of an unchanged copy may lag by this share of the maximum age. */
+const STORED_AGE_SHARE = 0.25
+
+export interface PairComponents extends BaseComponents {
+  readonly nodeId: string
+  readonly store: StoreView
+  readonly volumes: VolumeStore
+  readonly records: PairRecords
+  readonly mesh: Pick<Mesh, 'request'>
+  readonly loadCopies: () => Promise<NodeCopies>
+  /** Returns a task's mounts with their options decrypted. */
+  readonly mountsOf: (task: Task) => readonly MountSpec[]
+}
+
+export class PairData {
+  /** The local volumes of the last task that was known. */
+  names: readonly string[]
+  /** Why those volumes can never be copied. */
+  refusal: string | undefined
+  readonly #components: PairComponents
+  #local: LocalPair
+  /** The task from which {@link names} was read. */
+  #taskId: string | undefined
+  readonly #empty = new Set<string>()
+  #kept: readonly string[] = []
+  /** When the two nodes last had the same data. */
+  #taken: { readonly wallMs: number; readonly monotonicMs: number } | undefined
+
+  constructor(components: PairComponents, local: LocalPair) {
+    const { clock } = components
+    this.#components = components
+    this.#local = local
+    this.names = this.record?.volumes.map(({ name }) => name) ?? []
+    const wallMs = this.record?.takenMs
+    if (wallMs === undefined) return
+    // If the wall clock has gone back, the age is unknown.
+    const ageMs = clock.wallMs() >= wallMs ? clock.wallMs() - wallMs : Infinity
+    this.#taken = { wallMs, monotonicMs: clock.monotonicMs() - ageMs }
+  }
+
+  get local(): LocalPair {
+    return this.#local
+  }
+
+  get record(): PairRecord | undefined {
+    return this.#components.records.get(this.#local.pair.id)
+  }
+
+  get labels(): Labels | undefined {
+    return this.#components.store.get('services', this.#local.pair.serviceId)?.spec.Labels
+  }
+
+  get takenMs(): number | undefined {
+    return this.#taken?.wallMs
+  }
+
+  get keptAs(): readonly string[] {
+    return this.#kept.filter((name) => this.versionOf(name) !== undefined)
+  }
+
+  update(local: LocalPair): void {
+    this.#local = local
+    if (local.task !== undefined && local.task.id !== this.#taskId) this.#readMounts(local.task)
+  }
+
+  recorded(name: string): PairVolume | undefined {
+    return this.record?.volumes.find((volume) => volume.name === name)
+  }
+
+  versionOf(name: string): VolumeVersion | undefined {
+    return this.#components.volumes.identities.reports.get(name)?.version
+  }
+
+  hasFiles(name: string): boolean {
+    return !this.#empty.has(name)
+  }
+
+  /** Returns the leader's claim, if the leader knows that this node is the primary. */
+  claimOf(name: string): VolumeClaim | undefined {
+    const { store, nodeId } = this.#components
+    const { task, pair, turn, isPrimary } = this.#local
+    if (task === undefined || !isPrimary || turn !== pair.turn) return undefined
+    const slot = store.get('slotVolumes', slotVolumesId(task.serviceName, task.slot))
+    if (slot?.current.nodeId !== nodeId) return undefined
+    return slot.claims?.find((claim) => claim.name === name)
+  }
+
+  /** Reads volumes that the caller holds exclusively. `verify` also lists the files of a copy. */
+  async examine(names: readonly string[], depth: 'ensure' | 'verify'): Promise<void> {
+    const { identities, copies } = this.#components.volumes
+    for (const name of names) {
+      const exists = (await identities[depth](name)) !== undefined
+      const mountpoint = join(copies.root, name)
+      if (exists && !(await isEmpty({ mountpoint }))) this.#empty.delete(name)
+      else this.#empty.add(name)
+    }
+  }
+
+  /** Reads all of the pair's volumes, including the kept ones. */
+  async refresh(depth: 'ensure' | 'verify'): Promise<void> {
+    const { volumes } = this.#components
+    const { names } = this
+    if (names.length === 0 || this.refusal !== undefined) return
+    await volumes.exclusively(names, () => this.examine(names, depth))
+    const kept: string[] = []
+    for (const name of await volumes.copies.names()) {
+      const volume = name.includes('-kept-') ? await volumes.find(name) : undefined
+      if (!names.includes(volume?.labels?.[KEPT_LABEL] ?? '')) continue
+      await volumes.exclusively([name], () => volumes.identities.read(name))
+      kept.push(name)
+    }
+    this.#kept = kept
+  }
+
+  /** Completes the sentence "the node …" if the volume lacks the pair's data. */
+  lossOf(name: string): string | undefined {
+    const { store } = this.#components
+    const [recorded, version] = [this.recorded(name), this.versionOf(name)]
+    if (recorded === undefined) return `has not received a copy of volume ${name} yet`
+    if (version === undefined) return mismatchText(store, name, { type: 'missing' })
+    if (version.volumeId !== recorded.version.volumeId)
+      return mismatchText(store, name, { type: 'different' })
+    if (recorded.hasFiles && !this.hasFiles(name)) return `has lost all files of volume ${name}`
+    const isOlder = this.record?.turn === this.#local.turn && !includes(version, recorded.version)
+    return isOlder ? mismatchText(store, name, { type: 'older' }) : undefined
+  }
+
+  /** Returns the state if it follows from the task alone. */
+  fixedState(): PairCopy | undefined {
+    if (this.#local.task === undefined) return { state: 'missing' }
+    if (this.refusal !== undefined) return { state: 'missing', error: this.refusal }
+    return this.names.length === 0 ? { state: 'unneeded' } : undefined
+  }
+
+  /** Judges the volumes as the standby's copy, whatever their age. */
+  stateOf(names: readonly string[]): PairCopy {
+    const [loss] = names.flatMap((name) => this.lossOf(name) ?? [])
+    if (loss !== undefined) return { state: 'missing', error: `the standby ${loss}` }
+    if (this.record?.turn !== this.#local.turn)
+      return { state: 'stale', error: "the standby's data is from before the last takeover" }
+    // A trial start makes a copy `live`, and the start gate keeps all other tasks away from it.
+    const { reports } = this.#components.volumes.identities
+    const edited = names.find((name) => reports.get(name)?.state === 'changed')
+    if (edited === undefined) return { state: 'current' }
+    return { state: 'stale', error: `the standby's copy of volume ${edited} has been modified` }
+  }
+
+  /** `graceMs` does not count towards the age. */
+  withAgeLimit(copy: PairCopy, graceMs = 0): PairCopy {
+    const limitMs = maxCopyAgeMs(this.labels)
+    const ageMs = this.#components.clock.monotonicMs() - (this.#taken?.monotonicMs ?? -Infinity)
+    if (copy.state !== 'current' || ageMs <= limitMs + graceMs) return copy
+    const error = `the standby's copy is older than ${COPY_AGE_LABEL}=${ageText(limitMs)}`
+    return { ...copy, state: 'stale', error }
+  }
+
+  /** Notes that both nodes had these volumes `ageMs` ago. */
+  async onCopied(turn: number, volumes: readonly PairVolume[], ageMs: number): Promise<void> {
+    const { clock } = this.#components
+    const wallMs = Math.floor(clock.wallMs() - ageMs)
+    this.#taken = { wallMs, monotonicMs: clock.monotonicMs() - ageMs }
+    const { takenMs = Infinity, ...stored } = this.record ?? {}
+    const isRecent = Math.abs(wallMs - takenMs) < maxCopyAgeMs(this.labels) * STORED_AGE_SHARE
+    if (isRecent && isDeepStrictEqual(stored, { turn, volumes })) return
+    await this.save({ turn, volumes, takenMs: wallMs })
+  }
+
+  /** An outdated file is safe, and a primary with a full disk needs its copies most. */
+  async save(record: PairRecord): Promise<void> {
+    const { records, log } = this.#components
+    const { id } = this.#local.pair
+    try {
+      await records.save(id, record)
+    } catch (error) {
+      if (!isSwarmError(error, 'STORAGE_FULL')) throw error
+      log.warn({ pair: id, err: error }, "could not store the state of a standby's copy")
+    }
+  }
+
+  #readMounts(task: Task): void {
+    const { store, mountsOf } = this.#components
+    try {
+      const ContainerSpec = { ...task.spec.ContainerSpec, Mounts: mountsOf(task) }
+      const mounts = localMounts({ ContainerSpec })
+      const tied = mounts.find((mount) => {
+        return anchoredPathOf(mount) !== undefined || Object.keys(driverOptions(mount)).length > 0
+      })
+      this.names = volumeNames(store, task, mounts)
+      this.refusal = tied && `volume ${tied.Source} is tied to its node and cannot be copied`
+      this.#taskId = task.id
+    } catch (error) {
+      // The task's key may still arrive.
+      if (!isSwarmError(error)) throw error
+      this.refusal = errorText(error)
+    }
+  }
+}

@@ -1,0 +1,56 @@
+/** Stores which turn this node's volumes are from, in one file per pair. */
+import { join } from 'node:path'
+import * as z from 'zod'
+import { writeFileDurably } from '../../../base/durable-file.ts'
+import { listDirectory, readJsonFile } from '../../../base/json-file.ts'
+import { SerialQueues } from '../../../base/serial-queue.ts'
+import { makeDirectoryDurably, removeDurably } from '../../../host/files/durable-directory.ts'
+import { count, pairVolumes, type PairVolume } from '../methods.ts'
+
+export interface PairRecord {
+  /** The last turn in which this node ran the task on the volumes, or received all of them. */
+  readonly turn: number
+  readonly volumes: readonly PairVolume[]
+  /** A wall-clock time at which the two nodes had the same data. Absent until the turn's first copy. */
+  readonly takenMs?: number | undefined
+}
+
+const schema = z.object({ turn: count(), volumes: pairVolumes(), takenMs: z.number().optional() })
+
+export class PairRecords {
+  readonly #directory: string
+  readonly #records = new Map<string, PairRecord>()
+  readonly #queues = new SerialQueues()
+
+  private constructor(directory: string) {
+    this.#directory = directory
+  }
+
+  /** A damaged record counts as missing, so the standby waits for the next copy. */
+  static async open(directory: string): Promise<PairRecords> {
+    const records = new PairRecords(directory)
+    for (const pairId of await listDirectory(directory)) {
+      const { data } = schema.safeParse(await readJsonFile(join(directory, pairId)))
+      if (data !== undefined) records.#records.set(pairId, data)
+    }
+    return records
+  }
+
+  get(pairId: string): PairRecord | undefined {
+    return this.#records.get(pairId)
+  }
+
+  /** The record applies immediately, even if it cannot be stored. @throws STORAGE_FULL */
+  save(pairId: string, record: PairRecord): Promise<void> {
+    this.#records.set(pairId, record)
+    return this.#queues.run(pairId, async () => {
+      await makeDirectoryDurably(this.#directory, 0o700)
+      await writeFileDurably(join(this.#directory, pairId), Buffer.from(JSON.stringify(record)))
+    })
+  }
+
+  async remove(pairId: string): Promise<void> {
+    if (!this.#records.delete(pairId)) return
+    await this.#queues.run(pairId, () => removeDurably(join(this.#directory, pairId)))
+  }
+}

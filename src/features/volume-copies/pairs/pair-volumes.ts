@@ -1,0 +1,121 @@
+/** Runs this node's side of one pair's copies, and guards the pair's volumes. */
+import type { LocalPair, PairCopy } from '../../../agent/standby/interfaces.ts'
+import { SwarmError } from '../../../base/errors.ts'
+import { hostnameOf } from '../../../control/volumes/move-text.ts'
+import type { LoopHandle, Loops } from '../../../store/loops/loop.ts'
+import type { PairGuard, PairVerdict } from '../../../volumes/pair-guard.ts'
+import type { PairRequest } from '../messages.ts'
+import { PairData, type PairComponents } from './pair-data.ts'
+import { PrimarySide } from './primary-side.ts'
+import { StandbySide } from './standby-side.ts'
+
+export class PairVolumes implements AsyncDisposable {
+  readonly data: PairData
+  readonly #components: PairComponents
+  readonly #loop: LoopHandle
+  #side: PrimarySide | StandbySide
+
+  constructor(components: PairComponents & { readonly loops: Loops }, local: LocalPair) {
+    this.#components = components
+    this.data = new PairData(components, local)
+    this.#side = this.#newSide()
+    this.#loop = components.loops.add({
+      name: 'standby copies',
+      runsOn: 'all',
+      load: ({ signal }) => {
+        signal.addEventListener('abort', () => this.#side.interrupt())
+        return { pass: () => this.#side.pass(signal) }
+      },
+    })
+  }
+
+  get copy(): PairCopy {
+    return this.#side.copy
+  }
+
+  update(local: LocalPair): void {
+    const isNewTurn = local.turn !== this.data.local.turn
+    this.data.update(local)
+    if (isNewTurn) {
+      this.#side.interrupt()
+      this.#side = this.#newSide()
+    }
+    if (this.#side.onChange()) this.#loop.wake()
+  }
+
+  async onRequest({ turn, body }: PairRequest): Promise<unknown> {
+    if (turn !== this.data.local.turn)
+      throw new SwarmError('UNAVAILABLE', 'the two nodes do not agree on the primary yet')
+    if (this.#side instanceof StandbySide) return await this.#side.onRequest(body)
+    if (body.type !== 'ask') throw new SwarmError('PERMISSION_DENIED', 'it is the primary')
+    this.#loop.wake()
+    return null
+  }
+
+  /** Checks the volumes for one of the pair's own tasks. The caller holds them exclusively. */
+  async beforeStart(names: readonly string[]): Promise<PairVerdict> {
+    const { data } = this
+    if (!data.local.isPrimary) return await this.#beforeTrial(names)
+    await this.#forget(names.filter((name) => data.claimOf(name)?.choice !== undefined))
+    const verified = names.filter((name) => data.recorded(name) !== undefined)
+    await data.examine(verified, 'verify')
+    const lost = verified.filter((name) => data.lossOf(name) !== undefined)
+    if (lost.length > 0) {
+      const hostname = hostnameOf(this.#components.store, this.#components.nodeId)
+      return waitFor(
+        `node ${hostname} ${lost.map((name) => data.lossOf(name)).join(' and ')}`,
+        lost,
+      )
+    }
+    if (this.#side instanceof PrimarySide) this.#side.onStarting()
+    return { type: 'paired', verified }
+  }
+
+  async examine(name: string): ReturnType<PairGuard['examine']> {
+    const { data } = this
+    const { isPrimary, verdict, partnerNodeId } = data.local
+    const partner = `node ${hostnameOf(this.#components.store, partnerNodeId)}`
+    if (!isPrimary) return { obstacle: `is only the standby of ${partner} for volume ${name}` }
+    if (verdict !== 'run')
+      return { obstacle: `does not know yet whether ${partner} has taken over volume ${name}` }
+    if (data.recorded(name) === undefined || data.claimOf(name)?.choice !== undefined)
+      return undefined
+    await data.examine([name], 'ensure')
+    return { obstacle: data.lossOf(name) }
+  }
+
+  async [Symbol.asyncDispose](): Promise<void> {
+    await this.#loop[Symbol.asyncDispose]()
+  }
+
+  async #beforeTrial(names: readonly string[]): Promise<PairVerdict> {
+    const { data } = this
+    if (data.refusal !== undefined) return waitFor(data.refusal, names)
+    // Listing the files is slow, so it is done only if the task could start.
+    for (const depth of ['ensure', 'verify'] as const) {
+      await data.examine(names, depth)
+      if (data.local.verdict !== 'run') return waitFor('its node is standing by', [])
+      const { state, error = '' } = data.stateOf(names)
+      const isAccepted = state === 'stale' && data.local.acceptsStale
+      if (state !== 'current' && !isAccepted) return waitFor(error, names)
+    }
+    return { type: 'paired', verified: names }
+  }
+
+  /** An operator's choice of data overrides the pair's record. */
+  async #forget(names: readonly string[]): Promise<void> {
+    const { record } = this.data
+    const volumes = record?.volumes.filter(({ name }) => !names.includes(name)) ?? []
+    if (record === undefined || volumes.length === record.volumes.length) return
+    if (this.#side instanceof PrimarySide) this.#side.onStarting()
+    await this.data.save({ ...record, volumes })
+  }
+
+  #newSide(): PrimarySide | StandbySide {
+    return new (this.data.local.isPrimary ? PrimarySide : StandbySide)(this.#components, this.data)
+  }
+}
+
+export function waitFor(cause: string, volumes: readonly string[]): PairVerdict {
+  return { type: 'wait', reason: `waiting for its data: ${cause}`, volumes }
+}

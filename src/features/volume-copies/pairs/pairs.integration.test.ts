@@ -1,0 +1,302 @@
+import { randomBytes } from 'node:crypto'
+import * as fs from 'node:fs'
+import { join } from 'node:path'
+import test, { type ExecutionContext } from 'ava'
+import { SwarmError } from '../../../base/errors.ts'
+import { until } from '../../../base/testing/until.ts'
+import { FILES_LABEL, HOST_PATH_LABEL } from '../../../store/specs/compose-mounts.ts'
+import type { Labels } from '../../../store/specs/spec.ts'
+import { COPY_AGE_LABEL, COPY_INTERVAL_LABEL } from '../../../store/specs/volume-failover.ts'
+import { firstVersion } from '../../../store/specs/volume-version.ts'
+import type { Step } from '../messages.ts'
+import { PAIR_METHOD } from '../methods.ts'
+import { DB, TestPair, specOf } from '../testing/test-pair.ts'
+
+const RECURSIVE = { recursive: true }
+
+/** Starts a pair whose standby has its first copy. */
+async function setUp(t: ExecutionContext, labels?: Labels) {
+  const pair = await TestPair.start(labels)
+  t.teardown(() => pair[Symbol.asyncDispose]())
+  t.is(pair.b.copy.state, 'missing')
+  await pair.connect()
+  t.like(pair.b.copy, { state: 'current', error: undefined })
+  const { a, b, disks } = pair
+  const rows = (volume: string): string => fs.readFileSync(disks.path(`${volume}/rows`), 'utf8')
+  return { pair, a, b, disks, rows }
+}
+
+test('the primary copies at each interval, and a copy stays current through a reboot', async (t) => {
+  const { pair, a, b, disks, rows } = await setUp(t, { [COPY_INTERVAL_LABEL]: '1s' })
+  t.is(a.copy.state, 'current')
+  disks.write('a/db/rows', '12')
+  const { pauses } = disks
+  await until(() => disks.pauses > pauses)
+  pair.disconnect()
+  await pair.settled()
+  await b.reboot()
+  t.deepEqual([b.copy.state, rows('b/db')], ['current', '12'])
+})
+
+test('an unchanged volume is confirmed without a pause or a write', async (t) => {
+  const { pair, b, disks } = await setUp(t)
+  const stamps = (): unknown[] =>
+    fs
+      .globSync('*/{pairs/*,volumes/.copies/db/{identity,marker}}', { cwd: disks.directory })
+      .map((file) => [file, fs.statSync(join(disks.directory, file)).ctimeMs])
+  const [before, { takenMs = Infinity }] = [stamps(), b.copy]
+  pair.skippedMs += 60_000
+  await pair.connect()
+  t.deepEqual([stamps(), before.length, disks.pauses], [before, 5, 1])
+  t.true(Number(b.copy.takenMs) > takenMs)
+})
+
+test('the nodes take over in turn, and keep only data that has diverged', async (t) => {
+  const { pair, a, b, disks, rows } = await setUp(t, { [COPY_AGE_LABEL]: '1h' })
+  disks.write('a/db/table', randomBytes(256 << 10))
+  await pair.connect()
+  pair.disconnect()
+  disks.write('a/db/rows', '1 lost')
+  await b.run()
+  disks.write('b/db/rows', '12')
+  await b.reboot()
+  await b.run()
+  a.local = { ...a.local, turn: 1, isPrimary: false, verdict: 'stand-by' }
+  t.is(a.copy.state, 'stale')
+  let chunks = 0
+  disks.beforePack = ({ parts }) => (chunks += parts.flatMap((part) => part.chunks).length)
+  await pair.connect()
+  t.is(chunks, 1)
+  await a.reboot()
+  const [kept = ''] = a.copy.keptAs ?? []
+  t.deepEqual([a.copy.state, rows('a/db'), rows(`a/${kept}`)], ['current', '12', '1 lost'])
+  t.deepEqual(b.copy.keptAs, [kept])
+  await a.volumes.remove(kept)
+  t.deepEqual(a.copy.keptAs, [])
+
+  pair.disconnect()
+  await a.run()
+  disks.write('a/db/rows', '123')
+  await b.reboot()
+  await pair.connect()
+  t.deepEqual([b.copy.state, b.copy.keptAs, rows('b/db')], ['current', [], '123'])
+})
+
+test('a deposed node runs no job, and its task only if stale data is accepted', async (t) => {
+  const { pair, a } = await setUp(t)
+  const job = { ...a.task, id: 'job', serviceId: 'job' }
+  t.is(await a.open(job), undefined)
+  pair.disconnect()
+  await a.stop()
+  a.set({ turn: 1, isPrimary: false, verdict: 'run' })
+  t.regex(String(await a.open(job)), /is only the standby/)
+  t.regex(String(await a.open()), /from before the last takeover/)
+  a.set({ acceptsStale: true })
+  await a.run()
+  await a.reboot()
+  t.is(await a.open(), undefined)
+})
+
+test('a failed trial may be repeated, and copies resume when the primary is back', async (t) => {
+  const { pair, b, disks, rows } = await setUp(t)
+  pair.disconnect()
+  b.set({ verdict: 'run' })
+  t.is(await b.open(), undefined)
+  t.is(b.copy.state, 'current')
+  await b.reboot()
+  t.is(b.copy.state, 'current')
+  t.is(await b.open(), undefined)
+  disks.write('a/db/rows', '12')
+  await pair.connect()
+  t.deepEqual([rows('b/db'), b.copy.keptAs], ['12', []])
+})
+
+const DAMAGE = {
+  removed: (path: string) => fs.rmSync(path, RECURSIVE),
+  emptied: (path: string) => fs.rmSync(join(path, 'rows')),
+  edited: (path: string) => fs.writeFileSync(join(path, 'rows'), 'edited'),
+}
+
+for (const [what, damage] of Object.entries(DAMAGE)) {
+  test(`a standby does not start on a copy that was ${what}, and gets a new one`, async (t) => {
+    const { pair, b, disks, rows } = await setUp(t)
+    pair.disconnect()
+    b.replaceTask({ spec: specOf([{ ...DB, VolumeOptions: { Labels: { [FILES_LABEL]: 'x' } } }]) })
+    await pair.settled()
+    damage(disks.path('b/db'))
+    b.set({ verdict: 'run', acceptsStale: what !== 'edited' })
+    t.regex(String(await b.open()), /^waiting for its data: the standby/)
+    t.is(b.copy.state, what === 'edited' ? 'stale' : 'missing')
+    await pair.connect()
+    t.deepEqual([b.copy.state, rows('b/db')], ['current', '1'])
+  })
+}
+
+for (const what of ['removed', 'emptied'] as const) {
+  test(`a primary whose volume was ${what} neither copies it nor starts on it`, async (t) => {
+    const { pair, a, b, disks, rows } = await setUp(t)
+    DAMAGE[what](disks.path('a/db'))
+    await pair.connect()
+    t.regex(String(b.copy.error), /the primary .* volume db, so copies have stopped/)
+    await a.reboot()
+    t.regex(String(await a.open()), /^waiting for its data/)
+    t.deepEqual([b.copy.state, rows('b/db')], ['current', '1'])
+  })
+}
+
+test('a volume that is emptied during a copy is not installed', async (t) => {
+  const { pair, disks, rows } = await setUp(t)
+  disks.write('a/db/rows', '12')
+  pair.beforeMessage = (type) => type === 'receive' && DAMAGE.emptied(disks.path('a/db'))
+  await pair.connect()
+  t.is(rows('b/db'), '1')
+})
+
+test('a primary whose disk was rolled back does not overwrite the copy', async (t) => {
+  const { pair, a, disks, rows } = await setUp(t)
+  const [disk, image] = [join(disks.directory, 'a'), join(disks.directory, 'image')]
+  fs.cpSync(disk, image, RECURSIVE)
+  disks.write('a/db/rows', '12')
+  await pair.connect()
+  await a.reboot(() => fs.cpSync(image, disk, RECURSIVE))
+  await a.run()
+  await pair.settled()
+  t.regex(String(a.copy.error), /has an older or different version of volume db/)
+  t.is(rows('b/db'), '12')
+})
+
+test('after an operator has chosen to start empty, the standby sets its copy aside', async (t) => {
+  const { pair, a, b, disks, rows } = await setUp(t)
+  pair.disconnect()
+  await a.reboot(() => DAMAGE.removed(disks.path('a/db')))
+  pair.claim([{ name: 'db', version: firstVersion('fresh'), choice: 'empty' }])
+  await a.run()
+  disks.write('a/db/rows', 'new')
+  await pair.connect()
+  t.deepEqual([rows('b/db'), rows(`b/${b.copy.keptAs?.[0]}`)], ['new', '1'])
+})
+
+test('a standby whose disk was wiped asks for a copy', async (t) => {
+  const { pair, b, disks, rows } = await setUp(t)
+  await b.reboot(() => fs.rmSync(join(disks.directory, 'b'), RECURSIVE))
+  await pair.settled()
+  t.deepEqual([b.copy.state, rows('b/db')], ['current', '1'])
+})
+
+test('data is copied once its writer is healthy, and never to an older image', async (t) => {
+  const { pair, a, b, disks, rows } = await setUp(t)
+  a.replaceTask({ specVersion: 2 })
+  disks.write('a/db/rows', '12')
+  await pair.connect()
+  t.is(rows('b/db'), '12')
+  await a.stop()
+  const update = { specVersion: 3, spec: specOf([DB, { ...DB, Source: 'logs' }], 'db:2') }
+  a.replaceTask(update)
+  t.is(await a.open(), undefined)
+  disks.write('a/db/rows', 'migrated')
+  await pair.connect()
+  a.set({ activity: 'running' })
+  await pair.settled()
+  t.regex(String(b.copy.error), /older image/)
+  t.is(rows('b/db'), '12')
+  b.replaceTask(update)
+  t.is(b.copy.state, 'missing')
+  await pair.settled()
+  t.deepEqual([b.copy.state, b.copy.error, rows('b/db')], ['current', undefined, 'migrated'])
+})
+
+for (const step of ['fetch', 'install', 'confirm']) {
+  test(`a takeover does not wait for a copy that is stuck before "${step}"`, async (t) => {
+    const { pair, b, disks, rows } = await setUp(t)
+    disks.write('a/db/rows', '12')
+    pair.beforeMessage = async (type) => {
+      if (type !== step) return
+      b.set({ verdict: 'run' })
+      t.is(await b.open(), undefined)
+    }
+    await pair.connect()
+    t.deepEqual([b.copy.state, rows('b/db')], ['current', step === 'confirm' ? '12' : '1'])
+  })
+
+  test(`a crash before "${step}" does not make a deposed node's data current`, async (t) => {
+    const { pair, a, b, disks } = await setUp(t)
+    pair.disconnect()
+    await b.run()
+    disks.write('b/db/rows', '12')
+    pair.beforeMessage = (type) => {
+      if (type === step || type === 'close') throw new SwarmError('UNAVAILABLE', 'power cut')
+    }
+    await pair.connect()
+    await a.reboot()
+    t.is(a.copy.state, 'stale')
+    await pair.settled()
+    pair.beforeMessage = () => undefined
+    await pair.connect()
+    t.deepEqual([a.copy.state, a.copy.keptAs], ['current', []])
+  })
+}
+
+test('a hand-over loses no write and keeps no volume, and can be called off', async (t) => {
+  const { pair, a, b, disks, rows } = await setUp(t)
+  await a.handOver('first')
+  await a.run()
+  t.is(a.copy.granted, undefined)
+  await pair.settled()
+  disks.write('a/db/rows', '12')
+  await a.handOver('second')
+  await b.run()
+  fs.appendFileSync(disks.path('b/db/rows'), '3')
+  await pair.connect()
+  t.deepEqual([rows('a/db'), (await a.volumes.list()).length], ['123', 1])
+})
+
+test('the task decides whether data is needed, and whether it can be copied', async (t) => {
+  const { a, b } = await setUp(t)
+  a.replaceTask({ spec: specOf([]) })
+  await a.handOver('request')
+  t.is(a.copy.state, 'unneeded')
+  const anchor = { ...DB, VolumeOptions: { Labels: { [HOST_PATH_LABEL]: '/srv' } } }
+  b.replaceTask({ spec: specOf([anchor]) })
+  t.is(b.copy.state, 'missing')
+  t.regex(String(await b.open()), /tied to its node/)
+  a.set({ task: undefined })
+  t.is(a.copy.state, 'missing')
+})
+
+test('the maximum age excludes the delay, and holds through a reboot', async (t) => {
+  const { pair, b } = await setUp(t, { [COPY_AGE_LABEL]: '1h' })
+  b.set({ pair: { ...b.local.pair, delayMs: 3_600_000 } })
+  pair.skippedMs += 7_200_000
+  t.is(b.copy.state, 'stale')
+  await pair.connect()
+  pair.disconnect()
+  await b.reboot()
+  pair.skippedMs += 5_400_000
+  t.is(b.copy.state, 'current')
+  pair.skippedMs += 3_600_000
+  t.is(b.copy.state, 'stale')
+  await b.reboot()
+  t.regex(String(b.copy.error), /older than skein.volumes.max-copy-age/)
+})
+
+test("only the partner may open a session, to update the pair's volumes in this turn", async (t) => {
+  const { b, disks } = await setUp(t)
+  const start = (step: Step, { from = 'a', to = 'b', turn = 0 } = {}): Promise<unknown> => {
+    const body = { type: 'session', request: { type: 'start', id: 'x', step } } as const
+    return disks.meshOf(from).request(to, PAIR_METHOD, { pairId: 'pair', turn, body })
+  }
+  const volumes = ['db']
+  const receive = { type: 'receive', volumes, fromNodeId: 'a', existing: 'keep' } as const
+  const send = { type: 'send', volumes, toNodeId: 'a', containers: 'pause', index: 0 } as const
+  const denied = { code: 'PERMISSION_DENIED' }
+  await t.throwsAsync(start(receive, { from: 'c' }), denied)
+  await t.throwsAsync(start({ ...receive, fromNodeId: 'b' }, { from: 'b', to: 'a' }), denied)
+  await t.throwsAsync(start({ ...receive, fromNodeId: 'c' }), denied)
+  await t.throwsAsync(start({ ...receive, volumes: ['other'] }), denied)
+  await t.throwsAsync(start({ ...receive, existing: 'replace' }), denied)
+  await t.throwsAsync(start(send), denied)
+  await t.throwsAsync(start(receive, { turn: 2 }), { message: /do not agree/ })
+  await t.notThrowsAsync(start(receive))
+  b.set({ verdict: 'run' })
+  await t.throwsAsync(start(receive), { message: /not standing by/ })
+})

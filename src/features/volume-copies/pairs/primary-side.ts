@@ -1,0 +1,216 @@
+/** The primary's side of a pair's copies, for one turn. It plays the manager's part in each copy. */
+import type { PairCopy } from '../../../agent/standby/interfaces.ts'
+import { defined } from '../../../base/assert.ts'
+import { backoffMs } from '../../../base/backoff.ts'
+import { SwarmError, errorText, isSwarmError, preconditionError } from '../../../base/errors.ts'
+import { hostnameOf } from '../../../control/volumes/move-text.ts'
+import { formatVolumes } from '../../../control/volumes/task-volumes.ts'
+import type { RequestOptions } from '../../../mesh/interfaces.ts'
+import { copyIntervalMs } from '../../../store/specs/volume-failover.ts'
+import type { Task } from '../../../store/tables/tasks.ts'
+import { MeshCopier } from '../mesh-copier.ts'
+import { decodeMessage, type Message, type PairRequest } from '../messages.ts'
+import { ERROR_LENGTH_MAX, PAIR_METHOD, type PairVolume } from '../methods.ts'
+import type { PairComponents, PairData } from './pair-data.ts'
+import { PairSource } from './pair-source.ts'
+
+const RETRY_MIN_MS = 500
+const RETRY_MAX_MS = 60_000
+/** Allows the standby to list large volumes. */
+const REQUEST_TIMEOUT_MS = 60_000
+/** The two nodes learn of a change at different times, so a few refusals are normal. */
+const QUIET_FAILURES = 3
+const TRANSIENT_CODES = ['UNAVAILABLE', 'UNIMPLEMENTED', 'ABORTED', 'NOT_SWARM_MEMBER'] as const
+
+type Body = PairRequest['body']
+type Copied = Omit<Extract<Body, { type: 'confirm' }>, 'type'>
+
+export class PrimarySide {
+  readonly #components: PairComponents
+  readonly #data: PairData
+  readonly #source: PairSource
+  readonly #turn: number
+  #attempt = new AbortController()
+  /** The last task to open the volumes, once it has been healthy. */
+  #writer: Task | undefined
+  /** The partner's request to take over, once the task has stopped for it. */
+  #request: string | undefined
+  #granted: string | undefined
+  #standby: Message<'standbyState'> | undefined
+  #error: string | undefined
+  #failures = 0
+  /** Summarises the inputs that call for another pass. */
+  #situation = ''
+
+  constructor(components: PairComponents, data: PairData) {
+    this.#components = components
+    this.#data = data
+    this.#source = new PairSource(components, data)
+    this.#turn = data.local.turn
+  }
+
+  get copy(): PairCopy {
+    const data = this.#data
+    const fixed = data.fixedState()
+    const granted = fixed?.state === 'unneeded' ? this.#request : this.#granted
+    if (fixed !== undefined) return { ...fixed, granted }
+    const wasCopied = data.record?.turn === this.#turn && data.record.takenMs !== undefined
+    const uncopied = this.#turn === 0 ? 'missing' : 'stale'
+    const confirmed = this.#standby?.state ?? (wasCopied ? 'current' : uncopied)
+    const { state, error } = data.withAgeLimit({ state: confirmed })
+    const takenMs = state === 'missing' ? undefined : data.takenMs
+    return { state, takenMs, error: this.#error ?? error, keptAs: this.#standby?.keptAs, granted }
+  }
+
+  /** Returns whether a pass is needed. */
+  onChange(): boolean {
+    const { verdict, isStopped, partner, activity, task } = this.#data.local
+    if (activity === 'running') this.#writer = task
+    const request = verdict === 'hand-over' && isStopped ? partner?.request : undefined
+    if (request !== this.#request) this.interrupt()
+    this.#request = request
+    const before = this.#situation
+    const intervalMs = copyIntervalMs(this.#data.labels)
+    const handOver = request && [request, task?.id]
+    this.#situation = [verdict, handOver, partner?.turn, this.#writer?.id, intervalMs].join()
+    return before !== this.#situation
+  }
+
+  /** A task that never becomes healthy may damage the data, so its writes are not copied. */
+  onStarting(): void {
+    this.#writer = undefined
+    this.interrupt()
+  }
+
+  /** Aborts the copy in progress, and withdraws the grant. */
+  interrupt(): void {
+    this.#attempt.abort()
+    this.#granted = undefined
+  }
+
+  /** Makes one copy if it can. Returns the time until the next one. */
+  async pass(): Promise<number> {
+    const { clock } = this.#components
+    if (this.#data.fixedState()?.state === 'unneeded') return Infinity
+    const [startMs, intervalMs] = [clock.monotonicMs(), copyIntervalMs(this.#data.labels)]
+    const { signal } = (this.#attempt = new AbortController())
+    try {
+      if (this.#data.fixedState() === undefined) await this.#maybeCopy(signal)
+      // However slow the copies are, the task gets some time without one.
+      return Math.max(intervalMs / 2, startMs + intervalMs - clock.monotonicMs())
+    } catch (error) {
+      if (signal.aborted) return RETRY_MIN_MS
+      const maxMs = Math.min(intervalMs, RETRY_MAX_MS)
+      const retryMs = backoffMs(this.#failures++, { minMs: RETRY_MIN_MS, maxMs })
+      await this.#report(error, signal)
+      return retryMs
+    }
+  }
+
+  async #maybeCopy(signal: AbortSignal): Promise<void> {
+    if (this.#writer !== undefined) await this.#source.onRun(this.#writer)
+    const { verdict, partner, task } = this.#data.local
+    const request = this.#request
+    const writer = this.#writer ?? (request === undefined ? undefined : task)
+    if (partner?.turn !== this.#turn || writer === undefined) return
+    if (request === undefined ? verdict !== 'run' : request === this.#granted) return
+    await this.#update(writer, signal)
+    signal.throwIfAborted()
+    this.#granted = request
+    this.#error = undefined
+    this.#failures = 0
+  }
+
+  async #update({ spec, specVersion }: Task, signal: AbortSignal): Promise<void> {
+    const data = this.#data
+    const offer = { type: 'offer', image: spec.ContainerSpec.Image, specVersion } as const
+    const standby = await this.#exchange(offer, signal)
+    await this.#source.assertIntact()
+    // During an update, the two tasks may mount different volumes.
+    const names = data.names.filter((name) => standby.wanted.includes(name))
+    const others = data.names.filter((name) => !names.includes(name))
+    if (names.length === 0 || (others.length > 0 && this.#request !== undefined))
+      throw preconditionError(`the standby's task does not mount ${formatVolumes(others)} yet`)
+    const held = standby.held.filter(({ name }) => names.includes(name))
+    for (const volume of held) await this.#source.assertNewer(volume)
+    const mayBeEqual =
+      this.#request === undefined &&
+      held.length === names.length &&
+      names.every((name) => standby.unchanged.includes(name))
+    const copied =
+      (mayBeEqual ? await this.#ifUnchanged(held, signal) : undefined) ??
+      (await this.#transfer(names, signal))
+    await this.#exchange({ type: 'confirm', ...copied }, signal)
+    signal.throwIfAborted()
+    const volumes = data.names.flatMap((name) => {
+      return copied.volumes.find((volume) => volume.name === name) ?? data.recorded(name) ?? []
+    })
+    await data.onCopied(this.#turn, volumes, copied.ageMs)
+  }
+
+  async #ifUnchanged(held: PairVolume[], signal: AbortSignal): Promise<Copied | undefined> {
+    const { clock } = this.#components
+    const startMs = clock.monotonicMs()
+    for (const volume of held) if (!(await this.#source.equals(volume, signal))) return undefined
+    return { volumes: held, ageMs: Math.ceil(clock.monotonicMs() - startMs) }
+  }
+
+  async #transfer(names: readonly string[], signal: AbortSignal): Promise<Copied> {
+    const { nodeId, store, loadCopies, log } = this.#components
+    const { partnerNodeId, pair } = this.#data.local
+    const copier = new MeshCopier({
+      ...this.#components,
+      logIndex: () => 0,
+      hasIdentities: () => true,
+      hostnameOf: (id) => hostnameOf(store, id),
+      send: async (to, request, options) =>
+        to === nodeId
+          ? await (await loadCopies()).onRequest(request, nodeId)
+          : await this.#send({ type: 'session', request }, options),
+    })
+    const containers = this.#request === undefined ? 'pause' : 'stopped'
+    const { versions, manifests, ageMs, keptAs } = await copier.copy(
+      { volumes: names, fromNodeId: nodeId, toNodeId: partnerNodeId, existing: 'keep', containers },
+      { signal, afterSnapshot: () => this.#source.assertIntact() },
+    )
+    if (keptAs.length > 0) log.warn({ pair: pair.id, keptAs }, 'the standby has kept diverged data')
+    const volumes = names.map((name, index) => ({
+      name,
+      version: defined(versions?.[name], 'the version of a snapshot'),
+      manifest: manifests[index],
+      hasFiles: this.#data.hasFiles(name),
+    }))
+    return { volumes, ageMs }
+  }
+
+  async #exchange(body: Body, signal: AbortSignal): Promise<Message<'standbyState'>> {
+    try {
+      const response = await this.#send(body, { signal, timeoutMs: REQUEST_TIMEOUT_MS })
+      return (this.#standby = decodeMessage('standbyState', response))
+    } catch (cause) {
+      if (!isSwarmError(cause)) throw cause
+      const hostname = hostnameOf(this.#components.store, this.#data.local.partnerNodeId)
+      throw new SwarmError(cause.code, `node ${hostname}: ${cause.message}`, { cause })
+    }
+  }
+
+  #send(body: Body, options: RequestOptions): Promise<unknown> {
+    const { partnerNodeId, pair } = this.#data.local
+    const request = { pairId: pair.id, turn: this.#turn, body }
+    return this.#components.mesh.request(partnerNodeId, PAIR_METHOD, request, options)
+  }
+
+  /** Shows a failure on both nodes. */
+  async #report(err: unknown, signal: AbortSignal): Promise<void> {
+    const { log } = this.#components
+    const { pair, partner } = this.#data.local
+    const isTransient = TRANSIENT_CODES.some((code) => isSwarmError(err, code))
+    if (isTransient && this.#failures <= QUIET_FAILURES) return
+    if (this.#error === undefined) log.warn({ pair: pair.id, err }, 'cannot update a standby')
+    const error = (this.#error = errorText(err).slice(0, ERROR_LENGTH_MAX))
+    if (partner === undefined) return
+    await this.#send({ type: 'failure', error }, { signal }).catch((cause: unknown) => {
+      log.debug({ pair: pair.id, err: cause }, 'could not report a failed copy to the standby')
+    })
+  }
+}

@@ -1,0 +1,174 @@
+/** The standby's side of a pair's copies, for one turn. It decides what its partner may do here. */
+import type { PairCopy } from '../../../agent/standby/interfaces.ts'
+import { SwarmError, isSwarmError, preconditionError } from '../../../base/errors.ts'
+import { includes } from '../../../store/specs/volume-version.ts'
+import type { Message, PairRequest, SessionRequest } from '../messages.ts'
+import { PAIR_METHOD, VOLUMES_MAX } from '../methods.ts'
+import type { NodeCopies } from '../node-copies.ts'
+import { KEPT_LABEL, type PairComponents, type PairData } from './pair-data.ts'
+
+type Body<Type = string> = Extract<PairRequest['body'], { type: Type }>
+
+export class StandbySide {
+  readonly #components: PairComponents
+  readonly #data: PairData
+  readonly #turn: number
+  /** Keeps the pair's sessions apart from those that the partner opens as a manager. */
+  readonly #owner: string
+  #copies: NodeCopies | undefined
+  /** The last offer that was accepted. */
+  #offer: Body<'offer'> | undefined
+  #error: string | undefined
+  #absentSinceMs: number | undefined
+  /** Summarises the inputs that call for another pass. */
+  #situation = ''
+
+  constructor(components: PairComponents, data: PairData) {
+    this.#components = components
+    this.#data = data
+    this.#turn = data.local.turn
+    this.#owner = `pair ${data.local.pair.id}`
+  }
+
+  get copy(): PairCopy {
+    const data = this.#data
+    const { verdict, activity, pair } = data.local
+    const found = data.fixedState() ?? data.stateOf(data.names)
+    const isTrying = verdict === 'run' || activity === 'starting' || activity === 'running'
+    // The limit applies to the age at which the primary was lost, so the delay does not count.
+    const nowMs = this.#components.clock.monotonicMs()
+    const graceMs = Math.min(pair.delayMs, nowMs - (this.#absentSinceMs ?? nowMs))
+    const { state, error } = isTrying ? found : data.withAgeLimit(found, graceMs)
+    const takenMs = state === 'missing' ? undefined : data.takenMs
+    return { state, takenMs, error: this.#error ?? error, keptAs: data.keptAs }
+  }
+
+  /** Returns whether a pass is needed. */
+  onChange(): boolean {
+    const { verdict, task, partner } = this.#data.local
+    if (verdict !== 'stand-by') this.interrupt()
+    if (partner !== undefined && partner.activity !== 'stuck') this.#absentSinceMs = undefined
+    else this.#absentSinceMs ??= this.#components.clock.monotonicMs()
+    const before = this.#situation
+    this.#situation = [verdict, task?.id, partner?.turn, this.copy.state].join()
+    return before !== this.#situation
+  }
+
+  /** Aborts any incoming copy, without waiting for it. It installs nothing from now on. */
+  interrupt(): void {
+    this.#copies?.closeSessionsOf(this.#owner)
+  }
+
+  /** Checks the disk, and asks for a copy if it has no current one. */
+  async pass(signal: AbortSignal): Promise<void> {
+    const { mesh, log } = this.#components
+    if (this.#data.local.verdict !== 'stand-by' || this.#data.fixedState() !== undefined) return
+    await this.#data.refresh('verify')
+    const { pair, partner, partnerNodeId } = this.#data.local
+    if (partner === undefined || this.copy.state === 'current') return
+    const request = { pairId: pair.id, turn: this.#turn, body: { type: 'ask' } } as const
+    try {
+      await mesh.request(partnerNodeId, PAIR_METHOD, request, { signal })
+    } catch (error) {
+      // A primary that is starting or reconnecting makes a copy without being asked.
+      if (!isSwarmError(error)) throw error
+      log.debug({ pair: pair.id, err: error }, 'could not ask for a copy')
+    }
+  }
+
+  /** @throws PERMISSION_DENIED, FAILED_PRECONDITION, or the error of a step */
+  async onRequest(body: Body): Promise<unknown> {
+    if (body.type === 'failure') return void (this.#error = body.error)
+    this.#assertStandingBy()
+    if (body.type === 'offer') return await this.#onOffer(body)
+    if (body.type === 'session') return await this.#onSession(body.request)
+    if (body.type === 'confirm') return await this.#onConfirm(body)
+    throw preconditionError('it is not the primary')
+  }
+
+  async #onOffer(offer: Body<'offer'>): Promise<Message<'standbyState'>> {
+    this.#assertReadable(offer)
+    this.#offer = offer
+    await this.#data.refresh('verify')
+    return this.#describe()
+  }
+
+  async #onSession(request: SessionRequest): Promise<unknown> {
+    const data = this.#data
+    const copies = (this.#copies ??= await this.#components.loadCopies())
+    this.#assertStandingBy()
+    this.#assertReadable(this.#offer)
+    if (!this.#allows(request)) {
+      const message = "a partner may only update the copies of its pair's volumes"
+      throw new SwarmError('PERMISSION_DENIED', message)
+    }
+    // A primary that has restarted leaves a session behind, which holds the volumes' locks.
+    if (request.type === 'start' && request.step.type === 'receive') this.interrupt()
+    const history = { snapshots: data.record?.volumes ?? [], keptLabel: KEPT_LABEL }
+    return await copies.onRequest(request, this.#owner, history)
+  }
+
+  async #onConfirm({ volumes, ageMs }: Body<'confirm'>): Promise<Message<'standbyState'>> {
+    const data = this.#data
+    await data.refresh('ensure')
+    this.#assertStandingBy()
+    for (const { name, version } of volumes) {
+      const found = this.#isCopy(name) ? data.versionOf(name) : undefined
+      if (found === undefined || !includes(found, version))
+        throw preconditionError(`volume ${name} has changed since it was copied`)
+    }
+    const copied = volumes.map((volume) => ({ ...volume, hasFiles: data.hasFiles(volume.name) }))
+    await data.onCopied(this.#turn, copied, ageMs)
+    this.#error = undefined
+    return this.#describe()
+  }
+
+  #allows(request: SessionRequest): boolean {
+    if (request.type !== 'start') return request.type !== 'inspect'
+    const { step } = request
+    if (step.type !== 'receive') return step.type !== 'send'
+    const { names, local } = this.#data
+    const isForPair = step.volumes.every((name) => names.includes(name))
+    return isForPair && step.existing === 'keep' && step.fromNodeId === local.partnerNodeId
+  }
+
+  #isCopy(name: string): boolean {
+    const report = this.#components.volumes.identities.reports.get(name)
+    return this.#data.names.includes(name) && report?.state === 'copy'
+  }
+
+  #describe(): Message<'standbyState'> {
+    const data = this.#data
+    const { names, record } = data
+    const held = (record?.turn === this.#turn ? record.volumes : []).filter(({ name }) => {
+      return data.lossOf(name) === undefined
+    })
+    const unchanged = held.filter(({ name, version }) => {
+      return this.#isCopy(name) && includes(version, data.versionOf(name) ?? version)
+    })
+    return {
+      state: data.stateOf(names).state,
+      wanted: [...names],
+      held,
+      unchanged: unchanged.map(({ name }) => name),
+      keptAs: data.keptAs.slice(-VOLUMES_MAX),
+    }
+  }
+
+  #assertStandingBy(): void {
+    const { local, refusal } = this.#data
+    if (refusal !== undefined) throw preconditionError(refusal)
+    if (local.turn !== this.#turn || local.verdict !== 'stand-by' || !local.isStopped)
+      throw new SwarmError('UNAVAILABLE', 'it is not standing by yet')
+  }
+
+  /** An image may be unable to read the data that a later one has written. */
+  #assertReadable(offer: Body<'offer'> | undefined): void {
+    const { task } = this.#data.local
+    if (task === undefined || offer === undefined)
+      throw new SwarmError('UNAVAILABLE', 'it is not ready for a copy yet')
+    if (offer.image === task.spec.ContainerSpec.Image || offer.specVersion <= task.specVersion)
+      return
+    throw preconditionError('its task has an older image; copies resume when it has been updated')
+  }
+}
