@@ -62,6 +62,7 @@ if [ "${1:-}" = --integration ] || [ "${1:-}" = --bench ]; then
   recommend ipvsadm ipvsadm
   recommend iptables-legacy iptables
   recommend modprobe kmod
+  recommend keepalived keepalived
   recommend restic restic
 fi
 if [ "${1:-}" = --bench ]; then
@@ -73,6 +74,7 @@ if [ "${1:-}" = --extended ] || [ "${1:-}" = --proofs ]; then
   require debootstrap debootstrap
   require mkfs.ext4 e2fsprogs
   recommend skopeo skopeo
+  recommend keepalived keepalived
   recommend restic restic
 fi
 

@@ -18,6 +18,7 @@ import { makeDemoImage } from '../../scripts/make-image.ts'
 import { killGroup } from '../../src/host/process-identity.ts'
 import { Daemon, SKEIN, api, run, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { DaemonOptions } from '../../scripts/daemon-process.ts'
+import { killKeepalived } from './keepalived.ts'
 
 const PORT = 2377
 /** A purge needs seconds of CPU time, which can take minutes on a busy machine. */
@@ -227,6 +228,7 @@ export class TestSwarm {
   /** Simulates a power failure by killing a daemon and everything on its node without warning. */
   async cutPower(daemon: Daemon): Promise<void> {
     await daemon.kill('SIGKILL')
+    await killKeepalived(daemon)
     const directories = ['tasks', 'containers'].map((kind) => join(daemon.dataDirectory, kind))
     // Kill the monitors first, so that they cannot record how their containers exited.
     for (const pid of directories.flatMap((directory) => taskPids(directory, 'monitor.pid'))) {

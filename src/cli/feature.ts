@@ -1,3 +1,4 @@
+import type { Clock } from '../base/clock.ts'
 import type { BuilderName } from './flags/builder-flag.ts'
 import type { Entry, Group } from './parser/entry.ts'
 import type { CommandContext } from './parser/command.ts'
@@ -20,7 +21,7 @@ export interface CliFeature {
   readonly subcommands?: Readonly<Record<string, Group['entries']>>
   readonly doctorChecks?: readonly FeatureCheck[]
   /** Removes the feature's resources outside the data directory, for `skein daemon --purge`. */
-  readonly purge?: (dataDirectory: string) => Promise<void>
+  readonly purge?: (dataDirectory: string, clock: Clock) => Promise<void>
   /** Prepares the builds of `skein stack deploy --build`. */
   readonly prepareBuilds?: (
     context: CommandContext,

@@ -18,6 +18,7 @@ export interface MemberTaskHook extends TaskHook {
 export class MemberHooks {
   readonly #hooks: MemberHook<void>[] = []
   readonly #taskHookFactories: MemberHook<MemberTaskHook>[] = []
+  readonly #leaveHooks: (() => Promise<void>)[] = []
   #running = new AsyncDisposableStack()
 
   /**
@@ -52,6 +53,15 @@ export class MemberHooks {
       return current
     })
     return () => current
+  }
+
+  /** Calls `hook` when the node leaves its swarm, even if the membership could not be resumed. */
+  onLeave(hook: () => Promise<void>): void {
+    this.#leaveHooks.push(hook)
+  }
+
+  async leave(): Promise<void> {
+    for (const hook of this.#leaveHooks) await hook()
   }
 
   /** Begins a membership, and returns its task hooks. */

@@ -131,7 +131,7 @@ export class MemberServices implements AttachedServices {
       member,
       clock,
       ownTasks: () => this.agent.tasks(),
-      settleNetwork: async (signal) => await this.#network?.settle(signal),
+      settleNetwork: (signal) => this.settleNetwork(signal),
     })
     this.logs = new SwarmLogReader({ store, agent: this.agent, mesh, clock }, { nodeId })
     this.#logServer = new LogServer({ agent: this.agent })
@@ -264,6 +264,11 @@ export class MemberServices implements AttachedServices {
     await this.#network?.checkHostPorts(task)
   }
 
+  /** Resolves once the network has applied the replica, and has recorded what failed. */
+  async settleNetwork(signal: AbortSignal): Promise<void> {
+    await this.#network?.settle(signal)
+  }
+
   /** Returns human-readable descriptions of this node's network problems. */
   networkProblems(): readonly string[] {
     return this.#network?.problems() ?? []
@@ -286,6 +291,7 @@ export class MemberServices implements AttachedServices {
     const { kernel, log, overlays, localNetworks, imagePeers, imageNames } = this.#components
     const closeTaskHooks = () => Promise.all(this.#taskHooks.map(async (hook) => hook.close?.()))
     await this.#components.hooks.stop()
+    if (options.purge) await this.#components.hooks.leave()
     this.#logServer.close()
     this.logs.close()
     // Stop the agent first, so that no task starts without its network.

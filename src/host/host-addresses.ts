@@ -1,6 +1,7 @@
 /** Lists the addresses that this machine can use to reach other machines. */
 import { isIPv4 } from 'node:net'
 import { networkInterfaces } from 'node:os'
+import { readFloatingAddresses } from './floating-addresses.ts'
 
 /** This machine's addresses by interface, in the shape of `os.networkInterfaces`. */
 export type Interfaces = Readonly<
@@ -18,8 +19,21 @@ const CONTAINER_INTERFACE = /^(docker|br-|veth|sk|sv)/
 /** A bridge such as OpenWrt's `br-lan`. Docker names its bridges after a network's ID. */
 const NAMED_BRIDGE = /^br-(?![\da-f]{12}$)/
 
+/** Leaves out floating addresses. Peers may only learn of the remaining ones. */
+export function fixedInterfaces(
+  interfaces: Interfaces = networkInterfaces(),
+  floating: ReadonlySet<string> = readFloatingAddresses(),
+): Interfaces {
+  return Object.fromEntries(
+    Object.entries(interfaces).map(([name, addresses]) => [
+      name,
+      addresses?.filter(({ address }) => !floating.has(address)),
+    ]),
+  )
+}
+
 /** Returns the addresses of the interfaces that lead to other machines. */
-export function externalAddresses(interfaces: Interfaces = networkInterfaces()): HostAddress[] {
+export function externalAddresses(interfaces: Interfaces = fixedInterfaces()): HostAddress[] {
   return Object.entries(interfaces).flatMap(([name, addresses = []]) => {
     const external = CONTAINER_INTERFACE.test(name)
       ? []
@@ -29,12 +43,12 @@ export function externalAddresses(interfaces: Interfaces = networkInterfaces()):
 }
 
 /** Like {@link externalAddresses}, but without link-local addresses. */
-export function globalAddresses(interfaces: Interfaces = networkInterfaces()): HostAddress[] {
+export function globalAddresses(interfaces: Interfaces = fixedInterfaces()): HostAddress[] {
   return externalAddresses(interfaces).filter(({ address }) => !isLinkLocal(address))
 }
 
 /** Returns the global addresses of named bridges, which are not advertised by default. */
-export function namedBridgeAddresses(interfaces: Interfaces = networkInterfaces()): HostAddress[] {
+export function namedBridgeAddresses(interfaces: Interfaces = fixedInterfaces()): HostAddress[] {
   return Object.entries(interfaces)
     .filter(([name]) => NAMED_BRIDGE.test(name))
     .flatMap(([name, addresses = []]) => addresses.map(({ address }) => ({ name, address })))

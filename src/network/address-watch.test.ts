@@ -45,6 +45,17 @@ test('a burst of events causes one check, and only real changes are reported', a
   t.is(clock.pending, 0, 'no timer remains')
 })
 
+test('immediate listeners see every change of a flapping address', async (t) => {
+  const { clock, watch, setAddresses } = createFixture()
+  let changes = 0
+  watch.immediate.onChange(() => (changes += 1))
+  for (let count = 0; count < 2 * CHANGES_MAX; count += 1) {
+    setAddresses(`10.0.0.${count}`)
+    await clock.advance(COALESCE_MS)
+  }
+  t.is(changes, 2 * CHANGES_MAX)
+})
+
 test('a flapping address is rate-limited, and its final state is reported', async (t) => {
   const { clock, reported, setAddresses } = createFixture()
   const startMs = clock.monotonicMs()

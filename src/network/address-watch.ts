@@ -40,6 +40,11 @@ interface AddressWatchComponents extends ClockAndLog {
 export class AddressWatch implements Disposable {
   readonly #components: AddressWatchComponents
   readonly #listeners = new Set<() => void>()
+  readonly #immediateListeners = new Set<() => void>()
+  /** The addresses at the last check. */
+  #seen: string
+  /** Timer for the report that the rate limit has delayed. */
+  #delayTimer: Timer | undefined
   #monitor: NetlinkMonitor | undefined
   /** The most recently reported addresses. */
   #reported: string
@@ -48,9 +53,19 @@ export class AddressWatch implements Disposable {
   /** Timer for the next check. */
   #timer: Timer | undefined
 
+  /** The same watch without the rate limit, for listeners that do not write to the store. */
+  readonly immediate = {
+    read: (): readonly string[] => this.read(),
+    onChange: (listener: () => void): (() => void) => {
+      this.#immediateListeners.add(listener)
+      return () => this.#immediateListeners.delete(listener)
+    },
+  }
+
   constructor(components: AddressWatchComponents) {
     this.#components = components
     this.#reported = components.read().join(' ')
+    this.#seen = this.#reported
   }
 
   /**
@@ -95,6 +110,8 @@ export class AddressWatch implements Disposable {
   [Symbol.dispose](): void {
     this.#monitor?.close()
     this.#timer?.cancel()
+    this.#delayTimer?.cancel()
+    this.#immediateListeners.clear()
     this.#listeners.clear()
   }
 
@@ -118,17 +135,25 @@ export class AddressWatch implements Disposable {
   }
 
   #check(): void {
-    const { clock, read } = this.#components
     this.#timer = undefined
-    const current = read().join(' ')
-    if (current === this.#reported) return
+    const current = this.read().join(' ')
+    if (current === this.#seen) return
+    this.#seen = current
+    for (const listener of this.#immediateListeners) listener()
+    this.#report()
+  }
+
+  #report(): void {
+    const { clock } = this.#components
+    this.#delayTimer?.cancel()
+    if (this.#seen === this.#reported) return
     const nowMs = clock.monotonicMs()
     const waitMs = this.#remainingDelayMs(nowMs)
     if (waitMs > 0) {
-      this.#timer = clock.after(waitMs, () => this.#check())
+      this.#delayTimer = clock.after(waitMs, () => this.#report())
       return
     }
-    this.#reported = current
+    this.#reported = this.#seen
     this.#reportedAtMs.push(nowMs)
     for (const listener of this.#listeners) listener()
   }

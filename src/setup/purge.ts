@@ -39,7 +39,7 @@ const DATA_DIRECTORY_SIGNS = [
 
 interface Components extends BaseComponents {
   /** Each one removes the resources of an optional feature. */
-  readonly hooks: readonly ((dataDirectory: string) => Promise<void>)[]
+  readonly hooks: readonly ((dataDirectory: string, clock: Clock) => Promise<void>)[]
 }
 
 /** Identifies the daemon to purge. */
@@ -106,7 +106,7 @@ async function removeHostResources(components: Components, options: PurgeOptions
   const native = loadNative()
   await purgeLocalNetworks({ ...components, native, kernel, membership }, dataDirectory)
   await kernel.leave()
-  for (const hook of components.hooks) await hook(dataDirectory)
+  for (const hook of components.hooks) await hook(dataDirectory, components.clock)
 }
 
 /** Removes the directory. A mount point or symlink is only emptied, as its owner may reuse it. */

@@ -3,6 +3,7 @@
  * apply this to their current addresses, and managers to the addresses that the nodes report.
  */
 import { blockContains, ipBlock, parseIp } from '../base/ip-block.ts'
+import { floatingAddressesOf } from './specs/floating-label.ts'
 import type { Node } from './tables/nodes.ts'
 import type { AllocatedPort } from './tables/services.ts'
 
@@ -41,7 +42,13 @@ export function ownLoopback(host: string): string {
   return isLoopbackAddress(host) ? host : '127.0.0.1'
 }
 
-/** Returns the addresses on which `node` serves the port, according to its last report. */
-export function addressesOnNode(port: Port, { advertiseHost, description }: Node): string[] {
-  return matchAddresses(port, [ownLoopback(advertiseHost), ...(description.addresses ?? [])])
+/** Returns the addresses on which `node` serves the port, according to its last report and label. */
+export function addressesOnNode(port: Port, node: Node): string[] {
+  const { advertiseHost, description } = node
+  const floating = floatingAddressesOf(node).map(({ address }) => address)
+  return matchAddresses(port, [
+    ownLoopback(advertiseHost),
+    ...(description.addresses ?? []),
+    ...floating,
+  ])
 }

@@ -42,6 +42,7 @@ const PROBES = {
   runc: () => commandError('runc', '--version'),
   runsc: () => commandError('runsc', '--version'),
   restic: () => commandError('restic', 'version'),
+  keepalived: () => commandError('keepalived', '--version'),
   skopeo: () => commandError('skopeo', '--version'),
   openssl: () => commandError('openssl', 'version'),
   pebble: () => commandError('sh', '-c', 'command -v pebble && command -v pebble-challtestsrv'),

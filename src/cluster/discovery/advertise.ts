@@ -10,9 +10,14 @@
  * interface. An address that this machine never had, such as that of its router, does not change.
  */
 import { isIPv4, isIPv6 } from 'node:net'
-import { networkInterfaces } from 'node:os'
 import { SwarmError } from '../../base/errors.ts'
-import { globalAddresses, isLinkLocal, namedBridgeAddresses } from '../../host/host-addresses.ts'
+import { readFloatingAddresses } from '../../host/floating-addresses.ts'
+import {
+  fixedInterfaces,
+  globalAddresses,
+  isLinkLocal,
+  namedBridgeAddresses,
+} from '../../host/host-addresses.ts'
 import type { HostAddress, Interfaces } from '../../host/host-addresses.ts'
 import { isWildcard, buildMultiaddr, parseHostPort, type HostPort } from '../../mesh/addresses.ts'
 import type { Node } from '../../store/tables/nodes.ts'
@@ -87,7 +92,7 @@ export function chooseAdvertised(
 
 /** Returns the address of interface `name`, preferring IPv4, or undefined if it does not exist. */
 function interfaceAddress(name: string, interfaces?: Interfaces): string | undefined {
-  const all = interfaces ?? networkInterfaces()
+  const all = interfaces ?? fixedInterfaces()
   const addresses = Object.hasOwn(all, name) ? all[name] : undefined
   if (addresses === undefined) return undefined
   const [found] = preferredAddresses(addresses.map(({ address }) => ({ name, address })))
@@ -105,6 +110,14 @@ export function nodeAddresses(
   interfaces?: Interfaces,
 ): NodeAddresses {
   const advertised = chooseAdvertised(advertise, listen, interfaces)
+  if (readFloatingAddresses().has(advertised.host)) {
+    const reason = 'is a floating address, which keepalived can move to another machine'
+    const advice = "specify this machine's own address"
+    throw new SwarmError(
+      'INVALID_ARGUMENT',
+      `advertise address ${advertised.host} ${reason}; ${advice}`,
+    )
+  }
   if (!isWildcard(listen.host)) return { listen, advertised }
   if (advertise === '') return { listen, advertised, awaitsAddress: true }
   return { listen, advertised, interface: interfaceOf(advertised.host, interfaces) }

@@ -11,6 +11,7 @@ import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { demotedSpec, nodeLabelProblem } from '../../store/specs/node-labels.ts'
+import { FLOATING_LABEL, floatingLabelProblem } from '../../store/specs/floating-label.ts'
 import { REPLICAS_MAX } from '../../store/specs/replicas.ts'
 import { IDENTITY_LABEL, socketMountProblem } from '../../store/specs/run-options.ts'
 import { identityPathProblem } from '../../store/specs/spiffe-id.ts'
@@ -181,7 +182,11 @@ export function updateNode(
   const node = expectNode(store, request.id)
   assertVersion(node, request.version)
   assertSpecSize(`node ${node.id}`, request.spec, node.spec)
-  const problem = nodeLabelProblem(request.spec.Labels, node.spec.Labels)
+  const [labels, before] = [request.spec.Labels, node.spec.Labels]
+  const keepsAddresses = labels?.[FLOATING_LABEL] === before?.[FLOATING_LABEL]
+  const problem =
+    nodeLabelProblem(labels, before) ??
+    (keepsAddresses ? undefined : floatingLabelProblem(request, store.list('nodes')))
   if (problem !== undefined) throw new SwarmError('INVALID_ARGUMENT', `node ${node.id}: ${problem}`)
   const isDemotion = node.spec.Role === 'manager' && request.spec.Role === 'worker'
   if (isDemotion && listManagers(store).length === 1) {

@@ -9,6 +9,7 @@ import type { TpmUnlock } from '../../cluster/tpm/tpm-unlock.ts'
 import type { FormatLimit } from '../../cluster/upgrade/format-limit.ts'
 import { RelayListener } from '../../containers/container-relay.ts'
 import { isLowOnDisk } from '../../host/disk-space.ts'
+import { fixedInterfaces } from '../../host/host-addresses.ts'
 import type { Executor } from '../../runtime/executor.ts'
 import { truncateReportText } from '../../store/report-limits.ts'
 import type { NodeDescription } from '../../store/tables/nodes.ts'
@@ -53,7 +54,7 @@ export async function openSwarm(
     kernel,
     keeper,
     deadlines,
-    addressWatch,
+    addressWatch: addressWatch.immediate,
     relayListener,
     hooks,
   }
@@ -74,6 +75,7 @@ export async function openSwarm(
       },
       abandonTasks: async (nodeId) => {
         membership.onAbandon(nodeId)
+        await hooks.leave()
         engine.imageNames.onNotInSwarm()
         await removeTasks(engine.runtimes, dataDirectory)
         await engine.localNetworks.leaveSwarm()
@@ -170,7 +172,7 @@ export function nodeDescriber(
     ...describeTpm(tpm),
     // Listing the interfaces is slow on a host with many containers, and few callers need them.
     get addresses() {
-      return hostAddresses()
+      return hostAddresses(fixedInterfaces())
     },
   })
 }

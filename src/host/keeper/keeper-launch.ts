@@ -20,7 +20,7 @@ const TIMEOUT_MS = 5_000
  * Under systemd the keeper gets its own scope, so that it survives when the daemon's unit stops.
  * At shutdown it outlives the tasks, which need its DNS and its deadlines until they have ended.
  */
-const SCOPE = [
+export const SCOPE = [
   ...'systemd-run --scope --quiet --collect'.split(' '),
   `--slice=${TASK_SLICE}`,
   `--property=Before=${SHUTDOWN_UNIT}`,

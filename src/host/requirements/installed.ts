@@ -2,7 +2,7 @@
 import { existsSync } from 'node:fs'
 import { isAbsolute } from 'node:path'
 import { findTool } from '../find-tool.ts'
-import { runTool } from '../run-command.ts'
+import { runCommand, runTool } from '../run-command.ts'
 import { packageManagerOf, packageNames, type HostProgram } from './programs.ts'
 
 /** Returns the path of a command or of an absolute path, if it exists. */
@@ -26,7 +26,10 @@ export function installCommandFor(...programs: readonly HostProgram[]): string {
  * @throws RUNTIME_FAILED, UNAVAILABLE
  */
 export async function readVersion(path: string): Promise<string | undefined> {
-  return /\d+(?:\.\d+)+/.exec(await runTool([path, '--version']))?.[0]
+  const argv = [path, '--version']
+  // keepalived prints its version on standard error.
+  const text = (await runTool(argv)) || (await runCommand(argv)).stderr
+  return /\d+(?:\.\d+)+/.exec(text)?.[0]
 }
 
 /** Compares versions that consist of numbers and dots. */

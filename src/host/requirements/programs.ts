@@ -177,6 +177,14 @@ export const PROGRAMS = {
     files: ['ssh'],
     packages: { ...everywhere('openssh-clients'), apt: 'openssh-client' },
   },
+  keepalived: {
+    name: 'keepalived',
+    purpose: 'floating addresses',
+    need: 'optional',
+    files: ['keepalived'],
+    packages: everywhere('keepalived'),
+    minimum: '2.2',
+  },
   qemu: {
     name: 'QEMU',
     purpose: 'build steps for other architectures',

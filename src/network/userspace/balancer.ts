@@ -32,6 +32,7 @@ import { cachedHostAddresses } from './udp-listener.ts'
 
 interface UserspaceComponents extends BaseComponents {
   readonly dialer: RemoteDialer
+  readonly addressWatch?: { onChange(listener: () => void): () => void }
 }
 
 export interface UserspaceOptions extends Partial<UserspaceLimits> {
@@ -71,6 +72,7 @@ export class UserspaceBalancer implements LoadBalancer {
    * time.
    */
   readonly #probes = new SerialQueue()
+  readonly #unsubscribe: (() => void) | undefined
   #closed = false
 
   /** Creates a driver with no servers. */
@@ -88,7 +90,12 @@ export class UserspaceBalancer implements LoadBalancer {
     const budget = new ConnectionBudget(limits.connectionsMax)
     this.reason = reason ?? 'needs neither kernel modules nor privileges'
     const readBuffer = new Uint8Array(READ_BYTES_MAX)
-    const hostAddresses = cachedHostAddresses(components.clock)
+    let cached = cachedHostAddresses(components.clock)
+    const hostAddresses = (): readonly string[] => cached()
+    this.#unsubscribe = components.addressWatch?.onChange(() => {
+      cached = cachedHostAddresses(components.clock)
+      for (const { frontend } of this.#entries.values()) frontend.onHostAddressesChanged?.()
+    })
     this.#context = { ...components, hostAddresses, limits, scheduling, budget, readBuffer }
   }
 
@@ -154,6 +161,7 @@ export class UserspaceBalancer implements LoadBalancer {
 
   async close(): Promise<void> {
     this.#closed = true
+    this.#unsubscribe?.()
     this.#applyChange({ set: [], removed: [...this.#desired.keys()] })
     this.#closeStaleFrontends([...this.#entries.keys()])
     await Promise.all(this.#closing)

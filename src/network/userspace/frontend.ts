@@ -17,6 +17,7 @@ export interface Frontend {
   listen(): Promise<string | undefined>
   /** Stops accepting connections but keeps the open ones. */
   stopAccepting(): void
+  onHostAddressesChanged?(): void
   /**
    * Closes the port and all its connections. The port is free when this returns, and all handles
    * are closed once the promise resolves.

@@ -44,6 +44,10 @@ export class UdpFrontend implements Frontend {
     return this.#listener.listen()
   }
 
+  onHostAddressesChanged(): void {
+    this.#listener.followHostAddresses()
+  }
+
   /** Does nothing. UDP flows have no end to wait for, so they continue until `close`. */
   stopAccepting(): void {}
 

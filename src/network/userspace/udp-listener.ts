@@ -4,10 +4,12 @@
  * therefore gets one more socket for each of them.
  *
  * The port is first bound exclusively, which proves that no other program has it. An address that
- * appears later gets its socket after a datagram has arrived on the wildcard socket.
+ * appears later gets its socket when the balancer learns of it, or else after a datagram has
+ * arrived on the wildcard socket.
  */
 import { createSocket, type RemoteInfo, type Socket } from 'node:dgram'
 import { once } from 'node:events'
+import { networkInterfaces } from 'node:os'
 import type { Clock } from '../../base/clock.ts'
 import { sendDatagram } from '../../base/datagram.ts'
 import { hasErrno } from '../../base/errors.ts'
@@ -26,7 +28,10 @@ export function cachedHostAddresses(clock: Clock): () => readonly string[] {
   return () => {
     // Node cannot share a port between sockets on macOS.
     if (process.platform === 'linux' && clock.monotonicMs() >= expiresMs) {
-      addresses = [...globalAddresses(), ...namedBridgeAddresses()].map(({ address }) => address)
+      const all = networkInterfaces()
+      addresses = [...globalAddresses(all), ...namedBridgeAddresses(all)].map(
+        ({ address }) => address,
+      )
       expiresMs = clock.monotonicMs() + ADDRESS_CACHE_MS
     }
     return addresses
@@ -71,6 +76,13 @@ export class UdpListener {
         return describeBindError(this.#server, error)
       }
     })
+  }
+
+  /** Updates the sockets of an open wildcard port if the host's addresses have been read again. */
+  followHostAddresses(): void {
+    const { address } = this.#server
+    if (!isWildcard(address) || !this.#sockets.has(address)) return
+    if (this.#hostAddresses !== this.#context.hostAddresses()) void this.#refresh()
   }
 
   send(datagram: Uint8Array, { client, localAddress }: UdpPeer): void {
@@ -129,9 +141,7 @@ export class UdpListener {
     socket.on('error', (err) => this.#context.log.warn({ err, port }, 'udp socket failed'))
     socket.on('message', (datagram, client) => {
       this.#onDatagram(datagram, { client, localAddress: address })
-      if (isWildcard(address) && this.#hostAddresses !== this.#context.hostAddresses()) {
-        void this.#refresh()
-      }
+      if (isWildcard(address)) this.followHostAddresses()
     })
     this.#sockets.set(address, socket)
     if (this.#isClosed) await this.#unbind(address)
