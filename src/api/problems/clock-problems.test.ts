@@ -32,7 +32,7 @@ test('every manager names the same nodes', (t) => {
   }
 })
 
-/** A node with one peer, whose answers take `returnMs` although the requests arrive at once. */
+/** A node with one peer, whose answers take `returnMs` although the requests arrive instantly. */
 function pair() {
   const state = { nowMs: 0, ownMs: 0, peerMs: 0, returnMs: 0, requests: 0, isOld: false }
   const wallMs = (): number => NOW_MS + state.nowMs + state.ownMs

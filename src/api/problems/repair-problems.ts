@@ -11,7 +11,7 @@ export function repairProblems(store: StoreView): Problem[] {
   return [...candidateProblems(store), ...store.list('nodes').flatMap(formerManagerProblems)]
 }
 
-/** Returns the text that follows the number of managers in the summary. */
+/** Returns the suffix for the number of managers in the summary. */
 export function targetSummary(store: StoreView): string {
   const target = managerTarget(store)
   if (target === undefined) return ''

@@ -49,10 +49,10 @@ class World {
     const servers = this.store.list('nodes').map(({ id }) => {
       return { id, address: id, suffrage: this.voters.has(id) ? 'voter' : 'learner' } as const
     })
-    return { servers, index: this.store.index as Index, joint: false }
+    return { servers, index: this.store.index, joint: false }
   }
 
-  /** How many more voters may fail. */
+  /** The number of voters that may still fail. */
   get tolerance(): number {
     return this.voters.difference(this.dead).size - Math.floor(this.voters.size / 2) - 1
   }

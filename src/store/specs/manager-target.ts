@@ -12,7 +12,7 @@ const DEFAULT_TIMEOUT_MS = 3_600_000
 
 export interface ManagerTarget {
   readonly count: number
-  /** How long a manager may be down before it is replaced. */
+  /** The downtime after which a manager is replaced. */
   readonly timeoutMs: number
 }
 
