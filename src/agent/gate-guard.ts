@@ -1,4 +1,4 @@
-/** Holds one run of a task to its node's gate: it waits at the gate, and stops if the gate closes. */
+/** Makes one run of a task wait at its node's gate, and stop if the gate closes again. */
 import type { Restraint, TaskGate } from './runner-components.ts'
 import type { TaskProgress } from './task-progress.ts'
 

@@ -10,7 +10,6 @@ import { decodeNeighbour, deleteNeighbour, dumpNeighbours } from './netlink/rtne
 import { isReachableNeighbour, resolveNeighbour } from './netlink/rtnetlink/neighbour.ts'
 import { decodeRoute, dumpRoutes } from './netlink/rtnetlink/route.ts'
 import type { NetlinkSocket } from './netlink/socket.ts'
-import { isNetlinkError } from './netlink/netlink-error.ts'
 
 const MAIN_TABLE = 254
 const HOSTS_MAX = 8
@@ -73,8 +72,7 @@ export async function anyHostAnswers(
   if (asked.size === 0) return false
   const targets = [...asked].map((address) => ({ link, address }))
   const requests = targets.flatMap((target) => [deleteNeighbour(target), resolveNeighbour(target)])
-  for (const { error } of await socket.batch(requests))
-    if (!isNetlinkError(error, 'ENOENT')) throw error
+  for (const { error } of await socket.batch(requests)) if (error.errno !== 'ENOENT') throw error
   for (let waitedMs = 0; waitedMs < TIMEOUT_MS; waitedMs += POLL_MS) {
     await delay(clock, POLL_MS, signal)
     const answers = (await socket.dump(dumpNeighbours(link))).filter(isReachableNeighbour)

@@ -178,7 +178,7 @@ export class TakeoverRule {
     return partner === undefined || partner.granted === request.id || request.acceptsStale
   }
 
-  /** Without data, there is no reason to stop the only running task for one that has yet to start. */
+  /** Without data, the only running task need not stop for one that has yet to start. */
   #runsAlone({ activity, data }: Situation, nowMs: number): boolean {
     if (activity !== 'running' || data !== 'unneeded') return false
     const partner = this.partner(nowMs)

@@ -2,7 +2,7 @@
 import type { Pair } from '../../store/specs/standby.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { Activity, DataState, PairMessage, Verdict } from '../../store/takeover-rule.ts'
-import type { Mesh } from '../../mesh/interfaces.ts'
+import type { MeshRequests } from '../../base/mesh-method.ts'
 
 /** A snapshot of one pair. */
 export interface LocalPair {
@@ -87,6 +87,6 @@ export interface PartnerProbes {
 }
 
 export interface PartnerSupport {
-  readonly mesh: Pick<Mesh, 'request' | 'handle'>
+  readonly mesh: MeshRequests<[{ readonly signal: AbortSignal; readonly timeoutMs: number }]>
   readonly loadProbes: () => Promise<PartnerProbes>
 }

@@ -78,7 +78,7 @@ export function partnerOf(pair: Pair, nodeId: string): string | undefined {
   return nodeId === pair.standbyNodeId ? pair.primaryNodeId : undefined
 }
 
-/** Returns the task's report about this pair. The store accepts any value, so it is checked here. */
+/** Returns the task's report about this pair. The store does not check its shape. */
 export function pairReportOf({ status }: Task, pairId: string): PairReport | undefined {
   const report = status.pair
   return report?.id === pairId && Number.isSafeInteger(report.turn) ? report : undefined
