@@ -21,6 +21,7 @@ const CHUNK_EXCHANGE = ['chunks', 'has', 'layer', 'layerIndex', 'locate']
 /** Before you add a method here, consider what a compromised worker could do with it. */
 const OPEN_TO_WORKERS = Object.entries({
   cluster: ['certificate', 'leave', 'outage', 'stepDown', 'stop'],
+  floating: ['states'],
   identity: ['jwt', 'x509'],
   image: [
     ...CHUNK_EXCHANGE,
@@ -37,7 +38,7 @@ const OPEN_TO_WORKERS = Object.entries({
   network: ['dial', 'packets', 'peersProgrammed', 'programmed', 'taskStates', 'wireguard'],
   raft: ['feed', 'snapshot', 'unfed'],
   release: CHUNK_EXCHANGE,
-  standby: ['heartbeat'],
+  standby: ['sides', 'heartbeat'],
   store: ['propose'],
   volume: [...CHUNK_EXCHANGE, 'pack'],
 }).flatMap(([area, names]) => names.map((name) => `${area}.${name}`))

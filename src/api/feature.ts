@@ -7,6 +7,8 @@ import type { ProblemCheck } from './problems/problem.ts'
 import type { Collector } from '../monitoring/collector.ts'
 import type { NodeDescription } from '../store/tables/nodes.ts'
 import type { BuildCacheJson } from './system/build-cache-json.ts'
+import type { StandbyView } from './standbys/standby-view.ts'
+import type { Task } from '../store/tables/tasks.ts'
 
 /** Routes that are loaded together, and whose handlers need `Components`. */
 export interface RouteGroup<Components> {
@@ -46,6 +48,10 @@ export interface ApiParts<Own> {
   readonly describeNode?: () => Partial<NodeDescription>
   /** The build cache's part of `GET /system/df`. */
   readonly buildCache?: () => Promise<BuildCacheJson>
+  /** Returns undefined while no service has standbys. */
+  readonly standbys?: () => StandbyView | undefined
+  /** The tasks that an operator holds on this node. */
+  readonly heldTasks?: () => readonly Task[]
   /** Further sections for `GET /skein/explain`. */
   readonly explainService?: (
     store: StoreView,

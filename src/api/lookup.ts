@@ -12,6 +12,7 @@ import type { Service } from '../store/tables/services.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import type { StoreView } from '../store/view.ts'
 import { hasFullName } from '../store/task-names.ts'
+import { shownTasks, type TaskFilter } from '../store/specs/standby.ts'
 
 /** @throws NOT_FOUND, INVALID_ARGUMENT when ambiguous */
 export function findNode(store: StoreView, reference: string): Node {
@@ -40,9 +41,12 @@ export function findService(store: StoreView, reference: string): Service {
 }
 
 /** @throws NOT_FOUND, INVALID_ARGUMENT when ambiguous */
-export function findTask(store: StoreView, reference: string): Task {
+export function findTask(store: StoreView, reference: string, shown?: TaskFilter): Task {
   const exact = store.get('tasks', reference)
-  if (exact !== undefined) return exact
+  if (exact !== undefined)
+    return shownTasks([exact], shown).find(({ id }) => id === reference) ?? exact
+  const unreported = shownTasks(store.list('tasks'), shown).find(({ id }) => id === reference)
+  if (unreported !== undefined) return unreported
   const named = store.list('tasks').filter((task) => hasFullName(task, reference))
   return requireSingleMatch(
     'task',

@@ -209,7 +209,7 @@ export class RaftProposer implements Proposer {
     if (hasReportLimits(store, from)) this.#rateLimiter.charge(from, body.length)
     const { actions, origin } = decodeTransaction(body)
     authorize(store, from, actions, origin)
-    if (actions.some(({ type }) => type === 'reportViolation'))
+    if (actions.some(({ type }) => type === 'reportViolation' || type === 'reportOverride'))
       this.#rateLimiter.chargeViolation(from)
     return (await raft.apply(body, { timeoutMs: PROPOSE_ATTEMPT_TIMEOUT_MS })).response
   }

@@ -20,6 +20,7 @@ import type { StoreView } from '../store/view.ts'
 import { relayRequest } from './relayed-request.ts'
 import { meshStream, type HeaderOf } from '../base/mesh-method.ts'
 import { awaitsHandover } from '../store/specs/task-handover.ts'
+import { shownTasks, type TaskFilter } from '../store/specs/standby.ts'
 
 /** Length of a node ID, which is the prefix of every exec ID. */
 const NODE_ID_LENGTH = 25
@@ -97,6 +98,7 @@ interface ContainerRelayComponents {
   /** Returns undefined if this node is not in a swarm. */
   mesh(): Pick<Mesh, 'openStream'> | undefined
   isManager(): boolean
+  readonly shown?: TaskFilter
 }
 
 /** Relays container requests from a manager to the node that runs the container. */
@@ -121,7 +123,7 @@ export class ContainerRelay implements RemoteContainers {
 
   find(reference: string): { readonly id: string; readonly nodeId: string } | undefined {
     const context = this.#components.context()
-    const task = context && resolveTask(context.store, reference)
+    const task = context && resolveTask(context.store, reference, this.#components.shown)
     return task && { id: task.id, nodeId: task.nodeId }
   }
 
@@ -164,7 +166,7 @@ export class ContainerRelay implements RemoteContainers {
  * without the ID (`web.1`), or the name of a service that has one task.
  * @throws INVALID_ARGUMENT if the service has several running tasks
  */
-function resolveTask(store: StoreView, reference: string): Task | undefined {
+function resolveTask(store: StoreView, reference: string, shown?: TaskFilter): Task | undefined {
   const name = reference.replace(/^\//, '')
   const [serviceName = '', slotOrNode, id = ''] = name.split('.')
   const [service] = store.find('services', 'name', serviceName)
@@ -175,8 +177,7 @@ function resolveTask(store: StoreView, reference: string): Task | undefined {
   const isMatch = (task: Task): boolean =>
     task.id.startsWith(id) &&
     (slotOrNode === undefined || slotOrNode === (task.slot > 0 ? String(task.slot) : task.nodeId))
-  const matches = store
-    .find('tasks', 'serviceId', service.id)
+  const matches = shownTasks(store.find('tasks', 'serviceId', service.id), shown)
     .filter((task) => task.nodeId !== '' && (isMatch(task) || hasFullName(task, name)))
     .toSorted((a, b) => b.meta.createdVersion - a.meta.createdVersion)
   const running = matches.filter((task) => !isTerminal(task.status.state) && !awaitsHandover(task))

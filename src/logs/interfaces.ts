@@ -1,4 +1,5 @@
 /** Types for reading logs, from one container or from the whole swarm. */
+import type { TaskFilter } from '../store/specs/standby.ts'
 
 export interface LogOptions {
   readonly stdout: boolean
@@ -9,6 +10,8 @@ export interface LogOptions {
   readonly tail?: number
   /** Omits records older than this wall-clock time. */
   readonly sinceMs?: number
+  /** Selects the tasks to read. By default, waiting standbys are left out. */
+  readonly shown?: TaskFilter
   readonly signal: AbortSignal
 }
 

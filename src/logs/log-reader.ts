@@ -21,6 +21,7 @@ import { LogMerge } from './log-merge.ts'
 import { LOGS_METHOD, LOG_RECORD_BYTES_MAX, decodeLine, type LogRequest } from './log-protocol.ts'
 import { readLocalLog, type LocalLogs } from './log-server.ts'
 import { pause } from '../base/deadline.ts'
+import { shownTasks } from '../store/specs/standby.ts'
 
 /** Number of logs read concurrently when not following. Each one holds files open. */
 const READ_CONCURRENCY = 8
@@ -99,7 +100,7 @@ export class SwarmLogReader implements LogReader {
     target: LogTarget,
     { options, failures }: { readonly options: LogOptions; readonly failures: Map<string, string> },
   ): () => void {
-    const tasks = this.#listTasks(target)
+    const tasks = this.#listTasks(target, options)
     const readers = Math.min(READ_CONCURRENCY, tasks.length)
     for (let reader = 0; reader < readers; reader += 1) {
       merge.add(this.#readSequentially(tasks, options, failures))
@@ -138,8 +139,10 @@ export class SwarmLogReader implements LogReader {
     // `tail` does not apply to tasks that start later: all of their output is new.
     const { tail: _tail, ...laterOptions } = options
     const followNewTasks = (taskOptions: LogOptions): void => {
-      const tasks = this.#listTasks(target)
-      followed = new Set(tasks.map((task) => task.id).filter((id) => followed.has(id)))
+      const tasks = this.#listTasks(target, options)
+      // A task is hidden while it yields to its standby, and must not be read again afterwards.
+      const listed = new Set(tasks.map(({ id }) => id))
+      followed = new Set([...followed].filter((id) => listed.has(id) || store.get('tasks', id)))
       for (const task of tasks) {
         if (followed.has(task.id)) continue
         if (merge.active >= FOLLOWED_LOGS_MAX) {
@@ -207,12 +210,15 @@ export class SwarmLogReader implements LogReader {
    * Returns the target's assigned tasks in creation order, except those on nodes that have been
    * removed from the swarm.
    */
-  #listTasks(target: LogTarget): Task[] {
+  #listTasks(target: LogTarget, { shown }: LogOptions): Task[] {
     const { store } = this.#components
     const tasks =
       'serviceId' in target
-        ? store.find('tasks', 'serviceId', target.serviceId)
-        : [store.get('tasks', target.taskId)].filter((task) => task !== undefined)
+        ? shownTasks(store.find('tasks', 'serviceId', target.serviceId), shown)
+        : [
+            store.get('tasks', target.taskId) ??
+              shownTasks(store.list('tasks'), shown).find(({ id }) => id === target.taskId),
+          ].filter((task) => task !== undefined)
     return tasks
       .filter((task) => task.nodeId !== '' && store.get('nodes', task.nodeId) !== undefined)
       .toSorted((a, b) => a.meta.createdVersion - b.meta.createdVersion || a.slot - b.slot)

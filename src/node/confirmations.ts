@@ -14,6 +14,7 @@ import type { Unconfirmed } from '../cluster/interfaces.ts'
 import type { SwarmMember } from '../cluster/member.ts'
 import { truncateReportText } from '../store/report-limits.ts'
 import type { Task } from '../store/tables/tasks.ts'
+import { shownTasks } from '../store/specs/standby.ts'
 
 /** Both sides send the index of the last log entry that they have applied. */
 const CONFIRM_METHOD = meshMethod({
@@ -101,9 +102,9 @@ export class Confirmations {
   #unreported(): string | undefined {
     const { member, ownTasks } = this.#components
     const running = new Set(ownTasks().flatMap((task) => (isRunning(task) ? task.id : [])))
-    const missing = member.store
-      .find('tasks', 'nodeId', member.nodeId)
-      .find((task) => task.desiredState === 'running' && isRunning(task) && !running.has(task.id))
+    const missing = shownTasks(member.store.find('tasks', 'nodeId', member.nodeId)).find(
+      (task) => task.desiredState === 'running' && isRunning(task) && !running.has(task.id),
+    )
     if (missing !== undefined) {
       return `it has not reported that task ${missing.id} of ${missing.serviceName} is not running`
     }

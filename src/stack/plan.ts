@@ -33,6 +33,7 @@ import type { ServiceJson } from '../api/services/service-json.ts'
 import type { NetworkJson } from '../api/networks/network-json.ts'
 import { FILES_LABEL } from '../store/specs/compose-mounts.ts'
 import { replacedVolumes, rivalWriters } from './mounts/data-conflicts.ts'
+import { wantsStandby } from '../store/specs/standby.ts'
 
 export interface PlanOptions {
   readonly name: string
@@ -328,16 +329,19 @@ function runtimeGrant(runtime: string): string {
 /**
  * Orders the services of one stage so that a shared volume is created where it has to be.
  *
- * Of the services that share a volume, constrained ones come first, then labelled ones.
+ * Of the services that share a volume, constrained ones come first, then labelled ones. A
+ * standby forbids sharing, so it is removed before the other changes, and added after them.
  */
-function ownersFirst<T extends { readonly spec: ServiceSpec }>(steps: readonly T[]): T[] {
-  const rank = ({ spec }: T): number => {
+function ownersFirst<T extends ServiceStep>(steps: readonly T[]): T[] {
+  const rank = ({ spec, current }: T): number => {
+    if (current !== undefined && wantsStandby(spec.Labels) !== wantsStandby(current.Spec.Labels))
+      return wantsStandby(spec.Labels) ? 3 : -1
     const isShared = steps.some((other) => {
       return other.spec !== spec && namesOf(other.spec).some((name) => namesOf(spec).includes(name))
     })
     if (!isShared) return 2
     if ((spec.TaskTemplate.Placement?.Constraints ?? []).length > 0) return 0
-    return spec.Labels?.[VOLUMES_LABEL] === undefined ? 2 : 1
+    return spec.Labels?.[VOLUMES_LABEL] === undefined && !wantsStandby(spec.Labels) ? 2 : 1
   }
   const ranks = new Map(steps.map((step) => [step, rank(step)]))
   return steps.toSorted((a, b) => (ranks.get(a) ?? 0) - (ranks.get(b) ?? 0))

@@ -14,7 +14,12 @@ export function withDockerSlot(task: Task): Task {
 
 /** Returns Docker's name for a task: `web.1.<id>`, or `web.<node id>.<id>` if it has no slot. */
 export function taskName(task: Task): string {
-  return `${task.serviceName}.${task.slot > 0 ? task.slot : task.nodeId}.${task.id}`
+  return `${slotName(task)}.${task.id}`
+}
+
+/** Returns the task's name without its ID. */
+export function slotName(task: Task): string {
+  return `${task.serviceName}.${task.slot > 0 ? task.slot : task.nodeId}`
 }
 
 /** Whether `name` is the task's name, with either Skein's or Docker's slot number. */

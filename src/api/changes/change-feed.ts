@@ -17,6 +17,7 @@ import { eventSummary } from './event-summaries.ts'
 import { ReplicaSummaries } from './replica-summaries.ts'
 import { EVENTS_MAX, Subscriber, type FeedState } from './subscriber.ts'
 import { loadProblemChecks } from '../problems/feature-problems.ts'
+import { standbyView } from '../standbys/standby-view.ts'
 
 /** The minimum time between frames for commits. Commits within this time share one frame. */
 export const COALESCE_MS = 20
@@ -148,6 +149,7 @@ class ChangeFeed implements Disposable {
     void loadProblemChecks(this.#components)
     // The leader and the state of the links are part of the nodes' summaries.
     this.#state.replica?.nodes.markAll()
+    this.#state.replica?.markPairs()
     this.#refresh()
   }
 
@@ -191,7 +193,12 @@ class ChangeFeed implements Disposable {
     const store = context?.sealedStore ?? context?.store
     if (store === before?.store && !this.#needsRebuild) return before
     this.#needsRebuild = false
-    return store && new ReplicaSummaries(store, this.#components.swarm)
+    return (
+      store &&
+      new ReplicaSummaries(store, this.#components.swarm, (task) =>
+        standbyView(this.#components).shown(task),
+      )
+    )
   }
 
   #freshness(): Freshness {
@@ -216,7 +223,11 @@ function sourceSummary(components: FeedComponents): SourceSummary {
   }
 }
 
-/** Leaves out `Since`, which is an estimate that drifts while a problem stays the same. */
+/** Leaves out the estimates and ages, which drift while nothing changes. */
 function identityOf(status: StatusReport): object {
-  return { ...status, Problems: status.Problems.map(({ Since: _since, ...problem }) => problem) }
+  return {
+    ...status,
+    Standbys: status.Standbys?.map(({ DataAgeSeconds: _age, ...standby }) => standby),
+    Problems: status.Problems.map(({ Since: _since, ...problem }) => problem),
+  }
 }

@@ -41,6 +41,8 @@ export function eventSummary(event: LoggedEvent): EventSummary | undefined {
 
 function swarmDetail({ type, action, attributes }: LoggedEvent): string | undefined {
   if (action !== 'update') return ''
+  const { slot, 'primary.old': from, 'primary.new': to } = attributes
+  if (to !== undefined) return `the standby on ${to} took over replica ${slot} from ${from}`
   const changes = [
     ...CHANGING_ATTRIBUTES.map((name) => describeChange(attributes, name)),
     UPDATE_STATES[attributes['updatestate.new'] ?? ''],

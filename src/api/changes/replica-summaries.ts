@@ -10,6 +10,7 @@ import type { SwarmControl } from '../../cluster/interfaces.ts'
 import type { NodeSummary, ServiceSummary, TaskSummary } from './change-json.ts'
 import { nodeSummary, serviceSummary, taskSummary } from './summaries.ts'
 import type { Contact } from '../nodes/lost-contact.ts'
+import { wantsStandby, type TaskFilter } from '../../store/specs/standby.ts'
 
 export const SUMMARY_TABLES = ['nodes', 'services', 'tasks'] as const
 
@@ -21,15 +22,20 @@ export type ChangedIds = Readonly<Record<SummaryTableName, ReadonlySet<string>>>
 class SummaryTable<Name extends SummaryTableName, Summary> {
   readonly #store: StoreView
   readonly #name: Name
-  readonly #summarise: (object: Tables[Name]) => Summary
+  readonly #summarise: (object: Tables[Name]) => Summary | undefined
   readonly #summaries = new Map<string, Summary>()
   readonly #stale = new Set<string>()
 
-  constructor(store: StoreView, name: Name, summarise: (object: Tables[Name]) => Summary) {
+  constructor(
+    store: StoreView,
+    name: Name,
+    summarise: (object: Tables[Name]) => Summary | undefined,
+  ) {
     this.#store = store
     this.#name = name
     this.#summarise = summarise
-    for (const object of store.list(name)) this.#summaries.set(object.id, summarise(object))
+    for (const { id } of store.list(name)) this.mark(id)
+    this.refresh()
   }
 
   get byId(): ReadonlyMap<string, Summary> {
@@ -66,13 +72,29 @@ export class ReplicaSummaries {
   readonly services: SummaryTable<'services', ServiceSummary>
   readonly tasks: SummaryTable<'tasks', TaskSummary>
 
-  constructor(store: StoreView, swarm: Contact & Pick<SwarmControl, 'leaderId' | 'linkState'>) {
+  constructor(
+    store: StoreView,
+    swarm: Contact & Pick<SwarmControl, 'leaderId' | 'linkState'>,
+    shown: TaskFilter,
+  ) {
     this.store = store
     this.nodes = new SummaryTable(store, 'nodes', (node) => nodeSummary(node, swarm))
     this.services = new SummaryTable(store, 'services', (service) =>
-      serviceSummary(service, store, swarm),
+      serviceSummary(service, store, swarm, shown),
     )
-    this.tasks = new SummaryTable(store, 'tasks', (task) => taskSummary(task, store))
+    this.tasks = new SummaryTable(store, 'tasks', (stored) => {
+      const task = shown(stored)
+      return task && { ...taskSummary(task, store), ID: stored.id }
+    })
+  }
+
+  /** Marks the services with standbys, because a takeover needs no commit. */
+  markPairs(): void {
+    for (const { id, spec } of this.store.list('services')) {
+      if (!wantsStandby(spec.Labels)) continue
+      this.services.mark(id)
+      for (const task of this.store.find('tasks', 'serviceId', id)) this.tasks.mark(task.id)
+    }
   }
 
   onChange(change: Change): void {

@@ -15,6 +15,7 @@ import { reportedDesiredState } from '../services/task-json.ts'
 import type { NodeSummary, ServiceSummary, TaskSummary } from './change-json.ts'
 import { STACK_LABEL } from '../../store/specs/spec.ts'
 import { isNodeUnknown, knownCounts, type Contact } from '../nodes/lost-contact.ts'
+import type { TaskFilter } from '../../store/specs/standby.ts'
 
 const HEALTH_STATES: ReadonlySet<unknown> = new Set(['starting', 'healthy', 'unhealthy'])
 
@@ -44,12 +45,18 @@ export function nodeSummary(
   }
 }
 
-export function serviceSummary(service: Service, store: StoreView, swarm: Contact): ServiceSummary {
+export function serviceSummary(
+  service: Service,
+  store: StoreView,
+  swarm: Contact,
+  shown?: TaskFilter,
+): ServiceSummary {
   const { spec, meta, updateStatus: update } = service
   const { runningTasks, desiredTasks, completedTasks, unknownTasks } = knownCounts(
     swarm,
     store,
     service,
+    shown,
   )
   return {
     ID: service.id,

@@ -44,6 +44,7 @@ import {
   isUsableByServices,
 } from './local-network-routes.ts'
 import { pruneEvent } from '../../containers/local-events.ts'
+import { shownTasks } from '../../store/specs/standby.ts'
 
 const NETWORK_FILTERS = ['id', 'name', 'driver', 'scope', 'type', 'label', 'dangling'] as const
 
@@ -303,7 +304,7 @@ function containersJson(components: ApiComponents, networkId: string) {
 
 /** Lists the nodes that have containers on a swarm network. Returns undefined if there are none. */
 function peersJson(store: StoreView, networkId: string) {
-  const running = store.list('tasks').filter(({ status }) => status.state === 'running')
+  const running = shownTasks(store.list('tasks')).filter(({ status }) => status.state === 'running')
   const members = [...running, ...store.list('attachments')].filter(({ networks = [] }) =>
     networks.some((attachment) => attachment.networkId === networkId),
   )
@@ -320,7 +321,7 @@ function servicesJson(store: StoreView, networkId: string) {
       (attachment) => attachment.networkId === networkId,
     )
     if (isAttached !== true) return []
-    const tasks = store.find('tasks', 'serviceId', service.id)
+    const tasks = shownTasks(store.find('tasks', 'serviceId', service.id))
     const running = tasks.filter((task) => task.status.state === 'running')
     const virtual = service.endpoint?.virtualAddresses?.find(
       (attachment) => attachment.networkId === networkId,

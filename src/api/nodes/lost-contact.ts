@@ -12,6 +12,7 @@ import type { Service } from '../../store/tables/services.ts'
 import { isTerminal, type Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { Node } from '../../store/tables/nodes.ts'
+import { shownTasks, type TaskFilter } from '../../store/specs/standby.ts'
 
 export type Contact = Pick<SwarmControl, 'freshness' | 'reachability'>
 
@@ -32,9 +33,15 @@ export interface KnownCounts extends ServiceCounts {
   readonly unknownTasks: number
 }
 
-export function knownCounts(swarm: Contact, store: StoreView, service: Service): KnownCounts {
-  const counts = serviceCounts(store, service)
-  const tasks = swarm.freshness().isCurrent ? [] : store.find('tasks', 'serviceId', service.id)
+export function knownCounts(
+  swarm: Contact,
+  store: StoreView,
+  service: Service,
+  shown?: TaskFilter,
+): KnownCounts {
+  const all = shownTasks(store.find('tasks', 'serviceId', service.id), shown)
+  const counts = serviceCounts(store, service, all)
+  const tasks = swarm.freshness().isCurrent ? [] : all
   const unknown = tasks.filter((task) => countsAsRunning(store, task) && isTaskUnknown(swarm, task))
   return {
     ...counts,

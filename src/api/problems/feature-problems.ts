@@ -3,6 +3,7 @@ import { errorText } from '../../base/errors.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { FindProblems, Problem, ProblemCheck } from './problem.ts'
 import type { ProblemSources } from './store-facts.ts'
+import { standbyView } from '../standbys/standby-view.ts'
 
 /** Reports are built synchronously, from the checks that were last loaded for the store. */
 const loaded = new WeakMap<StoreView, readonly (ProblemCheck & { find: FindProblems })[]>()
@@ -20,6 +21,7 @@ export async function loadProblemChecks(sources: ProblemSources): Promise<void> 
     return { ...check, find }
   })
   loaded.set(store, await Promise.all(loading))
+  await standbyView(sources).refresh()
   if (sources.swarm.status().controlAvailable) await sources.context()?.clocks?.refresh()
 }
 

@@ -17,6 +17,8 @@ import { leaderUnreachable, nodeProblems } from './node-problems.ts'
 import { unconfirmedProblems } from './unconfirmed-problems.ts'
 import { clockProblems } from './clock-problems.ts'
 import { repairProblems, targetSummary } from './repair-problems.ts'
+import { ownHeldTasks, standbyView } from '../standbys/standby-view.ts'
+import { heldProblems } from './held-problems.ts'
 
 /** The API, metrics and alerts share one cache, so that they agree on when a crash loop ends. */
 const caches = new WeakMap<StoreView, ServiceHealthCache>()
@@ -42,7 +44,13 @@ export function statusReport(components: ProblemSources, unconfirmed?: Unconfirm
   const isActive = state === 'active' && failure === undefined
   const contact = isActive ? contactProblems(components, local, self, unconfirmed) : []
   const limits = store && self ? limitationProblems(components, store, [self]) : []
-  return { ...report, Problems: [...report.Problems, ...contact, ...limits] }
+  const held = store ? heldProblems(store, ownHeldTasks(components)) : []
+  const { standbys, problems } = standbyView(components).report()
+  return {
+    ...report,
+    ...(standbys.length > 0 && { Standbys: standbys }),
+    Problems: [...report.Problems, ...contact, ...limits, ...held, ...problems],
+  }
 }
 
 /** Reports a worker that does not follow a leader, or that the leader does not count as ready. */
@@ -80,7 +88,9 @@ function swarmFacts(
   const { swarm, clock, pullPolicy } = components
   const cache = caches.get(store) ?? new ServiceHealthCache({ store, clock })
   caches.set(store, cache)
-  const services = cache.services()
+  const view = standbyView(components)
+  const { standbys, problems } = view.report()
+  const services = cache.services(view.shown)
   const { nodeId, controlAvailable } = swarm.status()
   const offsets = controlAvailable ? components.context()?.clocks?.offsets() : undefined
   const nodes = store.list('nodes').map((node) => {
@@ -90,6 +100,10 @@ function swarmFacts(
       ? { ...facts, identityProblem: describeFeatures(components.features).identityProblem }
       : facts
   })
+  const heldElsewhere = services
+    .flatMap(({ held }) => held)
+    .filter((task) => task.nodeId !== nodeId)
+  const holds = heldProblems(store, [...ownHeldTasks(components), ...heldElsewhere])
   const images = imageProblems({ store, pullPolicy, nowMs: clock.wallMs() }, services)
   return {
     nodes,
@@ -101,6 +115,11 @@ function swarmFacts(
       ...limitationProblems(components, store, store.list('nodes')),
     ],
     imageProblems: images,
-    checks: runProblemChecks(store, clock.wallMs()),
+    standbys,
+    checks: [
+      { isCause: true, problems: holds },
+      { problems },
+      ...runProblemChecks(store, clock.wallMs()),
+    ],
   }
 }

@@ -5,10 +5,12 @@ import type { ApiComponents } from '../components.ts'
 import { statusReport } from './list-problems.ts'
 import { loadProblemChecks } from './feature-problems.ts'
 import { flag } from '../../http/request.ts'
+import { standbyView } from '../standbys/standby-view.ts'
 
 export function problemRoutes(components: ApiComponents): readonly Route[] {
   return [
     skeinRoute('GET /skein/status', 'read', async (request) => {
+      await standbyView(components).refresh({ isForced: true })
       await loadProblemChecks(components)
       const report = statusReport(components)
       // Confirm only a healthy result. Waiting for a broken node would delay known problems.

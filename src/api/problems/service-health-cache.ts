@@ -14,11 +14,13 @@ import { serviceHealth, type ServiceHealth } from './service-problems.ts'
 import { serviceFacts, suspectTaskFacts } from './store-facts.ts'
 import { volumeProblems } from './volume-problems.ts'
 import { updateHealth } from './update-problems.ts'
+import { shownTasks, wantsStandby, type TaskFilter } from '../../store/specs/standby.ts'
+import { isReportedHeld } from './held-problems.ts'
 
 /** The tables that decide which tasks are desired, or have left data behind. */
 const SHARED_INPUTS: ReadonlySet<Change['table']> = new Set(['cluster', 'slotVolumes', 'volumes'])
 
-type CachedService = ServiceHealth & ImageUse
+type CachedService = ServiceHealth & ImageUse & { readonly held: readonly Task[] }
 
 export class ServiceHealthCache {
   readonly #store: StoreView
@@ -36,21 +38,22 @@ export class ServiceHealthCache {
     store.onCommit((commit) => this.#onCommit(commit))
   }
 
-  services(): CachedService[] {
+  services(shown?: TaskFilter): CachedService[] {
     return this.#store.list('services').map((service) => {
-      const result = this.#results.get(service.id) ?? this.#examine(service)
-      // A crash loop is the only problem that ends without a commit.
+      const result = this.#results.get(service.id) ?? this.#examine(service, shown)
+      // A crash loop ends without a commit, and a takeover needs none either.
       const isLooping = result.problems.some(({ Kind }) => Kind === 'crash-loop')
-      if (!isLooping) this.#results.set(service.id, result)
+      if (!isLooping && !wantsStandby(service.spec.Labels)) this.#results.set(service.id, result)
       return result
     })
   }
 
-  #examine(service: Service): CachedService {
+  #examine(service: Service, shown?: TaskFilter): CachedService {
     const store = this.#store
     const tasks = store.find('tasks', 'serviceId', service.id)
-    const health = serviceHealth(serviceFacts(store, service), {
-      tasks: suspectTaskFacts(store, tasks, (task) => this.#uptimeMs(task)),
+    const visible = shownTasks(tasks, shown)
+    const health = serviceHealth(serviceFacts(store, service, visible), {
+      tasks: suspectTaskFacts(store, visible, (task) => this.#uptimeMs(task)),
       isNodeDown: (nodeId) => store.get('nodes', nodeId)?.status.state === 'down',
       nowMs: this.#clock.wallMs(),
     })
@@ -67,7 +70,14 @@ export class ServiceHealthCache {
     const update = updateHealth(store, service)
     const isConverged = health.isConverged && update.isConverged
     const problems = [...health.problems, ...update.problems, ...ofVolumes]
-    return { isConverged, problems, service, holders, formerHolders }
+    return {
+      isConverged,
+      problems,
+      service,
+      holders,
+      formerHolders,
+      held: tasks.filter(isReportedHeld),
+    }
   }
 
   /** Relies on the clock of the task's node only if the task started before the cache existed. */

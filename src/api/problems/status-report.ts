@@ -13,6 +13,7 @@ import {
 import type { Problem } from './problem.ts'
 import { serviceHealth, type ServiceHealth } from './service-problems.ts'
 import type { CheckResult } from './feature-problems.ts'
+import type { StandbyJson } from '../standbys/standby-json.ts'
 
 /** A summary line is empty if this node knows nothing about its topic. */
 export interface StatusReport {
@@ -20,6 +21,8 @@ export interface StatusReport {
   readonly Leader: string
   readonly Nodes: string
   readonly Services: string
+  /** Absent if there are none. A worker lists only those of its own site. */
+  readonly Standbys?: readonly StandbyJson[]
   /** Causes come before their effects: first managers, then nodes, images and services. */
   readonly Problems: readonly Problem[]
 }
@@ -51,6 +54,7 @@ export interface SwarmFacts {
   /** The problems of nodes that `NodeFacts` do not show. */
   readonly moreNodeProblems?: readonly Problem[]
   readonly imageProblems: readonly Problem[]
+  readonly standbys?: readonly StandbyJson[]
   readonly checks?: readonly CheckResult[]
 }
 
@@ -89,7 +93,7 @@ interface ReportContext {
 
 /** Builds the summary, and lists the problems of nodes, images and services. */
 function replicaReport(facts: SwarmFacts, context: ReportContext): StatusReport {
-  const { nodes, services, imageProblems, checks = [] } = facts
+  const { nodes, services, imageProblems, checks = [], standbys = [] } = facts
   const causes = checks.flatMap(({ isCause, problems }) => (isCause ? problems : []))
   const { quorum, hasQuorum } = context
   const ready = nodes.filter(({ Status }) => Status.State === 'ready')
@@ -109,6 +113,7 @@ function replicaReport(facts: SwarmFacts, context: ReportContext): StatusReport 
     Leader: quorum.leader?.Description.Hostname ?? noLeader,
     Nodes: describeCount(`${ready.length}/${nodes.length} ready`),
     Services: describeCount(`${converged.length}/${services.length} converged`),
+    ...(standbys.length > 0 && { Standbys: standbys }),
     Problems: [
       ...nodes.flatMap(problemsOf).toSorted(bySubject),
       ...(facts.moreNodeProblems ?? []).toSorted(bySubject),

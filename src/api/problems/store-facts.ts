@@ -63,8 +63,12 @@ export function nodeFacts(node: Node, swarm: Swarm): NodeFacts {
   }
 }
 
-export function serviceFacts(store: StoreView, service: Service): ServiceFacts {
-  const { runningTasks, desiredTasks } = serviceCounts(store, service)
+export function serviceFacts(
+  store: StoreView,
+  service: Service,
+  tasks?: readonly Task[],
+): ServiceFacts {
+  const { runningTasks, desiredTasks } = serviceCounts(store, service, tasks)
   const { updateStatus: update, rebalanceStatus: rebalance } = service
   return {
     ID: service.id,

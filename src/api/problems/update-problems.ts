@@ -12,6 +12,7 @@ import type { Service } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { Problem } from './problem.ts'
 import type { ServiceHealth } from './service-problems.ts'
+import { shownTasks } from '../../store/specs/standby.ts'
 
 /** Old tasks run during a download, so the replica count does not show an unfinished update. */
 export function updateHealth(store: StoreView, service: Service): ServiceHealth {
@@ -45,9 +46,9 @@ function isRollingOut({ spec, updateStatus }: Service): boolean {
 }
 
 function outdatedNodes(store: StoreView, service: Service): Node[] {
-  const tasks = store
-    .find('tasks', 'serviceId', service.id)
-    .filter((task) => task.status.state === 'running' && isDirty(store, service, task))
+  const tasks = shownTasks(store.find('tasks', 'serviceId', service.id)).filter(
+    (task) => task.status.state === 'running' && isDirty(store, service, task),
+  )
   return nodesOfTasks(store, tasks)
 }
 

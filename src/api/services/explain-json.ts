@@ -7,6 +7,7 @@ import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { taskName } from '../../store/task-names.ts'
 import type { AutoscalingJson } from './scaling-json.ts'
+import type { StandbyJson } from '../standbys/standby-json.ts'
 
 export interface ExplanationJson {
   readonly Name: string
@@ -19,6 +20,8 @@ export interface ExplanationJson {
   readonly Placement?: PlacementJson
   /** Present if a service with the label `skein.autoscale` was explained. */
   readonly Autoscaling?: AutoscalingJson
+  /** Present if the service has the label `skein.standby`. */
+  readonly Standbys?: readonly StandbyJson[]
   readonly Warnings: readonly string[]
 }
 

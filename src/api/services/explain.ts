@@ -14,10 +14,12 @@ import type { StoreView } from '../../store/view.ts'
 import { requireManager } from '../access/manager.ts'
 import { json } from '../../http/reply.ts'
 import type { ApiRequest } from '../../http/request.ts'
-import { hasFullName, taskName } from '../../store/task-names.ts'
+import { slotName, hasFullName, taskName } from '../../store/task-names.ts'
 import type { ApiComponents } from '../components.ts'
 import { explanationJson, type ExplanationJson } from './explain-json.ts'
 import type { ReplyTo } from '../../http/router.ts'
+import { standbyView } from '../standbys/standby-view.ts'
+import { shownTasks, type TaskFilter } from '../../store/specs/standby.ts'
 
 const NO_LEADER_WARNING =
   'This manager cannot reach a leader. Nothing is scheduled without one, and this explanation ' +
@@ -32,20 +34,27 @@ export async function explainRequest(
 ): Promise<ReplyTo<'GET /skein/explain'>> {
   const { clock, random, swarm } = components
   const { store, leaderFailures } = requireManager(components)
-  const failures = await leaderFailures?.fetch(signal)
-  const subject = findSubject(store, query.get('name') ?? '')
+  const view = standbyView(components)
+  const [failures] = await Promise.all([
+    leaderFailures?.fetch(signal),
+    view.refresh({ isForced: true }),
+  ])
+  const subject = findSubject(store, query.get('name') ?? '', view.shown)
+  const Standbys = view.report().standbys.filter(({ ServiceID, Name }) => {
+    return subject.task ? Name === slotName(subject.task) : ServiceID === subject.service.id
+  })
   const nowMs = clock.monotonicMs()
   const observations = new Observations(nowMs)
   observations.adoptFailures(failures ?? [], nowMs)
   const plan = new Plan(store, { nowMs, at: wallTimeText(clock.wallMs()), random })
-  const explanation = await explain(plan, subject, observations)
+  const explanation = await explain(plan, subject, observations, view.shown)
   const warning = swarm.leaderId() === undefined ? NO_LEADER_WARNING : NO_FAILURES_WARNING
   const Warnings = [
     ...(failures === undefined ? [warning] : []),
     ...limitationWarnings(store, subject.service.spec),
     ...portAddressWarnings(store, subject.service.spec),
   ]
-  const sections: Partial<ExplanationJson> = {}
+  const sections: Partial<ExplanationJson> = Standbys.length > 0 ? { Standbys } : {}
   for (const { explainService } of subject.task === undefined ? components.features : [])
     Object.assign(sections, await explainService?.(store, subject.service, signal))
   return json({ ...explanationJson(store, subject, explanation), ...sections, Warnings })
@@ -55,12 +64,12 @@ export async function explainRequest(
  * Tries a service's ID and name, a task's ID and name, and finally a prefix of either ID.
  * @throws NOT_FOUND, INVALID_ARGUMENT
  */
-function findSubject(store: StoreView, name: string): Subject {
+function findSubject(store: StoreView, name: string, shown: TaskFilter): Subject {
   if (name === '') throw new SwarmError('INVALID_ARGUMENT', 'a service or task name is required')
   const service = store.get('services', name) ?? store.find('services', 'name', name)[0]
   if (service !== undefined) return { service }
-  const task = store.get('tasks', name) ?? findNamedTask(store, name)
-  if (task !== undefined) return taskSubject(store, task)
+  const task = store.get('tasks', name) ?? findNamedTask(store, name, shown)
+  if (task !== undefined) return taskSubject(store, shown(task) ?? task)
   const services = store.findByIdPrefix('services', name)
   const tasks = store.findByIdPrefix('tasks', name)
   if (services.length + tasks.length > 1) {
@@ -82,13 +91,13 @@ function findSubject(store: StoreView, name: string): Subject {
  * Finds a task by its full name, or the current task of a slot such as `web.3`. A global service's
  * slots are named after the node's ID or hostname.
  */
-function findNamedTask(store: StoreView, name: string): Task | undefined {
+function findNamedTask(store: StoreView, name: string, shown: TaskFilter): Task | undefined {
   // Both service names and hostnames may contain dots.
   const owners = [...name.matchAll(/\./g)].flatMap(({ index }) =>
     store.find('services', 'name', name.slice(0, index)),
   )
   for (const service of owners) {
-    const tasks = store.find('tasks', 'serviceId', service.id).toSorted(byAge)
+    const tasks = shownTasks(store.find('tasks', 'serviceId', service.id), shown).toSorted(byAge)
     const inSlot = tasks.filter((task) => slotNames(store, service, task).includes(name))
     const found =
       tasks.find((task) => hasFullName(task, name)) ?? inSlot.findLast(shouldRun) ?? inSlot.at(-1)

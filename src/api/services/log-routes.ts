@@ -13,8 +13,12 @@ import type { Reply } from '../../http/reply.ts'
 import { flag, timeParameter, parameter, type ApiRequest } from '../../http/request.ts'
 import { route, type Route } from '../../http/router.ts'
 import { FRAME_STREAMS, frame, streamType } from '../../http/stream-frames.ts'
+import { currentTaskFilter } from '../standbys/standby-view.ts'
 
-type Components = Pick<ApiComponents, 'swarm' | 'context' | 'containers' | 'operations' | 'logs'>
+type Components = Pick<
+  ApiComponents,
+  'swarm' | 'context' | 'containers' | 'operations' | 'logs' | 'features'
+>
 
 export function logRoutes(components: Components): readonly Route[] {
   return [
@@ -24,10 +28,10 @@ export function logRoutes(components: Components): readonly Route[] {
       const target = { serviceId: service.id }
       return taskLogs(components, request, { target, spec: service.spec.TaskTemplate })
     }),
-    route('GET', '/tasks/{id}/logs', 'read', (request) => {
+    route('GET', '/tasks/{id}/logs', 'read', async (request) => {
       const { store } = requireManager(components)
-      const task = findTask(store, parameter(request, 'id'))
-      return taskLogs(components, request, { target: { taskId: task.id }, spec: task.spec })
+      const task = findTask(store, parameter(request, 'id'), await currentTaskFilter(components))
+      return await taskLogs(components, request, { target: { taskId: task.id }, spec: task.spec })
     }),
   ]
 }
@@ -59,12 +63,13 @@ async function* recordsUntil(
   }
 }
 
-function taskLogs(
+async function taskLogs(
   components: Components,
   request: ApiRequest,
   { target, spec }: { readonly target: LogTarget; readonly spec: TaskSpec },
-): Reply {
-  const records = components.logs.read(target, logOptions(request))
+): Promise<Reply> {
+  const shown = await currentTaskFilter(components)
+  const records = components.logs.read(target, { ...logOptions(request), shown })
   const isTerminal = spec.ContainerSpec.TTY === true
   return logReply(request, { records, isTerminal, hasOrigin: flag(request, 'details') })
 }

@@ -56,6 +56,7 @@ import { SCHEDULE_LABEL, SCHEDULE_OFF, cronExpression } from '../../store/specs/
 import { knownCounts } from '../nodes/lost-contact.ts'
 import { isUnchangedJob, isUnchangedService } from './unchanged-services.ts'
 import { standbyWarnings } from '../../control/commands/standby-rules.ts'
+import { currentTaskFilter } from '../standbys/standby-view.ts'
 
 const SERVICE_FILTERS = ['id', 'name', 'label', 'mode', 'runtime'] as const
 
@@ -78,13 +79,14 @@ async function list(components: ApiComponents, request: ApiRequest): Promise<Rep
   const { store } = requireManager(components)
   const filters = Filters.parse(request.query, SERVICE_FILTERS)
   filters.requireOneOf('mode', ['replicated', 'global', 'replicated-job', 'global-job'])
+  const shown = await currentTaskFilter(components)
   const withStatus = flag(request, 'status')
   const services = store.list('services').filter((service) => matches(service, filters))
   return await jsonList(services, (service) =>
     serviceJson(
       service,
       store,
-      withStatus ? { counts: knownCounts(components.swarm, store, service) } : {},
+      withStatus ? { counts: knownCounts(components.swarm, store, service, shown) } : {},
     ),
   )
 }

@@ -16,6 +16,8 @@ import { json, type Reply } from '../../http/reply.ts'
 import { parameter, type ApiRequest } from '../../http/request.ts'
 import { route, type Route } from '../../http/router.ts'
 import { isTaskUnknown } from '../nodes/lost-contact.ts'
+import { currentTaskFilter } from '../standbys/standby-view.ts'
+import { shownTasks } from '../../store/specs/standby.ts'
 
 const TASK_FILTERS = [
   'id',
@@ -34,7 +36,11 @@ export function taskRoutes(components: ApiComponents): readonly Route[] {
     route('GET', '/tasks', 'read', (request) => list(components, request)),
     route('GET', '/tasks/{id}', 'read', async (request) => {
       const context = requireManager(components)
-      const task = findTask(context.store, parameter(request, 'id'))
+      const task = findTask(
+        context.store,
+        parameter(request, 'id'),
+        await currentTaskFilter(components),
+      )
       const fetches = await taskFetches(components, context, [task])
       const { slot } = numberedFor(request, task)
       const isUnknown = isTaskUnknown(components.swarm, task)
@@ -60,7 +66,8 @@ async function list(components: ApiComponents, request: ApiRequest): Promise<Rep
     (nodes.size === 0 || nodes.has(task.nodeId)) &&
     filters.prefix('name', taskName(numberedFor(request, task))) &&
     matches(store, task, filters)
-  const tasks = candidateTasks(store, { services, nodes }).filter(isSelected)
+  const shown = await currentTaskFilter(components)
+  const tasks = shownTasks(candidateTasks(store, { services, nodes }), shown).filter(isSelected)
   const fetches = await taskFetches(components, { store, nodeId }, tasks)
   // The docker CLI has no column for progress except ERROR. Other clients would take it for a
   // failure there.

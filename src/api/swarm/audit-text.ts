@@ -45,6 +45,9 @@ const PAST_TENSE: Readonly<Record<string, string>> = {
   update: 'changed',
   remove: 'removed',
   use: 'used',
+  hold: 'held',
+  release: 'released',
+  'take-over': 'taken over',
 }
 
 /**

@@ -5,6 +5,7 @@ import type { SlotVolumes, VolumeLocation } from '../../store/tables/slot-volume
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoredVolume } from '../../store/tables/volumes.ts'
 import type { StoreView } from '../../store/view.ts'
+import { shownTasks } from '../../store/specs/standby.ts'
 
 /** How strongly a volume is tied to a service. The volumes with the lowest rank are live. */
 export const RANKS = {
@@ -41,7 +42,7 @@ export function volumeFacts(store: StoreView): ReadonlyMap<string, readonly Volu
   const facts = [
     ...store.list('volumes').flatMap((volume) => reportFacts(store, volume)),
     ...store.list('slotVolumes').flatMap((record) => slotFacts(store, record)),
-    ...store.list('tasks').flatMap((task) => taskFacts(store, task)),
+    ...shownTasks(store.list('tasks')).flatMap((task) => taskFacts(store, task)),
   ]
   // A removed node matters only while a service waits for its data.
   const relevant = facts.filter((fact) => {

@@ -17,6 +17,7 @@ import type { AutoscalingJson } from '../../api/services/scaling-json.ts'
 import { nameList, pluralise } from '../../base/wording.ts'
 import { agoText, byName, capitalize } from './human.ts'
 import { tableText, type Row } from './table.ts'
+import { standbyText } from './standby-text.ts'
 
 /** Lists of nodes or reasons are complete up to this length. */
 const COMPLETE_LIST_MAX = 10
@@ -34,6 +35,9 @@ export function explanationText(explanation: ExplanationJson, layout: Layout): s
   const sections = [
     [`${Name}: ${Summary}`, ...runningLines(explanation, layout)],
     waitLines(Waits, layout),
+    (explanation.Standbys ?? []).map(
+      (each) => standbyText(each) + (each.Reason && ` (${each.Reason})`),
+    ),
     autoscaling ? autoscalingLines(autoscaling, layout.nowMs) : [],
     ...(placement ? [nodeLines(placement, layout), suggestionLines(placement)] : []),
   ]

@@ -5,7 +5,7 @@
 import type { Arguments } from './arguments.ts'
 
 const DESTRUCTIVE_VERBS: ReadonlySet<string> = new Set(
-  'accept-volumes demote down kill leave prune remove restore revoke rm rmi rollback rotate stop'.split(
+  'accept-volumes demote down hold kill leave prune remove restore revoke rm rmi rollback rotate stop take-over'.split(
     ' ',
   ),
 )

@@ -84,8 +84,8 @@ function assertSize(store: StoreView, action: Action): void {
   if (action.type === 'recordRepositories') {
     assertBytes('the list of image repositories', action, STATUS_BYTES_MAX)
   }
-  if (action.type === 'reportViolation') {
-    assertBytes(`node ${action.nodeId}: a policy violation`, action, STATUS_BYTES_MAX)
+  if (action.type === 'reportViolation' || action.type === 'reportOverride') {
+    assertBytes(`node ${action.nodeId}: an audit report`, action, STATUS_BYTES_MAX)
   }
   if (action.type === 'create' || action.type === 'update') {
     assertBytes(`volume ${action.object.id}: its record`, action, VOLUME_REPORT_BYTES_MAX)
@@ -123,6 +123,7 @@ function isOwnReport(store: StoreView, nodeId: string, action: Action): boolean 
       return action.nodeId === nodeId && isOwn(store.get('imageCopies', action.id), nodeId)
     case 'attachContainer':
     case 'observeBackup':
+    case 'reportOverride':
     case 'reportViolation':
       return action.nodeId === nodeId
     case 'recordRepositories':

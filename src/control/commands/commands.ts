@@ -42,6 +42,8 @@ import { completedCount } from '../orchestrator/jobs.ts'
 import { contractProblem } from '../orchestrator/task-contract.ts'
 import { isBetweenRuns } from '../../store/tables/schedule-status.ts'
 import { initialJobState, jobStateAfterUpdate, scheduleProblem } from './job-commands.ts'
+import { standbyProblem } from './standby-rules.ts'
+import { isWaitingStandby } from '../../store/specs/standby.ts'
 
 /**
  * Creates a service.
@@ -248,8 +250,11 @@ export interface ServiceCounts {
 }
 
 /** Counts a service's running, desired and completed tasks. */
-export function serviceCounts(store: StoreView, service: Service): ServiceCounts {
-  const tasks = store.find('tasks', 'serviceId', service.id)
+export function serviceCounts(
+  store: StoreView,
+  service: Service,
+  tasks: readonly Task[] = store.find('tasks', 'serviceId', service.id),
+): ServiceCounts {
   return {
     runningTasks: tasks.filter((task) => countsAsRunning(store, task)).length,
     ...(isJob(service.spec) ? jobCounts(store, service, tasks) : desiredCounts(store, service)),
@@ -260,6 +265,7 @@ export function countsAsRunning(store: StoreView, task: Task): boolean {
   return (
     task.status.state === 'running' &&
     task.desiredState === 'running' &&
+    !isWaitingStandby(task) &&
     store.get('nodes', task.nodeId)?.status.state !== 'down'
   )
 }
@@ -346,6 +352,7 @@ function assertValidLabels(store: StoreView, spec: ServiceSpec, current?: Servic
   const isParsed = !invalidLabels(spec.Labels).has(AUTOSCALE_LABEL)
   const problem =
     labelProblem(spec.Labels ?? {}, current?.Labels) ??
+    standbyProblem(store, spec) ??
     contractProblem(spec) ??
     (spec.Labels?.[IDENTITY_LABEL] === 'on' ? identityPathProblem(spec) : undefined) ??
     socketMountProblem(spec) ??

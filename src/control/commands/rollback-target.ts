@@ -20,6 +20,7 @@ import {
   unfinishedUpdate,
 } from '../orchestrator/unfinished-updates.ts'
 import { shouldRun } from '../task-state.ts'
+import { shownTasks } from '../../store/specs/standby.ts'
 
 type Amendment = Pick<Service, 'amendsUpdate' | 'updateStatus' | 'updatedFrom'>
 
@@ -82,7 +83,7 @@ export function assertRotationKeepsTarget(store: StoreView, service: Service): v
 
 /** An update stays paused after a transient failure, even if all tasks then run with its spec. */
 function hasRecovered(store: StoreView, service: Service): boolean {
-  const tasks = store.find('tasks', 'serviceId', service.id).filter(shouldRun)
+  const tasks = shownTasks(store.find('tasks', 'serviceId', service.id)).filter(shouldRun)
   return (
     tasks.length > 0 &&
     tasks.every((task) => task.status.state === 'running' && !isDirty(store, service, task))

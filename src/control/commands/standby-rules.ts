@@ -8,7 +8,7 @@ import { PARTITION_LABEL, partitionContract } from '../../store/specs/partition-
 import { PIN, VOLUMES_LABEL, isPinned } from '../../store/specs/service-labels.ts'
 import type { MountSpec, ServiceSpec } from '../../store/specs/spec.ts'
 import { STANDBY_LABEL, standbyDelayMs, wantsStandby } from '../../store/specs/standby.ts'
-import { COPY_AGE_LABEL, FAILOVER_DELAY_LABEL } from '../../store/specs/volume-failover.ts'
+import { FAILOVER_DELAY_LABEL } from '../../store/specs/volume-failover.ts'
 import { TEMPLATED_VOLUME } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isJob, replicasOf, serviceMode } from '../orchestrator/service-mode.ts'
@@ -158,9 +158,9 @@ export function standbyWarnings(store: StoreView, spec: ServiceSpec): string[] {
         `volume ${name} is a network share, and a task and its standby may both write to it if ` +
         `they lose contact; if that would damage the data, use ${PARTITION_LABEL}=single instead`,
     ),
-    ...[FAILOVER_DELAY_LABEL, COPY_AGE_LABEL]
-      .filter((label) => spec.Labels?.[label] !== undefined)
-      .map((label) => `label ${label} does not apply when a standby takes over`),
+    ...(spec.Labels?.[FAILOVER_DELAY_LABEL] === undefined
+      ? []
+      : [`label ${FAILOVER_DELAY_LABEL} does not apply when a standby takes over`]),
   ]
 }
 

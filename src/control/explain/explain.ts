@@ -37,6 +37,7 @@ import { moveNotice } from '../volumes/volume-notices.ts'
 import { copyTrouble, moveTrouble } from '../volumes/volume-status.ts'
 import { replacedTasks } from '../scheduler/handover-placement.ts'
 import { findAbsence, returnWait, waitsFor } from '../returning-nodes.ts'
+import { isWaitingStandby, shownTasks, type TaskFilter } from '../../store/specs/standby.ts'
 
 type Note = Wait & { readonly tasks: readonly Task[] }
 
@@ -82,10 +83,11 @@ export async function explain(
   plan: Plan,
   subject: Subject,
   observations: Observations,
+  shown?: TaskFilter,
 ): Promise<Explanation> {
   const unallocated = allocateEndpoint(plan, subject.service)
   const service = plan.get('services', subject.service.id) ?? subject.service
-  const current = currentTasks(plan, service)
+  const current = shownTasks(currentTasks(plan, service), shown)
   const tasks = subject.task === undefined ? current : [subject.task]
   const pending = tasks.filter(isPending)
   const addresses = countAddresses(plan, service, pending)
@@ -122,7 +124,7 @@ export async function explain(
 }
 
 function isRunning(plan: Plan, service: Service, task: Task): boolean {
-  if (task.status.state !== 'running') return false
+  if (task.status.state !== 'running' || isWaitingStandby(task)) return false
   return isServing(plan, task) || runsDuringMove(plan, service, task)
 }
 
@@ -131,7 +133,15 @@ function currentTasks(plan: Plan, service: Service): Task[] {
   const isCurrent = (task: Task): boolean =>
     !isJob(service.spec) || task.jobIteration === iterationOf(service)
   return listSlots(plan, service)
-    .flatMap((slot) => finishedTask(slot) ?? slot.live)
+    .flatMap(
+      (slot) =>
+        finishedTask(slot) ?? [
+          ...new Set([
+            ...slot.live,
+            ...slot.tasks.filter((task) => task.standby && shouldRun(task)),
+          ]),
+        ],
+    )
     .filter(isCurrent)
 }
 
@@ -143,7 +153,7 @@ function chooseTasks(
   if (pending.length > 0) return { kind: 'pending', placing: pending }
   if (task === undefined) return { kind: 'next', placing: [nextTask(plan, service) ?? []].flat() }
   const isOver = isTerminal(task.status.state) || !shouldRun(task)
-  return { kind: 'assigned', placing: isOver ? [] : [task] }
+  return { kind: 'assigned', placing: isOver || isWaitingStandby(task) ? [] : [task] }
 }
 
 /** Advice is for tasks that wait, for one more replica, and for a global service without tasks. */
@@ -242,6 +252,7 @@ function taskSummary(plan: Plan, task: Task): string {
   if (isUnassigned(task)) return 'pending'
   const { state } = task.status
   const hostname = plan.get('nodes', task.nodeId)?.description.hostname ?? `node ${task.nodeId}`
+  if (isWaitingStandby(task) && !isTerminal(state)) return `standby on ${hostname}`
   const isStale = !isTerminal(state) && hasStopped(plan, task)
   return `${isStale ? 'last seen ' : ''}${state} on ${hostname}`
 }

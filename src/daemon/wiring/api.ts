@@ -22,6 +22,7 @@ import type { Startup } from './startup.ts'
 import { openSurvey } from './survey.ts'
 import { openUsage } from './usage.ts'
 import type { OpenFeature } from '../feature.ts'
+import { standbyView } from '../../api/standbys/standby-view.ts'
 
 type DaemonApi = ApiComponents & { readonly stacks: LazyStacks }
 
@@ -85,7 +86,7 @@ export function buildApiComponents(
       ...host.kernel.problems,
     ]),
   ]
-  const containerComponents = buildContainerComponents(startup, node)
+  const containerComponents = buildContainerComponents(startup, node, features)
   return {
     features,
     ...base,
@@ -126,6 +127,7 @@ export function buildApiComponents(
 function buildContainerComponents(
   { options, base }: Startup,
   { engine, swarm }: RunningNode,
+  features: ApiComponents['features'],
 ): Pick<
   ApiComponents,
   'containers' | 'lifecycle' | 'remoteContainers' | 'operations' | 'inspector' | 'volumeFiles'
@@ -145,6 +147,7 @@ function buildContainerComponents(
     remoteContainers: new ContainerRelay({
       context: () => swarm.member?.context,
       mesh: () => swarm.member?.mesh,
+      shown: (task) => standbyView({ features }).shown(task),
       isManager: () => swarm.status().controlAvailable,
     }),
     operations,

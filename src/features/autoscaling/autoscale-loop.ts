@@ -23,6 +23,7 @@ import type { AutoscalingStatus, TaskUsage } from './interfaces.ts'
 import { planScaling, type ScalingPlan } from './scaling-plan.ts'
 import { TaskMeter, type NodeResult, type Round } from './task-meter.ts'
 import type { ClockAndLog } from '../../base/components.ts'
+import { shownTasks } from '../../store/specs/standby.ts'
 
 /** Maximum number of concurrent requests to nodes. Further requests are queued. */
 export const CONCURRENT_READS_MAX = 16
@@ -104,7 +105,7 @@ export class AutoscaleLoop implements LoopBody {
   }
 
   #tasksOf(serviceId: string): Task[] {
-    const tasks = this.#components.store.find('tasks', 'serviceId', serviceId)
+    const tasks = shownTasks(this.#components.store.find('tasks', 'serviceId', serviceId))
     return tasks.filter(shouldRun).toSorted((a, b) => a.slot - b.slot)
   }
 

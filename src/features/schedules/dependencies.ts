@@ -17,6 +17,7 @@ import { activeRun, type ScheduleStatus } from '../../store/tables/schedule-stat
 import type { Service } from '../../store/tables/services.ts'
 import { isTerminal, type Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
+import { shownTasks } from '../../store/specs/standby.ts'
 
 /** Other jobs are not planned while the leader waits for an answer. */
 const ANSWER_TIMEOUT_MS = 5_000
@@ -57,7 +58,7 @@ async function problemOf(
   if (service.scheduleStatus !== undefined)
     return hasRunDue(service.scheduleStatus, dueMs) ? 'has yet to finish its own run' : undefined
   if (replicasOf(service.spec) === 0) return undefined
-  const all = store.find('tasks', 'serviceId', service.id)
+  const all = shownTasks(store.find('tasks', 'serviceId', service.id))
   // A server that exited with status 0 and is being restarted is not ready.
   if ((mustComplete || isJob(service.spec) || !all.some(shouldRun)) && hasCompleted(store, service))
     return undefined

@@ -11,6 +11,7 @@ import type { ApiComponents } from '../../api/components.ts'
 import type { TraceRecord, TraceTarget } from './api-types.ts'
 import type { MemberTracer } from './member-tracer.ts'
 import { awaitsHandover } from '../../store/specs/task-handover.ts'
+import { shownTasks } from '../../store/specs/standby.ts'
 
 export interface TraceComponents {
   tracer(): Promise<MemberTracer>
@@ -57,7 +58,7 @@ function latestInSlot(store: StoreView, reference: string): Task | undefined {
   const [, name = '', slot] = /^(.+)\.(\w+)$/.exec(reference) ?? []
   const tasks = store
     .find('services', 'name', name)
-    .flatMap(({ id }) => store.find('tasks', 'serviceId', id))
+    .flatMap(({ id }) => shownTasks(store.find('tasks', 'serviceId', id)))
     .filter((task) => (task.slot > 0 ? String(task.slot) : task.nodeId) === slot)
     .toSorted((a, b) => b.meta.createdVersion - a.meta.createdVersion)
   return tasks.find((task) => !isTerminal(task.status.state) && !awaitsHandover(task)) ?? tasks[0]

@@ -13,6 +13,7 @@ import {
 import type { TableName } from '../tables.ts'
 import { scalingDecision, type ScalingDecision } from './scaling-decision.ts'
 import { violationReport, type ViolationReport } from './violation-report.ts'
+import type { Override } from './override-report.ts'
 
 /**
  * Number of events that are kept before the oldest is dropped. Together they take up about 300 KB
@@ -26,6 +27,9 @@ export const SCALING_EVENTS_MAX = 200
 /** Numbers of policy refusals and warnings that are kept in addition, for the same reason. */
 export const REFUSAL_EVENTS_MAX = 500
 export const WARNING_EVENTS_MAX = 200
+
+/** Number of holds, releases and takeovers that are kept in addition, because workers report them. */
+export const OVERRIDE_EVENTS_MAX = 200
 
 /** Maximum length of a user name or command, in characters. */
 export const ORIGIN_CHARACTERS_MAX = 120
@@ -43,7 +47,7 @@ export interface AuditedChange {
   /** The name that users know the object by, or '' if it has none. */
   readonly name: string
   /** `use` means that a user accessed a task's container. */
-  readonly action: 'create' | 'update' | 'remove' | 'use'
+  readonly action: 'create' | 'update' | 'remove' | 'use' | Override
   /** For an update, the names of the changed fields, such as `Image`. */
   readonly members: readonly string[]
 }

@@ -8,6 +8,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import {
+  OVERRIDE_EVENTS_MAX,
   AUDIT_EVENTS_MAX,
   REFUSAL_EVENTS_MAX,
   SCALING_EVENTS_MAX,
@@ -19,8 +20,14 @@ import { REPORT_NAME_MAX, knownFields } from './violation-report.ts'
 import { featuresAt } from '../features.ts'
 import { isRecord } from '../plain-value.ts'
 import { storedVolumeId } from '../tables/volumes.ts'
-import type { Action, ReportViolationAction, Transaction } from '../transactions/transaction.ts'
+import type {
+  ReportOverrideAction,
+  Action,
+  ReportViolationAction,
+  Transaction,
+} from '../transactions/transaction.ts'
 import type { Change, StoreView } from '../view.ts'
+import { OVERRIDES } from './override-report.ts'
 
 /**
  * Maximum objects per event (the rest are counted) and fields per object (the rest are omitted).
@@ -46,10 +53,12 @@ export function recordAuditEvent(
 ): void {
   const { auditEvents, auditLinks } = featuresAt(entry.format)
   if (!auditEvents) return
-  const report = entry.actions.find((action) => action.type === 'reportViolation')
+  const report = entry.actions.find(
+    (action) => action.type === 'reportViolation' || action.type === 'reportOverride',
+  )
   const event =
     (entry.origin && buildChangeEvent(entry.origin, entry, store)) ??
-    (report && buildViolationEvent(report, entry.index, store))
+    (report && buildReportedEvent(report, entry.index, store))
   if (event === undefined) return
   const previous = log.at(-1)?.index ?? 0
   appendAuditEvent(log, Object.freeze(auditLinks ? { ...event, previous } : event))
@@ -83,34 +92,43 @@ function buildChangeEvent(
   return scaling === undefined ? event : { ...event, scaling }
 }
 
-function buildViolationEvent(
-  { nodeId, report }: ReportViolationAction,
+function buildReportedEvent(
+  { type, nodeId, report }: ReportViolationAction | ReportOverrideAction,
   index: number,
   store: Pick<StoreView, 'get'>,
 ): AuditEvent {
-  const violation = knownFields(report)
-  const { at, user, command } = violation
+  const { at, user, command } = report
   // A worker chooses its hostname, and every event has a copy of it.
   const hostname = store.get('nodes', nodeId)?.description.hostname ?? ''
   const nodeName = hostname.slice(0, REPORT_NAME_MAX).toWellFormed()
-  return { index, at, user, nodeId, nodeName, command, changes: [], more: 0, violation }
+  const event = { index, at, user, nodeId, nodeName, command, changes: [], more: 0 }
+  if (type === 'reportViolation') return { ...event, violation: knownFields(report) }
+  const { taskId: id, name, override: action, acceptsStale } = report
+  const members = acceptsStale ? ['--accept-stale'] : []
+  return { ...event, changes: [{ table: 'tasks', id, name, action, members }] }
 }
 
 /** How many events of each kind are kept. */
 const EVENTS_MAX = {
   change: AUDIT_EVENTS_MAX,
   scaling: SCALING_EVENTS_MAX,
+  override: OVERRIDE_EVENTS_MAX,
   refused: REFUSAL_EVENTS_MAX,
   warned: WARNING_EVENTS_MAX,
 } as const
 
-function kindOf({ scaling, violation }: AuditEvent): keyof typeof EVENTS_MAX {
+function kindOf({ scaling, violation, changes }: AuditEvent): keyof typeof EVENTS_MAX {
+  if (isOverride(changes)) return 'override'
   return violation?.outcome ?? (scaling === undefined ? 'change' : 'scaling')
 }
 
-/** Returns the service that was scaled, or the node that reported a violation. */
+function isOverride([change]: AuditEvent['changes']): boolean {
+  return OVERRIDES.some((override) => override === change?.action)
+}
+
+/** Returns the service that was scaled, or the node that sent the report. */
 function sourceOf({ scaling, violation, changes, nodeId }: AuditEvent): string | undefined {
-  if (violation !== undefined) return nodeId
+  if (violation !== undefined || isOverride(changes)) return nodeId
   return scaling === undefined ? '' : changes[0]?.id
 }
 

@@ -1,5 +1,7 @@
 /** The node labels that Skein itself interprets. */
+import { isIP } from 'node:net'
 import type { Node } from '../tables/nodes.ts'
+import { CHECK_ADDRESSES_LABEL } from './standby.ts'
 
 /**
  * The value `metered` means that traffic to and from the node costs money, so idle traffic is
@@ -35,6 +37,10 @@ export function nodeLabelProblem(
   labels: NodeLabels = {},
   before: NodeLabels = {},
 ): string | undefined {
+  const addresses = labels[CHECK_ADDRESSES_LABEL]
+  const isInvalid = addresses?.split(',').some((address) => isIP(address.trim()) === 0)
+  if (isInvalid && addresses !== before[CHECK_ADDRESSES_LABEL])
+    return `label ${CHECK_ADDRESSES_LABEL} "${addresses}" is not a list of IP addresses separated by commas`
   for (const [name, only] of Object.entries({
     [LINK_LABEL]: METERED,
     [MANAGER_LABEL]: CANDIDATE,

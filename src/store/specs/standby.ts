@@ -109,3 +109,16 @@ export function pairsOf(
     .flatMap((task) => pairDefinedBy(task) ?? [])
     .filter((pair) => partnerOf(pair, nodeId) !== undefined)
 }
+
+/** Returns a stored task as users should see it, or undefined if it is hidden. */
+export type TaskFilter = (task: Task) => Task | undefined
+
+/** Hides a waiting standby. One that has run and ended belongs to its slot's history. */
+export function visibleTask(task: Task): Task | undefined {
+  const isHistory = isTerminal(task.status.state) && task.status.container !== undefined
+  return isWaitingStandby(task) && !isHistory ? undefined : task
+}
+
+export function shownTasks(tasks: readonly Task[], shown: TaskFilter = visibleTask): Task[] {
+  return tasks.map(shown).filter((task) => task !== undefined)
+}

@@ -31,9 +31,17 @@ import type {
 /** Whether the action only becomes an audit event. */
 function isOnlyAudited(
   action: Action,
-): action is Extract<Action, { type: 'useTask' | 'useVolume' | 'reportViolation' }> {
+): action is Extract<
+  Action,
+  { type: 'useTask' | 'useVolume' | 'reportViolation' | 'reportOverride' }
+> {
   const { type } = action
-  return type === 'useTask' || type === 'useVolume' || type === 'reportViolation'
+  return (
+    type === 'useTask' ||
+    type === 'useVolume' ||
+    type === 'reportViolation' ||
+    type === 'reportOverride'
+  )
 }
 
 /** Performs `action`. @throws SwarmError if a rule forbids it */

@@ -17,6 +17,7 @@ import { TASK_STATES, taskStatus } from '../tables/tasks.ts'
 import { repeatedBytes, taskRun, type EncodedAction } from './task-runs.ts'
 import { TRANSACTION_ACTIONS_MAX, TRANSACTION_BYTES_MAX } from './transaction.ts'
 import type { Action, Transaction } from './transaction.ts'
+import { overrideReport } from '../audit/override-report.ts'
 
 const ACTIONS: { readonly [T in Action['type']]: Rule } = {
   create: fields({ table: text, object: record }),
@@ -61,6 +62,7 @@ const ACTIONS: { readonly [T in Action['type']]: Rule } = {
   useTask: fields({ id: identifier }),
   useVolume: fields({ nodeId: identifier, name: text, action: oneOf(['use', 'update', 'remove']) }),
   reportViolation: fields({ nodeId: identifier, report: violationReport }),
+  reportOverride: fields({ nodeId: identifier, report: overrideReport }),
   raiseFormat: fields({ cluster: identifier, format: natural, release: text }),
 }
 
@@ -77,6 +79,7 @@ const ACTION_SINCE: { readonly [T in Action['type']]?: number } = {
   scaleService: 3,
   observeBackup: 4,
   useVolume: 4,
+  reportOverride: 4,
 }
 
 const RULES: ReadonlyMap<unknown, Rule> = new Map(Object.entries(ACTIONS))

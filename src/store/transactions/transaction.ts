@@ -21,6 +21,7 @@ import type { BackupStatus } from '../tables/backups.ts'
 import type { CopyState } from '../tables/image-copies.ts'
 import type { NodeDescription } from '../tables/nodes.ts'
 import type { TaskReload, TaskState, TaskStatus } from '../tables/tasks.ts'
+import type { OverrideReport } from '../audit/override-report.ts'
 
 /** An object as a proposer submits it. The state machine adds `meta`. */
 export type Draft<T> = Omit<T, 'meta'>
@@ -184,6 +185,13 @@ export interface ReportViolationAction {
   readonly report: ViolationReport
 }
 
+/** Like {@link ReportViolationAction}, for an operator's command on one of the node's tasks. */
+export interface ReportOverrideAction {
+  readonly type: 'reportOverride'
+  readonly nodeId: string
+  readonly report: OverrideReport
+}
+
 /**
  * Raises the swarm's format (`format.ts`). No other entry may use a format newer than the swarm's.
  */
@@ -250,6 +258,7 @@ export type Action =
   | UseTaskAction
   | UseVolumeAction
   | ReportViolationAction
+  | ReportOverrideAction
   | AttachContainerAction
 
 /** The content of one Raft entry. */

@@ -97,7 +97,11 @@ async function findTargetOrContainer(api: SwarmApi, reference: string): Promise<
       const tasks =
         slot === '' ? [] : await ignoreNotFound(api.tasks(filterQuery({ service: [service] })))
       const slotTasks = (tasks ?? []).filter((task) => String(task.Slot ?? task.NodeID) === slot)
-      const last = latestTask(slotTasks)
+      // A standby that has taken over may be older than the task that it replaced.
+      const running = slotTasks.filter(
+        ({ Status, DesiredState }) => Status.State === 'running' && DesiredState === 'running',
+      )
+      const last = latestTask(running) ?? latestTask(slotTasks)
       if (last !== undefined) return findTarget(api, last.ID)
       if (error instanceof CommandError) return undefined
       throw error

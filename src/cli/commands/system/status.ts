@@ -9,12 +9,14 @@ import { OBJECT_FORMAT_FLAG, type Command } from '../../parser/command.ts'
 import { truncate } from '../../output/human.ts'
 import { SwarmApi, ignoreNotManager } from '../../../client/swarm-api.ts'
 import { printObject } from '../inspect.ts'
+import { standbyText } from '../../output/standby-text.ts'
 
 /**
  * Limits on the number of problems shown and the length of each reason, so that the report fits on
  * one screen.
  */
 const PROBLEMS_MAX = 8
+const STANDBYS_MAX = 6
 const REASON_LENGTH_MAX = 240
 
 export const status: Command = {
@@ -72,5 +74,14 @@ function reportText(report: StatusReport, colourise: (text: string) => string): 
   )
   const hiddenCount = report.Problems.length - problemLines.length
   const footer = hiddenCount > 0 ? `\nand ${hiddenCount} more: skein status --json\n` : ''
-  return summaryLines.join('') + problemLines.join('') + footer
+  return summaryLines.join('') + standbyLines(report).join('') + problemLines.join('') + footer
+}
+
+/** Those that are not ready come first. */
+function standbyLines({ Standbys: all = [] }: StatusReport): string[] {
+  const sorted = all.toSorted((a, b) => Number(a.State === 'ready') - Number(b.State === 'ready'))
+  const lines = sorted.slice(0, STANDBYS_MAX).map(standbyText)
+  if (all.length > lines.length)
+    lines.push(`and ${all.length - lines.length} more: skein status --json`)
+  return lines.map((line, index) => `${(index === 0 ? 'Standbys:' : '').padEnd(10)}${line}\n`)
 }

@@ -12,6 +12,7 @@ import {
 import { collector, countsBy, gauge, sample } from '../../../monitoring/collector.ts'
 import { STACK_LABEL } from '../../../store/specs/spec.ts'
 import type { MetricSources } from '../metric-sources.ts'
+import { shownTasks } from '../../../store/specs/standby.ts'
 
 /** Docker's states. A Skein node is never `disconnected`. */
 const NODE_STATES = ['ready', 'down', 'disconnected', 'unknown']
@@ -72,7 +73,7 @@ function readManager(sources: MetricSources) {
   // The replica of a node that no longer takes part in the swarm is stale.
   if (member === undefined || !controlAvailable || failure !== undefined) return undefined
   const { store, nodeId } = member
-  const tasks = store.list('tasks')
+  const tasks = shownTasks(store.list('tasks'))
   const services = store.list('services')
   const replicas = services
     .filter(({ spec }) => !isJob(spec))

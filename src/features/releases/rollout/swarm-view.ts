@@ -7,6 +7,7 @@ import type { StoreView } from '../../../store/view.ts'
 import { isActive, isUnfinished, nodeProgress } from './node-phase.ts'
 import type { NodeProgress, NodeReport, Rollout } from './node-phase.ts'
 import type { RolloutMember } from './interfaces.ts'
+import { shownTasks } from '../../../store/specs/standby.ts'
 
 /** A voter that lacks more entries than this would hold up commits while another one restarts. */
 const VOTER_BEHIND_MAX = 256
@@ -57,8 +58,7 @@ function keepsUp({ raft, nodeId }: RolloutMember, id: string): boolean {
 }
 
 function loadOf(store: StoreView, nodeId: string): number {
-  return store
-    .find('tasks', 'nodeId', nodeId)
+  return shownTasks(store.find('tasks', 'nodeId', nodeId))
     .filter(({ desiredState }) => desiredState === 'running')
     .reduce((sum, { partition }) => sum + (partition === undefined ? 1 : CONTRACT_LOAD), 0)
 }

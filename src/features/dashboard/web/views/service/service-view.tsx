@@ -20,6 +20,7 @@ import { Rollout } from './rollout.tsx'
 import { ServiceActions } from './service-actions.tsx'
 import { modeText, portsText, replicasText } from './service-text.ts'
 import { Replicas } from './task-tables.tsx'
+import { Standbys } from './standbys.tsx'
 import './service.css'
 
 const PARENT = { text: 'Services', href: '/services' }
@@ -97,6 +98,7 @@ function Summary({ service, tasks }: ServiceProps): JSX.Element {
       </Card>
       <UsageCharts kind="service" id={service.ID} />
       <Replicas tasks={tasks} />
+      <Standbys serviceId={service.ID} />
     </>
   )
 }

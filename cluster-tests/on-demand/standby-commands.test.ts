@@ -1,0 +1,71 @@
+/** What an operator sees and does at a site with a standby, with and without a quorum. */
+import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
+import { testRequiring } from '../../src/base/testing/needs.ts'
+import type { Machine } from '../harness/machine.ts'
+import { AT_SITE, SITE_NEEDS, Site } from '../harness/site.ts'
+import { IMAGE } from '../harness/swarm.ts'
+
+const test = testRequiring(...SITE_NEEDS).serial
+
+function run({ daemon }: Machine, command: string): Promise<string> {
+  return skeinOk(daemon, ...command.split(' '))
+}
+
+function untilShows(machine: Machine, command: string, text: string): Promise<string> {
+  return until(`${command} on ${machine.name} to show "${text}"`, async () => {
+    const output = await run(machine, command)
+    if (!output.includes(text)) throw new Error(output)
+    return output
+  })
+}
+
+/** Returns the primary and the standby. */
+async function createPair(site: Site): Promise<[Machine, Machine]> {
+  const flags = ['--name', 'db', '--label', 'skein.standby=5s', '--mount', 'src=data,dst=/data']
+  await site.ok('service', 'create', ...flags, ...AT_SITE, IMAGE)
+  const ready = /db\.1 is running on (\w+); standby on (\w+): ready, data \w+ old/
+  const [, primary = '', standby = ''] = await site.untilOutput(ready, 'status')
+  return [site.machine(primary), site.machine(standby)]
+}
+
+test('workers without an uplink hand over and hold a task, and report that later', async (t) => {
+  await using site = await Site.formed({ size: 2, role: 'worker' })
+  const [first, second] = await createPair(site)
+  t.is((await site.ok('service', 'ps', '--format', '{{.Node}}', 'db')).trim(), first.name)
+  await site.ok('status', '--check')
+  site.setUplink('down')
+
+  const late = await skein(second.daemon, 'task', 'take-over', '--timeout', '1ms', 'db')
+  t.regex(late.stderr, /called off/)
+  await run(second, 'task take-over db')
+  await untilShows(first, 'status', `running on ${second.name}; standby on ${first.name}: ready`)
+  await run(second, 'task hold db.1')
+  t.deepEqual(site.containers('db'), [])
+  await untilShows(second, 'status', 'db held: an operator has stopped db.1')
+  await run(second, 'task release db')
+  await untilShows(second, 'exec db.1 env', `NODE=${second.name}`)
+  await run(second, 'logs db')
+
+  site.setUplink('up')
+  await site.untilOutput(/task db\.1 released/, 'audit')
+  t.is((await site.ok('audit')).match(/task db\.1 (taken over|held|released)/g)?.length, 3)
+})
+
+test('a manager without a quorum shows its standby as the running task', async (t) => {
+  await using site = await Site.formed({ size: 2, role: 'manager' })
+  const [first, second] = await createPair(site)
+  await first.cutPower()
+  const status = await untilShows(second, 'status', `db.1 is running on ${second.name}`)
+  t.log(status)
+  t.notRegex(status, /db 0\/1/)
+  const tasks = await run(second, 'service ps --format {{.Node}}:{{.CurrentState}} db')
+  t.regex(tasks, new RegExp(`^${second.name}:Running.*\n?$`))
+  t.is((await run(second, 'service ls --format {{.Replicas}}')).trim(), '1/1')
+  t.regex(
+    await run(second, 'explain db'),
+    new RegExp(`1 of 1 replica running\nRunning on ${second.name}\n`),
+  )
+  t.regex(await run(second, 'events --since 1h --until 0s'), /primary\.new=/)
+  await run(second, 'exec db env')
+  await run(second, 'service logs db')
+})

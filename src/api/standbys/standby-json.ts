@@ -1,0 +1,18 @@
+/** One slot's standby, as `status`, `explain` and the dashboard show it. */
+export interface StandbyJson {
+  /** Such as `db.1`. */
+  readonly Name: string
+  readonly ServiceID: string
+  /** The hostname of the node that should run the task. */
+  readonly Primary: string
+  readonly PrimaryState: 'running' | 'starting' | 'stopped' | 'unknown'
+  /** The hostname of the standby's node. Empty if there is no standby. */
+  readonly Node: string
+  readonly NodeID: string
+  readonly State: 'ready' | 'not ready' | 'taking over' | 'unknown' | 'missing'
+  /** Why the standby cannot take over. Empty if it can. */
+  readonly Reason: string
+  /** When the standby's last known copy was taken (RFC 3339). */
+  readonly DataTakenAt?: string
+  readonly DataAgeSeconds?: number
+}

@@ -1,0 +1,45 @@
+/**
+ * What the API knows about standbys. A takeover needs no leader, so the store may not show it, and
+ * the standbys feature asks the pairs' nodes.
+ */
+import { visibleTask, type TaskFilter } from '../../store/specs/standby.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import type { ApiComponents } from '../components.ts'
+import type { Problem } from '../problems/problem.ts'
+import type { StandbyJson } from './standby-json.ts'
+
+export interface StandbyReport {
+  readonly standbys: readonly StandbyJson[]
+  readonly problems: readonly Problem[]
+}
+
+export interface StandbyView {
+  /** Asks the nodes whose answers are old or, with `isForced`, all of them. */
+  refresh(options?: { readonly isForced: boolean }): Promise<void>
+  report(): StandbyReport
+  /** Returns the task as users should see it. After a local restart, the result has another ID. */
+  readonly shown: TaskFilter
+}
+
+const UNUSED: StandbyView = {
+  refresh: () => Promise.resolve(),
+  report: () => ({ standbys: [], problems: [] }),
+  shown: visibleTask,
+}
+
+export function standbyView({ features }: Pick<ApiComponents, 'features'>): StandbyView {
+  return features.find(({ standbys }) => standbys)?.standbys?.() ?? UNUSED
+}
+
+/** With a leader, the store soon shows every takeover, so the nodes are asked only without one. */
+export async function currentTaskFilter(
+  components: Pick<ApiComponents, 'features' | 'swarm'>,
+): Promise<TaskFilter> {
+  const view = standbyView(components)
+  if (view !== UNUSED && !components.swarm.freshness().isCurrent) await view.refresh()
+  return view.shown
+}
+
+export function ownHeldTasks({ features }: Pick<ApiComponents, 'features'>): readonly Task[] {
+  return features.flatMap(({ heldTasks }) => heldTasks?.() ?? [])
+}

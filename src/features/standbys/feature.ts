@@ -1,0 +1,92 @@
+/** Shows standbys, and lets operators control a node's tasks. See docs/internals/features/standbys.md. */
+import { existsSync } from 'node:fs'
+import { join } from 'node:path'
+import type { Agent } from '../../agent/agent.ts'
+import type { SwarmMember } from '../../cluster/member.ts'
+import type { Feature, FeatureNode } from '../../daemon/feature.ts'
+import type { Loop, LoopHandle } from '../../store/loops/loop.ts'
+import { wantsStandby } from '../../store/specs/standby.ts'
+import type { Change } from '../../store/view.ts'
+import { SIDES_METHOD } from './methods.ts'
+import type { PairWatch } from './pair-watch.ts'
+import type { OverrideComponents } from './routes.ts'
+
+export const standbys: Feature<OverrideComponents> = {
+  routes: [{ areas: ['skein/tasks'], load: async () => (await import('./routes.ts')).routes }],
+  open(node) {
+    const { base, options, whileMember } = node
+    const path = join(options.dataDirectory, 'swarm', 'task-commands.json')
+    let current: { readonly watch: LoopHandle<PairWatch>; readonly agent: Agent } | undefined
+    const ownNode = whileMember((member, running, agent) => {
+      const { nodeId, store, mesh, loops, proposer } = member
+      const watch = running.use(loops.add(watchLoop(node, member, agent())))
+      mesh.handle(
+        SIDES_METHOD,
+        async (_request, from) => (await watch.loaded())?.answer(from) ?? [],
+      )
+      current = { watch, agent: agent() }
+      running.defer(() => void (current = undefined))
+      let hasCommands = existsSync(path)
+      const outbox = loops.add({
+        name: 'audit events for task commands',
+        runsOn: 'all',
+        isNeeded: () => hasCommands,
+        async load(context) {
+          const { OverrideOutbox } = await import('./override-outbox.ts')
+          return await OverrideOutbox.open({ ...base, ...context, nodeId, proposer, loops }, path)
+        },
+      })
+      running.use(outbox)
+      const openOutbox: typeof outbox.loaded = () => {
+        hasCommands = true
+        outbox.wake()
+        return outbox.loaded()
+      }
+      return { store, agent: agent(), openOutbox }
+    })
+    return {
+      components: { ownNode },
+      standbys: () => current?.watch.body,
+      heldTasks: () => current?.agent.controls.heldTasks() ?? [],
+    }
+  },
+}
+
+function watchLoop({ base, api }: FeatureNode, member: SwarmMember, agent: Agent): Loop<PairWatch> {
+  const {
+    nodeId,
+    mesh,
+    context: { store },
+  } = member
+  const { swarm, events } = api
+  const { controls } = agent
+  const isReplicaCurrent = (): boolean => swarm.freshness().isCurrent
+  // Only managers keep a link to every node.
+  const isUnreachable = (id: string): boolean =>
+    member.role === 'manager' && swarm.reachability(id) === 'unreachable'
+  return {
+    name: 'standby status',
+    runsOn: 'all',
+    wakesOn: concernsStandbys,
+    subscribe: (wake) => agent.onChange(() => (controls.pairs().length > 0 ? wake() : undefined)),
+    isNeeded: () => member.store.list('services').some(({ spec }) => wantsStandby(spec.Labels)),
+    async load() {
+      const module = await import('./pair-watch.ts')
+      return new module.PairWatch({
+        ...base,
+        nodeId,
+        store,
+        mesh,
+        controls,
+        events,
+        isReplicaCurrent,
+        isUnreachable,
+      })
+    },
+  }
+}
+
+function concernsStandbys({ table, before, after }: Change): boolean {
+  if (table === 'tasks') return after?.standby !== undefined
+  return table === 'services' && [before, after].some((each) => wantsStandby(each?.spec.Labels))
+}

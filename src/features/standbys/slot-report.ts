@@ -1,0 +1,168 @@
+/** Describes one slot's standby and its problems. */
+import type { Problem } from '../../api/problems/problem.ts'
+import type { StandbyJson } from '../../api/standbys/standby-json.ts'
+import { wallTimeText } from '../../base/clock.ts'
+import { shellWord } from '../../base/wording.ts'
+import { countsAsRunning } from '../../control/commands/commands.ts'
+import { standbyProblem } from '../../control/commands/standby-rules.ts'
+import { shouldRun } from '../../control/task-state.ts'
+import { hostnameOf } from '../../control/volumes/move-text.ts'
+import { formatVolumes } from '../../control/volumes/task-volumes.ts'
+import { STANDBY_LABEL } from '../../store/specs/standby.ts'
+import type { Service } from '../../store/tables/services.ts'
+import { slotKey, type Task } from '../../store/tables/tasks.ts'
+import type { StoreView } from '../../store/view.ts'
+import type { LivePair, PairNode } from './live-pair.ts'
+
+export interface SlotReport {
+  readonly standby: StandbyJson
+  readonly problems: readonly Problem[]
+}
+
+export interface SlotContext {
+  readonly store: StoreView
+  readonly service: Service
+  readonly slot: number
+  readonly nowMs: number
+}
+
+type Finding = Pick<Problem, 'Kind' | 'Reason' | 'Advice'>
+
+/** @param isKnown whether the stored state of `task` can be trusted */
+export function unpairedReport(context: SlotContext, task: Task, isKnown: boolean): SlotReport {
+  const { store, service } = context
+  const pending = store
+    .find('tasks', 'slot', slotKey(task))
+    .find((each) => each.standby && shouldRun(each))
+  const Reason =
+    standbyProblem(store, service.spec) ??
+    pending?.status.err ??
+    'the leader has not placed one yet'
+  const stored = countsAsRunning(store, task) ? 'running' : 'stopped'
+  const standby = {
+    ...namesOf(context, task.nodeId),
+    PrimaryState: isKnown ? stored : 'unknown',
+    Node: '',
+    NodeID: '',
+    State: 'missing',
+    Reason,
+  } as const
+  const Advice =
+    `make sure that a second node at the site of ${standby.Primary} can run the service, or run: ` +
+    `skein service update --label-rm ${STANDBY_LABEL} ${shellWord(service.spec.Name)}`
+  const finding = {
+    Kind: 'standby-missing',
+    Reason: `${standby.Name} has no standby: ${Reason}`,
+    Advice,
+  }
+  return { standby, problems: [problemOf(service, finding)] }
+}
+
+export function pairReport(context: SlotContext, live: LivePair): SlotReport {
+  const { store, service, nowMs } = context
+  const ageMs = dataAgeMs(live)
+  const standby = {
+    ...namesOf(context, live.primary.nodeId),
+    PrimaryState: primaryState(live),
+    Node: hostnameOf(store, live.standby.nodeId),
+    NodeID: live.standby.nodeId,
+    ...standbyState(live),
+    ...(ageMs !== undefined && {
+      DataTakenAt: wallTimeText(Math.round((nowMs - ageMs) / 1000) * 1000),
+      DataAgeSeconds: Math.round(ageMs / 1000),
+    }),
+  }
+  const findings = [
+    ...readinessFindings(standby, live),
+    ...[live.primary, live.standby].flatMap((node) => keptFindings(store, node)),
+  ]
+  return { standby, problems: findings.map((finding) => problemOf(service, finding)) }
+}
+
+function namesOf(
+  { store, service, slot }: SlotContext,
+  primaryId: string,
+): Pick<StandbyJson, 'Name' | 'ServiceID' | 'Primary'> {
+  return {
+    Name: `${service.spec.Name}.${slot}`,
+    ServiceID: service.id,
+    Primary: hostnameOf(store, primaryId),
+  }
+}
+
+function problemOf({ id, spec }: Service, finding: Finding): Problem {
+  return { ...finding, SubjectID: id, Subject: spec.Name, State: 'at risk' }
+}
+
+function primaryState({ turn, primary: { side } }: LivePair): StandbyJson['PrimaryState'] {
+  if (side?.isCurrent !== true || side.turn < turn) return 'unknown'
+  const { state } = side.task ?? {}
+  return state === 'running' || state === 'starting' ? state : 'stopped'
+}
+
+function standbyState({
+  turn,
+  standby: { side, isSilent },
+}: LivePair): Pick<StandbyJson, 'State' | 'Reason'> {
+  if (isSilent) return { State: 'unknown', Reason: 'its node does not answer' }
+  if (side === undefined)
+    return { State: 'not ready', Reason: 'its node has not reported on it yet' }
+  if (side.turn < turn)
+    return {
+      State: 'not ready',
+      Reason: 'its node has not heard of the last takeover, so both nodes may be running the task',
+    }
+  if (side.obstacle !== undefined) return { State: 'not ready', Reason: side.obstacle }
+  return { State: side.mayRun ? 'taking over' : 'ready', Reason: '' }
+}
+
+/** The standby knows best. An answer from an earlier turn may describe the other node's copy. */
+function dataAgeMs({ turn, primary, standby }: LivePair): number | undefined {
+  const sides = [standby.side, primary.side].filter((each) => each?.turn === turn)
+  const side = sides.find((each) => each?.isCurrent) ?? sides[0]
+  return side?.copyAgeMs === undefined ? undefined : side.copyAgeMs + side.ageMs
+}
+
+function readinessFindings(
+  { Name, Node, Primary, State, Reason }: StandbyJson,
+  live: LivePair,
+): Finding[] {
+  const subject = `the standby of ${Name} on ${Node}`
+  const Advice = `check the network, the disks and the daemon's log on ${Node} and ${Primary}`
+  const verb = State === 'unknown' ? 'may be unable to' : 'cannot'
+  const unready = {
+    Kind: 'standby-unready',
+    Reason: `${subject} ${verb} take over: ${Reason}`,
+    Advice,
+  }
+  // Copies to a silent node are bound to fail.
+  if (State === 'unknown')
+    return [{ ...unready, Advice: `check the power, the cable and the daemon on ${Node}` }]
+  const errors = [live.primary, live.standby].flatMap(({ side }) =>
+    side?.isCurrent ? (side.copyError ?? []) : [],
+  )
+  const failing = errors
+    .slice(0, 1)
+    .filter((error) => !Reason.includes(error))
+    .map((error) => {
+      return {
+        Kind: 'standby-copy-failing',
+        Reason: `${subject} is not getting new copies: ${error}`,
+        Advice,
+      }
+    })
+  return [...(State === 'not ready' ? [unready] : []), ...failing]
+}
+
+function keptFindings(store: StoreView, { nodeId, side }: PairNode): Finding[] {
+  if (side === undefined || side.keptAs.length === 0) return []
+  const node = hostnameOf(store, nodeId)
+  const names = side.keptAs.map((name) => shellWord(name)).join(' ')
+  return [
+    {
+      Kind: 'standby-data-kept',
+      Reason: `${node} had writes that the running task lacks, and has kept them in ${formatVolumes(side.keptAs)}`,
+      Advice: `recover what you need, then run on ${node}: skein volume rm ${names}`,
+    },
+  ]
+}

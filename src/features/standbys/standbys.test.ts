@@ -1,0 +1,204 @@
+import { mkdtemp, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test from 'ava'
+import { at, defined } from '../../base/assert.ts'
+import { SwarmError } from '../../base/errors.ts'
+import type { NodeEvent } from '../../base/event-log.ts'
+import { silentLogger as log } from '../../base/log.ts'
+import { seededRandom } from '../../base/random.ts'
+import { standbyText } from '../../cli/output/standby-text.ts'
+import { authorize } from '../../cluster/roles/authorization.ts'
+import { serviceCounts } from '../../control/commands/commands.ts'
+import { ManualClock } from '../../control/testing/manual-clock.ts'
+import type { Mesh } from '../../mesh/interfaces.ts'
+import { OVERRIDE_EVENTS_MAX, type AuditEvent } from '../../store/audit/audit-event.ts'
+import { recordAuditEvent } from '../../store/audit/audit.ts'
+import { LATEST_FORMAT } from '../../store/format.ts'
+import { shownTasks } from '../../store/specs/standby.ts'
+import { Store } from '../../store/store.ts'
+import {
+  FIXTURE_TIME,
+  nodeDraft,
+  serviceDraft,
+  serviceSpec,
+  taskDraft,
+  transactionOf,
+  writeTo,
+} from '../../store/testing/fixtures.ts'
+import { testLoops } from '../../store/testing/loops.ts'
+import type { Proposer } from '../../store/transactions/transaction.ts'
+import type { Side } from './methods.ts'
+import { OverrideOutbox } from './override-outbox.ts'
+import { findOwnTask } from './own-task.ts'
+import { PairWatch } from './pair-watch.ts'
+
+const RUNNING = { state: 'running', timestamp: FIXTURE_TIME, message: 'started' } as const
+const WAITING: Side = { pairId: 'pair', turn: 0, mayRun: false, keptAs: [], copyAgeMs: 12_000 }
+const PRIMARY: Side = { ...WAITING, mayRun: true, task: { ...RUNNING, id: 'first' } }
+const REPORT = {
+  at: FIXTURE_TIME,
+  user: 'ann',
+  command: 'task hold',
+  override: 'hold',
+  taskId: 'first',
+  name: 'web.1',
+  acceptsStale: false,
+} as const
+
+/** A pair on `a` and `b`, seen from worker `c`. The standby is stored as running, like a deposed task. */
+function site() {
+  const [store, clock] = [new Store(), new ManualClock()]
+  const far = nodeDraft('far', {
+    spec: { ...nodeDraft('far').spec, Labels: { 'skein.site': 'x' } },
+  })
+  const service = serviceDraft(
+    'service',
+    serviceSpec('web', 1, { Labels: { 'skein.standby': 'on' } }),
+  )
+  const standby = { pairId: 'pair', partnerNodeId: 'a', turn: 0, delayMs: 5_000 }
+  for (const object of [nodeDraft('a'), nodeDraft('b'), nodeDraft('c'), far])
+    writeTo(store, { type: 'create', table: 'nodes', object })
+  writeTo(store, { type: 'create', table: 'services', object: service })
+  for (const object of [
+    taskDraft('first', { nodeId: 'a' }),
+    taskDraft('second', { nodeId: 'b', standby }),
+  ])
+    writeTo(store, { type: 'create', table: 'tasks', object })
+  let answers: Record<string, Side> = {}
+  const request = async (id: string): Promise<unknown> => {
+    if (answers[id] === undefined) throw new SwarmError('UNAVAILABLE', 'no link')
+    return [answers[id]]
+  }
+  const events: NodeEvent[] = []
+  const watch = new PairWatch({
+    nodeId: 'c',
+    store,
+    clock,
+    log,
+    mesh: { request: request as Mesh['request'] },
+    controls: { pairs: () => [] },
+    events: { emit: (event) => void events.push(event) },
+    isUnreachable: () => false,
+    isReplicaCurrent: () => false,
+  })
+  const status = async (sides: typeof answers): Promise<string[]> => {
+    answers = sides
+    await watch.refresh({ isForced: true })
+    const { standbys, problems } = watch.report()
+    return [...standbys.map(standbyText), ...problems.map(({ Kind }) => Kind)]
+  }
+  const shown = (): string =>
+    shownTasks(store.list('tasks'), watch.shown)
+      .map(({ id, nodeId }) => `${id}@${nodeId}`)
+      .join()
+  return { store, clock, watch, events, status, shown }
+}
+
+test('a waiting standby is described, but is neither listed nor counted', async (t) => {
+  const { store, status, shown } = site()
+  t.deepEqual(await status({ a: PRIMARY, b: WAITING }), [
+    'web.1 is running on host-a; standby on host-b: ready, data 12s old',
+  ])
+  t.is(shown(), 'first@a')
+  t.is(serviceCounts(store, at(store.list('services'), 0)).runningTasks, 1)
+})
+
+test('a takeover that the store has not seen is shown, and is announced once', async (t) => {
+  const { status, shown, events } = site()
+  await status({ a: PRIMARY, b: WAITING })
+  const b = { ...PRIMARY, turn: 1, copyAgeMs: undefined, task: { ...RUNNING, id: 'successor' } }
+  t.deepEqual(await status({ b }), [
+    'web.1 is running on host-b; standby on host-a: unknown',
+    'standby-unready',
+  ])
+  t.is(shown(), 'successor@b')
+  t.regex(at(await status({ a: PRIMARY, b }), 0), /on host-a: not ready$/)
+  t.deepEqual(
+    events.map(({ attributes }) => attributes['primary.new']),
+    ['host-b'],
+  )
+})
+
+test('the answers of silent nodes are shown as old', async (t) => {
+  const { status, clock } = site()
+  await status({ a: PRIMARY, b: WAITING })
+  await clock.advance(60_000)
+  t.is(
+    at(await status({}), 0),
+    'web.1 was last seen on host-a; standby on host-b: unknown, last known data 1m12s old',
+  )
+})
+
+test('obstacles, failing copies, kept data and a missing standby are problems', async (t) => {
+  const { status, store } = site()
+  const b = { ...WAITING, obstacle: 'no image', keptAs: ['data-kept'] }
+  const [, ...kinds] = await status({ a: { ...PRIMARY, copyError: 'the disk is full' }, b })
+  t.deepEqual(kinds, ['standby-unready', 'standby-copy-failing', 'standby-data-kept'])
+  writeTo(store, { type: 'remove', table: 'tasks', id: 'second' })
+  t.deepEqual(await status({}), ['web.1 was last seen on host-a; no standby', 'standby-missing'])
+})
+
+test('a worker at another site gets no answer', (t) => {
+  t.deepEqual(site().watch.answer('a'), [])
+  t.throws(() => site().watch.answer('far'), { code: 'PERMISSION_DENIED' })
+})
+
+test('a task is found by its service, its slot or the ID of an earlier attempt', (t) => {
+  const task = defined(site().store.get('tasks', 'first'), 'task')
+  const ended = { ...task, id: 'db34567890123', status: { ...RUNNING, state: 'shutdown' } } as const
+  for (const name of ['web', 'web.1', 'db3456789012']) t.is(findOwnTask([ended, task], name), task)
+  t.throws(() => findOwnTask([ended, task], 'db'), { code: 'NOT_FOUND' })
+  t.throws(() => findOwnTask([task, { ...task, slot: 2 }], 'web'), { message: /web\.1.*web\.2/ })
+})
+
+test('a command outlasts a restart without a leader, and is then recorded once', async (t) => {
+  const directory = await mkdtemp(join(tmpdir(), 'skein-outbox-'))
+  t.teardown(() => rm(directory, { recursive: true }))
+  const { store, clock } = site()
+  const requestIds: unknown[] = []
+  const propose: Proposer['propose'] = async (_actions, options) => {
+    if (requestIds.push(options?.requestId) === 1) throw new SwarmError('NO_LEADER', 'no leader')
+    return { index: 1 }
+  }
+  const context = { signal: new AbortController().signal, requestPass: () => {} }
+  const components = {
+    ...context,
+    clock,
+    log,
+    random: seededRandom(1),
+    nodeId: 'a',
+    proposer: { propose },
+    loops: testLoops({ store, clock }),
+  }
+  const open = (): Promise<OverrideOutbox> =>
+    OverrideOutbox.open(components, join(directory, 'file'))
+  const first = await open()
+  first.add(REPORT)
+  await t.throwsAsync(first.pass(), { code: 'NO_LEADER' })
+  await first.stop()
+  for (let restart = 0; restart < 2; restart += 1) {
+    const next = await open()
+    await next.pass()
+    await next.stop()
+  }
+  t.deepEqual(requestIds, [requestIds[0], requestIds[0]])
+})
+
+test("a worker reports only its own commands, and they displace no other node's", (t) => {
+  const { store } = site()
+  const own = { type: 'reportOverride', nodeId: 'a', report: REPORT } as const
+  authorize(store, 'a', [own])
+  t.throws(() => authorize(store, 'b', [own]), { code: 'PERMISSION_DENIED' })
+  const events: AuditEvent[] = []
+  for (let index = 0; index <= OVERRIDE_EVENTS_MAX; index += 1) {
+    const entry = transactionOf('r', [index === 0 ? own : { ...own, nodeId: 'b' }])
+    recordAuditEvent(events, { ...entry, index, format: LATEST_FORMAT, changes: [] }, store)
+  }
+  t.is(events.length, OVERRIDE_EVENTS_MAX)
+  t.like(events[0], {
+    user: 'ann',
+    nodeName: 'host-a',
+    changes: [{ name: 'web.1', action: 'hold' }],
+  })
+})
