@@ -42,7 +42,7 @@ export function ownLoopback(host: string): string {
   return isLoopbackAddress(host) ? host : '127.0.0.1'
 }
 
-/** Returns the addresses on which `node` serves the port, according to its last report and label. */
+/** Returns the addresses on which `node` serves the port, according to its record. */
 export function addressesOnNode(port: Port, node: Node): string[] {
   const { advertiseHost, description } = node
   const floating = floatingAddressesOf(node).map(({ address }) => address)

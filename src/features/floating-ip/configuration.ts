@@ -33,7 +33,7 @@ interface Settings {
   readonly preferenceFile: string
 }
 
-/** A node preempts only a lower priority, so an address leaves a drained node but never fails back. */
+/** Only a lower priority is preempted, so an address leaves a drained node but never returns. */
 export function configuration({ address, device, preferenceFile }: Settings): string {
   const { family, first } = ipBlock(address)
   return `global_defs {

@@ -1,4 +1,4 @@
-/** Reports whether this machine can hold a floating address. The check of programs has the version. */
+/** Reports whether keepalived is installed. The check of programs has the version. */
 import { findTool } from '../../host/find-tool.ts'
 import { installCommandFor } from '../../host/requirements/installed.ts'
 import { PROGRAMS } from '../../host/requirements/programs.ts'

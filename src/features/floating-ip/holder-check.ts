@@ -1,4 +1,4 @@
-/** Reports an address that has several holders or none, which keepalived cannot notice by itself. */
+/** Reports an address that has several holders or none, which keepalived cannot notice. */
 import type { Clock } from '../../base/clock.ts'
 import { nameList } from '../../base/wording.ts'
 import { SITE_LABEL, isMetered } from '../../store/specs/node-labels.ts'
@@ -72,15 +72,19 @@ function findFailure(own: FloatingIpJson, all: readonly FloatingIpJson[]): Failu
   if (own.State === 'holder' && holders.length > 1) {
     const ufw = 'ufw allow to 224.0.0.128/25 && ufw allow to ff12::/96'
     const firewalld = 'firewall-cmd --permanent --add-protocol=vrrp && firewall-cmd --reload'
+    const reason = 'VRRP packets do not pass between them'
+    const sites = `if they are on different LANs, give them different ${SITE_LABEL} labels`
     return {
-      message: `${subject} has several holders (${nameList(holders)}), because VRRP packets do not pass between them`,
-      advice: `allow VRRP on each node ("${ufw}" or "${firewalld}"); if they are on different LANs, give them different ${SITE_LABEL} labels`,
+      message: `${subject} has several holders (${nameList(holders)}), because ${reason}`,
+      advice: `allow VRRP on each node ("${ufw}" or "${firewalld}"); ${sites}`,
     }
   }
   const mayBeHeld = holders.length > 0 || group.some(({ State }) => State === 'unknown')
   if (own.State !== 'backup' || mayBeHeld) return undefined
   return {
     message: `${subject} is not held by any node of this site`,
-    advice: `check whether another swarm or site on the LAN uses the address, and read keepalived's messages in the system log`,
+    advice:
+      'check whether another swarm or site on the LAN uses the address, ' +
+      "and read keepalived's messages in the system log",
   }
 }

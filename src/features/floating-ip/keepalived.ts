@@ -1,5 +1,5 @@
 /**
- * The keepalived of one floating address. All of its state is in a directory under /run, so the next
+ * The keepalived of one floating address. Its state is in a directory under /run, so the next
  * daemon can adopt it and a full disk does not affect it. The directory exists for as long as the
  * address might be assigned, which keeps the node from advertising it.
  */

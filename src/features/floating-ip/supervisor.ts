@@ -1,6 +1,6 @@
 /**
  * Starts keepalived under a shell script that outlives the daemon. The script stops keepalived when
- * the uptime passes the number in the file `lease`, and removes the address however keepalived ends.
+ * the uptime passes the number in the file `lease`, and removes the address after any exit.
  */
 import { spawn } from 'node:child_process'
 import { existsSync } from 'node:fs'

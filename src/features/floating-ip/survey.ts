@@ -1,4 +1,4 @@
-/** Asks nodes which addresses they hold. The store does not know, as addresses move without a quorum. */
+/** Asks nodes which addresses they hold. Unlike the store, this works without a quorum. */
 import { errorText, isSwarmError } from '../../base/errors.ts'
 import { byName } from '../../base/wording.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
