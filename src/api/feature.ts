@@ -7,8 +7,7 @@ import type { ProblemCheck } from './problems/problem.ts'
 import type { Collector } from '../monitoring/collector.ts'
 import type { NodeDescription } from '../store/tables/nodes.ts'
 import type { BuildCacheJson } from './system/build-cache-json.ts'
-import type { StandbyView } from './standbys/standby-view.ts'
-import type { Task } from '../store/tables/tasks.ts'
+import type { StandbyParts } from './standbys/standby-view.ts'
 
 /** Routes that are loaded together, and whose handlers need `Components`. */
 export interface RouteGroup<Components> {
@@ -37,7 +36,7 @@ export interface ApiDeclarations<Components> {
 }
 
 /** The parts that a feature provides once it is open. */
-export interface ApiParts<Own> {
+export interface ApiParts<Own> extends StandbyParts {
   /** The feature's routes receive these along with the API's own components. */
   readonly components: Own
   /** Rows for `DriverStatus` in `GET /info`. */
@@ -48,10 +47,6 @@ export interface ApiParts<Own> {
   readonly describeNode?: () => Partial<NodeDescription>
   /** The build cache's part of `GET /system/df`. */
   readonly buildCache?: () => Promise<BuildCacheJson>
-  /** Returns undefined while no service has standbys. */
-  readonly standbys?: () => StandbyView | undefined
-  /** The tasks that an operator holds on this node. */
-  readonly heldTasks?: () => readonly Task[]
   /** Further sections for `GET /skein/explain`. */
   readonly explainService?: (
     store: StoreView,

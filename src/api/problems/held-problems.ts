@@ -15,13 +15,14 @@ export function heldProblems(store: StoreView, held: readonly Task[]): Problem[]
   return [...Map.groupBy(held, ({ serviceId }) => serviceId)].map(([SubjectID, tasks]) => {
     const first = at(tasks, 0)
     const names = tasks.map((task) => `${slotName(task)} on ${hostnameOf(store, task.nodeId)}`)
+    const node = hostnameOf(store, first.nodeId)
     return {
       Kind: 'task-held',
       SubjectID,
       Subject: first.serviceName,
       State: 'held',
       Reason: `an operator has stopped ${nameList(names)}`,
-      Advice: `on ${hostnameOf(store, first.nodeId)}: skein task release ${shellWord(slotName(first))}`,
+      Advice: `on ${node}: skein task release ${shellWord(slotName(first))}`,
     }
   })
 }

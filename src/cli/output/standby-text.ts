@@ -4,7 +4,8 @@ import { formatGoDuration } from '../../formats/quantity.ts'
 /** Returns, for example, `db.1 is running on n1; standby on n2: ready, data 12s old`. */
 export function standbyText(standby: StandbyJson): string {
   const { Name, Primary, PrimaryState, Node, State, DataAgeSeconds: age } = standby
-  const primary = `${Name} ${PrimaryState === 'unknown' ? 'was last seen' : `is ${PrimaryState}`} on ${Primary}`
+  const verb = PrimaryState === 'unknown' ? 'was last seen' : `is ${PrimaryState}`
+  const primary = `${Name} ${verb} on ${Primary}`
   if (State === 'missing') return `${primary}; no standby`
   const noun = State === 'unknown' ? 'last known data' : 'data'
   const data = age === undefined ? '' : `, ${noun} ${formatGoDuration(age * 1e9)} old`

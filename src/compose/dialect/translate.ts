@@ -45,7 +45,7 @@ export function translateStack(stack: Stack, scope: Scope): Stack {
       checkSocket(written, own)
       const limited = withKernelSettings(withLimits(parseSettings(written, own), own))
       const service = withImpliedDependencies(withSecurityOptions(limited, scope, own))
-      return withLifecycle(withStandbyLabel(service), isAwaited(name, scope.declared))
+      return withLifecycle(withStandbyLabels(service), isAwaited(name, scope.declared))
     },
   )
   const connected = translateNetworks(services, stack.networks, report)
@@ -103,11 +103,13 @@ function withLifecycle(service: ComposeService, isJob: boolean): ComposeService 
   return { ...service, deploy }
 }
 
-/** Compose users write `labels`, which belong to the containers, where this one has no effect. */
-function withStandbyLabel(service: ComposeService): ComposeService {
-  const { [STANDBY_LABEL]: value, ...labels } = service.labels ?? {}
-  if (value === undefined) return service
-  const serviceLabels = { [STANDBY_LABEL]: value, ...service.deploy?.labels }
+/** Compose users write `labels`, which belong to the containers, where these have no effect. */
+function withStandbyLabels(service: ComposeService): ComposeService {
+  const entries = Object.entries(service.labels ?? {})
+  const moved = entries.filter(([label]) => label.startsWith(STANDBY_LABEL))
+  if (moved.length === 0) return service
+  const labels = Object.fromEntries(entries.filter((entry) => !moved.includes(entry)))
+  const serviceLabels = { ...Object.fromEntries(moved), ...service.deploy?.labels }
   return { ...service, labels, deploy: { ...service.deploy, labels: serviceLabels } }
 }
 

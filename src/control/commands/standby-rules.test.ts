@@ -4,6 +4,9 @@ import { Store } from '../../store/store.ts'
 import { nodeDraft, serviceSpec, writeTo } from '../../store/testing/fixtures.ts'
 import { volume, withMounts, withTemplate } from '../testing/specs.ts'
 import { standbyProblem, standbyWarnings } from './standby-rules.ts'
+import { createService, updateService } from './commands.ts'
+import { nodeLabelProblem } from '../../store/specs/node-labels.ts'
+import { at } from '../../base/assert.ts'
 
 const ON = { 'skein.standby': 'on' }
 const DB = withMounts(serviceSpec('db', 1, { Labels: ON }), volume('data'))
@@ -80,4 +83,29 @@ test('a missing second node, several sites and a network share each cause a warn
   const share = volume('d', { type: 'nfs', device: ':/d' })
   t.regex(warnings(withMounts(DB, share), 'a', 'a'), /network share/)
   t.is(warnings(withMounts(DB, { ...share, ReadOnly: true }), 'a', 'a'), '')
+})
+
+test('a rollback cannot bring back a standby whose volume is now shared', (t) => {
+  const store = new Store()
+  const create = (spec: ServiceSpec): void =>
+    writeTo(store, ...createService(store, { id: spec.Name, spec }))
+  const update = (rollback: boolean): void => {
+    const { id, specVersion: version } = at(store.find('services', 'name', 'db'), 0)
+    writeTo(
+      store,
+      ...updateService(store, { id, version, spec: { ...DB, Labels: {} }, rollback, at: '' }),
+    )
+  }
+  create(DB)
+  t.throws(() => create(WEB), { message: /ties web to db/ })
+  update(false)
+  create(WEB)
+  t.throws(() => update(true), { message: /ties web to db/ })
+})
+
+test('check addresses must be IP addresses', (t) => {
+  const label = 'skein.standby.check-addresses'
+  t.is(nodeLabelProblem({ [label]: '10.0.0.1, fd00::1' }), undefined)
+  for (const value of ['', 'router', '10.0.0.1,', '10.0.0.0/8'])
+    t.truthy(nodeLabelProblem({ [label]: value }))
 })

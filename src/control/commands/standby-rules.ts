@@ -66,7 +66,7 @@ function ownConflict(spec: ServiceSpec): string | undefined {
   return localMounts(spec.TaskTemplate).flatMap((mount) => volumeConflict(spec, mount) ?? [])[0]
 }
 
-function writesToHost({ Type = 'bind', Source = '', ReadOnly }: MountSpec): boolean {
+function writesToHost({ Type, Source = '', ReadOnly }: MountSpec): boolean {
   return Type === 'bind' && ReadOnly !== true && !isSystemPath(posix.resolve('/', Source))
 }
 
@@ -133,7 +133,7 @@ function sharingGroup(store: StoreView, first: ServiceSpec): Member[] {
   return [...group.values()]
 }
 
-/** Only the first slot of a service without standbys is considered, because it may have thousands. */
+/** A service without standbys may have thousands of slots, so only its first one counts. */
 function expandedNames(store: StoreView, spec: ServiceSpec): Set<string> {
   const mounts = localMounts(spec.TaskTemplate)
   const length = mounts.length > 0 && wantsStandby(spec.Labels) ? replicasOf(spec) || 1 : 1

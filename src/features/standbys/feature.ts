@@ -1,4 +1,4 @@
-/** Shows standbys, and lets operators control a node's tasks. See docs/internals/features/standbys.md. */
+/** Shows standbys, and serves `skein task`. See docs/internals/features/standbys.md. */
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Agent } from '../../agent/agent.ts'

@@ -52,7 +52,7 @@ export class PairWatch implements StandbyView {
 
   onChange({ table, after }: Change): void {
     if (table === 'tasks' && (after?.standby ?? after?.status.pair))
-      this.#survey.expire(after?.nodeId ?? '')
+      this.#survey.expire(after.nodeId)
   }
 
   /** Emits an event for each takeover, whether the store or a node is the first to show it. */
@@ -133,7 +133,13 @@ export class PairWatch implements StandbyView {
       return shouldRun(task) && task.nodeId !== '' && this.#maySee(nodeId, task.nodeId)
     })
     return [...new Map(placed.map((task) => [task.slot, task]))].map(([slot, task]) => {
-      const context = { store, service, slot, nowMs: clock.wallMs() }
+      const context = {
+        store,
+        service,
+        slot,
+        nowMs: clock.wallMs(),
+        isManager: store.get('nodes', nodeId)?.spec.Role === 'manager',
+      }
       const pair = findPair(store, task)
       return pair === undefined
         ? unpairedReport(context, task, isReplicaCurrent())

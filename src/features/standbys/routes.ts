@@ -45,7 +45,8 @@ async function perform(
 ): Promise<OwnTaskJson> {
   const { store, agent, openOutbox } = components.ownNode()
   if (!features(store).standbys) {
-    const message = `task ${override} needs Skein ${requiredRelease('standbys')} or later on every node`
+    const release = requiredRelease('standbys')
+    const message = `task ${override} needs Skein ${release} or later on every node`
     throw new SwarmError('FAILED_PRECONDITION', message)
   }
   const outbox = await openOutbox()

@@ -5,14 +5,17 @@ import { wallTimeText } from '../../base/clock.ts'
 import { shellWord } from '../../base/wording.ts'
 import { countsAsRunning } from '../../control/commands/commands.ts'
 import { standbyProblem } from '../../control/commands/standby-rules.ts'
-import { shouldRun } from '../../control/task-state.ts'
 import { hostnameOf } from '../../control/volumes/move-text.ts'
 import { formatVolumes } from '../../control/volumes/task-volumes.ts'
-import { STANDBY_LABEL } from '../../store/specs/standby.ts'
 import type { Service } from '../../store/tables/services.ts'
-import { slotKey, type Task } from '../../store/tables/tasks.ts'
+import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { LivePair, PairNode } from './live-pair.ts'
+import { SITE_LABEL } from '../../store/specs/node-labels.ts'
+import { allowsNode } from '../../control/volumes/partners.ts'
+import { isAvailable } from '../../control/rebalancing/node-stability.ts'
+import { slotVolumesId } from '../../store/tables/slot-volumes.ts'
+import { reportOf } from '../../control/volumes/claims.ts'
 
 export interface SlotReport {
   readonly standby: StandbyJson
@@ -24,6 +27,7 @@ export interface SlotContext {
   readonly service: Service
   readonly slot: number
   readonly nowMs: number
+  readonly isManager: boolean
 }
 
 type Finding = Pick<Problem, 'Kind' | 'Reason' | 'Advice'>
@@ -31,13 +35,7 @@ type Finding = Pick<Problem, 'Kind' | 'Reason' | 'Advice'>
 /** @param isKnown whether the stored state of `task` can be trusted */
 export function unpairedReport(context: SlotContext, task: Task, isKnown: boolean): SlotReport {
   const { store, service } = context
-  const pending = store
-    .find('tasks', 'slot', slotKey(task))
-    .find((each) => each.standby && shouldRun(each))
-  const Reason =
-    standbyProblem(store, service.spec) ??
-    pending?.status.err ??
-    'the leader has not placed one yet'
+  const Reason = standbyProblem(store, service.spec) ?? placementObstacle(context, task)
   const stored = countsAsRunning(store, task) ? 'running' : 'stopped'
   const standby = {
     ...namesOf(context, task.nodeId),
@@ -48,14 +46,28 @@ export function unpairedReport(context: SlotContext, task: Task, isKnown: boolea
     Reason,
   } as const
   const Advice =
-    `make sure that a second node at the site of ${standby.Primary} can run the service, or run: ` +
-    `skein service update --label-rm ${STANDBY_LABEL} ${shellWord(service.spec.Name)}`
+    `make sure that a second node at the site of ${standby.Primary} can run the service; see: ` +
+    `skein explain ${shellWord(service.spec.Name)}`
   const finding = {
     Kind: 'standby-missing',
     Reason: `${standby.Name} has no standby: ${Reason}`,
     Advice,
   }
-  return { standby, problems: [problemOf(service, finding)] }
+  // A task that is not running has its own problem.
+  return { standby, problems: stored === 'running' ? [problemOf(service, finding)] : [] }
+}
+
+function placementObstacle({ store, service }: SlotContext, task: Task): string {
+  if (!countsAsRunning(store, task)) return 'the leader places one once the task is running'
+  const site = store.get('nodes', task.nodeId)?.spec.Labels?.[SITE_LABEL]
+  const others = store
+    .list('nodes')
+    .filter(({ id, spec }) => id !== task.nodeId && spec.Labels?.[SITE_LABEL] === site)
+  if (others.length === 0) return 'its site has no other node'
+  const allowed = others.filter(({ id }) => allowsNode(store, service, id))
+  if (allowed.length === 0) return 'no other node at its site meets its constraints'
+  if (!allowed.some(isAvailable)) return 'the other suitable nodes are down, drained or paused'
+  return 'the leader has not found a node with room for it'
 }
 
 export function pairReport(context: SlotContext, live: LivePair): SlotReport {
@@ -74,7 +86,7 @@ export function pairReport(context: SlotContext, live: LivePair): SlotReport {
   }
   const findings = [
     ...readinessFindings(standby, live),
-    ...[live.primary, live.standby].flatMap((node) => keptFindings(store, node)),
+    ...[live.primary, live.standby].flatMap((node) => keptFindings(context, node)),
   ]
   return { standby, problems: findings.map((finding) => problemOf(service, finding)) }
 }
@@ -154,14 +166,22 @@ function readinessFindings(
   return [...(State === 'not ready' ? [unready] : []), ...failing]
 }
 
-function keptFindings(store: StoreView, { nodeId, side }: PairNode): Finding[] {
-  if (side === undefined || side.keptAs.length === 0) return []
+/** Once the leader has recorded a kept volume, managers report it as `volume-moved` instead. */
+function keptFindings(context: SlotContext, { nodeId, side }: PairNode): Finding[] {
+  const { store, service, slot, isManager } = context
+  const { renamed = [], dismissedBranches = [] } =
+    store.get('slotVolumes', slotVolumesId(service.spec.Name, slot)) ?? {}
+  const kept = (side?.keptAs ?? []).filter((name) => {
+    if (renamed.some(({ volumes }) => volumes.includes(name))) return !isManager
+    return !dismissedBranches.includes(reportOf(store, nodeId, name)?.version.branch ?? '')
+  })
+  if (kept.length === 0) return []
   const node = hostnameOf(store, nodeId)
-  const names = side.keptAs.map((name) => shellWord(name)).join(' ')
+  const names = kept.map((name) => shellWord(name)).join(' ')
   return [
     {
       Kind: 'standby-data-kept',
-      Reason: `${node} had writes that the running task lacks, and has kept them in ${formatVolumes(side.keptAs)}`,
+      Reason: `${node} has kept writes that the running task lacks in ${formatVolumes(kept)}`,
       Advice: `recover what you need, then run on ${node}: skein volume rm ${names}`,
     },
   ]

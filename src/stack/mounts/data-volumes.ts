@@ -27,11 +27,6 @@ export async function planDataVolume(draft: StackDraft, volume: DataVolume): Pro
   const name = volumeName(draft, root)
   const { archive, parts } = await planFill(draft, name, volume)
   draft.addVolume(name)
-  const hasOwnPolicy = users.some(({ service }) => {
-    const { labels } = draft.service(service).deploy ?? {}
-    return (labels?.[VOLUMES_LABEL] ?? copySchedule(labels)) !== undefined || wantsStandby(labels)
-  })
-  const hasOwner = users.some(({ service }) => draft.hasOneTask(service) && !draft.isJob(service))
   for (const bind of users) {
     if (draft.locationsOf(name).length === 0) checkEarlierBind(draft, bind)
     const inner = root.isFile ? FILE_NAME : (localPathBelow(bind.path, root.path) ?? '')
@@ -41,15 +36,27 @@ export async function planDataVolume(draft: StackDraft, volume: DataVolume): Pro
     const options = { nocopy: true, labels }
     draft.replace(bind, { type: 'volume', source: name, target, read_only, volume: options })
     draft.addArchive(bind.service, name, parts)
-    // A job stays with the service. Its own pin would block a standby that is added later.
-    const isFollower = hasOwner && draft.isJob(bind.service) && draft.hasOneTask(bind.service)
-    if (!hasOwnPolicy && !isFollower) draft.pin(bind.service)
   }
+  pinUsers(draft, users)
   draft.notices.add(`${root.label}: ${describe(draft, name, volume)}`)
   for (const { label, path, service } of users) {
     if (path !== root.path) draft.notices.add(`${label}: part of the volume for ${root.label}.`)
     if (draft.hasOneTask(service)) continue
     draft.notices.add(`${root.label}: each node that runs ${service} has a separate volume.`)
+  }
+}
+
+function pinUsers(draft: StackDraft, users: readonly LocalBind[]): void {
+  const hasOwnPolicy = users.some(({ service }) => {
+    const { labels } = draft.service(service).deploy ?? {}
+    return (labels?.[VOLUMES_LABEL] ?? copySchedule(labels)) !== undefined || wantsStandby(labels)
+  })
+  if (hasOwnPolicy) return
+  const hasOwner = users.some(({ service }) => draft.hasOneTask(service) && !draft.isJob(service))
+  for (const { service } of users) {
+    // A job stays with the service. Its own pin would block a standby that is added later.
+    const isFollower = hasOwner && draft.isJob(service) && draft.hasOneTask(service)
+    if (!isFollower) draft.pin(service)
   }
 }
 

@@ -28,7 +28,7 @@ export const SCALING_EVENTS_MAX = 200
 export const REFUSAL_EVENTS_MAX = 500
 export const WARNING_EVENTS_MAX = 200
 
-/** Number of holds, releases and takeovers that are kept in addition, because workers report them. */
+/** Number of task commands that are kept in addition, because workers report them. */
 export const OVERRIDE_EVENTS_MAX = 200
 
 /** Maximum length of a user name or command, in characters. */

@@ -92,7 +92,7 @@ export function hasTakenOver(task: Task): boolean {
   return turn > pair.turn && primaryIn(pair, turn) === task.nodeId
 }
 
-/** Whether a stored task is only a standby. Its stored state may be `running` from an earlier turn. */
+/** Whether a stored task is only a standby. It may be `running` from an earlier turn. */
 export function isWaitingStandby(task: Task): boolean {
   return task.standby !== undefined && !hasTakenOver(task)
 }
