@@ -18,7 +18,7 @@ import type { StopOptions } from '../runtime/standalone-container.ts'
 import type { Proposer } from '../store/transactions/transaction.ts'
 import { CONCURRENT_CHECKS_MAX } from './health/health-monitor.ts'
 import type { OpenPortReader } from './health/listening.ts'
-import { isAhead } from './observations.ts'
+import { asReported, isAhead } from './observations.ts'
 import { PartitionContracts, type ContractSupport } from './partition/partition-contracts.ts'
 import type { Balancers } from './quiesce.ts'
 import { StatusReporter } from './status-reporter.ts'
@@ -184,6 +184,11 @@ export class Agent {
     void this.#track(this.#successors.report(records, this.#stopping.signal))
   }
 
+  /** Lets the standbys take over with the latest data. Call it when the machine shuts down. */
+  handOver(): Promise<void> {
+    return this.#gate.handOver()
+  }
+
   /** Stops watching and reporting. Containers keep running, and `tasks` still lists them. */
   async stop(): Promise<void> {
     this.#unwatch?.()
@@ -323,15 +328,15 @@ export class Agent {
     const { record } = runner
     // Skip a task that is not in the store yet. Its status is first reported together with the
     // restart that created it, and after that by `#reportIfAhead`.
-    if (record.origin === 'store') this.#contracts.report(record)
+    if (record.origin === 'store') this.#contracts.report(asReported(record))
   }
 
   #reportIfAhead(runner: TaskRunner): void {
-    const { status, task } = runner.record
-    if (!isAhead(status, task.status)) return
+    const record = asReported(runner.record)
+    if (!isAhead(record.status, record.task.status)) return
     // An exit that reached the store without its restart would leave the restart to the leader.
     if (this.#successors.willReport(runner)) return
-    this.#contracts.report(runner.record)
+    this.#contracts.report(record)
   }
 
   /** Removes a task directory whose record is corrupt, along with anything that runs in it. */

@@ -33,8 +33,11 @@ export class GateGuard {
     return this.#gate?.restraintOn(this.#progress.record)
   }
 
-  /** @throws the errors of `until`, which must check its condition whenever the gate changes */
-  async pass(until: (condition: () => boolean) => Promise<void>): Promise<void> {
+  /**
+   * Returns whether the task had to wait.
+   * @throws the errors of `until`, which must check its condition whenever the gate changes
+   */
+  async pass(until: (condition: () => boolean) => Promise<void>): Promise<boolean> {
     for (let shown = this.restraint; shown !== undefined; shown = this.restraint) {
       const { status } = shown
       this.#position = 'waiting'
@@ -44,6 +47,7 @@ export class GateGuard {
     const hasWaited = this.#position === 'waiting'
     this.#position = 'passed'
     if (hasWaited) await this.#progress.transition('ready')
+    return hasWaited
   }
 
   /** Call it for a process that an earlier daemon started. */

@@ -130,3 +130,35 @@ suite.test('a held task stays stopped through a restart, with no leader', async 
   t.deepEqual(fixture.agent.controls.heldTasks(), [])
   fixture.cluster.partitioned = false
 })
+
+suite.test('a standby relieves a partner that shuts down, and is relieved in turn', async (t) => {
+  const { fixture, partner, id } = await startStandby(t)
+  partner.says = { ...PRIMARY, isLeaving: true }
+  await until('the request', () => partner.heard?.request !== undefined)
+  partner.says = { ...partner.says, activity: 'idle', granted: partner.heard?.request }
+  await until('the start', () => partner.heard?.activity === 'starting')
+  partner.says = { ...partner.says, isLeaving: false }
+  await until('the takeover', () => partner.heard?.turn === 1)
+
+  const handedOver = fixture.agent.handOver()
+  await until('the notice', () => partner.heard?.isLeaving === true)
+  partner.says = { ...PRIMARY, turn: 1, activity: 'idle', request: 'relief' }
+  await until('the stop', () => statusOf(fixture, id)?.state === 'shutdown')
+  partner.says = { ...partner.says, activity: 'starting' }
+  await handedOver
+  t.is(statusOf(fixture, id)?.err, 'handing over to node partner')
+})
+
+suite.test('a primary that cannot start its task tells its partner', async (t) => {
+  const { fixture, partner, id } = await startStandby(t, '/missing')
+  partner.says = { ...PRIMARY, turn: 1, activity: 'idle' }
+  await until('the report', () => partner.heard?.activity === 'stuck')
+  t.like(statusOf(fixture, id), { state: 'failed', pair: { turn: 1 } })
+})
+
+suite.test('a standby that exits immediately does not become the primary', async (t) => {
+  const { fixture, partner, id } = await startStandby(t, 'false')
+  const options = { acceptsStale: true, signal: timeoutSignal() }
+  await t.throwsAsync(fixture.agent.controls.takeOver(id, options), { message: /non-zero exit/ })
+  t.is(partner.heard?.turn, 0)
+})

@@ -9,7 +9,7 @@ import { SwarmError } from '../base/errors.ts'
 import { Lazy } from '../base/lazy.ts'
 import type { TaskRecord } from '../runtime/task-directory.ts'
 import { pairsOf } from '../store/specs/standby.ts'
-import { isTerminal, type PairReport, type Task } from '../store/tables/tasks.ts'
+import { isTerminal, slotKey, type PairReport, type Task } from '../store/tables/tasks.ts'
 import type { Change, Commit } from '../store/view.ts'
 import type { Restraint, TaskGate } from './runner-components.ts'
 import { HEARTBEAT_METHOD } from './standby/heartbeat-method.ts'
@@ -67,14 +67,24 @@ export class NodeGate implements TaskGate, LocalControls {
     await rm(this.#path, { force: true })
   }
 
+  async handOver(): Promise<void> {
+    await this.#pairs?.handOver()
+  }
+
   onTasksChanged(): void {
     this.#pairs?.wake()
   }
 
-  restraintOn({ task, isHeld }: TaskRecord): Restraint | undefined {
+  restraintOn({ task, isHeld, predecessorStatus }: TaskRecord): Restraint | undefined {
     if (isHeld === true) return HELD
     const side = this.#pairs?.sideOf(task)
-    return side === undefined ? task.standby && UNPAIRED : side.restraint
+    if (side !== undefined) return side.restraint
+    if (predecessorStatus?.pair === undefined) return task.standby && UNPAIRED
+    // The pair is gone, and the leader has not seen this successor, so it cannot have stopped it.
+    const isWanted = ({ nodeId, standby, desiredState }: Task): boolean =>
+      nodeId === task.nodeId && standby === undefined && !isTerminal(desiredState)
+    const stored = this.#components.store.find('tasks', 'slot', slotKey(task))
+    return stored.some(isWanted) ? undefined : UNPAIRED
   }
 
   reportOf(task: Task): PairReport | undefined {

@@ -10,6 +10,7 @@ import {
   type TaskStatus,
 } from '../store/tables/tasks.ts'
 import type { TaskExit } from '../runtime/executor.ts'
+import type { TaskRecord } from '../runtime/task-directory.ts'
 
 /** The human-readable message for each state. */
 const MESSAGES: Readonly<Partial<Record<TaskState, string>>> = {
@@ -71,6 +72,16 @@ export function isAhead(observed: TaskStatus, stored: TaskStatus): boolean {
   if (!isTerminal(observed.state) && !isDeepStrictEqual(observed.pair, stored.pair)) return true
   const mayWait = ['accepted', 'preparing', 'ready'].includes(observed.state)
   return mayWait && truncateStatus(observed).err !== stored.err
+}
+
+/**
+ * A standby is prepared again after a restart, but the store drops reports of earlier states. They
+ * are reported as READY, so that the leader learns if the standby is stuck.
+ */
+export function asReported(record: TaskRecord): TaskRecord {
+  const { status, task } = record
+  const isBehind = task.status.state === 'ready' && compareTaskStates(status.state, 'ready') < 0
+  return isBehind && status.pair ? { ...record, status: { ...status, state: 'ready' } } : record
 }
 
 /** Truncates a status for reporting. A runtime's message may exceed what the cluster accepts. */

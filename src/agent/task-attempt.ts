@@ -193,9 +193,7 @@ export class TaskAttempt {
     // would be retried in a tight loop.
     if (isDelayedFirst) await this.#wait(delayMs, combinedSignal)
     await this.#progress.transition('preparing')
-    await this.#untilDevicesPlugged(combinedSignal)
-    const plan = await this.#withDisk(combinedSignal, () => this.#planWithRetries(combinedSignal))
-    this.#recordPlan(plan)
+    let plan = await this.#plan(combinedSignal)
     const { volumeLocks } = this.#components
     const isEarly = !this.gate.restraint && volumeLocks?.mayPrepareEarly(this.#task) !== false
     if (isEarly) await this.#createContainer(plan, combinedSignal)
@@ -203,7 +201,9 @@ export class TaskAttempt {
     await this.#until(() => this.#task.desiredState !== 'ready' || stopping.aborted)
     await this.#components.untilSlotFree?.(this.#task, combinedSignal)
     if (!isDelayedFirst) await this.#wait(delayMs, combinedSignal)
-    await this.gate.pass((condition) => this.#until(condition, combinedSignal))
+    const hasWaited = await this.gate.pass((condition) => this.#until(condition, combinedSignal))
+    // A device may have been plugged in again during the wait.
+    if (hasWaited && this.#devices && !isEarly) plan = await this.#plan(combinedSignal)
     await this.#untilGranted(combinedSignal)
     await volumeLocks?.acquire(this.#task, { signal: combinedSignal, onWaiting: this.#onWaiting })
     if (!isEarly) await this.#createContainer(plan, combinedSignal)
@@ -212,6 +212,13 @@ export class TaskAttempt {
     return this.createLogRotation().rotateWhile(async () =>
       this.#watch(await this.#start(plan, combinedSignal), plan),
     )
+  }
+
+  async #plan(signal: AbortSignal): Promise<TaskPlan> {
+    await this.#untilDevicesPlugged(signal)
+    const plan = await this.#withDisk(signal, () => this.#planWithRetries(signal))
+    this.#recordPlan(plan)
+    return plan
   }
 
   /** This is the only step that touches the task's volumes. */
@@ -254,7 +261,8 @@ export class TaskAttempt {
     if (this.#devices === undefined) return
     const devices = await this.#devices.untilPlugged(this.#onWaiting, signal)
     this.#progress.amend({ devices })
-    if (this.#progress.status.err !== undefined) await this.#progress.transition('preparing')
+    const { state, err } = this.#progress.status
+    if (err !== undefined) await this.#progress.transition(state)
   }
 
   createLogRotation(): LogRotation {
@@ -346,7 +354,7 @@ export class TaskAttempt {
    */
   #exitStatus(exit: TaskExit): TaskStatus {
     this.#exit = exit
-    const ended = this.#progress.withVolumes(
+    const ended = this.#progress.complete(
       observeExit(this.#components.clock, exit, this.#progress.status),
     )
     const err = this.#guard?.explain(exit)
@@ -365,7 +373,10 @@ export class TaskAttempt {
     if (expiry !== undefined) return this.#progress.buildStatus('shutdown', { err: expiry })
     const err = errorText(error)
     this.#components.log.warn({ err: error, task: this.#task.id }, 'a task could not be started')
-    if (isSwarmError(error, 'RUNTIME_FAILED') || this.#progress.status.state === 'starting') {
+    const { state: reached, pair } = this.#progress.status
+    // A pair cannot count on a leader to replace a task that was prepared and is now rejected.
+    const isStarting = reached === 'starting' || (reached === 'ready' && pair !== undefined)
+    if (isSwarmError(error, 'RUNTIME_FAILED') || isStarting) {
       const details = { message: 'starting', err: `starting container failed: ${err}` }
       return this.#progress.buildStatus('failed', details)
     }

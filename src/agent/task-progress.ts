@@ -29,6 +29,7 @@ export class TaskProgress {
   constructor(record: TaskRecord, components: ProgressComponents) {
     this.#record = record
     this.#components = components
+    if (!isTerminal(record.status.state)) this.amend({ status: this.#withPair(record.status) })
     this.observer = components.observe?.(() => ({ ...this.task, status: this.status }))
   }
 
@@ -119,7 +120,7 @@ export class TaskProgress {
   }
 
   buildStatus(state: TaskState, details: Partial<TaskStatus> = {}): TaskStatus {
-    return this.#withPair(this.withVolumes(observe(this.#components.clock, state, details)))
+    return this.complete(observe(this.#components.clock, state, details))
   }
 
   /** Reports a change in the task's pair. A status from disk is reported once it is confirmed. */
@@ -137,11 +138,12 @@ export class TaskProgress {
   }
 
   /**
-   * Adds the versions on which the task was started. After a power cut, only the store has them.
+   * Adds the pair's report, and the versions on which the task was started. After a power cut, only
+   * the store has those.
    */
-  withVolumes(status: TaskStatus): TaskStatus {
+  complete(status: TaskStatus): TaskStatus {
     const volumes = status.volumes ?? this.status.volumes ?? this.task.status.volumes
-    return volumes === undefined ? status : { ...status, volumes }
+    return this.#withPair(volumes === undefined ? status : { ...status, volumes })
   }
 
   /** Whether the process may have run, according to this node's record or the reported status. */

@@ -25,6 +25,7 @@ import { openEngine } from './wiring/engine.ts'
 import { ForwardRefs } from './wiring/forward-refs.ts'
 import { openHost } from './wiring/host.ts'
 import { openSwarm, resumeSwarm } from './wiring/swarm.ts'
+import { handOverAtShutdown } from './wiring/standbys.ts'
 
 const FEATURES: readonly AnyFeature[] = Object.values(featureList)
 
@@ -96,6 +97,7 @@ async function startNode(options: DaemonOptions, log: Logger): Promise<AsyncDisp
   await resumeSwarm(startup, node)
   // The registry endpoint and the Docker-compatible API.
   await openApi(startup, node, api, features)
+  started.defer(() => handOverAtShutdown(node.swarm.attachment?.agent))
 
   if (host.native.type === 'loaded') started.use(keepReleasingMemory(host.native.native))
   return started.move()

@@ -185,3 +185,14 @@ test('a requested takeover starts with the last write, and never runs two tasks'
   world.run(30_000)
   t.deepEqual([world.running, a.starts], [[b], 1])
 })
+
+test('a short silence does not make a requested takeover skip the final copy', (t) => {
+  const world = settled({ ...OPTIONS, delayMs: 30_000 })
+  play(world, [
+    ['freeze', 0, 0],
+    ['request', 1, 20_000],
+  ])
+  t.is(world.machines[1].starts, 0)
+  play(world, [['thaw', 0, 60_000]])
+  t.is(world.turn, 1)
+})

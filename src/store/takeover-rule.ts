@@ -32,10 +32,12 @@ export interface PairMessage {
   readonly id: string
   readonly turn: number
   readonly activity: Activity
-  /** The ID of an operator's request that the sender take over. */
+  /** The ID of a request that the sender take over. */
   readonly request?: string | undefined
   /** The request for which the sender has stopped its task and made a final copy. */
   readonly granted?: string | undefined
+  /** Set while the sender's machine is shutting down. */
+  readonly isLeaving?: boolean | undefined
 }
 
 /** What a node has found out while its partner was silent. */
@@ -78,6 +80,8 @@ export class TakeoverRule {
   #isolatedMs = -Infinity
   /** It is not stored: by the time that this node is back, its partner may have run for days. */
   #isTrying = false
+  /** The last request during which the partner was heard, and so can make a final copy. */
+  #answeredRequest: string | undefined
 
   constructor(pair: Pair, own: { readonly nodeId: string; readonly turn: number }, nowMs: number) {
     this.#nodeId = own.nodeId
@@ -174,8 +178,9 @@ export class TakeoverRule {
   #isRequested({ request, data }: Situation, nowMs: number): boolean {
     if (request === undefined || data === 'missing') return false
     if (data === 'stale' && !request.acceptsStale) return false
-    const partner = this.partner(nowMs)
-    return partner === undefined || partner.granted === request.id || request.acceptsStale
+    if (this.partner(nowMs) !== undefined) this.#answeredRequest = request.id
+    if (request.acceptsStale || this.#answeredRequest !== request.id) return true
+    return this.#heard?.message.granted === request.id
   }
 
   /** Without data, the only running task need not stop for one that has yet to start. */

@@ -1,5 +1,5 @@
 /** Keeps this node's pairs in step with the store, its disk, its partners and its tasks. */
-import type { Timer } from '../../base/clock.ts'
+import { delay, type Timer } from '../../base/clock.ts'
 import type { BaseComponents } from '../../base/components.ts'
 import { errorText } from '../../base/errors.ts'
 import { Lazy } from '../../base/lazy.ts'
@@ -19,6 +19,9 @@ export interface PairComponents extends BaseComponents {
   readonly taskHooks?: readonly TaskHook[]
   runners(): readonly TaskRunner[]
 }
+
+/** Leaves the daemon time to stop before systemd's default timeout of 90 s. */
+const HAND_OVER_TIMEOUT_MS = 60_000
 
 type Components = PairComponents & LinkComponents
 
@@ -78,6 +81,20 @@ export class NodePairs implements LocalPairs {
     await Promise.all([...this.#links.values()].map((link) => link.settled()))
     await (await this.#opening.peek())?.[Symbol.asyncDispose]()
     await this.#file.settled()
+  }
+
+  /** Resolves when each standby has its final copy and is starting, or is unable to. */
+  async handOver(): Promise<void> {
+    const { clock } = this.#components
+    for (const side of this.#sides.values()) side.isLeaving = true
+    for (let waitedMs = 0; waitedMs < HAND_OVER_TIMEOUT_MS; waitedMs += HEARTBEAT_MS) {
+      const isPending = ({ isPrimary, partner, verdict }: PairState): boolean =>
+        isPrimary &&
+        partner?.activity === 'idle' &&
+        (verdict === 'hand-over' || waitedMs < SILENCE_MS)
+      if (!this.list().some(isPending)) return
+      await delay(clock, HEARTBEAT_MS)
+    }
   }
 
   list(): readonly PairState[] {

@@ -1,7 +1,7 @@
 /** This node's side of one pair: feeds the takeover rule, and puts its verdict into words. */
 import { isDeepStrictEqual } from 'node:util'
 import type { BaseComponents } from '../../base/components.ts'
-import { rejectOnAbort } from '../../base/deadline.ts'
+import { deadline, rejectOnAbort } from '../../base/deadline.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
 import { CHECK_ADDRESSES_LABEL, partnerOf, type Pair } from '../../store/specs/standby.ts'
@@ -10,7 +10,10 @@ import { TakeoverRule, type PairMessage, type TakeoverRequest } from '../../stor
 import type { StoreView } from '../../store/view.ts'
 import type { Restraint } from '../runner-components.ts'
 import type { LocalPair, PairCopy, PairState } from './interfaces.ts'
-import { slotActivity, type SlotRunner } from './slot-activity.ts'
+import { failsToStart, slotActivity, type SlotRunner } from './slot-activity.ts'
+
+/** How long a standby tries to take over from a partner that is shutting down. */
+const RELIEF_TIMEOUT_MS = 300_000
 
 export interface SideComponents extends BaseComponents {
   readonly store: Pick<StoreView, 'get'>
@@ -29,11 +32,14 @@ interface PendingRequest extends TakeoverRequest {
 export class PairSide {
   readonly rule: TakeoverRule
   readonly partnerNodeId: string
+  /** Set it when this machine shuts down. */
+  isLeaving = false
   readonly #components: SideComponents
   #pair: Pair
   #state: PairState
   #runners: readonly SlotRunner[] = []
   #request: PendingRequest | undefined
+  #isRelieving = false
 
   constructor(
     components: SideComponents,
@@ -57,7 +63,14 @@ export class PairSide {
 
   get message(): PairMessage {
     const { pair, turn, activity, copy } = this.#state
-    return { id: pair.id, turn, activity, request: this.#request?.id, granted: copy.granted }
+    return {
+      id: pair.id,
+      turn,
+      activity: this.#isFailing() ? 'stuck' : activity,
+      request: this.#request?.id,
+      granted: copy.granted,
+      isLeaving: this.isLeaving,
+    }
   }
 
   get report(): PairReport {
@@ -99,6 +112,7 @@ export class PairSide {
       log.info({ ...slot, turn, isPrimary, verdict }, 'this node’s role in a pair has changed')
     }
     this.#settleRequest()
+    this.#maybeRelieve()
     return !isDeepStrictEqual(before, this.#state)
   }
 
@@ -124,6 +138,30 @@ export class PairSide {
 
   close(reason: string): void {
     this.#request?.outcome.reject(cannotTakeOver(reason))
+  }
+
+  /** A new spec that cannot start is left to the update's failure action, which loses no data. */
+  #isFailing(): boolean {
+    const { verdict, pair } = this.#state
+    const update = this.#components.store.get('services', pair.serviceId)?.updateStatus?.state
+    if (verdict !== 'run' || update?.endsWith('completed') === false) return false
+    return failsToStart(this.#runners) && slotActivity(this.#runners).runner?.record.isHeld !== true
+  }
+
+  /** Asks a primary that is shutting down, once, to hand over. */
+  #maybeRelieve(): void {
+    const { clock, log } = this.#components
+    const { partner, isPrimary } = this.#state
+    const wasRelieving = this.#isRelieving
+    this.#isRelieving = partner?.isLeaving === true
+    if (wasRelieving || !this.#isRelieving || isPrimary || this.isLeaving) return
+    const relieve = async (): Promise<void> => {
+      using timeout = deadline(clock, RELIEF_TIMEOUT_MS, 'takeover')
+      await this.takeOver({ acceptsStale: false, signal: timeout.signal })
+    }
+    relieve().catch((error: unknown) => {
+      log.warn({ err: error }, 'cannot take over from a node that is shutting down')
+    })
   }
 
   #refusal(acceptsStale: boolean): string | undefined {

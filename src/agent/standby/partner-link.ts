@@ -69,11 +69,15 @@ export class PartnerLink {
     return this.#partner.sides().map(({ message }) => message)
   }
 
-  /** A partner whose replica lacks a pair is still alive. */
+  /**
+   * A partner whose replica lacks a pair is still alive. But it may have found a new partner since,
+   * so its answer does not end a primary's wait after a boot.
+   */
   #hear(messages: readonly PairMessage[]): void {
     const nowMs = this.#components.clock.monotonicMs()
     for (const { pair, rule } of this.#partner.sides()) {
       const message = messages.find(({ id }) => id === pair.id)
+      if (message === undefined && rule.isPrimary) continue
       rule.onMessage(message ?? { id: pair.id, turn: 0, activity: 'idle' }, nowMs)
     }
     this.#partner.onChange()

@@ -1,18 +1,27 @@
-/** Connects the agent's standbys to the mesh and to the host's network. */
+/** Connects the agent's standbys to the mesh and to the host. */
 import type { PartnerSupport } from '../../agent/standby/interfaces.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
+import type { Agent } from '../../agent/agent.ts'
+import { isHostStopping } from '../../setup/system/host-stopping.ts'
 
-export function partnerSupport(
-  clock: Clock,
-  { nodeId, store, mesh, notices }: SwarmMember,
-): PartnerSupport {
+export function partnerSupport(clock: Clock, member: SwarmMember): PartnerSupport {
+  const { nodeId, store, mesh, notices } = member
+  let hasFailed = false
+  member.onFailure(() => (hasFailed = true))
   return {
     mesh,
     async loadProbes() {
       const { HostPartnerProbes } = await import('../../node/network/partner-probes.ts')
       const hasStopped = (id: string): boolean => notices.isStopped(id)
-      return new HostPartnerProbes({ clock, nodeId, store, mesh, hasStopped })
+      const isOffline = (): boolean => hasFailed
+      return new HostPartnerProbes({ clock, nodeId, store, mesh, hasStopped, isOffline })
     },
   }
+}
+
+/** Call it before anything else stops, because the final copies need the whole daemon. */
+export async function handOverAtShutdown(agent: Agent | undefined): Promise<void> {
+  if (agent === undefined || agent.controls.pairs().length === 0) return
+  if (await isHostStopping()) await agent.handOver()
 }

@@ -33,12 +33,16 @@ interface Components {
   readonly mesh: Pick<Mesh, 'peer'>
   /** Whether the node's daemon has announced that it stops, but leaves its containers running. */
   hasStopped(nodeId: string): boolean
+  /** Whether this node has closed its own mesh, for example because its disk has failed. */
+  isOffline(): boolean
 }
 
 export class HostPartnerProbes implements PartnerProbes {
   readonly #components: Components
   /** The address of each partner's last direct link, which the store may be too old to have. */
   readonly #lastHosts = new Map<string, string>()
+  /** A network manager removes the route to these partners when the cable is pulled. */
+  readonly #lanHosts = new Set<string>()
 
   constructor(components: Components) {
     this.#components = components
@@ -53,6 +57,7 @@ export class HostPartnerProbes implements PartnerProbes {
   }
 
   async isConnected(partnerNodeId: string, signal: AbortSignal): Promise<boolean> {
+    if (this.#components.isOffline()) return false
     const { store, nodeId } = this.#components
     const label = store.get('nodes', nodeId)?.spec.Labels?.[CHECK_ADDRESSES_LABEL] ?? ''
     const named = label.split(',').flatMap((text) => canonical(text.trim()) ?? [])
@@ -97,7 +102,9 @@ export class HostPartnerProbes implements PartnerProbes {
     const { clock } = this.#components
     await using socket = await openRoutes()
     const lan = socket && (await findLan(socket, partner))
-    if (socket === undefined || lan === undefined) return undefined
+    if (socket === undefined || lan === undefined)
+      return this.#lanHosts.has(partner) ? false : undefined
+    this.#lanHosts.add(partner)
     const neighbours = members
       .flatMap((id) => canonical(this.#endpointOf(id)?.host ?? '') ?? [])
       .filter((host) => blockContains(ipBlock(lan.subnet), ipBlock(host)))
