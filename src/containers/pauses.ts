@@ -18,7 +18,7 @@ import { SerialQueues } from '../base/serial-queue.ts'
 const MARKER_FILE = 'paused-for-backup'
 
 interface Components {
-  readonly runtimes: Pick<Runtimes, 'require' | 'isFrozen'>
+  readonly runtimes: Pick<Runtimes, 'setFrozen' | 'isFrozen'>
   readonly log: Logger
 }
 
@@ -60,7 +60,7 @@ export class ContainerPauses {
   pause(directory: string, onChange?: PauseListener): Promise<boolean> {
     return this.#queues.run(directory, async () => {
       if (await this.#isPausedByUser(directory)) return false
-      await this.#setFrozen(directory, true)
+      await this.#components.runtimes.setFrozen(directory, true)
       if (!this.#backupCounts.has(directory)) onChange?.(true)
       await rm(markerPath(directory), { force: true })
       return true
@@ -95,7 +95,7 @@ export class ContainerPauses {
         this.#backupCounts.set(directory, (this.#backupCounts.get(directory) ?? 0) + 1)
         if (await this.#components.runtimes.isFrozen(directory)) return
         await writeFile(markerPath(directory), '')
-        await this.#setFrozen(directory, true)
+        await this.#components.runtimes.setFrozen(directory, true)
         onChange?.(true)
       })
     } catch (error) {
@@ -103,11 +103,6 @@ export class ContainerPauses {
       throw error
     }
     return { [Symbol.asyncDispose]: release }
-  }
-
-  async #setFrozen(directory: string, isFrozen: boolean): Promise<void> {
-    const pause = await this.#components.runtimes.require(directory, 'pause')
-    await pause.setFrozen(directory, isFrozen)
   }
 
   async #release(directory: string, onChange?: PauseListener): Promise<void> {
@@ -132,7 +127,7 @@ export class ContainerPauses {
 
   async #thaw(directory: string, onChange?: PauseListener): Promise<void> {
     try {
-      await this.#setFrozen(directory, false)
+      await this.#components.runtimes.setFrozen(directory, false)
       onChange?.(false)
     } catch (error) {
       // A container that has exited, or that cannot be paused on this node, is not frozen.

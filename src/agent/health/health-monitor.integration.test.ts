@@ -45,7 +45,7 @@ function startMonitor(
   t: ExecutionContext,
   readiness: Readiness,
   check: () => Promise<CheckResult> = () => Promise.reject(new Error('no check')),
-  { directory = mkdtempSync(join(suite.base, 'monitor-')), isFrozen = (): boolean => false } = {},
+  { directory = mkdtempSync(join(suite.base, 'monitor-')), isFrozen = (): boolean => false, wasPaused = false } = {},
 ): Monitor {
   const stop = new AbortController()
   t.teardown(() => stop.abort())
@@ -61,7 +61,7 @@ function startMonitor(
   const task = { id: 'x', directory, pid: process.pid, ports, wasReady: false }
   const startedMs = fastClock.monotonicMs()
   const components = {
-    runtimes: { check, isFrozen: () => Promise.resolve(isFrozen()) },
+    runtimes: { check, isFrozen: () => Promise.resolve(isFrozen()), watchPauses: () => ({ wasPaused, [Symbol.dispose]: () => {} }) },
     clock: fastClock,
     log: silentLogger,
   }
@@ -175,6 +175,16 @@ test('a check that fails because the container was paused meanwhile does not cou
   const monitor = startMonitor(t, CHECK, check, { isFrozen })
   await until('the task to be healthy', () => monitor.calls.includes('ready'))
   t.is(runs, HEALTH_DEFAULTS.retries + 1)
+})
+
+test('a short pause excuses a failed check, but frequent pauses do not hide a fault', async (t) => {
+  let runs = 0
+  const check = (): Promise<CheckResult> => {
+    runs += 1
+    return Promise.resolve({ exitCode: 1, output: '', hasExited: () => true })
+  }
+  await startMonitor(t, CHECK, check, { wasPaused: true }).ended
+  t.is(runs, 2 * HEALTH_DEFAULTS.retries)
 })
 
 test('the reason says where to find the check’s output, and does not quote it', async (t) => {

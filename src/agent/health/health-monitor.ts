@@ -47,7 +47,7 @@ const LATE_POLL_MS = 5_000
 const PAUSED_POLL_MS = 1_000
 
 export interface MonitorComponents extends ClockAndLog {
-  readonly runtimes: Pick<Runtimes, 'check' | 'isFrozen'>
+  readonly runtimes: Pick<Runtimes, 'check' | 'isFrozen' | 'watchPauses'>
   /** `CONCURRENT_CHECKS_MAX` slots, shared by all tasks. */
   readonly checkSlots: Semaphore
   /** Reads a task's open ports. Defaults to reading them from /proc. */
@@ -131,15 +131,20 @@ async function runHealthChecks(
   if (isUnhealthy) await onUnhealthy(lastHealthError)
   else await (wasReady ? task.onReady({ health: known }) : task.onWaiting({ health: known }))
   let last: CheckResult | undefined
+  let isExcused = false
   for (;;) {
     if (!(await pause(clock, state.delayMs(clock.monotonicMs()), signal))) return undefined
     await untilResumed(components, task, signal)
     const before = state.status
+    using pauses = components.runtimes.watchPauses(task.directory)
     const run = await runNextCheck(components, { task, check, last }, signal)
     if (signal.aborted || run === undefined) return undefined
     last = run.result
     // The container was paused while the check was running, so the failure says nothing about it.
     if (last.exitCode !== 0 && (await components.runtimes.isFrozen(task.directory))) continue
+    // A pause that has ended excuses only one failure in a row, or frequent copies would hide a hang.
+    isExcused = !isExcused && last.exitCode !== 0 && pauses.wasPaused
+    if (isExcused) continue
     const status = state.onResult(last.exitCode === 0, run.begunMs)
     await recorder.add(toLogEntry(clock, run), state.failures)
     if (status === before) continue

@@ -72,6 +72,7 @@ export class Runtimes implements TaskLifecycle, AsyncDisposable {
   /** Runtimes that are no longer offered, but still have tasks. */
   readonly #retired: AddedRuntime[] = []
   readonly #listeners = new Set<() => void>()
+  readonly #pauseWatches = new Set<{ readonly directory: string; wasPaused: boolean }>()
 
   constructor(components: RuntimesComponents, options: RuntimeOptions) {
     const { added, defaultName, remap, cdiDirectories } = options
@@ -188,6 +189,20 @@ export class Runtimes implements TaskLifecycle, AsyncDisposable {
   /** Returns false if the task is not running, or its runtime cannot pause tasks. */
   async isFrozen(directory: string): Promise<boolean> {
     return (await (await this.of(directory)).capabilities.pause?.isFrozen(directory)) ?? false
+  }
+
+  async setFrozen(directory: string, isFrozen: boolean): Promise<void> {
+    const pause = await this.require(directory, 'pause')
+    for (const watch of this.#pauseWatches) watch.wasPaused ||= watch.directory === directory
+    await pause.setFrozen(directory, isFrozen)
+  }
+
+  /** Notices whether the task is paused or resumed, until the result is disposed of. */
+  watchPauses(directory: string): Disposable & { readonly wasPaused: boolean } {
+    const dispose = (): void => void this.#pauseWatches.delete(watch)
+    const watch = { directory, wasPaused: false, [Symbol.dispose]: dispose }
+    this.#pauseWatches.add(watch)
+    return watch
   }
 
   /** Runs a task's health check, which fails if its runtime cannot run further programs. */
