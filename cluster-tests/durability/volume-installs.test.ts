@@ -8,6 +8,7 @@ import { syncPath } from '../../src/base/durable-file.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import { syncFileSystems } from '../../src/host/files/durable-directory.ts'
 import { CopyNodes } from '../../src/features/volume-copies/testing/copy-nodes.ts'
+import { TestPair } from '../../src/features/volume-copies/testing/test-pair.ts'
 import { PowerDisk } from '../harness/power-disk.ts'
 import { SmallDisk } from '../harness/small-disk.ts'
 
@@ -80,6 +81,40 @@ diskTest('the copy that a move leaves behind survives a power cut', async (t) =>
   await nodes.restart('a')
   t.deepEqual(await nodes.inspect('a', 'db'), ['copy'])
   t.true(isDeepStrictEqual(filesOf(nodes, 'a/db'), filesOf(nodes, 'b/db')))
+})
+
+diskTest("a standby's copy stays current through power cuts, even during a trial", async (t) => {
+  using disk = new PowerDisk(DISK_MIB)
+  await using pair = await TestPair.start({}, { b: disk.path })
+  await pair.connect()
+  pair.disconnect()
+  for (let cut = 0; cut < 2; cut++) {
+    await pair.b.close()
+    await disk.cutPower()
+    await pair.b.reboot()
+    t.is(pair.b.copy.state, 'current')
+    pair.b.set({ verdict: 'run' })
+    t.is(await pair.b.open(), undefined)
+  }
+  t.deepEqual(filesOf(pair.disks, 'b/db'), filesOf(pair.disks, 'a/db'))
+})
+
+diskTest("a full disk stops a standby's copies, and loses none of its diverged data", async (t) => {
+  using disk = new SmallDisk(DISK_MIB)
+  await using pair = await TestPair.start({}, { a: disk.path })
+  const { a, b, disks } = pair
+  await pair.connect()
+  pair.disconnect()
+  disks.write('a/db/rows', 'diverged')
+  const diverged = filesOf(disks, 'a/db')
+  await b.run()
+  disk.fill()
+  await pair.connect()
+  for (const { copy } of [a, b]) t.regex(String(copy.error), /not enough disk space/)
+  t.deepEqual([a.copy.state, filesOf(disks, 'a/db')], ['stale', diverged])
+  disk.free()
+  await pair.connect()
+  t.deepEqual([a.copy.state, filesOf(disks, `a/${a.copy.keptAs?.[0]}`)], ['current', diverged])
 })
 
 for (const existing of ['replace', 'keep'] as const) {

@@ -20,6 +20,7 @@ import type { Task } from '../../store/tables/tasks.ts'
 import * as fixtures from '../../store/testing/fixtures.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import { createOptionsCipher } from '../../volumes/option-encryption.ts'
+import type { PairGuard } from '../../volumes/pair-guard.ts'
 import { VolumeStore } from '../../volumes/volume-store.ts'
 import { assignBackups } from './assignments.ts'
 import { BackupSchedule } from './backup-schedule.ts'
@@ -225,6 +226,16 @@ test('only the volume that the slot claims is backed up, and not while a task wa
   await t.throwsAsync(find(), { message: /has a different volume named db1/ })
   await volumes.identities.write('db1', { version, state: 'live' })
   t.like(await find(), { id: 'original' })
+  const pairWith = (obstacle?: string): PairGuard => ({
+    beforeStart: () => Promise.resolve(undefined),
+    examine: () => Promise.resolve({ obstacle }),
+  })
+  volumes.pairs = pairWith('is only the standby')
+  await t.throwsAsync(find(), { message: 'the node is only the standby' })
+  volumes.pairs = pairWith()
+  claim({ name: 'db1', version: { ...version, generation: 2 } })
+  t.like(await find(), { id: 'original' }, "a pair's primary overrides an outdated claim")
+  volumes.pairs = undefined
   const { status, ...task } = fixtures.taskDraft('t')
   const { meta } = store.cluster() ?? t.fail('no swarm')
   const waiting = { ...task, meta, status: { ...status, missingVolumes: ['db1'] } }

@@ -13,7 +13,7 @@ import { driverOptions, localMounts, volumeNames } from '../../../control/volume
 import type { Mesh } from '../../../mesh/interfaces.ts'
 import { anchoredPathOf } from '../../../store/specs/compose-mounts.ts'
 import type { Labels, MountSpec } from '../../../store/specs/spec.ts'
-import { COPY_AGE_LABEL, maxCopyAgeMs } from '../../../store/specs/volume-failover.ts'
+import { COPY_AGE_LABEL, copyIntervalMs, maxCopyAgeMs } from '../../../store/specs/volume-failover.ts'
 import { includes, type VolumeVersion } from '../../../store/specs/volume-version.ts'
 import { slotVolumesId, type VolumeClaim } from '../../../store/tables/slot-volumes.ts'
 import type { Task } from '../../../store/tables/tasks.ts'
@@ -29,6 +29,8 @@ export const KEPT_LABEL = 'skein.standby.kept-from'
 
 /** The stored time of an unchanged copy may lag by this share of the maximum age. */
 const STORED_AGE_SHARE = 0.25
+/** A copy is overdue this long after its interval has ended. */
+const OVERDUE_MS = 10 * 60_000
 
 export interface PairComponents extends BaseComponents {
   readonly nodeId: string
@@ -178,7 +180,13 @@ export class PairData {
   withAgeLimit(copy: PairCopy, graceMs = 0): PairCopy {
     const limitMs = maxCopyAgeMs(this.labels)
     const ageMs = this.#components.clock.monotonicMs() - (this.#taken?.monotonicMs ?? -Infinity)
-    if (copy.state !== 'current' || ageMs <= limitMs + graceMs) return copy
+    if (copy.state !== 'current') return copy
+    if (ageMs <= limitMs + graceMs) {
+      if (ageMs <= copyIntervalMs(this.labels) + OVERDUE_MS) return copy
+      const isConnected = this.#local.partner !== undefined
+      const cause = isConnected ? "the primary's task is healthy" : 'the two nodes are connected'
+      return { ...copy, error: `the next copy is overdue; check that ${cause}` }
+    }
     const error = `the standby's copy is older than ${COPY_AGE_LABEL}=${ageText(limitMs)}`
     return { ...copy, state: 'stale', error }
   }

@@ -45,7 +45,8 @@ test('an unchanged volume is confirmed without a pause or a write', async (t) =>
       .globSync('*/{pairs/*,volumes/.copies/db/{identity,marker}}', { cwd: disks.directory })
       .map((file) => [file, fs.statSync(join(disks.directory, file)).ctimeMs])
   const [before, { takenMs = Infinity }] = [stamps(), b.copy]
-  pair.skippedMs += 60_000
+  pair.skippedMs += 3_600_000
+  t.regex(String(b.copy.error), /overdue/)
   await pair.connect()
   t.deepEqual([stamps(), before.length, disks.pauses], [before, 5, 1])
   t.true(Number(b.copy.takenMs) > takenMs)

@@ -59,13 +59,13 @@ export class StandbySide {
     this.#copies?.closeSessionsOf(this.#owner)
   }
 
-  /** Checks the disk, and asks for a copy if it has no current one. */
+  /** Checks the disk, and asks for a copy if anything is wrong with this one. */
   async pass(signal: AbortSignal): Promise<void> {
     const { mesh, log } = this.#components
     if (this.#data.local.verdict !== 'stand-by' || this.#data.fixedState() !== undefined) return
     await this.#data.refresh('verify')
     const { pair, partner, partnerNodeId } = this.#data.local
-    if (partner === undefined || this.copy.state === 'current') return
+    if (partner === undefined || this.copy.error === undefined) return
     const request = { pairId: pair.id, turn: this.#turn, body: { type: 'ask' } } as const
     try {
       await mesh.request(partnerNodeId, PAIR_METHOD, request, { signal })
