@@ -45,7 +45,11 @@ function startMonitor(
   t: ExecutionContext,
   readiness: Readiness,
   check: () => Promise<CheckResult> = () => Promise.reject(new Error('no check')),
-  { directory = mkdtempSync(join(suite.base, 'monitor-')), isFrozen = (): boolean => false, wasPaused = false } = {},
+  {
+    directory = mkdtempSync(join(suite.base, 'monitor-')),
+    isFrozen = (): boolean => false,
+    wasPaused = false,
+  } = {},
 ): Monitor {
   const stop = new AbortController()
   t.teardown(() => stop.abort())
@@ -61,7 +65,11 @@ function startMonitor(
   const task = { id: 'x', directory, pid: process.pid, ports, wasReady: false }
   const startedMs = fastClock.monotonicMs()
   const components = {
-    runtimes: { check, isFrozen: () => Promise.resolve(isFrozen()), watchPauses: () => ({ wasPaused, [Symbol.dispose]: () => {} }) },
+    runtimes: {
+      check,
+      isFrozen: () => Promise.resolve(isFrozen()),
+      watchPauses: () => ({ wasPaused, [Symbol.dispose]: () => {} }),
+    },
     clock: fastClock,
     log: silentLogger,
   }
@@ -177,7 +185,7 @@ test('a check that fails because the container was paused meanwhile does not cou
   t.is(runs, HEALTH_DEFAULTS.retries + 1)
 })
 
-test('a short pause excuses a failed check, but frequent pauses do not hide a fault', async (t) => {
+test('a short pause excuses a failed check, but frequent pauses do not hide a hang', async (t) => {
   let runs = 0
   const check = (): Promise<CheckResult> => {
     runs += 1

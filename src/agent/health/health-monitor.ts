@@ -140,10 +140,7 @@ async function runHealthChecks(
     const run = await runNextCheck(components, { task, check, last }, signal)
     if (signal.aborted || run === undefined) return undefined
     last = run.result
-    // The container was paused while the check was running, so the failure says nothing about it.
-    if (last.exitCode !== 0 && (await components.runtimes.isFrozen(task.directory))) continue
-    // A pause that has ended excuses only one failure in a row, or frequent copies would hide a hang.
-    isExcused = !isExcused && last.exitCode !== 0 && pauses.wasPaused
+    isExcused = last.exitCode !== 0 && (await isDueToPause(components, task, pauses, isExcused))
     if (isExcused) continue
     const status = state.onResult(last.exitCode === 0, run.begunMs)
     await recorder.add(toLogEntry(clock, run), state.failures)
@@ -152,6 +149,19 @@ async function runHealthChecks(
     else if (task.onUnhealthy === undefined) return describeFailure(components, task, last)
     else await task.onUnhealthy(describeFailure(components, task, last))
   }
+}
+
+/**
+ * A check that fails during a pause says nothing about the container. A pause that has ended
+ * excuses only one failure in a row, because frequent copies would otherwise hide a hang.
+ */
+async function isDueToPause(
+  { runtimes }: MonitorComponents,
+  { directory }: MonitoredTask,
+  pauses: { readonly wasPaused: boolean },
+  wasExcused: boolean,
+): Promise<boolean> {
+  return (await runtimes.isFrozen(directory)) || (pauses.wasPaused && !wasExcused)
 }
 
 /** Waits while the container is paused, because checks would fail and make it unhealthy. */

@@ -35,7 +35,7 @@ export interface IncomingComponents extends ExchangeComponents {
   readonly volumes: VolumeStore
 }
 
-/** What a pair knows about the destination's volumes. */
+/** A pair's record of the destination's volumes. */
 export interface CopyHistory {
   /** A volume that still equals its last snapshot counts as an unchanged copy of that version. */
   readonly snapshots: readonly PairVolume[]

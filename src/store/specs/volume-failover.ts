@@ -9,7 +9,7 @@ export const FAILOVER_DELAY_LABEL = 'skein.volumes.failover-delay'
 /** The age beyond which a copy is not used for a failover. */
 export const COPY_AGE_LABEL = 'skein.volumes.max-copy-age'
 
-/** How often a primary copies its volumes to its standby. */
+/** The interval at which a primary copies its volumes to its standby. */
 export const COPY_INTERVAL_LABEL = 'skein.standby.copy-interval'
 const COPY_INTERVAL_DEFAULT_MS = 60_000
 

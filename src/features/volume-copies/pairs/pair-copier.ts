@@ -93,8 +93,8 @@ export class PairCopier implements PairCopies, PairGuard {
     for (const [id, pair] of this.#pairs) {
       if (current.includes(pair)) continue
       this.#pairs.delete(id)
-      const done = this.#dissolve(id, pair).then(() => void this.#dissolving.delete(done))
-      this.#dissolving.add(done)
+      const ended = this.#dissolve(id, pair).then(() => void this.#dissolving.delete(ended))
+      this.#dissolving.add(ended)
     }
     return current
   }

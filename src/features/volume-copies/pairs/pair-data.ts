@@ -13,7 +13,11 @@ import { driverOptions, localMounts, volumeNames } from '../../../control/volume
 import type { Mesh } from '../../../mesh/interfaces.ts'
 import { anchoredPathOf } from '../../../store/specs/compose-mounts.ts'
 import type { Labels, MountSpec } from '../../../store/specs/spec.ts'
-import { COPY_AGE_LABEL, copyIntervalMs, maxCopyAgeMs } from '../../../store/specs/volume-failover.ts'
+import {
+  COPY_AGE_LABEL,
+  copyIntervalMs,
+  maxCopyAgeMs,
+} from '../../../store/specs/volume-failover.ts'
 import { includes, type VolumeVersion } from '../../../store/specs/volume-version.ts'
 import { slotVolumesId, type VolumeClaim } from '../../../store/tables/slot-volumes.ts'
 import type { Task } from '../../../store/tables/tasks.ts'
@@ -47,7 +51,7 @@ export class PairData {
   /** The local volumes of the last task that was known. */
   names: readonly string[]
   /** Why those volumes can never be copied. */
-  refusal: string | undefined
+  mountError: string | undefined
   readonly #components: PairComponents
   #local: LocalPair
   /** The task from which {@link names} was read. */
@@ -64,7 +68,7 @@ export class PairData {
     this.names = this.record?.volumes.map(({ name }) => name) ?? []
     const wallMs = this.record?.takenMs
     if (wallMs === undefined) return
-    // If the wall clock has gone back, the age is unknown.
+    // If the wall clock was set back, the age is unknown.
     const ageMs = clock.wallMs() >= wallMs ? clock.wallMs() - wallMs : Infinity
     this.#taken = { wallMs, monotonicMs: clock.monotonicMs() - ageMs }
   }
@@ -131,7 +135,7 @@ export class PairData {
   async refresh(depth: 'ensure' | 'verify'): Promise<void> {
     const { volumes } = this.#components
     const { names } = this
-    if (names.length === 0 || this.refusal !== undefined) return
+    if (names.length === 0 || this.mountError !== undefined) return
     await volumes.exclusively(names, () => this.examine(names, depth))
     const kept: string[] = []
     for (const name of await volumes.copies.names()) {
@@ -159,7 +163,7 @@ export class PairData {
   /** Returns the state if it follows from the task alone. */
   fixedState(): PairCopy | undefined {
     if (this.#local.task === undefined) return { state: 'missing' }
-    if (this.refusal !== undefined) return { state: 'missing', error: this.refusal }
+    if (this.mountError !== undefined) return { state: 'missing', error: this.mountError }
     return this.names.length === 0 ? { state: 'unneeded' } : undefined
   }
 
@@ -223,12 +227,12 @@ export class PairData {
         return anchoredPathOf(mount) !== undefined || Object.keys(driverOptions(mount)).length > 0
       })
       this.names = volumeNames(store, task, mounts)
-      this.refusal = tied && `volume ${tied.Source} is tied to its node and cannot be copied`
+      this.mountError = tied && `volume ${tied.Source} is tied to its node and cannot be copied`
       this.#taskId = task.id
     } catch (error) {
       // The task's key may still arrive.
       if (!isSwarmError(error)) throw error
-      this.refusal = errorText(error)
+      this.mountError = errorText(error)
     }
   }
 }

@@ -11,7 +11,7 @@ export interface PairRecord {
   /** The last turn in which this node ran the task on the volumes, or received all of them. */
   readonly turn: number
   readonly volumes: readonly PairVolume[]
-  /** A wall-clock time at which the two nodes had the same data. Absent until the turn's first copy. */
+  /** A wall-clock time at which both nodes had the same data. Set by the turn's first copy. */
   readonly takenMs?: number | undefined
 }
 

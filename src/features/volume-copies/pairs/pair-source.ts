@@ -1,4 +1,4 @@
-/** Decides whether a primary's volumes may be copied to its standby, and whether they need to be. */
+/** Decides whether a primary's volumes may be copied, and whether they need to be. */
 import { isDeepStrictEqual } from 'node:util'
 import { preconditionError } from '../../../base/errors.ts'
 import { includes } from '../../../store/specs/volume-version.ts'
@@ -40,7 +40,7 @@ export class PairSource {
         return [{ ...known, hasFiles }]
       return version === undefined ? [] : [{ name, version, hasFiles }]
     })
-    if (isSameTurn && isDeepStrictEqual(volumes, data.record?.volumes)) return
+    if (isSameTurn && isDeepStrictEqual(volumes, data.record.volumes)) return
     await data.save({ ...(isSameTurn && data.record), turn: this.#turn, volumes })
   }
 
@@ -52,7 +52,7 @@ export class PairSource {
     for (const name of data.names) {
       const isRecorded = data.record?.turn === this.#turn && data.recorded(name) !== undefined
       const loss = isRecorded ? data.lossOf(name) : undefined
-      if (loss !== undefined) throw refusal(loss)
+      if (loss !== undefined) throw lossError(loss)
       if (!isRecorded || reports.get(name)?.state !== 'live')
         throw preconditionError(`the primary's task has not run on volume ${name} yet`)
     }
@@ -65,17 +65,17 @@ export class PairSource {
   async assertNewer({ name, version: copied, hasFiles }: PairVolume): Promise<void> {
     const { volumes } = this.#components
     const own = await volumes.exclusively([name], () => volumes.identities.read(name))
-    if (own === undefined) throw refusal(`does not have volume ${name}`)
+    if (own === undefined) throw lossError(`does not have volume ${name}`)
     if (includes(own.version, copied)) {
       if (hasFiles && !this.#data.hasFiles(name))
-        throw refusal(`has lost all files of volume ${name}`)
+        throw lossError(`has lost all files of volume ${name}`)
       // A snapshot either seals a generation or starts the next one.
       if (own.sealedAs !== undefined || !includes(copied, own.version)) return
     }
     // An operator may have chosen other data. The standby then sets its copy aside.
     const claimed = this.#data.claimOf(name)?.version
     if (claimed && includes(own.version, claimed) && !includes(copied, claimed)) return
-    throw refusal(`has an older or different version of volume ${name}`)
+    throw lossError(`has an older or different version of volume ${name}`)
   }
 
   /** Compares a volume with a snapshot, without pausing its task or starting a generation. */
@@ -96,7 +96,7 @@ export class PairSource {
   }
 }
 
-function refusal(loss: string): Error {
+function lossError(loss: string): Error {
   return preconditionError(
     `the primary ${loss}, so copies have stopped; ` +
       'to continue from the last copy, run `skein task take-over --accept-stale` on the standby',

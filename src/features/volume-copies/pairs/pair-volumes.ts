@@ -90,7 +90,7 @@ export class PairVolumes implements AsyncDisposable {
 
   async #beforeTrial(names: readonly string[]): Promise<PairVerdict> {
     const { data } = this
-    if (data.refusal !== undefined) return waitFor(data.refusal, names)
+    if (data.mountError !== undefined) return waitFor(data.mountError, names)
     // Listing the files is slow, so it is done only if the task could start.
     for (const depth of ['ensure', 'verify'] as const) {
       await data.examine(names, depth)

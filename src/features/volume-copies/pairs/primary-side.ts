@@ -1,4 +1,4 @@
-/** The primary's side of a pair's copies, for one turn. It plays the manager's part in each copy. */
+/** The primary's side of a pair's copies, for one turn. It plays the manager's part. */
 import type { PairCopy } from '../../../agent/standby/interfaces.ts'
 import { defined } from '../../../base/assert.ts'
 import { backoffMs } from '../../../base/backoff.ts'
@@ -18,7 +18,7 @@ const RETRY_MIN_MS = 500
 const RETRY_MAX_MS = 60_000
 /** Allows the standby to list large volumes. */
 const REQUEST_TIMEOUT_MS = 60_000
-/** The two nodes learn of a change at different times, so a few refusals are normal. */
+/** The two nodes learn of a change at different times, so a few failures are normal. */
 const QUIET_FAILURES = 3
 const TRANSIENT_CODES = ['UNAVAILABLE', 'UNIMPLEMENTED', 'ABORTED', 'NOT_SWARM_MEMBER'] as const
 
@@ -201,13 +201,14 @@ export class PrimarySide {
   }
 
   /** Shows a failure on both nodes. */
-  async #report(err: unknown, signal: AbortSignal): Promise<void> {
+  async #report(failure: unknown, signal: AbortSignal): Promise<void> {
     const { log } = this.#components
     const { pair, partner } = this.#data.local
-    const isTransient = TRANSIENT_CODES.some((code) => isSwarmError(err, code))
+    const isTransient = TRANSIENT_CODES.some((code) => isSwarmError(failure, code))
     if (isTransient && this.#failures <= QUIET_FAILURES) return
-    if (this.#error === undefined) log.warn({ pair: pair.id, err }, 'cannot update a standby')
-    const error = (this.#error = errorText(err).slice(0, ERROR_LENGTH_MAX))
+    if (this.#error === undefined)
+      log.warn({ pair: pair.id, err: failure }, 'cannot update a standby')
+    const error = (this.#error = errorText(failure).slice(0, ERROR_LENGTH_MAX))
     if (partner === undefined) return
     await this.#send({ type: 'failure', error }, { signal }).catch((cause: unknown) => {
       log.debug({ pair: pair.id, err: cause }, 'could not report a failed copy to the standby')

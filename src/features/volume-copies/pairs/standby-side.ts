@@ -156,8 +156,8 @@ export class StandbySide {
   }
 
   #assertStandingBy(): void {
-    const { local, refusal } = this.#data
-    if (refusal !== undefined) throw preconditionError(refusal)
+    const { local, mountError } = this.#data
+    if (mountError !== undefined) throw preconditionError(mountError)
     if (local.turn !== this.#turn || local.verdict !== 'stand-by' || !local.isStopped)
       throw new SwarmError('UNAVAILABLE', 'it is not standing by yet')
   }

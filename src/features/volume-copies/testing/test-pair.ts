@@ -1,4 +1,4 @@
-/** A pair of nodes with real disks and start gates. The test plays the agents, and has no leader. */
+/** A pair of nodes with real disks and start gates. The test plays the agents. */
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import type { LocalPair, PairCopy } from '../../../agent/standby/interfaces.ts'
@@ -173,7 +173,6 @@ export class PairNode {
     const gate = createStartGate({ clock, store, volumes: this.volumes })
     const { signal } = new AbortController()
     try {
-      const onWaiting = (reason: string): Promise<void> => Promise.reject(new Error(reason))
       const volumes = (await gate.prepare({ task, files: [] }, { signal, onWaiting })) ?? []
       const started = { ...task, status: { ...task.status, volumes } }
       if (task === this.task) this.set({ task: started, activity: 'starting', isStopped: false })
@@ -248,6 +247,10 @@ export class PairNode {
     await this.#copier?.[Symbol.asyncDispose]()
     this.#copier = undefined
   }
+}
+
+function onWaiting(reason: string): Promise<void> {
+  return Promise.reject(new Error(reason))
 }
 
 function typeOf({ body }: PairRequest): string {
