@@ -40,7 +40,7 @@ const OPEN_TO_WORKERS = Object.entries({
   release: CHUNK_EXCHANGE,
   standby: ['sides', 'heartbeat'],
   store: ['propose'],
-  volume: [...CHUNK_EXCHANGE, 'pack'],
+  volume: [...CHUNK_EXCHANGE, 'pack', 'pair'],
 }).flatMap(([area, names]) => names.map((name) => `${area}.${name}`))
 
 /** No method takes this body. */
