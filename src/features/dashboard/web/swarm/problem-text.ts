@@ -23,6 +23,7 @@ const HEADLINES: Readonly<Record<ProblemKind, Headline> & Record<string, Headlin
     `Node ${node} is ${state === 'drain' ? 'drained' : 'paused'}`,
   'loop-failing': (node) => `Background work keeps failing on node ${node}`,
   'node-limited': (node) => `Node ${node} lacks something that its services need`,
+  'floating-ip-unusable': (node) => `Node ${node} cannot use its floating address`,
   'disk-nearly-full': (node) => `The disk of ${node} is nearly full`,
   'tpm-unlock-failing': (node) => `Manager ${node} may stay locked after a restart`,
   'identity-invalid': (node) => `Tasks on ${node} have no valid identity`,
