@@ -1,6 +1,6 @@
 /**
- * What the API knows about standbys. A takeover needs no leader, so the store may not show it, and
- * the standbys feature asks the pairs' nodes.
+ * What the API knows about standbys. The store may not show a takeover yet, so the standbys feature
+ * asks the nodes.
  */
 import { visibleTask, type TaskFilter } from '../../store/specs/standby.ts'
 import type { Task } from '../../store/tables/tasks.ts'

@@ -18,7 +18,7 @@ export interface SurveyComponents extends ClockAndLog {
   readonly store: StoreView
   readonly mesh: Pick<Mesh, 'request'>
   readonly controls: Pick<LocalControls, 'pairs'>
-  /** Whether a request is certain to fail, so that nobody should wait for it. */
+  /** Whether a request is certain to fail, and is not worth waiting for. */
   readonly isUnreachable: (nodeId: string) => boolean
 }
 
