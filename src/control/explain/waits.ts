@@ -138,6 +138,7 @@ export function taskWait(plan: Plan, service: Service, task: Task): Wait | undef
     return { reason: `the node is down or has been removed; the task was last seen ${state}` }
   }
   if (!shouldRun(task)) return { reason: 'stopping' }
+  if (task.status.message === 'held') return { reason: task.status.err ?? 'held' }
   if (isWaitingStandby(task)) return { reason: 'standing by', error: task.status.err }
   return state === 'running' ? undefined : startWait(plan, service, task)
 }
@@ -150,7 +151,6 @@ function startWait(plan: Plan, service: Service, task: Task): Wait {
   if (isNext && hasLivePredecessor(plan, task)) {
     return { reason: 'waiting for the previous task to stop' }
   }
-  if (state === 'ready' && task.status.message === 'held') return { reason: error ?? 'held' }
   if (health === 'starting') return { reason: 'waiting for its health check to pass', error }
   // A node says in the task's status if it is waiting for something, such as a lease.
   if (error?.startsWith('waiting for ') === true) return { reason: error }
