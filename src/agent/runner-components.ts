@@ -40,7 +40,7 @@ export interface RunnerComponents extends WatchComponents {
   readonly isCutOff?: ((signal: AbortSignal) => Promise<boolean>) | undefined
   /** Resolves when the files of a task that has ended may be unmounted. */
   readonly untilFilesClosed?: () => Promise<void>
-  /** Called when the task should no longer be running. */
+  /** Called when the task should no longer be running, or has just exited by itself. */
   onStopRequested(): void
   /** Called when the task's status changes. */
   onStatus(runner: TaskRun): void

@@ -196,6 +196,8 @@ export class TaskRunner {
     const { exit } = this.#attempt
     if (exit !== undefined) this.observer?.onExit?.(exit, this.ranMs())
     this.#isEnding = true
+    // Balancers must not wait for the clean-up, which is slow after a reboot.
+    if (this.shouldRun) this.#components.onStopRequested()
     const next = await report()
     this.#isEnding = false
     await this.#keepTrying(this.#removed.signal, () => this.#progress.save())

@@ -73,8 +73,9 @@ export async function readExitIfDead(
     }
   }
   const isMissing = (): boolean => !existsSync(files.exit)
-  await poll(EXIT_FILE_GRACE_MS, isMissing)
   const mayHaveMonitor = identity !== undefined && !predatesNodeRestart(identity)
+  // No monitor survives a reboot, and the task gets traffic until its exit is known.
+  if (mayHaveMonitor || identity === undefined) await poll(EXIT_FILE_GRACE_MS, isMissing)
   const monitor = mayHaveMonitor && isMissing() ? await findMonitor(files) : undefined
   if (monitor !== undefined) await poll(SLOW_MONITOR_MS, () => isMissing() && isAlive(monitor))
   return (await files.readExit()) ?? { exitCode: undefined, outOfMemory: false }
