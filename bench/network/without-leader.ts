@@ -6,7 +6,7 @@ import { writeFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { startLoad } from '../../cluster-tests/harness/load-process.ts'
-import { nowMs, type LoadReport } from '../../cluster-tests/harness/load.ts'
+import { describeFailure, nowMs, type LoadReport } from '../../cluster-tests/harness/load.ts'
 import { AT_SITE, Site, type SiteContainer } from '../../cluster-tests/harness/site.ts'
 import { IMAGE } from '../../cluster-tests/harness/swarm.ts'
 import { run, until } from '../../scripts/daemon-process.ts'
@@ -22,7 +22,9 @@ const HEALTH = '--health-interval 500ms --health-retries 1 --stop-grace-period 3
 /** How long requests continue after DNS has changed, so that a slower balancer would show. */
 const TRAILING_MS = 2_000
 
-const { values } = parseArgs({ options: { rounds: { type: 'string', default: '3' } } })
+const { values } = parseArgs({
+  options: { rounds: { type: 'string', default: '3' }, metered: { type: 'boolean' } },
+})
 const results = new Map<string, number[]>()
 await using site = await Site.formed({ size: 2, role: 'worker' })
 const neighbour = site.machine('n2')
@@ -104,9 +106,11 @@ async function measureReturn(name: string): Promise<void> {
   })
   const answered = responses.find(({ responseBody }) => responseBody.includes(task))
   record(`${name}: balancer`, defined(answered, 'an answer').firstMs - startMs)
-  process.stdout.write(`${JSON.stringify({ name, failedRequests: failures.length })}\n`)
+  const failed = failures.map((failure) => describeFailure(failure, startMs))
+  process.stdout.write(`${JSON.stringify({ name, failed })}\n`)
 }
 
+if (values.metered === true) await site.label('skein.link=metered')
 await site.ok('network', 'create', 'shop')
 await create('plain')
 await create('checked', '--health-cmd', 'test ! -e /tmp/w/sick', ...HEALTH)

@@ -13,6 +13,8 @@ export interface Member {
   readonly addresses: readonly string[]
   /** Whether traffic to or from the member is metered. Defaults to false. */
   readonly isMetered?: boolean
+  /** Set if the member is behind the same metered uplink as this node, so a direct link is free. */
+  readonly sharesUplink?: boolean
   /**
    * Two workers are linked only while they need to be. Omit the role to keep a permanent link,
    * which nodes on older releases require.

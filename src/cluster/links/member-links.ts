@@ -8,7 +8,7 @@ import type { Logger } from '../../base/log.ts'
 import { parseMultiaddr, buildMultiaddr } from '../../mesh/addresses.ts'
 import type { Member, Mesh, PeerState } from '../../mesh/interfaces.ts'
 import { formatOf } from '../../store/format.ts'
-import { isMetered } from '../../store/specs/node-labels.ts'
+import { SITE_LABEL, isMetered } from '../../store/specs/node-labels.ts'
 import type { Commit, StoreView } from '../../store/view.ts'
 import { KnownAddresses } from '../discovery/known-addresses.ts'
 import type { Loops } from '../../store/loops/loop.ts'
@@ -205,14 +205,19 @@ export class MemberLinks {
 
   #withMetering(members: readonly Member[]): readonly Member[] {
     const { store } = this.#components
-    const metered = new Set(
+    const sites = new Map(
       store
         .list('nodes')
         .filter(isMetered)
-        .map(({ id }) => id),
+        .map(({ id, spec }) => [id, spec.Labels?.[SITE_LABEL] ?? '']),
     )
-    if (metered.size === 0) return members
-    return members.map((member) => ({ ...member, isMetered: metered.has(member.nodeId) }))
+    if (sites.size === 0) return members
+    const ownSite = sites.get(this.#options.record.nodeId) ?? ''
+    return members.map((member) => ({
+      ...member,
+      isMetered: sites.has(member.nodeId),
+      sharesUplink: ownSite !== '' && sites.get(member.nodeId) === ownSite,
+    }))
   }
 
   /**

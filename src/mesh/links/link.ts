@@ -182,6 +182,8 @@ export class Link {
 
   /** The heartbeat interval if the link is metered, otherwise 0. */
   get meteredMs(): number {
+    const isLocal = this.#member.sharesUplink === true && this.#current?.via === undefined
+    if (isLocal && peerSupports(this.#format, 'freeSiteLinks')) return 0
     return this.supportsPacing ? this.#components.heartbeatMs(this.#member) : 0
   }
 

@@ -179,6 +179,19 @@ timedTest.serial('sending to a hung peer on a metered link does not keep it aliv
   t.deepEqual(lost, [{ peer: peer.self.nodeId, reason: 'timeout' }])
 })
 
+test.serial('a link within a metered site is not metered, unless the peer is old', async (t) => {
+  for (const [format, meteredMs] of [
+    [3, 10_000],
+    [4, 0],
+  ] as const) {
+    const { mesh, start } = await createFixture(t)
+    const { self } = await start('0', undefined, format)
+    mesh.setMembers([{ ...self, isMetered: true, sharesUplink: true }])
+    await until(() => reachable(mesh))
+    t.is(mesh.peer(self.nodeId)?.meteredMs, meteredMs)
+  }
+})
+
 test.serial('a process exits on its own after closing its mesh', async (t) => {
   const script = fileURLToPath(new URL('../testing/closing-process.ts', import.meta.url))
   const child = spawn(process.execPath, [script], { stdio: 'inherit' })

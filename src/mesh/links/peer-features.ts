@@ -12,6 +12,8 @@ const FIRST_FORMATS = {
   pacedHeartbeats: 2,
   /** The peer accepts reports of this node's task states. */
   taskStates: 4,
+  /** The peer sends heartbeats at the usual rate to members behind its own metered uplink. */
+  freeSiteLinks: 4,
 } as const
 
 /** Round-trip time above which compression is worth its CPU cost. */

@@ -195,10 +195,17 @@ export class TaskSharing implements Disposable {
 
   #nearby(peers: readonly PeerState[]): ReadonlySet<PeerState> {
     if (peers.length <= NEARBY_PEERS_MAX) return new Set(peers)
-    const siteOf = (id: string): string | undefined =>
-      this.#components.store.get('nodes', id)?.spec.Labels?.[SITE_LABEL]
-    const site = peers.filter(({ nodeId }) => siteOf(nodeId) === siteOf(this.#nodeId))
+    const site = peers.filter(({ nodeId }) => this.#siteOf(nodeId) === this.#siteOf(this.#nodeId))
     return new Set(site.length <= NEARBY_PEERS_MAX ? site : [])
+  }
+
+  #siteOf(nodeId: string): string {
+    return this.#components.store.get('nodes', nodeId)?.spec.Labels?.[SITE_LABEL] ?? ''
+  }
+
+  /** Metered nodes without a site label each have an uplink of their own. */
+  #sharesUplink(nodeId: string): boolean {
+    return this.#siteOf(nodeId) !== '' && this.#siteOf(nodeId) === this.#siteOf(this.#nodeId)
   }
 
   /** Returns infinity if the peer needs no report. */
@@ -211,7 +218,7 @@ export class TaskSharing implements Disposable {
     const stalledMs = Math.max(this.#ownProgressMs, this.#lastCommitMs)
     if (isDistant) return stalledMs + DISTANT.waitMs
     if (raft.leader === undefined) return 0
-    if (meteredMs > 0) return stalledMs + COMMIT_WAIT_MS.metered
+    if (meteredMs > 0 && !this.#sharesUplink(nodeId)) return stalledMs + COMMIT_WAIT_MS.metered
     if (link === 'up') return this.#ownProgressMs + COMMIT_WAIT_MS.linked
     const { rttMs = 0 } = mesh.peer(raft.leader) ?? {}
     return stalledMs + COMMIT_WAIT_MS.unlinked + COMMIT_ROUND_TRIPS * rttMs
