@@ -117,6 +117,11 @@ export class NodePlanner {
     if (!isComplete) this.requestSweep()
   }
 
+  /** Whether the node is reachable now. It is marked as down only after a grace period. */
+  hasContact(nodeId: string, nowMs: number): boolean {
+    return nodeId === this.#selfId || this.#isReachable(nodeId, nowMs)
+  }
+
   /** Makes the next pass check all nodes. */
   requestSweep(): void {
     this.#nextSweepMs = -Infinity

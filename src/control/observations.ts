@@ -5,10 +5,11 @@
  * task or node, and failures are deleted when they expire.
  */
 import { parseIpv4 } from '../base/ipv4.ts'
+import type { Node } from '../store/tables/nodes.ts'
 import { isTerminal, lacksData, type Task } from '../store/tables/tasks.ts'
 import type { StoreView } from '../store/view.ts'
 import { slotKeyOf } from './indexes/slot-index.ts'
-import { isUnassigned, shouldRun } from './task-state.ts'
+import { isStandby, isUnassigned, shouldRun, withoutStandbys } from './task-state.ts'
 import { NodeStability } from './rebalancing/node-stability.ts'
 import { shouldRestart } from '../store/specs/restart-policy.ts'
 
@@ -43,6 +44,9 @@ export class Observations {
   /** Node ID → the address most recently assigned on that node. */
   readonly #lastAddress = new Map<string, number>()
 
+  /** Node ID → when the node last became ready or down. */
+  readonly #nodeStateSinceMs = new Map<string, number>()
+
   constructor(startedMs: number) {
     this.startedMs = startedMs
     this.nodeStability = new NodeStability(startedMs)
@@ -72,7 +76,8 @@ export class Observations {
       return
     }
     const { id } = after
-    const isWaiting = after.desiredState === 'ready' || isUnassigned(after)
+    const isNewStandby = isStandby(after) && after.status.state === 'assigned'
+    const isWaiting = after.desiredState === 'ready' || isUnassigned(after) || isNewStandby
     if (isWaiting && !this.#firstSeenAtMs.has(id)) this.#firstSeenAtMs.set(id, nowMs)
     if (lacksData(after) && !(before && lacksData(before))) this.restartWait(id, nowMs)
     if (after.status.state === 'running') {
@@ -82,6 +87,20 @@ export class Observations {
       this.#endedAtMs.set(id, nowMs)
       if (!this.#excused.has(id)) this.#recordFailure(after, nowMs)
     }
+  }
+
+  onNode(before: Node | undefined, after: Node | undefined, nowMs: number): void {
+    this.nodeStability.onNode(before, after, nowMs)
+    if (after !== undefined && before?.status.state !== after.status.state)
+      this.restartNodeWait(after.id, nowMs)
+  }
+
+  restartNodeWait(nodeId: string, nowMs: number): void {
+    this.#nodeStateSinceMs.set(nodeId, nowMs)
+  }
+
+  nodeStateSinceMs(nodeId: string): number {
+    return this.#nodeStateSinceMs.get(nodeId) ?? this.startedMs
   }
 
   endedAtMs(taskId: string): number {
@@ -106,7 +125,7 @@ export class Observations {
    * still counts if its slot has no other task, and will get none.
    */
   excuseFailures(tasks: readonly Task[]): void {
-    const active = tasks.filter(
+    const active = withoutStandbys(tasks).filter(
       (task) => shouldRun(task) && (!isTerminal(task.status.state) || shouldRestart(task)),
     )
     const slotKeys = new Set(active.map(slotKeyOf))
@@ -154,6 +173,7 @@ export class Observations {
 
   forgetNode(nodeId: string): void {
     this.#lastAddress.delete(nodeId)
+    this.#nodeStateSinceMs.delete(nodeId)
   }
 
   /**

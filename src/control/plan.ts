@@ -18,7 +18,7 @@ import { PLAN_BYTES_MAX, toDraft, sizeProblem, estimateBytes } from './commands/
 import { Allocations } from './indexes/allocations.ts'
 import { Indexes } from './indexes/indexes.ts'
 import { SlotIndex, slotKeyOf } from './indexes/slot-index.ts'
-import { isPending, isUnassigned } from './task-state.ts'
+import { isPending, isUnassigned, withoutStandbys } from './task-state.ts'
 import type { Timer } from './worklist.ts'
 
 /** Upper bound on the size of an action that only sets a desired state or removes an object. */
@@ -35,7 +35,10 @@ interface PlanContext {
   readonly actionsMax?: number
   readonly leases?: LeaseDeadlines | undefined
   /** Only the leader has these. */
-  readonly observations?: { firstSeenMs(taskId: string): number }
+  readonly observations?: {
+    firstSeenMs(taskId: string): number
+    nodeStateSinceMs(nodeId: string): number
+  }
 }
 
 /** The leases that nodes may be holding (`leases/lease-granter.ts`). */
@@ -159,9 +162,9 @@ export class Plan {
     return this.#merge('tasks', stored, (task) => task.nodeId === nodeId)
   }
 
-  /** Returns the tasks in the same slot as `task`, ignoring this plan's changes. */
+  /** Returns the tasks in the same slot as `task`, ignoring standbys and this plan's changes. */
   tasksOfSlot(task: Task): Task[] {
-    return this.store.find('tasks', 'slot', slotKey(task))
+    return withoutStandbys(this.store.find('tasks', 'slot', slotKey(task)))
   }
 
   /** Returns the task with its volume options decrypted. The result must never be written back. */
@@ -284,6 +287,28 @@ export class Plan {
     const addedBytes = bytes - (write?.bytes ?? 0)
     if (!this.#fits(changes, addedBytes + extraActions * SMALL_ACTION_BYTES)) return false
     this.#put(table, object.id, object, bytes)
+    return true
+  }
+
+  /**
+   * Writes all of the objects or none. The transaction fails if a node reports on one of the tasks
+   * first. An unassigned task that is stopped is deleted.
+   */
+  maybePutAll(tasks: readonly Task[], records: readonly Tables['slotVolumes'][] = []): boolean {
+    const sizes = [...tasks, ...records].map((object) => estimateBytes(object))
+    if (
+      !this.#fits(
+        sizes.length,
+        sizes.reduce((sum, bytes) => sum + bytes, 0),
+      )
+    )
+      return false
+    for (const record of records) this.maybePut('slotVolumes', record)
+    for (const task of tasks) {
+      if (isUnassigned(task) && !isPending(task)) this.remove('tasks', task.id)
+      // A new status object rules out the actions that have no version check.
+      else this.maybePut('tasks', { ...task, status: { ...task.status } })
+    }
     return true
   }
 

@@ -1,8 +1,8 @@
 /**
  * The planner follows a store, tracks what each commit affects, and plans one pass at a time. A
- * pass handles, in order: nodes, networks, constraints, reported volumes, volume moves, the changed
- * slots of each service, and pending tasks. It does a bounded amount of work, so that it never
- * blocks the event loop for long, and leaves the rest to the next pass.
+ * pass handles, in order: nodes, takeovers, networks, constraints, reported volumes, volume moves,
+ * the changed slots of each service, pending tasks, and standbys. It does a bounded amount of work,
+ * so that it never blocks the event loop for long, and leaves the rest to the next pass.
  *
  * The planner is synchronous and starts no timers, so it can run against the real store
  * (`control-loop.ts`) or against a copy with a virtual clock.
@@ -27,6 +27,7 @@ import { Plan, type LeaseDeadlines, type TaskDecryptor } from './plan.ts'
 import { enforceConstraints } from './scheduler/constraint-enforcer.ts'
 import { Scheduler } from './scheduler/scheduler.ts'
 import { planRemovedService, planService, type ServiceResult } from './service-planner.ts'
+import { StandbyPlanner } from './standbys/standby-planner.ts'
 import { isPlaced, isReleased } from './task-state.ts'
 import { MovePlanner } from './volumes/move-planner.ts'
 import { hasOneSlot, plainVolumeNames } from './volumes/partners.ts'
@@ -95,6 +96,7 @@ export class Planner {
   readonly #moves: MovePlanner
   readonly #reports: ReportPlanner
   readonly #scheduler: Scheduler
+  readonly #standbys: StandbyPlanner
   readonly #unsubscribe: () => void
   readonly #worklist = new Worklist()
   readonly #summaries = new Map<string, ServiceSummary>()
@@ -116,6 +118,12 @@ export class Planner {
     this.#moves = new MovePlanner(components.store)
     this.#reports = new ReportPlanner(components.store)
     this.#scheduler = new Scheduler(this.observations, this.#limits)
+    const isReachable = (id: string): boolean =>
+      this.#nodes.hasContact(id, components.clock.monotonicMs())
+    this.#standbys = new StandbyPlanner(
+      { worklist: this.#worklist, observations: this.observations, isReachable },
+      this.#limits,
+    )
     this.#unsubscribe = components.store.onCommit((commit) => this.#onCommit(commit))
     this.#indexes = new Indexes(components.store)
     this.#markEverything()
@@ -133,7 +141,7 @@ export class Planner {
   /** Whether another pass is needed right away. */
   get hasWork(): boolean {
     const { queue } = this.#scheduler
-    const parts = [this.#worklist, queue, this.#nodes, this.#reports, this.#moves]
+    const parts = [this.#worklist, queue, this.#nodes, this.#reports, this.#moves, this.#standbys]
     return this.#isDirty || parts.some((part) => part.hasWork)
   }
 
@@ -163,7 +171,17 @@ export class Planner {
     const plan = this.emptyPlan()
     const worklist = this.#worklist
     worklist.markExpiredTimers(plan.context.nowMs)
-    const taken = { nodeIds: this.#planNodes(plan), slots: new Map() }
+    const nodeIds = worklist.nodes.values().take(this.#limits.nodes).toArray().toSorted()
+    const taken = { nodeIds, slots: new Map() }
+    this.#nodes.plan(plan, nodeIds)
+    if (!this.#standbys.follow(plan)) return this.#planRest(plan, taken)
+    const reject = (): void => this.#restore(plan, taken)
+    return { actions: plan.actions(), unstorable: plan.unstorable, reject }
+  }
+
+  #planRest(plan: Plan, taken: Taken): Pass {
+    const worklist = this.#worklist
+    this.#planNodes(plan, taken.nodeIds)
     const volumeNames = this.#reports.plan(plan)
     // Moves are planned from the stored records.
     const sourceIds = plan.hasChanged('slotVolumes') ? [] : this.#moves.plan(plan)
@@ -173,6 +191,7 @@ export class Planner {
       blocked,
       isUnplanned: (id) => worklist.isMarked(id),
     })
+    this.#standbys.maintain(plan)
     // Ranking another service evicts the cached ranking anyway, so taking turns costs nothing.
     const hasOthers = this.#scheduler.round.values().some((id) => !worklist.isBacklog(id))
     if (isBetweenRounds && hasOthers) worklist.rotateBacklog()
@@ -195,18 +214,14 @@ export class Planner {
     this.#unsubscribe()
   }
 
-  /** Returns the IDs of the changed nodes that the pass has handled. */
-  #planNodes(plan: Plan): string[] {
+  #planNodes(plan: Plan, nodeIds: readonly string[]): void {
     const { nodes } = this.#worklist
-    const nodeIds = nodes.values().take(this.#limits.nodes).toArray().toSorted()
-    this.#nodes.plan(plan, nodeIds)
     allocateNetworks(plan)
     reapNetworks(plan)
     for (const nodeId of nodeIds) {
       const node = plan.get('nodes', nodeId)
       if (plan.fitsAll(() => node && enforceConstraints(plan, node))) nodes.delete(nodeId)
     }
-    return nodeIds
   }
 
   /** Returns, for each service whose endpoint cannot be allocated, the reason. */
@@ -250,6 +265,8 @@ export class Planner {
     const worklist = this.#worklist
     for (const nodeId of [...taken.nodeIds, ...plan.changedIds('nodes')]) this.#markNode(nodeId)
     for (const [serviceId, slotKeys] of taken.slots) worklist.mark(serviceId, slotKeys)
+    for (const id of plan.changedIds('slotVolumes'))
+      this.#onVolumes(plan.store.get('slotVolumes', id), undefined)
     for (const id of plan.slots.serviceIds()) worklist.mark(id, plan.slots.keys(id))
     for (const serviceId of plan.changedIds('services')) this.#markService(serviceId)
     this.#nodes.requestSweep()
@@ -265,7 +282,10 @@ export class Planner {
     this.#reports.onChanges(commit.changes)
     this.#moves.onChanges(commit.changes)
     const nowMs = this.#components.clock.monotonicMs()
-    for (const change of commit.changes) this.#onChange(change, nowMs)
+    for (const change of commit.changes) {
+      this.#onChange(change, nowMs)
+      this.#standbys.onChange(change, this.#indexes)
+    }
   }
 
   #onChange({ table, id, before, after }: Change, nowMs: number): void {
@@ -278,8 +298,8 @@ export class Planner {
         this.#onService(id, before, after)
         return
       case 'nodes':
-        this.observations.nodeStability.onNode(before, after, nowMs)
-        if (after === undefined) this.#forgetNode(id)
+        this.observations.onNode(before, after, nowMs)
+        if (after === undefined) this.#forgetNode(id, nowMs)
         this.#markNode(id)
         return
       case 'cluster':
@@ -373,7 +393,9 @@ export class Planner {
     this.#scheduler.queue.wake(serviceId)
   }
 
-  #forgetNode(nodeId: string): void {
+  #forgetNode(nodeId: string, nowMs: number): void {
+    for (const standby of this.#indexes.standbysByPartner.members(nodeId))
+      this.observations.restartNodeWait(standby.nodeId, nowMs)
     this.observations.forgetNode(nodeId)
     this.#nodes.forget(nodeId)
   }
@@ -383,6 +405,7 @@ export class Planner {
     const worklist = this.#worklist
     worklist.nodes.add(nodeId)
     this.#scheduler.onNode(nodeId)
+    this.#standbys.onNode(nodeId, this.#indexes)
     for (const task of this.#components.store.find('tasks', 'nodeId', nodeId)) {
       worklist.markSlot(task.serviceId, slotKeyOf(task))
     }

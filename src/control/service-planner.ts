@@ -16,6 +16,7 @@ import { changedSlots, type Orchestrator, type ServiceWork } from './orchestrato
 import { isLost } from './orchestrator/slots.ts'
 import { reapOrphans, reapTasks } from './orchestrator/task-reaper.ts'
 import type { Plan } from './plan.ts'
+import { isStandby } from './task-state.ts'
 import { recordVolumes, releaseVolumes } from './volumes/record-starts.ts'
 
 export interface ServiceResult {
@@ -76,7 +77,10 @@ function skipHealthySlots(work: ServiceWork): ReadonlySet<SlotKey> {
 function isPlain(task: Task): boolean {
   const { ContainerSpec, RunOptions } = task.spec
   return (
-    ContainerSpec.Mounts === undefined && RunOptions?.devices === undefined && !isFallback(task)
+    ContainerSpec.Mounts === undefined &&
+    RunOptions?.devices === undefined &&
+    !isFallback(task) &&
+    !isStandby(task)
   )
 }
 

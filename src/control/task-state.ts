@@ -16,6 +16,14 @@ export function isPending(task: Task): boolean {
   return isUnassigned(task) && shouldRun(task)
 }
 
+export function isStandby(task: Task): boolean {
+  return task.standby !== undefined
+}
+
+export function withoutStandbys(tasks: readonly Task[]): Task[] {
+  return tasks.filter((task) => !isStandby(task))
+}
+
 /** Orders tasks oldest first. */
 export function byAge(a: Task, b: Task): number {
   return (

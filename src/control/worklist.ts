@@ -56,6 +56,10 @@ export class Worklist {
     return this.#services.has(serviceId)
   }
 
+  slotsOf(serviceId: string): Iterable<SlotKey> {
+    return this.#services.get(serviceId)?.slotKeys ?? []
+  }
+
   isBacklog(serviceId: string): boolean {
     return this.#services.get(serviceId)?.isBacklog === true
   }

@@ -5,6 +5,7 @@
  */
 import { parseIpv4 } from '../../base/ipv4.ts'
 import { setMember } from '../../base/set-member.ts'
+import { wantsStandby } from '../../store/specs/standby.ts'
 import { TABLES, tableNames, type TableName } from '../../store/tables.ts'
 import type { Network } from '../../store/tables/networks.ts'
 import type { Service } from '../../store/tables/services.ts'
@@ -12,7 +13,7 @@ import { isTerminal, type Task } from '../../store/tables/tasks.ts'
 import type { Change, StoreView } from '../../store/view.ts'
 import { isGlobal } from '../orchestrator/service-mode.ts'
 import { NodeUsage } from '../scheduler/node-usage.ts'
-import { isPending, isUnassigned } from '../task-state.ts'
+import { isPending, isUnassigned, shouldRun } from '../task-state.ts'
 import { Allocations } from './allocations.ts'
 import { SlotIndex } from './slot-index.ts'
 
@@ -23,6 +24,11 @@ export class Indexes {
   readonly pendingTasks = new Grouped<Task>()
   /** Network ID → the tasks on it that have not ended. */
   readonly networkTasks = new Grouped<Task>()
+  /** The standbys that should run, by service ID and by the ID of their primary's node. */
+  readonly standbys = new Grouped<Task>()
+  readonly standbysByPartner = new Grouped<Task>()
+  /** IDs of the services whose label asks for standbys. */
+  readonly standbyServices = new Set<string>()
   /** IDs of the services and jobs that have a slot for each node. */
   readonly globalServices = new Set<string>()
   /** IDs of the networks that have no address range. */
@@ -73,6 +79,7 @@ export class Indexes {
   #onTask(before: Task | undefined, after: Task | undefined): void {
     this.slots.update(before, after)
     this.allocations.updateTask(before, after)
+    this.#onStandby(before, after)
     if (before !== undefined) {
       if (isPending(before)) this.pendingTasks.remove(before.serviceId, before)
       for (const { networkId } of before.networks ?? []) this.networkTasks.remove(networkId, before)
@@ -82,8 +89,19 @@ export class Indexes {
     for (const { networkId } of after.networks ?? []) this.networkTasks.add(networkId, after)
   }
 
+  #onStandby(before: Task | undefined, after: Task | undefined): void {
+    if (before?.standby !== undefined) {
+      this.standbys.remove(before.serviceId, before)
+      this.standbysByPartner.remove(before.standby.partnerNodeId, before)
+    }
+    if (after?.standby === undefined || !shouldRun(after)) return
+    this.standbys.add(after.serviceId, after)
+    this.standbysByPartner.add(after.standby.partnerNodeId, after)
+  }
+
   #onService(id: string, before: Service | undefined, after: Service | undefined): void {
     this.allocations.updateService(before, after)
+    setMember(this.standbyServices, id, wantsStandby(after?.spec.Labels))
     setMember(this.globalServices, id, after !== undefined && isGlobal(after.spec))
   }
 
@@ -113,6 +131,10 @@ export class Indexes {
 /** Objects by group and ID. A group exists only while it has members. */
 class Grouped<T extends { readonly id: string }> {
   readonly #groups = new Map<string, Map<string, T>>()
+
+  get size(): number {
+    return this.#groups.size
+  }
 
   groups(): Iterable<string> {
     return this.#groups.keys()

@@ -3,7 +3,7 @@
  * service has one slot per node.
  */
 import type { Task } from '../../store/tables/tasks.ts'
-import { byAge, shouldRun } from '../task-state.ts'
+import { byAge, isStandby, shouldRun } from '../task-state.ts'
 
 /** The slot number, or the node ID in a global service. */
 export type SlotKey = number | string
@@ -16,11 +16,15 @@ export interface Slot {
   readonly nodeId: string
   /** Oldest first. Never empty. */
   readonly all: readonly Task[]
-  /** The subset of `all` that is not marked for removal. */
+  /** The subset of `all` that is not marked for removal, without standbys. */
   readonly tasks: readonly Task[]
   /** The subset of `tasks` that should run. */
   readonly live: readonly Task[]
+  /** The standbys that are not marked for removal. At most one of them should run. */
+  readonly standbys: readonly Task[]
 }
+
+const NONE: readonly Task[] = []
 
 export function slotKeyOf({ slot, nodeId }: Pick<Task, 'slot' | 'nodeId'>): SlotKey {
   return slot === 0 ? nodeId : slot
@@ -35,9 +39,14 @@ export function buildSlot(key: SlotKey, all: readonly Task[]): Slot | undefined 
   const number = all[0]?.slot
   if (number === undefined) return undefined
   // Most slots hold a single running task, and then the three lists share one array.
-  const tasks = all.every(isKept) ? all : all.filter(isKept)
+  const tasks = all.every(isOrdinary) ? all : all.filter(isOrdinary)
+  const standbys = tasks === all ? NONE : all.filter((task) => isKept(task) && isStandby(task))
   const live = tasks.every(shouldRun) ? tasks : tasks.filter(shouldRun)
-  return { key, number, nodeId: typeof key === 'string' ? key : '', all, tasks, live }
+  return { key, number, nodeId: typeof key === 'string' ? key : '', all, tasks, live, standbys }
+}
+
+function isOrdinary(task: Task): boolean {
+  return isKept(task) && !isStandby(task)
 }
 
 function isKept(task: Task): boolean {

@@ -5,7 +5,7 @@ import type { Service } from '../../store/tables/services.ts'
 import { slotKey, type Task } from '../../store/tables/tasks.ts'
 import { isDirty } from './outdated-tasks.ts'
 import type { StoreView } from '../../store/view.ts'
-import { isUnassigned, shouldRun } from '../task-state.ts'
+import { isStandby, isUnassigned, shouldRun } from '../task-state.ts'
 import { hasSameContract } from './task-contract.ts'
 
 /**
@@ -39,7 +39,7 @@ export function sourceOfSlot(store: StoreView, service: Service, slot: number): 
   if (service.updateStatus?.state !== 'paused') return service
   const live = store
     .find('tasks', 'slot', slotKey({ serviceId: service.id, slot }))
-    .filter(shouldRun)
+    .filter((task) => shouldRun(task) && !isStandby(task))
   const sources = live.map((task) => replacementSource(store, service, task))
   // A pending successor is what will run, even if the task before it has an earlier spec.
   return (

@@ -11,7 +11,7 @@ import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { slotKeyOf, type Slot } from '../indexes/slot-index.ts'
 import type { Plan } from '../plan.ts'
-import { isUnassigned, shouldRun } from '../task-state.ts'
+import { isUnassigned, shouldRun, withoutStandbys } from '../task-state.ts'
 import { isDirty } from './outdated-tasks.ts'
 import { isLost, maySurviveOutage } from './slots.ts'
 
@@ -39,7 +39,7 @@ export function awaitsItsNode(plan: Plan, service: Service, { tasks, live }: Slo
 /** Returns the nodes of the late slots that do not run the service's spec yet, sorted by name. */
 export function outstandingNodes(store: StoreView, service: Service): Node[] {
   if (service.previousSpec === undefined) return []
-  const tasks = store.find('tasks', 'serviceId', service.id)
+  const tasks = withoutStandbys(store.find('tasks', 'serviceId', service.id))
   const fallbacks = tasks.filter(isFallback)
   if (fallbacks.length === 0) return []
   const running = tasks.filter((task) => shouldRun(task) && task.status.state === 'running')

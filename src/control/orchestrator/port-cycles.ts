@@ -11,7 +11,7 @@ import type { Plan } from '../plan.ts'
 import { meetsConstraintExpressions } from '../scheduler/constraints.ts'
 import { wouldFit } from '../scheduler/fit-check.ts'
 import { hostPortKeys } from '../scheduler/node-usage.ts'
-import { isPending, isUnassigned, shouldRun } from '../task-state.ts'
+import { isPending, isStandby, isUnassigned, shouldRun } from '../task-state.ts'
 import { handOver } from './download-first.ts'
 import type { ServiceContext } from './service-work.ts'
 import type { SlotProgress } from './update-progress.ts'
@@ -74,5 +74,5 @@ function portsOf({ endpoint }: Service): string[] {
 }
 
 function isActive(task: Task): boolean {
-  return shouldRun(task) && !isUnassigned(task)
+  return shouldRun(task) && !isUnassigned(task) && !isStandby(task)
 }

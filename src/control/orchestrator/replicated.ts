@@ -12,6 +12,7 @@ import { maybeTrimRivals } from '../leases/handover.ts'
 import type { Plan } from '../plan.ts'
 import { isHeldByMove } from '../rebalancing/moves.ts'
 import { planRebalance } from '../rebalancing/rebalance.ts'
+import { isHeldByPair } from '../standbys/pair-state.ts'
 import { restartInSlot } from './restarts.ts'
 import type { Orchestrator, ServiceWork } from './service-work.ts'
 import { planUpdate, trackUpdate } from './rolling-update.ts'
@@ -46,6 +47,7 @@ function planSlot(work: ServiceWork, key: SlotKey): boolean {
   }
   const before = plan.slots.get(service.id, key)
   if (before === undefined) return false
+  if (isHeldByPair(plan, { serviceId: service.id, slot: before.number })) return isOccupied(before)
   if (!isHeldByMove(plan, service, before)) restartInSlot(work, before)
   const slot = plan.slots.get(service.id, key)
   if (slot === undefined) return false
@@ -115,7 +117,7 @@ function lastTask(slot: Slot): Task | undefined {
 export function removeSlot(plan: Plan, slot: Slot): void {
   const occupants = new Set([...slot.live, finishedTask(slot)])
   const history = slot.tasks.filter((task) => !occupants.has(task))
-  for (const task of [...history, ...occupants]) {
+  for (const task of [...history, ...slot.standbys, ...occupants]) {
     if (!plan.hasCapacity()) return
     if (task !== undefined) plan.setDesiredState(task, 'remove')
   }

@@ -21,6 +21,7 @@ import {
   shouldRestart,
 } from '../../store/specs/restart-policy.ts'
 import { hasLeaseExpired } from '../leases/handover.ts'
+import { canTakeOver, pairedSlot } from '../standbys/pair-state.ts'
 import { runsDuringMove, findFailover } from '../volumes/volume-placement.ts'
 import { shouldFollowDevice } from './device-waits.ts'
 import { replacementSource } from './earlier-spec.ts'
@@ -50,10 +51,10 @@ export function restartInSlot(context: ServiceContext, before: Slot): void {
     if (awaitsHandover(task)) continue
     if (isLost(context.plan, task)) onLost(context, slot, task)
     else if (isTerminal(task.status.state)) onEnded(context, slot, task)
-    else if (isNewestLive(slot, task) && maybeGiveUpOnNode(context, task)) {
+    else if (mayLeaveNode(context, slot, task) && maybeGiveUpOnNode(context, task)) {
       replace(context, slot, task, task.attempt)
     } else if (task.desiredState === 'ready') maybeStart(context, slot, task)
-    else if (isNewestLive(slot, task) && shouldFollowDevice(context, task)) {
+    else if (mayLeaveNode(context, slot, task) && shouldFollowDevice(context, task)) {
       replace(context, slot, task, task.attempt)
     }
   }
@@ -77,6 +78,12 @@ function dropFailedSuccessors({ plan, service }: ServiceContext, slot: Slot): Sl
       plan.setDesiredState(task, 'shutdown')
   }
   return plan.slots.get(service.id, slot.key)
+}
+
+/** A standby takes over from a primary that lacks its data or a device. */
+function mayLeaveNode({ plan }: ServiceContext, slot: Slot, task: Task): boolean {
+  const paired = pairedSlot(plan, task)
+  return isNewestLive(slot, task) && (paired === undefined || !canTakeOver(plan, paired))
 }
 
 function onLost(context: ServiceContext, slot: Slot, task: Task): void {

@@ -20,14 +20,15 @@
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { compareTaskStates, isTerminal, type Task } from '../../store/tables/tasks.ts'
+import { isHeldByPair } from '../standbys/pair-state.ts'
 import { rollbackSpec } from './autoscaled-count.ts'
 import { canReload, hasFailedReload, isReloading, maybeReload } from './config-reload.ts'
 import { isDormant } from './device-waits.ts'
 import type { Plan } from '../plan.ts'
-import { isUnassigned, shouldRun } from '../task-state.ts'
+import { isStandby, isUnassigned, shouldRun } from '../task-state.ts'
 import { isAllocated } from '../allocator/endpoints.ts'
 import { changedSlots, type ServiceContext, type ServiceWork } from './service-work.ts'
-import { UpdateProgress, type SlotProgress } from './update-progress.ts'
+import { UpdateProgress, isInProgress, isPaused, type SlotProgress } from './update-progress.ts'
 import { updateSettings, type UpdateSettings } from './update-settings.ts'
 import { FitCheck } from '../scheduler/fit-check.ts'
 import { finishedTask, hasStopped, isLost, maybeCreateTask } from './slots.ts'
@@ -132,7 +133,8 @@ function recordSlots(
   for (const key of keys) {
     const slot = plan.slots.get(service.id, key)
     const takesPart = slot !== undefined && slot.tasks.length > 0 && !isSkipped(context, slot)
-    const failed = slot?.all.filter((task) => isUpdateFailure(context, task)) ?? []
+    const failed =
+      slot?.all.filter((task) => !isStandby(task) && isUpdateFailure(context, task)) ?? []
     update.record(
       key,
       takesPart ? slotProgress(context, slot) : undefined,
@@ -146,14 +148,6 @@ function isSkipped({ plan, service }: ServiceContext, slot: Slot): boolean {
   if (slot.nodeId === '') return awaitsItsNode(plan, service, slot)
   const node = plan.get('nodes', slot.nodeId)
   return node?.spec.Availability === 'pause' || node?.status.state === 'down'
-}
-
-function isPaused(state: string | undefined): boolean {
-  return state === 'paused' || state === 'rollback_paused'
-}
-
-function isInProgress(state: string | undefined): boolean {
-  return state === 'updating' || state === 'rollback_started'
 }
 
 /** Returns the tasks that occupy the slot, and that the update may replace. */
@@ -175,6 +169,8 @@ function slotState(
   context: UpdateContext,
   { slot, outdated, upToDate }: Omit<SlotProgress, 'state'>,
 ): SlotProgress['state'] {
+  if (outdated.some((task) => !isUnassigned(task) && isHeldByPair(context.plan, task)))
+    return 'busy'
   if (outdated.length > 0 && upToDate.length === 0) return 'dirty'
   if (hasFailed(context, slot)) return 'done'
   const { plan, service, observations, settings, fit } = context

@@ -18,6 +18,7 @@ import {
 import type { StoreView } from '../../store/view.ts'
 import { bySlotOrder, type Slot } from '../indexes/slot-index.ts'
 import type { Plan, Writable } from '../plan.ts'
+import { pairedSlot } from '../standbys/pair-state.ts'
 import { isUnassigned, shouldRun } from '../task-state.ts'
 import { isJob, iterationOf } from './service-mode.ts'
 import { newTaskContract } from './task-contract.ts'
@@ -70,9 +71,17 @@ export function isLost(store: Pick<StoreView, 'get'>, task: Task): boolean {
  * daemon is offline. If the node returns before a successor is running, it keeps the task.
  */
 export function maySurviveOutage(plan: Plan, task: Task): boolean {
-  if (!shouldRun(task) || !isProbablyRunning(plan, task)) return false
+  if (!shouldRun(task) || !(isProbablyRunning(plan, task) || isPairPrimary(plan, task)))
+    return false
   const node = plan.get('nodes', task.nodeId)
   return node?.status.state === 'down' && node.spec.Availability !== 'drain'
+}
+
+/** The turn decides whether such a task runs, whatever its node last reported. */
+function isPairPrimary(plan: Plan, task: Task): boolean {
+  return (
+    task.desiredState === 'running' && pairedSlot(plan, task)?.pair.primaryNodeId === task.nodeId
+  )
 }
 
 /** A task that needed nothing more from the leader has started since its node's last report. */

@@ -5,7 +5,7 @@
  * SwarmKit's `manager/orchestrator/taskreaper/task_reaper.go`.
  */
 import type { Service } from '../../store/tables/services.ts'
-import { isTerminal, type Task } from '../../store/tables/tasks.ts'
+import { holdsResources, isTerminal, type Task } from '../../store/tables/tasks.ts'
 import type { Slot } from '../indexes/slot-index.ts'
 import type { Plan } from '../plan.ts'
 import { isUnassigned, shouldRun } from '../task-state.ts'
@@ -22,8 +22,16 @@ export function reapTasks(plan: Plan, service: Service, slots: readonly Slot[]):
   const limit = historyLimit(plan, service)
   for (const slot of slots) {
     for (const task of slot.all) maybeReap(plan, task)
+    if (slot.standbys.length > 0) trimStandbys(plan, slot, slot.tasks.length === 0 ? 0 : limit)
     if (limit >= 0 && slot.tasks.length - slot.live.length > limit) trimHistory(plan, slot, limit)
   }
+}
+
+/** Standbys have their own history, so that a failing one does not displace the primary's logs. */
+function trimStandbys(plan: Plan, { standbys }: Slot, limit: number): void {
+  const ended = standbys.filter((task) => !holdsResources(task))
+  if (limit < 0 || ended.length <= limit) return
+  for (const task of ended.slice(0, ended.length - limit)) maybeDelete(plan, task)
 }
 
 function trimHistory(plan: Plan, slot: Slot, limit: number): void {

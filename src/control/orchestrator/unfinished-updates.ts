@@ -14,7 +14,7 @@ import { isAllocated } from '../allocator/endpoints.ts'
 import { isDirty } from './outdated-tasks.ts'
 import { isJob } from './service-mode.ts'
 import { isLost } from './slots.ts'
-import { shouldRun } from '../task-state.ts'
+import { shouldRun, withoutStandbys } from '../task-state.ts'
 import { persistentMounts, volumeNames } from '../volumes/task-volumes.ts'
 import { isFallback } from './late-slots.ts'
 
@@ -48,7 +48,8 @@ export function unfinishedUpdate(store: StoreView, service: Service): Unfinished
     .filter((task) => (shouldRun(task) || isFallback(task)) && !isLost(store, task))
   const outdated = tasks.filter((task) => isDirty(store, service, task))
   const { state, isLate } = service.updateStatus ?? {}
-  const isAboutToStart = !outdated.every(isFallback) || (tasks.length > 0 && !isAllocated(service))
+  const isAboutToStart =
+    !withoutStandbys(outdated).every(isFallback) || (tasks.length > 0 && !isAllocated(service))
   const isUpdating =
     state === undefined ? isAboutToStart : state === 'updating' || state === 'paused'
   if (!isUpdating && !isRollingBack(service) && outdated.length === 0) return undefined

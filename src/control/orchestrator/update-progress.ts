@@ -52,3 +52,11 @@ export class UpdateProgress {
     return entries.toSorted(({ slot: a }, { slot: b }) => bySlotOrder(a, b))
   }
 }
+
+export function isPaused(state: string | undefined): boolean {
+  return state === 'paused' || state === 'rollback_paused'
+}
+
+export function isInProgress(state: string | undefined): boolean {
+  return state === 'updating' || state === 'rollback_started'
+}

@@ -7,8 +7,9 @@
  */
 import type { Clock } from '../../base/clock.ts'
 import type { Random } from '../../base/random.ts'
+import { hasTakenOver, pairReportOf } from '../../store/specs/standby.ts'
 import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
-import { compareTaskStates, isTerminal } from '../../store/tables/tasks.ts'
+import { compareTaskStates, isTerminal, type TaskStandby } from '../../store/tables/tasks.ts'
 import type { Task, TaskState, TaskStatus } from '../../store/tables/tasks.ts'
 import { TRANSACTION_ACTIONS_MAX, type Action } from '../../store/transactions/transaction.ts'
 import type { Change, StoreView } from '../../store/view.ts'
@@ -16,6 +17,7 @@ import type { TaskQuery } from '../node-checks.ts'
 import type { FailureCounts } from '../observations.ts'
 import { isReloading } from '../orchestrator/config-reload.ts'
 import { isJob, iterationOf } from '../orchestrator/service-mode.ts'
+import { isTrying } from '../standbys/pair-state.ts'
 import { isUnassigned, shouldRun } from '../task-state.ts'
 import { Planner } from '../planner.ts'
 import { writeRecords } from '../volumes/copy-records.ts'
@@ -134,6 +136,7 @@ export class Simulation {
       return undefined
     const report = (state: TaskState): TaskStatus => ({ ...status, state, message: state })
     if (!shouldRun(task)) return report('shutdown')
+    if (task.standby !== undefined) return this.#standbyStatus(task, task.standby)
     if (desiredState !== 'running') {
       return compareTaskStates(status.state, 'ready') < 0 ? report('ready') : undefined
     }
@@ -143,10 +146,24 @@ export class Simulation {
     return this.#startedJobs.has(task.serviceId) ? report('complete') : undefined
   }
 
+  /** A standby that is ready takes over from a silent node, and any other one waits. */
+  #standbyStatus(
+    task: Task,
+    { pairId: id, partnerNodeId, turn }: TaskStandby,
+  ): TaskStatus | undefined {
+    const { status } = task
+    const isAble = isTrying(task) || pairReportOf(task, id)?.isReady === true
+    if (!isAble || hasTakenOver(task) || this.#isReady(partnerNodeId)) return undefined
+    return { ...status, state: 'running', pair: { id, turn: turn + 1, isReady: false } }
+  }
+
   #onChange(change: Change): void {
     if (change.table === 'tasks') {
       this.changedServices.add((change.after ?? change.before)?.serviceId ?? '')
       if (change.after !== undefined) this.#noteTask(change.after)
+    } else if (change.table === 'nodes') {
+      for (const task of this.#planner.indexes.standbysByPartner.members(change.id))
+        this.#noteTask(task)
     } else if (change.table === 'services') {
       const { id, before, after } = change
       this.changedServices.add(id)

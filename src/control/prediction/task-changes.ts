@@ -8,7 +8,7 @@ import { isTerminal, type Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isDirty } from '../orchestrator/outdated-tasks.ts'
 import { isLost } from '../orchestrator/slots.ts'
-import { byAge, isUnassigned, shouldRun } from '../task-state.ts'
+import { byAge, isUnassigned, shouldRun, withoutStandbys } from '../task-state.ts'
 import { policyOf } from '../volumes/volume-policy.ts'
 import { findSlotData, volumeView } from '../volumes/volume-records.ts'
 
@@ -103,7 +103,9 @@ function slotStates(
       task.status.state === 'complete' && present.get('tasks', task.id)?.status.state !== 'complete'
     )
   }
-  const tasks = store.find('tasks', 'serviceId', serviceId).filter(isCurrent).toSorted(byAge)
+  const tasks = withoutStandbys(store.find('tasks', 'serviceId', serviceId))
+    .filter(isCurrent)
+    .toSorted(byAge)
   const slots = Map.groupBy(tasks, ({ slot, nodeId }) => (slot === 0 ? nodeId : slot))
   return new Map(
     slots.entries().map(([key, slotTasks]) => {

@@ -1,14 +1,17 @@
 /** Decides whether a service can be rebalanced. */
 import { REBALANCE_LABEL, rebalancesAutomatically } from '../../store/specs/service-labels.ts'
 import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
+import { wantsStandby } from '../../store/specs/standby.ts'
 import { isJob, serviceMode } from '../orchestrator/service-mode.ts'
 import { formatVolumes, localMounts } from '../volumes/task-volumes.ts'
+
+export const PAIRED_REASON = 'its replicas stay on the nodes that are paired with their standbys'
 
 /** Returns why the service cannot be rebalanced, or undefined if it can. */
 export function ineligibleReason(spec: ServiceSpec): string | undefined {
   if (isJob(spec)) return "a job's tasks run to completion where they started"
   if (serviceMode(spec) === 'global') return 'a global service already runs one task on each node'
-  return localDataReason(spec.TaskTemplate)
+  return wantsStandby(spec.Labels) ? PAIRED_REASON : localDataReason(spec.TaskTemplate)
 }
 
 /**

@@ -12,6 +12,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { rebalancesAutomatically } from '../../store/specs/service-labels.ts'
+import { wantsStandby } from '../../store/specs/standby.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { RebalanceStatus, ReplicaMove } from '../../store/tables/rebalance-status.ts'
 import type { Service } from '../../store/tables/services.ts'
@@ -26,7 +27,7 @@ import { isServing, listSlots } from '../orchestrator/slots.ts'
 import type { Slot } from '../indexes/slot-index.ts'
 import { wouldFit } from '../scheduler/fit-check.ts'
 import { isUnassigned } from '../task-state.ts'
-import { localDataReason } from './eligibility.ts'
+import { PAIRED_REASON, localDataReason } from './eligibility.ts'
 import { MoveChooser, type ChosenMove } from './move-chooser.ts'
 import { advanceMove, isInProgress, maybeStartMove, type MoveContext } from './moves.ts'
 import { isAvailable } from './node-stability.ts'
@@ -141,7 +142,9 @@ function planBatch(context: MoveContext, run: RebalanceStatus, slots: readonly S
   const { plan } = context
   const replicas = slots.flatMap(({ live }) => live.at(-1) ?? [])
   const replacement = replicas[0] && replacementOf(context, replicas[0])
-  const dataReason = replacement && localDataReason(plan.decrypted(replacement).spec)
+  const dataReason = wantsStandby(context.service.spec.Labels)
+    ? PAIRED_REASON
+    : replacement && localDataReason(plan.decrypted(replacement).spec)
   if (replacement === undefined) finish(context, run, 'completed', 'balanced')
   else if (dataReason === undefined) planMoves(context, run, { slots, replicas, replacement })
   else finish(context, run, 'cancelled', dataReason)

@@ -8,11 +8,11 @@
  */
 import { FreeResources } from '../../store/specs/generic-resources.ts'
 import type { Node } from '../../store/tables/nodes.ts'
-import { isTerminal, type Task } from '../../store/tables/tasks.ts'
+import { holdsResources, isTerminal, type Task } from '../../store/tables/tasks.ts'
 import { isSingle } from '../leases/lease-granter.ts'
 import { meetsConstraintExpressions } from './constraints.ts'
 import type { Plan } from '../plan.ts'
-import { isUnassigned, shouldRun } from '../task-state.ts'
+import { isStandby, isUnassigned, shouldRun } from '../task-state.ts'
 import { policyOf } from '../volumes/volume-policy.ts'
 import { findSlotData } from '../volumes/volume-records.ts'
 import { isLeaving } from './handover-placement.ts'
@@ -25,7 +25,7 @@ export function enforceConstraints(plan: Plan, node: Node): void {
   const reservedTotal = { nanoCpus: 0, memoryBytes: 0 }
   const free = new FreeResources(total.generic)
   for (const task of plan.tasksOfNode(node.id)) {
-    if (!shouldRun(task) || isUnassigned(task)) continue
+    if (!shouldRun(task) || isUnassigned(task) || isStandby(task)) continue
     const { nanoCpus, memoryBytes } = reservationOf(task)
     const generic = sharesResources(task) ? [] : (task.genericResources ?? [])
     if (!meetsConstraintExpressions(constraintsOf(plan, task), node)) {
@@ -48,9 +48,14 @@ function exceeds(reservedTotal: number, requested: number, total: number): boole
   return requested > 0 && reservedTotal + requested > total
 }
 
-/** New constraints do not evict a task whose successor is already being prepared elsewhere. */
+/**
+ * New constraints do not evict a task whose successor is already being prepared elsewhere, or may
+ * be waiting for the standby's node.
+ */
 function constraintsOf(plan: Plan, task: Task): readonly string[] | undefined {
-  if (isLeaving(plan, task)) return task.spec.Placement?.Constraints
+  const { live = [], standbys = [] } = plan.slots.get(task.serviceId, task.slot) ?? {}
+  if ((standbys.some(holdsResources) && live.some(isUnassigned)) || isLeaving(plan, task))
+    return task.spec.Placement?.Constraints
   const template = plan.get('services', task.serviceId)?.spec.TaskTemplate ?? task.spec
   return template.Placement?.Constraints
 }

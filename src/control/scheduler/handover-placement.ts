@@ -7,7 +7,7 @@ import { awaitsHandover } from '../../store/specs/task-handover.ts'
 import { holdsResources, type Task } from '../../store/tables/tasks.ts'
 import { slotKeyOf } from '../indexes/slot-index.ts'
 import type { Plan } from '../plan.ts'
-import { isUnassigned, shouldRun } from '../task-state.ts'
+import { isUnassigned, shouldRun, withoutStandbys } from '../task-state.ts'
 import { fitsOn, type TaskRequirements } from './filters.ts'
 import { NodeUsage } from './node-usage.ts'
 import type { Ranking } from './ranking.ts'
@@ -16,16 +16,17 @@ import type { Ranking } from './ranking.ts'
 export function replacedTasks(plan: Plan, task: Task): readonly Task[] {
   if (!awaitsHandover(task)) return []
   const tasks = plan.slots.get(task.serviceId, slotKeyOf(task))?.all ?? []
-  return tasks.filter((other) => !isUnassigned(other) && holdsResources(other))
+  return withoutStandbys(tasks).filter((other) => !isUnassigned(other) && holdsResources(other))
 }
 
 /** Returns a node's load without the tasks that `task` replaces, except for their addresses. */
 export function usageFor(plan: Plan, task: Task, usage: NodeUsage): NodeUsage {
   const replaced = replacedTasks(plan, task).filter(({ nodeId }) => nodeId === usage.node.id)
-  return replaced.length === 0 ? usage : without(plan, usage, replaced)
+  return replaced.length === 0 ? usage : usageWithout(plan, usage, replaced)
 }
 
-function without(plan: Plan, usage: NodeUsage, tasks: readonly Task[]): NodeUsage {
+/** The tasks keep their addresses. */
+export function usageWithout(plan: Plan, usage: NodeUsage, tasks: readonly Task[]): NodeUsage {
   const rest = new NodeUsage(usage.node, usage)
   for (const { address: _address, ...task } of tasks)
     rest.remove(task, plan.store.get('tasks', task.id))
@@ -51,7 +52,7 @@ export function preferSameNode(
   const leaving = plan.store
     .find('tasks', 'nodeId', usage.node.id)
     .filter((other) => other.serviceId === task.serviceId && isLeaving(plan, other))
-  ranking.update(without(plan, own, leaving))
+  ranking.update(usageWithout(plan, own, leaving))
   const shouldMove = ranking.spreadsBetter(best.node.id, usage.node.id)
   ranking.update(usage)
   return shouldMove ? best : own

@@ -1,5 +1,5 @@
 /** Writes the scheduler's decisions into a plan: an assignment, or the reason for waiting. */
-import { formatIpv4 } from '../../base/ipv4.ts'
+import { formatIpv4, parseIpv4 } from '../../base/ipv4.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import { ROLLOUT_ID } from '../../store/tables/release-rollout.ts'
 import type { Service } from '../../store/tables/services.ts'
@@ -8,6 +8,7 @@ import { usesHostOrNone, withTaskAddresses } from '../allocator/networks.ts'
 import type { Observations } from '../observations.ts'
 import type { Plan, Writable } from '../plan.ts'
 import { findAbsence, isUnneededSuccessor, returnWait, waitsFor } from '../returning-nodes.ts'
+import { pairedSlot } from '../standbys/pair-state.ts'
 import { isHomeReady, reservedNodeId, waitingReason } from '../volumes/home.ts'
 import { hostnameOf } from '../volumes/move-text.ts'
 import { nodesOfOtherReplicas } from '../volumes/other-replicas.ts'
@@ -111,7 +112,7 @@ export class Placement {
       ? this.placeAtHome(service, group.tasks, wait)
       : group.tasks
     for (const task of tasks) {
-      const taken = nodesOfOtherReplicas(this.plan, task)
+      const taken = this.#takenNodes(task)
       const usage = this.#choose(group, task, ranking, [
         ...taken.keys(),
         ...this.#nodesWaitingFor(task),
@@ -158,6 +159,12 @@ export class Placement {
       const reason = explainNoSuitableNode(requirements, usage === undefined ? [] : [usage])
       if (!this.#markPending(task, reason)) return
     }
+  }
+
+  #takenNodes(task: Task): ReadonlyMap<string, string> {
+    const taken = nodesOfOtherReplicas(this.plan, task)
+    const nodeId = pairedSlot(this.plan, task)?.standby.nodeId
+    return nodeId === undefined ? taken : new Map(taken).set(nodeId, "has the task's standby")
   }
 
   #usageFor(task: Task, nodeId: string): NodeUsage | undefined {
@@ -225,14 +232,26 @@ export class Placement {
   /** Assigns the task to the node. Returns false if the plan is full. */
   #assign(group: Omit<Group, 'tasks'>, task: Task, usage: NodeUsage): boolean {
     const { plan } = this
+    const assigned = this.assigned(group, task, usage)
+    if (typeof assigned === 'string') {
+      group.wait.release = true
+      return this.#markPending(task, assigned)
+    }
+    if (!maybeRecordFound(plan, task)) return false
+    if (!plan.maybePut('tasks', withSharedResources(plan, assigned))) return false
+    const address = parseIpv4(assigned.address ?? '')
+    if (address !== undefined) this.#observations.recordAddress(assigned.nodeId, address)
+    return true
+  }
+
+  /** Returns the task as it would be on the node, or the reason why it gets no address. */
+  assigned(group: Omit<Group, 'tasks' | 'wait'>, task: Task, usage: NodeUsage): Task | string {
+    const { plan } = this
     const { ports = NONE, networks: attachments = NONE } = group.service.endpoint ?? {}
     const { resources } = group.requirements
     const nodeId = usage.node.id
     const networks = attachments.length === 0 ? NONE : withTaskAddresses(plan, attachments)
-    if (typeof networks === 'string') {
-      group.wait.release = true
-      return this.#markPending(task, networks)
-    }
+    if (typeof networks === 'string') return networks
     const address = usesHostOrNone(attachments)
       ? undefined
       : usage.freeAddress(this.#observations.lastAddress(nodeId))
@@ -241,9 +260,6 @@ export class Placement {
     if (networks.length > 0) assigned.networks = networks
     if (resources.length > 0) assigned.genericResources = usage.free.grant(resources) ?? []
     if (address !== undefined) assigned.address = formatIpv4(address)
-    if (!maybeRecordFound(plan, task)) return false
-    if (!plan.maybePut('tasks', withSharedResources(plan, assigned))) return false
-    if (address !== undefined) this.#observations.recordAddress(nodeId, address)
-    return true
+    return assigned
   }
 }

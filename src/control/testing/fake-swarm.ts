@@ -33,6 +33,7 @@ import { createService, updateService } from '../commands/commands.ts'
 import type { ControlOptions } from '../control-loop.ts'
 import { ControlPlane } from '../control-plane.ts'
 import type { Writable } from '../plan.ts'
+import { isStandby } from '../task-state.ts'
 import { LeaseHolders } from './lease-holders.ts'
 import { ManualClock } from './manual-clock.ts'
 import { delaysHandover, isTakingOver } from '../../store/specs/task-handover.ts'
@@ -74,6 +75,8 @@ export class FakeSwarm implements Proposer {
   readonly rejections: SwarmError[] = []
   /** The node's check before a task starts. It returns fields for the task's status. */
   admit: ((task: Task) => Pick<TaskStatus, 'volumes' | 'missingVolumes' | 'err'>) | undefined
+  /** False if the test brings its own nodes, as `fake-site.ts` does. */
+  hasAgents = true
   /** Latency of the control plane's proposals. Other writes can be applied in the meantime. */
   latencyMs = 0
   /**
@@ -183,6 +186,7 @@ export class FakeSwarm implements Proposer {
 
   /** Whether the task's process exists, whatever the leader believes about its node. */
   isRunning(task: Task): boolean {
+    if (!this.hasAgents) return false
     if (task.status.state !== 'running' || this.holders.wasStopped(task)) return false
     return this.store.get('nodes', task.nodeId) !== undefined && !this.poweredOff.has(task.nodeId)
   }
@@ -302,7 +306,7 @@ export class FakeSwarm implements Proposer {
 
   /** Moves each task of the node one step, as an agent would. */
   #stepAgent(nodeId: string): void {
-    if (this.unreachable.has(nodeId)) return
+    if (!this.hasAgents || this.unreachable.has(nodeId)) return
     for (const task of this.store.find('tasks', 'nodeId', nodeId)) {
       if (compareTaskStates(task.status.state, 'assigned') >= 0) this.#stepTask(task)
     }
@@ -332,6 +336,7 @@ export class FakeSwarm implements Proposer {
   }
 
   #mustWait(task: Task): boolean {
+    if (isStandby(task)) return true
     if (!isTakingOver(task)) return task.desiredState === 'ready'
     return this.tasks(task.serviceId).some(
       (other) => delaysHandover(task, other) && !hasStopped(this.store, other),

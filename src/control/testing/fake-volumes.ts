@@ -54,10 +54,15 @@ export class FakeVolumes {
     const found = new Map(names.map((name) => [name, this.identify(`${task.nodeId}/${name}`)]))
     const verdict = checkStart(store, task, found)
     if (verdict.type === 'wait') return { missingVolumes: verdict.volumes, err: verdict.reason }
-    const volumes = names.map((name) => {
+    return this.mount(task, verdict.steps)
+  }
+
+  /** Opens the task's volumes without any check. */
+  mount(task: Task, steps?: ReadonlyMap<string, VolumeStep>): ReturnType<FakeVolumes['admit']> {
+    const volumes = this.namesOf(task).map((name) => {
       return {
         name,
-        version: this.#open(`${task.nodeId}/${name}`, verdict.steps.get(name)).version,
+        version: this.#open(`${task.nodeId}/${name}`, steps?.get(name)).version,
       }
     })
     return { volumes }
@@ -85,11 +90,11 @@ export class FakeVolumes {
   }
 
   /** Renames a volume, and returns its new name. */
-  setAside(path: string): string[] {
+  setAside(path: string, date = ''): string[] {
     const volume = this.all.get(path)
     if (volume === undefined) return []
     this.keptCount += 1
-    const kept = `${path}-kept-${this.keptCount}`
+    const kept = `${path}-kept-${date}${this.keptCount}`
     this.all.set(kept, volume)
     this.all.delete(path)
     return kept.split('/').slice(1)

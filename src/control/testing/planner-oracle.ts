@@ -17,7 +17,15 @@ import { slotKeyOf } from '../indexes/slot-index.ts'
 import { isGlobal } from '../orchestrator/service-mode.ts'
 import { Planner } from '../planner.ts'
 import { hostPortKeys, sharesResources } from '../scheduler/node-usage.ts'
-import { byAge, isPending, isPlaced, isUnassigned, shouldRun } from '../task-state.ts'
+import {
+  byAge,
+  isPending,
+  isPlaced,
+  isStandby,
+  isUnassigned,
+  shouldRun,
+  withoutStandbys,
+} from '../task-state.ts'
 import type { FakeSwarm } from './fake-swarm.ts'
 
 /** While the store does not change, the idle planner is checked this often, for missed timers. */
@@ -62,7 +70,7 @@ function findOvercommitment(store: StoreView): string | undefined {
   return hasDuplicates(naiveAddresses(store)) ? 'a network address is used twice' : undefined
 }
 
-/** The tasks of a slot with a handover run one after the other, so only the largest one counts. */
+/** The tasks of a handover, or a slot's standbys, run one at a time, so the largest one counts. */
 function peakLoad(
   store: StoreView,
   node: Node,
@@ -71,6 +79,7 @@ function peakLoad(
     .find('tasks', 'nodeId', node.id)
     .filter((task) => !isUnassigned(task) && holdsResources(task))
   const groups = [...Map.groupBy(tasks, slotKey).values()].flatMap((slot) =>
+    slot.some(isStandby) ||
     slot.some(({ handover, status }) => handover !== undefined && status.container === undefined)
       ? [slot]
       : slot.map((task) => [task]),
@@ -113,7 +122,7 @@ function checkIndexes(store: StoreView, indexes: Indexes): void {
   const networks = store.list('networks')
   deepStrictEqual(indexed, {
     slots: [...naiveSlots.values()].map((all) => versions(all.toSorted(byAge)).join()).toSorted(),
-    live: versions(tasks.filter(shouldRun)).toSorted(),
+    live: versions(withoutStandbys(tasks).filter(shouldRun)).toSorted(),
     pending: versions(tasks.filter(isPending)).toSorted(),
     attached: versions(attached).toSorted(),
     global: ids(store.list('services').filter(({ spec }) => isGlobal(spec))),
@@ -192,10 +201,14 @@ function addressesOf(holders: readonly { readonly address?: string }[]): string[
 }
 
 /** Returns what a new planner with the leader's observations would do, apart from node states. */
-function missedActions({ store, clock, control }: FakeSwarm, { observations }: Planner): Action[] {
+function missedActions(
+  { store, clock, control, unreachable }: FakeSwarm,
+  { observations }: Planner,
+): Action[] {
   const isReady = (nodeId: string): boolean => store.get('nodes', nodeId)?.status.state === 'ready'
   const reachability = {
-    lastReachableMs: (id: string) => (isReady(id) ? clock.monotonicMs() : undefined),
+    lastReachableMs: (id: string) =>
+      isReady(id) && !unreachable.has(id) ? clock.monotonicMs() : undefined,
   }
   const leases = { heldUntilMs: (task: Task) => control.leases?.heldUntilMs(task) ?? 0 }
   const planner = new Planner(

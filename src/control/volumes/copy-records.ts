@@ -14,6 +14,9 @@ const COPY_NODES_MAX = 4
 /** Maximum length of a slot's lists of renamed volumes and occupied nodes. */
 export const LOCATIONS_MAX = 8
 
+/** Maximum number of dismissed branches per slot. The oldest is forgotten first. */
+export const DISMISSED_MAX = 32
+
 /** The volumes that travel between two nodes. */
 export interface Route {
   readonly volumes: readonly string[]

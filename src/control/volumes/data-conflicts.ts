@@ -1,16 +1,25 @@
 /** Finds data that a slot should be using and is not, and says what the user can do about it. */
 import { features } from '../../store/features.ts'
+import { wantsStandby } from '../../store/specs/standby.ts'
 import { includes } from '../../store/specs/volume-version.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import { lacksData, missingVolumesOf, slotKey } from '../../store/tables/tasks.ts'
 import { isUnchangedCopy, type StoredVolume } from '../../store/tables/volumes.ts'
 import type { StoreView } from '../../store/view.ts'
+import { isJob } from '../orchestrator/service-mode.ts'
 import { hasStopped } from '../orchestrator/slots.ts'
-import { isPending, shouldRun } from '../task-state.ts'
+import { isPending, shouldRun, withoutStandbys } from '../task-state.ts'
 import { claimsOf, otherHolders, reportOf, reportsNamed, startsAfresh } from './claims.ts'
 import { hostnameOf, nodeReference, timeText } from './move-text.ts'
-import { allowsNode, hasOneSlot, partnersOf, plainVolumeNames, type Sharer } from './partners.ts'
+import {
+  allowsNode,
+  hasOneSlot,
+  partnersOf,
+  plainVolumeNames,
+  sharersOf,
+  type Sharer,
+} from './partners.ts'
 import { isGone } from './reported-volumes.ts'
 import { formatVolumes } from './task-volumes.ts'
 import { policyOf } from './volume-policy.ts'
@@ -55,7 +64,7 @@ export function missingTrouble(
   record: SlotVolumes,
 ): VolumeTrouble | undefined {
   const { current, move } = record
-  const tasks = store.find('tasks', 'slot', slotKey(record)).filter(shouldRun)
+  const tasks = withoutStandbys(store.find('tasks', 'slot', slotKey(record)).filter(shouldRun))
   const held = tasks.find((task) => lacksData(task) && !hasStopped(store, task))
   const names = held ? missingVolumesOf(held) : current.volumes
   let reason = held?.status.err
@@ -147,6 +156,11 @@ export function divergedTrouble(
 ): VolumeTrouble | undefined {
   const [other] = divergedVolumes(store, record)
   if (other === undefined) return undefined
+  // The service that has the standby reports this for its jobs too.
+  const sharers = isJob(service.spec)
+    ? sharersOf(volumeView(store), service.spec, record.current)
+    : []
+  if (sharers.some((sharer) => wantsStandby(sharer.service.spec.Labels))) return undefined
   const [here, there] = [record.current.hostname, hostnameOf(store, other.nodeId)]
   return {
     reason: `volume ${other.name} on node ${here} lacks writes that were made on node ${there}`,

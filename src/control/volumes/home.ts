@@ -14,7 +14,8 @@ import {
   rejectionReason,
 } from '../scheduler/filters.ts'
 import { measureNode } from '../scheduler/measure-node.ts'
-import { shouldRun } from '../task-state.ts'
+import { pairedSlot } from '../standbys/pair-state.ts'
+import { isStandby, shouldRun } from '../task-state.ts'
 import { formatVolumes } from './task-volumes.ts'
 
 export const STILL_STOPPING = 'a previous task is still stopping'
@@ -52,7 +53,9 @@ function findObstacle(
   if (node === undefined) return { obstacle: 'the node has been removed' }
   if (node.status.state === 'down') return { obstacle: 'the node is down' }
   if (node.spec.Availability === 'drain') return { obstacle: 'the node is drained' }
-  const isStaying = (other: Task): boolean => shouldRun(other) && !isSameSlot(task, other)
+  // Standbys make room for the task (`standbys/demands.ts`).
+  const isStaying = (other: Task): boolean =>
+    shouldRun(other) && !isStandby(other) && !isSameSlot(task, other)
   const requirements = buildRequirements(task, service, plan.store)
   const usage = measureNode(plan, node, isStaying)
   const obstacle = rejectionReason(requirements, usage)
@@ -74,7 +77,7 @@ function findObstacle(
  * the decision is deferred to a later pass.
  */
 export function isHomeReady(plan: Plan, task: Task, { nodeId, obstacle }: Home): boolean {
-  if (obstacle !== undefined) return false
+  if (obstacle !== undefined || pairedSlot(plan, task)?.standby.nodeId === nodeId) return false
   if (plan.store.get('nodes', nodeId)?.status.state !== 'ready') return false
   if (task.desiredState === 'ready') return true
   return plan.tasksOfNode(nodeId).every((other) => {

@@ -21,6 +21,7 @@ import { slotVolumesId } from '../../store/tables/slot-volumes.ts'
 import type { SlotVolumes, VolumeMove } from '../../store/tables/slot-volumes.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { Change, StoreView } from '../../store/view.ts'
+import { hasStopped } from '../orchestrator/slots.ts'
 import type { Plan } from '../plan.ts'
 import type { NodeUsage } from '../scheduler/node-usage.ts'
 import { isPending, isUnassigned, shouldRun } from '../task-state.ts'
@@ -145,11 +146,18 @@ class MovePass {
     const { nodeId } = at(group, 0).current
     const node = this.#plan.get('nodes', nodeId)
     if (node === undefined || node.status.state === 'down') return false
+    if (group.some((record) => this.#hasStandby(record))) return false
     const tasks = group.flatMap((record) => this.#liveTasks(record))
     // A task that failed over while the node was down may be writing newer data.
     if (tasks.some((task) => !isUnassigned(task) && task.nodeId !== nodeId)) return false
     if (node.spec.Availability === 'drain') return true
     return tasks.some((task) => isPending(task) && mustMove(this.#plan, task))
+  }
+
+  /** A retired standby counts until it has stopped, because its node is the best destination. */
+  #hasStandby({ serviceId, slot }: SlotVolumes): boolean {
+    const { standbys = [] } = this.#plan.slots.get(serviceId, slot) ?? {}
+    return standbys.some((task) => shouldRun(task) || !hasStopped(this.#plan, task))
   }
 
   #failover(record: SlotVolumes): VolumeMove | undefined {

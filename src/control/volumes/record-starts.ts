@@ -16,7 +16,8 @@ import type { SlotKey } from '../indexes/slot-index.ts'
 import { isJob } from '../orchestrator/service-mode.ts'
 import { isUsable } from '../orchestrator/slots.ts'
 import type { Plan } from '../plan.ts'
-import { isUnassigned, shouldRun } from '../task-state.ts'
+import { pairAt } from '../standbys/pair-state.ts'
+import { isStandby, isUnassigned, shouldRun } from '../task-state.ts'
 import { claimsOf, startsAfresh, substituteVolumeId } from './claims.ts'
 import { completeCopies, withFields } from './copy-records.ts'
 import { allowsNode, sharersOf } from './partners.ts'
@@ -67,7 +68,7 @@ export function recordVolumes(
     // Read the stored tasks, because this plan may have evicted a task that has just started.
     const tasks = plan.indexes.slots
       .get(service.id, key)
-      ?.all.filter((task) => hasLocalData(plan, task))
+      ?.all.filter((task) => hasLocalData(plan, task) && !isStandby(task))
     return tasks === undefined || tasks.length === 0 || maybeRecord(plan, service, tasks)
   })
 }
@@ -85,7 +86,7 @@ function maybeRecord(plan: Plan, service: Service, tasks: readonly Task[]): bool
   let data = before
   if (active !== undefined) {
     const location = locationOf(plan, active)
-    const start = { recordId: id, location, volumes: startedVolumesOf(active) }
+    const start = { recordId: id, location, volumes: newVolumes(plan, before, active) }
     data = afterStart(plan, before, start)
     const led = { ...start, usedCopy: data.usedCopy }
     if (before !== undefined && !leadSharers(plan, service, before, led)) return false
@@ -94,6 +95,14 @@ function maybeRecord(plan: Plan, service: Service, tasks: readonly Task[]): bool
   const meta = stored?.meta ?? plan.newMeta()
   const record = { ...withReleased(data, stored), id, serviceId, slot, meta }
   return isDeepStrictEqual(record, stored) || plan.maybePut('slotVolumes', record)
+}
+
+/** A task of a pair may be from an earlier turn, so the pair's claims follow the node's reports. */
+function newVolumes(plan: Plan, before: SlotData | undefined, task: Task): Start['volumes'] {
+  const volumes = startedVolumesOf(task)
+  if (before?.current.nodeId !== task.nodeId || !pairAt(plan, before.current)) return volumes
+  const claimedIds = new Set(claimsOf(before).map(({ version }) => version?.volumeId))
+  return volumes?.filter(({ version }) => !claimedIds.has(version.volumeId))
 }
 
 /** A service that was created again with other volumes may still return to the old ones. */

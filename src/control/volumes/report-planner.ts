@@ -6,6 +6,8 @@ import type { SlotVolumes, VolumeClaim } from '../../store/tables/slot-volumes.t
 import { isUnchangedCopy, type StoredVolume } from '../../store/tables/volumes.ts'
 import type { Change, StoreView } from '../../store/view.ts'
 import type { Plan } from '../plan.ts'
+import { pairAt } from '../standbys/pair-state.ts'
+import { noteKeptVolume } from '../standbys/pair-volumes.ts'
 import { claimsOf, reportOf, reportsNamed, substituteVolumeId } from './claims.ts'
 import { withFields, withoutCopies } from './copy-records.ts'
 import { maybeRelocate, strayTasks } from './record-starts.ts'
@@ -66,6 +68,7 @@ function planName(plan: Plan, name: string): void {
     const record = plan.get('slotVolumes', id)
     if (record !== undefined && !maybeUpdate(plan, record, removed)) return
   }
+  for (const report of reports) noteKeptVolume(plan, report)
   for (const { id, nodeId, state } of reports) {
     const isObsolete = state === 'removed' || store.get('nodes', nodeId) === undefined
     if (isObsolete && plan.hasCapacity()) plan.remove('volumes', id)
@@ -77,9 +80,14 @@ function maybeUpdate(plan: Plan, before: SlotVolumes, removed: readonly StoredVo
   const { store } = plan
   // A slot that has just started elsewhere stays there, and gets a notice.
   const live = plan.slots.get(before.serviceId, before.slot)?.live ?? []
-  let record = strayTasks(live, before).some(hasStarted) ? before : onRejoinedNode(store, before)
+  const isPaired = pairAt(plan, before.current) !== undefined
+  let record =
+    isPaired || strayTasks(live, before).some(hasStarted) ? before : onRejoinedNode(store, before)
   for (const report of removed) record = afterRemoval(store, record, report)
-  const claims = claimsOf(record).map((claim) => advanced(store, record, claim))
+  const claims = claimsOf(record).map(
+    (claim) =>
+      (isPaired ? afterTurns(store, record, claim) : undefined) ?? advanced(store, record, claim),
+  )
   if (!isDeepStrictEqual(claims, claimsOf(record))) record = { ...record, claims }
   record = withRejoinedLocations(store, withoutForeignCopies(store, record))
   if (isDeepStrictEqual(record, before)) return true
@@ -126,6 +134,19 @@ function advanced(store: StoreView, record: SlotVolumes, claim: VolumeClaim): Vo
       ? version.volumeId !== substituteVolumeId(store, record.id, name)
       : version.branch !== claimed.branch && includes(version, claimed)
   return isKnown ? { name, version } : claim
+}
+
+/** After two takeovers, the slot's node has a branch that may lack some of the claimed writes. */
+function afterTurns(
+  store: StoreView,
+  { current }: SlotVolumes,
+  { name, version: claimed, choice }: VolumeClaim,
+): VolumeClaim | undefined {
+  const report = reportOf(store, current.nodeId, name)
+  if (report?.state !== 'live' || claimed === undefined || choice !== undefined) return undefined
+  const { version } = report
+  const isOtherBranch = version.volumeId === claimed.volumeId && version.branch !== claimed.branch
+  return isOtherBranch && !includes(claimed, version) ? { name, version } : undefined
 }
 
 /** Whether a partner has started on the volume that an operator chose for both. */

@@ -11,6 +11,7 @@ import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { slotVolumesId } from '../../store/tables/slot-volumes.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isGlobal } from '../orchestrator/service-mode.ts'
+import { withoutStandbys } from '../task-state.ts'
 import { overlaps } from './shared-volumes.ts'
 import { allowsNode, hasOneSlot, othersMounting, plainVolumeNames } from './partners.ts'
 import { formatVolumes } from './task-volumes.ts'
@@ -108,5 +109,5 @@ function followWarning({ spec, other, names }: Pair): string | undefined {
 /** Returns the node of a service whose first task has not started yet, or an empty string. */
 function firstNodeId(store: StoreView, { Name: name }: ServiceSpec): string {
   const [service] = store.find('services', 'name', name)
-  return store.find('tasks', 'serviceId', service?.id ?? '').at(-1)?.nodeId ?? ''
+  return withoutStandbys(store.find('tasks', 'serviceId', service?.id ?? '')).at(-1)?.nodeId ?? ''
 }

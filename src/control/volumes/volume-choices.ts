@@ -1,6 +1,7 @@
 /** An operator's decisions about the data of a service (`skein service accept-volumes`). */
 import { SwarmError } from '../../base/errors.ts'
 import { features } from '../../store/features.ts'
+import { wantsStandby } from '../../store/specs/standby.ts'
 import { firstVersion } from '../../store/specs/volume-version.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
@@ -11,9 +12,10 @@ import { TRANSACTION_ACTIONS_MAX, type Action } from '../../store/transactions/t
 import type { StoreView } from '../../store/view.ts'
 import { isGlobal, replicasOf, serviceMode } from '../orchestrator/service-mode.ts'
 import { hasStopped, isUsable } from '../orchestrator/slots.ts'
-import { isPending, isUnassigned, shouldRun } from '../task-state.ts'
+import { isTrying } from '../standbys/pair-state.ts'
+import { isPending, isStandby, isUnassigned, shouldRun, withoutStandbys } from '../task-state.ts'
 import { claimsOf, reportOf, reportsNamed } from './claims.ts'
-import { withFields, writeRecords } from './copy-records.ts'
+import { DISMISSED_MAX, withFields, writeRecords } from './copy-records.ts'
 import { divergedVolumes, splitPartners } from './data-conflicts.ts'
 import { acceptGlobalLosses, releaseGlobalTasks } from './global-volumes.ts'
 import { nodeReference } from './move-text.ts'
@@ -21,9 +23,6 @@ import { allowsNode, sharersOf } from './partners.ts'
 import { locationOn } from './reported-volumes.ts'
 import { hasStarted } from './task-volumes.ts'
 import { volumeView } from './volume-records.ts'
-
-/** Maximum number of dismissed branches per slot. The oldest is forgotten first. */
-const DISMISSED_MAX = 32
 
 export interface VolumeChoice {
   /** The slots that the choice applies to. If empty, those that are waiting for their data. */
@@ -120,7 +119,7 @@ function isWaitingForData(store: StoreView, record: SlotVolumes): boolean {
 }
 
 function liveTasks(store: StoreView, record: SlotVolumes): Task[] {
-  return store.find('tasks', 'slot', slotKey(record)).filter(shouldRun)
+  return withoutStandbys(store.find('tasks', 'slot', slotKey(record)).filter(shouldRun))
 }
 
 function missingVolumes(store: StoreView, record: SlotVolumes): string[] {
@@ -134,7 +133,7 @@ function assertCanChoose(store: StoreView, record: SlotVolumes, node: Node | und
   if (service === undefined) return
   const isRunning = store.find('tasks', 'slot', slotKey(record)).some((task) => {
     if (isUnassigned(task) || isTerminal(task.status.state) || hasStopped(store, task)) return false
-    return !lacksData(task)
+    return isStandby(task) ? isTrying(task) : !lacksData(task)
   })
   if (isRunning) {
     const problem = `slot ${record.slot} is using its volumes on node ${record.current.hostname}`
@@ -158,7 +157,8 @@ function assertNotRenamed(
   const { current, renamed = [], copies = [] } = record
   const kept = renamed.findLast(({ nodeId }) => nodeId === id)?.volumes[0]
   const name = current.volumes.find((volume) => kept?.startsWith(`${volume}-kept-`))
-  if (name === undefined || !copies.some(({ nodeId }) => nodeId === id)) return
+  const getsCopies = wantsStandby(service.spec.Labels) || copies.some(({ nodeId }) => nodeId === id)
+  if (name === undefined || !getsCopies) return
   if (reportOf(store, id, name)?.state !== 'copy' || !reportOf(store, current.nodeId, name)) return
   const home = store.get('nodes', current.nodeId)
   if (home === undefined || !isUsable(home)) return

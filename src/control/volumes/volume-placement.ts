@@ -15,6 +15,8 @@ import type { Service } from '../../store/tables/services.ts'
 import type { SlotData } from '../../store/tables/slot-volumes.ts'
 import { isTerminal, lacksData, type Task } from '../../store/tables/tasks.ts'
 import { isJob } from '../orchestrator/service-mode.ts'
+import { pairHome } from '../standbys/pair-home.ts'
+import { isUp } from '../standbys/pair-state.ts'
 import { hasStopped, isLost } from '../orchestrator/slots.ts'
 import type { Plan } from '../plan.ts'
 import { isPending, isUnassigned } from '../task-state.ts'
@@ -52,7 +54,8 @@ function claimantOf(plan: Plan, service: Service, task: Task, data: SlotData): C
 
 /** Returns the task's home, or undefined if the task may be assigned to any node. */
 export function findHome(plan: Plan, service: Service, task: Task): Home | undefined {
-  if (!hasLocalData(plan, task)) return undefined
+  const paired = pairHome(plan, service, task)
+  if (paired !== undefined || !hasLocalData(plan, task)) return paired
   const data = findSlotData(plan, task)
   if (data === undefined) return firstHome(plan, service, task)
   const slot = claimantOf(plan, service, task, data)
@@ -75,7 +78,8 @@ function nextHome(slot: Claimant): Home | undefined {
   return delayedHome(slot) ?? other
 }
 
-function mayLeave({ plan, service, data, home, policy }: Claimant): boolean {
+function mayLeave({ plan, service, task, data, home, policy }: Claimant): boolean {
+  if (pairHome(plan, service, task) !== undefined) return false
   if (policy.mode === 'pin' || home.isTemporary === true) return false
   if (home.obstacle === undefined) return data.isMissing === true
   // Without its volumes, a partner that leaves a full node would work on other files.
@@ -116,10 +120,6 @@ function delayedHome({ plan, task, home, policy }: Claimant): Home | undefined {
   const label = `${FAILOVER_DELAY_LABEL}=${ageText(delayMs)}`
   const reason = `${waitingFor(home)} (${label}): ${home.obstacle}`
   return { ...home, reason, retryAtMs: nowMs + leftMs }
-}
-
-function isUp(plan: Plan, nodeId: string): boolean {
-  return (plan.get('nodes', nodeId)?.status.state ?? 'down') !== 'down'
 }
 
 /** With `move` or `pin`, an evicted first task is awaited, because it may have written data. */

@@ -2,6 +2,7 @@
  * What a slot does when it cannot run on the node with its data. Partners (`partners.ts`) must
  * decide alike, so the strictest label of any of them applies to all.
  */
+import { features } from '../../store/features.ts'
 import {
   MOVE,
   PIN,
@@ -10,11 +11,13 @@ import {
   isPinned,
   movesVolumes,
 } from '../../store/specs/service-labels.ts'
+import { STANDBY_LABEL, wantsStandby } from '../../store/specs/standby.ts'
 import { COPY_AGE_LABEL, failoverDelayMs, maxCopyAgeMs } from '../../store/specs/volume-failover.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { SlotData } from '../../store/tables/slot-volumes.ts'
 import type { StoreView } from '../../store/view.ts'
+import { allowedStandbyDelayMs } from '../commands/standby-rules.ts'
 import { isUsable } from '../orchestrator/slots.ts'
 import { startsAfresh } from './claims.ts'
 import { allowsNode, partnersOf, sharersOf, type RecordView } from './partners.ts'
@@ -55,11 +58,11 @@ export function policyOf(
   const cause = (label: string, has: typeof isPinned): string | undefined =>
     nameCause(specs, label, has)
   const pin = cause(`${VOLUMES_LABEL}=${PIN}`, isPinned)
-  const move = cause(`${VOLUMES_LABEL}=${MOVE}`, movesVolumes)
+  const move = cause(`${VOLUMES_LABEL}=${MOVE}`, movesVolumes) ?? standbyCause(view.store, specs)
   const age = cause(COPY_AGE_LABEL, (each) => maxCopyAgeMs(each) < Infinity)
   const swarm = view.store.cluster()?.spec.WaitForVolumes ? '--wait-for-volumes' : undefined
   return {
-    mode: mustGather(view, nodeId, members) ? 'move' : labelledMode(specs),
+    mode: mustGather(view, nodeId, members) ? 'move' : labelledMode({ pin, move }),
     waitsBecause: pin ?? move ?? age ?? swarm,
     acceptsLeftovers: move === undefined || labels.some((each) => copySchedule(each) !== undefined),
     failoverDelayMs: Math.max(...labels.map(failoverDelayMs)),
@@ -67,9 +70,21 @@ export function policyOf(
   }
 }
 
-function labelledMode(specs: readonly ServiceSpec[]): VolumePolicy['mode'] {
-  if (specs.some(({ Labels }) => isPinned(Labels))) return 'pin'
-  return specs.some(({ Labels }) => movesVolumes(Labels)) ? 'move' : 'default'
+function standbyCause(store: StoreView, specs: readonly ServiceSpec[]): string | undefined {
+  if (!specs.some((spec) => getsStandby(store, spec))) return undefined
+  return nameCause(specs, STANDBY_LABEL, wantsStandby)
+}
+
+/** Sealed options cannot be checked here, and to wait for the data is the safe choice. */
+function getsStandby(store: StoreView, spec: ServiceSpec): boolean {
+  if (!wantsStandby(spec.Labels) || !features(store).standbys) return false
+  const isSealed = spec.TaskTemplate.ContainerSpec.SealedOptions !== undefined
+  return isSealed || allowedStandbyDelayMs(store, spec) !== undefined
+}
+
+function labelledMode(causes: Record<'pin' | 'move', string | undefined>): VolumePolicy['mode'] {
+  if (causes.pin !== undefined) return 'pin'
+  return causes.move === undefined ? 'default' : 'move'
 }
 
 /** Names the label if any of the services has it. The first is the one that asks. */

@@ -21,7 +21,7 @@ import type { StoreView } from '../../store/view.ts'
 import { isJob } from '../orchestrator/service-mode.ts'
 import { isLost } from '../orchestrator/slots.ts'
 import type { Plan } from '../plan.ts'
-import { byAge, isUnassigned, shouldRun } from '../task-state.ts'
+import { byAge, isUnassigned, shouldRun, withoutStandbys } from '../task-state.ts'
 import { claimsOf } from './claims.ts'
 import { withFields } from './copy-records.ts'
 import { hasOneSlot, partnersOf, type RecordView } from './partners.ts'
@@ -57,7 +57,7 @@ export function volumeView(store: StoreView): VolumeView {
   return {
     store,
     get: (table, id) => store.get(table, id),
-    tasksOfSlot: (task) => store.find('tasks', 'slot', slotKey(task)),
+    tasksOfSlot: (task) => withoutStandbys(store.find('tasks', 'slot', slotKey(task))),
     decrypted: (task) => task,
   }
 }

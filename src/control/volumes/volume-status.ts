@@ -11,7 +11,8 @@ import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import { lacksData, slotKey } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isJob, replicasOf, serviceMode } from '../orchestrator/service-mode.ts'
-import { shouldRun } from '../task-state.ts'
+import { isCopiedOnlyByPair } from '../standbys/pair-volumes.ts'
+import { shouldRun, withoutStandbys } from '../task-state.ts'
 import { completeCopies } from './copy-records.ts'
 import { copyText, hostnameOf, moveText } from './move-text.ts'
 import { sharersOf } from './partners.ts'
@@ -72,7 +73,8 @@ export function copyTrouble(
 ): VolumeTrouble | undefined {
   const { copyError, current, occupiedNodeIds = [] } = record
   if (copyError === undefined || copySchedule(spec.Labels) === undefined) return undefined
-  const tasks = store.find('tasks', 'slot', slotKey(record))
+  if (isCopiedOnlyByPair(store, record)) return undefined
+  const tasks = withoutStandbys(store.find('tasks', 'slot', slotKey(record)))
   // If the volume is missing, that is reported as the problem.
   if (tasks.length === 0 || tasks.some((task) => shouldRun(task) && lacksData(task)))
     return undefined

@@ -7,7 +7,8 @@ import type { StoreView } from '../../../store/view.ts'
 import { isUsable } from '../../orchestrator/slots.ts'
 import { meetsConstraintExpressions } from '../../scheduler/constraints.ts'
 import { parseCron, type NextTime } from '../../../formats/cron.ts'
-import { isUnassigned, shouldRun } from '../../task-state.ts'
+import { isCopiedOnlyByPair } from '../../standbys/pair-volumes.ts'
+import { isUnassigned, shouldRun, withoutStandbys } from '../../task-state.ts'
 import { claimsOf } from '../claims.ts'
 import { completeCopies, watchedCopies, type Route } from '../copy-records.ts'
 import { readySteps, type MoveStep } from '../move-steps.ts'
@@ -75,8 +76,8 @@ function wantsCopies(store: StoreView, record: SlotVolumes): boolean {
   const spec = store.get('services', record.serviceId)?.spec
   if (spec === undefined || copySchedule(spec.Labels) === undefined) return false
   const node = store.get('nodes', record.current.nodeId)
-  if (node === undefined || !isUsable(node)) return false
-  const tasks = store.find('tasks', 'slot', slotKey(record))
+  if (node === undefined || !isUsable(node) || isCopiedOnlyByPair(store, record)) return false
+  const tasks = withoutStandbys(store.find('tasks', 'slot', slotKey(record)))
   if (tasks.length === 0 || persistentMounts(spec.TaskTemplate).length === 0) return false
   if (record.isMissing === true || claimsOf(record).some(({ choice }) => choice)) return false
   return tasks.filter(shouldRun).every((task) => {

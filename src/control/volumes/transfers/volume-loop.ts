@@ -85,7 +85,7 @@ export class VolumeLoop implements LoopBody {
   #onTask(before: Task | undefined, after: Task | undefined): void {
     const task = after ?? before
     if (task?.spec.ContainerSpec.Mounts === undefined) return
-    this.#mark(task.nodeId)
+    this.#mark(task.standby?.partnerNodeId ?? task.nodeId)
     // A node that has returned can receive copies once its old task has ended.
     if (isReleased(before, after)) this.#retry(({ isBlocked }) => isBlocked)
   }
@@ -113,6 +113,9 @@ export class VolumeLoop implements LoopBody {
       isDeepStrictEqual(before?.spec, after?.spec)
     )
       return
+    // A pair may now have a third node for its scheduled copies.
+    for (const nodeId of this.#components.emptyPlan()?.indexes.standbysByPartner.groups() ?? [])
+      this.#mark(nodeId)
     // The node may be what the failed jobs were missing.
     this.#retry(({ failures }) => failures > 0)
   }

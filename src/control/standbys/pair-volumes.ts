@@ -1,0 +1,118 @@
+/** Keeps the volume records in line with a pair, which copies and switches its data by itself. */
+import { nameBeforeKept } from '../../store/specs/local-volume.ts'
+import { findPair, partnerOf, wantsStandby } from '../../store/specs/standby.ts'
+import type { Service } from '../../store/tables/services.ts'
+import {
+  slotVolumesId,
+  type SlotVolumes,
+  type VolumeClaim,
+} from '../../store/tables/slot-volumes.ts'
+import { startedVolumesOf, type Task } from '../../store/tables/tasks.ts'
+import type { StoredVolume } from '../../store/tables/volumes.ts'
+import type { StoreView } from '../../store/view.ts'
+import type { Plan } from '../plan.ts'
+import { claimsOf, reportOf } from '../volumes/claims.ts'
+import { DISMISSED_MAX, LOCATIONS_MAX, withFields, withoutCopies } from '../volumes/copy-records.ts'
+import { allowsNode, sharersOf } from '../volumes/partners.ts'
+import { isGone, locationOn, withReportedCopies } from '../volumes/reported-volumes.ts'
+import { ownersOf } from '../volumes/shared-volumes.ts'
+import { earlierVolumes, hasLocalData, locationOf } from '../volumes/volume-records.ts'
+
+/**
+ * Returns the records of the slot and of its jobs, as they are once the standby is the primary.
+ * Nothing counts as abandoned: the nodes' reports show whether any writes were left behind.
+ */
+export function recordsAfterTakeover(plan: Plan, service: Service, primary: Task): SlotVolumes[] {
+  const own = ownRecord(plan, primary)
+  if (own === undefined) return []
+  const location = locationOf(plan, primary)
+  const { nodeId } = location
+  const follow = (record: SlotVolumes, volumes: readonly string[]): SlotVolumes => {
+    const claims = volumes.map((name): VolumeClaim => {
+      const known = claimsOf(record).find((claim) => claim.name === name) ?? { name }
+      if (!location.volumes.includes(name)) return known
+      const started = startedVolumesOf(primary)?.find((volume) => volume.name === name)
+      const version = (started ?? reportOf(plan.store, nodeId, name))?.version
+      return version === undefined ? known : { name, version }
+    })
+    const abandoned = record.abandoned.filter((old) => old.nodeId !== nodeId)
+    const current = { ...location, volumes }
+    return withFields<SlotVolumes>(
+      { ...withoutCopies(record, nodeId, volumes), current, abandoned, claims },
+      {
+        earlier: earlierVolumes(record, volumes),
+        move: undefined,
+        copyError: undefined,
+        isMissing: undefined,
+        isNodeRevoked: undefined,
+      },
+    )
+  }
+  const jobs = sharersOf(plan, service.spec, { ...own.current, volumes: location.volumes })
+  return [
+    follow(own, location.volumes),
+    ...jobs.map(({ record }) => follow(record, record.current.volumes)),
+  ]
+}
+
+/** Returns the record of the task's slot, if the task has local data. */
+export function ownRecord(plan: Plan, task: Task): SlotVolumes | undefined {
+  if (!hasLocalData(plan, task)) return undefined
+  const record = plan.get('slotVolumes', slotVolumesId(task.serviceName, task.slot))
+  return record?.serviceId === task.serviceId ? record : undefined
+}
+
+/** Whether a successor or an operator has given the slot other data than that on the node. */
+export function hasOtherData(record: SlotVolumes, nodeId: string): boolean {
+  return record.current.nodeId !== nodeId || claimsOf(record).some(({ choice }) => choice)
+}
+
+/** Whether the standby's node is the only one that could take a scheduled copy. */
+export function isCopiedOnlyByPair(store: StoreView, { serviceId, current }: SlotVolumes): boolean {
+  const [pair] = ownersOf(store, current.nodeId, current.volumes).flatMap(
+    (owner) => findPair(store, owner) ?? [],
+  )
+  const service = store.get('services', serviceId)
+  if (pair === undefined || service === undefined) return false
+  return store.list('nodes').every(({ id, spec }) => {
+    return (
+      partnerOf(pair, id) !== undefined ||
+      spec.Availability === 'drain' ||
+      !allowsNode(store, service, id)
+    )
+  })
+}
+
+/** Lists the copy of a retired standby as a leftover, so that a move sends only the changes. */
+export function withStandbyCopy({ store }: Plan, record: SlotVolumes, nodeId: string): SlotVolumes {
+  const { copies: reported = [] } = withReportedCopies(store, record)
+  const { copies: others = [] } = withoutCopies(record, nodeId, record.current.volumes)
+  const left = reported.filter((copy) => copy.nodeId === nodeId)
+  const copies = [...others, ...left.map((copy) => ({ ...copy, index: store.index }))]
+  return withFields(record, { copies })
+}
+
+/**
+ * Turns the diverged data that a standby has set aside into a notice. Its branch is dismissed, so
+ * it is reported only once, and not at all if the user has already accepted the loss.
+ */
+export function noteKeptVolume(plan: Plan, { nodeId, name, version, state }: StoredVolume): void {
+  const original = nameBeforeKept(name)
+  if (original === undefined || state === 'removed' || isGone(plan.store, nodeId)) return
+  for (const { id, serviceId } of plan.store.find('slotVolumes', 'name', original)) {
+    const record = plan.get('slotVolumes', id)
+    if (record === undefined || !wantsStandby(plan.get('services', serviceId)?.spec.Labels))
+      continue
+    const { renamed = [], dismissedBranches = [] } = record
+    const isOwn = claimsOf(record).some((claim) => claim.version?.volumeId === version.volumeId)
+    if (!isOwn || dismissedBranches.includes(version.branch)) continue
+    const isListed = renamed.some((old) => old.nodeId === nodeId && old.volumes.includes(name))
+    const added = isListed ? [] : [locationOn(plan.store, nodeId, [name])]
+    plan.maybePut('slotVolumes', {
+      ...record,
+      abandoned: record.abandoned.filter((old) => old.nodeId !== nodeId),
+      renamed: [...renamed, ...added].slice(-LOCATIONS_MAX),
+      dismissedBranches: [...dismissedBranches, version.branch].slice(-DISMISSED_MAX),
+    })
+  }
+}

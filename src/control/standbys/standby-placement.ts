@@ -1,0 +1,125 @@
+/** Chooses the node of a standby. A standby is created on its node, and is never pending. */
+import { defined } from '../../base/assert.ts'
+import { SITE_LABEL } from '../../store/specs/node-labels.ts'
+import { holdsResources, slotKey, type Task, type TaskStandby } from '../../store/tables/tasks.ts'
+import { replacementSource } from '../orchestrator/earlier-spec.ts'
+import type { ServiceContext } from '../orchestrator/service-work.ts'
+import { buildTask } from '../orchestrator/slots.ts'
+import type { Plan } from '../plan.ts'
+import { buildRequirements, rejectionReason, type TaskRequirements } from '../scheduler/filters.ts'
+import { usageWithout } from '../scheduler/handover-placement.ts'
+import type { NodeUsage } from '../scheduler/node-usage.ts'
+import { Placement } from '../scheduler/placement.ts'
+import { rankNodes } from '../scheduler/ranking.ts'
+import { isUnassigned, shouldRun } from '../task-state.ts'
+import { reportOf } from '../volumes/claims.ts'
+import { overlaps, ownersOf } from '../volumes/shared-volumes.ts'
+import { locationOf } from '../volumes/volume-records.ts'
+import type { Demand } from './demands.ts'
+
+export function isSameSite(plan: Plan, nodeId: string, otherId: string): boolean {
+  const site = (id: string): string => plan.get('nodes', id)?.spec.Labels?.[SITE_LABEL] ?? ''
+  return site(nodeId) === site(otherId)
+}
+
+/** Judges nodes for the standby of one primary, against one state of the plan. */
+export class StandbyPlacement {
+  readonly #context: ServiceContext
+  readonly #primary: Task
+  readonly #requirements: TaskRequirements
+  readonly #volumes: readonly string[]
+
+  constructor(context: ServiceContext, primary: Task) {
+    const { plan, service } = context
+    const seed = {
+      id: primary.id,
+      number: primary.slot,
+      nodeId: '',
+      desiredState: 'running',
+    } as const
+    const task = buildTask(plan, replacementSource(plan.store, service, primary), seed)
+    this.#context = context
+    this.#primary = primary
+    this.#requirements = buildRequirements(task, service, plan.store)
+    this.#volumes = locationOf(plan, primary).volumes
+  }
+
+  /**
+   * Prefers a node without recent failures, then one with a copy, and then the scheduler's choice.
+   */
+  bestNodeId(demands: readonly Demand[]): string | undefined {
+    const { plan, observations } = this.#context
+    const { task } = this.#requirements
+    const failures = (id: string): number =>
+      observations.recentFailures(id, task, plan.context.nowMs)
+    const usages = plan.allocations.usages().filter(({ node }) => {
+      return node.id !== this.#primary.nodeId && isSameSite(plan, node.id, this.#primary.nodeId)
+    })
+    return rankNodes(this.#requirements, usages, failures)
+      .map(({ usage }) => usage.node)
+      .toSorted(
+        (a, b) => failures(a.id) - failures(b.id) || this.#dataRank(a.id) - this.#dataRank(b.id),
+      )
+      .find((node) => {
+        const tasks = plan.tasksOfNode(node.id).filter(holdsResources)
+        if (tasks.some((other) => this.#isOwn(other)) || this.#isNameTaken(node.id)) return false
+        return !demands.some((demand) => demand.couldUse(node))
+      })?.id
+  }
+
+  /** Whether a new standby fits in place of the slot's tasks on the node, even if that is down. */
+  canStayOn(nodeId: string): boolean {
+    const usage = this.#usageOn(nodeId)
+    if (usage === undefined || usage.node.spec.Availability === 'drain') return false
+    return rejectionReason(this.#requirements, usage) === undefined && !this.#isNameTaken(nodeId)
+  }
+
+  /**
+   * Writes the standby together with `others`. Returns false if it lacks an address, or the plan is
+   * full.
+   */
+  maybeCreate(nodeId: string, standby: TaskStandby, others: readonly Task[] = []): boolean {
+    const { plan, service, observations } = this.#context
+    const requirements = this.#requirements
+    const usage = defined(this.#usageOn(nodeId), 'a member')
+    const task = { ...requirements.task, id: plan.newId(), standby }
+    const assigned = new Placement(plan, observations).assigned(
+      { service, requirements },
+      task,
+      usage,
+    )
+    return typeof assigned !== 'string' && plan.maybePutAll([...others, assigned])
+  }
+
+  #usageOn(nodeId: string): NodeUsage | undefined {
+    const { plan } = this.#context
+    const usage = plan.allocations.usageOf(nodeId)
+    const own = plan.tasksOfNode(nodeId).filter((task) => this.#isOwn(task) && !isUnassigned(task))
+    return usage && usageWithout(plan, usage, own)
+  }
+
+  #isOwn(task: Task): boolean {
+    return slotKey(task) === slotKey(this.#primary)
+  }
+
+  #isNameTaken(nodeId: string): boolean {
+    const { plan } = this.#context
+    if (this.#volumes.length === 0) return false
+    const isOwned = ownersOf(plan.store, nodeId, this.#volumes).some(({ id }) => {
+      return plan.get('slotVolumes', id)?.current.nodeId === nodeId
+    })
+    const others = plan.tasksOfNode(nodeId).filter((task) => shouldRun(task) && !this.#isOwn(task))
+    return isOwned || others.some((task) => overlaps(locationOf(plan, task).volumes, this.#volumes))
+  }
+
+  /** Versions of the slot's own volumes rank first, and other data under their names last. */
+  #dataRank(nodeId: string): number {
+    const { store } = this.#context.plan
+    let rank = 0
+    for (const name of this.#volumes) {
+      const [found, own] = [nodeId, this.#primary.nodeId].map((id) => reportOf(store, id, name))
+      if (found !== undefined) rank += found.version.volumeId === own?.version.volumeId ? -1 : 1
+    }
+    return rank
+  }
+}

@@ -1,0 +1,127 @@
+/**
+ * Plans the changed slots of the services that have or want standbys
+ * (docs/internals/standby-planner.md). It follows their pairs at the start of a pass, and looks
+ * after their standbys at the end, when the ordinary tasks have taken the capacity that they need.
+ */
+import { at } from '../../base/assert.ts'
+import { slotKey, type Task } from '../../store/tables/tasks.ts'
+import type { Change } from '../../store/view.ts'
+import { allowedStandbyDelayMs } from '../commands/standby-rules.ts'
+import type { Indexes } from '../indexes/indexes.ts'
+import type { Slot } from '../indexes/slot-index.ts'
+import type { Observations } from '../observations.ts'
+import type { Plan } from '../plan.ts'
+import { isPending, isReleased } from '../task-state.ts'
+import type { Worklist } from '../worklist.ts'
+import { dissolve, followPair } from './adoption.ts'
+import { findDemands, type Demand } from './demands.ts'
+import { pairedSlot } from './pair-state.ts'
+import { StandbyPlacement } from './standby-placement.ts'
+import { mayRetire, planStandby, type UpkeepContext } from './standby-upkeep.ts'
+
+type SlotId = Pick<Task, 'serviceId' | 'slot'>
+
+interface Components {
+  readonly worklist: Worklist
+  readonly observations: Observations
+  readonly isReachable: (nodeId: string) => boolean
+}
+
+export class StandbyPlanner {
+  readonly #components: Components
+  readonly #rankedNodesMax: number
+  /** The slots whose standbys may need attention, by `slotKey`. */
+  readonly #due = new Map<string, SlotId>()
+  /** The slots that are looking for a node. */
+  readonly #waiting = new Map<string, SlotId>()
+  #mayHaveDemands = false
+  #rankedNodes = 0
+
+  constructor(components: Components, limits: { readonly rankedNodes: number }) {
+    this.#components = components
+    this.#rankedNodesMax = limits.rankedNodes
+  }
+
+  get hasWork(): boolean {
+    return this.#due.size > 0 || this.#mayHaveDemands
+  }
+
+  onChange({ table, before, after }: Change, { standbys }: Indexes): void {
+    if (standbys.size + this.#waiting.size === 0) return
+    const isRelevant =
+      table === 'tasks'
+        ? isReleased(before, after) || [before, after].some((task) => task && isPending(task))
+        : table === 'nodes' || table === 'slotVolumes'
+    if (!isRelevant) return
+    this.#mayHaveDemands = true
+    for (const [key, id] of this.#waiting) this.#due.set(key, id)
+    this.#waiting.clear()
+  }
+
+  /** Returns whether it has changed anything. The rest of the pass must then be left out. */
+  follow(plan: Plan): boolean {
+    const { worklist, observations } = this.#components
+    const { standbyServices, standbys } = plan.indexes
+    if (standbyServices.size + standbys.size === 0) return false
+    for (const nodeId of plan.changedIds('nodes')) this.onNode(nodeId, plan.indexes)
+    for (const serviceId of new Set([...standbyServices, ...standbys.groups()])) {
+      const service = plan.get('services', serviceId)
+      for (const slot of worklist.slotsOf(serviceId)) {
+        if (service === undefined || typeof slot !== 'number') continue
+        const id = { serviceId, slot }
+        this.#due.set(slotKey(id), id)
+        const paired = pairedSlot(plan, id)
+        if (paired !== undefined) followPair({ plan, service, observations }, paired)
+      }
+    }
+    return plan.hasChanged('tasks') || plan.truncated
+  }
+
+  /** A primary's node may have no task left that would mark the slot. */
+  onNode(nodeId: string, { standbysByPartner }: Indexes): void {
+    for (const { serviceId, slot } of standbysByPartner.members(nodeId))
+      this.#components.worklist.markSlot(serviceId, slot)
+  }
+
+  maintain(plan: Plan): void {
+    if (!this.hasWork || !plan.hasCapacity()) return
+    const demands = findDemands(plan)
+    const contexts = new Map<string, UpkeepContext | undefined>()
+    this.#rankedNodes = 0
+    for (const [key, id] of this.#due) {
+      if (plan.truncated || this.#rankedNodes >= this.#rankedNodesMax) return
+      if (this.#components.worklist.isMarked(id.serviceId)) continue
+      this.#waiting.delete(key)
+      const slot = plan.slots.get(id.serviceId, id.slot)
+      const context = slot && (contexts.get(id.serviceId) ?? this.#context(plan, slot, demands))
+      contexts.set(id.serviceId, context)
+      if (plan.fitsAll(() => context && planStandby(context, slot))) this.#due.delete(key)
+    }
+    for (const demand of demands) this.#makeRoom(plan, demand)
+    this.#mayHaveDemands = plan.truncated
+  }
+
+  #makeRoom(plan: Plan, demand: Demand): void {
+    if (plan.indexes.standbys.size === 0) return
+    const obstacles = demand.obstacles((standby) => {
+      const paired = pairedSlot(plan, standby)
+      return paired !== undefined && mayRetire({ ...this.#components, plan }, paired)
+    })
+    for (const standby of obstacles) dissolve(plan, standby)
+  }
+
+  #context(plan: Plan, { all }: Slot, demands: readonly Demand[]): UpkeepContext | undefined {
+    const task = at(all, 0)
+    const service = plan.get('services', task.serviceId)
+    if (service === undefined) return undefined
+    const context = { ...this.#components, plan, service }
+    const TaskTemplate = plan.decrypted({ ...task, spec: service.spec.TaskTemplate }).spec
+    const delayMs = allowedStandbyDelayMs(plan.store, { ...service.spec, TaskTemplate })
+    const findNode = (primary: Task): string | undefined => {
+      this.#rankedNodes += plan.allocations.nodeCount
+      this.#waiting.set(slotKey(primary), { serviceId: service.id, slot: primary.slot })
+      return new StandbyPlacement(context, primary).bestNodeId(demands)
+    }
+    return { ...context, delayMs, findNode }
+  }
+}

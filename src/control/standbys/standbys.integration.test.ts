@@ -1,0 +1,221 @@
+/* The leader's decisions about standbys, on a site of fake nodes that take over by themselves. */
+import test from 'ava'
+import { at } from '../../base/assert.ts'
+import { LATEST_FORMAT } from '../../store/format.ts'
+import { withReplicas } from '../../store/specs/replicas.ts'
+import type { ServiceSpec } from '../../store/specs/spec.ts'
+import { serviceSpec } from '../../store/testing/fixtures.ts'
+import { removeService } from '../commands/commands.ts'
+import { isStandby, withoutStandbys } from '../task-state.ts'
+import { FakeSite, STANDBY } from '../testing/fake-site.ts'
+import { FakeSwarm } from '../testing/fake-swarm.ts'
+import { perNode, slots, withImage, withTemplate } from '../testing/specs.ts'
+import { HOURLY, PIN, database } from '../testing/volume-fixture.ts'
+import { REPLACE_AFTER_MS, RETIRE_AFTER_MS } from './standby-upkeep.ts'
+
+const DB = database(STANDBY)
+const WEB = serviceSpec('web', 1, { Labels: STANDBY })
+const DUMP = { ...database({}, { name: 'dump' }), Mode: { ReplicatedJob: {} } }
+
+/** A node has room for one such task. */
+function large(spec: ServiceSpec): ServiceSpec {
+  return withTemplate(spec, { Resources: { Reservations: { NanoCPUs: 3e9 } } })
+}
+
+function roles({ started, pair }: FakeSite): string {
+  const running = started.map(({ nodeId }) => nodeId).join() || 'nothing'
+  return `${running} runs, ${pair?.standbyNodeId ?? 'nothing'} stands by`
+}
+
+test('a standby stays at the site of its primary', async (t) => {
+  const site = await FakeSite.start(DB, 3)
+  t.is(roles(site), 'n1 runs, n2 stands by')
+  t.truthy(site.standby?.address)
+  site.label('n1', { 'skein.site': 'shop' })
+  await site.wait(5_000)
+  t.is(roles(site), 'n1 runs, nothing stands by')
+  site.label('n3', { 'skein.site': 'shop' })
+  await site.wait(5_000)
+  t.is(roles(site), 'n1 runs, n3 stands by')
+})
+
+test('each slot has a standby for as long as it exists', async (t) => {
+  const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
+  await swarm.start(3)
+  const id = swarm.createService(database(STANDBY, { replicas: 3, source: 'db-{{.Task.Slot}}' }))
+  await swarm.settle(300)
+  t.deepEqual(slots(swarm.tasks(id).filter(isStandby)), [1, 2, 3])
+  swarm.updateService(id, (spec) => withReplicas(spec, 1))
+  await swarm.settle(300)
+  t.deepEqual(slots(swarm.tasks(id)), [1, 1])
+})
+
+test('a stored label that would be refused gives no standby', async (t) => {
+  const site = await FakeSite.start(database(PIN))
+  const { meta, ...service } = site.swarm.service(site.id)
+  const object = { ...service, spec: database({ ...PIN, ...STANDBY }) }
+  site.swarm.write([{ type: 'update', table: 'services', object, version: meta.version }])
+  await site.wait(5_000)
+  t.is(roles(site), 'n1 runs, nothing stands by')
+})
+
+test('a standby gives its capacity to an ordinary task, and takes it back', async (t) => {
+  const site = await FakeSite.start(large(DB))
+  const id = site.swarm.createService(large(serviceSpec('other', 1)))
+  await site.wait(10_000)
+  t.is(site.swarm.running(id).length, 1)
+  t.is(roles(site), 'n1 runs, nothing stands by')
+  site.swarm.write(removeService(site.swarm.store, id))
+  await site.wait(5_000)
+  t.is(roles(site), 'n1 runs, n2 stands by')
+})
+
+test('a job follows a takeover, and the diverged data is reported once', async (t) => {
+  const site = await FakeSite.start(DB, 3)
+  const jobId = site.swarm.createService(DUMP)
+  await site.wait(5_000)
+  site.powerOff('n1')
+  await site.wait(40_000)
+  t.is(roles(site), 'n2 runs, n1 stands by')
+  t.deepEqual(perNode(site.swarm.running(jobId)), { n2: 1 })
+  t.deepEqual(site.notices, [
+    'volume db on node host-n2 lacks writes that were made on node host-n1',
+  ])
+  site.powerOn('n1')
+  await site.wait(10_000)
+  t.regex(
+    site.notices.join(),
+    /^earlier data was set aside on node host-n1 \(volume db-kept-[\d-]+\)$/,
+  )
+})
+
+for (const turns of [1, 2, 3]) {
+  for (const firstId of ['n1', 'n2']) {
+    test(`turn ${turns} is adopted without a restart if ${firstId} returns first`, async (t) => {
+      const site = await FakeSite.start(DB)
+      site.offline.add('n1').add('n2')
+      for (let turn = 0; turn < turns; turn += 1) {
+        const { nodeId } = at(site.started, 0)
+        site.powerOff(nodeId)
+        await site.wait(15_000)
+        site.powerOn(nodeId)
+        await site.wait(5_000)
+      }
+      const { id } = at(site.started, 0)
+      site.offline.delete(firstId)
+      await site.wait(30_000)
+      site.offline.clear()
+      await site.wait(20_000)
+      t.like(site.started, [{ id }])
+      t.is(site.pair?.turn, turns)
+      t.like(withoutStandbys(site.swarm.running(site.id)), [{ id }])
+    })
+  }
+}
+
+for (const spec of [DB, WEB]) {
+  test(`an update of ${spec.Name} keeps the pair, and replaces the standby last`, async (t) => {
+    const site = await FakeSite.start(large(spec), 3)
+    const { pair, standby } = site
+    site.update((current) => withImage(current, 'new:1'))
+    await site.wait(7_000)
+    t.is(site.started[0]?.spec.ContainerSpec.Image, 'new:1')
+    t.is(site.standby?.id, standby?.id)
+    await site.wait(10_000)
+    t.is(site.standby?.spec.ContainerSpec.Image, 'new:1')
+    t.deepEqual(site.pair, pair)
+    t.is(site.swarm.service(site.id).updateStatus?.state, 'completed')
+  })
+
+  for (const size of [2, 3]) {
+    test(`a drain moves ${spec.Name} without a loss among ${size} full nodes`, async (t) => {
+      const site = await FakeSite.start(large(spec), size)
+      const { id } = at(site.started, 0)
+      site.swarm.setAvailability('n1', 'drain')
+      await site.wait(20_000)
+      t.is(roles(site), `n2 runs, ${size === 2 ? 'nothing' : 'n3'} stands by`)
+      t.true(site.disks.hasWritesOf(at(site.started, 0), id))
+      t.deepEqual(site.notices, [])
+    })
+  }
+
+  for (const action of ['drained', 'removed']) {
+    test(`the standby of ${spec.Name} takes over from a dead node that is ${action}`, async (t) => {
+      const site = await FakeSite.start({ ...spec, Labels: { 'skein.standby': 'on' } }, 3)
+      const id = site.standby?.id
+      site.powerOff('n1')
+      await site.wait(2_000)
+      if (action === 'drained') site.swarm.setAvailability('n1', 'drain')
+      else site.remove('n1')
+      await site.wait(50_000)
+      t.is(roles(site), 'n2 runs, n3 stands by')
+      t.is(site.started[0]?.id, id)
+    })
+  }
+
+  test(`${spec.Name} moves to its standby's node if the constraints leave no other`, async (t) => {
+    const site = await FakeSite.start(spec)
+    site.update((current) => withTemplate(current, { Placement: { Constraints: ['node.id==n2'] } }))
+    await site.wait(20_000)
+    t.is(roles(site), 'n2 runs, nothing stands by')
+    t.deepEqual(site.notices, [])
+  })
+
+  test(`${spec.Name} leaves a lost pair only if it has no data`, async (t) => {
+    const site = await FakeSite.start(spec, 3)
+    site.offline.add('n1').add('n2')
+    await site.wait(30_000)
+    site.offline.clear()
+    await site.wait(10_000)
+    t.regex(roles(site), spec === DB ? /^n1 runs, n2/ : /^n3 runs, n[12]/)
+  })
+}
+
+test('the label changes and ends without a restart', async (t) => {
+  const site = await FakeSite.start(DB)
+  const [{ pair }, { id }] = [site, at(site.started, 0)]
+  site.update((spec) => ({ ...spec, Labels: { 'skein.standby': '9s' } }))
+  await site.wait(2_000)
+  t.like(site.pair, { ...pair, delayMs: 9_000 })
+  site.update((spec) => ({ ...spec, Labels: {} }))
+  await site.wait(2_000)
+  t.is(site.pair, undefined)
+  t.like(site.started, [{ id }])
+})
+
+test('a standby that is down is retired late, and only for another node', async (t) => {
+  const site = await FakeSite.start(DB, 3)
+  site.powerOff('n2')
+  await site.wait(RETIRE_AFTER_MS)
+  t.is(roles(site), 'n1 runs, n2 stands by')
+  site.swarm.setAvailability('n3', 'pause')
+  await site.wait(30_000)
+  t.is(roles(site), 'n1 runs, n2 stands by')
+  site.swarm.setAvailability('n3', 'active')
+  await site.wait(2_000)
+  t.is(roles(site), 'n1 runs, n3 stands by')
+})
+
+test('a rejected standby fails no update, and is retried before it moves', async (t) => {
+  const site = await FakeSite.start(DB, 3)
+  site.node('n2').defect = 'rejected'
+  site.update((spec) => withImage(spec, 'new:1'))
+  await site.wait(REPLACE_AFTER_MS)
+  t.like(site.standby, { nodeId: 'n2', status: { state: 'rejected' } })
+  t.is(site.swarm.service(site.id).updateStatus?.state, 'completed')
+  await site.wait(3 * REPLACE_AFTER_MS)
+  t.is(roles(site), 'n1 runs, n3 stands by')
+})
+
+test("scheduled copies leave the standby's node to the pair", async (t) => {
+  for (const size of [2, 3]) {
+    const site = await FakeSite.start(database({ ...STANDBY, ...HOURLY }), size)
+    await site.wait(10_000)
+    const { copies = [], copyError } = at(site.swarm.store.list('slotVolumes'), 0)
+    t.deepEqual(
+      copies.map(({ nodeId }) => nodeId),
+      size === 2 ? [] : ['n3'],
+    )
+    t.is(copyError, undefined)
+  }
+})
