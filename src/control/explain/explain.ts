@@ -133,15 +133,7 @@ function currentTasks(plan: Plan, service: Service): Task[] {
   const isCurrent = (task: Task): boolean =>
     !isJob(service.spec) || task.jobIteration === iterationOf(service)
   return listSlots(plan, service)
-    .flatMap(
-      (slot) =>
-        finishedTask(slot) ?? [
-          ...new Set([
-            ...slot.live,
-            ...slot.tasks.filter((task) => task.standby && shouldRun(task)),
-          ]),
-        ],
-    )
+    .flatMap((slot) => finishedTask(slot) ?? [...slot.live, ...slot.standbys.filter(shouldRun)])
     .filter(isCurrent)
 }
 
