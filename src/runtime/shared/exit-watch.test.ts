@@ -11,7 +11,7 @@ import { timeoutSignal, until } from '../../base/testing/until.ts'
 import { loadNative } from '../../host/addon.ts'
 import { identifyProcess, type ProcessIdentity } from '../../host/process-identity.ts'
 import { readKernelFile } from '../operations/kernel-file.ts'
-import { waitForExit } from './exit-watch.ts'
+import { readExitIfDead, waitForExit } from './exit-watch.ts'
 import { TaskFiles } from './task-files.ts'
 
 const load = loadNative()
@@ -101,4 +101,11 @@ test('running out of memory is reported once, while the task is still running', 
   await writeFile(files.exit, '0')
   t.like(await exit, { outOfMemory: true })
   t.is(reports, 1)
+})
+
+test('after a reboot, nothing waits for an exit file', async (t) => {
+  const files = await taskFiles(t, process.pid)
+  await files.writeProcess({ pid: process.pid, startTime: '1', bootId: 'the last one' })
+  const clock = { ...systemClock, after: () => t.fail('a timer was started') }
+  t.deepEqual(await readExitIfDead(files, clock), { exitCode: undefined, outOfMemory: false })
 })
