@@ -63,26 +63,35 @@ test.serial(
   },
 )
 
-test.serial('a replica that was restarted without a leader gets its neighbour’s traffic', async (t) => {
-  // Each run of a plain process has a new port, so a balancer cannot reach it by accident.
-  await using swarm = unprivilegedSwarm(3, 44)
-  await swarm.start()
-  await swarm.form(1)
-  const tasks = await createWeb(swarm, 1, 8044, '--constraint', 'node.hostname==n3')
-  const neighbour = swarm.node(1)
-  const untilAnswer = (old?: string): Promise<string> =>
-    until('the replica to answer through its neighbour', async () => {
-      return [...(await distinctResponses(neighbour.host, 8044, 1))].find((text) => text !== old)
-    })
-  const before = await untilAnswer()
+test.serial(
+  'a replica that was restarted without a leader gets its neighbour’s traffic',
+  async (t) => {
+    // Each run of a plain process has a new port, so a balancer cannot reach it by accident.
+    await using swarm = unprivilegedSwarm(3, 44)
+    await swarm.start()
+    await swarm.form(1)
+    const tasks = await createWeb(swarm, 1, 8044, '--constraint', 'node.hostname==n3')
+    const neighbour = swarm.node(1)
+    const untilAnswer = (old?: string): Promise<string> =>
+      until('the replica to answer through its neighbour', async () => {
+        return [...(await distinctResponses(neighbour.host, 8044, 1))].find((text) => text !== old)
+      })
+    const before = await untilAnswer()
 
-  await swarm.node(0).kill('SIGKILL')
-  process.kill(at(pids(tasks).filter((pid) => pid > 0), 0), 'SIGKILL')
-  const after = await untilAnswer(before)
-  await neighbour.kill('SIGKILL')
-  await neighbour.start()
-  t.is(await untilAnswer(before), after)
-})
+    await swarm.node(0).kill('SIGKILL')
+    process.kill(
+      at(
+        pids(tasks).filter((pid) => pid > 0),
+        0,
+      ),
+      'SIGKILL',
+    )
+    const after = await untilAnswer(before)
+    await neighbour.kill('SIGKILL')
+    await neighbour.start()
+    t.is(await untilAnswer(before), after)
+  },
+)
 
 test.serial(
   'a killed process is restarted on its node, logs are kept, and leaving cleans up',
