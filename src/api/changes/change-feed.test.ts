@@ -491,3 +491,13 @@ test('a long task history follows the first frame', async (t) => {
   )
   t.is(tasks.size, ids.length + 1)
 })
+
+test('a waiting standby is not among the tasks, and causes no problem of a stuck task', async (t) => {
+  const node = await TestNode.start(2)
+  const mirror = await node.follow(t)
+  const id = await node.create(serviceSpec('db', 1, { Labels: { 'skein.standby': 'on' } }))
+  t.is(node.swarm.store.list('tasks').length, 2)
+  t.is(mirror.tasks.size, 1)
+  t.like(mirror.services.get(id), { RunningTasks: 1, DesiredTasks: 1 })
+  t.is(statusReport(node.components).Services, '1/1 converged')
+})

@@ -9,6 +9,7 @@ import { ageText, timeText } from './move-text.ts'
 import { isGone } from './reported-volumes.ts'
 import { hasStarted, formatVolumes } from './task-volumes.ts'
 import { findSlotData, volumeView } from './volume-records.ts'
+import { findPair } from '../../store/specs/standby.ts'
 
 /** Tells the user that a task started without its slot's previous data. */
 interface MoveNotice {
@@ -21,6 +22,8 @@ interface MoveNotice {
 export function moveNotice(store: StoreView, task: Task): MoveNotice | undefined {
   if (!hasStarted(task) || compareTaskStates(task.desiredState, 'complete') > 0) return undefined
   const data = findSlotData(volumeView(store), task)
+  // The record does not describe a takeover until the leader has adopted it.
+  if (data !== undefined && findPair(store, task)?.standbyNodeId === task.nodeId) return undefined
   // A job's earlier run may have ended before the slot moved.
   if (isTerminal(task.status.state) && task.nodeId !== data?.current.nodeId) return undefined
   return data && dataNotice(store, data, task.nodeId)
