@@ -93,7 +93,7 @@ export function correctedTasks(
 }
 
 /**
- * A primary that became the standby while its node was away is still stored as running. Returns
+ * A primary that became the standby while its node was down is still stored as running. Returns
  * such a task as a waiting one, and undefined for any other task.
  */
 export function asWaitingStandby(task: Task): Task | undefined {

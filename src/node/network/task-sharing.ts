@@ -30,7 +30,7 @@ const COMMIT_WAIT_MS = { linked: 400, unlinked: 1_200, metered: 10_000 }
 const COMMIT_ROUND_TRIPS = 4
 /** Peers are asked for reports after this long without a leader, which outlasts most elections. */
 const ASK_AFTER_MS = 1_000
-/** Links are opened all at once only within a partition or site of at most this many peers. */
+/** Links are opened immediately only within a partition or site of at most this many peers. */
 export const NEARBY_PEERS_MAX = 32
 /** Links to the other peers are opened one by one, so that a large swarm is not overloaded. */
 const DISTANT = { waitMs: 10_000, intervalMs: 2_000 }
