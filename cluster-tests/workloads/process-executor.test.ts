@@ -64,7 +64,7 @@ test.serial(
 )
 
 test.serial(
-  'a replica that was restarted without a leader gets its neighbour’s traffic',
+  'a replica that was restarted without a leader gets its neighbour’s traffic (long)',
   async (t) => {
     // Each run of a plain process has a new port, so a balancer cannot reach it by accident.
     await using swarm = unprivilegedSwarm(3, 44)
@@ -160,7 +160,8 @@ test.serial('without a leader, a restarted process responds on its new port (lon
       async () => (await distinctResponses(daemon.host, 8045, 4)).size === 2,
     )
   }
-  t.is((await swarm.running(first)).length, 2)
+  // The replica can get traffic before its restart is committed.
+  t.is((await swarm.untilRunning(first, 2)).length, 2)
 })
 
 test.serial('processes survive a daemon crash and the new daemon adopts them', async (t) => {
