@@ -14,7 +14,7 @@ for (const [prefix, suffix, remote] of [
     run(`ip link add eth0 up type veth peer eth0 netns ${router}`)
     run(`ip link set eth0 up && ip address add ${gateway}${suffix} dev eth0`, router)
     run(`ip address add ${prefix}2${suffix} dev eth0 && ip route add default via ${gateway}`)
-    // The partner, its floating address, a client that has gone and a static entry.
+    // The partner, its floating address, a client that is offline and a static entry.
     for (const [host, mac, state] of [
       [3, 3, 'reachable'],
       [50, 3, 'reachable'],

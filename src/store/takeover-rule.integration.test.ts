@@ -47,7 +47,7 @@ const FAULTS = {
   break: (machine) => (machine.isBroken = !machine.isBroken),
   request: (machine, { nowMs }) => (machine.request = { id: `${nowMs}`, acceptsStale: false }),
   cancel: (machine) => (machine.request = undefined),
-  mend: (machine, world) => mend(machine, world),
+  repair: (machine, world) => repair(machine, world),
 } satisfies Record<string, Fault>
 
 function anyEvents(faults: Partial<typeof FAULTS>, ...sides: (0 | 1)[]) {
@@ -63,7 +63,7 @@ function play(world: PairWorld, events: (readonly [keyof typeof FAULTS, 0 | 1, n
   }
 }
 
-function mend(machine: PairMachine, world: PairWorld) {
+function repair(machine: PairMachine, world: PairWorld) {
   Object.assign(machine, { isPlugged: true, isBroken: false, request: undefined })
   machine.thaw(world.nowMs)
   machine.startDaemon(world.nowMs)
@@ -71,7 +71,7 @@ function mend(machine: PairMachine, world: PairWorld) {
 
 function heal(world: PairWorld) {
   world.isSplit = false
-  for (const machine of world.machines) mend(machine, world)
+  for (const machine of world.machines) repair(machine, world)
   world.run(SETTLE_MS)
 }
 
@@ -132,7 +132,7 @@ test('nothing that happens only to the standby makes it start', (t) => {
   t.notThrows(() => fc.assert(property, RUNS))
 })
 
-/** The two machines fail at once, and the standby returns first. */
+/** The two machines fail together, and the standby returns first. */
 const SHARED_OUTAGES = {
   'a power cut': ['off', 'on', 280_000],
   'a switch that restarts': ['unplug', 'plug', 25_000],

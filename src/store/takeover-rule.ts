@@ -20,7 +20,7 @@ export const PRIMARY_BOOT_WAIT_MS = 10_000
 export const STANDBY_BOOT_WAIT_MS = 300_000
 /** How long to wait for a silent partner whose containers are probably running. */
 export const DAEMON_GRACE_MS = 120_000
-/** Switch ports do not all return at once, so a node that was isolated waits at least this long. */
+/** Switch ports do not all return together, so a node that was isolated waits at least this long. */
 export const RECONNECT_WAIT_MS = 30_000
 /** A takeover needs a probe that began at most this long ago. */
 const PROBE_AGE_MAX_MS = 6_000
@@ -40,7 +40,7 @@ export interface PairMessage {
   readonly isLeaving?: boolean | undefined
 }
 
-/** What a node has found out while its partner was silent. */
+/** The state of the network while the partner was silent. */
 export interface Probe {
   readonly startedMs: number
   /** Whether anything else on the network between the two nodes answers. */
@@ -105,7 +105,7 @@ export class TakeoverRule {
     return this.#probe?.isConnected === false
   }
 
-  /** Returns the partner's latest message, unless it has gone silent. */
+  /** Returns the partner's latest message, unless it is silent. */
   partner(nowMs: number): PairMessage | undefined {
     const heard = this.#heard
     return heard !== undefined && nowMs - heard.atMs < SILENCE_MS ? heard.message : undefined

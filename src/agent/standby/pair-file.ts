@@ -30,7 +30,7 @@ const content = z.object({ seenIndex: z.int(), sides: z.array(z.object({ pair, t
 export class PairFile {
   readonly #path: string
   readonly #writer: LatestTask<SavedPairs>
-  /** The sides that are on disk or on their way there, as JSON. */
+  /** The sides that are on disk or being written, as JSON. */
   #requested: string | undefined
   #isFailing = false
 

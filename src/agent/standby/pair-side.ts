@@ -122,8 +122,8 @@ export class PairSide {
     readonly signal: AbortSignal
   }): Promise<void> {
     const { acceptsStale, signal } = options
-    const refusal = this.#refusal(acceptsStale)
-    if (refusal !== undefined) throw cannotTakeOver(refusal)
+    const rejection = this.#rejection(acceptsStale)
+    if (rejection !== undefined) throw cannotTakeOver(rejection)
     const outcome = Promise.withResolvers<void>()
     const failures = new Set(this.#runners.filter(hasFailed))
     this.#request = { id: newIdentifier(this.#components.random), acceptsStale, outcome, failures }
@@ -164,7 +164,7 @@ export class PairSide {
     })
   }
 
-  #refusal(acceptsStale: boolean): string | undefined {
+  #rejection(acceptsStale: boolean): string | undefined {
     const { isPrimary, partner, copy } = this.#state
     if (isPrimary) return 'this node is already the primary'
     if (this.#request !== undefined) return 'another takeover is in progress'

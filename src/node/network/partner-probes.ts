@@ -21,7 +21,7 @@ import { isLinkLocal } from '../../host/host-addresses.ts'
 /** Allows for one lost SYN. */
 const CONNECT_TIMEOUT_MS = 1_200
 const CONNECT_RETRY_MS = 100
-/** A refusal proves as much as a connection does, and this port is the least often filtered. */
+/** A reset proves as much as a connection does, and this port is the least often filtered. */
 const CHECK_PORT = 443
 const MEMBERS_MAX = 8
 const CAP_NET_ADMIN = 1n << 12n
@@ -66,9 +66,11 @@ export class HostPartnerProbes implements PartnerProbes {
       return await anyOf(others, signal, (host, each) => this.#hostAnswers(host, each))
     }
     const partner = canonical(this.#endpointOf(partnerNodeId)?.host ?? '')
-    if (partner !== undefined && isOwn(partner)) return true
+    // A partner that has been removed from the swarm was presumably on this node's network.
+    const onLan = partner ?? canonical(this.#endpointOf(nodeId)?.host ?? '')
+    if (onLan?.startsWith('127.') || (partner !== undefined && isOwn(partner))) return true
     const members = this.#otherMembers(partnerNodeId)
-    const answer = partner && (await this.#askLan(partner, members, signal))
+    const answer = onLan && (await this.#askLan(onLan, members, signal))
     if (typeof answer === 'boolean') return answer
     return await anyOf(members, signal, (id, each) => this.#memberAnswers(id, each))
   }

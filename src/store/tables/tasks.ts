@@ -93,7 +93,7 @@ export interface TaskStatus {
   readonly pair?: PairReport
 }
 
-/** What a node knows about the pair of a task's slot. */
+/** A node's view of the pair of a task's slot. */
 export interface PairReport {
   readonly id: string
   /** The highest turn that the node has heard of. */

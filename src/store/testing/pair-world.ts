@@ -11,7 +11,7 @@ import { PairMachine } from './pair-machine.ts'
 export const COPY_INTERVAL_MS = 60_000
 const RECONNECT_MAX_MS = 40_000
 const LATENCY_MAX_MS = 900
-/** How long a probe waits for a host that does not answer. */
+/** The timeouts of a probe. */
 const PARTNER_TIMEOUT_MS = 1_200
 const LAN_TIMEOUT_MS = 2_300
 
