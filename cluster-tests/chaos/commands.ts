@@ -3,24 +3,28 @@ import { rmSync, writeFileSync } from 'node:fs'
 import type { Random } from '../../src/base/random.ts'
 import type { Machine } from '../harness/machine.ts'
 import { MANAGERS, WORKERS, pick, type CommandKind } from './plan.ts'
-import { IMAGES, JOB, SECRETS, STACK, createCommand, stackFile } from './workloads.ts'
+import { IMAGES, JOB, PAIRED, SECRETS, STACK, createCommand, stackFile } from './workloads.ts'
 import type { World } from './world.ts'
 
-type Command = (world: World, manager: Machine, random: Random) => Promise<unknown>
+type Command = (
+  world: World,
+  manager: Machine,
+  random: Random,
+  service?: string,
+) => Promise<unknown>
 
 /** Most drains pick the node of one of these services, or too few would move a volume. */
 const DRAIN_TARGETS = ['moving', 'moving', 'copied', 'none', 'none']
 
 export const COMMANDS: Readonly<Record<CommandKind, Command>> = {
-  async update(world, manager, random) {
-    const [service, image] = [pickService(world, random), pick(random, IMAGES)]
+  async update(world, manager, random, service = pickService(world, random)) {
+    const image = pick(random, IMAGES)
     const isStateless = service === 'web' || service === 'agent'
     const order = isStateless ? pick(random, ['start-first', 'stop-first']) : 'stop-first'
     if (!(await loadImage(world, manager, image))) return
     await deployVersion(world, manager, service, ['--image', image, '--update-order', order])
   },
-  'broken-update'(world, manager, random) {
-    const service = pickService(world, random)
+  'broken-update'(world, manager, random, service = pickService(world, random)) {
     const flags = [
       '--env-add',
       'BROKEN=1',
@@ -30,8 +34,7 @@ export const COMMANDS: Readonly<Record<CommandKind, Command>> = {
     world.expectations.forget(service)
     return world.attempt(manager, 'service', 'update', '-d', ...flags, service)
   },
-  rollback(world, manager, random) {
-    const service = pickService(world, random)
+  rollback(world, manager, random, service = pickService(world, random)) {
     world.expectations.forget(service)
     return world.attempt(manager, 'service', 'rollback', '-d', service)
   },
@@ -40,8 +43,11 @@ export const COMMANDS: Readonly<Record<CommandKind, Command>> = {
     const isDone = await world.attempt(manager, 'service', 'scale', '-d', `${service}=${replicas}`)
     world.expectations.record(service, 'replicas', replicas, isDone)
   },
-  async drain(world, manager, random) {
-    const [anyMachine, service] = [pick(random, world.machines), pick(random, DRAIN_TARGETS)]
+  async drain(world, manager, random, target) {
+    const [anyMachine, service] = [
+      pick(random, world.machines),
+      target ?? pick(random, DRAIN_TARGETS),
+    ]
     const drained =
       world.machines.find((machine) =>
         machine.containers().some(({ env }) => env.get('SERVICE') === service),
@@ -58,8 +64,7 @@ export const COMMANDS: Readonly<Record<CommandKind, Command>> = {
     if (world.removed.size > 0 || world.hasLostNode) return
     await world.attempt(machine, 'volume', 'prune', '--all')
   },
-  async recreate(world, manager, random) {
-    const { name } = pick(random, world.workloads)
+  async recreate(world, manager, random, name = pick(random, unpairedServices(world))) {
     world.removed.add(name)
     world.expectations.forget(name)
     if (await world.attempt(manager, 'service', 'rm', name)) await create(world, manager, name)
@@ -91,13 +96,34 @@ export const COMMANDS: Readonly<Record<CommandKind, Command>> = {
     await world.must(manager, 'trust', 'sign', ...release)
     await world.must(manager, 'swarm', 'upgrade', '-d', '--monitor', '2s', ...release)
   },
+  async hold(world, _, random) {
+    const machine = world.pair.members()[random.integer(2)]
+    if (machine?.isUp === true) await world.attempt(machine, 'task', 'hold', PAIRED)
+  },
+  'release-holds': (world) => releaseHolds(world, world.pair.members()),
+  async 'take-over'(world, _, random) {
+    const standby = world.pair.standbys().find(({ isUp }) => isUp)
+    // The short timeout calls the takeover off halfway.
+    const timeout = ['--timeout', pick(random, ['1s', '10s', '10s'])]
+    if (standby !== undefined) await world.attempt(standby, 'task', 'take-over', ...timeout, PAIRED)
+  },
 }
 
-function pickService({ workloads }: World, random: Random): string {
+/** The service with a standby has its own steps in the plan. */
+function unpairedServices({ workloads }: World): string[] {
+  return workloads.map(({ name }) => name).filter((name) => name !== PAIRED)
+}
+
+function pickService(world: World, random: Random): string {
   return pick(
     random,
-    workloads.filter(({ name }) => name !== JOB),
-  ).name
+    unpairedServices(world).filter((name) => name !== JOB),
+  )
+}
+
+export async function releaseHolds(world: World, machines: readonly Machine[]): Promise<void> {
+  for (const machine of machines.filter(({ isUp }) => isUp))
+    await world.attempt(machine, 'task', 'release', PAIRED)
 }
 
 /** Loads an image unless the manager has it. Returns whether it has the image now. */
@@ -129,13 +155,13 @@ export async function deployVersion(
   world.expectations.record(service, 'version', version, isDone)
 }
 
-/** Rotates both secrets together. `web` starts only if they match. */
+/** Rotates both secrets together. Their services start only if they match. */
 async function rotateSecrets(world: World, manager: Machine): Promise<void> {
   const [value, file] = [world.newValue(), world.path('secret')]
   writeFileSync(file, value)
   const pairs = SECRETS.flatMap((name) => [name, file])
   const isDone = await world.attempt(manager, 'secret', 'rotate', '-d', ...pairs)
-  world.expectations.record('web', 'secret', value, isDone)
+  for (const service of ['web', PAIRED]) world.expectations.record(service, 'secret', value, isDone)
 }
 
 export async function activateNodes(world: World, manager: Machine): Promise<void> {

@@ -6,16 +6,18 @@ import { errorText } from '../../src/base/errors.ts'
 import { seededRandom } from '../../src/base/random.ts'
 import type { TestBuild } from '../harness/test-builds.ts'
 import { COMMANDS, admit, create, createMarker } from './commands.ts'
+import { runDrill } from './drills.ts'
 import { FAULTS, recover } from './faults.ts'
 import { heal } from './healing.ts'
-import { StatusMonitor, checkSafety, requireNone } from './monitor.ts'
-import { pick, planRun, type Step } from './plan.ts'
+import { StatusMonitor, checkPair, checkSafety, requireNone } from './monitor.ts'
+import { pick, planDrills, planRun, type Step } from './plan.ts'
 import { removeEverything } from './removal.ts'
 import { IMAGES, NETWORK, SECRETS } from './workloads.ts'
 import { World } from './world.ts'
 
 const WRITE_INTERVAL_MS = 400
 const MONITOR_INTERVAL_MS = 4_000
+const PAIR_INTERVAL_MS = 1_000
 /** The part of each image that no other image has. */
 const IMAGE_CONTENT_BYTES = 2 ** 20
 
@@ -34,10 +36,8 @@ export async function runFaultTest(
   const monitors = world.machines.map((machine) => new StatusMonitor(world, machine))
   const checks = [() => checkSafety(world), ...monitors.map((monitor) => () => monitor.check())]
   try {
-    await Promise.race([
-      whileRepeating(checks, MONITOR_INTERVAL_MS, runPlan(world, options)),
-      interrupted,
-    ])
+    const work = whileRepeating([() => checkPair(world)], PAIR_INTERVAL_MS, runPlan(world, options))
+    await Promise.race([whileRepeating(checks, MONITOR_INTERVAL_MS, work), interrupted])
     checkSafety(world)
     world.note(`passed: ${summarise(world)}`)
     return true
@@ -62,6 +62,7 @@ async function runPlan(world: World, { seed, faults }: FaultTestOptions): Promis
     for (const rows of world.databases) await rows.finishWrites()
     world.note('== healing')
     await heal(world)
+    for (const kind of planDrills(seed, index)) await runDrill(world, kind)
   }
   const empty = world.databases.filter(({ acknowledged }) => acknowledged.size === 0)
   requireNone(
@@ -101,7 +102,7 @@ async function runSteps(world: World, steps: readonly Step[]): Promise<void> {
     const machine = world.machine(step.node)
     if (step.type === 'command') {
       manager = machine
-      await COMMANDS[step.kind](world, manager, seededRandom(step.seed))
+      await COMMANDS[step.kind](world, manager, seededRandom(step.seed), step.service)
     } else if (step.type === 'fault') {
       await createMarker(world, manager)
       world.note(`FAULT ${step.kind} ${machine.name}`)
@@ -127,10 +128,12 @@ async function whileRepeating(
   await Promise.all([work.finally(() => ended.abort()), ...loops])
 }
 
-function summarise({ counts, databases, expectations, copies }: World): string {
+function summarise({ counts, databases, expectations, copies, pair }: World): string {
   const rows = databases.reduce((sum, { acknowledged }) => sum + acknowledged.size, 0)
   return [
     `${counts.faults} faults`,
+    `${counts.drills} drills`,
+    `${pair.takeovers} takeovers`,
     `${counts.acknowledged} of ${counts.commands} commands acknowledged`,
     `${expectations.markers.size} markers`,
     `${rows} rows`,
@@ -142,7 +145,7 @@ function summarise({ counts, databases, expectations, copies }: World): string {
 /** Writes each node's view of the swarm next to its log. */
 async function saveState(world: World): Promise<void> {
   const names = world.workloads.map(({ name }) => name)
-  const local = ['status', 'info']
+  const local = ['status', 'info', 'volume ls', 'node floating-ips']
   const swarm = [
     ...['node ls', 'volume ls --all-nodes', 'swarm upgrade --status'],
     ...names.flatMap((name) => [`service ps --no-trunc ${name}`, `explain ${name}`]),

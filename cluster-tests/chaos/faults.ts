@@ -13,7 +13,7 @@ export const FAULTS: Readonly<Record<FaultKind, Fault>> = {
   'kill-containers': killContainers,
   'pause-daemon': (machine) => machine.pauseDaemon(),
   'cut-power': (machine) => machine.cutPower(),
-  isolate: (machine, world) => separate(machine, world, [machine.index], except(machine.index)),
+  isolate,
   'drop-incoming': ({ name, index }, { hosts }) => hosts.drop(name, except(index), [index]),
   'drop-outgoing': ({ name, index }, { hosts }) => hosts.drop(name, [index], except(index)),
   'cut-one-link'(machine, world, random) {
@@ -39,6 +39,10 @@ export async function recover(machine: Machine, world: World): Promise<void> {
   world.hosts.stopDropping(machine.name)
   machine.disk.free()
   await machine.start()
+}
+
+export function isolate(machine: Machine, world: World): void {
+  separate(machine, world, [machine.index], except(machine.index))
 }
 
 function killContainers(machine: Machine): void {

@@ -6,7 +6,7 @@ import { fetchText } from '../harness/http.ts'
 import type { Machine } from '../harness/machine.ts'
 import { listContainers, readText } from '../harness/processes.ts'
 import { describeRows } from './rows.ts'
-import type { World } from './world.ts'
+import { FLOATING_ADDRESS, type World } from './world.ts'
 
 /** A daemon stops cleanly in order to start another release. */
 export function unexpectedExits({ machines, hasRollout }: World): string[] {
@@ -36,7 +36,7 @@ export async function compareWithReality(world: World, replica: ChangeFrame): Pr
   const names = new Set(replica.Nodes?.Put?.map(({ Name }) => Name))
   const members = world.machines.filter(({ name }) => names.has(name))
   const checks = [
-    ...members.map((machine) => checkPorts(machine, replica)),
+    ...members.map((machine) => checkPorts(machine.daemon.host, replica)),
     ...members.slice(0, 1).map((machine) => checkRows(world, machine, replica)),
   ]
   return [
@@ -78,17 +78,29 @@ function checkCounts({ Nodes, Services }: ChangeFrame): string[] {
 }
 
 /** Sends as many requests as there are replicas, so that a stale backend gets one. */
-async function checkPorts(machine: Machine, { Services }: ChangeFrame): Promise<string[]> {
+async function checkPorts(host: string, { Services }: ChangeFrame): Promise<string[]> {
   const checks = (Services?.Put ?? []).flatMap(({ Name, Ports, DesiredTasks }) =>
     Ports.map(async ({ Published }) => {
       for (let count = 0; count <= DesiredTasks; count += 1) {
-        const answer = await fetchText(machine.daemon.host, Published).catch(errorText)
-        if (answer !== Name) return `${Name} does not answer on ${machine.name}: ${answer}`
+        const answer = await fetchText(host, Published).catch(errorText)
+        if (answer !== Name) return `${Name} does not answer on ${host}: ${answer}`
       }
       return []
     }),
   )
   return (await Promise.all(checks)).flat()
+}
+
+export function holdsFloatingAddress({ hosts }: World, { index }: Machine): boolean {
+  return hosts.run(index, 'ip', 'address').includes(` ${FLOATING_ADDRESS}/`)
+}
+
+export async function checkFloatingAddress(world: World, replica: ChangeFrame): Promise<string[]> {
+  const holders = world.machines.filter((machine) => holdsFloatingAddress(world, machine))
+  if (holders.length === 1) return checkPorts(FLOATING_ADDRESS, replica)
+  return [
+    `the floating address is on ${holders.map(({ name }) => name).join(' and ') || 'no node'}`,
+  ]
 }
 
 async function checkRows(world: World, machine: Machine, replica: ChangeFrame): Promise<string[]> {

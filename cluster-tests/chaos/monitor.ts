@@ -20,6 +20,11 @@ export function checkSafety(world: World): void {
   requireNone('"single" never overlaps', overlaps(world))
 }
 
+export function checkPair({ pair }: World): void {
+  requireNone('a standby never starts empty', pair.emptyContainers())
+  pair.observe()
+}
+
 /** Holds one node's `status --check` to its promise. */
 export class StatusMonitor {
   readonly #world: World

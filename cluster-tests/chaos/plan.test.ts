@@ -1,6 +1,13 @@
 import test from 'ava'
 import { Expectations } from './expectations.ts'
-import { COMMAND_WEIGHTS, FAULT_WEIGHTS, planRun } from './plan.ts'
+import {
+  COMMAND_WEIGHTS,
+  DRILL_KINDS,
+  FAULT_WEIGHTS,
+  PAIR_COMMAND_WEIGHTS,
+  planDrills,
+  planRun,
+} from './plan.ts'
 
 const plans = (count: number) => Array.from({ length: count }, (_, seed) => planRun(seed + 1, 30))
 
@@ -21,8 +28,13 @@ test('the first ten seeds use every command and every fault', (t) => {
     .flatMap((step) => ('kind' in step ? step.kind : []))
   t.deepEqual(
     [...new Set<string>(kinds)].toSorted(),
-    Object.keys({ ...COMMAND_WEIGHTS, ...FAULT_WEIGHTS }).toSorted(),
+    Object.keys({ ...COMMAND_WEIGHTS, ...PAIR_COMMAND_WEIGHTS, ...FAULT_WEIGHTS }).toSorted(),
   )
+})
+
+test('a run of 30 faults has every drill', (t) => {
+  const drills = planRun(7, 30).flatMap((_, round) => planDrills(7, round))
+  t.deepEqual([...new Set(drills)].toSorted(), DRILL_KINDS.flat().toSorted())
 })
 
 test('a round ends all its faults, and replaces at most one whole disk', (t) => {

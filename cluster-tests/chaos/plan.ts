@@ -4,6 +4,7 @@
  */
 import assert from 'node:assert/strict'
 import { seededRandom, type Random } from '../../src/base/random.ts'
+import { PAIRED } from './workloads.ts'
 
 export const MANAGERS = [0, 1, 2]
 export const WORKERS = [3, 4]
@@ -41,8 +42,27 @@ export const COMMAND_WEIGHTS = {
   release: 0,
 } as const
 
+/** These commands are all for the service with a standby. */
+export const PAIR_COMMAND_WEIGHTS = {
+  update: 4,
+  'broken-update': 1,
+  rollback: 1,
+  drain: 1,
+  recreate: 1,
+  hold: 2,
+  'release-holds': 3,
+  'take-over': 5,
+} as const
+
+/** A round ends with one drill from each list. */
+export const DRILL_KINDS = [
+  ['cut-primary', 'cut-primary-without-quorum'],
+  ['unplug-primary', 'unplug-standby', 'cut-both', 'empty-copy', 'hand-over'],
+] as const
+
+export type DrillKind = (typeof DRILL_KINDS)[number][number]
 export type FaultKind = keyof typeof FAULT_WEIGHTS
-export type CommandKind = keyof typeof COMMAND_WEIGHTS
+export type CommandKind = keyof typeof COMMAND_WEIGHTS | keyof typeof PAIR_COMMAND_WEIGHTS
 
 /** A step makes its further choices from its own `seed`. A command's node is a manager. */
 export type Step =
@@ -55,6 +75,8 @@ export type Step =
   | {
       readonly type: 'command'
       readonly kind: CommandKind
+      /** Without it, the command picks a service. */
+      readonly service?: string
       readonly node: number
       readonly seed: number
     }
@@ -76,11 +98,25 @@ export function planRun(seed: number, faults: number): Step[][] {
   const rounds = Math.ceil(faults / FAULTS_PER_ROUND)
   // A separate generator keeps a shorter run a prefix of a longer one, apart from the release.
   const releaseRound = seededRandom(seed + 1).integer(rounds)
+  // Another one lets the pair's commands change without affecting the seeds in `bugs.ts`.
+  const pairRandom = seededRandom(seed + 2 ** 30)
   return Array.from({ length: rounds }, (_, round) => {
-    const steps = planRound(random, Math.min(FAULTS_PER_ROUND, faults - round * FAULTS_PER_ROUND))
+    const general = planRound(random, Math.min(FAULTS_PER_ROUND, faults - round * FAULTS_PER_ROUND))
+    const steps = general.flatMap((step) => [...planPairCommand(pairRandom, step), step])
     if (round === releaseRound) steps.unshift({ type: 'command', kind: 'release', node: 0, seed })
     return steps
   })
+}
+
+/** The drills rotate, so that five rounds include them all. */
+export function planDrills(seed: number, round: number): DrillKind[] {
+  return DRILL_KINDS.flatMap((kinds) => kinds[(seed + round) % kinds.length] ?? [])
+}
+
+function planPairCommand(random: Random, next: Step): Step[] {
+  if (next.type !== 'command' || random.integer(2) > 0) return []
+  const kind = pickWeighted(random, PAIR_COMMAND_WEIGHTS)
+  return [{ ...next, kind, service: PAIRED, seed: random.integer(2 ** 31) }]
 }
 
 function planRound(random: Random, faults: number): Step[] {

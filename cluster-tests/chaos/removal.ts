@@ -2,11 +2,13 @@
 import { SKEIN, run } from '../../scripts/daemon-process.ts'
 import { fetchText } from '../harness/http.ts'
 import { eventually } from './healing.ts'
+import { holdsFloatingAddress } from './invariants.ts'
 import type { Machine } from '../harness/machine.ts'
 import { requireNone } from './monitor.ts'
+import { storedPairs } from './pair.ts'
 import { cgroupsOf, listDirectory, readText } from '../harness/processes.ts'
 import { NETWORK, SECRETS, STACK, WORKLOADS } from './workloads.ts'
-import type { World } from './world.ts'
+import { FLOATING_ADDRESS, type World } from './world.ts'
 
 const INVARIANT = 'nothing is left after removal'
 const PORTS = [STACK.port, ...WORKLOADS.flatMap(({ port }) => port ?? [])]
@@ -39,6 +41,7 @@ async function taskLeftovers(world: World, machine: Machine): Promise<string[]> 
     task: Tasks?.Put?.map(({ ID, State }) => `${ID} (${State})`) ?? [],
     container: machine.containers().map(({ env }) => `${env.get('TASK')}`),
     'task directory': listDirectory(machine.path('tasks')),
+    pair: storedPairs(machine).map(({ pair }) => pair.id),
     namespace: listDirectory(`${machine.proc}/root/run/netns`),
     link: world.hosts.run(machine.index, 'ip', '-o', 'link').match(/\bskv\w{12}/g) ?? [],
     mount: mountsBelow(machine, machine.path('tasks')),
@@ -79,6 +82,7 @@ async function purge(world: World, machine: Machine): Promise<void> {
         .map((pid) => readText(`/proc/${pid}/comm`).trim())
         .filter((name) => name !== 'sleep'),
       link: lines('ip', '-brief', 'link').filter((line) => /^s[kv]/.test(line)),
+      address: holdsFloatingAddress(world, machine) ? [FLOATING_ADDRESS] : [],
       rule: lines('ip', 'rule').filter((line) => !/^(?:0|3276[67]):/.test(line)),
       nftables: lines('nft', 'list', 'tables'),
     })

@@ -14,6 +14,9 @@ export class Rows {
   readonly #destroyed = new Set<number>()
   /** Rows whose loss `status` has reported and the operator has accepted. */
   #accepted = new Set<number>()
+  /** Rows that two disks had at the last observation, and those that they had twice in a row. */
+  #shared = new Set<number>()
+  #copied = new Set<number>()
   readonly #writes: Promise<void>[] = []
   #next = 1
 
@@ -41,6 +44,32 @@ export class Rows {
     return this.acknowledged.difference(this.#accepted)
   }
 
+  /** Returns the expected rows that a copy has brought to a second disk. */
+  copied(): Set<number> {
+    return this.expected().intersection(this.#copied)
+  }
+
+  /** A copy counts only when it is seen again, because it may not have been synced at first. */
+  observeCopies(machines: readonly Machine[]): void {
+    const [seen, shared] = [new Set<number>(), new Set<number>()]
+    for (const machine of machines)
+      for (const row of this.on(machine)) (seen.has(row) ? shared : seen).add(row)
+    this.#copied = this.#copied.union(shared.intersection(this.#shared))
+    this.#shared = shared
+  }
+
+  /** Reads the rows in one volume directly from the disk. */
+  on(machine: Machine, volume = this.workload.name): Set<number> {
+    return parseRows(readText(machine.path('volumes', volume, 'rows')))
+  }
+
+  /** Returns the rows in the volumes that a problem's text names, on the nodes that it names. */
+  reportedIn(text: string, machines: readonly Machine[]): Set<number> {
+    const words = new Set(text.match(/[\w-]+/g))
+    const named = machines.filter(({ name }) => words.has(name))
+    return this.#onDisks(named, (volume) => words.has(volume))
+  }
+
   /** Returns the rows that the running service should have, but lacks. */
   async missing(through: Machine): Promise<Set<number>> {
     return this.expected().difference(parseRows(await this.#get(through, '/rows')))
@@ -50,7 +79,13 @@ export class Rows {
   acceptLoss(rows: ReadonlySet<number>): Set<number> {
     this.#accepted = this.#accepted.union(rows)
     if (this.workload.loss === 'reported') return new Set()
+    if (this.workload.loss === 'uncopied') return rows.intersection(this.#copied)
     return rows.difference(this.#exposed)
+  }
+
+  /** After the loss of a disk, the operator may have to choose data that lacks even copied rows. */
+  forgetLostCopies(): void {
+    this.#copied = this.#copied.difference(this.#exposed)
   }
 
   beforeDiskLoss(lost: Machine, machines: readonly Machine[]): void {
@@ -60,6 +95,8 @@ export class Rows {
       this.#exposed.add(row)
       if (!elsewhere.has(row)) this.#destroyed.add(row)
     }
+    // A standby takes over without these rows, and no data is left to report.
+    if (this.workload.loss === 'uncopied') this.acceptLoss(this.#destroyed.difference(this.#copied))
   }
 
   /** Returns the rows that Skein has overwritten or deleted on every disk that had them. */
@@ -73,18 +110,25 @@ export class Rows {
 
   /** Includes the volumes that were set aside as `NAME-kept-…`. */
   #volumesOn(machine: Machine): string[] {
-    return listDirectory(machine.path('volumes'))
-      .filter((name) => name.startsWith(this.workload.name))
-      .map((name) => machine.path('volumes', name))
+    return listDirectory(machine.path('volumes')).filter((name) =>
+      name.startsWith(this.workload.name),
+    )
   }
 
-  #onDisks(machines: readonly Machine[]): Set<number> {
-    const volumes = machines.flatMap((machine) => this.#volumesOn(machine))
-    return parseRows(volumes.map((path) => readText(`${path}/rows`)).join('\n'))
+  #onDisks(
+    machines: readonly Machine[],
+    includes = (_volume: string): boolean => true,
+  ): Set<number> {
+    const volumes = machines.flatMap((machine) =>
+      this.#volumesOn(machine)
+        .filter(includes)
+        .map((name) => this.on(machine, name)),
+    )
+    return volumes.reduce((all, rows) => all.union(rows), new Set())
   }
 }
 
-function parseRows(text: string): Set<number> {
+export function parseRows(text: string): Set<number> {
   return new Set(text.matchAll(/\[(\d+)\]/g).map(([, row]) => Number(row)))
 }
 

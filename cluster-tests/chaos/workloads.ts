@@ -3,8 +3,11 @@
 export interface Workload {
   readonly name: string
   readonly port?: number
-  /** Set for a database. With `reported`, a failover may lose rows if `status` says so. */
-  readonly loss?: 'never' | 'reported'
+  /**
+   * Set for a database. With `reported`, a failover may lose rows if `status` says so. `uncopied`
+   * limits that to the rows that have never reached a second disk.
+   */
+  readonly loss?: 'never' | 'reported' | 'uncopied'
   readonly flags: readonly string[]
   /** The default is {@link SERVER}. */
   readonly script?: string
@@ -14,6 +17,8 @@ export const IMAGES = ['hello:1', 'hello:2', 'hello:3'] as const
 export const SECRETS = ['cert', 'key']
 export const NETWORK = 'backend'
 export const JOB = 'report'
+export const PAIRED = 'paired'
+export const TAKEOVER_DELAY_MS = 3_000
 export const STACK = { name: 'shop', service: 'shop_app', port: 8090 }
 
 /** Lets the test recognise a container's process. */
@@ -42,16 +47,14 @@ httpd -f & wait`
 
 const volume = (name: string): string[] => ['--mount', `src=${name},dst=/data`]
 const labels = (...pairs: readonly string[]): string[] => pairs.flatMap((pair) => ['--label', pair])
+const SECRET_FLAGS = SECRETS.flatMap((name) => ['--secret', name])
+const HEALTH_FLAGS = ['--health-cmd', 'wget -q -O /dev/null 127.0.0.1', '--health-interval', '3s']
 
 export const WORKLOADS: readonly Workload[] = [
   {
     name: 'web',
     port: 8080,
-    flags: [
-      ...['--replicas', '3', '--network', NETWORK],
-      ...SECRETS.flatMap((name) => ['--secret', name]),
-      ...['--health-cmd', 'wget -q -O /dev/null 127.0.0.1', '--health-interval', '3s'],
-    ],
+    flags: [...['--replicas', '3', '--network', NETWORK], ...SECRET_FLAGS, ...HEALTH_FLAGS],
   },
   { name: 'agent', port: 8081, flags: ['--mode', 'global'] },
   {
@@ -76,6 +79,17 @@ export const WORKLOADS: readonly Workload[] = [
     ],
   },
   { name: JOB, flags: ['--mode', 'replicated-job', ...volume('moving')], script: 'ls /data' },
+  {
+    name: PAIRED,
+    port: 8085,
+    loss: 'uncopied',
+    flags: [
+      ...volume(PAIRED),
+      ...SECRET_FLAGS,
+      ...HEALTH_FLAGS,
+      ...labels(`skein.standby=${TAKEOVER_DELAY_MS}ms`, 'skein.standby.copy-interval=4s'),
+    ],
+  },
 ]
 
 export const DATABASES = WORKLOADS.filter(({ loss }) => loss !== undefined)

@@ -9,14 +9,18 @@ import { launchedProgram } from '../harness/launched-program.ts'
 import type { TestBuild } from '../harness/test-builds.ts'
 import { Expectations } from './expectations.ts'
 import { Machine } from '../harness/machine.ts'
+import { Pair } from './pair.ts'
 import { NODES } from './plan.ts'
 import { Rows } from './rows.ts'
 import { DATABASES, WORKLOADS, type Workload } from './workloads.ts'
 
+const LAN = '172.31.90'
+export const FLOATING_ADDRESS = `${LAN}.50`
+
 /** `run` multiplies its timeouts by three. */
 const COMMAND_TIMEOUT_MS = 6_000
 const SLOW_COMMAND_TIMEOUT_MS = 60_000
-const SLOW_COMMANDS = /^(?:trust|swarm (?:init|upgrade))/
+const SLOW_COMMANDS = /^(?:trust|swarm (?:init|upgrade)|task take-over)/
 const HISTORY_TEXT_MAX = 200
 
 /** Skein has broken a promise. Any other error means that the test could not continue. */
@@ -27,12 +31,13 @@ export class Violation extends Error {
 }
 
 export class World {
-  readonly hosts = new TestHosts('skt-c', '172.31.90', NODES.length)
+  readonly hosts = new TestHosts('skt-c', LAN, NODES.length)
   readonly machines = NODES.map((index) => {
     const options = { directory: this.path('logs'), program: launchedProgram(SKEIN, []) }
     return new Machine(this.hosts, index, { name: `n${index + 1}`, ...options })
   })
   readonly databases = DATABASES.map((workload) => new Rows(workload))
+  readonly pair = new Pair(this.machines, this.databases)
   readonly expectations = new Expectations()
   /** The runs of the service with the contract `single`. */
   readonly copies = new Copies(this.path('copies'))
@@ -47,7 +52,7 @@ export class World {
   readonly release: TestBuild
   /** The IDs of all tasks that were seen running. */
   readonly tasks = new Set<string>()
-  readonly counts = { faults: 0, commands: 0, acknowledged: 0, greenStatuses: 0 }
+  readonly counts = { faults: 0, drills: 0, commands: 0, acknowledged: 0, greenStatuses: 0 }
   /** The services that the test has tried to remove in this round. */
   readonly removed = new Set<string>()
   /** Whether a node has left or lost its disk in this round, which may cost an image's only copy. */
