@@ -84,10 +84,7 @@ export function pairReport(context: SlotContext, live: LivePair): SlotReport {
       DataAgeSeconds: Math.round(ageMs / 1000),
     }),
   }
-  const findings = [
-    ...readinessFindings(standby, live),
-    ...[live.primary, live.standby].flatMap((node) => keptFindings(context, node)),
-  ]
+  const findings = [...readinessFindings(standby, live), ...keptFindings(context, live)]
   return { standby, problems: findings.map((finding) => problemOf(service, finding)) }
 }
 
@@ -129,9 +126,13 @@ function standbyState({
 }
 
 /** The standby knows best. An answer from an earlier turn may describe the other node's copy. */
-function dataAgeMs({ turn, primary, standby }: LivePair): number | undefined {
+function bestSide({ turn, primary, standby }: LivePair): PairNode['side'] {
   const sides = [standby.side, primary.side].filter((each) => each?.turn === turn)
-  const side = sides.find((each) => each?.isCurrent) ?? sides[0]
+  return sides.find((each) => each?.isCurrent) ?? sides[0]
+}
+
+function dataAgeMs(live: LivePair): number | undefined {
+  const side = bestSide(live)
   return side?.copyAgeMs === undefined ? undefined : side.copyAgeMs + side.ageMs
 }
 
@@ -167,7 +168,10 @@ function readinessFindings(
 }
 
 /** Once the leader has recorded a kept volume, managers report it as `volume-moved` instead. */
-function keptFindings(context: SlotContext, { nodeId, side }: PairNode): Finding[] {
+function keptFindings(context: SlotContext, live: LivePair): Finding[] {
+  const { nodeId } = live.standby
+  // Both nodes list the volumes on the standby's node.
+  const side = bestSide(live)
   const { store, service, slot, isManager } = context
   const { renamed = [], dismissedBranches = [] } =
     store.get('slotVolumes', slotVolumesId(service.spec.Name, slot)) ?? {}

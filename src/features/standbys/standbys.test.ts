@@ -139,6 +139,16 @@ test('obstacles, failing copies, kept data and a missing standby are problems', 
   t.deepEqual(await status({}), ['web.1 was last seen on host-a; no standby', 'standby-missing'])
 })
 
+test('kept data is reported on the node of the standby, although both nodes list it', async (t) => {
+  const { status, watch } = site()
+  const keptAs = ['data-kept']
+  await status({ a: { ...PRIMARY, keptAs }, b: { ...WAITING, keptAs } })
+  t.deepEqual(
+    watch.report().problems.map(({ Reason }) => Reason),
+    ['host-b has kept writes that the running task lacks in volume data-kept'],
+  )
+})
+
 test('a worker at another site gets no answer', (t) => {
   t.deepEqual(site().watch.answer('a'), [])
   t.throws(() => site().watch.answer('far'), { code: 'PERMISSION_DENIED' })
