@@ -25,9 +25,9 @@ export function delaysHandover(task: Task, other: Task): boolean {
   if (other.slot !== task.slot || (task.slot === 0 && other.nodeId !== task.nodeId)) return false
   const { state } = other.status
   if (isTerminal(state) || compareTaskStates(state, 'assigned') < 0) return false
-  // The second case is an old task that its node restarted just before the handover.
-  return (
-    isTerminal(other.desiredState) ||
-    (other.desiredState === 'running' && other.specVersion < task.specVersion)
-  )
+  if (isTerminal(other.desiredState)) return true
+  // A standby keeps the old spec until the new task has run.
+  if (other.standby !== undefined && other.nodeId !== task.nodeId) return false
+  // The old task's node may have restarted it just before the handover.
+  return other.desiredState === 'running' && other.specVersion < task.specVersion
 }
