@@ -10,7 +10,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { ROOT, run, until } from '../../scripts/daemon-process.ts'
 import { IMAGE } from './swarm.ts'
 
-const [PSQL = ''] = globSync('/usr/lib/postgresql/*/bin/psql')
+export const [PSQL = ''] = globSync('/usr/lib/postgresql/*/bin/psql')
 const hasServer = globSync('/usr/lib/postgresql/*/bin/initdb').length > 0
 export const missingPostgres = hasServer
   ? undefined
@@ -89,18 +89,23 @@ export class Client implements AsyncDisposable {
   }
 }
 
-const MOVING = ['--label', 'skein.volumes=move', '--env', `POSTGRES_PASSWORD=${PASSWORD}`]
-
-export function serviceFlags(flags: readonly string[] = MOVING): string[] {
+/** Returns the flags that give a container this machine's programs. */
+export function hostMounts(): string[] {
   const entrypoint = join(ROOT, 'examples/debian-images/postgres/docker-entrypoint.sh')
   const hostFiles = ['/usr', '/lib', ...globSync('/lib64'), '/etc/passwd', '/etc/group']
   const binds = [
     ...hostFiles.map((path) => `src=${path},dst=${path}`),
     `src=${entrypoint},dst=/start`,
   ]
+  return binds.flatMap((bind) => ['--mount', `type=bind,readonly,${bind}`])
+}
+
+const MOVING = ['--label', 'skein.volumes=move', '--env', `POSTGRES_PASSWORD=${PASSWORD}`]
+
+export function serviceFlags(flags: readonly string[] = MOVING): string[] {
   return [
     ...['--name', 'db', ...flags, '--mount', 'src=db,dst=/data'],
-    ...binds.flatMap((bind) => ['--mount', `type=bind,readonly,${bind}`]),
+    ...hostMounts(),
     ...['--env', 'PGDATA=/data/pgdata'],
     ...['--publish', `${PORT}:5432`, '--stop-signal', 'SIGINT', '--stop-grace-period', '60s'],
     ...['--constraint', 'node.hostname!=n3', IMAGE, '/usr/bin/dash', '/start', 'postgres'],
