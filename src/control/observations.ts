@@ -44,7 +44,7 @@ export class Observations {
   /** Node ID → the address most recently assigned on that node. */
   readonly #lastAddress = new Map<string, number>()
 
-  /** Node ID → when the node last became ready or down. */
+  /** Node ID → when the node last became ready or down, or its pairs were otherwise disturbed. */
   readonly #nodeStateSinceMs = new Map<string, number>()
 
   constructor(startedMs: number) {
@@ -76,9 +76,8 @@ export class Observations {
       return
     }
     const { id } = after
-    const isNewStandby = isStandby(after) && after.status.state === 'assigned'
-    const isWaiting = after.desiredState === 'ready' || isUnassigned(after) || isNewStandby
-    if (isWaiting && !this.#firstSeenAtMs.has(id)) this.#firstSeenAtMs.set(id, nowMs)
+    if (hasLostReadiness(before, after)) this.restartNodeWait(after.nodeId, nowMs)
+    if (isWaiting(after) && !this.#firstSeenAtMs.has(id)) this.#firstSeenAtMs.set(id, nowMs)
     if (lacksData(after) && !(before && lacksData(before))) this.restartWait(id, nowMs)
     if (after.status.state === 'running') {
       const isNew = !this.#runningSinceMs.has(id) || hasReloadChanged(before, after)
@@ -209,6 +208,18 @@ export class Observations {
     this.#firstSeenAtMs.delete(taskId)
     this.#excused.delete(taskId)
   }
+}
+
+function isWaiting(task: Task): boolean {
+  if (isStandby(task)) return task.status.state === 'assigned'
+  return task.desiredState === 'ready' || isUnassigned(task)
+}
+
+/**
+ * This happens briefly when a standby's daemon restarts, which is too quick to mark its node down.
+ */
+function hasLostReadiness(before: Task | undefined, { status }: Task): boolean {
+  return before?.status.pair?.isReady === true && status.state === 'ready' && !status.pair?.isReady
 }
 
 /** Whether a config reload was just requested, or the task just reported the result of one. */

@@ -162,15 +162,14 @@ function slotProgress(context: UpdateContext, slot: Slot): SlotProgress {
   const outdated = present.filter((task) => isDirty(plan, service, task))
   const upToDate = present.filter((task) => !outdated.includes(task))
   const slotTasks = { slot, outdated, upToDate }
-  return { ...slotTasks, state: slotState(context, slotTasks) }
+  const isHeld = outdated.some((task) => !isUnassigned(task) && isHeldByPair(plan, task))
+  return { ...slotTasks, state: isHeld ? 'busy' : slotState(context, slotTasks) }
 }
 
 function slotState(
   context: UpdateContext,
   { slot, outdated, upToDate }: Omit<SlotProgress, 'state'>,
 ): SlotProgress['state'] {
-  if (outdated.some((task) => !isUnassigned(task) && isHeldByPair(context.plan, task)))
-    return 'busy'
   if (outdated.length > 0 && upToDate.length === 0) return 'dirty'
   if (hasFailed(context, slot)) return 'done'
   const { plan, service, observations, settings, fit } = context

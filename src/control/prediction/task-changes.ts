@@ -3,12 +3,14 @@
  * *baseline*) and the future with it. The request causes a change where the two futures differ, and
  * the change is described relative to the present.
  */
+import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { VolumeLocation } from '../../store/tables/slot-volumes.ts'
 import { isTerminal, type Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isDirty } from '../orchestrator/outdated-tasks.ts'
 import { isLost } from '../orchestrator/slots.ts'
 import { byAge, isUnassigned, shouldRun, withoutStandbys } from '../task-state.ts'
+import { reportOf } from '../volumes/claims.ts'
 import { policyOf } from '../volumes/volume-policy.ts'
 import { findSlotData, volumeView } from '../volumes/volume-records.ts'
 
@@ -139,6 +141,8 @@ function describeVolumes(
 ): Pick<TaskChange, 'leftBehind' | 'copyTakenMs' | 'takenAlong'> {
   const before = findSlotData(volumeView(present), task)?.current
   if (before === undefined || before.nodeId === task.nodeId) return {}
+  if (present.get('tasks', task.id)?.standby !== undefined)
+    return describeTakeover(present, task, before)
   const after = findSlotData(volumeView(predicted), task)
   const { current, abandoned = [], usedCopy } = after ?? {}
   const isLeft =
@@ -147,6 +151,17 @@ function describeVolumes(
   if (!isLeft && service && policyOf(volumeView(predicted), service, after).mode === 'move')
     return { takenAlong: before.volumes }
   return { leftBehind: before, ...(usedCopy && { copyTakenMs: usedCopy.takenMs }) }
+}
+
+function describeTakeover(
+  store: StoreView,
+  { nodeId }: Task,
+  leftBehind: VolumeLocation,
+): Pick<TaskChange, 'leftBehind' | 'copyTakenMs'> {
+  const [copyTakenMs] = leftBehind.volumes.flatMap(
+    (name) => reportOf(store, nodeId, name)?.takenMs ?? [],
+  )
+  return { leftBehind, ...withoutUndefined({ copyTakenMs }) }
 }
 
 function describePending({ slot, nodeId, status }: Task): TaskChange {

@@ -1,9 +1,9 @@
 /** Finds the pending tasks for which standbys have to make room. */
-import { pairDefinedBy } from '../../store/specs/standby.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { slotKey, type Task } from '../../store/tables/tasks.ts'
 import { isAllocated } from '../allocator/endpoints.ts'
+import { nodesOfTasks } from '../orchestrator/late-slots.ts'
 import type { Plan } from '../plan.ts'
 import { returnWait } from '../returning-nodes.ts'
 import {
@@ -15,7 +15,7 @@ import {
 } from '../scheduler/filters.ts'
 import { measureNode } from '../scheduler/measure-node.ts'
 import { NodeUsage } from '../scheduler/node-usage.ts'
-import { shouldRun } from '../task-state.ts'
+import { isStandby, shouldRun } from '../task-state.ts'
 import { findHome, mustMove } from '../volumes/volume-placement.ts'
 import { pairedSlot } from './pair-state.ts'
 
@@ -46,35 +46,55 @@ export class Demand {
     this.#allows = allowedNodes(plan, service, task)
   }
 
-  /** Whether the task would fit on the node if that had no standbys other than `kept`. */
-  couldUse(node: Node, kept: readonly Task[] = []): boolean {
-    if (!this.#allows(node.id) || !passes(STATIC_FILTERS, this.#requirements, new NodeUsage(node)))
-      return false
-    const isOwn = (other: Task): boolean => slotKey(other) === slotKey(this.#task)
-    if (kept.some(isOwn)) return false
-    const usage = measureNode(this.#plan, node, (other) => {
-      return other.standby === undefined ? shouldRun(other) && !isOwn(other) : kept.includes(other)
-    })
-    return passes(LOAD_FILTERS, this.#requirements, usage)
+  /** Whether a new standby would take room on the node that the task could have. */
+  isBlockedBy(standby: Task, node: Node): boolean {
+    return this.#fits(node, []) && !this.#fits(node, [...this.#standbysOn(node), standby])
   }
 
   /** Returns the standbys that must be retired before the task can be placed. */
   obstacles(mayRetire: (standby: Task) => boolean): readonly Task[] {
     const plan = this.#plan
-    const nodes = plan.list('nodes').filter((node) => this.couldUse(node))
+    if (this.#task.status.err === undefined) return []
     // A pair has no moves, so it ends when its data has to go anywhere else.
     const own = pairedSlot(plan, this.#task)?.standby
-    if (own !== undefined && nodes.length > 0 && mustMove(plan, this.#task))
-      return [own].filter(mayRetire)
-    const options = nodes.flatMap((node) => {
-      const standbys = plan.tasksOfNode(node.id).filter((task) => pairDefinedBy(task))
-      const kept = standbys.filter((standby) => !mayRetire(standby))
-      if (!this.couldUse(node, kept)) return []
-      for (const standby of standbys)
-        if (this.couldUse(node, [...kept, standby])) kept.push(standby)
-      return [standbys.filter((standby) => !kept.includes(standby))]
-    })
-    return options.toSorted((a, b) => a.length - b.length)[0] ?? []
+    if (own !== undefined && mustMove(plan, this.#task))
+      return plan.list('nodes').some((node) => this.#fits(node, [])) && mayRetire(own) ? [own] : []
+    const { standbys } = plan.indexes
+    const all = [...standbys.groups()].flatMap((id) => standbys.members(id).toArray())
+    const [fewest] = nodesOfTasks(plan.store, all)
+      .map((node) => this.#obstaclesOn(node, mayRetire))
+      .filter(({ length }) => length > 0)
+      .toSorted((a, b) => a.length - b.length)
+    const hasCapacity = (node: Node): boolean => this.#fits(node, this.#standbysOn(node))
+    return fewest === undefined || plan.list('nodes').some(hasCapacity) ? [] : fewest
+  }
+
+  #obstaclesOn(node: Node, mayRetire: (standby: Task) => boolean): Task[] {
+    if (!this.#fits(node, [])) return []
+    const standbys = this.#standbysOn(node)
+    const spare = standbys.filter(mayRetire)
+    const kept = standbys.filter((standby) => !spare.includes(standby))
+    if (!this.#fits(node, kept)) return []
+    for (const standby of spare) if (this.#fits(node, [...kept, standby])) kept.push(standby)
+    return spare.filter((standby) => !kept.includes(standby))
+  }
+
+  #standbysOn({ id }: Node): Task[] {
+    return this.#plan.tasksOfNode(id).filter((task) => isStandby(task) && shouldRun(task))
+  }
+
+  /** Whether the task would fit on the node if that had exactly these standbys. */
+  #fits(node: Node, standbys: readonly Task[]): boolean {
+    const isOwn = (other: Task): boolean => slotKey(other) === slotKey(this.#task)
+    if (!this.#allows(node.id) || standbys.some(isOwn)) return false
+    if (!passes(STATIC_FILTERS, this.#requirements, new NodeUsage(node))) return false
+    const usage = measureNode(
+      this.#plan,
+      node,
+      (other) => shouldRun(other) && !isStandby(other) && !isOwn(other),
+    )
+    for (const standby of standbys) usage.add(standby)
+    return passes(LOAD_FILTERS, this.#requirements, usage)
   }
 }
 

@@ -67,7 +67,7 @@ export function lastNodeChangeMs(plan: Plan, pair: Pair): number {
   return Math.max(sinceMs(pair.primaryNodeId), sinceMs(pair.standbyNodeId))
 }
 
-/** Returns the time until which the report of a takeover may be on its way. */
+/** Returns the time until which the report of a takeover may be in flight. */
 export function reportsDueMs(plan: Plan, { pair, standby }: PairedSlot): number {
   const changeMs = lastNodeChangeMs(plan, pair)
   const createdMs = plan.context.observations?.firstSeenMs(standby.id) ?? Infinity

@@ -1,6 +1,6 @@
 /** Keeps the volume records in line with a pair, which copies and switches its data by itself. */
 import { nameBeforeKept } from '../../store/specs/local-volume.ts'
-import { findPair, partnerOf, wantsStandby } from '../../store/specs/standby.ts'
+import { findPair, partnerOf } from '../../store/specs/standby.ts'
 import type { Service } from '../../store/tables/services.ts'
 import {
   slotVolumesId,
@@ -96,13 +96,16 @@ export function withStandbyCopy({ store }: Plan, record: SlotVolumes, nodeId: st
  * Turns the diverged data that a standby has set aside into a notice. Its branch is dismissed, so
  * it is reported only once, and not at all if the user has already accepted the loss.
  */
-export function noteKeptVolume(plan: Plan, { nodeId, name, version, state }: StoredVolume): void {
+export function noteKeptVolume(plan: Plan, report: StoredVolume): void {
+  const { nodeId, name, version, state, meta } = report
   const original = nameBeforeKept(name)
   if (original === undefined || state === 'removed' || isGone(plan.store, nodeId)) return
-  for (const { id, serviceId } of plan.store.find('slotVolumes', 'name', original)) {
+  for (const { id, serviceId, slot } of plan.store.find('slotVolumes', 'name', original)) {
     const record = plan.get('slotVolumes', id)
-    if (record === undefined || !wantsStandby(plan.get('services', serviceId)?.spec.Labels))
-      continue
+    // The label may have been removed while the pair was cut off.
+    const pairedIndex =
+      plan.slots.get(serviceId, slot)?.standbys[0]?.meta.createdVersion ?? Infinity
+    if (record === undefined || meta.createdVersion < pairedIndex) continue
     const { renamed = [], dismissedBranches = [] } = record
     const isOwn = claimsOf(record).some((claim) => claim.version?.volumeId === version.volumeId)
     if (!isOwn || dismissedBranches.includes(version.branch)) continue

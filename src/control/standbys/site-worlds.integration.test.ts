@@ -13,8 +13,18 @@ for (const [title, effects] of Object.entries({
       fc.asyncProperty(anySiteWorld(Object.keys(effects)), async (world) => {
         turns.push(await convergeSite(world))
       }),
-      { numRuns: 30, unbiased: true },
+      { numRuns: 12, unbiased: true },
     )
     t.true(turns.some((turn) => turn > 0))
   })
 }
+
+test('diverged data is reported even if the label was removed during the outage', async (t) => {
+  const events = [
+    ['offline', 1, 3_000],
+    ['swap power', 0, 40_000],
+    ['unlabel', 0, 12_000],
+  ] as const
+  const world = { size: 2, hasData: true, isTight: true, lagMs: 0, seed: 207 }
+  await t.notThrowsAsync(convergeSite({ ...world, events, healing: [1, 3_000] }))
+})

@@ -63,7 +63,8 @@ export class StandbyPlacement {
       .find((node) => {
         const tasks = plan.tasksOfNode(node.id).filter(holdsResources)
         if (tasks.some((other) => this.#isOwn(other)) || this.#isNameTaken(node.id)) return false
-        return !demands.some((demand) => demand.couldUse(node))
+        const standby = this.#assignedTo(node.id)
+        return standby !== undefined && !demands.some((demand) => demand.isBlockedBy(standby, node))
       })?.id
   }
 
@@ -79,16 +80,19 @@ export class StandbyPlacement {
    * full.
    */
   maybeCreate(nodeId: string, standby: TaskStandby, others: readonly Task[] = []): boolean {
-    const { plan, service, observations } = this.#context
-    const requirements = this.#requirements
-    const usage = defined(this.#usageOn(nodeId), 'a member')
-    const task = { ...requirements.task, id: plan.newId(), standby }
-    const assigned = new Placement(plan, observations).assigned(
-      { service, requirements },
-      task,
-      usage,
+    const { plan } = this.#context
+    const task = this.#assignedTo(nodeId)
+    return (
+      task !== undefined && plan.maybePutAll([...others, { ...task, id: plan.newId(), standby }])
     )
-    return typeof assigned !== 'string' && plan.maybePutAll([...others, assigned])
+  }
+
+  #assignedTo(nodeId: string): Task | undefined {
+    const { plan, service, observations } = this.#context
+    const group = { service, requirements: this.#requirements }
+    const usage = defined(this.#usageOn(nodeId), 'a member')
+    const task = new Placement(plan, observations).assigned(group, group.requirements.task, usage)
+    return typeof task === 'string' ? undefined : task
   }
 
   #usageOn(nodeId: string): NodeUsage | undefined {

@@ -97,11 +97,11 @@ export class StandbyPlanner {
       contexts.set(id.serviceId, context)
       if (plan.fitsAll(() => context && planStandby(context, slot))) this.#due.delete(key)
     }
-    for (const demand of demands) this.#makeRoom(plan, demand)
+    for (const demand of demands) this.#freeCapacity(plan, demand)
     this.#mayHaveDemands = plan.truncated
   }
 
-  #makeRoom(plan: Plan, demand: Demand): void {
+  #freeCapacity(plan: Plan, demand: Demand): void {
     if (plan.indexes.standbys.size === 0) return
     const obstacles = demand.obstacles((standby) => {
       const paired = pairedSlot(plan, standby)

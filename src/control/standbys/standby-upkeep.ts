@@ -4,6 +4,7 @@
 import { defined } from '../../base/assert.ts'
 import { NS_PER_MS } from '../../base/numbers.ts'
 import { restartDelayNs } from '../../store/specs/restart-policy.ts'
+import { partnerOf } from '../../store/specs/standby.ts'
 import { isTerminal, type Task } from '../../store/tables/tasks.ts'
 import { isAllocated } from '../allocator/endpoints.ts'
 import type { Slot } from '../indexes/slot-index.ts'
@@ -20,7 +21,7 @@ import { reservationOf } from '../scheduler/node-usage.ts'
 import { isUnassigned, shouldRun } from '../task-state.ts'
 import { withoutCopies } from '../volumes/copy-records.ts'
 import { allowsNode } from '../volumes/partners.ts'
-import { isGone } from '../volumes/reported-volumes.ts'
+import { isGone, onRejoinedNode } from '../volumes/reported-volumes.ts'
 import { hasLocalData } from '../volumes/volume-records.ts'
 import { dissolve, markOf, stopped } from './adoption.ts'
 import {
@@ -46,7 +47,7 @@ export const REPLACE_AFTER_MS = 30_000
 const CONTACT_RETRY_MS = 1_000
 
 export interface UpkeepContext extends ServiceContext {
-  /** Undefined if the service gets no standbys. */
+  /** Undefined if the service must not have standbys. */
   readonly delayMs: number | undefined
   readonly isReachable: (nodeId: string) => boolean
   /**
@@ -107,9 +108,20 @@ export function mayRetire(
     return false
   }
   if (isUp(plan, pair.primaryNodeId)) return true
-  // Without its primary, a standby with data is the only way for the slot to run again.
-  const isLastResort = hasLocalData(plan, standby) && canTakeOver(plan, paired)
-  return upIds.length > 0 && !isLastResort && takeoverDueMs(plan, paired) === undefined
+  return (
+    upIds.length > 0 && !isLastResort(plan, paired) && takeoverDueMs(plan, paired) === undefined
+  )
+}
+
+/**
+ * Even a stale copy may be all that an operator has left, unless the primary's disk has rejoined.
+ */
+function isLastResort(plan: Plan, paired: PairedSlot): boolean {
+  const record = ownRecord(plan, paired.standby)
+  if (record === undefined) return false
+  if (canTakeOver(plan, paired)) return true
+  const hasRejoined = !partnerOf(paired.pair, onRejoinedNode(plan.store, record).current.nodeId)
+  return !hasRejoined && plan.indexes.standbyServices.has(record.serviceId)
 }
 
 /** Returns the slot's only task, if it is serving and is not about to be updated. */
@@ -164,7 +176,7 @@ function onDown(context: UpkeepContext, paired: PairedSlot): void {
   if (mayRetire(context, paired) && context.findNode(primary) !== undefined) dissolve(plan, standby)
 }
 
-/** Its node has had time to restart it, so the standby was rejected or is out of attempts. */
+/** A standby that its node has not restarted in time was rejected or is out of attempts. */
 function onEnded(context: UpkeepContext, paired: PairedSlot): void {
   const { plan, observations } = context
   const { slot, standby } = paired

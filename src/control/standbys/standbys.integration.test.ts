@@ -3,21 +3,27 @@ import test from 'ava'
 import { at } from '../../base/assert.ts'
 import { LATEST_FORMAT } from '../../store/format.ts'
 import { withReplicas } from '../../store/specs/replicas.ts'
+import { versionOfSpec } from '../../store/specs/spec-version.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
+import { DAEMON_GRACE_MS } from '../../store/takeover-rule.ts'
 import { serviceSpec } from '../../store/testing/fixtures.ts'
-import { removeService } from '../commands/commands.ts'
+import type { Action } from '../../store/transactions/transaction.ts'
+import { removeNode, removeService, updateNode } from '../commands/commands.ts'
+import { Prediction } from '../prediction/prediction.ts'
+import type { TaskChange } from '../prediction/task-changes.ts'
 import { isStandby, withoutStandbys } from '../task-state.ts'
 import { FakeSite, STANDBY } from '../testing/fake-site.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
 import { perNode, slots, withImage, withTemplate } from '../testing/specs.ts'
 import { HOURLY, PIN, database } from '../testing/volume-fixture.ts'
+import { chooseVolumes } from '../volumes/volume-choices.ts'
 import { REPLACE_AFTER_MS, RETIRE_AFTER_MS } from './standby-upkeep.ts'
 
 const DB = database(STANDBY)
 const WEB = serviceSpec('web', 1, { Labels: STANDBY })
 const DUMP = { ...database({}, { name: 'dump' }), Mode: { ReplicatedJob: {} } }
 
-/** A node has room for one such task. */
+/** A node has capacity for one such task. */
 function large(spec: ServiceSpec): ServiceSpec {
   return withTemplate(spec, { Resources: { Reservations: { NanoCPUs: 3e9 } } })
 }
@@ -218,4 +224,89 @@ test("scheduled copies leave the standby's node to the pair", async (t) => {
     )
     t.is(copyError, undefined)
   }
+})
+
+test('a failed update is rolled back without touching the standby', async (t) => {
+  const site = await FakeSite.start({ ...DB, UpdateConfig: { FailureAction: 'rollback' } })
+  const id = site.standby?.id
+  site.node('n1').defect = 'failed'
+  site.update((spec) => withImage(spec, 'bad:1'))
+  await site.wait(7_000)
+  site.node('n1').defect = undefined
+  await site.wait(20_000)
+  t.is(site.swarm.service(site.id).updateStatus?.state, 'rollback_completed')
+  t.is(roles(site), 'n1 runs, n2 stands by')
+  t.is(site.standby?.id, id)
+})
+
+test('a service that becomes single loses its standby', async (t) => {
+  const site = await FakeSite.start(DB)
+  site.update((spec) => ({ ...spec, Labels: { 'skein.partition': 'single' } }))
+  await site.wait(10_000)
+  t.is(roles(site), 'n1 runs, nothing stands by')
+})
+
+test('a standby that cannot take over is kept until an operator chooses its data', async (t) => {
+  const site = await FakeSite.start(DB, 3)
+  const { swarm } = site
+  site.node('n2').copy = undefined
+  site.remove('n1')
+  await site.wait(40_000)
+  t.is(roles(site), 'nothing runs, n2 stands by')
+  const choice = { slots: [], node: swarm.store.get('nodes', 'n2'), newVolumeId: () => 'unused' }
+  swarm.write(chooseVolumes(swarm.store, swarm.service(site.id), choice))
+  await site.wait(10_000)
+  t.is(roles(site), 'n2 runs, n3 stands by')
+})
+
+test('the leader waits only so long for a standby that does not take over', async (t) => {
+  const site = await FakeSite.start(WEB, 3)
+  site.offline.add('n1')
+  await site.wait(DAEMON_GRACE_MS)
+  t.is(roles(site), 'n1 runs, n2 stands by')
+  await site.wait(60_000)
+  t.deepEqual(perNode(site.swarm.running(site.id)), { n3: 1 })
+})
+
+test('the claim follows a primary that has lost its turn and regained it', async (t) => {
+  const site = await FakeSite.start(DB)
+  // The restarted task claims a generation that the standby's copy lacks.
+  site.node('n1').endTasks('failed')
+  await site.wait(10_000)
+  site.offline.add('n1').add('n2')
+  for (const id of ['n1', 'n2']) {
+    site.powerOff(id)
+    await site.wait(15_000)
+    site.powerOn(id)
+    await site.wait(5_000)
+  }
+  site.offline.clear()
+  await site.wait(10_000)
+  t.is(site.disks.contents.admit(at(site.started, 0)).err, undefined)
+  t.regex(site.notices.join(), /^earlier data was set aside on [^;]+$/)
+})
+
+test('a dry run predicts the move of a drain, and the takeover after a removal', async (t) => {
+  const { swarm } = await FakeSite.start(DB, 3)
+  const node = at(swarm.store.list('nodes'), 1)
+  const drain = {
+    id: 'n1',
+    version: versionOfSpec(node),
+    spec: { ...node.spec, Availability: 'drain' },
+  } as const
+  const changesOf = async (actions: readonly Action[]): Promise<readonly TaskChange[]> => {
+    const options = { failures: [], signal: new AbortController().signal }
+    const prediction = await Prediction.start(
+      swarm.store,
+      { clock: swarm.clock, random: swarm.random },
+      options,
+    )
+    prediction.store.write(actions)
+    return (await prediction.finish()).services.flatMap(({ changes }) => changes)
+  }
+  const move = { action: 'move', slot: 1, from: 'n1', to: 'n2' }
+  t.deepEqual(await changesOf(updateNode(swarm.store, drain)), [{ ...move, takenAlong: ['db'] }])
+  const [change] = await changesOf(removeNode(swarm.store, { id: 'n1', force: true }))
+  t.like(change, { ...move, takenAlong: undefined, leftBehind: { nodeId: 'n1' } })
+  t.truthy(change?.copyTakenMs)
 })

@@ -80,7 +80,7 @@ export class FakeSite {
     return this.swarm.tasks(this.id).find((task) => pairDefinedBy(task))
   }
 
-  /** What the user is told about the data of all services. */
+  /** The problems and notices about the data of all services. */
   get notices(): string[] {
     const { store } = this.swarm
     return store.list('slotVolumes').flatMap((record) => {

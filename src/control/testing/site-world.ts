@@ -56,7 +56,7 @@ export type SiteEvent = readonly [type: string, target: number, waitMs: number]
 export interface SiteWorld {
   readonly size: number
   readonly hasData: boolean
-  /** Whether a node has room for only one task. */
+  /** Whether a node has capacity for only one task. */
   readonly isTight: boolean
   readonly lagMs: number
   readonly seed: number
@@ -73,7 +73,14 @@ export function anySiteWorld(types: readonly string[]): fc.Arbitrary<SiteWorld> 
     isTight: fc.boolean(),
     lagMs: fc.constantFrom(0, 4_000),
     seed: fc.nat(1_000),
-    events: fc.array(fc.tuple(fc.constantFrom(...types), fc.nat(5), waitMs), { maxLength: 12 }),
+    events: fc.array(
+      fc.tuple(
+        fc.constantFrom(...types, 'swap power', 'swap power', 'cut uplink'),
+        fc.nat(5),
+        waitMs,
+      ),
+      { maxLength: 12 },
+    ),
     healing: fc.tuple(fc.nat(2), fc.constantFrom(0, 3_000, 40_000)),
   })
 }
