@@ -62,8 +62,9 @@ function adopt(context: ServiceContext, { pair, slot, standby }: PairedSlot, tur
   const others = [...stopped(slot.live.filter((task) => task !== deposed)), ...jobs]
   const marked = deposed === undefined ? [] : [asStandby(deposed, mark)]
   if (!plan.maybePutAll([primary, ...marked, ...others], records) || deposed !== undefined) return
-  const placement = new StandbyPlacement(context, primary)
-  if (placement.canStayOn(pair.primaryNodeId)) placement.maybeCreate(pair.primaryNodeId, mark)
+  // Even on an unsuitable node, the pair keeps a primary that has not reported from being replaced.
+  if (plan.get('nodes', pair.primaryNodeId) !== undefined)
+    new StandbyPlacement(context, primary).maybeCreate(pair.primaryNodeId, mark)
 }
 
 /** Returns the changes that make a job which is running on the old data start again. */

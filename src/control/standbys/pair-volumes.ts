@@ -1,6 +1,6 @@
 /** Keeps the volume records in line with a pair, which copies and switches its data by itself. */
 import { nameBeforeKept } from '../../store/specs/local-volume.ts'
-import { findPair, partnerOf } from '../../store/specs/standby.ts'
+import { findPair, partnerOf, wantsStandby } from '../../store/specs/standby.ts'
 import type { Service } from '../../store/tables/services.ts'
 import {
   slotVolumesId,
@@ -100,12 +100,9 @@ export function noteKeptVolume(plan: Plan, report: StoredVolume): void {
   const { nodeId, name, version, state, meta } = report
   const original = nameBeforeKept(name)
   if (original === undefined || state === 'removed' || isGone(plan.store, nodeId)) return
-  for (const { id, serviceId, slot } of plan.store.find('slotVolumes', 'name', original)) {
+  for (const { id } of plan.store.find('slotVolumes', 'name', original)) {
     const record = plan.get('slotVolumes', id)
-    // The label may have been removed while the pair was cut off.
-    const pairedIndex =
-      plan.slots.get(serviceId, slot)?.standbys[0]?.meta.createdVersion ?? Infinity
-    if (record === undefined || meta.createdVersion < pairedIndex) continue
+    if (record === undefined || meta.createdVersion < pairedSince(plan, record)) continue
     const { renamed = [], dismissedBranches = [] } = record
     const isOwn = claimsOf(record).some((claim) => claim.version?.volumeId === version.volumeId)
     if (!isOwn || dismissedBranches.includes(version.branch)) continue
@@ -118,4 +115,12 @@ export function noteKeptVolume(plan: Plan, report: StoredVolume): void {
       dismissedBranches: [...dismissedBranches, version.branch].slice(-DISMISSED_MAX),
     })
   }
+}
+
+/** Returns an index. The label or the tasks may have been removed while the pair was cut off. */
+function pairedSince(plan: Plan, { serviceId, slot }: SlotVolumes): number {
+  const service = plan.get('services', serviceId)
+  const [oldest] = plan.slots.get(serviceId, slot)?.standbys ?? []
+  const labelled = service && wantsStandby(service.spec.Labels) ? service.specVersion : Infinity
+  return Math.min(labelled, oldest?.meta.createdVersion ?? Infinity)
 }

@@ -47,6 +47,9 @@ export class StandbyPlanner {
   }
 
   onChange({ table, before, after }: Change, { standbys }: Indexes): void {
+    // The constraints were not enforced on the task while it was a standby.
+    if (table === 'tasks' && before?.standby && !after?.standby)
+      this.#components.worklist.nodes.add(before.nodeId)
     if (standbys.size + this.#waiting.size === 0) return
     const isRelevant =
       table === 'tasks'

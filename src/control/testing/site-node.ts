@@ -7,6 +7,7 @@ import { withoutUndefined } from '../../base/without-undefined.ts'
 import { features } from '../../store/features.ts'
 import { buildSuccessor } from '../../store/specs/restart-policy.ts'
 import { pairDefinedBy, partnerOf, type Pair } from '../../store/specs/standby.ts'
+import { delaysHandover, isTakingOver } from '../../store/specs/task-handover.ts'
 import {
   isTerminal,
   slotKey,
@@ -21,6 +22,7 @@ import {
   type Verdict,
 } from '../../store/takeover-rule.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
+import { hasStopped } from '../orchestrator/slots.ts'
 import { isTrying } from '../standbys/pair-state.ts'
 import { isUnassigned, shouldRun } from '../task-state.ts'
 import type { FakeSwarm } from './fake-swarm.ts'
@@ -128,8 +130,13 @@ export class SiteNode {
     else this.#report(task, NEXT_STATE[state] ?? state)
   }
 
-  #mayStart({ desiredState }: Task): boolean {
-    return desiredState === 'running' && this.#swarm.clock.monotonicMs() >= this.#restartAtMs
+  #mayStart(task: Task): boolean {
+    const { clock, store, unreachable } = this.#swarm
+    if (task.desiredState !== 'running' || clock.monotonicMs() < this.#restartAtMs) return false
+    if (!isTakingOver(task) || unreachable.has(this.id)) return true
+    return !this.#swarm
+      .tasks(task.serviceId)
+      .some((other) => delaysHandover(task, other) && !hasStopped(store, other))
   }
 
   /**

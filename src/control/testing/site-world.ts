@@ -11,7 +11,8 @@ import { removeService } from '../commands/commands.ts'
 import { isDirty } from '../orchestrator/outdated-tasks.ts'
 import { replicasOf } from '../orchestrator/service-mode.ts'
 import { isUnassigned, shouldRun, withoutStandbys } from '../task-state.ts'
-import { acceptMoves } from '../volumes/volume-choices.ts'
+import { missingTrouble } from '../volumes/data-conflicts.ts'
+import { acceptMoves, chooseVolumes } from '../volumes/volume-choices.ts'
 import { FakeSite, STANDBY } from './fake-site.ts'
 import { withImage, withTemplate } from './specs.ts'
 import { MOVE, database } from './volume-fixture.ts'
@@ -87,8 +88,7 @@ export function anySiteWorld(types: readonly string[]): fc.Arbitrary<SiteWorld> 
 
 const EFFECTS: Record<string, Effect> = { ...FAULTS, ...CHANGES }
 
-/** Returns the pair's last turn. */
-export async function convergeSite(world: SiteWorld): Promise<number> {
+export async function convergeSite(world: SiteWorld): Promise<void> {
   const { size, events } = world
   const spec = world.hasData ? database(STANDBY) : serviceSpec('db', 1, { Labels: STANDBY })
   const Resources = { Reservations: { NanoCPUs: world.isTight ? 3e9 : 0 } }
@@ -105,6 +105,7 @@ export async function convergeSite(world: SiteWorld): Promise<number> {
   const survivor = hasChanges ? undefined : undisputedTask(site)
   await heal(site, world.healing)
   if (hasChanges) await undoChanges(site)
+  if (events.some(([type]) => type === 'scale')) await followAdvice(site)
   if (survivor)
     deepStrictEqual(
       site.started.map(({ id }) => id),
@@ -113,9 +114,7 @@ export async function convergeSite(world: SiteWorld): Promise<number> {
     )
   assertPaired(site)
   if (world.hasData) await assertDataReported(site)
-  const turn = site.pair?.turn ?? 0
   await assertIdleAndRemovable(site)
-  return turn
 }
 
 function watchVolumes({ swarm, disks, started }: FakeSite): void {
@@ -165,6 +164,17 @@ async function undoChanges(site: FakeSite): Promise<void> {
   }
   site.update((spec) => ({ ...withReplicas(spec, 1), Labels: STANDBY }))
   await site.wait(100_000)
+}
+
+/** The leader cannot adopt a takeover in a slot that it has removed. */
+async function followAdvice(site: FakeSite): Promise<void> {
+  const { store } = site.swarm
+  const [service, [record]] = [site.swarm.service(site.id), store.list('slotVolumes')]
+  const advice = record && missingTrouble(store, service, record)?.advice
+  const node = store.get('nodes', /--node host-(\S+)/.exec(advice ?? '')?.[1] ?? '')
+  if (node === undefined) return
+  site.swarm.write(chooseVolumes(store, service, { slots: [], node, newVolumeId: () => '' }))
+  await site.wait(40_000)
 }
 
 function assertPaired({ swarm, id, started, pair, standby }: FakeSite): void {
