@@ -24,6 +24,7 @@ import { Resolver } from './resolver.ts'
 import { Upstream } from './upstream.ts'
 import type { BaseComponents } from '../../base/components.ts'
 import { errorText } from '../../base/errors.ts'
+import { withStartupGrace } from './startup-links.ts'
 
 /** Delay between attempts to listen. */
 export const LISTEN_RETRY_MS = 5_000
@@ -70,7 +71,8 @@ export class DnsService {
   #problems: readonly string[] = []
 
   constructor(components: DnsComponents, options: DnsOptions) {
-    const { store, ownTasks, links, clock, random, keeper, ipv6Of } = components
+    const { store, ownTasks, clock, random, keeper, ipv6Of } = components
+    const links = components.links && withStartupGrace(clock, components.links)
     this.#components = components
     this.#port = options.port ?? RESOLVER_PORT
     const resolvConf = new ResolvConf(clock)

@@ -47,6 +47,11 @@ export class LiveView implements StoreView, Disposable {
     return this.#reports.has(nodeId)
   }
 
+  /** Whether a report from the node matters even if its tasks match the replica. */
+  needsReport(nodeId: string): boolean {
+    return this.hasReport(nodeId) || this.#isStoredAsDown(nodeId)
+  }
+
   /** Call this when a node's reachability has changed. */
   refresh(nodeId: string): void {
     const changes = this.#correct(nodeId)
@@ -115,7 +120,7 @@ export class LiveView implements StoreView, Disposable {
       const id = affectedNode(change)
       if (id !== undefined && (this.hasReport(id) || affectsStandby(change))) affected.add(id)
     }
-    for (const [id, report] of this.#reports) if (this.#isRedundant(report)) affected.add(id)
+    for (const [id, report] of this.#reports) if (this.#isRedundant(id, report)) affected.add(id)
     const corrections = [...affected].flatMap((id) => this.#correct(id))
     this.#emit({ ...commit, changes: [...commit.changes, ...corrections] })
   }
@@ -126,15 +131,19 @@ export class LiveView implements StoreView, Disposable {
     for (const id of new Set([...nodeIds, ...this.#reports.keys()])) this.#correct(id)
   }
 
-  #isRedundant({ isStored, index }: TaskReport): boolean {
-    return isStored && index <= this.index
+  #isRedundant(nodeId: string, { isStored, index }: TaskReport): boolean {
+    return isStored && index <= this.index && !this.#isStoredAsDown(nodeId)
+  }
+
+  #isStoredAsDown(nodeId: string): boolean {
+    return this.#store.get('nodes', nodeId)?.status.state === 'down'
   }
 
   /** Applies a node's report to the current replica, and returns the changes to this view. */
   #correct(nodeId: string): Change[] {
     const report = this.#reports.get(nodeId)
     const isMember = this.#store.get('nodes', nodeId) !== undefined
-    const isCurrent = report !== undefined && isMember && !this.#isRedundant(report)
+    const isCurrent = report !== undefined && isMember && !this.#isRedundant(nodeId, report)
     if (!isCurrent) this.#reports.delete(nodeId)
     const stored = this.#store.find('tasks', 'nodeId', nodeId)
     const waiting = stored.flatMap((task) => asWaitingStandby(task) ?? [])

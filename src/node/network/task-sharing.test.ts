@@ -263,6 +263,19 @@ test('a node that was marked down gets traffic while it is reachable and reports
   t.deepEqual(await b.servingAfter(0), ['t1'])
 })
 
+test('a node that was marked down gets traffic if it returns with the same tasks', async (t) => {
+  const site = new Site()
+  const [a, b] = site.pair
+  site.setLink(a.id, { reachable: false })
+  const { meta, ...node } = b.replica.store.get('nodes', a.id) ?? fail(a.id)
+  const object = { ...node, status: { state: 'down', message: '' } } as const
+  b.replica.write({ type: 'update', table: 'nodes', object, version: meta.version })
+  site.loseLeader()
+  t.deepEqual(await b.servingAfter(5_000), ['t1'])
+  site.setLink(a.id, {})
+  t.deepEqual(await b.servingAfter(1_000), ['t0', 't1'])
+})
+
 test('older releases get no reports, and metered peers wait for a slow leader', async (t) => {
   const site = new Site(3)
   site.setLink('n1', { format: 3 })

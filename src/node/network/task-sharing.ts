@@ -48,7 +48,7 @@ interface SharingComponents extends ClockAndLog {
 
 /** The exchange with one peer. */
 interface Contact {
-  /** The last report sent. Undefined if the peer needs no updates; `stale` if it needs one now. */
+  /** The last report sent. Undefined if the peer is up to date; `stale` if it needs one now. */
   sent: TaskReport | 'stale' | undefined
   /** Whether to request the peer's report. `leaderless` does so only if there is no leader. */
   ask: 'now' | 'leaderless' | 'no'
@@ -208,7 +208,7 @@ export class TaskSharing implements Disposable {
     return this.#siteOf(nodeId) !== '' && this.#siteOf(nodeId) === this.#siteOf(this.#nodeId)
   }
 
-  /** Returns infinity if the peer needs no report. */
+  /** Returns infinity if the peer does not need a report. */
   #reportDueMs({ nodeId, link, meteredMs = 0 }: PeerState, isDistant: boolean): number {
     const { mesh, raft } = this.#components
     const { sent } = this.#contact(nodeId)
@@ -244,7 +244,7 @@ export class TaskSharing implements Disposable {
     try {
       await mesh.request(nodeId, TASK_STATES_METHOD, {
         ...(reports && { report: { ...this.#report, index } }),
-        ...(asks && { askSince: this.view.hasReport(nodeId) ? 0 : index }),
+        ...(asks && { askSince: this.view.needsReport(nodeId) ? 0 : index }),
       })
       contact.failures = 0
       contact.readyMs = clock.monotonicMs()
