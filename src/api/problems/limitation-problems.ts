@@ -19,7 +19,6 @@ export function limitationProblems(
   store: StoreView,
   nodes: readonly Node[],
 ): Problem[] {
-  const ready = nodes.filter(({ status }) => status.state === 'ready')
   const { nodeId, failure } = sources.swarm.status()
   // This node's own record is out of date while it cannot write to the store. If the whole member
   // has failed, so do its loops, and `node-error` already gives the cause.
@@ -27,7 +26,12 @@ export function limitationProblems(
   const failing = nodes.flatMap(
     (node) => loopProblem(node, node.id === nodeId ? own : undefined) ?? [],
   )
-  const limited = ready.filter(({ description }) => limitationsOf(description).length > 0)
+  const { limitations = [] } = sources.describe()
+  const current = nodes.flatMap((node) => {
+    if (node.id === nodeId) return { ...node, description: { ...node.description, limitations } }
+    return node.status.state === 'ready' ? node : []
+  })
+  const limited = current.filter(({ description }) => limitationsOf(description).length > 0)
   if (limited.length === 0) return failing
   const workloads = store
     .list('services')

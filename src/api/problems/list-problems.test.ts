@@ -363,7 +363,8 @@ test('a limitation is a problem only while a task on its node needs the feature'
   const expected = [{ Kind: 'node-limited', SubjectID: 'n1', Reason, Advice: 'enable them' }]
   t.like(problems(), expected)
   const status = { ...sources.swarm.status(), nodeId: 'n1', controlAvailable: false }
-  const worker = { ...sources, swarm: { ...sources.swarm, status: () => status } }
+  const describe = () => ({ ...sources.describe(), limitations: [NO_MEMORY_LIMITS] })
+  const worker = { ...sources, describe, swarm: { ...sources.swarm, status: () => status } }
   t.like(statusReport(worker).Problems, expected)
 
   swarm.updateNode('n1', ({ spec }) => ({ spec: { ...spec, Availability: 'drain' } }))
@@ -609,6 +610,27 @@ for (const fault of ['plane', 'dns', 'oldRules'] as const) {
 test('a failure that concerns no service is always a problem', async (t) => {
   const { problems } = await startLimited({ ...NO_MEMORY_LIMITS, isFailure: true, affects: [] })
   t.like(problems(), [{ Kind: 'node-degraded', Reason: NO_MEMORY_LIMITS.message }])
+})
+
+test('a node reports its own failures even if it cannot update its record', async (t) => {
+  const failure = { ...NO_MEMORY_LIMITS, isFailure: true, affects: [] } as const
+  const { swarm, sources } = await startLimited(failure)
+  const reasons = (controlAvailable: boolean, ...limitations: readonly Limitation[]): string[] => {
+    const status = () => ({ ...sources.swarm.status(), nodeId: 'n1', controlAvailable })
+    const { Problems } = statusReport({
+      ...sources,
+      swarm: { ...sources.swarm, status, leaderId: () => undefined },
+      describe: () => ({ ...sources.describe(), limitations }),
+    })
+    return Problems.flatMap(({ Kind, Reason }) => (Kind === 'node-degraded' ? Reason : []))
+  }
+  for (const state of ['ready', 'down'] as const) {
+    swarm.updateNode('n1', () => ({ status: { state, message: '' } }))
+    for (const isManager of [true, false]) {
+      t.deepEqual(reasons(isManager), [])
+      t.deepEqual(reasons(isManager, { ...failure, message: 'new' }), ['new'])
+    }
+  }
 })
 
 test('a node that has lost contact or is behind does not report a healthy swarm', async (t) => {
