@@ -9,12 +9,15 @@ import { deadline, discountingStalls, pause } from '../../base/deadline.ts'
 import { hasErrno } from '../../base/errors.ts'
 import { blockContains, formatIp, ipBlock, parseIp } from '../../base/ip-block.ts'
 import { loadNative } from '../../host/addon.ts'
+import { readFloatingAddresses } from '../../host/floating-addresses.ts'
 import { parseMultiaddr, type HostPort } from '../../mesh/addresses.ts'
 import type { Mesh } from '../../mesh/interfaces.ts'
 import { anyHostAnswers, findLan, knownHosts } from '../../network/lan-probe.ts'
 import { NetlinkSocket } from '../../network/netlink/socket.ts'
+import { floatingAddressesOf } from '../../store/specs/floating-label.ts'
 import { SITE_LABEL } from '../../store/specs/node-labels.ts'
 import { CHECK_ADDRESSES_LABEL } from '../../store/specs/standby.ts'
+import type { Node } from '../../store/tables/nodes.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isLinkLocal } from '../../host/host-addresses.ts'
 
@@ -78,8 +81,9 @@ export class HostPartnerProbes implements PartnerProbes {
   #endpointOf(nodeId: string): HostPort | undefined {
     const { store, mesh } = this.#components
     const linked = mesh.peer(nodeId)?.address
-    if (linked !== undefined && !isLinkLocal(linked)) this.#lastHosts.set(nodeId, linked)
-    const [address] = store.get('nodes', nodeId)?.addresses ?? []
+    const node = store.get('nodes', nodeId)
+    if (linked !== undefined && identifies(linked, node)) this.#lastHosts.set(nodeId, linked)
+    const [address] = node?.addresses ?? []
     if (address === undefined) return undefined
     const { host, port } = parseMultiaddr(address)
     return { host: this.#lastHosts.get(nodeId) ?? host, port }
@@ -146,6 +150,12 @@ export class HostPartnerProbes implements PartnerProbes {
     signal.throwIfAborted()
     return 'silent'
   }
+}
+
+/** A node may have joined through a floating address, where a survivor would answer the probe. */
+function identifies(host: string, node: Node | undefined): boolean {
+  const isLabelled = node && floatingAddressesOf(node).some(({ address }) => address === host)
+  return !isLinkLocal(host) && !isLabelled && !readFloatingAddresses().has(host)
 }
 
 /** Resolves as soon as one test succeeds, and cancels the others. */
