@@ -3,18 +3,16 @@ import { skeinOk, until } from '../../scripts/daemon-process.ts'
 import { at } from '../../src/base/assert.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import { CLIENT, FloatingSite } from '../harness/floating-site.ts'
-import { supervisorsOf } from '../harness/keepalived.ts'
 import { IMAGE } from '../harness/swarm.ts'
 import { querySpeaker } from '../harness/speaker.ts'
 import { netnsHost } from '../../src/network/testing/netns-sockets.ts'
 
 const siteTest = testRequiring('namespaces', 'nftables', 'keepalived', 'ipv6')
 
-siteTest('an address moves without a quorum, and stays through a daemon restart', async (t) => {
+siteTest('an address moves without a quorum', async (t) => {
   await using site = new FloatingSite('sktfa', '172.30.61')
   const { swarm, hosts, manager } = site
   const [host] = site.addresses
-  const worker = swarm.node(1)
   await site.start()
   await swarm.loadImage()
   const flags = ['--constraint=node.role==worker', '--stop-grace-period=0s', '--no-healthcheck']
@@ -31,9 +29,4 @@ siteTest('an address moves without a quorum, and stays through a daemon restart'
   hosts.reset(0)
   await site.untilHeldBy(1)
   t.regex(await answer(), /hello/)
-
-  const before = await supervisorsOf(worker)
-  await worker.restart()
-  await site.untilListed(1, 'unknown', 'holder')
-  t.deepEqual(await supervisorsOf(worker), before)
 })

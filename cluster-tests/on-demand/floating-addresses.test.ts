@@ -4,11 +4,11 @@
  */
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
-import { readFileSync, rmSync } from 'node:fs'
+import { mkdirSync, readFileSync, rmSync, statSync } from 'node:fs'
 import { createServer, isIPv6 } from 'node:net'
 import { join } from 'node:path'
 import test from 'ava'
-import { SKEIN, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
+import { SKEIN, skein, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
 import { at, defined } from '../../src/base/assert.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import { BALLAST_FILE } from '../../src/host/ballast.ts'
@@ -138,12 +138,42 @@ step('a crash of keepalived leaves no address behind, even without a daemon', as
   t.true(site.isHeldBy(0))
 })
 
-step('the address is given up if the daemon stays down', async (t) => {
-  await site.manager.kill('SIGTERM')
+step('the address stays through a restart of the daemon', async (t) => {
+  const before = await supervisorsOf(site.manager)
+  await site.manager.restart()
+  await site.untilListed(0, 'holder', 'backup')
+  t.deepEqual(await supervisorsOf(site.manager), before)
+})
+
+step('a node whose daemon stays down holds the address until another can', async (t) => {
+  const { manager, swarm } = site
+  const worker = swarm.node(1)
+  const untilStopped = (daemon: Daemon): Promise<boolean> =>
+    until('keepalived to stop', async () => !(await supervisorsOf(daemon)).some(isAlive), 60_000)
+  await site.update(1, '--availability=drain')
+  await manager.kill('SIGTERM')
   t.true(site.isHeldBy(0))
-  await site.untilHeldBy(1)
-  await site.manager.start()
+  await untilStopped(manager)
+  t.true(site.isHeldBy(1))
+
+  await worker.kill('SIGTERM')
+  const before = await supervisorsOf(worker)
+  // The supervisor writes this file in each round, so a second write shows that it has carried on.
+  const file = join(floatingDirectory(worker.dataDirectory, site.addresses[0]), 'preferred')
+  const writes = new Set<number>()
+  await until(
+    'two rounds without a lease',
+    () => Promise.resolve(writes.add(statSync(file).mtimeMs).size > 2),
+    60_000,
+  )
+  t.true(site.isHeldBy(1))
+  await worker.start()
+  await manager.start()
+  await site.update(1, '--availability=active')
+  await site.update(0, '--availability=drain')
   await site.untilListed(0, 'backup', 'holder')
+  await site.update(0, '--availability=active')
+  t.deepEqual(await supervisorsOf(worker), before)
 })
 
 step('a node whose full disk has cut it off holds the address only as a last resort', async (t) => {
@@ -256,4 +286,18 @@ step('a missing or failing keepalived is reported until it works', async (t) => 
   forDaemon('umount', '--lazy', program)
   await untilStatus(/^(?!.*keepalived)/s)
   t.regex(await skeinOk(daemon, 'node', 'floating-ips'), /n1 +holder/)
+})
+
+step('a daemon that starts outside a swarm removes an address that was left behind', async (t) => {
+  using hosts = new TestHosts('sktfd', NETWORK, 1)
+  await using swarm = new HostSwarm(hosts, 1)
+  await swarm.start()
+  const daemon = swarm.node(0)
+  mkdirSync(floatingDirectory(daemon.dataDirectory, `${NETWORK}.71`), { recursive: true })
+  await daemon.restart()
+  await t.notThrowsAsync(
+    until('the cleanup', () =>
+      Promise.resolve(startedAddresses(daemon.dataDirectory).length === 0),
+    ),
+  )
 })

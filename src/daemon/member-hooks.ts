@@ -55,7 +55,10 @@ export class MemberHooks {
     return () => current
   }
 
-  /** Calls `hook` when the node leaves its swarm, even if the membership could not be resumed. */
+  /**
+   * Calls `hook` when the node leaves its swarm, even if the membership could not be resumed, and
+   * when the daemon starts outside a swarm.
+   */
   onLeave(hook: () => Promise<void>): void {
     this.#leaveHooks.push(hook)
   }

@@ -97,12 +97,14 @@ export async function openSwarm(
 /** Resumes the membership stored in the data directory, if there is one. */
 export async function resumeSwarm(
   { refs }: Startup,
-  { swarm, host, engine }: RunningNode,
+  { swarm, host, engine, hooks }: RunningNode,
 ): Promise<void> {
   await swarm.resume().finally(() => engine.overlays.onOpened())
   refs.swarm.set(swarm)
   refs.tasks.set(() => swarm.attachment?.agent.tasks() ?? [])
-  if (swarm.status().state === 'inactive') await removeSwarmLeftovers(host, engine)
+  if (swarm.status().state !== 'inactive') return
+  await hooks.leave()
+  await removeSwarmLeftovers(host, engine)
 }
 
 async function openTpm({ base, options }: Startup): Promise<TpmUnlock | undefined> {

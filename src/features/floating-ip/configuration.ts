@@ -29,7 +29,7 @@ export function hostPrefix(address: string): string {
 interface Settings {
   readonly address: string
   readonly device: string
-  /** Holds 1, or 0 while the node is drained or its member has failed. */
+  /** Holds 1, 0 while the node is drained or its member has failed, or -1 without a daemon. */
   readonly preferenceFile: string
 }
 

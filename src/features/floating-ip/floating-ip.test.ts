@@ -4,6 +4,7 @@ import { join } from 'node:path'
 import test from 'ava'
 import { defined } from '../../base/assert.ts'
 import { SwarmError } from '../../base/errors.ts'
+import { ipBlock } from '../../base/ip-block.ts'
 import { nodeAddresses, publishedAddresses } from '../../cluster/discovery/advertise.ts'
 import { updateNode } from '../../control/commands/commands.ts'
 import { ManualClock } from '../../control/testing/manual-clock.ts'
@@ -16,6 +17,7 @@ import type { Limitation } from '../../store/tables/node-limitations.ts'
 import { nodeDraft, writeTo } from '../../store/testing/fixtures.ts'
 import { configuration, multicastGroup } from './configuration.ts'
 import { CONFIRM_MS, HolderCheck } from './holder-check.ts'
+import { devicesIn } from './node-instances.ts'
 import { labelProblems } from './problems.ts'
 
 const ADDRESS = '10.0.0.50'
@@ -103,6 +105,15 @@ test("the addresses of the user's keepalived are not advertised", (t) => {
   const expected = { advertiseHost: '10.0.0.1', addresses: ['/ip4/10.0.0.1/tcp/2377'] }
   t.deepEqual(publishedAddresses(node, '10.0.0.1', host()), expected)
   t.deepEqual(publishedAddresses(node, ADDRESS, host('10.0.0.1')), expected)
+})
+
+test('Wi-Fi carries the address only while no wired device is in the subnet', (t) => {
+  const entry = { address: ADDRESS, subnet: ipBlock('10.0.0.0/24') }
+  const wlan0 = [{ address: '10.0.0.2', internal: false }]
+  const withWired = (address: string): string[] =>
+    devicesIn(entry, { wlan0, eth0: [{ address, internal: false }] })
+  t.deepEqual(withWired('10.0.0.1'), ['eth0'])
+  t.deepEqual(withWired('10.9.0.1'), ['wlan0'])
 })
 
 /** Returns n1's reports after two passes. A node that is missing from `held` does not answer. */

@@ -21,7 +21,7 @@ import { runTool } from '../../host/run-command.ts'
 import { configuration, hostPrefix } from './configuration.ts'
 import { startSupervisor } from './supervisor.ts'
 
-/** keepalived stops this long after the last renewal. It must cover an upgrade on a slow board. */
+/** keepalived yields this long after the last renewal. It must cover an upgrade on a slow board. */
 const LEASE_SECONDS = 30
 
 const STOP_TIMEOUT_MS = 5_000

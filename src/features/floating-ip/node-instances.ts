@@ -10,6 +10,7 @@ import {
   fixedInterfaces,
   globalAddresses,
   namedBridgeAddresses,
+  type Interfaces,
 } from '../../host/host-addresses.ts'
 import { maybeWatchExit } from '../../host/process-exit.ts'
 import { isAlive } from '../../host/process-identity.ts'
@@ -186,14 +187,21 @@ function unwatch(instance: Instance | undefined): void {
   instance.exitWatch = undefined
 }
 
-/** Returns the connected devices that have an address of their own in the subnet. */
-function devicesIn({ subnet }: FloatingAddress): string[] {
-  const interfaces = fixedInterfaces()
+/**
+ * Returns the connected devices that have an address of their own in the subnet. Wi-Fi delays and
+ * drops multicast packets, so it is used only while there is no wired device.
+ */
+export function devicesIn(
+  { subnet }: FloatingAddress,
+  interfaces: Interfaces = fixedInterfaces(),
+): string[] {
   const own = [...globalAddresses(interfaces), ...namedBridgeAddresses(interfaces)]
   // An address with a label is listed under a name such as `eth0:1`.
-  return own
+  const all = own
     .filter(({ address }) => blockContains(subnet, ipBlock(address)))
     .map(({ name }) => name.replace(/:.*/, ''))
+  const wired = all.filter((name) => !name.startsWith('wl'))
+  return wired.length > 0 ? wired : all
 }
 
 function noDevice({ subnet }: FloatingAddress): Failure {

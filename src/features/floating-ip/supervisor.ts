@@ -1,6 +1,7 @@
 /**
- * Starts keepalived under a shell script that outlives the daemon. The script stops keepalived when
- * the uptime passes the number in the file `lease`, and removes the address after any exit.
+ * Starts keepalived under a shell script that outlives the daemon. When the uptime passes the
+ * number in the file `lease`, the script drops to the lowest priority, and stops keepalived once the
+ * address is elsewhere. It removes the address after any exit.
  */
 import { spawn } from 'node:child_process'
 import { existsSync } from 'node:fs'
@@ -19,9 +20,15 @@ trap 'kill $keepalived || exit' TERM
 keepalived --dont-fork --dont-respawn --vrrp --use-file="$PWD/keepalived.conf" \\
   --pid="$PWD/keepalived.pid" --vrrp_pid="$PWD/vrrp.pid" &
 keepalived=$!
+is_leased() {
+  read -r end <lease && IFS=. read -r now _ </proc/uptime && [ "$now" -lt "$end" ]
+}
 (
-  while read -r end <lease && IFS=. read -r now _ </proc/uptime && [ "$now" -lt "$end" ]; do
-    sleep $((end - now))
+  while [ -e lease ]; do
+    while is_leased; do sleep $((end - now)); done
+    echo -1 1<>preferred
+    sleep 5
+    is_leased || [ -n "$(ip address show to "$1")" ] || break
   done
   kill $$
 ) &
