@@ -1,7 +1,7 @@
 /**
  * Starts keepalived under a shell script that outlives the daemon. When the uptime passes the
- * number in the file `lease`, the script drops to the lowest priority, and stops keepalived once the
- * address is elsewhere. It removes the address after any exit.
+ * number in the file `lease`, the script drops to the lowest priority, and stops keepalived once
+ * the address is elsewhere. It removes the address after any exit.
  */
 import { spawn } from 'node:child_process'
 import { existsSync } from 'node:fs'
