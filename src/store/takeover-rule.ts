@@ -20,7 +20,7 @@ export const PRIMARY_BOOT_WAIT_MS = 10_000
 export const STANDBY_BOOT_WAIT_MS = 300_000
 /** How long to wait for a silent partner whose containers are probably running. */
 export const DAEMON_GRACE_MS = 120_000
-/** Switch ports do not all return together, so a node that was isolated waits at least this long. */
+/** Switch ports return one by one, so a node that was isolated waits at least this long. */
 export const RECONNECT_WAIT_MS = 30_000
 /** A takeover needs a probe that began at most this long ago. */
 const PROBE_AGE_MAX_MS = 6_000

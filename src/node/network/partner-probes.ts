@@ -64,10 +64,13 @@ export class HostPartnerProbes implements PartnerProbes {
     const { store, nodeId } = this.#components
     const label = store.get('nodes', nodeId)?.spec.Labels?.[CHECK_ADDRESSES_LABEL] ?? ''
     const named = label.split(',').flatMap((text) => canonical(text.trim()) ?? [])
-    if (named.length > 0) {
-      const others = named.filter((address) => !isOwn(address))
-      return await anyOf(others, signal, (host, each) => this.#hostAnswers(host, each))
-    }
+    if (named.length === 0) return await this.#anyNeighbourAnswers(partnerNodeId, signal)
+    const others = named.filter((address) => !isOwn(address))
+    return await anyOf(others, signal, (host, each) => this.#hostAnswers(host, each))
+  }
+
+  async #anyNeighbourAnswers(partnerNodeId: string, signal: AbortSignal): Promise<boolean> {
+    const { nodeId } = this.#components
     const partner = canonical(this.#endpointOf(partnerNodeId)?.host ?? '')
     // A partner that has been removed from the swarm was presumably on this node's network.
     const onLan = partner ?? canonical(this.#endpointOf(nodeId)?.host ?? '')
