@@ -63,6 +63,8 @@ test('only a job that can follow may share the volume, whichever is created firs
   for (const [a, b, expected] of [
     [DB, WEB, /^volume data ties web to db.*only jobs/],
     [DB, JOB, /^$/],
+    [DB, withMounts(JOB, volume('data'), volume('dumps')), /dumps would not be copied/],
+    [DB, withMounts(JOB, volume('data'), volume('dumps', { type: 'nfs' })), /^$/],
     [DB, labelled(JOB, { 'skein.volumes': 'pin' }), /a pinned job/],
     [DB, { ...JOB, Mode: { GlobalJob: {} } }, /one task/],
     [withMounts(TWO, perService), withMounts(WEB, perService), /^$/],

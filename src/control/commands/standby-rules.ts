@@ -89,15 +89,32 @@ function sharingProblem(store: StoreView, spec: ServiceSpec): string | undefined
   const group = sharingGroup(store, spec)
   const owner = group.find((member) => wantsStandby(member.spec.Labels))
   if (owner === undefined) return undefined
-  for (const member of group) {
-    const obstacle = member === owner ? undefined : followingObstacle(member.spec, owner.spec)
-    if (obstacle === undefined) continue
-    return (
-      `volume ${member.volume ?? owner.volume} ties ${member.spec.Name} to ${owner.spec.Name}, ` +
-      `which has the label ${STANDBY_LABEL}, but ${obstacle}`
-    )
+  const others = group.filter((member) => member !== owner)
+  for (const findObstacle of [followingObstacle, uncopiedVolume]) {
+    for (const member of others) {
+      const obstacle = findObstacle(member.spec, owner.spec, store)
+      if (obstacle === undefined) continue
+      return (
+        `volume ${member.volume ?? owner.volume} ties ${member.spec.Name} to ${owner.spec.Name}, ` +
+        `which has the label ${STANDBY_LABEL}, but ${obstacle}`
+      )
+    }
   }
   return undefined
+}
+
+function uncopiedVolume(
+  job: ServiceSpec,
+  owner: ServiceSpec,
+  store: StoreView,
+): string | undefined {
+  const { SealedOptions, Mounts = [] } = job.TaskTemplate.ContainerSpec
+  const hasOptions = Mounts.some((mount) => Object.keys(driverOptions(mount)).length > 0)
+  // The planner reads other services without their options, so a network share would look local.
+  if (SealedOptions !== undefined && !hasOptions) return undefined
+  const [name] = expandedNames(store, job).difference(expandedNames(store, owner))
+  if (name === undefined) return undefined
+  return `the job's volume ${name} would not be copied to the standby; first mount it in ${owner.Name} too`
 }
 
 function followingObstacle(spec: ServiceSpec, owner: ServiceSpec): string | undefined {

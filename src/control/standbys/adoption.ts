@@ -23,10 +23,11 @@ export function followPair(context: ServiceContext, paired: PairedSlot): void {
   const rivals = slot.live.filter((task) => !isInPair(task))
   const turns = slot.all.filter(isInPair).map((task) => pairReportOf(task, pair.id)?.turn ?? 0)
   const turn = Math.max(pair.turn, ...turns)
+  // The record stays behind if a standby takes over with an earlier spec that has no volumes.
   const record = ownRecord(plan, standby)
   if (
     rivals.some((task) => isServing(plan, task)) ||
-    (record && hasOtherData(record, pair.primaryNodeId))
+    (record && hasOtherData(record, [pair.primaryNodeId, pair.standbyNodeId]))
   )
     dissolve(plan, standby, slot.live.filter(isInPair))
   else if (primaryIn(pair, turn) !== pair.primaryNodeId) adopt(context, paired, turn)
@@ -70,10 +71,11 @@ function adopt(context: ServiceContext, { pair, slot, standby }: PairedSlot, tur
 /** Returns the changes that make a job which is running on the old data start again. */
 function restartedJob(plan: Plan, record: SlotVolumes): Task[] {
   const { live = [] } = plan.slots.get(record.serviceId, record.slot) ?? {}
-  const strays = strayTasks(live, record).filter(
+  const strays = strayTasks(live, record)
+  const job = plan.get('services', record.serviceId)
+  const predecessor = strays.findLast(
     (task) => !isTerminal(task.status.state) || shouldRestart(task),
   )
-  const [job, predecessor] = [plan.get('services', record.serviceId), strays.at(-1)]
   if (job === undefined || predecessor === undefined || strays.length < live.length)
     return stopped(strays)
   const { slot: number, attempt } = predecessor
@@ -98,5 +100,8 @@ export function dissolve(plan: Plan, standby: Task, others: readonly Task[] = []
 }
 
 export function stopped(tasks: readonly Task[]): Task[] {
-  return tasks.map((task) => ({ ...task, desiredState: 'shutdown' }))
+  return tasks.map((task) => {
+    const isDone = task.jobIteration !== undefined && task.status.state === 'complete'
+    return { ...task, desiredState: isDone ? 'complete' : 'shutdown' }
+  })
 }

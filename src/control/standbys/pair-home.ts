@@ -1,10 +1,12 @@
 /**
  * How a pair restricts the placement of its slot's next task, and of the jobs that share its data.
  */
-import { wantsStandby } from '../../store/specs/standby.ts'
+import { wantsStandby, type Pair } from '../../store/specs/standby.ts'
 import type { Service } from '../../store/tables/services.ts'
+import type { SlotData } from '../../store/tables/slot-volumes.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { Plan } from '../plan.ts'
+import { reportOf } from '../volumes/claims.ts'
 import { STILL_STOPPING, homeAt, type Home } from '../volumes/home.ts'
 import { hostnameOf } from '../volumes/move-text.ts'
 import { findSlotData, locationOf } from '../volumes/volume-records.ts'
@@ -28,7 +30,27 @@ export function pairHome(plan: Plan, service: Service, task: Task): Home | undef
     return { ...home, obstacle: reason, reason, retryAtMs }
   }
   if (own === undefined) return home
-  return data === undefined ? ifSuitable(plan, task, home) : undefined
+  return data === undefined ? ifSuitable(plan, task, home) : ifIncomplete(plan, pair, data, home)
+}
+
+/**
+ * A standby that took over during an update lacks the volumes that the update has added. The next
+ * task stays pending, so that the running one is not stopped for it.
+ */
+function ifIncomplete({ store }: Plan, pair: Pair, data: SlotData, home: Home): Home | undefined {
+  if (data.current.nodeId !== home.nodeId) return undefined
+  const left = data.earlier?.find(({ name, nodeId }) => {
+    return (
+      nodeId === pair.standbyNodeId &&
+      home.volumes.includes(name) &&
+      !reportOf(store, home.nodeId, name)
+    )
+  })
+  if (left === undefined) return undefined
+  const reason =
+    `waiting for volume ${left.name}, which stayed on node ${left.hostname} in a takeover; ` +
+    `copy it to node ${home.hostname}, or roll the service back`
+  return { ...home, obstacle: reason, reason }
 }
 
 /** The node of the retired standby already has the image. */

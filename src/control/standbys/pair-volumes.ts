@@ -62,9 +62,9 @@ export function ownRecord(plan: Plan, task: Task): SlotVolumes | undefined {
   return record?.serviceId === task.serviceId ? record : undefined
 }
 
-/** Whether a successor or an operator has given the slot other data than that on the node. */
-export function hasOtherData(record: SlotVolumes, nodeId: string): boolean {
-  return record.current.nodeId !== nodeId || claimsOf(record).some(({ choice }) => choice)
+/** Whether a successor or an operator has given the slot other data than that on the nodes. */
+export function hasOtherData(record: SlotVolumes, nodeIds: readonly string[]): boolean {
+  return !nodeIds.includes(record.current.nodeId) || claimsOf(record).some(({ choice }) => choice)
 }
 
 /** Whether the standby's node is the only one that could take a scheduled copy. */

@@ -68,7 +68,7 @@ function addStandby(context: UpkeepContext, slot: Slot): void {
   const primary = steadyPrimary(context, slot)
   if (primary === undefined || delayMs === undefined) return
   const record = ownRecord(plan, primary)
-  if (record !== undefined && (record.move !== undefined || hasOtherData(record, primary.nodeId)))
+  if (record !== undefined && (record.move !== undefined || hasOtherData(record, [primary.nodeId])))
     return
   const nodeId = context.findNode(primary)
   if (nodeId === undefined) return

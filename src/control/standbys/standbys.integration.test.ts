@@ -1,6 +1,6 @@
 /* The leader's decisions about standbys, on a site of fake nodes that take over by themselves. */
 import test from 'ava'
-import { at } from '../../base/assert.ts'
+import { at, defined } from '../../base/assert.ts'
 import { LATEST_FORMAT } from '../../store/format.ts'
 import { withReplicas } from '../../store/specs/replicas.ts'
 import { versionOfSpec } from '../../store/specs/spec-version.ts'
@@ -11,10 +11,18 @@ import type { Action } from '../../store/transactions/transaction.ts'
 import { removeNode, removeService, updateNode } from '../commands/commands.ts'
 import { Prediction } from '../prediction/prediction.ts'
 import type { TaskChange } from '../prediction/task-changes.ts'
-import { isStandby, withoutStandbys } from '../task-state.ts'
+import { isPending, isStandby, withoutStandbys } from '../task-state.ts'
 import { FakeSite, STANDBY } from '../testing/fake-site.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
-import { perNode, slots, withImage, withTemplate } from '../testing/specs.ts'
+import {
+  SECOND_NS,
+  perNode,
+  slots,
+  volume,
+  withImage,
+  withMounts,
+  withTemplate,
+} from '../testing/specs.ts'
 import { HOURLY, PIN, database } from '../testing/volume-fixture.ts'
 import { chooseVolumes } from '../volumes/volume-choices.ts'
 import { REPLACE_AFTER_MS, RETIRE_AFTER_MS } from './standby-upkeep.ts'
@@ -309,4 +317,45 @@ test('a dry run predicts the move of a drain, and the takeover after a removal',
   const [change] = await changesOf(removeNode(swarm.store, { id: 'n1', force: true }))
   t.like(change, { ...move, takenAlong: undefined, leftBehind: { nodeId: 'n1' } })
   t.truthy(change?.copyTakenMs)
+})
+
+for (const spec of [WEB, DB]) {
+  test(`a standby of ${spec.Name} keeps running if it lacks a volume that an update added`, async (t) => {
+    const site = await FakeSite.start({ ...spec, UpdateConfig: { Monitor: 60 * SECOND_NS } })
+    const id = site.standby?.id
+    const { Mounts = [] } = spec.TaskTemplate.ContainerSpec
+    site.update((current) => withMounts(current, ...Mounts, { ...volume('logs'), Target: '/logs' }))
+    await site.wait(10_000)
+    site.powerOff('n1')
+    await site.wait(60_000)
+    t.like(site.started, [{ id }])
+    t.regex(site.swarm.tasks(site.id).find(isPending)?.status.err ?? '', /volume logs/)
+    site.powerOn('n1')
+    const { report, writes } = defined(site.disks.volumes.get('n1/logs'), 'a volume')
+    if (spec === DB)
+      site.disks.volumes.set('n2/logs', {
+        writes: new Map(writes),
+        report: report && { ...report, state: 'copy' },
+      })
+    await site.wait(40_000)
+    t.is(site.started[0]?.specVersion, site.swarm.service(site.id).specVersion)
+  })
+}
+
+test('a job that finished during the outage follows the takeover, and does not run again', async (t) => {
+  const site = await FakeSite.start(DB)
+  const { swarm } = site
+  const jobId = swarm.createService(DUMP)
+  await site.wait(5_000)
+  await swarm.depose()
+  swarm.endTask(at(swarm.running(jobId), 0), 'complete')
+  site.powerOff('n1')
+  await site.wait(15_000)
+  swarm.control.start()
+  await site.wait(20_000)
+  t.like(swarm.store.find('slotVolumes', 'serviceId', jobId), [{ current: { nodeId: 'n2' } }])
+  t.deepEqual(
+    swarm.tasks(jobId).map((task) => task.desiredState),
+    ['complete'],
+  )
 })
