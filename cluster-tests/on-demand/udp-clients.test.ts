@@ -104,8 +104,8 @@ testRequiring('namespaces', 'nftables')(
     await start(`${run} -e ROUND=2`)
     await untilAnswered(early, '2')
 
-    const patient = await openClients(hosts, opened)
-    for (const { socket } of patient) socket.send(String(LATE_MS))
-    await t.notThrowsAsync(untilAnswered(patient, '2'))
+    const waiting = await openClients(hosts, opened)
+    for (const { socket } of waiting) socket.send(String(LATE_MS))
+    await t.notThrowsAsync(untilAnswered(waiting, '2'))
   },
 )

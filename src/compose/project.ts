@@ -20,7 +20,7 @@ export interface ProjectOptions {
   readonly environment: Variables
   readonly name?: string | undefined
   readonly files?: readonly string[]
-  /** These replace `.env`. */
+  /** Files that replace `.env`. */
   readonly envFiles?: readonly string[]
   readonly profiles?: readonly string[]
 }

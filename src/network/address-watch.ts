@@ -53,7 +53,7 @@ export class AddressWatch implements Disposable {
   /** Timer for the next check. */
   #timer: Timer | undefined
 
-  /** The same watch without the rate limit, for listeners that do not write to the store. */
+  /** A watch without the rate limit, for listeners that do not write to the store. */
   readonly immediate = {
     read: (): readonly string[] => this.read(),
     onChange: (listener: () => void): (() => void) => {

@@ -88,7 +88,7 @@ export class ReplicaSummaries {
     })
   }
 
-  /** Marks the services with standbys, because a takeover needs no commit. */
+  /** Marks the services with standbys, because a takeover can happen without a commit. */
   markPairs(): void {
     for (const { id, spec } of this.store.list('services')) {
       if (!wantsStandby(spec.Labels)) continue

@@ -68,7 +68,7 @@ async function readVolumes(
 }
 
 function withName(spec: ServiceSpec, mount: MountSpec): MountSpec {
-  // The files that travel with a deployment are unpacked anew for each task.
+  // The files that travel with a deployment are unpacked again for each task.
   if (mount.Type !== 'volume' || mount.Source || isComposeMount(mount)) return mount
   const Labels = { ...mount.VolumeOptions?.Labels, [STACK_LABEL]: spec.Labels?.[STACK_LABEL] ?? '' }
   return {

@@ -8,7 +8,7 @@ import type { Path } from '../errors.ts'
 import * as field from '../fields.ts'
 import type { Service } from '../schema.ts'
 
-/** Collects the findings of a translation, so that they can all be shown at once. */
+/** Collects the findings of a translation, so that they can all be shown together. */
 export interface Report {
   readonly refuse: (path: Path, message: string) => void
   readonly notice: (path: Path, message: string) => void

@@ -90,7 +90,7 @@ test('the reference lists every key in the section for its outcome', (t) => {
   }
 })
 
-test('all problems are reported at once, except those of services whose profile is off', (t) => {
+test('all problems are reported together, except those of services whose profile is off', (t) => {
   const off = 'profiles: [debug], post_start: [{command: x}], env_file: missing, cpus: many'
   const services = {
     a: 'network_mode: "service:b", shm_size: big',

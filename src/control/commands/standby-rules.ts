@@ -24,7 +24,7 @@ import {
 const PER_SLOT = /\{\{[^}]*\.Task\.Slot\b/
 
 /**
- * Returns the takeover delay, or undefined if the service gets no standbys. Older releases and
+ * Returns the takeover delay, or undefined if the service has no standbys. Older releases and
  * automatic rollbacks store the label unchecked, so it is ignored if anything contradicts it.
  */
 export function allowedStandbyDelayMs(store: StoreView, spec: ServiceSpec): number | undefined {

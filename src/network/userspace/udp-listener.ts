@@ -87,7 +87,7 @@ export class UdpListener {
 
   send(datagram: Uint8Array, { client, localAddress }: UdpPeer): void {
     const socket = this.#sockets.get(localAddress)
-    // A client that has gone away is not an error, and other failures surface on the socket.
+    // A client that is unreachable is not an error, and other failures surface on the socket.
     if (socket !== undefined) sendDatagram(socket, datagram, client, () => {})
   }
 

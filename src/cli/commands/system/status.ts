@@ -77,7 +77,7 @@ function reportText(report: StatusReport, colourise: (text: string) => string): 
   return summaryLines.join('') + standbyLines(report).join('') + problemLines.join('') + footer
 }
 
-/** Those that are not ready come first. */
+/** Standbys that are not ready come first. */
 function standbyLines({ Standbys: all = [] }: StatusReport): string[] {
   const sorted = all.toSorted((a, b) => Number(a.State === 'ready') - Number(b.State === 'ready'))
   const lines = sorted.slice(0, STANDBYS_MAX).map(standbyText)

@@ -28,7 +28,7 @@ export async function chooseBuilder(
 ): Promise<BuilderChoice> {
   if (name === undefined || name === 'node') return { name, docker: '--builder is "node"' }
   const docker = await findDocker(environment)
-  if (name === 'docker' && typeof docker === 'string') throw dockerRefusal(docker)
+  if (name === 'docker' && typeof docker === 'string') throw cannotUseDocker(docker)
   return { name, docker }
 }
 
@@ -42,7 +42,7 @@ export function buildKitProblem({ name, docker }: BuilderChoice): string | undef
   return `not supported by the node's builder; ${advice}`
 }
 
-function dockerRefusal(reason: string): CommandError {
+function cannotUseDocker(reason: string): CommandError {
   const advice = 'To build on the node, pass --builder node.'
   return new CommandError(`Cannot build with Docker, because ${reason}. ${advice}`)
 }
@@ -115,7 +115,7 @@ export class ImageBuilder implements AsyncDisposable {
     if (build.needsBuildKit || !('archive' in source)) {
       throw new CommandError(`This build needs Docker with BuildKit, but ${reason}.`)
     }
-    if (this.#name === 'docker') throw dockerRefusal(reason)
+    if (this.#name === 'docker') throw cannotUseDocker(reason)
     if (this.#name !== undefined) output.print(`Using the node's builder, because ${reason}`)
     const platforms = await this.#platformsOnNode(build, output)
     this.#headers ??= registryConfigHeader(environment, (warning) =>

@@ -45,9 +45,9 @@ export class StepFiles {
   readonly context: ContextFiles
   /** By path. */
   readonly generated = new Map<string, GeneratedFile>()
-  /** By the target of the placeholder. */
+  /** Keyed by the target of the placeholder. */
   readonly mounts = new Map<string, PlannedMount>()
-  /** By the cache keys of their steps. */
+  /** Keyed by the cache keys of their steps. */
   readonly destinations = new Map<string, Destination>()
   readonly #linkTargets: ReadonlyMap<string, string>
   readonly #images: ReadonlyMap<Source, { readonly id: string }>

@@ -52,7 +52,7 @@ export async function findSwarmBases(
   return [...bases.values()]
 }
 
-/** Copies a base image to Docker unless it is there already, and returns its name in Docker. */
+/** Copies a base image to Docker unless Docker has it, and returns its name in Docker. */
 export async function copyToDocker(
   { client, cli }: { readonly client: ApiClient; readonly cli: DockerCli },
   { digest, manifest, platform }: SwarmBase,
