@@ -117,6 +117,28 @@ diskTest("a full disk stops a standby's copies, and loses none of its diverged d
   t.deepEqual([a.copy.state, filesOf(disks, `a/${a.copy.keptAs?.[0]}`)], ['current', diverged])
 })
 
+diskTest('a copy that cannot fit pauses nothing, and resumes when there is room', async (t) => {
+  using disk = new SmallDisk(4)
+  await using pair = await TestPair.start({}, { b: disk.path })
+  const { a, b, disks } = pair
+  disks.write('a/db/table', randomBytes(1_300_000))
+  for (const rows of ['edited', 'edited again']) {
+    await pair.connect()
+    disks.write('b/db/rows', rows)
+  }
+  const { pauses } = disks
+  const kept = b.copy.keptAs?.[0] ?? t.fail('no kept volume')
+  await pair.connect()
+  for (const { copy } of [a, b])
+    t.regex(String(copy.error), new RegExp(`not enough disk space.*skein volume rm ${kept}`))
+  t.is(disks.pauses, pauses)
+  await pair.settled()
+  await b.volumes.remove(kept)
+  t.deepEqual(b.copy.keptAs, [])
+  await pair.settled()
+  t.like(b.copy, { state: 'current', error: undefined })
+})
+
 for (const existing of ['replace', 'keep'] as const) {
   diskTest(`a power cut at any step cannot split a copy, with ${existing} (long)`, async (t) => {
     using disk = new PowerDisk(DISK_MIB)

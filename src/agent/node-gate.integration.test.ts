@@ -93,7 +93,7 @@ suite.test('an operator can override a lost network and stale data, but not no d
   await untilObstacle('no copy')
   await t.throwsAsync(takeOver(true), { message: /no copy of the data/ })
   partner.data = 'stale'
-  await untilObstacle('newer data')
+  await untilObstacle('not current')
   await t.throwsAsync(takeOver(false), { message: /--accept-stale/ })
   await takeOver(true)
   t.is(statusOf(fixture, id)?.state, 'running')

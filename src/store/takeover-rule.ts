@@ -22,6 +22,11 @@ export const STANDBY_BOOT_WAIT_MS = 300_000
 export const DAEMON_GRACE_MS = 120_000
 /** Switch ports return one by one, so a node that was isolated waits at least this long. */
 export const RECONNECT_WAIT_MS = 30_000
+/** After the delay, a standby waits at most this long for a stuck primary's final copy. */
+export const FINAL_COPY_WAIT_MS = 300_000
+/** An upper bound on what the waits above add to the delay. */
+export const EXTRA_WAIT_MAX_MS =
+  Math.max(STANDBY_BOOT_WAIT_MS, FINAL_COPY_WAIT_MS) + DAEMON_GRACE_MS
 /** A takeover needs a probe that began at most this long ago. */
 const PROBE_AGE_MAX_MS = 6_000
 
@@ -36,6 +41,8 @@ export interface PairMessage {
   readonly request?: string | undefined
   /** The request for which the sender has stopped its task and made a final copy. */
   readonly granted?: string | undefined
+  /** Set while the sender is stuck, and is still making a final copy. */
+  readonly isCopying?: boolean | undefined
   /** Set while the sender's machine is shutting down. */
   readonly isLeaving?: boolean | undefined
 }
@@ -165,8 +172,10 @@ export class TakeoverRule {
   }
 
   #isPrimaryGone(data: DataState, nowMs: number): boolean {
-    if (nowMs - this.#absentSinceMs < this.#pair.delayMs) return false
-    if (this.partner(nowMs) !== undefined) return true
+    const overdueMs = nowMs - this.#absentSinceMs - this.#pair.delayMs
+    if (overdueMs < 0) return false
+    const partner = this.partner(nowMs)
+    if (partner !== undefined) return partner.isCopying !== true || overdueMs >= FINAL_COPY_WAIT_MS
     const probe = this.#probe
     if (probe === undefined || nowMs - probe.startedMs > PROBE_AGE_MAX_MS) return false
     if (nowMs - this.#isolatedMs < RECONNECT_WAIT_MS) return false

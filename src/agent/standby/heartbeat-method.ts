@@ -16,6 +16,7 @@ const messages = (): z.ZodType<PairMessage[]> =>
       activity: z.enum(['idle', 'stuck', 'starting', 'running']),
       request: absentOr(id()),
       granted: absentOr(id()),
+      isCopying: absentOr(z.boolean()),
       isLeaving: absentOr(z.boolean()),
     }),
   )

@@ -16,6 +16,8 @@ export interface LocalPair {
   /** The slot's task on this node that is furthest along, with its latest status. */
   readonly task: Task | undefined
   readonly activity: Activity
+  /** Whether the task is `stuck`, or keeps failing to start. */
+  readonly isStuck?: boolean
   /** Whether none of the slot's containers on this node is starting, running or stopping. */
   readonly isStopped: boolean
   /** Whether an operator is asking this node to take over, whatever the age of its data. */
@@ -41,6 +43,10 @@ export interface PairCopy {
   readonly keptAs?: readonly string[] | undefined
   /** On a primary that hands over: the partner's request, once a final copy has been made. */
   readonly granted?: string | undefined
+  /** On a standby: its request, if the final copy has failed with {@link error}. */
+  readonly refused?: string | undefined
+  /** On a stuck primary: whether its final copy has yet to succeed or fail. */
+  readonly isCopying?: boolean | undefined
 }
 
 /** Keeps the standbys' volumes current. Implemented by the volume copies feature. */

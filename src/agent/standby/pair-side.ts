@@ -62,13 +62,14 @@ export class PairSide {
   }
 
   get message(): PairMessage {
-    const { pair, turn, activity, copy } = this.#state
+    const { pair, turn, activity, isStuck, copy } = this.#state
     return {
       id: pair.id,
       turn,
-      activity: this.#isFailing() ? 'stuck' : activity,
+      activity: isStuck === true ? 'stuck' : activity,
       request: this.#request?.id,
       granted: copy.granted,
+      isCopying: copy.isCopying,
       isLeaving: this.isLeaving,
     }
   }
@@ -141,8 +142,8 @@ export class PairSide {
   }
 
   /** A new spec that cannot start is left to the update's failure action, which loses no data. */
-  #isFailing(): boolean {
-    const { verdict, pair } = this.#state
+  #isFailing(verdict: LocalPair['verdict']): boolean {
+    const { pair } = this
     const update = this.#components.store.get('services', pair.serviceId)?.updateStatus?.state
     if (verdict !== 'run' || update?.endsWith('completed') === false) return false
     return failsToStart(this.#runners) && slotActivity(this.#runners).runner?.record.isHeld !== true
@@ -173,15 +174,18 @@ export class PairSide {
     if (obstacle !== undefined || (partner !== undefined && !acceptsStale)) return obstacle
     if (copy.state !== 'stale') return this.#dataObstacle(copy)
     if (acceptsStale) return undefined
-    return `${this.#dataObstacle(copy)}; add --accept-stale to start without the newer writes`
+    return `${this.#dataObstacle(copy)}; add --accept-stale to start on it, without any newer writes`
   }
 
   #settleRequest(): void {
     const request = this.#request
     if (request === undefined) return
     const failed = this.#runners.find((each) => hasFailed(each) && !request.failures.has(each))
+    const { refused, error } = this.#state.copy
     if (this.rule.isPrimary) request.outcome.resolve()
     else if (failed !== undefined) this.close(`the task failed: ${failed.status.err}`)
+    else if (refused === request.id && !request.acceptsStale)
+      this.close(`the final copy failed: ${error}`)
   }
 
   #observe(verdict: LocalPair['verdict']): LocalPair {
@@ -191,7 +195,8 @@ export class PairSide {
     const task = runner && { ...runner.task, status: runner.status }
     const partner = rule.partner(this.#components.clock.monotonicMs())
     const role = { turn, isPrimary, verdict, acceptsStale: this.#request?.acceptsStale === true }
-    return { ...role, pair, partnerNodeId, task, activity, isStopped, partner }
+    const isStuck = activity === 'stuck' || this.#isFailing(verdict)
+    return { ...role, pair, partnerNodeId, task, activity, isStuck, isStopped, partner }
   }
 
   #taskObstacle(): string | undefined {
@@ -206,7 +211,7 @@ export class PairSide {
   #dataObstacle({ state, error }: PairCopy): string | undefined {
     const cause = error === undefined ? '' : ` (${error})`
     if (state === 'missing') return `it has no copy of the data${cause}`
-    return state === 'stale' ? `${this.#partnerName()} has newer data${cause}` : undefined
+    return state === 'stale' ? `its copy is not current${cause}` : undefined
   }
 
   #networkObstacle(): string | undefined {

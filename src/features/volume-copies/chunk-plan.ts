@@ -33,6 +33,8 @@ interface ChunkLocation {
 export class ChunkPlan {
   /** The chunks that this node lacks. */
   readonly packs: PlannedPack[] = []
+  /** The size of the new copy's data, less the chunks that have already been received. */
+  unreceivedBytes = 0
   /** The files of the existing volume, by path. */
   readonly oldFiles: ReadonlyMap<string, Entry>
   readonly #received: ReceivedChunks
@@ -91,14 +93,17 @@ export class ChunkPlan {
     return bytes
   }
 
-  async #findChanges({ path, segments }: Entry): Promise<void> {
+  async #findChanges({ path, segments, sizeBytes }: Entry): Promise<void> {
     const old = byIndex(this.oldFiles.get(path)?.segments)
     for (const segment of segments) {
+      this.unreceivedBytes += segmentLength(segment.index, sizeBytes)
       if (old.get(segment.index)?.keys === segment.keys) continue
       this.#changed.add(segment)
       const chunks = chunksOf(segment)
-      for (const { key } of chunks)
-        if (!this.#received.expectRead(key)) this.#locations.set(key, undefined)
+      for (const chunk of chunks) {
+        if (this.#received.expectRead(chunk.key)) this.unreceivedBytes -= chunk.sizeBytes
+        else this.#locations.set(chunk.key, undefined)
+      }
       await this.#slices.maybeYield(chunks.length)
     }
     await this.#slices.maybeYield()

@@ -106,7 +106,8 @@ export class CopyReceiver implements AsyncDisposable {
     }
     this.#isFirstFetch = false
     const chunkBytes = packs.reduce((sum, [, { sizeBytes }]) => sum + sizeBytes, 0)
-    await assertSpace(this.#components.volumes.copies.root, chunkBytes)
+    const neededBytes = this.#incoming.reduce((sum, incoming) => sum + incoming.neededBytes, 0)
+    await assertSpace(this.#components.volumes.copies.root, neededBytes)
     progress.totalBytes = chunkBytes
     for (const [incoming, pack] of packs) await this.#fetchPack(incoming, pack, context)
     if (isFinal && packs.length > 0) await this.#assertComplete()

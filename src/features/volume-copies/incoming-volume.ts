@@ -104,6 +104,15 @@ export class IncomingVolume implements AsyncDisposable {
     return totalBytes(this.#new?.manifest.entries ?? [])
   }
 
+  /** The free space that the last manifest needs. A kept volume shares no files with the copy. */
+  get neededBytes(): number {
+    const { packs, unreceivedBytes } = required(this.#plan)
+    // The estimate ignores compression, so it is only for a pair, which would retry forever.
+    if (this.#keeps && !this.isUpToDate && this.#options.history !== undefined)
+      return unreceivedBytes
+    return packs.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0)
+  }
+
   /** Checks that the volume may be replaced. @throws ALREADY_EXISTS, FAILED_PRECONDITION */
   async open(): Promise<void> {
     const { name } = this

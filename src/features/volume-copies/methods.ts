@@ -121,7 +121,12 @@ export const PAIR_METHOD = meshMethod({
         z.object({ type: z.literal('session'), request: COPY_METHOD.request() }),
         /** The primary's volumes equalled these snapshots `ageMs` ago. */
         z.object({ type: z.literal('confirm'), volumes: pairVolumes(), ageMs: count() }),
-        z.object({ type: z.literal('failure'), error: z.string().max(ERROR_LENGTH_MAX) }),
+        z.object({
+          type: z.literal('failure'),
+          error: z.string().max(ERROR_LENGTH_MAX),
+          /** The request to take over, if retrying its final copy would not help. */
+          refused: id().optional(),
+        }),
       ]),
     }),
   /** It depends on the request, so the primary decodes it with `messages.ts`. */

@@ -149,13 +149,16 @@ export class PairData {
 
   /** Completes the sentence "the node …" if the volume lacks the pair's data. */
   lossOf(name: string): string | undefined {
-    const { store } = this.#components
+    const { store, volumes } = this.#components
     const [recorded, version] = [this.recorded(name), this.versionOf(name)]
     if (recorded === undefined) return `has not received a copy of volume ${name} yet`
     if (version === undefined) return mismatchText(store, name, { type: 'missing' })
     if (version.volumeId !== recorded.version.volumeId)
       return mismatchText(store, name, { type: 'different' })
-    if (recorded.hasFiles && !this.hasFiles(name)) return `has lost all files of volume ${name}`
+    // A task may empty its own volume. A missing disk shows in the identity instead.
+    const isCopy = !this.#local.isPrimary && volumes.identities.reports.get(name)?.state !== 'live'
+    if (isCopy && recorded.hasFiles && !this.hasFiles(name))
+      return `has lost all files of volume ${name}`
     const isOlder = this.record?.turn === this.#local.turn && !includes(version, recorded.version)
     return isOlder ? mismatchText(store, name, { type: 'older' }) : undefined
   }

@@ -31,14 +31,13 @@ export class PairSource {
     const started = startedVolumesOf(task)
     const volumes = data.names.flatMap((name): PairVolume[] => {
       const known = data.recorded(name)
-      const hasFiles = known?.hasFiles === true || data.hasFiles(name)
       // A task that started before format 4 has reported no versions.
       const version = started
         ? started.find((volume) => volume.name === name)?.version
         : data.versionOf(name)
       if (known !== undefined && (isSameTurn || includes(version ?? known.version, known.version)))
-        return [{ ...known, hasFiles }]
-      return version === undefined ? [] : [{ name, version, hasFiles }]
+        return [known]
+      return version === undefined ? [] : [{ name, version, hasFiles: data.hasFiles(name) }]
     })
     if (isSameTurn && isDeepStrictEqual(volumes, data.record.volumes)) return
     await data.save({ ...(isSameTurn && data.record), turn: this.#turn, volumes })
@@ -62,16 +61,13 @@ export class PairSource {
    * The primary's own record cannot reveal that its whole disk was replaced or rolled back.
    * @throws FAILED_PRECONDITION unless the volume descends from the standby's copy
    */
-  async assertNewer({ name, version: copied, hasFiles }: PairVolume): Promise<void> {
+  async assertNewer({ name, version: copied }: PairVolume): Promise<void> {
     const { volumes } = this.#components
     const own = await volumes.exclusively([name], () => volumes.identities.read(name))
     if (own === undefined) throw lossError(`does not have volume ${name}`)
-    if (includes(own.version, copied)) {
-      if (hasFiles && !this.#data.hasFiles(name))
-        throw lossError(`has lost all files of volume ${name}`)
-      // A snapshot either seals a generation or starts the next one.
-      if (own.sealedAs !== undefined || !includes(copied, own.version)) return
-    }
+    // A snapshot either seals a generation or starts the next one.
+    const followsSnapshot = own.sealedAs !== undefined || !includes(copied, own.version)
+    if (includes(own.version, copied) && followsSnapshot) return
     // An operator may have chosen other data. The standby then sets its copy aside.
     const claimed = this.#data.claimOf(name)?.version
     if (claimed && includes(own.version, claimed) && !includes(copied, claimed)) return

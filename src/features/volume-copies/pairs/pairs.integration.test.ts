@@ -8,6 +8,7 @@ import { FILES_LABEL, HOST_PATH_LABEL } from '../../../store/specs/compose-mount
 import type { Labels } from '../../../store/specs/spec.ts'
 import { COPY_AGE_LABEL, COPY_INTERVAL_LABEL } from '../../../store/specs/volume-failover.ts'
 import { firstVersion } from '../../../store/specs/volume-version.ts'
+import { DAEMON_GRACE_MS, STANDBY_BOOT_WAIT_MS } from '../../../store/takeover-rule.ts'
 import type { Step } from '../messages.ts'
 import { PAIR_METHOD } from '../methods.ts'
 import { DB, TestPair, specOf } from '../testing/test-pair.ts'
@@ -114,6 +115,10 @@ test('a failed trial may be repeated, and copies resume when the primary is back
 
 const DAMAGE = {
   removed: (path: string) => fs.rmSync(path, RECURSIVE),
+  replaced: (path: string) => {
+    fs.renameSync(path, `${path}-old`)
+    fs.mkdirSync(path)
+  },
   emptied: (path: string) => fs.rmSync(join(path, 'rows')),
   edited: (path: string) => fs.writeFileSync(join(path, 'rows'), 'edited'),
 }
@@ -133,7 +138,7 @@ for (const [what, damage] of Object.entries(DAMAGE)) {
   })
 }
 
-for (const what of ['removed', 'emptied'] as const) {
+for (const what of ['removed', 'replaced'] as const) {
   test(`a primary whose volume was ${what} neither copies it nor starts on it`, async (t) => {
     const { pair, a, b, disks, rows } = await setUp(t)
     DAMAGE[what](disks.path('a/db'))
@@ -141,14 +146,73 @@ for (const what of ['removed', 'emptied'] as const) {
     t.regex(String(b.copy.error), /the primary .* volume db, so copies have stopped/)
     await a.reboot()
     t.regex(String(await a.open()), /^waiting for its data/)
-    t.deepEqual([b.copy.state, rows('b/db')], ['current', '1'])
+    a.set({ isStuck: true })
+    await pair.settled()
+    t.deepEqual([a.copy.isCopying, b.copy.state, rows('b/db')], [false, 'current', '1'])
   })
 }
 
-test('a volume that is emptied during a copy is not installed', async (t) => {
+test('a task may empty its volume, and both nodes start on the result', async (t) => {
+  const { pair, a, b, disks } = await setUp(t)
+  DAMAGE.emptied(disks.path('a/db'))
+  await a.reboot()
+  await a.run()
+  await pair.connect()
+  t.deepEqual([b.copy.error, fs.readdirSync(disks.path('b/db'))], [undefined, []])
+  await t.notThrowsAsync(b.run())
+})
+
+test('a trial that has emptied the volume may be repeated', async (t) => {
+  const { b, disks } = await setUp(t)
+  b.set({ verdict: 'run' })
+  await b.open()
+  DAMAGE.emptied(disks.path('b/db'))
+  await b.stop()
+  t.is(await b.open(), undefined)
+})
+
+for (const event of ['stop', 'reboot'] as const) {
+  test(`a primary that is stuck after a ${event} makes a final copy`, async (t) => {
+    const { pair, a, b, disks, rows } = await setUp(t)
+    disks.write('a/db/rows', '12')
+    await a[event]()
+    // Each attempt coincides with a start that fails.
+    pair.beforeMessage = (type) => type === 'fetch' && a.open().then(() => a.stop())
+    a.set({ isStuck: true })
+    t.true(a.copy.isCopying)
+    await pair.settled()
+    t.deepEqual([a.copy.isCopying, rows('b/db')], [false, '12'])
+    pair.beforeMessage = () => undefined
+    await b.run()
+    disks.write('b/db/rows', '123')
+    await pair.connect()
+    t.deepEqual([rows('a/db'), a.copy.keptAs], ['123', []])
+  })
+}
+
+test('a final copy is called off if the task starts after all', async (t) => {
+  const { pair, a, disks, rows } = await setUp(t)
+  await a.stop()
+  disks.write('a/db/rows', '12')
+  pair.beforeMessage = (type) => type === 'index' && a.open().then(() => a.set({ isStuck: false }))
+  a.set({ isStuck: true })
+  await pair.settled()
+  t.deepEqual([a.copy.isCopying, rows('b/db')], [undefined, '1'])
+})
+
+test('retries after a full disk slow down to one an hour', async (t) => {
+  const { pair, a } = await setUp(t)
+  pair.beforeMessage = (type) => {
+    if (type === 'offer') throw new SwarmError('STORAGE_FULL', 'not enough disk space')
+  }
+  for (let attempt = 0; attempt < 8; attempt++) await pair.connect()
+  t.is(a.nextPassMs, 3_600_000)
+})
+
+test('a volume that is replaced during a copy is not installed', async (t) => {
   const { pair, disks, rows } = await setUp(t)
   disks.write('a/db/rows', '12')
-  pair.beforeMessage = (type) => type === 'receive' && DAMAGE.emptied(disks.path('a/db'))
+  pair.beforeMessage = (type) => type === 'receive' && DAMAGE.replaced(disks.path('a/db'))
   await pair.connect()
   t.is(rows('b/db'), '1')
 })
@@ -249,6 +313,31 @@ test('a hand-over loses no write and keeps no volume, and can be called off', as
   fs.appendFileSync(disks.path('b/db/rows'), '3')
   await pair.connect()
   t.deepEqual([rows('a/db'), (await a.volumes.list()).length], ['123', 1])
+})
+
+test('a hand-over pauses a job that uses the volume', async (t) => {
+  const { a, disks, rows } = await setUp(t)
+  await a.open({ ...a.task, id: 'job', serviceId: 'job' })
+  disks.write('a/db/rows', '12')
+  await a.handOver('request')
+  t.deepEqual([rows('b/db'), disks.pauses], ['12', 2])
+})
+
+test('a hand-over is refused if its final copy cannot succeed', async (t) => {
+  const { pair, a, b, disks } = await setUp(t)
+  await a.stop()
+  DAMAGE.removed(disks.path('a/db'))
+  a.set({ verdict: 'hand-over', partner: { id: 'pair', turn: 0, activity: 'idle', request: 'x' } })
+  await pair.settled()
+  t.deepEqual([a.copy.granted, b.copy.refused], [undefined, 'x'])
+})
+
+test('a copy does not expire during the wait after a boot', async (t) => {
+  const { pair, b } = await setUp(t, { [COPY_AGE_LABEL]: '1m' })
+  pair.disconnect()
+  await b.reboot()
+  pair.skippedMs += STANDBY_BOOT_WAIT_MS + DAEMON_GRACE_MS
+  t.is(b.copy.state, 'current')
 })
 
 test('the task decides whether data is needed, and whether it can be copied', async (t) => {

@@ -16,6 +16,8 @@ import { PairSource } from './pair-source.ts'
 
 const RETRY_MIN_MS = 500
 const RETRY_MAX_MS = 60_000
+/** A copy that runs out of space may have written a lot, which wears flash storage. */
+const FULL_RETRY_MAX_MS = 3_600_000
 /** Allows the standby to list large volumes. */
 const REQUEST_TIMEOUT_MS = 60_000
 /** The two nodes learn of a change at different times, so a few failures are normal. */
@@ -39,6 +41,9 @@ export class PrimarySide {
   #standby: Message<'standbyState'> | undefined
   #error: string | undefined
   #failures = 0
+  #fullDiskFailures = 0
+  /** Set while the task is stuck. The standby waits for this copy before it takes over. */
+  #finalCopy: { isPending: boolean } | undefined
   /** Summarises the inputs that call for another pass. */
   #situation = ''
 
@@ -59,27 +64,30 @@ export class PrimarySide {
     const confirmed = this.#standby?.state ?? (wasCopied ? 'current' : uncopied)
     const { state, error } = data.withAgeLimit({ state: confirmed })
     const takenMs = state === 'missing' ? undefined : data.takenMs
-    return { state, takenMs, error: this.#error ?? error, keptAs: this.#standby?.keptAs, granted }
+    const [keptAs, isCopying] = [this.#standby?.keptAs, this.#finalCopy?.isPending]
+    return { state, takenMs, error: this.#error ?? error, keptAs, granted, isCopying }
   }
 
   /** Returns whether a pass is needed. */
   onChange(): boolean {
-    const { verdict, isStopped, partner, activity, task } = this.#data.local
+    const { verdict, isStopped, partner, activity, task, isStuck } = this.#data.local
     if (activity === 'running') this.#writer = task
     const request = verdict === 'hand-over' && isStopped ? partner?.request : undefined
     if (request !== this.#request) this.interrupt()
     this.#request = request
+    const hasBecomeStuck = this.#followStuck(isStuck === true && verdict === 'run')
     const before = this.#situation
     const intervalMs = copyIntervalMs(this.#data.labels)
     const handOver = request && [request, task?.id]
     this.#situation = [verdict, handOver, partner?.turn, this.#writer?.id, intervalMs].join()
-    return before !== this.#situation
+    return hasBecomeStuck || before !== this.#situation
   }
 
   /** A task that never becomes healthy may damage the data, so its writes are not copied. */
   onStarting(): void {
     this.#writer = undefined
-    this.interrupt()
+    // Starts that keep failing must not keep the final copy from finishing.
+    if (this.#finalCopy === undefined) this.interrupt()
   }
 
   /** Aborts the copy in progress, and withdraws the grant. */
@@ -94,31 +102,53 @@ export class PrimarySide {
     if (this.#data.fixedState()?.state === 'unneeded') return Infinity
     const [startMs, intervalMs] = [clock.monotonicMs(), copyIntervalMs(this.#data.labels)]
     const { signal } = (this.#attempt = new AbortController())
+    const finalCopy = this.#finalCopy
     try {
       if (this.#data.fixedState() === undefined) await this.#maybeCopy(signal)
       // However slow the copies are, the task gets some time without one.
       return Math.max(intervalMs / 2, startMs + intervalMs - clock.monotonicMs())
     } catch (error) {
       if (signal.aborted) return RETRY_MIN_MS
-      const maxMs = Math.min(intervalMs, RETRY_MAX_MS)
-      const retryMs = backoffMs(this.#failures++, { minMs: RETRY_MIN_MS, maxMs })
+      const retryMs = this.#countFailure(error, intervalMs)
+      if (isTransient(error) && this.#failures <= QUIET_FAILURES) return retryMs
+      if (finalCopy !== undefined) finalCopy.isPending = false
       await this.#report(error, signal)
       return retryMs
     }
   }
 
+  /** Returns whether the task has just become stuck. */
+  #followStuck(isStuck: boolean): boolean {
+    if (isStuck === (this.#finalCopy !== undefined)) return false
+    this.#finalCopy = isStuck ? { isPending: true } : undefined
+    if (isStuck) this.#failures = 0
+    else if (this.#writer === undefined) this.interrupt()
+    return isStuck
+  }
+
+  /** Returns the time until the next attempt. */
+  #countFailure(error: unknown, intervalMs: number): number {
+    const maxMs = Math.min(intervalMs, RETRY_MAX_MS)
+    if (isSwarmError(error, 'STORAGE_FULL'))
+      return backoffMs(this.#fullDiskFailures++, { minMs: maxMs, maxMs: FULL_RETRY_MAX_MS })
+    return backoffMs(this.#failures++, { minMs: RETRY_MIN_MS, maxMs })
+  }
+
   async #maybeCopy(signal: AbortSignal): Promise<void> {
     if (this.#writer !== undefined) await this.#source.onRun(this.#writer)
     const { verdict, partner, task } = this.#data.local
-    const request = this.#request
-    const writer = this.#writer ?? (request === undefined ? undefined : task)
+    const [request, finalCopy] = [this.#request, this.#finalCopy]
+    const isFinal = request !== undefined || finalCopy !== undefined
+    const writer = this.#writer ?? (isFinal ? task : undefined)
     if (partner?.turn !== this.#turn || writer === undefined) return
     if (request === undefined ? verdict !== 'run' : request === this.#granted) return
     await this.#update(writer, signal)
     signal.throwIfAborted()
     this.#granted = request
+    if (finalCopy !== undefined) finalCopy.isPending = false
     this.#error = undefined
     this.#failures = 0
+    this.#fullDiskFailures = 0
   }
 
   async #update({ spec, specVersion }: Task, signal: AbortSignal): Promise<void> {
@@ -168,7 +198,10 @@ export class PrimarySide {
           ? await (await loadCopies()).onRequest(request, nodeId)
           : await this.#send({ type: 'session', request }, options),
     })
-    const containers = this.#request === undefined ? 'pause' : 'stopped'
+    // A job may still be using the volumes after the task has stopped for a hand-over.
+    const active = await this.#components.volumes.activeVolumes()
+    const isUnused = this.#request !== undefined && !names.some((name) => active.has(name))
+    const containers = isUnused ? 'stopped' : 'pause'
     const { versions, manifests, ageMs, keptAs } = await copier.copy(
       { volumes: names, fromNodeId: nodeId, toNodeId: partnerNodeId, existing: 'keep', containers },
       { signal, afterSnapshot: () => this.#source.assertIntact() },
@@ -204,14 +237,18 @@ export class PrimarySide {
   async #report(failure: unknown, signal: AbortSignal): Promise<void> {
     const { log } = this.#components
     const { pair, partner } = this.#data.local
-    const isTransient = TRANSIENT_CODES.some((code) => isSwarmError(failure, code))
-    if (isTransient && this.#failures <= QUIET_FAILURES) return
     if (this.#error === undefined)
       log.warn({ pair: pair.id, err: failure }, 'cannot update a standby')
     const error = (this.#error = errorText(failure).slice(0, ERROR_LENGTH_MAX))
     if (partner === undefined) return
-    await this.#send({ type: 'failure', error }, { signal }).catch((cause: unknown) => {
+    const refused = isTransient(failure) ? undefined : this.#request
+    const body = { type: 'failure', error, ...(refused !== undefined && { refused }) } as const
+    await this.#send(body, { signal }).catch((cause: unknown) => {
       log.debug({ pair: pair.id, err: cause }, 'could not report a failed copy to the standby')
     })
   }
+}
+
+function isTransient(error: unknown): boolean {
+  return TRANSIENT_CODES.some((code) => isSwarmError(error, code))
 }

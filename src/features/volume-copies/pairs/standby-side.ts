@@ -2,10 +2,14 @@
 import type { PairCopy } from '../../../agent/standby/interfaces.ts'
 import { SwarmError, isSwarmError, preconditionError } from '../../../base/errors.ts'
 import { includes } from '../../../store/specs/volume-version.ts'
+import { EXTRA_WAIT_MAX_MS } from '../../../store/takeover-rule.ts'
 import type { Message, PairRequest, SessionRequest } from '../messages.ts'
 import { PAIR_METHOD, VOLUMES_MAX } from '../methods.ts'
 import type { NodeCopies } from '../node-copies.ts'
 import { KEPT_LABEL, type PairComponents, type PairData } from './pair-data.ts'
+
+/** Keeps the command in an error from being cut off. */
+const KEPT_NAMES_MAX = 5
 
 type Body<Type = string> = Extract<PairRequest['body'], { type: Type }>
 
@@ -18,7 +22,7 @@ export class StandbySide {
   #copies: NodeCopies | undefined
   /** The last offer that was accepted. */
   #offer: Body<'offer'> | undefined
-  #error: string | undefined
+  #failure: Body<'failure'> | undefined
   #absentSinceMs: number | undefined
   /** Summarises the inputs that call for another pass. */
   #situation = ''
@@ -35,12 +39,14 @@ export class StandbySide {
     const { verdict, activity, pair } = data.local
     const found = data.fixedState() ?? data.stateOf(data.names)
     const isTrying = verdict === 'run' || activity === 'starting' || activity === 'running'
-    // The limit applies to the age at which the primary was lost, so the delay does not count.
+    // The limit applies to the age at which the primary was lost, so the waits do not count.
     const nowMs = this.#components.clock.monotonicMs()
-    const graceMs = Math.min(pair.delayMs, nowMs - (this.#absentSinceMs ?? nowMs))
+    const absentMs = nowMs - (this.#absentSinceMs ?? nowMs)
+    const graceMs = Math.min(absentMs, pair.delayMs + EXTRA_WAIT_MAX_MS)
     const { state, error } = isTrying ? found : data.withAgeLimit(found, graceMs)
     const takenMs = state === 'missing' ? undefined : data.takenMs
-    return { state, takenMs, error: this.#error ?? error, keptAs: data.keptAs }
+    const { error: failure, refused } = this.#failure ?? {}
+    return { state, takenMs, error: failure ?? error, refused, keptAs: data.keptAs }
   }
 
   /** Returns whether a pass is needed. */
@@ -50,7 +56,9 @@ export class StandbySide {
     if (partner !== undefined && partner.activity !== 'stuck') this.#absentSinceMs = undefined
     else this.#absentSinceMs ??= this.#components.clock.monotonicMs()
     const before = this.#situation
-    this.#situation = [verdict, task?.id, partner?.turn, this.copy.state].join()
+    // Removing a kept volume may make room for a copy.
+    const { state, keptAs } = this.copy
+    this.#situation = [verdict, task?.id, partner?.turn, state, keptAs?.length].join()
     return before !== this.#situation
   }
 
@@ -78,7 +86,7 @@ export class StandbySide {
 
   /** @throws PERMISSION_DENIED, FAILED_PRECONDITION, or the error of a step */
   async onRequest(body: Body): Promise<unknown> {
-    if (body.type === 'failure') return void (this.#error = body.error)
+    if (body.type === 'failure') return void (this.#failure = body)
     this.#assertStandingBy()
     if (body.type === 'offer') return await this.#onOffer(body)
     if (body.type === 'session') return await this.#onSession(body.request)
@@ -105,7 +113,14 @@ export class StandbySide {
     // A primary that has restarted leaves a session behind, which holds the volumes' locks.
     if (request.type === 'start' && request.step.type === 'receive') this.interrupt()
     const history = { snapshots: data.record?.volumes ?? [], keptLabel: KEPT_LABEL }
-    return await copies.onRequest(request, this.#owner, history)
+    try {
+      return await copies.onRequest(request, this.#owner, history)
+    } catch (cause) {
+      if (!isSwarmError(cause, 'STORAGE_FULL') || data.keptAs.length === 0) throw cause
+      const command = `skein volume rm ${data.keptAs.toSorted().slice(0, KEPT_NAMES_MAX).join(' ')}`
+      const advice = `recover what you need from its kept volumes, then run \`${command}\` on that node`
+      throw new SwarmError('STORAGE_FULL', `${cause.message}; ${advice}`, { cause })
+    }
   }
 
   async #onConfirm({ volumes, ageMs }: Body<'confirm'>): Promise<Message<'standbyState'>> {
@@ -119,7 +134,7 @@ export class StandbySide {
     }
     const copied = volumes.map((volume) => ({ ...volume, hasFiles: data.hasFiles(volume.name) }))
     await data.onCopied(this.#turn, copied, ageMs)
-    this.#error = undefined
+    this.#failure = undefined
     return this.#describe()
   }
 

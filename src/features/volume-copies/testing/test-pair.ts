@@ -115,6 +115,8 @@ export class TestPair implements AsyncDisposable {
 export class PairNode {
   readonly id: string
   local: LocalPair
+  /** The delay that the node's loop has last asked for. */
+  nextPassMs = 0
   settled = (): Promise<void> => Promise.resolve()
   readonly #pair: TestPair
   readonly #listeners = new Set<() => void>()
@@ -213,7 +215,11 @@ export class PairNode {
     await this.stop()
     whileDown?.()
     await disks.restart(this.id)
-    const runner = testLoops({ store, clock }, this.id)
+    const after: Clock['after'] = (delayMs, callback) => {
+      this.nextPassMs = delayMs
+      return clock.after(delayMs, callback)
+    }
+    const runner = testLoops({ store, clock: { ...clock, after } }, this.id)
     const components: Parameters<typeof PairCopier.open>[0] = {
       clock,
       store,
