@@ -118,7 +118,7 @@ export class StandbySide {
     } catch (cause) {
       if (!isSwarmError(cause, 'STORAGE_FULL') || data.keptAs.length === 0) throw cause
       const command = `skein volume rm ${data.keptAs.toSorted().slice(0, KEPT_NAMES_MAX).join(' ')}`
-      const advice = `recover what you need from its kept volumes, then run \`${command}\` on that node`
+      const advice = `recover any kept data that you need, then run \`${command}\` on that node`
       throw new SwarmError('STORAGE_FULL', `${cause.message}; ${advice}`, { cause })
     }
   }
