@@ -161,7 +161,7 @@ async function followAdvice(world: World, manager: Machine, problem: Problem): P
   }
 }
 
-/** Returns the flags for `accept-volumes`, or undefined while the pair needs no operator. */
+/** Returns the flags for `accept-volumes`, or undefined while the pair can recover by itself. */
 async function choosePairData(
   world: World,
   manager: Machine,

@@ -42,7 +42,7 @@ export const COMMAND_WEIGHTS = {
   release: 0,
 } as const
 
-/** These commands are all for the service with a standby. */
+/** The commands for the service with a standby. */
 export const PAIR_COMMAND_WEIGHTS = {
   update: 4,
   'broken-update': 1,

@@ -81,7 +81,7 @@ const ON_DEMAND_TESTS: readonly ExtendedTest[] = [
   },
   {
     name: 'chaos',
-    minutes: 90,
+    minutes: 150,
     summary: 'a swarm keeps its promises under 300 random faults',
     command: 'npm run chaos -- --seeds 10',
   },
@@ -241,7 +241,7 @@ function selectTests(names: readonly string[], isOnDemand: boolean): readonly Ex
 function list(heading: string, tests: readonly ExtendedTest[]): void {
   process.stdout.write(`${heading}\n`)
   for (const { name, minutes, summary } of tests) {
-    process.stdout.write(`  ${name.padEnd(12)}${String(minutes).padStart(2)} min  ${summary}\n`)
+    process.stdout.write(`  ${name.padEnd(12)}${String(minutes).padStart(3)} min  ${summary}\n`)
   }
 }
 
