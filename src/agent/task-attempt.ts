@@ -195,12 +195,13 @@ export class TaskAttempt {
     await this.#progress.transition('preparing')
     let plan = await this.#plan(combinedSignal)
     const { volumeLocks } = this.#components
-    const isEarly = !this.gate.restraint && volumeLocks?.mayPrepareEarly(this.#task) !== false
+    let isEarly = !this.gate.restraint && volumeLocks?.mayPrepareEarly(this.#task) !== false
     if (isEarly) await this.#createContainer(plan, combinedSignal)
     await this.#progress.transition('ready')
     await this.#until(() => this.#task.desiredState !== 'ready' || stopping.aborted)
     await this.#components.untilSlotFree?.(this.#task, combinedSignal)
     if (!isDelayedFirst) await this.#wait(delayMs, combinedSignal)
+    if (this.gate.restraint && (await this.#maybeCloseVolumes())) isEarly = false
     const hasWaited = await this.gate.pass((condition) => this.#until(condition, combinedSignal))
     // A device may have been plugged in again during the wait.
     if (hasWaited && this.#devices && !isEarly) plan = await this.#plan(combinedSignal)
@@ -221,7 +222,18 @@ export class TaskAttempt {
     return plan
   }
 
-  /** This is the only step that touches the task's volumes. */
+  /**
+   * A task may have opened its volumes before its gate closed, even before a reboot. While they are
+   * open, its node cannot receive a copy of them.
+   */
+  async #maybeCloseVolumes(): Promise<boolean> {
+    const { volumes, runtimes } = this.#components
+    const closed = (await volumes?.release(this.#task.id)) ?? []
+    if (closed.length > 0) await runtimes.release(this.#directory)
+    return closed.length > 0
+  }
+
+  /** This is the only step that opens the task's volumes. */
   async #createContainer(plan: TaskPlan, signal: AbortSignal): Promise<void> {
     const { volumes, runtimes, disk } = this.#components
     const onWaiting = (err: string, missingVolumes: readonly string[]): Promise<void> => {

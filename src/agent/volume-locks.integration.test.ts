@@ -4,16 +4,22 @@ import type { ServiceSpec } from '../store/specs/spec.ts'
 import { defined } from '../base/assert.ts'
 import type { Draft } from '../store/transactions/transaction.ts'
 import { AgentSuite, NEVER, type AgentFixture } from './testing/agent-fixture.ts'
-import { until } from '../base/testing/until.ts'
+import { timeoutSignal, until } from '../base/testing/until.ts'
 
 const suite = await AgentSuite.prepare('volume-locks', '10.213.91')
 const test = suite.containerTest
 
 /** The IDs of the tasks whose volumes have been prepared. */
 const prepared = new Set<string>()
+/** The IDs of the tasks that have not released them since. */
+const open = new Set<string>()
 suite.volumes = {
-  prepare: ({ task }) => Promise.resolve(void prepared.add(task.id)),
-  release: () => Promise.resolve([]),
+  prepare: ({ task }) => {
+    prepared.add(task.id)
+    open.add(task.id)
+    return Promise.resolve(undefined)
+  },
+  release: (id) => Promise.resolve(open.delete(id) ? ['db-1'] : []),
 }
 
 function assign(
@@ -124,3 +130,24 @@ test('a handover leaves the volumes alone at first, and then works offline', asy
   await until(() => stateOf(next) === 'running')
   cluster.partitioned = false
 })
+
+for (const isRestarted of [false, true]) {
+  const when = isRestarted ? 'before a restart' : 'early'
+  test(`a task that may not run closes the volumes that it opened ${when}`, async (t) => {
+    const fixture = await suite.createFixture(t)
+    const { cluster } = fixture
+    const old = await run(fixture)
+    const next = await assign(fixture, { desiredState: 'ready' })
+    await cluster.untilState(next, 'ready')
+    t.true(open.has(next))
+    await fixture.agent.controls.hold(next, timeoutSignal())
+    if (isRestarted) await fixture.restart()
+    await cluster.setDesiredState(old, 'shutdown')
+    await cluster.setDesiredState(next, 'running')
+    await cluster.until(() => cluster.task(next).status.message === 'held', 'the hold')
+    t.false(open.has(next))
+    await fixture.agent.controls.release(next)
+    await cluster.untilState(next, 'running')
+    t.true(open.has(next))
+  })
+}
