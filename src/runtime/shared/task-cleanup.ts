@@ -21,14 +21,15 @@ export const RUNTIME_FILE = 'runtime.json'
 export const WORKLOAD_API_DIRECTORY = 'workload-api'
 
 /**
- * The record files, which are always kept. The list includes the temporary file, because renaming
- * or updating the container may write a new record at any time.
+ * The record files, which are always kept. The list includes the temporary files, because renaming
+ * or updating a container, or holding or releasing a task, may write a new record at any time.
  */
 const RECORD_FILES = [
   CONTAINER_FILE,
   `.${CONTAINER_FILE}.new`,
   'state.json',
   'task.json',
+  '.task.json.new',
   RUNTIME_FILE,
   WORKLOAD_API_DIRECTORY,
 ]
