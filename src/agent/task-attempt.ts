@@ -193,25 +193,34 @@ export class TaskAttempt {
     // would be retried in a tight loop.
     if (isDelayedFirst) await this.#wait(delayMs, combinedSignal)
     await this.#progress.transition('preparing')
-    let plan = await this.#plan(combinedSignal)
+    const plan = await this.#plan(combinedSignal)
     const { volumeLocks } = this.#components
-    let isEarly = !this.gate.restraint && volumeLocks?.mayPrepareEarly(this.#task) !== false
+    const isEarly = !this.gate.restraint && volumeLocks?.mayPrepareEarly(this.#task) !== false
     if (isEarly) await this.#createContainer(plan, combinedSignal)
     await this.#progress.transition('ready')
     await this.#until(() => this.#task.desiredState !== 'ready' || stopping.aborted)
     await this.#components.untilSlotFree?.(this.#task, combinedSignal)
     if (!isDelayedFirst) await this.#wait(delayMs, combinedSignal)
-    if (this.gate.restraint && (await this.#maybeCloseVolumes())) isEarly = false
-    const hasWaited = await this.gate.pass((condition) => this.#until(condition, combinedSignal))
+    return this.#runWhenAllowed(plan, isEarly, combinedSignal)
+  }
+
+  async #runWhenAllowed(
+    firstPlan: TaskPlan,
+    isEarly: boolean,
+    signal: AbortSignal,
+  ): Promise<TaskStatus> {
+    const hasClosed = this.gate.restraint !== undefined && (await this.#maybeCloseVolumes())
+    const hasContainer = isEarly && !hasClosed
+    const hasWaited = await this.gate.pass((condition) => this.#until(condition, signal))
     // A device may have been plugged in again during the wait.
-    if (hasWaited && this.#devices && !isEarly) plan = await this.#plan(combinedSignal)
-    await this.#untilGranted(combinedSignal)
-    await volumeLocks?.acquire(this.#task, { signal: combinedSignal, onWaiting: this.#onWaiting })
-    if (!isEarly) await this.#createContainer(plan, combinedSignal)
+    const plan = hasWaited && this.#devices && !hasContainer ? await this.#plan(signal) : firstPlan
+    await this.#untilGranted(signal)
+    await this.#components.volumeLocks?.acquire(this.#task, { signal, onWaiting: this.#onWaiting })
+    if (!hasContainer) await this.#createContainer(plan, signal)
     // The lease may have run out during the last two steps.
-    await this.#untilGranted(combinedSignal)
+    await this.#untilGranted(signal)
     return this.createLogRotation().rotateWhile(async () =>
-      this.#watch(await this.#start(plan, combinedSignal), plan),
+      this.#watch(await this.#start(plan, signal), plan),
     )
   }
 
