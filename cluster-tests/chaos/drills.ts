@@ -132,7 +132,7 @@ async function expectNoStart(world: World, primary: Machine, invariant: string):
   }
 }
 
-/** Writes a row, waits until `status` shows a later copy, and returns the rows that it must have. */
+/** Writes a row, waits until `status` shows a later copy, and returns the expected rows. */
 async function untilCopied(world: World, { primary, standby }: Roles): Promise<Set<number>> {
   await write(world, primary)
   const writtenMs = Date.now()
