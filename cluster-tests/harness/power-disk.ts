@@ -42,11 +42,7 @@ export class PowerDisk implements Disposable {
 
   /** Discards unsynced writes and mounts the disk again. Kill every process that uses it first. */
   async cutPower(): Promise<void> {
-    // Check that the disk is mounted, because an earlier power cut may have failed halfway. On an
-    // unmounted path, the ioctl would shut down the host's file system.
-    if (statSync(this.path).dev === statSync(this.#directory).dev) {
-      throw new Error(`disk ${this.path}: not mounted, so its power cannot be cut`)
-    }
+    this.#assertMounted()
     execFileSync('perl', ['-e', SHUTDOWN_SCRIPT, this.path])
     this.#unmount()
     // The loop device stays busy until the last killed process has exited.
@@ -59,6 +55,7 @@ export class PowerDisk implements Disposable {
 
   /** Uses up all free space. */
   fill(): void {
+    this.#assertMounted()
     // fallocate fails once the disk is full, and keeps what it has allocated until then.
     spawnSync('fallocate', ['--length', String(statSync(this.#file).size), this.#ballast])
     growUntilFull(this.#ballast)
@@ -77,6 +74,13 @@ export class PowerDisk implements Disposable {
   [Symbol.dispose](): void {
     if (this.#isMounted) this.#unmount()
     rmSync(this.#directory, { recursive: true })
+  }
+
+  /** After a power cut that failed halfway, the path belongs to the host's file system. */
+  #assertMounted(): void {
+    if (statSync(this.path).dev === statSync(this.#directory).dev) {
+      throw new Error(`disk ${this.path}: not mounted, so the host's disk would be affected`)
+    }
   }
 
   #unmount(): void {
