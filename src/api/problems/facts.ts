@@ -75,6 +75,8 @@ export interface TaskFacts {
   readonly DesiredState: string
   readonly JobIteration?: { readonly Index?: number } | undefined
   readonly SkeinVolumeMove?: { readonly Message: string; readonly NodeID: string } | undefined
+  /** The commands that remove the volumes that were set aside. */
+  readonly volumeRemovals?: readonly string[] | undefined
   readonly Status: {
     readonly Timestamp: string
     readonly State: string

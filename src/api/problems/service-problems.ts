@@ -234,7 +234,8 @@ function rolledBack(service: ServiceFacts, { nowMs }: ServiceState): Finding | u
 
 /** Reports a task that moved to another node and runs without its slot's volume data. */
 function volumeMove({ Spec }: ServiceFacts, { tasks }: ServiceState): Finding | undefined {
-  const move = tasks.find((task) => task.SkeinVolumeMove !== undefined)?.SkeinVolumeMove
+  const { SkeinVolumeMove: move, volumeRemovals = [] } =
+    tasks.find((task) => task.SkeinVolumeMove !== undefined) ?? {}
   if (move === undefined) return undefined
   const { Name: name, Mode: mode } = Spec
   const command = 'skein service accept-volumes'
@@ -243,7 +244,11 @@ function volumeMove({ Spec }: ServiceFacts, { tasks }: ServiceState): Finding | 
     (mode?.Replicated?.Replicas ?? 1) === 1 && move.NodeID !== ''
       ? `to move back, scale to 0 and run: ${command} --node ${move.NodeID} ${name}`
       : `to see all tasks: skein service ps ${name}`
-  const Advice = `to accept: ${command} ${name}; ${alternative}`
+  const cleanup =
+    volumeRemovals.length === 0
+      ? ''
+      : `recover what you need from the kept data, then free its space: ${volumeRemovals.join('; ')}; `
+  const Advice = `${cleanup}to accept: ${command} ${name}; ${alternative}`
   return { Kind: 'volume-moved', Reason: move.Message, Advice }
 }
 

@@ -140,6 +140,7 @@ function taskFacts(store: StoreView, task: Task): TaskFacts {
     DesiredState: reportedDesiredState(task),
     JobIteration: jobIteration === undefined ? undefined : { Index: jobIteration },
     SkeinVolumeMove: move && { Message: move.message, NodeID: move.nodeId },
+    volumeRemovals: move?.removals,
     Status: {
       Timestamp: status.timestamp,
       State: status.state,

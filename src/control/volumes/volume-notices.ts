@@ -2,6 +2,7 @@
  * Notices about services with node-local data. When a slot moves to another node and
  * leaves its data behind, a notice is shown until the user accepts the move.
  */
+import { shellWord } from '../../base/wording.ts'
 import type { AbandonedLocation, SlotData } from '../../store/tables/slot-volumes.ts'
 import { compareTaskStates, isTerminal, type Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -16,6 +17,8 @@ interface MoveNotice {
   readonly message: string
   /** The first node on which the slot left data, or empty if it cannot return to any. */
   readonly nodeId: string
+  /** The commands that remove the volumes that were set aside. */
+  readonly removals: readonly string[]
 }
 
 /** Returns a notice if the task is current, has started, and its slot has data on another node. */
@@ -56,7 +59,12 @@ export function dataNotice(
     renamed.length > 0 && `earlier data was set aside on ${where(renamed)}`,
   ]
   const { nodeId = '' } = others.find((other) => !isGone(store, other.nodeId)) ?? {}
-  return { message: parts.filter(Boolean).join('; '), nodeId }
+  const removals = renamed.filter((kept) => !isGone(store, kept.nodeId)).map(removalCommand)
+  return { message: parts.filter(Boolean).join('; '), nodeId, removals }
+}
+
+function removalCommand({ hostname, volumes }: AbandonedLocation): string {
+  return `skein volume rm --node ${[hostname, ...volumes].map((word) => shellWord(word)).join(' ')}`
 }
 
 function formatLocation(store: StoreView, location: AbandonedLocation): string {
