@@ -60,6 +60,11 @@ test('a skein label is either applied, rejected or reported in a warning', async
     await create({ ...DATABASE, TaskTemplate }),
     /^container label skein\.volumes has no effect/,
   )
+  const ContainerSpec = { Image: 'web:1', Labels: { 'skein.standy': 'on', 'skein.notes': 'x' } }
+  t.is(
+    await create({ ...DATABASE, TaskTemplate: { ContainerSpec } }),
+    'container label skein.standy has no effect; did you mean the service label skein.standby?',
+  )
 })
 
 test('rm and prune keep the volume and the image that a rollback needs', async (t) => {

@@ -28,8 +28,10 @@ export function findOwnTask(tasks: readonly Task[], name: string): Task {
     )
   }
   if (live[0] !== undefined) return live[0]
-  throw new SwarmError(
-    'NOT_FOUND',
-    `${name} has no task on this node; run the command on the node that has the task or its standby`,
-  )
+  const inStack = tasks.find((task) => shouldRun(task) && task.serviceName.endsWith(`_${name}`))
+  const advice =
+    inStack === undefined
+      ? 'check the name, and run the command on the node that has the task or its standby'
+      : `did you mean ${inStack.serviceName}?`
+  throw new SwarmError('NOT_FOUND', `${name} has no task on this node; ${advice}`)
 }

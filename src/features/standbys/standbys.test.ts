@@ -159,6 +159,9 @@ test('a task is found by its service, its slot or the ID of an earlier attempt',
   const ended = { ...task, id: 'db34567890123', status: { ...RUNNING, state: 'shutdown' } } as const
   for (const name of ['web', 'web.1', 'db3456789012']) t.is(findOwnTask([ended, task], name), task)
   t.throws(() => findOwnTask([ended, task], 'db'), { code: 'NOT_FOUND' })
+  t.throws(() => findOwnTask([{ ...task, serviceName: 'shop_db' }], 'db'), {
+    message: /mean shop_db/,
+  })
   t.throws(() => findOwnTask([task, { ...task, slot: 2 }], 'web'), { message: /web\.1.*web\.2/ })
 })
 

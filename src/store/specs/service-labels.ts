@@ -1,4 +1,5 @@
 /** The `skein.*` labels of services. One table declares them and drives their validation. */
+import { findClosest } from '../../base/suggestions.ts'
 import { isSignal } from '../../formats/signals.ts'
 import { requiredFormat } from '../features.ts'
 import { FIRST_FORMAT } from '../format.ts'
@@ -227,7 +228,8 @@ export function labelWarnings(spec: ServiceSpec): readonly string[] {
   const unknown = Object.keys(serviceLabels).filter((label) => {
     return label.startsWith('skein.') && !SERVICE_LABELS.has(label)
   })
-  const misplaced = Object.keys(spec.TaskTemplate.ContainerSpec.Labels ?? {}).filter((label) => {
+  const containerLabels = Object.keys(spec.TaskTemplate.ContainerSpec.Labels ?? {})
+  const misplaced = containerLabels.filter((label) => {
     return SERVICE_LABELS.has(label) && serviceLabels[label] === undefined
   })
   return [
@@ -241,7 +243,17 @@ export function labelWarnings(spec: ServiceSpec): readonly string[] {
       (label) =>
         `container label ${label} has no effect; set it on the service (--label, or deploy.labels in a stack file)`,
     ),
+    ...containerLabels.flatMap((label) => misspellingWarning(label) ?? []),
   ]
+}
+
+function misspellingWarning(label: string): string | undefined {
+  if (!label.startsWith('skein.') || SERVICE_LABELS.has(label)) return undefined
+  // The shared prefix would make unrelated labels look alike.
+  const suffix = (name: string): string => name.slice('skein.'.length)
+  const meant = findClosest(suffix(label), SERVICE_LABELS.keys().map(suffix))
+  if (meant === undefined) return undefined
+  return `container label ${label} has no effect; did you mean the service label skein.${meant}?`
 }
 
 /** Whether a service's tasks wait for the node that has their volumes. */
