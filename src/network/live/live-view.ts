@@ -8,10 +8,12 @@
  */
 import type { Indexes, TableName, Tables } from '../../store/tables.ts'
 import type { Node } from '../../store/tables/nodes.ts'
-import { tasks as taskTable, type Task } from '../../store/tables/tasks.ts'
+import { slotKey, tasks as taskTable, type Task } from '../../store/tables/tasks.ts'
 import type { Change, Commit, StoreView } from '../../store/view.ts'
 import { isSameTask } from '../own-tasks.ts'
 import { asWaitingStandby, correctedTasks, type TaskReport } from './task-report.ts'
+import type { Pair } from '../../store/specs/standby.ts'
+import { hasStarted } from '../dns/service-names.ts'
 
 const TASK_INDEXES: Readonly<Record<string, (task: Task) => unknown>> = taskTable.indexes
 
@@ -29,6 +31,7 @@ export class LiveView implements StoreView, Disposable {
   }
   readonly #listeners = new Set<(commit: Commit) => void>()
   readonly #unsubscribe: () => void
+  #takenOver: readonly Pair[] = []
 
   constructor(store: StoreView, isReachable: (nodeId: string) => boolean) {
     this.#store = store
@@ -41,6 +44,16 @@ export class LiveView implements StoreView, Disposable {
   setReport(nodeId: string, report: TaskReport): void {
     this.#reports.set(nodeId, report)
     this.refresh(nodeId)
+  }
+
+  /**
+   * Sets the pairs whose recorded primary this node has replaced. That node may become reachable
+   * before it has stopped its task, and must not get any more writes.
+   */
+  setTakenOver(pairs: readonly Pair[]): void {
+    const affected = [...this.#takenOver, ...pairs].map(({ primaryNodeId }) => primaryNodeId)
+    this.#takenOver = pairs
+    for (const nodeId of new Set(affected)) this.refresh(nodeId)
   }
 
   hasReport(nodeId: string): boolean {
@@ -149,6 +162,11 @@ export class LiveView implements StoreView, Disposable {
     const waiting = stored.flatMap((task) => asWaitingStandby(task) ?? [])
     const reported = isCurrent ? correctedTasks(this.#store, nodeId, report).values() : []
     const tasks = new Map([...waiting, ...reported].map((task) => [task.id, task]))
+    const lostSlots = this.#takenOver.filter((pair) => pair.primaryNodeId === nodeId).map(slotKey)
+    for (const task of lostSlots.length === 0 ? [] : [...stored, ...tasks.values()]) {
+      if (lostSlots.includes(slotKey(task)) && hasStarted(task))
+        tasks.set(task.id, { ...task, status: { ...task.status, state: 'ready' } })
+    }
     return [...this.#replaceTasks(nodeId, tasks), ...this.#correctNode(nodeId)]
   }
 

@@ -276,6 +276,17 @@ test('a node that was marked down gets traffic if it returns with the same tasks
   t.deepEqual(await b.servingAfter(1_000), ['t0', 't1'])
 })
 
+test('a new primary sends nothing to the old one, even before that has reported', async (t) => {
+  const site = new Site()
+  const [, b] = site.pair
+  site.commit((replica) => replica.update('t1', { standby: STANDBY }))
+  const pair = { id: STANDBY.pairId, turn: 1, isReady: false }
+  b.observe('t1', { status: { ...running(), pair } })
+  t.deepEqual(await b.servingAfter(100), ['t1'])
+  b.observe('t1', { status: { ...ended(), pair: { ...pair, turn: 2 } } })
+  t.deepEqual(await b.servingAfter(100), ['t0'])
+})
+
 test('older releases get no reports, and metered peers wait for a slow leader', async (t) => {
   const site = new Site(3)
   site.setLink('n1', { format: 3 })

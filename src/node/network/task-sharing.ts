@@ -21,6 +21,8 @@ import type { TaskReport, TaskStatesMessage } from '../../network/live/task-repo
 import type { OwnTasks } from '../../network/own-tasks.ts'
 import { SITE_LABEL } from '../../store/specs/node-labels.ts'
 import type { Commit, StoreView } from '../../store/view.ts'
+import { hasTakenOver, pairDefinedBy } from '../../store/specs/standby.ts'
+import { isTerminal } from '../../store/tables/tasks.ts'
 
 /** How long changes are collected before they are compared with the store. */
 const COALESCE_MS = 50
@@ -187,7 +189,10 @@ export class TaskSharing implements Disposable {
 
   #updateReport(nowMs: number): void {
     const { store, ownTasks } = this.#components
-    const report = buildReport(store, this.#nodeId, ownTasks.tasks())
+    const own = ownTasks.tasks()
+    const report = buildReport(store, this.#nodeId, own)
+    const takenOver = own.filter((task) => !isTerminal(task.status.state) && hasTakenOver(task))
+    this.view.setTakenOver(takenOver.flatMap((task) => pairDefinedBy(task) ?? []))
     this.view.setReport(this.#nodeId, report)
     if (this.#report.isStored) this.#ownProgressMs = nowMs
     if (!isDeepStrictEqual({ ...this.#report, index: report.index }, report)) this.#report = report
