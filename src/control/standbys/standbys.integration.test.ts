@@ -24,6 +24,7 @@ import {
   withTemplate,
 } from '../testing/specs.ts'
 import { HOURLY, PIN, database } from '../testing/volume-fixture.ts'
+import { reportOf } from '../volumes/claims.ts'
 import { chooseVolumes } from '../volumes/volume-choices.ts'
 import { REPLACE_AFTER_MS, RETIRE_AFTER_MS } from './standby-upkeep.ts'
 
@@ -101,6 +102,21 @@ test('a job follows a takeover, and the diverged data is reported once', async (
     site.notices.join(),
     /^earlier data was set aside on node host-n1 \(volume db-kept-[\d-]+\)$/,
   )
+})
+
+test('a takeover that has yet to be adopted is not reported as diverged data', async (t) => {
+  const site = await FakeSite.start(DB)
+  const { store } = site.swarm
+  const notices: string[][] = []
+  store.onCommit(() => {
+    const isWritten = reportOf(store, 'n2', 'db')?.state === 'live'
+    if (isWritten && site.pair?.standbyNodeId === 'n2') notices.push(site.notices)
+  })
+  site.lagMs = 20_000
+  site.powerOff('n1')
+  await site.wait(40_000)
+  t.not(notices.length, 0)
+  t.deepEqual(notices.flat(), [])
 })
 
 for (const turns of [1, 2, 3]) {

@@ -1,6 +1,6 @@
 /** Finds data that a slot should be using and is not, and says what the user can do about it. */
 import { features } from '../../store/features.ts'
-import { wantsStandby } from '../../store/specs/standby.ts'
+import { findPair, wantsStandby } from '../../store/specs/standby.ts'
 import { includes } from '../../store/specs/volume-version.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
@@ -33,7 +33,10 @@ export function divergedVolumes(store: StoreView, record: SlotVolumes): StoredVo
     const own = reportOf(store, record.current.nodeId, name)
     // Until the node has reported the volume as written, the others may simply be ahead of it.
     if (own?.state !== 'live' || claimed === undefined || record.move !== undefined) return []
-    return otherHolders(store, record, name).filter(({ state, version }) => {
+    return otherHolders(store, record, name).filter(({ nodeId, state, version }) => {
+      // A takeover that awaits adoption is not a conflict. Without a quorum, it can wait for days.
+      const isSuccessor = version.ancestors.some(({ branch }) => branch === own.version.branch)
+      if (isSuccessor && findPair(store, record)?.standbyNodeId === nodeId) return false
       const isSameVolume = version.volumeId === claimed.volumeId
       return state === 'live' && isSameVolume && !includes(own.version, version)
     })
