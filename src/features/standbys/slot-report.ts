@@ -63,7 +63,11 @@ function placementObstacle({ store, service }: SlotContext, task: Task): string 
   const others = store
     .list('nodes')
     .filter(({ id, spec }) => id !== task.nodeId && spec.Labels?.[SITE_LABEL] === site)
-  if (others.length === 0) return 'its site has no other node'
+  if (others.length === 0) {
+    return site === undefined
+      ? 'its site has no other node'
+      : `no other node has the label ${SITE_LABEL}=${site}`
+  }
   const allowed = others.filter(({ id }) => allowsNode(store, service, id))
   if (allowed.length === 0) return 'no other node at its site meets its constraints'
   if (!allowed.some(isAvailable)) return 'the other suitable nodes are down, drained or paused'

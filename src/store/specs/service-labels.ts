@@ -248,9 +248,10 @@ export function labelWarnings(spec: ServiceSpec): readonly string[] {
 }
 
 function misspellingWarning(label: string): string | undefined {
-  if (!label.startsWith('skein.') || SERVICE_LABELS.has(label)) return undefined
+  const prefix = 'skein.'
+  if (!label.startsWith(prefix) || SERVICE_LABELS.has(label)) return undefined
   // The shared prefix would make unrelated labels look alike.
-  const suffix = (name: string): string => name.slice('skein.'.length)
+  const suffix = (name: string): string => name.slice(prefix.length)
   const meant = findClosest(suffix(label), SERVICE_LABELS.keys().map(suffix))
   if (meant === undefined) return undefined
   return `container label ${label} has no effect; did you mean the service label skein.${meant}?`
