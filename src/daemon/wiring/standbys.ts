@@ -9,12 +9,12 @@ export function partnerSupport(clock: Clock, member: SwarmMember): PartnerSuppor
   const { nodeId, store, mesh, notices } = member
   let hasFailed = false
   member.onFailure(() => (hasFailed = true))
+  const hasStopped = (id: string): boolean => notices.isStopped(id)
+  const isOffline = (): boolean => hasFailed
   return {
     mesh,
     async loadProbes() {
       const { HostPartnerProbes } = await import('../../node/network/partner-probes.ts')
-      const hasStopped = (id: string): boolean => notices.isStopped(id)
-      const isOffline = (): boolean => hasFailed
       return new HostPartnerProbes({ clock, nodeId, store, mesh, hasStopped, isOffline })
     },
   }

@@ -200,13 +200,13 @@ test('a final copy is called off if the task starts after all', async (t) => {
   t.deepEqual([a.copy.isCopying, rows('b/db')], [undefined, '1'])
 })
 
-test('retries after a full disk slow down to one an hour', async (t) => {
+test('retries after a full disk slow down to one every five minutes', async (t) => {
   const { pair, a } = await setUp(t)
   pair.beforeMessage = (type) => {
     if (type === 'offer') throw new SwarmError('STORAGE_FULL', 'not enough disk space')
   }
   for (let attempt = 0; attempt < 8; attempt++) await pair.connect()
-  t.is(a.nextPassMs, 3_600_000)
+  t.is(a.nextPassMs, 300_000)
 })
 
 test('a volume that is replaced during a copy is not installed', async (t) => {

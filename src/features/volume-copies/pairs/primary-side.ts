@@ -17,7 +17,7 @@ import { PairSource } from './pair-source.ts'
 const RETRY_MIN_MS = 500
 const RETRY_MAX_MS = 60_000
 /** A copy that runs out of space may have written a lot, which wears flash storage. */
-const FULL_RETRY_MAX_MS = 3_600_000
+const FULL_RETRY_MAX_MS = 300_000
 /** Allows the standby to list large volumes. */
 const REQUEST_TIMEOUT_MS = 60_000
 /** The two nodes learn of a change at different times, so a few failures are normal. */
