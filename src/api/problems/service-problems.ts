@@ -244,10 +244,11 @@ function volumeMove({ Spec }: ServiceFacts, { tasks }: ServiceState): Finding | 
     (mode?.Replicated?.Replicas ?? 1) === 1 && move.NodeID !== ''
       ? `to move back, scale to 0 and run: ${command} --node ${move.NodeID} ${name}`
       : `to see all tasks: skein service ps ${name}`
+  const removals = volumeRemovals.join('; ')
   const cleanup =
     volumeRemovals.length === 0
       ? ''
-      : `recover what you need from the kept data, then free its space: ${volumeRemovals.join('; ')}; `
+      : `recover what you need from the kept data, then free its space: ${removals}; `
   const Advice = `${cleanup}to accept: ${command} ${name}; ${alternative}`
   return { Kind: 'volume-moved', Reason: move.Message, Advice }
 }
