@@ -58,6 +58,7 @@ test('each feature is available in its own format and all later ones, even unkno
     'deployedVersions',
     'cdiDevices',
     'chatWebhooks',
+    'managerRepair',
     'kernelOptions',
     'nodeChecks',
     'returningNodes',
