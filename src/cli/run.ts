@@ -6,15 +6,12 @@ import { errorText, isSwarmError } from '../base/errors.ts'
 import type { Arguments } from './parser/arguments.ts'
 import { NO_COLOUR_FLAG, checkArgumentCount, parseArguments } from './parser/parse-arguments.ts'
 import { supportsColour } from './output/colours.ts'
-import { CommandError, type Command, type CommandContext, type Console } from './parser/command.ts'
+import { CommandError, type Command, type Console } from './parser/command.ts'
 import { COMMANDS, GROUPS, groupNamed } from './commands.ts'
 import { findEntry, type Entry, type Group } from './parser/entry.ts'
-import { ApiClient, ApiError, ConnectionError } from '../client/connection.ts'
-import { defaultSocketPath } from './default-paths.ts'
+import { ApiError, ConnectionError } from '../client/connection.ts'
 import { commandHelp, commandList, groupHelp, optionsText, usageLine } from './parser/help.ts'
-import { suggestContext } from './client/contexts.ts'
-import { hostFlag, resolveHost } from './client/hosts.ts'
-import type { SshTunnel } from './client/ssh-connection.ts'
+import { connectAndRun } from './connect.ts'
 import { isDestructive, isDestructiveVerb } from './parser/destructive-commands.ts'
 import { suggestionText } from '../base/suggestions.ts'
 import { safeConsole } from './output/safe-console.ts'
@@ -153,42 +150,6 @@ async function runCommand(
   }
 }
 
-interface Invocation {
-  /** The command as it was typed, such as `skein service ls`. */
-  readonly path: string
-  readonly command: Command
-  readonly args: Arguments
-}
-
-async function connectAndRun(
-  invocation: Invocation,
-  context: Omit<CommandContext, 'client'>,
-): Promise<number> {
-  const { path, command, args } = invocation
-  let host: string
-  try {
-    host = selectHost(invocation, context)
-  } catch (error) {
-    throw await withSuggestion(error, context)
-  }
-  using tunnel = await openTunnel(host, command)
-  const client = new ApiClient(host, path.replace('skein ', ''), tunnel?.socketPath)
-  try {
-    return await command.run({ ...context, client, login: tunnel?.login }, args)
-  } catch (error) {
-    throw await withSuggestion(error, context, client)
-  }
-}
-
-/** Opens an SSH tunnel if the daemon is on another machine. */
-async function openTunnel(
-  host: string,
-  { isLongLived = false }: Command,
-): Promise<SshTunnel | undefined> {
-  if (!host.startsWith('ssh:')) return undefined
-  return await (await import('./client/ssh-connection.ts')).openSshTunnel(host, { isLongLived })
-}
-
 /**
  * Parses the global flags. The command and its arguments are returned as positionals.
  * @throws CommandError
@@ -199,22 +160,6 @@ function parseGlobalFlags(args: readonly string[]): Arguments {
   } catch (error) {
     throw withUsage(error, 'skein', PROGRAM)
   }
-}
-
-/**
- * Returns the address of the daemon to connect to.
- * @throws CommandError
- */
-function selectHost(
-  { path, command }: Invocation,
-  { hostChoice = {}, environment, console }: Omit<CommandContext, 'client'>,
-): string {
-  if (command.needsNoDaemon !== true) return resolveHost(hostChoice, environment)
-  const flag = hostFlag(hostChoice)
-  if (flag !== undefined && command.readsHostChoice !== true) {
-    console.writeError(`WARNING: ${path} acts on this machine and does not use ${flag}\n`)
-  }
-  return `unix://${defaultSocketPath(environment)}`
 }
 
 /** @throws CommandError if there is no such group */
@@ -264,24 +209,6 @@ function unknownCommand(path: string, parent: string, suggestion: string): Comma
   return new CommandError(
     `skein: unknown command: ${path}${suggestion}\n\nRun '${parent} --help' for more information`,
   )
-}
-
-/** Appends a suggestion to an error that reports an unknown object name. */
-async function withSuggestion(
-  error: unknown,
-  context: Omit<CommandContext, 'client'>,
-  client?: ApiClient,
-): Promise<unknown> {
-  const isNotFound = error instanceof ApiError && error.status === 404
-  if (context.isDestructive === true || (!isNotFound && !(error instanceof CommandError)))
-    return error
-  const { suggestObject } = await import('./parser/object-names.ts')
-  const suggestion =
-    suggestContext(context.environment, error.message) ||
-    (client === undefined ? '' : await suggestObject(client, error.message))
-  if (suggestion === '') return error
-  if (error instanceof ApiError) return new ApiError(error.status, error.message + suggestion)
-  return new CommandError(error.message + suggestion, error)
 }
 
 function withUsage(error: unknown, path: string, command: Command): unknown {
