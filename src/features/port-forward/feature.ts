@@ -1,0 +1,3 @@
+import type { Feature } from '../../daemon/feature.ts'
+
+export const portForward: Feature = {}

@@ -1,0 +1,3 @@
+import type { CliFeature } from '../../cli/feature.ts'
+
+export const timeline: CliFeature = {}
