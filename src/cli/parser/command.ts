@@ -67,6 +67,14 @@ export interface CommandContext {
   interruption(): AbortSignal
 }
 
+/** An example in a command's help. A test checks it with the parser. */
+export interface Example {
+  /** What the example does, as an imperative phrase: `Follow the logs of a service`. */
+  readonly help: string
+  /** The whole line as it is typed into a shell: `skein logs --follow web`. */
+  readonly line: string
+}
+
 export interface Command {
   /**
    * The part of the usage line that follows the command's name: `[OPTIONS] SERVICE [SERVICE...]`.
@@ -74,6 +82,7 @@ export interface Command {
   readonly usage: string
   /** A short description for the help text. */
   readonly short: string
+  readonly examples?: readonly Example[]
   readonly flags: readonly Flag[]
   readonly minimum: number
   /** Maximum number of positional arguments. Unlimited if undefined. */

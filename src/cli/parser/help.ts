@@ -23,7 +23,13 @@ export function commandHelp(path: string, command: Command): string {
   const note = isLocal
     ? '\nThis command acts on this machine, whichever daemon or context is selected.\n'
     : ''
-  return `${usageLine(path, command)}\n\n${command.short}\n${note}${section}`
+  return `${usageLine(path, command)}\n\n${command.short}\n${note}${section}${examplesText(command)}`
+}
+
+/** Examples come last, where they stay on the screen however many options there are. */
+function examplesText({ examples = [] }: Command): string {
+  if (examples.length === 0) return ''
+  return `\nExamples:\n${examples.map(({ help, line }) => `  # ${help}\n  ${line}\n`).join('\n')}`
 }
 
 /** Renders a command's flags and their descriptions. */
