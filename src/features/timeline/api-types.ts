@@ -1,0 +1,96 @@
+declare module '../../http/skein-routes.ts' {
+  interface SkeinRoutes {
+    /** List what has happened in the swarm, oldest first. A worker lists only its own entries. */
+    'GET /skein/timeline': {
+      access: 'read'
+      query: {
+        /** Omit earlier entries. A Unix time in seconds, as for `GET /events`. */
+        since?: string
+        /** Omit later entries. A Unix time in seconds. */
+        until?: string
+        /** Keep the entries about these nodes. Host names or IDs, separated by commas. */
+        node?: string
+        /** Keep the entries about these services. Names or IDs, separated by commas. */
+        service?: string
+        /** Keep these kinds of entry or of problem, separated by commas. */
+        kind?: string
+      }
+      response: TimelineJson
+    }
+  }
+}
+
+export const ENTRY_KINDS = [
+  'problem-began',
+  'problem-ended',
+  'daemon-started',
+  'daemon-stopped',
+  'daemon-restarted',
+  'daemon-crashed',
+  'reboot',
+  'power-cut',
+  'service-created',
+  'service-updated',
+  'service-removed',
+  'update-completed',
+  'update-paused',
+  'rollback-started',
+  'rollback-completed',
+  'rollback-paused',
+  'leader-elected',
+  'volume-failover',
+  'standby-takeover',
+  'task-crashed',
+  'oom-kill',
+  'entries-lost',
+] as const
+
+export type EntryKind = (typeof ENTRY_KINDS)[number]
+
+export interface TimelineJson {
+  /** Oldest first. */
+  readonly Entries: readonly TimelineEntryJson[]
+  /** The nodes whose entries are missing. */
+  readonly Unanswered: readonly UnansweredNodeJson[]
+  /** Other reasons why the list may be incomplete, such as a full disk, as sentences. */
+  readonly Warnings: readonly string[]
+}
+
+export interface TimelineEntryJson {
+  /** Unique in the response. */
+  readonly ID: string
+  /** RFC 3339, in UTC. */
+  readonly Time: string
+  /** Set if the node's clock was wrong, and `Time` is only the earliest possible time. */
+  readonly TimeUncertain?: true
+  /** The node that recorded the entry. */
+  readonly NodeID: string
+  /** That node's host name. */
+  readonly Node: string
+  /** Such as `power-cut` or `problem-began`. Later releases may add kinds. */
+  readonly Kind: string
+  readonly Severity: 'info' | 'warning' | 'critical'
+  /** The ID of a node, a service or a container, an image's digest, or `managers`. */
+  readonly SubjectID: string
+  /** The name of that object. */
+  readonly Subject: string
+  /** One line without control characters. */
+  readonly Message: string
+  /** The kind of problem, such as `node-down`, for `problem-began` and `problem-ended`. */
+  readonly Problem?: string
+  /** For `problem-ended`, the `ID` of its `problem-began`, which may be before `since`. */
+  readonly BeganID?: string
+  /** For `problem-ended`, when the problem began. */
+  readonly BeganAt?: string
+  /** For `problem-began`, when the problem ended. Absent while it lasts. */
+  readonly EndedAt?: string
+  /** Set if the entry stands for several occurrences, of which the last was at `Time`. */
+  readonly Count?: number
+}
+
+export interface UnansweredNodeJson {
+  readonly NodeID: string
+  readonly Node: string
+  /** Such as `it is unreachable` or `it runs an older release`. */
+  readonly Reason: string
+}
