@@ -20,7 +20,7 @@ unshare --mount debootstrap --variant=minbase --include=$installed bookworm "$ro
 chroot "$root" apt-get clean
 chroot "$root" apt-get update -qq
 chroot "$root" apt-get install -qq --download-only --no-install-recommends \
-  crun conmon iproute2 nftables apparmor libatomic1 >>"$target/log"
+  crun conmon iproute2 nftables apparmor libatomic1 restic >>"$target/log"
 repository=$root/var/local/packages
 mkdir "$repository"
 for package in "$root"/var/cache/apt/archives/*.deb; do
