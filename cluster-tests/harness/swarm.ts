@@ -211,6 +211,11 @@ export class TestSwarm {
   /** Kills all daemons and removes their containers, interfaces and files. */
   async [Symbol.asyncDispose](): Promise<void> {
     for (const daemon of this.daemons) {
+      // A process writes its coverage only if it exits by itself. The test may have paused it.
+      if (process.env['NODE_V8_COVERAGE'] !== undefined && daemon.running) {
+        daemon.signal('SIGCONT')
+        await daemon.kill('SIGTERM')
+      }
       await daemon.kill('SIGKILL')
       const purge = ['daemon', '--data-dir', daemon.dataDirectory, '--purge']
       const [command, ...args] = [...(daemon.options.wrapper ?? []), SKEIN, ...purge]
