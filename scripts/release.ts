@@ -12,6 +12,7 @@ import { buildPackage } from './build-package.ts'
 import { buildDebianPackage, buildExecutable } from './executable.ts'
 import { PROCESSORS, isProcessor } from './processors.ts'
 import { CHANGELOGS, changelogSection, git, releaseProblems } from './release-checks.ts'
+import { buildSbom } from './sbom.ts'
 import { HELP, parseCommandLine, exitWithError } from './usage.ts'
 
 const ROOT = join(import.meta.dirname, '..')
@@ -19,8 +20,8 @@ const ROOT = join(import.meta.dirname, '..')
 const USAGE = `Usage: npm run release [-- --key FILE]
 
 Build a release from the current commit in build/release-VERSION: packages and executables for
-every architecture, release notes and signed checksums. This takes about two minutes. It does not
-publish anything, but prints the steps to do so.
+every architecture, an SBOM, release notes and signed checksums. This takes about two minutes. It
+does not publish anything, but prints the steps to do so.
 
   --key FILE  Signing key, created with ssh-keygen (default: ~/.ssh/skein-release)
   -h, --help  Show this help
@@ -53,6 +54,7 @@ async function buildArtifacts(directory: string, { version, commit, key }: Relea
   await buildPackage(join(ROOT, 'src/raft'), raft)
   pack(raft, directory)
   pack(ROOT, directory)
+  writeFileSync(join(directory, `skein-${version}.cdx.json`), JSON.stringify(buildSbom(), null, 2))
   writeFileSync(
     join(directory, 'RELEASE.md'),
     `# Skein ${version}\n\nCommit ${commit}.
