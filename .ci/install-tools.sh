@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs the programs that tests run against Skein: the docker CLI, Compose, a registry, Prometheus, Alertmanager,
-# skopeo, Buildah, restic, keepalived, containerd, gVisor, Chromium, a software TPM and, if micromamba is available, cosign. Requires
-# root on Debian or Ubuntu. Programs that are already installed are left alone.
+# skopeo, Buildah, restic, keepalived, containerd, gVisor, Chromium, a software TPM and, if micromamba is available, cosign and
+# actionlint. Requires root on Debian or Ubuntu. Programs that are already installed are left alone.
 #
 # Installing most of them as packages would start a server, so only their binaries are extracted.
 set -euo pipefail
@@ -10,7 +10,7 @@ target=/usr/local/bin
 has() { PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin command -v "$1" >/dev/null; }
 has_all() { for program; do has "$program" || return; done; }
 if has_all docker docker-compose docker-registry skopeo buildah prometheus promtool prometheus-alertmanager chromium &&
-  has_all containerd keepalived restic runsc swtpm tpm2_create && { has cosign || ! has micromamba; }; then
+  has_all containerd keepalived restic runsc swtpm tpm2_create && { has_all cosign actionlint || ! has micromamba; }; then
   exit 0
 fi
 
@@ -37,11 +37,12 @@ has restic || DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install
 has keepalived || DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends keepalived
 has_all swtpm tpm2_create ||
   DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends swtpm tpm2-tools libtss2-tcti-swtpm0
-# Debian 12 has no cosign package. The build from conda-forge is a static binary.
-if ! has cosign && has micromamba; then
-  micromamba create -q -y -p "$work/conda" --override-channels -c conda-forge cosign
-  install -m 755 conda/bin/cosign "$target"
-fi
+# Debian 12 has no packages for these two. The builds from conda-forge are self-contained.
+for program in cosign actionlint; do
+  if has "$program" || ! has micromamba; then continue; fi
+  micromamba create -q -y -p "$work/conda-$program" --override-channels -c conda-forge "$program"
+  install -m 755 "conda-$program/bin/$program" "$target"
+done
 # Ubuntu ships Chromium only as a snap, so the browser tests are skipped there.
 . /etc/os-release
 if [ "$ID" != ubuntu ] && ! has chromium; then

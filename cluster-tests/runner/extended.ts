@@ -27,7 +27,7 @@ const USE_EXECUTABLE =
   'SKEIN_TEST_PROGRAM=${SKEIN_TEST_PROGRAM:-$(npm run -s executable)} && export SKEIN_TEST_PROGRAM'
 
 /** The extended tests that CI runs. */
-const CI_TESTS: readonly ExtendedTest[] = [
+export const CI_TESTS: readonly ExtendedTest[] = [
   {
     name: 'container',
     minutes: 4,
@@ -60,7 +60,7 @@ const CI_TESTS: readonly ExtendedTest[] = [
   },
 ]
 
-const ON_DEMAND_TESTS: readonly ExtendedTest[] = [
+export const ON_DEMAND_TESTS: readonly ExtendedTest[] = [
   {
     name: 'long',
     minutes: 35,

@@ -28,6 +28,7 @@ const PROBES = {
   busybox: probeBusybox,
   ptrace: probePtrace,
   bpf: probeBpf,
+  actionlint: () => commandError('actionlint', '-version'),
   bpftrace: () => commandError('bpftrace', '--version'),
   docker: () => commandError('docker', '--version'),
   'docker-28': () =>
