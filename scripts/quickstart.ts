@@ -273,9 +273,11 @@ The swarm is still running. Try these commands:
   export SKEIN_HOST=unix://${first.socket}
   ${SKEIN} status
   ${SKEIN} ps
+  ${SKEIN} ui
   ${SKEIN} service scale web=6
   curl http://${first.host}:${port}/
   DOCKER_HOST=$SKEIN_HOST docker service ps web
+Its nodes are offline, so pull any other image first, with "skein pull".
 To stop it, run:
   npm run quickstart -- --stop
 `)
