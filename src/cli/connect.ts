@@ -1,7 +1,9 @@
 /** Selects the daemon that a command talks to, connects to it and runs the command. */
-import { ApiClient, ApiError } from '../client/connection.ts'
-import { suggestContext } from './client/contexts.ts'
-import { hostFlag, resolveHost } from './client/hosts.ts'
+import { ApiClient, ApiError, ConnectionError } from '../client/connection.ts'
+import { isDaemonAbsent, type RequestLine } from '../client/connection-errors.ts'
+import { DEFAULT_CONTEXT, readContexts, suggestContext } from './client/contexts.ts'
+import type { ContextHosts } from './client/failover/context-hosts.ts'
+import { hostFlag, resolveHost, selectedAddress, selectedContext } from './client/hosts.ts'
 import type { SshTunnel } from './client/ssh-connection.ts'
 import { defaultSocketPath } from './default-paths.ts'
 import type { Arguments } from './parser/arguments.ts'
@@ -14,24 +16,113 @@ interface Invocation {
   readonly args: Arguments
 }
 
+type Surroundings = Omit<CommandContext, 'client'>
+
+/** A client that adds a line of advice to its connection errors. */
+class AdvisingClient extends ApiClient {
+  advise: (error: NodeJS.ErrnoException) => string | undefined = () => undefined
+
+  override toConnectionError(error: NodeJS.ErrnoException, request?: RequestLine): ConnectionError {
+    const lines = [super.toConnectionError(error, request).message, this.advise(error) ?? []]
+    return new ConnectionError(lines.flat().join('\n'), { cause: error })
+  }
+}
+
 export async function connectAndRun(
   invocation: Invocation,
-  context: Omit<CommandContext, 'client'>,
+  context: Surroundings,
 ): Promise<number> {
   const { path, command, args } = invocation
+  const name = path.replace('skein ', '')
   let host: string
   try {
     host = selectHost(invocation, context)
   } catch (error) {
     throw await withSuggestion(error, context)
   }
-  using tunnel = await openTunnel(host, command)
-  const client = new ApiClient(host, path.replace('skein ', ''), tunnel?.socketPath)
-  try {
-    return await command.run({ ...context, client, login: tunnel?.login }, args)
-  } catch (error) {
-    throw await withSuggestion(error, context, client)
+  const hosts = command.needsNoDaemon === true ? undefined : await contextHosts(context)
+  if (hosts !== undefined) {
+    const { isNodeLocal } = await import('./client/failover/node-local.ts')
+    if (!isNodeLocal(name, args)) return await runOnAnyManager(invocation, context, hosts)
   }
+  using tunnel = await openTunnel(host, command)
+  const client = new AdvisingClient(host, name, tunnel?.socketPath)
+  client.advise = (error) =>
+    hosts === undefined ? firstStepAdvice(name, context, error) : nodeLocalAdvice(name, hosts)
+  return await runWith(invocation, { ...context, client, login: tunnel?.login })
+}
+
+async function runWith({ command, args }: Invocation, context: CommandContext): Promise<number> {
+  try {
+    return await command.run(context, args)
+  } catch (error) {
+    throw await withSuggestion(error, context, context.client)
+  }
+}
+
+/** Returns the hosts of the selected context, unless it can have only one. */
+async function contextHosts(context: Surroundings): Promise<ContextHosts | undefined> {
+  const name = selectedContext(context.hostChoice ?? {}, context.environment)
+  const stored = name !== DEFAULT_CONTEXT && readContexts(context.environment).contexts[name]
+  if (!stored) return undefined
+  const { ContextHosts } = await import('./client/failover/context-hosts.ts')
+  const hosts = new ContextHosts(context, name, stored)
+  return hosts.mayHaveOthers ? hosts : undefined
+}
+
+async function runOnAnyManager(
+  invocation: Invocation,
+  context: Surroundings,
+  hosts: ContextHosts,
+): Promise<number> {
+  const { ManagerFailover } = await import('./client/failover/manager-failover.ts')
+  const { isLocalObject, objectPaths } = await import('./client/failover/node-local.ts')
+  const command = invocation.path.replace('skein ', '')
+  const { isLongLived = false } = invocation.command
+  using failover = new ManagerFailover(hosts, context.console, { command, isLongLived })
+  const client = new ApiClient(hosts.first, command, failover)
+  for (const path of objectPaths(command, invocation.args)) {
+    await failover.socketPath()
+    if (client.host === hosts.first || !(await isLocalObject(client, path))) continue
+    throw new CommandError(
+      `"${decodeURIComponent(path.split('/')[2] ?? '')}" is local to ${client.host}, but context ` +
+        `"${hosts.name}" means ${hosts.first}. To use it anyway, run: skein -H ${client.host} ${command} ...`,
+    )
+  }
+  return await runWith(invocation, {
+    ...context,
+    client,
+    get login() {
+      return failover.login
+    },
+  })
+}
+
+function nodeLocalAdvice(command: string, hosts: ContextHosts): string | undefined {
+  const other = hosts.ordered().find((host) => host !== hosts.first)
+  if (other === undefined) return undefined
+  return (
+    `This command acts on one machine, so it does not switch to another manager. ` +
+    `To run it on another one, name that: skein -H ${other} ${command} ...`
+  )
+}
+
+/** Helps a user who has neither a local daemon nor a selected swarm. */
+function firstStepAdvice(
+  command: string,
+  { hostChoice = {}, environment }: Surroundings,
+  error: NodeJS.ErrnoException,
+): string | undefined {
+  // The output of `dial-stdio` is read on another machine, by a user who has selected this one.
+  if (!isDaemonAbsent(error) || command === 'system dial-stdio') return undefined
+  if (selectedAddress(hostChoice, environment) !== undefined) return undefined
+  if (selectedContext(hostChoice, environment) !== DEFAULT_CONTEXT) return undefined
+  const [saved] = Object.keys(readContexts(environment).contexts)
+  if (saved !== undefined) return `To use one of your contexts, run: skein context use ${saved}`
+  return (
+    'To install Skein on a machine and create a swarm there, run: skein machine init USER@HOST\n' +
+    'To use an existing swarm, run: skein context create NAME --host ssh://USER@HOST'
+  )
 }
 
 /** Opens an SSH tunnel if the daemon is on another machine. */
@@ -49,7 +140,7 @@ async function openTunnel(
  */
 function selectHost(
   { path, command }: Invocation,
-  { hostChoice = {}, environment, console }: Omit<CommandContext, 'client'>,
+  { hostChoice = {}, environment, console }: Surroundings,
 ): string {
   if (command.needsNoDaemon !== true) return resolveHost(hostChoice, environment)
   const flag = hostFlag(hostChoice)
@@ -62,7 +153,7 @@ function selectHost(
 /** Appends a suggestion to an error that reports an unknown object name. */
 async function withSuggestion(
   error: unknown,
-  context: Omit<CommandContext, 'client'>,
+  context: Surroundings,
   client?: ApiClient,
 ): Promise<unknown> {
   const isNotFound = error instanceof ApiError && error.status === 404

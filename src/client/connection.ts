@@ -2,10 +2,12 @@
  * HTTP client for the daemon's API. Each call makes one request and exchanges JSON.
  * Errors from the daemon are worded as Docker prints them.
  */
-import type { Agent, IncomingMessage, RequestOptions } from 'node:http'
+import type { Agent, ClientRequest, IncomingMessage, RequestOptions } from 'node:http'
 import type { Duplex, Readable } from 'node:stream'
 import { indentedMessage } from '../base/printable.ts'
 import { IDENTIFIER_BYTES, IDENTIFIER_DIGITS, base36 } from '../base/identifiers.ts'
+import { ConnectionError, connectionErrorText, isRead } from './connection-errors.ts'
+import type { RequestLine } from './connection-errors.ts'
 import { parseJson } from '../http/go-json.ts'
 import {
   routeTarget,
@@ -14,6 +16,8 @@ import {
   type RouteArguments,
   type RouteName,
 } from '../http/skein-routes.ts'
+
+export { ConnectionError }
 
 /**
  * An `import` statement would evaluate every export of `node:http`. Some of those load a whole
@@ -27,6 +31,9 @@ export const API_VERSION = '1.50'
 /** Skein's own routes. A path with an empty name in it is unknown to every release. */
 const SKEIN_ROUTE = /^\/skein(\/[^/]+)+$/
 
+/** How often a read is sent again after the daemon that it went to has failed. */
+const REPEATS_MAX = 2
+
 /** An error response from the daemon. */
 export class ApiError extends Error {
   override readonly name = 'ApiError'
@@ -36,11 +43,6 @@ export class ApiError extends Error {
     super(message)
     this.status = status
   }
-}
-
-/** The daemon cannot be reached. */
-export class ConnectionError extends Error {
-  override readonly name = 'ConnectionError'
 }
 
 /** Query parameters. Undefined values are omitted, and a list becomes a repeated parameter. */
@@ -66,12 +68,23 @@ type StreamOptions = RouteOptions & { readonly source?: Readable }
 type LineStream<Line> = IncomingMessage & { readonly line?: Line }
 
 /** The path of a Unix socket, or a function that connects from inside the daemon. */
-export type Endpoint = string | (() => Duplex)
+type Socket = string | (() => Duplex)
+
+/** Chooses among several daemons that serve the same swarm. */
+export interface Failover {
+  /** The address of the daemon in use. */
+  readonly host: string
+  /** Resolves to the socket of the daemon to use. @throws ConnectionError if there is none */
+  socketPath(signal?: AbortSignal): Promise<string>
+  /** Makes the next request check this daemon again, and choose another if necessary. */
+  reportFailure(socketPath: string): void
+}
+
+export type Endpoint = Socket | Failover
 
 /** A client for one daemon. */
 export class ApiClient {
-  /** The daemon's address as the user gave it, such as `unix:///run/skein/skein.sock`. */
-  readonly host: string
+  readonly #host: string
   readonly endpoint: Endpoint
   /** The CLI command, such as `service update`, which the daemon records in the audit log. */
   readonly command: string
@@ -89,9 +102,14 @@ export class ApiClient {
     agent?: Agent,
   ) {
     this.#agent = agent
-    this.host = host
+    this.#host = host
     this.command = command
     this.endpoint = endpoint
+  }
+
+  /** The daemon's address as the user gave it, such as `unix:///run/skein/skein.sock`. */
+  get host(): string {
+    return typeof this.endpoint === 'object' ? this.endpoint.host : this.#host
   }
 
   /** Calls a `/skein/` route, and trusts the daemon to respond as declared. See {@link call}. */
@@ -128,8 +146,14 @@ export class ApiClient {
    */
   async call(method: string, path: string, options: CallOptions = {}): Promise<unknown> {
     const body = options.body === undefined ? undefined : JSON.stringify(options.body)
-    const message = await this.#send(method, path, options, (request) => request.end(body))
-    const text = await readAll(message)
+    const line = { method, path }
+    const text = await this.#attempt(isRead(line), options, async (socket) => {
+      const message = await this.#sendTo(socket, line, options, (request) => request.end(body))
+      return await readAll(message).catch((error: unknown) => {
+        if (options.signal?.aborted === true) throw error
+        throw this.toConnectionError(error as Error, line)
+      })
+    })
     return text === '' ? undefined : parseJson(text)
   }
 
@@ -199,13 +223,20 @@ export class ApiClient {
    * Upgrades a request to a raw bidirectional connection.
    * @throws ApiError, ConnectionError
    */
-  async openSession(path: string, options: CallOptions = {}): Promise<Duplex> {
+  openSession(path: string, options: CallOptions = {}): Promise<Duplex> {
+    return this.#attempt(false, options, (socket) => this.#upgrade(socket, path, options))
+  }
+
+  async #upgrade(socket: Socket, path: string, options: CallOptions): Promise<Duplex> {
     const body = JSON.stringify(options.body ?? {})
     const upgrade = { Connection: 'Upgrade', Upgrade: 'tcp' }
     const headers = { ...(await requestHeaders('POST', { body })), ...upgrade }
     const { promise, resolve, reject } = Promise.withResolvers<Duplex>()
     const request = httpRequest(
-      this.#requestOptions('POST', path, options, { ...headers, 'Skein-Command': this.command }),
+      this.#requestOptions(socket, { method: 'POST', path }, options, {
+        ...headers,
+        'Skein-Command': this.command,
+      }),
     )
     request.once('upgrade', (_response, connection, head) => {
       if (head.length > 0) connection.unshift(head)
@@ -220,12 +251,47 @@ export class ApiClient {
     return promise
   }
 
-  async #send(
+  /** Runs `send`. If the daemon fails and another can take over, only a read is repeated. */
+  async #attempt<T>(
+    isRepeatable: boolean,
+    { signal }: CallOptions,
+    send: (socket: Socket) => Promise<T>,
+  ): Promise<T> {
+    const { endpoint } = this
+    if (typeof endpoint !== 'object') return await send(endpoint)
+    for (let repeats = 0; ; repeats++) {
+      const socketPath = await endpoint.socketPath(signal)
+      try {
+        return await send(socketPath)
+      } catch (error) {
+        // A manager that was demoted, or that has lost its leader, answers with one of these.
+        const isRefusal = error instanceof ApiError && [503, 504].includes(error.status)
+        if (!isRefusal && !(error instanceof ConnectionError)) throw error
+        endpoint.reportFailure(socketPath)
+        if (!isRepeatable || repeats === REPEATS_MAX) throw error
+        if (isRefusal && (await endpoint.socketPath(signal)) === socketPath) throw error
+      }
+    }
+  }
+
+  #send(
     method: string,
     path: string,
     options: CallOptions,
-    sendBody: (request: ReturnType<typeof httpRequest>) => unknown,
+    sendBody: (request: ClientRequest) => unknown,
   ): Promise<IncomingMessage> {
+    return this.#attempt(method === 'GET', options, (socket) =>
+      this.#sendTo(socket, { method, path }, options, sendBody),
+    )
+  }
+
+  async #sendTo(
+    socket: Socket,
+    line: RequestLine,
+    options: CallOptions,
+    sendBody: (request: ClientRequest) => unknown,
+  ): Promise<IncomingMessage> {
+    const { method, path } = line
     const headers = {
       ...(await requestHeaders(method, options)),
       ...options.headers,
@@ -233,7 +299,7 @@ export class ApiClient {
     }
     const message = await new Promise<IncomingMessage>((resolve, reject) => {
       const request = httpRequest(
-        this.#requestOptions(method, path, options, headers),
+        this.#requestOptions(socket, line, options, headers),
         (response) => {
           // The daemon stops reading after an error response. Destroy the request, so that an
           // unfinished upload does not keep this process alive.
@@ -242,7 +308,7 @@ export class ApiClient {
         },
       )
       request.once('error', (error) => {
-        reject(options.signal?.aborted === true ? error : this.toConnectionError(error))
+        reject(options.signal?.aborted === true ? error : this.toConnectionError(error, line))
       })
       sendBody(request)
     })
@@ -257,17 +323,16 @@ export class ApiClient {
   }
 
   #requestOptions(
-    method: string,
-    path: string,
+    socket: Socket,
+    { method, path }: RequestLine,
     options: CallOptions,
     headers: Readonly<Record<string, string>>,
   ): RequestOptions {
-    const { endpoint } = this
     const agent = options.hasOwnConnection === true ? false : this.#agent
     return {
-      ...(typeof endpoint === 'string'
-        ? { socketPath: endpoint, agent }
-        : { createConnection: endpoint }),
+      ...(typeof socket === 'string'
+        ? { socketPath: socket, agent }
+        : { createConnection: socket }),
       method,
       path: `/v${API_VERSION}${path}${queryText(options.query ?? {})}`,
       headers,
@@ -276,37 +341,10 @@ export class ApiClient {
   }
 
   /** Turns a socket error into a message for the user. */
-  toConnectionError(error: NodeJS.ErrnoException): ConnectionError {
-    const options = { cause: error }
-    if (error.code === 'EACCES') {
-      const text =
-        `permission denied while trying to connect to the Skein daemon at ${this.host}: ` +
-        'you must be root or a member of the group that owns the socket'
-      return new ConnectionError(text, options)
-    }
-    if (error.code === 'ENOENT' || error.code === 'ECONNREFUSED') {
-      return new ConnectionError(
-        `Cannot connect to the Skein daemon at ${this.host}. Is it running? ` +
-          '(start it with `skein daemon`, or specify its socket with --host)',
-        options,
-      )
-    }
-    const isSsh = this.host.startsWith('ssh:')
-    // A failed SSH login also resets the connection.
-    if (isSsh ? this.#hasResponded : error.code === 'ECONNRESET') {
-      const otherCause = isSsh ? 'the link failed' : 'it lost contact with another node'
-      const text =
-        `lost the connection to ${this.host} before the command finished: ` +
-        `the daemon stopped, or ${otherCause}`
-      return new ConnectionError(text, options)
-    }
-    const advice = isSsh
-      ? '. Check that `skein system dial-stdio` works on that host; see the ssh output above'
-      : ''
-    return new ConnectionError(
-      `error during connect to ${this.host}: ${error.message}${advice}`,
-      options,
-    )
+  toConnectionError(error: NodeJS.ErrnoException, request?: RequestLine): ConnectionError {
+    const hasResponded = this.#hasResponded || typeof this.endpoint === 'object'
+    const text = connectionErrorText(error, { host: this.host, hasResponded, request })
+    return new ConnectionError(text, { cause: error })
   }
 }
 

@@ -53,6 +53,7 @@ const PROBES = {
   cosign: () => commandError('cosign', 'version'),
   grpcurl: () => commandError('grpcurl', '-version'),
   traefik: () => commandError('traefik', 'version'),
+  sshd: () => commandError('sh', '-c', 'command -v sshd && command -v ssh'),
   swtpm: () => commandError('sh', '-c', 'swtpm --version && tpm2_create --version'),
   chromium: () => commandError('chromium', '--version'),
   ps: () => commandError('ps', '--version'),

@@ -16,8 +16,12 @@ type Environment = Readonly<Record<string, string | undefined>>
 /** The built-in context, which refers to the local daemon. */
 export const DEFAULT_CONTEXT = 'default'
 
-interface HostContext {
+export interface HostContext {
   readonly host: string
+  /** Further managers that the user named. */
+  readonly fallbacks?: readonly string[] | undefined
+  /** The swarm that the context was found to lead to. No host of another swarm is used. */
+  readonly swarmId?: string | undefined
   readonly description: string
 }
 

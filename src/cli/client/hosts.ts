@@ -26,7 +26,7 @@ export function selectedContext(choice: HostChoice, environment: Environment): s
 }
 
 /** Returns the address that was given directly, unless a context takes precedence. */
-function selectedAddress(
+export function selectedAddress(
   { host, context }: HostChoice,
   environment: Environment,
 ): string | undefined {
@@ -73,7 +73,8 @@ export function parseHost(text: string): string {
   const prefix = `unable to parse host "${text}"`
   if (text.startsWith('ssh://')) {
     // ssh would treat a host that starts with a dash as an option.
-    if (/^ssh:\/\/(?:[^\s@/-][^\s@/]*@)?[^\s@/-][^\s/]*(?:\/\S*)?$/.test(text)) return text
+    const isSafe = /^ssh:\/\/(?:[^\s@/-][^\s@/]*@)?[^\s@/-][^\s/]*(?:\/\S*)?$/.test(text)
+    if (isSafe && URL.canParse(text)) return text
     throw new CommandError(`${prefix}: must have the form ssh://[USER@]HOST[:PORT][/SOCKET]`)
   }
   if (/^(?:tcp|https?|[\w.-]+:\d+$)/.test(text)) {

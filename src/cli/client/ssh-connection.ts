@@ -4,11 +4,13 @@
  * SSH login.
  */
 import { spawn } from 'node:child_process'
+import { once } from 'node:events'
 import { createServer, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { Transform } from 'node:stream'
 import { shellWord } from '../../base/wording.ts'
-import { SshLogin } from './ssh-login.ts'
+import { SshLogin, type LoginOptions } from './ssh-login.ts'
+import { SshMessages } from './ssh-messages.ts'
 
 const RESPONSE_START = 'HTTP/1.'
 
@@ -19,6 +21,8 @@ export interface LocalSocket extends Disposable {
 
 export interface SshTunnel extends LocalSocket {
   readonly login: SshLogin
+  /** With the `failover` option, resolves to the messages of the latest connection. */
+  failure(): Promise<string>
 }
 
 interface Forwarding {
@@ -27,13 +31,12 @@ interface Forwarding {
   readonly mayPrompt: boolean
   /** Whether to hide the messages of `ssh` and of the remote command. */
   readonly isQuiet: boolean
+  /** If set, it receives those messages instead of the terminal. */
+  readonly messages: SshMessages | undefined
 }
 
 /** @param host `ssh://[USER@]HOST[:PORT][/SOCKET]` */
-export async function openSshTunnel(
-  host: string,
-  options: { readonly isLongLived: boolean },
-): Promise<SshTunnel> {
+export async function openSshTunnel(host: string, options: LoginOptions): Promise<SshTunnel> {
   const { pathname } = new URL(host)
   const login = new SshLogin(host, options)
   const hostFlags = pathname.length > 1 ? ['-H', shellWord(decodeURIComponent(pathname))] : []
@@ -41,16 +44,19 @@ export async function openSshTunnel(
   // Later connections wait for the first to log in, so that the user is prompted for a password
   // only once.
   let loggedIn: Promise<boolean> | undefined
+  const messages = options.failover && new SshMessages()
   // A long-lived command reconnects while the daemon restarts, and reports any failure that lasts.
-  const later: Forwarding = { args, mayPrompt: false, isQuiet: options.isLongLived }
+  const isQuiet = options.isLongLived || messages !== undefined
+  const later: Forwarding = { args, mayPrompt: false, isQuiet, messages }
   const socket = await listenLocally(join(login.directory, 'api.sock'), (client) => {
     loggedIn =
       loggedIn?.then((isLoggedIn) => forwardAfterLogin(client, later, isLoggedIn)) ??
-      forward(client, { args, mayPrompt: true, isQuiet: false })
+      forward(client, { args, mayPrompt: true, isQuiet: false, messages })
   })
   return {
     login,
     socketPath: socket.socketPath,
+    failure: async () => (await messages?.latest()) ?? '',
     [Symbol.dispose]: () => {
       socket[Symbol.dispose]()
       login[Symbol.dispose]()
@@ -70,7 +76,7 @@ export async function listenLocally(
     client.on('error', () => client.destroy())
     onConnection(client)
   })
-  await new Promise<void>((resolve) => server.listen(socketPath, resolve))
+  await once(server.listen(socketPath), 'listening')
   // The server must not keep the process alive after the command finishes.
   server.unref()
   return {
@@ -114,11 +120,16 @@ function forwardAfterLogin(client: Socket, forwarding: Forwarding, isLoggedIn: b
  * Only the `ssh` that logs in needs the terminal. The others run in their own sessions, so that a
  * Ctrl-C that is meant for a container does not end them.
  */
-function forward(client: Socket, { args, mayPrompt, isQuiet }: Forwarding): Promise<boolean> {
-  const errors = isQuiet ? 'ignore' : 'inherit'
-  const remote = spawn('ssh', args, { stdio: ['pipe', 'pipe', errors], detached: !mayPrompt })
+function forward(client: Socket, forwarding: Forwarding): Promise<boolean> {
+  const { args, mayPrompt, isQuiet, messages } = forwarding
+  const detached = !mayPrompt
+  const remote =
+    messages === undefined
+      ? spawn('ssh', args, { stdio: ['pipe', 'pipe', isQuiet ? 'ignore' : 'inherit'], detached })
+      : spawn('ssh', args, { detached })
+  messages?.collect(remote, { isQuiet })
   remote.once('error', (error) => {
-    process.stderr.write(`ssh: ${error.message}\n`)
+    if (messages === undefined) process.stderr.write(`ssh: ${error.message}\n`)
     client.destroy()
   })
   // When either side closes, close the other.
@@ -130,6 +141,7 @@ function forward(client: Socket, { args, mayPrompt, isQuiet }: Forwarding): Prom
   return new Promise((resolve) => {
     responses.once('data', () => resolve(true))
     // There is no exit code if we killed `ssh` because the client disconnected.
-    remote.once('close', (code) => resolve(code === null || code === 0))
+    remote.once('exit', (code) => resolve(code === null || code === 0))
+    remote.once('error', () => resolve(false))
   })
 }

@@ -15,34 +15,52 @@ const CONNECT_TIMEOUT_SECONDS = 30
 const IDLE_TIMEOUT_SECONDS = 30
 
 /**
- * For a long-lived command, the login outlasts idle periods, because a later one cannot ask for a
- * password. A login whose link has died ends after three unanswered probes, so that the next
- * connection logs in again instead of hanging.
+ * Ends a login whose link has died after three unanswered probes, so that its connections fail
+ * instead of hanging.
  */
-const LONG_LIVED_OPTIONS = ['-oControlPersist=1h', '-oServerAliveInterval=10']
+const KEEP_ALIVE_OPTION = '-oServerAliveInterval=10'
+
+/**
+ * A socket's path is limited to 103 bytes on macOS. The login's directory, the socket's name and the
+ * suffix that `ssh` adds while it creates the socket take 40 of them.
+ */
+const TEMPORARY_PATH_BYTES_MAX = 60
+
+export interface LoginOptions {
+  /** If true, the login outlasts idle periods, because a later one cannot ask for a password. */
+  readonly isLongLived: boolean
+  /** Set if another host can take over, so that this one is given up sooner. */
+  readonly failover?: { readonly timeoutSeconds: number }
+}
 
 /** The first command that is run logs in. Disposing of the login ends it. */
 export class SshLogin implements Disposable {
   /** `ssh://[USER@]HOST[:PORT][/SOCKET]` */
   readonly host: string
   /** A temporary directory that only the current user can access. */
-  readonly directory = mkdtempSync(join(tmpdir(), 'skein-ssh-'))
+  readonly directory = mkdtempSync(join(socketDirectory(), 'skein-ssh-'))
   readonly #controlPath = join(this.directory, 'login')
   readonly #target: string
   readonly #options: readonly string[]
 
-  constructor(host: string, { isLongLived }: { readonly isLongLived: boolean }) {
+  constructor(host: string, { isLongLived, failover }: LoginOptions) {
     const { hostname, username, port } = new URL(host)
     this.host = host
     this.#target = hostname.replace(/^\[(.*)\]$/, '$1')
     this.#options = [
-      `-oConnectTimeout=${CONNECT_TIMEOUT_SECONDS}`,
+      `-oConnectTimeout=${failover?.timeoutSeconds ?? CONNECT_TIMEOUT_SECONDS}`,
       `-oControlPath=${this.#controlPath}`,
-      ...(isLongLived ? LONG_LIVED_OPTIONS : [`-oControlPersist=${IDLE_TIMEOUT_SECONDS}`]),
+      `-oControlPersist=${isLongLived ? '1h' : IDLE_TIMEOUT_SECONDS}`,
+      ...(isLongLived || failover !== undefined ? [KEEP_ALIVE_OPTION] : []),
       ...(username === '' ? [] : ['-l', decodeURIComponent(username)]),
       ...(port === '' ? [] : ['-p', port]),
     ]
     process.once('exit', this.#close)
+  }
+
+  /** Whether the user has been authenticated, and the login has not ended since. */
+  get isOpen(): boolean {
+    return existsSync(this.#controlPath)
   }
 
   /** Returns the arguments for `ssh`. The user's login shell on the host parses `command`. */
@@ -58,9 +76,16 @@ export class SshLogin implements Disposable {
   }
 
   readonly #close = (): void => {
-    if (existsSync(this.#controlPath)) {
+    if (this.isOpen) {
       spawnSync('ssh', [...this.#options, '-O', 'exit', '--', this.#target], { stdio: 'ignore' })
     }
     rmSync(this.directory, { recursive: true, force: true })
   }
+}
+
+/** Avoids a TMPDIR that is too long, or in which `ssh` would split at spaces or expand `%`. */
+function socketDirectory(): string {
+  const path = tmpdir()
+  const isSuitable = /^\/[\w./+-]*$/.test(path) && path.length <= TEMPORARY_PATH_BYTES_MAX
+  return isSuitable && existsSync(path) ? path : '/tmp'
 }

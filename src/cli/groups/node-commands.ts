@@ -156,6 +156,10 @@ export const context: Group = {
       short: 'Print the name of the current context',
       load: async () => (await import('../commands/system/context.ts')).show,
     },
+    update: {
+      short: 'Update a context',
+      load: async () => (await import('../commands/system/context.ts')).update,
+    },
     use: {
       short: 'Set the current context',
       load: async () => (await import('../commands/system/context.ts')).use,

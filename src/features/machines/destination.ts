@@ -1,5 +1,6 @@
 /** Parses the SSH destinations that `skein machine` accepts. */
 import { isIPv6 } from 'node:net'
+import { withoutSocket } from '../../cli/client/machine-list.ts'
 import { CommandError } from '../../cli/parser/command.ts'
 
 const DESTINATION =
@@ -22,11 +23,6 @@ export function parseDestination(text: string): string {
   throw new CommandError(
     `invalid SSH destination "${text}": must be [USER@]HOST[:PORT] or ssh://[USER@]HOST[:PORT]`,
   )
-}
-
-/** Removes the socket path from a context's address. */
-export function withoutSocket(host: string): string {
-  return host.replace(/^(ssh:\/\/[^/]+)\/.*$/, '$1')
 }
 
 /** Returns a destination as the user would type it. */

@@ -9,6 +9,7 @@ import { LAUNCHED_VARIABLE } from '../../host/launch-variables.ts'
 import { CommandError, type CommandContext } from '../../cli/parser/command.ts'
 import { effectiveOptions, unitSettings, type DaemonInvocation } from './daemon-settings.ts'
 import type { Architecture } from './executables.ts'
+import type { KnownMachine } from '../../cli/client/machine-list.ts'
 import type { Reporter } from './progress.ts'
 import { RemoteShell } from './remote-shell.ts'
 import { SOCKET_PATH_DEFAULT } from '../../http/callers.ts'
@@ -113,6 +114,13 @@ export class Machine implements Disposable {
     // A relative path would become part of the host name.
     const path = posix.resolve('/', socketPath)
     return this.shell.host + (path === SOCKET_PATH_DEFAULT ? '' : encodeURI(path))
+  }
+
+  /** Returns the addresses for the list of machines. */
+  addresses(state: MachineState): Pick<KnownMachine, 'host' | 'daemonHost'> {
+    const { host } = this.shell
+    const daemonHost = this.contextHost(state)
+    return daemonHost === host ? { host } : { host, daemonHost }
   }
 
   [Symbol.dispose](): void {

@@ -3,8 +3,8 @@ import { nameList } from '../../base/wording.ts'
 import { ApiError, ConnectionError } from '../../client/connection.ts'
 import type { SwarmApi } from '../../client/swarm-api.ts'
 import { CommandError, type CommandContext } from '../../cli/parser/command.ts'
-import { destinationText, parseDestination, withoutSocket } from './destination.ts'
-import { knownMachines } from './known-machines.ts'
+import { destinationText, parseDestination } from './destination.ts'
+import { knownMachines, withoutSocket } from '../../cli/client/machine-list.ts'
 import type { NodeJson } from '../../api/nodes/node-json.ts'
 import type { InfoJson } from '../../api/system/info-json.ts'
 
@@ -25,16 +25,17 @@ export interface Inventory {
 
 /** @throws CommandError, ApiError unless the CLI is connected to a manager */
 export async function readInventory(context: CommandContext, api: SwarmApi): Promise<Inventory> {
-  const { host } = api.client
   try {
     const nodes = await api.nodes()
     const ownId = (await api.info()).Swarm.NodeID
+    const { host } = api.client
     const hosts = new Map(host.startsWith('ssh:') ? [[ownId, withoutSocket(host)]] : [])
     for (const known of knownMachines(context.environment)) hosts.set(known.nodeId, known.host)
     return { nodes, ownId, hosts }
   } catch (error) {
-    const isLocal = !host.startsWith('ssh:') && error instanceof ConnectionError
-    if (!isLocal && !(error instanceof ApiError && error.status === 503)) throw error
+    const isLocal = !api.client.host.startsWith('ssh:')
+    if (isLocal && error instanceof ConnectionError) throw new CommandError(error.message)
+    if (!(error instanceof ApiError && error.status === 503)) throw error
     throw new CommandError(
       `${error.message}\nThis command needs a manager: select one with "skein context use", ` +
         'or create a swarm with "skein machine init USER@HOST".',

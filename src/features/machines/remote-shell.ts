@@ -15,7 +15,8 @@ import { promptHidden } from '../../cli/client/prompt.ts'
 import { listenLocally, skipToResponse, type LocalSocket } from '../../cli/client/ssh-connection.ts'
 import { SshLogin } from '../../cli/client/ssh-login.ts'
 import { CommandError, type CommandContext } from '../../cli/parser/command.ts'
-import { destinationText, withoutSocket } from './destination.ts'
+import { withoutSocket } from '../../cli/client/machine-list.ts'
+import { destinationText } from './destination.ts'
 
 const MARKER = 'skein-script'
 

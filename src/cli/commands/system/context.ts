@@ -1,6 +1,9 @@
 /** `skein context` manages named daemon addresses. */
 import { CommandError, FORMAT_FLAG, OBJECT_FORMAT_FLAG, QUIET_FLAG } from '../../parser/command.ts'
-import type { Command, CommandContext } from '../../parser/command.ts'
+import { usageError, type Command, type CommandContext, type Flag } from '../../parser/command.ts'
+import type { Arguments } from '../../parser/arguments.ts'
+import type { HostContext } from '../../client/contexts.ts'
+import { ContextHosts } from '../../client/failover/context-hosts.ts'
 import { DEFAULT_CONTEXT, contextHost, readContexts, writeContexts } from '../../client/contexts.ts'
 import { parseHost, resolveHost, selectedContext } from '../../client/hosts.ts'
 import { byName } from '../../output/human.ts'
@@ -9,40 +12,93 @@ import { inspectAll } from '../inspect.ts'
 
 export const NAME_PATTERN = /^[a-zA-Z0-9][\w.+-]*$/
 
+const FLAGS: readonly Flag[] = [
+  {
+    name: 'host',
+    kind: 'list',
+    value: 'address',
+    help: 'Daemon address: ssh://[USER@]HOST or unix:///path. Repeat it to name further managers.',
+  },
+  {
+    name: 'docker',
+    kind: 'string',
+    value: 'host=address',
+    help: "Daemon address in Docker's syntax (an alternative to --host)",
+  },
+  { name: 'description', kind: 'string', help: 'Description of the context' },
+]
+
 export const create: Command = {
   usage: '[OPTIONS] CONTEXT',
   short: "Create a context, a name for a daemon's address",
   needsNoDaemon: true,
   minimum: 1,
   maximum: 1,
-  flags: [
-    { name: 'host', kind: 'string', help: 'Daemon address: ssh://[USER@]HOST or unix:///path' },
+  flags: FLAGS,
+  examples: [
     {
-      name: 'docker',
-      kind: 'string',
-      value: 'host=address',
-      help: "Daemon address in Docker's syntax (an alternative to --host)",
+      help: 'Use the second manager whenever the first is down',
+      line: 'skein context create site --host ssh://root@node1 --host ssh://root@node2',
     },
-    { name: 'description', kind: 'string', help: 'Description of the context' },
   ],
   run({ environment, console }, args) {
     const [name = ''] = args.positionals
     if (!NAME_PATTERN.test(name)) {
       throw new CommandError(`context name "${name}" is invalid: use letters, digits and _.+-`)
     }
-    const address = args.text('host') ?? /^host=(.+)$/.exec(args.text('docker') ?? '')?.[1]
-    if (address === undefined) {
+    const hosts = givenHosts(args)
+    if (hosts === undefined) {
       throw new CommandError('a daemon address is required, for example --host ssh://root@ship')
     }
     const stored = readContexts(environment)
     if (name === DEFAULT_CONTEXT || Object.hasOwn(stored.contexts, name)) {
       throw new CommandError(`context "${name}" already exists`)
     }
-    const added = { host: parseHost(address), description: args.text('description') ?? '' }
+    const added = { ...hosts, description: args.text('description') ?? '' }
     writeContexts(environment, { ...stored, contexts: { ...stored.contexts, [name]: added } })
     console.write(`${name}\n`)
     return Promise.resolve(0)
   },
+}
+
+export const update: Command = {
+  usage: '[OPTIONS] CONTEXT',
+  short: "Replace a context's addresses or its description",
+  needsNoDaemon: true,
+  minimum: 1,
+  maximum: 1,
+  flags: FLAGS,
+  run({ environment, console }, args) {
+    const [name = ''] = args.positionals
+    contextHost(environment, name)
+    const stored = readContexts(environment)
+    const old = stored.contexts[name]
+    if (old === undefined) throw new CommandError(`context "${name}" cannot be changed`)
+    const [hosts, description] = [givenHosts(args), args.text('description')]
+    if ((hosts ?? description) === undefined) throw usageError('give --host or --description')
+    // New addresses may lead to another swarm, so the old one's ID is dropped with the old ones.
+    const updated = { ...(hosts ?? old), description: description ?? old.description }
+    writeContexts(environment, { ...stored, contexts: { ...stored.contexts, [name]: updated } })
+    console.write(`${name}\n`)
+    return Promise.resolve(0)
+  },
+}
+
+/** @throws CommandError */
+function givenHosts(args: Arguments): Pick<HostContext, 'host' | 'fallbacks'> | undefined {
+  const docker = /^host=(.+)$/.exec(args.text('docker') ?? '')?.slice(1) ?? []
+  const addresses = (args.has('host') ? args.list('host') : docker)
+    .flatMap((text) => text.split(/[\s,]+(?=ssh:|unix:)/))
+    .map((text) => parseHost(text.trim()))
+  const [host, ...fallbacks] = new Set(addresses)
+  if (host === undefined) return undefined
+  return fallbacks.length === 0 ? { host } : { host, fallbacks }
+}
+
+/** Returns the hosts that a context tries after its first, including known machines. */
+function fallbacksOf(context: CommandContext, name: string): string[] {
+  const stored = readContexts(context.environment).contexts[name]
+  return stored === undefined ? [] : new ContextHosts(context, name, stored).fallbacks()
 }
 
 export const list: Command = {
@@ -62,7 +118,10 @@ export const list: Command = {
       Description: contexts[Name]?.description ?? 'The local daemon',
       DockerEndpoint: contextHost(environment, Name),
       Current: Name === current,
+      Fallbacks: fallbacksOf(context, Name).join(', '),
     }))
+    // Scripts that read the table expect the endpoint in the last column.
+    const showsFallbacks = context.console.isTerminal && rows.some((row) => row.Fallbacks !== '')
     await printRows(context, rows, {
       args,
       identifier: 'Name',
@@ -70,6 +129,7 @@ export const list: Command = {
         ['NAME', (row) => `${row['Name']}${row['Current'] === true ? ' *' : ''}`],
         ['DESCRIPTION', 'Description'],
         ['ENDPOINT', 'DockerEndpoint'],
+        ...(showsFallbacks ? [['FALLBACKS', 'Fallbacks'] as const] : []),
       ],
     })
     if (isTable(args) && !args.flag('quiet')) warnIfOverridden(context)
@@ -163,13 +223,17 @@ export const inspect: Command = {
   },
 }
 
-function contextJson({ environment, hostChoice = {} }: CommandContext, Name: string): object {
+function contextJson(context: CommandContext, Name: string): object {
+  const { environment, hostChoice = {} } = context
   // The default context stands for an address that was given directly.
   const isSelected = Name === selectedContext(hostChoice, environment)
   const Host = isSelected ? resolveHost(hostChoice, environment) : contextHost(environment, Name)
+  const stored = readContexts(environment).contexts[Name]
   return {
     Name,
-    Metadata: { Description: readContexts(environment).contexts[Name]?.description ?? '' },
+    Metadata: { Description: stored?.description ?? '' },
     Endpoints: { docker: { Host, SkipTLSVerify: false } },
+    Fallbacks: fallbacksOf(context, Name),
+    SwarmID: stored?.swarmId ?? '',
   }
 }

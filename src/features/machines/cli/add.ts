@@ -121,7 +121,8 @@ async function addMachine(addition: Addition, machine: Machine): Promise<boolean
     const isNew = (await state.api.info()).Swarm.LocalNodeState === 'inactive'
     if (isNew) await join(addition, machine, state)
     const { Name: name, Swarm: swarm } = await state.api.info()
-    rememberMachine(context.environment, { nodeId: swarm.NodeID, name, host: machine.shell.host })
+    const ids = { nodeId: swarm.NodeID, swarmId: (await manager.info()).Swarm.Cluster?.ID }
+    rememberMachine(context.environment, { ...ids, name, ...machine.addresses(state) })
     if (!isNew) warnIfAddressIgnored(machine, addition.advertiseAddress, swarm)
     if (!isNew && role === 'manager') await setNodeRole(manager, swarm.NodeID, role)
     await reportMembership(manager, machine, swarm.NodeID)

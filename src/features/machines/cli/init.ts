@@ -2,10 +2,11 @@
 import { pluralise, shellWord } from '../../../base/wording.ts'
 import { DEFAULT_CONTEXT, readContexts } from '../../../cli/client/contexts.ts'
 import { hostFlag } from '../../../cli/client/hosts.ts'
+import { knownMachines, withoutSocket } from '../../../cli/client/machine-list.ts'
 import { DAEMON_FLAGS, requestedDaemonFlags } from '../daemon-settings.ts'
-import { destinationText, parseDestination, withoutSocket } from '../destination.ts'
+import { destinationText, parseDestination } from '../destination.ts'
 import { RELEASE_FLAG, openExecutables } from '../executables.ts'
-import { knownMachines, rememberMachine, useContextFor } from '../known-machines.ts'
+import { rememberMachine, useContextFor } from '../known-machines.ts'
 import { Machine } from '../machine.ts'
 import { enterSwarm, warnIfAddressIgnored } from '../membership.ts'
 import { Progress } from '../progress.ts'
@@ -68,7 +69,8 @@ export const init: Command = {
         `${isNew ? 'Created a swarm' : 'The swarm exists'}, with the manager ${name} at ${swarm.NodeAddr}`,
       )
       if (!isNew) warnIfAddressIgnored(machine, advertiseAddress, swarm)
-      rememberMachine(environment, { nodeId: swarm.NodeID, name, host })
+      const ids = { nodeId: swarm.NodeID, swarmId: swarm.Cluster?.ID }
+      rememberMachine(environment, { ...ids, name, ...machine.addresses(state) })
       const wanted = contextName ?? (NAME_PATTERN.test(name) ? name : 'swarm')
       const current = useContextFor(environment, machine.contextHost(state), wanted)
       const isHealthy = await reportDoctor(machine, state)
