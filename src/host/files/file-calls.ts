@@ -13,8 +13,8 @@ type Result<T = void> = T | Promise<T>
 /** The `node:fs` functions of the same names. File names are returned as byte strings. */
 export interface FileCalls {
   /**
-   * The path at which this process can reach `/proc/self/fd`. If it is undefined, an open file is
-   * reached by the path that it was opened with.
+   * The path at which this process can reach `/proc/self/fd`. If it is undefined, files are reached
+   * by name; see `held-file.ts`.
    */
   readonly descriptors: string | undefined
   /** Returns undefined if the file does not exist. */
@@ -68,11 +68,22 @@ export const pooledCalls: FileCalls = {
 }
 
 /**
- * Returns the calls for a client's own files. Without `/proc`, links still cannot lead out of the
- * root, unless another local program replaces a directory concurrently. Not for the daemon.
+ * Calls for a system without `/proc`. Links still cannot lead out of the root, unless another local
+ * program replaces a directory concurrently. Not for the daemon.
  */
+export const namedCalls: FileCalls = {
+  ...pooledCalls,
+  descriptors: undefined,
+  // On macOS, link(2) follows a symbolic link, which may point to any file outside the root.
+  async link(target, path) {
+    if (!(await fs.promises.lstat(target)).isSymbolicLink()) return fs.promises.link(target, path)
+    return fs.promises.symlink(await fs.promises.readlink(target, 'buffer'), path)
+  },
+}
+
+/** Returns the calls for a client's own files. */
 export function clientCalls(): FileCalls {
-  return fs.existsSync('/proc/self/fd') ? pooledCalls : { ...pooledCalls, descriptors: undefined }
+  return process.platform === 'linux' && fs.existsSync('/proc/self/fd') ? pooledCalls : namedCalls
 }
 
 /** Calls that block the process. */

@@ -1,7 +1,7 @@
 import { mkdirSync, readdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { execFileSync } from 'node:child_process'
 import test from 'ava'
-import { pooledCalls } from './file-calls.ts'
+import { namedCalls } from './file-calls.ts'
 import { Directory, findInRoot, openFile, openInRoot, readTextInRoot } from './rooted-files.ts'
 import { RaceFixture, atEveryStep } from '../../base/testing/file-races.ts'
 
@@ -22,8 +22,7 @@ function makeFiles({ root, host }: RaceFixture): void {
 test.serial('a root whose files are reached by name still confines links', async (t) => {
   await using fixture = new RaceFixture()
   makeFiles(fixture)
-  const calls = { ...pooledCalls, descriptors: undefined }
-  await using root = await Directory.openRoot(fixture.root, calls)
+  await using root = await Directory.openRoot(fixture.root, namedCalls)
   await using location = await root.find('up/absolute/passwd', { followsLast: true })
   await using file = await openFile(location)
   t.is(await file?.readFile('utf8'), 'own')

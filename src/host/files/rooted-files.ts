@@ -16,6 +16,7 @@ import { open, type FileHandle } from 'node:fs/promises'
 import { assert } from '../../base/assert.ts'
 import { SwarmError, isSwarmError, hasErrno, ignoreErrno } from '../../base/errors.ts'
 import { pooledCalls, type FileCalls } from './file-calls.ts'
+import { O_PATH, holdFile, type HeldFile } from './held-file.ts'
 
 /** Maximum number of links followed in one path, as in the kernel. */
 const LINKS_MAX = 40
@@ -24,10 +25,6 @@ const TEXT_BYTES_MAX = 1024 * 1024
 /** Maximum depth of a path. Each level holds a descriptor open. */
 const DEPTH_MAX = 256
 const PARENT_MODE = 0o755
-
-/** The open(2) flag for referring to a file without reading it. Node does not define it. */
-const O_PATH = 0o10_000_000
-const DIRECTORY_FLAGS = O_PATH | constants.O_DIRECTORY
 
 /** A name in an open directory. The file does not have to exist. */
 export interface FileLocation {
@@ -53,34 +50,36 @@ interface FindOptions {
 /** An open directory. It refers to the same directory even if that is renamed or replaced. */
 export class Directory implements AsyncDisposable {
   readonly calls: FileCalls
-  readonly descriptor: number
   /** The path from the root, as in {@link FileLocation}. */
   readonly path: string
-  /** The path by which system calls reach this directory. */
-  readonly #address: Buffer
+  readonly #held: HeldFile
 
-  private constructor(calls: FileCalls, descriptor: number, path: string, openedAs: Buffer) {
-    this.#address = addressOf(calls, descriptor, openedAs)
+  private constructor(calls: FileCalls, held: HeldFile, path: string) {
     this.calls = calls
-    this.descriptor = descriptor
+    this.#held = held
     this.path = path
   }
 
   /** Opens a root by a path that can be trusted, such as `/proc/PID/root`. */
-  static async openRoot(root: string, calls = pooledCalls): Promise<Directory> {
-    return new Directory(calls, await calls.open(root, DIRECTORY_FLAGS, 0), '', Buffer.from(root))
+  static async openRoot(root: string | Buffer, calls = pooledCalls): Promise<Directory> {
+    return new Directory(calls, await holdFile(calls, Buffer.from(root), constants.O_DIRECTORY), '')
+  }
+
+  get descriptor(): number {
+    const { descriptor } = this.#held
+    assert(descriptor !== undefined, 'a directory that is reached by name has no descriptor')
+    return descriptor
   }
 
   /** Opens this directory again, as a root of its own. */
-  async reopenAsRoot(): Promise<Directory> {
-    const descriptor = await this.calls.open(this.#address, DIRECTORY_FLAGS, 0)
-    return new Directory(this.calls, descriptor, '', this.#address)
+  reopenAsRoot(): Promise<Directory> {
+    return Directory.openRoot(this.#held.address, this.calls)
   }
 
   /** Returns a path to an entry. Use it only with calls that do not follow a final link. */
   at(name: string): Buffer {
     assert(name !== '..' && !name.includes('/'), 'a name must be a single path component')
-    return Buffer.concat([this.#address, Buffer.from(`/${name}`, 'latin1')])
+    return Buffer.concat([this.#held.address, Buffer.from(`/${name}`, 'latin1')])
   }
 
   /** Looks up an entry. The location is valid while this directory is open. */
@@ -97,10 +96,9 @@ export class Directory implements AsyncDisposable {
   /** Opens a subdirectory. Returns undefined if the entry is missing, a link or another type. */
   async open(name: string): Promise<Directory | undefined> {
     try {
-      const flags = DIRECTORY_FLAGS | constants.O_NOFOLLOW
-      const entry = this.at(name)
-      const descriptor = await this.calls.open(entry, flags, 0)
-      return new Directory(this.calls, descriptor, this.#pathOf(name), entry)
+      const flags = constants.O_DIRECTORY | constants.O_NOFOLLOW
+      const held = await holdFile(this.calls, this.at(name), flags)
+      return new Directory(this.calls, held, this.#pathOf(name))
     } catch (error) {
       if (hasErrno(error, 'ENOENT', 'ENOTDIR')) return undefined
       throw error
@@ -112,14 +110,8 @@ export class Directory implements AsyncDisposable {
    * by name would follow a link.
    */
   async chmod(name: string, mode: number): Promise<void> {
-    const { calls } = this
-    const descriptor = await calls.open(this.at(name), O_PATH | constants.O_NOFOLLOW, 0)
-    try {
-      if ((await calls.fstat(descriptor)).isSymbolicLink()) return
-      await calls.chmod(addressOf(calls, descriptor, this.at(name)), mode)
-    } finally {
-      await calls.close(descriptor)
-    }
+    await using file = await holdFile(this.calls, this.at(name), constants.O_NOFOLLOW)
+    if (!(await file.stat()).isSymbolicLink()) await this.calls.chmod(file.address, mode)
   }
 
   /** Removes an entry recursively. */
@@ -150,18 +142,13 @@ export class Directory implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    await this.calls.close(this.descriptor)
+    await this.#held[Symbol.asyncDispose]()
   }
 
   #pathOf(name: string): string {
     if (name === '.') return this.path
     return this.path === '' ? name : `${this.path}/${name}`
   }
-}
-
-/** Returns a path that leads to an open file. */
-function addressOf({ descriptors }: FileCalls, descriptor: number, openedAs: Buffer): Buffer {
-  return descriptors === undefined ? openedAs : Buffer.from(`${descriptors}/${descriptor}`)
 }
 
 /**
@@ -295,11 +282,11 @@ export async function pinEntry({ directory, name }: FileLocation): Promise<FileH
 
 /** Opens a regular file for reading. Returns undefined for any other type, without opening it. */
 export async function openFile(location: FileLocation, flags = 0): Promise<FileHandle | undefined> {
-  await using found = await pinEntry(location)
-  if (found === undefined || !(await found.stat()).isFile()) return undefined
   const { directory, name } = location
-  const address = addressOf(directory.calls, found.fd, directory.at(name))
-  return await open(address, constants.O_RDONLY | flags)
+  const holding = holdFile(directory.calls, directory.at(name), constants.O_NOFOLLOW)
+  await using found = await holding.catch(ignoreErrno('ENOENT'))
+  if (found === undefined || !(await found.stat()).isFile()) return undefined
+  return await open(found.address, constants.O_RDONLY | flags)
 }
 
 /** Converts a string to a byte string. */

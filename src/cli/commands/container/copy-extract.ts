@@ -13,6 +13,7 @@ import { clientCalls } from '../../../host/files/file-calls.ts'
 import { Directory, fromByteString, toByteString } from '../../../host/files/rooted-files.ts'
 import { TreeWriter, type WriteRules } from '../../../host/files/tree-writer.ts'
 import { CommandError } from '../../parser/command.ts'
+import { Spellings } from './copy-spellings.ts'
 import { CONTENTS, findCopyTarget, type CopyDestination, type CopyTarget } from './copy-target.ts'
 
 /** Starts the temporary name of a file that is being copied. */
@@ -29,7 +30,8 @@ interface ExtractOptions {
   readonly destination: CopyDestination
   /**
    * Keeps owners, setuid and setgid bits and special files, which requires root. Otherwise they are
-   * dropped, because a container's setuid program would run as the user who copied it.
+   * dropped, because a container's setuid program would run as the user who copied it. Special
+   * files can be created only on Linux.
    */
   readonly preservesAll: boolean
   readonly onSkipped: (path: string) => void
@@ -61,6 +63,8 @@ class Extraction implements AsyncDisposable {
   readonly #writers: TreeWriter[] = []
   /** The path of the first entry with a trailing slash; undefined unless it is a directory. */
   #prefix: string | undefined
+  /** Undefined unless the copy is a directory. */
+  #spellings: Spellings | undefined
   /** Set while a single file is written under a temporary name. */
   #staged: { readonly from: string; readonly to: string } | undefined
 
@@ -106,7 +110,9 @@ class Extraction implements AsyncDisposable {
     await using copy = await parent.open(name)
     if (copy === undefined) throw new CommandError(`${target.name} was replaced during the copy`)
     // Reopen it as a root, so that the writer's paths are relative to the copy.
-    this.#addWriter(await copy.reopenAsRoot())
+    const root = await copy.reopenAsRoot()
+    this.#addWriter(root)
+    this.#spellings = new Spellings(root)
     this.#prefix = entry.path.replace(/\/*$/, '/')
   }
 
@@ -142,8 +148,10 @@ class Extraction implements AsyncDisposable {
   async #create(writer: TreeWriter, entry: TarEntry): Promise<void> {
     const { preservesAll, onSkipped } = this.#options
     const path = fromByteString(entry.path)
-    if (!preservesAll && SPECIAL_TYPES.has(entry.type)) return onSkipped(path)
+    const makesNodes = preservesAll && process.platform === 'linux'
+    if (!makesNodes && SPECIAL_TYPES.has(entry.type)) return onSkipped(path)
     const location = await writer.locate(entry.path)
+    await this.#spellings?.check(location)
     const isDirectory = entry.type === 'directory'
     if (location.stats !== undefined && location.stats.isDirectory() !== isDirectory) {
       const [old, other] = isDirectory ? ['file', 'directory'] : ['directory', 'file']

@@ -93,7 +93,8 @@ async function copyOut({ container, source, destination, args, console }: Copy):
     destination: await findLocalDestination(destination),
     preservesAll,
     onSkipped: (path) => {
-      console.writeError(`WARNING: skipped the special file ${path}; root can copy it with -a\n`)
+      const advice = process.platform === 'linux' ? '; root can copy it with -a' : ''
+      console.writeError(`WARNING: skipped the special file ${path}${advice}\n`)
     },
   })
 }
@@ -123,7 +124,9 @@ async function copyIn({ container, source, destination, args }: Copy): Promise<v
   }
   const isFollowed = args.flag('follow-link') || namesDirectory(source) || basename(source) === '..'
   const path = isFollowed ? await realpath(source) : source
-  const isDirectory = (await lstat(path)).isDirectory()
+  const stats = await lstat(path)
+  if (stats.isSocket()) throw new CommandError(`cannot copy ${source}: it is a socket`)
+  const isDirectory = stats.isDirectory()
   const { directory, name } = findCopyTarget({ name: sourceName(source), isDirectory }, found)
   const archive = Readable.from(archiveTree(readLocalTree(path, name)))
   try {
@@ -136,17 +139,23 @@ async function copyIn({ container, source, destination, args }: Copy): Promise<v
   }
 }
 
-/** @yields the files at `path`, renamed to `name` */
+/**
+ * `TreeReader` skips any file that has vanished. That must not apply to the source itself, or a
+ * source that cannot be reached would be copied as an empty archive.
+ * @yields the files at `path`, renamed to `name`
+ */
 async function* readLocalTree(path: string, name: string): AsyncGenerator<TreeItem> {
-  // Without an entry for the source directory, the destination keeps its own mode and owner.
-  await using parent = await Directory.openRoot(
-    name === CONTENTS ? path : dirname(path),
-    clientCalls(),
-  )
   const reader = new TreeReader()
-  if (name === CONTENTS) yield* reader.readAll(parent, '')
-  else
-    yield* reader.read(await parent.entry(toByteString(basename(path) || '.')), toByteString(name))
+  if (name === CONTENTS) {
+    // Without an entry for the source directory, the destination keeps its own mode and owner.
+    await using source = await Directory.openRoot(path, clientCalls())
+    for (const child of await source.names()) yield* reader.read(await source.entry(child), child)
+    return
+  }
+  await using parent = await Directory.openRoot(dirname(path), clientCalls())
+  const source = await parent.entry(toByteString(basename(path) || '.'))
+  if (source.stats === undefined) throw new CommandError(`cannot copy ${path}: it has disappeared`)
+  yield* reader.read(source, toByteString(name))
 }
 
 async function findContainerDestination(
