@@ -8,4 +8,5 @@ if [ -f $archive ] && [ -z "$(find src scripts/dashboard.ts package-lock.json -n
   exit 0
 fi
 for node in node_modules/node-linux-*/bin/node; do :; done
+[ "$(uname -s)" = Linux ] || node=node
 exec "$node" scripts/dashboard.ts

@@ -13,7 +13,8 @@ keeper=build/native/skein-keeper-$machine
 headers=node_modules/node-api-headers/include
 without='Skein will use its userspace load balancer instead.'
 
-[ "$(uname -s)" = Linux ] || { echo "skein: the netlink addon requires Linux. $without"; exit 0; }
+# Other systems run only the client, which needs neither.
+[ "$(uname -s)" = Linux ] || exit 0
 if [ -f "$target" ] && [ -z "$(find native scripts/build-native.sh -newer "$target" -type f)" ]; then
   exit 0
 fi

@@ -3,9 +3,10 @@
  * and a thousand separate modules would cost the daemon 20 MiB. npm runs this from the `prepare`
  * script before it packs a checkout or installs from a git URL.
  */
-import { rm } from 'node:fs/promises'
+import { rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { build } from 'esbuild'
+import { CLIENT_MARKER } from '../src/host/program-files.ts'
 import { BUNDLE_OPTIONS } from './bundle.ts'
 
 const ROOT = join(import.meta.dirname, '..')
@@ -25,3 +26,4 @@ await build({
   external: ['classic-level', 'koffi', 'msgpackr-extract'],
   define: { 'import.meta.dirname': '__dirname', 'import.meta.filename': '__filename' },
 })
+if (process.platform !== 'linux') await writeFile(join(ROOT, 'dist/cli', CLIENT_MARKER), '')

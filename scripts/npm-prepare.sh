@@ -17,4 +17,4 @@ if [ -n "${_PACOTE_NO_PREPARE_:-}" ] && [ -L "$target" ] && [ "$target" -ef . ];
 fi
 
 sh scripts/build.sh
-node_modules/.bin/node scripts/compile.ts
+PATH=$PWD/node_modules/.bin:$PATH node scripts/compile.ts

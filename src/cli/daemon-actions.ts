@@ -3,6 +3,7 @@ import { resolve } from 'node:path'
 import { systemClock } from '../base/clock.ts'
 import { readTextFile } from '../base/json-file.ts'
 import { systemRandom } from '../base/random.ts'
+import { requireDaemonBuild, requireDaemonPlatform } from '../host/requirements/linux.ts'
 import { SETTINGS_PATH } from '../setup/install/paths.ts'
 import { assertRootWithSystemd } from '../setup/install/prerequisites.ts'
 import {
@@ -42,6 +43,7 @@ const ACTIONS: Readonly<Record<string, (invocation: Invocation) => Promise<void>
 }
 
 export async function runAction(invocation: Invocation): Promise<void> {
+  requireDaemonPlatform()
   const names = ACTION_FLAGS.map(({ name }) => name).filter((name) => invocation.args.flag(name))
   const action = ACTIONS[names.join(' ')]
   if (action !== undefined) return await action(invocation)
@@ -55,6 +57,7 @@ async function runInstall(invocation: Invocation): Promise<void> {
   const { context, args, flags } = invocation
   const changes = flagsAsSettings(flags, args)
   assertLocal(invocation, '--install')
+  requireDaemonBuild()
   const existing = (await readTextFile(SETTINGS_PATH)) ?? settingsTemplate(flags)
   const settingsText = withSettings(existing, changes)
   const options = serviceOptions(invocation, parseSettings(settingsText))

@@ -3,7 +3,7 @@
  * come from the checkout or package, or are assets of the single executable
  * (`scripts/executable.ts`).
  */
-import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { createRequire } from 'node:module'
 import { constants, machine, tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
@@ -11,6 +11,9 @@ import { getAsset, getRawAsset, isSea } from 'node:sea'
 
 /** The output of `scripts/build-native.sh`, relative to the package root. */
 export const ADDON_PATH = `./build/native/netlink-${machine()}.node`
+
+/** A file next to the bundle of an npm package that was not built on Linux. */
+export const CLIENT_MARKER = 'client-only'
 
 /** Caches the addons of the single executable. In a checkout or package, `require` does that. */
 const loadedAddons = new Map<string, unknown>()
@@ -21,6 +24,11 @@ export function packageVersion(): string {
     ? getAsset('package.json', 'utf8')
     : readFileSync(packagePath('package.json'), 'utf8')
   return (JSON.parse(text) as { readonly version: string }).version
+}
+
+/** Whether this is an npm package that was built without the daemon's native parts. */
+export function isClientPackage(): boolean {
+  return !isSea() && existsSync(join(import.meta.dirname, CLIENT_MARKER))
 }
 
 /**

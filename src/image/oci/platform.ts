@@ -86,12 +86,15 @@ export function isImagePlatform(platform: RawPlatform): boolean {
   return platform.os !== '' && platform.os !== 'unknown' && platform.architecture !== 'unknown'
 }
 
-/** Returns this machine's platform. On 32-bit ARM, the variant comes from `process.config`. */
+/**
+ * Returns the platform of this machine's containers, which is Linux even for a client on macOS. On
+ * 32-bit ARM, the variant comes from `process.config`.
+ */
 export function hostPlatform(): Platform {
   const variables: object = process.config.variables
   const version = 'arm_version' in variables ? variables.arm_version : undefined
   const variant = process.arch === 'arm' && typeof version === 'string' ? version : ''
-  return normalisePlatform({ os: process.platform, architecture: process.arch, variant })
+  return normalisePlatform({ os: 'linux', architecture: process.arch, variant })
 }
 
 /** Returns the platforms that `host` can run, in order of preference. */

@@ -1,5 +1,6 @@
 /** `skein doctor` */
 import { printableData } from '../../../base/printable.ts'
+import { requireLinux } from '../../../host/requirements/linux.ts'
 import { daemonOptions } from '../../daemon.ts'
 import type { Arguments } from '../../parser/arguments.ts'
 import { CommandError, OBJECT_FORMAT_FLAG } from '../../parser/command.ts'
@@ -45,6 +46,7 @@ export const doctor: Command = {
     if (node !== undefined) {
       return printFindings(context, args, await checkLink(context, node))
     }
+    requireLinux('skein doctor', 'To check a node, run: ssh USER@HOST skein doctor')
     const daemon = await findDaemon(context)
     const [meshPort] = daemon?.meshPorts ?? []
     // The running daemon's settings apply unless a flag or a variable overrides them.
