@@ -7,12 +7,14 @@ import { execFileSync } from 'node:child_process'
 import { copyFileSync, existsSync, mkdirSync, mkdtempSync } from 'node:fs'
 import { readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
+import { errorText } from '../src/base/errors.ts'
 import { ARCHIVE_PATH } from '../src/features/dashboard/server/assets.ts'
 import { packageVersion } from '../src/host/program-files.ts'
 import { bundle, type SourceEdit } from './bundle.ts'
 import { makeDebianPackage } from './debian.ts'
 import { pageProblems, separateProgramHeaders } from './elf-segments.ts'
 import { PROCESSORS, isProcessor, modulesFor, type Processor } from './processors.ts'
+import { DOCKER, buildRemotely } from './remote-build.ts'
 import { HELP, exitWithUsage, parseCommandLine, exitWithError } from './usage.ts'
 import { removeLibatomic } from './without-libatomic.ts'
 
@@ -170,29 +172,44 @@ function buildNetlinkAddon(processor: Processor): string {
   )
 }
 
-const USAGE = `Usage: npm run executable [-- --arch x64|arm64] [--debian]
+const USAGE = `Usage: npm run executable [-- --arch x64|arm64] [--debian] [--on docker|USER@HOST]
 
-Build Skein as a single executable, build/skein-VERSION-linux-ARCH.
+Build Skein as a single executable for Linux, build/skein-VERSION-linux-ARCH.
 
-  --arch      Target architecture (default: this machine's)
+  --arch      Target architecture (default: that of the machine that builds)
   --debian    Also build a Debian package, build/skein_VERSION_ARCH.deb
+  --on        Build the last commit in a Docker container, or on a Linux machine over SSH
+              (default: this machine if it runs Linux, otherwise docker)
   -h, --help  Show this help
 `
 
+async function buildLocally(target: BuildTarget, includesDebian: boolean): Promise<string[]> {
+  const program = await buildExecutable(target)
+  return includesDebian ? [program, await buildDebianPackage(program, target)] : [program]
+}
+
 async function main(): Promise<void> {
-  const { arch, debian } = parseCommandLine(USAGE, {
+  const { values } = parseCommandLine(USAGE, {
     options: {
-      arch: { type: 'string', default: process.arch },
+      arch: { type: 'string' },
       debian: { type: 'boolean', default: false },
+      on: { type: 'string' },
       help: HELP,
     },
-  }).values
+  })
+  const { arch = process.arch, debian: includesDebian } = values
   if (!isProcessor(arch)) return exitWithUsage(USAGE, `--arch must be x64 or arm64, got "${arch}"`)
-  const buildTarget = { processor: arch, directory: join(ROOT, 'build') }
-  mkdirSync(buildTarget.directory, { recursive: true })
-  const program = await buildExecutable(buildTarget)
-  process.stdout.write(`${program}\n`)
-  if (debian) process.stdout.write(`${await buildDebianPackage(program, buildTarget)}\n`)
+  const directory = join(ROOT, 'build')
+  mkdirSync(directory, { recursive: true })
+  const builder = values.on ?? (process.platform === 'linux' ? undefined : DOCKER)
+  const processor = values.arch === undefined ? undefined : arch
+  const paths =
+    builder === undefined
+      ? await buildLocally({ processor: arch, directory }, includesDebian)
+      : await buildRemotely({ builder, processor, includesDebian, directory }).catch(
+          (error: unknown) => exitWithError(errorText(error)),
+        )
+  for (const path of paths) process.stdout.write(`${path}\n`)
 }
 
 if (import.meta.main) await main()

@@ -46,21 +46,38 @@ export async function openExecutables(path: string | undefined): Promise<Executa
 
 async function findOwnExecutable(architecture: Architecture): Promise<ReleaseFile> {
   const directory = isSea() ? dirname(process.execPath) : packagePath('build')
-  const sibling = join(directory, `skein-${packageVersion()}-linux-${architecture}`)
+  const sibling = join(directory, executableName(architecture))
   const path = isSea() && process.arch === architecture ? process.execPath : sibling
   if (existsSync(path)) return fileFor(await readRelease(path), architecture, path)
-  throw new CommandError(`${path} does not exist. ${buildAdvice(architecture)}`)
+  throw new CommandError(
+    `the machine needs Skein's Linux executable for ${architecture}, and ${path} does not exist.\n` +
+      `${buildAdvice(architecture)},\nor copy that file to ${directory}`,
+  )
 }
 
 function fileFor({ files }: ReleaseFiles, architecture: Architecture, path: string): ReleaseFile {
   const file = files.find((candidate) => candidate.architecture === architecture)
   if (file !== undefined) return file
-  throw new CommandError(`${path} has no ${architecture} executable. ${buildAdvice(architecture)}`)
+  throw new CommandError(
+    `${path} has no ${architecture} executable, which the machine needs.\n${buildAdvice(architecture)}`,
+  )
 }
 
+/** Returns the steps that produce the executable. They work on Linux and on macOS. */
 function buildAdvice(architecture: Architecture): string {
-  return (
-    `This machine needs one for ${architecture}: build it in a checkout with ` +
-    `"npm run executable -- --arch ${architecture}", or name it with --release PATH.`
-  )
+  const build = `npm run executable -- --arch ${architecture}`
+  const builds = [
+    ...(process.platform === 'linux' ? [`${build}                  # here, with gcc`] : []),
+    `${build} --on docker      # in a container`,
+    `${build} --on USER@HOST   # on an ${architecture} Linux machine with npm and gcc`,
+  ]
+  return [
+    `To build it, run one of these commands in a clone of Skein's repository:`,
+    ...builds.map((line) => `  ${line}`),
+    `Then run this command again with --release CLONE/build/${executableName(architecture)}`,
+  ].join('\n')
+}
+
+function executableName(architecture: Architecture): string {
+  return `skein-${packageVersion()}-linux-${architecture}`
 }
