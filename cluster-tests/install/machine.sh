@@ -4,7 +4,7 @@
 set -euo pipefail
 cache=$SKEIN_INSTALL_PLACE
 here=$(readlink -f "$(dirname "$0")")
-cp "$here/try.sh" "$here/booted.sh" "$cache/work/given/"
+cp "$here/try.sh" "$here/main-job.sh" "$here/booted.sh" "$cache/work/given/"
 
 ip link set lo up
 machine=$cache/work/machine

@@ -1,5 +1,5 @@
 # Runs on the minimal Debian. It installs Skein using the method given as the first argument, runs
-# a service, uninstalls Skein and lists any leftover files.
+# a service, uninstalls Skein and lists any leftover files. The npm package also runs main-job.sh.
 set -euo pipefail
 cd /root
 touch /installed
@@ -38,6 +38,7 @@ esac
 PATH=/opt/skein/bin:$PATH
 echo "installed in $(($(date +%s) - started)) s"
 skein --version
+case $1 in npm | git) bash /given/main-job.sh /given/web.tar ;; esac
 
 skein daemon --offline --ui-addr 127.0.0.1:9443 >/root/daemon.log 2>&1 &
 daemon=$!

@@ -10,15 +10,20 @@ import {
 import { join } from 'node:path'
 import test from 'ava'
 import { firstMissing, testRequiring } from '../../src/base/testing/needs.ts'
-import { SKEIN, run, skein, skeinOk } from '../../scripts/daemon-process.ts'
+import { ROOT, run, skein, skeinOk } from '../../scripts/daemon-process.ts'
 import { docker } from '../harness/docker.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
+import { Mac } from '../install/mac/mac.ts'
 
 const NEEDS = ['root', 'mounts', 'busybox'] as const
 const containerTest = testRequiring(...NEEDS).serial
 
+/** The single executable, which the daemon may be, does not exist for macOS. */
+const SKEIN = join(ROOT, 'skein')
+
 const swarm = new TestSwarm(1, 183)
 const node = swarm.node(0)
+const mac = new Mac(join(swarm.directory, 'mac'), { SKEIN_HOST: `unix://${node.socket}` })
 const hasPrerequisites = firstMissing(...NEEDS) === undefined
 
 function shell(script: string): Promise<string> {
@@ -60,20 +65,39 @@ testRequiring(...NEEDS, 'docker').serial(
   },
 )
 
-containerTest('cp works in both directions on a client without /proc', async (t) => {
-  const withoutProc = ['--mount', 'sh', '-c', 'mount -t tmpfs none /proc && exec "$@"', 'sh']
-  const cp = (from: string, to: string) =>
-    run('unshare', [...withoutProc, SKEIN, '--host', `unix://${node.socket}`, 'cp', from, to])
-  const [source, copy] = [join(swarm.directory, 'tree'), join(swarm.directory, 'tree-copy')]
+containerTest('cp works in both directions on macOS, which has no /proc', async (t) => {
+  const [source, copy] = [join(mac.home, 'tree'), join(mac.home, 'copy')]
   mkdirSync(join(source, 'größe'), { recursive: true, mode: 0o750 })
   writeFileSync(join(source, 'größe/file'), 'text')
-  symlinkSync('/etc', join(source, 'link'))
-  t.like(await cp(source, 'db.1:/tree'), { code: 0, stderr: '' })
-  t.is(await shell('cat /tree/größe/file; readlink /tree/link'), 'text/etc')
-  t.like(await cp('db.1:/tree', copy), { code: 0, stderr: '' })
+  symlinkSync('/etc/passwd', join(source, 'link'))
+  // On a Mac, /tmp is such a link.
+  symlinkSync('.', join(mac.home, 'here'))
+  t.like(await mac.sh(`${SKEIN} cp here/tree db.1:/tree`), { code: 0, stderr: '' })
+  t.is(await shell('cat /tree/größe/file; readlink /tree/link'), 'text/etc/passwd')
+  await shell('ln /tree/link /tree/twin; mkfifo /tree/pipe')
+  t.like(await mac.sh(`${SKEIN} cp -a db.1:/tree here/copy`), {
+    code: 0,
+    stderr: 'WARNING: skipped the special file pipe\n',
+  })
   t.is(readFileSync(join(copy, 'größe/file'), 'utf8'), 'text')
   t.is(statSync(join(copy, 'größe')).mode & 0o777, 0o750)
-  t.is(readlinkSync(join(copy, 'link')), '/etc')
+  // The hard link must not have become one to the client's own /etc/passwd.
+  for (const name of ['link', 'twin']) t.is(readlinkSync(join(copy, name)), '/etc/passwd')
+})
+
+containerTest('cp fails if its source cannot be archived', async (t) => {
+  const result = await skein(node, 'cp', node.socket, 'db.1:/socket')
+  t.like(result, { code: 1, stderr: `cannot copy ${node.socket}: it is a socket\n` })
+})
+
+containerTest('on macOS, every command loads, and those for a node ask for Linux', async (t) => {
+  const script = join(import.meta.dirname, '../install/mac/load-commands.ts')
+  t.like(await mac.sh(`node ${script}`), { code: 0, stderr: '' })
+  for (const command of ['daemon', 'daemon --install', 'doctor']) {
+    const { code, stderr } = await mac.sh(`${SKEIN} ${command}`)
+    t.is(code, 1)
+    t.regex(stderr, /^skein: "skein \w+" requires Linux, and this is macOS\. To /)
+  }
 })
 
 containerTest('a volume is backed up while in use and restored into another volume', async (t) => {
