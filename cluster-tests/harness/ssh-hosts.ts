@@ -20,7 +20,7 @@ class SshHost {
   readonly daemon: Daemon
   /** The first line of each request. */
   readonly requests: string[] = []
-  /** If set, the daemon carries out the next matching request, and sshd dies before the response. */
+  /** The daemon carries out the next request that matches, and sshd dies before the response. */
   dieAfter: RegExp | undefined
   readonly #directory: string
   readonly #relay: Server

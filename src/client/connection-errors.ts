@@ -1,4 +1,16 @@
-/** Says why a connection to the daemon failed, and what that means for the request. */
+/** The errors of a request: the daemon's own, and those of the connection to it. */
+import { indentedMessage } from '../base/printable.ts'
+
+/** An error response from the daemon. */
+export class ApiError extends Error {
+  override readonly name = 'ApiError'
+  readonly status: number
+
+  constructor(status: number, message: string) {
+    super(message)
+    this.status = status
+  }
+}
 
 /** The daemon cannot be reached. */
 export class ConnectionError extends Error {
@@ -71,4 +83,20 @@ function unknownOutcome(opening: string, request: RequestLine | undefined): stri
     `\n${opening} request may have taken effect, so it was not sent again. ` +
     `${check} before you repeat the command.`
   )
+}
+
+export function apiError(status: number, body: string): ApiError {
+  // The daemon keeps Docker's exact wording for these errors, because other clients match on it.
+  const message = errorMessage(body, status).replaceAll('"docker swarm ', '"skein swarm ')
+  return new ApiError(status, indentedMessage(message))
+}
+
+function errorMessage(text: string, status: number): string {
+  try {
+    const body: unknown = JSON.parse(text)
+    if (typeof body === 'object' && body !== null && 'message' in body) return String(body.message)
+  } catch {
+    // The body is not JSON, so fall back to the raw text.
+  }
+  return text.trim() === '' ? `status ${status} without a message` : text.trim()
 }

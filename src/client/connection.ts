@@ -4,10 +4,9 @@
  */
 import type { Agent, ClientRequest, IncomingMessage, RequestOptions } from 'node:http'
 import type { Duplex, Readable } from 'node:stream'
-import { indentedMessage } from '../base/printable.ts'
 import { IDENTIFIER_BYTES, IDENTIFIER_DIGITS, base36 } from '../base/identifiers.ts'
-import { ConnectionError, connectionErrorText, isRead } from './connection-errors.ts'
-import type { RequestLine } from './connection-errors.ts'
+import { ApiError, ConnectionError, apiError } from './connection-errors.ts'
+import { connectionErrorText, isRead, type RequestLine } from './connection-errors.ts'
 import { parseJson } from '../http/go-json.ts'
 import {
   routeTarget,
@@ -17,7 +16,7 @@ import {
   type RouteName,
 } from '../http/skein-routes.ts'
 
-export { ConnectionError }
+export { ApiError, ConnectionError }
 
 /**
  * An `import` statement would evaluate every export of `node:http`. Some of those load a whole
@@ -33,17 +32,6 @@ const SKEIN_ROUTE = /^\/skein(\/[^/]+)+$/
 
 /** How often a read is sent again after the daemon that it went to has failed. */
 const REPEATS_MAX = 2
-
-/** An error response from the daemon. */
-export class ApiError extends Error {
-  override readonly name = 'ApiError'
-  readonly status: number
-
-  constructor(status: number, message: string) {
-    super(message)
-    this.status = status
-  }
-}
 
 /** Query parameters. Undefined values are omitted, and a list becomes a repeated parameter. */
 export type Query = Readonly<Record<string, string | readonly string[] | undefined>>
@@ -387,20 +375,4 @@ async function readAll(message: IncomingMessage): Promise<string> {
   let text = ''
   for await (const chunk of message.setEncoding('utf8') as AsyncIterable<string>) text += chunk
   return text
-}
-
-function apiError(status: number, body: string): ApiError {
-  // The daemon keeps Docker's exact wording for these errors, because other clients match on it.
-  const message = errorMessage(body, status).replaceAll('"docker swarm ', '"skein swarm ')
-  return new ApiError(status, indentedMessage(message))
-}
-
-function errorMessage(text: string, status: number): string {
-  try {
-    const body: unknown = JSON.parse(text)
-    if (typeof body === 'object' && body !== null && 'message' in body) return String(body.message)
-  } catch {
-    // The body is not JSON, so fall back to the raw text.
-  }
-  return text.trim() === '' ? `status ${status} without a message` : text.trim()
 }

@@ -21,8 +21,8 @@ const IDLE_TIMEOUT_SECONDS = 30
 const KEEP_ALIVE_OPTION = '-oServerAliveInterval=10'
 
 /**
- * A socket's path is limited to 103 bytes on macOS. The login's directory, the socket's name and the
- * suffix that `ssh` adds while it creates the socket take 40 of them.
+ * A socket's path is limited to 103 bytes on macOS. The login's directory, the socket's name and
+ * the suffix that `ssh` adds while it creates the socket take 40 of them.
  */
 const TEMPORARY_PATH_BYTES_MAX = 60
 

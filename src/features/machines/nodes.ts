@@ -33,9 +33,8 @@ export async function readInventory(context: CommandContext, api: SwarmApi): Pro
     for (const known of knownMachines(context.environment)) hosts.set(known.nodeId, known.host)
     return { nodes, ownId, hosts }
   } catch (error) {
-    const isLocal = !api.client.host.startsWith('ssh:')
-    if (isLocal && error instanceof ConnectionError) throw new CommandError(error.message)
-    if (!(error instanceof ApiError && error.status === 503)) throw error
+    const isLocal = !api.client.host.startsWith('ssh:') && error instanceof ConnectionError
+    if (!isLocal && !(error instanceof ApiError && error.status === 503)) throw error
     throw new CommandError(
       `${error.message}\nThis command needs a manager: select one with "skein context use", ` +
         'or create a swarm with "skein machine init USER@HOST".',

@@ -12,7 +12,7 @@ import { configDirectory, readContexts, writeConfigFile, writeContexts } from '.
 import type { HostContext } from '../contexts.ts'
 import { knownMachines, withoutSocket, type KnownMachine } from '../machine-list.ts'
 
-/** For this long after a host has failed, it is tried last. */
+/** The time after a failure during which a host is tried last. */
 const FAILURE_MEMORY_MS = 600_000
 
 /** How many machines are tried that are not known as managers, in case they have been promoted. */
@@ -76,7 +76,7 @@ export class ContextHosts {
   /** Returns the hosts other than the first, the likeliest managers first. */
   fallbacks(): string[] {
     const { swarmId, nodeId } = this.identity
-    // The list of machines may be out of date, so hosts that the user named get to define the swarm.
+    // The list of machines may be out of date, so the hosts that the user named define the swarm.
     const isIdentified = this.hasSeenSwarm || (!this.isList && nodeId !== undefined)
     const { managerIds } = this.#notes
     const others = this.#machines

@@ -61,7 +61,7 @@ export async function isLocalObject(client: ApiClient, path: string): Promise<bo
     if (Scope !== undefined) return Scope === 'local'
     return Config?.Labels?.['com.docker.swarm.task.id'] === undefined
   } catch (error) {
-    // The command reports a missing or ambiguous name in its own words.
+    // The command itself reports a missing or ambiguous name.
     if (error instanceof ApiError) return false
     throw error
   }
