@@ -33,15 +33,15 @@ export async function buildRemotely(build: RemoteBuild): Promise<string[]> {
   const source = join(scratch.path, 'source.tar.gz')
   const results = join(scratch.path, 'results.tar.gz')
   execFileSync('git', ['archive', '--output', source, 'HEAD'], { cwd: ROOT })
-  const place = builder === DOCKER ? `in a ${IMAGE} container` : `on ${builder}`
-  process.stderr.write(`skein: building the last commit ${place}\n`)
+  const location = builder === DOCKER ? `in a ${IMAGE} container` : `on ${builder}`
+  process.stderr.write(`skein: building the last commit ${location}\n`)
 
   const [program, ...args] = builderCommand(build)
   await using input = await open(source, 'r')
   await using output = await open(results, 'w')
   const { status, error } = spawnSync(program, args, { stdio: [input.fd, output.fd, 'inherit'] })
   if (status !== 0) {
-    const reason = error === undefined ? `the build ${place} failed` : `cannot run ${program}`
+    const reason = error === undefined ? `the build ${location} failed` : `cannot run ${program}`
     const advice =
       builder === DOCKER ? '; without Docker, add --on USER@HOST to use a Linux machine' : ''
     throw new Error(`${reason}${advice}`)

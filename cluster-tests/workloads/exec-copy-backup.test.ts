@@ -74,7 +74,7 @@ containerTest('cp works in both directions on macOS, which has no /proc', async 
   symlinkSync('.', join(mac.home, 'here'))
   t.like(await mac.sh(`${SKEIN} cp here/tree db.1:/tree`), { code: 0, stderr: '' })
   t.is(await shell('cat /tree/größe/file; readlink /tree/link'), 'text/etc/passwd')
-  await shell('ln /tree/link /tree/twin; mkfifo /tree/pipe')
+  await shell('ln /tree/link /tree/hard; mkfifo /tree/pipe')
   t.like(await mac.sh(`${SKEIN} cp -a db.1:/tree here/copy`), {
     code: 0,
     stderr: 'WARNING: skipped the special file pipe\n',
@@ -82,7 +82,7 @@ containerTest('cp works in both directions on macOS, which has no /proc', async 
   t.is(readFileSync(join(copy, 'größe/file'), 'utf8'), 'text')
   t.is(statSync(join(copy, 'größe')).mode & 0o777, 0o750)
   // The hard link must not have become one to the client's own /etc/passwd.
-  for (const name of ['link', 'twin']) t.is(readlinkSync(join(copy, name)), '/etc/passwd')
+  for (const name of ['link', 'hard']) t.is(readlinkSync(join(copy, name)), '/etc/passwd')
 })
 
 containerTest('cp fails if its source cannot be archived', async (t) => {

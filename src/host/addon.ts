@@ -5,6 +5,11 @@
 import { SwarmError, errorText } from '../base/errors.ts'
 import { ADDON_PATH, loadAddon } from './program-files.ts'
 
+/** An installed package has no C sources, so it cannot compile the addon itself. */
+export const BUILD_ADDON =
+  'use the single executable, or run "npm run build" in a clone on Linux with gcc and libc6-dev, ' +
+  'and install Skein from there'
+
 /** An opaque handle to an open socket. It is closed by `close` or by garbage collection. */
 export interface NativeSocket {
   readonly nativeSocket: never

@@ -15,7 +15,7 @@ export function requireDaemonPlatform(): void {
 }
 
 /**
- * Without the native parts, a node could not tell its clients apart, balance in the kernel or answer
+ * Without the native parts, a node could not identify its clients, balance in the kernel or answer
  * DNS queries while its daemon is down.
  * @throws FAILED_PRECONDITION if this package was built for the client alone
  */

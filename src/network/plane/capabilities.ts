@@ -14,7 +14,7 @@ import { markRules } from '../ipvs/mark-rules.ts'
 import { balancerRules } from '../nftables/base-ruleset.ts'
 import { missingSchedulers, schedulerFor } from '../ipvs/schedulers.ts'
 import { deleteLink, newLink, type LinkKind } from '../netlink/rtnetlink/link.ts'
-import type { Native, NativeLoad } from '../../host/addon.ts'
+import { BUILD_ADDON, type Native, type NativeLoad } from '../../host/addon.ts'
 import { fromNative } from '../netlink/netlink-error.ts'
 import { NetlinkSocket, type Protocol } from '../netlink/socket.ts'
 import type { Scheduler } from '../interfaces.ts'
@@ -28,7 +28,6 @@ import { buildBaseRuleset } from './base-ruleset.ts'
 /** The ID from which the probe derives its kernel object names. */
 const PROBE_ID = 'probe000'
 
-const BUILD_ADDON = 'install a C compiler (apt install gcc libc6-dev), then run npm rebuild'
 const NEEDS_PRIVILEGES = 'give the daemon CAP_SYS_ADMIN and CAP_NET_ADMIN, and a writable /tmp'
 
 /** The result of one probe. */

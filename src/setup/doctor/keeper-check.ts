@@ -6,7 +6,7 @@ import { mkdtemp, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { silentLogger } from '../../base/log.ts'
-import { loadNative } from '../../host/addon.ts'
+import { BUILD_ADDON, loadNative } from '../../host/addon.ts'
 import { Keeper, diagnoseKeeper, stopKeeper } from '../../host/keeper/keeper.ts'
 import { pass, warn, type Check, type Finding } from './finding.ts'
 
@@ -31,11 +31,7 @@ async function checkKeeper(dataDirectory: string): Promise<Finding> {
     if (found.type === 'absent') {
       const noNames = 'containers cannot resolve names while the daemon is down'
       const message = `${found.reason}; ${noNames}, and ${NO_LEASES}`
-      return warn(
-        NAME,
-        message,
-        'install a C compiler (apt install gcc libc6-dev), then run npm rebuild',
-      )
+      return warn(NAME, message, BUILD_ADDON)
     }
     await found.keeper.close()
     await stopKeeper(directory)

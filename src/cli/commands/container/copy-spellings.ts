@@ -16,7 +16,7 @@ export class Spellings {
     this.#root = root
   }
 
-  /** Call it before each entry is written. @throws CommandError if that would lose an earlier one */
+  /** @throws CommandError if writing an entry at this location would replace an earlier one */
   async check({ path, stats }: FileLocation): Promise<void> {
     const folded = fromByteString(path).normalize().toLowerCase()
     const earlier = this.#paths.get(folded)
