@@ -50,7 +50,10 @@ export async function writeAtomically(
   )
   const target = isSpecialFile ? path : `${path}.part`
   try {
-    await pipeline(archive, createWriteStream(target, { mode: FILE_MODE, flush: !isSpecialFile }))
+    // A leftover file would keep its own mode, and a link would lead elsewhere.
+    if (!isSpecialFile) await rm(target, { force: true })
+    const options = isSpecialFile ? {} : { flags: 'wx', mode: FILE_MODE, flush: true }
+    await pipeline(archive, createWriteStream(target, options))
     if (!isSpecialFile) await moveIntoPlace(target, path)
   } catch (error) {
     if (!isSpecialFile) await rm(target, { force: true })

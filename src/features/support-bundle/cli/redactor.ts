@@ -1,0 +1,104 @@
+/**
+ * Keeps secrets out of the text that a bundle includes. An error message can quote anything, so the
+ * redactor remembers each value that an allow-list hid, and masks it in messages too.
+ */
+import { redactError } from '../../../api/access/reader-view.ts'
+import { HIDDEN } from '../../../http/callers.ts'
+import { withoutPasswords } from '../../../store/specs/local-volume.ts'
+
+/** A shorter value, such as `on`, is masked only after `=` or a quote, because it may be a word. */
+const SHORT_LENGTH = 6
+
+/** A message may cut a value short. This much of its beginning is masked as well. */
+const PARTIAL_LENGTH = 16
+
+const URL_PARTS = /\b([a-z][a-z\d+]{0,15}:\/\/)(?:[^\s/]*@)?([^\s/?#"']*)([/?#][^\s"']+)?/gi
+/** Anything else in the place of a host may be the start of a password that has a slash. */
+const HOST = /^(?:[\w.<>-]*|\[[\da-f:.]+\])(?::\d{1,5})?[.,:;)]*$/i
+const SWARM_KEY = /\b(SWM[A-Z]{3}-)[\w+/=-]+/g
+
+/** A runtime quotes a command that it cannot run, which may be a whole command line by mistake. */
+const FAILED_COMMAND = /(exec: |executable file )(?!["`][\w./-]+["`])["`][^]*/
+const FAILURE =
+  /(?:(?:executable file )?not found(?: in \$PATH)?|no such file or directory|permission denied)/gi
+
+export class Redactor {
+  /** The placeholder of each hidden value. */
+  readonly #placeholders = new Map<string, string>()
+  /** The hidden values by their first characters, longest first. */
+  readonly #byStart = new Map<string, string[]>()
+  /** Names that the bundle shows anyway. A label that repeats one does not mask it. */
+  readonly #names = new Set<string>()
+
+  /** Returns a numbered placeholder. Equal values get the same one, so they can be compared. */
+  hide(value: string): string {
+    if (value === '' || value === HIDDEN) return value
+    const known = this.#placeholders.get(value)
+    if (known !== undefined) return known
+    const placeholder = `<hidden-${this.#placeholders.size + 1}>`
+    for (const form of new Set([value, JSON.stringify(value).slice(1, -1)])) {
+      this.#placeholders.set(form, placeholder)
+      const start = form.slice(0, SHORT_LENGTH)
+      const values = [...(this.#byStart.get(start) ?? []), form]
+      this.#byStart.set(
+        start,
+        values.toSorted((a, b) => b.length - a.length),
+      )
+    }
+    return placeholder
+  }
+
+  /**
+   * Admits a string from an allowed field. A message is masked only when it is serialised, because
+   * the value that it quotes may be hidden by a part that is collected later.
+   */
+  keep(text: string): string | { readonly toJSON: () => string } {
+    if (!/^[\w./:@+-]*$/.test(text) || text.includes('//')) return { toJSON: () => this.mask(text) }
+    this.#names.add(text)
+    return maskCredentials(text)
+  }
+
+  /** Masks credentials, and the values that have been hidden so far. */
+  mask(message: string): string {
+    const text = redactError(message)
+    let result = ''
+    let index = 0
+    while (index < text.length) {
+      const [length, replacement] = this.#valueAt(text, index) ?? [1, text.charAt(index)]
+      result += replacement
+      index += length
+    }
+    // This comes last, because it could change a part of a value and leave the rest unrecognised.
+    return maskCredentials(result)
+  }
+
+  /** Returns the length and the placeholder of the hidden value that starts at `index`. */
+  #valueAt(text: string, index: number): readonly [number, string] | undefined {
+    const start = text.slice(index, index + SHORT_LENGTH)
+    const isQuoted = /[="'`]/.test(text.charAt(index - 1))
+    const word = isQuoted ? /^[^\s"'`,;)]+/.exec(start)?.[0] : undefined
+    for (const value of [start, word ?? ''].flatMap((key) => this.#byStart.get(key) ?? [])) {
+      if (this.#names.has(value) || (value.length < SHORT_LENGTH && !isQuoted)) continue
+      let length = 0
+      while (length < value.length && value[length] === text[index + length]) length++
+      if (length < Math.min(value.length, PARTIAL_LENGTH)) continue
+      return [length, this.#placeholders.get(value) ?? HIDDEN]
+    }
+    return undefined
+  }
+}
+
+/** Masks what can be recognised by its form. Of a URL, only the scheme and the host remain. */
+export function maskCredentials(text: string): string {
+  const masked = text
+    .replace(FAILED_COMMAND, (rest, prefix: string) => {
+      return `${prefix}"${HIDDEN}": ${rest.match(FAILURE)?.at(-1) ?? 'failed'}`
+    })
+    .replaceAll(URL_PARTS, (url, scheme: string, host: string, path?: string) => {
+      if (scheme === 'unix://') return url
+      if (!HOST.test(host)) return scheme + HIDDEN
+      return `${scheme}${host}${path === undefined ? '' : `/${HIDDEN}`}`
+    })
+    .replaceAll(SWARM_KEY, `$1${HIDDEN}`)
+  return withoutPasswords(masked)
+}
