@@ -2,6 +2,7 @@
 import type { Command } from '../src/cli/parser/command.ts'
 import { COMMANDS, GROUPS, groupNamed } from '../src/cli/commands.ts'
 import { commandHelp } from '../src/cli/parser/help.ts'
+import { labelsHelp } from '../src/cli/parser/labels-help.ts'
 
 interface Page {
   /** For example, `service create`. */
@@ -38,6 +39,7 @@ export function manPage(pages: readonly Page[], overview: string, version: strin
   return [
     `.TH SKEIN 1 "" "Skein ${version}"\n.SH NAME\nskein \\- container orchestrator for unattended machines\n`,
     `.SH DESCRIPTION\n${verbatim(overview)}.SH COMMANDS\n${commands.join('')}`,
+    `.SH LABELS\n${verbatim(labelsHelp())}`,
     '.SH FILES\n/etc/default/skein: daemon options\n.br\n/var/lib/skein: daemon data directory\n',
   ].join('')
 }

@@ -16,7 +16,7 @@ const REQUIREMENTS = 'docs/reference/host-requirements.md'
 /** The text of each page, keyed by its path in the repository. */
 export async function buildReferencePages(): Promise<Map<string, string>> {
   using cli = new CliSession(ROOT)
-  const help = await cli.helpPages()
+  const help = new Map([...(await cli.helpPages())].toSorted(([a], [b]) => (a < b ? -1 : 1)))
   const daemonHelp = help.get(DAEMON)
   if (daemonHelp === undefined) throw new Error(`skein --help does not list "${DAEMON}"`)
   return new Map([

@@ -8,12 +8,12 @@ import { NO_COLOUR_FLAG, checkArgumentCount, parseArguments } from './parser/par
 import { supportsColour } from './output/colours.ts'
 import { CommandError, type Command, type Console } from './parser/command.ts'
 import { COMMANDS, GROUPS, groupNamed } from './commands.ts'
-import { findEntry, type Entry, type Group } from './parser/entry.ts'
+import { findEntry, type Entry } from './parser/entry.ts'
 import { ApiError, ConnectionError } from '../client/connection.ts'
-import { commandHelp, commandList, groupHelp, optionsText, usageLine } from './parser/help.ts'
+import { commandHelp, commandList, groupHelp, programHelp, usageLine } from './parser/help.ts'
 import { connectAndRun } from './connect.ts'
-import { isDestructive, isDestructiveVerb } from './parser/destructive-commands.ts'
-import { suggestionText } from '../base/suggestions.ts'
+import { isDestructive } from './parser/destructive-commands.ts'
+import { HELP_TOPICS } from './parser/help-topics.ts'
 import { safeConsole } from './output/safe-console.ts'
 import { processEnvironment, type CliEnvironment } from './environment.ts'
 import { packageVersion } from '../host/program-files.ts'
@@ -68,43 +68,47 @@ async function dispatch(args: readonly string[], cli: CliEnvironment): Promise<n
     return 0
   }
   if (first === undefined || first === 'help' || globals.flag('help')) {
-    console.write(await helpText(first === 'help' ? words.slice(1) : words))
+    console.write(await helpText(first === 'help' ? words.slice(1) : words, globals))
     return 0
   }
   const entry = findEntry(COMMANDS, first)
   if (entry !== undefined && !hasSubcommand(entry, second)) {
     return runCommand(`skein ${first}`, entry, { globals, skip: 1, cli })
   }
-  const group = findGroup(first)
+  const group = groupNamed(first) ?? (await refuseUnknown(words, globals))
   if (second === undefined || ['help', '-h', '--help'].includes(second)) {
-    console.write(await helpText([first, ...words.slice(2)]))
+    console.write(await helpText([first, ...words.slice(2)], globals))
     return 0
   }
-  const subcommand = findSubcommand(first, group, second)
+  const subcommand = findEntry(group.entries, second) ?? (await refuseUnknown(words, globals))
   return runCommand(`skein ${first} ${second}`, subcommand, { globals, skip: 2, cli })
 }
 
 /**
- * Returns the help text for the program, a group or a command.
+ * Returns the help text for the program, a topic, a group or a command.
  * @throws CommandError if the command is unknown
  */
-async function helpText([first, second]: readonly string[]): Promise<string> {
-  if (first === undefined) {
-    const short = `${PROGRAM.short}\n\nGlobal options (before COMMAND):\n${optionsText(PROGRAM)}`
-    return groupHelp('skein', { short, entries: topLevelEntries() })
+async function helpText(words: readonly string[], globals: Arguments): Promise<string> {
+  const [first, second] = words
+  if (first === undefined || ['help', '-h', '--help'].includes(first)) {
+    return programHelp(
+      PROGRAM,
+      topLevelEntries(),
+      commandSummaries(Object.fromEntries(HELP_TOPICS)),
+    )
   }
+  const topic = HELP_TOPICS.get(first)
+  if (topic !== undefined) return topic.load()
   const entry = findEntry(COMMANDS, first)
   if (entry !== undefined && !hasSubcommand(entry, second)) {
     return entryHelp(`skein ${first}`, entry, await entry.load())
   }
-  const group = findGroup(first)
+  const { short, entries } = groupNamed(first) ?? (await refuseUnknown(words, globals))
   if (second === undefined) {
-    return groupHelp(`skein ${first}`, {
-      short: group.short,
-      entries: commandSummaries(group.entries),
-    })
+    return groupHelp(`skein ${first}`, { short, entries: commandSummaries(entries) })
   }
-  return commandHelp(`skein ${first} ${second}`, await findSubcommand(first, group, second).load())
+  const subcommand = findEntry(entries, second) ?? (await refuseUnknown(words, globals))
+  return commandHelp(`skein ${first} ${second}`, await subcommand.load())
 }
 
 function hasSubcommand({ subcommands }: Entry, word: string | undefined): boolean {
@@ -162,38 +166,14 @@ function parseGlobalFlags(args: readonly string[]): Arguments {
   }
 }
 
-/** @throws CommandError if there is no such group */
-function findGroup(name: string): Group {
-  const group = groupNamed(name)
-  if (group !== undefined) return group
-  const similar = suggestCommand(name, [...Object.keys(COMMANDS), ...Object.keys(GROUPS)], 'skein ')
-  const parentGroup = Object.keys(GROUPS).find((word) =>
-    findEntry(GROUPS[word]?.entries ?? {}, name),
-  )
-  const subcommandHint =
-    parentGroup === undefined || isDestructiveVerb(name)
-      ? ''
-      : `\nDid you mean 'skein ${parentGroup} ${name}'?`
-  throw unknownCommand(`skein ${name}`, 'skein', similar || subcommandHint)
+/** @throws CommandError always */
+async function refuseUnknown(words: readonly string[], globals: Arguments): Promise<never> {
+  throw (await import('./parser/unknown-command.ts')).unknownCommand(words, globals)
 }
 
-/** @throws CommandError when the group has no such command */
-function findSubcommand(first: string, { entries }: Group, second: string): Entry {
-  const subcommand = findEntry(entries, second)
-  if (subcommand !== undefined) return subcommand
-  const suggestion = suggestCommand(second, Object.keys(entries), `skein ${first} `)
-  throw unknownCommand(`skein ${first} ${second}`, `skein ${first}`, suggestion)
-}
-
-function suggestCommand(word: string, names: readonly string[], prefix: string): string {
-  return suggestionText(
-    word,
-    names.filter((name) => !isDestructiveVerb(name)),
-    prefix,
-  )
-}
-
-function commandSummaries(entries: Group['entries']): ReadonlyMap<string, string> {
+function commandSummaries(
+  entries: Readonly<Record<string, { readonly short: string }>>,
+): ReadonlyMap<string, string> {
   return new Map(Object.entries(entries).map(([name, entry]) => [name, entry.short]))
 }
 
@@ -203,12 +183,6 @@ function topLevelEntries(): ReadonlyMap<string, string> {
     .filter(([, entry]) => entry.isHidden !== true)
     .map(([name, entry]) => [name, entry.short] as const)
   return new Map([...groups, ...commands].toSorted(([a], [b]) => (a < b ? -1 : 1)))
-}
-
-function unknownCommand(path: string, parent: string, suggestion: string): CommandError {
-  return new CommandError(
-    `skein: unknown command: ${path}${suggestion}\n\nRun '${parent} --help' for more information`,
-  )
 }
 
 function withUsage(error: unknown, path: string, command: Command): unknown {

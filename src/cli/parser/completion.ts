@@ -6,6 +6,7 @@ import { allFlags, type Command, type Flag } from './command.ts'
 import { COMMANDS, GROUPS, groupNamed } from '../commands.ts'
 import type { ApiClient } from '../../client/connection.ts'
 import { findEntry, type Entry, type Group } from './entry.ts'
+import { HELP_TOPICS } from './help-topics.ts'
 import { isKind, listNames } from './object-names.ts'
 
 /** A partially typed command line. */
@@ -33,6 +34,7 @@ async function allCandidates(
   const { words } = request
   const [first = '', second = ''] = words
   if (words.length <= 1) return [...visibleNames(COMMANDS), ...Object.keys(GROUPS), 'help']
+  if (first === 'help') return helpCandidates(words.slice(1))
   const group = typedGroup(first, second)
   if (group !== undefined && words.length === 2) return visibleNames(group.entries)
   const entries = group?.entries ?? COMMANDS
@@ -44,6 +46,14 @@ async function allCandidates(
   // `create` takes a new name, so existing objects of that kind are not suggested.
   const expected = expectedKind(command, preceding, name === 'create' ? first : '')
   return namesFor(expected, command, request)
+}
+
+/** @param words the words after `help` */
+function helpCandidates([first = '', ...rest]: readonly string[]): readonly string[] {
+  if (rest.length === 0) {
+    return [...visibleNames(COMMANDS), ...Object.keys(GROUPS), ...HELP_TOPICS.keys()]
+  }
+  return rest.length === 1 ? visibleNames(groupNamed(first)?.entries ?? {}) : []
 }
 
 /** In `skein ui --port`, the first word is a command, although it also has subcommands. */

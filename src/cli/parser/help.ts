@@ -1,5 +1,6 @@
 /** Renders help texts in Docker's format. */
 import { allFlags, type Command, type Flag } from './command.ts'
+import { inSections, type Summaries } from './help-sections.ts'
 
 /** Maximum width of a help line. */
 const WIDTH = 80
@@ -29,11 +30,14 @@ export function commandHelp(path: string, command: Command): string {
 /** Examples come last, where they stay on the screen however many options there are. */
 function examplesText({ examples = [] }: Command): string {
   if (examples.length === 0) return ''
-  return `\nExamples:\n${examples.map(({ help, line }) => `  # ${help}\n  ${line}\n`).join('\n')}`
+  const texts = examples.map(({ help, line }) =>
+    `# ${help}\n${line}\n`.replaceAll(/^(?=.)/gm, '  '),
+  )
+  return `\nExamples:\n${texts.join('\n')}`
 }
 
 /** Renders a command's flags and their descriptions. */
-export function optionsText(command: Command): string {
+function optionsText(command: Command): string {
   return flagLines(allFlags(command)).join('\n')
 }
 
@@ -42,22 +46,50 @@ export function usageLine(path: string, command: Command): string {
   return `Usage:  ${`${path} ${command.usage}`.trimEnd()}`
 }
 
-/** Renders the help of `skein` or of a group such as `skein service`. */
+/** Renders the help of `skein` itself. */
+export function programHelp(program: Command, commands: Summaries, topics: Summaries): string {
+  const width = nameWidth(commands)
+  return [
+    `Usage:  skein COMMAND\n\n${program.short}\n`,
+    ...[...inSections(commands)].map(([heading, entries]) => listText(heading, entries, width)),
+    listText('Help topics', topics, width),
+    `Global options (before COMMAND):\n${optionsText(program)}\n`,
+    "To get started, run 'skein machine init USER@HOST', and then 'skein deploy'.\n" +
+      `${helpHint('skein')}Run 'skein help TOPIC' to read a help topic.\n`,
+  ].join('\n')
+}
+
+/** Renders the help of a group such as `skein service`. */
 export function groupHelp(
   path: string,
-  group: { readonly short: string; readonly entries: ReadonlyMap<string, string> },
+  group: { readonly short: string; readonly entries: Summaries },
 ): string {
   return `Usage:  ${path} COMMAND\n\n${group.short}\n\n${commandList(path, group.entries)}`
 }
 
 /** Renders the commands below `path`, given their names and descriptions. */
-export function commandList(path: string, entries: ReadonlyMap<string, string>): string {
-  const width = Math.max(...[...entries.keys()].map((name) => name.length)) + 3
-  const lines = [...entries].map(([name, short]) => `  ${name.padEnd(width)}${short}`)
-  return (
-    `Commands:\n${lines.join('\n')}\n\n` +
-    `Run '${path} COMMAND --help' for more information on a command.\n`
-  )
+export function commandList(path: string, entries: Summaries): string {
+  return `${listText('Commands', entries, nameWidth(entries))}\n${helpHint(path)}`
+}
+
+/** Wraps a paragraph, and indents each of its lines by `columns`. */
+export function indentedText(text: string, columns: number): string {
+  return wrapText(text, WIDTH - columns)
+    .map((line) => `${' '.repeat(columns)}${line}\n`)
+    .join('')
+}
+
+function helpHint(path: string): string {
+  return `Run '${path} COMMAND --help' for more information on a command.\n`
+}
+
+function nameWidth(entries: Summaries): number {
+  return Math.max(...entries.keys().map((name) => name.length)) + 3
+}
+
+function listText(heading: string, entries: Summaries, width: number): string {
+  const lines = [...entries].map(([name, short]) => `  ${name.padEnd(width)}${short}\n`)
+  return `${heading}:\n${lines.join('')}`
 }
 
 function flagLines(flags: readonly Flag[]): string[] {

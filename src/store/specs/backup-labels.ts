@@ -23,14 +23,16 @@ const KEEP_DEFAULT = 30
 
 /** Each label of a service, a test of its value, and a description of the values that pass. */
 export const BACKUP_LABELS = [
-  cronLabel(BACKUP_LABEL),
+  cronLabel(BACKUP_LABEL, "Backs up the service's volumes with restic at these times (UTC)."),
   {
     label: BACKUP_REPOSITORY_LABEL,
+    effect: 'Names the secret that describes the repository for the backups.',
     accepts: (value: string) => /^[a-zA-Z0-9][\w.-]{0,63}$/.test(unquoted(value)),
     expected: 'the name of a secret',
   },
   {
     label: BACKUP_KEEP_LABEL,
+    effect: `Sets how many snapshots of each volume are kept (default ${KEEP_DEFAULT}).`,
     accepts: (value: string) => parseKeep(value) !== undefined,
     expected: 'a number of snapshots from 1 to 9999',
   },

@@ -51,39 +51,57 @@ export function cronExpression(value = ''): string {
 }
 
 /** Describes a label that holds a cron expression. */
-export function cronLabel(label: string): ReturnType<typeof scheduleLabel> {
+export function cronLabel(label: string, effect: string): ReturnType<typeof scheduleLabel> {
   const expected =
     'a cron expression such as "0 3 * * *" (minute, hour, day, month, weekday), "@daily" or "off"'
-  return scheduleLabel(label, isExpression, expected)
+  return scheduleLabel(label, effect, isExpression, expected)
 }
 
 export function hasSchedule(labels: Labels | undefined): boolean {
   return labels?.[SCHEDULE_LABEL] !== undefined
 }
 
-/** Each label, a test of its value, and a description of the values that pass. */
+/** Each label, its effect, a test of its value, and a description of the values that pass. */
 export const SCHEDULE_LABELS = [
-  cronLabel(SCHEDULE_LABEL),
-  scheduleLabel(TIMEZONE_LABEL, isTimezone, 'a time zone such as "Europe/Berlin" or "UTC"'),
+  cronLabel(SCHEDULE_LABEL, 'Runs a job at these times.'),
+  scheduleLabel(
+    TIMEZONE_LABEL,
+    'Sets the time zone of the schedule.',
+    isTimezone,
+    'a time zone such as "Europe/Berlin" or "UTC"',
+  ),
   scheduleLabel(
     TIMEOUT_LABEL,
+    'Stops a run that takes longer.',
     (value) => parseDuration(value) >= 0,
     'a duration such as "30m" or "1h30m"',
   ),
   scheduleLabel(
     OVERLAP_LABEL,
+    'Sets what happens if the previous run has not ended.',
     (value) => OVERLAP_POLICIES.some((policy) => policy === value),
     'one of "skip", "queue", "replace"',
   ),
   scheduleLabel(
     MISSED_LABEL,
+    'Sets whether a missed run starts late.',
     (value) => parseLateness(value) !== undefined,
     '"run", "skip" or a duration of at least a minute, such as "2h"',
   ),
 ] as const
 
-function scheduleLabel(label: string, test: (value: string) => boolean, expected: string) {
-  return { label, accepts: (value: string) => test(unquoted(value).toLowerCase()), expected }
+function scheduleLabel(
+  label: string,
+  effect: string,
+  test: (value: string) => boolean,
+  expected: string,
+) {
+  return {
+    label,
+    effect,
+    accepts: (value: string) => test(unquoted(value).toLowerCase()),
+    expected,
+  }
 }
 
 /** In a stack file, `- skein.schedule="0 3 * * *"` makes the quotes part of the value. */

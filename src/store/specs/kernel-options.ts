@@ -22,24 +22,28 @@ export interface KernelOptions {
 export const KERNEL_LABELS = [
   {
     label: CPU_SHARES_LABEL,
+    effect: "Sets the tasks' weight when a node's CPUs are busy (default 1024).",
     accepts: (value: string): boolean =>
       /^\d+$/.test(value) && Number(value) >= 2 && Number(value) <= 262_144,
     expected: 'a number from 2 to 262144',
   },
   {
     label: CPUSET_LABEL,
+    effect: 'Runs the tasks only on these CPUs.',
     accepts: (value: string): boolean =>
       value.split(',').every((item) => /^\d+(?:-\d+)?$/.test(item)),
     expected: 'a list of CPUs, such as "0-2,5"',
   },
   {
     label: HOST_NAMESPACES_LABEL,
+    effect: 'Runs the tasks in these namespaces of their node.',
     accepts: (value: string): boolean =>
       new Set(value.split(',')).isSubsetOf(new Set(HOST_NAMESPACES)),
     expected: `a list of namespaces, such as "${HOST_NAMESPACES.join(',')}"`,
   },
   {
     label: SYSTEM_PATHS_LABEL,
+    effect: 'Lifts the restrictions on files such as /proc/sys and /sys/firmware.',
     accepts: (value: string): boolean => value === 'unconfined',
     expected: '"unconfined"',
   },

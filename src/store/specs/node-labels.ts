@@ -7,7 +7,7 @@ import { CHECK_ADDRESSES_LABEL } from './standby.ts'
  * The value `metered` means that traffic to and from the node costs money, so idle traffic is
  * reduced.
  */
-const LINK_LABEL = 'skein.link'
+export const LINK_LABEL = 'skein.link'
 const METERED = 'metered'
 /**
  * Names the node's site; the value is arbitrary. Metered workers at the same site share one link.

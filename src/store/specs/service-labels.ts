@@ -1,4 +1,4 @@
-/** The `skein.*` labels of services. One table declares them and drives their validation. */
+/** The `skein.*` labels of services. One table drives their validation and their help. */
 import { findClosest } from '../../base/suggestions.ts'
 import { isSignal } from '../../formats/signals.ts'
 import { requiredFormat } from '../features.ts'
@@ -90,21 +90,52 @@ export const SCHEDULERS = [
   'mh',
 ] as const
 
-interface LabelRule {
+interface ValueRule {
+  /** Describes the accepted values. */
+  readonly expected: string
   /** Completes an error message about the value, or returns undefined if the value is valid. */
   readonly problem: (value: string) => string | undefined
-  /** The first format in which every node supports the label. By default, all formats do. */
-  readonly since?: number
 }
 
-/** `expected` describes the accepted values. */
-function accepting(accepts: (value: string) => boolean, expected: string): LabelRule {
-  return { problem: (value) => (accepts(value) ? undefined : `is not ${expected}`) }
+interface LabelRule extends ValueRule {
+  /** What the label does, for `skein help labels`. */
+  readonly effect: string
+  /** The first format in which every node supports the label. */
+  readonly since: number
+}
+
+type Feature = Parameters<typeof requiredFormat>[0]
+
+type Row = readonly [label: string, rule: LabelRule]
+
+/** A label that another module declares. */
+interface Declaration {
+  readonly label: string
+  readonly effect: string
+  readonly accepts: (value: string) => boolean
+  readonly expected: string
+}
+
+/** @param feature is required by the label. Without one, every format supports the label. */
+function row(label: string, effect: string, values: ValueRule, feature?: Feature): Row {
+  const since = feature === undefined ? FIRST_FORMAT : requiredFormat(feature)
+  return [label, { ...values, effect, since }]
+}
+
+function rows(declarations: readonly Declaration[], feature: Feature): readonly Row[] {
+  return declarations.map(({ label, effect, accepts, expected }) =>
+    row(label, effect, accepting(accepts, expected), feature),
+  )
+}
+
+function accepting(accepts: (value: string) => boolean, expected: string): ValueRule {
+  return { expected, problem: (value) => (accepts(value) ? undefined : `is not ${expected}`) }
 }
 
 /** `parse` returns a string if the value has a problem. */
-function parsedBy(parse: (value: string) => object | string): LabelRule {
+function parsedBy(parse: (value: string) => object | string, expected: string): ValueRule {
   return {
+    expected,
     problem(value) {
       const parsed = parse(value)
       return typeof parsed === 'string' ? `is invalid: ${parsed}` : undefined
@@ -112,11 +143,13 @@ function parsedBy(parse: (value: string) => object | string): LabelRule {
   }
 }
 
-function oneOf(values: readonly string[]): LabelRule {
+function oneOf(values: readonly string[]): ValueRule {
   const quoted = values.map((value) => `"${value}"`).join(', ')
   const expected = values.length === 1 ? quoted : `one of ${quoted}`
   return accepting((value) => values.includes(value), expected)
 }
+
+const ON_OR_OFF = oneOf(['on', 'off'])
 
 const FAILOVER_DURATION = accepting(
   (value) => parseFailoverMs(value) !== undefined,
@@ -125,71 +158,116 @@ const FAILOVER_DURATION = accepting(
 
 /** Every service label that Skein interprets. */
 export const SERVICE_LABELS: ReadonlyMap<string, LabelRule> = new Map([
-  [AFFINITY_LABEL, oneOf(['client-ip'])],
-  [AUTOSCALE_LABEL, { ...parsedBy(parseAutoscalePolicy), since: requiredFormat('autoscaling') }],
-  ...BACKUP_LABELS.map(({ label, accepts, expected }): [string, LabelRule] => {
-    return [label, { ...accepting(accepts, expected), since: requiredFormat('scheduledBackups') }]
-  }),
-  [
+  row(AFFINITY_LABEL, 'Sends each client to the same replica.', oneOf(['client-ip'])),
+  row(
+    AUTOSCALE_LABEL,
+    'Sets the number of replicas from their CPU or memory usage.',
+    parsedBy(parseAutoscalePolicy, 'a policy such as "cpu:70%,min:2,max:10"'),
+    'autoscaling',
+  ),
+  ...rows(BACKUP_LABELS, 'scheduledBackups'),
+  row(
     CONFIG_UPDATE_LABEL,
+    'Updates configs in running containers, and then sends a signal.',
     accepting(
       (value) => configSignal({ [CONFIG_UPDATE_LABEL]: value }) !== undefined,
       '"signal:" followed by a signal name, such as "signal:HUP"',
     ),
-  ],
-  [DEVICE_RULES_LABEL, { ...parsedBy(parseDeviceRules), since: requiredFormat('runOptions') }],
-  [DEVICES_LABEL, { ...parsedBy(parseDevices), since: requiredFormat('runOptions') }],
-  [DOWNLOAD_FIRST_LABEL, { ...oneOf(['on', 'off']), since: requiredFormat('handovers') }],
-  [IDENTITY_LABEL, { ...oneOf(['on', 'off']), since: requiredFormat('identities') }],
-  ...KERNEL_LABELS.map(({ label, accepts, expected }): [string, LabelRule] => {
-    return [label, { ...accepting(accepts, expected), since: requiredFormat('kernelOptions') }]
-  }),
-  [
+  ),
+  row(
+    DEVICE_RULES_LABEL,
+    'Allows the tasks to use these device numbers.',
+    parsedBy(parseDeviceRules, 'a list of rules, such as "c 188:* rw"'),
+    'runOptions',
+  ),
+  row(
+    DEVICES_LABEL,
+    'Gives the tasks these devices, on nodes that have them.',
+    parsedBy(parseDevices, 'a list of devices, such as "/dev/ttyUSB0,nvidia.com/gpu=all"'),
+    'runOptions',
+  ),
+  row(
+    DOWNLOAD_FIRST_LABEL,
+    'With "off", an update stops a task before it downloads the new image.',
+    ON_OR_OFF,
+    'handovers',
+  ),
+  row(IDENTITY_LABEL, 'Gives the tasks a SPIFFE identity.', ON_OR_OFF, 'identities'),
+  ...rows(KERNEL_LABELS, 'kernelOptions'),
+  row(
     PARTITION_LABEL,
-    {
-      ...accepting(isPartitionValue, PARTITION_VALUES),
-      since: requiredFormat('partitionContracts'),
-    },
-  ],
-  [
+    'Sets what a task does when its node is cut off.',
+    accepting(isPartitionValue, PARTITION_VALUES),
+    'partitionContracts',
+  ),
+  row(
     PRIVILEGED_LABEL,
-    {
-      ...accepting((value) => parsePrivileged(value) !== undefined, '"true" or "false"'),
-      since: requiredFormat('runOptions'),
-    },
-  ],
-  [PROXY_PROTOCOL_LABEL, oneOf(['v2'])],
-  [PUBLISH_LABEL, { problem: publishValueProblem, since: requiredFormat('portAddresses') }],
-  [REBALANCE_LABEL, { ...oneOf(['on', 'off']), since: requiredFormat('rebalancing') }],
-  [
+    'Gives the tasks all capabilities and all devices of their node.',
+    accepting((value) => parsePrivileged(value) !== undefined, '"true" or "false"'),
+    'runOptions',
+  ),
+  row(PROXY_PROTOCOL_LABEL, 'Sends a PROXY header to published TCP ports.', oneOf(['v2'])),
+  row(
+    PUBLISH_LABEL,
+    'Opens published ports only on an address or subnet.',
+    { problem: publishValueProblem, expected: 'a list of ports, such as "127.0.0.1:8091:80"' },
+    'portAddresses',
+  ),
+  row(REBALANCE_LABEL, 'Moves replicas to nodes that join or return.', ON_OR_OFF, 'rebalancing'),
+  row(
     RUNTIME_LABEL,
-    {
-      ...accepting(isRuntimeName, RUNTIME_NAME_FORM),
-      since: requiredFormat('runOptions'),
-    },
-  ],
-  ...SCHEDULE_LABELS.map(({ label, accepts, expected }): [string, LabelRule] => {
-    return [label, { ...accepting(accepts, expected), since: requiredFormat('scheduledJobs') }]
-  }),
+    'Runs the tasks with this runtime, on nodes that offer it.',
+    accepting(isRuntimeName, RUNTIME_NAME_FORM),
+    'runOptions',
+  ),
+  ...rows(SCHEDULE_LABELS, 'scheduledJobs'),
   // Existing stack files imply this label, so an older format gets a warning instead of an error.
-  [AFTER_LABEL, parsedBy(parseJobDependencies)],
-  [SCHEDULER_LABEL, oneOf(SCHEDULERS)],
-  [
+  row(
+    AFTER_LABEL,
+    'Makes scheduled runs wait for these services.',
+    parsedBy(parseJobDependencies, 'a list of services, such as "db,migrate:completed"'),
+  ),
+  row(SCHEDULER_LABEL, 'Sets how the kernel picks a replica.', oneOf(SCHEDULERS)),
+  row(
     STANDBY_LABEL,
-    {
-      ...accepting((value) => parseStandby(value) !== undefined, STANDBY_VALUES),
-      since: requiredFormat('standbys'),
-    },
-  ],
-  [COPY_INTERVAL_LABEL, { ...FAILOVER_DURATION, since: requiredFormat('standbys') }],
-  [USERNS_LABEL, { ...oneOf(USERNS_MODES), since: requiredFormat('runOptions') }],
-  [VOLUMES_LABEL, { ...oneOf([PIN, MOVE]), since: requiredFormat('slotVolumes') }],
-  ...[cronLabel(VOLUME_COPY_LABEL)].map(({ label, accepts, expected }): [string, LabelRule] => {
-    return [label, { ...accepting(accepts, expected), since: requiredFormat('volumeMoves') }]
-  }),
-  ...[FAILOVER_DELAY_LABEL, COPY_AGE_LABEL].map((label): [string, LabelRule] => {
-    return [label, { ...FAILOVER_DURATION, since: requiredFormat('volumeIdentities') }]
-  }),
+    'Gives each replica a standby, which takes over without a leader.',
+    accepting((value) => parseStandby(value) !== undefined, STANDBY_VALUES),
+    'standbys',
+  ),
+  row(COPY_INTERVAL_LABEL, 'Sets how often a standby gets a copy.', FAILOVER_DURATION, 'standbys'),
+  row(
+    USERNS_LABEL,
+    'Sets whether root in the containers is an unprivileged user on the host.',
+    oneOf(USERNS_MODES),
+    'runOptions',
+  ),
+  row(
+    VOLUMES_LABEL,
+    'Makes a task wait for the node that has its volumes, or take them along.',
+    oneOf([PIN, MOVE]),
+    'slotVolumes',
+  ),
+  ...rows(
+    [
+      cronLabel(
+        VOLUME_COPY_LABEL,
+        "Copies each replica's volumes to another node at these times (UTC).",
+      ),
+    ],
+    'volumeMoves',
+  ),
+  row(
+    FAILOVER_DELAY_LABEL,
+    'Waits this long for the node that has the volumes before starting elsewhere.',
+    FAILOVER_DURATION,
+    'volumeIdentities',
+  ),
+  row(
+    COPY_AGE_LABEL,
+    'Waits instead of starting on an older copy, or on an empty volume.',
+    FAILOVER_DURATION,
+    'volumeIdentities',
+  ),
 ])
 
 /** Returns the problem with each invalid label, by the label's name. */
