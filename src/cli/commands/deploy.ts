@@ -39,6 +39,14 @@ const FLAGS: readonly Flag[] = [
 export const deploy: Command = withDryRun({
   usage: '[OPTIONS] [NAME]',
   short: 'Build and deploy a Compose project',
+  examples: [
+    { help: 'Build and deploy the Compose file in this directory', line: 'skein deploy' },
+    { help: 'Show what would change', line: 'skein deploy --dry-run' },
+    {
+      help: 'Deploy two merged files as the stack "shop"',
+      line: 'skein deploy -f compose.yaml -f production.yaml shop',
+    },
+  ],
   minimum: 0,
   maximum: 1,
   flags: [...DEPLOY_FLAGS, ...FLAGS],

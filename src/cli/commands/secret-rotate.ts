@@ -27,6 +27,16 @@ export function rotateCommand(kind: Kind): Command {
   return {
     usage: `[OPTIONS] ${kind.toUpperCase()} file|- [${kind.toUpperCase()} file...]`,
     short: `Replace the content of a ${kind} and update the services that use it`,
+    examples: [
+      {
+        help: `Replace the content of a ${kind}`,
+        line: `skein ${kind} rotate site-${kind} ./new.txt`,
+      },
+      {
+        help: 'Return to its first version',
+        line: `skein ${kind} rotate --to-version 1 site-${kind}`,
+      },
+    ],
     minimum: 1,
     flags: [
       {

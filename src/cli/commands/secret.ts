@@ -38,6 +38,16 @@ function createCommand(kind: Kind): Command {
   return {
     usage: `[OPTIONS] ${kind.toUpperCase()} file|-`,
     short: `Create a ${kind} from a file or STDIN`,
+    examples: [
+      {
+        help: `Create a ${kind} from a file`,
+        line: `skein ${kind} create site-${kind} ./site-${kind}.txt`,
+      },
+      {
+        help: `Create a ${kind} from the output of a command`,
+        line: `openssl rand -hex 16 | skein ${kind} create session-id -`,
+      },
+    ],
     minimum: 1,
     maximum: 2,
     flags: [

@@ -54,6 +54,16 @@ export const config: Command = {
 export const deploy: Command = withDryRun({
   usage: '[OPTIONS] STACK',
   short: 'Deploy a new stack or update an existing stack',
+  examples: [
+    {
+      help: 'Deploy a stack file as the stack "shop"',
+      line: 'skein stack deploy -c stack.yaml shop',
+    },
+    {
+      help: 'Also remove the services that are no longer in the file',
+      line: 'skein stack deploy -c stack.yaml --prune shop',
+    },
+  ],
   minimum: 1,
   maximum: 1,
   flags: [

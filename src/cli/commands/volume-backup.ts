@@ -20,6 +20,16 @@ import { NODE_FLAG, volumePath } from './volume-nodes.ts'
 export const backup: Command = {
   usage: '[OPTIONS] VOLUME',
   short: 'Back up a volume to a tar archive (streamed to STDOUT by default)',
+  examples: [
+    {
+      help: 'Save a volume to a file on this machine',
+      line: 'skein volume backup -o data.tar shop_data',
+    },
+    {
+      help: 'Compress the copy that one node has',
+      line: 'skein volume backup --node node2 shop_data | gzip > data.tar.gz',
+    },
+  ],
   minimum: 1,
   maximum: 1,
   flags: [

@@ -33,6 +33,16 @@ export const copy: Command = {
   short:
     'Copy files between a container and this machine. End SRC_PATH with "/." to copy the ' +
     'contents of a directory. Use "-" as the local path for a tar archive on STDIN or STDOUT.',
+  examples: [
+    {
+      help: 'Copy a file out of the first replica of a service',
+      line: 'skein cp web.1:/etc/nginx/nginx.conf .',
+    },
+    {
+      help: 'Copy the contents of a directory into a container',
+      line: 'skein cp ./site/. web.1:/usr/share/nginx/html',
+    },
+  ],
   minimum: 2,
   maximum: 2,
   flags: [

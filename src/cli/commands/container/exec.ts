@@ -12,6 +12,13 @@ export const exec: Command = {
   usage: '[OPTIONS] CONTAINER COMMAND [ARG...]',
   short:
     'Execute a command in a running container on any node. Use SERVICE.SLOT to refer to a task.',
+  examples: [
+    { help: 'Open a shell in the first replica of a service', line: 'skein exec -it web.1 sh' },
+    {
+      help: 'Feed a local file to a command',
+      line: 'skein exec -i db.1 psql -U postgres < schema.sql',
+    },
+  ],
   minimum: 2,
   flagsFirst: true,
   flags: [

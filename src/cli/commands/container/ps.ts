@@ -49,6 +49,13 @@ const FILTERS = {
 export const ps: Command = {
   usage: '[OPTIONS]',
   short: 'List containers across the swarm, including tasks that cannot start',
+  examples: [
+    {
+      help: 'List the containers of a service, including stopped ones',
+      line: 'skein ps --all --filter service=web',
+    },
+    { help: 'List the containers on one node', line: 'skein ps --filter node=node2' },
+  ],
   minimum: 0,
   maximum: 0,
   flags: [

@@ -24,7 +24,14 @@ const EXIT_NOT_RUN = 125
 
 export const run: Command = {
   usage: '[OPTIONS] IMAGE [COMMAND] [ARG...]',
-  short: 'Create and run a container on this node. Example: skein run --rm -it alpine sh',
+  short: 'Create and run a container on this node',
+  examples: [
+    { help: 'Open a shell in a temporary container', line: 'skein run --rm -it alpine sh' },
+    {
+      help: 'Run a web server in the background, on port 8080 of this node',
+      line: 'skein run -d --name web -p 8080:80 nginx',
+    },
+  ],
   minimum: 1,
   flagsFirst: true,
   flags: RUN_FLAGS,

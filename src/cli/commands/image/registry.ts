@@ -3,9 +3,15 @@ import type { Command } from '../../parser/command.ts'
 
 export const password: Command = {
   usage: '[OPTIONS] [USER]',
-  short:
-    'Print the password with which a user (default: you) can push images to this node. Example: ' +
-    'skein registry password | docker login 127.0.0.1:5000 --username skein --password-stdin',
+  short: 'Print the password with which a user (default: you) can push images to this node',
+  examples: [
+    {
+      help: "Let Docker push to this node's registry",
+      line:
+        'skein registry password | \\\n' +
+        '  docker login 127.0.0.1:5000 --username skein --password-stdin',
+    },
+  ],
   minimum: 0,
   maximum: 1,
   flags: [

@@ -26,6 +26,17 @@ export const demote: Command = {
 export const update: Command = withDryRun({
   usage: '[OPTIONS] NODE',
   short: 'Update a node',
+  examples: [
+    {
+      help: 'Move the tasks off a node before maintenance',
+      line: 'skein node update --availability drain node2',
+    },
+    { help: 'Let the node run tasks again', line: 'skein node update --availability active node2' },
+    {
+      help: 'Add a label for placement constraints',
+      line: 'skein node update --label-add disk=ssd node2',
+    },
+  ],
   minimum: 1,
   maximum: 1,
   flags: [

@@ -26,6 +26,10 @@ export const remove: Command = {
 export const scale: Command = withDryRun({
   usage: 'SERVICE=REPLICAS [SERVICE=REPLICAS...]',
   short: 'Scale one or multiple replicated services',
+  examples: [
+    { help: 'Scale two services', line: 'skein service scale web=5 worker=2' },
+    { help: 'Stop a service, and keep its definition', line: 'skein service scale web=0' },
+  ],
   minimum: 1,
   flags: [
     {

@@ -13,6 +13,22 @@ import { withDryRun } from '../../dry-run/command.ts'
 export const create: Command = withDryRun({
   usage: '[OPTIONS] IMAGE [COMMAND] [ARG...]',
   short: 'Create a new service',
+  examples: [
+    {
+      help: 'Run three replicas behind port 8080 of every node',
+      line: 'skein service create --name web --replicas 3 -p 8080:80 nginx',
+    },
+    {
+      help: 'Run a service that stays with its data',
+      line:
+        'skein service create --name cache --mount src=cache,dst=/data \\\n' +
+        '  --label skein.volumes=pin redis',
+    },
+    {
+      help: 'Run one task on every node',
+      line: 'skein service create --name exporter --mode global prom/node-exporter',
+    },
+  ],
   minimum: 1,
   flagsFirst: true,
   flags: SERVICE_FLAGS,

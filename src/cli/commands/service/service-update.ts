@@ -26,6 +26,14 @@ const COMMAND_FLAGS: ReadonlySet<string> = new Set(['rollback', ...WAIT_FLAGS])
 export const update: Command = withDryRun({
   usage: '[OPTIONS] SERVICE',
   short: 'Update a service',
+  examples: [
+    { help: 'Roll out a new image', line: 'skein service update --image shop/web:2 web' },
+    {
+      help: 'Show what a new variable would change',
+      line: 'skein service update --dry-run --env-add LOG_LEVEL=debug web',
+    },
+    { help: 'Restart a service in a rolling update', line: 'skein service update --force web' },
+  ],
   minimum: 1,
   maximum: 1,
   flags: SERVICE_UPDATE_FLAGS,
@@ -43,6 +51,10 @@ export const update: Command = withDryRun({
 export const rollback: Command = withDryRun({
   usage: '[OPTIONS] SERVICE',
   short: "Revert changes to a service's configuration",
+  examples: [
+    { help: 'Return to the definition before the last update', line: 'skein service rollback web' },
+    { help: 'Show what that would change', line: 'skein service rollback --dry-run web' },
+  ],
   minimum: 1,
   maximum: 1,
   flags: SERVICE_UPDATE_FLAGS.filter(({ name }) => WAIT_FLAGS.has(name)),

@@ -39,6 +39,9 @@ export const TASK_FLAGS = [
 export const serviceTasks: Command = {
   usage: '[OPTIONS] SERVICE [SERVICE...]',
   short: 'List the tasks of one or more services',
+  examples: [
+    { help: 'Read the full errors of failed tasks', line: 'skein service ps --no-trunc web' },
+  ],
   minimum: 1,
   flags: TASK_FLAGS,
   async run(context, args) {

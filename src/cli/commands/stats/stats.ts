@@ -27,6 +27,11 @@ interface View {
 export const stats: Command = {
   usage: '[OPTIONS] [SERVICE...]',
   short: 'Show CPU, memory, network and disk usage across the swarm',
+  examples: [
+    { help: 'Watch the services, with the largest first', line: 'skein stats --sort memory' },
+    { help: "Print each node's usage once", line: 'skein stats --by node --no-stream' },
+    { help: 'Show the last 12 hours of a service', line: 'skein stats --since 12h web' },
+  ],
   minimum: 0,
   flags: [
     {

@@ -15,6 +15,12 @@ import { isTable, printRows, type Row } from '../../output/table.ts'
 export const audit: Command = {
   usage: '[OPTIONS]',
   short: 'Show the audit log: who changed what, and what the policy refused',
+  examples: [
+    {
+      help: 'See who changed a service in the last day',
+      line: 'skein audit --since 24h --filter name=web',
+    },
+  ],
   minimum: 0,
   maximum: 0,
   flags: [

@@ -40,6 +40,13 @@ const ADDRESS_FLAGS: readonly Flag[] = [
 export const init: Command = {
   usage: '[OPTIONS]',
   short: 'Initialize a swarm',
+  examples: [
+    { help: 'Create a swarm on this machine', line: 'skein swarm init' },
+    {
+      help: 'Choose the interface on which other nodes reach it',
+      line: 'skein swarm init --advertise-addr eth0',
+    },
+  ],
   minimum: 0,
   maximum: 0,
   flags: [

@@ -141,6 +141,9 @@ export const use: Command = {
   usage: 'CONTEXT',
   short: 'Set the current context',
   needsNoDaemon: true,
+  examples: [
+    { help: 'Send the following commands to the swarm "shop"', line: 'skein context use shop' },
+  ],
   minimum: 1,
   maximum: 1,
   flags: [],

@@ -13,7 +13,10 @@ import { printObject } from '../inspect.ts'
 
 export const events: Command = {
   usage: '[OPTIONS]',
-  short: 'Stream events from the swarm and this node. Example: skein events --filter type=service',
+  short: 'Stream events from the swarm and this node',
+  examples: [
+    { help: 'Follow the changes to services', line: 'skein events --filter type=service' },
+  ],
   minimum: 0,
   maximum: 0,
   flags: [

@@ -24,9 +24,10 @@ const TYPES_TEXT = [...LOADERS.keys()].join(', ')
 
 export const inspect: Command = {
   usage: '[OPTIONS] CONTAINER|OBJECT [CONTAINER|OBJECT...]',
-  short:
-    'Display detailed information on containers or other objects, by name or ID. ' +
-    "Example: skein inspect -f '{{.State.Status}}' web.1",
+  short: 'Display detailed information on containers or other objects, by name or ID',
+  examples: [
+    { help: 'Print one field of a container', line: "skein inspect -f '{{.State.Status}}' web.1" },
+  ],
   minimum: 1,
   flags: [
     ...INSPECT_FLAGS,

@@ -12,9 +12,13 @@ import { CommandError, type Command, type CommandContext } from '../../parser/co
 
 export const login: Command = {
   usage: '[OPTIONS] [SERVER]',
-  short:
-    'Log in to a registry (default: Docker Hub). ' +
-    'Example: skein login --username ann --password-stdin ghcr.io < token.txt',
+  short: 'Log in to a registry (default: Docker Hub)',
+  examples: [
+    {
+      help: 'Log in with a token from a file',
+      line: 'skein login --username ann --password-stdin ghcr.io < token.txt',
+    },
+  ],
   minimum: 0,
   maximum: 1,
   flags: [

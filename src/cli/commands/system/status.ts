@@ -22,6 +22,10 @@ const REASON_LENGTH_MAX = 240
 export const status: Command = {
   usage: '[OPTIONS]',
   short: 'Show the health of the swarm, with suggested fixes for any problems',
+  examples: [
+    { help: 'See what is wrong, and how to fix it', line: 'skein status' },
+    { help: 'Fail a script if there is a problem', line: 'skein status --check' },
+  ],
   minimum: 0,
   maximum: 0,
   flags: [

@@ -17,6 +17,16 @@ const FLOW_URL = /^https:\/\/[^/]+\.(?:logic\.azure|api\.powerplatform)\.com[:/]
 export const add: Command = {
   usage: '[OPTIONS] --webhook URL',
   short: 'Send a message to a webhook when a problem begins and when it ends',
+  examples: [
+    {
+      help: 'Send alerts to a phone through ntfy',
+      line: 'skein alert add --webhook https://ntfy.sh/YOUR-TOPIC',
+    },
+    {
+      help: 'Keep the URL out of the shell history, and ignore brief problems',
+      line: 'skein alert add --name ops --for 5m --webhook-file slack-url.txt',
+    },
+  ],
   minimum: 0,
   maximum: 0,
   flags: [
@@ -101,6 +111,9 @@ export const list: Command = {
 export const test: Command = {
   usage: '[WEBHOOK...]',
   short: 'Send a test message to the given webhooks, or to all of them',
+  examples: [
+    { help: 'Check that the webhook "ops" receives messages', line: 'skein alert test ops' },
+  ],
   minimum: 0,
   flags: [],
   async run(context, { positionals }) {

@@ -18,6 +18,12 @@ export const backup: Command = {
   short:
     'Back up services, networks, configs, secrets, webhooks and the policy to an encrypted file. ' +
     'Every backup gets a new key.',
+  examples: [
+    {
+      help: "Save the swarm's definitions, and print the key to the file",
+      line: 'skein swarm backup swarm.backup',
+    },
+  ],
   minimum: 1,
   maximum: 1,
   flags: [
@@ -57,6 +63,16 @@ export const backup: Command = {
 export const restore: Command = {
   usage: '[OPTIONS] [FILE]',
   short: 'Restore missing objects from a backup file, or from a snapshot',
+  examples: [
+    {
+      help: 'Restore from a file, with the key that the backup printed',
+      line: 'skein swarm restore swarm.backup < key.txt',
+    },
+    {
+      help: 'Restore the newest scheduled backup into a new swarm',
+      line: 'skein swarm restore --snapshot latest --repository-file repository.env',
+    },
+  ],
   minimum: 0,
   maximum: 1,
   flags: SNAPSHOT_FLAGS,

@@ -9,6 +9,16 @@ export const restore: Command = {
   usage: '[OPTIONS] VOLUME',
   short:
     'Replace the contents of a volume with a snapshot, or a tar archive that may be compressed',
+  examples: [
+    {
+      help: 'Restore an archive on one node',
+      line: 'skein volume restore --node node2 -i data.tar shop_data',
+    },
+    {
+      help: 'Restore the newest scheduled backup',
+      line: 'skein volume restore --node node2 --snapshot latest shop_data',
+    },
+  ],
   minimum: 1,
   maximum: 1,
   flags: [

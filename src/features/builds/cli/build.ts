@@ -17,6 +17,12 @@ const BUILDKIT_FLAGS = ['build-context', 'cache-from', 'secret', 'ssh']
 export const build: Command = {
   usage: '[OPTIONS] PATH | URL | -',
   short: 'Build an image from a Dockerfile',
+  examples: [
+    {
+      help: 'Build the Dockerfile in this directory on the node',
+      line: 'skein build -t shop/web:2 .',
+    },
+  ],
   minimum: 1,
   maximum: 1,
   flags: [

@@ -27,6 +27,13 @@ export const ui: Command = {
   short:
     'Serve the web dashboard on this machine, and print a link that signs you in. To serve it ' +
     'on the network, start the daemon with --ui-addr.',
+  examples: [
+    { help: "Serve the dashboard for the current context's swarm", line: 'skein ui' },
+    {
+      help: 'Serve it on a fixed port, without changes or shells',
+      line: 'skein ui --port 8800 --read-only',
+    },
+  ],
   minimum: 0,
   maximum: 0,
   isLongLived: true,

@@ -41,6 +41,16 @@ export const add: Command = {
   usage: '[OPTIONS] [USER@]HOST[:PORT] [[USER@]HOST[:PORT]...]',
   short: "Install Skein on machines over SSH, and join them to the current context's swarm",
   isLongLived: true,
+  examples: [
+    {
+      help: 'Add two managers, so that the swarm survives the loss of one',
+      line: 'skein machine add --manager root@192.0.2.11 root@192.0.2.12',
+    },
+    {
+      help: 'Add a worker whose SSH server is on another port',
+      line: 'skein machine add pi@192.0.2.13:2222',
+    },
+  ],
   minimum: 1,
   flags: [
     { name: 'manager', kind: 'boolean', help: 'Add the machines as managers instead of workers' },

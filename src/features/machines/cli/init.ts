@@ -24,6 +24,16 @@ export const init: Command = {
     'Install Skein on a machine over SSH, create a swarm there, and make it the current context',
   needsNoDaemon: true,
   readsHostChoice: true,
+  examples: [
+    {
+      help: 'Create a swarm on a machine that you can log in to',
+      line: 'skein machine init root@192.0.2.10',
+    },
+    {
+      help: 'Name the node and the context',
+      line: 'skein machine init --hostname node1 --context shop pi@192.0.2.10',
+    },
+  ],
   minimum: 1,
   maximum: 1,
   flags: [

@@ -39,6 +39,10 @@ export const remove: Command = {
   usage: '[OPTIONS] NODE|[USER@]HOST[:PORT]',
   short: 'Drain a node, remove it from the swarm and uninstall Skein. Its volumes are kept.',
   isLongLived: true,
+  examples: [
+    { help: "Move a node's tasks away, and remove it", line: 'skein machine rm node3' },
+    { help: 'Remove a node that will not come back', line: 'skein machine rm --gone node3' },
+  ],
   minimum: 1,
   maximum: 1,
   flags: [
