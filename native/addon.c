@@ -507,6 +507,7 @@ NAPI_MODULE_INIT() {
       {"blockAttachSockets", NULL, js_block_attach_sockets, NULL, NULL, NULL, napi_enumerable, NULL},
       {"resizeTerminal", NULL, js_resize_terminal, NULL, NULL, NULL, napi_enumerable, NULL},
       {"tcpSocket", NULL, js_tcp_socket, NULL, NULL, NULL, napi_enumerable, NULL},
+      {"tcpSocketIn", NULL, js_tcp_socket_in, NULL, NULL, NULL, napi_enumerable, NULL},
       {"setTcpOption", NULL, js_set_tcp_option, NULL, NULL, NULL, napi_enumerable, NULL},
       {"tcpInfo", NULL, js_tcp_info, NULL, NULL, NULL, napi_enumerable, NULL},
       {"watchExit", NULL, js_watch_exit, NULL, NULL, NULL, napi_enumerable, NULL},

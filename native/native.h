@@ -186,6 +186,7 @@ napi_value js_peer(napi_env env, napi_callback_info info);
 
 /* tcp.c */
 napi_value js_tcp_socket(napi_env env, napi_callback_info info);
+napi_value js_tcp_socket_in(napi_env env, napi_callback_info info);
 napi_value js_set_tcp_option(napi_env env, napi_callback_info info);
 napi_value js_tcp_info(napi_env env, napi_callback_info info);
 

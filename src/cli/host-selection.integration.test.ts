@@ -74,6 +74,7 @@ const ARGUMENTS: Readonly<Record<string, string>> = {
   'secret create': `x ${file}`,
   'secret rotate': `x ${file}`,
   'node update': '--label-add x=x x',
+  'port-forward': 'x 80',
   'policy apply': join(directory, 'files', 'policy.yml'),
   'service scale': 'x=1',
   'stack deploy': `-c ${file} x`,

@@ -42,7 +42,12 @@ export function auditContainerRequest(
   if (context === undefined || remoteContainers === undefined) return
   if (!swarm.status().controlAvailable) return
   const id = findTaskId(components, reference)
-  if (id !== undefined) record(components, { type: 'useTask', id }, requester)
+  if (id !== undefined) auditTaskUse(components, id, requester)
+}
+
+/** Records that a user has accessed a task. Only a manager may call this. */
+export function auditTaskUse(components: ApiComponents, id: string, requester: Requester): void {
+  record(components, { type: 'useTask', id }, requester)
 }
 
 /** Records that a request has read the files of a node's volume, or changed or removed it. */
