@@ -1,4 +1,4 @@
-/** The routes that request and cancel a rebalance, and the JSON form of its progress. */
+/** The routes that request and cancel a rebalance. */
 import { wallTimeText } from '../../base/clock.ts'
 import { cancelRebalance, requestRebalance } from '../../control/commands/rebalance-commands.ts'
 import { requiredFormat } from '../../store/features.ts'
@@ -11,27 +11,6 @@ import { parameter, type ApiRequest } from '../../http/request.ts'
 import { skeinRoute, type Route } from '../../http/router.ts'
 import { findService } from '../lookup.ts'
 import type { ApiComponents } from '../components.ts'
-
-export interface MoveJson {
-  readonly Slot: number
-  readonly FromNodeID: string
-  readonly ToNodeID: string
-  /** The task on the new node. */
-  readonly TaskID: string
-  readonly State: 'moving' | 'moved' | 'returning' | 'failed'
-}
-
-export interface RebalanceJson {
-  /** Present until the requested rebalance has ended. */
-  readonly RequestedAt?: string | undefined
-  readonly State: 'requested' | 'running' | 'completed' | 'paused' | 'cancelled'
-  readonly Message: string
-  readonly Moved: number
-  readonly Failed: number
-  readonly Moves: readonly MoveJson[]
-  readonly StartedAt?: string | undefined
-  readonly CompletedAt?: string | undefined
-}
 
 export function rebalanceRoutes(components: ApiComponents): readonly Route[] {
   return [
@@ -57,26 +36,4 @@ async function changeService(
   const { store, change } = requireWriter(components, request, { minimumFormat })
   await change(() => command(findService(store, parameter(request, 'id'))))
   return empty(204)
-}
-
-/** Formats the service's pending request and its latest run. Undefined if it has neither. */
-export function rebalanceJson(service: Service): RebalanceJson | undefined {
-  const { rebalanceRequest: RequestedAt, rebalanceStatus: status } = service
-  if (RequestedAt === undefined && status === undefined) return undefined
-  return {
-    RequestedAt,
-    State: status?.state ?? 'requested',
-    StartedAt: status?.startedAt,
-    CompletedAt: status?.completedAt,
-    Message: status?.message ?? 'waiting for the leader',
-    Moved: status?.moved ?? 0,
-    Failed: status?.failed ?? 0,
-    Moves: (status?.moves ?? []).map((move) => ({
-      Slot: move.slot,
-      FromNodeID: move.fromNodeId,
-      ToNodeID: move.toNodeId,
-      TaskID: move.newTaskId,
-      State: move.state,
-    })),
-  }
 }

@@ -22,7 +22,8 @@ export const backups: Feature<SnapshotComponents> = {
   ],
   problems: {
     kinds: ['backup-failing', 'backup-overdue'],
-    load: async () => (await import('./problems.ts')).backupProblems,
+    load: async (store) =>
+      store.list('backups').length > 0 ? (await import('./problems.ts')).backupProblems : () => [],
   },
   open({ base, options: { dataDirectory }, engine: { volumes }, swarm, api, whileMember }) {
     const directory = join(volumes.copies.root, '.backups')

@@ -11,7 +11,10 @@ export const policy: Feature<RuleCountSource> = {
   ],
   problems: {
     kinds: ['policy-violation'],
-    load: async (store) => (await import('./problems.ts')).loadPolicyProblems(store),
+    load: async (store) =>
+      store.list('policies').length > 0
+        ? (await import('./problems.ts')).loadPolicyProblems(store)
+        : () => [],
   },
   metrics: async () => (await import('./metrics.ts')).networkPolicyMetrics,
   open: ({ swarm }) => ({

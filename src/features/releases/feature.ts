@@ -46,7 +46,10 @@ export const releases: Feature<ReleaseComponents> = {
   problems: {
     kinds: ['upgrade-stopped'],
     isCause: true,
-    load: async () => (await import('./problems.ts')).upgradeProblems,
+    load: async (store) =>
+      store.list('releaseRollouts').length > 0
+        ? (await import('./problems.ts')).upgradeProblems
+        : () => [],
   },
   async open(node) {
     const stop = new AbortController()

@@ -11,6 +11,7 @@ export const trust: Feature = {
   problems: {
     kinds: ['trust-expiry'],
     isCause: true,
-    load: async () => (await import('./problems.ts')).trustProblems,
+    load: async (store) =>
+      store.list('trust').length > 0 ? (await import('./problems.ts')).trustProblems : () => [],
   },
 }

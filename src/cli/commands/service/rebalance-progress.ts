@@ -12,7 +12,7 @@ import { Screen } from '../../progress-screen.ts'
 import { ProgressTimeout } from '../../../stack/progress/progress-timeout.ts'
 import type { NodeJson } from '../../../api/nodes/node-json.ts'
 import type { ServiceJson } from '../../../api/services/service-json.ts'
-import type { RebalanceJson, MoveJson } from '../../../api/services/rebalance-routes.ts'
+import type { RebalanceJson, MoveJson } from '../../../api/services/rebalance-json.ts'
 import type { TaskJson } from '../../../api/services/task-json.ts'
 
 const POLL_INTERVAL_MS = 200
