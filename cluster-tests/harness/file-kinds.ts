@@ -37,6 +37,7 @@ export const SURVIVED = {
     'volumes/.copies/*/{identity,marker,scan}',
     'volumes.key',
   ],
+  timeline: ['timeline/*'],
   node: [
     '{daemon.lock,disk.ballast,{images,swarm}/.*.spare}',
     'host.json',

@@ -74,6 +74,11 @@ export class Site extends TestSwarm {
     return site
   }
 
+  /** The host beyond the uplink, on which `hq` runs. */
+  get outside(): { readonly address: string; readonly namespace: string } {
+    return { address: at(this.#wan.addresses, 1), namespace: at(this.#wan.names, 1) }
+  }
+
   machine(name: string): Machine {
     const machine = this.#allMachines.find((candidate) => candidate.name === name)
     if (machine === undefined) throw new Error(`no machine ${name}`)

@@ -1,7 +1,7 @@
 /** Checks that a node loads optional subsystems only when they are first used (`base/lazy.ts`). */
 import { join } from 'node:path'
 import test from 'ava'
-import { ROOT, api } from '../../scripts/daemon-process.ts'
+import { ROOT, api, until } from '../../scripts/daemon-process.ts'
 import { TestSwarm } from '../harness/swarm.ts'
 
 /** Paths, or their beginnings, relative to the repository. */
@@ -27,7 +27,6 @@ const LOADED_ON_DEMAND = [
   'src/http/network-port.ts',
   'src/api/images/image-routes.ts',
   'src/api/networks/',
-  'src/api/problems/',
   'src/api/registry/blobs.ts',
   'src/api/registry/manifests.ts',
   'src/api/secrets/',
@@ -48,6 +47,8 @@ const LOADED_ON_DEMAND = [
   'src/node/admission/task-checks.ts',
   'src/setup/doctor/',
   'src/setup/install/',
+  'src/features/timeline/collect.ts',
+  'src/features/timeline/merge.ts',
   'src/image/oci/cosign-signature.ts',
   'src/image/packs/',
   'src/image/registry/transport/http-transport.ts',
@@ -70,8 +71,11 @@ const LOADED_ON_DEMAND = [
   'src/trust/cosign/',
 ]
 
-/** The files of features that an idle manager must not load: all but their declarations. */
-const FEATURE_CODE = /src\/features\/[\w-]+\/(?!(?:feature|commands|methods)\.ts)\S+/g
+/**
+ * The files of features that an idle manager must not load: all but their declarations. The
+ * timeline is always recording, and only the code that merges it is loaded on demand.
+ */
+const FEATURE_CODE = /src\/features\/(?!timeline\/)[\w-]+\/(?!(?:feature|commands|methods)\.ts)\S+/g
 
 /** Makes the daemon log the URL of every module that it loads. */
 const HOOK = `import { registerHooks } from 'node:module'
@@ -95,6 +99,9 @@ test('an idle manager does not load optional subsystems until they are used', as
     const core = LOADED_ON_DEMAND.filter((path) => log.includes(`/${path}`))
     return [...core, ...(log.match(FEATURE_CODE) ?? [])]
   }
+  // The timeline lists the problems shortly after the start, which loads the features' checks.
+  const lastCheck = 'src/features/timeline/problems.ts'
+  await until(lastCheck, () => Promise.resolve(daemon.log().includes(lastCheck, logStart)))
   t.deepEqual(loaded(), [])
 
   await api(daemon.socket, 'GET', '/secrets')

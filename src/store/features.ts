@@ -153,6 +153,8 @@ const FIRST_FORMATS = {
   jobDependencies: 4,
   /** A bundle's record shows that its stack has not been fully deployed. */
   incompleteBundles: 4,
+  /** A node reports an unclean restart until its alert has begun. An older leader ignores it. */
+  restartAlerts: 4,
 } as const
 
 export type Feature = keyof typeof FIRST_FORMATS

@@ -68,6 +68,7 @@ test('each feature is available in its own format and all later ones, even unkno
     'scheduledBackups',
     'jobDependencies',
     'incompleteBundles',
+    'restartAlerts',
   ])
   t.deepEqual(missingFeatures(LATEST_FORMAT), [])
   t.deepEqual(missingFeatures(LATEST_FORMAT + 1), [])

@@ -46,6 +46,9 @@ export const PROBLEM_KINDS = [
 
 export type ProblemKind = (typeof PROBLEM_KINDS)[number]
 
+/** The kind of problem that reports a past event. It lasts only until its alert has begun. */
+export const UNCLEAN_RESTART = 'unclean-restart'
+
 export interface Problem {
   /** The kind of problem, such as `policy-violation`. */
   readonly Kind: string

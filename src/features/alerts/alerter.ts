@@ -5,13 +5,13 @@
  *
  * Each webhook has its own damper, outbox and delivery, so one that is down affects no other.
  */
+import { Damper, type Description, type ObservedProblem } from '../../api/problems/damper.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
 import type { Random } from '../../base/random.ts'
 import type { StoreView } from '../../store/view.ts'
-import { Damper, type ObservedProblem } from './damper.ts'
 import { Delivery, type DeliveryComponents } from './delivery.ts'
 import { FIRING_MAX, TOO_MANY_PROBLEMS, firingAlerts, withDecisions } from './outbox.ts'
-import type { Description, Outbox } from './outbox.ts'
+import type { Outbox } from './outbox.ts'
 import type { LoopBody, LoopContext, NextPass } from '../../store/loops/loop.ts'
 
 /** Finding the problems reads every task, so changes trigger it at most this often. */

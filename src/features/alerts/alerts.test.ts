@@ -42,6 +42,15 @@ test('a healthy swarm, a brief problem and an intended one write and send nothin
   t.is(swarm.clock.pending, 1, 'only the leader polls')
 })
 
+test('an unclean restart is reported at once, and does not hide the next one for long', async (t) => {
+  const swarm = new SimulatedManagers()
+  const restart = { ...N1, Kind: 'unclean-restart' }
+  await swarm.run([restart], 10_000)
+  await swarm.run([], 2 * MINUTE_MS)
+  await swarm.run([restart], 30_000)
+  t.deepEqual(swarm.history(), ['firing n1', 'resolved n1', 'firing n1'])
+})
+
 test('a problem that is present most of the time is reported once', async (t) => {
   const swarm = new SimulatedManagers()
   for (let round = 0; round < 50; round += 1) {

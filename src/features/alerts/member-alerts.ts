@@ -5,8 +5,9 @@
  * - The other runs on every manager, and reports that the manager has no leader. It reports nothing
  *   else, because the replica may be stale by then.
  */
-import { redactError } from '../../api/access/reader-view.ts'
+import { observedProblems, type ObservedProblem } from '../../api/problems/damper.ts'
 import type { Problem } from '../../api/problems/problem.ts'
+import { isLeaderless } from '../../api/problems/severity.ts'
 import { wallTimeText } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
@@ -18,7 +19,6 @@ import type { Proposer } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { Alerter } from './alerter.ts'
 import type { MessageSender, PostRequest } from './message-sender.ts'
-import type { ObservedProblem } from './damper.ts'
 import { ReplicatedOutboxStorage, type OutboxStorage } from './outbox-storage.ts'
 import { TEST_KIND, type Notice } from './message.ts'
 import { firingAlerts, queuedEvents } from './outbox.ts'
@@ -145,15 +145,13 @@ export class MemberAlerts implements LoopBody {
   }
 
   async #swarmProblems(signal: AbortSignal): Promise<readonly ObservedProblem[] | undefined> {
-    const problems = await this.#components.listProblems()
-    if (problems === undefined || signal.aborted) return undefined
+    const listed = await this.#components.listProblems()
+    if (listed === undefined || signal.aborted) return undefined
+    const problems = observedProblems(listed)
     // A proposal made after losing the quorum could be committed much later. The loss is confirmed
     // with Raft, because the problem also counts promoted nodes that have no vote yet.
     if (problems.some(isLeaderless) && !(await this.#hasQuorum(signal))) return undefined
-    // A node that stays silent is reported as down, after the grace period that the operator chose.
-    return problems
-      .filter(({ Intended, Kind }) => Intended !== true && Kind !== 'node-unconfirmed')
-      .map((each) => ({ ...describe(each), isReportedElsewhere: isLeaderless(each) }))
+    return problems.map((each) => ({ ...each, isReportedElsewhere: isLeaderless(each) }))
   }
 
   async #hasQuorum(signal: AbortSignal): Promise<boolean> {
@@ -169,30 +167,12 @@ export class MemberAlerts implements LoopBody {
   async #ownProblems(): Promise<readonly ObservedProblem[] | undefined> {
     const { raft, listProblems } = this.#components
     if (raft.leader !== undefined) return []
-    const problem = (await listProblems())?.find(isLeaderless)
-    return problem && [describe(problem)]
+    const problem = observedProblems((await listProblems()) ?? []).find(isLeaderless)
+    return problem && [problem]
   }
 
   #hostname(): string {
     const { store, nodeId } = this.#components
     return printableLine(store.get('nodes', nodeId)?.description.hostname ?? nodeId)
-  }
-}
-
-function isLeaderless({ Kind: kind }: Problem): boolean {
-  return kind === 'quorum-lost' || kind === 'no-leader'
-}
-
-/** Alerts leave the swarm, so they reveal only what a read-only user may see. */
-function describe(problem: Problem): ObservedProblem {
-  const { Kind, SubjectID, Subject, State, Reason, Advice, AwaitedTask } = problem
-  return {
-    kind: Kind,
-    subjectId: SubjectID,
-    subject: Subject,
-    state: State,
-    reason: redactError(Reason),
-    advice: Advice,
-    awaitedTask: AwaitedTask,
   }
 }

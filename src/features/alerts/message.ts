@@ -1,5 +1,7 @@
 /** The content of one request to a webhook, before it is formatted for the webhook's type. */
-import type { Description, QueuedEvent } from './outbox.ts'
+import type { Description } from '../../api/problems/damper.ts'
+import { problemSeverity } from '../../api/problems/severity.ts'
+import type { QueuedEvent } from './outbox.ts'
 
 /** The kind of the notice that `skein alert test` sends. */
 export const TEST_KIND = 'test'
@@ -24,24 +26,8 @@ export interface Message {
   readonly reporter: string
 }
 
-/** The kinds that mean that something is out of service. */
-const CRITICAL_KINDS: ReadonlySet<string> = new Set([
-  'quorum-lost',
-  'no-leader',
-  'node-error',
-  'node-down',
-  'crash-loop',
-  'replicas-missing',
-])
-
-/** Whether the problem's subject is out of service. */
-export function isOutage({ kind }: Description): boolean {
-  return CRITICAL_KINDS.has(kind) || kind === 'job-failed' || kind === 'service-held'
-}
-
 export function severityOf({ kind }: Notice): 'critical' | 'warning' | 'info' {
-  if (kind === TEST_KIND) return 'info'
-  return CRITICAL_KINDS.has(kind) ? 'critical' : 'warning'
+  return kind === TEST_KIND ? 'info' : problemSeverity(kind)
 }
 
 export function noticeOf({ status, alert }: Omit<QueuedEvent, 'sequence'>): Notice {

@@ -3,6 +3,7 @@
  * each get the next sequence number, and everything after `queue.delivered` is waiting to be sent.
  * An alert is removed once its end has been delivered. All functions are pure.
  */
+import { problemKey, type Decision, type Description } from '../../api/problems/damper.ts'
 import { wallTimeText } from '../../base/clock.ts'
 import { printableLine } from '../../base/printable.ts'
 import type { Alert as StoredAlert } from '../../store/tables/alerts.ts'
@@ -38,18 +39,6 @@ const CHANGES_MAX = 90
 /** Maximum length of an alert's text fields, in characters, because every node stores them. */
 const TEXT_LENGTH_MAX = 300
 
-/** The fields of an alert that describe its problem. */
-export type Description = Pick<
-  Alert,
-  'kind' | 'subjectId' | 'subject' | 'state' | 'reason' | 'advice'
->
-
-/** A decision of the damper. `agoMs` is the time since the problem appeared or disappeared. */
-export type Decision = { readonly agoMs: number } & (
-  | { readonly type: 'begin'; readonly problem: Description; readonly recurrences: number }
-  | { readonly type: 'end'; readonly alertId: string }
-)
-
 /** The beginning or end of an alert, as it is sent. */
 export interface QueuedEvent {
   readonly sequence: number
@@ -61,11 +50,6 @@ interface DecisionContext {
   readonly webhookId: string
   readonly wallMs: number
   readonly newId: () => string
-}
-
-/** Identifies a problem over time. A lost quorum and a missing leader are the same outage. */
-export function problemKey({ kind, subjectId }: Description): string {
-  return `${kind === 'quorum-lost' ? 'no-leader' : kind} ${subjectId}`
 }
 
 export function firingAlerts({ alerts }: Outbox): readonly Alert[] {

@@ -4,9 +4,9 @@ declare module '../../http/skein-routes.ts' {
     'GET /skein/timeline': {
       access: 'read'
       query: {
-        /** Omit earlier entries. A Unix time in seconds, as for `GET /events`. */
+        /** Omit earlier entries, except for problems that last. A Unix time or RFC 3339. */
         since?: string
-        /** Omit later entries. A Unix time in seconds. */
+        /** Omit later entries. A Unix time or RFC 3339. */
         until?: string
         /** Keep the entries about these nodes. Host names or IDs, separated by commas. */
         node?: string
@@ -42,6 +42,7 @@ export const ENTRY_KINDS = [
   'standby-takeover',
   'task-crashed',
   'oom-kill',
+  'clock-set',
   'entries-lost',
 ] as const
 
@@ -84,8 +85,10 @@ export interface TimelineEntryJson {
   readonly BeganAt?: string
   /** For `problem-began`, when the problem ended. Absent while it lasts. */
   readonly EndedAt?: string
-  /** Set if the entry stands for several occurrences, of which the last was at `Time`. */
+  /** Set if the entry stands for several occurrences, of which the first was at `Time`. */
   readonly Count?: number
+  /** When the last of them happened. */
+  readonly LastAt?: string
 }
 
 export interface UnansweredNodeJson {

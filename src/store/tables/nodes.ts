@@ -99,6 +99,11 @@ export interface NodeDescription {
   readonly unlockProblem?: string
   /** Lists the SPIFFE identities of the node's tasks that peers will not accept. */
   readonly identityProblem?: string
+  /**
+   * `power-cut` or `daemon-crashed`, until every webhook has an alert about it. The store does not
+   * check it. Requires the `restartAlerts` feature.
+   */
+  readonly uncleanRestart?: string
   /** What the node cannot do for its tasks. Read it with `limitationsOf`. */
   readonly limitations?: readonly Limitation[]
   /** The node's loops that keep failing. Read it with {@link failingLoopsOf}. */

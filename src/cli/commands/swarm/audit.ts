@@ -10,6 +10,7 @@ import type { Command, CommandContext } from '../../parser/command.ts'
 import { parseFilters } from '../../flags/filters.ts'
 import { TIMESTAMP_EXAMPLES, toUnixSeconds } from '../../flags/timestamp.ts'
 import { filterQuery } from '../../../client/swarm-api.ts'
+import { localDateTime } from '../../output/local-time.ts'
 import { isTable, printRows, type Row } from '../../output/table.ts'
 
 export const audit: Command = {
@@ -138,18 +139,10 @@ async function printEvents(
 
 function rowOf(event: AuditEventJson): Row {
   return {
-    Time: localTime(event.Time),
+    Time: localDateTime(event.Time),
     User: event.User || '-',
     Node: event.Node || event.NodeID || '-',
     Command: event.Command || '-',
     Change: changeText(event),
   }
-}
-
-/** Formats a time as `2026-01-31 13:05:09` in the local time zone. */
-function localTime(time: string): string {
-  const date = new Date(time)
-  if (Number.isNaN(date.getTime())) return time
-  const local = new Date(date.getTime() - date.getTimezoneOffset() * 60_000)
-  return local.toISOString().slice(0, 19).replace('T', ' ')
 }

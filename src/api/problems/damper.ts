@@ -1,5 +1,6 @@
 /**
- * Decides when the alert for a problem begins and ends.
+ * Decides when the alert for a problem begins and ends. The timeline damps its entries in the same
+ * way.
  *
  * - It begins once the problem has lasted for `forMs`. Time without the problem is subtracted, so
  *   a problem that is present most of the time is reported even if it is often interrupted.
@@ -7,19 +8,39 @@
  * - It ends once the problem has been gone for `forMs` without interruption. That time doubles
  *   whenever the problem returns soon after its alert ended. A problem does not count as gone
  *   while its subject is out of service, because it may only have turned into a worse one.
+ * - An unclean restart has already happened, so its alert begins immediately.
  *
  * The damper has no timers and does no I/O. Its state is not replicated: a new leader starts
  * counting from zero, which can delay a decision but never causes one.
  */
 import { backoffMs } from '../../base/backoff.ts'
-import { isOutage } from './message.ts'
-import { problemKey, type Alert, type Decision, type Description } from './outbox.ts'
+import type { Alert as StoredAlert } from '../../store/tables/alerts.ts'
+import { redactError } from '../access/reader-view.ts'
+import { UNCLEAN_RESTART, type Problem } from './problem.ts'
+import { isOutage } from './severity.ts'
 
 /** Upper limit for the doubled delay before an alert ends. */
 export const HOLD_MAX_MS = 30 * 60_000
 
 /** A problem counts as a recurrence if its alert begins this soon after the previous one ended. */
 export const RECURRENCE_WINDOW_MS = 60 * 60_000
+
+/** An alert about a restart ends this soon, so that it does not hide the next restart. */
+const RESTART_HOLD_MS = 60_000
+
+/** The fields of an alert that describe its problem. */
+export type Description = Pick<
+  StoredAlert,
+  'kind' | 'subjectId' | 'subject' | 'state' | 'reason' | 'advice'
+>
+
+/** A decision of the damper. `agoMs` is the time since the problem appeared or disappeared. */
+export type Decision = { readonly agoMs: number } & (
+  | { readonly type: 'begin'; readonly problem: Description; readonly recurrences: number }
+  | { readonly type: 'end'; readonly alertId: string }
+)
+
+type Alert = Pick<StoredAlert, 'id' | 'kind' | 'subjectId' | 'recurrences'>
 
 export interface ObservedProblem extends Description {
   /** See `Problem.AwaitedTask`. */
@@ -42,6 +63,29 @@ interface Evaluation {
   readonly decisions: readonly Decision[]
   /** The time until another decision is due if nothing changes, or infinity. */
   readonly nextInMs: number
+}
+
+/** Identifies a problem over time. A lost quorum and a missing leader are the same outage. */
+export function problemKey({ kind, subjectId }: Pick<Alert, 'kind' | 'subjectId'>): string {
+  return `${kind === 'quorum-lost' ? 'no-leader' : kind} ${subjectId}`
+}
+
+/**
+ * Returns the problems that are worth reporting, as a read-only user may see them. A node that
+ * stays unconfirmed is reported as down, after the grace period that the operator chose.
+ */
+export function observedProblems(problems: readonly Problem[]): ObservedProblem[] {
+  return problems
+    .filter(({ Intended, Kind }) => Intended !== true && Kind !== 'node-unconfirmed')
+    .map(({ Kind, SubjectID, Subject, State, Reason, Advice, AwaitedTask }) => ({
+      kind: Kind,
+      subjectId: SubjectID,
+      subject: Subject,
+      state: State,
+      reason: redactError(Reason),
+      advice: Advice,
+      awaitedTask: AwaitedTask,
+    }))
 }
 
 export class Damper {
@@ -83,11 +127,15 @@ export class Damper {
 
   #findEnds(gone: readonly Alert[], nowMs: number): Evaluation {
     this.#goneSinceMs = new Map(gone.map(({ id }) => [id, this.#goneSinceMs.get(id) ?? nowMs]))
-    const range = { minMs: this.#forMs, maxMs: Math.max(this.#forMs, HOLD_MAX_MS) }
     const decisions: Decision[] = []
     let nextInMs = Number.POSITIVE_INFINITY
     for (const alert of gone) {
       const agoMs = nowMs - (this.#goneSinceMs.get(alert.id) ?? nowMs)
+      const minMs = Math.min(
+        this.#forMs,
+        alert.kind === UNCLEAN_RESTART ? RESTART_HOLD_MS : Infinity,
+      )
+      const range = { minMs, maxMs: Math.max(minMs, HOLD_MAX_MS) }
       const remainingMs = backoffMs(alert.recurrences, range) - agoMs
       if (remainingMs > 0) {
         nextInMs = Math.min(nextInMs, remainingMs)
@@ -120,7 +168,7 @@ export class Damper {
         awaitedTask: problem.awaitedTask,
       }
       candidates.set(key, candidate)
-      const remainingMs = this.#forMs - candidate.balanceMs
+      const remainingMs = problem.kind === UNCLEAN_RESTART ? 0 : this.#forMs - candidate.balanceMs
       if (remainingMs > 0) {
         nextInMs = Math.min(nextInMs, remainingMs)
         continue

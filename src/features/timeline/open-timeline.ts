@@ -1,0 +1,70 @@
+/** Connects the journal to its sources, for as long as the daemon runs. */
+import { uptime } from 'node:os'
+import { join } from 'node:path'
+import type { SwarmMember } from '../../cluster/member.ts'
+import type { FeatureNode, OpenFeature } from '../../daemon/feature.ts'
+import { bootId } from '../../host/process-identity.ts'
+import type { TimelineComponents } from './collect.ts'
+import { CrashWatch } from './crashes.ts'
+import { EntryFiles } from './entry-files.ts'
+import { Journal } from './journal.ts'
+import { Lifecycle } from './lifecycle.ts'
+import { memberLoops, sendsRestartAlerts } from './member-loops.ts'
+import { READ_METHOD } from './methods.ts'
+import { nodeTimeline } from './node-timeline.ts'
+import { RunMarker } from './run-marker.ts'
+import { watchClock } from './times.ts'
+
+export async function openTimeline(node: FeatureNode): Promise<OpenFeature<TimelineComponents>> {
+  const { base, api, options, started, whileMember } = node
+  const directory = join(options.dataDirectory, 'timeline')
+  const boot = bootId().replaceAll(/\W/g, '').slice(0, 12)
+  const files = new EntryFiles(directory)
+  const journal = started.use(new Journal({ ...base, files, boot, uptimeMs }))
+  const lifecycle = await Lifecycle.open({
+    ...base,
+    journal,
+    boot,
+    marker: new RunMarker(directory),
+  })
+  started.defer(() => lifecycle.onStopping())
+  started.use(watchClock(base.clock, uptimeMs, journal))
+
+  const crashes = new CrashWatch({
+    recorder: journal,
+    isNewBoot: lifecycle.isNewBoot,
+    shouldKeepRunning(containerId) {
+      const container = api.containers.list().find(({ id }) => id === containerId)
+      return (container?.local?.restart.name ?? 'no') !== 'no'
+    },
+  })
+  started.defer(base.events.subscribe((event) => crashes.onEvent(event)))
+
+  const readOwnTimeline: TimelineComponents['readOwnTimeline'] = async (query) => {
+    const { entries, warnings } = await journal.read()
+    const content = { entries, warnings: [...warnings, ...lifecycle.warnings] }
+    return nodeTimeline(content, query, { boot, uptimeMs: uptimeMs(), wallMs: base.clock.wallMs() })
+  }
+  let current: SwarmMember | undefined
+  whileMember((member, running, agent) => {
+    current = member
+    running.defer(() => void (current = undefined))
+    member.mesh.handle(READ_METHOD, readOwnTimeline)
+    for (const loop of memberLoops({ api, member, agent: agent(), journal, lifecycle }))
+      running.use(member.loops.add(loop))
+  })
+  return {
+    components: { readOwnTimeline, timelineMember: () => current },
+    onListening: () => lifecycle.onStarted(),
+    describeNode() {
+      const { unreported } = lifecycle
+      const isWanted = unreported !== undefined && current && sendsRestartAlerts(current.store)
+      return isWanted ? { uncleanRestart: unreported } : {}
+    },
+  }
+}
+
+/** Unlike the daemon's monotonic clock, it is comparable between the daemons of one boot. */
+function uptimeMs(): number {
+  return uptime() * 1000
+}

@@ -1,0 +1,94 @@
+/** Finds the deployments and volume failovers in a change to the store. */
+import { pluralise } from '../../base/wording.ts'
+import { durationText } from '../../formats/quantity.ts'
+import type { Service } from '../../store/tables/services.ts'
+import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
+import type { Change, StoreView } from '../../store/view.ts'
+import type { Occurrence } from './entry.ts'
+
+type Finding = Pick<Occurrence, 'kind' | 'severity' | 'message'>
+
+const UPDATE_STATES: Readonly<Record<string, Finding>> = {
+  completed: { kind: 'update-completed', severity: 'info', message: 'the update completed' },
+  paused: { kind: 'update-paused', severity: 'warning', message: 'the update failed and paused' },
+  rollback_started: { kind: 'rollback-started', severity: 'warning', message: 'rolling back' },
+  rollback_completed: {
+    kind: 'rollback-completed',
+    severity: 'info',
+    message: 'the rollback completed',
+  },
+  rollback_paused: {
+    kind: 'rollback-paused',
+    severity: 'warning',
+    message: 'the rollback failed and paused',
+  },
+}
+
+/** Call it while the change is being applied. Every manager gives its entry the same ID. */
+export function occurrenceOf(
+  store: Pick<StoreView, 'index' | 'get' | 'audit'>,
+  change: Change,
+): Occurrence | undefined {
+  const shared = { id: `${change.id}-${store.index}`, isShared: true }
+  if (change.table === 'services') {
+    const subject = (change.after ?? change.before)?.spec.Name ?? ''
+    const found = deployment(store, change)
+    return found && { ...found, ...shared, subjectId: change.id, subject }
+  }
+  if (change.table !== 'slotVolumes' || !change.before || !change.after) return undefined
+  const service = store.get('services', change.after.serviceId)
+  const found = volumeFailover(change.before, change.after)
+  return (
+    found && service && { ...found, ...shared, subjectId: service.id, subject: service.spec.Name }
+  )
+}
+
+function deployment(
+  store: Pick<StoreView, 'index' | 'audit'>,
+  { id, before, after }: Extract<Change, { table: 'services' }>,
+): Finding | undefined {
+  if (after === undefined) return { kind: 'service-removed', severity: 'info', message: 'removed' }
+  if (before === undefined)
+    return { kind: 'service-created', severity: 'info', message: `created with ${imageOf(after)}` }
+  const state = after.updateStatus?.state ?? ''
+  const progress = state === before.updateStatus?.state ? undefined : UPDATE_STATES[state]
+  if (progress?.kind === 'rollback-started')
+    return { ...progress, message: `${progress.message} to ${imageOf(after)}` }
+  if (progress !== undefined || before.specVersion === after.specVersion) return progress
+  // The audit log names the changed fields without their values.
+  const audited = store.audit().findLast(({ index }) => index === store.index)
+  const fields = audited?.changes.find((each) => each.id === id)?.members ?? []
+  return { kind: 'service-updated', severity: 'info', message: updateText(before, after, fields) }
+}
+
+function updateText(before: Service, after: Service, fields: readonly string[]): string {
+  const replicas = after.spec.Mode?.Replicated?.Replicas
+  const isScaled = replicas !== undefined && replicas !== before.spec.Mode?.Replicated?.Replicas
+  const hasNewImage = imageOf(before) !== imageOf(after)
+  const others = fields.filter((field) => field !== 'Image' && field !== 'Replicas')
+  const parts = [
+    ...(hasNewImage ? [`updated to ${imageOf(after)}`] : []),
+    ...(isScaled ? [`scaled to ${pluralise(replicas, 'replica')}`] : []),
+    ...(others.length > 0 ? [`changed ${others.join(', ')}`] : []),
+  ]
+  return parts.join('; ') || 'updated'
+}
+
+/** The digest is shortened, but kept, because a tag can move. */
+function imageOf({ spec }: Service): string {
+  return spec.TaskTemplate.ContainerSpec.Image.replace(/(sha256:[\da-f]{12})[\da-f]+$/, '$1')
+}
+
+/** A planned move takes the latest data along, and abandons nothing. */
+function volumeFailover(before: SlotVolumes, after: SlotVolumes): Finding | undefined {
+  const { current, abandoned, usedCopy, slot } = after
+  if (!abandoned.some(({ nodeId }) => nodeId === before.current.nodeId)) return undefined
+  if (current.nodeId === before.current.nodeId) return undefined
+  const data =
+    usedCopy === undefined
+      ? 'without its latest data'
+      : `with a copy of its data that was ${durationText(usedCopy.ageMs).toLowerCase()} old`
+  const route = `from ${before.current.hostname} to ${current.hostname}`
+  const message = `replica ${slot} moved ${route} ${data}`
+  return { kind: 'volume-failover', severity: 'warning', message }
+}

@@ -1,0 +1,299 @@
+/** Tests the journal with real files and a manual clock, and the merging of timelines. */
+import { appendFile, mkdtemp, readFile, readdir, rm, stat, writeFile } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test, { type ExecutionContext } from 'ava'
+import { silentLogger } from '../../base/log.ts'
+import { seededRandom } from '../../base/random.ts'
+import { injectFault } from '../../base/testing/disk-faults.ts'
+import { ManualClock } from '../../control/testing/manual-clock.ts'
+import { CrashWatch } from './crashes.ts'
+import { EntryFiles, FILE_BYTES_MAX } from './entry-files.ts'
+import type { Occurrence, SentEntry, StoredEntry } from './entry.ts'
+import { Journal, REPEAT_WINDOW_MS, UNWRITTEN_MAX } from './journal.ts'
+import { Lifecycle } from './lifecycle.ts'
+import { mergeEntries } from './merge.ts'
+import { nodeTimeline } from './node-timeline.ts'
+import { RunMarker } from './run-marker.ts'
+import { watchClock, withCorrectedTimes } from './times.ts'
+
+const HOUR_MS = 3_600_000
+const NIGHT_MS = Date.UTC(2026, 2, 1)
+const CRASH = { kind: 'task-crashed', severity: 'warning', subjectId: 'w', message: 'x' } as const
+const UPDATE = { ...CRASH, kind: 'service-updated' } as const
+
+async function setUp(t: ExecutionContext) {
+  const directory = await mkdtemp(join(tmpdir(), 'skein-timeline-'))
+  t.teardown(() => rm(directory, { recursive: true }))
+  const [clock, files] = [new ManualClock(), new EntryFiles(directory)]
+  const base = { clock, random: seededRandom(1), log: silentLogger }
+  const uptimeMs = () => clock.monotonicMs()
+  const open = (boot = 'a') => new Journal({ ...base, files, boot, uptimeMs })
+  /** Starts a daemon that dies without writing anything later, unless it is stopped. */
+  const start = async (boot: string) => {
+    const journal = new Journal({
+      ...base,
+      clock: {
+        monotonicMs: uptimeMs,
+        wallMs: () => clock.wallMs(),
+        after: () => ({ cancel() {} }),
+      },
+      files,
+      boot,
+      uptimeMs,
+    })
+    const lifecycle = await Lifecycle.open({
+      ...base,
+      journal,
+      boot,
+      marker: new RunMarker(directory),
+    })
+    await lifecycle.onStarted()
+    const stop = async () => {
+      await lifecycle.onStopping()
+      await journal[Symbol.asyncDispose]()
+    }
+    return { journal, lifecycle, stop }
+  }
+  const stored = async () => (await open().read()).entries
+  const kinds = async () => (await stored()).map(({ kind }) => kind).join(' ')
+  return {
+    directory,
+    path: join(directory, 'current.log'),
+    clock,
+    files,
+    open,
+    start,
+    stored,
+    kinds,
+  }
+}
+
+test('the four kinds of restart are told apart, and the first start is none of them', async (t) => {
+  const { start, kinds } = await setUp(t)
+  const first = await start('a')
+  t.is(first.lifecycle.unreported, undefined)
+  await first.stop()
+  await start('a')
+  const afterCrash = await start('a')
+  t.is(afterCrash.lifecycle.unreported, 'daemon-crashed')
+  await afterCrash.lifecycle.onReported()
+  await afterCrash.stop()
+  t.is((await start('b')).lifecycle.unreported, undefined)
+  await (await start('c')).stop()
+  t.is((await start('d')).lifecycle.unreported, 'power-cut', 'the alert is still owed')
+  t.is(
+    await kinds(),
+    'daemon-started daemon-stopped daemon-restarted daemon-crashed daemon-stopped reboot ' +
+      'power-cut daemon-stopped reboot',
+  )
+})
+
+test('a clean stop on a full disk is not taken for a power cut', async (t) => {
+  const { start, files, kinds } = await setUp(t)
+  const { stop } = await start('a')
+  injectFault(t, files, 'append', (_call, entries: StoredEntry[]) => entries[0]?.boot === 'a')
+  await stop()
+  await start('b')
+  t.is(await kinds(), 'daemon-started reboot')
+})
+
+test('a daemon that keeps crashing counts every crash, but writes few lines', async (t) => {
+  const { start, clock, path } = await setUp(t)
+  for (let count = 0; count < 20; count++) {
+    await start('a')
+    await clock.advance(5_000)
+  }
+  const { entries } = await (await start('a')).journal.read()
+  t.like(entries, [{ kind: 'daemon-started' }, { kind: 'daemon-crashed', count: 20 }])
+  t.is(
+    (await readFile(path, 'utf8')).match(/\n/g)?.length,
+    6,
+    'the first start, and 1, 2, 4, 8 and 16 crashes',
+  )
+})
+
+test('a night of crashes is one entry and few writes, and leaves no timer', async (t) => {
+  const { open, clock, path, stored } = await setUp(t)
+  const journal = open()
+  for (let count = 0; count < 720; count++) {
+    journal.recordRepeatable(CRASH)
+    await journal.settled()
+    await clock.advance(60_000)
+  }
+  await clock.advance(HOUR_MS)
+  await journal.settled()
+  t.like(await stored(), [{ count: 720, spanMs: 719 * 60_000 }])
+  t.true((await readFile(path, 'utf8')).split('\n').length < 40)
+  t.is(clock.pending, 0)
+  await clock.advance(REPEAT_WINDOW_MS)
+  journal.recordRepeatable(CRASH)
+  await journal.settled()
+  t.is((await stored()).length, 2)
+})
+
+test('damage loses only the lines that it touches, and is shown', async (t) => {
+  const { start, path, kinds } = await setUp(t)
+  const { journal } = await start('a')
+  journal.record(UPDATE)
+  await journal.settled()
+  await writeFile(path, (await readFile(path, 'utf8')).replace('started its', 'stXrted its'))
+  await appendFile(path, '0badc0de {"id":')
+  await start('b')
+  t.is(await kinds(), 'entries-lost service-updated entries-lost power-cut')
+  await writeFile(path, '')
+  await start('c')
+  t.is(await kinds(), 'entries-lost power-cut')
+})
+
+test('entries wait in memory while the disk fails, and those beyond the limit are counted', async (t) => {
+  const { open, files, clock, stored } = await setUp(t)
+  let isFailing = true
+  injectFault(t, files, 'append', () => isFailing)
+  const journal = open()
+  for (let count = 0; count < UNWRITTEN_MAX + 2; count++) journal.record(UPDATE)
+  await journal.settled()
+  const { entries, warnings } = await journal.read()
+  t.is(entries.length, UNWRITTEN_MAX)
+  t.regex(warnings.join(), /only in memory, and 2 were dropped: EIO/)
+  isFailing = false
+  await clock.advance(60_000)
+  await journal.settled()
+  t.regex((await stored())[UNWRITTEN_MAX]?.message ?? '', /2 entries were dropped/)
+  t.deepEqual([(await journal.read()).warnings, clock.pending], [[], 0])
+})
+
+test('the files are bounded, keep an open problem, and show where they start', async (t) => {
+  const { open, directory } = await setUp(t)
+  const journal = open()
+  journal.record({ ...CRASH, kind: 'problem-began', problem: 'node-down' })
+  for (let batch = 0; batch < 14; batch++) {
+    for (let count = 0; count < 200; count++)
+      journal.record({ ...UPDATE, message: 'x'.repeat(999) })
+    await journal.settled()
+  }
+  const sizes = await Promise.all(
+    (await readdir(directory)).map((name) => stat(join(directory, name))),
+  )
+  t.true(sizes.length === 2 && sizes.every(({ size }) => size < 1.2 * FILE_BYTES_MAX))
+  const next = open()
+  const { entries } = await next.load()
+  t.like(next.openProblems(), [{ problem: 'node-down' }])
+  t.true(entries.some(({ message }) => message.includes('discarded to make room')))
+})
+
+function entry(atMs: number, fields: Partial<SentEntry> = {}): SentEntry {
+  return { ...UPDATE, subject: 'web', id: `e${atMs}`, atMs, ...fields }
+}
+
+function during(boot: string, uptimeMs: number, atMs: number): StoredEntry {
+  return { ...entry(atMs), boot, uptimeMs }
+}
+
+test('entries from before the clock was set get their real times, or are marked', (t) => {
+  const entries = [
+    during('a', 5_000, 5_000),
+    during('a', 65_000, NIGHT_MS),
+    // This boot never had the time, and the next one started from a saved one.
+    during('b', 5_000, 5_000),
+    during('c', 5_000, NIGHT_MS - HOUR_MS),
+  ]
+  const now = { boot: 'c', uptimeMs: 5_000 + HOUR_MS, wallMs: NIGHT_MS + 9 * HOUR_MS }
+  t.deepEqual(
+    withCorrectedTimes(entries, now).map(({ atMs, isUncertain }) => [
+      atMs - NIGHT_MS,
+      !!isUncertain,
+    ]),
+    [
+      [-60_000, false],
+      [0, false],
+      [0, true],
+      [8 * HOUR_MS, false],
+    ],
+  )
+  const query = { sinceMs: NIGHT_MS + HOUR_MS, nowMs: now.wallMs, limit: 9 }
+  const unset = nodeTimeline({ entries, warnings: [] }, query, { ...now, wallMs: now.uptimeMs })
+  t.like(unset.entries, [{ isUncertain: true }, { atMs: NIGHT_MS + 8 * HOUR_MS }])
+})
+
+test('setting the clock after the start is recorded once', async (t) => {
+  const [clock, messages] = [new ManualClock(), [] as string[]]
+  const record = ({ message }: Occurrence) => void messages.push(message)
+  let stepMs = 0
+  watchClock(clock, () => clock.monotonicMs() - stepMs, { record, recordRepeatable: record })
+  stepMs = 3 * HOUR_MS
+  await clock.advance(2 * HOUR_MS)
+  t.deepEqual([messages, clock.pending], [['the clock has been set forward by 3 hours'], 0])
+})
+
+function problem(isShared: boolean, beganMs: number, endedMs?: number): SentEntry[] {
+  const began = entry(beganMs, { kind: 'problem-began', problem: 'p', isShared })
+  if (endedMs === undefined) return [began]
+  return [began, entry(endedMs, { kind: 'problem-ended', problem: 'p', isShared })]
+}
+
+/** Merges the entries of each node as a query would. A node whose name starts with `w` is a worker. */
+function merged(byNode: Record<string, SentEntry[]>, sinceMs = 0): string {
+  const now = { boot: 'a', uptimeMs: 0, wallMs: NIGHT_MS }
+  const nodes = Object.entries(byNode).map(([nodeId, own]) => {
+    const content = {
+      entries: own.map((each) => ({ ...each, boot: '', uptimeMs: 0 })),
+      warnings: [],
+    }
+    const { entries } = nodeTimeline(content, { sinceMs, nowMs: NIGHT_MS, limit: 99 }, now)
+    return { nodeId, hostname: nodeId, isManager: !nodeId.startsWith('w'), entries }
+  })
+  return mergeEntries(nodes, { sinceMs })
+    .map(({ json }) => `${json.Node}:${json.Kind.split('-')[1]}@${Date.parse(json.Time)}`)
+    .join(' ')
+}
+
+test('a problem appears once, and ends when the first manager saw it end', (t) => {
+  const nodes = {
+    a: problem(true, 10, 90),
+    b: [...problem(true, 11, 20), ...problem(true, 30, 40)],
+  }
+  t.is(merged(nodes), 'a:began@10 b:ended@20 b:began@30 b:ended@40')
+  t.is(merged(nodes, 35), 'b:ended@40')
+  t.is(merged(nodes, 50), '')
+  t.is(merged({ a: problem(true, 10) }, 50), 'a:began@10', 'it still lasts')
+})
+
+test("a problem of the nodes' own views lasts while any of them has it", (t) => {
+  t.is(merged({ a: problem(false, 10, 20), w: problem(false, 11, 30) }), 'a:began@10 w:ended@30')
+})
+
+test("a deployment appears once, and a worker cannot replace or end a manager's entry", (t) => {
+  const at = (atMs: number) => entry(atMs, { id: 'same', isShared: true })
+  t.is(merged({ a: [at(6)], b: [at(5)], w: [at(4)] }), 'b:updated@5')
+  t.is(merged({ a: problem(true, 10), w: problem(true, 11, 12) }), 'a:began@10')
+})
+
+test("control characters in another node's entries are escaped", (t) => {
+  const entries = [entry(1, { subject: 'a\u001B[2J', message: 'b\nc' })]
+  const [first] = mergeEntries([{ nodeId: 'n', hostname: 'n\r', isManager: false, entries }], {
+    sinceMs: 0,
+  })
+  t.like(first?.json, { Node: 'n\\r', Subject: 'a\\u001b[2J', Message: 'b\\nc' })
+})
+
+test('only the exits that nobody asked for are crashes', (t) => {
+  const task = { 'com.docker.swarm.service.id': 's', execDuration: '1' }
+  const run = (actions: string[], attributes: Record<string, string>, isNewBoot = false) => {
+    const kinds: string[] = []
+    const record = ({ kind }: Occurrence) => void kinds.push(kind)
+    const recorder = { record, recordRepeatable: record }
+    const watch = new CrashWatch({ recorder, isNewBoot, shouldKeepRunning: () => false })
+    for (const action of [...actions, 'die'])
+      watch.onEvent({ type: 'container', action, id: 'c', attributes })
+    return kinds.join()
+  }
+  t.is(run([], { ...task, exitCode: '3' }), 'task-crashed')
+  t.is(run([], { ...task, exitCode: '0' }), '')
+  t.is(run(['kill'], { ...task, exitCode: '143', signal: '15' }), '')
+  t.is(run(['kill'], { ...task, exitCode: '3', signal: '1' }), 'task-crashed')
+  t.is(run(['health_status: unhealthy', 'kill'], { ...task, exitCode: '0' }), 'task-crashed')
+  t.is(run(['oom'], { ...task, exitCode: '137' }), 'oom-kill')
+  t.is(run([], { exitCode: '1', execDuration: '0' }), '', 'a one-off command')
+  t.is(run([], { 'com.docker.swarm.service.id': 's', exitCode: '143' }, true), '', 'a shutdown')
+})
