@@ -1,16 +1,17 @@
 /**
  * Builds the last commit on an imitation of macOS with the oldest supported Node, installs it outside
- * the checkout, and uses it against a real daemon. It downloads packages from the npm registry.
+ * the checkout, and uses it against a real daemon. It needs the npm registry, so it has a
+ * configuration of its own instead of being in `on-demand/`, whose tests have no outside network.
  */
 import { execFileSync, spawnSync } from 'node:child_process'
 import { mkdirSync, readFileSync, readdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import test from 'ava'
-import { ROOT, run, skeinOk, until } from '../../scripts/daemon-process.ts'
-import { firstMissing, testRequiring, testUnless } from '../../src/base/testing/needs.ts'
-import { packageVersion } from '../../src/host/program-files.ts'
-import { IMAGE, TestSwarm } from '../harness/swarm.ts'
-import { Mac } from '../install/mac/mac.ts'
+import { ROOT, run, skeinOk, until } from '../../../scripts/daemon-process.ts'
+import { firstMissing, testRequiring, testUnless } from '../../../src/base/testing/needs.ts'
+import { packageVersion } from '../../../src/host/program-files.ts'
+import { IMAGE, TestSwarm } from '../../harness/swarm.ts'
+import { Mac } from './mac.ts'
 
 const NEEDS = ['root', 'mounts', 'busybox'] as const
 const macTest = testRequiring(...NEEDS).serial
