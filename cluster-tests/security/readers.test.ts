@@ -69,7 +69,8 @@ async function plantInServices(swarm: TestSwarm, daemon: Daemon): Promise<void> 
   const create = (Name: string, container: object): Promise<unknown> => {
     const ContainerSpec = { Image: IMAGE, StopSignal: 'KILL', ...container }
     const TaskTemplate = { ContainerSpec, RestartPolicy: { Condition: 'none' } }
-    return api(daemon.socket, 'POST', '/services/create', { Name, TaskTemplate })
+    const Labels = { 'com.docker.stack.namespace': 'shop' }
+    return api(daemon.socket, 'POST', '/services/create', { Name, Labels, TaskTemplate })
   }
   const Test = ['CMD-SHELL', 'echo "$PASSWORD"; exit 1']
   const Healthcheck = { Test, Interval: 100e6, Retries: 1 }
@@ -77,7 +78,7 @@ async function plantInServices(swarm: TestSwarm, daemon: Daemon): Promise<void> 
   // Validation uses one sample for both IDs, so this template fails only on the node.
   const template = `{{if ne .Task.ID .Service.ID}}{{index 1 "${MARKER}template"}}{{end}}`
   await create('braces', { Env: [`PASSWORD=${template}`] })
-  await create('shares', { Mounts: MOUNTS.toReversed() })
+  await create('shop_shares', { Env: [`PASSWORD=${MARKER}stack`], Mounts: MOUNTS.toReversed() })
   await create('web', { Env: [`PASSWORD=${MARKER}previous`], Healthcheck: { Test: ['NONE'] } })
   const update = ['service', 'update', '--quiet', '--update-monitor', '1ms']
   await skeinOk(daemon, ...update, '--env-add', `PASSWORD=${MARKER}current`, 'web')
@@ -113,7 +114,8 @@ async function readerPaths(swarm: TestSwarm, daemon: Daemon): Promise<string[]> 
   }
   const names: Readonly<Record<string, readonly string[]>> = {
     nodes: (await swarm.nodes(daemon)).map(({ ID }) => ID),
-    services: ['web', 'unhealthy', 'braces', 'shares'],
+    services: ['web', 'unhealthy', 'braces', 'shop_shares'],
+    stacks: ['shop'],
     tasks: tasks.map(({ ID }) => ID),
     images: [IMAGE, 'built:1'],
     distribution: ['built:1'],

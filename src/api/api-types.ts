@@ -17,7 +17,7 @@ import type { jointRotationBody, rotationBody } from './secrets/secret-schema.ts
 import type { passwordBody } from './registry/password-routes.ts'
 import type { JointRotationJson, RotationJson } from './secrets/rotation.ts'
 import type { DryRunJson } from './dry-run/dry-run.ts'
-import type { StackRequestJson, DeployLineJson } from './stacks/stack-json.ts'
+import type { StackDefinitionJson, StackRequestJson, DeployLineJson } from './stacks/stack-json.ts'
 import type { StackPlanJson } from './stacks/plan-json.ts'
 import type { CatalogueImage } from './images/catalogue-json.ts'
 import type { TransferEstimateJson } from './images/image-plan.ts'
@@ -170,6 +170,8 @@ declare module '../http/skein-routes.ts' {
     }
     /** Predict the effect of a series of requests. */
     'POST /skein/dry-run': { access: 'change'; request: Steps; response: DryRunJson }
+    /** Describe a running stack as a stack file without secrets, for editing. */
+    'GET /skein/stacks/{name}/definition': { access: 'read'; response: StackDefinitionJson }
     /** Predict the effect of deploying a stack file. */
     'POST /skein/stacks/{name}/plan': {
       access: 'change'

@@ -9,8 +9,7 @@ import { defined } from '../base/assert.ts'
 import { indentedMessage } from '../base/printable.ts'
 import { nameList } from '../base/wording.ts'
 import type { LoadedStack } from '../compose/load.ts'
-import { buildServiceSpec } from '../compose/specs/service-spec.ts'
-import { IMAGE_LABEL } from '../compose/stack-names.ts'
+import { IMAGE_LABEL, PROJECT_LABEL } from '../compose/stack-names.ts'
 import type { ServiceSpec } from '../store/specs/spec.ts'
 import { ApiError, type CallOptions } from '../client/connection.ts'
 import { SwarmApi } from '../client/swarm-api.ts'
@@ -254,10 +253,11 @@ export class Deployment {
   }
 
   /** Resolves to the service's ID. */
-  async #deployService({ name, current }: ServiceStep, { ids }: StackPlan): Promise<string> {
+  async #deployService({ name, current }: ServiceStep, plan: StackPlan): Promise<string> {
     // The spec is built again, because all secrets and configs have an ID by now.
     const { stack } = this.#loaded
-    const spec = buildServiceSpec(name, { ...ids, stack, name: this.#options.name })
+    const spec = plan.serviceSpec(name, current?.Spec)
+    if (spec === current?.Spec) return current.ID
     await this.#options.builds?.checkUnchanged(spec.TaskTemplate.ContainerSpec.Image)
     const [headers, query] = [this.#authHeader(spec), this.#pinQuery(spec)]
     if (current === undefined) {
@@ -266,7 +266,9 @@ export class Deployment {
       for (const warning of created.Warnings ?? []) this.#warn(warning)
       return created.ID
     }
-    const response = await this.#update(current, (before) => this.#updatedSpec(spec, before), {
+    const change = (before: ServiceSpec): ServiceSpec =>
+      this.#updatedSpec(plan.serviceSpec(name, before), before)
+    const response = await this.#update(current, change, {
       headers,
       query: {
         ...query,
@@ -336,15 +338,17 @@ export class Deployment {
 
   /** The daemon pins every new image to its digest unless the request says otherwise. */
   #pinQuery(spec: ServiceSpec): Readonly<Record<string, string>> {
-    const { resolveImage, builds, sign, isDryRun } = this.#options
+    const { resolveImage, builds, sign, isDryRun, base } = this.#options
     const isBuilt = builds?.includes(spec.TaskTemplate.ContainerSpec.Image) === true
     const isAssumed = isDryRun && this.#options.isBuilt !== true
     // An image that a dry run has not built stays unpinned, and so differs from the running one.
     const isUnpinned = isBuilt ? isAssumed : resolveImage === 'never'
+    const { stack } = this.#loaded
+    const isEditedProject = base !== undefined && spec.Labels?.[PROJECT_LABEL] !== undefined
     return {
       ...(isAssumed && (isBuilt || sign !== undefined) && { assumeSigned: '1' }),
       ...(isUnpinned && { noResolveImage: '1' }),
-      ...(this.#loaded.stack.dialect === 'compose' && { keepVolumes: '1' }),
+      ...((stack.dialect === 'compose' || isEditedProject) && { keepVolumes: '1' }),
     }
   }
 

@@ -1,6 +1,6 @@
 /** Loads the code for posted stacks on first use. */
-import type { StackRequest, Stacks } from '../api/stacks/interfaces.ts'
-import type { DeployLineJson } from '../api/stacks/stack-json.ts'
+import type { StackRequest, StackTarget, Stacks } from '../api/stacks/interfaces.ts'
+import type { DeployLineJson, StackDefinitionJson } from '../api/stacks/stack-json.ts'
 import { Lazy } from '../base/lazy.ts'
 import type { PostedStacks } from './posted/posted-stacks.ts'
 import type { ClockAndLog } from '../base/components.ts'
@@ -13,6 +13,10 @@ export class LazyStacks implements Stacks, AsyncDisposable {
     this.#stacks = new Lazy(async () => {
       return new (await import('./posted/posted-stacks.ts')).PostedStacks(components)
     })
+  }
+
+  async describe(request: StackTarget): Promise<StackDefinitionJson> {
+    return await (await this.#stacks.get()).describe(request)
   }
 
   async plan(request: StackRequest): Promise<StackPlanJson> {

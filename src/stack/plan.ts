@@ -4,7 +4,7 @@
  */
 import { isSwarmError } from '../base/errors.ts'
 import { PathError, type Path } from '../compose/errors.ts'
-import type { LoadedStack } from '../compose/load.ts'
+import type { LoadedStack, Stack } from '../compose/load.ts'
 import { networkSpecs, secretOrConfigBody } from '../compose/specs/object-specs.ts'
 import type { SecretOrConfigBody } from '../compose/specs/object-specs.ts'
 import { buildServiceSpec } from '../compose/specs/service-spec.ts'
@@ -13,6 +13,7 @@ import { dependenciesOf, startOrder } from '../compose/start-order.ts'
 import type { NetworkSpec, ServiceSpec, ContainerSpec } from '../store/specs/spec.ts'
 import { ApiError } from '../client/connection.ts'
 import { filterQuery, type SwarmApi } from '../client/swarm-api.ts'
+import { editedSpec } from './edits/edited-spec.ts'
 import { portTakersLast, removalIndex } from './gate-order.ts'
 import { differences, networkChanges } from './network-changes.ts'
 import {
@@ -41,6 +42,8 @@ export interface PlanOptions {
   readonly prune: boolean
   /** Whether to rotate secrets and configs, as the Compose dialect always does. */
   readonly rotatesFiles?: boolean
+  /** The stack file before it was edited. If it is given, only the edits are deployed. */
+  readonly base?: Stack | undefined
 }
 
 /** Networks that every node has. */
@@ -65,11 +68,13 @@ export class StackPlan {
   readonly #loaded: LoadedStack
   /** The stack's name. */
   readonly #name: string
+  readonly #base: Stack | undefined
 
   private constructor(api: SwarmApi, loaded: LoadedStack, options: PlanOptions) {
     this.#api = api
     this.#loaded = loaded
     this.#name = options.name
+    this.#base = options.base
     if (loaded.stack.dialect === 'compose') this.rotate = 'changed'
     else if (options.rotatesFiles === true) this.rotate = '1'
   }
@@ -86,10 +91,37 @@ export class StackPlan {
     await plan.#planNetworks(networks)
     for (const kind of SECRET_AND_CONFIG_KINDS) await plan.#planFiles(kind)
     plan.#planServices(services)
-    const leftovers = leftoverServices(loaded, name, services)
+    const leftovers = leftoverServices(loaded, name, plan.#knownServices(services))
+    if (options.base !== undefined) plan.#restrictToEdits(prune ? [] : leftovers)
     if (prune) plan.#planRemovals(leftovers)
     if (loaded.stack.dialect === 'compose') plan.#checkProject(prune ? [] : leftovers)
     return plan
+  }
+
+  /** Returns `current` itself if only edits are deployed, and it has none. @throws PathError */
+  serviceSpec(name: string, current: ServiceSpec | undefined): ServiceSpec {
+    const context = { ...this.ids, stack: this.#loaded.stack, name: this.#name }
+    if (this.#base === undefined) return buildServiceSpec(name, context)
+    return editedSpec(name, { ...context, base: this.#base }, current)
+  }
+
+  /** An edit can only remove a service that was in the file before. */
+  #knownServices(services: readonly ServiceJson[]): readonly ServiceJson[] {
+    if (this.#base === undefined) return services
+    const names = Object.keys(this.#base.services).map((key) => nameInSwarm(this.#name, key))
+    return services.filter(({ Spec }) => names.includes(Spec.Name))
+  }
+
+  /** A file cannot say that a service has no networks, so it may imply one that is not needed. */
+  #restrictToEdits(leftovers: readonly ServiceJson[]): void {
+    if (leftovers.length > 0) this.warnings.add(leftoverWarning(leftovers))
+    const used = this.steps
+      .flatMap((step) => (step.type === 'service' ? (step.spec.TaskTemplate.Networks ?? []) : []))
+      .map(({ Target }) => Target)
+    const needed = this.steps.filter(
+      (step) => step.type !== 'network' || used.includes(step.spec.Name),
+    )
+    this.steps.splice(0, Infinity, ...needed)
   }
 
   #report(path: Path, message: string): void {
@@ -221,12 +253,11 @@ export class StackPlan {
 
   #planServices(existing: readonly ServiceJson[]): void {
     const { stack } = this.#loaded
-    const context = { ...this.ids, stack, name: this.#name }
     const order = this.#attempt(() => startOrder(stack.services))
     const stepsOf = (name: string): ServiceStep[] => {
-      const spec = this.#attempt(() => buildServiceSpec(name, context))
+      const current = existing.find(({ Spec }) => Spec.Name === nameInSwarm(this.#name, name))
+      const spec = this.#attempt(() => this.serviceSpec(name, current?.Spec))
       if (spec === undefined) return []
-      const current = existing.find(({ Spec }) => Spec.Name === spec.Name)
       const dependencies = order === undefined ? [] : dependenciesOf(stack.services, name)
       return [{ type: 'service', path: ['services', name], name, dependencies, spec, current }]
     }

@@ -1,17 +1,21 @@
 /** The API's view of `src/stack/`, which is a client of the API and therefore a higher layer. */
 import type { Duplex } from 'node:stream'
-import type { DeployLineJson, StackRequestJson } from './stack-json.ts'
+import type { DeployLineJson, StackDefinitionJson, StackRequestJson } from './stack-json.ts'
 import type { StackPlanJson } from './plan-json.ts'
 
-export interface StackRequest extends StackRequestJson {
+export interface StackTarget {
   readonly name: string
-  /** Connects to the API with the permissions of the user who posted the stack. */
+  /** Connects to the API with the permissions of the user who made the request. */
   readonly connect: () => Duplex
   /** Aborts when that user disconnects. */
   readonly signal: AbortSignal
 }
 
+export interface StackRequest extends StackTarget, StackRequestJson {}
+
 export interface Stacks {
+  /** @throws NOT_FOUND if the stack has no services */
+  describe(request: StackTarget): Promise<StackDefinitionJson>
   /**
    * Resolves to a `StackPlanJson`, whose definition depends on the API's components.
    * @throws INVALID_ARGUMENT with a line for each problem, or the error of an API request

@@ -1,4 +1,4 @@
-/** Plans and deploys a posted stack file, as `skein stack deploy` does with a local one. */
+/** Describes a stack, and plans and deploys a posted stack file as `skein stack deploy` would. */
 import { z } from 'zod'
 import { SwarmError } from '../../base/errors.ts'
 import { readOnly } from '../../http/callers.ts'
@@ -9,7 +9,7 @@ import { json } from '../../http/reply.ts'
 import { jsonBody, parameter, type ApiRequest } from '../../http/request.ts'
 import { skeinRoute, type Route } from '../../http/router.ts'
 import type { RouteComponents } from '../components.ts'
-import type { StackRequest } from './interfaces.ts'
+import type { StackRequest, StackTarget } from './interfaces.ts'
 import { STACK_BYTES_MAX } from './stack-json.ts'
 import type { StackPlanJson } from './plan-json.ts'
 
@@ -19,11 +19,16 @@ const bodySchema = z.strictObject({
   Variables: z.record(z.string(), z.string()).exactOptional(),
   Prune: z.boolean().exactOptional(),
   Compose: z.boolean().exactOptional(),
+  Base: z.string().exactOptional(),
 })
 
 /** A plan needs write access for the same reason as any other dry run. */
 export function stackRoutes(components: RouteComponents): readonly Route[] {
   return [
+    skeinRoute('GET /skein/stacks/{name}/definition', 'read', async (request) => {
+      requireManager(components)
+      return json(await components.stacks.describe(targetOf(components, request)))
+    }),
     skeinRoute('POST /skein/stacks/{name}/plan', 'change', async (request) => {
       const posted = await readRequest(components, request)
       // The plan is shown in browsers, so it is masked for every caller.
@@ -56,17 +61,26 @@ async function readRequest(
     )
   }
   const body = result.data
+  if (body.Base !== undefined && body.Compose === true) {
+    const message = "request body: an edited definition follows Swarm's rules; omit Compose or Base"
+    throw new SwarmError('INVALID_ARGUMENT', message)
+  }
   checkSize('the stack file', body.Content)
+  checkSize('the stack file', body.Base ?? '')
   checkSize(
     'the list of variables',
     Object.entries(body.Variables ?? {})
       .flat()
       .join(''),
   )
+  return { ...body, ...targetOf(components, request) }
+}
+
+function targetOf(components: RouteComponents, request: ApiRequest): StackTarget {
   // Without a way to identify callers, everyone who can connect has full access.
   const { caller = { user: '', access: 'change' }, signal } = request
   const name = parameter(request, 'name')
-  return { ...body, name, signal, connect: () => components.connect(caller) }
+  return { name, signal, connect: () => components.connect(caller) }
 }
 
 function checkSize(subject: string, text: string): void {

@@ -13,7 +13,7 @@ const CORE = `
   /networks /networks/{id} /volumes /volumes/{name} /secrets /secrets/{id} /configs /configs/{id}
   /containers/json /containers/{name}/json /containers/{name}/top /containers/{name}/stats
   /containers/{name}/changes /containers/{name}/logs /exec/{id}/json
-  /skein/services/{id}/last-update
+  /skein/services/{id}/last-update /skein/stacks/{name}/definition
   /skein/stats /skein/stats/history
   /skein/mesh /skein/nodes/{id}/storage /skein/images
   /skein/volumes /skein/volumes/{name}/locations /skein/nodes/{node}/volumes

@@ -15,7 +15,7 @@ import type { Command, CommandContext } from '../parser/command.ts'
 import { parseFilters } from '../flags/filters.ts'
 import { byName } from '../output/human.ts'
 import { stackFilters } from '../../stack/objects.ts'
-import { removeStack } from '../stack/removal.ts'
+import { removeStack } from '../../stack/removal.ts'
 import { SwarmApi, filterQuery } from '../../client/swarm-api.ts'
 import { printRows } from '../output/table.ts'
 import { printServices } from './service/service-list.ts'
@@ -28,6 +28,7 @@ import {
   composeFiles,
   deployStack,
   parseDeployOptions,
+  withReporting,
 } from '../stack/deploy-stack.ts'
 
 export const config: Command = {
@@ -161,7 +162,9 @@ export const remove: Command = {
   async run(context, args) {
     const failed: string[] = []
     for (const stack of args.positionals) {
-      const isRemoved = await removeStack(context, stack, { detach: args.flag('detach') })
+      const isRemoved = await removeStack(withReporting(context), stack, {
+        detach: args.flag('detach'),
+      })
       if (!isRemoved) failed.push(stack)
     }
     if (failed.length === 0) return 0

@@ -98,17 +98,23 @@ function sizeCheck(): (value: unknown) => void {
   let characters = 0
   const measure = (value: unknown): void => {
     values += 1
-    if (typeof value === 'string') characters += value.length
+    if (typeof value === 'string') characters += checkedText(value).length
     if (values > VALUES_MAX || characters > CHARACTERS_MAX) {
       throw tooLarge('is too large once it has been expanded')
     }
     if (typeof value !== 'object' || value === null) return
     for (const [key, member] of Object.entries(value)) {
-      characters += key.length
+      characters += checkedText(key).length
       measure(member)
     }
   }
   return measure
+}
+
+/** An escape in YAML or JSON can produce half a surrogate pair, which no URL can contain. */
+function checkedText(text: string): string {
+  if (text.isWellFormed()) return text
+  throw fileError(POSTED_FILE, 'a value contains half of a surrogate pair, such as \\ud800')
 }
 
 /**

@@ -5,16 +5,20 @@
  */
 import type { Duplex } from 'node:stream'
 import { redactError } from '../../api/access/reader-view.ts'
-import type { StackRequest, Stacks } from '../../api/stacks/interfaces.ts'
+import type { StackRequest, StackTarget, Stacks } from '../../api/stacks/interfaces.ts'
 import type { StackPlanJson } from '../../api/stacks/plan-json.ts'
-import type { DeployLineJson } from '../../api/stacks/stack-json.ts'
+import { UNCHANGED_VARIABLE } from '../../api/stacks/stack-json.ts'
+import type { DeployLineJson, StackDefinitionJson } from '../../api/stacks/stack-json.ts'
 import { CommandError } from '../../base/command-error.ts'
 import { SwarmError, errorText, isSwarmError, type ErrorCode } from '../../base/errors.ts'
 import { Semaphore } from '../../base/semaphore.ts'
 import { ApiClient, ApiError } from '../../client/connection.ts'
-import type { LoadedStack } from '../../compose/load.ts'
+import { SwarmApi } from '../../client/swarm-api.ts'
+import type { LoadedStack, Stack } from '../../compose/load.ts'
+import { HIDDEN } from '../../http/callers.ts'
 import type { DeployContext } from '../deploy-context.ts'
 import { Deployment } from '../deployment.ts'
+import { describeStack } from '../edits/definition.ts'
 import { checkStackName } from '../objects.ts'
 import { TIMEOUT_DEFAULT_MS } from '../progress/progress-timeout.ts'
 import { RecordingClient } from '../recording-client.ts'
@@ -30,6 +34,9 @@ const ERROR_CODES: Readonly<Record<number, ErrorCode>> = {
   507: 'STORAGE_FULL',
 }
 
+/** `base` is the stack before it was edited. */
+type PostedStack = LoadedStack & { readonly base?: Stack }
+
 export class PostedStacks implements Stacks {
   readonly #components: ClockAndLog
   /** Files are loaded one at a time, so that requests cannot multiply the loader's memory limit. */
@@ -40,6 +47,15 @@ export class PostedStacks implements Stacks {
 
   constructor(components: ClockAndLog) {
     this.#components = components
+  }
+
+  async describe(request: StackTarget): Promise<StackDefinitionJson> {
+    try {
+      const api = new SwarmApi(this.#client(request, this.#signalOf(request)))
+      return await describeStack(api, checkStackName(request.name))
+    } catch (error) {
+      throw publicError(error)
+    }
   }
 
   async plan(request: StackRequest): Promise<StackPlanJson> {
@@ -106,15 +122,28 @@ export class PostedStacks implements Stacks {
     }
   }
 
-  async #load(request: StackRequest): Promise<LoadedStack> {
+  async #load(request: StackRequest): Promise<PostedStack> {
     checkStackName(request.name)
     const signal = this.#signalOf(request)
-    return await this.#loading.run(signal, () => loadInChild(request, signal))
+    return await this.#loading.run(signal, async () => {
+      const { name, Base: Content } = request
+      if (Content === undefined) return await loadInChild(request, signal)
+      const Variables = { [UNCHANGED_VARIABLE]: HIDDEN }
+      const edited = { ...request, Variables: { ...request.Variables, ...Variables } }
+      const loaded = await loadInChild(edited, signal)
+      const base = await loadInChild({ name, Content, Variables }, signal).catch(
+        (error: unknown) => {
+          if (!isSwarmError(error, 'INVALID_ARGUMENT')) throw error
+          throw new SwarmError('INVALID_ARGUMENT', `the file before the edits: ${error.message}`)
+        },
+      )
+      return { ...loaded, base: base.stack }
+    })
   }
 
   async #run(
     { name, Prune: prune = false }: StackRequest,
-    loaded: LoadedStack,
+    loaded: PostedStack,
     output: Pick<DeployContext, 'client' | 'print' | 'warn'>,
   ): Promise<void> {
     const context = {
@@ -124,15 +153,19 @@ export class PostedStacks implements Stacks {
     }
     const isDryRun = output.client instanceof RecordingClient
     const options = { name, prune, resolveImage: 'always', detach: isDryRun, isDryRun } as const
-    await new Deployment(context, loaded, { ...options, timeoutMs: TIMEOUT_DEFAULT_MS }).run()
+    await new Deployment(context, loaded, {
+      ...options,
+      base: loaded.base,
+      timeoutMs: TIMEOUT_DEFAULT_MS,
+    }).run()
   }
 
-  #signalOf({ signal }: StackRequest): AbortSignal {
+  #signalOf({ signal }: StackTarget): AbortSignal {
     return AbortSignal.any([signal, this.#closing.signal])
   }
 
   /** Returns a client that makes no more requests once `signal` has aborted. */
-  #client({ connect }: StackRequest, signal: AbortSignal): ApiClient {
+  #client({ connect }: StackTarget, signal: AbortSignal): ApiClient {
     return new ApiClient('this daemon', 'stack deploy', (): Duplex => {
       signal.throwIfAborted()
       return connect()

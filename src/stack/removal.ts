@@ -1,9 +1,9 @@
 /** Removes a stack and all of its objects from the swarm. */
 import { setTimeout as sleep } from 'node:timers/promises'
-import type { CommandContext } from '../parser/command.ts'
-import { ApiError } from '../../client/connection.ts'
-import { SwarmApi, filterQuery } from '../../client/swarm-api.ts'
-import { SECRET_AND_CONFIG_KINDS, fetchStackObjects, stackFilters } from '../../stack/objects.ts'
+import { ApiError } from '../client/connection.ts'
+import { SwarmApi, filterQuery } from '../client/swarm-api.ts'
+import type { DeployContext } from './deploy-context.ts'
+import { SECRET_AND_CONFIG_KINDS, fetchStackObjects, stackFilters } from './objects.ts'
 
 /**
  * How long to wait for tasks to stop. The wait needs a limit because a node that is down never
@@ -33,7 +33,7 @@ interface Removal {
 
 /** Resolves to whether the whole stack was removed. */
 export async function removeStack(
-  context: CommandContext,
+  context: DeployContext,
   stack: string,
   options: { readonly detach: boolean },
 ): Promise<boolean> {
@@ -51,7 +51,7 @@ export async function removeStack(
     return { kind: 'network', path: `/networks/${Id}`, name: Name }
   })
   if (services.length + secretsAndConfigs.flat().length + networks.length === 0) {
-    context.console.writeError(`Nothing found in stack: ${stack}\n`)
+    context.warn(`Nothing found in stack: ${stack}`)
     return true
   }
   let failures = 0
@@ -64,20 +64,17 @@ export async function removeStack(
 }
 
 /** Resolves to the number of objects that could not be removed. */
-async function removeAll(
-  { client, console }: CommandContext,
-  removals: readonly Removal[],
-): Promise<number> {
+async function removeAll(context: DeployContext, removals: readonly Removal[]): Promise<number> {
   let failures = 0
   for (const { kind, path, name } of removals.toSorted((a, b) => (a.name < b.name ? -1 : 1))) {
-    console.write(`Removing ${kind} ${name}\n`)
+    context.print(`Removing ${kind} ${name}`)
     try {
-      await client.call('DELETE', path)
+      await context.client.call('DELETE', path)
     } catch (error) {
       if (!(error instanceof ApiError)) throw error
       // The object has already been removed.
       if (error.status === 404) continue
-      console.writeError(`Failed to remove ${kind} ${name}: ${error.message}\n`)
+      context.warn(`Failed to remove ${kind} ${name}: ${error.message}`)
       failures++
     }
   }
@@ -88,18 +85,18 @@ async function removeAll(
  * Waits for the stack's tasks to stop, because a network stays in use until its containers have
  * exited.
  */
-async function waitForTasks(context: CommandContext, api: SwarmApi, stack: string): Promise<void> {
+async function waitForTasks(context: DeployContext, api: SwarmApi, stack: string): Promise<void> {
   const signal = context.interruption()
   const deadlineMs = context.now() + STOP_TIMEOUT_MS
   for (let isAnnounced = false; !signal.aborted; isAnnounced = true) {
     const tasks = await api.tasks(filterQuery(stackFilters(stack)))
     const stopping = tasks.filter((task) => !TERMINAL_STATES.has(task.Status.State))
     if (stopping.length === 0) return
-    if (!isAnnounced) context.console.write(`Waiting for ${stopping.length} tasks to stop\n`)
+    if (!isAnnounced) context.print(`Waiting for ${stopping.length} tasks to stop`)
     if (context.now() >= deadlineMs) {
-      context.console.writeError(
+      context.warn(
         `${stopping.length} tasks have not stopped after ${STOP_TIMEOUT_MS / 1000} s, ` +
-          'possibly because their nodes are down; removing the rest of the stack.\n',
+          'possibly because their nodes are down; removing the rest of the stack.',
       )
       return
     }
