@@ -1,4 +1,5 @@
 /** A small shop on five real daemons, which the screenshots show. */
+import { execFileSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { skeinOk } from '../../scripts/daemon-process.ts'
@@ -25,6 +26,8 @@ const BUSY = `trap exit TERM; serve & while :; do
 
 const idle = (image: string, deploy: object): object => ({ image: `shop/${image}`, deploy })
 
+const EVERY_MINUTE = '* * * * *'
+
 const SHOP = {
   services: {
     web: {
@@ -39,15 +42,37 @@ const SHOP = {
     orders: { ...idle('orders:1.9', { replicas: 3 }), networks: ['front', 'back'] },
     cache: { ...idle('cache:7', { replicas: 2 }), networks: ['back'] },
     db: {
-      ...idle('db:17', { placement: { constraints: ['node.hostname == gateway'] } }),
+      ...idle('db:17', {
+        placement: { constraints: ['node.role == manager'] },
+        resources: { limits: { cpus: '1', memory: '256M' }, reservations: { memory: '64M' } },
+        labels: {
+          'skein.backup': EVERY_MINUTE,
+          'skein.backup.repository': 'backups',
+          'skein.volumes.copy': EVERY_MINUTE,
+        },
+      }),
+      environment: {
+        DB_NAME: 'shop',
+        DB_USER: 'shop',
+        DB_PASSWORD_FILE: '/run/secrets/db-password',
+      },
       networks: ['back'],
       secrets: ['db-password'],
-      volumes: ['data:/data'],
+      volumes: ['data:/data', { type: 'tmpfs', target: '/tmp', tmpfs: { size: '16M' } }],
     },
-    sensors: { ...idle('sensors:0.6', { mode: 'global' }), networks: ['back'] },
+    report: {
+      ...idle('orders:1.9', { labels: { 'skein.schedule': EVERY_MINUTE } }),
+      command: ['sleep', '2'],
+      networks: ['back'],
+    },
+    sensors: {
+      ...idle('sensors:0.6', { mode: 'global' }),
+      networks: ['back'],
+      volumes: ['readings:/data'],
+    },
   },
   networks: { front: {}, back: {} },
-  volumes: { data: {} },
+  volumes: { data: {}, readings: {} },
   secrets: { 'db-password': { file: 'password.txt' } },
   configs: { 'web.conf': { file: 'web.conf' } },
 }
@@ -77,6 +102,17 @@ export async function populate(swarm: TestSwarm): Promise<void> {
   writeFileSync(file('password.txt'), 'not-for-the-browser')
   writeFileSync(file('web.conf'), 'workers 2\n')
   writeFileSync(file('stack.yml'), JSON.stringify(SHOP))
+  const repository = { RESTIC_REPOSITORY: file('backups'), RESTIC_PASSWORD: 'not-for-the-browser' }
+  execFileSync('restic', ['init', '--quiet', '--no-cache'], {
+    env: { ...process.env, ...repository },
+  })
+  writeFileSync(
+    file('backups.env'),
+    Object.entries(repository)
+      .map((pair) => pair.join('='))
+      .join('\n'),
+  )
+  await run('secret', 'create', 'backups', file('backups.env'))
   await run('stack', 'deploy', '--compose-file', file('stack.yml'), 'shop')
   const update = [
     '--image',
@@ -93,4 +129,28 @@ export async function populate(swarm: TestSwarm): Promise<void> {
 export async function addStuckService(swarm: TestSwarm): Promise<void> {
   const flags = ['--detach', '--name', 'printer', '--constraint', 'node.labels.printer==true']
   await skeinOk(swarm.node(0), 'service', 'create', ...flags, 'shop/printer:1.2')
+}
+
+/** Cuts the power of a node and lets a service crash, and repairs both once the page shows them. */
+export async function haveIncidents(
+  swarm: TestSwarm,
+  untilShown: (text: string) => Promise<void>,
+): Promise<void> {
+  const run = (...args: string[]): Promise<string> => skeinOk(swarm.node(0), 'service', ...args)
+  await swarm.cutPower(swarm.node(4))
+  await run(
+    'update',
+    '--detach',
+    '--args',
+    'false',
+    '--restart-delay',
+    '1s',
+    '--update-failure-action',
+    'continue',
+    'shop_cache',
+  )
+  await untilShown('Node till-2 is down')
+  await untilShown('Service shop_cache keeps crashing')
+  await swarm.node(4).start()
+  await run('rollback', 'shop_cache')
 }

@@ -2,10 +2,10 @@
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import type { Locator } from 'playwright-core'
-import { skeinOk } from '../../scripts/daemon-process.ts'
+import { api, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { firstMissing, testUnless } from '../../src/base/testing/needs.ts'
 import { DashboardProcess, HOSTILE_TEXT, HOSTILE_TEXT_SHOWN } from '../harness/browser.ts'
-import { PHONE, TestBrowser } from '../harness/browser.ts'
+import { DESKTOP, PHONE, TestBrowser } from '../harness/browser.ts'
 import type { Tab } from '../harness/browser.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
@@ -57,6 +57,8 @@ async function confirm(t: ExecutionContext, ...texts: readonly RegExp[]): Promis
 browserTest('the list leads to a node with its tasks, disk and images', async (t) => {
   await tab.goto('/nodes')
   t.regex(await row('Nodes', 'n1').innerText(), /ready\s+leader/)
+  await tab.page.getByRole('progressbar', { name: 'Disk use of n3' }).waitFor()
+  t.regex(await row('Nodes', 'n3').innerText(), /\d% of \d+ CPUs?\s+\d+% of .*iB\s+\d+% of .*B/)
   t.deepEqual(await tab.findings(), [])
   await row('Nodes', 'n2').getByRole('link').click()
   await row('Images', IMAGE).waitFor()
@@ -108,6 +110,11 @@ browserTest('the mesh shows metered links, and the keyboard selects a node', asy
     .click()
   await page.getByRole('button', { name: 'Show charts' }).click()
   await page.getByText('The link to this node is metered').waitFor({ state: 'detached' })
+  await page.getByRole('banner').getByRole('link', { name: 'Nodes' }).click()
+  await page.getByRole('progressbar', { name: 'CPU use of n2' }).waitFor()
+  t.is(await row('Nodes', 'n3').getByRole('progressbar').count(), 0)
+  await page.getByRole('button', { name: 'Also measure over metered links' }).click()
+  await page.getByRole('progressbar', { name: 'CPU use of n3' }).waitFor()
   await skeinOk(swarm.node(0), 'node', 'update', '--label-rm', 'skein.link', 'n3')
 })
 
@@ -170,6 +177,35 @@ browserTest('a killed node is down in the mesh, and its page says what to do', a
     /n3 is down[^]*start the node/,
   )
   t.deepEqual(await tab.findings(), [])
+})
+
+browserTest('the timeline draws the outage, and names the node that did not answer', async (t) => {
+  const { page } = tab
+  await until('the outage is recorded', async () =>
+    /node-down/.test(JSON.stringify(await api(swarm.node(0).socket, 'GET', '/skein/timeline'))),
+  )
+  await tab.goto('/timeline')
+  await page.getByRole('button', { name: '15m' }).click()
+  await page.getByText('skein timeline --since 15m').waitFor()
+  await page.getByText('The entries of n3 are missing').waitFor()
+  const lane = page
+    .getByRole('list', { name: 'Lanes' })
+    .getByRole('listitem')
+    .filter({ has: page.getByRole('link', { name: 'n3' }) })
+  t.is(await lane.locator('rect.bad').count(), 1)
+  t.regex(
+    await row('Entries', /problem began\s*n3/)
+      .first()
+      .innerText(),
+    /not ended/,
+  )
+  t.is(await row('Entries', /service created\s*web/).count(), 1)
+  t.deepEqual(await tab.findings(), [])
+  await page.emulateMedia({ colorScheme: 'dark' })
+  await page.setViewportSize(PHONE.viewport)
+  t.deepEqual(await tab.findings(), [])
+  await page.setViewportSize(DESKTOP.viewport)
+  await tab.goto('/nodes/n3')
 })
 
 browserTest('revoking needs the name, and the notes outlive the node', async (t) => {

@@ -1,16 +1,17 @@
 /** Takes the screenshots for the guide and the README, from a swarm of real daemons. */
+import { execFileSync } from 'node:child_process'
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { stringify } from 'yaml'
 import { ROOT } from '../../scripts/daemon-process.ts'
 import { HELP, parseCommandLine } from '../../scripts/usage.ts'
 import { DashboardProcess, PHONE, TestBrowser, type Tab } from '../harness/browser.ts'
-import { addStuckService, createDemoSwarm, populate } from './demo-swarm.ts'
+import { addStuckService, createDemoSwarm, haveIncidents, populate } from './demo-swarm.ts'
 
 const USAGE = `Usage: npm run screenshots [-- --output DIRECTORY]
 
 Start five daemons, deploy a demo stack and take the screenshots. This takes about five minutes,
-and requires root and Chromium. The exit status is 1 if axe finds a problem on any of the pages.
+and requires root, Chromium, restic and pngquant. The exit status is 1 if axe finds a problem on any
+of the pages.
 
   --output    Directory for the PNG files (default: docs/images)
   -h, --help  Show this help
@@ -20,13 +21,6 @@ const SCREEN = { width: 1280, height: 800 }
 
 /** The charts are captured once they cover this many minutes. */
 const CHART_MINUTES = 3
-
-const NEW_STACK = stringify({
-  services: {
-    api: { image: 'shop/orders:1.9', deploy: { replicas: 3 } },
-    cache: { image: 'shop/cache:7' },
-  },
-})
 
 const { output } = parseCommandLine(USAGE, {
   options: { output: { type: 'string', default: join(ROOT, 'docs/images') }, help: HELP },
@@ -41,6 +35,7 @@ async function capture(tab: Tab, name: string, lastPart?: string): Promise<void>
   if (bottom !== null) await page.setViewportSize({ ...screen, height: Math.ceil(bottom + 14) })
   const path = join(output, `dashboard-${name}.png`)
   await page.screenshot({ path, animations: 'disabled' })
+  execFileSync('pngquant', ['--force', '--strip', '--nofs', '--output', path, path])
   await page.setViewportSize(screen)
   const findings = await tab.findings()
   process.stdout.write([path, ...findings, ''].join('\n'))
@@ -68,12 +63,29 @@ async function captureWorkloads(tab: Tab): Promise<void> {
   await capture(tab, 'shell', '.card')
   await page.emulateMedia({ colorScheme: 'light' })
 
-  await tab.goto('/stacks/_deploy')
-  await page.getByLabel('Name', { exact: true }).fill('loyalty')
-  await page.getByLabel('Stack file', { exact: true }).fill(NEW_STACK)
+  await tab.goto('/stacks/_deploy?name=shop')
+  const file = page.getByLabel('Stack file', { exact: true })
+  await file.fill((await file.inputValue()).replace('replicas: 2', 'replicas: 3'))
+  await file.evaluate((area) => area.scrollTo(0, 0))
   await page.getByRole('button', { name: 'Dry run' }).click()
   await page.getByLabel('Changes', { exact: true }).waitFor()
-  await capture(tab, 'stack')
+  await capture(tab, 'stack', '.card')
+}
+
+async function captureSettings(tab: Tab): Promise<void> {
+  const { page } = tab
+  await tab.goto('/services/shop_db?tab=definition')
+  await page.getByRole('table', { name: 'Labels' }).waitFor()
+  await capture(tab, 'definition', '.card')
+
+  await tab.goto('/services/shop_report')
+  await page.getByRole('table', { name: 'Runs' }).waitFor()
+  await capture(tab, 'job', '.card >> nth=1')
+
+  await tab.goto('/stacks/shop')
+  await page.getByRole('button', { name: 'Remove' }).click()
+  await page.getByRole('list', { name: 'Kept' }).waitFor()
+  await capture(tab, 'removal')
 }
 
 async function captureNodes(tab: Tab): Promise<void> {
@@ -81,6 +93,10 @@ async function captureNodes(tab: Tab): Promise<void> {
   await tab.goto('/mesh')
   await page.getByRole('table').getByText(' ms').first().waitFor()
   await capture(tab, 'mesh', '.card >> nth=0')
+
+  await tab.goto('/nodes')
+  await page.getByText('Usage was measured').waitFor()
+  await capture(tab, 'nodes', '.row.muted')
 
   await tab.goto('/nodes/storeroom')
   await page.getByText('Disk space').waitFor()
@@ -96,10 +112,19 @@ async function captureProblems(tab: Tab): Promise<void> {
   await capture(tab, 'explain', '.card')
 
   await tab.goto('/')
-  await page.getByText('1 of 5 nodes is down and 1 of 6 services needs attention.').waitFor()
+  await page.getByText('1 of 5 nodes is down and 1 of 7 services needs attention.').waitFor()
   await page.locator('.tile.busy').first().waitFor({ state: 'detached' })
   await capture(tab, 'overview', '.card >> nth=0')
 
+  await tab.goto('/volumes?size=1')
+  await page.getByRole('table').waitFor()
+  await capture(tab, 'volumes', '.card')
+
+  await tab.goto('/timeline?range=15m')
+  await page.getByRole('table').waitFor()
+  await capture(tab, 'timeline', 'tbody tr >> nth=4')
+
+  await tab.goto('/')
   await page.emulateMedia({ colorScheme: 'dark' })
   await page.setViewportSize(PHONE.viewport)
   await capture(tab, 'phone')
@@ -112,7 +137,11 @@ await populate(swarm)
 await using server = await DashboardProcess.start(swarm.node(0))
 await using browser = await TestBrowser.launch()
 const tab = await browser.open(server.link, { viewport: SCREEN, reducedMotion: 'reduce' })
+await haveIncidents(swarm, async (text) => {
+  await tab.page.getByText(text).waitFor()
+})
 await captureWorkloads(tab)
+await captureSettings(tab)
 await captureNodes(tab)
 await swarm.cutPower(swarm.node(3))
 await addStuckService(swarm)

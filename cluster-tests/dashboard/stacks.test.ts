@@ -1,10 +1,14 @@
 /** Deploys stacks and reads the plain tables in Chromium, against a manager and a worker. */
 import { once } from 'node:events'
+import { mkdirSync, writeFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
+import { join } from 'node:path'
 import test from 'ava'
+import type { ExecutionContext } from 'ava'
 import type { Locator } from 'playwright-core'
-import { api, skeinOk, until } from '../../scripts/daemon-process.ts'
+import { SKEIN, api, run, skeinOk, until } from '../../scripts/daemon-process.ts'
+import type { ServiceJson } from '../../src/api/services/service-json.ts'
 import { firstMissing, testUnless } from '../../src/base/testing/needs.ts'
 import {
   DashboardProcess,
@@ -224,6 +228,173 @@ browserTest(
       .getByRole('cell', { name: 'odd', exact: true })
       .waitFor()
     t.deepEqual(await tab.findings(), [])
+  },
+)
+
+/** Deploys with Compose rules. It has local files, a data folder and a share with a password. */
+const TILL = `services:
+  app:
+    image: ${IMAGE}
+    environment: {PASSWORD: '${SECRET}$$x{{y}}', ${JSON.stringify(HOSTILE_TEXT)}: '1'}
+    volumes: ['./site:/site:ro', './state:/state']
+    secrets: [key]
+    security_opt: ['no-new-privileges:true']
+    mem_limit: 64m
+    ${LABELS}
+    deploy: {placement: {constraints: [node.role==manager]}}
+  report:
+    image: ${IMAGE}
+    command: ['true']
+    deploy: {labels: {skein.schedule: '0 3 1 1 *'}}
+  share:
+    image: ${IMAGE}
+    volumes: ['share:/share']
+    deploy: {replicas: 0}
+volumes:
+  share: {driver_opts: {type: cifs, device: //127.0.0.1/a, o: 'username=a,password=${SECRET}'}}
+secrets:
+  key: {file: key.txt}
+`
+
+function writeProject(name: string, content: string): string {
+  const directory = join(swarm.directory, name)
+  for (const folder of ['site', 'state']) mkdirSync(join(directory, folder), { recursive: true })
+  writeFileSync(join(directory, 'site/index.html'), 'hello')
+  writeFileSync(join(directory, 'key.txt'), SECRET)
+  writeFileSync(join(directory, 'compose.yml'), content)
+  return join(directory, 'compose.yml')
+}
+
+async function specs() {
+  const services = (await api(manager.socket, 'GET', '/services')) as ServiceJson[]
+  return Object.fromEntries(services.map(({ Spec, Version }) => [Spec.Name, { Spec, Version }]))
+}
+
+/** Deploys the stack's definition with one edit, and checks that nothing else changes. */
+async function checkEditing(t: ExecutionContext, stack: string): Promise<void> {
+  const before = await specs()
+  await tab.goto(`/stacks/_deploy?name=${stack}`)
+  await tab.page.getByText('but not shown: the local files at /site').waitFor()
+  await button('Dry run').click()
+  await tab.page.getByText('No changes.').waitFor()
+  t.deepEqual(await tab.findings(), [])
+
+  const text = await field('Stack file').inputValue()
+  await field('Stack file').fill(text.replace('memory: 64M', 'memory: 96M'))
+  await button('Dry run').click()
+  await button('Deploy').click()
+  await tab.page.getByText('The swarm has accepted all changes').waitFor()
+  const after = await specs()
+  const name = `${stack}_app`
+  const expected = JSON.stringify(before[name]?.Spec).replace(
+    `:${64 * 2 ** 20}`,
+    `:${96 * 2 ** 20}`,
+  )
+  t.deepEqual(after, { ...before, [name]: { ...after[name], Spec: JSON.parse(expected) } })
+}
+
+browserTest('a new version of a Compose project changes only what was edited', async (t) => {
+  await skeinOk(manager, 'deploy', '--file', writeProject('till', TILL))
+  await checkEditing(t, 'till')
+  await tab.page.getByText('Its services are shown below').waitFor()
+  await field('Stack file').fill(`${await field('Stack file').inputValue()}\n`)
+  await button('Discard the edits and reload').click()
+  await button('Discard the edits and reload').waitFor({ state: 'detached' })
+  t.regex(await field('Stack file').inputValue(), /memory: 96M/)
+})
+
+browserTest('a definition shows names without values, and a job shows its runs', async (t) => {
+  await tab.goto('/services/till_app?tab=definition')
+  t.regex(await row('/site').innerText(), /read-only, files from skein deploy/)
+  t.regex(await row('till_key').innerText(), /secret\s+\/run\/secrets\/key/)
+  t.regex(await row('till_default').innerText(), /app/)
+  t.true((await row('note').innerText()).includes(HOSTILE_TEXT_SHOWN))
+  const variables = tab.page.getByRole('list', { name: 'Variables' })
+  t.true((await variables.getByRole('listitem').allInnerTexts()).includes('PASSWORD'))
+  await tab.page.getByText('96MiB').waitFor()
+  t.deepEqual(await tab.findings(), [])
+
+  await tab.goto('/services/till_report')
+  await tab.page.getByText('0 3 1 1 *').waitFor()
+  await button('Run now').click()
+  await tab.page.getByRole('dialog').getByRole('button', { name: 'Run now' }).click()
+  await row('manual').getByText('completed').waitFor()
+  t.deepEqual(await tab.findings(), [])
+})
+
+browserTest('the volumes of all nodes show their copies, also on a phone', async (t) => {
+  await skeinOk(manager, 'volume', 'copy', '--from', 'n1', '--to', 'n2', 'shop_data')
+  await using readOnly = await DashboardProcess.start(manager, '--read-only')
+  await using phone = await browser.open(readOnly.link, { ...PHONE, colorScheme: 'dark' })
+  const texts = {
+    '/volumes?size=1': /^from n1, /,
+    '/services/till_share?tab=definition': /type cifs/,
+    '/services/till_report': /^manual$/,
+    '/stacks/till': /^till_app$/,
+  }
+  for (const [path, text] of Object.entries(texts)) {
+    await phone.goto(path)
+    await phone.page.getByText(text).first().waitFor()
+    t.is(await phone.page.getByRole('button', { name: 'Remove' }).count(), 0, path)
+    t.deepEqual(await phone.findings(), [], path)
+  }
+  t.false((await phone.received()).includes(SECRET))
+})
+
+/** Checks the dialog's text, and confirms it by typing `name`. */
+async function remove(t: ExecutionContext, name: string, effects: RegExp): Promise<void> {
+  const dialog = tab.page.getByRole('dialog')
+  await dialog.getByRole('list', { name: 'Kept' }).waitFor()
+  t.regex(await dialog.innerText(), effects)
+  t.true(await dialog.locator('[type=submit]').isDisabled())
+  t.deepEqual(await tab.findings(), [])
+  await dialog.getByRole('textbox').fill(name)
+  await dialog.locator('[type=submit]').click()
+  await tab.page.getByText(`Removed ${name}`).last().waitFor()
+}
+
+browserTest('a removal says what goes and what stays, and needs the name', async (t) => {
+  await tab.goto('/services/till_share')
+  await button('Remove').click()
+  await remove(t, 'till_share', /Kept\s+The volume till_share[^]*skein service rm till_share/)
+  await tab.goto('/stacks/till')
+  await button('Remove').click()
+  await remove(t, 'till', /services till_app, till_report[^]*till_key[^]*till_default[^]*Kept/)
+  t.deepEqual(await serviceNames(), ['odd', 'shop_web'])
+  t.notRegex(await skeinOk(manager, 'network', 'ls'), /till/)
+  t.notRegex(await skeinOk(manager, 'secret', 'ls'), /till/)
+  t.regex(await skeinOk(manager, 'volume', 'ls'), /till_/)
+
+  await openSection('Volumes')
+  await button('Remove shop_data from n2').click()
+  t.is(await button('Remove shop_data from n1').count(), 0)
+  await remove(t, 'shop_data', /on n1 \(live\)[^]*skein volume rm --node n2 shop_data/)
+  await button('Remove shop_data from n2').waitFor({ state: 'detached' })
+  t.notRegex(await skeinOk(swarm.node(1), 'volume', 'ls'), /shop_data/)
+})
+
+browserTest(
+  'a new version of a stack from a bundle changes only what was edited (long)',
+  async (t) => {
+    const file = writeProject(
+      'kiosk',
+      TILL.slice(0, TILL.indexOf('  report:')).replace(/ +secrets:.*\n/, ''),
+    )
+    const bundle = join(swarm.directory, 'kiosk.skein')
+    const env = {
+      SKEIN_HOST: `unix://${manager.socket}`,
+      XDG_CONFIG_HOME: join(swarm.directory, 'keys'),
+    }
+    const commands = [
+      ['trust', 'init'],
+      ['bundle', 'create', '--compose', '-c', file, '-o', bundle],
+      ['bundle', 'apply', bundle],
+    ]
+    for (const words of commands) {
+      const { code, stderr } = await run(SKEIN, words, { env })
+      t.is(code, 0, stderr)
+    }
+    await checkEditing(t, 'kiosk')
   },
 )
 

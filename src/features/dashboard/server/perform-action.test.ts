@@ -116,6 +116,9 @@ test('an invalid body is refused with the name of the field', async (t) => {
     [{ type: 'scale', service: 'web', replicas: -1 }, /^replicas: /],
     [{ type: 'scale', service: 'web', replicas: 1.5 }, /^replicas: /],
     [{ type: 'add-label', node: 'self', key: 'a=b', value: '' }, /^key: must not contain "="/],
+    [{ type: 'restart', service: 'a\uD800' }, /^service: contains half of a surrogate pair/],
+    [{ type: 'promote', node: '\uDC00' }, /^node: contains half/],
+    [{ type: 'add-label', node: 'self', key: 'a', value: '\uD800' }, /^value: contains half/],
     [{ type: 'revoke', node: 'self', force: true }, /force/],
     [{ type: 'restart', service: 'x'.repeat(70_000) }, /larger than/],
   ]

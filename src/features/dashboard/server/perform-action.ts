@@ -6,6 +6,7 @@ import { nextForceUpdate, scaleService } from '../../../client/service-changes.t
 import { SwarmApi } from '../../../client/swarm-api.ts'
 import type { TaskSpec } from '../../../store/specs/spec.ts'
 import { argumentsFor, type Action, type ActionResult } from '../actions.ts'
+import { isRemoval, remove, type Removal } from './removals.ts'
 import type { Session } from './sessions.ts'
 
 const text = z.string().min(1, 'must not be empty')
@@ -18,6 +19,9 @@ export const actionSchema: z.ZodType<Action> = z.discriminatedUnion('type', [
   z.strictObject({ type: z.literal('restart'), ...onService }),
   z.strictObject({ type: z.literal('run-job'), ...onService }),
   z.strictObject({ type: z.literal('roll-back'), ...onService }),
+  z.strictObject({ type: z.literal('remove-service'), ...onService }),
+  z.strictObject({ type: z.literal('remove-stack'), stack: text }),
+  z.strictObject({ type: z.literal('remove-volume'), ...onNode, volume: text }),
   z.strictObject({
     type: z.literal('set-availability'),
     ...onNode,
@@ -38,11 +42,12 @@ export const actionSchema: z.ZodType<Action> = z.discriminatedUnion('type', [
 /** Resolves once the swarm has accepted the change, like a command with `--detach`. */
 export async function performAction(session: Session, action: Action): Promise<ActionResult> {
   const command = argumentsFor(action).slice(0, 2).join(' ')
-  const notes = await apply(new SwarmApi(session.writer(command)), action)
+  const api = new SwarmApi(session.writer(command))
+  const notes = await (isRemoval(action) ? remove(api, action, session.clock) : apply(api, action))
   return { Notes: notes.map(redactError) }
 }
 
-async function apply(api: SwarmApi, action: Action): Promise<readonly string[]> {
+async function apply(api: SwarmApi, action: Exclude<Action, Removal>): Promise<readonly string[]> {
   switch (action.type) {
     case 'scale':
       return (await scaleService(api, action.service, action.replicas)).Warnings

@@ -32,7 +32,7 @@ export interface Identity {
 export class Session {
   readonly identity: Identity
   readonly signal: AbortSignal
-  readonly #clock: Clock
+  readonly clock: Clock
   readonly #ended = new AbortController()
   #usedMs: number
   #sockets = 0
@@ -40,12 +40,12 @@ export class Session {
   constructor(clock: Clock, identity: Identity) {
     this.identity = identity
     this.signal = AbortSignal.any([this.#ended.signal, ...[identity.revoked ?? []].flat()])
-    this.#clock = clock
+    this.clock = clock
     this.#usedMs = clock.monotonicMs()
   }
 
   get idleMs(): number {
-    return this.#sockets > 0 ? 0 : this.#clock.monotonicMs() - this.#usedMs
+    return this.#sockets > 0 ? 0 : this.clock.monotonicMs() - this.#usedMs
   }
 
   get isValid(): boolean {
@@ -53,7 +53,7 @@ export class Session {
   }
 
   touch(): void {
-    this.#usedMs = this.#clock.monotonicMs()
+    this.#usedMs = this.clock.monotonicMs()
   }
 
   /** Counts a WebSocket until `closed` aborts. @throws RESOURCE_EXHAUSTED */

@@ -16,13 +16,15 @@ import { Alerts } from './views/tables/alerts.tsx'
 import { Audit } from './views/tables/audit.tsx'
 import { Networks } from './views/tables/networks.tsx'
 import { Configs, Secrets } from './views/tables/secrets.tsx'
-import { Volumes } from './views/tables/volumes.tsx'
+import { Timeline } from './views/timeline/timeline.tsx'
+import { Volumes } from './views/volumes/volumes.tsx'
 
 export type View = ComponentType<{ readonly name: string }>
 
 /** The first match wins. */
 export const PAGES: readonly (readonly [pattern: string, view: View])[] = [
   ['/', Overview],
+  ['/timeline', Timeline],
 
   // Services and tasks
   ['/services', ServiceList],

@@ -35,7 +35,12 @@ export function withQuery(name: string, value: string): string {
 
 /** Builds a path from segments that may contain any characters: `pathOf('nodes', id)`. */
 export function pathOf(...segments: readonly string[]): string {
-  return `/${segments.map(encodeURIComponent).join('/')}`
+  return `/${segments.map((segment) => encodeURIComponent(segment.toWellFormed())).join('/')}`
+}
+
+/** Returns the path of a list with its filter set: `listPath('volumes', name)`. */
+export function listPath(list: string, filter: string): string {
+  return `/${list}?${new URLSearchParams({ filter })}`
 }
 
 /** Follows a link without loading the page again, unless the user asks for a new tab. */

@@ -24,6 +24,9 @@ export class RequestError extends Error {
 export const UNAUTHORISED = 401
 const NORMAL_CLOSURE = 1000
 const UNREACHABLE_TEXT = 'The dashboard’s server cannot be reached.'
+/** The API's response to a route that its release does not have. */
+const UNKNOWN_ROUTE = 'page not found'
+const TOO_OLD_TEXT = 'This needs a newer release of Skein on the node. Upgrade it.'
 
 interface RequestOptions {
   readonly token?: string
@@ -52,6 +55,7 @@ export async function send(
   const message = isJson
     ? ((await response.json()) as { readonly message: string }).message
     : await response.text()
+  if (message === UNKNOWN_ROUTE) throw new RequestError(response.status, TOO_OLD_TEXT)
   throw new RequestError(response.status, message.trim() || response.statusText)
 }
 

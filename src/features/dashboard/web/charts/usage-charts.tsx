@@ -9,8 +9,8 @@ import { useResource } from '../api/use-resource.ts'
 import { useStream } from '../api/use-stream.ts'
 import { Card } from '../components/layout.tsx'
 import { Empty, Loading, Notice } from '../components/notices.tsx'
+import { RangePicker, useRange } from '../components/range-picker.tsx'
 import { useClock, useDashboard } from '../dashboard-context.ts'
-import { useQuery } from '../router.tsx'
 import { durationText } from '../time-text.ts'
 import { Chart } from './chart.tsx'
 import { joinSamples, visibleSpan, withFrame, type Sample } from './usage-series.ts'
@@ -37,9 +37,7 @@ export function UsageCharts({ kind, id }: UsageChartsProps): JSX.Element {
 }
 
 function Usage({ query }: { readonly query: StatsQuery }): JSX.Element {
-  const [chosen, choose] = useQuery('range')
-  const range = RANGES.find((name) => name === chosen) ?? DEFAULT_RANGE
-  const minutes = RANGE_MINUTES[range]
+  const minutes = RANGE_MINUTES[useRange(RANGES, DEFAULT_RANGE)]
   const live = useLiveUsage(query)
   const path = routePath('GET /skein/stats/history', { query: { ...query, minutes: `${minutes}` } })
   const history = useResource(path, {
@@ -57,22 +55,8 @@ function Usage({ query }: { readonly query: StatsQuery }): JSX.Element {
     ...(live.error === undefined ? [] : [`no live measurements: ${live.error}`]),
     ...(history.error === undefined ? [] : [`no history: ${messageOf(history.error)}`]),
   ])
-  const picker = (
-    <div class="ranges" role="group" aria-label="Time range">
-      {RANGES.map((name) => (
-        <button
-          key={name}
-          type="button"
-          aria-pressed={name === range}
-          onClick={() => choose(name === DEFAULT_RANGE ? '' : name)}
-        >
-          {name}
-        </button>
-      ))}
-    </div>
-  )
   return (
-    <Card title="Usage" aside={picker}>
+    <Card title="Usage" aside={<RangePicker names={RANGES} fallback={DEFAULT_RANGE} />}>
       <Charts samples={samples} rangeMs={minutes * 60_000} live={live} />
       <Warnings warnings={[...warnings]} />
     </Card>

@@ -28,6 +28,8 @@ interface ActionButtonProps extends Pick<
   readonly doneText: string
   /** Resets the form's fields. */
   readonly onOpen?: () => void
+  /** Called when the action has been accepted. */
+  readonly onDone?: () => void
 }
 
 /** Renders nothing for the read-only role. */
@@ -57,6 +59,7 @@ function ActionDialog(props: ActionButtonProps & Pick<DialogProps, 'onClose'>): 
     if (action === undefined) return
     try {
       notify(doneText, (await api.perform(action)).Notes)
+      props.onDone?.()
     } catch (error) {
       reportLate(`Failed: ${commandFor(action)}`, error)
       throw error

@@ -8,7 +8,10 @@ import { Notice } from './notices.tsx'
 export interface DialogProps {
   readonly title: string
   readonly submitText: string
-  /** The equivalent command. Undefined while the form is incomplete, which disables submitting. */
+  /**
+   * The equivalent command, or '' if there is none. Undefined while the form is incomplete, which
+   * disables submitting.
+   */
   readonly command: string | undefined
   /** Colours the button, and puts the focus on Cancel unless the form has a field. */
   readonly isDestructive?: boolean | undefined
@@ -57,7 +60,7 @@ export function Dialog(props: DialogProps): JSX.Element {
         <h2 id={id}>{title}</h2>
         {props.children}
         {typeToConfirm !== '' && <Confirmation text={typeToConfirm} onInput={setTyped} />}
-        {command !== undefined && <EquivalentCommand text={command} />}
+        {command && <EquivalentCommand text={command} />}
         {obstacle !== undefined && <Notice tone="warning">{obstacle}</Notice>}
         {error !== undefined && <Notice tone="bad">{error}</Notice>}
         <div class="row end">

@@ -20,6 +20,7 @@ const PATHS = {
   secret: 'M3.25 7h9.5v7h-9.5zM5.25 7V4.75a2.75 2.75 0 0 1 5.5 0V7',
   config: 'M3.25 1.75h6l3.5 3.5v9h-9.5zM9 2v3.5h3.5M5.75 8.75h4.5M5.75 11.25h4.5',
   alert: 'M2.5 11.5L4 9.5V6a4 4 0 0 1 8 0v3.5l1.5 2zM6.5 14h3',
+  timeline: 'M2 3.5h6M6 8h8M4 12.5h5M11.5 3.5h.1M2.5 8h.1M12.5 12.5h.1',
   audit: 'M6 4h8M6 8h8M6 12h8M2.5 4h.1M2.5 8h.1M2.5 12h.1',
   terminal: 'M3 4.5L6.5 8L3 11.5M8.5 12H13',
   copy: 'M6 6h8v8H6zM10 3.5V2H2v8h1.5',

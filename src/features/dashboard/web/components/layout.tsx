@@ -67,10 +67,16 @@ export function Card({ title, aside, children }: CardProps): JSX.Element {
 
 type Fact = readonly [name: string, value: ComponentChildren]
 
+interface FactsProps {
+  readonly facts: readonly Fact[]
+  /** Gives each fact a line of its own. */
+  readonly isWide?: boolean
+}
+
 /** A list of names and values. Facts whose value is undefined are left out. */
-export function Facts({ facts }: { readonly facts: readonly Fact[] }): JSX.Element {
+export function Facts({ facts, isWide = false }: FactsProps): JSX.Element {
   return (
-    <dl class="facts">
+    <dl class={isWide ? 'facts wide' : 'facts'}>
       {facts
         .filter(([, value]) => value !== undefined)
         .map(([name, value]) => (

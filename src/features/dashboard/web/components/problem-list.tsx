@@ -5,12 +5,11 @@ import type { Problem } from '../../../../api/problems/problem.ts'
 import { useSwarm } from '../dashboard-context.ts'
 import { Link, pathOf } from '../router.tsx'
 import { adviceParts, problemHeadline } from '../swarm/problem-text.ts'
-import { needsAttention, problemTone } from '../swarm/states.ts'
+import { criticalFirst, needsAttention, problemTone } from '../swarm/states.ts'
 import type { SwarmState } from '../swarm/swarm-state.ts'
 import { Ago } from './ago.tsx'
 import { Icon } from './icon.tsx'
 
-/** Causes are listed before their effects, so the first problems matter most. */
 const SHOWN_AT_FIRST = 4
 
 interface ProblemListProps {
@@ -27,7 +26,7 @@ export function ProblemList({
   const swarm = useSwarm()
   const [isExpanded, setIsExpanded] = useState(false)
   if (problems.length === 0) return null
-  const shown = isExpanded ? problems : problems.slice(0, SHOWN_AT_FIRST)
+  const shown = criticalFirst(problems).slice(0, isExpanded ? undefined : SHOWN_AT_FIRST)
   return (
     <section class="problems" aria-label={label}>
       <ul>

@@ -14,6 +14,7 @@ type Entry = readonly [path: string, text: string, icon: IconName]
 const GROUPS: readonly (readonly Entry[])[] = [
   [
     ['/', 'Overview', 'overview'],
+    ['/timeline', 'Timeline', 'timeline'],
     ['/services', 'Services', 'service'],
     ['/stacks', 'Stacks', 'stack'],
     ['/nodes', 'Nodes', 'node'],

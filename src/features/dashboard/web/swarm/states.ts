@@ -132,6 +132,7 @@ export function needsAttention(problem: Problem): boolean {
 const SEVERE_KINDS: readonly Problem['Kind'][] = [
   'node-error',
   'quorum-lost',
+  'no-leader',
   'node-down',
   'crash-loop',
   'job-failed',
@@ -141,4 +142,15 @@ export function problemTone({ Kind, State, Intended, AwaitedTask, Starting }: Pr
   if (Intended === true) return 'idle'
   if (AwaitedTask !== undefined || Starting === true) return 'busy'
   return SEVERE_KINDS.includes(Kind) || State.startsWith('0/') ? 'bad' : 'warning'
+}
+
+const URGENCY: readonly Tone[] = ['bad', 'warning', 'busy', 'idle']
+
+function rank(problem: Problem): number {
+  return URGENCY.indexOf(problemTone(problem))
+}
+
+/** Problems of equal severity stay in the daemon's order, which has causes before their effects. */
+export function criticalFirst(problems: readonly Problem[]): readonly Problem[] {
+  return problems.toSorted((a, b) => rank(a) - rank(b))
 }

@@ -31,3 +31,12 @@ export function nodeReference(
   })
   return isPlain && !isAmbiguous ? Name : ID
 }
+
+/** Whether measuring the node from the one that serves the dashboard would use a metered link. */
+export function isOverMeteredLink(
+  node: NodeSummary,
+  { nodes, source }: Pick<SwarmState, 'nodes' | 'source'>,
+): boolean {
+  if (!source.IsManager || node.ID === source.NodeID) return false
+  return [node, nodes.get(source.NodeID)].some((end) => end?.Labels['skein.link'] === 'metered')
+}

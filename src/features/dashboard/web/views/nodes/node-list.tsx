@@ -9,12 +9,14 @@ import { ProblemList } from '../../components/problem-list.tsx'
 import { Table, type Column } from '../../components/table.tsx'
 import { useSwarm } from '../../dashboard-context.ts'
 import { nodeLabel, roleText } from '../../swarm/states.ts'
-import { currentTasks, labelTexts, resourcesText } from './node-facts.ts'
+import { currentTasks, labelTexts } from './node-facts.ts'
 import { NodeLink } from './node-link.tsx'
+import { UsageStatus, usageColumns, useNodeUsage } from './node-usage.tsx'
 
 export function NodeList(): JSX.Element {
   const swarm = useSwarm()
   const { nodes, status } = swarm
+  const usage = useNodeUsage()
   const tasks = Map.groupBy(currentTasks(swarm), ({ NodeID }) => NodeID)
   const rows = [...nodes.values()].toSorted(
     (a, b) => byName(a.Role, b.Role) || byName(a.Name, b.Name),
@@ -28,8 +30,8 @@ export function NodeList(): JSX.Element {
     },
     { title: 'Role', value: roleText },
     { title: 'Tasks', value: ({ ID }) => tasks.get(ID)?.length ?? 0 },
+    ...usageColumns(usage),
     { title: 'Address', value: ({ Address }) => Address },
-    { title: 'Resources', value: resourcesText },
     { title: 'Version', value: ({ Version }) => Version },
     {
       title: 'Labels',
@@ -51,6 +53,7 @@ export function NodeList(): JSX.Element {
         empty={null}
         isMain
       />
+      <UsageStatus usage={usage} />
     </Page>
   )
 }

@@ -10,10 +10,10 @@ import { Empty } from '../../components/notices.tsx'
 import { ProblemList } from '../../components/problem-list.tsx'
 import { Table, type Column } from '../../components/table.tsx'
 import { useSwarm } from '../../dashboard-context.ts'
-import { Link, pathOf, useQuery } from '../../router.tsx'
+import { Link, listPath, pathOf, useQuery } from '../../router.tsx'
 import { hasEnded, problemsOf, roleText, taskLabel, taskName } from '../../swarm/states.ts'
 import { NodeActions } from './node-actions.tsx'
-import { resourcesText } from './node-facts.ts'
+import { isOverMeteredLink, resourcesText } from './node-facts.ts'
 import { NodeLabels } from './node-labels.tsx'
 import { NoSwarm, NodeBadges } from './node-list.tsx'
 import { Storage } from './node-storage.tsx'
@@ -68,7 +68,7 @@ function NoSuchNode({
     <Page title="Node not found" parent={PARENT}>
       {isAmbiguous ? (
         <Empty title={`Several nodes are named ${name}`}>
-          <Link href={`/nodes?filter=${encodeURIComponent(name)}`}>Choose one from the list</Link>
+          <Link href={listPath('nodes', name)}>Choose one from the list</Link>
         </Empty>
       ) : (
         <Empty title={`The swarm has no node ${name}`}>It may have been removed or revoked.</Empty>
@@ -98,13 +98,9 @@ function Details({ node }: { readonly node: NodeSummary }): JSX.Element {
 
 /** The charts measure the node every two seconds, which costs money on a metered link. */
 function Usage({ node }: { readonly node: NodeSummary }): JSX.Element {
-  const { nodes, source } = useSwarm()
+  const isMetered = isOverMeteredLink(node, useSwarm())
   const [charts, setCharts] = useQuery('charts')
-  const isRemote = source.IsManager && node.ID !== source.NodeID
-  const isMetered = [node, nodes.get(source.NodeID)].some(
-    (end) => end?.Labels['skein.link'] === 'metered',
-  )
-  if (!isRemote || !isMetered || charts === '1') return <UsageCharts kind="node" id={node.ID} />
+  if (!isMetered || charts === '1') return <UsageCharts kind="node" id={node.ID} />
   const button = (
     <button type="button" onClick={() => setCharts('1')}>
       Show charts

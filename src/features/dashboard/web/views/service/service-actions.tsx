@@ -8,6 +8,7 @@ import { Notice } from '../../components/notices.tsx'
 import { useIsManager } from '../../dashboard-context.ts'
 import { isJob, isRunByUpdates } from '../../swarm/states.ts'
 import { Changes, wasRollback } from './last-update.tsx'
+import { RemoveService } from './remove-service.tsx'
 
 interface Props {
   readonly service: ServiceSummary
@@ -20,6 +21,7 @@ export function ServiceActions({ service }: Props): JSX.Element {
       <ChangeImage service={service} />
       {service.IsScheduled ? <RunNow service={service} /> : <Restart service={service} />}
       <RollBack service={service} />
+      <RemoveService service={service} />
     </>
   )
 }

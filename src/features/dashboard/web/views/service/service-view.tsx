@@ -14,9 +14,11 @@ import { Logs } from '../../logs/logs.tsx'
 import { Link, pathOf } from '../../router.tsx'
 import { problemsOf, serviceLabel } from '../../swarm/states.ts'
 import { findByName } from '../../swarm/swarm-state.ts'
+import { Definition } from './definition.tsx'
 import { Explanation } from './explanation.tsx'
 import { LastUpdate } from './last-update.tsx'
 import { Rollout } from './rollout.tsx'
+import { Schedule } from './schedule.tsx'
 import { ServiceActions } from './service-actions.tsx'
 import { modeText, portsText, replicasText } from './service-text.ts'
 import { Replicas } from './task-tables.tsx'
@@ -57,6 +59,11 @@ function ServicePage({ service }: { readonly service: ServiceSummary }): JSX.Ele
       <LastUpdate service={service} />
     </OnManager>
   )
+  const definition = (
+    <OnManager what="The definition">
+      <Definition service={service} />
+    </OnManager>
+  )
   const explanation = <Explanation id={service.ID} name={service.Name} />
   return (
     <Page
@@ -70,6 +77,7 @@ function ServicePage({ service }: { readonly service: ServiceSummary }): JSX.Ele
       <Tabs
         tabs={[
           { name: 'overview', text: 'Overview', content: <Summary {...props} /> },
+          { name: 'definition', text: 'Definition', content: definition },
           { name: 'logs', text: 'Logs', content: <ServiceLogs {...props} /> },
           { name: 'update', text: 'Last update', content: lastUpdate },
           { name: 'explain', text: 'Explain', content: explanation },
@@ -96,6 +104,11 @@ function Summary({ service, tasks }: ServiceProps): JSX.Element {
           ]}
         />
       </Card>
+      {service.IsScheduled && (
+        <OnManager what="The schedule">
+          <Schedule service={service} />
+        </OnManager>
+      )}
       <UsageCharts kind="service" id={service.ID} />
       <Replicas tasks={tasks} />
       <Standbys serviceId={service.ID} />

@@ -11,10 +11,13 @@ import { Card, Page } from '../../components/layout.tsx'
 import { Empty, Loading, Notice, managerAdvice } from '../../components/notices.tsx'
 import { useCanChange, useSwarm } from '../../dashboard-context.ts'
 import { Link, pathOf, useQuery } from '../../router.tsx'
-import { deployCommand } from './draft.ts'
+import { deployCommand, originOf } from './draft.ts'
+import { OriginNotice } from './origin-notice.tsx'
 import { Messages, PlanView } from './plan-view.tsx'
 import { StackForm } from './stack-form.tsx'
 import { STACKS_PARENT, StackServices, useStack } from './stack-page.tsx'
+import { versionOf } from './stacks.ts'
+import { useDefinition } from './use-definition.ts'
 import { useDeployment, type Deployment } from './use-deployment.ts'
 import './stacks.css'
 
@@ -44,8 +47,29 @@ function Editor({ initialName }: { readonly initialName: string }): JSX.Element 
   const plan = (): void => {
     if (!isBusy) void deployment.plan()
   }
+  const isUntouched = draft.content === (draft.origin?.content ?? '')
+  const definition = useDefinition(initialName, isUntouched, deployment.edit)
+  const origin = originOf(draft)
+  if (definition.isLoading) return <Loading>Loading the current definition…</Loading>
   return (
     <>
+      {definition.error !== undefined && (
+        <Notice tone="warning">
+          <p>The current definition could not be loaded, so paste the whole stack file.</p>
+          <p class="sentence">{definition.error}</p>
+        </Notice>
+      )}
+      {origin && (
+        <OriginNotice
+          origin={origin}
+          isOutdated={
+            stage.type !== 'deploying' &&
+            stage.type !== 'deployed' &&
+            origin.version !== versionOf(stack)
+          }
+          onReload={definition.load}
+        />
+      )}
       <div class="columns stack-editor">
         <StackForm
           draft={draft}
@@ -121,10 +145,11 @@ function Controls({ deployment }: DeploymentProps): JSX.Element {
   const obstacle = useObstacle()
   const isPlanned = stage.type === 'planned'
   const flags = isPlanned || 'lines' in stage ? [] : ['--dry-run']
+  const hasCommand = originOf(draft) === undefined
   return (
     <>
-      <EquivalentCommand text={deployCommand(draft, ...flags)} />
-      {draft.variables.trim() !== '' && (
+      {hasCommand && <EquivalentCommand text={deployCommand(draft, ...flags)} />}
+      {hasCommand && draft.variables.trim() !== '' && (
         <p class="muted">The command reads the variables from .env next to stack.yml.</p>
       )}
       {obstacle !== undefined && <Notice tone="warning">{obstacle}</Notice>}
@@ -173,7 +198,7 @@ function DeployButton({ deployment, plan, obstacle }: DeployButtonProps): JSX.El
               : `Deploy and remove ${pluralise(removed.length, 'service')}?`
           }
           submitText="Deploy and remove"
-          command={deployCommand(draft)}
+          command={originOf(draft) === undefined ? deployCommand(draft) : ''}
           obstacle={obstacle}
           onSubmit={deploy}
           onClose={() => setIsAsking(false)}

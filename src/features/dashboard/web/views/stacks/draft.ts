@@ -1,6 +1,6 @@
 /** What the user has entered in the deployment form, and the request that it becomes. */
 import { POSTED_FILE, STACK_BYTES_MAX } from '../../../../../api/stacks/stack-json.ts'
-import type { StackRequestJson } from '../../../../../api/stacks/stack-json.ts'
+import type { StackDefinitionJson, StackRequestJson } from '../../../../../api/stacks/stack-json.ts'
 import { decodeSource } from '../../../../../compose/decode-source.ts'
 import { withDotEnv } from '../../../../../compose/variable-files.ts'
 import { commandLine } from '../../../actions.ts'
@@ -13,6 +13,24 @@ export interface Draft {
   readonly prune: boolean
   /** Whether the file has the meaning that it has in Compose. */
   readonly compose: boolean
+  readonly origin?: Origin
+}
+
+/** The definition of a running stack, from which a draft has started. */
+export interface Origin {
+  readonly content: string
+  readonly omitted: StackDefinitionJson['Omitted']
+  readonly isCompose: boolean
+  /** The stack's version at that time. */
+  readonly version: string
+}
+
+/** The first line of a definition. It disappears when the user replaces the whole text. */
+export const EDITING_MARK = '# Keep this line to deploy only your edits.'
+
+/** Returns the draft's origin, unless another file has replaced it. */
+export function originOf({ content, origin }: Draft): Origin | undefined {
+  return content.includes(EDITING_MARK) ? origin : undefined
 }
 
 export type TextField = 'content' | 'variables'
@@ -60,10 +78,9 @@ export function requestOf(draft: Draft): {
   const file = { file: VARIABLES_FILE, text: draft.variables }
   const entries = Object.entries(withDotEnv(file, {}, (notice) => notices.push(notice)))
   const Variables = Object.fromEntries(entries.map(([name, value = '']) => [name, value]))
-  return {
-    body: { Content: draft.content, Variables, Prune: draft.prune, Compose: draft.compose },
-    notices,
-  }
+  const origin = originOf(draft)
+  const rules = origin === undefined ? { Compose: draft.compose } : { Base: origin.content }
+  return { body: { Content: draft.content, Variables, Prune: draft.prune, ...rules }, notices }
 }
 
 export function deployCommand(

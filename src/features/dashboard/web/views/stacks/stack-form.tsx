@@ -4,7 +4,7 @@ import { useEffect, useRef, useState } from 'preact/hooks'
 import { messageOf } from '../../api/api.ts'
 import { Card } from '../../components/layout.tsx'
 import { Notice } from '../../components/notices.tsx'
-import { lineRange, readFile, type Draft, type Location } from './draft.ts'
+import { lineRange, originOf, readFile, type Draft, type Location } from './draft.ts'
 
 const EXAMPLE = 'services:\n  web:\n    image: web:${TAG}\n    ports: ["8080:80"]'
 
@@ -40,7 +40,7 @@ export function StackForm({ draft, isLocked, onChange, onSubmit }: StackFormProp
     ...PRIVATE_TEXT,
     id: `stack-${field}`,
     value: draft[field],
-    readOnly: isLocked,
+    readOnly: isLocked || (field === 'name' && originOf(draft) !== undefined),
     onInput: (event: { readonly currentTarget: HTMLInputElement }) =>
       onChange({ [field]: event.currentTarget.value }),
   })
@@ -81,9 +81,10 @@ export function StackForm({ draft, isLocked, onChange, onSubmit }: StackFormProp
 }
 
 function Checkboxes({ draft, isLocked, onChange }: Omit<StackFormProps, 'onSubmit'>): JSX.Element {
+  const isEdit = originOf(draft) !== undefined
   return (
     <>
-      {CHECKBOXES.map(([option, text]) => (
+      {CHECKBOXES.filter(([option]) => !isEdit || option !== 'compose').map(([option, text]) => (
         <label key={option}>
           <input
             type="checkbox"

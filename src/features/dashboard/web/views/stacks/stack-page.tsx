@@ -12,6 +12,7 @@ import { useSwarm } from '../../dashboard-context.ts'
 import { Link } from '../../router.tsx'
 import { problemsOf } from '../../swarm/states.ts'
 import { serviceColumns } from '../service/service-list.tsx'
+import { RemoveStack } from './remove-stack.tsx'
 import { DEPLOY_PATH, stacksOf, taskCounts, type Stack } from './stacks.ts'
 
 export const STACKS_PARENT = { text: 'Stacks', href: '/stacks' }
@@ -32,7 +33,7 @@ export function StackPage({ name }: { readonly name: string }): JSX.Element {
         stack &&
         `${pluralise(stack.services.length, 'service')}, ${taskCounts(stack.services)} tasks running`
       }
-      actions={deploy}
+      actions={[deploy, stack && <RemoveStack name={name} />]}
     >
       {stack === undefined ? (
         <Empty title="There is no stack with this name">It may have been removed.</Empty>

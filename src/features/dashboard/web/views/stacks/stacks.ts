@@ -52,3 +52,8 @@ export function portsText(services: readonly ServiceSummary[]): string {
 export function lastUpdateMs(services: readonly ServiceSummary[]): number {
   return Math.max(...services.map(({ UpdatedAt }) => Date.parse(UpdatedAt)))
 }
+
+/** Returns a string that changes whenever a service of the stack is added, changed or removed. */
+export function versionOf(stack: Stack | undefined): string {
+  return (stack?.services ?? []).map(({ ID, SpecVersion }) => `${ID} ${SpecVersion}`).join()
+}

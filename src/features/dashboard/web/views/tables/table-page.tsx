@@ -56,6 +56,8 @@ interface TablePageProps<T> {
   /** If set, only a manager has the data. This is the subject of the sentence that says so. */
   readonly managerOnly?: string
   readonly resource: Resource<T>
+  /** Controls to show next to the title. */
+  readonly actions?: ComponentChildren
   readonly children: (data: T) => ComponentChildren
 }
 
@@ -79,7 +81,7 @@ export function TablePage<T>(props: TablePageProps<T>): JSX.Element {
     </>
   )
   return (
-    <Page title={title} subtitle={subtitle} actions={age}>
+    <Page title={title} subtitle={subtitle} actions={[age, props.actions]}>
       {managerOnly === undefined ? content : <OnManager what={managerOnly}>{content}</OnManager>}
     </Page>
   )

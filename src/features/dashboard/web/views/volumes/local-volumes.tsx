@@ -1,4 +1,4 @@
-/** `/volumes`: the volumes of the node that serves the dashboard. */
+/** The volumes of the node that serves the dashboard, if it cannot list those of all nodes. */
 import type { JSX } from 'preact'
 import { Empty } from '../../components/notices.tsx'
 import { Table, type Column } from '../../components/table.tsx'
@@ -10,14 +10,14 @@ import {
   timeColumn,
   useListing,
   usersColumn,
-} from './table-page.tsx'
-import type { Labels, User } from './table-page.tsx'
+} from '../tables/table-page.tsx'
+import type { Labels, User } from '../tables/table-page.tsx'
 import type { VolumeJson } from '../../../../../api/volumes/volume-json.ts'
 import type { ContainerJson } from '../../../../../api/containers/container-list-json.ts'
 
 const SERVICE_LABEL = 'com.docker.swarm.service.name'
 
-export function Volumes(): JSX.Element {
+export function LocalVolumes({ reason }: { readonly reason: string }): JSX.Element {
   const { Name: node } = useSwarm().source
   // A volume's name may come from a template, so its users are found among containers, not specs.
   const resource = both(
@@ -33,7 +33,7 @@ export function Volumes(): JSX.Element {
     ...labelColumns<VolumeJson>((volume) => volume.Labels),
     timeColumn('Created', ({ CreatedAt }) => CreatedAt),
   ]
-  const subtitle = `These volumes are on ${node}. Other nodes list theirs in their own dashboards.`
+  const subtitle = `These volumes are on ${node}. ${reason}`
   return (
     <TablePage title="Volumes" subtitle={subtitle} command="skein volume ls" resource={resource}>
       {([{ Volumes: rows }, containers]) => (
