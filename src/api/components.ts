@@ -65,6 +65,8 @@ export interface DaemonSettings {
   readonly proxies: Readonly<Record<'http' | 'https' | 'exempt', string>>
   /** Whether the daemon runs with `--offline`. */
   readonly isOffline: boolean
+  /** Describes the settings that have no effect, such as a misspelt variable. */
+  readonly warnings?: readonly string[]
 }
 
 /** Dependencies of the API server. */

@@ -4,19 +4,22 @@ import { systemClock } from '../base/clock.ts'
 import { readTextFile } from '../base/json-file.ts'
 import { systemRandom } from '../base/random.ts'
 import { requireDaemonBuild, requireDaemonPlatform } from '../host/requirements/linux.ts'
+import { ignoredSettings } from '../setup/ignored-settings.ts'
 import { SETTINGS_PATH } from '../setup/install/paths.ts'
 import { assertRootWithSystemd } from '../setup/install/prerequisites.ts'
 import {
   parseSettings,
+  repairSettings,
   settingsTemplate,
   variableName,
   withSettings,
   type Settings,
 } from '../setup/install/settings-file.ts'
 import type { DaemonOptions } from '../setup/daemon-options.ts'
-import { checkRuntimeOptions } from '../runtime/classes/runtime-definition.ts'
 import { assertPurgeTarget, hostFlag } from './client/hosts.ts'
 import { ACTION_FLAGS } from './flags/daemon-actions.ts'
+import { SettingReader, isPathFlag, trimPath } from './flags/setting-reader.ts'
+import { readSettingsFile } from './setting-warnings.ts'
 import { Arguments } from './parser/arguments.ts'
 import { invalidFlag, usageError, type CommandContext, type Flag } from './parser/command.ts'
 import { featureHooks } from './commands.ts'
@@ -28,7 +31,8 @@ interface Invocation {
   readonly args: Arguments
   /** The flags that are options of the daemon. */
   readonly flags: readonly Flag[]
-  readonly parse: (args: Arguments, variables: CommandContext['environment']) => DaemonOptions
+  /** Its errors name flags, even for a value from a variable. */
+  readonly parse: (reader: SettingReader) => DaemonOptions
 }
 
 /** The valid combinations of action flags, in the order of `ACTION_FLAGS`. */
@@ -58,15 +62,29 @@ async function runInstall(invocation: Invocation): Promise<void> {
   const changes = flagsAsSettings(flags, args)
   assertLocal(invocation, '--install')
   requireDaemonBuild()
-  const existing = (await readTextFile(SETTINGS_PATH)) ?? settingsTemplate(flags)
-  const settingsText = withSettings(existing, changes)
-  const options = serviceOptions(invocation, parseSettings(settingsText))
+  const existing = (await readSettingsFile()) ?? settingsTemplate(flags)
+  const settingsText = withSettings(repairSettings(existing), changes)
+  const options = await checkedOptions(invocation, parseSettings(settingsText))
   assertRootWithSystemd('--install')
-  await checkRuntimeOptions(options.runtimes)
+  for (const warning of ignoredSettings(flags, {}, settingsText)) {
+    context.console.writeError(`WARNING: ${warning}\n`)
+  }
   const { install } = await import('../setup/install/install.ts')
   await install({ settingsText, options, isForced: args.flag('force') }, (line) =>
     context.console.write(`${line}\n`),
   )
+}
+
+/** An error names the flag if it was given, or else the variable in the settings file. */
+async function checkedOptions(invocation: Invocation, settings: Settings): Promise<DaemonOptions> {
+  const { flags, args } = invocation
+  try {
+    const options = serviceOptions(invocation, settings)
+    await (await import('../daemon/check-options.ts')).checkOptions(options)
+    return options
+  } catch (error) {
+    throw new SettingReader(flags, args, settings).attribute(error)
+  }
 }
 
 async function runUninstall(invocation: Invocation): Promise<void> {
@@ -90,14 +108,19 @@ async function runUninstall(invocation: Invocation): Promise<void> {
 }
 
 /** Returns the options of the service, which has no flags and runs in the root directory. */
-function serviceOptions({ parse }: Invocation, settings: Partial<Settings>): DaemonOptions {
-  const options = parse(new Arguments(new Map(), []), settings)
+function serviceOptions({ flags, parse }: Invocation, settings: Partial<Settings>): DaemonOptions {
+  const options = parse(new SettingReader(flags, new Arguments(new Map(), []), settings))
   return { ...options, dataDirectory: resolve('/', options.dataDirectory) }
 }
 
-async function runPurge({ context, args, parse }: Invocation): Promise<void> {
-  const { environment, hostChoice = {} } = context
-  const options = parse(args, environment)
+/** Returns the options from the flags and the environment of this command. */
+function ownOptions({ context, args, flags, parse }: Invocation): DaemonOptions {
+  return new SettingReader(flags, args, context.environment).read(parse)
+}
+
+async function runPurge(invocation: Invocation): Promise<void> {
+  const { environment, hostChoice = {} } = invocation.context
+  const options = ownOptions(invocation)
   assertPurgeTarget(hostChoice, environment, options)
   await purge(options)
 }
@@ -116,12 +139,12 @@ async function purge(options: DaemonOptions): Promise<void> {
   )
 }
 
-async function runStopTasks({ context, args, parse }: Invocation): Promise<void> {
-  const selector = hostFlag(context.hostChoice ?? {})
+async function runStopTasks(invocation: Invocation): Promise<void> {
+  const selector = hostFlag(invocation.context.hostChoice ?? {})
   if (selector !== undefined) {
     throw usageError(`--stop-tasks cannot be used with ${selector}; run it on the node itself`)
   }
-  const options = parse(args, context.environment)
+  const options = ownOptions(invocation)
   const { openLog } = await import('../setup/system/open-log.ts')
   const { stopTasks } = await import('../setup/stop-tasks.ts')
   const components = { clock: systemClock, random: systemRandom, log: openLog(options) }
@@ -145,11 +168,11 @@ function flagsAsSettings(flags: readonly Flag[], args: Arguments): Settings {
   return Object.fromEntries(given.map((flag) => [variableName(flag.name), savedValue(flag, args)]))
 }
 
-function savedValue({ name, kind, value }: Flag, args: Arguments): string {
+function savedValue(flag: Flag, args: Arguments): string {
+  const { name, kind } = flag
   const text = kind === 'list' ? args.list(name).join(',') : (args.text(name) ?? '')
   if (/\p{Cc}/u.test(text)) throw invalidFlag(name, text, 'must not contain control characters')
-  const isPath = value === 'path' || name === 'data-dir' || name === 'socket'
-  return isPath && text !== '' ? resolve(text.replace(/^unix:\/\//, '')) : text
+  return isPathFlag(flag) && text !== '' ? resolve(trimPath(text)) : text
 }
 
 /** The service takes nothing from the caller's environment, and is always on this machine. */

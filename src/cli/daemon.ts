@@ -6,11 +6,9 @@
 import { flushCompileCache } from 'node:module'
 import { isIP } from 'node:net'
 import { join } from 'node:path'
-import { parseRate, parseUint } from '../formats/quantity.ts'
-import { checkRuntimeOptions } from '../runtime/classes/runtime-definition.ts'
 import { parseNodeResources, type GenericResource } from '../store/specs/generic-resources.ts'
 import type { Arguments } from './parser/arguments.ts'
-import { invalidFlag, type Command, type CommandContext, type Flag } from './parser/command.ts'
+import { invalidFlag, type Command, type Flag } from './parser/command.ts'
 import {
   BALANCERS,
   DATA_DIRECTORY_DEFAULT,
@@ -25,12 +23,13 @@ import { noteFailedStart } from '../setup/trials/failed-trial.ts'
 import { defaultDataDirectory } from './default-paths.ts'
 import { ADDRESS_POOL_RULE, parseAddressPools } from './flags/address-pools.ts'
 import { ACTION_FLAGS } from './flags/daemon-actions.ts'
-import { PORT_MAX, isOn, oneOf, parseBoolean } from './flags/daemon-values.ts'
+import { PORT_MAX, isOff, oneOf, parseBoolean } from './flags/daemon-values.ts'
+import { parseImageRate } from './flags/image-rate.ts'
 import { METRICS_FLAGS, parseMetricsPort } from './flags/metrics-flags.ts'
 import { RUNTIME_FLAGS, runtimeOptions } from './flags/runtime-flags.ts'
+import { SettingReader } from './flags/setting-reader.ts'
 import { UI_FLAGS, parseUiPort } from './flags/ui-flags.ts'
 import { UNLOCK_FLAGS, parseUnlockTpm } from './flags/unlock-flags.ts'
-import { REGISTRY_NETWORK, IMAGE_RATE_MIN, type NetworkRate } from '../image/peers/image-rates.ts'
 import { SOCKET_PATH_DEFAULT } from '../http/callers.ts'
 
 /** Maximum length of a DNS name (RFC 1035, 2.3.4). */
@@ -195,8 +194,8 @@ export const daemon: Command = {
   maximum: 0,
   flags: [...OPTION_FLAGS, ...ACTION_FLAGS],
   async run(context, args) {
-    const parse = (flags: Arguments, variables: CommandContext['environment']): DaemonOptions =>
-      daemonOptions(flags, variables, {
+    const parse = (reader: SettingReader): DaemonOptions =>
+      readOptions(reader, {
         isRoot: process.getuid?.() === 0,
         dataDirectory: defaultDataDirectory(context.environment),
         isTerminal: process.stderr.isTTY,
@@ -205,20 +204,43 @@ export const daemon: Command = {
       const { runAction } = await import('./daemon-actions.ts')
       await runAction({ context, args, flags: OPTION_FLAGS, parse })
     } else {
-      await runNode(() => parse(args, context.environment)).catch(noteFailedStart)
+      const reader = new SettingReader(OPTION_FLAGS, args, context.environment)
+      await runNode(reader, parse).catch(noteFailedStart)
     }
     return 0
   },
 }
 
-async function runNode(readOptions: () => DaemonOptions): Promise<void> {
-  const options = readOptions()
-  await checkRuntimeOptions(options.runtimes)
-  const node = await import('../daemon/daemon.ts')
-  // Flush the compile cache now instead of at exit: the daemon may be killed at any time, and its
-  // next start should still be fast.
-  flushCompileCache()
-  await node.runDaemon(options)
+async function runNode(
+  reader: SettingReader,
+  parse: (reader: SettingReader) => DaemonOptions,
+): Promise<void> {
+  const options = reader.read(parse)
+  const { checkOptions, createDirectories } = await import('../daemon/check-options.ts')
+  const { daemonWarnings } = await import('./setting-warnings.ts')
+  try {
+    await checkOptions(options)
+    await createDirectories(options)
+    const warnings = await daemonWarnings(OPTION_FLAGS, reader.environment)
+    const node = await import('../daemon/daemon.ts')
+    // Flush the compile cache now instead of at exit: the daemon may be killed at any time, and its
+    // next start should still be fast.
+    flushCompileCache()
+    await node.runDaemon({ ...withVariables(options, reader.variables), warnings })
+  } catch (error) {
+    throw reader.attribute(error)
+  }
+}
+
+/** The optional ports report their problems while the daemon runs, and name their own settings. */
+function withVariables(options: DaemonOptions, variables: readonly string[]): DaemonOptions {
+  const { metricsPort, uiPort, registryListen } = options
+  return {
+    ...options,
+    metricsPort: metricsPort && { ...metricsPort, variables },
+    uiPort: uiPort && { ...uiPort, variables },
+    registryListen: registryListen && { ...registryListen, variables },
+  }
 }
 
 /** Facts about the host that determine the defaults. */
@@ -238,14 +260,14 @@ export function daemonOptions(
   environment: Readonly<Record<string, string | undefined>>,
   host: DaemonHost,
 ): DaemonOptions {
-  const option = (name: string): string | undefined => {
-    const variable = environment[`SKEIN_${name.toUpperCase().replaceAll('-', '_')}`]
-    return args.text(name) ?? (variable === '' ? undefined : variable)
-  }
-  const options = (name: string): readonly string[] => {
-    const all = args.list(name)
-    return all.length > 0 ? all : (option(name) ?? '').split(',').filter((item) => item !== '')
-  }
+  const settings = new SettingReader(OPTION_FLAGS, args, environment)
+  return settings.read((reader) => readOptions(reader, host))
+}
+
+function readOptions(
+  { option, options, environment }: SettingReader,
+  host: DaemonHost,
+): DaemonOptions {
   const dataDirectory = option('data-dir') ?? host.dataDirectory ?? DATA_DIRECTORY_DEFAULT
   const isolation = option('isolation')
   const isSystemDaemon = host.isRoot && dataDirectory === DATA_DIRECTORY_DEFAULT
@@ -253,13 +275,12 @@ export function daemonOptions(
     dataDirectory,
     listenAddress: withPort(option('listen-addr') ?? LISTEN_ADDRESS_DEFAULT),
     advertiseAddress: option('advertise-addr') ?? '',
-    discovery: isOn('discovery', option('discovery')),
-    seeds: options('seed').map((text) => validateHostAndPort('seed', text)),
+    discovery: parseBoolean('discovery', option('discovery') ?? 'on'),
+    seeds: options('seed').map((text) => validateHostAndPort('seed', withBrackets(text))),
     hostname: validateHostName(option('hostname') ?? ''),
-    socketPath: socketPath(
+    socketPath:
       option('socket') ?? (isSystemDaemon ? SOCKET_PATH_DEFAULT : join(dataDirectory, SOCKET_NAME)),
-    ),
-    dockerSocket: isOn('docker-socket', option('docker-socket'), 'off'),
+    dockerSocket: parseBoolean('docker-socket', option('docker-socket')),
     balancer: oneOf('balancer', option('balancer') ?? 'auto', BALANCERS),
     addressPools: parseAddressPoolFlags(options('default-address-pool')),
     isolation:
@@ -276,8 +297,8 @@ export function daemonOptions(
     imageRates: options('image-rate').map(parseImageRate),
     metricsPort: parseMetricsPort(option),
     uiPort: parseUiPort(option),
-    statsHistory: isOn('stats-history', option('stats-history')),
-    logLevel: oneOf('log-level', option('log-level') ?? 'info', LOG_LEVELS),
+    statsHistory: parseBoolean('stats-history', option('stats-history') ?? 'on'),
+    logLevel: parseLogLevel(option('log-level')),
     logFormat: oneOf('log-format', option('log-format') ?? (host.isTerminal ? 'text' : 'json'), [
       'text',
       'json',
@@ -285,9 +306,20 @@ export function daemonOptions(
   }
 }
 
-/** Appends the default port to an address that has none. IPv6 addresses must be in brackets. */
+function parseLogLevel(text = 'info'): DaemonOptions['logLevel'] {
+  return oneOf('log-level', text.replace(/^warning$/i, 'warn'), LOG_LEVELS)
+}
+
+/** Completes a listen address that has only a host or only a port. */
 function withPort(address: string): string {
-  return /:\d+$/.test(address) && !/^[^[]*:.*:/.test(address) ? address : `${address}:2377`
+  const [, port] = /^:?(\d+)$/.exec(address) ?? []
+  if (port !== undefined) return `0.0.0.0:${port}`
+  const text = withBrackets(address)
+  return /(?:^[^[]*|\]):/.test(text) ? text : `${text}:2377`
+}
+
+function withBrackets(host: string): string {
+  return isIP(host) === 6 ? `[${host}]` : host
 }
 
 /**
@@ -321,15 +353,16 @@ function validateInsecureRegistry(text: string): string {
 
 /** Parses a URL such as `https://mirror.example:5000/hub`, and drops a trailing slash. */
 function parseMirrorUrl(text: string): string {
-  const url = /^https?:\/\/[^/@?#]+(\/[^?#]*)?$/.test(text) ? URL.parse(text) : null
+  const url = /^https?:\/\/[^/@?#]+(\/[^?#]*)?$/i.test(text) ? URL.parse(text) : null
   if (url !== null) return `${url.origin}${url.pathname.replace(/\/+$/, '')}`
   throw invalidFlag('registry-mirror', text, 'must be a URL: https://HOST[:PORT][/PATH]')
 }
 
 /** Parses `127.0.0.1:5000` or `[::1]:5000`. Returns undefined for `off`. */
 function parseRegistryListen(text = REGISTRY_LISTEN_DEFAULT): DaemonOptions['registryListen'] {
-  if (text === 'off') return undefined
-  const [, host = '', port = ''] = /^(127(?:\.\d{1,3}){3}|\[::1\]):(\d{1,5})$/.exec(text) ?? []
+  if (isOff(text)) return undefined
+  const numeric = text.replace(/^localhost:/i, '127.0.0.1:')
+  const [, host = '', port = ''] = /^(127(?:\.\d{1,3}){3}|\[::1\]):(\d{1,5})$/.exec(numeric) ?? []
   const address = host.replace(/[[\]]/g, '')
   const isPort = Number(port) > 0 && Number(port) <= PORT_MAX
   if (isIP(address) !== 0 && isPort) return { host: address, port: Number(port) }
@@ -352,29 +385,4 @@ function parseAddressPoolFlags(
   const pools = parseAddressPools(values)
   if (pools !== undefined) return pools
   throw invalidFlag('default-address-pool', values.join(','), ADDRESS_POOL_RULE)
-}
-
-/** Parses a limit such as `500k`, `10.0.0.0/8=800kbit` or `registry=unlimited`. */
-function parseImageRate(text: string): NetworkRate {
-  const [, network = '', rate = ''] = /^(?:([^=]*)=)?(.*)$/.exec(text) ?? []
-  if (text.includes('=') && network !== REGISTRY_NETWORK && !isNetwork(network)) {
-    const rule = 'NETWORK must be a subnet (10.0.0.0/8, fd00::/8), an IP address or "registry"'
-    throw invalidFlag('image-rate', text, rule)
-  }
-  const bytesPerSecond = rate === 'unlimited' ? Infinity : parseRate(rate)
-  if (bytesPerSecond >= IMAGE_RATE_MIN) return { network, bytesPerSecond, text }
-  const rule =
-    'RATE must be in bytes per second (500k, 2M, 1.5MB/s) or bits per second (800kbit, 2Mbit/s) ' +
-    'and at least 1k, or "unlimited"'
-  throw invalidFlag('image-rate', text, rule)
-}
-
-function isNetwork(text: string): boolean {
-  const [address = '', prefix, ...rest] = text.split('/')
-  const bits = { 0: -1, 4: 32, 6: 128 }[isIP(address)] ?? -1
-  return bits > 0 && rest.length === 0 && (prefix === undefined || parseUint(prefix) <= bits)
-}
-
-function socketPath(text: string): string {
-  return text.replace(/^unix:\/\//, '')
 }

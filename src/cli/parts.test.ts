@@ -336,7 +336,7 @@ test('a boolean daemon flag can be set through an environment variable', (t) => 
   t.false(parseNoNewPrivileges('False'))
   t.false(parseNoNewPrivileges('true', '--no-new-privileges=false'))
   t.throws(() => parseNoNewPrivileges('maybe'), {
-    message: /"--no-new-privileges" flag: must be one of/,
+    message: /for SKEIN_NO_NEW_PRIVILEGES: must be one of/,
   })
 })
 

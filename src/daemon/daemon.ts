@@ -42,6 +42,7 @@ export async function runDaemon(options: DaemonOptions): Promise<void> {
   tuneV8()
   const log = openLog(options)
   surviveDiskErrors(log)
+  for (const reason of options.warnings ?? []) log.warn({ reason }, 'a setting has no effect')
   const stopSignal = Promise.withResolvers<NodeJS.Signals>()
   process.on('SIGTERM', stopSignal.resolve)
   process.on('SIGINT', stopSignal.resolve)

@@ -1,6 +1,6 @@
 /**
- * Parses numbers with units, as used in Docker's flags and in Dockerfiles. Every parser returns NaN
- * for invalid input. Behaviour follows Go's `time.ParseDuration` and Docker's `opts.MemBytes` and
+ * Parses numbers with units, as used in Docker's flags and in Dockerfiles. A number is NaN if
+ * its text is invalid. Behaviour follows Go's `time.ParseDuration` and Docker's `opts.MemBytes` and
  * `opts.NanoCPUs`.
  */
 
@@ -28,6 +28,12 @@ export function parseUint(text: string): number {
   return /^\d{1,15}$/.test(text) ? Number(text) : NaN
 }
 
+/** Parses `on`, `yes`, `true`, `1` and their opposites in any case, or else returns undefined. */
+export function parseSwitch(text: string): boolean | undefined {
+  if (/^(?:1|t|true|y|yes|on|enabled?)$/i.test(text.trim())) return true
+  return /^(?:0|f|false|n|no|off|disabled?)$/i.test(text.trim()) ? false : undefined
+}
+
 /** Parses a number of CPUs into billionths of a CPU. */
 export function parseCpus(text: string): number {
   return /^\d+(\.\d+)?$|^\.\d+$/.test(text) ? Math.round(Number(text) * 1e9) : NaN
@@ -43,8 +49,8 @@ export function parseBytes(text: string): number {
 /** Parses `500k`, `1.5MB/s` or `800kbit` into bytes per second, using powers of 1000. */
 export function parseRate(text: string): number {
   const match = /^(\d+(?:\.\d+)?) ?([kmg]?)(B|bit)?(?:\/s)?$/.exec(
-    // Accept `K`, `M` and `G` in either case, but not `b`, which could mean bits or bytes.
-    text.replace(/[KMG]/, (unit) => unit.toLowerCase()),
+    // Case is ignored, except that `b` is refused: it could mean bits or bytes.
+    text.replace(/[KMGS]|bit/gi, (unit) => unit.toLowerCase()),
   )
   if (match === null) return NaN
   const [, amount, unit = '', measure] = match

@@ -7,6 +7,7 @@ import type { Socket } from 'node:net'
 import { errorText, isSwarmError, systemErrorCode } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import { RetryLoop } from '../base/retry-loop.ts'
+import { withVariableNames } from '../base/setting-variables.ts'
 import type { HttpServer } from './http-server.ts'
 import type { ListenAddress, PortStatus } from './port-settings.ts'
 import type { BaseComponents } from '../base/components.ts'
@@ -75,7 +76,7 @@ export class NetworkPort implements PortStatus, AsyncDisposable {
   }
 
   async #attempt(): Promise<void> {
-    const { name, createServer, onAttempt } = this.#options
+    const { name, address, createServer, onAttempt } = this.#options
     try {
       const server = await createServer()
       await this.#listen(server)
@@ -83,7 +84,7 @@ export class NetworkPort implements PortStatus, AsyncDisposable {
       this.#problem = undefined
       this.#log.info({ url: this.url }, `${name} port is listening`)
     } catch (error) {
-      const reason = this.#explain(error)
+      const reason = withVariableNames(this.#explain(error), address.variables)
       if (reason !== this.#problem) this.#log.warn({ reason }, `${name} port is not listening`)
       this.#problem = reason
     }

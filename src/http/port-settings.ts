@@ -4,6 +4,8 @@ export interface ListenAddress {
   /** An IP address, or undefined for all IPv4 and IPv6 addresses. */
   readonly host: string | undefined
   readonly port: number
+  /** The daemon's variables that are in effect, which messages name instead of their flags. */
+  readonly variables?: readonly string[]
 }
 
 /** Paths of PEM files. */

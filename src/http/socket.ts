@@ -14,18 +14,20 @@ const SOCKET_UMASK = 0o117
 /** Maximum socket path length on Linux (`sun_path`, without the terminating NUL). */
 const SOCKET_PATH_BYTES_MAX = 107
 
+/** @throws INVALID_ARGUMENT */
+export function assertSocketPathFits(path: string): void {
+  if (Buffer.byteLength(path) <= SOCKET_PATH_BYTES_MAX) return
+  const problem = `the path is longer than ${SOCKET_PATH_BYTES_MAX} bytes, which is Linux's limit`
+  throw new SwarmError('INVALID_ARGUMENT', `socket ${path}: ${problem}`)
+}
+
 /**
  * Prepares the path for listening: creates its directory and removes a stale socket.
  * @throws FAILED_PRECONDITION if a process is listening there or the path is not a socket;
  * INVALID_ARGUMENT if the path is too long
  */
 async function claimSocketPath(path: string): Promise<void> {
-  if (Buffer.byteLength(path) > SOCKET_PATH_BYTES_MAX) {
-    throw new SwarmError(
-      'INVALID_ARGUMENT',
-      `socket ${path}: longer than ${SOCKET_PATH_BYTES_MAX} bytes`,
-    )
-  }
+  assertSocketPathFits(path)
   await mkdir(dirname(path), { recursive: true })
   const stats = await lstatIfExists(path)
   if (stats === undefined) return

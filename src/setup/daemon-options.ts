@@ -5,7 +5,11 @@ import type { TpmOptions } from '../cluster/tpm/tpm.ts'
 import type { AddressPool } from '../network/local/local-network.ts'
 import type { GenericResource } from '../store/specs/generic-resources.ts'
 import type { NetworkRate } from '../image/peers/image-rates.ts'
-import type { DashboardPortOptions, MetricsPortOptions } from '../http/port-settings.ts'
+import type {
+  DashboardPortOptions,
+  ListenAddress,
+  MetricsPortOptions,
+} from '../http/port-settings.ts'
 
 export const LOG_LEVELS = ['debug', 'info', 'warn', 'error'] as const
 
@@ -70,7 +74,7 @@ export interface DaemonOptions {
   /** Stops the node from asking registries and mirrors on its own. */
   readonly offline?: boolean
   /** Loopback address at which other engines can push and pull images. Disabled if undefined. */
-  readonly registryListen?: { readonly host: string; readonly port: number } | undefined
+  readonly registryListen?: (ListenAddress & { readonly host: string }) | undefined
   /** Bandwidth limits for image transfers. */
   readonly imageRates?: readonly NetworkRate[]
   /** The TCP port for metrics and health checks. Disabled if undefined. */
@@ -81,6 +85,8 @@ export interface DaemonOptions {
   readonly statsHistory?: boolean
   /** `text` writes short human-readable lines; `json` writes one object per line. */
   readonly logFormat: 'text' | 'json'
+  /** Describes the settings that have no effect, such as a misspelt variable. */
+  readonly warnings?: readonly string[]
 }
 
 /** The default listen address: Docker Swarm's port, on all addresses. */

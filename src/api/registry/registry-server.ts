@@ -9,6 +9,7 @@ import { AssertionError } from '../../base/assert.ts'
 import { SwarmError, errorText, isSwarmError, hasErrno } from '../../base/errors.ts'
 import { Lazy } from '../../base/lazy.ts'
 import { RetryLoop } from '../../base/retry-loop.ts'
+import { withVariableNames } from '../../base/setting-variables.ts'
 import type { Change } from '../../store/view.ts'
 import { HttpServer } from '../../http/http-server.ts'
 import type { RegistryEndpoint } from '../components.ts'
@@ -19,14 +20,14 @@ import { RegistryAccess } from './access.ts'
 import { RegistryPasswords } from './passwords.ts'
 import type { RegistryComponents, RegistryHandler } from './interfaces.ts'
 import { jsonReply, registryErrorReply } from './replies.ts'
+import type { ListenAddress } from '../../http/port-settings.ts'
 
 /** Backoff between attempts to listen. */
 const RETRY_BACKOFF = { backoffMinMs: 1_000, backoffMaxMs: 30_000 }
 
 /** A loopback address and a port. */
-interface RegistryAddress {
+interface RegistryAddress extends ListenAddress {
   readonly host: string
-  readonly port: number
 }
 
 /** Starts the endpoint, even if its address is currently in use. */
@@ -57,10 +58,11 @@ export class RegistryServer implements RegistryEndpoint, AsyncDisposable {
   constructor(
     components: RegistryComponents,
     passwords: RegistryPasswords,
-    { host, port }: RegistryAddress,
+    address: RegistryAddress,
   ) {
     this.#components = components
-    this.#bindAddress = { host, port }
+    const { host, port } = address
+    this.#bindAddress = address
     this.address = host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`
     this.#passwords = passwords
     const callers = components.localCallers
@@ -135,8 +137,11 @@ export class RegistryServer implements RegistryEndpoint, AsyncDisposable {
 
   #reportProblem(reason: string): void {
     const nextPort = this.#bindAddress.port + 1
-    const advice = `choose another address: skein daemon --registry-listen 127.0.0.1:${nextPort}`
-    const problem = `${this.address}: ${reason}; ${advice}`
+    const advice = `choose another address, such as --registry-listen 127.0.0.1:${nextPort}`
+    const problem = withVariableNames(
+      `${this.address}: ${reason}; ${advice}`,
+      this.#bindAddress.variables,
+    )
     if (this.#problem === problem) return
     this.#problem = problem
     this.#components.log.warn(

@@ -381,6 +381,7 @@ function warnings(components: ApiComponents): string[] | null {
       // The component that has a failure describes it elsewhere in the response.
       .filter(({ isExpected, isFailure }) => isExpected !== true && isFailure !== true)
       .map(({ message, advice }) => `${message}; ${advice}`),
+    ...(components.settings.warnings ?? []),
     ...linkWarnings(components),
     ...tpmWarnings(components),
     ...(store === undefined ? [] : lastCopyWarnings(store)),

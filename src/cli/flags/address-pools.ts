@@ -13,7 +13,9 @@ export const ADDRESS_POOL_RULE =
  * several. Returns undefined if a pool is invalid.
  */
 export function parseAddressPools(values: readonly string[]): AddressPools | undefined {
-  const fields = values.flatMap((value) => value.split(',')).map((field) => field.trim())
+  const fields = values
+    .flatMap((value) => value.split(','))
+    .map((field) => field.replace(/\s*=\s*/, '=').trim())
   const pools: AddressPools[number][] = []
   for (let index = 0; index < fields.length; index += 2) {
     const pair = fields.slice(index, index + 2).map((field) => field.toLowerCase())

@@ -33,7 +33,9 @@ test('any other port needs a token, client certificates or --metrics-insecure', 
     const flag = `--metrics-addr ${address}`
     t.throws(() => parse(flag), { message })
     t.throws(() => parse(`${flag} ${TLS}`), { message }, 'TLS alone does not authenticate clients')
-    t.throws(() => parse(flag, { SKEIN_METRICS_INSECURE: 'false' }), { message })
+    t.throws(() => parse(flag, { SKEIN_METRICS_INSECURE: 'false' }), {
+      message: /allow it with SKEIN_METRICS_INSECURE$/,
+    })
     const choices = [
       '--metrics-token-file t',
       `${TLS} --metrics-tls-client-ca ca.pem`,

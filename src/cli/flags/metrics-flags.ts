@@ -1,7 +1,7 @@
 /** The flags of `skein daemon` that open and protect the metrics port. */
 import type { DaemonOptions } from '../../setup/daemon-options.ts'
 import { invalidFlag, type Flag } from '../parser/command.ts'
-import { parseBoolean } from './daemon-values.ts'
+import { isOff, parseBoolean } from './daemon-values.ts'
 import { missingFlag, parseAddress, parseTls, type ReadOption } from './port-flags.ts'
 
 type PortOptions = NonNullable<DaemonOptions['metricsPort']>
@@ -38,7 +38,7 @@ export const METRICS_FLAGS: readonly Flag[] = [
 export function parseMetricsPort(option: ReadOption): PortOptions | undefined {
   const text = option('metrics-addr')
   const isInsecure = parseBoolean('metrics-insecure', option('metrics-insecure'))
-  if (text === 'off') return undefined
+  if (isOff(text)) return undefined
   if (text === undefined) {
     const file = FILE_FLAGS.find(({ name }) => option(name) !== undefined)
     const unused = isInsecure ? 'metrics-insecure' : file?.name

@@ -10,7 +10,7 @@ export type ReadOption = (name: string) => string | undefined
 /** Parses `IP:PORT`, `[IPV6]:PORT`, `localhost:PORT`, or `:PORT` for all addresses. */
 export function parseAddress(flag: string, text: string, examplePort: number): ListenAddress {
   const [, ipv6, ipv4, digits] = /^(?:\[(.+)\]|([^:]+))?:(\d{1,5})$/.exec(text) ?? []
-  const host = ipv4 === 'localhost' ? '127.0.0.1' : (ipv4 ?? ipv6)
+  const host = ipv4?.toLowerCase() === 'localhost' ? '127.0.0.1' : (ipv4 ?? ipv6)
   const port = Number(digits)
   const isHost = host === undefined || isIP(host) === (ipv6 === undefined ? 4 : 6)
   if (isHost && port > 0 && port <= PORT_MAX) return { host, port }

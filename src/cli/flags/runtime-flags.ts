@@ -55,7 +55,7 @@ export function runtimeOptions(
 ): RuntimeOptions {
   return parseRuntimeFlags({
     added: options('add-runtime'),
-    defaultName: option('default-runtime'),
+    defaultName: option('default-runtime')?.toLowerCase(),
     address: option('containerd'),
     remap: option('userns-remap'),
     cdiDirectories: options('cdi-spec-dir'),

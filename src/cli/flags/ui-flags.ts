@@ -1,5 +1,6 @@
 /** The flags of `skein daemon` that serve the dashboard on the network. */
 import type { Flag } from '../parser/command.ts'
+import { isOff } from './daemon-values.ts'
 import { missingFlag, parseAddress, parseTls, type ReadOption } from './port-flags.ts'
 import type { DashboardPortOptions } from '../../http/port-settings.ts'
 
@@ -34,7 +35,7 @@ export const UI_FLAGS: readonly Flag[] = [
  */
 export function parseUiPort(option: ReadOption): DashboardPortOptions | undefined {
   const text = option('ui-addr')
-  if (text === 'off') return undefined
+  if (isOff(text)) return undefined
   const tls = parseTls('ui', option)
   if (text !== undefined) return { ...parseAddress('ui-addr', text, EXAMPLE_PORT), tls }
   if (tls !== undefined) throw missingFlag('ui-tls-cert', `--ui-addr, such as :${EXAMPLE_PORT}`)

@@ -3,7 +3,13 @@ import type { ApiComponents } from '../../api/components.ts'
 import type { LogReader } from '../../logs/interfaces.ts'
 import { startRegistryServer, type RegistryServer } from '../../api/registry/registry-server.ts'
 import { ContainerApiServer, createApiServer } from '../../api/server.ts'
-import { SwarmError } from '../../base/errors.ts'
+import {
+  SwarmError,
+  errorText,
+  isSwarmError,
+  preconditionError,
+  systemErrorCode,
+} from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import { AllContainers, taskContainers } from '../../containers/all-containers.ts'
 import { NodeContainerInspector } from '../../containers/container-inspector.ts'
@@ -46,11 +52,18 @@ export async function openApi(
   // relayed requests before the server closes.
   started.use(relayListener)
 
-  const server = started.use(await createApiServer(components, { ...options, keeper: host.keeper }))
+  const server = started.use(
+    await createApiServer(components, { ...options, keeper: host.keeper }).catch(blameSocket),
+  )
   for (const { onListening } of features) await onListening?.((caller) => server.connect(caller))
   if (callers !== undefined) await grantSocketAccess(options.socketPath)
   if (options.dockerSocket === true) await openDockerSocket(base.log, options)
   engine.apiSocket.onListening()
+}
+
+function blameSocket(error: unknown): never {
+  if (!isSwarmError(error) && systemErrorCode(error) === undefined) throw error
+  throw preconditionError(`${errorText(error)}; choose another path with --socket`)
 }
 
 async function openRegistry(
@@ -112,6 +125,7 @@ export function buildApiComponents(
       insecureRegistries: options.insecureRegistries ?? [],
       proxies: describeProxies(process.env),
       isOffline: options.offline === true,
+      warnings: options.warnings ?? [],
     },
     pullPolicy: images.pullPolicy,
     localNetworks,

@@ -161,7 +161,8 @@ function listenError(addresses: readonly string[], cause: unknown): SwarmError {
   const reason = LISTEN_ERRORS[code]
   const message = `mesh: cannot listen on ${addressList}`
   if (reason === undefined) return new SwarmError('UNAVAILABLE', message, { cause })
-  return new SwarmError('UNAVAILABLE', `${message}: ${reason} (${code})`)
+  const advice = "to use another address, set --listen-addr or the daemon's SKEIN_LISTEN_ADDR"
+  return new SwarmError('UNAVAILABLE', `${message}: ${reason} (${code}); ${advice}`)
 }
 
 /** A libp2p node that exposes its connection upgrader. */

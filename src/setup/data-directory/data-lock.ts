@@ -15,6 +15,7 @@ import { SwarmError, errorText, isSwarmError, hasErrno } from '../../base/errors
 import { identifyProcess, identifyStartedProcess } from '../../host/process-identity.ts'
 import { withBallast } from '../../host/ballast.ts'
 
+export const DATA_DIRECTORY_MODE = 0o711
 export const LOCK_FILE = 'daemon.lock'
 const CLAIM_PREFIX = `${LOCK_FILE}.`
 
@@ -71,7 +72,7 @@ export async function lockDataDirectory(directory: string): Promise<DataLock> {
 }
 
 async function lock(directory: string): Promise<DataLock> {
-  await mkdir(directory, { recursive: true, mode: 0o711 })
+  await mkdir(directory, { recursive: true, mode: DATA_DIRECTORY_MODE })
   const claim = join(directory, `${CLAIM_PREFIX}${process.pid}`)
   const identity = `${process.pid}.${identifyStartedProcess(process.pid).startTime}`
   await rm(claim, { force: true })

@@ -1,13 +1,12 @@
 /** Reads and edits `/etc/default/skein`, which has the syntax of systemd's `EnvironmentFile=`. */
+import { variableName } from '../../base/setting-variables.ts'
+
+export { variableName }
 
 export type Settings = Readonly<Record<string, string>>
 
-const ASSIGNMENT = /^\s*(\w+)\s*=\s*(.*?)\s*$/
-
-/** Returns the variable for a daemon flag, such as `SKEIN_DATA_DIR` for `data-dir`. */
-export function variableName(flag: string): string {
-  return `SKEIN_${flag.toUpperCase().replaceAll('-', '_')}`
-}
+/** As in systemd, a byte order mark or `export` before the name makes the line invalid. */
+const ASSIGNMENT = /^[ \t]*(\w+)\s*=\s*(.*?)\s*$/
 
 /** Renders the daemon's options as commented-out variables. */
 export function settingsTemplate(
@@ -18,10 +17,18 @@ export function settingsTemplate(
   return [`${heading}\n`, ...variables].join('\n')
 }
 
-/** The last assignment to a variable wins. Values that span lines are not supported. */
+/** Rewrites the lines that a shell or an editor accepts, but that systemd would ignore. */
+export function repairSettings(text: string): string {
+  return text.replaceAll(/^\uFEFF?(?:[ \t]*export[ \t]+(?=\w+=))?/gm, '')
+}
+
+/**
+ * Returns the variables that systemd would set. The last assignment to a variable wins. Values that
+ * span lines are not supported.
+ */
 export function parseSettings(text: string): Settings {
   const settings: Record<string, string> = {}
-  for (const line of text.split('\n')) {
+  for (const line of text.split(/[\r\n]/)) {
     const [, name, value = ''] = ASSIGNMENT.exec(line) ?? []
     if (name !== undefined) settings[name] = unquote(value)
   }

@@ -1,7 +1,8 @@
 /** `skein doctor` */
 import { printableData } from '../../../base/printable.ts'
 import { requireLinux } from '../../../host/requirements/linux.ts'
-import { daemonOptions } from '../../daemon.ts'
+import { OPTION_FLAGS, daemonOptions } from '../../daemon.ts'
+import { settingFindings } from '../../setting-warnings.ts'
 import type { Arguments } from '../../parser/arguments.ts'
 import { CommandError, OBJECT_FORMAT_FLAG } from '../../parser/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
@@ -68,7 +69,8 @@ export const doctor: Command = {
       daemon,
       daemonTpm: daemon?.tpm,
     })
-    return printFindings(context, args, findings)
+    const ignored = await settingFindings(OPTION_FLAGS, environment)
+    return printFindings(context, args, [...findings, ...ignored])
   },
 }
 
