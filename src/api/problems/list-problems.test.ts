@@ -85,6 +85,23 @@ function withImage(spec: ServiceSpec, Image: string): ServiceSpec {
   return { ...spec, TaskTemplate: { ...spec.TaskTemplate, ContainerSpec: { Image } } }
 }
 
+for (const PublishMode of ['ingress', 'host'] as const) {
+  test(`a port in ${PublishMode} mode is reported until a node has its address`, async (t) => {
+    const { swarm, create, problems } = await start()
+    await create({
+      ...serviceSpec('web'),
+      Labels: { 'skein.publish': '192.0.2.0/24:81:80' },
+      EndpointSpec: { Ports: [{ TargetPort: 80, PublishedPort: 81, PublishMode }] },
+    })
+    t.like(problems(), [{ Kind: 'port-unserved', Subject: 'web' }])
+    t.regex(problems()[0]?.Reason ?? '', /^port 81\/tcp is not served: .* 192\.0\.2\.0\/24$/)
+    swarm.updateNode('n0', ({ description }) => ({
+      description: { ...description, addresses: ['192.0.2.7'] },
+    }))
+    t.deepEqual(problems(), [])
+  })
+}
+
 test('a node that has missed an update is reported until it has caught up', async (t) => {
   const { swarm, create, problems, kinds } = await start(2)
   const id = await create({ ...serviceSpec('agent'), Mode: { Global: {} } })

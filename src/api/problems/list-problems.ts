@@ -2,6 +2,7 @@
 import type { StoreView } from '../../store/view.ts'
 import { imageProblems } from './image-problems.ts'
 import { limitationProblems } from './limitation-problems.ts'
+import { portProblems } from './port-problems.ts'
 import type { Problem } from './problem.ts'
 import { ServiceHealthCache } from './service-health-cache.ts'
 import { localReport, swarmReport, workerReport } from './status-report.ts'
@@ -119,6 +120,7 @@ function swarmFacts(
     checks: [
       { isCause: true, problems: holds },
       { problems },
+      { problems: portProblems(store) },
       ...runProblemChecks(store, clock.wallMs()),
     ],
   }

@@ -39,6 +39,7 @@ export const PROBLEM_KINDS = [
   'crash-loop',
   'replicas-missing',
   'task-problem',
+  'port-unserved',
   'rebalance-paused',
   'schedule-blocked',
   'check-failing',
