@@ -213,3 +213,11 @@ function archiveWithUid(bytes: readonly number[]): Buffer {
 function archiveWithMetadata(flag: string, body: string): Buffer {
   return Buffer.concat([extensionEntry(flag, body), tarHeader({ path: 'after' }), tarEnd()])
 }
+
+test('a file that only starts with zeros is not an empty archive', (t) => {
+  t.deepEqual(read(Buffer.alloc(10_240)), [])
+  const diskImage = Buffer.concat([Buffer.alloc(1024), Buffer.from('superblock')])
+  for (const file of [diskImage, Buffer.alloc(17 * 2 ** 20)]) {
+    t.throws(() => read(file), { message: /not a tar archive/ })
+  }
+})

@@ -69,6 +69,9 @@ type State =
   | { readonly name: 'padding'; remaining: number }
   | { readonly name: 'ended' }
 
+/** tar pads an archive to a whole record, which is 10 KiB by default. */
+const PADDING_BYTES_MAX = 16 * 1024 * 1024
+
 /** Reads one archive. */
 export class TarReader {
   readonly #limits: TarLimits
@@ -78,6 +81,8 @@ export class TarReader {
   #state: State = { name: 'header' }
   #entries = 0
   #contentBytes = 0
+  /** Number of bytes after the end of an empty archive. */
+  #paddingBytes = 0
   #records = NO_RECORDS
   /** Metadata collected for the next entry. */
   #pax = NO_RECORDS
@@ -141,6 +146,7 @@ export class TarReader {
           break
         }
         case 'ended':
+          if (this.#entries === 0) this.#checkPadding(input)
           return
         default:
           state satisfies never
@@ -161,6 +167,14 @@ export class TarReader {
     if (!isAtEntryBoundary || this.#metadataHeaders > 0) throw badTar('archive is truncated')
     if (this.#entries === 0) throw badTar('not a tar archive')
     if (needsEndMarker) throw badTar('archive is truncated: its end marker is missing')
+  }
+
+  /** Disk images and sparse files also start with a zero block, but are not empty archives. */
+  #checkPadding(input: Uint8Array): void {
+    this.#paddingBytes += input.length
+    if (this.#paddingBytes > PADDING_BYTES_MAX || input.some((byte) => byte !== 0)) {
+      throw badTar('not a tar archive')
+    }
   }
 
   #fillBlock(input: Uint8Array): Uint8Array {

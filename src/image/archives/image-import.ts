@@ -27,6 +27,7 @@ import type { Platform } from '../oci/platform.ts'
 import type { ImageSettings } from '../interfaces.ts'
 import { abortError } from '../single-flight.ts'
 import { MAX_LAYER_BYTES } from '../unpack/layer-unpacker.ts'
+import { TarReader } from '../../formats/tar/tar-reader.ts'
 
 /** Prefix for error messages. */
 const subject = 'image import'
@@ -107,9 +108,12 @@ async function stageLayer(
   signal: AbortSignal | undefined,
 ): Promise<{ readonly layer: StagedBlob; readonly diffId: Digest }> {
   const hash = createHash('sha256')
+  // The layer is unpacked only once it is complete, which is too late to refuse other input.
+  const reader = new TarReader({ maxEntries: Infinity, maxContentBytes: Infinity })
   const tarChunks = async function* (): AsyncGenerator<Uint8Array, void> {
     for await (const chunk of decompress(tar, { subject, maxOutputBytes: MAX_LAYER_BYTES })) {
       if (signal?.aborted === true) throw abortError(subject, signal)
+      Array.from(reader.push(chunk))
       hash.update(chunk)
       yield chunk
     }
