@@ -386,6 +386,17 @@ test('a body over the size limit is rejected', async (t) => {
   t.regex(response.text, /larger than 4194304 bytes/)
 })
 
+test('a label named __proto__ is refused, and one named constructor is kept', async (t) => {
+  const fixture = await startManagerFixture()
+  t.teardown(() => fixture.close())
+  const create = (key: string) => createService(fixture, { Name: 'web', Labels: { [key]: 'a' } })
+  const refused = await create('__proto__')
+  t.is(refused.status, 400)
+  t.regex(refused.text, /Labels: the name __proto__ is reserved/)
+  await create('constructor')
+  t.regex((await send(fixture.socketPath, { path: '/services/web' })).text, /"constructor":"a"/)
+})
+
 test('a body with too many values is rejected immediately', async (t) => {
   const fixture = await startManagerFixture()
   t.teardown(() => fixture.close())

@@ -6,8 +6,8 @@
  */
 import { RAFT_ERROR_CODES, RaftError } from '../raft/base/errors.ts'
 import { asStorageError, systemErrorCode } from '../raft/base/storage-error.ts'
+import { isSchemaError, schemaErrorText } from './schema-issues.ts'
 
-export { errorText } from '../raft/base/errors.ts'
 export { asStorageError, systemErrorCode }
 
 /**
@@ -83,4 +83,13 @@ export function invalidArgument(message: string): SwarmError {
 
 export function preconditionError(message: string): SwarmError {
   return new SwarmError('FAILED_PRECONDITION', message)
+}
+
+/** Returns the message of an error, followed by its causes. zod's own message is a JSON dump. */
+export function errorText(error: unknown): string {
+  if (isSchemaError(error)) return schemaErrorText(error)
+  if (!(error instanceof Error)) return String(error)
+  if (error.cause === undefined) return error.message
+  const cause = errorText(error.cause)
+  return error.message.includes(cause) ? error.message : `${error.message}: ${cause}`
 }

@@ -5,6 +5,7 @@ import * as field from './fields.ts'
 import type { LoadedStack } from './load.ts'
 import { fileReferences } from './service-schema.ts'
 import { absolutePath, contextPath } from './specs/resolve-content.ts'
+import { ownValue } from '../base/reserved-key.ts'
 
 /** The values have the syntax of the flags of `docker buildx build`. */
 export interface BuildKitOptions {
@@ -66,7 +67,7 @@ function buildSecrets(
 ): Pick<BuildKitOptions, 'secrets' | 'variables'> {
   const variables: Record<string, string> = {}
   const secrets = (section.secrets ?? []).map(({ source = '', target = source }, index) => {
-    const { file, environment, content } = loaded.stack.secrets[source] ?? {}
+    const { file, environment, content } = ownValue(loaded.stack.secrets, source) ?? {}
     if (file !== undefined) return csv(`id=${target}`, `src=${file}`)
     const value = environment === undefined ? content : loaded.variables[environment]
     if (value === undefined) {

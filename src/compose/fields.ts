@@ -6,6 +6,8 @@ import * as z from 'zod'
 import type { core } from 'zod'
 import { parseBytes, parseDuration } from '../formats/quantity.ts'
 import { shellWords } from '../formats/shell-words.ts'
+import { RESERVED_KEY_RULE, findReservedKey } from '../base/reserved-key.ts'
+import { issueText } from '../base/schema-issues.ts'
 
 /** Maximum edit distance at which an unknown key is treated as a typo of a known one. */
 const TYPO_DISTANCE_MAX = 2
@@ -98,7 +100,13 @@ export const command = z.preprocess((value, context) => {
 
 /** `{a: 1}` or `[a=1]`. A name without a value maps to null. */
 export const variables = z.preprocess(
-  (value) => (Array.isArray(value) ? parsePairs(value, '=') : value),
+  (value, context) => {
+    const pairs = Array.isArray(value) ? parsePairs(value, '=') : value
+    if (findReservedKey(pairs) !== undefined) {
+      context.addIssue({ code: 'custom', message: RESERVED_KEY_RULE })
+    }
+    return pairs
+  },
   z.record(z.string(), z.string().nullable()),
 )
 
@@ -192,5 +200,5 @@ export function describeIssue(issue: core.$ZodIssue): string {
   if (issue.code === 'invalid_type')
     return `must be ${TYPE_DESCRIPTIONS[issue.expected] ?? issue.expected}`
   if (issue.code === 'invalid_value') return `must be one of ${issue.values.join(', ')}`
-  return issue.message
+  return issueText(issue)
 }

@@ -5,6 +5,7 @@ import { PathError, type Path } from './errors.ts'
 import type { Service } from './schema.ts'
 import type { FileReference } from './service-schema.ts'
 import { nameInSwarm } from './stack-names.ts'
+import { ownValue } from '../base/reserved-key.ts'
 
 /** The inputs needed to build the specs of a stack's services. */
 export interface StackContext {
@@ -93,7 +94,7 @@ export function resolveSecretOrConfig(
   { context, path }: ReferenceScope,
 ): { readonly id: string; readonly name: string } {
   const noun = kind.slice(0, -1)
-  const object = context.stack[kind][source]
+  const object = ownValue(context.stack[kind], source)
   if (object === undefined) {
     throw new PathError(path, `the ${noun} "${source}" is not defined under "${kind}:"`)
   }

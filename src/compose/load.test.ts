@@ -9,6 +9,7 @@ import { loadStack, type LoadedStack } from './load.ts'
 import { localFiles } from './local-files.ts'
 import { buildServiceSpec } from './specs/service-spec.ts'
 import { startOrder } from './start-order.ts'
+import { dependenciesOf } from './start-order.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'skein-compose-'))
 test.after.always(() => rmSync(directory, { recursive: true }))
@@ -242,6 +243,9 @@ test('an error names the file and line and says what to do', (t) => {
       `${WEB}    image: web:2\n`,
       /stack:4: services\.web\.image is defined twice; first defined on line 3/,
     ],
+    [`${WEB}    labels: {__proto__: a}\n`, /stack:4: services\.web\.labels: .*is reserved/],
+    [`${WEB}    sysctls: [__proto__=1]\n`, /stack:4: services\.web\.sysctls: .*is reserved/],
+    [`${WEB}  __proto__: {image: a}\n`, /services: the name __proto__ is reserved/],
     [`${WEB}    hostnam: a\n`, /stack:4: services\.web\.hostnam: .*did you mean "hostname"\?/],
     [`${WEB}    ports: ["80:x"]\n`, /stack:4: services\.web\.ports\[0\]: invalid port "80:x"/],
     [
@@ -260,6 +264,11 @@ test('an error names the file and line and says what to do', (t) => {
   for (const [stack, message] of cases) {
     t.throws(() => load({ stack }), { message }, String(message))
   }
+})
+
+test('a service named constructor exists only if the file defines it', (t) => {
+  const { services } = load({ stack: `${WEB}    depends_on: [constructor]\n` }).stack
+  t.throws(() => dependenciesOf(services, 'web'), { message: /there is no service "constructor"/ })
 })
 
 test('later files override earlier ones', (t) => {

@@ -9,6 +9,7 @@ import { interpolate, type InterpolationOptions, type Variables } from './interp
 import { formatPath, sourceError, type Path } from './errors.ts'
 import { stackFile, type StackFile, type Dialect } from './schema.ts'
 import { markLocalMounts, withRelativeSources } from './local-mounts.ts'
+import { RESERVED_KEY_RULE, findReservedKey } from '../base/reserved-key.ts'
 
 /** Maximum number of problems listed in one error. */
 const ISSUES_MAX = 10
@@ -64,7 +65,10 @@ export function readStackSource(
         'as in Docker; quote it to keep it as written.',
     )
   }
-  const result = stackFile.safeParse(toStringData(tree))
+  const data = toStringData(tree)
+  const reserved = findReservedKey(data, /^x-/)
+  if (reserved !== undefined) throw combinedError(source, [[reserved, RESERVED_KEY_RULE]])
+  const result = stackFile.safeParse(data)
   if (result.success)
     return { ...source, content: hasLocalMounts ? markLocalMounts(result.data, tree) : result.data }
   const issues = result.error.issues.map(

@@ -1,6 +1,7 @@
 /** Orders services for deployment so that each one follows its dependencies. */
 import { PathError } from './errors.ts'
 import type { Service } from './service-schema.ts'
+import { ownValue } from '../base/reserved-key.ts'
 
 /** An entry of `depends_on`. */
 export interface Dependency {
@@ -15,7 +16,7 @@ export function dependenciesOf(
 ): Dependency[] {
   return Object.entries(services[name]?.depends_on ?? {}).flatMap(
     ([other, { condition = 'service_started', required = true }]) => {
-      if (services[other] !== undefined) return [{ name: other, condition }]
+      if (ownValue(services, other) !== undefined) return [{ name: other, condition }]
       if (!required) return []
       throw new PathError(
         ['services', name, 'depends_on', other],

@@ -2,11 +2,9 @@
 import { X509Certificate, createPrivateKey } from 'node:crypto'
 import { readFile, stat } from 'node:fs/promises'
 import type { TlsOptions } from 'node:tls'
+import { CREDENTIAL_BYTES_MAX } from '../base/bounded-read.ts'
 import { SwarmError, errorText } from '../base/errors.ts'
 import type { TlsFiles } from './port-settings.ts'
-
-/** Larger files are rejected. A bundle of all public authorities is about 250 KB. */
-const FILE_BYTES_MAX = 1024 * 1024
 
 /**
  * @param prefix the prefix of the port's flags, for error messages
@@ -54,7 +52,7 @@ export async function readOption(
   try {
     const stats = await stat(path)
     if (!stats.isFile()) throw new Error('not a regular file')
-    if (stats.size > FILE_BYTES_MAX) throw new Error('the file is larger than 1 MiB')
+    if (stats.size > CREDENTIAL_BYTES_MAX) throw new Error('the file is larger than 1 MiB')
     return validate((await readFile(path, 'utf8')).trim())
   } catch (error) {
     throw new SwarmError('INVALID_ARGUMENT', `--${flag} ${path}: ${errorText(error)}`, {

@@ -1,6 +1,8 @@
 /** Decodes request bodies. zod checks the types where requests enter the daemon. */
 import type { ZodType, output } from 'zod'
-import { SwarmError } from '../base/errors.ts'
+import { invalidArgument } from '../base/errors.ts'
+import { RESERVED_KEY_RULE, findReservedKey } from '../base/reserved-key.ts'
+import { schemaErrorText } from '../base/schema-issues.ts'
 import { readAsGo } from './go-json.ts'
 
 /**
@@ -8,12 +10,12 @@ import { readAsGo } from './go-json.ts'
  * @throws INVALID_ARGUMENT with the name of the field and the problem
  */
 export function decode<S extends ZodType>(schema: S, value: unknown): output<S> {
-  const result = schema.safeParse(readAsGo(schema, value))
+  const normalised = readAsGo(schema, value)
+  const reserved = findReservedKey(normalised)
+  if (reserved !== undefined) {
+    throw invalidArgument(`${reserved.join('.') || 'request body'}: ${RESERVED_KEY_RULE}`)
+  }
+  const result = schema.safeParse(normalised)
   if (result.success) return result.data
-  const [issue] = result.error.issues
-  const where = issue?.path.join('.') ?? ''
-  throw new SwarmError(
-    'INVALID_ARGUMENT',
-    `${where === '' ? 'request body' : where}: ${issue?.message ?? 'invalid'}`,
-  )
+  throw invalidArgument(schemaErrorText(result.error, 'request body'))
 }

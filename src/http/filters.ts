@@ -6,6 +6,7 @@
 import * as z from 'zod'
 import { SwarmError } from '../base/errors.ts'
 import { readAsGo } from './go-json.ts'
+import { RESERVED_KEY_RULE, findReservedKey } from '../base/reserved-key.ts'
 
 /** Maximum length of the parameter. A longer one is rejected with INVALID_ARGUMENT. */
 const FILTERS_CHARACTERS_MAX = 64 * 1024
@@ -82,6 +83,9 @@ function parseText(text: string): Map<string, string[]> {
     )
   }
   const parsed = parseJson(text)
+  if (findReservedKey(parsed) !== undefined) {
+    throw new SwarmError('INVALID_ARGUMENT', `filters: ${RESERVED_KEY_RULE}`)
+  }
   const sets = setsByKey.safeParse(readAsGo(setsByKey, parsed))
   if (sets.success) {
     return new Map(Object.entries(sets.data).map(([key, values]) => [key, Object.keys(values)]))

@@ -4,6 +4,7 @@
  */
 import type { IncomingHttpHeaders } from 'node:http'
 import type { Readable } from 'node:stream'
+import { readAtMost } from '../base/bounded-read.ts'
 import { SwarmError } from '../base/errors.ts'
 import type { Requester } from '../identity/requester.ts'
 import { parseJson } from './go-json.ts'
@@ -107,7 +108,10 @@ export async function jsonBody(request: ApiRequest): Promise<unknown> {
   if (text === '') return {}
   const body = parseBody(text)
   if (countValues(body, JSON_VALUES_MAX) <= JSON_VALUES_MAX) return body
-  throw new SwarmError('INVALID_ARGUMENT', `request body: more than ${JSON_VALUES_MAX} values`)
+  throw new SwarmError(
+    'INVALID_ARGUMENT',
+    `request body: it has more than ${JSON_VALUES_MAX} values, which is the limit`,
+  )
 }
 
 function parseBody(text: string): unknown {
@@ -132,22 +136,13 @@ function countValues(root: unknown, limit: number): number {
 }
 
 async function bodyText(request: ApiRequest): Promise<string> {
-  return Buffer.from(await readBody(request.body)).toString('utf8')
+  return (await readBody(request.body)).toString('utf8')
 }
 
 /** Reads a whole body into memory. @throws INVALID_ARGUMENT if it is larger than `maxBytes` */
 export async function readBody(
   body: AsyncIterable<Uint8Array>,
   maxBytes = JSON_BODY_BYTES_MAX,
-): Promise<Uint8Array> {
-  const chunks: Uint8Array[] = []
-  let sizeBytes = 0
-  for await (const chunk of body) {
-    sizeBytes += chunk.byteLength
-    if (sizeBytes > maxBytes) {
-      throw new SwarmError('INVALID_ARGUMENT', `request body: larger than ${maxBytes} bytes`)
-    }
-    chunks.push(chunk)
-  }
-  return Buffer.concat(chunks)
+): Promise<Buffer> {
+  return await readAtMost(body, maxBytes, 'request body')
 }

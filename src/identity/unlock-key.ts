@@ -3,8 +3,9 @@
  * 32 bytes in unpadded base64. Source: swarmkit `manager/encryption/encryption.go`
  * (`HumanReadableKey`).
  */
-import { SwarmError } from '../base/errors.ts'
-import { readPrivateFile } from './key-file.ts'
+import { createReadStream } from 'node:fs'
+import { CREDENTIAL_BYTES_MAX, readAtMost } from '../base/bounded-read.ts'
+import { SwarmError, hasErrno, isSwarmError } from '../base/errors.ts'
 
 const PREFIX = 'SWMKEY-1-'
 const KEY_BYTES = 32
@@ -33,6 +34,12 @@ export function parseUnlockKey(content: string | Uint8Array): Uint8Array {
  * @throws INVALID_ARGUMENT, INTERNAL
  */
 export async function readUnlockKey(path: string | undefined): Promise<Uint8Array | undefined> {
-  const content = path === undefined ? undefined : await readPrivateFile(path)
+  if (path === undefined) return undefined
+  const read = readAtMost(createReadStream(path), CREDENTIAL_BYTES_MAX, path)
+  const content = await read.catch((error: unknown) => {
+    if (hasErrno(error, 'ENOENT')) return undefined
+    if (isSwarmError(error)) throw error
+    throw new SwarmError('INTERNAL', `cannot read file ${path}`, { cause: error })
+  })
   return content === undefined ? undefined : parseUnlockKey(content)
 }

@@ -8,6 +8,7 @@ import type { StackPlan } from './plan.ts'
 import type { Step } from './steps.ts'
 import { RecordingClient } from './recording-client.ts'
 import type { SwarmApi } from '../client/swarm-api.ts'
+import { STEPS_MAX } from '../api/dry-run/step-limit.ts'
 
 const NO_VALIDATION =
   'This daemon is too old to validate the whole stack in advance. If it rejects a change, the ' +
@@ -106,6 +107,10 @@ async function askDaemon(
   plan: StackPlan,
   requestOf: ServiceRequest,
 ): Promise<Rejection[]> {
+  if (plan.steps.length > STEPS_MAX) {
+    const problem = `it has ${plan.steps.length} objects, but the limit is ${STEPS_MAX}`
+    throw new SwarmError('INVALID_ARGUMENT', `stack: ${problem}; split it into several stacks`)
+  }
   const isReal = !(client instanceof RecordingClient)
   const Steps = plan.steps.map((step) => ({
     ...stepJson(step, plan, requestOf),

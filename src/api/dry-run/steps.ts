@@ -22,10 +22,10 @@ import { decodeServiceSpec } from '../services/service-schema.ts'
 import type { ScratchSwarm } from './scratch-swarm.ts'
 import { featureRoutes } from '../routes.ts'
 import type { ApiComponents } from '../components.ts'
+import { STEPS_MAX } from './step-limit.ts'
 
-/** Limits of one request, which holds all secrets and configs of a stack. Larger ones get a 400. */
+/** The size limit of one request, which holds all secrets and configs of a stack. */
 const BODY_BYTES_MAX = 64 * 1024 * 1024
-const STEPS_MAX = 5000
 
 const ROUTE_GROUPS = [serviceRoutes, nodeRoutes, networkRoutes, secretAndConfigRoutes]
 
@@ -80,7 +80,7 @@ export interface DryRunProblem {
 export async function readSteps(request: ApiRequest): Promise<readonly Step[]> {
   const bytes = await readBody(request.body, BODY_BYTES_MAX)
   try {
-    return bodySchema.parse(parseJson(Buffer.from(bytes).toString('utf8'))).Steps
+    return bodySchema.parse(parseJson(bytes.toString('utf8'))).Steps
   } catch (cause) {
     const message = `request body: expected {"Steps": […]} with at most ${STEPS_MAX} valid steps`
     throw new SwarmError('INVALID_ARGUMENT', message, { cause })

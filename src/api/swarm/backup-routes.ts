@@ -37,6 +37,7 @@ import { decode } from '../../http/decode.ts'
 import { identifierFrom } from '../../base/identifiers.ts'
 import { POLICY_ID, type PolicySpec } from '../../store/tables/policy.ts'
 import { loadProblemChecks, runProblemChecks } from '../problems/feature-problems.ts'
+import { BACKUP_BYTES_MAX } from '../../store/specs/backup-limit.ts'
 
 export interface RestoredObjectsJson {
   readonly Restored: readonly string[]
@@ -45,11 +46,6 @@ export interface RestoredObjectsJson {
   /** Notices to show to the user. Release 0.2.0 omits this field. */
   readonly Notes?: readonly string[]
 }
-
-/**
- * Maximum size of a backup. A few hundred services with their secrets and configs need a few MB.
- */
-const BACKUP_BYTES_MAX = 64 * 1024 * 1024
 
 /** Errors that affect only one object, so that the others can still be restored. */
 const PER_OBJECT_ERRORS: readonly ErrorCode[] = [
@@ -106,7 +102,7 @@ type RestoreReply = ReplyTo<'POST /skein/backup'>
  */
 async function restore(components: ApiComponents, request: ApiRequest): Promise<RestoreReply> {
   const { store } = requireManager(components)
-  const body = Buffer.from(await readBody(request.body, BACKUP_BYTES_MAX))
+  const body = await readBody(request.body, BACKUP_BYTES_MAX)
   const end = body.indexOf('\n')
   const key = body.subarray(0, end).toString()
   const { management } = components.swarm

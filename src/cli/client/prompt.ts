@@ -1,7 +1,8 @@
 /** Reads answers and secrets from the user's terminal. */
 import { on } from 'node:events'
-import { text as readAll } from 'node:stream/consumers'
+import { CREDENTIAL_BYTES_MAX } from '../../base/bounded-read.ts'
 import { CommandError, type CommandContext } from '../parser/command.ts'
+import { readInput } from './input.ts'
 
 const CTRL_C = '\u0003'
 const CTRL_D = '\u0004'
@@ -15,8 +16,8 @@ export async function promptLine({ console }: CommandContext, prompt: string): P
 
 /** Reads a key from a terminal prompt or from piped input. */
 export async function readKey(context: CommandContext, prompt: string): Promise<string> {
-  const { stdin } = process
-  return (stdin.isTTY ? await promptHidden(context, prompt) : await readAll(stdin)).trim()
+  if (process.stdin.isTTY) return (await promptHidden(context, prompt)).trim()
+  return (await readInput('key', '-', CREDENTIAL_BYTES_MAX)).toString().trim()
 }
 
 /** Reads a line from the terminal without echoing it. */

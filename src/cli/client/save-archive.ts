@@ -6,7 +6,7 @@ import { pipeline } from 'node:stream/promises'
 import { syncPath } from '../../base/durable-file.ts'
 import { ignoreErrno } from '../../base/errors.ts'
 import { CommandError, type Console } from '../parser/command.ts'
-import { openErrorText } from '../commands/image/image.ts'
+import { openErrorText } from './input.ts'
 
 /** The `-o` flag of the commands that save an archive. */
 export const OUTPUT_FLAG = {

@@ -8,9 +8,10 @@ import { parsePairs } from '../flags/service-parts.ts'
 import { SwarmApi, filterQuery } from '../../client/swarm-api.ts'
 import { printRows } from '../output/table.ts'
 import { runForEach } from './run-for-each.ts'
-import { openInput } from './image/image.ts'
+import { openInput } from '../client/input.ts'
 import { INSPECT_FLAGS, PRETTY_FLAG, inspectAll } from './inspect.ts'
 import type { SecretOrConfigJson } from '../../api/secrets/secret-json.ts'
+import { readPast } from '../../base/bounded-read.ts'
 
 /**
  * Maximum amount of content to read. The daemon's limit is lower, so the daemon rejects oversized
@@ -144,14 +145,7 @@ function removeCommand(kind: Kind): Command {
 
 /** @throws CommandError if the file cannot be opened */
 export async function readContent(path: string): Promise<Buffer> {
-  const chunks: Uint8Array[] = []
-  let sizeBytes = 0
-  for await (const chunk of (await openInput('content', path)) as AsyncIterable<Uint8Array>) {
-    chunks.push(chunk)
-    sizeBytes += chunk.length
-    if (sizeBytes > CONTENT_BYTES_MAX) break
-  }
-  return Buffer.concat(chunks)
+  return await readPast(await openInput('content', path), CONTENT_BYTES_MAX)
 }
 
 function prettyText({ ID, Spec, CreatedAt, UpdatedAt }: SecretOrConfigJson): string {

@@ -7,7 +7,7 @@ import { usageError } from '../parser/command.ts'
  * @throws CommandError with Docker's message
  */
 export function parseFilters(args: Arguments): Record<string, string[]> {
-  const filters: Record<string, string[]> = {}
+  const filters = new Map<string, string[]>()
   for (const text of args.list('filter')) {
     const separator = text.indexOf('=')
     if (separator < 1) {
@@ -17,7 +17,7 @@ export function parseFilters(args: Arguments): Record<string, string[]> {
       )
     }
     const key = text.slice(0, separator).trim().toLowerCase()
-    filters[key] = [...(filters[key] ?? []), text.slice(separator + 1).trim()]
+    filters.set(key, [...(filters.get(key) ?? []), text.slice(separator + 1).trim()])
   }
-  return filters
+  return Object.fromEntries(filters)
 }

@@ -3,10 +3,11 @@
  * carries signatures and revocations from one swarm to the next.
  */
 import { randomUUID } from 'node:crypto'
-import { existsSync } from 'node:fs'
-import { mkdir, readFile, readdir, rename, rm, stat } from 'node:fs/promises'
+import { createReadStream, existsSync } from 'node:fs'
+import { mkdir, readdir, rename, rm } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import * as z from 'zod'
+import { readAtMost } from '../../base/bounded-read.ts'
 import { syncPath, writeFileDurably } from '../../base/durable-file.ts'
 import { errorText } from '../../base/errors.ts'
 import { decodeSource } from '../../compose/source-text.ts'
@@ -84,11 +85,8 @@ export class TrustDirectory {
 /** @throws CommandError */
 export async function readText(path: string): Promise<string> {
   try {
-    const status = await stat(path)
-    if (status.size > FILE_BYTES_MAX || status.isCharacterDevice()) {
-      throw new Error('it is not a key or metadata file')
-    }
-    return decodeSource(await readFile(path), path)
+    const subject = 'it is not a key or metadata file'
+    return decodeSource(await readAtMost(createReadStream(path), FILE_BYTES_MAX, subject), path)
   } catch (error) {
     throw new CommandError(`cannot read ${path}: ${errorText(error)}`, { cause: error })
   }

@@ -6,6 +6,7 @@ import type { Port } from '../short-forms.ts'
 import { networkNames } from '../specs/object-specs.ts'
 import { mapValues } from '../specs/resolve-content.ts'
 import type { ComposeService, ComposeServices, Report } from './settings.ts'
+import { ownValue } from '../../base/reserved-key.ts'
 
 /** Stands in for Docker's default bridge, which is separate from the project's default network. */
 const DEFAULT_BRIDGE = 'default-bridge'
@@ -135,7 +136,7 @@ function collectAliases(services: ComposeServices, report: Report): Alias[] {
     for (const [index, link] of links.entries()) {
       const [service = '', name = service] = link.split(':')
       const path = ['services', caller, 'links', index]
-      const target = services[service]
+      const target = ownValue(services, service)
       if (target === undefined)
         report.refuse(path, `there is no service "${service}" in this stack`)
       if (target === undefined || name === service) continue

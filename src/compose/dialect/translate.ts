@@ -13,6 +13,7 @@ import { parseSettings, type ComposeService, type Report } from './settings.ts'
 import { translateVolumes } from './volumes.ts'
 import { isDockerSocket } from '../../store/specs/mount-options.ts'
 import { STANDBY_LABEL } from '../../store/specs/standby.ts'
+import { ownValue } from '../../base/reserved-key.ts'
 
 const SWARM_TEMPLATE = /\{\{[^{}]*\.(?:Node|Service|Task)\./
 
@@ -63,7 +64,7 @@ function checkBraces(service: Service, stack: Stack, report: Report): void {
   for (const [name, value] of Object.entries(service.environment ?? {}))
     check(['environment', name], value)
   for (const [index, { source = '', target }] of (service.volumes ?? []).entries()) {
-    const volume = stack.volumes[source]
+    const volume = ownValue(stack.volumes, source)
     check(['volumes', index], JSON.stringify([source, target, volume]))
     if (volume?.name?.includes('{{')) report.refuse(['volumes', index], `invalid name: ${text}`)
   }

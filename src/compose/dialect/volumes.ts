@@ -7,6 +7,7 @@ import type { Stack } from '../schema.ts'
 import type { Mount } from '../short-forms.ts'
 import { mapValues } from '../specs/resolve-content.ts'
 import type { ComposeService, ComposeServices, Report } from './settings.ts'
+import { ownValue } from '../../base/reserved-key.ts'
 
 export function translateVolumes(
   written: ComposeServices,
@@ -54,7 +55,7 @@ function checkMounts(services: ComposeServices, name: string, report: Report): v
     if (entry.startsWith('container:')) continue
     const path = ['services', name, 'volumes_from', index]
     const other = entry.replace(/:r[ow]$/, '')
-    if (services[other] === undefined) {
+    if (ownValue(services, other) === undefined) {
       report.refuse(path, `there is no service "${other}" in this stack`)
     } else if (mountsOf(services, other).length === 0) {
       report.refuse(

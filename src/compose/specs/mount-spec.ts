@@ -6,6 +6,7 @@ import { PathError, type Path } from '../errors.ts'
 import type { Mount } from '../short-forms.ts'
 import { nameInSwarm, stackLabels } from '../stack-names.ts'
 import { withoutEmpty } from './without-empty.ts'
+import { ownValue } from '../../base/reserved-key.ts'
 
 const TYPES = ['volume', 'bind', 'tmpfs', 'npipe', 'cluster'] as const
 type MountType = (typeof TYPES)[number]
@@ -69,7 +70,7 @@ function resolveSource(
   }
   const isStackVolume = type === 'volume' || (type === 'cluster' && !source.startsWith('group:'))
   if (!isStackVolume) return { Source: source }
-  const volume = stack.volumes[source]
+  const volume = ownValue(stack.volumes, source)
   if (volume === undefined) {
     const advice = `add "${source}:" to the top-level volumes`
     throw new PathError(path, `the volume "${source}" is not defined: ${advice}`)

@@ -7,6 +7,7 @@ import type { FileAccess } from '../file-access.ts'
 import type { Variables } from '../interpolate.ts'
 import type { SecretOrConfig, Network, Stack } from '../schema.ts'
 import { DEFAULT_NETWORK, nameInSwarm, stackLabels } from '../stack-names.ts'
+import { ownValue } from '../../base/reserved-key.ts'
 
 interface ContentSources {
   readonly variables: Variables
@@ -34,7 +35,7 @@ export function networkSpecs(
     Object.values(stack.services).flatMap(({ networks }) => networkNames(networks)),
   )
   const found = [...used].toSorted().flatMap((item) => {
-    const network = stack.networks[item] ?? (item === DEFAULT_NETWORK ? {} : undefined)
+    const network = ownValue(stack.networks, item) ?? (item === DEFAULT_NETWORK ? {} : undefined)
     return network === undefined ? [] : [{ network, fullName: nameInSwarm(name, item, network) }]
   })
   return {

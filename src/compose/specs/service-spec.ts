@@ -34,6 +34,7 @@ import {
 } from '../../store/specs/device-options.ts'
 import { RUNTIME_LABEL } from '../../store/specs/run-options.ts'
 import { USERNS_LABEL } from '../../store/specs/user-namespace.ts'
+import { ownValue } from '../../base/reserved-key.ts'
 
 const KEYS = [
   ['devices', DEVICES_LABEL],
@@ -198,7 +199,7 @@ function buildNetworks(
   const { networks: config } = stack.services[name] ?? {}
   return networkNames(config)
     .map((item) => {
-      const network = stack.networks[item]
+      const network = ownValue(stack.networks, item)
       if (network === undefined && item !== DEFAULT_NETWORK) {
         const advice = `add "${item}:" to the top-level networks`
         const path = ['services', name, 'networks', item]

@@ -5,6 +5,8 @@ import type { BuildOptions, RunSettings } from './interfaces.ts'
 import type { RegistryCredentials } from '../../image/interfaces.ts'
 import { flag, type ApiRequest } from '../../http/request.ts'
 import { decodeCredentials } from '../../api/images/registry-auth.ts'
+import { RESERVED_KEY_RULE, findReservedKey } from '../../base/reserved-key.ts'
+import { tryParseJson } from '../../base/json.ts'
 
 /** A string that can be passed to a program. */
 const argument = z.string().refine((text) => !text.includes('\0'))
@@ -151,6 +153,9 @@ function jsonParameter<T>(
 }
 
 function parseJson<T>(text: string, schema: z.ZodType<T>, message: string): T | undefined {
+  if (findReservedKey(tryParseJson(text)) !== undefined) {
+    throw new SwarmError('INVALID_ARGUMENT', `${message}: ${RESERVED_KEY_RULE}`)
+  }
   try {
     return schema.nullable().parse(JSON.parse(text || 'null')) ?? undefined
   } catch {

@@ -10,6 +10,7 @@
 import * as z from 'zod'
 import { SwarmError } from '../../base/errors.ts'
 import { isDigest, type Digest } from './digest.ts'
+import { schemaErrorText } from '../../base/schema-issues.ts'
 
 /** Media types that Skein writes. */
 export const MEDIA_TYPES = {
@@ -268,9 +269,7 @@ export function parseJson(bytes: Uint8Array, subject: string): object {
 function validate<T>(schema: z.ZodType<T>, json: object, subject: string): T {
   const result = schema.safeParse(json)
   if (result.success) return result.data
-  const issue = result.error.issues[0]
-  const field = issue?.path.join('.') ?? ''
-  throw invalid(subject, `${field === '' ? 'document' : field}: ${issue?.message ?? 'malformed'}`)
+  throw invalid(subject, schemaErrorText(result.error, 'document'))
 }
 
 function rejectSchema1(json: object, subject: string): void {

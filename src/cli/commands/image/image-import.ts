@@ -1,7 +1,7 @@
 /** `skein image import` */
 import { Readable } from 'node:stream'
 import { CommandError, type Command } from '../../parser/command.ts'
-import { openInput } from './image.ts'
+import { openInput } from '../../client/input.ts'
 
 export const importImage: Command = {
   usage: '[OPTIONS] FILE|- [REPOSITORY[:TAG]]',

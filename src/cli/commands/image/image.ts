@@ -1,6 +1,4 @@
 /** `skein image load | ls | rm` */
-import { createReadStream } from 'node:fs'
-import type { Readable } from 'node:stream'
 import {
   CommandError,
   FILTER_FLAG,
@@ -17,6 +15,7 @@ import { runForEach } from '../run-for-each.ts'
 import { PRUNE_FLAGS } from '../prune-flags.ts'
 import type { ImageJson } from '../../../api/images/image-json.ts'
 import type { RemovalJson } from '../../../api/images/image-routes.ts'
+import { openInput } from '../../client/input.ts'
 
 export const load: Command = {
   usage: '[OPTIONS]',
@@ -125,24 +124,6 @@ function removalText({ Untagged: name, Deleted: id }: RemovalJson): string {
   return name === undefined ? `Deleted: ${id}` : `Untagged: ${name}`
 }
 
-/**
- * Opens an input file, or standard input if the path is `-` or missing.
- * @throws CommandError if the file cannot be opened or standard input is a terminal
- */
-export async function openInput(verb: string, path: string | undefined): Promise<Readable> {
-  if (path === undefined || path === '-') {
-    const message = `requested ${verb} from stdin, but stdin is empty`
-    if (process.stdin.isTTY) throw new CommandError(message)
-    return process.stdin
-  }
-  const stream = createReadStream(path)
-  await new Promise<void>((resolve, reject) => {
-    stream.once('open', () => resolve())
-    stream.once('error', (error) => reject(new CommandError(openErrorText(path, error))))
-  })
-  return stream
-}
-
 /** Returns one row for each tag of an image. */
 function imageRows(
   image: ImageJson,
@@ -171,9 +152,4 @@ function imageRows(
 
 function createdText(image: ImageJson): string {
   return new Date(image.Created * 1000).toISOString().slice(0, 19).replace('T', ' ')
-}
-
-/** Formats a file error as Docker does: `open web.tar: no such file or directory`. */
-export function openErrorText(path: string, error: NodeJS.ErrnoException): string {
-  return error.code === 'ENOENT' ? `open ${path}: no such file or directory` : error.message
 }

@@ -2,7 +2,7 @@
  * `skein login | logout`. The daemon checks the credentials with the registry, and the CLI stores
  * them on its own machine.
  */
-import { buffer } from 'node:stream/consumers'
+import { CREDENTIAL_BYTES_MAX, readAtMost } from '../../../base/bounded-read.ts'
 import { decodeSource } from '../../../compose/source-text.ts'
 import { ApiError } from '../../../client/connection.ts'
 import { CredentialStore, HUB_KEY, type Credentials } from '../../client/credential-store.ts'
@@ -132,5 +132,6 @@ async function readPasswordFlags(
     throw new CommandError('--password and --password-stdin cannot be used together')
   }
   if (!args.has('username')) throw new CommandError('--password-stdin requires --username')
-  return decodeSource(await buffer(process.stdin), 'standard input').replace(/\n$/, '')
+  const bytes = await readAtMost(process.stdin, CREDENTIAL_BYTES_MAX, 'standard input')
+  return decodeSource(bytes, 'standard input').replace(/\n$/, '')
 }

@@ -9,7 +9,8 @@ import type { Arguments } from '../../../cli/parser/arguments.ts'
 import { CommandError, FORMAT_FLAG, QUIET_FLAG } from '../../../cli/parser/command.ts'
 import type { Command, CommandContext } from '../../../cli/parser/command.ts'
 import { runForEach } from '../../../cli/commands/run-for-each.ts'
-import { readContent } from '../../../cli/commands/secret.ts'
+import { readInput } from '../../../cli/client/input.ts'
+import { CREDENTIAL_BYTES_MAX, inputName } from '../../../base/bounded-read.ts'
 
 /** A Teams workflow has the same kind of URL as other flows, and answers 202 to any body. */
 const FLOW_URL = /^https:\/\/[^/]+\.(?:logic\.azure|api\.powerplatform)\.com[:/]/i
@@ -153,7 +154,10 @@ async function readUrl(context: CommandContext, args: Arguments): Promise<string
   if (path === '-' && process.stdin.isTTY) {
     return await readKey(context, 'Please enter the webhook URL: ')
   }
-  return decodeSource(await readContent(path), path === '-' ? 'standard input' : path).trim()
+  return decodeSource(
+    await readInput('content', path, CREDENTIAL_BYTES_MAX),
+    inputName(path),
+  ).trim()
 }
 
 async function fetchWebhooks({ client }: CommandContext): Promise<readonly WebhookJson[]> {

@@ -1,12 +1,12 @@
 /** `skein volume snapshots`, and the `--snapshot` flag of `volume restore` and `swarm restore`. */
-import { readFile } from 'node:fs/promises'
+import { CREDENTIAL_BYTES_MAX } from '../../../base/bounded-read.ts'
 import type { RestoreJson, SnapshotBody, SnapshotJson } from '../api-types.ts'
 import { agoText, sizeText } from '../../../cli/output/human.ts'
 import { printRows } from '../../../cli/output/table.ts'
 import type { Arguments } from '../../../cli/parser/arguments.ts'
 import { CommandError, FORMAT_FLAG, QUIET_FLAG } from '../../../cli/parser/command.ts'
 import type { Command, CommandContext, Flag } from '../../../cli/parser/command.ts'
-import { openErrorText } from '../../../cli/commands/image/image.ts'
+import { readInput } from '../../../cli/client/input.ts'
 import { NODE_FLAG } from '../../../cli/commands/volume-nodes.ts'
 
 /** restic abbreviates IDs to this length. */
@@ -121,9 +121,7 @@ async function requestBody(args: Arguments): Promise<SnapshotBody> {
   })
   if (path === undefined) return { Secret, Node }
   if (Secret !== undefined) throw new CommandError('use either --repository or --repository-file')
-  const Settings = await readFile(path, 'base64').catch((error: Error) => {
-    throw new CommandError(openErrorText(path, error))
-  })
+  const Settings = (await readInput('settings', path, CREDENTIAL_BYTES_MAX)).toString('base64')
   return { Settings, Node }
 }
 

@@ -1,5 +1,5 @@
 /** `skein swarm backup`, `skein swarm restore` and `skein service resume` */
-import { readFile, stat } from 'node:fs/promises'
+import { stat } from 'node:fs/promises'
 import { Readable } from 'node:stream'
 import { CommandError, type Command, type CommandContext } from '../../../cli/parser/command.ts'
 import type { Arguments } from '../../../cli/parser/arguments.ts'
@@ -8,10 +8,11 @@ import { TIMEOUT_FLAG } from '../../../cli/progress-timeout.ts'
 import { waitForService } from '../../../cli/progress.ts'
 import { SwarmApi } from '../../../client/swarm-api.ts'
 import { runForEach } from '../../../cli/commands/run-for-each.ts'
-import { openErrorText } from '../../../cli/commands/image/image.ts'
+import { readInput } from '../../../cli/client/input.ts'
 import { writeAtomically } from '../../../cli/client/save-archive.ts'
 import { readKey } from '../../../cli/client/prompt.ts'
 import type { Declared } from '../../../http/skein-routes.ts'
+import { BACKUP_BYTES_MAX } from '../../../store/specs/backup-limit.ts'
 
 export const backup: Command = {
   usage: '[OPTIONS] FILE',
@@ -97,9 +98,8 @@ async function readBackup(context: CommandContext, args: Arguments): Promise<Buf
   if (usesSnapshot(args, path))
     return Buffer.from((await fetchSnapshot(context, args)).Data ?? '', 'base64')
   if (path === undefined) throw new CommandError('specify a backup file, or --snapshot')
-  return await readFile(path).catch((error: Error) => {
-    throw new CommandError(openErrorText(path, error))
-  })
+  // Standard input supplies the key, so `-` is the name of a file.
+  return await readInput('restore', path === '-' ? './-' : path, BACKUP_BYTES_MAX)
 }
 
 export const resume: Command = {

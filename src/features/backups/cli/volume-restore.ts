@@ -1,6 +1,6 @@
 /** `skein volume restore` */
 import type { Command } from '../../../cli/parser/command.ts'
-import { openInput } from '../../../cli/commands/image/image.ts'
+import { openInput } from '../../../cli/client/input.ts'
 import { commandBuilder, warnIfLiveElsewhere } from '../../../cli/commands/volume-locations.ts'
 import { NODE_FLAG, volumeRoute } from '../../../cli/commands/volume-nodes.ts'
 import { SNAPSHOT_FLAGS, fetchSnapshot, snapshotOptions, usesSnapshot } from './snapshots.ts'

@@ -7,6 +7,7 @@ import { isRemoteContext } from '../../../compose/specs/resolve-content.ts'
 import { CommandError } from '../../../cli/parser/command.ts'
 import { packDirectory, packFiles, type ExtraFiles } from './context-archive.ts'
 import { IgnoreRules } from '../../../compose/ignore-rules.ts'
+import { readPast } from '../../../base/bounded-read.ts'
 
 /** A build context that is ready to be sent. */
 export interface BuildContext {
@@ -97,7 +98,8 @@ export async function streamContext(input: Readable, dockerfile?: string): Promi
   }
   const content = Buffer.concat([head, await readAtLeast(input, DOCKERFILE_BYTES_MAX)])
   if (content.length > DOCKERFILE_BYTES_MAX) {
-    throw new CommandError('stdin is not a tar archive, and is too large to be a Dockerfile')
+    const problem = 'stdin is not a tar archive, and is too large to be a Dockerfile'
+    throw new CommandError(`${problem}; the limit is ${DOCKERFILE_BYTES_MAX / 1024 ** 2} MiB`)
   }
   const archive = [packFiles(hiddenDockerfile(content))]
   return { dockerfile: ADDED_DOCKERFILE, archive, isCompressed: false }
@@ -143,14 +145,7 @@ function hiddenDockerfile(content: Uint8Array): ExtraFiles {
 
 /** Reads until there are at least `sizeBytes` bytes or the stream ends, and leaves it open. */
 async function readAtLeast(input: Readable, sizeBytes: number): Promise<Buffer> {
-  const chunks: Buffer[] = []
-  let length = 0
-  for await (const chunk of input.iterator({ destroyOnReturn: false }) as AsyncIterable<Buffer>) {
-    chunks.push(chunk)
-    length += chunk.length
-    if (length >= sizeBytes) break
-  }
-  return Buffer.concat(chunks)
+  return await readPast(input.iterator({ destroyOnReturn: false }), sizeBytes - 1)
 }
 
 async function* prepend(head: Uint8Array, rest: Readable): AsyncGenerator<Uint8Array> {

@@ -9,7 +9,7 @@ import { parseUlimit } from '../../../cli/flags/container-flags.ts'
 import type { Arguments } from '../../../cli/parser/arguments.ts'
 import { CommandError, QUIET_FLAG, usageError } from '../../../cli/parser/command.ts'
 import type { Command, CommandContext } from '../../../cli/parser/command.ts'
-import { openInput } from '../../../cli/commands/image/image.ts'
+import { openInput } from '../../../cli/client/input.ts'
 
 /** The flags that the node's builder does not support. */
 const BUILDKIT_FLAGS = ['build-context', 'cache-from', 'secret', 'ssh']

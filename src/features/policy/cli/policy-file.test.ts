@@ -90,7 +90,7 @@ const REFUSED: readonly (readonly [content: string, message: string])[] = [
   ['admission: {}', ':1: the policy has no rules'],
   ['admision: {}', ':1: admision: unknown key; did you mean "admission"?'],
   ['services: {}', ':1: services: unknown key; expected admission or network'],
-  [`#${'x'.repeat(2 ** 20)}`, ': file is too large'],
+  [`#${'x'.repeat(2 ** 20)}`, ': the content is larger than 1048576 bytes (1 MiB)'],
   [`${admission('devices: warn')}---\n${admission('limits: warn')}`, ':3: a second YAML document'],
   [
     admission('hostNetwork: warn'),

@@ -97,8 +97,7 @@ function parse(text: string): z.output<typeof profile> {
   try {
     return profile.parse(JSON.parse(json))
   } catch (cause) {
-    const reason = cause instanceof z.ZodError ? z.prettifyError(cause) : errorText(cause)
-    throw new SwarmError('INVALID_ARGUMENT', `seccomp profile: ${reason}`)
+    throw new SwarmError('INVALID_ARGUMENT', `seccomp profile: ${errorText(cause)}`)
   }
 }
 

@@ -1,0 +1,2 @@
+/** The number of requests that one dry run or validation can hold. */
+export const STEPS_MAX = 5000
