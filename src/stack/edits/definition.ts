@@ -8,11 +8,12 @@ import { isEmpty, isRecord } from '../../base/json.ts'
 import { byName } from '../../base/wording.ts'
 import { filterQuery, type SwarmApi } from '../../client/swarm-api.ts'
 import { PROJECT_LABEL, nameInSwarm } from '../../compose/stack-names.ts'
+import { HIDDEN } from '../../http/callers.ts'
 import { anchoredPathOf, archiveOf } from '../../store/specs/compose-mounts.ts'
 import type { MountSpec, ServiceSpec } from '../../store/specs/spec.ts'
 import { stackFilters } from '../objects.ts'
-import { Declarations, isEditable } from './declarations.ts'
-import { serviceSection } from './service-section.ts'
+import { Declarations, isEditable } from '../../compose/sections/declarations.ts'
+import { serviceSection } from '../../compose/sections/service-section.ts'
 
 /** The sections in which values are masked with asterisks. */
 const MASKED_SECTIONS: ReadonlySet<string> = new Set(['environment', 'driver_opts'])
@@ -30,7 +31,7 @@ export async function describeStack(api: SwarmApi, name: string): Promise<StackD
   const sections = specs.flatMap((spec) => {
     const key = keyOf(name, spec)
     if (key === undefined) return []
-    return [[key, serviceSection(spec, declarations.referencesOf(key, spec))] as const]
+    return [[key, serviceSection(spec, declarations.referencesOf(key, spec), HIDDEN)] as const]
   })
   const file = { services: Object.fromEntries(sections), ...declarations.sections() }
   return {

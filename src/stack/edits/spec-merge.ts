@@ -5,6 +5,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { isRecord } from '../../base/json.ts'
+import { variableName } from '../../compose/sections/service-section.ts'
 import { HIDDEN } from '../../http/callers.ts'
 import type { MountSpec, ServiceSpec } from '../../store/specs/spec.ts'
 
@@ -66,10 +67,6 @@ function mergeItems(lists: Versions<readonly unknown[]>, keyOf: KeyOf): unknown[
 
 function toList(value: unknown): readonly unknown[] {
   return Array.isArray(value) ? value : []
-}
-
-export function variableName(variable: string): string {
-  return variable.replace(/=[^]*/, '')
 }
 
 /**

@@ -1,6 +1,6 @@
 /** Writes what a stack's services refer to, and collects the top-level sections that declare it. */
-import type { Stack } from '../../compose/load.ts'
-import { DEFAULT_NETWORK, nameInSwarm } from '../../compose/stack-names.ts'
+import type { Stack } from '../load.ts'
+import { DEFAULT_NETWORK, nameInSwarm } from '../stack-names.ts'
 import { isArchivePart, isComposeMount } from '../../store/specs/compose-mounts.ts'
 import { withoutPasswords } from '../../store/specs/local-volume.ts'
 import { STACK_LABEL } from '../../store/specs/spec.ts'

@@ -1,9 +1,8 @@
-/** Writes a service's spec as a section of a stack file. This reverses `compose/specs/`. */
+/** Writes a service's spec as a section of a stack file. This reverses `../specs/`. */
 import { isEmpty } from '../../base/json.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
-import { IMAGE_LABEL, PROJECT_LABEL } from '../../compose/stack-names.ts'
+import { IMAGE_LABEL, PROJECT_LABEL } from '../stack-names.ts'
 import { formatGoDuration } from '../../formats/quantity.ts'
-import { HIDDEN } from '../../http/callers.ts'
 import {
   PUBLISH_LABEL,
   formatPublication,
@@ -19,7 +18,6 @@ import type {
   ResourceSpec,
 } from '../../store/specs/spec.ts'
 import type { ServiceSpec, TaskSpec, UpdateConfig } from '../../store/specs/spec.ts'
-import { variableName } from './spec-merge.ts'
 
 export type Section = Readonly<Record<string, unknown>>
 
@@ -37,8 +35,11 @@ const SIZE_UNITS = [
   [2 ** 10, 'K'],
 ] as const
 
-/** `references` are the service's networks, volumes, secrets and configs. */
-export function serviceSection(spec: ServiceSpec, references: Section): Section {
+/**
+ * `references` are the service's networks, volumes, secrets and configs. `mask` replaces the value
+ * of each variable.
+ */
+export function serviceSection(spec: ServiceSpec, references: Section, mask: string): Section {
   const { ContainerSpec: container, Resources: resources, LogDriver: logging } = spec.TaskTemplate
   const { SwapBytes: swap, MemorySwappiness: swappiness, Limits: limits } = resources ?? {}
   return {
@@ -46,7 +47,7 @@ export function serviceSection(spec: ServiceSpec, references: Section): Section 
       image: container.Image.replace(/^(.+:[^/:@]+)@.*$/, '$1'),
       entrypoint: container.Command,
       command: container.Args,
-      environment: environment(container),
+      environment: environment(container, mask),
       ports: publicationsOf(spec).map(port),
       ...references,
       labels: userLabels(container.Labels),
@@ -80,9 +81,13 @@ function duration(ns: number | undefined): string | undefined {
   return ns === undefined ? undefined : formatGoDuration(ns)
 }
 
-function environment({ Env = [] }: ContainerSpec): Section {
+export function variableName(variable: string): string {
+  return variable.replace(/=[^]*/, '')
+}
+
+function environment({ Env = [] }: ContainerSpec, mask: string): Section {
   return Object.fromEntries(
-    Env.map((variable) => [variableName(variable), variable.includes('=') ? HIDDEN : null]),
+    Env.map((variable) => [variableName(variable), variable.includes('=') ? mask : null]),
   )
 }
 
