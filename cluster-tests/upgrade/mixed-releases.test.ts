@@ -91,6 +91,13 @@ async function queryNodes({ t, skein }: Fixture, manager: Daemon): Promise<void>
       return NAMES.every((name) => output.split('\n').includes(name))
     })
   await untilAllListed('service logs --raw web')
+  const { SkeinVersion } = (await api(manager.socket, 'GET', '/version')) as {
+    SkeinVersion: string
+  }
+  const beforeStart = skein(manager, 'service logs --until=1h --tail=1 --follow web')
+  if (SkeinVersion === '0.3.0') {
+    await t.throwsAsync(beforeStart, { message: /would ignore --until/ })
+  } else t.is(await beforeStart, '')
   await untilAllListed('stats --no-stream --by=task --format={{.Node}}')
   for (const slot of [1, 2, 3]) {
     t.is(await skein(manager, `exec web.${slot} cat /run/secrets/token`), 'hidden')

@@ -3,7 +3,7 @@
  * is installed, with Docker's.
  */
 import { spawn, type ChildProcess } from 'node:child_process'
-import test from 'ava'
+import test, { type ExecutionContext } from 'ava'
 import { findMissingContainerSupport } from '../../src/runtime/testing/executors.ts'
 import { testRequiring, testUnless } from '../../src/base/testing/needs.ts'
 import { SKEIN, skein, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
@@ -135,7 +135,31 @@ test.serial("a manager returns the logs of a service's tasks on all nodes", asyn
   t.regex(rejected.stderr, /not a swarm manager/)
   const missing = await skein(first, 'service', 'logs', 'none')
   t.is(missing.stderr, 'no such task or service: none\n')
+
+  if (missingTimestamps === undefined) await checkStackLogs(t, first)
 })
+
+/** Adds the service `web` and a job to a stack, and reads a period of their logs. */
+async function checkStackLogs(t: ExecutionContext, manager: Daemon): Promise<void> {
+  const run = (line: string): Promise<string> => skeinOk(manager, ...line.split(' '))
+  const label = 'com.docker.stack.namespace=shop'
+  await run(`service update --detach --label-add ${label} web`)
+  await run(`service create --name shop_job --mode replicated-job -l ${label} ${IMAGE} echo done`)
+  const lines = (await run('stack logs --timestamps shop')).split('\n')
+  const times = lines.map((line) => line.split(' ')[0] ?? '')
+  t.deepEqual(times, times.toSorted())
+  t.is(lines.filter((line) => / shop_job\.1\.\w+@n\d +\| done$/.test(line)).length, 1)
+  t.is(new Set(lines.map((line) => line.indexOf('|'))).size, 1, 'the prefixes are aligned')
+  t.is(await run('stack logs --raw shop job'), 'done')
+
+  const end = lines.find((line) => /web\.1\..* count 5$/.test(line))?.split(' ')[0]
+  t.is(await run(`logs --raw --follow --tail 2 --until ${end} web.1`), 'count 4\ncount 5')
+  const unknown = await skein(manager, 'stack', 'logs', 'shop', 'db')
+  t.like(unknown, { code: 1, stdout: '' })
+  t.regex(unknown.stderr, /stack shop has no service db; it has job.* web/)
+  const swapped = await skein(manager, 'logs', '--since', '1h', '--until', '2h', 'web')
+  t.regex(swapped.stderr, /--since 1h is later than --until 2h/)
+}
 
 timestampTest('--tail and --since apply to each task (long)', async (t) => {
   await using swarm = new TestSwarm(2, 36)
@@ -185,7 +209,7 @@ test.serial('--follow picks up new tasks and resumes after a node was down (long
     (await swarm.running(first)).find((task) => task.NodeID === offlineId)?.Slot ?? 'none',
   )
   await second.kill('SIGKILL')
-  const warning = `node ${offlineId} is not available`
+  const warning = 'node n2 is not available'
   await until('the follower to warn about the missing node', async () =>
     follower.err.includes(warning),
   )
@@ -199,6 +223,8 @@ test.serial('--follow picks up new tasks and resumes after a node was down (long
   t.deepEqual(slots(partial.stdout), [other], "the reachable task's lines must still be returned")
   t.regex(partial.stderr, /error from daemon in stream: Error grabbing logs: .*incomplete log/)
   t.true(partial.stderr.includes(warning))
+  const unresolved = await skein(first, 'service', 'logs', '--no-resolve', '--tail', '2', 'web')
+  t.true(unresolved.stderr.includes(`node ${offlineId} is not available`))
 
   const countBeforeRestart = counts(follower.out, slot).length
   await second.start()

@@ -172,6 +172,25 @@ declare module '../http/skein-routes.ts' {
     'POST /skein/dry-run': { access: 'change'; request: Steps; response: DryRunJson }
     /** Describe a running stack as a stack file without secrets, for editing. */
     'GET /skein/stacks/{name}/definition': { access: 'read'; response: StackDefinitionJson }
+    /**
+     * Read the logs of a stack, or of each named `service` in it, merged by time. The other
+     * parameters and the frames are those of `GET /services/{id}/logs`.
+     */
+    'GET /skein/stacks/{name}/logs': {
+      access: 'read'
+      query: {
+        service?: readonly string[]
+        stdout?: string
+        stderr?: string
+        follow?: string
+        since?: string
+        until?: string
+        tail?: string
+        timestamps?: string
+        details?: string
+      }
+      produces: 'application/vnd.docker.multiplexed-stream'
+    }
     /** Predict the effect of deploying a stack file. */
     'POST /skein/stacks/{name}/plan': {
       access: 'change'

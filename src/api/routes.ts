@@ -102,7 +102,7 @@ const CORE_ROUTES: readonly ApiRouteGroup[] = [
     load: async () => (await import('./services/explain-routes.ts')).explainRoutes,
   },
   {
-    areas: ['services', 'tasks'],
+    areas: ['services', 'tasks', 'skein/stacks'],
     load: async () => (await import('./services/log-routes.ts')).logRoutes,
   },
   {

@@ -31,7 +31,7 @@ import { signalNumber } from '../formats/signals.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import type { EventAttributes, EventLog } from '../base/event-log.ts'
 import type { Images } from '../image/interfaces.ts'
-import { toLogRecord } from '../logs/log-reader.ts'
+import { toLogRecord } from '../logs/task-lines.ts'
 import { maybeFind, waitForStandalone, waitForTask } from './container-wait.ts'
 import { listFileChanges } from './file-changes.ts'
 import type { ContainerPauses, PauseListener } from './pauses.ts'
@@ -151,13 +151,13 @@ export class NodeContainerOperations implements ContainerOperations {
 
   async *logs(container: NodeContainer, options: LogOptions): AsyncGenerator<LogRecord> {
     const { runtimes, containers } = this.#components
-    const { follow, tail, sinceMs, signal, ...streams } = options
+    const { follow, tail, sinceMs, untilMs, signal, ...streams } = options
     const since = sinceMs === undefined ? undefined : wallTimeText(sinceMs)
     const isFinished = (): Promise<boolean> => {
       const current = maybeFind(containers, container.id)
       return Promise.resolve(current === undefined || !isUp(current))
     }
-    const query = withoutUndefined({ follow, tail, since, signal })
+    const query = withoutUndefined({ follow, tail, since, untilMs, signal })
     for await (const line of runtimes.logs.read(this.#directory(container), query, isFinished)) {
       if (streams[line.stream]) yield toLogRecord(container.task, line)
     }

@@ -10,6 +10,8 @@ export interface LogOptions {
   readonly tail?: number
   /** Omits records older than this wall-clock time. */
   readonly sinceMs?: number
+  /** Omits records newer than this wall-clock time. `tail` counts back from it; `follow` ends. */
+  readonly untilMs?: number
   /** Selects the tasks to read. By default, waiting standbys are left out. */
   readonly shown?: TaskFilter
   readonly signal: AbortSignal
@@ -27,8 +29,14 @@ export interface LogRecord {
   readonly line: Uint8Array
 }
 
-/** Selects the logs to read: those of all tasks of a service, or those of one task. */
-export type LogTarget = { readonly serviceId: string } | { readonly taskId: string }
+export interface StackTarget {
+  readonly stack: string
+  /** Full names, such as `shop_web`. If empty, all of the stack's services are read. */
+  readonly services: readonly string[]
+}
+
+/** Selects the logs to read: those of a service, a task or a stack. */
+export type LogTarget = { readonly serviceId: string } | { readonly taskId: string } | StackTarget
 
 /** Reads logs from any node in the swarm. */
 export interface LogReader {

@@ -31,6 +31,10 @@ export const LOGS_METHOD = meshStream({
       tail: z.int().nonnegative().optional(),
       /** An RFC 3339 timestamp. Earlier lines are skipped. */
       since: z.string().max(TIME_LENGTH_MAX).optional(),
+      /** Later lines are skipped before `tail` is applied. Releases before 0.4.0 ignore this. */
+      untilMs: z.number().optional(),
+      /** Asks for an empty frame after the existing lines. Releases before 0.4.0 ignore this. */
+      marksBacklog: z.boolean().optional(),
     }),
 })
 

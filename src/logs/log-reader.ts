@@ -1,30 +1,30 @@
 /**
- * Implements `service logs`: reads the output of a service's tasks, or of one task, wherever they
- * run. Local tasks are read from their files and remote tasks over the mesh (`log-protocol.ts`).
+ * Implements `service logs` and `stack logs`: reads the output of tasks wherever they run, and
+ * merges it by time (`log-merge.ts`).
  *
- * An unreachable node never blocks the logs of the others. Without `follow`, all available lines
- * come first, followed by Docker's error that lists the unreachable nodes. With `follow`, a notice
- * is inserted into the task's standard error, and its log resumes when the node returns. Logs
- * written by conmon resume without gaps or duplicates. Other logs have coarse timestamps, so lines
- * near the gap may be repeated.
+ * An unreachable node does not keep the logs of the others from being read. Without `follow`, all
+ * available lines come first, followed by Docker's error that lists the unreachable nodes. With
+ * `follow`, a notice is inserted into the task's standard error, and its log resumes when the node
+ * returns. Logs written by conmon resume without gaps or duplicates. Other logs have coarse
+ * timestamps, so lines near the gap may be repeated.
  */
 import type { LogLine } from '../runtime/output/task-log.ts'
 import type { LogOptions, LogRecord, LogReader, LogTarget } from './interfaces.ts'
 import { wallTimeText, type Clock } from '../base/clock.ts'
-import { withoutUndefined } from '../base/without-undefined.ts'
 import { SwarmError, errorText, isSwarmError, type ErrorCode } from '../base/errors.ts'
-import type { Mesh } from '../mesh/interfaces.ts'
-import { FrameReader } from '../mesh/streams/frames.ts'
 import { isTerminal, type Task } from '../store/tables/tasks.ts'
-import type { Commit, StoreView } from '../store/view.ts'
 import { LogMerge } from './log-merge.ts'
-import { LOGS_METHOD, LOG_RECORD_BYTES_MAX, decodeLine, type LogRequest } from './log-protocol.ts'
-import { readLocalLog, type LocalLogs } from './log-server.ts'
+import { affectsTarget, isTargetRemoved, tasksOf } from './log-targets.ts'
+import { readTaskLines, toLogRecord } from './task-lines.ts'
+import type { LineOptions, LineSources, Position } from './task-lines.ts'
 import { pause } from '../base/deadline.ts'
-import { shownTasks } from '../store/specs/standby.ts'
 
-/** Number of logs read concurrently when not following. Each one holds files open. */
-const READ_CONCURRENCY = 8
+/**
+ * Number of logs that are read concurrently, apart from the followed ones. Each holds files open or
+ * buffers a stream. Tasks take turns in creation order, so the result is in order of time unless
+ * more than this many ran at once.
+ */
+const MERGED_LOGS_MAX = 128
 
 /**
  * Maximum number of tasks that one reader can follow. Exceeding it fails with RESOURCE_EXHAUSTED.
@@ -34,47 +34,38 @@ export const FOLLOWED_LOGS_MAX = 256
 /** Delay before retrying a log that could not be followed. */
 const FOLLOW_RETRY_MS = 1000
 
-interface LogReaderComponents {
-  readonly store: StoreView
-  readonly agent: LocalLogs
-  readonly mesh: Pick<Mesh, 'openStream'>
-  readonly clock: Clock
-}
+/** How long a follower orders the existing lines. Older nodes do not report where those end. */
+export const BACKLOG_WAIT_MS = 5000
 
-/** A follower's position in a log. conmon gives all lines of one write the same timestamp. */
-interface Position {
-  readonly time: string
-  /** Number of lines with this timestamp that have been read. */
-  readonly count: number
-}
+/** How long after `untilMs` a follower waits for the nodes to end their logs by themselves. */
+const UNTIL_GRACE_MS = 1000
+
+type LogReaderComponents = Omit<LineSources, 'nodeId'> & { readonly clock: Clock }
 
 /** Reads task logs from any node in the swarm. */
 export class SwarmLogReader implements LogReader {
-  readonly #components: LogReaderComponents
-  readonly #nodeId: string
+  readonly #components: LogReaderComponents & LineSources
   readonly #closing = new AbortController()
 
-  constructor(components: LogReaderComponents, options: { readonly nodeId: string }) {
-    this.#components = components
-    this.#nodeId = options.nodeId
+  constructor(components: LogReaderComponents, { nodeId }: { readonly nodeId: string }) {
+    this.#components = { ...components, nodeId }
   }
 
   /**
    * Reads the target's logs until no more lines can arrive.
-   * @yields lines in order of arrival
+   * @yields the existing lines by time, and then new lines in order of arrival
    * @throws UNAVAILABLE after the last record if a node was unreachable; SHUTTING_DOWN
    */
   async *read(target: LogTarget, options: LogOptions): AsyncGenerator<LogRecord> {
     const cancel = new AbortController()
     const signal = AbortSignal.any([options.signal, cancel.signal, this.#closing.signal])
-    const merge = new LogMerge<LogRecord>()
-    const failures = new Map<string, string>()
+    const follow = options.follow && (options.untilMs ?? Infinity) > this.#components.clock.wallMs()
+    const read = new LogRead(this.#components, target, { ...options, follow, signal })
+    const { merge, failures } = read
     const onAbort = (): void => merge.fail(signal.reason)
     signal.addEventListener('abort', onAbort, { once: true })
     if (signal.aborted) onAbort()
-    const stopWatching = options.follow
-      ? this.#followAll(merge, target, { options: { ...options, signal }, failures })
-      : this.#readAll(merge, target, { options: { ...options, signal }, failures })
+    const stopWatching = read.start()
     try {
       yield* merge.read()
     } catch (error) {
@@ -94,110 +85,166 @@ export class SwarmLogReader implements LogReader {
     const message = 'logs: this node is leaving or rejoining its swarm; try again'
     this.#closing.abort(new SwarmError('SHUTTING_DOWN', message))
   }
+}
 
-  #readAll(
-    merge: LogMerge<LogRecord>,
+/** The state of one request. */
+class LogRead {
+  // Without the final Z, timestamps of any precision sort as text.
+  readonly merge = new LogMerge<LogRecord>(({ timestamp }) => timestamp.slice(0, -1))
+  /** Why lines are missing, by node ID. */
+  readonly failures = new Map<string, string>()
+  readonly #components: LogReaderComponents & LineSources
+  readonly #target: LogTarget
+  readonly #options: LogOptions
+  /** Aborted when it is time to stop following because of `untilMs`. */
+  readonly #end = new AbortController()
+  /** The tasks that wait for their turn to be read. */
+  #queue: Task[] = []
+  #seen = new Set<string>()
+  #followedCount = 0
+
+  constructor(
+    components: LogReaderComponents & LineSources,
     target: LogTarget,
-    { options, failures }: { readonly options: LogOptions; readonly failures: Map<string, string> },
-  ): () => void {
-    const tasks = this.#listTasks(target, options)
-    const readers = Math.min(READ_CONCURRENCY, tasks.length)
-    for (let reader = 0; reader < readers; reader += 1) {
-      merge.add(this.#readSequentially(tasks, options, failures))
-    }
-    merge.seal()
-    return () => {}
-  }
-
-  // Takes tasks from the list until it is empty.
-  async *#readSequentially(
-    tasks: Task[],
     options: LogOptions,
-    failures: Map<string, string>,
-  ): AsyncGenerator<LogRecord> {
-    for (let task = tasks.shift(); task !== undefined; task = tasks.shift()) {
-      try {
-        for await (const line of this.#readLines(task, options)) yield toLogRecord(task, line)
-      } catch (error) {
-        if (options.signal.aborted) return
-        if (!isSwarmError(error)) throw error
-        // The task has not started yet, or its log has been deleted.
-        if (error.code === 'NOT_FOUND') continue
-        failures.set(task.nodeId, describeFailure(task, error))
-      }
-    }
+  ) {
+    this.#components = components
+    this.#target = target
+    this.#options = options
   }
 
-  /** Follows existing and future tasks. Returns a function that stops watching for new tasks. */
-  #followAll(
-    merge: LogMerge<LogRecord>,
-    target: LogTarget,
-    { options, failures }: { readonly options: LogOptions; readonly failures: Map<string, string> },
-  ): () => void {
-    const { store } = this.#components
-    let followed = new Set<string>()
-    // `tail` does not apply to tasks that start later: all of their output is new.
-    const { tail: _tail, ...laterOptions } = options
-    const followNewTasks = (taskOptions: LogOptions): void => {
-      const tasks = this.#listTasks(target, options)
-      // A task is hidden while it yields to its standby, and must not be read again afterwards.
-      const listed = new Set(tasks.map(({ id }) => id))
-      followed = new Set([...followed].filter((id) => listed.has(id) || store.get('tasks', id)))
-      for (const task of tasks) {
-        if (followed.has(task.id)) continue
-        if (merge.active >= FOLLOWED_LOGS_MAX) {
-          merge.fail(tooManyLogsError())
-          return
-        }
-        followed.add(task.id)
-        merge.add(this.#follow(task, taskOptions, failures))
-      }
-      if (this.#isComplete(target, followed)) merge.seal()
+  /** Adds the tasks to the merge. Returns a function that stops watching for new ones. */
+  start(): () => void {
+    const { store, clock } = this.#components
+    const { follow, untilMs } = this.#options
+    const tasks = this.#newTasks()
+    const isFollowed = (task: Task): boolean => follow && !isTerminal(task.status.state)
+    this.#queue = tasks.filter((task) => !isFollowed(task))
+    for (let count = 0; count < MERGED_LOGS_MAX; count += 1) this.#readNext()
+    if (!follow) {
+      this.merge.seal()
+      return () => {}
     }
-    followNewTasks(options)
-    return store.onCommit((commit) => {
-      if (affectsTarget(commit, target)) followNewTasks(laterOptions)
+    for (const task of tasks.filter(isFollowed)) {
+      this.merge.addBacklog((onCaughtUp) => this.#follow(task, { ...this.#options, onCaughtUp }))
+    }
+    this.#sealIfComplete()
+    if (untilMs !== undefined) {
+      this.#endAt(untilMs + UNTIL_GRACE_MS).catch((error: unknown) => this.merge.fail(error))
+    }
+    const timer = clock.after(BACKLOG_WAIT_MS, () => this.merge.stopOrdering())
+    const unsubscribe = store.onCommit((commit) => {
+      if (affectsTarget(commit, this.#target, store)) this.#followNewTasks()
     })
+    return () => {
+      timer.cancel()
+      unsubscribe()
+    }
   }
 
-  /** Whether no more tasks can be added to the target. */
-  #isComplete(target: LogTarget, followed: ReadonlySet<string>): boolean {
+  #readNext(): void {
+    const task = this.#queue.shift()
+    if (task === undefined || this.#options.signal.aborted) return
+    this.merge.addBacklog((onCaughtUp) => this.#readInTurn(task, { ...this.#options, onCaughtUp }))
+  }
+
+  async *#readInTurn(task: Task, options: LineOptions): AsyncGenerator<LogRecord> {
+    yield* this.#readTask(task, options)
+    this.#readNext()
+  }
+
+  #followNewTasks(): void {
+    if (this.#end.signal.aborted) return
+    // `tail` does not apply to tasks that start later: all of their output is new.
+    const { tail: _tail, ...options } = this.#options
+    for (const task of this.#newTasks()) {
+      this.merge.add(this.#follow(task, { ...options, onCaughtUp: () => {} }))
+    }
+    this.#sealIfComplete()
+  }
+
+  #newTasks(): Task[] {
     const { store } = this.#components
-    if ('serviceId' in target) return store.get('services', target.serviceId) === undefined
-    return followed.size > 0 || store.get('tasks', target.taskId) === undefined
+    const tasks = tasksOf(store, this.#target, this.#options.shown)
+    const added = tasks.filter(({ id }) => !this.#seen.has(id))
+    // A task is hidden while it yields to its standby, and must not be read again afterwards.
+    const stored = [...this.#seen].filter((id) => store.get('tasks', id) !== undefined)
+    this.#seen = new Set([...stored, ...tasks.map(({ id }) => id)])
+    return added
   }
 
-  async *#follow(
-    task: Task,
-    options: LogOptions,
-    failures: Map<string, string>,
-  ): AsyncGenerator<LogRecord> {
+  #sealIfComplete(): void {
+    const hasItsTask = 'taskId' in this.#target && this.#seen.size > 0
+    if (hasItsTask || isTargetRemoved(this.#components.store, this.#target)) this.merge.seal()
+  }
+
+  async #endAt(wallMs: number): Promise<void> {
     const { clock } = this.#components
-    let last: Position | undefined
+    while (clock.wallMs() < wallMs) {
+      if (!(await pause(clock, wallMs - clock.wallMs(), this.#options.signal))) return
+    }
+    this.#end.abort(new SwarmError('ABORTED', 'logs: the requested period is over'))
+    this.merge.seal()
+  }
+
+  async *#follow(task: Task, options: LineOptions): AsyncGenerator<LogRecord> {
+    if (this.#followedCount >= FOLLOWED_LOGS_MAX) throw tooManyLogsError()
+    this.#followedCount += 1
+    yield* this.#readTask(task, options)
+    this.#followedCount -= 1
+  }
+
+  #readTask(task: Task, options: LineOptions): AsyncGenerator<LogRecord> {
+    // The other logs should not wait for a connection that is likely to time out.
+    const node = this.#components.store.get('nodes', task.nodeId)
+    if (node?.status.state === 'down') options.onCaughtUp()
+    return options.follow ? this.#keepReading(task, options) : this.#readOnce(task, options)
+  }
+
+  async *#readOnce(task: Task, options: LineOptions): AsyncGenerator<LogRecord> {
+    try {
+      for await (const line of readTaskLines(this.#components, task, options)) {
+        yield toLogRecord(task, line)
+      }
+    } catch (error) {
+      if (!options.signal.aborted) this.#addFailure(task, describeFailure(task, error))
+    }
+  }
+
+  async *#keepReading(task: Task, options: LineOptions): AsyncGenerator<LogRecord> {
+    const { clock } = this.#components
+    const signal = AbortSignal.any([options.signal, this.#end.signal])
+    let after: Position | undefined
     let warned = false
-    for (;;) {
+    do {
       try {
-        for await (const line of this.#readLines(task, options, last)) {
+        const attempt = { ...options, after, signal }
+        for await (const line of readTaskLines(this.#components, task, attempt)) {
           warned = false
-          last = { time: line.time, count: line.time === last?.time ? last.count + 1 : 1 }
+          after = advance(after, line)
           yield toLogRecord(task, line)
         }
-        return
+        if (!signal.aborted) return
       } catch (error) {
-        if (options.signal.aborted) return
-        if (!isSwarmError(error)) throw error
-        const hasLostLines = error.code !== 'NOT_FOUND'
-        if (hasLostLines && !warned) {
+        if (signal.aborted) break
+        options.onCaughtUp()
+        const failure = describeFailure(task, error)
+        if (failure !== undefined && !warned) {
           warned = true
-          yield toLogRecord(task, gapNotice(describeFailure(task, error), clock.wallMs()))
+          yield toLogRecord(task, gapNotice(failure, clock.wallMs()))
         }
         if (!this.#mayStillWrite(task)) {
-          if (hasLostLines) failures.set(task.nodeId, describeFailure(task, error))
+          this.#addFailure(task, failure)
           return
         }
       }
-      if (!(await pause(clock, FOLLOW_RETRY_MS, options.signal))) return
-    }
+    } while (await pause(clock, FOLLOW_RETRY_MS, signal))
+    // The node has not ended its log at `untilMs`, so ask it for the remaining lines.
+    if (!options.signal.aborted) yield* this.#readOnce(task, { ...options, follow: false, after })
+  }
+
+  #addFailure(task: Task, failure: string | undefined): void {
+    if (failure !== undefined) this.failures.set(task.nodeId, failure)
   }
 
   /** Whether a task whose log is currently unreadable may still produce output. */
@@ -205,101 +252,10 @@ export class SwarmLogReader implements LogReader {
     const current = this.#components.store.get('tasks', task.id)
     return current !== undefined && !isTerminal(current.status.state)
   }
-
-  /**
-   * Returns the target's assigned tasks in creation order, except those on nodes that have been
-   * removed from the swarm.
-   */
-  #listTasks(target: LogTarget, { shown }: LogOptions): Task[] {
-    const { store } = this.#components
-    const tasks =
-      'serviceId' in target
-        ? shownTasks(store.find('tasks', 'serviceId', target.serviceId), shown)
-        : [
-            store.get('tasks', target.taskId) ??
-              shownTasks(store.list('tasks'), shown).find(({ id }) => id === target.taskId),
-          ].filter((task) => task !== undefined)
-    return tasks
-      .filter((task) => task.nodeId !== '' && store.get('nodes', task.nodeId) !== undefined)
-      .toSorted((a, b) => a.meta.createdVersion - b.meta.createdVersion || a.slot - b.slot)
-  }
-
-  // Reads the lines of one task, starting after the position `after` if it is given.
-  async *#readLines(task: Task, options: LogOptions, after?: Position): AsyncGenerator<LogLine> {
-    const { stdout, stderr, follow, tail, sinceMs, signal } = options
-    const since = after?.time ?? (sinceMs === undefined ? undefined : wallTimeText(sinceMs))
-    const request: LogRequest = {
-      taskId: task.id,
-      stdout,
-      stderr,
-      follow,
-      ...withoutUndefined({ tail: after === undefined ? tail : undefined, since }),
-    }
-    const lines =
-      task.nodeId === this.#nodeId
-        ? readLocalLog(this.#components.agent, request, signal)
-        : this.#readRemoteLines(task.nodeId, request, signal)
-    let linesToSkip = after?.count ?? 0
-    for await (const line of lines) {
-      if (linesToSkip > 0 && line.time === after?.time) linesToSkip -= 1
-      else yield line
-    }
-  }
-
-  async *#readRemoteLines(
-    nodeId: string,
-    request: LogRequest,
-    signal: AbortSignal,
-  ): AsyncGenerator<LogLine> {
-    const stream = await this.#components.mesh.openStream(nodeId, LOGS_METHOD, request, { signal })
-    const onAbort = (): void => stream.abort(new SwarmError('ABORTED', 'logs: the reader stopped'))
-    signal.addEventListener('abort', onAbort, { once: true })
-    if (signal.aborted) onAbort()
-    const frames = new FrameReader(LOG_RECORD_BYTES_MAX)
-    let complete = false
-    try {
-      for await (const chunk of stream.source) {
-        for (const frame of frames.push(chunk)) yield decodeLine(frame)
-      }
-      await stream.end()
-      complete = true
-    } finally {
-      signal.removeEventListener('abort', onAbort)
-      if (!complete) onAbort()
-    }
-  }
 }
 
-/** Whether a commit changes the target or any of its tasks. */
-export function affectsTarget(commit: Commit, target: LogTarget): boolean {
-  if (commit.type === 'restored') return true
-  return commit.changes.some((change) => {
-    if ('taskId' in target) return change.table === 'tasks' && change.id === target.taskId
-    if (change.table === 'services') return change.id === target.serviceId
-    if (change.table !== 'tasks') return false
-    return (change.after ?? change.before)?.serviceId === target.serviceId
-  })
-}
-
-/** Converts a line of a task's log to the API's record. */
-export function toLogRecord(task: Task, { stream, time, line, isPartial }: LogLine): LogRecord {
-  return {
-    taskId: task.id,
-    nodeId: task.nodeId,
-    serviceId: task.serviceId,
-    stream,
-    timestamp: toUtcTime(time),
-    line: Buffer.from(isPartial === true ? line : `${line}\n`),
-  }
-}
-
-/** Converts conmon's local time to the UTC that Docker clients expect, keeping the precision. */
-function toUtcTime(time: string): string {
-  if (time.endsWith('Z')) return time
-  const ms = Date.parse(time)
-  if (Number.isNaN(ms)) return time
-  const decimals = /\.\d+/.exec(time)?.[0] ?? ''
-  return `${new Date(ms).toISOString().slice(0, 19)}${decimals}Z`
+function advance(position: Position | undefined, { time }: LogLine): Position {
+  return { time, count: time === position?.time ? position.count + 1 : 1 }
 }
 
 function gapNotice(reason: string, wallMs: number): LogLine {
@@ -314,8 +270,13 @@ const UNREACHABLE_CODES: ReadonlySet<ErrorCode> = new Set([
   'SHUTTING_DOWN',
 ])
 
-/** Describes why a task's log could not be read, in Docker's wording where Docker has any. */
-function describeFailure(task: Task, error: SwarmError): string {
+/**
+ * Describes why a task's log could not be read, in Docker's wording where Docker has any. Returns
+ * undefined if there is no log, because the task has not started or has been deleted.
+ */
+function describeFailure(task: Task, error: unknown): string | undefined {
+  if (!isSwarmError(error)) throw error
+  if (error.code === 'NOT_FOUND') return undefined
   const node = `node ${task.nodeId}`
   return UNREACHABLE_CODES.has(error.code)
     ? `${node} is not available`
@@ -333,6 +294,6 @@ function incompleteLogsError(failures: ReadonlyMap<string, string>): SwarmError 
 function tooManyLogsError(): SwarmError {
   return new SwarmError(
     'RESOURCE_EXHAUSTED',
-    `logs: cannot follow more than ${FOLLOWED_LOGS_MAX} tasks; specify a task instead`,
+    `logs: cannot follow more than ${FOLLOWED_LOGS_MAX} tasks; name fewer services, or a task`,
   )
 }

@@ -1,8 +1,9 @@
 /** Serves the logs of this node's tasks to managers (`log-protocol.ts`). */
 import type { Agent } from '../agent/agent.ts'
-import type { LogLine } from '../runtime/output/task-log.ts'
+import type { LogLine, LogQuery } from '../runtime/output/task-log.ts'
 import { SwarmError } from '../base/errors.ts'
 import type { Duplex } from '../mesh/interfaces.ts'
+import { encodeFrame } from '../mesh/streams/frames.ts'
 import { BatchWriter } from './batch-writer.ts'
 import { encodeLine, type LogRequest } from './log-protocol.ts'
 
@@ -24,10 +25,10 @@ export type LocalLogs = Pick<Agent, 'readLogs'>
 export async function* readLocalLog(
   agent: LocalLogs,
   request: LogRequest,
-  signal: AbortSignal,
+  { signal, onCaughtUp }: Required<Pick<LogQuery, 'signal' | 'onCaughtUp'>>,
 ): AsyncGenerator<LogLine> {
-  const { taskId, stdout, stderr, follow, tail, since } = request
-  const lines = agent.readLogs(taskId, { follow, signal, tail, since })
+  const { taskId, stdout, stderr, follow, tail, since, untilMs } = request
+  const lines = agent.readLogs(taskId, { follow, signal, tail, since, untilMs, onCaughtUp })
   for await (const { stream, time, line } of lines) {
     if (stream === 'stdout' ? stdout : stderr) yield { stream, time, line }
   }
@@ -56,9 +57,12 @@ export class LogServer {
     void abortAtEnd(stream, cancel)
     const signal = AbortSignal.any([cancel.signal, this.#closing.signal])
     const writer = new BatchWriter(stream)
+    const onCaughtUp = async (): Promise<void> => {
+      if (request.marksBacklog === true) await writer.write(encodeFrame(new Uint8Array(0)))
+    }
     try {
       try {
-        for await (const line of readLocalLog(this.#agent, request, signal)) {
+        for await (const line of readLocalLog(this.#agent, request, { signal, onCaughtUp })) {
           await writer.write(encodeLine(line))
         }
       } finally {

@@ -2,174 +2,30 @@
  * Tests the log reader and server over real meshes with scripted logs, and their helpers in
  * isolation.
  */
+import { setImmediate as nextTurn } from 'node:timers/promises'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
+import type { LogOptions } from './interfaces.ts'
 import { until } from '../base/testing/until.ts'
-import type { LogLine } from '../runtime/output/task-log.ts'
-import type { LogOptions, LogRecord, LogTarget } from './interfaces.ts'
-import { systemClock } from '../base/clock.ts'
-import { SwarmError } from '../base/errors.ts'
-import type { MeshHost } from '../mesh/mesh.ts'
+import { systemClock, type Clock } from '../base/clock.ts'
 import type { Duplex } from '../mesh/interfaces.ts'
-import { connectAll, waitUntilConnected, rejectionOf, loopbackMesh } from '../mesh/testing/swarm.ts'
-import { Store } from '../store/store.ts'
-import {
-  nodeDraft,
-  serviceDraft,
-  serviceSpec,
-  taskDraft,
-  transactionOf,
-} from '../store/testing/fixtures.ts'
-import type { Action } from '../store/transactions/transaction.ts'
+import { rejectionOf } from '../mesh/testing/swarm.ts'
+import { STACK_LABEL } from '../store/specs/spec.ts'
+import { FIXTURE_TIME, serviceDraft, serviceSpec, taskDraft } from '../store/testing/fixtures.ts'
 import { BATCH_BYTES_MAX, BatchWriter } from './batch-writer.ts'
-import { LogMerge, MERGED_RECORDS_MAX } from './log-merge.ts'
+import { LogMerge } from './log-merge.ts'
 import { LOGS_METHOD, LOG_RECORD_BYTES_MAX, decodeLine, encodeLine } from './log-protocol.ts'
-import { FOLLOWED_LOGS_MAX, SwarmLogReader } from './log-reader.ts'
-import { LogServer, SERVED_LOGS_MAX, type LocalLogs } from './log-server.ts'
+import { BACKLOG_WAIT_MS, FOLLOWED_LOGS_MAX, SwarmLogReader } from './log-reader.ts'
+import { LogServer, SERVED_LOGS_MAX } from './log-server.ts'
+import {
+  LogCollector,
+  OPTIONS,
+  SERVICE,
+  addTask,
+  logLine,
+  startCluster,
+} from './testing/log-cluster.ts'
 import { parseBody } from '../base/mesh-method.ts'
-
-const OPTIONS = { stdout: true, stderr: true, follow: false }
-
-function logLine(text: string, second = 0): LogLine {
-  const time = `2026-01-01T00:00:${String(second).padStart(2, '0')}.000000001+00:00`
-  return { stream: 'stdout', time, line: text }
-}
-
-/** One node's logs, written by the test. */
-class ScriptedLogs implements LocalLogs {
-  readonly #lines = new Map<string, LogLine[]>()
-  readonly #ended = new Set<string>()
-  /** Number of reads in progress. */
-  reading = 0
-
-  write(taskId: string, ...lines: readonly LogLine[]): void {
-    this.#lines.set(taskId, [...(this.#lines.get(taskId) ?? []), ...lines])
-  }
-
-  end(taskId: string): void {
-    this.#ended.add(taskId)
-  }
-
-  readLogs(
-    taskId: string,
-    query: Parameters<LocalLogs['readLogs']>[1] = {},
-  ): AsyncIterable<LogLine> {
-    if (!this.#lines.has(taskId)) throw new SwarmError('NOT_FOUND', `task ${taskId}: not here`)
-    return this.#read(taskId, query)
-  }
-
-  async *#read(
-    taskId: string,
-    query: NonNullable<Parameters<LocalLogs['readLogs']>[1]>,
-  ): AsyncGenerator<LogLine> {
-    this.reading += 1
-    try {
-      const lines = (): LogLine[] => this.#lines.get(taskId) ?? []
-      let position = query.tail === undefined ? 0 : Math.max(0, lines().length - query.tail)
-      for (;;) {
-        for (const line of lines().slice(position)) {
-          position += 1
-          if (query.since === undefined || line.time >= query.since) yield line
-        }
-        if (query.follow !== true || this.#ended.has(taskId)) return
-        if (query.signal?.aborted === true) return
-        await new Promise((resolve) => systemClock.after(5, () => resolve(undefined)))
-      }
-    } finally {
-      this.reading -= 1
-    }
-  }
-}
-
-interface TestNode {
-  readonly nodeId: string
-  readonly mesh: MeshHost
-  readonly logs: ScriptedLogs
-  /** Tests replace this to simulate a restart. */
-  server: LogServer
-  readonly reader: SwarmLogReader
-}
-
-interface TestCluster {
-  readonly manager: TestNode
-  readonly worker: TestNode
-  readonly store: Store
-  readonly apply: (...actions: readonly Action[]) => void
-}
-
-async function startNode(store: Store): Promise<TestNode> {
-  const mesh = await loopbackMesh()
-  const { nodeId } = mesh.self
-  const logs = new ScriptedLogs()
-  const server = new LogServer({ agent: logs })
-  const reader = new SwarmLogReader({ store, agent: logs, mesh, clock: systemClock }, { nodeId })
-  const node: TestNode = { nodeId, mesh, logs, server, reader }
-  mesh.setManagerCheck((caller) => store.get('nodes', caller)?.spec.Role === 'manager')
-  mesh.handleStream(LOGS_METHOD, (header, stream) => node.server.serve(header, stream))
-  return node
-}
-
-/** Starts a linked manager and worker that share a store with one service, `service`. */
-async function startCluster(t: ExecutionContext): Promise<TestCluster> {
-  const store = new Store()
-  const apply = (...actions: readonly Action[]): void => {
-    const index = store.index + 1
-    const transaction = transactionOf(String(index).padStart(25, '0'), actions)
-    const result = store.applyTransaction(transaction, index)
-    if (!result.ok) throw new Error(result.message)
-  }
-  const [manager, worker] = [await startNode(store), await startNode(store)]
-  t.teardown(() => Promise.all([manager.mesh.close(), worker.mesh.close()]))
-  for (const [node, Role] of [
-    [manager, 'manager'],
-    [worker, 'worker'],
-  ] as const) {
-    const object = nodeDraft(node.nodeId, { spec: { Role, Availability: 'active' } })
-    apply({ type: 'create', table: 'nodes', object })
-  }
-  apply({ type: 'create', table: 'services', object: serviceDraft('service', serviceSpec('web')) })
-  connectAll([manager.mesh, worker.mesh])
-  await waitUntilConnected([manager.mesh, worker.mesh])
-  return { manager, worker, store, apply }
-}
-
-function addTask(
-  cluster: TestCluster,
-  id: string,
-  node: TestNode,
-  ...lines: readonly LogLine[]
-): void {
-  if (lines.length > 0) node.logs.write(id, ...lines)
-  const object = taskDraft(id, { nodeId: node.nodeId })
-  cluster.apply({ type: 'create', table: 'tasks', object })
-}
-
-/** Collects a reader's output as `task: line`, and its result. */
-class LogCollector {
-  readonly lines: string[] = []
-  readonly records: LogRecord[] = []
-  readonly done: Promise<void>
-  readonly #controller = new AbortController()
-
-  constructor(node: TestNode, target: LogTarget, options: Partial<LogOptions> = {}) {
-    const { signal } = this.#controller
-    this.done = this.#read(node.reader.read(target, { ...OPTIONS, signal, ...options }))
-    this.done.catch(() => {})
-  }
-
-  cancel(): void {
-    this.#controller.abort(new SwarmError('ABORTED', 'enough'))
-  }
-
-  async #read(records: AsyncIterable<LogRecord>): Promise<void> {
-    for await (const record of records) {
-      this.records.push(record)
-      this.lines.push(`${record.taskId}: ${Buffer.from(record.line).toString().replace(/\n$/, '')}`)
-    }
-  }
-}
-
-const SERVICE = { serviceId: 'service' }
 
 test('logs are read from local and remote tasks and labelled with their origin', async (t) => {
   const cluster = await startCluster(t)
@@ -357,6 +213,161 @@ test('following fails if a task is removed before its log was read to the end', 
   await t.throwsAsync(collector.done, { message: /incomplete log stream/ })
 })
 
+/** Returns a clock that starts at a second of `logLine`, and whose timers the test fires. */
+function scriptedClock(second: number) {
+  let nowMs = atSecond(second)
+  const timers = new Set<{ readonly dueMs: number; readonly callback: () => void }>()
+  const clock: Clock = {
+    ...systemClock,
+    wallMs: () => nowMs,
+    after(delayMs, callback) {
+      const timer = { dueMs: nowMs + delayMs, callback }
+      timers.add(timer)
+      return { cancel: () => timers.delete(timer) }
+    },
+  }
+  const advance = (ms: number): void => {
+    nowMs += ms
+    for (const timer of timers) if (timer.dueMs <= nowMs && timers.delete(timer)) timer.callback()
+  }
+  return { clock, advance }
+}
+
+function atSecond(second: number): number {
+  return Date.parse(logLine('', second).time)
+}
+
+function linesAt(...seconds: readonly number[]) {
+  return seconds.map((second) => logLine(String(second), second))
+}
+
+async function startWithClock(t: ExecutionContext, second: number) {
+  const cluster = await startCluster(t)
+  const { clock, advance } = scriptedClock(second)
+  const { logs: agent, mesh, nodeId } = cluster.manager
+  const reader = new SwarmLogReader({ store: cluster.store, agent, mesh, clock }, { nodeId })
+  return { ...cluster, manager: { ...cluster.manager, reader }, advance }
+}
+
+for (const follow of [false, true]) {
+  test(`existing lines are merged by time ${follow ? 'with' : 'without'} follow`, async (t) => {
+    const cluster = await startWithClock(t, 50)
+    const { manager, worker } = cluster
+    addTask(cluster, 'local', manager, ...linesAt(2, 3, 6))
+    addTask(cluster, 'remote', worker, ...linesAt(1, 4))
+    const inBerlin = { ...logLine('5'), time: '2026-01-01T01:00:05.5+01:00' }
+    addTask(cluster, 'abroad', worker, inBerlin)
+    addTask(cluster, 'notyet', worker)
+    const collector = new LogCollector(manager, SERVICE, { follow })
+    await (follow ? until(() => collector.lines.length === 6) : collector.done)
+    collector.cancel()
+    await collector.done
+    t.is(collector.lines.map((line) => line.at(-1)).join(''), '123456')
+  })
+}
+
+test('the runs of a job appear in order, even if there are more than can be followed', async (t) => {
+  const cluster = await startWithClock(t, 50)
+  const status = { state: 'complete', timestamp: FIXTURE_TIME, message: '' } as const
+  const expected = Array.from({ length: FOLLOWED_LOGS_MAX + 10 }, (_, run) => {
+    const id = `run${run}`
+    const { logs, nodeId } = run % 50 === 0 ? cluster.worker : cluster.manager
+    const time = new Date(atSecond(0) + run).toISOString()
+    logs.write(id, { ...logLine('begin'), time }, { ...logLine('end'), time })
+    logs.end(id)
+    cluster.apply({ type: 'create', table: 'tasks', object: taskDraft(id, { nodeId, status }) })
+    return [`${id}: begin`, `${id}: end`]
+  }).flat()
+  const collector = new LogCollector(cluster.manager, SERVICE, { follow: true })
+  cluster.apply({ type: 'remove', table: 'services', id: 'service' })
+  await collector.done
+  t.deepEqual(collector.lines, expected)
+})
+
+test('a follower stops waiting for an older node, which never marks its backlog', async (t) => {
+  const cluster = await startWithClock(t, 50)
+  cluster.worker.logs.isOld = true
+  addTask(cluster, 'local', cluster.manager, ...linesAt(2))
+  addTask(cluster, 'remote', cluster.worker, ...linesAt(1))
+  const collector = new LogCollector(cluster.manager, SERVICE, { follow: true })
+  await until(() => collector.lines.length === 1)
+  cluster.advance(BACKLOG_WAIT_MS)
+  await until(() => collector.lines.length === 2)
+  collector.cancel()
+  await collector.done
+  t.deepEqual(collector.lines, ['remote: 1', 'local: 2'])
+})
+
+for (const isOld of [false, true]) {
+  const node = isOld ? 'a node that ignores it' : 'a current node'
+
+  test(`the tail is counted back from a past end time on ${node}`, async (t) => {
+    const cluster = await startWithClock(t, 50)
+    cluster.worker.logs.isOld = isOld
+    addTask(cluster, 'remote', cluster.worker, ...linesAt(1, 2, 3, 4, 5, 6, 7, 8))
+    const read = async (options: Partial<LogOptions>): Promise<string> => {
+      const range = { untilMs: atSecond(5), ...options }
+      const collector = new LogCollector(cluster.manager, SERVICE, range)
+      await collector.done
+      return collector.lines.map((line) => line.at(-1)).join('')
+    }
+    t.is(await read({}), '12345')
+    t.is(await read({ tail: 2 }), '45')
+    t.is(await read({ tail: 0 }), '')
+    t.is(await read({ tail: 3, sinceMs: atSecond(4) - 1, follow: true }), '45')
+  })
+
+  test(`following ends at a future end time on ${node}`, async (t) => {
+    const cluster = await startWithClock(t, 2)
+    const { manager, worker } = cluster
+    worker.logs.isOld = isOld
+    addTask(cluster, 'remote', worker, ...linesAt(1))
+    const collector = new LogCollector(manager, SERVICE, { follow: true, untilMs: atSecond(5) })
+    await until(() => collector.lines.length === 1)
+    worker.logs.write('remote', ...linesAt(4, 6))
+    cluster.advance(10_000)
+    await collector.done
+    t.deepEqual(collector.lines, ['remote: 1', 'remote: 4'])
+  })
+}
+
+test('following fails if a node is still unreachable at the end time', async (t) => {
+  const cluster = await startWithClock(t, 2)
+  addTask(cluster, 'remote', cluster.worker, ...linesAt(1))
+  cluster.worker.server.close()
+  const range = { follow: true, untilMs: atSecond(5) }
+  const collector = new LogCollector(cluster.manager, SERVICE, range)
+  await until(() => collector.lines.some((line) => line.includes('missing')))
+  cluster.advance(10_000)
+  await t.throwsAsync(collector.done, { message: /incomplete log stream/ })
+})
+
+test('following a stack shows its new services and tasks, and ends with the stack', async (t) => {
+  const { manager, worker, apply } = await startCluster(t)
+  const addService = (name: string, stack: string): void => {
+    const spec = serviceSpec(`${stack}_${name}`, 1, { Labels: { [STACK_LABEL]: stack } })
+    apply({ type: 'create', table: 'services', object: serviceDraft(name, spec) })
+    addRun(name, `${name}1`)
+  }
+  const addRun = (serviceId: string, id: string): void => {
+    worker.logs.write(id, logLine('up'))
+    worker.logs.end(id)
+    const object = taskDraft(id, { serviceId, nodeId: worker.nodeId })
+    apply({ type: 'create', table: 'tasks', object })
+  }
+  addService('app', 'shop')
+  addService('blog', 'site')
+  const all = new LogCollector(manager, { stack: 'shop', services: [] }, { follow: true })
+  const one = new LogCollector(manager, { stack: 'shop', services: ['shop_app'] }, { follow: true })
+  addService('db', 'shop')
+  addRun('app', 'app2')
+  await until(() => all.lines.length === 3 && one.lines.length === 2)
+  for (const id of ['app', 'db']) apply({ type: 'remove', table: 'services', id })
+  await Promise.all([all.done, one.done])
+  t.deepEqual(all.lines.toSorted(), ['app1: up', 'app2: up', 'db1: up'])
+  t.deepEqual(one.lines.toSorted(), ['app1: up', 'app2: up'])
+})
+
 test('records survive encoding, long lines are truncated, and malformed input is rejected', (t) => {
   const line = { ...logLine('tea for two ☕'), stream: 'stderr' } as const
   t.deepEqual(decodeLine(encodeLine(line).subarray(4)), line)
@@ -376,11 +387,8 @@ test('a merge blocks its sources while it is not being read', async (t) => {
   merge.add(source())
   const records = merge.read()
   await records.next()
-  await until(() => produced >= MERGED_RECORDS_MAX)
-  const before = produced
-  for (let turn = 0; turn < 10; turn += 1) await Promise.resolve()
-  t.is(produced, before)
-  t.true(produced <= MERGED_RECORDS_MAX + 2)
+  await nextTurn()
+  t.is(produced, 2)
   await records.return(undefined)
   await merge.waitForSources()
   t.is(merge.active, 0)

@@ -155,6 +155,8 @@ const FIRST_FORMATS = {
   incompleteBundles: 4,
   /** A node reports an unclean restart until its alert has begun. An older leader ignores it. */
   restartAlerts: 4,
+  /** Nodes apply the end time of a request for logs. Older ones ignore it. */
+  logRanges: 4,
 } as const
 
 export type Feature = keyof typeof FIRST_FORMATS

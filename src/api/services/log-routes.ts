@@ -4,14 +4,16 @@
  * format".
  */
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
-import type { TaskSpec } from '../../store/specs/spec.ts'
+import { STACK_LABEL, type TaskSpec } from '../../store/specs/spec.ts'
 import { findService, findTask } from '../lookup.ts'
 import { requireManager } from '../access/manager.ts'
-import type { LogOptions, LogRecord, LogTarget } from '../../logs/interfaces.ts'
+import type { LogOptions, LogRecord, LogTarget, StackTarget } from '../../logs/interfaces.ts'
+import type { StoreView } from '../../store/view.ts'
+import { byName, nameList } from '../../base/wording.ts'
 import type { ApiComponents } from '../components.ts'
 import type { Reply } from '../../http/reply.ts'
 import { flag, timeParameter, parameter, type ApiRequest } from '../../http/request.ts'
-import { route, type Route } from '../../http/router.ts'
+import { route, skeinRoute, type Route } from '../../http/router.ts'
 import { FRAME_STREAMS, frame, streamType } from '../../http/stream-frames.ts'
 import { currentTaskFilter } from '../standbys/standby-view.ts'
 
@@ -33,6 +35,11 @@ export function logRoutes(components: Components): readonly Route[] {
       const task = findTask(store, parameter(request, 'id'), await currentTaskFilter(components))
       return await taskLogs(components, request, { target: { taskId: task.id }, spec: task.spec })
     }),
+    skeinRoute('GET /skein/stacks/{name}/logs', 'read', (request) => {
+      const { store } = requireManager(components)
+      const target = stackTarget(store, parameter(request, 'name'), request.query.getAll('service'))
+      return taskLogs(components, request, { target })
+    }),
   ]
 }
 
@@ -46,31 +53,35 @@ export function containerLogRoutes(components: Components): readonly Route[] {
 
 function containerLogs({ containers, operations }: Components, request: ApiRequest): Reply {
   const container = containers.find(parameter(request, 'name'))
-  const untilMs = timeParameter(request, 'until') ?? 0
   const records = operations.logs(container, logOptions(request))
-  const selected = untilMs === 0 ? records : recordsUntil(records, untilMs)
   const { TTY: isTerminal = false } = container.task.spec.ContainerSpec
-  return logReply(request, { records: selected, isTerminal, hasOrigin: false })
+  return logReply(request, { records, isTerminal, hasOrigin: false })
 }
 
-async function* recordsUntil(
-  records: AsyncIterable<LogRecord>,
-  untilMs: number,
-): AsyncGenerator<LogRecord> {
-  for await (const record of records) {
-    if (Date.parse(record.timestamp) > untilMs) return
-    yield record
-  }
+/**
+ * Finds a stack's services by their full names or by their names in the stack file.
+ * @throws NOT_FOUND
+ */
+function stackTarget(store: StoreView, stack: string, requested: readonly string[]): StackTarget {
+  const names = store.list('services').flatMap(({ spec }) => (spec.Labels?.[STACK_LABEL] === stack ? spec.Name : []))
+  if (names.length === 0) throw new SwarmError('NOT_FOUND', `nothing found in stack: ${stack}`)
+  const services = requested.map((name) => {
+    const found = [`${stack}_${name}`, name].find((candidate) => names.includes(candidate))
+    if (found !== undefined) return found
+    const known = nameList(names.map((full) => full.replace(`${stack}_`, '')).toSorted(byName), 20)
+    throw new SwarmError('NOT_FOUND', `stack ${stack} has no service ${name}; it has ${known}`)
+  })
+  return { stack, services }
 }
 
 async function taskLogs(
   components: Components,
   request: ApiRequest,
-  { target, spec }: { readonly target: LogTarget; readonly spec: TaskSpec },
+  { target, spec }: { readonly target: LogTarget; readonly spec?: TaskSpec },
 ): Promise<Reply> {
   const shown = await currentTaskFilter(components)
   const records = components.logs.read(target, { ...logOptions(request), shown })
-  const isTerminal = spec.ContainerSpec.TTY === true
+  const isTerminal = spec?.ContainerSpec.TTY === true
   return logReply(request, { records, isTerminal, hasOrigin: flag(request, 'details') })
 }
 
@@ -111,12 +122,15 @@ function logOptions(request: ApiRequest): LogOptions {
   }
   const tail = request.query.get('tail') ?? ''
   const sinceMs = timeParameter(request, 'since') ?? 0
+  // Fractional seconds are inexact, and may fall just short of the intended millisecond.
+  const untilMs = Math.floor((timeParameter(request, 'until') ?? 0) + 0.001)
   return {
     stdout,
     stderr,
     follow: flag(request, 'follow'),
     ...(/^\d+$/.test(tail) ? { tail: Number(tail) } : {}),
     ...(sinceMs === 0 ? {} : { sinceMs }),
+    ...(untilMs === 0 ? {} : { untilMs }),
     signal: request.signal,
   }
 }

@@ -143,6 +143,10 @@ export const stack: Group = {
       aliases: ['up'],
       load: async () => (await import('../commands/stack.ts')).deploy,
     },
+    logs: {
+      short: "Fetch the logs of a stack's services, merged by time",
+      load: async () => (await import('../commands/service/service-logs.ts')).stackLogs,
+    },
     ls: {
       short: 'List stacks',
       aliases: ['list'],

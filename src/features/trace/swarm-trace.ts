@@ -11,7 +11,7 @@ import type { NodeName, TraceRecord, TraceTarget } from './api-types.ts'
 import { delay, type Clock } from '../../base/clock.ts'
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
 import { LogMerge } from '../../logs/log-merge.ts'
-import { affectsTarget } from '../../logs/log-reader.ts'
+import { affectsTarget } from '../../logs/log-targets.ts'
 import { isTerminal, type Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { TraceControl } from './node-tracer.ts'
@@ -74,7 +74,7 @@ export class SwarmTrace {
     signal.throwIfAborted()
     signal.addEventListener('abort', () => this.#merge.fail(signal.reason), { once: true })
     const unsubscribe = this.#components.store.onCommit((commit) => {
-      if (affectsTarget(commit, this.#target)) this.#update()
+      if (affectsTarget(commit, this.#target, this.#components.store)) this.#update()
     })
     try {
       for (const nodeId of this.#standbyNodeIds()) this.#addNode(nodeId)

@@ -272,3 +272,24 @@ test('an attached client that falls too far behind a raw log gets an error', asy
   await t.throwsAsync(buffer(session.output), { message: /some output is missing/ })
   session.hangUp()
 })
+
+test('the tail is counted back from the end time, and a follower stops there', async (t) => {
+  const log = new TestLog(t)
+  log.isFinished = false
+  log.write('1', '2', '3')
+  appendFileSync(log.files.log, '2026-01-01T11:00:01.000000000+01:00 stdout F 4\n')
+  const untilMs = Date.parse(TIME)
+  t.is(await log.text({ untilMs, tail: 2, follow: true }), '2\n3\n')
+  t.is(await log.text({ untilMs: untilMs - 1 }), '')
+  t.is(await log.text({ untilMs: Date.now() + 20, tail: 1, follow: true }), '4\n')
+})
+
+test('an end time inside a log without timestamps is an error', async (t) => {
+  const log = new TestLog(t)
+  const path = log.files.rawLog('stdout')
+  writeFileSync(path, 'early\nlate\n')
+  const nowMs = Date.now()
+  utimesSync(path, new Date(nowMs), new Date(nowMs + 60_000))
+  await t.throwsAsync(log.text({ untilMs: nowMs + 30_000 }), { message: /no timestamps/ })
+  t.is(await log.text({ untilMs: nowMs + 90_000 }), 'early\nlate\n')
+})

@@ -6,7 +6,7 @@ import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { ConmonReader } from './conmon-reader.ts'
 import { LineDecoder, type LogLine } from './line-decoder.ts'
-import type { LogChunk, LogReader } from './log-file.ts'
+import { statIfExists, type LogChunk, type LogReader } from './log-file.ts'
 import { OpenReaders } from './open-readers.ts'
 import { RawLog, RawReader } from './raw-log.ts'
 import type { TaskFiles } from '../shared/task-files.ts'
@@ -23,6 +23,10 @@ export interface LogQuery {
   readonly tail?: number | undefined
   /** Return only lines at or after this RFC 3339 time. */
   readonly since?: string | undefined
+  /** Return only lines up to this wall-clock time, and stop following then. */
+  readonly untilMs?: number | undefined
+  /** Called when a follower has read the lines that existed at the start. */
+  readonly onCaughtUp?: () => void | Promise<void>
   readonly signal?: AbortSignal
 }
 
@@ -41,12 +45,15 @@ interface LogComponents {
 interface Cursor {
   readonly reader: LogReader
   readonly decoder: LineDecoder
+  /** Whether the latest line was written after `untilMs`. */
+  isPastEnd?: boolean
 }
 
 /**
  * Reads a task's log to its end or, with `follow`, until the task has ended.
  * @yields lines in log order; for raw logs, all of one stream and then all of the other
- * @throws RESOURCE_EXHAUSTED after the last line, if some lines may be missing
+ * @throws RESOURCE_EXHAUSTED after the last line, if some lines may be missing;
+ * FAILED_PRECONDITION after it, if `untilMs` falls inside a raw log
  */
 export async function* readTaskLog(
   files: TaskFiles,
@@ -54,9 +61,16 @@ export async function* readTaskLog(
   components: LogComponents,
 ): AsyncGenerator<LogLine> {
   let hasGap = false
+  const hasUntimedLines = spansRawLog(files, query.untilMs)
   for await (const lines of readBatches(files, query, components)) {
     hasGap ||= lines.some((line) => line.isGap === true)
     yield* lines
+  }
+  if (hasUntimedLines) {
+    const message =
+      'lines may be missing: this log was written without conmon, so it has no timestamps to ' +
+      'compare with --until; read it without that option'
+    throw new SwarmError('FAILED_PRECONDITION', message)
   }
   if (!hasGap) return
   const message =
@@ -65,18 +79,35 @@ export async function* readTaskLog(
   throw new SwarmError('RESOURCE_EXHAUSTED', message)
 }
 
+/** Whether a line was written after `untilMs`, to the millisecond. */
+export function isAfter({ time }: LogLine, untilMs: number | undefined): boolean {
+  return untilMs !== undefined && Date.parse(time) > untilMs
+}
+
+/** Whether a raw log may have lines from both before and after a time. */
+function spansRawLog(files: TaskFiles, wallMs: number | undefined): boolean {
+  if (wallMs === undefined) return false
+  return (['stdout', 'stderr'] as const).some((stream) => {
+    const { size = 0, birthtimeMs = 0, mtimeMs = 0 } = statIfExists(files.rawLog(stream)) ?? {}
+    return size > 0 && birthtimeMs <= wallMs && wallMs < Math.floor(mtimeMs)
+  })
+}
+
 async function* readBatches(
   files: TaskFiles,
   query: LogQuery,
   components: LogComponents,
 ): AsyncGenerator<readonly LogLine[]> {
-  const { tail, signal } = query
+  const { tail, untilMs, signal } = query
   const since = query.since === undefined ? undefined : timeKey(query.since)
   let isFinished = await components.isFinished()
+  const hasMore = (): boolean =>
+    query.follow === true && !isFinished && components.clock.wallMs() <= (untilMs ?? Infinity)
+  let isFollowing = hasMore()
   // The readers below are opened and started without an `await` in between, so the rotation cannot
   // delete anything in the meantime.
-  const read = ({ reader, decoder }: Cursor): AsyncIterable<readonly LogLine[]> =>
-    decode(reader.read(), decoder, { isFinished, since })
+  const read = (cursor: Cursor): AsyncIterable<readonly LogLine[]> =>
+    decode(cursor.reader.read(), cursor, { isFinished, since, untilMs })
   using scope = new DisposableStack()
   using countingScope = new DisposableStack()
   // An extra pass counts the lines first, so that a long tail does not have to be held in memory.
@@ -91,20 +122,23 @@ async function* readBatches(
     counts.push(tail === 0 ? Infinity : await countLines(batches))
   countingScope.dispose()
   for (const [index, batches] of existingBatches.entries()) {
-    const lineCount = counts[index]
-    const start = (lineCount ?? 0) - (tail ?? 0)
-    const end = query.follow === true ? Infinity : (lineCount ?? Infinity)
     // A gap in a raw log appears only during the read, so the count does not include it.
     const keepsGaps = cursors[index]?.reader instanceof RawReader
-    yield* slice(batches, { start, end, keepsGaps })
+    yield* slice(batches, { ...tailRange(query, counts[index]), keepsGaps })
   }
-  while (
-    query.follow === true &&
-    !isFinished &&
-    (await pause(components.clock, FOLLOW_POLL_MS, signal))
-  ) {
+  if (isFollowing) await query.onCaughtUp?.()
+  while (isFollowing && (await pause(components.clock, FOLLOW_POLL_MS, signal))) {
     isFinished = await components.isFinished()
+    isFollowing = hasMore()
     for (const cursor of cursors) yield* read(cursor)
+  }
+}
+
+/** Returns the range of the existing lines to read. They were counted only if there is a tail. */
+function tailRange({ tail, follow }: LogQuery, lineCount: number | undefined) {
+  return {
+    start: (lineCount ?? 0) - (tail ?? 0),
+    end: follow === true ? Infinity : (lineCount ?? Infinity),
   }
 }
 
@@ -124,10 +158,16 @@ function openCursors(
 
 async function* decode(
   chunks: AsyncIterable<LogChunk>,
-  decoder: LineDecoder,
-  { isFinished, since }: { readonly isFinished: boolean; readonly since: string | undefined },
+  cursor: Cursor,
+  options: Pick<LogQuery, 'since' | 'untilMs'> & { readonly isFinished: boolean },
 ): AsyncGenerator<readonly LogLine[]> {
-  const isInRange = (line: LogLine): boolean => since === undefined || timeKey(line.time) >= since
+  const { decoder } = cursor
+  const { isFinished, since, untilMs } = options
+  const isInRange = (line: LogLine): boolean => {
+    // A gap has the time of the line after it, but it begins at the line before it.
+    if (line.isGap !== true) cursor.isPastEnd = isAfter(line, untilMs)
+    return cursor.isPastEnd !== true && (since === undefined || timeKey(line.time) >= since)
+  }
   for await (const chunk of chunks) yield decoder.push(chunk).filter(isInRange)
   yield decoder.end({ isFinished }).filter(isInRange)
 }

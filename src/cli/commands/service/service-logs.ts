@@ -1,23 +1,28 @@
 /**
- * `skein service logs` and `skein logs` print the log lines that the daemon returns, each prefixed
- * with its task and node. The daemon identifies the origin of a line by ID (`details`), and the CLI
- * looks up the names the first time it sees an ID.
+ * `skein logs`, `skein service logs` and `skein stack logs` print the log lines that the daemon
+ * returns, each prefixed with its task and node.
  */
-import { printableLine } from '../../../base/printable.ts'
 import type { Arguments } from '../../parser/arguments.ts'
 import { CommandError, type Command, type CommandContext } from '../../parser/command.ts'
 import { ApiError } from '../../../client/connection.ts'
-import { shortId } from '../../output/human.ts'
 import { readRecords } from '../../../formats/log-stream.ts'
 import { TIMESTAMP_EXAMPLES, toUnixSeconds } from '../../flags/timestamp.ts'
 import { SwarmApi, filterQuery, ignoreNotManager } from '../../../client/swarm-api.ts'
 import { latestTask } from '../../../api/problems/task-history.ts'
 import type { ServiceJson } from '../../../api/services/service-json.ts'
-import type { TaskJson } from '../../../api/services/task-json.ts'
+import { stackFilters } from '../../../stack/objects.ts'
+import { LogNames, ignoreNotFound, type PrefixWidths } from './log-names.ts'
 
 export const logs: Command = {
   usage: '[OPTIONS] SERVICE|TASK',
   short: 'Fetch the logs of a service or task',
+  examples: [
+    { help: 'Follow the logs of a service', line: 'skein service logs --follow --tail 10 web' },
+    {
+      help: 'Show one hour of the logs',
+      line: 'skein service logs --timestamps --since 3h --until 2h web',
+    },
+  ],
   minimum: 1,
   maximum: 1,
   flags: [
@@ -38,6 +43,7 @@ export const logs: Command = {
       help: 'Number of lines to show from the end of the logs (default "all")',
     },
     { name: 'timestamps', short: 't', kind: 'boolean', help: 'Show timestamps' },
+    { name: 'until', kind: 'string', help: `Show logs up to timestamp ${TIMESTAMP_EXAMPLES}` },
   ],
   run: (context, args) => printLogs(context, args, findTarget),
 }
@@ -46,7 +52,31 @@ export const topLevelLogs: Command = {
   ...logs,
   usage: '[OPTIONS] SERVICE|TASK|CONTAINER',
   short: 'Fetch the logs of a service, task (such as web.1) or container',
+  examples: [
+    { help: 'Follow the logs of a service', line: 'skein logs --follow --tail 10 web' },
+    { help: 'Show the last hour of one replica', line: 'skein logs --since 1h web.1' },
+    {
+      help: 'Show the last lines before a given time',
+      line: 'skein logs --timestamps --tail 50 --until 2026-03-01T02:30:00Z web',
+    },
+  ],
   run: (context, args) => printLogs(context, args, findTargetOrContainer),
+}
+
+export const stackLogs: Command = {
+  usage: '[OPTIONS] STACK [SERVICE...]',
+  short: "Fetch the logs of a stack's services, merged by time",
+  examples: [
+    { help: 'Follow the logs of a whole stack', line: 'skein stack logs --follow --tail 10 shop' },
+    {
+      help: 'Show what two of its services logged in the last hour',
+      line: 'skein stack logs --timestamps --since 1h shop web db',
+    },
+  ],
+  minimum: 1,
+  flags: logs.flags,
+  run: (context, args) =>
+    printLogs(context, args, (api, stack) => findStack(api, stack, args.positionals.slice(1))),
 }
 
 async function printLogs(
@@ -55,35 +85,70 @@ async function printLogs(
   find: (api: SwarmApi, reference: string) => Promise<Target>,
 ): Promise<number> {
   const api = new SwarmApi(context.client)
+  const query = buildLogQuery(args, context.now())
   const target = await find(api, args.positionals[0] ?? '')
   const raw = args.flag('raw')
   if (target.terminal && !raw && !target.isContainer) {
     throw new CommandError('tty service logs only supported with --raw')
   }
-  const query = buildLogQuery(args, context.now())
-  const details = target.isContainer === true ? undefined : query['details']
-  const chunks = context.client.download(target.path, { ...query, details })
+  if (query['until'] !== undefined) await assertUntilSupported(api)
+  const details = raw || target.isContainer === true ? undefined : '1'
+  const chunks = context.client.download(target.path, {
+    ...query,
+    details,
+    service: target.services,
+  })
   if (target.terminal) return printRaw(context, chunks)
-  const names = new TaskNames(api, args, target.slotWidth)
-  for await (const { stream, text } of readRecords(chunks)) {
-    const line =
-      details === undefined ? text : await withTaskName(text, names, args.flag('timestamps'))
-    if (stream === 'stderr') context.console.writeError(line, 'verbatim')
-    else context.console.write(line, 'verbatim')
+  const names = new LogNames(api, args, target.widths)
+  try {
+    for await (const { stream, text } of readRecords(chunks)) {
+      const line = details === undefined ? text : await names.prefix(text)
+      if (stream === 'stderr') context.console.writeError(line, 'verbatim')
+      else context.console.write(line, 'verbatim')
+    }
+  } catch (error) {
+    if (error instanceof CommandError || error instanceof ApiError) {
+      error.message = await names.nameNodes(error.message)
+    }
+    throw error
   }
   return 0
 }
 
-/**
- * The source of the logs: its API path, whether it has a TTY, and the number of digits that its
- * slot numbers are padded to.
- */
+async function assertUntilSupported(api: SwarmApi): Promise<void> {
+  const { SkeinVersion } = await api.version()
+  if (SkeinVersion !== undefined && !/^0\.[123]\./.test(SkeinVersion)) return
+  throw new CommandError('this daemon would ignore --until; upgrade it to Skein 0.4.0 or later')
+}
+
+/** The source of the logs. */
 interface Target {
   readonly path: string
+  /** Whether the output comes from a TTY, and so has no frames. */
   readonly terminal: boolean
-  readonly slotWidth: number
+  readonly widths: PrefixWidths
   /** True for a single container, whose lines need no prefix. */
   readonly isContainer?: boolean
+  /** The selected services of a stack. */
+  readonly services?: readonly string[]
+}
+
+/** The daemon rejects an unknown service. @throws CommandError */
+async function findStack(
+  api: SwarmApi,
+  stack: string,
+  services: readonly string[],
+): Promise<Target> {
+  const all = await api.services(filterQuery(stackFilters(stack)))
+  if (all.length === 0) throw new CommandError(`nothing found in stack: ${stack}`)
+  const names = new Set(services.flatMap((name) => [name, `${stack}_${name}`]))
+  const selected = all.filter(({ Spec }) => names.size === 0 || names.has(Spec.Name))
+  const widths = {
+    slot: Math.max(0, ...selected.map((service) => serviceTarget(service).widths.slot)),
+    service: Math.max(0, ...selected.map(({ Spec }) => Spec.Name.length)),
+  }
+  const path = `/skein/stacks/${encodeURIComponent(stack)}/logs`
+  return { path, terminal: false, widths, services }
 }
 
 /**
@@ -113,7 +178,7 @@ async function findTargetOrContainer(api: SwarmApi, reference: string): Promise<
     throw new CommandError(`no such service, task or container: ${reference}`)
   }
   const path = `/containers/${encodeURIComponent(container.Id)}/logs`
-  return { path, terminal: container.Config.Tty, slotWidth: 0, isContainer: true }
+  return { path, terminal: container.Config.Tty, widths: { slot: 0 }, isContainer: true }
 }
 
 /**
@@ -128,7 +193,7 @@ async function findTarget(api: SwarmApi, reference: string): Promise<Target> {
   return {
     path: `/tasks/${task.ID}/logs`,
     terminal: task.Spec.ContainerSpec.TTY === true,
-    slotWidth: String(task.Slot ?? 0).length,
+    widths: { slot: String(task.Slot ?? 0).length },
   }
 }
 
@@ -136,16 +201,7 @@ function serviceTarget({ ID, Spec: spec }: ServiceJson): Target {
   return {
     path: `/services/${ID}/logs`,
     terminal: spec.TaskTemplate.ContainerSpec.TTY === true,
-    slotWidth: String(spec.Mode?.Replicated?.Replicas ?? 0).length,
-  }
-}
-
-async function ignoreNotFound<T>(response: Promise<T>): Promise<T | undefined> {
-  try {
-    return await response
-  } catch (error) {
-    if (error instanceof ApiError && error.status === 404) return undefined
-    throw error
+    widths: { slot: String(spec.Mode?.Replicated?.Replicas ?? 0).length },
   }
 }
 
@@ -154,15 +210,22 @@ function buildLogQuery(args: Arguments, nowMs: number): Record<string, string | 
   if (tail !== 'all' && !/^\d+$/.test(tail)) {
     throw new CommandError(`invalid value for "tail": ${tail}`)
   }
-  const since = args.text('since')
+  const [since, until] = ['since', 'until'].map((flag) => {
+    const text = args.text(flag)
+    return text === undefined ? undefined : toUnixSeconds(flag, text, nowMs)
+  })
+  if (Number(since) > Number(until)) {
+    const range = `--since ${args.text('since')} is later than --until ${args.text('until')}`
+    throw new CommandError(`${range}, so no line can match; swap the two values`)
+  }
   return {
     stdout: '1',
     stderr: '1',
     tail,
     follow: args.flag('follow') ? '1' : undefined,
     timestamps: args.flag('timestamps') ? '1' : undefined,
-    details: args.flag('raw') ? undefined : '1',
-    since: since === undefined ? undefined : toUnixSeconds('since', since, nowMs),
+    since,
+    until,
   }
 }
 
@@ -174,57 +237,4 @@ async function printRaw(
   for await (const chunk of chunks)
     context.console.write(decoder.decode(chunk, { stream: true }), 'verbatim')
   return 0
-}
-
-/** Rewrites `[time ]details line` as `[time ]task@node    | line`. */
-async function withTaskName(text: string, names: TaskNames, hasTime: boolean): Promise<string> {
-  const pattern = hasTime ? /^(\S+ )(\S+) (.*)$/s : /^()(\S+) (.*)$/s
-  const [, time = '', details = '', line = text] = pattern.exec(text) ?? []
-  return `${time}${await names.get(details)}    | ${line}`
-}
-
-/** Builds and caches the task names that prefix log lines. */
-class TaskNames {
-  readonly #api: SwarmApi
-  readonly #args: Arguments
-  readonly #slotWidth: number
-  readonly #byDetails = new Map<string, string>()
-
-  constructor(api: SwarmApi, args: Arguments, slotWidth: number) {
-    this.#api = api
-    this.#args = args
-    this.#slotWidth = slotWidth
-  }
-
-  async get(details: string): Promise<string> {
-    const cached = this.#byDetails.get(details)
-    if (cached !== undefined) return cached
-    const name = printableLine(await this.#build(new Map(details.split(',').map(parseDetail))))
-    this.#byDetails.set(details, name)
-    return name
-  }
-
-  async #build(origin: ReadonlyMap<string, string>): Promise<string> {
-    const taskId = origin.get('com.docker.swarm.task.id') ?? ''
-    const nodeId = origin.get('com.docker.swarm.node.id') ?? ''
-    const serviceId = origin.get('com.docker.swarm.service.id') ?? ''
-    const resolve = !this.#args.flag('no-resolve')
-    // An object that has since been removed is shown by its ID.
-    const [task, node, service] = await Promise.all([
-      ignoreNotFound<TaskJson>(this.#api.task(taskId)),
-      resolve ? ignoreNotFound(this.#api.node(nodeId)) : undefined,
-      resolve ? ignoreNotFound(this.#api.service(serviceId)) : undefined,
-    ])
-    const slot = String(task?.Slot ?? 0)
-    const idText = this.#args.flag('no-trunc') ? taskId : shortId(taskId)
-    const suffix = this.#args.flag('no-task-ids') ? '' : `.${idText}`
-    const padding = ' '.repeat(Math.max(0, this.#slotWidth - slot.length))
-    const host = node?.Description.Hostname ?? nodeId
-    return `${service?.Spec.Name ?? serviceId}.${slot}${suffix}@${host}${padding}`
-  }
-}
-
-function parseDetail(text: string): readonly [name: string, value: string] {
-  const separator = text.indexOf('=')
-  return [text.slice(0, separator), text.slice(separator + 1)]
 }
