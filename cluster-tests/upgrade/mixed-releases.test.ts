@@ -61,6 +61,7 @@ for (const isLeaderOld of [true, false]) {
 
     await runTasks(fixture)
     for (const manager of [leader, follower]) await queryNodes(fixture, manager)
+    await readLogsUntil(fixture, isLeaderOld ? [follower, leader] : [leader, follower])
     await queryLeader(fixture)
     await relayAlerts(fixture)
     await copyVolume(fixture)
@@ -76,12 +77,29 @@ async function runTasks({ t, swarm, leader, follower, skein }: Fixture): Promise
     ...['--name=web', '--replicas=3', '--secret=token', '--env=NODE={{.Node.Hostname}}'],
     ...['--label=skein.identity=on', '--label=skein.partition=single'],
   ]
-  await skein(follower, CREATE, ...flags, IMAGE, 'sh', '-c', 'echo $NODE; exec serve')
+  const script = 'echo $NODE; sleep 0.1; echo later; exec serve'
+  await skein(follower, CREATE, ...flags, IMAGE, 'sh', '-c', script)
   await swarm.untilRunning(leader, 3)
   for (const task of await swarm.untilRunning(follower, 3)) {
     const identity = await until('an identity', () => fetchIdentity(task))
     t.regex(identity.spiffeId, /^spiffe:.*\/web$/)
   }
+}
+
+/** 0.3.0 ignores the end time, both as the task's node and as the client's daemon. */
+async function readLogsUntil(
+  { t, skein }: Fixture,
+  [current, old]: [Daemon, Daemon],
+): Promise<void> {
+  for (const slot of ['web.1', 'web.2', 'web.3']) {
+    const log = await until('a second line', async () => {
+      const output = await skein(current, 'logs --raw --timestamps', slot)
+      return output.includes('later') && output
+    })
+    const [time, name] = log.split(/\s/)
+    t.is(await skein(current, `logs --raw --follow --tail=1 --until=${time}`, slot), `${name}\n`)
+  }
+  await t.throwsAsync(skein(old, 'logs --until=1h web'), { message: /would ignore --until/ })
 }
 
 async function queryNodes({ t, skein }: Fixture, manager: Daemon): Promise<void> {
@@ -91,13 +109,6 @@ async function queryNodes({ t, skein }: Fixture, manager: Daemon): Promise<void>
       return NAMES.every((name) => output.split('\n').includes(name))
     })
   await untilAllListed('service logs --raw web')
-  const { SkeinVersion } = (await api(manager.socket, 'GET', '/version')) as {
-    SkeinVersion: string
-  }
-  const beforeStart = skein(manager, 'service logs --until=1h --tail=1 --follow web')
-  if (SkeinVersion === '0.3.0') {
-    await t.throwsAsync(beforeStart, { message: /would ignore --until/ })
-  } else t.is(await beforeStart, '')
   await untilAllListed('stats --no-stream --by=task --format={{.Node}}')
   for (const slot of [1, 2, 3]) {
     t.is(await skein(manager, `exec web.${slot} cat /run/secrets/token`), 'hidden')

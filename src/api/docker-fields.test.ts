@@ -88,7 +88,7 @@ const FIELDS_BY_READER: Readonly<Record<string, readonly string[]>> = {
   'api/networks/network-json.ts': ['network.Labels'],
   'api/services/service-spec-json.ts': ['service.Labels'],
   'api/nodes/node-json.ts': ['node.Labels'],
-  'containers/container-state.ts': [`${CONTAINER}.Labels`],
+  'store/task-names.ts': [`${CONTAINER}.Labels`],
   'api/containers/schemas/container-create.ts': [
     ...containerFields(
       'Hostname Domainname User Image WorkingDir StopSignal Tty OpenStdin StdinOnce Env Cmd Entrypoint ' +

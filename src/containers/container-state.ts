@@ -3,7 +3,7 @@ import type { ImageDetails } from '../image/interfaces.ts'
 import type { ContainerStatus } from '../runtime/standalone-container.ts'
 import { isTerminal, type Task } from '../store/tables/tasks.ts'
 import type { NodeContainer } from './interfaces.ts'
-import { taskName } from '../store/task-names.ts'
+import { taskLabels } from '../store/task-names.ts'
 
 /** Reports whether a container is running or waiting to restart. */
 export function isUp({ local, task }: NodeContainer): boolean {
@@ -28,15 +28,5 @@ export function stateOf({ task, local }: NodeContainer): ContainerStatus {
 
 /** Returns a container's labels. For a service task, adds the labels that identify the task. */
 export function containerLabels(task: Task, image?: ImageDetails): Record<string, string> {
-  if (task.serviceId === '') return { ...task.spec.ContainerSpec.Labels }
-  return {
-    ...image?.labels,
-    ...task.spec.ContainerSpec.Labels,
-    'com.docker.swarm.node.id': task.nodeId,
-    'com.docker.swarm.service.id': task.serviceId,
-    'com.docker.swarm.service.name': task.serviceName,
-    'com.docker.swarm.task': '',
-    'com.docker.swarm.task.id': task.id,
-    'com.docker.swarm.task.name': taskName(task),
-  }
+  return taskLabels(task, image?.labels)
 }

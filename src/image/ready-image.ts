@@ -23,6 +23,8 @@ export interface DirectoryAttributes {
 export interface ReadyImage {
   /** Digest of the manifest, `sha256:…`. */
   readonly digest: string
+  /** Docker's image ID. Absent for the built-in test images. */
+  readonly id?: string
   /** Unpacked layer directories, lowest first. They are read-only and shared by all containers. */
   readonly layerDirectories: readonly string[]
   /** True if overlayfs cannot mount the layers, so {@link LayerCopier} must merge them. */

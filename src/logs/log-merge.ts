@@ -31,7 +31,7 @@ export class LogMerge<T> {
   readonly #pumps = new Set<Promise<void>>()
   /** The sources that have a backlog. */
   readonly #backlogs = new Set<Source>()
-  /** Those among them whose next record has not arrived. */
+  /** The sources with a backlog whose next record has not arrived. */
   readonly #awaited = new Set<Source>()
   #sourceCount = 0
   #isOrdering = true
@@ -42,7 +42,7 @@ export class LogMerge<T> {
   #stopped = false
   #failure: { readonly error: unknown } | undefined
 
-  /** `timeOf` returns a text that sorts chronologically. */
+  /** `timeOf` returns a string that sorts chronologically. */
   constructor(timeOf: (record: T) => string = () => '') {
     this.#timeOf = timeOf
   }

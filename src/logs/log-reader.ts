@@ -22,7 +22,7 @@ import { pause } from '../base/deadline.ts'
 /**
  * Number of logs that are read concurrently, apart from the followed ones. Each holds files open or
  * buffers a stream. Tasks take turns in creation order, so the result is in order of time unless
- * more than this many ran at once.
+ * more than this many ran concurrently.
  */
 const MERGED_LOGS_MAX = 128
 

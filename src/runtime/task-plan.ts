@@ -29,6 +29,8 @@ export interface TaskPlan {
    * service's task.
    */
   readonly local?: StandaloneSettings
+  /** The name of a standalone container when this run began. */
+  readonly containerName?: string
   /** Namespaces to join. By default a container gets its own. */
   readonly namespaces?: SharedNamespaces
   /** Set if the container joins another container's network. */

@@ -157,6 +157,8 @@ const FIRST_FORMATS = {
   restartAlerts: 4,
   /** Nodes apply the end time of a request for logs. Older ones ignore it. */
   logRanges: 4,
+  /** Nodes obey the log driver `journald`. Older ones only keep the log. */
+  journald: 4,
 } as const
 
 export type Feature = keyof typeof FIRST_FORMATS

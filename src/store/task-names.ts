@@ -3,6 +3,7 @@
  * docker CLI waits for exactly those. Docker clients therefore get Docker's numbers. The store,
  * templates, container names and the skein CLI of every release use Skein's.
  */
+import type { Labels } from './specs/spec.ts'
 import type { Task } from './tables/tasks.ts'
 
 /** Returns the task with the slot number that Docker would have given it. */
@@ -25,4 +26,19 @@ export function slotName(task: Task): string {
 /** Whether `name` is the task's name, with either Skein's or Docker's slot number. */
 export function hasFullName(task: Task, name: string): boolean {
   return name === taskName(task) || name === taskName(withDockerSlot(task))
+}
+
+/** Returns the labels of a task's container. Those of a standalone one include its image's. */
+export function taskLabels(task: Task, imageLabels: Labels = {}): Record<string, string> {
+  if (task.serviceId === '') return { ...task.spec.ContainerSpec.Labels }
+  return {
+    ...imageLabels,
+    ...task.spec.ContainerSpec.Labels,
+    'com.docker.swarm.node.id': task.nodeId,
+    'com.docker.swarm.service.id': task.serviceId,
+    'com.docker.swarm.service.name': task.serviceName,
+    'com.docker.swarm.task': '',
+    'com.docker.swarm.task.id': task.id,
+    'com.docker.swarm.task.name': taskName(task),
+  }
 }

@@ -4,6 +4,8 @@
  * user stops it.
  */
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { JOURNALD } from '../../store/specs/log-driver.ts'
+import { limitationsOf } from '../../store/tables/node-limitations.ts'
 import { logWarnings } from '../../control/commands/task-warnings.ts'
 import { assertSignal } from '../../formats/signals.ts'
 import type {
@@ -78,10 +80,18 @@ async function create(components: ApiComponents, request: ApiRequest): Promise<R
   const Warnings = [
     ...(gate?.warnings ?? []),
     ...logWarnings(createRequest.spec.LogDriver),
+    ...journalWarnings(components, createRequest),
     ...limitWarnings(createRequest.asked.hostConfig, lifecycle.enforcedLimits),
     ...socketWarnings(createRequest),
   ]
   return json({ Id, Warnings }, 201)
+}
+
+function journalWarnings(components: ApiComponents, { spec }: ContainerCreateRequest): string[] {
+  if (spec.LogDriver?.Name !== JOURNALD) return []
+  return limitationsOf(components.describe())
+    .filter(({ affects }) => affects.includes(JOURNALD))
+    .map(({ message, advice }) => `${message}; ${advice}`)
 }
 
 function socketWarnings({ spec, network }: ContainerCreateRequest): string[] {

@@ -63,7 +63,9 @@ function containerLogs({ containers, operations }: Components, request: ApiReque
  * @throws NOT_FOUND
  */
 function stackTarget(store: StoreView, stack: string, requested: readonly string[]): StackTarget {
-  const names = store.list('services').flatMap(({ spec }) => (spec.Labels?.[STACK_LABEL] === stack ? spec.Name : []))
+  const names = store
+    .list('services')
+    .flatMap(({ spec }) => (spec.Labels?.[STACK_LABEL] === stack ? spec.Name : []))
   if (names.length === 0) throw new SwarmError('NOT_FOUND', `nothing found in stack: ${stack}`)
   const services = requested.map((name) => {
     const found = [`${stack}_${name}`, name].find((candidate) => names.includes(candidate))

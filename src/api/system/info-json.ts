@@ -25,6 +25,7 @@ import { PLUGINS } from './plugins.ts'
 import { tpmJson, type TpmJson } from './tpm-json.ts'
 import { NS_PER_MS } from '../../base/numbers.ts'
 import { formatGoDuration } from '../../formats/quantity.ts'
+import { JOURNALD } from '../../store/specs/log-driver.ts'
 import { managerTarget } from '../../store/specs/manager-target.ts'
 
 export interface InfoJson
@@ -380,6 +381,8 @@ function warnings(components: ApiComponents): string[] | null {
     ...limitationsOf(description)
       // The component that has a failure describes it elsewhere in the response.
       .filter(({ isExpected, isFailure }) => isExpected !== true && isFailure !== true)
+      // Many hosts have no journal, which matters only to those who choose that log driver.
+      .filter(({ affects }) => !affects.includes(JOURNALD))
       .map(({ message, advice }) => `${message}; ${advice}`),
     ...(components.settings.warnings ?? []),
     ...linkWarnings(components),

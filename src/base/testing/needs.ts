@@ -40,6 +40,8 @@ const PROBES = {
   buildah: () => commandError('buildah', '--version'),
   'docker-py': () => commandError('/usr/bin/python3', '-c', 'import docker'),
   conmon: () => commandError('conmon', '--version'),
+  journald: () =>
+    commandError('sh', '-c', 'test -x /lib/systemd/systemd-journald && journalctl --version'),
   runc: () => commandError('runc', '--version'),
   runsc: () => commandError('runsc', '--version'),
   restic: () => commandError('restic', 'version'),

@@ -69,6 +69,7 @@ export function containerPlan(definition: ContainerDefinition, context: RunConte
     networking,
     namespaces,
     local: { ...request.local, relabel: relabellingOfBinds(request.asked.hostConfig['Binds']) },
+    containerName: definition.name,
     readiness: readinessCondition({ spec: request.spec, ports: [] }, image.config),
   }
 }

@@ -127,6 +127,13 @@ test('unsupported options produce warnings', (t) => {
     warningsFor({ LogDriver: { Name: 'syslog' } }).join(),
     /^log driver syslog: not supported/,
   )
+  const journal = (Options: object, format = 4): string =>
+    warningsFor({ LogDriver: { Name: 'journald', Options } }, format).join()
+  const tag = '{{.Name}}/{{index .ContainerLabels "team"}}'
+  t.is(journal({ tag, mode: 'blocking', 'max-size': '1m' }), '')
+  t.regex(journal({ tag: '{{.Nme}}' }), /^log option tag: .*Nme.*the container's ID is used$/)
+  t.regex(journal({ labels: 'team', mode: 'non-blocking' }), /labels: not supp.*mode: not supp/)
+  t.regex(journal({}, 3), /^log driver journald: nodes with a release before 0\.4\.0/)
   const modeWarnings = (seccomp: string, appArmor: string): string => {
     const Privileges = { Seccomp: { Mode: seccomp }, AppArmor: { Mode: appArmor } }
     return warningsFor({ ContainerSpec: { Image: 'web', Privileges } }).join()

@@ -1,5 +1,6 @@
 /** Matches the limitations that nodes report with what services need. */
 import { byName, nameList } from '../../base/wording.ts'
+import { JOURNALD } from '../../store/specs/log-driver.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { limitationsOf } from '../../store/tables/node-limitations.ts'
 import type { Limitation, ServiceNeed } from '../../store/tables/node-limitations.ts'
@@ -24,6 +25,7 @@ export function serviceNeeds(store: StoreView, spec: ServiceSpec): ServiceNeeds 
   const { Resources: resources = {} } = spec.TaskTemplate
   const { MemoryBytes: memory = 0, NanoCPUs: cpus = 0, Pids: pids = 0 } = resources.Limits ?? {}
   const ports = spec.EndpointSpec?.Ports ?? []
+  const logDriver = spec.TaskTemplate.LogDriver ?? store.cluster()?.spec.TaskDefaults?.LogDriver
   const uses: readonly (readonly [ServiceNeed, boolean])[] = [
     ['tasks', true],
     ['published-ports', ports.length > 0],
@@ -34,6 +36,7 @@ export function serviceNeeds(store: StoreView, spec: ServiceSpec): ServiceNeeds 
     ['swappiness', (resources.MemorySwappiness ?? -1) >= 0],
     ['cpu-limit', cpus > 0],
     ['pids-limit', pids > 0],
+    [JOURNALD, logDriver?.Name === JOURNALD],
   ]
   return {
     ofOwnNodes: uses.flatMap(([need, isUsed]) => (isUsed ? [need] : [])),

@@ -2,7 +2,8 @@
 import { requiredRelease, type Features, type Feature } from '../../store/features.ts'
 import { AFTER_LABEL, jobDependencies } from '../../store/specs/job-dependencies.ts'
 import { SCHEDULE_LABEL, hasSchedule } from '../../store/specs/job-schedule.ts'
-import { maxLogBytes } from '../../store/specs/log-driver.ts'
+import { JOURNALD, maxLogBytes } from '../../store/specs/log-driver.ts'
+import { logTagWarnings } from '../../store/specs/log-tag.ts'
 import { WINDOW_ATTEMPTS_MAX, initialRestarts } from '../../store/specs/restart-policy.ts'
 import { labelWarnings } from '../../store/specs/service-labels.ts'
 import { DISABLED_MODES } from '../../store/specs/security-modes.ts'
@@ -10,7 +11,7 @@ import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
 import { rebalanceWarnings } from '../rebalancing/eligibility.ts'
 
 /** Docker's log drivers that `service logs` can read, plus `none`. */
-const LOG_DRIVERS: ReadonlySet<string> = new Set(['', 'json-file', 'local', 'none'])
+const LOG_DRIVERS: ReadonlySet<string> = new Set(['', 'json-file', 'local', JOURNALD, 'none'])
 
 /** Log options that control how Docker stores logs. Skein accepts them but uses its own storage. */
 const LOG_OPTIONS: ReadonlySet<string> = new Set([
@@ -20,6 +21,9 @@ const LOG_OPTIONS: ReadonlySet<string> = new Set([
   'mode',
   'max-buffer-size',
 ])
+
+/** The limits apply to the log that is also kept on the node. */
+const JOURNALD_OPTIONS: ReadonlySet<string> = new Set(['tag', 'max-size', 'max-file'])
 
 /** Returns the warnings for a service that is being created or updated. */
 export function taskWarnings(spec: ServiceSpec, available: Features): readonly string[] {
@@ -34,6 +38,11 @@ export function taskWarnings(spec: ServiceSpec, available: Features): readonly s
     ...rebalanceWarnings(spec),
     ...dependencyWarning(spec, available),
     ...logWarnings(task.LogDriver),
+    ...warnIf(
+      task.LogDriver?.Name === JOURNALD && !available.journald,
+      `log driver journald: nodes with a release before ${requiredRelease('journald')} do not ` +
+        'forward logs; upgrade them, then replace their tasks with service update --force',
+    ),
     ...warnIf(
       resources.length > 0 && !available.genericResources,
       `generic resources: tasks are placed as if none were reserved ${untilUpgraded('genericResources')}`,
@@ -98,8 +107,14 @@ export function logWarnings(driver: TaskSpec['LogDriver']): readonly string[] {
       `log driver ${name}: not supported; logs are kept on the nodes and can be read with service logs`,
     ]
   }
-  const unknown = Object.keys(options).filter((option) => !LOG_OPTIONS.has(option))
+  const isJournal = name === JOURNALD
+  const known = isJournal ? JOURNALD_OPTIONS : LOG_OPTIONS
+  // conmon waits for a journal that is behind, which is Docker's default mode.
+  const unknown = Object.entries(options).flatMap(([option, value]) =>
+    known.has(option) || (option === 'mode' && value === 'blocking') ? [] : option,
+  )
   return [
+    ...(isJournal ? logTagWarnings(options['tag']) : []),
     ...unknown.map((option) => `log option ${option}: not supported`),
     ...warnIf(
       Number.isNaN(maxLogBytes(driver)),

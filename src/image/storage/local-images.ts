@@ -183,6 +183,7 @@ export class LocalImages {
     )
     return {
       digest: image.digest,
+      id: image.manifest.config.digest,
       ...(directories.length === 0 ? {} : { directories }),
       layerDirectories: diffIds.map((diffId) => layers.filesDirectory(diffId)),
       ...(diffIds.every((diffId) => layers.isMountable(diffId)) ? {} : { isCopyOnly: true }),

@@ -17,6 +17,7 @@ import { toolEnvironment } from '../../host/run-command.ts'
 import { maybeRunProgram } from '../../host/run-program.ts'
 import { findTool } from '../../host/find-tool.ts'
 import { readTextFile } from '../../base/json-file.ts'
+import { journalArguments } from '../output/journal.ts'
 import { withPrivateNull } from '../shared/private-null.ts'
 import { readPidFile, type TaskFiles } from '../shared/task-files.ts'
 import { inScope } from '../shared/task-scope.ts'
@@ -52,7 +53,11 @@ export class ConmonMonitor implements Monitor {
   }
 
   async create(runtime: OciRuntime, files: TaskFiles, options: MonitorOptions): Promise<number> {
-    const argv = inScope(options.scope, [this.#path, ...conmonArguments(runtime, files, options)])
+    const argv = inScope(options.scope, [
+      this.#path,
+      ...conmonArguments(runtime, files, options),
+      ...journalArguments(this.#path, options.journal),
+    ])
     const response = parseResponse(await this.#run(argv, files))
     const pid = response['data'] ?? response['pid']
     if (typeof pid === 'number' && pid > 0) return pid
@@ -75,6 +80,8 @@ export class ConmonMonitor implements Monitor {
   async #run(argv: readonly string[], files: TaskFiles): Promise<string> {
     const environment = {
       ...toolEnvironment(),
+      // In the C locale, GLib would reject an argument that is not ASCII, such as a log tag.
+      CHARSET: 'UTF-8',
       _OCI_SYNCPIPE: String(SYNC_DESCRIPTOR),
       _OCI_STARTPIPE: String(START_DESCRIPTOR),
     }
@@ -112,7 +119,7 @@ export class ConmonMonitor implements Monitor {
 function conmonArguments(
   runtime: OciRuntime,
   files: TaskFiles,
-  { hasTerminal, keepsLog, logBytesMax, input, hasSharedBinds }: MonitorOptions,
+  { hasTerminal, keepsLog, journal, logBytesMax, input, hasSharedBinds }: MonitorOptions,
 ): string[] {
   // Wrap only the runtime. conmon lives as long as the container and must stay in the host's mount
   // namespace.
@@ -122,7 +129,7 @@ function conmonArguments(
     '--api-version=1',
     `--cid=${files.id}`,
     `--cuuid=${files.id}`,
-    `--name=${files.id}`,
+    `--name=${journal?.name ?? files.id}`,
     `--runtime=${path}`,
     ...runtimeArgs.map((arg) => `--runtime-arg=${arg}`),
     ...createOptions(runtime),

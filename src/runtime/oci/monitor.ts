@@ -3,6 +3,7 @@
  * code, even while the daemon is down. Both implementations use the same files (`task-files.ts`).
  */
 import type { TaskPlan } from '../executor.ts'
+import { journalFields, type JournalFields } from '../output/journal.ts'
 import { logLimits } from '../output/log-limits.ts'
 import { isSharedBind } from '../shared/propagation.ts'
 import type { TaskFiles } from '../shared/task-files.ts'
@@ -14,6 +15,8 @@ export interface MonitorOptions {
   readonly hasTerminal: boolean
   /** If false, the container's output is discarded. */
   readonly keepsLog: boolean
+  /** Set if the output also goes to the journal. Only conmon supports this. */
+  readonly journal: JournalFields | undefined
   /** Size at which the monitor replaces its log file. Only conmon supports this. */
   readonly logBytesMax: number
   /**
@@ -38,6 +41,7 @@ export function monitorOptions(
   return {
     hasTerminal: container.TTY === true && host.supportsTerminal,
     keepsLog: driver?.Name !== 'none',
+    journal: journalFields(plan),
     logBytesMax: logLimits(driver).conmonFileBytes,
     input: container.OpenStdin === true ? closeStdinWhen : 'none',
     hasSharedBinds: (container.Mounts ?? []).some(isSharedBind),

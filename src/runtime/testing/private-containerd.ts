@@ -32,17 +32,22 @@ export class PrivateContainerd implements AsyncDisposable {
   readonly address: string
   /** The directory that containerd searches first for shims. */
   readonly programs: string
+  readonly #wrapper: readonly string[]
   #child: ChildProcess | undefined
 
-  private constructor(directory: string) {
+  private constructor(directory: string, wrapper: readonly string[]) {
+    this.#wrapper = wrapper
     this.directory = directory
     this.address = join(directory, 'containerd.sock')
     this.programs = join(directory, 'bin')
   }
 
-  /** Requires the prerequisites `root` and `containerd`. */
-  static async start(): Promise<PrivateContainerd> {
-    const containerd = new PrivateContainerd(await mkdtemp(join(tmpdir(), 'skein-containerd-')))
+  /** Requires the prerequisites `root` and `containerd`. `wrapper` prefixes the command. */
+  static async start(wrapper: readonly string[] = []): Promise<PrivateContainerd> {
+    const containerd = new PrivateContainerd(
+      await mkdtemp(join(tmpdir(), 'skein-containerd-')),
+      wrapper,
+    )
     const { directory, address, programs } = containerd
     const config = [
       'version = 2',
@@ -68,8 +73,9 @@ export class PrivateContainerd implements AsyncDisposable {
     await this.kill()
     const logPath = join(this.directory, 'log')
     const log = openSync(logPath, 'w')
-    const args = ['--config', join(this.directory, 'config.toml')]
-    const child = spawn('containerd', args, { stdio: ['ignore', log, log], env: this.#environment })
+    const config = join(this.directory, 'config.toml')
+    const [file, ...args] = [...this.#wrapper, 'containerd', '--config', config]
+    const child = spawn(file, args, { stdio: ['ignore', log, log], env: this.#environment })
     closeSync(log)
     await once(child, 'spawn')
     this.#child = child

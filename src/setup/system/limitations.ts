@@ -4,6 +4,7 @@ import { truncate } from '../../base/wording.ts'
 import type { Runtimes } from '../../runtime/classes/runtimes.ts'
 import type { CgroupInfo } from '../../runtime/oci/cgroup-info.ts'
 import { unenforcedLimits } from '../../runtime/oci/unenforced-limits.ts'
+import { JournalCheck } from '../../runtime/output/journal.ts'
 import type { Limitation, LimitationReporter } from '../../store/tables/node-limitations.ts'
 import type { NodeDescription } from '../../store/tables/nodes.ts'
 
@@ -14,6 +15,7 @@ export class NodeLimitations implements LimitationReporter {
   readonly #byTopic = new Map<string, Limitation>()
   readonly #polled: (() => Limitation | undefined)[] = []
   readonly #listeners = new Set<() => void>()
+  readonly #journal = new JournalCheck()
   readonly #cgroups: CgroupInfo
 
   constructor(cgroups: CgroupInfo) {
@@ -47,6 +49,7 @@ export class NodeLimitations implements LimitationReporter {
       ...this.#polled.flatMap((read) => read() ?? []),
       ...(runtimes.builtin.limitations ?? []),
       ...unenforcedLimits(runtimes, this.#cgroups),
+      ...this.#journal.limitations(runtimes.builtin),
     ].map((limitation) => ({
       ...limitation,
       message: truncate(limitation.message, TEXT_LENGTH_MAX),

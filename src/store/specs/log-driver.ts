@@ -5,6 +5,9 @@ import type { Task } from '../tables/tasks.ts'
 
 type LogDriver = TaskSpec['LogDriver']
 
+/** The driver that also sends a task's output to the node's systemd journal. */
+export const JOURNALD = 'journald'
+
 /** Returns a task's log driver: its service's, or else the swarm default recorded in the task. */
 export function logDriverOf({ spec, logDriver }: Pick<Task, 'spec' | 'logDriver'>): LogDriver {
   return spec.LogDriver ?? logDriver

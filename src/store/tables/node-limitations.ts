@@ -15,6 +15,7 @@ export type ServiceNeed =
   | 'swappiness'
   | 'cpu-limit'
   | 'pids-limit'
+  | 'journald'
 
 export interface Limitation {
   /** The limitation is a problem only for the services that rely on one of these. */
