@@ -6,6 +6,7 @@
 import { flushCompileCache } from 'node:module'
 import { isIP } from 'node:net'
 import { join } from 'node:path'
+import { requireDaemonBuild, requireDaemonPlatform } from '../host/requirements/linux.ts'
 import { parseNodeResources, type GenericResource } from '../store/specs/generic-resources.ts'
 import type { Arguments } from './parser/arguments.ts'
 import { invalidFlag, type Command, type Flag } from './parser/command.ts'
@@ -216,6 +217,8 @@ async function runNode(
   parse: (reader: SettingReader) => DaemonOptions,
 ): Promise<void> {
   const options = reader.read(parse)
+  requireDaemonPlatform()
+  requireDaemonBuild()
   const { checkOptions, createDirectories } = await import('../daemon/check-options.ts')
   const { daemonWarnings } = await import('./setting-warnings.ts')
   try {

@@ -11,7 +11,6 @@ import type { Logger } from '../base/log.ts'
 import { systemRandom } from '../base/random.ts'
 import { EventLog } from '../base/event-log.ts'
 import { keepReleasingMemory } from '../host/release-memory.ts'
-import { requireDaemonBuild, requireDaemonPlatform } from '../host/requirements/linux.ts'
 import { tuneV8 } from '../host/v8-flags.ts'
 import { readCgroupInfo } from '../runtime/oci/cgroup-info.ts'
 import type { AnyFeature, OpenFeature } from './feature.ts'
@@ -37,8 +36,6 @@ const FAILURE_EXIT_TIMEOUT_MS = 10_000
 
 /** Runs the daemon until it receives a signal. @throws the error that prevented it from starting */
 export async function runDaemon(options: DaemonOptions): Promise<void> {
-  requireDaemonPlatform()
-  requireDaemonBuild()
   tuneV8()
   const log = openLog(options)
   surviveDiskErrors(log)
