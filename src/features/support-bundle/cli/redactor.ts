@@ -22,6 +22,9 @@ const FAILED_COMMAND = /(exec: |executable file )(?!["`][\w./-]+["`])["`][^]*/
 const FAILURE =
   /(?:(?:executable file )?not found(?: in \$PATH)?|no such file or directory|permission denied)/gi
 
+/** The error of a mount quotes the volume's device, and the reason may repeat it. */
+const MOUNT_DEVICE = /\bvolume "[^"]*": \w+ ((?:\S*:)?\/.+?): /
+
 export class Redactor {
   /** The placeholder of each hidden value. */
   readonly #placeholders = new Map<string, string>()
@@ -90,7 +93,8 @@ export class Redactor {
 
 /** Masks what can be recognised by its form. Of a URL, only the scheme and the host remain. */
 export function maskCredentials(text: string): string {
-  const masked = text
+  const device = MOUNT_DEVICE.exec(text)?.[1]
+  const masked = (device === undefined ? text : text.replaceAll(device, HIDDEN))
     .replace(FAILED_COMMAND, (rest, prefix: string) => {
       return `${prefix}"${HIDDEN}": ${rest.match(FAILURE)?.at(-1) ?? 'failed'}`
     })

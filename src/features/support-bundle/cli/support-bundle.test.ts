@@ -80,6 +80,8 @@ test('a message loses credentials and hidden values, and keeps its meaning', (t)
       'exec: "******": no such file or directory',
     'exec: "app": executable file not found in $PATH':
       'exec: "app": executable file not found in $PATH',
+    'volume "a": nfs nas:/x y: nas:/x y does not exist':
+      'volume "a": nfs ******: ****** does not exist',
     'unhealthy container: its output': 'unhealthy container: ******',
   }
   for (const [message, masked] of Object.entries(messages)) t.is(redactor.mask(message), masked)
