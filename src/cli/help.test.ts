@@ -5,7 +5,7 @@ import { shellWords } from '../formats/shell-words.ts'
 import { COMMANDS, GROUPS, groupNamed } from './commands.ts'
 import { findEntry, type Entry } from './parser/entry.ts'
 import { GUESSES, findGuess } from './parser/guesses.ts'
-import { inSections } from './parser/help-sections.ts'
+import { SECTIONS, inSections } from './parser/help-sections.ts'
 import { HELP_TOPICS } from './parser/help-topics.ts'
 import { checkArgumentCount, parseArguments } from './parser/parse-arguments.ts'
 import { runInProcess } from './testing/skein.ts'
@@ -60,6 +60,8 @@ test('the main help lists every command once, with the common ones first', async
       ?.toSorted(),
     visible.toSorted(),
   )
+  const named = Object.values(SECTIONS).flatMap((names) => names.split(' '))
+  t.deepEqual(new Set(named).difference(new Set(visible)), new Set())
   t.regex(out, /^Help topics:\n {2}labels /m)
   t.is((await type('help help')).out, out)
 })

@@ -49,6 +49,7 @@ const ADVICE: Readonly<Record<string, Advice>> = {
   'service status, rollout, rollout status, job status': ['service ps {SERVICE}'],
   'describe, describe pod, describe service, describe deployment': ['explain {SERVICE}'],
   'service exec, alloc exec, shell': ['exec -it SERVICE.1 COMMAND'],
+  'proxy, tunnel, forward, service port-forward': ['port-forward {SERVICE} PORT'],
   'alloc logs': ['logs SERVICE'],
   'network connect': ['service update --network-add NETWORK SERVICE'],
   'network disconnect': ['service update --network-rm NETWORK SERVICE'],

@@ -27,7 +27,7 @@ export const EXPLANATION = fields('Name ServiceID Summary Warnings', {
 export const TIMELINE = fields('Warnings', {
   Entries: fields(
     `ID Time TimeUncertain NodeID Node Kind Severity SubjectID Subject Message Problem BeganID
-     BeganAt EndedAt Count`,
+     BeganAt EndedAt Count LastAt`,
   ),
   Unanswered: fields('NodeID Node Reason'),
 })
