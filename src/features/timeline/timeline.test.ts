@@ -7,6 +7,7 @@ import { silentLogger } from '../../base/log.ts'
 import { seededRandom } from '../../base/random.ts'
 import { injectFault } from '../../base/testing/disk-faults.ts'
 import { ManualClock } from '../../control/testing/manual-clock.ts'
+import { serviceSpec } from '../../store/testing/fixtures.ts'
 import { CrashWatch } from './crashes.ts'
 import { EntryFiles, FILE_BYTES_MAX } from './entry-files.ts'
 import type { Occurrence, SentEntry, StoredEntry } from './entry.ts'
@@ -15,6 +16,7 @@ import { Lifecycle } from './lifecycle.ts'
 import { mergeEntries } from './merge.ts'
 import { nodeTimeline } from './node-timeline.ts'
 import { RunMarker } from './run-marker.ts'
+import { occurrenceOf } from './swarm-changes.ts'
 import { watchClock, withCorrectedTimes } from './times.ts'
 
 const HOUR_MS = 3_600_000
@@ -275,6 +277,32 @@ test("control characters in another node's entries are escaped", (t) => {
     sinceMs: 0,
   })
   t.like(first?.json, { Node: 'n\\r', Subject: 'a\\u001b[2J', Message: 'b\\nc' })
+})
+
+function service(replicas: number, specVersion: number, state?: string) {
+  return { spec: serviceSpec('web', replicas), specVersion, updateStatus: state && { state } }
+}
+
+test("each step of a deployment is one entry, and the autoscaler's changes are none", (t) => {
+  const store = { index: 1, get: () => undefined, audit: () => [] }
+  const versions = [
+    service(1, 1),
+    service(2, 1),
+    service(3, 2),
+    service(3, 2, 'updating'),
+    service(3, 2, 'paused'),
+    service(1, 3, 'rollback_started'),
+    service(1, 3, 'rollback_completed'),
+    undefined,
+  ]
+  const kinds = versions.map((after, index) => {
+    const change = { table: 'services', id: 's', before: versions[index - 1], after }
+    return occurrenceOf(store, change as never)?.kind ?? '-'
+  })
+  t.is(
+    kinds.join(' '),
+    'service-created - service-updated - update-paused rollback-started rollback-completed service-removed',
+  )
 })
 
 test('only the exits that nobody asked for are crashes', (t) => {
