@@ -6,10 +6,11 @@ import { join } from 'node:path'
 import { SKEIN, run, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import { Visitor } from '../../src/features/dashboard/server/testing/visitor.ts'
+import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { Laptop } from '../harness/ssh-hosts.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
-const test = testRequiring('root', 'mounts', 'sshd')
+const test = testRequiring('root', 'mounts', 'namespaces', 'sshd')
 
 /** Writes the files that `machine init` and `machine add` of release 0.3.0 left. */
 async function saveOldFiles(laptop: Laptop): Promise<void> {
@@ -147,7 +148,8 @@ test.serial('waits and the dashboard move on from a manager that dies (long)', a
 })
 
 test.serial('a manager that is locked or has no leader is passed over (long)', async (t) => {
-  await using swarm = new TestSwarm(3, 152)
+  using hosts = new TestHosts('skctx', '172.31.153', 3)
+  await using swarm = new HostSwarm(hosts)
   await swarm.start()
   await swarm.form(3)
   await using laptop = new Laptop(swarm)
@@ -164,15 +166,17 @@ test.serial('a manager that is locked or has no leader is passed over (long)', a
   t.like(await run('sh', unlock, { env: laptop.env }), { code: 0, stderr: '' })
   await swarm.untilReady(swarm.node(0), 3)
 
-  // The last manager carries on alone, which leaves the first without a quorum.
-  await swarm.cutPower(swarm.node(1))
-  await skeinOk(swarm.node(2), 'swarm', 'init', '--force-new-cluster')
+  hosts.setLink(0, 'down')
   await until('the first manager to lose its leader', async () => {
     const nodes = await swarm.nodes(swarm.node(0))
     return nodes.every(({ ManagerStatus }) => ManagerStatus?.Leader !== true)
   })
+  await swarm.leader(swarm.daemons.slice(1))
   forgetFailures(laptop)
   const cutOff = await laptop.type('network create back')
   t.is(cutOff.code, 0)
-  t.regex(cutOff.stderr, /manager ssh:\/\/root@n3, because .*n1 is unavailable: it has no leader/)
+  t.regex(
+    cutOff.stderr,
+    /manager ssh:\/\/root@n[23], because .*n1 is unavailable: it has no leader/,
+  )
 })

@@ -14,6 +14,11 @@ import type { TestSwarm } from './swarm.ts'
 const PORT = 2222
 const SYSTEM_PATH = '/usr/sbin:/usr/bin:/sbin:/bin'
 
+/** sshd listens on this machine's loopback, even if its daemon is on a simulated host. */
+function sshAddress({ host }: Daemon): string {
+  return host.replace(/^\d+/, '127')
+}
+
 /** The machine of one daemon. It records the requests that arrive over SSH. */
 class SshHost {
   readonly url: string
@@ -35,7 +40,7 @@ class SshHost {
     this.#relay.listen(socket)
     const path = `${join(directory, 'bin')}:${dirname(process.execPath)}:${SYSTEM_PATH}`
     const lines = [
-      `ListenAddress ${daemon.host}:${PORT}`,
+      `ListenAddress ${sshAddress(daemon)}:${PORT}`,
       `HostKey ${join(directory, 'host')}`,
       `AuthorizedKeysFile ${join(directory, 'user.pub')}`,
       `SetEnv PATH=${path} SKEIN_HOST=unix://${socket} XDG_CACHE_HOME=${join(directory, 'cache')}`,
@@ -79,7 +84,7 @@ class SshHost {
     const server = createServer((socket) => {
       connections.push(socket.resume().on('error', () => socket.destroy()))
     })
-    await once(server.listen(PORT, this.daemon.host), 'listening')
+    await once(server.listen(PORT, sshAddress(this.daemon)), 'listening')
     return { connections, [Symbol.dispose]: () => void server.close() }
   }
 
@@ -124,11 +129,12 @@ export class Laptop implements AsyncDisposable {
     writeFileSync(file('passwd'), 'root::0:0::/:/bin/sh\nsshd:x:65534:65534::/:/bin/false\n')
     const key = readFileSync(file('host.pub'), 'utf8')
     const { daemons } = swarm
-    writeFileSync(file('known'), daemons.map(({ host }) => `[${host}]:${PORT} ${key}`).join(''))
+    const known = daemons.map((daemon) => `[${sshAddress(daemon)}]:${PORT} ${key}`)
+    writeFileSync(file('known'), known.join(''))
     const config = [
       ...[`Port ${PORT}`, `IdentityFile ${file('user')}`, `UserKnownHostsFile ${file('known')}`],
       ...['IdentityAgent none', 'BatchMode yes', 'UpdateHostKeys no'],
-      ...daemons.map(({ options, host }) => `Host ${options.name}\n  HostName ${host}`),
+      ...daemons.map((daemon) => `Host ${daemon.options.name}\n  HostName ${sshAddress(daemon)}`),
     ]
     writeFileSync(file('config'), `${config.join('\n')}\n`)
     const ssh = `#!/bin/sh\nPATH=${SYSTEM_PATH} exec ssh -F ${file('config')} "$@"\n`
