@@ -1,4 +1,6 @@
 /** Converts a service's secrets and configs to the references that the API expects. */
+import { BACKUP_REPOSITORY_LABEL } from '../store/specs/backup-labels.ts'
+import { unquoted } from '../store/specs/job-schedule.ts'
 import type { ConfigReference, FileTarget, SecretReference } from '../store/specs/spec.ts'
 import type { Stack } from './load.ts'
 import { PathError, type Path } from './errors.ts'
@@ -102,4 +104,17 @@ export function resolveSecretOrConfig(
   const id = context[kind].get(name)
   if (id === undefined) throw new PathError(path, `${noun} "${name}" not found in the swarm`)
   return { id, name }
+}
+
+/** Whether a service needs the secret or config with this key, if only for its backups. */
+export function isReferenced(stack: Stack, kind: 'secrets' | 'configs', key: string): boolean {
+  return Object.values(stack.services).some((service) => {
+    if (service[kind]?.some(({ source }) => source === key)) return true
+    if (kind === 'configs') return service.credential_spec?.config === key
+    const repository = service.deploy?.labels?.[BACKUP_REPOSITORY_LABEL]
+    return (
+      typeof repository === 'string' &&
+      [key, stack.secrets[key]?.name].includes(unquoted(repository))
+    )
+  })
 }

@@ -4,6 +4,7 @@
  */
 import { isSwarmError } from '../base/errors.ts'
 import { PathError, type Path } from '../compose/errors.ts'
+import { isReferenced } from '../compose/file-references.ts'
 import type { LoadedStack, Stack } from '../compose/load.ts'
 import { networkSpecs, secretOrConfigBody } from '../compose/specs/object-specs.ts'
 import type { SecretOrConfigBody } from '../compose/specs/object-specs.ts'
@@ -211,8 +212,8 @@ export class StackPlan {
     const names = objects.map(({ name }) => name)
     const existing = await this.#api.secretsOrConfigs(kind, filterQuery({ names }))
     for (const { key, object, name } of objects) {
-      // Compose reads only the files that a running service mounts.
-      if (stack.dialect === 'compose' && !this.#isUsed(kind, key)) continue
+      // Compose reads only the files that a running service uses.
+      if (stack.dialect === 'compose' && !isReferenced(stack, kind, key)) continue
       const path = [kind, key]
       const current = existing.find(({ Spec }) => Spec.Name === name)
       this.ids[kind].set(name, current?.ID ?? '')
@@ -235,17 +236,9 @@ export class StackPlan {
     }
   }
 
-  #isUsed(kind: FileKind, key: string): boolean {
-    return Object.values(this.#loaded.stack.services).some(
-      (service) =>
-        service[kind]?.some(({ source }) => source === key) === true ||
-        (kind === 'configs' && service.credential_spec?.config === key),
-    )
-  }
-
   /** Reports a missing external secret or config, unless no service uses it. */
   #reportMissing(kind: FileKind, key: string, name: string): void {
-    if (!this.#isUsed(kind, key)) return
+    if (!isReferenced(this.#loaded.stack, kind, key)) return
     const noun = kind.slice(0, -1)
     const advice = `create it first: skein ${noun} create ${name} FILE`
     this.#report([kind, key], `${noun} "${name}" not found in the swarm; ${advice}`)

@@ -65,6 +65,24 @@ test("a stack's service can name the stack's secret, in the first deployment", a
   await ok('stack rm shop')
 })
 
+test('a Compose project sends the secret that only its backups use', async (t) => {
+  const { ok, refused, file } = await startSwarm(t)
+  const repositories = { nightly: { file: 'env' }, other: { file: 'env', name: 'offsite' } }
+  const service = (name: string): object => ({
+    image: 'web:1',
+    volumes: [`${name}:/data`],
+    deploy: { labels: { 'skein.backup': '@daily', 'skein.backup.repository': name } },
+  })
+  const project = {
+    services: { db: service('nightly'), files: service('offsite') },
+    volumes: { nightly: {}, offsite: {} },
+    secrets: { ...repositories, unused: { file: 'missing' } },
+  }
+  await ok(`deploy --detach -c ${await file('compose.yaml', JSON.stringify(project))} shop`)
+  await refused('secret rm shop_nightly', /in use by the following service: shop_db/)
+  await refused('secret rm offsite', /in use by the following service: shop_files/)
+})
+
 test('the rule for bind mounts applies to a directory repository', async (t) => {
   const { ok, refused, fixture } = await startSwarm(t)
   const allow = async (path: string): Promise<void> => {

@@ -1,12 +1,13 @@
 /** Lists what a site must supply for a stack: variables, secrets and external objects. */
 import { byName } from '../../../base/wording.ts'
+import { isReferenced } from '../../../compose/file-references.ts'
 import type { LoadedStack } from '../../../compose/load.ts'
 import { networkSpecs } from '../../../compose/specs/object-specs.ts'
 import { absolutePath } from '../../../compose/specs/resolve-content.ts'
 import { nameInSwarm } from '../../../compose/stack-names.ts'
 import { bareNames, parseEnvFile } from '../../../compose/variable-files.ts'
 import { fileName } from './bundle-paths.ts'
-import { dotEnvOf, envFilesOf, isSecretUsed, type Template } from './template.ts'
+import { dotEnvOf, envFilesOf, type Template } from './template.ts'
 import { secretOf, type VariableUse } from './variable-survey.ts'
 
 type Needs = Pick<Template, 'variables' | 'secrets' | 'externals' | 'dotEnvServices'>
@@ -15,7 +16,7 @@ type Needs = Pick<Template, 'variables' | 'secrets' | 'externals' | 'dotEnvServi
 export function siteNeeds(loaded: LoadedStack, name: string, uses: readonly VariableUse[]): Needs {
   const { stack } = loaded
   const secrets = Object.entries(stack.secrets)
-    .filter(([key, { driver }]) => driver === undefined && isSecretUsed(stack, key))
+    .filter(([key, { driver }]) => driver === undefined && isReferenced(stack, 'secrets', key))
     .map(([key, secret]) => {
       const inTemplate = uses.filter(({ path }) => secretOf(path) === key).map((use) => use.name)
       const variables = [...new Set([secret.environment ?? [], inTemplate].flat())]

@@ -9,6 +9,7 @@ import { nameList } from '../../../base/wording.ts'
 import { withBuiltImageNames } from '../../../compose/builds.ts'
 import { fileError } from '../../../compose/errors.ts'
 import type { FileAccess } from '../../../compose/file-access.ts'
+import { isReferenced } from '../../../compose/file-references.ts'
 import type { Variables } from '../../../compose/interpolate.ts'
 import { loadStack, type LoadedStack } from '../../../compose/load.ts'
 import { localFiles } from '../../../compose/local-files.ts'
@@ -16,7 +17,7 @@ import type { SecretOrConfig } from '../../../compose/schema.ts'
 import { decodeSource } from '../../../compose/source-text.ts'
 import { nameInSwarm } from '../../../compose/stack-names.ts'
 import { STACK_DIRECTORY, fileName, isDotEnv, loaderPath, withFileNames } from './bundle-paths.ts'
-import { dotEnvOf, isSecretUsed, relativeMountProblems, type Template } from './template.ts'
+import { dotEnvOf, relativeMountProblems, type Template } from './template.ts'
 import { VariableSurvey, secretOf } from './variable-survey.ts'
 
 export interface Site {
@@ -189,7 +190,7 @@ class SiteLoader {
     { key, name, source }: { key: string; name: string; source: string | undefined },
   ): SecretOrConfig {
     if (this.#site.secrets.has(name)) this.#notices.push(`Secret ${name} keeps its current value.`)
-    else if (isSecretUsed(stack, key)) {
+    else if (isReferenced(stack, 'secrets', key)) {
       const advice = `${source === undefined ? '' : `${source}, or `}add: --secret ${key}=FILE`
       this.#problems.push(`secret ${name} is missing; ${advice}`)
       // The rehearsal needs some content, or it would report the secret a second time.

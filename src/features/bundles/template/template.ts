@@ -60,12 +60,6 @@ export function dotEnvOf(service: Service): Exclude<EnvironmentFile, string> | u
   return envFilesOf(service).find(({ path = '' }) => isDotEnv(path))
 }
 
-export function isSecretUsed({ services }: Stack, key: string): boolean {
-  return Object.values(services).some(({ secrets }) =>
-    secrets?.some(({ source }) => source === key),
-  )
-}
-
 /** A site lacks the stack file's directory, and only Compose bundles pack mounts. */
 export function relativeMountProblems({ services }: Stack): string[] {
   return Object.entries(services).flatMap(([name, { volumes = [] }]) =>
