@@ -48,7 +48,7 @@ testRequiring('root', 'mounts', 'restic').serial(
     await ok('swarm', 'update', '--backup-schedule', '@yearly', ...state)
     await ok('service', 'scale', 'db=0')
     writeFileSync(fileIn(worker, 'data'), 'second')
-    const restore = ['volume', 'restore', '--node', 'n2', '--snapshot', id, 'data']
+    const restore = ['volume', 'restore', '--snapshot', id, 'data']
     await until('the volume to be free', () => ok(...restore))
     const volumes = readdirSync(join(worker.dataDirectory, 'volumes'))
     const kept = volumes.find((name) => name.startsWith('data-kept-')) ?? 'none'

@@ -97,15 +97,15 @@ export function snapshotOptions(args: Arguments): string[] {
 export async function fetchSnapshot(
   { client, console }: CommandContext,
   args: Arguments,
-  volume?: string,
+  volume?: { readonly name: string; readonly node: string | undefined },
 ): Promise<RestoreJson> {
   const body = { ...(await requestBody(args)), Snapshot: args.text('snapshot') }
   const result =
     volume === undefined
       ? await client.request('POST /skein/snapshots/state', { body })
       : await client.request('POST /skein/snapshots/volumes/{name}/restore', {
-          parameters: { name: volume },
-          body,
+          parameters: { name: volume.name },
+          body: { ...body, Node: volume.node },
         })
   const { Snapshot: snapshot, KeptAs: keptAs, Warnings: warnings } = result
   const id = snapshot.ID.slice(0, SHORT_ID_LENGTH)

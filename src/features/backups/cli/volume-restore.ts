@@ -1,7 +1,11 @@
 /** `skein volume restore` */
-import type { Command } from '../../../cli/parser/command.ts'
+import type { Command, CommandContext } from '../../../cli/parser/command.ts'
 import { openInput } from '../../../cli/client/input.ts'
-import { commandBuilder, warnIfLiveElsewhere } from '../../../cli/commands/volume-locations.ts'
+import {
+  commandBuilder,
+  fetchLocations,
+  warnIfLiveElsewhere,
+} from '../../../cli/commands/volume-locations.ts'
 import { NODE_FLAG, volumeRoute } from '../../../cli/commands/volume-nodes.ts'
 import { SNAPSHOT_FLAGS, fetchSnapshot, snapshotOptions, usesSnapshot } from './snapshots.ts'
 
@@ -29,13 +33,14 @@ export const restore: Command = {
   async run(context, args) {
     const { client, console } = context
     const [name = ''] = args.positionals
-    const [node, input] = [args.text('node'), args.text('input')]
+    const input = args.text('input')
     const source = usesSnapshot(args, input) ? undefined : await openInput('restore', input)
+    const node = args.text('node') ?? (source ? undefined : await findLiveNode(context, name))
     const options = source ? (input ? ['-i', input] : []) : snapshotOptions(args)
     const commandFor = commandBuilder('restore', [...options, name])
     await warnIfLiveElsewhere(context, { node, name }, commandFor)
     if (source === undefined) {
-      await fetchSnapshot(context, args, name)
+      await fetchSnapshot(context, args, { name, node })
       console.write(`${name}\n`)
       return 0
     }
@@ -46,4 +51,20 @@ export const restore: Command = {
     console.write(`${name}\n`)
     return 0
   },
+}
+
+/**
+ * Returns the ID of the one other node that has the live volume, if this node can reach it. Only a
+ * snapshot is restored there without `--node`, because that keeps the data that it replaces.
+ */
+async function findLiveNode(
+  { client, console }: CommandContext,
+  name: string,
+): Promise<string | undefined> {
+  const { own, live = [], IsManager } = (await fetchLocations(client, undefined, name)) ?? {}
+  const [only] = live
+  if (IsManager !== true || own?.Role === 'live' || own?.Role === 'standalone') return undefined
+  if (live.length > 1 || only?.NodeState !== 'up') return undefined
+  console.writeError(`Restoring the live volume on node ${only.Node}\n`)
+  return only.NodeID
 }
