@@ -86,7 +86,7 @@ async function upgradeUnderLoad(t: ExecutionContext, path: string) {
 
 step('three commands take bare machines to a running service', async (t) => {
   const { path } = await testBuild('current')
-  fleet = cleanup.use(await Fleet.start(2, KIND))
+  fleet = cleanup.use(await Fleet.start(2, { kind: KIND }))
   // The cache of builds may delete its file before the guests are done.
   copyFileSync(path, join(fleet.laptop.home, 'bin/skein'))
   const registry = await serveImage()

@@ -1,8 +1,6 @@
 /** Runs `skein machine` from a laptop against bare machines with a real sshd and systemd. */
 import { once } from 'node:events'
-import { mkdirSync, symlinkSync } from 'node:fs'
 import { dirname, join } from 'node:path'
-import { ROOT } from '../../scripts/daemon-process.ts'
 import { makeDebianPackage } from '../../scripts/debian.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import { until } from '../../src/base/testing/until.ts'
@@ -17,9 +15,6 @@ const test = testRequiring('root', 'mounts', 'namespaces', 'busybox').serial
 test('the first guide works as typed, and the machines can be removed again', async (t) => {
   await using fleet = await startFleet(3)
   const { laptop, skein, errorOf } = fleet
-  for (const name of ['node_modules', 'scripts'])
-    symlinkSync(join(ROOT, name), join(laptop.home, name))
-  mkdirSync(join(laptop.home, 'build'))
   for (const [index, machine] of fleet.machines.entries())
     await machine.run(`hostname node${index + 1}`)
   const network = fleet.machine(0).address.replace(/\d+$/, '')
@@ -28,6 +23,11 @@ test('the first guide works as typed, and the machines can be removed again', as
     readGuide('first-swarm.md', number),
   )) {
     if (step.type !== 'command') throw new Error('the guide has a file')
+    // The machines cannot reach Docker Hub, so the demo image takes the place of BusyBox's.
+    if (step.line.includes('busybox:1.37')) {
+      await skein(`image load --input ${await demoImage()}`)
+      await skein('image tag hello:1 busybox:1.37')
+    }
     transcript += await laptop.run('sh', '-c', step.line.replaceAll('198.51.100.', network))
   }
   t.log(transcript)

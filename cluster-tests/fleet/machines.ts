@@ -145,6 +145,14 @@ export class Machine {
   }
 }
 
+export interface FleetOptions {
+  readonly kind?: 'container' | 'guest'
+  /** The start of the machines' host names, which end with their numbers. */
+  readonly prefix?: string
+  /** The first three parts of the machines' addresses. */
+  readonly network?: string
+}
+
 export class Fleet implements AsyncDisposable {
   readonly machines: readonly Machine[]
   readonly laptop: Laptop
@@ -163,19 +171,20 @@ export class Fleet implements AsyncDisposable {
   }
 
   /** The first call on a machine downloads Debian, which takes about a minute. */
-  static async start(count: number, kind: 'container' | 'guest' = 'container'): Promise<Fleet> {
+  static async start(count: number, options: FleetOptions = {}): Promise<Fleet> {
+    const { kind = 'container', prefix = 'm', network = '10.234.0' } = options
     await promisify(execFile)('sh', [join(import.meta.dirname, 'build-system.sh'), SYSTEM], {
       env: { ...process.env, PATH: SYSTEM_PATH },
     })
     await using cleanup = new AsyncDisposableStack()
     const directory = mkdtempSync(join(tmpdir(), 'skein-fleet-'))
     cleanup.defer(() => rmSync(directory, { recursive: true }))
-    const hosts = cleanup.use(new TestHosts('flt', '10.234.0', count + 1))
+    const hosts = cleanup.use(new TestHosts('flt', network, count + 1))
     const specs = hosts.names.slice(0, count).map((namespace, index) => ({
-      name: `m${index + 1}`,
+      name: `${prefix}${index + 1}`,
       address: hosts.addresses[index] ?? '',
       namespace,
-      directory: join(directory, `m${index + 1}`),
+      directory: join(directory, `${prefix}${index + 1}`),
     }))
     const laptop = new Laptop(join(directory, 'laptop'), hosts.names[count] ?? '', specs)
     const machines: Machine[] = []

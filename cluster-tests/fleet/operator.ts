@@ -4,7 +4,7 @@ import { symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { ROOT } from '../../scripts/daemon-process.ts'
 import { testBuild } from '../harness/test-builds.ts'
-import { Fleet, type Machine } from './machines.ts'
+import { Fleet, type FleetOptions, type Machine } from './machines.ts'
 
 interface Operator {
   /** Returns a command's output. @throws if it fails */
@@ -14,9 +14,9 @@ interface Operator {
 }
 
 /** Starts containers, and gives the laptop the single executable as `skein`. */
-export async function startFleet(count: number): Promise<Fleet & Operator> {
+export async function startFleet(count: number, options?: FleetOptions): Promise<Fleet & Operator> {
   const { path } = await testBuild('current')
-  const fleet = await Fleet.start(count)
+  const fleet = await Fleet.start(count, options)
   const { laptop } = fleet
   symlinkSync(path, join(laptop.home, 'bin/skein'))
   const operator: Operator = {

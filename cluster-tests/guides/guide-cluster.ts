@@ -6,45 +6,45 @@
  * The commands in `SUBSTITUTES` would change the test machine, or need systemd or sshd, so they are
  * replaced. `cluster-tests/install/` builds the real package, installs it and boots it with systemd,
  * and `cluster-tests/fleet/` runs the commands of `skein machine`.
+ *
+ * The nodes pull public images from a stand-in for Docker Hub, which they use as a mirror. `busybox`
+ * has this machine's BusyBox under each tag, and `nginx:alpine` is BusyBox's web server.
  */
 import { copyFileSync, globSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
-import { Daemon, ROOT, SKEIN, api, run } from '../../scripts/daemon-process.ts'
+import { Daemon, SKEIN, api, run } from '../../scripts/daemon-process.ts'
 import { at } from '../../src/base/assert.ts'
 import { TestHosts } from '../harness/hosts.ts'
-import { installFakeSsh } from '../harness/ssh.ts'
+import { busyboxImage, webServerImage } from '../harness/program-images.ts'
+import { StandInHub } from '../harness/stand-in-hub.ts'
 import { TestSwarm } from '../harness/swarm.ts'
-import { NODES, WORKSTATION, readGuide } from './guide.ts'
+import { LAPTOP, NODES, readGuide, saveFile } from './guide.ts'
 
-export const MACHINES = [...NODES, WORKSTATION]
+export const MACHINES = [...NODES, LAPTOP]
+
+const BY_HAND = 'install-by-hand.md'
 
 type Substitute = (cluster: GuideCluster, machine: string, match: RegExpExecArray) => unknown
 
 /** Every command that does not run as typed, and its replacement. */
 const SUBSTITUTES: readonly (readonly [RegExp, Substitute | 'skip'])[] = [
   // The test machine already has these packages.
-  [/^(?:sudo )?apt install [a-z0-9 -]+$/, 'skip'],
+  [/^apt install [a-z0-9 -]+$/, 'skip'],
   [/^apt update$/, 'skip'],
-  // The namespaces cannot reach Docker Hub.
-  [/ BASE=busybox /, 'skip'],
-  // Nor can they reach Let's Encrypt.
+  // The stand-in's images have only this machine's platform.
+  [/^skein build .* --platform /, 'skip'],
+  // The namespaces cannot reach Let's Encrypt.
   [/^DOMAIN=\S+ ACME_EMAIL=/, 'skip'],
   // The namespaces have no firewall.
   [/^(?:for i in sk\+ sv\+; do )?ufw /, 'skip'],
   // `skein machine` needs sshd and systemd, so the manual steps form the same swarm instead.
-  [/^(?:npm run executable$|sudo install build\/skein-|skein machine add )/, 'skip'],
+  [/^skein machine init /, (cluster) => cluster.initByHand()],
   [
-    /^skein machine init --context (\w+) (\S+)$/,
-    (cluster, _machine, [, name = '', host = '']) => cluster.formByHand(name, host),
+    /^skein machine add --manager (.+)$/,
+    (cluster, _machine, [, hosts = '']) => cluster.joinByHand(hosts),
   ],
-  // An empty file takes the place of the package.
-  [/^npm run executable -- --debian$/, (cluster, machine) => cluster.buildPackage(machine)],
-  // Instead of scp, copy the files locally into the working directory of the node with that
-  // address.
-  [
-    /^scp (.+) root@(\S+):$/,
-    (cluster, machine, [, from = '', to = '']) => cluster.copy(machine, from, to),
-  ],
+  // Instead of scp, copy the file between the machines' working directories.
+  [/^scp (\S+) (\S+)$/, (cluster, _machine, [, from = '', to = '']) => cluster.copy(from, to)],
   // The harness starts the daemon in place of systemd, provided that the package was copied.
   [
     /^apt install (\.\/\S+\.deb)$/,
@@ -66,14 +66,17 @@ const SUBSTITUTES: readonly (readonly [RegExp, Substitute | 'skip'])[] = [
 /** The machines that the guides use. */
 export class GuideCluster extends TestSwarm {
   override readonly daemons: readonly Daemon[]
+  readonly hub: StandInHub
   readonly #hosts: TestHosts
   /** The contents of each node's /etc/default/skein. */
-  readonly #settings = NODES.map((): Record<string, string> => ({}))
+  readonly #settings: readonly Record<string, string>[]
   readonly #transcript: { readonly line: string; readonly output: string }[] = []
 
-  constructor(hosts: TestHosts) {
+  private constructor(hosts: TestHosts, hub: StandInHub) {
     super(0, 0)
     this.#hosts = hosts
+    this.hub = hub
+    this.#settings = NODES.map(() => hub.mirrorVariables())
     this.daemons = NODES.map((name, index) => {
       return new Daemon({
         name,
@@ -85,10 +88,21 @@ export class GuideCluster extends TestSwarm {
       })
     })
     for (const machine of MACHINES) mkdirSync(this.home(machine), { recursive: true })
-    for (const name of ['examples', 'node_modules', 'scripts']) {
-      symlinkSync(join(ROOT, name), join(this.home(WORKSTATION), name))
-    }
-    installFakeSsh(join(this.directory, 'bin'), this.daemon('node1'))
+    // An empty file takes the place of the Debian package.
+    writeFileSync(join(this.home(LAPTOP), 'skein_0.0.0_amd64.deb'), '')
+    this.#installPrograms()
+  }
+
+  static async create(hosts: TestHosts): Promise<GuideCluster> {
+    const hub = await StandInHub.start(hosts)
+    for (const tag of ['1.36', '1.37']) hub.publishLayer(`busybox:${tag}`, busyboxImage(tag))
+    hub.publishLayer('nginx:alpine', webServerImage())
+    return new GuideCluster(hosts, hub)
+  }
+
+  override async [Symbol.asyncDispose](): Promise<void> {
+    await using _hub = this.hub
+    await super[Symbol.asyncDispose]()
   }
 
   /**
@@ -97,15 +111,20 @@ export class GuideCluster extends TestSwarm {
    */
   async follow(guide: string, heading?: string): Promise<void> {
     for (const step of readGuide(guide, heading)) {
-      if (step.type === 'file') writeFileSync(join(this.home('node1'), step.name), step.content)
+      if (step.type === 'file') saveFile(this.home(LAPTOP), step)
       else await this.#perform(step.machine, step.line)
     }
   }
 
-  async formByHand(context: string, host: string): Promise<void> {
-    await this.follow('install-by-hand.md')
-    await this.#perform(WORKSTATION, `skein context create ${context} --host ssh://${host}`)
-    await this.#perform(WORKSTATION, `skein context use ${context}`)
+  /** Installs Skein on all nodes, creates a swarm on the first, and connects the laptop to it. */
+  async initByHand(): Promise<void> {
+    for (const heading of ['1.', '2.']) await this.follow(BY_HAND, heading)
+    await this.#enterSwarm('node1')
+    await this.follow(BY_HAND, '4.')
+  }
+
+  async joinByHand(hosts: string): Promise<void> {
+    for (const host of hosts.split(' ')) await this.#enterSwarm(this.#machineAt(host))
   }
 
   /** The output of each command so far that contains `text`. */
@@ -122,22 +141,53 @@ export class GuideCluster extends TestSwarm {
     settings[name] = value.replace('/etc/skein', this.home(machine))
   }
 
-  buildPackage(machine: string): void {
-    mkdirSync(join(this.home(machine), 'build'))
-    writeFileSync(join(this.home(machine), 'build/skein_0.0.0_amd64.deb'), '')
-  }
-
-  copy(machine: string, patterns: string, address: string): void {
-    const target = MACHINES[this.#hosts.addresses.indexOf(address)]
-    if (target === undefined) throw new Error(`no machine has the address ${address}`)
-    for (const file of patterns.split(' ').map((pattern) => this.#findFile(machine, pattern))) {
-      copyFileSync(file, join(this.home(target), basename(file)))
-    }
+  /** Takes the arguments of scp. The destination must be a working directory. */
+  copy(from: string, to: string): void {
+    const file = this.#findFile(this.#machineOf(from), from.replace(/^.*:/, ''))
+    copyFileSync(file, join(this.home(this.#machineOf(to)), basename(file)))
   }
 
   async install(machine: string, pattern: string): Promise<void> {
     this.#findFile(machine, pattern)
     await this.daemon(machine).start()
+  }
+
+  async #enterSwarm(machine: string): Promise<void> {
+    for (const step of readGuide(BY_HAND, '3.')) {
+      if (step.type === 'command' && step.machine === machine)
+        await this.#perform(machine, step.line)
+    }
+  }
+
+  /** Installs `skein`, and an `ssh` that runs the command here, against the named node's daemon. */
+  #installPrograms(): void {
+    const bin = join(this.directory, 'bin')
+    const lines = [
+      '#!/bin/sh',
+      'while [ "$1" != -- ]; do shift; done',
+      'case $2 in',
+      ...this.daemons.map(
+        ({ socket }, index) => `${this.#hosts.addresses[index]}) socket=${socket} ;;`,
+      ),
+      '*) exit 255 ;;',
+      'esac',
+      'shift 2',
+      `exec env -i SKEIN_HOST=unix://$socket PATH="$PATH" sh -c "$*"`,
+    ]
+    mkdirSync(bin)
+    symlinkSync(SKEIN, join(bin, 'skein'))
+    writeFileSync(join(bin, 'ssh'), `${lines.join('\n')}\n`, { mode: 0o755 })
+  }
+
+  /** Returns the machine that has a path in scp's syntax. */
+  #machineOf(path: string): string {
+    return path.includes(':') ? this.#machineAt(path.replace(/:.*/, '')) : LAPTOP
+  }
+
+  #machineAt(host: string): string {
+    const machine = MACHINES[this.#hosts.addresses.indexOf(host.replace('root@', ''))]
+    if (machine === undefined) throw new Error(`no machine is at ${host}`)
+    return machine
   }
 
   async #perform(machine: string, line: string): Promise<void> {
@@ -161,7 +211,7 @@ export class GuideCluster extends TestSwarm {
    */
   #environment(machine: string): Record<string, string> {
     const common = { no_proxy: '*', PATH: `${this.directory}/bin:${process.env['PATH'] ?? ''}` }
-    if (machine === WORKSTATION) return { ...common, XDG_CONFIG_HOME: this.home(machine) }
+    if (machine === LAPTOP) return { ...common, XDG_CONFIG_HOME: this.home(machine) }
     const { socket, dataDirectory } = this.daemon(machine)
     return { ...common, SKEIN_HOST: `unix://${socket}`, SKEIN_DATA_DIR: dataDirectory }
   }

@@ -1,16 +1,30 @@
 /** Extracts the commands and files from a guide in `docs/guides/`. */
-import { readFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
 import { ROOT } from '../../scripts/daemon-process.ts'
 
 /** The nodes, as the guides name them. */
 export const NODES: readonly string[] = ['node1', 'node2', 'node3']
-export const WORKSTATION = 'workstation'
+export const LAPTOP = 'laptop'
+/** A machine without a network, which is not one of the nodes. */
+export const SITE = 'site'
 
 /** One step that the reader performs. */
 export type Step =
   | { readonly type: 'command'; readonly machine: string; readonly line: string }
-  | { readonly type: 'file'; readonly name: string; readonly content: string }
+  | ({ readonly type: 'file' } & GuideFile)
+
+/** A file that the reader saves on the laptop. */
+export interface GuideFile {
+  readonly name: string
+  readonly content: string
+}
+
+export function saveFile(folder: string, { name, content }: GuideFile): void {
+  const path = join(folder, name)
+  mkdirSync(dirname(path), { recursive: true })
+  writeFileSync(path, content)
+}
 
 /**
  * Returns the steps of a guide, or of one of its sections, in order. A code block is a file
@@ -36,7 +50,8 @@ export function readGuide(name: string, heading?: string): Step[] {
 }
 
 function parseMachines(comment: string): readonly string[] {
-  if (comment === '# On your workstation') return [WORKSTATION]
+  if (/^# On your (?:laptop|workstation)\b/.test(comment)) return [LAPTOP]
+  if (comment === '# At the site') return [SITE]
   if (comment === '# On every node') return NODES
   const machines = comment.replace(/^# On /, '').split(/, | and /)
   if (machines.every((machine) => NODES.includes(machine))) return machines

@@ -17,6 +17,7 @@ import { HUB_HOST } from '../../src/image/registry/endpoints.ts'
 import { Layout } from '../../src/image/testing/image-fixtures.ts'
 import { TestRegistry } from '../../src/image/testing/test-registry.ts'
 import { TestHosts } from './hosts.ts'
+import type { LayerImage } from './program-images.ts'
 import type { DaemonSettings } from './swarm.ts'
 
 const WITH_HOSTS_FILE = 'mount --bind "$0" /etc/hosts && exec "$@"'
@@ -43,6 +44,11 @@ export class StandInHub implements AsyncDisposable {
     return hub
   }
 
+  /** The path of the certificate that clients have to trust. */
+  get certificate(): string {
+    return this.#path('hub.crt')
+  }
+
   /** The settings of a daemon on the host `index` that is online and trusts the stand-in. */
   settings(index: number): DaemonSettings {
     const network = TestHosts.inside(at(this.#hosts.names, index))
@@ -50,9 +56,20 @@ export class StandInHub implements AsyncDisposable {
       wrapper: [...network, 'unshare', '--mount', 'sh', '-c', WITH_HOSTS_FILE, this.#path('hosts')],
       env: {
         SKEIN_OFFLINE: 'false',
-        NODE_EXTRA_CA_CERTS: this.#path('hub.crt'),
+        NODE_EXTRA_CA_CERTS: this.certificate,
         NO_PROXY: HUB_HOST,
       },
+    }
+  }
+
+  /** The variables of a daemon that uses the stand-in as a mirror, and so needs no mount namespace. */
+  mirrorVariables(): Record<string, string> {
+    const address = at(this.#hosts.addresses, this.#hosts.addresses.length - 1)
+    return {
+      SKEIN_OFFLINE: 'false',
+      SKEIN_REGISTRY_MIRROR: `https://${address}`,
+      NODE_EXTRA_CA_CERTS: this.certificate,
+      NO_PROXY: address,
     }
   }
 
@@ -75,6 +92,15 @@ export class StandInHub implements AsyncDisposable {
     this.registry.add(path, tag, { layout, root })
   }
 
+  /** Publishes an image with one layer, under a name such as `postgres:15` or `oven/bun:1`. */
+  publishLayer(name: string, { tar, config }: LayerImage): void {
+    const [path = '', tag = 'latest'] = name.split(':')
+    const layout = new Layout()
+    const manifest = layout.image([{ blob: tar, tar, type: MEDIA_TYPES.layer }], { config })
+    const root = layout.index([{ ...manifest, platform: hostPlatform() }])
+    this.registry.add(path.includes('/') ? path : `library/${path}`, tag, { layout, root })
+  }
+
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#cleanup.disposeAsync()
   }
@@ -85,9 +111,10 @@ export class StandInHub implements AsyncDisposable {
 
   /** Terminates TLS on `listener` and forwards the connections to the registry. */
   #serve(listener: Server): void {
-    const [key, cert] = [this.#path('hub.key'), this.#path('hub.crt')]
+    const [key, cert] = [this.#path('hub.key'), this.certificate]
     const newKey = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256', '-nodes', '-days', '2']
-    const subject = ['-subj', `/CN=${HUB_HOST}`, '-addext', `subjectAltName=DNS:${HUB_HOST}`]
+    const names = `DNS:${HUB_HOST},IP:${this.#hosts.addresses.at(-1)}`
+    const subject = ['-subj', `/CN=${HUB_HOST}`, '-addext', `subjectAltName=${names}`]
     const files = ['-keyout', key, '-out', cert]
     execFileSync('openssl', ['req', '-x509', ...newKey, ...subject, ...files], { stdio: 'pipe' })
     const { hostname, port } = new URL(`http://${this.registry.host}`)

@@ -1,16 +1,19 @@
-/** Follows the guide to bundles as a reader would, at a site that has only a loopback interface. */
+/**
+ * Follows the guide to bundles as a reader would, at a site that has only a loopback interface. The
+ * laptop's swarm is a daemon on the same host, which has the demo image in place of `busybox`.
+ */
 import { mkdirSync, statSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
-import { ROOT, SKEIN, run } from '../../scripts/daemon-process.ts'
+import { SKEIN, run, skeinOk } from '../../scripts/daemon-process.ts'
 import { at } from '../../src/base/assert.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
-import { WORKSTATION, readGuide } from '../guides/guide.ts'
+import { LAPTOP, SITE, readGuide, saveFile } from '../guides/guide.ts'
 import { TestHosts } from '../harness/hosts.ts'
-import { TestSwarm } from '../harness/swarm.ts'
+import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
 const test = testRequiring('root', 'namespaces', 'nftables', 'overlays', 'busybox', 'buildah')
 
-const MACHINES = [WORKSTATION, 'node1']
+const MACHINES = [LAPTOP, SITE]
 
 test('a site without a network gets a stack, and an update of at most 2 %', async (t) => {
   using hosts = new TestHosts('stick', '198.51.100', MACHINES.length)
@@ -27,16 +30,19 @@ test('a site without a network gets a stack, and an update of at most 2 %', asyn
   const stick = join(swarm.directory, 'stick')
   for (const directory of [stick, ...MACHINES.map(home)]) mkdirSync(directory, { recursive: true })
   for (const machine of MACHINES) symlinkSync(stick, join(home(machine), 'stick'))
-  for (const name of ['examples', 'node_modules', 'scripts']) {
-    symlinkSync(join(ROOT, name), join(home(WORKSTATION), name))
-  }
   mkdirSync(join(swarm.directory, 'bin'))
   symlinkSync(SKEIN, join(swarm.directory, 'bin/skein'))
   await swarm.start()
+  await skeinOk(swarm.node(0), 'swarm', 'init', '--advertise-addr', '127.0.0.1')
+  await swarm.loadImage()
+  await skeinOk(swarm.node(0), 'image', 'tag', IMAGE, 'busybox:1.37')
 
   const transcript: { line: string; output: string }[] = []
   for (const step of readGuide('deliver-a-bundle.md')) {
-    if (step.type !== 'command') throw new Error(`unexpected file ${step.name}`)
+    if (step.type === 'file') {
+      saveFile(home(LAPTOP), step)
+      continue
+    }
     const { machine, line } = step
     const daemon = swarm.node(MACHINES.indexOf(machine))
     const env = {
@@ -54,14 +60,11 @@ test('a site without a network gets a stack, and an update of at most 2 %', asyn
 
   const outputs = (text: string): string[] =>
     transcript.filter(({ line }) => line.includes(text)).map(({ output }) => output)
-  t.deepEqual(
-    outputs('curl').map((answer) => answer.replace(/ on \w+/, '')),
-    [
-      'Hello from version 1\n',
-      'Hello from version 2\nOpen from 8 to 6\n',
-      'Hello from version 1\nOpen from 9 to 5\n',
-    ],
-  )
+  t.deepEqual(outputs('curl'), [
+    'Hello from version 1\n',
+    'Hello from version 2\nOpen from 8 to 6\n',
+    'Hello from version 1\nOpen from 9 to 5\n',
+  ])
   t.regex(outputs('--dry-run').join(''), /exit code 10\n$/)
   t.regex(outputs('echo refused').join(''), /is older than version \d+.*\nrefused\n$/s)
   const [full = 0, update = 0] = [1, 2].map((n) => statSync(join(stick, `shop-${n}.skein`)).size)

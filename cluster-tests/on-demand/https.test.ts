@@ -5,31 +5,32 @@ import { join } from 'node:path'
 import { firstMissing, testUnless } from '../../src/base/testing/needs.ts'
 import { api, run, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { GuideCluster, MACHINES } from '../guides/guide-cluster.ts'
-import { NODES, WORKSTATION } from '../guides/guide.ts'
+import { NODES, LAPTOP } from '../guides/guide.ts'
 import { TestHosts } from '../harness/hosts.ts'
 import { Pebble } from '../harness/pebble.ts'
-import { importTraefik } from '../harness/traefik.ts'
+import { traefikImage } from '../harness/program-images.ts'
 
 const GUIDE = 'https.md'
-const WORKSTATION_INDEX = MACHINES.indexOf(WORKSTATION)
+const LAPTOP_INDEX = MACHINES.indexOf(LAPTOP)
 
 const missing =
   firstMissing('root', 'namespaces', 'nftables', 'overlays', 'busybox') ??
   firstMissing('openssl', 'pebble', 'traefik')
 
-/** An HTTPS client on the workstation that trusts one certificate. */
+/** An HTTPS client on the laptop that trusts one certificate. */
 function httpsClient(hosts: TestHosts, trusted: string) {
   const request = async (app: string, node: number) => {
     const name = `${app}.example.com`
     const [file = '', ...args] = [
-      ...TestHosts.inside(hosts.names[WORKSTATION_INDEX] ?? ''),
+      ...TestHosts.inside(hosts.names[LAPTOP_INDEX] ?? ''),
       ...['curl', '--silent', '--show-error', '--fail', '--noproxy', '*', '--max-time', '10'],
       ...['--cacert', trusted, '--write-out', '%{certs}'],
       ...['--resolve', `${name}:443:${hosts.addresses[node]}`, `https://${name}/`],
     ]
     const { code, stdout, stderr } = await run(file, args)
     if (code !== 0) throw new Error(`${name} through node ${node + 1}: ${stderr.trim()}`)
-    if (!stdout.startsWith(`replica ${app} on `)) throw new Error(`${name} answered: ${stdout}`)
+    const page = app === 'wiki' ? 'Welcome' : `This is ${app}`
+    if (!stdout.startsWith(page)) throw new Error(`${name} answered: ${stdout}`)
     return new X509Certificate(stdout.slice(stdout.indexOf('-----BEGIN')))
   }
   return {
@@ -66,15 +67,15 @@ async function proxyNode(cluster: GuideCluster): Promise<number> {
 
 testUnless(missing)('the HTTPS guide works with certificates from secrets and ACME', async (t) => {
   using hosts = new TestHosts('https', '198.51.100', MACHINES.length)
-  await using cluster = new GuideCluster(hosts)
-  const folder = join(cluster.home(WORKSTATION), 'https')
+  await using cluster = await GuideCluster.create(hosts)
+  const folder = cluster.home(LAPTOP)
   await cluster.follow('first-swarm.md')
-  await importTraefik(cluster)
+  cluster.hub.publishLayer('traefik:v3.7', traefikImage())
   await cluster.follow(GUIDE, 'Before you begin')
 
   await cluster.follow(GUIDE, '1.')
-  t.regex(cluster.outputs('https://blog')[0] ?? '', /^replica blog on node\d$/m)
-  t.regex(cluster.outputs('https://shop')[0] ?? '', /^replica shop on node\d$/m)
+  t.regex(cluster.outputs('https://blog')[0] ?? '', /^This is blog$/m)
+  t.regex(cluster.outputs('https://shop')[0] ?? '', /^This is shop$/m)
   t.regex(cluster.outputs('--head')[0] ?? '', /308 [^]*Location: https:\/\/blog\.example\.com\//)
 
   const certificate = join(folder, 'certificate.pem')
@@ -95,8 +96,8 @@ testUnless(missing)('the HTTPS guide works with certificates from secrets and AC
 
   using pebble = new Pebble({
     directory: join(cluster.directory, 'pebble'),
-    namespace: hosts.names[WORKSTATION_INDEX] ?? '',
-    address: hosts.addresses[WORKSTATION_INDEX] ?? '',
+    namespace: hosts.names[LAPTOP_INDEX] ?? '',
+    address: hosts.addresses[LAPTOP_INDEX] ?? '',
     challengeAddress: hosts.addresses[2] ?? '',
   })
   await pebble.start()

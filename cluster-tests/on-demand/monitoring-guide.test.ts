@@ -4,17 +4,17 @@
  */
 import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { mkdirSync, writeFileSync } from 'node:fs'
+import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { parse } from 'yaml'
 import { readExample } from '../../examples/monitoring/queries.ts'
-import { skeinOk, until } from '../../scripts/daemon-process.ts'
+import { ROOT, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { at } from '../../src/base/assert.ts'
 import { NOBODY, testRequiring } from '../../src/base/testing/needs.ts'
 import { TestHosts } from '../harness/hosts.ts'
 import { IMAGE } from '../harness/swarm.ts'
 import { GuideCluster, MACHINES } from '../guides/guide-cluster.ts'
-import { WORKSTATION } from '../guides/guide.ts'
+import { LAPTOP } from '../guides/guide.ts'
 
 const PREREQUISITES = ['root', 'namespaces', 'nftables', 'overlays', 'busybox'] as const
 
@@ -33,6 +33,7 @@ async function provideImages(cluster: GuideCluster): Promise<void> {
   })
   const changes = ['-c', `ENTRYPOINT ["${program}"]`, '-c', `USER ${NOBODY}`]
   await skeinOk(cluster.node(0), 'image', 'import', ...changes, archive, services.prometheus.image)
+  await cluster.loadImage()
   await skeinOk(cluster.node(0), 'image', 'tag', IMAGE, services.grafana.image)
 }
 
@@ -52,13 +53,14 @@ testRequiring(...PREREQUISITES, 'openssl', 'prometheus').serial(
   'the commands of the monitoring guide work as typed',
   async (t) => {
     using hosts = new TestHosts('guide', '198.51.100', MACHINES.length)
-    await using cluster = new GuideCluster(hosts)
+    await using cluster = await GuideCluster.create(hosts)
     await cluster.follow('first-swarm.md')
     await provideImages(cluster)
-    const workstation = MACHINES.indexOf(WORKSTATION)
-    using _receiver = await startReceiver(at(hosts.names, workstation))
-    const url = `http://${at(hosts.addresses, workstation)}:8000/\n`
+    const laptop = MACHINES.indexOf(LAPTOP)
+    using _receiver = await startReceiver(at(hosts.names, laptop))
+    const url = `http://${at(hosts.addresses, laptop)}:8000/\n`
     writeFileSync(join(cluster.home('node1'), 'webhook-url'), url)
+    symlinkSync(join(ROOT, 'examples'), join(cluster.home(LAPTOP), 'examples'))
 
     await cluster.follow('monitoring.md')
     t.regex(cluster.outputs('skein status')[0] ?? '', /^Nodes: +3\/3 ready$/m)

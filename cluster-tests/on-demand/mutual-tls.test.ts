@@ -1,19 +1,24 @@
 /** Follows the mutual TLS guide with the real Traefik. */
+import { copyFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { ROOT } from '../../scripts/daemon-process.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import { GuideCluster, MACHINES } from '../guides/guide-cluster.ts'
+import { LAPTOP } from '../guides/guide.ts'
 import { TestHosts } from '../harness/hosts.ts'
-import { importTraefik } from '../harness/traefik.ts'
-import { loadNodeImage } from '../harness/workload-api.ts'
+import { runtimeImage, traefikImage } from '../harness/program-images.ts'
 
 const GUIDE = 'mutual-tls.md'
 const guideTest = testRequiring('root', 'namespaces', 'nftables', 'overlays', 'busybox', 'traefik')
 
 guideTest('the mutual TLS guide works as typed', async (t) => {
   using hosts = new TestHosts('mtls', '198.51.100', MACHINES.length)
-  await using cluster = new GuideCluster(hosts)
+  await using cluster = await GuideCluster.create(hosts)
   await cluster.follow('first-swarm.md')
   await cluster.follow(GUIDE, 'Before you begin')
-  await Promise.all([importTraefik(cluster), loadNodeImage(cluster.node(1), cluster.directory)])
+  copyFileSync(join(ROOT, 'examples/mutual-tls/api.mjs'), join(cluster.home(LAPTOP), 'api.mjs'))
+  cluster.hub.publishLayer('traefik:v3.7', traefikImage())
+  cluster.hub.publishLayer('node:24-slim', runtimeImage('node'))
   for (const step of ['1.', '2.', '3.']) await cluster.follow(GUIDE, step)
   const pids = cluster.containerPids()
   await cluster.follow(GUIDE, '4.')

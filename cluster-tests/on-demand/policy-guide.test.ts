@@ -7,7 +7,7 @@ const test = testRequiring('root', 'namespaces', 'nftables', 'overlays', 'busybo
 
 test('the commands of the policy guide work as typed', async (t) => {
   using hosts = new TestHosts('policy', '198.51.100', MACHINES.length)
-  await using cluster = new GuideCluster(hosts)
+  await using cluster = await GuideCluster.create(hosts)
   await cluster.follow('first-swarm.md')
   await cluster.follow('enforce-a-policy.md')
 
@@ -20,7 +20,7 @@ test('the commands of the policy guide work as typed', async (t) => {
   )
   t.deepEqual(cluster.outputs('--name probe'), ['exit status 1\n', 'exit status 125\n'])
   const [allowed = '', refused] = cluster.outputs('http://db/')
-  t.regex(allowed, /^replica /)
+  t.is(allowed, 'Welcome\n')
   t.is(refused, 'exit status 1\n')
   const [audit = ''] = cluster.outputs('skein audit')
   t.regex(audit, /service probe refused by host-network[^]*container probe refused by privileged/)

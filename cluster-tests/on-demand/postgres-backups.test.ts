@@ -13,7 +13,7 @@ import {
   serviceFlags,
   sql,
 } from '../harness/postgres.ts'
-import { TestSwarm } from '../harness/swarm.ts'
+import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
 const missing = missingPostgres ?? firstMissing('root', 'mounts', 'namespaces', 'restic')
 const CHECKSUM = "select count(*), md5(string_agg(note, '' order by id)) from orders"
@@ -95,12 +95,20 @@ testUnless(missing).serial(
   },
 )
 
-/** Returns the guide's commands for the manager, by section. Its nodes are `n1` and `n2` here. */
+/**
+ * Returns the guide's blocks of commands in a section. Its nodes are `n1` and `n2` here, and they
+ * already run Skein, so `swarm init` replaces `machine init`.
+ */
 function guideCommands(heading: string): string[] {
   const guide = readFileSync(join(ROOT, 'docs/guides/recover-from-disaster.md'), 'utf8')
   const section = guide.split(/^## /m).find((text) => text.startsWith(`${heading}\n`)) ?? ''
-  const blocks = section.matchAll(/```sh\n *# On shop-1\n([^`]*)```/g)
-  return [...blocks].map(([, commands = '']) => commands.replaceAll('shop-', 'n'))
+  const blocks = section.matchAll(/```sh\n *# On your laptop\n([^`]*)```/g)
+  return [...blocks].map(([, commands = '']) =>
+    commands
+      .replace(/machine init .*/, 'swarm init')
+      .replaceAll('shop-', 'n')
+      .replace('my-app:1', IMAGE),
+  )
 }
 
 async function shell(manager: Daemon, directory: string, commands = 'false'): Promise<string> {

@@ -7,7 +7,7 @@ const test = testRequiring('root', 'namespaces', 'nftables', 'overlays', 'busybo
 
 test('the commands of the signing guide work as typed', async (t) => {
   using hosts = new TestHosts('sign', '198.51.100', MACHINES.length)
-  await using cluster = new GuideCluster(hosts)
+  await using cluster = await GuideCluster.create(hosts)
   cluster.configure('node1', 'SKEIN_REGISTRY_LISTEN', '127.0.0.1:5000')
   // Keep cosign from prompting, and from writing to the real home directory.
   const home = cluster.home('node1')
@@ -21,9 +21,9 @@ test('the commands of the signing guide work as typed', async (t) => {
   await cluster.follow('first-swarm.md')
   await cluster.follow('sign-images.md')
   const output = (command: string): string => cluster.outputs(command).join('')
-  t.regex(output('trust verify'), /^hello:1@sha256:\w+ is signed by the trust repository$/m)
+  t.regex(output('trust verify'), /^nginx:alpine@sha256:\w+ is signed by the trust repository$/m)
   t.regex(output('--name unsigned'), /not signed in the trust repository.*\nrefused\n$/s)
   t.is(output('service rm cosigned'), 'cosigned\n')
-  t.regex(output('trust ls'), /^hello:1 .* revoked .* remote code execution$/m)
+  t.regex(output('trust ls'), /^nginx:alpine .* revoked .* remote code execution$/m)
   t.regex(output('trust info'), /Revoked digests: 1\n.*Root version: +2\n.*2 of 3/s)
 })

@@ -2,7 +2,7 @@
 import { skein, skeinOk } from '../../scripts/daemon-process.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
 import { GuideCluster, MACHINES } from '../guides/guide-cluster.ts'
-import { WORKSTATION } from '../guides/guide.ts'
+import { LAPTOP } from '../guides/guide.ts'
 import { TestHosts } from '../harness/hosts.ts'
 import { SITE_NEEDS } from '../harness/site.ts'
 
@@ -11,12 +11,11 @@ const guideTest = testRequiring(...SITE_NEEDS, 'keepalived').serial
 
 guideTest('the commands of the guide to small sites work as typed', async (t) => {
   using hosts = new TestHosts('sites', '198.51.100', MACHINES.length)
-  // The workstation also acts as the router.
-  hosts.run(MACHINES.indexOf(WORKSTATION), 'ip', 'addr', 'add', '198.51.100.254/24', 'dev', 'eth0')
-  await using cluster = new GuideCluster(hosts)
+  // The laptop also acts as the router.
+  hosts.run(MACHINES.indexOf(LAPTOP), 'ip', 'addr', 'add', '198.51.100.254/24', 'dev', 'eth0')
+  await using cluster = await GuideCluster.create(hosts)
   const first = cluster.daemon('node1')
-  for (const step of ['1.', '2.']) await cluster.follow('install-by-hand.md', step)
-  for (const heading of ['# Run a site', 'One machine', 'Two machines']) {
+  for (const heading of ['One machine', 'Two machines']) {
     await cluster.follow(GUIDE, heading)
   }
   const single = ['service', 'update', '--label-add', 'skein.partition=single', 'journal']
@@ -31,7 +30,7 @@ guideTest('the commands of the guide to small sites work as typed', async (t) =>
   await first.start()
   await cluster.follow(GUIDE, 'When the machine returns')
   await cluster.follow(GUIDE, 'Three machines')
-  t.regex(cluster.outputs('node ls')[0] ?? '', /node3 +Ready +Drain/)
+  t.regex(cluster.outputs('node ls').at(-1) ?? '', /node3 +Ready +Drain/)
   const page = await skeinOk(first, 'exec', 'journal.1', 'cat', '/data/index.html')
   t.deepEqual(page.match(/node\d/g), ['node1', 'node2', 'node1'])
 })

@@ -54,6 +54,7 @@ const PROBES = {
   alertmanager: () => commandError('prometheus-alertmanager', '--version'),
   cosign: () => commandError('cosign', 'version'),
   grpcurl: () => commandError('grpcurl', '-version'),
+  bun: () => commandError('bun', '--version'),
   traefik: () => commandError('traefik', 'version'),
   sshd: () => commandError('sh', '-c', 'command -v sshd && command -v ssh'),
   swtpm: () => commandError('sh', '-c', 'swtpm --version && tpm2_create --version'),
