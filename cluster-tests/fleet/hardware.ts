@@ -1,6 +1,6 @@
 /** The two ways to boot a test machine: as a container, or as a QEMU guest with its own disk. */
 import { execFileSync } from 'node:child_process'
-import { existsSync, globSync, mkdirSync, readFileSync, rmdirSync } from 'node:fs'
+import { chmodSync, existsSync, globSync, mkdtempSync, readFileSync, rmdirSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { SYSTEM_PATH } from '../../src/base/testing/system-path.ts'
 import { QEMU_ENVIRONMENT, qemuCommand } from '../guest/qemu.ts'
@@ -27,8 +27,9 @@ export interface Hardware extends Disposable {
 
 /** Boots in seconds, but shares the host's kernel and page cache, so it never loses a write. */
 export function container({ name, namespace, directory }: MachineSpec): Hardware {
-  const cgroups = ownCgroups().map((parent) => join(parent, `skein-test-${namespace}`))
-  for (const cgroup of cgroups) mkdirSync(cgroup)
+  // A namespace's name has a process ID, which is not unique among sandboxes.
+  const cgroups = ownCgroups().map((parent) => mkdtempSync(join(parent, `skein-test-${namespace}-`)))
+  for (const cgroup of cgroups) chmodSync(cgroup, 0o755)
   const script = join(import.meta.dirname, 'container.sh')
   return {
     command: ['unshare', '--mount', '--uts', '--ipc', 'sh', script, name, directory],
