@@ -71,8 +71,11 @@ export class Reader {
     })
   }
 
-  /** Starts a command that runs until it is disposed of, which is like pressing Ctrl-C. */
-  start(line: string): AsyncDisposable {
+  /** Starts the one command of a section. Disposing of the result is like pressing Ctrl-C. */
+  start(guide: string, heading: string): AsyncDisposable {
+    const [step] = readGuide(guide, heading)
+    if (step?.type !== 'command') throw new Error(`${guide}: ${heading} has no command`)
+    const { line } = step
     const child = this.#laptop.spawn('env', '--chdir', this.folder, 'sh', '-c', `exec ${line} 2>&1`)
     const closed = once(child, 'close')
     child.stdout?.on('data', (text) => this.#transcript.push(`$ ${line}\n${String(text)}`))

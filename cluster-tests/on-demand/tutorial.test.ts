@@ -20,7 +20,7 @@ import type { Fleet, Result } from '../fleet/machines.ts'
 import { startFleet } from '../fleet/operator.ts'
 import { startInternet } from '../guides/internet.ts'
 import { Reader } from '../guides/reader.ts'
-import { missingPostgres } from '../harness/postgres.ts'
+import { PSQL, missingPostgres } from '../harness/postgres.ts'
 
 const TUTORIAL = 'tutorial.md'
 const CI_GUIDE = 'deploy-from-ci.md'
@@ -180,13 +180,21 @@ serial('the first manager returns, and the database stays on its new node', asyn
   const node = await tasksOf('notes_db', 'Node')
   fleet.hosts.reset(0)
   await fleet.machine(0).powerOn()
-  await reader.follow(TUTORIAL, '9.', { repeat: { 'skein node ls': /(?:\bReady\b[^]*){3}/ } })
+  const [, timeline = ''] = await reader.follow(TUTORIAL, '9.', { repeat: { 'skein node ls': /(?:\bReady\b[^]*){3}/ } })
   t.is(await tasksOf('notes_db', 'Node'), node)
   t.regex(
     await reader.repeat(`curl --connect-to ::198.51.100.1: https://${DOMAIN}/`, /milk/),
     /^.*Buy milk.*\n$/,
   )
+  t.regex(timeline, /notes_db/)
+  t.regex(timeline, /node1.*(?:power|unclean)/i)
   await reader.try('skein status')
+})
+
+serial('a client on the laptop reaches the unpublished database', async (t) => {
+  await using _forwarder = reader.start(TUTORIAL, '10.')
+  const query = `${PSQL} -At -c 'select text from notes' postgres://postgres:changeme@127.0.0.1:15432`
+  t.is(await reader.repeat(query, /milk/), 'Buy milk\n')
 })
 
 serial('the app can be removed', async (t) => {
