@@ -57,7 +57,9 @@ const tasksOf = (service: string, field: string): Promise<string> =>
 
 serial('the first deployment serves the app, and a migration restarts nothing', async (t) => {
   await reader.follow(TUTORIAL, '1.')
-  t.is((await reader.follow(TUTORIAL, '2.')).at(-1), '{"id":1,"text":"Buy milk"}\n')
+  const [, logs = '', notes] = await reader.follow(TUTORIAL, '2.')
+  t.regex(logs, /migrate.*CREATE TABLE/)
+  t.is(notes, '{"id":1,"text":"Buy milk"}\n')
   const tasks = await tasksOf('notes_db notes_web', 'ID')
   t.is((await reader.follow(TUTORIAL, '3.')).at(-1), FIRST_NOTE)
   t.is(await tasksOf('notes_db notes_web', 'ID'), tasks)
