@@ -28,7 +28,9 @@ export interface Hardware extends Disposable {
 /** Boots in seconds, but shares the host's kernel and page cache, so it never loses a write. */
 export function container({ name, namespace, directory }: MachineSpec): Hardware {
   // A namespace's name has a process ID, which is not unique among sandboxes.
-  const cgroups = ownCgroups().map((parent) => mkdtempSync(join(parent, `skein-test-${namespace}-`)))
+  const cgroups = ownCgroups().map((parent) =>
+    mkdtempSync(join(parent, `skein-test-${namespace}-`)),
+  )
   for (const cgroup of cgroups) chmodSync(cgroup, 0o755)
   const script = join(import.meta.dirname, 'container.sh')
   return {

@@ -182,7 +182,9 @@ serial('the first manager returns, and the database stays on its new node', asyn
   const node = await tasksOf('notes_db', 'Node')
   fleet.hosts.reset(0)
   await fleet.machine(0).powerOn()
-  const [, timeline = ''] = await reader.follow(TUTORIAL, '9.', { repeat: { 'skein node ls': /(?:\bReady\b[^]*){3}/ } })
+  const [, timeline = ''] = await reader.follow(TUTORIAL, '9.', {
+    repeat: { 'skein node ls': /(?:\bReady\b[^]*){3}/ },
+  })
   t.is(await tasksOf('notes_db', 'Node'), node)
   t.regex(
     await reader.repeat(`curl --connect-to ::198.51.100.1: https://${DOMAIN}/`, /milk/),
