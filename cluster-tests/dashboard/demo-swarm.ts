@@ -26,7 +26,7 @@ const BUSY = `trap exit TERM; serve & while :; do
 
 const idle = (image: string, deploy: object): object => ({ image: `shop/${image}`, deploy })
 
-const EVERY_MINUTE = '* * * * *'
+const EVERY_MINUTE = '*/1 * * * *'
 
 const SHOP = {
   services: {

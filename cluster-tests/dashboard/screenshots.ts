@@ -18,6 +18,8 @@ of the pages.
 `
 
 const SCREEN = { width: 1280, height: 800 }
+/** A shorter picture would cut the sidebar off. */
+const SIDEBAR_HEIGHT = 680
 
 /** The charts are captured once they cover this many minutes. */
 const CHART_MINUTES = 3
@@ -32,7 +34,11 @@ async function capture(tab: Tab, name: string, lastPart?: string): Promise<void>
   const screen = page.viewportSize() ?? SCREEN
   const box = lastPart === undefined ? null : await page.locator(lastPart).last().boundingBox()
   const bottom = box && box.y + box.height + (await page.evaluate<number>('scrollY'))
-  if (bottom !== null) await page.setViewportSize({ ...screen, height: Math.ceil(bottom + 14) })
+  if (bottom !== null)
+    await page.setViewportSize({
+      ...screen,
+      height: Math.max(SIDEBAR_HEIGHT, Math.ceil(bottom + 14)),
+    })
   const path = join(output, `dashboard-${name}.png`)
   await page.screenshot({ path, animations: 'disabled' })
   execFileSync('pngquant', ['--force', '--strip', '--nofs', '--output', path, path])
@@ -69,7 +75,7 @@ async function captureWorkloads(tab: Tab): Promise<void> {
   await file.evaluate((area) => area.scrollTo(0, 0))
   await page.getByRole('button', { name: 'Dry run' }).click()
   await page.getByLabel('Changes', { exact: true }).waitFor()
-  await capture(tab, 'stack', '.card')
+  await capture(tab, 'stack', '#stack-content')
 }
 
 async function captureSettings(tab: Tab): Promise<void> {

@@ -87,7 +87,11 @@ export function LaneChart({ lanes, period, stepMs }: LaneChartProps): JSX.Elemen
 export function Subject({ id, name }: Pick<Lane, 'id' | 'name'>): JSX.Element {
   const { nodes, services } = useSwarm()
   const list = nodes.has(id) ? 'nodes' : services.has(id) ? 'services' : undefined
-  return <strong>{list === undefined ? name : <Link href={pathOf(list, id)}>{name}</Link>}</strong>
+  return (
+    <strong class="subject">
+      {list === undefined ? name : <Link href={pathOf(list, id)}>{name}</Link>}
+    </strong>
+  )
 }
 
 function Track({

@@ -34,7 +34,12 @@ export function RemoveVolume({ volume, all, onDone }: RemoveVolumeProps): JSX.El
     >
       {obstacle === undefined && (
         <RemovalEffects
-          removed={[`The volume and all its files on ${Node}. This cannot be undone.`]}
+          removed={[
+            `The volume and all its files on ${Node}. This cannot be undone.`,
+            ...(volume.Role === 'copy'
+              ? ['The chance to fail over to this node, until the next copy']
+              : []),
+          ]}
           kept={[
             ...others.map((other) => `The volume of this name on ${other.Node} (${other.Role})`),
             ...(others.length === 0 ? ['No copy, because no other node is known to have one'] : []),
