@@ -27,6 +27,8 @@ import { openHost } from './wiring/host.ts'
 import { openSwarm, resumeSwarm } from './wiring/swarm.ts'
 import { handOverAtShutdown } from './wiring/standbys.ts'
 
+type OpenFeatures = (AnyFeature & Partial<OpenFeature>)[]
+
 const FEATURES: readonly AnyFeature[] = Object.values(featureList)
 
 /** How long a leaked handle or timer may keep the process alive after shutdown. */
@@ -44,7 +46,8 @@ export async function runDaemon(options: DaemonOptions): Promise<void> {
   process.on('SIGTERM', stopSignal.resolve)
   process.on('SIGINT', stopSignal.resolve)
 
-  await using running = await startNode(options, log).catch((error: unknown) => {
+  const features: OpenFeatures = []
+  await using running = await startNode(options, log, features).catch((error: unknown) => {
     // The signal handlers are in place, so a process that lingered could not even be stopped.
     forceExitLater(log, FAILURE_EXIT_TIMEOUT_MS, 1)
     throw error
@@ -56,9 +59,20 @@ export async function runDaemon(options: DaemonOptions): Promise<void> {
   log.info({ signal }, 'stopping')
   process.on('SIGTERM', () => process.exit(1))
   process.on('SIGINT', () => process.exit(1))
+  await announceStop(features, log)
   await running.disposeAsync()
   log.info({}, 'stopped')
   forceExitLater(log, EXIT_TIMEOUT_MS, 0)
+}
+
+async function announceStop(features: OpenFeatures, log: Logger): Promise<void> {
+  for (const { onStopRequested } of features) {
+    try {
+      await onStopRequested?.()
+    } catch (error) {
+      log.warn({ err: error }, 'a feature could not prepare for the stop')
+    }
+  }
 }
 
 function forceExitLater(log: Logger, timeoutMs: number, exitCode: number): void {
@@ -73,10 +87,14 @@ function forceExitLater(log: Logger, timeoutMs: number, exitCode: number): void 
 }
 
 /**
- * Starts all components. If a step fails, everything that has started so far is stopped in reverse
- * order.
+ * Starts all components, and adds the optional ones to `features`. If a step fails, everything that
+ * has started so far is stopped in reverse order.
  */
-async function startNode(options: DaemonOptions, log: Logger): Promise<AsyncDisposableStack> {
+async function startNode(
+  options: DaemonOptions,
+  log: Logger,
+  features: OpenFeatures,
+): Promise<AsyncDisposableStack> {
   await using started = new AsyncDisposableStack()
   const events = new EventLog(systemClock)
   const limitations = new NodeLimitations(readCgroupInfo())
@@ -87,7 +105,6 @@ async function startNode(options: DaemonOptions, log: Logger): Promise<AsyncDisp
   const host = await openHost(startup)
   // Volumes, node-local networks, the executor, images and standalone containers.
   const engine = await openEngine(startup, host)
-  const features: (AnyFeature & Partial<OpenFeature>)[] = []
   const node = await openSwarm(startup, host, engine, features)
   const api = buildApiComponents(startup, node, features)
   // The optional features, which register their mesh methods and loops.

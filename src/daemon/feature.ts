@@ -29,6 +29,11 @@ export interface OpenFeature<Own extends object = object> extends ApiParts<Own> 
   readonly formatLimit?: FormatLimit | undefined
   /** Runs once the API is listening. `connect` opens a connection to it. */
   readonly onListening?: (connect: (caller: Caller) => Duplex) => void | Promise<void>
+  /**
+   * Runs when the daemon is asked to stop, before anything stops, so it must be quick. It does not
+   * run if the daemon ends because of an error.
+   */
+  readonly onStopRequested?: () => Promise<void>
 }
 
 /** A feature with any components of its own. */

@@ -8,7 +8,8 @@
  * - It ends once the problem has been gone for `forMs` without interruption. That time doubles
  *   whenever the problem returns soon after its alert ended. A problem does not count as gone
  *   while its subject is out of service, because it may only have turned into a worse one.
- * - An unclean restart has already happened, so its alert begins immediately.
+ * - An unclean restart has already happened, so its alert begins immediately. A restart with
+ *   another state is a new one, whose alert begins as soon as the previous alert has ended.
  *
  * The damper has no timers and does no I/O. Its state is not replicated: a new leader starts
  * counting from zero, which can delay a decision but never causes one.
@@ -40,7 +41,8 @@ export type Decision = { readonly agoMs: number } & (
   | { readonly type: 'end'; readonly alertId: string }
 )
 
-type Alert = Pick<StoredAlert, 'id' | 'kind' | 'subjectId' | 'recurrences'>
+type Alert = Pick<StoredAlert, 'id' | 'kind' | 'subjectId' | 'recurrences'> &
+  Partial<Pick<StoredAlert, 'state'>>
 
 export interface ObservedProblem extends Description {
   /** See `Problem.AwaitedTask`. */
@@ -88,6 +90,10 @@ export function observedProblems(problems: readonly Problem[]): ObservedProblem[
     }))
 }
 
+function isAbout(alert: Alert, problem: ObservedProblem | undefined): boolean {
+  return problem !== undefined && (alert.kind !== UNCLEAN_RESTART || alert.state === problem.state)
+}
+
 export class Damper {
   readonly #forMs: number
   #observedMs = 0
@@ -113,7 +119,7 @@ export class Damper {
     const present = new Map(own.map((problem) => [problemKey(problem), problem]))
     const down = new Set(problems.filter(isOutage).map(({ subjectId }) => subjectId))
     const gone = firing.filter(
-      (alert) => !present.has(problemKey(alert)) && !down.has(alert.subjectId),
+      (alert) => !isAbout(alert, present.get(problemKey(alert))) && !down.has(alert.subjectId),
     )
     for (const alert of firing) present.delete(problemKey(alert))
     const ends = this.#findEnds(gone, nowMs)

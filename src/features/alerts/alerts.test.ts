@@ -51,6 +51,17 @@ test('an unclean restart is reported at once, and does not hide the next one for
   t.deepEqual(swarm.history(), ['firing n1', 'resolved n1', 'firing n1'])
 })
 
+test('a restart in another boot gets its own alert once the previous one has ended', async (t) => {
+  const swarm = new SimulatedManagers()
+  const restart = { ...N1, Kind: 'unclean-restart' }
+  await swarm.run([{ ...restart, State: 'boot a' }], 30_000)
+  await swarm.run([{ ...restart, State: 'boot b' }], 90_000)
+  t.deepEqual(
+    swarm.notices().map(({ status, state }) => `${status} ${state}`),
+    ['firing boot a', 'resolved boot a', 'firing boot b'],
+  )
+})
+
 test('a problem that is present most of the time is reported once', async (t) => {
   const swarm = new SimulatedManagers()
   for (let round = 0; round < 50; round += 1) {

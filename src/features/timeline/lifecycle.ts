@@ -17,6 +17,11 @@ export const RESTART_TEXTS: Readonly<Record<UncleanRestart, string>> = {
   'daemon-crashed': 'the daemon started after it had crashed or been killed',
 }
 
+/** The state of a restart's problem and alert. It differs from that of an earlier boot. */
+export function restartState(boot: string): string {
+  return `restarted, boot ${boot}`
+}
+
 interface Components extends ClockAndLog {
   readonly journal: Journal
   readonly marker: Pick<RunMarker, 'read' | 'write'>

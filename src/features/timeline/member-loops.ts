@@ -7,7 +7,7 @@ import { features } from '../../store/features.ts'
 import type { Loop } from '../../store/loops/loop.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { Journal } from './journal.ts'
-import type { Lifecycle } from './lifecycle.ts'
+import { restartState, type Lifecycle } from './lifecycle.ts'
 import type { ProblemWatch } from './problem-watch.ts'
 import { occurrenceOf } from './swarm-changes.ts'
 
@@ -22,6 +22,7 @@ export interface MemberSources {
   readonly agent: Agent
   readonly journal: Journal
   readonly lifecycle: Lifecycle
+  readonly boot: string
 }
 
 interface Sources extends MemberSources {
@@ -140,21 +141,26 @@ function problemLoop({ api, member, journal, isCurrent }: Sources): Loop {
   }
 }
 
+/** An alert from an earlier boot does not count, although it may still fire after an outage. */
+export function isRestartQueued(
+  store: StoreView,
+  { nodeId, boot }: { readonly nodeId: string; readonly boot: string },
+): boolean {
+  const firing = store
+    .list('alerts')
+    .filter(({ kind, subjectId }) => kind === UNCLEAN_RESTART && subjectId === nodeId)
+    .filter(({ state, ended }) => state === restartState(boot) && !ended)
+  return store.list('webhooks').every(({ id }) => firing.some(({ webhookId }) => webhookId === id))
+}
+
 /** Withdraws the node's report of a restart once every webhook has an alert about it. */
-function alertLoop({ member, lifecycle, isCurrent }: Sources): Loop {
+function alertLoop({ member, lifecycle, boot, isCurrent }: Sources): Loop {
   const { store, nodeId } = member
   const pass = async (): Promise<number> => {
     if (lifecycle.unreported === undefined) return Infinity
     if (!isCurrent()) return CATCH_UP_POLL_MS
-    const firing = store
-      .list('alerts')
-      .filter(
-        ({ kind, subjectId, ended }) => kind === UNCLEAN_RESTART && subjectId === nodeId && !ended,
-      )
-    const isQueued = store
-      .list('webhooks')
-      .every(({ id }) => firing.some(({ webhookId }) => webhookId === id))
-    if (isQueued || !sendsRestartAlerts(store)) await lifecycle.onReported()
+    if (isRestartQueued(store, { nodeId, boot }) || !sendsRestartAlerts(store))
+      await lifecycle.onReported()
     member.checkReport()
     return Infinity
   }

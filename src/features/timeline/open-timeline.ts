@@ -16,7 +16,7 @@ import { RunMarker } from './run-marker.ts'
 import { watchClock } from './times.ts'
 
 export async function openTimeline(node: FeatureNode): Promise<OpenFeature<TimelineComponents>> {
-  const { base, api, options, started, whileMember } = node
+  const { base, api, options, started, hooks, whileMember } = node
   const directory = join(options.dataDirectory, 'timeline')
   const boot = bootId().replaceAll(/\W/g, '').slice(0, 12)
   const files = new EntryFiles(directory)
@@ -27,7 +27,8 @@ export async function openTimeline(node: FeatureNode): Promise<OpenFeature<Timel
     boot,
     marker: new RunMarker(directory),
   })
-  started.defer(() => lifecycle.onStopping())
+  // A swarm that the node joins later has no use for an alert about an earlier restart.
+  hooks.onLeave(() => lifecycle.onReported())
   started.use(watchClock(base.clock, uptimeMs, journal))
 
   const crashes = new CrashWatch({
@@ -50,16 +51,17 @@ export async function openTimeline(node: FeatureNode): Promise<OpenFeature<Timel
     current = member
     running.defer(() => void (current = undefined))
     member.mesh.handle(READ_METHOD, readOwnTimeline)
-    for (const loop of memberLoops({ api, member, agent: agent(), journal, lifecycle }))
+    for (const loop of memberLoops({ api, member, agent: agent(), journal, lifecycle, boot }))
       running.use(member.loops.add(loop))
   })
   return {
     components: { readOwnTimeline, timelineMember: () => current },
     onListening: () => lifecycle.onStarted(),
+    onStopRequested: () => lifecycle.onStopping(),
     describeNode() {
       const { unreported } = lifecycle
       const isWanted = unreported !== undefined && current && sendsRestartAlerts(current.store)
-      return isWanted ? { uncleanRestart: unreported } : {}
+      return isWanted ? { uncleanRestart: `${unreported} ${boot}` } : {}
     },
   }
 }

@@ -6,7 +6,7 @@
 import type { ApiComponents } from '../../api/components.ts'
 import { Damper, observedProblems, type Decision } from '../../api/problems/damper.ts'
 import { listProblems, statusReport } from '../../api/problems/list-problems.ts'
-import { UNCLEAN_RESTART } from '../../api/problems/problem.ts'
+import { UNCLEAN_RESTART, type Problem } from '../../api/problems/problem.ts'
 import { isLeaderless, problemSeverity } from '../../api/problems/severity.ts'
 import type { LoopBody, LoopContext, NextPass } from '../../store/loops/loop.ts'
 import type { StoredEntry } from './entry.ts'
@@ -20,6 +20,14 @@ const POLL_MS = 60_000
 
 /** The problems that describe one node's view, on which the nodes need not agree. */
 const OWN_VIEW_KINDS = new Set(['no-leader', 'quorum-lost', 'quorum-at-risk', 'node-error'])
+
+/** The problems that come from other nodes' answers, so that only asking again shows their end. */
+const SURVEYED_KINDS = new Set([
+  'clock-skew',
+  'standby-unready',
+  'standby-copy-failing',
+  'standby-data-kept',
+])
 
 interface Components extends LoopContext {
   readonly api: ApiComponents
@@ -45,10 +53,7 @@ export class ProblemWatch implements LoopBody {
 
   async pass(): Promise<NextPass> {
     const { api, journal, signal, isCurrent } = this.#components
-    const isIdle = this.#isPoll && journal.openProblems().length === 0
-    this.#isPoll = true
-    // A thorough report also asks other nodes, and an idle swarm must send nothing.
-    const listed = observedProblems(isIdle ? statusReport(api).Problems : await listProblems(api))
+    const listed = observedProblems(await this.#list())
     if (signal.aborted) return Infinity
     const { controlAvailable, state } = api.swarm.status()
     const canJudgeAll = controlAvailable && isCurrent() && !listed.some(isLeaderless)
@@ -69,6 +74,16 @@ export class ProblemWatch implements LoopBody {
     const isWaiting = controlAvailable && !canJudgeAll && !listed.some(isLeaderless)
     if (isWaiting) return Math.min(nextInMs, SETTLE_MS)
     return Math.min(nextInMs, controlAvailable || listed.length > 0 ? POLL_MS : Infinity)
+  }
+
+  /** A thorough report also asks other nodes, and an idle swarm must send nothing. */
+  async #list(): Promise<readonly Problem[]> {
+    const { api, journal } = this.#components
+    const isThorough =
+      !this.#isPoll ||
+      journal.openProblems().some(({ problem = '' }) => SURVEYED_KINDS.has(problem))
+    this.#isPoll = true
+    return isThorough ? await listProblems(api) : statusReport(api).Problems
   }
 
   #record(decision: Decision, open: readonly StoredEntry[]): void {

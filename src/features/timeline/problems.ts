@@ -2,18 +2,22 @@
 import { UNCLEAN_RESTART, type Problem } from '../../api/problems/problem.ts'
 import { shellWord } from '../../base/wording.ts'
 import type { StoreView } from '../../store/view.ts'
-import { RESTART_TEXTS } from './lifecycle.ts'
+import { RESTART_TEXTS, restartState } from './lifecycle.ts'
+
+const REPORT = /^(\S+) (\w{1,12})$/
 
 export function restartProblems(store: StoreView): Problem[] {
   if (store.list('webhooks').length === 0) return []
   return store.list('nodes').flatMap(({ id, description: { hostname, uncleanRestart } }) => {
-    if (uncleanRestart !== 'power-cut' && uncleanRestart !== 'daemon-crashed') return []
+    if (typeof uncleanRestart !== 'string') return []
+    const [, cause, boot = ''] = REPORT.exec(uncleanRestart) ?? []
+    if (cause !== 'power-cut' && cause !== 'daemon-crashed') return []
     return {
       Kind: UNCLEAN_RESTART,
       SubjectID: id,
       Subject: hostname,
-      State: 'restarted',
-      Reason: RESTART_TEXTS[uncleanRestart],
+      State: restartState(boot),
+      Reason: RESTART_TEXTS[cause],
       Advice: `skein timeline --node ${shellWord(hostname)}`,
     }
   })

@@ -3,18 +3,26 @@ import { appendFile, mkdtemp, readFile, readdir, rm, stat, writeFile } from 'nod
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { type ExecutionContext } from 'ava'
+import { STAND_INS } from '../../api/testing/stand-ins.ts'
+import { EventLog } from '../../base/event-log.ts'
 import { silentLogger } from '../../base/log.ts'
 import { seededRandom } from '../../base/random.ts'
 import { injectFault } from '../../base/testing/disk-faults.ts'
+import { FakeSwarm } from '../../control/testing/fake-swarm.ts'
 import { ManualClock } from '../../control/testing/manual-clock.ts'
-import { serviceSpec } from '../../store/testing/fixtures.ts'
+import { MemberHooks } from '../../daemon/member-hooks.ts'
+import { nodeDraft, serviceSpec } from '../../store/testing/fixtures.ts'
 import { CrashWatch } from './crashes.ts'
 import { EntryFiles, FILE_BYTES_MAX } from './entry-files.ts'
 import type { Occurrence, SentEntry, StoredEntry } from './entry.ts'
 import { Journal, REPEAT_WINDOW_MS, UNWRITTEN_MAX } from './journal.ts'
 import { Lifecycle } from './lifecycle.ts'
+import { isRestartQueued } from './member-loops.ts'
 import { mergeEntries } from './merge.ts'
 import { nodeTimeline } from './node-timeline.ts'
+import { openTimeline } from './open-timeline.ts'
+import { ProblemWatch } from './problem-watch.ts'
+import { restartProblems } from './problems.ts'
 import { RunMarker } from './run-marker.ts'
 import { occurrenceOf } from './swarm-changes.ts'
 import { watchClock, withCorrectedTimes } from './times.ts'
@@ -90,6 +98,87 @@ test('the four kinds of restart are told apart, and the first start is none of t
       'power-cut daemon-stopped reboot',
   )
 })
+
+/** Opens the whole feature in `dataDirectory`, as a daemon does before it resumes its membership. */
+async function openFeature(dataDirectory: string) {
+  const [clock, hooks, started] = [new ManualClock(), new MemberHooks(), new AsyncDisposableStack()]
+  const base = { clock, random: seededRandom(1), log: silentLogger, events: new EventLog(clock) }
+  const node = { base, options: { dataDirectory }, started, hooks, whileMember: hooks.whileMember }
+  const marker = new RunMarker(join(dataDirectory, 'timeline'))
+  return { feature: await openTimeline(node as never), hooks, started, marker }
+}
+
+test('a stop is clean as soon as it is requested, and only then', async (t) => {
+  const { directory } = await setUp(t)
+  const failed = await openFeature(directory)
+  await failed.feature.onListening()
+  await failed.started.disposeAsync()
+  t.like(await failed.marker.read(), { isRunning: true })
+  const { feature, started, marker } = await openFeature(directory)
+  await feature.onListening()
+  await feature.onStopRequested()
+  t.like(await marker.read(), { isRunning: false, unreported: 'daemon-crashed' })
+  await started.disposeAsync()
+})
+
+test('a node that starts outside a swarm owes no alert about its power cut', async (t) => {
+  const { directory } = await setUp(t)
+  const run = { isRunning: true, boot: 'a', crashCount: 0, unreported: undefined }
+  await new RunMarker(join(directory, 'timeline')).write(run)
+  const { feature, hooks, started, marker } = await openFeature(directory)
+  await hooks.leave()
+  await feature.onListening()
+  t.like(await marker.read(), { isRunning: true, unreported: undefined })
+  const { entries } = await feature.components.readOwnTimeline({ sinceMs: 0, nowMs: 0, limit: 9 })
+  t.is(entries.at(-1)?.kind, 'power-cut')
+  await started.disposeAsync()
+})
+
+test('an alert from an earlier boot does not count as the alert about a restart', (t) => {
+  const tables = {
+    nodes: [{ id: 'n', description: { hostname: 'n', uncleanRestart: 'power-cut a' } }],
+    webhooks: [{ id: 'w' }],
+    alerts: [] as object[],
+  }
+  const store = { list: (table: keyof typeof tables) => tables[table] } as never
+  for (const { Kind: kind, SubjectID: subjectId, State: state } of restartProblems(store))
+    tables.alerts.push({ webhookId: 'w', kind, subjectId, state })
+  t.true(isRestartQueued(store, { nodeId: 'n', boot: 'a' }))
+  t.false(isRestartQueued(store, { nodeId: 'n', boot: 'b' }))
+})
+
+for (const [kind, expected] of [
+  ['node-down', 1],
+  ['clock-skew', 3],
+] as const) {
+  test(`while ${kind} is open, other nodes are asked in ${expected} of 3 checks`, async (t) => {
+    const swarm = new FakeSwarm(1)
+    await swarm.start(1)
+    let surveys = 0
+    const clocks = { offsets: () => [], refresh: () => Promise.resolve(void (surveys += 1)) }
+    const status = { nodeId: 'n0', state: 'active', controlAvailable: true, remoteManagers: [] }
+    const api = {
+      features: [],
+      pullPolicy: STAND_INS.pullPolicy,
+      swarm: {
+        status: () => ({ ...status, error: '' }),
+        leaderId: () => 'n0',
+        freshness: () => ({ isCurrent: true }),
+        reachability: () => 'reachable',
+      },
+      clock: swarm.clock,
+      context: () => ({ store: swarm.store, clocks }),
+      describe: () => nodeDraft('n0').description,
+    }
+    const journal = (await setUp(t)).open()
+    journal.record({ ...CRASH, kind: 'problem-began', problem: kind })
+    await journal.settled()
+    const { signal } = new AbortController()
+    const watch = new ProblemWatch({ api, journal, signal, isCurrent: () => true } as never)
+    for (let count = 0; count < 3; count++) await watch.pass()
+    t.is(surveys, expected)
+  })
+}
 
 test('a clean stop on a full disk is not taken for a power cut', async (t) => {
   const { start, files, kinds } = await setUp(t)

@@ -100,8 +100,8 @@ export interface NodeDescription {
   /** Lists the SPIFFE identities of the node's tasks that peers will not accept. */
   readonly identityProblem?: string
   /**
-   * `power-cut` or `daemon-crashed`, until every webhook has an alert about it. The store does not
-   * check it. Requires the `restartAlerts` feature.
+   * `power-cut BOOT` or `daemon-crashed BOOT`, until every webhook has an alert about it. The store
+   * does not check it. Requires the `restartAlerts` feature.
    */
   readonly uncleanRestart?: string
   /** What the node cannot do for its tasks. Read it with `limitationsOf`. */
