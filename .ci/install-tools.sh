@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Installs the programs that tests run against Skein: the docker CLI, Compose, a registry, Prometheus, Alertmanager,
-# skopeo, Buildah, restic, keepalived, containerd, gVisor, Chromium, a software TPM and, if micromamba is available, cosign and
+# skopeo, Buildah, restic, keepalived, containerd, gVisor, Chromium, journald, sshd, a software TPM and, if micromamba is available, cosign and
 # actionlint. Requires root on Debian or Ubuntu. Programs that are already installed are left alone.
 #
 # Installing most of them as packages would start a server, so only their binaries are extracted.
@@ -10,7 +10,7 @@ target=/usr/local/bin
 has() { PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin command -v "$1" >/dev/null; }
 has_all() { for program; do has "$program" || return; done; }
 if has_all docker docker-compose docker-registry skopeo buildah prometheus promtool prometheus-alertmanager chromium &&
-  has_all containerd keepalived restic runsc swtpm tpm2_create && { has_all cosign actionlint || ! has micromamba; }; then
+  has_all containerd journalctl keepalived restic runsc sshd swtpm tpm2_create && { has_all cosign actionlint || ! has micromamba; }; then
   exit 0
 fi
 
@@ -35,6 +35,12 @@ has skopeo || DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install
 has buildah || DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends buildah
 has restic || DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends restic
 has keepalived || DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends keepalived
+has journalctl || DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends systemd
+if ! has sshd; then
+  # The tests start their own sshd. This file keeps the package's service from starting.
+  mkdir -p /etc/ssh && touch /etc/ssh/sshd_not_to_be_run
+  DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends openssh-server
+fi
 has_all swtpm tpm2_create ||
   DEBIAN_FRONTEND=noninteractive apt-get install -y -qq --no-install-recommends swtpm tpm2-tools libtss2-tcti-swtpm0
 # Debian 12 has no packages for these two. The builds from conda-forge are self-contained.

@@ -20,6 +20,7 @@ const INTENDED: readonly { readonly difference: RegExp; readonly guide: string }
     difference: /^errors: GET \/skein\/images\/plan /,
     guide: 'without `image` returns 400 instead of 404',
   },
+  { difference: /\.Plugins\.Log\b/, guide: '`Plugins.Log` in `info` lists `journald`' },
 ]
 
 const recording = readFileSync(join(TESTDATA, `${RELEASE}.json`), 'utf8')

@@ -21,7 +21,7 @@ import { runtimeStatus, usableRuntimes } from '../nodes/runtime-labels.ts'
 import { driverLabels, linkProblem, genericJson, taskRestriction } from '../nodes/node-json.ts'
 import { lockedText } from '../../http/status.ts'
 import { DOCKER_VERSION, fieldsUntil } from '../../http/version.ts'
-import { PLUGINS } from './plugins.ts'
+import { LOG_DRIVERS, PLUGINS } from './plugins.ts'
 import { tpmJson, type TpmJson } from './tpm-json.ts'
 import { NS_PER_MS } from '../../base/numbers.ts'
 import { formatGoDuration } from '../../formats/quantity.ts'
@@ -85,7 +85,7 @@ export function infoJson(
       ...(tpm === undefined ? [] : [['TPM Unlock', tpm.Summary]]),
       ...(components.callers === undefined ? [['Socket', NO_ACCESS_CONTROL_TEXT]] : []),
     ],
-    Plugins: { ...PLUGINS, Authorization: null },
+    Plugins: { ...PLUGINS, Log: LOG_DRIVERS, Authorization: null },
     ...hostFacts(components, options.apiVersion),
     NCPU: Math.round(description.resources.nanoCpus / 1e9),
     MemTotal: description.resources.memoryBytes,

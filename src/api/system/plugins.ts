@@ -5,3 +5,6 @@ export const PLUGINS: Readonly<Record<string, readonly string[]>> = {
   Network: ['bridge', 'host', 'null', 'overlay'],
   Volume: ['local'],
 }
+
+/** The log drivers of this release. Nodes on earlier releases lack `journald`. */
+export const LOG_DRIVERS: readonly string[] = ['journald', 'json-file', 'local']
