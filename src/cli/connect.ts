@@ -49,7 +49,11 @@ export async function connectAndRun(
   const client = new AdvisingClient(host, name, tunnel?.socketPath)
   client.advise = (error) =>
     hosts === undefined ? firstStepAdvice(name, context, error) : nodeLocalAdvice(name, hosts)
-  return await runWith(invocation, { ...context, client, login: tunnel?.login })
+  const exitCode = await runWith(invocation, { ...context, client, login: tunnel?.login })
+  if (exitCode === 0) {
+    hosts?.rememberFirst({ hasEnteredSwarm: /^swarm (?:init|join|restore)$/.test(name) })
+  }
+  return exitCode
 }
 
 async function runWith({ command, args }: Invocation, context: CommandContext): Promise<number> {
@@ -76,16 +80,16 @@ async function runOnAnyManager(
   hosts: ContextHosts,
 ): Promise<number> {
   const { ManagerFailover } = await import('./client/failover/manager-failover.ts')
-  const { isLocalObject, objectPaths } = await import('./client/failover/node-local.ts')
+  const { isLocalObject, namedObjects } = await import('./client/failover/node-local.ts')
   const command = invocation.path.replace('skein ', '')
   const { isLongLived = false } = invocation.command
   using failover = new ManagerFailover(hosts, context.console, { command, isLongLived })
   const client = new ApiClient(hosts.first, command, failover)
-  for (const path of objectPaths(command, invocation.args)) {
+  for (const { name, path } of namedObjects(command, invocation.args)) {
     await failover.socketPath()
     if (client.host === hosts.first || !(await isLocalObject(client, path))) continue
     throw new CommandError(
-      `"${decodeURIComponent(path.split('/')[2] ?? '')}" is local to ${client.host}, but context ` +
+      `"${name}" is local to ${client.host}, but context ` +
         `"${hosts.name}" means ${hosts.first}. To use it anyway, run: skein -H ${client.host} ${command} ...`,
     )
   }

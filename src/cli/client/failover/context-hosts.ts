@@ -102,7 +102,8 @@ export class ContextHosts {
   }
 
   recentFailure(host: string): Failure | undefined {
-    const failure = this.#notes.failures[host]
+    // The first host of a new or updated context defines its swarm, so it must be asked first.
+    const failure = this.hasSeenSwarm ? this.#notes.failures[host] : undefined
     const ageMs = this.#components.now() - (failure?.atMs ?? -Infinity)
     return ageMs >= 0 && ageMs < FAILURE_MEMORY_MS ? failure : undefined
   }
@@ -118,6 +119,19 @@ export class ContextHosts {
     const added = [...reasons].map(([key, reason]) => [key, { reason, atMs }] as const)
     const failures = Object.fromEntries([...recent, ...added].filter(([key]) => key !== host))
     const notes = { managerIds: managerIds.toSorted(), failures }
+    this.#save(swarmId, notes)
+  }
+
+  /**
+   * Records that a command has succeeded on the first host, so that the next one goes there too.
+   * If that host has entered a swarm, it defines the context's swarm again.
+   */
+  rememberFirst({ hasEnteredSwarm }: { readonly hasEnteredSwarm: boolean }): void {
+    const { [this.first]: _recovered, ...failures } = this.#notes.failures
+    this.#save(hasEnteredSwarm ? undefined : this.#context.swarmId, { ...this.#notes, failures })
+  }
+
+  #save(swarmId: string | undefined, notes: Notes): void {
     try {
       if (swarmId !== this.#context.swarmId) this.#saveSwarmId(swarmId)
       if (!isDeepStrictEqual(notes, this.#notes)) this.#saveNotes(notes)
@@ -129,7 +143,7 @@ export class ContextHosts {
     }
   }
 
-  #saveSwarmId(swarmId: string): void {
+  #saveSwarmId(swarmId: string | undefined): void {
     this.#context = { ...this.#context, swarmId }
     const { environment } = this.#components
     const stored = readContexts(environment)

@@ -2,6 +2,7 @@
  * Recognises commands that act on the node that receives them. Another manager may have a container
  * or a volume of the same name, so these commands never fail over.
  */
+import type { LocationsJson } from '../../../api/volumes/location-json.ts'
 import { ApiError, type ApiClient } from '../../../client/connection.ts'
 import type { Arguments } from '../../parser/arguments.ts'
 
@@ -22,6 +23,8 @@ export function isNodeLocal(command: string, args: Arguments): boolean {
       return args.positionals.length === 0
     case 'network create':
       return args.has('scope') ? args.text('scope') === 'local' : args.text('driver') === 'bridge'
+    case 'volume ls':
+      return !args.flag('all-nodes')
     case 'volume inspect':
     case 'volume restore':
     case 'volume rm':
@@ -31,46 +34,57 @@ export function isNodeLocal(command: string, args: Arguments): boolean {
   }
 }
 
-/**
- * Some commands take objects of either the swarm or one node. Returns the API paths of those
- * objects, for {@link isLocalObject}.
- */
-export function objectPaths(command: string, { positionals }: Arguments): string[] {
+interface NamedObject {
+  readonly name: string
+  /** The API path that {@link isLocalObject} reads. */
+  readonly path: string
+}
+
+interface ObjectJson extends Partial<LocationsJson> {
+  readonly Scope?: string
+  readonly Config?: { readonly Labels?: Readonly<Record<string, string>> }
+}
+
+/** Some commands take objects of either the swarm or one node. Returns those objects. */
+export function namedObjects(command: string, args: Arguments): NamedObject[] {
+  const { positionals } = args
+  const at = (pattern: string, names: readonly string[]): NamedObject[] =>
+    names.map((name) => ({ name, path: pattern.replace('*', encodeURIComponent(name)) }))
   switch (withoutAlias(command)) {
     case 'attach':
     case 'exec':
-      return positionals.slice(0, 1).map(containerPath)
+      return at('/containers/*/json', positionals.slice(0, 1))
     case 'cp':
-      return positionals
-        .flatMap((word) => /^([^./:][^:]*):/.exec(word)?.[1] ?? [])
-        .map(containerPath)
+      return at(
+        '/containers/*/json',
+        positionals.flatMap((word) => /^([^./:][^:]*):/.exec(word)?.[1] ?? []),
+      )
     case 'network rm':
-      return positionals.map((name) => `/networks/${encodeURIComponent(name)}`)
+      return at('/networks/*', positionals)
+    case 'volume backup':
+      return at('/skein/volumes/*/locations', args.has('node') ? [] : positionals)
     default:
       return []
   }
 }
 
-/** Whether the daemon has a standalone container or a local network at `path`. */
+/** Whether `path` is a standalone container, or a network or volume that no service owns. */
 export async function isLocalObject(client: ApiClient, path: string): Promise<boolean> {
   try {
-    const { Scope, Config } = (await client.get(path)) as {
-      readonly Scope?: string
-      readonly Config?: { readonly Labels?: Readonly<Record<string, string>> }
-    }
+    const { Scope, Config, Locations, NodeID } = (await client.get(path)) as ObjectJson
     if (Scope !== undefined) return Scope === 'local'
-    return Config?.Labels?.['com.docker.swarm.task.id'] === undefined
+    if (Locations === undefined) return Config?.Labels?.['com.docker.swarm.task.id'] === undefined
+    const own = Locations.find((location) => location.NodeID === NodeID)
+    if (own === undefined) return false
+    return own.Role === 'standalone' || Locations.every(({ Role }) => Role !== 'live')
   } catch (error) {
-    // The command itself reports a missing or ambiguous name.
-    if (error instanceof ApiError) return false
-    throw error
+    if (!(error instanceof ApiError)) throw error
+    // A manager on 0.3.0 cannot locate volumes, and would save its own. Otherwise, the command
+    // itself reports a missing or ambiguous name.
+    return path.startsWith('/skein/volumes/') && error.status === 404
   }
 }
 
-function containerPath(name: string): string {
-  return `/containers/${encodeURIComponent(name)}/json`
-}
-
 function withoutAlias(command: string): string {
-  return command.replace(/ remove$/, ' rm')
+  return command.replace(/ remove$/, ' rm').replace(/ list$/, ' ls')
 }
