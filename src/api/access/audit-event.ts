@@ -46,8 +46,13 @@ export function auditContainerRequest(
 }
 
 /** Records that a user has accessed a task. Only a manager may call this. */
-export function auditTaskUse(components: ApiComponents, id: string, requester: Requester): void {
-  record(components, { type: 'useTask', id }, requester)
+export function auditTaskUse(
+  components: ApiComponents,
+  id: string,
+  requester: Requester,
+  onFailure?: () => void,
+): void {
+  record(components, { type: 'useTask', id }, requester, onFailure)
 }
 
 /** Records that a request has read the files of a node's volume, or changed or removed it. */
@@ -69,13 +74,14 @@ export function auditVolumeRequest(
   }
 }
 
-function record(components: ApiComponents, action: Action, requester: Requester): void {
+function record(components: ApiComponents, action: Action, requester: Requester, onFailure?: () => void): void {
   const context = components.context()
   if (context === undefined) return
   const origin = { ...requester, nodeId: context.nodeId }
   const signal = AbortSignal.timeout(AUDIT_TIMEOUT_MS)
   context.proposer.propose([action], { origin, signal }).catch((error: unknown) => {
     components.log.warn({ err: error, action, ...requester }, 'cannot record an audit event')
+    onFailure?.()
   })
 }
 

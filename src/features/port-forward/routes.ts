@@ -41,7 +41,8 @@ export function portForwardRoutes(components: Components): readonly Route[] {
     const nowMs = components.clock.monotonicMs()
     if (nowMs - (auditedAtMs.get(key) ?? -Infinity) < AUDIT_INTERVAL_MS) return
     auditedAtMs.set(key, nowMs)
-    auditTaskUse(components, task.id, { user: requester.user, command: `port-forward ${port}` })
+    const origin = { user: requester.user, command: `port-forward ${port}` }
+    auditTaskUse(components, task.id, origin, () => auditedAtMs.delete(key))
   }
   return [
     skeinRoute('POST /skein/port-forward/{target}/check', 'change', (request) => {
