@@ -32,14 +32,18 @@ export class Redactor {
   readonly #byStart = new Map<string, string[]>()
   /** Names that the bundle shows anyway. A label that repeats one does not mask it. */
   readonly #names = new Set<string>()
+  #count = 0
 
   /** Returns a numbered placeholder. Equal values get the same one, so they can be compared. */
   hide(value: string): string {
     if (value === '' || value === HIDDEN) return value
     const known = this.#placeholders.get(value)
     if (known !== undefined) return known
-    const placeholder = `<hidden-${this.#placeholders.size + 1}>`
-    for (const form of new Set([value, JSON.stringify(value).slice(1, -1)])) {
+    const placeholder = `<hidden-${++this.#count}>`
+    // A message may quote only the value of an argument such as `--password=VALUE`.
+    const texts = [value, ...(/^[\w.-]+=([^]+)/.exec(value)?.slice(1) ?? [])]
+    const forms = texts.flatMap((text) => [text, JSON.stringify(text).slice(1, -1)])
+    for (const form of new Set(forms.filter((text) => !this.#placeholders.has(text)))) {
       this.#placeholders.set(form, placeholder)
       const start = form.slice(0, SHORT_LENGTH)
       const values = [...(this.#byStart.get(start) ?? []), form]

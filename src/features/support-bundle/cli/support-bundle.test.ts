@@ -151,3 +151,9 @@ test('the file is private, and is not replaced or written empty by accident', as
   t.is((await stat(file)).mode & 0o777, 0o600)
   t.false((await readdir(directory)).includes('out.tgz.part'))
 })
+
+test('a message that quotes only the value of an argument is masked', (t) => {
+  const redactor = new Redactor()
+  redactor.hide('--password=hunter2hunter2')
+  t.is(redactor.mask('bad value hunter2hunter2'), 'bad value <hidden-1>')
+})
