@@ -22,6 +22,7 @@ const HEADLINES: Readonly<Record<ProblemKind, Headline> & Record<string, Headlin
   'node-unavailable': (node, state) =>
     `Node ${node} is ${state === 'drain' ? 'drained' : 'paused'}`,
   'loop-failing': (node) => `Background work keeps failing on node ${node}`,
+  'port-unserved': (service) => `No node serves a port of ${service}`,
   'node-limited': (node) => `Node ${node} lacks something that its services need`,
   'floating-ip-unusable': (node) => `Node ${node} cannot use its floating address`,
   'disk-nearly-full': (node) => `The disk of ${node} is nearly full`,

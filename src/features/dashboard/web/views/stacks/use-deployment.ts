@@ -4,8 +4,9 @@ import type { StackPlanJson } from '../../../../../api/stacks/plan-json.ts'
 import type { DeployLineJson } from '../../../../../api/stacks/stack-json.ts'
 import { messageOf } from '../../api/api.ts'
 import { useDashboard, useLateFailure } from '../../dashboard-context.ts'
-import type { Draft } from './draft.ts'
+import { originOf, type Draft, type Origin } from './draft.ts'
 import { deployStack, planStack } from './stack-requests.ts'
+import { stacksOf, versionOf, type Stack } from './stacks.ts'
 
 export type Stage =
   | { readonly type: 'editing' | 'planning' }
@@ -29,6 +30,21 @@ export interface Deployment {
  * visit to another view or a new sign-in, but stay in memory because they may contain secrets.
  */
 const unfinished = new Map<string, Draft>()
+
+/**
+ * Definitions from which a deployment has started. Only differences from the definition are
+ * deployed, so undoing an edit afterwards would change nothing.
+ */
+const used = new WeakSet<Origin>()
+
+const USED_ERROR =
+  'Your last deployment has changed the stack. Reload the definition, and then edit it again.'
+
+function isOriginUsed(draft: Draft, stacks: readonly Stack[]): boolean {
+  const origin = originOf(draft)
+  if (origin === undefined || !used.has(origin)) return false
+  return origin.version !== versionOf(stacks.find(({ name }) => name === draft.name.trim()))
+}
 
 export function useDeployment(initialName: string): Deployment {
   const { api, swarm, notify } = useDashboard()
@@ -58,6 +74,9 @@ export function useDeployment(initialName: string): Deployment {
       setDraft(latest.current)
     },
     async plan() {
+      if (isOriginUsed(draft, stacksOf(swarm.state.value))) {
+        return setStage({ type: 'rejected', error: USED_ERROR })
+      }
       setStage({ type: 'planning' })
       try {
         setStage({ type: 'planned', plan: await planStack(api, draft), timeMs: swarm.nowMs() })
@@ -67,6 +86,7 @@ export function useDeployment(initialName: string): Deployment {
     },
     async deploy() {
       let lines: readonly DeployLineJson[] = []
+      if (draft.origin !== undefined) used.add(draft.origin)
       setStage({ type: 'deploying', lines })
       try {
         await deployStack(api, draft, (line) => {
