@@ -4,7 +4,7 @@ import { systemClock } from '../base/clock.ts'
 import { readTextFile } from '../base/json-file.ts'
 import { systemRandom } from '../base/random.ts'
 import { requireDaemonBuild, requireDaemonPlatform } from '../host/requirements/linux.ts'
-import { ignoredSettings } from '../setup/ignored-settings.ts'
+import { activatedSettings, ignoredSettings } from '../setup/ignored-settings.ts'
 import { SETTINGS_PATH } from '../setup/install/paths.ts'
 import { assertRootWithSystemd } from '../setup/install/prerequisites.ts'
 import {
@@ -66,7 +66,11 @@ async function runInstall(invocation: Invocation): Promise<void> {
   const settingsText = withSettings(repairSettings(existing), changes)
   const options = await checkedOptions(invocation, parseSettings(settingsText))
   assertRootWithSystemd('--install')
-  for (const warning of ignoredSettings(flags, {}, settingsText)) {
+  const warnings = [
+    ...activatedSettings(existing, changes),
+    ...ignoredSettings(flags, {}, settingsText),
+  ]
+  for (const warning of warnings) {
     context.console.writeError(`WARNING: ${warning}\n`)
   }
   const { install } = await import('../setup/install/install.ts')

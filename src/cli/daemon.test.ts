@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
 import { checkOptions, createDirectories } from '../daemon/check-options.ts'
-import { ignoredSettings } from '../setup/ignored-settings.ts'
+import { activatedSettings, ignoredSettings } from '../setup/ignored-settings.ts'
 import { parseSettings, repairSettings } from '../setup/install/settings-file.ts'
 import { OPTION_FLAGS, daemon, daemonOptions } from './daemon.ts'
 import { SettingReader } from './flags/setting-reader.ts'
@@ -152,4 +152,26 @@ test('the lines of the settings file that systemd ignores are reported and repai
     ignoredSettings(OPTION_FLAGS, {}, text).join('\n'),
     /^systemd ignores .* SKEIN_SEED .*\nsystemd ignores .* SKEIN_OFFLINE .*\nSKEIN_DEBUG is not .*$/,
   )
+})
+
+test('a repair names the variables that it activates, and never moves the data', (t) => {
+  const text = 'export SKEIN_OFFLINE=on\nSKEIN_DEBUG=1\nexport SKEIN_DATA_DIR=/data\n'
+  t.throws(() => activatedSettings(text, {}), { message: /SKEIN_DATA_DIR .* --data-dir$/ })
+  const warnings = activatedSettings(text, { SKEIN_DATA_DIR: '/data' })
+  t.regex(warnings.join('\n'), /^systemd has ignored .* SKEIN_OFFLINE .* now applies$/)
+})
+
+test('a member starts with the addresses that earlier releases tolerated', async (t) => {
+  const SKEIN_DATA_DIR = join(directory, 'member')
+  mkdirSync(join(SKEIN_DATA_DIR, 'swarm'), { recursive: true })
+  writeFileSync(join(SKEIN_DATA_DIR, 'swarm/membership.json'), '{}')
+  for (const setting of [{ SKEIN_ADVERTISE_ADDR: '0.0.0.0' }, { SKEIN_SEED: 'a:99999' }]) {
+    const warnings = await checkOptions(parse({ SKEIN_DATA_DIR, ...setting }))
+    t.regex(warnings.join('\n'), /^--(?:advertise-addr|seed): /)
+  }
+})
+
+test('a boolean flag accepts the spellings of its variable', (t) => {
+  t.deepEqual(parse({}, '--offline=on'), parse({ SKEIN_OFFLINE: 'true' }))
+  t.deepEqual(parse({}, '--offline=No'), parse({}))
 })

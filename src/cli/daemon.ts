@@ -222,9 +222,9 @@ async function runNode(
   const { checkOptions, createDirectories } = await import('../daemon/check-options.ts')
   const { daemonWarnings } = await import('./setting-warnings.ts')
   try {
-    await checkOptions(options)
+    const tolerated = await checkOptions(options)
     await createDirectories(options)
-    const warnings = await daemonWarnings(OPTION_FLAGS, reader.environment)
+    const warnings = [...tolerated, ...(await daemonWarnings(OPTION_FLAGS, reader.environment))]
     const node = await import('../daemon/daemon.ts')
     // Flush the compile cache now instead of at exit: the daemon may be killed at any time, and its
     // next start should still be fast.

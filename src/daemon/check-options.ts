@@ -2,24 +2,21 @@
  * Checks the daemon's addresses and paths before anything starts. Each error names its flag. The
  * optional ports and their files are not checked here, because a node must start without them.
  */
+import { existsSync } from 'node:fs'
 import { mkdir, stat } from 'node:fs/promises'
 import { dirname, join, resolve } from 'node:path'
 import { errorText, ignoreErrno, invalidArgument } from '../base/errors.ts'
+import { MEMBERSHIP_FILE } from '../cluster/membership-file.ts'
 import { assertSocketPathFits } from '../http/socket.ts'
 import { isWildcard, parseHostPort } from '../mesh/addresses.ts'
 import { checkRuntimeOptions } from '../runtime/classes/runtime-definition.ts'
 import { SOCKET_NAME, type DaemonOptions } from '../setup/daemon-options.ts'
 import { DATA_DIRECTORY_MODE } from '../setup/data-directory/data-lock.ts'
 
-/** Changes nothing on the host. @throws INVALID_ARGUMENT */
-export async function checkOptions(options: DaemonOptions): Promise<void> {
-  const { dataDirectory, socketPath, listenAddress, advertiseAddress, seeds = [] } = options
+/** Changes nothing on the host, and returns warnings. @throws INVALID_ARGUMENT */
+export async function checkOptions(options: DaemonOptions): Promise<readonly string[]> {
+  const { dataDirectory, socketPath, listenAddress } = options
   await check('--listen-addr', () => parseHostPort(listenAddress))
-  await check('--advertise-addr', () => {
-    if (advertiseAddress === '' || !isWildcard(parseHostPort(advertiseAddress).host)) return
-    throw invalidArgument(`other nodes cannot reach the wildcard address ${advertiseAddress}`)
-  })
-  await check('--seed', () => seeds.map((seed) => parseHostPort(seed)))
   await check('--data-dir', () => {
     if (dataDirectory === '') throw invalidArgument('the path is empty')
     return missingDirectories(dataDirectory)
@@ -30,6 +27,22 @@ export async function checkOptions(options: DaemonOptions): Promise<void> {
     await missingDirectories(dirname(socketPath))
   })
   await checkRuntimeOptions(options.runtimes)
+  try {
+    await checkPeerAddresses(options)
+    return []
+  } catch (error) {
+    // A member can run with such a value, and an upgrade must not keep it from starting.
+    if (!existsSync(join(dataDirectory, 'swarm', MEMBERSHIP_FILE))) throw error
+    return [errorText(error)]
+  }
+}
+
+async function checkPeerAddresses({ advertiseAddress, seeds = [] }: DaemonOptions): Promise<void> {
+  await check('--advertise-addr', () => {
+    if (advertiseAddress === '' || !isWildcard(parseHostPort(advertiseAddress).host)) return
+    throw invalidArgument(`other nodes cannot reach the wildcard address ${advertiseAddress}`)
+  })
+  await check('--seed', () => seeds.map((seed) => parseHostPort(seed)))
 }
 
 /** Creates the data directory and the socket's directory. @throws INVALID_ARGUMENT */

@@ -1,9 +1,10 @@
 /** Finds settings that have no effect. The warnings never contain a value, which may be secret. */
 import { LAUNCHED_VARIABLE, ON_TRIAL_VARIABLE } from '../host/launch-variables.ts'
+import { invalidArgument } from '../base/errors.ts'
 import { variableName } from '../base/setting-variables.ts'
 import { findClosest } from '../base/suggestions.ts'
 import { SETTINGS_PATH } from './install/paths.ts'
-import { parseSettings, repairSettings } from './install/settings-file.ts'
+import { parseSettings, repairSettings, type Settings } from './install/settings-file.ts'
 
 const PREFIX = 'SKEIN_'
 
@@ -39,6 +40,26 @@ export function ignoredSettings(
     const advice = meant === undefined ? 'see: skein daemon --help' : `did you mean ${meant}?`
     return `${name} is not a setting of the daemon, and is ignored; ${advice}`
   })
+}
+
+/**
+ * Returns a warning for each variable that starts to apply when the file is repaired.
+ * @param changes the variables that the user sets explicitly
+ * @throws INVALID_ARGUMENT if the node would start with another data directory
+ */
+export function activatedSettings(settingsText: string, changes: Settings): readonly string[] {
+  const effective = parseSettings(settingsText)
+  const names = Object.entries(parseSettings(repairSettings(settingsText)))
+    .filter(([name, value]) => effective[name] !== value && !Object.hasOwn(changes, name))
+    .map(([name]) => name)
+  const text = (name: string): string =>
+    `systemd has ignored the line that sets ${name} in ${SETTINGS_PATH}`
+  const dataDirectory = variableName('data-dir')
+  if (names.includes(dataDirectory)) {
+    const advice = 'delete that line, or choose the directory with --data-dir'
+    throw invalidArgument(`${text(dataDirectory)}, so the node's data may be elsewhere; ${advice}`)
+  }
+  return names.map((name) => `${text(name)}; it has been repaired, and now applies`)
 }
 
 function nearestVariable(name: string, known: readonly string[]): string | undefined {

@@ -6,7 +6,7 @@
 import { parseArgs } from 'node:util'
 import { Arguments } from './arguments.ts'
 import { CommandError, allFlags, usageError, type Command, type Flag } from './command.ts'
-import { QUANTITIES } from '../../formats/quantity.ts'
+import { QUANTITIES, parseSwitch } from '../../formats/quantity.ts'
 import { suggestionText } from '../../base/suggestions.ts'
 
 /** Accepted both before and after the command. */
@@ -156,9 +156,9 @@ const KIND_DESCRIPTIONS = {
 } as const
 
 function normalizeBoolean(flag: Flag, value: string | undefined): string {
-  if (value === undefined || /^(1|t|true)$/i.test(value)) return 'true'
-  if (/^(0|f|false)$/i.test(value)) return 'false'
-  throw invalidValue(flag, value, 'must be true or false')
+  const isOn = value === undefined || parseSwitch(value)
+  if (isOn !== undefined) return String(isOn)
+  throw invalidValue(flag, value ?? '', 'must be true or false')
 }
 
 function invalidValue(flag: Flag, value: string, reason: string): CommandError {

@@ -135,8 +135,8 @@ export class Discovery {
     const { mesh, links, log } = this.#components
     const { signal } = this.#stop
     if (signal.aborted || links.hasDirectLink(this.#nodeIdsBySeed.get(seed))) return
-    const address = buildMultiaddr(parseHostPort(seed))
     try {
+      const address = buildMultiaddr(parseHostPort(seed))
       const nodeId = links.nodeIdForPeer(await mesh.identify(address, signal))
       if (nodeId === undefined) {
         log.debug({ seed }, 'the peer at a seed address is not a member of this swarm')
