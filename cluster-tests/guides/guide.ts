@@ -50,7 +50,7 @@ export function readGuide(name: string, heading?: string): Step[] {
 }
 
 function parseMachines(comment: string): readonly string[] {
-  if (/^# On your (?:laptop|workstation)\b/.test(comment)) return [LAPTOP]
+  if (/^# On your laptop\b/.test(comment)) return [LAPTOP]
   if (comment === '# At the site') return [SITE]
   if (comment === '# On every node') return NODES
   const machines = comment.replace(/^# On /, '').split(/, | and /)

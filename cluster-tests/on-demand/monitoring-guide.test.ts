@@ -59,8 +59,8 @@ testRequiring(...PREREQUISITES, 'openssl', 'prometheus').serial(
     const laptop = MACHINES.indexOf(LAPTOP)
     using _receiver = await startReceiver(at(hosts.names, laptop))
     const url = `http://${at(hosts.addresses, laptop)}:8000/\n`
-    writeFileSync(join(cluster.home('node1'), 'webhook-url'), url)
-    symlinkSync(join(ROOT, 'examples'), join(cluster.home(LAPTOP), 'examples'))
+    writeFileSync(join(cluster.home(LAPTOP), 'webhook-url'), url)
+    symlinkSync(join(ROOT, 'examples/monitoring'), join(cluster.home(LAPTOP), 'monitoring'))
 
     await cluster.follow('monitoring.md')
     t.regex(cluster.outputs('skein status')[0] ?? '', /^Nodes: +3\/3 ready$/m)
