@@ -74,6 +74,15 @@ test('the architecture page lists every folder of src/', (t) => {
   )
 })
 
+test('the index links to every guide and reference page', (t) => {
+  const index = readFileSync('docs/README.md', 'utf8')
+  const pages = globSync('{guides,reference}/*.md', { cwd: 'docs' })
+  t.deepEqual(
+    pages.filter((page) => !index.includes(`](${page})`)),
+    [],
+  )
+})
+
 test('the checks detect a missing page, anchor or source file', (t) => {
   const links = '[a](nowhere.md) [b](#nowhere) [c](#contributing) [d](https://example.org/x.md)'
   t.deepEqual(brokenLinks('CONTRIBUTING.md', links), ['nowhere.md', '#nowhere'])

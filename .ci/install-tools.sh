@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs the programs that tests run against Skein: the docker CLI, Compose, a registry, Prometheus, Alertmanager,
-# skopeo, Buildah, restic, keepalived, containerd, gVisor, Chromium, journald, sshd, a software TPM and, if micromamba is available, cosign and
-# actionlint. Requires root on Debian or Ubuntu. Programs that are already installed are left alone.
+# skopeo, Buildah, restic, keepalived, containerd, gVisor, Chromium, journald, sshd, a software TPM and, if micromamba is
+# available, cosign and actionlint. Requires root on Debian or Ubuntu. Programs that are already installed are left alone.
 #
 # Installing most of them as packages would start a server, so only their binaries are extracted.
 set -euo pipefail

@@ -27,6 +27,7 @@ jobs:
           - layers
           - git
           - older-npm
+          - mac
           - systemd
           - fleet
           - fleet-guests

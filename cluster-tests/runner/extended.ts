@@ -122,6 +122,12 @@ export const ON_DEMAND_TESTS: readonly ExtendedTest[] = [
     command: 'cluster-tests/install/from-git.sh 10 11',
   },
   {
+    name: 'mac',
+    minutes: 6,
+    summary: 'the client builds, installs and works on an imitation of macOS',
+    command: 'ava --config cluster-tests/install/mac/ava.config.js',
+  },
+  {
     name: 'systemd',
     minutes: 7,
     summary: 'containers survive restarts and an upgrade of the Debian package (amd64 only)',
