@@ -156,9 +156,9 @@ test('the lines of the settings file that systemd ignores are reported and repai
 
 test('a repair names the variables that it activates, and never moves the data', (t) => {
   const text = 'export SKEIN_OFFLINE=on\nSKEIN_DEBUG=1\nexport SKEIN_DATA_DIR=/data\n'
-  t.throws(() => activatedSettings(text, {}), { message: /SKEIN_DATA_DIR .* --data-dir$/ })
+  t.throws(() => activatedSettings(text, {}), { message: /SKEIN_DATA_DIR, .* --data-dir$/ })
   const warnings = activatedSettings(text, { SKEIN_DATA_DIR: '/data' })
-  t.regex(warnings.join('\n'), /^systemd has ignored .* SKEIN_OFFLINE .* now applies$/)
+  t.regex(warnings.join('\n'), /^in .* SKEIN_OFFLINE; .* now applies$/)
 })
 
 test('a member starts with the addresses that earlier releases tolerated', async (t) => {

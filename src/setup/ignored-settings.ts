@@ -52,14 +52,13 @@ export function activatedSettings(settingsText: string, changes: Settings): read
   const names = Object.entries(parseSettings(repairSettings(settingsText)))
     .filter(([name, value]) => effective[name] !== value && !Object.hasOwn(changes, name))
     .map(([name]) => name)
-  const text = (name: string): string =>
-    `systemd has ignored the line that sets ${name} in ${SETTINGS_PATH}`
+  const ignored = `in ${SETTINGS_PATH}, systemd has ignored the line that sets`
   const dataDirectory = variableName('data-dir')
   if (names.includes(dataDirectory)) {
     const advice = 'delete that line, or choose the directory with --data-dir'
-    throw invalidArgument(`${text(dataDirectory)}, so the node's data may be elsewhere; ${advice}`)
+    throw invalidArgument(`${ignored} ${dataDirectory}, so the data may be elsewhere; ${advice}`)
   }
-  return names.map((name) => `${text(name)}; it has been repaired, and now applies`)
+  return names.map((name) => `${ignored} ${name}; it has been repaired, and now applies`)
 }
 
 function nearestVariable(name: string, known: readonly string[]): string | undefined {

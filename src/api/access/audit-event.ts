@@ -74,7 +74,12 @@ export function auditVolumeRequest(
   }
 }
 
-function record(components: ApiComponents, action: Action, requester: Requester, onFailure?: () => void): void {
+function record(
+  components: ApiComponents,
+  action: Action,
+  requester: Requester,
+  onFailure?: () => void,
+): void {
   const context = components.context()
   if (context === undefined) return
   const origin = { ...requester, nodeId: context.nodeId }

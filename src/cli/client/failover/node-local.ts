@@ -48,21 +48,19 @@ interface ObjectJson extends Partial<LocationsJson> {
 /** Some commands take objects of either the swarm or one node. Returns those objects. */
 export function namedObjects(command: string, args: Arguments): NamedObject[] {
   const { positionals } = args
-  const at = (pattern: string, names: readonly string[]): NamedObject[] =>
-    names.map((name) => ({ name, path: pattern.replace('*', encodeURIComponent(name)) }))
   switch (withoutAlias(command)) {
     case 'attach':
     case 'exec':
-      return at('/containers/*/json', positionals.slice(0, 1))
+      return objectsAt('/containers/*/json', positionals.slice(0, 1))
     case 'cp':
-      return at(
+      return objectsAt(
         '/containers/*/json',
         positionals.flatMap((word) => /^([^./:][^:]*):/.exec(word)?.[1] ?? []),
       )
     case 'network rm':
-      return at('/networks/*', positionals)
+      return objectsAt('/networks/*', positionals)
     case 'volume backup':
-      return at('/skein/volumes/*/locations', args.has('node') ? [] : positionals)
+      return objectsAt('/skein/volumes/*/locations', args.has('node') ? [] : positionals)
     default:
       return []
   }
@@ -83,6 +81,10 @@ export async function isLocalObject(client: ApiClient, path: string): Promise<bo
     // itself reports a missing or ambiguous name.
     return path.startsWith('/skein/volumes/') && error.status === 404
   }
+}
+
+function objectsAt(pattern: string, names: readonly string[]): NamedObject[] {
+  return names.map((name) => ({ name, path: pattern.replace('*', encodeURIComponent(name)) }))
 }
 
 function withoutAlias(command: string): string {

@@ -23,6 +23,7 @@ const HEADLINES: Readonly<Record<ProblemKind, Headline> & Record<string, Headlin
     `Node ${node} is ${state === 'drain' ? 'drained' : 'paused'}`,
   'loop-failing': (node) => `Background work keeps failing on node ${node}`,
   'port-unserved': (service) => `No node serves a port of ${service}`,
+  'unclean-restart': (node) => `Node ${node} restarted unexpectedly`,
   'node-limited': (node) => `Node ${node} lacks something that its services need`,
   'floating-ip-unusable': (node) => `Node ${node} cannot use its floating address`,
   'disk-nearly-full': (node) => `The disk of ${node} is nearly full`,

@@ -1,3 +1,0 @@
-import type { Feature } from '../../daemon/feature.ts'
-
-export const supportBundle: Feature = {}
