@@ -104,6 +104,39 @@ test.serial('the full role can act and deploy, and the audit log names the token
   t.regex(audit, /token:ann +n1 +stack deploy +service shop_idle created/)
 })
 
+testRequiring('chromium').serial('the daemon serves the editor, and removes a stack', async (t) => {
+  await using browser = await TestBrowser.launch()
+  const link = await createLink('--role', 'full', 'editor')
+  await using tab = await browser.open(link, { ignoreHTTPSErrors: true })
+  const { page } = tab
+  await tab.goto('/stacks/_deploy?name=shop')
+  t.regex(await page.getByLabel('Stack file').inputValue(), /idle:[^]*replicas: 0/)
+  await tab.goto('/stacks/shop')
+  await page.getByRole('button', { name: 'Remove' }).click()
+  await page.getByRole('textbox').fill('shop')
+  await page.keyboard.press('Enter')
+  await page.getByText('Removed shop').waitFor()
+  const audit = await skeinOk(daemon, 'audit', '--filter', 'user=token:editor')
+  t.regex(audit, /stack rm +service shop_idle removed/)
+})
+
+test.serial('a stopped service’s volume stays, and half a surrogate pair is refused', async (t) => {
+  const visitor = await signIn('--role', 'full', 'careless')
+  await skeinOk(daemon, 'service', 'create', '--name', 'db', '--mount', 'src=data,dst=/data', IMAGE)
+  await skeinOk(daemon, 'service', 'scale', 'db=0')
+  const removal = { type: 'remove-volume', node: 'n1', volume: 'data' }
+  t.like(await visitor.send('POST', '/actions', removal), {
+    status: 400,
+    json: { message: 'This volume is used by db.' },
+  })
+  const half = '%ED%A0%80'
+  t.like(await visitor.get(`/api/skein/stacks/${half}/definition`), { status: 400 })
+  t.like(await visitor.send('POST', `/api/skein/stacks/${half}/plan`, { Content: '' }), {
+    status: 400,
+  })
+  t.like(await (await visitor.open(`/shell/${half}`)).ended, { status: 404 })
+})
+
 test.serial(
   'a shell is resized, reports its exit code, and ends when its tab closes',
   async (t) => {
