@@ -46,7 +46,11 @@ const LOADED_ON_DEMAND = [
   'src/control/volumes/transfers/',
   'src/node/admission/task-checks.ts',
   'src/setup/doctor/',
-  'src/setup/install/',
+  // The check for ignored settings always loads the path and the parser of the settings file.
+  'src/setup/install/install.ts',
+  'src/setup/install/program.ts',
+  'src/setup/install/service.ts',
+  'src/setup/install/unit.ts',
   'src/features/timeline/collect.ts',
   'src/features/timeline/merge.ts',
   'src/image/oci/cosign-signature.ts',

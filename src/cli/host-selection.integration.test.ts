@@ -78,6 +78,7 @@ const ARGUMENTS: Readonly<Record<string, string>> = {
   'policy apply': join(directory, 'files', 'policy.yml'),
   'service scale': 'x=1',
   'stack deploy': `-c ${file} x`,
+  'support-bundle': `--force -o ${file}.tar.gz`,
   'swarm join': '--token x x',
   'swarm join-token': 'worker',
   'swarm update': '--task-history-limit 1',

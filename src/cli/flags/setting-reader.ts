@@ -59,7 +59,8 @@ export class SettingReader {
   }
 
   readonly option = (name: string): string | undefined => {
-    const text = this.#args.text(name) ?? this.#variable(name)
+    const variable = this.#variable(name)
+    const text = this.#args.text(name) ?? variable
     return text === undefined ? undefined : this.#trim(name, text)
   }
 

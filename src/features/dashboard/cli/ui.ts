@@ -9,6 +9,7 @@ import { Assets } from '../server/assets.ts'
 import { KEY_LIFETIME_MS, type KeyReason } from '../server/one-time-keys.ts'
 import type { Identity } from '../server/sessions.ts'
 import { PORT_MAX } from '../../../cli/flags/daemon-values.ts'
+import { stopSignal } from '../../../cli/stop-signal.ts'
 import {
   CommandError,
   invalidFlag,
@@ -79,13 +80,6 @@ function introduction(reason: KeyReason, host: string, { role }: Identity): stri
     `Serving the dashboard for ${host} with ${role} access. Press Ctrl-C to stop.\n` +
     `Open this link within ${KEY_LIFETIME_MS / 60_000} minutes. It works once:`
   )
-}
-
-/** Also aborts on SIGTERM, and when the terminal is closed. */
-function stopSignal(interrupted: AbortSignal): AbortSignal {
-  const terminated = new AbortController()
-  for (const name of ['SIGTERM', 'SIGHUP']) process.once(name, () => terminated.abort())
-  return AbortSignal.any([interrupted, terminated.signal])
 }
 
 /** Prints only unexpected errors. The browser shows the others. */
