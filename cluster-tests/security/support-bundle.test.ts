@@ -6,9 +6,11 @@ import { globSync, mkdtempSync, readFileSync, statSync, writeFileSync } from 'no
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'
 import { join } from 'node:path'
+import { text as readText } from 'node:stream/consumers'
 import type { ExecutionContext } from 'ava'
 import { testRequiring } from '../../src/base/testing/needs.ts'
-import { SKEIN, api, run, skein, skeinOk, until } from '../../scripts/daemon-process.ts'
+import { ApiClient } from '../../src/client/connection.ts'
+import { SKEIN, api, run, skeinOk, until } from '../../scripts/daemon-process.ts'
 import type { Daemon } from '../../scripts/daemon-process.ts'
 import { installFakeSsh } from '../harness/ssh.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
@@ -240,12 +242,10 @@ rootTest(
     t.regex(onWorker.file('links.json'), /"Hostname": "n1"/)
 
     await second.kill('SIGKILL')
-    await until(
-      'the quorum to be lost',
-      async () =>
-        /no leader|quorum/i.test((await skein(first, 'status')).stdout) &&
-        (await swarm.nodes(first)).every((node) => node.ManagerStatus?.Leader !== true),
-    )
+    await until('the quorum to be lost', async () => {
+      const metrics = await new ApiClient(`unix://${first.socket}`, 'test').open('GET', '/metrics')
+      return /^skein_raft_has_leader 0$/m.test(await readText(metrics))
+    })
     const leaderless = await takeBundle(t, first, 'ssh')
     t.regex(leaderless.file('services.json'), /"Name": "stuck"/)
     t.regex(leaderless.file('metrics.txt'), /^skein_raft_has_leader 0$/m)
