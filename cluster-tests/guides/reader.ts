@@ -2,9 +2,11 @@
 import { once } from 'node:events'
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { until } from '../../src/base/testing/until.ts'
+import { until } from '../../scripts/daemon-process.ts'
 import type { Laptop, Result } from '../fleet/machines.ts'
 import { LAPTOP, readGuide, saveFile } from './guide.ts'
+
+const REPEAT_TIMEOUT_MS = 90_000
 
 interface Instructions {
   /** Commands that the guide says to repeat, each with the output to wait for. */
@@ -63,12 +65,16 @@ export class Reader {
 
   /** Repeats a command until its output matches, whatever its exit status. */
   repeat(line: string, awaited: RegExp): Promise<string> {
-    return until(`${line} to print ${awaited}`, async () => {
-      const result = await this.#shell(`sleep 1; ${line}`)
-      if (!awaited.test(result.stdout)) throw new Error(`${result.stdout}${result.stderr}`)
-      this.#record(line, result)
-      return result.stdout
-    })
+    return until(
+      `${line} to print ${awaited}`,
+      async () => {
+        const result = await this.#shell(`sleep 1; ${line}`)
+        if (!awaited.test(result.stdout)) throw new Error(`${result.stdout}${result.stderr}`)
+        this.#record(line, result)
+        return result.stdout
+      },
+      REPEAT_TIMEOUT_MS,
+    )
   }
 
   /** Starts the one command of a section. Disposing of the result is like pressing Ctrl-C. */

@@ -135,9 +135,8 @@ export const ON_DEMAND_TESTS: readonly ExtendedTest[] = [
   },
   {
     name: 'fleet',
-    minutes: 20,
-    summary:
-      'machines are installed over SSH, upgraded over the mesh and rolled back under systemd',
+    minutes: 30,
+    summary: 'machines with systemd are installed over SSH and upgraded, and follow the tutorial',
     command: `${USE_EXECUTABLE} && ava --config cluster-tests/fleet.config.js`,
   },
   {

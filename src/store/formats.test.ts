@@ -69,6 +69,8 @@ test('each feature is available in its own format and all later ones, even unkno
     'jobDependencies',
     'incompleteBundles',
     'restartAlerts',
+    'logRanges',
+    'journald',
   ])
   t.deepEqual(missingFeatures(LATEST_FORMAT), [])
   t.deepEqual(missingFeatures(LATEST_FORMAT + 1), [])

@@ -65,7 +65,7 @@ function updateText(before: Service, after: Service, fields: readonly string[]):
   const replicas = after.spec.Mode?.Replicated?.Replicas
   const isScaled = replicas !== undefined && replicas !== before.spec.Mode?.Replicated?.Replicas
   const hasNewImage = imageOf(before) !== imageOf(after)
-  const others = fields.filter((field) => field !== 'Image' && field !== 'Replicas')
+  const others = fields.filter((field) => !['Image', 'Replicas', 'jobStatus'].includes(field))
   const parts = [
     ...(hasNewImage ? [`updated to ${imageOf(after)}`] : []),
     ...(isScaled ? [`scaled to ${pluralise(replicas, 'replica')}`] : []),

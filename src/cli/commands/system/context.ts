@@ -88,7 +88,7 @@ export const update: Command = {
 function givenHosts(args: Arguments): Pick<HostContext, 'host' | 'fallbacks'> | undefined {
   const docker = /^host=(.+)$/.exec(args.text('docker') ?? '')?.slice(1) ?? []
   const addresses = (args.has('host') ? args.list('host') : docker)
-    .flatMap((text) => text.split(/[\s,]+(?=ssh:|unix:)/))
+    .flatMap((text) => text.trim().split(/[\s,]+(?=ssh:|unix:)/))
     .map((text) => parseHost(text.trim()))
   const [host, ...fallbacks] = new Set(addresses)
   if (host === undefined) return undefined

@@ -16,8 +16,8 @@
  */
 import test from 'ava'
 import { firstMissing, testUnless } from '../../src/base/testing/needs.ts'
-import type { Fleet, Result } from '../fleet/machines.ts'
-import { startFleet } from '../fleet/operator.ts'
+import type { Fleet, Result } from './machines.ts'
+import { startFleet } from './operator.ts'
 import { startInternet } from '../guides/internet.ts'
 import { Reader } from '../guides/reader.ts'
 import { PSQL, missingPostgres } from '../harness/postgres.ts'
