@@ -77,6 +77,8 @@ export class ApiClient {
   /** The CLI command, such as `service update`, which the daemon records in the audit log. */
   readonly command: string
   readonly #agent: Agent | undefined
+  /** The host that sent each response. A failover changes {@link host} while one is being read. */
+  readonly #senders = new WeakMap<IncomingMessage, string>()
   #hasResponded = false
 
   /**
@@ -139,7 +141,7 @@ export class ApiClient {
       const message = await this.#sendTo(socket, line, options, (request) => request.end(body))
       return await readAll(message).catch((error: unknown) => {
         if (options.signal?.aborted === true) throw error
-        throw this.toConnectionError(error as Error, line)
+        throw this.toConnectionError(error as Error, line, this.#senders.get(message))
       })
     })
     return text === '' ? undefined : parseJson(text)
@@ -183,7 +185,7 @@ export class ApiClient {
     try {
       yield* message as AsyncIterable<Uint8Array>
     } catch (error) {
-      throw this.toConnectionError(error as NodeJS.ErrnoException)
+      throw this.toConnectionError(error as Error, undefined, this.#senders.get(message))
     } finally {
       // If the caller stops reading early, the open connection would keep this process alive.
       socket.destroy()
@@ -216,6 +218,7 @@ export class ApiClient {
   }
 
   async #upgrade(socket: Socket, path: string, options: CallOptions): Promise<Duplex> {
+    const { host } = this
     const body = JSON.stringify(options.body ?? {})
     const upgrade = { Connection: 'Upgrade', Upgrade: 'tcp' }
     const headers = { ...(await requestHeaders('POST', { body })), ...upgrade }
@@ -234,7 +237,7 @@ export class ApiClient {
       const status = response.statusCode ?? 0
       readAll(response).then((text) => reject(apiError(status, text)), reject)
     })
-    request.once('error', (error) => reject(this.toConnectionError(error)))
+    request.once('error', (error) => reject(this.toConnectionError(error, undefined, host)))
     request.end(body)
     return promise
   }
@@ -279,6 +282,7 @@ export class ApiClient {
     options: CallOptions,
     sendBody: (request: ClientRequest) => unknown,
   ): Promise<IncomingMessage> {
+    const { host } = this
     const { method, path } = line
     const headers = {
       ...(await requestHeaders(method, options)),
@@ -296,11 +300,12 @@ export class ApiClient {
         },
       )
       request.once('error', (error) => {
-        reject(options.signal?.aborted === true ? error : this.toConnectionError(error, line))
+        reject(options.signal?.aborted === true ? error : this.toConnectionError(error, line, host))
       })
       sendBody(request)
     })
     this.#hasResponded = true
+    this.#senders.set(message, host)
     if (!isErrorResponse(message)) return message
     const status = message.statusCode ?? 0
     const error = apiError(status, await readAll(message))
@@ -329,9 +334,13 @@ export class ApiClient {
   }
 
   /** Turns a socket error into a message for the user. */
-  toConnectionError(error: NodeJS.ErrnoException, request?: RequestLine): ConnectionError {
+  toConnectionError(
+    error: NodeJS.ErrnoException,
+    request?: RequestLine,
+    host = this.host,
+  ): ConnectionError {
     const hasResponded = this.#hasResponded || typeof this.endpoint === 'object'
-    const text = connectionErrorText(error, { host: this.host, hasResponded, request })
+    const text = connectionErrorText(error, { host, hasResponded, request })
     return new ConnectionError(text, { cause: error })
   }
 }
