@@ -3,8 +3,10 @@ import { connect, createServer, type AddressInfo, type Socket } from 'node:net'
 import { duplexPair } from 'node:stream'
 import { text } from 'node:stream/consumers'
 import test, { type ExecutionContext } from 'ava'
+import { SwarmError } from '../../base/errors.ts'
 import { parsePortPair } from './cli/port-pairs.ts'
 import { relayFrames } from './framed-relay.ts'
+import { connectAnywhere } from './routes.ts'
 
 async function socketPair(t: ExecutionContext): Promise<[Socket, Socket]> {
   const server = createServer({ allowHalfOpen: true }).listen(0, '127.0.0.1')
@@ -75,4 +77,15 @@ test('ports are parsed in the usual spellings, and refused with a reason', (t) =
   for (const [given, message] of Object.entries(refused)) {
     t.throws(() => parsePortPair(given), { message })
   }
+})
+
+test('an unreachable task is reported with its name and the host name of its node', async (t) => {
+  const store = { get: () => ({ description: { hostname: 'goose' } }) }
+  const forward = () => Promise.reject(new SwarmError('UNAVAILABLE', 'node n2 is unreachable'))
+  const components = { context: () => ({ nodeId: 'n1', store }), remoteContainers: { forward } }
+  const task = { id: 't', nodeId: 'n2', serviceName: 'db', slot: 1 }
+  await t.throwsAsync(connectAnywhere(components as never, {} as never, task as never, 80), {
+    code: 'UNAVAILABLE',
+    message: 'cannot reach task db.1 on node goose; to check the node, run: skein status',
+  })
 })

@@ -81,7 +81,7 @@ function nodeName(components: Components, { nodeId }: Task): string {
 }
 
 /** @throws UNAVAILABLE, FAILED_PRECONDITION, or UNIMPLEMENTED if the task's node is too old */
-async function connectAnywhere(
+export async function connectAnywhere(
   components: Components,
   request: ApiRequest,
   task: Task,
@@ -91,14 +91,21 @@ async function connectAnywhere(
   if (remoteContainers === undefined || task.nodeId === components.context()?.nodeId) {
     return await connectHere(components, request, task.id, port)
   }
-  const reply = await remoteContainers.forward(task.nodeId, {
+  const node = nodeName(components, task)
+  const forwarding = remoteContainers.forward(task.nodeId, {
     method: 'POST',
     path: `/skein/port-forward/${task.id}/connect?port=${port}`,
     headers: { connection: 'Upgrade', upgrade: 'tcp', 'content-length': '0' },
     body: Readable.from([]),
     caller: request.caller ?? { user: '', access: 'change' },
     signal: request.signal,
-    nodeName: nodeName(components, task),
+    nodeName: node,
+  })
+  const reply = await forwarding.catch((error: unknown) => {
+    if (!isSwarmError(error, 'UNAVAILABLE')) throw error
+    // The mesh's own message names only a stream and a node ID.
+    const problem = `cannot reach task ${slotName(task)} on node ${node}`
+    throw new SwarmError('UNAVAILABLE', `${problem}; to check the node, run: skein status`)
   })
   if (reply.type !== 'bytes') return reply
   const body = await readBody(Readable.from(reply.chunks ?? []))
