@@ -78,6 +78,10 @@ test('a mistyped command, flag, field or name gets a suggestion', async (t) => {
     t.true(exitCode > 0, line)
     t.true(err.includes(`\nDid you mean '${text}'?\n`), `${line}\n${err}`)
   }
+  await type('service create -d --name shop_db web:1')
+  t.regex((await type('service ps db')).err, /\nDid you mean 'shop_db'\?\n/)
+  await type('service create -d --name blog_db web:1')
+  t.regex((await type('service ps db')).err, /\nDid you mean 'blog_db' or 'shop_db'\?\n/)
   t.false((await type('service inspect elephant')).err.includes('Did you mean'))
 })
 

@@ -4,7 +4,7 @@ import { rename, rm, stat } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { syncPath } from '../../base/durable-file.ts'
-import { ignoreErrno } from '../../base/errors.ts'
+import { hasErrno, ignoreErrno } from '../../base/errors.ts'
 import { CommandError, type Console } from '../parser/command.ts'
 import { openErrorText } from './input.ts'
 
@@ -57,6 +57,12 @@ export async function writeAtomically(
     if (!isSpecialFile) await moveIntoPlace(target, path)
   } catch (error) {
     if (!isSpecialFile) await rm(target, { force: true })
+    if (hasErrno(error, 'ENOSPC', 'EDQUOT')) {
+      const reason = hasErrno(error, 'EDQUOT') ? 'disk quota exceeded' : 'no space left on device'
+      throw new CommandError(
+        `cannot write ${path}: ${reason}; free some space, or choose a path on another disk`,
+      )
+    }
     const { syscall } = error as NodeJS.ErrnoException
     throw syscall === undefined ? error : new CommandError(openErrorText(path, error as Error))
   }

@@ -24,7 +24,7 @@ const ADVICE: Readonly<Record<string, Advice>> = {
   'compose ps': ['stack ps STACK', STACK_NOTE],
   'compose ls': ['stack ls'],
   'compose config': ['stack config --compose-file FILE'],
-  'compose logs': ['logs STACK_SERVICE'],
+  'compose logs': ['stack logs STACK', STACK_NOTE],
   'compose exec': ['exec -it STACK_SERVICE.1 COMMAND'],
   'compose restart': ['service update --force STACK_SERVICE'],
   'compose stop, compose kill, compose pause': ['service scale STACK_SERVICE=0'],

@@ -61,5 +61,10 @@ export async function suggestObject(client: ApiClient, message: string): Promise
     (groups) => groups,
   )
   const { kind = '', name = '' } = found ?? {}
-  return isKind(kind) ? suggestionText(name, await listNames(client, kind)) : ''
+  if (!isKind(kind)) return ''
+  const names = await listNames(client, kind)
+  // People often leave out the stack's prefix.
+  const prefixed = names.filter((candidate) => candidate.endsWith(`_${name}`)).toSorted()
+  if (prefixed.length === 0) return suggestionText(name, names)
+  return `\nDid you mean '${prefixed.join("' or '")}'?`
 }

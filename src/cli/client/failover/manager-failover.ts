@@ -20,6 +20,7 @@ const TIMEOUT_SECONDS = 10
 const LAST_TIMEOUT_SECONDS = 30
 
 const NO_LEADER = 'it has no leader'
+const NOT_RUNNING = 'its daemon is not running'
 
 interface Options {
   /** The CLI command, such as `service ls`. */
@@ -153,8 +154,11 @@ export class ManagerFailover implements Failover, Disposable {
     const advice = all.some(([, verdict]) => reasonOf(verdict) === OTHER_SWARM)
       ? 'If the swarm was created again, or its managers have other addresses'
       : 'If its managers have other addresses'
+    const start = all.some(([, verdict]) => reasonOf(verdict) === NOT_RUNNING)
+      ? 'Start the daemon on a manager: run `systemctl start skein` or `skein daemon` there.\n'
+      : ''
     throw new ConnectionError(
-      `Cannot connect to any manager of context "${name}":\n${reasonLines(verdicts)}` +
+      `Cannot connect to any manager of context "${name}":\n${reasonLines(verdicts)}${start}` +
         `${advice}, run: skein context update ${name} --host ssh://USER@HOST`,
     )
   }
@@ -197,7 +201,7 @@ function reasonLines(verdicts: ReadonlyMap<string, Verdict>): string {
 
 /** Reduces the output of `ssh`, or of the `skein` that it ran, to one phrase. */
 function shortReason(output: string): string {
-  if (output.includes('Cannot connect to the Skein daemon')) return 'its daemon is not running'
+  if (output.includes('Cannot connect to the Skein daemon')) return NOT_RUNNING
   const line = output.trim().split('\n').at(-1)?.trim() ?? ''
   return line.replace(/^ssh: (?:connect to host \S+ port \d+: )?/, '') || 'the connection was lost'
 }

@@ -56,7 +56,11 @@ export class Bundle {
     const byReason = Map.groupBy(this.#missing, ({ reason }) => this.#redactor.mask(reason))
     const paragraphs = [...byReason].map(([reason, parts]) => {
       const subjects = parts.map(({ subject }) => subject).toSorted()
-      return `  ${printableLine(subjects.join(', '))}\n    ${printableLine(reason)}\n`
+      const lines = reason
+        .trimEnd()
+        .split(/\r?\n/)
+        .map((line) => `    ${printableLine(line)}\n`)
+      return `  ${printableLine(subjects.join(', '))}\n${lines.join('')}`
     })
     return paragraphs.join('')
   }

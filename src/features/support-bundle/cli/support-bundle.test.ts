@@ -157,3 +157,9 @@ test('a message that quotes only the value of an argument is masked', (t) => {
   redactor.hide('--password=hunter2hunter2')
   t.is(redactor.mask('bad value hunter2hunter2'), 'bad value <hidden-1>')
 })
+
+test('a reason with several lines is printed as indented lines', (t) => {
+  const bundle = new Bundle()
+  bundle.addMissing('info.json', 'no manager:\n  a: down\u001b')
+  t.is(bundle.missingText(), '  info.json\n    no manager:\n      a: down\\u001b\n')
+})
