@@ -19,9 +19,21 @@ const EXEC_ARGUMENTS = /^(exec_\w+: \S*\s)[^]+/
 /** Template text in an expansion error, and a check's output as releases up to 0.3.0 report it. */
 const ERROR_DETAILS = /(unhealthy container: |expanding template )[^]*/
 
+/** A runtime quotes a command that it cannot run, which may be a whole command line by mistake. */
+const FAILED_COMMAND = /(exec: |executable file )(?!["`][\w./-]+["`])["`][^]*/
+const FAILURE =
+  /(?:(?:executable file )?not found(?: in \$PATH)?|no such file or directory|permission denied)/gi
+
 /** Masks the parts of a task's error, or of a text that ends with one, that may hold secrets. */
 export function redactError(text: string): string {
   return text.replace(ERROR_DETAILS, `$1${HIDDEN}`)
+}
+
+/** Masks a command that could not be run, unless it is only the name of a program. */
+export function redactFailedCommand(text: string): string {
+  return text.replace(FAILED_COMMAND, (rest, prefix: string) => {
+    return `${prefix}"${HIDDEN}": ${rest.match(FAILURE)?.at(-1) ?? 'failed'}`
+  })
 }
 
 /** Returns the reply with everything masked that `caller` may not see. */

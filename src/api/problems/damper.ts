@@ -1,6 +1,6 @@
 /**
  * Decides when the alert for a problem begins and ends. The timeline damps its entries in the same
- * way.
+ * way, but counts only the recurrences of a problem that is flapping.
  *
  * - It begins once the problem has lasted for `forMs`. Time without the problem is subtracted, so
  *   a problem that is present most of the time is reported even if it is often interrupted.
@@ -16,7 +16,7 @@
  */
 import { backoffMs } from '../../base/backoff.ts'
 import type { Alert as StoredAlert } from '../../store/tables/alerts.ts'
-import { redactError } from '../access/reader-view.ts'
+import { redactError, redactFailedCommand } from '../access/reader-view.ts'
 import { UNCLEAN_RESTART, type Problem } from './problem.ts'
 import { isOutage } from './severity.ts'
 
@@ -73,8 +73,8 @@ export function problemKey({ kind, subjectId }: Pick<Alert, 'kind' | 'subjectId'
 }
 
 /**
- * Returns the problems that are worth reporting, as a read-only user may see them. A node that
- * stays unconfirmed is reported as down, after the grace period that the operator chose.
+ * Returns the problems that are worth reporting, without the parts that may hold secrets. A node
+ * that stays unconfirmed is reported as down, after the grace period that the operator chose.
  */
 export function observedProblems(problems: readonly Problem[]): ObservedProblem[] {
   return problems
@@ -84,7 +84,7 @@ export function observedProblems(problems: readonly Problem[]): ObservedProblem[
       subjectId: SubjectID,
       subject: Subject,
       state: State,
-      reason: redactError(Reason),
+      reason: redactFailedCommand(redactError(Reason)),
       advice: Advice,
       awaitedTask: AwaitedTask,
     }))

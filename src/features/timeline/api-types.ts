@@ -37,6 +37,7 @@ export const ENTRY_KINDS = [
   'rollback-started',
   'rollback-completed',
   'rollback-paused',
+  'availability-changed',
   'leader-elected',
   'volume-failover',
   'standby-takeover',

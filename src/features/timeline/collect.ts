@@ -11,6 +11,7 @@ import type { NodeTimeline } from './entry.ts'
 import { mergeEntries, type MergedEntry, type Period } from './merge.ts'
 import { READ_METHOD } from './methods.ts'
 import type { NodeQuery } from './node-timeline.ts'
+import { FAILURES } from './unanswered.ts'
 
 const TIMEOUT_MS = 15_000
 const CONCURRENT_REQUESTS = 32
@@ -18,12 +19,6 @@ const CONCURRENT_REQUESTS = 32
 /** The limits on entries protect the memory of the manager that merges them. */
 const MANAGER_ENTRIES_MAX = 5_000
 const WORKER_ENTRIES_TOTAL = 30_000
-
-const FAILURES: Readonly<Record<string, string>> = {
-  UNAVAILABLE: 'it is unreachable',
-  TIMED_OUT: 'it did not respond in time',
-  UNIMPLEMENTED: 'it runs a release without a timeline, or is still starting',
-}
 
 export interface TimelineComponents {
   readonly readOwnTimeline: (query: NodeQuery) => Promise<NodeTimeline>
@@ -87,7 +82,7 @@ async function askOthers(
     const { hostname } = description
     const isManager = spec.Role === 'manager'
     const failure = (code: string, text = ''): UnansweredNodeJson => {
-      const Reason = FAILURES[code] ?? printableLine(text)
+      const Reason = FAILURES[code]?.one ?? printableLine(text)
       return { NodeID: id, Node: printableLine(hostname), Reason }
     }
     // A manager keeps a link to every node that it can reach.

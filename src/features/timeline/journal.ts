@@ -15,7 +15,7 @@ import type { EntryFiles } from './entry-files.ts'
 import { problemOf, type Occurrence, type Recorder, type StoredEntry } from './entry.ts'
 import { NO_BOOT, withCorrectedTimes } from './times.ts'
 
-/** An occurrence joins the entry of the last one if it follows within this time. */
+/** By default, an occurrence joins the entry of the last one if it follows within this time. */
 export const REPEAT_WINDOW_MS = 15 * 60_000
 
 /** Limits for the time between two writes of a growing count. */
@@ -93,17 +93,16 @@ export class Journal implements Recorder, AsyncDisposable {
     this.#enqueue(entry)
   }
 
-  recordRepeatable(occurrence: Occurrence): void {
+  recordRepeatable(occurrence: Occurrence, windowMs = REPEAT_WINDOW_MS): void {
     const next = this.#entryFor(occurrence)
     const series = this.#series.get(seriesKey(next))
     const { uptimeMs = -Infinity, spanMs: oldSpanMs = 0, count = 1 } = series?.entry ?? {}
     const spanMs = Math.max(oldSpanMs, next.uptimeMs - uptimeMs)
-    if (series === undefined || spanMs - oldSpanMs > REPEAT_WINDOW_MS) {
+    if (series === undefined || spanMs - oldSpanMs > windowMs) {
       this.#series.set(seriesKey(next), { entry: next, written: next })
       return this.#enqueue(next)
     }
-    const { message } = next
-    series.entry = { ...series.entry, message, spanMs, count: count + (next.count ?? 1) }
+    series.entry = { ...series.entry, spanMs, count: count + (next.count ?? 1) }
     this.#series.set(seriesKey(next), series)
     const waitMs = timeUntilRewriteMs(series)
     if (waitMs <= 0) return this.#rewrite(series)

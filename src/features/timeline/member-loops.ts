@@ -9,12 +9,15 @@ import type { StoreView } from '../../store/view.ts'
 import type { Journal } from './journal.ts'
 import { restartState, type Lifecycle } from './lifecycle.ts'
 import type { ProblemWatch } from './problem-watch.ts'
-import { occurrenceOf } from './swarm-changes.ts'
+import { RECORDED_TABLES, occurrenceOf } from './swarm-changes.ts'
 
 /** Listing the problems is not free, so changes cause it at most this often. */
 const PROBLEM_THROTTLE_MS = 2_000
 
 const CATCH_UP_POLL_MS = 2_000
+
+/** A node's elections share an entry only if each follows the last within this time. */
+const ELECTION_BURST_MS = 30_000
 
 export interface MemberSources {
   readonly api: ApiComponents
@@ -54,7 +57,7 @@ function changeLoop({ member: { store, raft }, journal, isCurrent }: Sources): L
     runsOn: 'managers',
     load: () => ({
       onChange(change) {
-        if (change.table !== 'services' && change.table !== 'slotVolumes') return
+        if (!RECORDED_TABLES.has(change.table)) return
         if (store.index <= replayedIndex || !isCurrent()) return
         const occurrence = occurrenceOf(store, change)
         if (occurrence !== undefined) journal.record(occurrence)
@@ -70,8 +73,8 @@ function electionLoop({ member: { store, raft }, journal }: MemberSources): Loop
     load() {
       const managers = store.list('nodes').filter(({ spec }) => spec.Role === 'manager')
       const message = `became the leader in term ${raft.term}`
-      if (managers.length > 1)
-        journal.recordRepeatable({ kind: 'leader-elected', severity: 'info', message })
+      const election = { kind: 'leader-elected', severity: 'info', message } as const
+      if (managers.length > 1) journal.recordRepeatable(election, ELECTION_BURST_MS)
       return {}
     },
   }

@@ -1,9 +1,13 @@
 /** Merges the nodes' entries into one timeline, in which everything appears once. */
+import { isLeaderless } from '../../api/problems/severity.ts'
 import { wallTimeText } from '../../base/clock.ts'
 import { printableData } from '../../base/printable.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { TimelineEntryJson } from './api-types.ts'
 import { problemOf, type SentEntry } from './entry.ts'
+
+/** Nodes that lose their leader for the same reason notice it within this time of each other. */
+const SAME_OUTAGE_MS = 15_000
 
 export interface NodeEntries {
   readonly nodeId: string
@@ -46,11 +50,16 @@ export function mergeEntries(nodes: readonly NodeEntries[], period: Period): Mer
     .flatMap((node) => node.entries.map((entry) => ({ node, entry, witnesses: new Set([node]) })))
     .filter(({ node, entry }) => node.isManager || !entry.isShared || !managerIds.has(entry.id))
     .toSorted((a, b) => a.entry.atMs - b.entry.atMs)
-  const open = new Map<string, OpenProblem>()
+  const open = new Map<string, Set<OpenProblem>>()
+  const openLike = ({ entry }: Item): Set<OpenProblem> => {
+    const problems = open.get(problemOf(entry)) ?? new Set()
+    open.set(problemOf(entry), problems)
+    return problems
+  }
   const seenIds = new Set<string>()
   const isNew = (item: Item): boolean => {
-    if (item.entry.kind === 'problem-began') return maybeBegin(open, item)
-    if (item.entry.kind === 'problem-ended') return maybeEnd(open, item)
+    if (item.entry.kind === 'problem-began') return maybeBegin(openLike(item), item)
+    if (item.entry.kind === 'problem-ended') return maybeEnd(openLike(item), item)
     if (seenIds.has(idOf(item))) return false
     seenIds.add(idOf(item))
     return true
@@ -61,9 +70,21 @@ export function mergeEntries(nodes: readonly NodeEntries[], period: Period): Mer
     .map(toMerged)
 }
 
-function maybeBegin(open: Map<string, OpenProblem>, item: Item): boolean {
-  const problem = open.get(problemOf(item.entry)) ?? { began: item, nodes: new Set() }
-  open.set(problemOf(item.entry), problem)
+/**
+ * Whether an entry is about an open problem of its kind and subject. A node that is cut off has no
+ * leader while the others may have one, so its entry must not hide their loss of the quorum.
+ */
+function isAbout({ began, nodes }: OpenProblem, { node, entry }: Item): boolean {
+  if (nodes.has(node) || !isLeaderless({ kind: entry.problem ?? '' })) return true
+  return entry.message === began.entry.message && entry.atMs - began.entry.atMs <= SAME_OUTAGE_MS
+}
+
+function maybeBegin(open: Set<OpenProblem>, item: Item): boolean {
+  const problem = open.values().find((each) => isAbout(each, item)) ?? {
+    began: item,
+    nodes: new Set(),
+  }
+  open.add(problem)
   problem.nodes.add(item.node)
   problem.began.witnesses.add(item.node)
   return problem.began === item
@@ -73,12 +94,12 @@ function maybeBegin(open: Map<string, OpenProblem>, item: Item): boolean {
  * A shared problem ends when the first manager says so, because one that was off finds out late.
  * Any other is a node's own view, and lasts while any node has it.
  */
-function maybeEnd(open: Map<string, OpenProblem>, item: Item): boolean {
-  const problem = open.get(problemOf(item.entry))
+function maybeEnd(open: Set<OpenProblem>, item: Item): boolean {
+  const problem = open.values().find((each) => isAbout(each, item))
   if (problem === undefined) return false
   problem.nodes.delete(item.node)
   if (problem.nodes.size > 0 && !(item.entry.isShared === true && item.node.isManager)) return false
-  open.delete(problemOf(item.entry))
+  open.delete(problem)
   item.began = problem.began
   problem.began.ended = item
   return true

@@ -4,7 +4,7 @@
  * own contact with the managers. It leaves its other problems open until it can judge them again.
  */
 import type { ApiComponents } from '../../api/components.ts'
-import { Damper, observedProblems, type Decision } from '../../api/problems/damper.ts'
+import { Damper, observedProblems, problemKey, type Decision } from '../../api/problems/damper.ts'
 import { listProblems, statusReport } from '../../api/problems/list-problems.ts'
 import { UNCLEAN_RESTART, type Problem } from '../../api/problems/problem.ts'
 import { isLeaderless, problemSeverity } from '../../api/problems/severity.ts'
@@ -14,6 +14,9 @@ import type { Journal } from './journal.ts'
 
 /** A shorter problem, such as the missing replicas of a starting service, is not recorded. */
 const SETTLE_MS = 10_000
+
+/** A problem is flapping if it begins more often than this. Only then does its end wait longer. */
+const FLAPPING = { count: 5, windowMs: 15 * 60_000 }
 
 /** Some problems begin or end without any change to the store, as failures age. */
 const POLL_MS = 60_000
@@ -38,8 +41,8 @@ interface Components extends LoopContext {
 export class ProblemWatch implements LoopBody {
   readonly #components: Components
   readonly #damper = new Damper(SETTLE_MS)
-  /** How often each open problem had returned when it began, by its kind and subject. */
-  readonly #recurrences = new Map<string, number>()
+  /** The problems that began within the window for flapping. */
+  #beginnings: { readonly key: string; readonly atMs: number }[] = []
   #isPoll = false
 
   constructor(components: Components) {
@@ -60,14 +63,17 @@ export class ProblemWatch implements LoopBody {
     const canJudge = (kind = ''): boolean => canJudgeAll || OWN_VIEW_KINDS.has(kind)
     if (state === 'active' && !controlAvailable) this.#abandonSharedProblems()
     const open = journal.openProblems().filter(({ problem }) => canJudge(problem))
+    const nowMs = api.clock.monotonicMs()
+    this.#beginnings = this.#beginnings.filter(({ atMs }) => nowMs - atMs < FLAPPING.windowMs)
     const { decisions, nextInMs } = this.#damper.observe(
       // A restart has an entry of its own.
       listed.filter(({ kind }) => canJudge(kind) && kind !== UNCLEAN_RESTART),
       open.map(({ id, problem: kind = '', subjectId }) => {
-        const recurrences = this.#recurrences.get(`${kind} ${subjectId}`) ?? 0
-        return { id, kind, subjectId, recurrences }
+        const key = problemKey({ kind, subjectId })
+        const count = this.#beginnings.filter((each) => each.key === key).length
+        return { id, kind, subjectId, recurrences: Math.max(0, count - FLAPPING.count) }
       }),
-      api.clock.monotonicMs(),
+      nowMs,
     )
     for (const decision of decisions) this.#record(decision, open)
     // Nothing announces that a replica has caught up.
@@ -95,7 +101,8 @@ export class ProblemWatch implements LoopBody {
     }
     const { kind: problem, subjectId, subject, state, reason } = decision.problem
     const counts = /^\d+\/\d+$/.test(state) ? ` (${state})` : ''
-    this.#recurrences.set(`${problem} ${subjectId}`, decision.recurrences)
+    const atMs = this.#components.api.clock.monotonicMs()
+    this.#beginnings.push({ key: problemKey(decision.problem), atMs })
     this.#components.journal.record({
       kind: 'problem-began',
       severity: problemSeverity(problem),
@@ -119,7 +126,6 @@ export class ProblemWatch implements LoopBody {
     { problem, subjectId, subject }: StoredEntry,
     { text, ...rest }: { agoMs: number; isShared: boolean | undefined; text: string },
   ): void {
-    this.#recurrences.delete(`${problem} ${subjectId}`)
     const entry = { problem, subjectId, subject, message: `${problem} ${text}`, ...rest }
     this.#components.journal.record({ kind: 'problem-ended', severity: 'info', ...entry })
   }

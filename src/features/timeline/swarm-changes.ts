@@ -1,12 +1,15 @@
-/** Finds the deployments and volume failovers in a change to the store. */
+/** Finds the deployments, volume failovers and changes of availability in a change to the store. */
 import { pluralise } from '../../base/wording.ts'
 import { durationText } from '../../formats/quantity.ts'
+import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import type { Change, StoreView } from '../../store/view.ts'
 import type { Occurrence } from './entry.ts'
 
 type Finding = Pick<Occurrence, 'kind' | 'severity' | 'message'>
+
+export const RECORDED_TABLES: ReadonlySet<string> = new Set(['services', 'slotVolumes', 'nodes'])
 
 const UPDATE_STATES: Readonly<Record<string, Finding>> = {
   completed: { kind: 'update-completed', severity: 'info', message: 'the update completed' },
@@ -33,6 +36,11 @@ export function occurrenceOf(
   if (change.table === 'services') {
     const subject = (change.after ?? change.before)?.spec.Name ?? ''
     const found = deployment(store, change)
+    return found && { ...found, ...shared, subjectId: change.id, subject }
+  }
+  if (change.table === 'nodes' && change.before && change.after) {
+    const subject = change.after.description.hostname
+    const found = availabilityChange(change.before, change.after)
     return found && { ...found, ...shared, subjectId: change.id, subject }
   }
   if (change.table !== 'slotVolumes' || !change.before || !change.after) return undefined
@@ -77,6 +85,13 @@ function updateText(before: Service, after: Service, fields: readonly string[]):
 /** The digest is shortened, but kept, because a tag can move. */
 function imageOf({ spec }: Service): string {
   return spec.TaskTemplate.ContainerSpec.Image.replace(/(sha256:[\da-f]{12})[\da-f]+$/, '$1')
+}
+
+function availabilityChange(before: Node, after: Node): Finding | undefined {
+  const [from, to] = [before.spec.Availability, after.spec.Availability]
+  if (from === to) return undefined
+  const message = `availability changed from ${from} to ${to}`
+  return { kind: 'availability-changed', severity: 'info', message }
 }
 
 /** A planned move takes the latest data along, and abandons nothing. */

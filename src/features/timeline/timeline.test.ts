@@ -3,6 +3,7 @@ import { appendFile, mkdtemp, readFile, readdir, rm, stat, writeFile } from 'nod
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test, { type ExecutionContext } from 'ava'
+import { observedProblems } from '../../api/problems/damper.ts'
 import { STAND_INS } from '../../api/testing/stand-ins.ts'
 import { EventLog } from '../../base/event-log.ts'
 import { silentLogger } from '../../base/log.ts'
@@ -26,6 +27,7 @@ import { restartProblems } from './problems.ts'
 import { RunMarker } from './run-marker.ts'
 import { occurrenceOf } from './swarm-changes.ts'
 import { watchClock, withCorrectedTimes } from './times.ts'
+import { unansweredWarnings } from './unanswered.ts'
 
 const HOUR_MS = 3_600_000
 const NIGHT_MS = Date.UTC(2026, 2, 1)
@@ -147,29 +149,72 @@ test('an alert from an earlier boot does not count as the alert about a restart'
   t.false(isRestartQueued(store, { nodeId: 'n', boot: 'b' }))
 })
 
+async function managerApi(onSurvey = () => 0) {
+  const swarm = new FakeSwarm(1)
+  await swarm.start(1, { spec: { ...nodeDraft('n0').spec, Role: 'manager' } })
+  const clocks = { offsets: () => [], refresh: () => Promise.resolve(void onSurvey()) }
+  const status = { nodeId: 'n0', state: 'active', controlAvailable: true, remoteManagers: [] }
+  const api = {
+    features: [],
+    pullPolicy: STAND_INS.pullPolicy,
+    swarm: {
+      status: () => ({ ...status, error: '' }),
+      leaderId: () => 'n0',
+      freshness: () => ({ isCurrent: true }),
+      reachability: () => 'reachable',
+    },
+    clock: swarm.clock,
+    context: () => ({ store: swarm.store, clocks }),
+    describe: () => nodeDraft('n0').description,
+  }
+  return { swarm, api }
+}
+
+test('only a flapping problem waits longer for its end to be recorded', async (t) => {
+  const { swarm, api } = await managerApi()
+  const journal = (await setUp(t)).open()
+  const found = { Kind: 'p', SubjectID: 's', Subject: 's', State: '', Reason: '', Advice: '' }
+  let [nowMs, isPresent] = [0, false]
+  const features = [
+    { problems: { kinds: ['p'], load: () => Promise.resolve(() => (isPresent ? [found] : [])) } },
+  ]
+  const clock = { monotonicMs: () => nowMs, wallMs: () => swarm.clock.wallMs() }
+  const { signal } = new AbortController()
+  const components = { api: { ...api, features, clock }, journal, signal, isCurrent: () => true }
+  const watch = new ProblemWatch(components as never)
+  const secondsUntilRecorded = async (next: boolean) => {
+    const startMs = nowMs
+    isPresent = next
+    for (; nowMs - startMs < HOUR_MS; nowMs += 10_000) {
+      await watch.pass()
+      if (journal.openProblems().some((each) => each.problem === 'p') === next) break
+    }
+    return (nowMs - startMs) / 1000
+  }
+  const waits = []
+  for (const pauseMs of [0, 0, 0, 0, 0, 0, 0, 15 * 60_000]) {
+    nowMs += pauseMs
+    await secondsUntilRecorded(true)
+    waits.push(await secondsUntilRecorded(false))
+  }
+  await journal.settled()
+  t.deepEqual(waits, [10, 10, 10, 10, 10, 20, 40, 10])
+})
+
+test('a command line that could not be run reaches neither entries nor alerts', (t) => {
+  const Reason = 'last error: executable file `tool --password=hunter2` not found in $PATH'
+  t.like(observedProblems([{ Kind: 'crash-loop', Reason } as never]), [
+    { reason: 'last error: executable file "******": not found in $PATH' },
+  ])
+})
+
 for (const [kind, expected] of [
   ['node-down', 1],
   ['clock-skew', 3],
 ] as const) {
   test(`while ${kind} is open, other nodes are asked in ${expected} of 3 checks`, async (t) => {
-    const swarm = new FakeSwarm(1)
-    await swarm.start(1)
     let surveys = 0
-    const clocks = { offsets: () => [], refresh: () => Promise.resolve(void (surveys += 1)) }
-    const status = { nodeId: 'n0', state: 'active', controlAvailable: true, remoteManagers: [] }
-    const api = {
-      features: [],
-      pullPolicy: STAND_INS.pullPolicy,
-      swarm: {
-        status: () => ({ ...status, error: '' }),
-        leaderId: () => 'n0',
-        freshness: () => ({ isCurrent: true }),
-        reachability: () => 'reachable',
-      },
-      clock: swarm.clock,
-      context: () => ({ store: swarm.store, clocks }),
-      describe: () => nodeDraft('n0').description,
-    }
+    const { api } = await managerApi(() => (surveys += 1))
     const journal = (await setUp(t)).open()
     journal.record({ ...CRASH, kind: 'problem-began', problem: kind })
     await journal.settled()
@@ -221,6 +266,17 @@ test('a night of crashes is one entry and few writes, and leaves no timer', asyn
   journal.recordRepeatable(CRASH)
   await journal.settled()
   t.is((await stored()).length, 2)
+})
+
+test('only a burst shares an entry, which keeps its first message', async (t) => {
+  const { open, clock, stored } = await setUp(t)
+  const journal = open()
+  for (const [term, pauseMs] of [5_000, 60_000, 0].entries()) {
+    journal.recordRepeatable({ ...CRASH, kind: 'leader-elected', message: `term ${term}` }, 30_000)
+    await clock.advance(pauseMs)
+  }
+  await journal.settled()
+  t.like(await stored(), [{ message: 'term 0', count: 2 }, { message: 'term 2' }])
 })
 
 test('damage loses only the lines that it touches, and is shown', async (t) => {
@@ -352,6 +408,42 @@ test('a problem appears once, and ends when the first manager saw it end', (t) =
 
 test("a problem of the nodes' own views lasts while any of them has it", (t) => {
   t.is(merged({ a: problem(false, 10, 20), w: problem(false, 11, 30) }), 'a:began@10 w:ended@30')
+})
+
+function leaderless(message: string, beganMs: number, endedMs: number): SentEntry[] {
+  return [
+    entry(beganMs, { kind: 'problem-began', problem: 'quorum-lost', message }),
+    entry(endedMs, { kind: 'problem-ended', problem: 'quorum-lost' }),
+  ]
+}
+
+test("a node that was cut off does not hide another's loss of the quorum", (t) => {
+  const a = leaderless('x', 0, 90_000)
+  const withB = (message: string, ms: number) => merged({ a, b: leaderless(message, ms, 80_000) })
+  t.is(withB('x', 53_000), 'a:began@0 b:began@53000 b:ended@80000 a:ended@90000')
+  t.is(withB('y', 5), 'a:began@0 b:began@5 b:ended@80000 a:ended@90000')
+  t.is(withB('x', 5), 'a:began@0 a:ended@90000')
+})
+
+test('the warning about missing entries agrees with the number of nodes', (t) => {
+  const nodes = ['a', 'c'].map((Node) => ({ NodeID: Node, Node, Reason: 'it is unreachable' }))
+  t.deepEqual([nodes, nodes.slice(1)].flatMap(unansweredWarnings), [
+    'the entries of a and c are missing (they are unreachable)',
+    'the entries of c are missing (it is unreachable)',
+  ])
+})
+
+test("a change of a node's availability is a shared entry, and its other changes are none", (t) => {
+  const store = { index: 1, get: () => undefined, audit: () => [] }
+  const [active, drained] = ['active', 'drain'].map((Availability) => ({
+    spec: { Availability },
+    description: { hostname: 'a' },
+  }))
+  const found = (before: unknown, after: unknown) =>
+    occurrenceOf(store, { table: 'nodes', id: 'n', before, after } as never)
+  const message = 'availability changed from active to drain'
+  t.like(found(active, drained), { id: 'n-1', isShared: true, subject: 'a', message })
+  t.is(found(drained, drained) ?? found(undefined, active) ?? found(active, undefined), undefined)
 })
 
 test("a deployment appears once, and a worker cannot replace or end a manager's entry", (t) => {

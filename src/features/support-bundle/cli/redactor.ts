@@ -2,7 +2,7 @@
  * Keeps secrets out of the text that a bundle includes. An error message can quote anything, so the
  * redactor remembers each value that an allow-list hid, and masks it in messages too.
  */
-import { redactError } from '../../../api/access/reader-view.ts'
+import { redactError, redactFailedCommand } from '../../../api/access/reader-view.ts'
 import { HIDDEN } from '../../../http/callers.ts'
 import { withoutPasswords } from '../../../store/specs/local-volume.ts'
 
@@ -16,11 +16,6 @@ const URL_PARTS = /\b([a-z][a-z\d+]{0,15}:\/\/)(?:[^\s/]*@)?([^\s/?#"']*)([/?#][
 /** Anything else in the place of a host may be the start of a password that has a slash. */
 const HOST = /^(?:[\w.<>-]*|\[[\da-f:.]+\])(?::\d{1,5})?[.,:;)]*$/i
 const SWARM_KEY = /\b(SWM[A-Z]{3}-)[\w+/=-]+/g
-
-/** A runtime quotes a command that it cannot run, which may be a whole command line by mistake. */
-const FAILED_COMMAND = /(exec: |executable file )(?!["`][\w./-]+["`])["`][^]*/
-const FAILURE =
-  /(?:(?:executable file )?not found(?: in \$PATH)?|no such file or directory|permission denied)/gi
 
 /** The error of a mount quotes the volume's device, and the reason may repeat it. */
 const MOUNT_DEVICE = /\bvolume "[^"]*": \w+ ((?:\S*:)?\/.+?): /
@@ -98,10 +93,7 @@ export class Redactor {
 /** Masks what can be recognised by its form. Of a URL, only the scheme and the host remain. */
 export function maskCredentials(text: string): string {
   const device = MOUNT_DEVICE.exec(text)?.[1]
-  const masked = (device === undefined ? text : text.replaceAll(device, HIDDEN))
-    .replace(FAILED_COMMAND, (rest, prefix: string) => {
-      return `${prefix}"${HIDDEN}": ${rest.match(FAILURE)?.at(-1) ?? 'failed'}`
-    })
+  const masked = redactFailedCommand(device === undefined ? text : text.replaceAll(device, HIDDEN))
     .replaceAll(URL_PARTS, (url, scheme: string, host: string, path?: string) => {
       if (scheme === 'unix://') return url
       if (!HOST.test(host)) return scheme + HIDDEN

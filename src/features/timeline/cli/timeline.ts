@@ -1,5 +1,4 @@
 /** `skein timeline` prints what has happened in the swarm. */
-import { nameList } from '../../../base/wording.ts'
 import { TIMESTAMP_EXAMPLES, toUnixSeconds } from '../../../cli/flags/timestamp.ts'
 import { localDateTime } from '../../../cli/output/local-time.ts'
 import { isTable, printRows, type Row } from '../../../cli/output/table.ts'
@@ -7,6 +6,7 @@ import type { Arguments } from '../../../cli/parser/arguments.ts'
 import { FORMAT_FLAG, type Command, type CommandContext } from '../../../cli/parser/command.ts'
 import { durationText } from '../../../formats/quantity.ts'
 import type { TimelineEntryJson, TimelineJson } from '../api-types.ts'
+import { unansweredWarnings } from '../unanswered.ts'
 
 const DEFAULT_PERIOD = '24h'
 const COLUMNS = ['Time', 'Node', 'Kind', 'Subject', 'Message'] as const
@@ -94,11 +94,7 @@ function detailOf({ Kind, Time, BeganAt, EndedAt, Count, LastAt }: TimelineEntry
 }
 
 function warningsOf({ Entries, Unanswered, Warnings }: TimelineJson, args: Arguments): string[] {
-  const missing = [...Map.groupBy(Unanswered, ({ Reason }) => Reason)].map(([reason, nodes]) => {
-    const names = nodes.map(({ Node }) => Node)
-    return `the entries of ${nameList(names, 20)} are missing (${reason})`
-  })
   const isUncertain = isTable(args) && Entries.some(({ TimeUncertain }) => TimeUncertain)
   const legend = "a time with ? is the earliest possible one, because the node's clock was not set"
-  return [...missing, ...Warnings, ...(isUncertain ? [legend] : [])]
+  return [...unansweredWarnings(Unanswered), ...Warnings, ...(isUncertain ? [legend] : [])]
 }
