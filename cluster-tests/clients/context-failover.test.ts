@@ -64,9 +64,9 @@ test.serial('a laptop keeps working after its first manager dies during a write'
 
 test.serial('a context passes over hosts that cannot serve its swarm (long)', async (t) => {
   await using swarm = new TestSwarm(3, 152)
-  const [first, stranger, last] = [swarm.node(0), swarm.node(1), swarm.node(2)]
+  const [first, outsider, last] = [swarm.node(0), swarm.node(1), swarm.node(2)]
   await swarm.start()
-  await Promise.all([skeinOk(first, 'swarm', 'init'), skeinOk(stranger, 'swarm', 'init')])
+  await Promise.all([skeinOk(first, 'swarm', 'init'), skeinOk(outsider, 'swarm', 'init')])
   await swarm.join(last, 'manager')
   await using laptop = new Laptop(swarm)
   await Promise.all([laptop.start(), saveOldFiles(laptop)])

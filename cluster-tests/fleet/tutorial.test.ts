@@ -155,12 +155,12 @@ serial('a CI job previews and deploys a change while the first manager is down',
 })
 
 serial('a CI job fails on a wrong host key, a failed migration and a rollback', async (t) => {
-  const stranger = await runJob(
+  const unknownHost = await runJob(
     '',
     'MANAGERS=ci@198.51.100.2 SSH_KNOWN_HOSTS="198.51.100.2 $(cat ci-key.pub)"',
   )
-  t.is(stranger.status, 1)
-  t.regex(stranger.stderr, /host key/i)
+  t.is(unknownHost.status, 1)
+  t.regex(unknownHost.stderr, /host key/i)
 
   const tasks = await tasksOf('notes_web', 'ID')
   await reader.run(`echo 'throw new Error("broken release")' >checkout/server.js`)

@@ -18,7 +18,7 @@ export interface KnownMachine {
   readonly name: string
   /** `ssh://[USER@]HOST[:PORT]` */
   readonly host: string
-  /** The same with the daemon's socket, if that is not the default. */
+  /** The address with the daemon's socket, if that is not the default. */
   readonly daemonHost?: string | undefined
   /** True once `machine rm` has started, so that it can continue once the node is removed. */
   readonly isLeaving?: boolean

@@ -36,8 +36,8 @@ export class Redactor {
     if (known !== undefined) return known
     const placeholder = `<hidden-${++this.#count}>`
     // A message may quote only the value of an argument such as `--password=VALUE`.
-    const texts = [value, ...(/^[\w.-]+=([^]+)/.exec(value)?.slice(1) ?? [])]
-    const forms = texts.flatMap((text) => [text, JSON.stringify(text).slice(1, -1)])
+    const quotable = [value, ...(/^[\w.-]+=([^]+)/.exec(value)?.slice(1) ?? [])]
+    const forms = quotable.flatMap((text) => [text, JSON.stringify(text).slice(1, -1)])
     for (const form of new Set(forms.filter((text) => !this.#placeholders.has(text)))) {
       this.#placeholders.set(form, placeholder)
       const start = form.slice(0, SHORT_LENGTH)
