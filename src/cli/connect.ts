@@ -88,10 +88,13 @@ async function runOnAnyManager(
   for (const { name, path } of namedObjects(command, invocation.args)) {
     await failover.socketPath()
     if (client.host === hosts.first || !(await isLocalObject(client, path))) continue
-    throw new CommandError(
-      `"${name}" is local to ${client.host}, but context ` +
-        `"${hosts.name}" means ${hosts.first}. To use it anyway, run: skein -H ${client.host} ${command} ...`,
-    )
+    const problem = command.startsWith('volume ')
+      ? `"${name}" is not the one live volume of a service, so it depends on the node, and`
+      : `"${name}" is local to ${client.host}, but`
+    const advice = command.startsWith('volume ')
+      ? `To choose a node, add --node; see: skein volume ls --all-nodes`
+      : `To use it anyway, run: skein -H ${client.host} ${command} ...`
+    throw new CommandError(`${problem} context "${hosts.name}" means ${hosts.first}. ${advice}`)
   }
   return await runWith(invocation, {
     ...context,

@@ -29,14 +29,15 @@ async function laptop(t, fallback) {
   return { home, hosts, type, plug, swarmId }
 }
 
-test("another manager's own volumes are neither listed nor saved", async (t) => {
+test("another manager's own volumes are not listed, saved or restored", async (t) => {
   const other = await daemon(t)
   await skein(other, 'volume', 'create', 'data')
   const { home, type } = await laptop(t, other)
   t.like(await type('volume ls -q'), { exitCode: 1, out: '' })
   const backup = await type(`volume backup -o ${home}/data.tar data`)
   t.is(backup.exitCode, 1)
-  t.regex(backup.err, /"data" is local to unix:/)
+  t.regex(backup.err, /"data" is not the one live volume/)
+  t.regex((await type('volume restore --snapshot latest data')).err, /not the one live volume/)
   t.false(existsSync(`${home}/data.tar`))
 })
 

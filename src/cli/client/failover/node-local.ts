@@ -26,9 +26,10 @@ export function isNodeLocal(command: string, args: Arguments): boolean {
     case 'volume ls':
       return !args.flag('all-nodes')
     case 'volume inspect':
-    case 'volume restore':
     case 'volume rm':
       return !args.has('node')
+    case 'volume restore':
+      return !args.has('node') && !args.has('snapshot')
     default:
       return NODE_LOCAL.has(name)
   }
@@ -60,21 +61,23 @@ export function namedObjects(command: string, args: Arguments): NamedObject[] {
     case 'network rm':
       return objectsAt('/networks/*', positionals)
     case 'volume backup':
+    case 'volume restore':
       return objectsAt('/skein/volumes/*/locations', args.has('node') ? [] : positionals)
     default:
       return []
   }
 }
 
-/** Whether `path` is a standalone container, or a network or volume that no service owns. */
+/** Whether `path` is a standalone container, a local network, or a volume that is not live. */
 export async function isLocalObject(client: ApiClient, path: string): Promise<boolean> {
   try {
     const { Scope, Config, Locations, NodeID } = (await client.get(path)) as ObjectJson
     if (Scope !== undefined) return Scope === 'local'
     if (Locations === undefined) return Config?.Labels?.['com.docker.swarm.task.id'] === undefined
     const own = Locations.find((location) => location.NodeID === NodeID)
-    if (own === undefined) return false
-    return own.Role === 'standalone' || Locations.every(({ Role }) => Role !== 'live')
+    const live = Locations.filter(({ Role }) => Role === 'live')
+    // Without one live volume on a node that is up, a command would fall back to this node's own.
+    return own?.Role === 'standalone' || live.length !== 1 || live[0]?.NodeState !== 'up'
   } catch (error) {
     if (!(error instanceof ApiError)) throw error
     // A manager on 0.3.0 cannot locate volumes, and would save its own. Otherwise, the command
