@@ -69,11 +69,14 @@ function deployment(
   return { kind: 'service-updated', severity: 'info', message: updateText(before, after, fields) }
 }
 
+/** The message describes the first two in words. The others only count a job's runs. */
+const UNLISTED_FIELDS = new Set(['Image', 'Replicas', 'jobStatus', 'iteration', 'lastExecution'])
+
 function updateText(before: Service, after: Service, fields: readonly string[]): string {
   const replicas = after.spec.Mode?.Replicated?.Replicas
   const isScaled = replicas !== undefined && replicas !== before.spec.Mode?.Replicated?.Replicas
   const hasNewImage = imageOf(before) !== imageOf(after)
-  const others = fields.filter((field) => !['Image', 'Replicas', 'jobStatus'].includes(field))
+  const others = fields.filter((field) => !UNLISTED_FIELDS.has(field))
   const parts = [
     ...(hasNewImage ? [`updated to ${imageOf(after)}`] : []),
     ...(isScaled ? [`scaled to ${pluralise(replicas, 'replica')}`] : []),
