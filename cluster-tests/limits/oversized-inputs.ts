@@ -153,7 +153,7 @@ export const REQUESTS: LimitCases<ApiRequest> = {
 
 /** Oversized stack files. A number stands for a file of that many zero bytes. */
 export const STACKS: LimitCases<string | number> = {
-  'a gigabyte': [() => 2 ** 30, /the limit is 16777216/],
+  'a gigabyte': [() => 2 ** 30, /larger than 16777216 bytes/],
   'three million values': [() => `x-list:\n${'- a\n'.repeat(3e6)}`, /more than 200000 values/],
   'three million values on one line': [
     () => `x-list: [${'a,'.repeat(3e6)}]`,
