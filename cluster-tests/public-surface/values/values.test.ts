@@ -21,6 +21,11 @@ const INTENDED: readonly { readonly difference: RegExp; readonly guide: string }
     guide: 'without `image` returns 400 instead of 404',
   },
   { difference: /\.Plugins\.Log\b/, guide: '`Plugins.Log` in `info` lists `journald`' },
+  {
+    difference:
+      /^errors: POST \/skein\/(?:bundles|dry-run|validate)\b.* body\.message: .*invalid_type/,
+    guide: 'An invalid request body gets a sentence instead of the validator',
+  },
 ]
 
 const recording = readFileSync(join(TESTDATA, `${RELEASE}.json`), 'utf8')
