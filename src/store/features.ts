@@ -159,6 +159,18 @@ const FIRST_FORMATS = {
   logRanges: 4,
   /** Nodes obey the log driver `journald`. Older ones only keep the log. */
   journald: 4,
+  /** A service can have replicas at each site. Older leaders would place them anywhere. */
+  siteReplicas: 4,
+  /** Traffic can be kept within a site. Older nodes would balance it across all sites. */
+  siteLocality: 4,
+  /** Templates can read node labels. Older nodes would fail to start such a task. */
+  nodeLabelTemplates: 4,
+  /** An update can begin with canaries. Older leaders would update every task. */
+  canaries: 4,
+  /** The store has the channels of bundles that the swarm follows. */
+  channels: 4,
+  /** The store has join tokens that give a node labels. Older managers do not accept them. */
+  labelledTokens: 4,
 } as const
 
 export type Feature = keyof typeof FIRST_FORMATS

@@ -71,6 +71,12 @@ test('each feature is available in its own format and all later ones, even unkno
     'restartAlerts',
     'logRanges',
     'journald',
+    'siteReplicas',
+    'siteLocality',
+    'nodeLabelTemplates',
+    'canaries',
+    'channels',
+    'labelledTokens',
   ])
   t.deepEqual(missingFeatures(LATEST_FORMAT), [])
   t.deepEqual(missingFeatures(LATEST_FORMAT + 1), [])

@@ -2,7 +2,7 @@
 import { blockContains, formatIp, ipBlock, parseIp, parseIpBlock } from '../../base/ip-block.ts'
 import type { IpBlock } from '../../base/ip-block.ts'
 import type { Node } from '../tables/nodes.ts'
-import { SITE_LABEL } from './node-labels.ts'
+import { siteOf } from './node-labels.ts'
 
 export const FLOATING_LABEL = 'skein.floating-ip'
 
@@ -41,10 +41,6 @@ export function floatingLabelProblem(node: Labelled, nodes: readonly Node[]): st
     return `label ${FLOATING_LABEL}: ${reason}; choose one that no machine at the site uses`
   }
   return undefined
-}
-
-export function siteOf({ spec }: Labelled): string {
-  return spec.Labels?.[SITE_LABEL] ?? ''
 }
 
 function owns({ advertiseHost, description }: Node, address: string): boolean {

@@ -28,6 +28,19 @@ export function isMetered({ spec }: Pick<Node, 'spec'>): boolean {
   return spec.Labels?.[LINK_LABEL] === METERED
 }
 
+/** The name of a node's site, or '' if the node has none or is unknown. */
+export function siteOf(node: Pick<Node, 'spec'> | undefined): string {
+  return node?.spec.Labels?.[SITE_LABEL] ?? ''
+}
+
+/** A task that is bound to a site still belongs to it after its node has been given another label. */
+export function siteOfTask(
+  task: { readonly site?: string },
+  node: Pick<Node, 'spec'> | undefined,
+): string {
+  return task.site ?? siteOf(node)
+}
+
 type NodeLabels = Readonly<Record<string, string>>
 
 /**

@@ -191,6 +191,8 @@ export interface Task extends StoredObject {
   readonly partition?: TaskContract
   /** Requires the `standbys` feature. */
   readonly standby?: TaskStandby
+  /** The only site at which the task may run. Requires the `siteReplicas` feature. */
+  readonly site?: string
   /**
    * Set if the task is prepared while its predecessor runs (`specs/task-handover.ts`). Requires the
    * `handovers` feature.
@@ -281,6 +283,7 @@ export const TASK_FIELDS = {
   secretKeys: maybe(record),
   reload: maybe(fields({ specVersion: natural, signal: text })),
   handover: maybe(record),
+  site: maybe(text),
   standby: maybe(
     fields({ pairId: identifier, partnerNodeId: identifier, turn: natural, delayMs: natural }),
   ),
