@@ -10,6 +10,7 @@ import type { AddressWatch } from './address-watch.ts'
 import type { AppliedProgress } from './drain/progress.ts'
 import type { BalancerFailure, LoadBalancer, ServerChange, VirtualServer } from './interfaces.ts'
 import type { OwnTasks } from './own-tasks.ts'
+import { FallbackDrains } from './servers/fallback-drains.ts'
 import { ServerDerivation } from './servers/server-derivation.ts'
 import { StoreFollower } from './store-follower.ts'
 import { TimeSlices } from '../base/time-slices.ts'
@@ -72,6 +73,7 @@ export class NetworkReconciler {
   readonly #components: NetworkComponents
   readonly #derivation: ServerDerivation
   readonly #follower: StoreFollower
+  readonly #drains: FallbackDrains
   /** Whether the full desired state has been applied once. */
   #hasApplied = false
   #failures: readonly BalancerFailure[] = []
@@ -82,9 +84,14 @@ export class NetworkReconciler {
     this.#components = components
     const { store, ownTasks, links, clock, balancer, addressWatch } = components
     const { hasVirtualAddresses } = balancer
+    this.#drains = new FallbackDrains(clock, (serviceId) => {
+      this.#derivation.onDrainExpired(serviceId)
+      this.#follower.markDirty()
+    })
     const derivation = new ServerDerivation(
       {
         store,
+        drains: this.#drains,
         slices: new TimeSlices(clock),
         ownTasks: ownTasks && (() => ownTasks.tasks()),
         linkTo: links && ((id) => links.linkTo(id)),
@@ -113,6 +120,7 @@ export class NetworkReconciler {
   async stop(): Promise<void> {
     this.#unsubscribe?.()
     await this.#follower.stop()
+    this.#drains.close()
     this.#addressPoll?.cancel()
   }
 

@@ -69,6 +69,7 @@ export function isSameTask(a: Task | undefined, b: Task | undefined): boolean {
     a.id === b?.id &&
     a.serviceId === b.serviceId &&
     a.nodeId === b.nodeId &&
+    a.site === b.site &&
     a.desiredState === b.desiredState &&
     a.status.state === b.status.state &&
     a.status.health === b.status.health &&

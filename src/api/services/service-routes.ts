@@ -17,6 +17,7 @@ import { droppedOptionWarnings } from '../../control/commands/mounts.ts'
 import { pinAdvice, volumeLabelWarnings } from '../../control/volumes/volume-labels.ts'
 import { earlierVersionWarnings } from '../../control/commands/file-references.ts'
 import { limitationWarnings } from '../../control/commands/limitations.ts'
+import { localityWarnings } from '../../control/commands/locality-warnings.ts'
 import { networkWarnings } from '../../control/commands/network-warnings.ts'
 import { portAddressWarnings } from '../../control/commands/port-addresses.ts'
 import { sctpWarnings } from '../../control/commands/sctp-ports.ts'
@@ -131,6 +132,7 @@ async function create(components: ApiComponents, request: ApiRequest): Promise<R
     ...pinned.warnings,
     ...specWarnings(store, spec),
     ...limitationWarnings(store, spec),
+    ...localityWarnings(store, spec),
     ...portAddressWarnings(store, spec),
     ...pinAdvice(store, spec),
     ...(await checkServiceBackups(store, spec)),
@@ -186,6 +188,7 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
     ...droppedOptionWarnings(service.spec, spec),
     ...(await checkServiceBackups(store, resulting, service.spec)),
     ...limitationWarnings(store, resulting),
+    ...localityWarnings(store, resulting),
     ...portAddressWarnings(store, resulting, service.spec),
     ...(rollback ? earlierVersionWarnings(store, resulting) : autoscaleWarnings(store, specs)),
     ...scheduleWarnings(resulting, { current: service.spec, isSkeinClient: request.isSkeinClient }),

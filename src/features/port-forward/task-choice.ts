@@ -3,36 +3,50 @@ import type { ApiComponents } from '../../api/components.ts'
 import { requireManager } from '../../api/access/manager.ts'
 import { findService } from '../../api/lookup.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { siteScope } from '../../network/servers/site-scope.ts'
 import { shownTasks } from '../../store/specs/standby.ts'
+import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 
 /**
  * Returns the running tasks of a service or task reference. The order is stable, so that the
- * connections of one client reach the same replica for as long as it works.
+ * connections of one client reach the same replica for as long as it works. A service's locality
+ * applies as for any other caller on this node, but not to a task that the user has named.
  * @throws NOT_MANAGER, NOT_FOUND, FAILED_PRECONDITION if no task is running
  */
 export function runningTasks(components: ApiComponents, reference: string): [Task, ...Task[]] {
   const { store, nodeId } = requireManager(components)
-  const tasks = serviceTasks(store, reference) ?? namedTask(components, store, reference)
+  const service = namedService(store, reference)
+  const scope = service && siteScope(store, nodeId, service)
+  const tasks = service
+    ? shownTasks(store.find('tasks', 'serviceId', service.id))
+    : namedTask(components, store, reference)
   const rank = (task: Task): number => {
-    if (task.desiredState !== 'running') return 3
+    if (task.desiredState !== 'running') return 4
+    if (task.status.health === 'unhealthy') return 3
     if (task.nodeId === nodeId) return 0
-    return components.swarm.reachability(task.nodeId) === 'unreachable' ? 2 : 1
+    if (components.swarm.reachability(task.nodeId) === 'unreachable') return 3
+    return scope?.prefers(task) === false ? 2 : 1
   }
-  const [first, ...others] = tasks
+  const running = tasks
     .filter((task) => task.status.state === 'running')
     .filter((task) => store.get('nodes', task.nodeId)?.status.state !== 'down')
     .toSorted((a, b) => rank(a) - rank(b) || a.slot - b.slot || a.id.localeCompare(b.id))
+  const [first, ...others] = running.filter((task) => scope?.admits(task) ?? true)
   if (first !== undefined) return [first, ...others]
-  const service = tasks[0]?.serviceName ?? reference
-  const message = `${reference} has no running task; to see why, run: skein explain ${service}`
+  const name = tasks[0]?.serviceName ?? reference
+  const message =
+    running.length === 0
+      ? `${reference} has no running task; to see why, run: skein explain ${name}`
+      : `${reference} has skein.locality=site and no running task at this node's site; ` +
+        `name one of the tasks from: skein service ps ${name}`
   throw new SwarmError('FAILED_PRECONDITION', message)
 }
 
-function serviceTasks(store: StoreView, reference: string): readonly Task[] | undefined {
+function namedService(store: StoreView, reference: string): Service | undefined {
   try {
-    return shownTasks(store.find('tasks', 'serviceId', findService(store, reference).id))
+    return findService(store, reference)
   } catch (error) {
     if (isSwarmError(error, 'NOT_FOUND')) return undefined
     throw error

@@ -81,6 +81,7 @@ export class DnsService {
       store,
       slices: new TimeSlices(clock),
       ownTasks: () => ownTasks.tasks(),
+      hostDomains: () => resolvConf.searchDomains(),
       linkTo: links && ((id: string) => links.linkTo(id)),
     }
     const names = new Names(sources, options, keeper && new KeeperNameSync(keeper, ipv6Of))

@@ -13,16 +13,20 @@ import { hasNoOutsideAccess, networkRules } from '../../policy/network/restricti
 import { taskWorkload } from '../../policy/workload.ts'
 import { ipv4Range, isInRange, parseIpv4 } from '../../base/ipv4.ts'
 import type { Network } from '../../store/tables/networks.ts'
+import type { Node } from '../../store/tables/nodes.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { Change, Commit, StoreView } from '../../store/view.ts'
 import { isIpv6Network } from '../../store/ipv6.ts'
 import { TaskSnapshot } from '../own-tasks.ts'
 import type { TimeSlices } from '../../base/time-slices.ts'
 import type { LinkState } from '../servers/usable-links.ts'
+import { changesOwnSite } from '../servers/site-scope.ts'
 import { Claims } from './claims.ts'
 import { containerScopeId, containerNames, indexNetworkScopes } from './container-names.ts'
+import { SearchDomains } from './search-domains.ts'
 import { hasStarted, mergeEntries, nameKey, buildServiceNames } from './service-names.ts'
 import type { NameEntry, ServiceNames, NameContext } from './service-names.ts'
+import { siteOf } from '../../store/specs/node-labels.ts'
 import { STACK_LABEL } from '../../store/specs/spec.ts'
 
 /** The inputs that names are derived from. */
@@ -32,6 +36,8 @@ export interface NamesSources {
   /** This node's local view of its tasks. If omitted, they are read from the store. */
   readonly ownTasks?: () => readonly Task[]
   readonly linkTo?: NameContext['linkTo']
+  /** Returns the search domains that containers inherit from the host. */
+  readonly hostDomains?: () => readonly string[]
 }
 
 /** Identifies the node and its networking capabilities. */
@@ -85,6 +91,10 @@ export class Names {
   /** This node's tasks, by address. */
   #callers: ReadonlyMap<string, Caller> = new Map()
   readonly #ownTasks: TaskSnapshot
+  readonly #searchDomains = new SearchDomains(() => [
+    ...(this.#sources.hostDomains?.() ?? []),
+    ...this.#ownTasks.all.flatMap(({ spec }) => spec.ContainerSpec.DNSConfig?.Search ?? []),
+  ])
   /**
    * IDs of the services and attachments whose names must be derived again. Removed objects are not
    * kept here, because queries may be rare and their IDs would pile up.
@@ -193,6 +203,7 @@ export class Names {
 
   #onChange(change: Change): void {
     if (this.#affectsRules(change)) this.#ownTasks.markStale()
+    if (changesOwnSite(this.#sources.store, this.#options.nodeId, change)) this.#isAllStale = true
     switch (change.table) {
       case 'services':
         this.#invalidateOwner(change.id)
@@ -205,11 +216,7 @@ export class Names {
         this.#ownTasks.markStale()
         return
       case 'nodes':
-        if (
-          change.before?.status.state !== change.after?.status.state ||
-          change.before?.description.hostname !== change.after?.description.hostname
-        )
-          this.#invalidateTasksOn(change.id)
+        if (summarise(change.before) !== summarise(change.after)) this.#invalidateTasksOn(change.id)
         return
       case 'networks':
         // Networks rarely change, and their settings affect many names.
@@ -286,6 +293,7 @@ export class Names {
     const changed = this.#ownTasks.refresh()
     if (changed === undefined) return
     for (const { serviceId } of changed) this.#stale.add(serviceId)
+    for (const serviceId of this.#searchDomains.refresh()) this.#stale.add(serviceId)
     const callers = new Map<string, Caller>()
     for (const task of this.#ownTasks.all.filter(hasStarted)) {
       const { Nameservers: servers = [] } = task.spec.ContainerSpec.DNSConfig ?? {}
@@ -351,9 +359,10 @@ export class Names {
     const { store, ownTasks } = this.#sources
     const service = store.get('services', id)
     const own = ownTasks && this.#ownTasks.forService(id)
-    return (
-      service && buildServiceNames({ ...this.#options, store, own, linkTo: this.#linkTo }, service)
-    )
+    this.#searchDomains.release(id)
+    const searchDomains = (): readonly string[] => this.#searchDomains.use(id)
+    const context = { ...this.#options, store, own, linkTo: this.#linkTo, searchDomains }
+    return service && buildServiceNames(context, service)
   }
 
   #containerNames(id: string): ServiceNames | undefined {
@@ -364,6 +373,11 @@ export class Names {
     const isLost = isDown && found.nodeId !== this.#options.nodeId
     return isLost ? undefined : containerNames(found, this.#networks)
   }
+}
+
+/** Summarises the node fields that affect names. */
+function summarise(node: Node | undefined): string {
+  return JSON.stringify([node?.status.state, node?.description.hostname, siteOf(node)])
 }
 
 function isInAnySubnet(networks: readonly Network[], address: string): boolean {

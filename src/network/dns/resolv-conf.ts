@@ -3,9 +3,11 @@
  * it changes, since DHCP rewrites it. Servers on loopback are usable, because the resolver queries
  * them from the host's namespace. Source: resolv.conf(5).
  */
+import { readFileSync } from 'node:fs'
 import { readFile, stat } from 'node:fs/promises'
 import type { Clock } from '../../base/clock.ts'
 import { hasErrno } from '../../base/errors.ts'
+import { nameServers, searchDomains } from '../../host/resolv-conf.ts'
 
 /** Maximum number of servers to use (`MAXNS`). */
 const SERVERS_MAX = 3
@@ -36,11 +38,21 @@ export class ResolvConf {
     return this.#servers
   }
 
+  /** Returns the current search domains. A file that containers cannot inherit has none. */
+  searchDomains(): readonly string[] {
+    try {
+      return searchDomains(readFileSync(this.#path, 'utf8'))
+    } catch (error) {
+      if (hasErrno(error, 'ENOENT') || hasErrno(error, 'EACCES')) return []
+      throw error
+    }
+  }
+
   async #reload(): Promise<void> {
     try {
       const { mtimeMs } = await stat(this.#path)
       if (mtimeMs !== this.#modifiedAtMs) {
-        this.#servers = parseServers(await readFile(this.#path, 'utf8'))
+        this.#servers = nameServers(await readFile(this.#path, 'utf8')).slice(0, SERVERS_MAX)
         this.#modifiedAtMs = mtimeMs
       }
     } catch (error) {
@@ -49,10 +61,4 @@ export class ResolvConf {
       this.#modifiedAtMs = undefined
     }
   }
-}
-
-/** Parses the name servers from the contents of a resolv.conf file. */
-function parseServers(text: string): readonly string[] {
-  const found = [...text.matchAll(/^\s*nameserver\s+(\S+)/gm)].map((match) => match[1] ?? '')
-  return found.slice(0, SERVERS_MAX)
 }

@@ -6,12 +6,17 @@
  * with `peers.` to all started tasks. Each started task also resolves by its Docker name, its ID
  * and its hostname. Source: Docker's service discovery documentation and the behaviour of
  * libnetwork's resolver.
+ *
+ * A name whose tasks are all outside the service's site scope still exists, without addresses, so
+ * that it is not forwarded upstream.
  */
 import { isSwarmError } from '../../base/errors.ts'
+import { localityOf } from '../../store/specs/locality.ts'
 import { expandTemplate, templateValues } from '../../store/specs/task-templates.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
+import { siteScope, type SiteScope } from '../servers/site-scope.ts'
 import { usableAmong, type LinkState } from '../servers/usable-links.ts'
 
 /** Length of the task ID prefix that the agent uses as the default hostname. */
@@ -29,7 +34,11 @@ export interface NameContext {
   readonly hasVirtualAddresses: boolean
   /** Whether containers here can reach tasks on other nodes. If not, only local tasks resolve. */
   readonly routed: boolean
+  /** Returns the search domains of this node's containers. If omitted, they have none. */
+  readonly searchDomains?: () => readonly string[]
 }
+
+type ScopedContext = NameContext & SiteScope
 
 /** The addresses that a name resolves to. */
 export interface NameEntry {
@@ -59,7 +68,8 @@ export function mergeEntries(entries: readonly NameEntry[]): NameEntry | undefin
   return { kind: first.kind, addresses: [...addresses] }
 }
 
-export function buildServiceNames(context: NameContext, service: Service): ServiceNames {
+export function buildServiceNames(inputs: NameContext, service: Service): ServiceNames {
+  const context = { ...inputs, ...siteScope(inputs.store, inputs.nodeId, service) }
   const builder = new ServiceNamesBuilder()
   const started = startedTasks(context, service)
   const hostnames = new Map(started.map((task) => [task, hostnameOf(context, service, task)]))
@@ -68,7 +78,8 @@ export function buildServiceNames(context: NameContext, service: Service): Servi
     const members = started.filter(
       (task) => isOn(task, networkId) && (spansNodes || task.nodeId === context.nodeId),
     )
-    const healthy = servingTasks(context, members)
+    const admitted = members.filter(context.admits)
+    const healthy = servingTasks(context, admitted)
     const tasks = taskEntry(healthy, networkId)
     const virtual = context.hasVirtualAddresses
       ? service.endpoint?.virtualAddresses?.find((attachment) => attachment.networkId === networkId)
@@ -80,16 +91,24 @@ export function buildServiceNames(context: NameContext, service: Service): Servi
     for (const label of [name, ...aliases]) {
       builder.add(nameKey(networkId, label), entry)
       builder.add(nameKey(networkId, `tasks.${label}`), tasks)
-      builder.add(nameKey(networkId, `peers.${label}`), taskEntry(members, networkId))
+      builder.add(nameKey(networkId, `peers.${label}`), taskEntry(admitted, networkId))
     }
     if (virtual !== undefined) builder.name(nameKey(networkId, virtual), name)
-    for (const task of members) addTask(builder, networkId, task)
+    for (const task of members) addTask(builder, networkId, task, context)
     addHostnames(
       builder,
       networkId,
       Map.groupBy(members, (task) => hostnames.get(task)),
       context,
     )
+    if (localityOf(service.spec.Labels) !== 'site') continue
+    const labels = [name, ...aliases].flatMap((label) => [
+      label,
+      `tasks.${label}`,
+      `peers.${label}`,
+    ])
+    const named = members.flatMap((task) => hostnames.get(task) ?? [])
+    addSearchNames(builder, networkId, new Set([...labels, ...named]), context)
   }
   return builder
 }
@@ -108,12 +127,17 @@ class ServiceNamesBuilder implements ServiceNames {
   }
 }
 
-function addTask(builder: ServiceNamesBuilder, networkId: string, task: Task): void {
+function addTask(
+  builder: ServiceNamesBuilder,
+  networkId: string,
+  task: Task,
+  { admits }: SiteScope,
+): void {
   const address = addressOn(task, networkId)
   if (address === undefined) return
   const slotOrNode = task.slot > 0 ? String(task.slot) : task.nodeId
   const fullName = `${task.serviceName}.${slotOrNode}.${task.id}`
-  const entry = { addresses: [address], kind: 'task' } as const
+  const entry = { addresses: admits(task) ? [address] : [], kind: 'task' } as const
   builder.add(nameKey(networkId, fullName), entry)
   builder.add(nameKey(networkId, task.id.slice(0, HOSTNAME_LENGTH)), entry)
   builder.name(nameKey(networkId, address), fullName)
@@ -124,13 +148,32 @@ function addHostnames(
   builder: ServiceNamesBuilder,
   networkId: string,
   tasksByHostname: ReadonlyMap<string | undefined, readonly Task[]>,
-  context: NameContext,
+  context: ScopedContext,
 ): void {
-  for (const [hostname, tasks] of tasksByHostname) {
+  for (const [hostname, named] of tasksByHostname) {
     // A hostname must not add a task's address to the name of its service.
     if (hostname === undefined || builder.named.has(nameKey(networkId, hostname))) continue
+    const tasks = named.filter(context.admits)
     const preferred = tasks.some(isHealthy) ? servingTasks(context, tasks) : tasks
     builder.add(nameKey(networkId, hostname), taskEntry(preferred, networkId))
+  }
+}
+
+/** Keeps those of `names` that have no address from resolving through a search domain. */
+function addSearchNames(
+  builder: ServiceNamesBuilder,
+  networkId: string,
+  names: Iterable<string>,
+  { store, searchDomains }: NameContext,
+): void {
+  const network = store.get('networks', networkId)?.spec.Name ?? networkId
+  for (const name of names) {
+    const entry = builder.named.get(nameKey(networkId, name))
+    if (entry?.addresses.length !== 0) continue
+    for (const domain of searchDomains?.() ?? []) {
+      builder.add(nameKey(networkId, `${name}.${domain}`), entry)
+      builder.add(nameKey(networkId, `${name}.${network}.${domain}`), entry)
+    }
   }
 }
 
@@ -152,13 +195,17 @@ function hostnameOf({ store }: NameContext, service: Service, task: Task): strin
   }
 }
 
-/** Returns the healthy tasks, without the unreachable ones if there are others. */
-function servingTasks({ nodeId, linkTo }: NameContext, tasks: readonly Task[]): readonly Task[] {
+/** Returns the healthy tasks, narrowed to the reachable and then to the preferred ones, if any. */
+function servingTasks(
+  { nodeId, linkTo, prefers }: ScopedContext,
+  tasks: readonly Task[],
+): readonly Task[] {
   const linkOf = (task: Task): LinkState =>
     task.nodeId === nodeId ? 'direct' : (linkTo?.(task.nodeId) ?? 'direct')
   const healthy = tasks.filter(isHealthy)
   const isUsable = usableAmong(healthy.map(linkOf))
-  return healthy.filter((task) => isUsable(linkOf(task)))
+  const usable = healthy.filter((task) => isUsable(linkOf(task)))
+  return usable.some(prefers) ? usable.filter(prefers) : usable
 }
 
 function isHealthy({ status }: Task): boolean {

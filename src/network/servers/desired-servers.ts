@@ -18,6 +18,7 @@
  * - The same applies to a replica whose overlay path does not work yet (`usable-links.ts`).
  * - UDP flows have no end to wait for, so they are moved off a draining replica immediately if
  *   another replica is serving.
+ * - These rules apply to the replicas that the service's locality admits (`site-scope.ts`).
  */
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Node } from '../../store/tables/nodes.ts'
@@ -35,6 +36,7 @@ import type { Backend, Scheduler, VirtualServer } from '../interfaces.ts'
 import { buildIpv6PortServer, buildIpv6VirtualServer, type Ipv6Context } from './ipv6-servers.ts'
 import { overlayPath, type ReachabilityLookup } from '../underlay.ts'
 import { matchAddresses, ownLoopback } from '../../store/port-addresses.ts'
+import { siteScope, type SiteScope } from './site-scope.ts'
 import { usableAmong, type LinkState } from './usable-links.ts'
 
 /** Weight of a replica on this node or on a directly linked node. */
@@ -66,6 +68,11 @@ export interface NetworkInputs {
   readonly hasVirtualAddresses?: boolean
   /** Returns this host's addresses other than loopback. If omitted, it has none. */
   readonly hostAddresses?: () => readonly string[]
+  /**
+   * Whether a task at another site keeps its connections, although this site has a serving replica
+   * again. If omitted, none does.
+   */
+  readonly keepsDraining?: (taskId: string) => boolean
 }
 
 /** Returns the desired virtual servers of one service. */
@@ -76,15 +83,14 @@ export function serviceServers(
 ): VirtualServer[] {
   const { ports = [], virtualAddresses = [] } = service.endpoint ?? {}
   if (ports.length === 0 && virtualAddresses.length === 0) return []
-  const tasks = serviceTasks(inputs, service, options)
-  const published = publishedServers({ inputs, options, service, tasks })
-  const virtual = inputs.hasVirtualAddresses
-    ? virtualAddressServers({ inputs, options, service, tasks })
-    : []
-  return [...published, ...virtual]
+  const { admits, prefers } = siteScope(inputs.store, options.nodeId, service)
+  const tasks = serviceTasks(inputs, service, options).filter(admits)
+  const context = { inputs, options, service, tasks, prefers }
+  const virtual = inputs.hasVirtualAddresses ? virtualAddressServers(context) : []
+  return [...publishedServers(context), ...virtual]
 }
 
-interface ServiceContext {
+interface ServiceContext extends Pick<SiteScope, 'prefers'> {
   readonly inputs: NetworkInputs
   readonly options: NetworkOptions
   readonly service: Service
@@ -192,7 +198,7 @@ function buildBackends(
     const backend = { taskId: task.id, nodeId: task.nodeId, local, ...target, routed, weight }
     found.push({ backend, link })
   }
-  const backends = markLostBackends(found)
+  const backends = withoutFallbacks(context, query.protocol, markLostBackends(found))
   const omitsDraining = query.protocol === 'udp' && backends.some(({ weight }) => weight > 0)
   return omitsDraining ? backends.filter(({ weight }) => weight > 0) : backends
 }
@@ -230,6 +236,26 @@ function markLostBackends(
   return found.map(({ backend, link }) =>
     isUsable(link) ? backend : { ...backend, weight: 0, lost: true },
   )
+}
+
+/** Drops or drains the backends at other sites if a preferred one is serving. */
+function withoutFallbacks(
+  { inputs, tasks, prefers }: ServiceContext,
+  protocol: VirtualServer['protocol'],
+  backends: Backend[],
+): Backend[] {
+  const fallbackIds = new Set(tasks.filter((task) => !prefers(task)).map(({ id }) => id))
+  if (fallbackIds.size === 0) return backends
+  // Only the userspace proxy reaches a backend without a route.
+  const hasProxy = protocol === 'tcp' || protocol === 'udp'
+  const isServed = backends.some(
+    ({ taskId, weight, routed }) => weight > 0 && !fallbackIds.has(taskId) && (hasProxy || routed),
+  )
+  if (!isServed) return backends
+  return backends.flatMap((backend) => {
+    if (!fallbackIds.has(backend.taskId)) return backend
+    return inputs.keepsDraining?.(backend.taskId) === true ? { ...backend, weight: 0 } : []
+  })
 }
 
 function linkWeight(link: LinkState): number {

@@ -8,6 +8,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { isIpv6Network } from '../../store/ipv6.ts'
+import { siteOf } from '../../store/specs/node-labels.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { Change, Commit, StoreView } from '../../store/view.ts'
@@ -19,6 +20,8 @@ import { hasKernelDataPlane, type ReachabilityLookup } from '../underlay.ts'
 import { serviceServers } from './desired-servers.ts'
 import type { TunnelReachability } from '../paths/tunnel-prober.ts'
 import type { NetworkOptions, NetworkInputs } from './desired-servers.ts'
+import type { FallbackDrains } from './fallback-drains.ts'
+import { changesOwnSite } from './site-scope.ts'
 import type { LinkState } from './usable-links.ts'
 import { expectsLateReplies } from '../late-replies.ts'
 
@@ -33,6 +36,8 @@ interface DerivationSources {
   readonly reachabilityOf?: ReachabilityLookup
   /** Returns this host's addresses other than loopback. */
   readonly hostAddresses?: (() => readonly string[]) | undefined
+  /** If omitted, other sites lose their connections as soon as this site is served again. */
+  readonly drains?: FallbackDrains
 }
 
 /** The last observed reachability of a node. */
@@ -115,6 +120,10 @@ export class ServerDerivation {
     for (const id of this.#addressUsers) this.#stale.add(id)
   }
 
+  onDrainExpired(serviceId: string): void {
+    this.#stale.add(serviceId)
+  }
+
   /** Derives the stale services again and returns the change since the last refresh. */
   async refresh(): Promise<ServerChange> {
     this.#hostAddresses = undefined
@@ -137,6 +146,7 @@ export class ServerDerivation {
   }
 
   #onChange(change: Change): void {
+    if (changesOwnSite(this.#sources.store, this.#options.nodeId, change)) this.#isAllStale = true
     switch (change.table) {
       case 'services':
         this.#stale.add(change.id)
@@ -176,9 +186,10 @@ export class ServerDerivation {
     if (node === undefined) return 'down'
     if (node.status.state === 'down' && node.id !== this.#options.nodeId) return 'down'
     const { advertiseHost, description } = node
-    return hasKernelDataPlane(node)
+    const path = hasKernelDataPlane(node)
       ? `routed to ${advertiseHost} ${description.encrypts}`
       : 'dialled'
+    return `${path} at ${siteOf(node)}`
   }
 
   #invalidateTasksOn(nodeId: string): void {
@@ -234,7 +245,9 @@ export class ServerDerivation {
         return (this.#hostAddresses ??= this.#sources.hostAddresses?.() ?? [])
       },
     }
-    const servers = service === undefined ? [] : serviceServers(inputs, service, this.#options)
+    const servers = this.#withDrains(serviceId, (keepsDraining) =>
+      service ? serviceServers({ ...inputs, keepsDraining }, service, this.#options) : [],
+    )
     const { ports = [] } = service?.endpoint ?? {}
     if (ports.some((port) => expectsLateReplies(port.protocol, port.publishedPort))) {
       this.#lateRepliers.add(serviceId)
@@ -249,6 +262,31 @@ export class ServerDerivation {
       if (isDeepStrictEqual(this.#servers.get(server.id), server)) continue
       this.#replace(server.id, server, before)
     }
+  }
+
+  /** Lets the service's previous backends drain for a limited time, if `derive` asks for that. */
+  #withDrains(
+    serviceId: string,
+    derive: (keepsDraining: (taskId: string) => boolean) => VirtualServer[],
+  ): VirtualServer[] {
+    const { drains } = this.#sources
+    const draining = new Set<string>()
+    let previous: ReadonlySet<string> | undefined
+    const servers = derive((taskId) => {
+      if (drains?.hasExpired(serviceId) !== false) return false
+      previous ??= this.#backendIds(serviceId)
+      if (previous.has(taskId)) draining.add(taskId)
+      return draining.has(taskId)
+    })
+    if (draining.size > 0) drains?.start(serviceId)
+    else drains?.end(serviceId)
+    return servers
+  }
+
+  #backendIds(serviceId: string): ReadonlySet<string> {
+    const ids = this.#serverIds.get(serviceId) ?? []
+    const backends = ids.flatMap((id) => this.#servers.get(id)?.backends ?? [])
+    return new Set(backends.map(({ taskId }) => taskId))
   }
 
   #replace(

@@ -7,6 +7,9 @@
  */
 import * as fc from 'fast-check'
 import { at } from '../../base/assert.ts'
+import { withoutUndefined } from '../../base/without-undefined.ts'
+import { LOCALITIES, LOCALITY_LABEL } from '../../store/specs/locality.ts'
+import { SITE_LABEL } from '../../store/specs/node-labels.ts'
 import type { Network } from '../../store/tables/networks.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
@@ -51,6 +54,7 @@ const TASK_STATES = ['running', 'running', 'running', 'starting', 'failed'] as c
 const HEALTH = ['healthy', 'healthy', 'healthy', 'unhealthy'] as const
 const DESIRED_STATES = ['running', 'running', 'running', 'shutdown'] as const
 
+const anySite = fc.constantFrom(undefined, undefined, 'east', 'west')
 const networkIds = fc.subarray([...NETWORKS])
 
 /**
@@ -64,6 +68,7 @@ const nodeEvent = fc.record({
   balancer: fc.constantFrom('nftables' as const, 'userspace' as const),
   /** Last octet of the host's address. */
   host: fc.integer({ min: 1, max: 3 }),
+  site: anySite,
 })
 const networkEvent = fc.record({
   type: fc.constant('network' as const),
@@ -81,6 +86,7 @@ const serviceEvent = fc.record({
   aliases: fc.subarray([...ALIASES]),
   /** Last octet of the virtual addresses, or 0 for none. */
   address: fc.nat(2),
+  locality: fc.constantFrom(undefined, ...LOCALITIES),
 })
 const taskEvent = fc.record({
   type: fc.constant('task' as const),
@@ -92,6 +98,7 @@ const taskEvent = fc.record({
   /** Last octet of the address, which another task may still hold. */
   address: fc.integer({ min: 2, max: 5 }),
   hostname: fc.constantFrom('', 'host-1'),
+  site: anySite,
 })
 const removalEvent = fc.record({
   type: fc.constant('end' as const),
@@ -134,7 +141,14 @@ export type EventBatch = readonly Event[]
 /** The initial state. */
 const INITIAL_EVENTS: EventBatch = [
   ...NODES.map((id, index): Event => {
-    return { type: 'node', id, state: 'ready', balancer: 'nftables', host: 1 + index }
+    return {
+      type: 'node',
+      id,
+      state: 'ready',
+      balancer: 'nftables',
+      host: 1 + index,
+      site: undefined,
+    }
   }),
   ...NETWORKS.map((id): Event => {
     return { type: 'network', id, isInternal: false, hasIpv6: id === 'front', isEncrypted: false }
@@ -274,14 +288,15 @@ export class ChangingCluster {
   }
 }
 
-function buildNode({ id, state, balancer, host }: ValueOf<typeof nodeEvent>): Draft<Node> {
+function buildNode({ id, state, balancer, host, site }: ValueOf<typeof nodeEvent>): Draft<Node> {
   const draft = nodeDraft(id, {
     subnet: `10.32.${NODES.indexOf(id)}.0/24`,
     advertiseHost: `192.0.2.${host}`,
     status: { state, message: '' },
   })
   const description = { ...draft.description, balancer: { name: balancer, reason: '' } }
-  return { ...draft, description }
+  const Labels = withoutUndefined({ [SITE_LABEL]: site })
+  return { ...draft, description, spec: { ...draft.spec, Labels } }
 }
 
 function buildNetwork(value: ValueOf<typeof networkEvent>): Draft<Network> {
@@ -305,7 +320,8 @@ function buildService(event: ValueOf<typeof serviceEvent>): Draft<Service> {
         address: `10.9${NETWORKS.indexOf(networkId)}.0.${address}`,
       })),
   }
-  return { ...serviceDraft(id, serviceSpec(id)), endpoint }
+  const Labels = withoutUndefined({ [LOCALITY_LABEL]: event.locality })
+  return { ...serviceDraft(id, { ...serviceSpec(id), Labels }), endpoint }
 }
 
 function buildTask(event: ValueOf<typeof taskEvent>): Draft<Task> {
@@ -317,6 +333,7 @@ function buildTask(event: ValueOf<typeof taskEvent>): Draft<Task> {
     nodeId,
     slot: 1 + TASKS.indexOf(id),
     desiredState,
+    ...withoutUndefined({ site: event.site }),
     address: `10.32.${NODES.indexOf(nodeId)}.${event.address}`,
     networks: event.networkIds.map((networkId) => ({ networkId, aliases: [] })),
     spec: taskSpec({ ContainerSpec: { Image: 'web:1', Hostname } }),

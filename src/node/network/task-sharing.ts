@@ -19,7 +19,7 @@ import { LiveView, affectedNode } from '../../network/live/live-view.ts'
 import { TASK_STATES_METHOD, buildReport } from '../../network/live/task-report.ts'
 import type { TaskReport, TaskStatesMessage } from '../../network/live/task-report.ts'
 import type { OwnTasks } from '../../network/own-tasks.ts'
-import { SITE_LABEL } from '../../store/specs/node-labels.ts'
+import { siteOf } from '../../store/specs/node-labels.ts'
 import type { Commit, StoreView } from '../../store/view.ts'
 import { hasTakenOver, pairDefinedBy } from '../../store/specs/standby.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
@@ -205,7 +205,7 @@ export class TaskSharing implements Disposable {
   }
 
   #siteOf(nodeId: string): string {
-    return this.#components.store.get('nodes', nodeId)?.spec.Labels?.[SITE_LABEL] ?? ''
+    return siteOf(this.#components.store.get('nodes', nodeId))
   }
 
   /** Metered nodes without a site label each have an uplink of their own. */

@@ -13,6 +13,7 @@ import {
 } from '../../store/specs/name-settings.ts'
 import type { DnsConfig } from '../../store/specs/spec.ts'
 import { readTextFile } from '../../base/json-file.ts'
+import { searchDomains } from '../../host/resolv-conf.ts'
 import type { TaskPlan } from '../executor.ts'
 import { isOnHostNetwork } from '../../store/tables/tasks.ts'
 import type { OciMount } from '../shared/mounts.ts'
@@ -85,12 +86,6 @@ async function buildResolvConf(plan: TaskPlan): Promise<string> {
     hostLines.map((line) => `${line}\n`).join('') +
     formatResolverLines({ ...dnsOptions, Nameservers: servers })
   )
-}
-
-/** Returns the domains of the last `search` or `domain` line, as resolv.conf(5) specifies. */
-export function searchDomains(text: string): readonly string[] {
-  const lines = [...text.matchAll(/^\s*(?:search|domain)\s+(.*)$/gm)]
-  return (lines.at(-1)?.[1] ?? '').split(/\s+/).filter((domain) => domain !== '' && domain !== '.')
 }
 
 function formatResolverLines(config: DnsConfig): string {

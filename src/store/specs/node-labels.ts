@@ -33,7 +33,7 @@ export function siteOf(node: Pick<Node, 'spec'> | undefined): string {
   return node?.spec.Labels?.[SITE_LABEL] ?? ''
 }
 
-/** A task that is bound to a site still belongs to it after its node has been given another label. */
+/** A task that is bound to a site still belongs to it after its node has been relabelled. */
 export function siteOfTask(
   task: { readonly site?: string },
   node: Pick<Node, 'spec'> | undefined,

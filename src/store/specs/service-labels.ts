@@ -18,6 +18,7 @@ import {
 import { AFTER_LABEL, parseJobDependencies } from './job-dependencies.ts'
 import { SCHEDULE_LABELS, SCHEDULE_OFF, cronExpression, cronLabel } from './job-schedule.ts'
 import { KERNEL_LABELS } from './kernel-options.ts'
+import { LOCALITIES, LOCALITY_LABEL } from './locality.ts'
 import { PARTITION_LABEL, PARTITION_VALUES, isPartitionValue } from './partition-contract.ts'
 import { PUBLISH_LABEL, publishValueProblem } from './published-addresses.ts'
 import { RELABEL_LABEL, relabelWarnings } from './relabel-options.ts'
@@ -194,6 +195,12 @@ export const SERVICE_LABELS: ReadonlyMap<string, LabelRule> = new Map([
   ),
   row(IDENTITY_LABEL, 'Gives the tasks a SPIFFE identity.', ON_OR_OFF, 'identities'),
   ...rows(KERNEL_LABELS, 'kernelOptions'),
+  row(
+    LOCALITY_LABEL,
+    "Keeps the service's traffic within the caller's site.",
+    oneOf(LOCALITIES),
+    'siteLocality',
+  ),
   row(
     PARTITION_LABEL,
     'Sets what a task does when its node is cut off.',

@@ -1,0 +1,48 @@
+/** Warns if `skein.locality` can have no effect, or would cut callers off from the service. */
+import { byName, nameList } from '../../base/wording.ts'
+import { LOCALITY_LABEL, localityOf } from '../../store/specs/locality.ts'
+import { SITE_LABEL, siteOf } from '../../store/specs/node-labels.ts'
+import type { ServiceSpec } from '../../store/specs/spec.ts'
+import type { StoreView } from '../../store/view.ts'
+import { meetsConstraintExpressions } from '../scheduler/constraints.ts'
+
+const NAMES_MAX = 5
+
+export function localityWarnings(store: StoreView, spec: ServiceSpec): readonly string[] {
+  const locality = localityOf(spec.Labels)
+  if (locality === undefined) return []
+  const problem =
+    uselessReason(store, spec) ?? (locality === 'site' ? uncoveredSites(store, spec) : undefined)
+  return problem === undefined ? [] : [`label ${LOCALITY_LABEL}=${locality} ${problem}`]
+}
+
+function uselessReason(store: StoreView, spec: ServiceSpec): string | undefined {
+  const networks = [...(spec.TaskTemplate.Networks ?? []), ...(spec.Networks ?? [])]
+  const hasNames = networks.some(({ Target }) => Target !== 'host' && Target !== 'none')
+  const isBalanced = (spec.EndpointSpec?.Ports ?? []).some((port) => port.PublishMode !== 'host')
+  if (!hasNames && !isBalanced) {
+    return 'has no effect, because the service has no overlay network and no port in ingress mode'
+  }
+  if (store.list('nodes').some((node) => siteOf(node) !== '')) return undefined
+  const advice = `set it with: skein node update --label-add ${SITE_LABEL}=NAME NODE`
+  return `has no effect until nodes have the label ${SITE_LABEL}; ${advice}`
+}
+
+function uncoveredSites(store: StoreView, spec: ServiceSpec): string | undefined {
+  const { Constraints: constraints } = spec.TaskTemplate.Placement ?? {}
+  const nodes = store.list('nodes').filter((node) => node.spec.Availability !== 'drain')
+  const sites = new Set(nodes.map(siteOf))
+  const eligible = nodes.filter((node) => meetsConstraintExpressions(constraints, node))
+  const covered = new Set(eligible.map(siteOf))
+  const replicas = spec.Mode?.Replicated?.Replicas
+  const isPerSite = spec.Labels?.['skein.replicas-per-site'] !== undefined
+  if (replicas !== undefined && replicas > 0 && !isPerSite && covered.size > 1) {
+    const advice = 'use skein.replicas-per-site or global mode'
+    return `refuses callers at a site without a replica, and this service may not get one at each site; ${advice}`
+  }
+  // Unlabelled nodes, such as the managers, often have no callers.
+  const missing = [...sites.difference(covered)].filter((site) => site !== '').toSorted(byName)
+  if (missing.length === 0) return undefined
+  const subject = `${missing.length === 1 ? 'site' : 'sites'} ${nameList(missing, NAMES_MAX)}`
+  return `refuses all callers at ${subject}, where no node meets the service's constraints`
+}
