@@ -47,8 +47,8 @@ type AuditQuery = {
 }
 /**
  * Up to 5000 API requests, such as `POST /services/create`. Each sees the effects of the earlier
- * ones. A step can create, update, remove or rebalance a service, update a node, create a network,
- * create or update a secret or config, or record a bundle.
+ * ones. A step can create, update, remove, promote or rebalance a service, update a node, create a
+ * network, create or update a secret or config, or record a bundle.
  */
 type Steps = { Steps: readonly Step[] }
 type Rotation = { access: 'change'; request: input<typeof rotationBody>; response: RotationJson }
@@ -142,6 +142,8 @@ declare module '../http/skein-routes.ts' {
 
     /** List the fields that a service's last update changed. */
     'GET /skein/services/{id}/last-update': { access: 'read'; response: LastUpdateJson }
+    /** Update the tasks that wait for a service's canaries. `force` skips the check of those. */
+    'POST /skein/services/{id}/promote': { access: 'change'; query: { force?: string } }
     /** Spread a service's tasks evenly over the nodes. */
     'POST /skein/services/{id}/rebalance': { access: 'change' }
     /** Cancel a rebalance. */

@@ -23,6 +23,12 @@ import { ProgressTimeout } from '../stack/progress/progress-timeout.ts'
 import { progressTimeoutMs } from './progress-timeout.ts'
 import { taskNotice, taskReason } from '../api/problems/task-history.ts'
 import type { TaskJson } from '../api/services/task-json.ts'
+import {
+  EXIT_AWAITING_PROMOTION,
+  canaryText,
+  needsPromotion,
+  promotionLines,
+} from '../stack/progress/canary-progress.ts'
 
 /** Interval between polls of the daemon. */
 const POLL_INTERVAL_MS = 100
@@ -72,6 +78,12 @@ function serviceLines(progress: ServiceProgress, nowMs: number): string[] {
   }
   const prefix = isRollingBack(service) ? 'rolling back update: ' : ''
   const summary = `overall progress: ${prefix}${done} out of ${desired} tasks`
+  const phase = canaryText(service)
+  if (phase !== undefined) {
+    const canaries = slots.slice(0, TASK_LINES_MAX)
+    const texts = canaries.map((task, at) => `canary ${at + 1}: ${taskText(task, tasks, nowMs)}`)
+    return [summary, phase, ...texts]
+  }
   const { Replicated, ReplicatedJob } = service.Spec.Mode ?? {}
   if ((Replicated ?? ReplicatedJob) === undefined || desired > TASK_LINES_MAX) return [summary]
   const lines = Array.from({ length: desired }, (_, index) => {
@@ -116,7 +128,8 @@ export class ConvergenceWait {
 
   /**
    * Resolves to 0 when the services are stable, and to 1 when one fails or there is no progress
-   * within the timeout. After Ctrl-C, it resolves to 0 unless a service has already failed.
+   * within the timeout. An update that waits for a user's promotion has its own exit code.
+   * After Ctrl-C, it resolves to 0 unless a service has already failed.
    */
   async run(): Promise<number> {
     const signal = this.#context.interruption()
@@ -156,7 +169,8 @@ export class ConvergenceWait {
     await this.#describeNewFailures()
     const failures = services.flatMap(({ failure }) => failure ?? [])
     if (failures.length > 0 && failures.every(({ isSettled }) => isSettled)) return this.#fail()
-    if (services.every(({ isConverged }) => isConverged)) return this.#verify(nowMs)
+    if (services.every(({ service, isConverged }) => isConverged || needsPromotion(service)))
+      return this.#verify(nowMs)
     this.#stable = undefined
     const done = services.reduce((sum, progress) => sum + progress.done, 0)
     const snapshot = { services: services.map(({ service }) => service), tasks, done }
@@ -178,7 +192,7 @@ export class ConvergenceWait {
     }
   }
 
-  /** Counts down the monitor period, and returns 0 when it is over. */
+  /** Counts down the monitor period, and returns the exit code when it is over. */
   #verify(nowMs: number): number | undefined {
     const services = this.#services
     const taskIds = services.flatMap(({ slots }) => slots.map(({ ID }) => ID))
@@ -194,12 +208,15 @@ export class ConvergenceWait {
     const { stack } = this.#options
     const noun = services.length === 1 ? 'Service' : 'Services'
     const subject = stack === undefined ? `${noun} ${this.#serviceNames(', ')}` : `Stack ${stack}`
-    if (services.every(({ service }) => service.SkeinHold === undefined)) {
+    const unpromoted = services.map(({ service }) => service).filter(needsPromotion)
+    if (unpromoted.length > 0) {
+      this.#screen.showVerification(`${subject} awaiting promotion`, { isCountdown: false })
+    } else if (services.every(({ service }) => service.SkeinHold === undefined)) {
       this.#screen.showVerification(`${subject} converged`, { isCountdown: false })
     }
     this.#screen.finish()
-    this.#printErrors(services.flatMap(warningLines))
-    return 0
+    this.#printErrors([...services.flatMap(warningLines), ...unpromoted.flatMap(promotionLines)])
+    return unpromoted.length > 0 ? EXIT_AWAITING_PROMOTION : 0
   }
 
   #fail(): number {

@@ -6,6 +6,7 @@
  */
 import { parseIpv4 } from '../base/ipv4.ts'
 import type { Node } from '../store/tables/nodes.ts'
+import type { Service } from '../store/tables/services.ts'
 import { isTerminal, lacksData, type Task } from '../store/tables/tasks.ts'
 import type { StoreView } from '../store/view.ts'
 import { slotKeyOf } from './indexes/slot-index.ts'
@@ -46,6 +47,8 @@ export class Observations {
 
   /** Node ID → when the node last became ready or down, or its pairs were otherwise disturbed. */
   readonly #nodeStateSinceMs = new Map<string, number>()
+  /** Service ID → since when all of its canaries have been running. */
+  readonly #canaryWaitSinceMs = new Map<string, number>()
 
   constructor(startedMs: number) {
     this.startedMs = startedMs
@@ -67,6 +70,8 @@ export class Observations {
       if (isTerminal(task.status.state)) this.#excused.add(task.id)
       this.onTask(undefined, task, this.startedMs)
     }
+    for (const service of store.list('services'))
+      this.onService(service.id, service, this.startedMs)
   }
 
   /** Records one committed change to a task. */
@@ -92,6 +97,16 @@ export class Observations {
     this.nodeStability.onNode(before, after, nowMs)
     if (after !== undefined && before?.status.state !== after.status.state)
       this.restartNodeWait(after.id, nowMs)
+  }
+
+  onService(id: string, service: Service | undefined, nowMs: number): void {
+    if (service?.canary?.state !== 'waiting') this.#canaryWaitSinceMs.delete(id)
+    else if (!this.#canaryWaitSinceMs.has(id)) this.#canaryWaitSinceMs.set(id, nowMs)
+  }
+
+  /** Returns infinity unless the service's canaries are waiting. */
+  canaryWaitSinceMs(serviceId: string): number {
+    return this.#canaryWaitSinceMs.get(serviceId) ?? Infinity
   }
 
   restartNodeWait(nodeId: string, nowMs: number): void {

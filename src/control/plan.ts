@@ -34,6 +34,8 @@ interface PlanContext {
   /** By default, as many actions as fit in a transaction. */
   readonly actionsMax?: number
   readonly leases?: LeaseDeadlines | undefined
+  /** Whether the leader can reach the node right now. */
+  readonly hasContact?: (nodeId: string) => boolean
   /** Only the leader has these. */
   readonly observations?: {
     firstSeenMs(taskId: string): number

@@ -159,9 +159,10 @@ export class Planner {
   emptyPlan(): Plan {
     const { store, clock, random, sealedSpecs, leases } = this.#components
     const context = { nowMs: clock.monotonicMs(), at: wallTimeText(clock.wallMs()), random, leases }
+    const hasContact = (id: string): boolean => this.#nodes.hasContact(id, context.nowMs)
     return new Plan(
       store,
-      { ...context, actionsMax: this.#limits.actions, observations: this.observations },
+      { ...context, hasContact, actionsMax: this.#limits.actions, observations: this.observations },
       sealedSpecs,
       this.#indexes,
     )
@@ -332,6 +333,7 @@ export class Planner {
   #onService(id: string, before: Service | undefined, after: Service | undefined): void {
     if (before?.updateStatus?.state.endsWith('paused') === true)
       this.observations.excuseFailures(this.#components.store.find('tasks', 'serviceId', id))
+    this.observations.onService(id, after, this.#components.clock.monotonicMs())
     this.#markService(id)
     for (const each of [before, after]) this.#markMounting(each ? plainVolumeNames(each.spec) : [])
     if (!isDeepStrictEqual(before?.endpoint, after?.endpoint)) this.#markUnallocated()

@@ -15,6 +15,11 @@ import { fetchProgress, monitorMs, progressLine } from './progress/progress-stat
 import type { Failure, ServiceProgress } from './progress/progress-state.ts'
 import { ProgressTimeout } from './progress/progress-timeout.ts'
 import { hasEnded, hasFailed, isJob, latestTask, slotKey } from '../api/problems/task-history.ts'
+import {
+  EXIT_AWAITING_PROMOTION,
+  needsPromotion,
+  promotionLines,
+} from './progress/canary-progress.ts'
 
 /** How long to wait for `service_started`. The image may have to cross a slow link first. */
 const START_TIMEOUT_MS = 120_000
@@ -104,6 +109,7 @@ export class DependencyWaiter {
         )
       }
       if (failure === undefined && (await this.#meetsCondition(progress, wait))) return
+      if (needsPromotion(service)) throw stopped(...promotionLines(service))
       const { SkeinHold: hold } = service
       if (hold !== undefined) throw stopped(`${name}: ${hold.Reason}; ${hold.Advice}`)
       // A running job uses up the time, so that a migration that hangs fails the deployment.
@@ -200,5 +206,6 @@ function gateError(
     lines.push(
       `To retry ${dependency} unchanged, first run: skein service update --force ${dependency}`,
     )
-  return new CommandError(lines.map(printableLine).join('\n'))
+  const exitCode = needsPromotion(progress.service) ? EXIT_AWAITING_PROMOTION : 1
+  return new CommandError(lines.map(printableLine).join('\n'), { exitCode })
 }

@@ -22,6 +22,15 @@ const VALUE_CHARACTERS_MAX = 100
 
 const HEADINGS = { create: 'Create', update: 'Update', remove: 'Remove' } as const
 
+/** Why an update would leave old tasks, by the state of its canary phase. */
+const CANARY_STOPS = {
+  none: 'not finish',
+  updating: 'wait for canaries that cannot start',
+  waiting: 'wait for promotion after its canaries',
+  offline: 'wait for an offline canary',
+  unmatched: 'wait, because it has no canaries',
+} as const
+
 /** The changes to one object and to its tasks. */
 export interface ChangeSection {
   /** Undefined for a service whose tasks change although the service itself does not. */
@@ -90,6 +99,7 @@ function taskLines({
   Name: name,
   Tasks: tasks,
   OutdatedTasks: outdated,
+  Canary: canary,
 }: ServiceChangeJson): TaskLine[] {
   const lines = ACTIONS.flatMap((action) => {
     const matching = tasks.filter((task) => task.Action === action)
@@ -98,7 +108,8 @@ function taskLines({
   const moved = tasks.filter(({ LeftBehind }) => LeftBehind !== undefined)
   if (moved.length > 0) lines.push(['warning', volumeWarning(name, moved)])
   if (outdated > 0) {
-    const text = `the update would not finish: ${countText(outdated)} would keep the old spec`
+    const outcome = CANARY_STOPS[canary?.State ?? 'none']
+    const text = `the update would ${outcome}: ${countText(outdated)} would keep the old spec`
     lines.push(['warning', text])
   }
   return lines

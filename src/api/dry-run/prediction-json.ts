@@ -7,6 +7,7 @@ import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { TableName } from '../../store/tables.ts'
 import type { StoreView } from '../../store/view.ts'
 import { serviceSpecChanges, specChanges, type FieldChange } from './spec-changes.ts'
+import { canaryJson, type CanaryJson } from '../services/canary-json.ts'
 
 export interface PredictionJson {
   /** Whether the requests would change an object or a task. */
@@ -35,6 +36,8 @@ export interface ServiceChangeJson {
   readonly Tasks: readonly TaskChangeJson[]
   /** The number of tasks that would keep an old spec, because the update cannot finish. */
   readonly OutdatedTasks: number
+  /** Present if the update would stop in its canary phase. */
+  readonly Canary?: CanaryJson
 }
 
 /** What would happen in one slot. Nodes are given by hostname. */
@@ -76,7 +79,8 @@ export function predictionJson(
     const OutdatedTasks = isRequested && isComplete ? outdated : 0
     if (service === undefined || tasks.length + OutdatedTasks === 0) return []
     const Tasks = tasks.map((change) => taskChangeJson(present, change))
-    return [{ Name: service.spec.Name, Tasks, OutdatedTasks }]
+    const Canary = OutdatedTasks > 0 ? canaryJson(service) : undefined
+    return [{ Name: service.spec.Name, Tasks, OutdatedTasks, ...withoutUndefined({ Canary }) }]
   })
   return {
     Changed: Objects.length > 0 || services.some(({ changes }) => changes.length > 0),

@@ -34,6 +34,7 @@ const SUPPORTED_ROUTES = [
   'POST /services/create',
   'POST /services/{id}/update',
   'DELETE /services/{id}',
+  'POST /skein/services/{id}/promote',
   'POST /skein/services/{id}/rebalance',
   'DELETE /skein/services/{id}/rebalance',
   'POST /nodes/{id}/update',

@@ -35,6 +35,7 @@ export const PROBLEM_KINDS = [
   'service-held',
   'rollout-failed',
   'update-outstanding',
+  'canary-blocked',
   'job-failed',
   'crash-loop',
   'replicas-missing',

@@ -13,10 +13,13 @@ import type { StoreView } from '../../store/view.ts'
 import type { Problem } from './problem.ts'
 import type { ServiceHealth } from './service-problems.ts'
 import { shownTasks } from '../../store/specs/standby.ts'
+import { CANARY_LABEL } from '../../store/specs/canary-labels.ts'
 
 /** Old tasks run during a download, so the replica count does not show an unfinished update. */
 export function updateHealth(store: StoreView, service: Service): ServiceHealth {
   const { Name: name } = service.spec
+  if (service.canary !== undefined)
+    return { isConverged: false, problems: [canaryProblem(service)] }
   const late = outstandingNodes(store, service)
   if (service.updateStatus?.state.endsWith('paused') === true) {
     const Advice = `to resume the update: skein service update ${name}`
@@ -37,6 +40,28 @@ export function updateHealth(store: StoreView, service: Service): ServiceHealth 
           Intended: true,
         })
   return { isConverged: updating.length === 0, problems }
+}
+
+/** Waiting for canaries is intended, unless they cannot pass. A failed one is `rollout-failed`. */
+function canaryProblem({ id, spec, canary, updateStatus }: Service): Problem {
+  const { Name: name } = spec
+  const found = {
+    SubjectID: id,
+    Subject: name,
+    State: 'canary',
+    Reason: updateStatus?.message ?? 'updating the canaries',
+  }
+  if (canary?.state === 'offline' || canary?.state === 'unmatched') {
+    const remedy =
+      canary.state === 'offline' ? 'bring the nodes back' : `change the label ${CANARY_LABEL}`
+    const Advice = `${remedy}, or continue without canaries: skein service promote --force ${name}`
+    return { Kind: 'canary-blocked', ...found, Advice }
+  }
+  const Advice =
+    canary?.state === 'waiting'
+      ? `to update the other tasks now: skein service promote ${name}`
+      : `the update is in progress; see: skein service ps ${name}`
+  return { Kind: 'update-outstanding', ...found, Advice, Intended: true }
 }
 
 /** A job has no rolling updates, so the status that a rollback gives it never changes. */

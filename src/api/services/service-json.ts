@@ -23,6 +23,7 @@ import { scheduleJson, type ScheduleJson } from './schedule-json.ts'
 import { specJson } from './service-spec-json.ts'
 import type { ObjectJson } from '../object-json.ts'
 import { outstandingNodes, outstandingText } from '../../control/orchestrator/late-slots.ts'
+import { canaryJson, type CanaryJson } from './canary-json.ts'
 
 export interface PortJson {
   readonly Protocol: string
@@ -50,6 +51,8 @@ export interface ServiceJson extends ObjectJson {
   readonly JobStatus?: ReturnType<typeof jobStatusJson>
   /** Present while a restored service waits for its volumes. */
   readonly SkeinHold?: { readonly Reason: string; readonly Advice: string } | undefined
+  /** Present while only the canaries of an update may run `Spec`. */
+  readonly SkeinCanary?: CanaryJson | undefined
   /** Present if a rebalance has been requested, or one has run since the last update. */
   readonly SkeinRebalance?: RebalanceJson | undefined
   /** Present if some nodes were down or paused during an update, and still lack it. */
@@ -90,6 +93,7 @@ export function serviceJson(
     JobStatus: jobStatusJson(service),
     ServiceStatus: countsJson(options.counts),
     SkeinHold: holdJson(service),
+    SkeinCanary: canaryJson(service),
     SkeinOutstanding: outstanding,
     SkeinRebalance: rebalanceJson(service),
     SkeinSchedule: scheduleJson(service),

@@ -58,6 +58,8 @@ import { knownCounts } from '../nodes/lost-contact.ts'
 import { isUnchangedJob, isUnchangedService } from './unchanged-services.ts'
 import { standbyWarnings } from '../../control/commands/standby-rules.ts'
 import { currentTaskFilter } from '../standbys/standby-view.ts'
+import { canaryWarnings } from '../../control/commands/canary-commands.ts'
+import { canaryRoutes } from './canary-routes.ts'
 
 const SERVICE_FILTERS = ['id', 'name', 'label', 'mode', 'runtime'] as const
 
@@ -73,6 +75,7 @@ export function serviceRoutes(components: ApiComponents): readonly Route[] {
     route('POST', '/services/{id}/update', 'change', (request) => update(components, request)),
     route('DELETE', '/services/{id}', 'change', (request) => remove(components, request)),
     ...rebalanceRoutes(components),
+    ...canaryRoutes(components),
   ]
 }
 
@@ -135,6 +138,7 @@ async function create(components: ApiComponents, request: ApiRequest): Promise<R
     ...localityWarnings(store, spec),
     ...portAddressWarnings(store, spec),
     ...pinAdvice(store, spec),
+    ...canaryWarnings(store, spec),
     ...(await checkServiceBackups(store, spec)),
     ...autoscaleWarnings(store, { next: spec }),
     ...scheduleWarnings(spec, request),
@@ -190,7 +194,9 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
     ...limitationWarnings(store, resulting),
     ...localityWarnings(store, resulting),
     ...portAddressWarnings(store, resulting, service.spec),
-    ...(rollback ? earlierVersionWarnings(store, resulting) : autoscaleWarnings(store, specs)),
+    ...(rollback
+      ? earlierVersionWarnings(store, resulting)
+      : [...autoscaleWarnings(store, specs), ...canaryWarnings(store, spec, service)]),
     ...scheduleWarnings(resulting, { current: service.spec, isSkeinClient: request.isSkeinClient }),
   ]
   const Warnings = warnings.length === 0 ? null : warnings

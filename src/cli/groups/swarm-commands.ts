@@ -103,6 +103,10 @@ export const service: Group = {
       aliases: ['list'],
       load: async () => (await import('../commands/service/service-list.ts')).list,
     },
+    promote: {
+      short: 'Continue an update beyond its canaries',
+      load: async () => (await import('../commands/service/service-promote.ts')).promote,
+    },
     ps: {
       short: 'List the tasks of one or more services',
       load: async () => (await import('../commands/service/tasks.ts')).serviceTasks,

@@ -82,8 +82,13 @@ function backupFields(backup: BackupJson): Fields {
   }
 }
 
-function updateStatusFields({ UpdateStatus: update, SkeinOutstanding }: ServiceJson): Fields {
-  return { State: update?.State, Message: update?.Message ?? SkeinOutstanding?.Message }
+function updateStatusFields(service: ServiceJson): Fields {
+  const { UpdateStatus: update, SkeinOutstanding, SkeinCanary: canary } = service
+  return {
+    State: update?.State,
+    Canaries: canary && `${canary.State} (${canary.Constraint})`,
+    Message: update?.Message ?? SkeinOutstanding?.Message,
+  }
 }
 
 function updateFields(config: UpdateConfig | undefined): Fields {

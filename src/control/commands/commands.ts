@@ -23,12 +23,12 @@ import type { StoreView } from '../../store/view.ts'
 import { parseConstraints } from '../scheduler/constraints.ts'
 import { AUTOSCALE_LABEL } from '../../store/specs/autoscale-policy.ts'
 import { autoscaleProblem } from './autoscale-rules.ts'
+import { assertValidCanaries, updateFields } from './canary-commands.ts'
 import { assertSpecSize } from './entry-size.ts'
 import { assertValidFileReferences } from './file-references.ts'
 import { assertValidHealthcheck } from './healthcheck.ts'
 import { assertValidMounts, assertVolumeOptionsUnchanged } from './mounts.ts'
 import { portAddressProblem } from './port-addresses.ts'
-import { rollbackTargetFields } from './rollback-target.ts'
 import { assertValidNetworks } from './service-networks.ts'
 import { assertSwapSupported } from './swap.ts'
 import { withNetworkIds } from '../allocator/networks.ts'
@@ -67,6 +67,7 @@ export function createService(
   assertValidNetworks(store, spec)
   assertValidFileReferences(store, spec)
   assertValidLabels(store, spec)
+  assertValidCanaries(spec)
   assertValidMounts(store, spec)
   assertSwapSupported(store, spec)
   assertPortsFree(store, spec)
@@ -113,6 +114,7 @@ export function updateService(store: StoreView, request: ServiceUpdate): Action[
   assertValidNetworks(store, spec)
   assertValidFileReferences(store, spec)
   assertValidLabels(store, spec, service.spec)
+  assertValidCanaries(spec, service.spec)
   if (request.rollback !== true) assertValidMounts(store, spec, service.spec)
   assertSwapSupported(store, spec)
   assertVolumeOptionsUnchanged(store, service, spec)
@@ -124,6 +126,7 @@ export function updateService(store: StoreView, request: ServiceUpdate): Action[
   const {
     meta: _meta,
     updateStatus: _updateStatus,
+    canary: _canary,
     scheduleStatus: _scheduleStatus,
     // The state machine sets `previousSpec`. Including it here could make a large service exceed
     // the size limit of a transaction.
@@ -142,7 +145,7 @@ export function updateService(store: StoreView, request: ServiceUpdate): Action[
     ...jobStateAfterUpdate(store, service, { spec, at: request.at }),
     ...(request.rollback === true
       ? { updateStatus: rollbackStatus }
-      : rollbackTargetFields(store, service, spec)),
+      : updateFields(store, service, spec)),
   }
   return [{ type: 'update', table: 'services', object, version: service.meta.version }]
 }

@@ -14,11 +14,11 @@ import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isFallback } from '../orchestrator/late-slots.ts'
 import { shouldRun } from '../task-state.ts'
-import { rollbackTargetFields } from './rollback-target.ts'
 import { hasContent, newFile, nounOf, rewriteFile } from './secret-commands.ts'
 import type { FileSpec, FileTable, StoredFile } from './secret-commands.ts'
 import { features } from '../../store/features.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
+import { updateFields } from './canary-commands.ts'
 
 /** Maximum number of old versions that one rotation removes. The next one removes more. */
 const REMOVALS_MAX = 50
@@ -189,8 +189,8 @@ export function moveToCurrentVersions(
   const idsIn = ({ TaskTemplate }: ServiceSpec): string =>
     files.flatMap((file) => referencedIds(TaskTemplate.ContainerSpec, file)).join()
   if (idsIn(spec) === idsIn(service.spec)) return []
-  const { meta, updateStatus: _updateStatus, previousSpec: _previousSpec, ...rest } = service
-  const kept = rollbackTargetFields(store, service, spec)
+  const { meta, updateStatus: _status, previousSpec: _spec, canary: _canary, ...rest } = service
+  const kept = updateFields(store, service, spec)
   const object = { ...rest, ...kept, spec, updatedFrom: service.specVersion }
   return [{ type: 'update', table: 'services', object, version: meta.version }]
 }

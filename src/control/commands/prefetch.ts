@@ -11,7 +11,7 @@ import type { Node } from '../../store/tables/nodes.ts'
 import { TRANSACTION_ACTIONS_MAX, type Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { meetsConstraints, parseConstraints } from '../scheduler/constraints.ts'
-import { meetsPlatforms } from '../scheduler/filters.ts'
+import { meetsPlatforms } from '../scheduler/platforms.ts'
 
 /** How long an unused prefetched image is kept: one week, to allow time to prepare an update. */
 export const PREFETCH_RETENTION_MS = 7 * 24 * 60 * 60 * 1000

@@ -95,7 +95,7 @@ function isSameWorkload(a: ServiceSpec, b: ServiceSpec): boolean {
   return hasSameTasks(withoutVersions(a), withoutVersions(b))
 }
 
-function hasSameTasks(a: ServiceSpec, b: ServiceSpec): boolean {
+export function hasSameTasks(a: ServiceSpec, b: ServiceSpec): boolean {
   return (
     isSameTemplate(a.TaskTemplate, b.TaskTemplate) &&
     isDeepStrictEqual(a.TaskTemplate.Networks ?? [], b.TaskTemplate.Networks ?? []) &&

@@ -75,6 +75,7 @@ function updateWait(plan: Plan, service: Service, tasks: readonly Task[]): Wait 
   if (state.endsWith('completed')) return undefined
   const outdated = tasks.filter((task) => isDirty(plan, service, task)).length
   const progress = `with ${pluralise(outdated, 'task')} left to replace`
+  if (service.canary !== undefined) return { reason: `${message}, ${progress}` }
   if (!state.endsWith('paused')) {
     return {
       reason: `${state === 'updating' ? 'an update' : 'a rollback'} is under way, ${progress}`,

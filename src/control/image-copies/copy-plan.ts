@@ -21,7 +21,7 @@ import { compareTaskStates } from '../../store/tables/tasks.ts'
 import { TRANSACTION_ACTIONS_MAX, type Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { meetsConstraintExpressions } from '../scheduler/constraints.ts'
-import { meetsPlatforms } from '../scheduler/filters.ts'
+import { meetsPlatforms } from '../scheduler/platforms.ts'
 
 export const MANAGERS_MIN = 2
 export const COPIES_MIN = 3

@@ -48,7 +48,8 @@ export function prepareSuccessor({ plan, service }: ServiceContext, slot: Slot, 
   const { number, nodeId, live } = slot
   const seed = { number, nodeId, desiredState: 'ready', predecessor: old, handover: {} } as const
   const others = live.filter(({ id }) => id !== old.id)
-  if (maybeCreateTask(plan, service, seed, others.length)) stop(plan, others)
+  if (maybeCreateTask(plan, service, { ...seed, mayBeCanary: true }, others.length))
+    stop(plan, others)
 }
 
 /** Advances the slot's handover, if it has one, and returns the slot as it is afterwards. */

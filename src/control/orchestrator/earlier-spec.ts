@@ -7,6 +7,7 @@ import { isDirty } from './outdated-tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isStandby, isUnassigned, shouldRun } from '../task-state.ts'
 import { hasSameContract } from './task-contract.ts'
+import { promotedService } from './canaries.ts'
 
 /**
  * Returns the service with the task's spec, to build a task from. The result is undefined if one of
@@ -28,6 +29,8 @@ export function withSpecOf(store: StoreView, service: Service, task: Task): Serv
 export function replacementSource(store: StoreView, service: Service, task: Task): Service {
   const { state, isLate } = service.updateStatus ?? {}
   if (state !== 'paused' || isLate === true || !features(store).handovers) return service
+  // Outside the canaries, the service has an earlier spec than a canary that has left them.
+  if (task.specVersion > service.specVersion) return service
   if (task.status.state === 'rejected' || !isDirty(store, service, task)) return service
   // The earlier version may not be safe without its contract.
   if (task.partition !== undefined && !hasSameContract(task, service.spec)) return service
@@ -35,7 +38,8 @@ export function replacementSource(store: StoreView, service: Service, task: Task
 }
 
 /** Returns the service with the spec that a replica would run after moving to another node. */
-export function sourceOfSlot(store: StoreView, service: Service, slot: number): Service {
+export function sourceOfSlot(store: StoreView, stored: Service, slot: number): Service {
+  const service = promotedService(stored)
   if (service.updateStatus?.state !== 'paused') return service
   const live = store
     .find('tasks', 'slot', slotKey({ serviceId: service.id, slot }))

@@ -10,7 +10,7 @@ import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { meetsConstraintExpressions } from '../scheduler/constraints.ts'
-import { meetsPlatforms } from '../scheduler/filters.ts'
+import { meetsPlatforms } from '../scheduler/platforms.ts'
 import type { Slot } from '../indexes/slot-index.ts'
 import type { Plan } from '../plan.ts'
 import { removeSlot, trimSlot } from './replicated.ts'
@@ -18,14 +18,17 @@ import { restartInSlot } from './restarts.ts'
 import type { Orchestrator, ServiceContext } from './service-work.ts'
 import { planUpdate, trackUpdate } from './rolling-update.ts'
 import { isOccupied, isUsable, maySurviveOutage, maybeCreateTask } from './slots.ts'
+import { isCanaryNode, promotedService } from './canaries.ts'
+import { enterSlot } from './canary-slots.ts'
 
 export const globalOrchestrator: Orchestrator = {
   planSlots(work) {
-    const { plan, service } = work
     for (const key of work.slotKeys) {
+      const context = enterSlot(work, key)
+      const { plan, service } = context
       const nodeId = String(key)
       const slot = plan.slots.get(service.id, nodeId)
-      if (slot !== undefined) reconcileGlobalSlot(work, slot)
+      if (slot !== undefined) reconcileGlobalSlot(context, slot)
       const current = plan.slots.get(service.id, nodeId)
       if (current === undefined || !isOccupied(current)) startOnNode(work, nodeId)
       else trimSlot(plan, service, current)
@@ -48,12 +51,14 @@ export function reconcileGlobalSlot(context: ServiceContext, slot: Slot): void {
 export function startOnNode({ plan, service }: ServiceContext, nodeId: string): void {
   const node = plan.get('nodes', nodeId)
   if (node === undefined || !acceptsNewTasks(node) || !isEligible(plan.store, service, node)) return
-  maybeCreateTask(plan, service, { number: 0, nodeId, desiredState: 'running' })
+  const mayBeCanary = isCanaryNode(service, node)
+  maybeCreateTask(plan, service, { number: 0, nodeId, desiredState: 'running', mayBeCanary })
 }
 
 /** Whether the node should run a task of this global service. */
 export function isEligible(store: FormatSource, service: Service, node: Node): boolean {
-  const template = service.spec.TaskTemplate
+  const { spec } = isCanaryNode(service, node) ? service : promotedService(service)
+  const template = spec.TaskTemplate
   return (
     isUsable(node) &&
     meetsConstraintExpressions(template.Placement?.Constraints, node) &&

@@ -38,7 +38,8 @@ export function awaitsItsNode(plan: Plan, service: Service, { tasks, live }: Slo
 
 /** Returns the nodes of the late slots that do not run the service's spec yet, sorted by name. */
 export function outstandingNodes(store: StoreView, service: Service): Node[] {
-  if (service.previousSpec === undefined) return []
+  // No node has missed an update that is still limited to its canaries.
+  if (service.previousSpec === undefined || service.canary !== undefined) return []
   const tasks = withoutStandbys(store.find('tasks', 'serviceId', service.id))
   const fallbacks = tasks.filter(isFallback)
   if (fallbacks.length === 0) return []

@@ -22,10 +22,12 @@ import { finishedTask, isOccupied, isLost, isServing, createReplicas, listSlots 
 import type { Slot, SlotKey } from '../indexes/slot-index.ts'
 import { hasLocalData, slotsWithData } from '../volumes/volume-records.ts'
 import { isUnneededSuccessor } from '../returning-nodes.ts'
+import { enterSlot } from './canary-slots.ts'
 
 export const replicatedOrchestrator: Orchestrator = {
   planSlots(work) {
-    for (const key of work.slotKeys) work.summary.occupied.set(key, planSlot(work, key))
+    for (const key of work.slotKeys)
+      work.summary.occupied.set(key, planSlot(enterSlot(work, key), key))
     trackUpdate(work)
   },
 

@@ -15,15 +15,15 @@
  * in place of the old one, even `start-first` stops the old task first. In either order, the old
  * task runs until the new one has been prepared (`download-first.ts`).
  *
+ * An update may begin with a canary phase (`canary-phase.ts`), in which only some slots take part.
+ *
  * The behaviour follows SwarmKit's `manager/orchestrator/update/updater.go`.
  */
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import type { Service } from '../../store/tables/services.ts'
-import { compareTaskStates, isTerminal, type Task } from '../../store/tables/tasks.ts'
+import { isTerminal, type Task } from '../../store/tables/tasks.ts'
 import { isHeldByPair } from '../standbys/pair-state.ts'
-import { rollbackSpec } from './autoscaled-count.ts'
-import { canReload, hasFailedReload, isReloading, maybeReload } from './config-reload.ts'
-import { isDormant } from './device-waits.ts'
+import { canReload, isReloading, maybeReload } from './config-reload.ts'
 import type { Plan } from '../plan.ts'
 import { isStandby, isUnassigned, shouldRun } from '../task-state.ts'
 import { isAllocated } from '../allocator/endpoints.ts'
@@ -47,6 +47,8 @@ import {
 } from './download-first.ts'
 import { awaitsItsNode, isFallback, isOutOfReach } from './late-slots.ts'
 import { maybeBreakPortCycle } from './port-cycles.ts'
+import { isUpdateFailure, maybeComplete, maybeEndCanaryPhase, maybeFail } from './update-outcome.ts'
+import { awaitsPromotion, canarySlot } from './canary-slots.ts'
 
 /** The state needed to judge the slots of one service against one state of the plan. */
 interface UpdateContext extends ServiceContext {
@@ -61,7 +63,7 @@ export function trackUpdate(work: ServiceWork): void {
   const needsUpdate = (slot: Slot): boolean =>
     presentTasks(plan, slot).some((task) => isDirty(plan, service, task))
   if (summary.update === undefined) {
-    if (!isInProgress(service.updateStatus?.state) && !changedSlots(work).some(needsUpdate)) return
+    if (!isUnderWay(service) && !changedSlots(work).some(needsUpdate)) return
     summary.update = new UpdateProgress(plan.indexes.slots.keys(service.id))
   }
   recordSlots(updateContext(work), summary.update, work.slotKeys)
@@ -76,13 +78,18 @@ export function planUpdate(work: ServiceWork): void {
   recordSlots(context, update, new Set([...update.unsettled, ...plan.slots.keys(service.id)]))
   const unsettled = update.list(update.unsettled)
   const isOutdated = update.queued.size > 0 || unsettled.some(({ outdated }) => outdated.length > 0)
-  if (!isOutdated && !isInProgress(service.updateStatus?.state)) {
+  if (!isOutdated && !isUnderWay(service)) {
     summary.update = undefined
     return
   }
   plan.requeueOnNodeChange(service.id)
+  if (service.canary !== undefined && maybeEndCanaryPhase(context, update)) return
   stopOutdated(context, unsettled)
   advance(context, update, unsettled)
+}
+
+function isUnderWay({ canary, updateStatus }: Service): boolean {
+  return canary !== undefined || isInProgress(updateStatus?.state)
 }
 
 function advance(
@@ -140,11 +147,14 @@ function recordSlots(
       takesPart ? slotProgress(context, slot) : undefined,
       failed.map(({ id }) => id),
     )
+    if (service.canary !== undefined) update.recordCanary(key, slot && canarySlot(context, slot))
   }
 }
 
-/** Whether the slot can only be updated later (`late-slots.ts`). */
-function isSkipped({ plan, service }: ServiceContext, slot: Slot): boolean {
+/** Whether the slot can only be updated later (`late-slots.ts`, `canary-slots.ts`). */
+function isSkipped(context: ServiceContext, slot: Slot): boolean {
+  const { plan, service } = context
+  if (awaitsPromotion(context, slot)) return true
   if (slot.nodeId === '') return awaitsItsNode(plan, service, slot)
   const node = plan.get('nodes', slot.nodeId)
   return node?.spec.Availability === 'pause' || node?.status.state === 'down'
@@ -288,6 +298,8 @@ function blocksVolume(plan: Plan, { outdated, upToDate }: SlotProgress): boolean
 }
 
 function beginUpdate(plan: Plan, service: Service): void {
+  // A canary phase keeps the status itself.
+  if (service.canary !== undefined) return
   const current = plan.get('services', service.id) ?? service
   const { at } = plan.context
   const updateStatus = { state: 'updating', startedAt: at, message: 'update in progress' } as const
@@ -315,79 +327,10 @@ function replaceSlot(context: UpdateContext, progress: SlotProgress): void {
     nodeId: slot.nodeId,
     desiredState: startFirst || !running ? 'running' : 'ready',
     predecessor: outdated.at(-1),
+    mayBeCanary: true,
   } as const
   if (!maybeCreateTask(plan, service, seed, outdated.length)) return
   for (const task of outdated) {
     if (!startFirst || (isMoving && isUnassigned(task))) plan.setDesiredState(task, 'shutdown')
   }
-}
-
-/** Pauses or rolls back the update if too many new tasks have failed. Returns whether it did. */
-function maybeFail({ plan, service, settings }: UpdateContext, update: UpdateProgress): boolean {
-  if (settings.failureAction === 'continue' || update.slots.size === 0) return false
-  const failedIds = [...update.failures.values()].flat().toSorted()
-  const [first] = failedIds
-  if (first === undefined || failedIds.length / update.slots.size <= settings.maxFailureRatio)
-    return false
-  const reason = `failure or early termination of task ${first}`
-  const rollingBack = service.updateStatus?.state === 'rollback_started'
-  if (rollingBack) endUpdate(plan, service, 'rollback_paused', `rollback paused due to ${reason}`)
-  else if (settings.failureAction === 'rollback' && service.previousSpec !== undefined) {
-    const message = `update rolled back due to ${reason}`
-    const updateStatus = { state: 'rollback_started', startedAt: plan.context.at, message } as const
-    const spec = rollbackSpec(plan.store, { current: service.spec, previous: service.previousSpec })
-    const updatedFrom = service.previousSpecVersion ?? 0
-    plan.maybePut('services', { ...service, spec, updateStatus, updatedFrom })
-  } else endUpdate(plan, service, 'paused', `update paused due to ${reason}`)
-  return true
-}
-
-/**
- * Whether a new task never ran, failed to reload its configs, or ended during the monitoring
- * period.
- */
-function isUpdateFailure(context: UpdateContext, task: Task): boolean {
-  const { plan, service, observations, settings } = context
-  if (!belongsToUpdate(plan, service, task) || observations.isExcused(task.id)) return false
-  if (hasFailedReload(task)) return true
-  const { state } = task.status
-  if (compareTaskStates(state, 'failed') < 0 || state === 'orphaned') return false
-  const runningMs = observations.runningSinceMs(task.id)
-  return (
-    runningMs === undefined || observations.endedAtMs(task.id) - runningMs <= settings.monitorMs
-  )
-}
-
-function maybeComplete(context: UpdateContext, update: UpdateProgress): void {
-  const { plan, service, observations, settings } = context
-  // An update that no node has received is not complete.
-  if (update.slots.size === 0 && plan.tasksOfService(service.id).some(isFallback)) return
-  let monitorEndMs = 0
-  for (const { slot, upToDate } of update.slots.values()) {
-    if (hasFailed(context, slot)) continue
-    for (const task of upToDate) {
-      if (!belongsToUpdate(plan, service, task) || isTerminal(task.status.state)) continue
-      if (isDormant(plan, task)) continue
-      if (task.status.state !== 'running' || isReloading(task)) return
-      const runningMs = observations.runningSinceMs(task.id) ?? observations.startedMs
-      monitorEndMs = Math.max(monitorEndMs, runningMs + settings.monitorMs)
-    }
-  }
-  const rollingBack = service.updateStatus?.state === 'rollback_started'
-  if (monitorEndMs > plan.context.nowMs) plan.requeueAt(service.id, monitorEndMs)
-  else if (rollingBack) endUpdate(plan, service, 'rollback_completed', 'rollback completed')
-  else endUpdate(plan, service, 'completed', 'update completed')
-}
-
-function endUpdate(
-  plan: Plan,
-  service: Service,
-  state: 'paused' | 'completed' | 'rollback_paused' | 'rollback_completed',
-  message: string,
-): void {
-  const { at } = plan.context
-  const startedAt = service.updateStatus?.startedAt ?? at
-  const ended = state === 'completed' || state === 'rollback_completed'
-  const updateStatus = { state, startedAt, message, ...(ended ? { completedAt: at } : {}) }
-  plan.maybePut('services', { ...service, updateStatus })
 }

@@ -23,6 +23,7 @@ import { isUnassigned, shouldRun } from '../task-state.ts'
 import { isJob, iterationOf } from './service-mode.ts'
 import { newTaskContract } from './task-contract.ts'
 import { isTakingOver } from '../../store/specs/task-handover.ts'
+import { promotedService } from './canaries.ts'
 
 /** Returns all slots of the service that are not being removed, ordered by number. */
 export function listSlots(plan: Plan, service: Service): Slot[] {
@@ -120,6 +121,8 @@ interface TaskSeed {
   readonly predecessor?: Task | undefined
   readonly attempt?: number
   readonly handover?: Task['handover']
+  /** Set if the task may have a spec that has not been promoted (`canaries.ts`). */
+  readonly mayBeCanary?: boolean
 }
 
 /**
@@ -150,7 +153,8 @@ export function createReplicas(plan: Plan, service: Service, numbers: readonly n
 }
 
 /** Builds a pending task from the service's current spec, without adding it to the plan. */
-export function buildTask(plan: Plan, service: Service, seed: TaskSeed): Task {
+export function buildTask(plan: Plan, source: Service, seed: TaskSeed): Task {
+  const service = seed.mayBeCanary === true ? source : promotedService(source)
   const id = seed.id ?? plan.newId()
   const task: Writable<Task> = {
     id,

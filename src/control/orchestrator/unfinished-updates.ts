@@ -51,7 +51,8 @@ export function unfinishedUpdate(store: StoreView, service: Service): Unfinished
   const isAboutToStart =
     !withoutStandbys(outdated).every(isFallback) || (tasks.length > 0 && !isAllocated(service))
   const isUpdating =
-    state === undefined ? isAboutToStart : state === 'updating' || state === 'paused'
+    service.canary !== undefined ||
+    (state === undefined ? isAboutToStart : state === 'updating' || state === 'paused')
   if (!isUpdating && !isRollingBack(service) && outdated.length === 0) return undefined
   // After a late failure, the current spec is still the one that works on the other nodes.
   const rollbackSpec = isUpdating && isLate !== true ? service.previousSpec : undefined
@@ -70,10 +71,11 @@ export function isRollingBack({ updateStatus }: Service): boolean {
 /** Describes the update for an error such as "secret 'x' is in use by …". */
 export function describeUpdate({ service }: UnfinishedUpdate): string {
   const alternative = isRollingBack(service) ? '' : ' or roll it back'
+  const promotion = service.canary === undefined ? '' : 'been promoted and has '
   const advice =
     service.updateStatus?.state.endsWith('paused') === true
       ? `it is paused, so update the service again${alternative} first`
-      : 'try again when it has finished'
+      : `try again when it has ${promotion}finished`
   return `the unfinished update of service ${service.spec.Name} (${advice})`
 }
 

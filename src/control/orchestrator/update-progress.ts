@@ -16,6 +16,12 @@ export interface SlotProgress {
   readonly state: 'dirty' | 'busy' | 'blocked' | 'stuck' | 'done'
 }
 
+/** The state of a slot on which the promotion of a canary phase depends. */
+export type CanarySlot =
+  | { readonly state: 'updating' }
+  | { readonly state: 'offline'; readonly nodeId: string }
+  | { readonly state: 'running'; readonly nodeId: string; readonly sinceMs: number }
+
 export class UpdateProgress {
   /** The slots that take part in the update. */
   readonly slots = new Map<SlotKey, SlotProgress>()
@@ -28,6 +34,8 @@ export class UpdateProgress {
   readonly unsettled: Set<SlotKey>
   /** Slot key → IDs of its new tasks that count as failures. */
   readonly failures = new Map<SlotKey, readonly string[]>()
+  /** The slots on which the promotion depends. Empty outside a canary phase. */
+  readonly canaries = new Map<SlotKey, CanarySlot>()
 
   constructor(slotKeys: Iterable<SlotKey>) {
     this.unsettled = new Set(slotKeys)
@@ -44,6 +52,11 @@ export class UpdateProgress {
     else this.slots.set(key, progress)
     if (failedIds.length === 0) this.failures.delete(key)
     else this.failures.set(key, failedIds)
+  }
+
+  recordCanary(key: SlotKey, canary: CanarySlot | undefined): void {
+    if (canary === undefined) this.canaries.delete(key)
+    else this.canaries.set(key, canary)
   }
 
   /** Returns the progress of the given slots, in slot order. */

@@ -17,6 +17,7 @@ import { policyOf } from '../volumes/volume-policy.ts'
 import { findSlotData } from '../volumes/volume-records.ts'
 import { isLeaving } from './handover-placement.ts'
 import { reservationOf, sharesResources } from './node-usage.ts'
+import { serviceOnNode } from '../orchestrator/canaries.ts'
 
 /** Rejects the tasks that no longer fit on `node`. */
 export function enforceConstraints(plan: Plan, node: Node): void {
@@ -56,7 +57,8 @@ function constraintsOf(plan: Plan, task: Task): readonly string[] | undefined {
   const { live = [], standbys = [] } = plan.slots.get(task.serviceId, task.slot) ?? {}
   if ((standbys.some(holdsResources) && live.some(isUnassigned)) || isLeaving(plan, task))
     return task.spec.Placement?.Constraints
-  const template = plan.get('services', task.serviceId)?.spec.TaskTemplate ?? task.spec
+  const service = plan.get('services', task.serviceId)
+  const template = service ? serviceOnNode(plan, service, task.nodeId).spec.TaskTemplate : task.spec
   return template.Placement?.Constraints
 }
 

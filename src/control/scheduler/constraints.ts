@@ -103,6 +103,11 @@ function matcherOf({ key, operator, value }: Constraint): NodeMatcher {
   }
 }
 
+/** Whether any node could have a value for the key. */
+export function isKnownKey(key: string): boolean {
+  return PROPERTIES.has(key.toLowerCase()) || /^(node\.ip$|(node|engine)\.labels\..)/i.test(key)
+}
+
 /** Returns a function that reads the property with a constraint or spread key. */
 export function propertyReader(key: string): PropertyReader {
   const lowerKey = key.toLowerCase()

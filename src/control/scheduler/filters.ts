@@ -10,25 +10,25 @@ import { serviceWorkload } from '../../policy/workload.ts'
 import { features, type Features } from '../../store/features.ts'
 import { reservedResources } from '../../store/specs/reserved-resources.ts'
 import type { GenericResource } from '../../store/specs/generic-resources.ts'
-import { platformsOf, selectsWasmImage } from '../../store/specs/wasm-tasks.ts'
 import { isEncrypted } from '../../store/tables/networks.ts'
 import {
   runtimeFor,
   usesAddedRuntime,
   usesBuiltinByDefault,
 } from '../../store/tables/node-runtimes.ts'
-import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { isOnHostNetwork, type Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
+import { canary, trialOf, type CanaryRequirement } from './canary-filter.ts'
 import { constraintMatcher, maybeParseConstraints, type NodeMatcher } from './constraints.ts'
 import { devices, hostAccess } from './device-filters.ts'
+import { meetsPlatforms } from './platforms.ts'
 import { networkPolicy } from './network-policy-filter.ts'
 import { hostPortKeys, type NodeUsage } from './node-usage.ts'
 import { userNamespace } from './remap-filter.ts'
 
 /** The requirements of a group of identical tasks, computed once per group. */
-export interface TaskRequirements {
+export interface TaskRequirements extends CanaryRequirement {
   readonly task: Task
   readonly features: Features
   /** Matches no node if a constraint is invalid. */
@@ -62,6 +62,7 @@ export function buildRequirements(
     features: features(store),
     predatesUpgrade: service.meta.createdVersion < raisedVersion,
     meetsConstraints: parsed === undefined ? () => false : constraintMatcher(parsed),
+    trial: trialOf(store, task),
     hostPorts: hostPortKeys({ ports }),
     resources: reservedResources(task, store),
     isOnHostNetwork: isOnHostNetwork({ networks }),
@@ -257,6 +258,7 @@ export const STATIC_FILTERS: readonly Filter[] = [
   allowsChroot,
   allowsCopy,
   userNamespace,
+  canary,
   constraints,
   platform,
   encryption,
@@ -277,6 +279,7 @@ const ALL_FILTERS: readonly Filter[] = [
   allowsChroot,
   allowsCopy,
   userNamespace,
+  canary,
   resources,
   constraints,
   platform,
@@ -348,50 +351,6 @@ export function explainNoSuitableNode(
       filter.explain(rejected.length, { requirements, usages: rejected }),
     )
   return reasons.length === 0 ? 'no suitable node' : `no suitable node (${reasons.join('; ')})`
-}
-
-/**
- * Whether the image supports the node's platform. Kernel and Go architecture names are both
- * accepted. WebAssembly runs on every platform.
- */
-export function meetsPlatforms(
-  task: Pick<Task, 'spec'>,
-  node: Node,
-  { compatiblePlatforms }: Features,
-): boolean {
-  const requested = platformsOf(task.spec)
-  if (requested.length === 0 || selectsWasmImage(task.spec)) return true
-  const { os, architecture } = node.description.platform
-  const native = toGoArchitecture(architecture)
-  const fallback = compatiblePlatforms ? ARCHITECTURES_32_BIT.get(native) : undefined
-  return requested.some(({ OS, Architecture = '' }) => {
-    const offered = toGoArchitecture(Architecture)
-    return matchesOrUnset(OS, os) && (matchesOrUnset(offered, native) || offered === fallback)
-  })
-}
-
-function matchesOrUnset(requested: string | undefined, actual: string): boolean {
-  return (
-    requested === undefined || requested === '' || requested.toLowerCase() === actual.toLowerCase()
-  )
-}
-
-/** The 32-bit images that each kind of node can run (see `image/oci/platform.ts`). */
-const ARCHITECTURES_32_BIT: ReadonlyMap<string, string> = new Map([
-  ['amd64', '386'],
-  ['i686', '386'],
-  ['arm64', 'arm'],
-  ['armv7l', 'arm'],
-])
-
-/** Maps kernel architecture names to Go's where they differ. */
-const GO_NAMES: ReadonlyMap<string, string> = new Map([
-  ['x86_64', 'amd64'],
-  ['aarch64', 'arm64'],
-])
-
-function toGoArchitecture(architecture: string): string {
-  return GO_NAMES.get(architecture) ?? architecture
 }
 
 function nodeCount(nodes: number): string {

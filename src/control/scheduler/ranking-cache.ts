@@ -48,7 +48,8 @@ export class RankingCache {
 
   /** Returns the ranking for a group of tasks, or undefined if it must wait for a later pass. */
   get(plan: Plan, service: Service, requirements: TaskRequirements): Ranking | undefined {
-    const key = `${service.id}/${service.specVersion}/${requirements.task.specVersion}`
+    const { task, trial } = requirements
+    const key = `${service.id}/${service.specVersion}/${task.specVersion}/${trial !== undefined}`
     // A service's other groups ignore the budget, because one pass must rank all of them.
     const budget = this.#servedId === service.id ? Infinity : this.#nodesMax - this.#nodesRanked
     if (this.#cached?.key !== key) {

@@ -36,6 +36,7 @@ export class StandbyPlacement {
       number: primary.slot,
       nodeId: '',
       desiredState: 'running',
+      mayBeCanary: true,
     } as const
     const task = buildTask(plan, replacementSource(plan.store, service, primary), seed)
     this.#context = context

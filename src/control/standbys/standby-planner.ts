@@ -18,6 +18,7 @@ import { findDemands, type Demand } from './demands.ts'
 import { pairedSlot } from './pair-state.ts'
 import { StandbyPlacement } from './standby-placement.ts'
 import { mayRetire, planStandby, type UpkeepContext } from './standby-upkeep.ts'
+import { serviceOfPair } from '../orchestrator/canary-slots.ts'
 
 type SlotId = Pick<Task, 'serviceId' | 'slot'>
 
@@ -97,7 +98,8 @@ export class StandbyPlanner {
       this.#waiting.delete(key)
       const slot = plan.slots.get(id.serviceId, id.slot)
       const context = slot && (contexts.get(id.serviceId) ?? this.#context(plan, slot, demands))
-      contexts.set(id.serviceId, context)
+      // In a canary phase, the spec depends on the slot.
+      if (!plan.get('services', id.serviceId)?.canary) contexts.set(id.serviceId, context)
       if (plan.fitsAll(() => context && planStandby(context, slot))) this.#due.delete(key)
     }
     for (const demand of demands) this.#freeCapacity(plan, demand)
@@ -113,10 +115,11 @@ export class StandbyPlanner {
     for (const standby of obstacles) dissolve(plan, standby)
   }
 
-  #context(plan: Plan, { all }: Slot, demands: readonly Demand[]): UpkeepContext | undefined {
-    const task = at(all, 0)
-    const service = plan.get('services', task.serviceId)
-    if (service === undefined) return undefined
+  #context(plan: Plan, slot: Slot, demands: readonly Demand[]): UpkeepContext | undefined {
+    const task = at(slot.all, 0)
+    const stored = plan.get('services', task.serviceId)
+    if (stored === undefined) return undefined
+    const service = serviceOfPair(plan, stored, slot)
     const context = { ...this.#components, plan, service }
     const TaskTemplate = plan.decrypted({ ...task, spec: service.spec.TaskTemplate }).spec
     const delayMs = allowedStandbyDelayMs(plan.store, { ...service.spec, TaskTemplate })

@@ -129,6 +129,8 @@ function steadyPrimary({ plan, service }: ServiceContext, { live }: Slot): Task 
   const [task] = live
   if (task === undefined || live.length > 1 || !isServing(plan, task)) return undefined
   if (task.partition !== undefined || !isAllocated(service)) return undefined
+  // A canary is ahead of the promoted spec.
+  if (task.specVersion > service.specVersion) return task
   return isDirty(plan, replacementSource(plan.store, service, task), task) ? undefined : task
 }
 

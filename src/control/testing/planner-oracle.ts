@@ -225,7 +225,14 @@ function missedActions(
 /** The reason why a task is pending is refreshed after a delay, and rebalancing is not urgent. */
 function mayBeLate(store: StoreView, action: Action): boolean {
   if (action.type !== 'update' && action.type !== 'create') return false
-  if (action.table === 'services') return action.object.rebalanceStatus !== undefined
+  if (action.table === 'services') {
+    // Whether a canary's node is reachable is only checked from time to time.
+    const states = [action.object, store.get('services', action.object.id)].map(
+      (each) => each?.canary?.state,
+    )
+    const isAboutContact = states.includes('offline') && !states.includes(undefined)
+    return action.object.rebalanceStatus !== undefined || isAboutContact
+  }
   if (action.table !== 'tasks') return false
   const { id, serviceId, status } = action.object
   if (action.type === 'create')

@@ -33,7 +33,7 @@ interface Demand {
 }
 
 export interface ScalingInput {
-  readonly service: Pick<Service, 'spec' | 'updateStatus'>
+  readonly service: Pick<Service, 'spec' | 'updateStatus' | 'canary'>
   readonly policy: AutoscalePolicy
   readonly replicas: readonly Replica[]
   /** Whether the spec has changed since the previous round. Its rollout may not have begun yet. */
@@ -94,7 +94,9 @@ function judge(input: ScalingInput, demand: Demand): Verdict {
   const { service, policy } = input
   const from = replicasOf(service.spec)
   const rollout = ROLLOUT_STATES[service.updateStatus?.state ?? '']
-  if (rollout !== undefined && service.updateStatus?.isLate !== true)
+  // A canary phase may last for days, and replaces no task unless it is updating.
+  const isHeld = service.canary !== undefined && service.canary.state !== 'updating'
+  if (rollout !== undefined && service.updateStatus?.isLate !== true && !isHeld)
     return { reason: `not scaling, because ${rollout}` }
   if (withinRange(policy, from) !== from) {
     const reason = `the count was outside min:${policy.min} and max:${policy.max}`

@@ -145,9 +145,10 @@ export function requiredImages(
 ): Set<string> {
   const references = new Set<string>()
   const optedOut = new Set<string>()
-  for (const { id, spec, previousSpec } of store.list('services')) {
+  for (const { id, spec, previousSpec, canary } of store.list('services')) {
     references.add(spec.TaskTemplate.ContainerSpec.Image)
-    if (node?.spec.Role === 'worker' && stopsBeforeDownload(spec.Labels)) optedOut.add(id)
+    if (node?.spec.Role === 'worker' && stopsBeforeDownload(spec.Labels) && !canary)
+      optedOut.add(id)
     else if (previousSpec !== undefined) {
       references.add(previousSpec.TaskTemplate.ContainerSpec.Image)
     }

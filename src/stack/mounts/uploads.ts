@@ -13,8 +13,14 @@ import { uploadRequest } from '../../store/specs/compose-mounts.ts'
 import { hasSchedule } from '../../store/specs/job-schedule.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { DeployContext } from '../deploy-context.ts'
-import { fetchProgress, progressLine } from '../progress/progress-state.ts'
+import { fetchProgress, progressLine, type ServiceProgress } from '../progress/progress-state.ts'
 import { archive, filesOf, type Content } from './archives.ts'
+import {
+  EXIT_AWAITING_PROMOTION,
+  isInTimedWait,
+  needsPromotion,
+  promotionLines,
+} from '../progress/canary-progress.ts'
 
 const POLL_INTERVAL_MS = 250
 
@@ -31,11 +37,11 @@ export async function serveUploads(
   if (own.length === 0 || hasSchedule(spec.Labels)) return
   const api = new SwarmApi(context.client)
   const served = new Set<string>()
+  const limitMs = timeoutMs || Infinity
   for (let sinceMs = context.now(); ; await sleep(POLL_INTERVAL_MS)) {
     stopIfInterrupted(context, spec)
     const progress = at((await fetchProgress(api, [id])).services, 0)
-    const started = progress.slots.filter(({ Status }) => Status.ContainerStatus !== undefined)
-    if (started.length >= progress.desired || progress.failure !== undefined) return
+    if (hasStartedOrFailed(progress)) return
     for (const { NodeID: node = '', Status: status } of progress.slots) {
       const [name, content] = own.find(([volume]) => status.Err === uploadRequest(volume)) ?? []
       if (name === undefined || content === undefined || served.has(`${node} ${name}`)) continue
@@ -44,12 +50,26 @@ export async function serveUploads(
       sinceMs = context.now()
     }
     if (served.size >= own.length * progress.desired) return
-    if (timeoutMs === 0 || context.now() - sinceMs < timeoutMs) continue
+    stopIfUnpromoted(progress.service)
+    if (isInTimedWait(progress.service)) sinceMs = context.now()
+    if (context.now() - sinceMs < limitMs) continue
     const state = progressLine(progress, context.now())
     throw new CommandError(
       `timed out waiting to fill the volumes of ${state}; deploy again to continue`,
     )
   }
+}
+
+function hasStartedOrFailed({ slots, desired, failure }: ServiceProgress): boolean {
+  const started = slots.filter(({ Status }) => Status.ContainerStatus !== undefined)
+  return started.length >= desired || failure !== undefined
+}
+
+function stopIfUnpromoted(service: ServiceProgress['service']): void {
+  if (!needsPromotion(service)) return
+  const advice = 'After promoting it, deploy again to fill the volumes of the other tasks.'
+  const message = [...promotionLines(service), advice].join('\n')
+  throw new CommandError(message, { exitCode: EXIT_AWAITING_PROMOTION })
 }
 
 function stopIfInterrupted({ signal }: UploadContext, { Name: name }: ServiceSpec): void {

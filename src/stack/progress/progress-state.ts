@@ -14,6 +14,7 @@ import { SCHEDULE_OFF } from '../../store/specs/job-schedule.ts'
 import type { NodeJson } from '../../api/nodes/node-json.ts'
 import type { ServiceJson } from '../../api/services/service-json.ts'
 import type { TaskJson } from '../../api/services/task-json.ts'
+import { canaryText } from './canary-progress.ts'
 
 /** How long tasks must stay up if the service does not set a monitor period. */
 const MONITOR_DEFAULT_MS = 5000
@@ -172,7 +173,7 @@ function isComplete({ Status }: TaskJson): boolean {
  * until its tasks have been created, every active node is assumed to be eligible.
  */
 function desiredCount(
-  { Spec: { Mode: mode }, ServiceStatus: counts }: ServiceJson,
+  { Spec: { Mode: mode }, ServiceStatus: counts, SkeinCanary: canary }: ServiceJson,
   { slots, done, nodes }: Pick<ServiceProgress, 'slots' | 'done'> & Pick<SwarmState, 'nodes'>,
 ): number {
   const { Replicated: replicated, ReplicatedJob: job } = mode ?? {}
@@ -182,6 +183,8 @@ function desiredCount(
   const active = nodes.filter(
     ({ Status, Spec }) => Status.State === 'ready' && Spec.Availability === 'active',
   )
+  // Only the canaries have up-to-date tasks.
+  if (canary !== undefined) return Math.max(slots.length, counts?.DesiredTasks ?? 0)
   if (slots.length > 0) return Math.max(slots.length, done)
   // A restored job has completions but no tasks.
   return done > 0 ? done + (counts?.DesiredTasks ?? 0) : active.length
@@ -193,6 +196,7 @@ function updateState(service: ServiceJson): string | undefined {
 }
 
 function isUpdating(service: ServiceJson): boolean {
+  if (service.SkeinCanary !== undefined) return true
   return updateState(service) === 'updating' || isRollingBack(service)
 }
 
@@ -240,7 +244,7 @@ export function monitorMs({ service, slots, tasks }: ServiceProgress): number {
 export function progressLine(progress: ServiceProgress, nowMs: number): string {
   const { service, slots, tasks, done, desired, isConverged } = progress
   const reasons = isConverged ? [] : slots.map((task) => taskReason(task, tasks, nowMs))
-  const reason = reasons.find((text) => text !== '')
+  const reason = reasons.find((text) => text !== '') ?? canaryText(service)
   if (service.SkeinSchedule !== undefined && desired === 0) return `${service.Spec.Name}: scheduled`
   const counts = `${service.Spec.Name}: ${done} out of ${desired} tasks`
   return reason === undefined ? counts : `${counts}: ${reason}`

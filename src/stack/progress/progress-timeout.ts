@@ -6,6 +6,7 @@ import { printableLine } from '../../base/printable.ts'
 import { slotKey } from '../../api/problems/task-history.ts'
 import type { ServiceJson } from '../../api/services/service-json.ts'
 import type { TaskJson } from '../../api/services/task-json.ts'
+import { isInTimedWait } from './canary-progress.ts'
 
 /** Default time to wait for another task to start running. */
 export const TIMEOUT_DEFAULT_MS = 300_000
@@ -39,7 +40,7 @@ export class ProgressTimeout {
     if (snapshot.done > this.#maxDoneCount) {
       this.#maxDoneCount = snapshot.done
       this.#idleMs = 0
-    } else if (!isAnyInProgress(snapshot.tasks)) {
+    } else if (!isAnyInProgress(snapshot.tasks) && !snapshot.services.some(isInTimedWait)) {
       this.#idleMs += elapsedMs
     }
     // Allow for the delay between the batches of a rolling update.

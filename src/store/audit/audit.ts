@@ -181,7 +181,8 @@ function deduplicateImages(changes: readonly AuditedChange[]): readonly AuditedC
 function describeAnyChange(change: Change): AuditedChange | undefined {
   if (change.table === 'policies') return describePolicyChange(change)
   if (change.table === 'releaseRollouts') return describeRolloutChange(change)
-  return change.table === 'trust' ? describeTrustChange(change) : describeChange(change)
+  if (change.table === 'trust') return describeTrustChange(change)
+  return describePromotion(change) ?? describeChange(change)
 }
 
 function describePolicyChange({
@@ -234,10 +235,16 @@ function describeChange({ table, id, before, after }: Change): AuditedChange | u
   return members.length === 0 ? undefined : { table, id, name, action: 'update', members }
 }
 
+function describePromotion({ table, id, before, after }: Change): AuditedChange | undefined {
+  if (table !== 'services' || before?.canary === undefined) return undefined
+  if (after?.specVersion !== before.specVersion || after.canary !== undefined) return undefined
+  return { table, id, name: after.spec.Name, action: 'update', members: ['canaries promoted'] }
+}
+
 /** Fields that are derived from others or written automatically. */
 const DERIVED_FIELDS: ReadonlySet<string> = new Set(
   'meta specVersion previousSpec previousSpecVersion updateStatus raisedVersion generation '
-    .concat('rebalanceStatus scheduleStatus signerId promotion wasManager ')
+    .concat('canary rebalanceStatus scheduleStatus signerId promotion wasManager ')
     .concat('updatedFrom description addresses advertiseHost message certificate rootSuccessions')
     .split(' '),
 )

@@ -5,6 +5,7 @@ import { requiredFormat } from '../features.ts'
 import { FIRST_FORMAT } from '../format.ts'
 import { AUTOSCALE_LABEL, parseAutoscalePolicy } from './autoscale-policy.ts'
 import { BACKUP_LABELS } from './backup-labels.ts'
+import { CANARY_LABEL, CANARY_VALUES, CANARY_WAIT_LABEL } from './canary-labels.ts'
 import {
   DEVICES_LABEL,
   DEVICE_RULES_LABEL,
@@ -242,6 +243,18 @@ export const SERVICE_LABELS: ReadonlyMap<string, LabelRule> = new Map([
     'standbys',
   ),
   row(COPY_INTERVAL_LABEL, 'Sets how often a standby gets a copy.', FAILOVER_DURATION, 'standbys'),
+  row(
+    CANARY_LABEL,
+    'Updates the tasks on the matching nodes first, as canaries.',
+    accepting((value) => /[=!]=/.test(value), CANARY_VALUES),
+    'canaries',
+  ),
+  row(
+    CANARY_WAIT_LABEL,
+    'Updates the other tasks once the canaries have run for this long.',
+    FAILOVER_DURATION,
+    'canaries',
+  ),
   row(
     USERNS_LABEL,
     'Sets whether root in the containers is an unprivileged user on the host.',

@@ -40,6 +40,16 @@ export interface SavedVolumes {
   readonly volumes: readonly string[]
 }
 
+const CANARY_STATES = ['updating', 'waiting', 'offline', 'unmatched'] as const
+
+/** The first phase of an update (`control/orchestrator/canary-phase.ts`). */
+export interface CanaryPhase {
+  /** Only `waiting` means that all canaries are running. */
+  readonly state: (typeof CANARY_STATES)[number]
+  /** The spec versions after this index have not been promoted. */
+  readonly sinceIndex: number
+}
+
 /** A service: its spec, its allocated resources, and the progress of its update. */
 export interface Service extends StoredObject {
   readonly spec: ServiceSpec
@@ -101,6 +111,11 @@ export interface Service extends StoredObject {
    */
   readonly rebalanceRequest?: string
   readonly rebalanceStatus?: RebalanceStatus
+  /**
+   * Present while only the canaries may run `spec`. The other tasks keep `previousSpec`. Requires
+   * the `canaries` feature.
+   */
+  readonly canary?: CanaryPhase
   readonly updateStatus?: {
     readonly state:
       | 'updating'
@@ -181,6 +196,7 @@ export const services: TableDefinition<Service, 'name' | 'port' | 'volume'> = {
     awaitedVolumes: maybe(listOf(fields({ slot: natural, hostname: text, volumes: listOf(text) }))),
     rebalanceRequest: maybe(text),
     rebalanceStatus,
+    canary: maybe(fields({ state: oneOf(CANARY_STATES), sinceIndex: natural })),
     updateStatus: maybe(fields({ state: text, startedAt: text, message: text })),
   }),
   complete: completeService,

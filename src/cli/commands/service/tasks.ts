@@ -23,6 +23,7 @@ import type { TaskNames } from '../../../stack/progress/task-names.ts'
 import { isTable, printRows, type Row } from '../../output/table.ts'
 import type { ServiceJson } from '../../../api/services/service-json.ts'
 import type { TaskJson } from '../../../api/services/task-json.ts'
+import { canaryText } from '../../../stack/progress/canary-progress.ts'
 
 /** Errors are truncated to this length unless `--no-trunc` is set. */
 const ERROR_LENGTH_MAX = 30
@@ -57,16 +58,20 @@ export const serviceTasks: Command = {
     if (selected.length > 0) {
       const filters = { ...parseFilters(args), service: selected.map((service) => service.ID) }
       await printTasks(context, args, { filters, services, fullIds: true })
-      if (isTable(args) && !args.flag('quiet')) printRuns(context, selected)
+      if (isTable(args) && !args.flag('quiet')) printNotes(context, selected)
     }
     if (missing.length > 0) throw new CommandError(missing.join('\n'))
     return 0
   },
 }
 
-/** Lists the runs of scheduled jobs on standard error, so that scripts still read only tasks. */
-function printRuns(context: CommandContext, services: readonly ServiceJson[]): void {
-  for (const { Spec, SkeinSchedule: schedule } of services) {
+/** Shows canary phases and scheduled runs on standard error, so that scripts read only tasks. */
+function printNotes(context: CommandContext, services: readonly ServiceJson[]): void {
+  for (const service of services) {
+    const { Spec, SkeinSchedule: schedule } = service
+    const phase = canaryText(service)
+    if (phase !== undefined)
+      context.console.writeError(`\n${printableLine(`${Spec.Name}: ${phase}`)}\n`)
     if (schedule === undefined) continue
     const lines = ['', scheduleLine(Spec.Name, schedule, context.now()), ...runLines(schedule)]
     context.console.writeError(`${lines.map(printableLine).join('\n')}\n`)

@@ -48,6 +48,7 @@ const HEADLINES: Readonly<Record<ProblemKind, Headline> & Record<string, Headlin
   'task-held': (service) => `An operator has stopped a task of ${service}`,
   'service-held': (service) => `Service ${service} is waiting for its data`,
   'rollout-failed': (service) => `The update of ${service} has failed`,
+  'canary-blocked': (service) => `The update of ${service} is waiting for its canaries`,
   'update-outstanding': (service) => `Some nodes lack the update of ${service}`,
   'job-failed': (job) => `Job ${job} has failed`,
   'schedule-blocked': (job) => `Job ${job} is not running on schedule`,

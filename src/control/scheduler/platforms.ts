@@ -1,0 +1,49 @@
+/** Matches the platforms of an image against that of a node. */
+import type { Features } from '../../store/features.ts'
+import { platformsOf, selectsWasmImage } from '../../store/specs/wasm-tasks.ts'
+import type { Node } from '../../store/tables/nodes.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+
+/**
+ * Whether the image supports the node's platform. Kernel and Go architecture names are both
+ * accepted. WebAssembly runs on every platform.
+ */
+export function meetsPlatforms(
+  task: Pick<Task, 'spec'>,
+  node: Node,
+  { compatiblePlatforms }: Features,
+): boolean {
+  const requested = platformsOf(task.spec)
+  if (requested.length === 0 || selectsWasmImage(task.spec)) return true
+  const { os, architecture } = node.description.platform
+  const native = toGoArchitecture(architecture)
+  const fallback = compatiblePlatforms ? ARCHITECTURES_32_BIT.get(native) : undefined
+  return requested.some(({ OS, Architecture = '' }) => {
+    const offered = toGoArchitecture(Architecture)
+    return matchesOrUnset(OS, os) && (matchesOrUnset(offered, native) || offered === fallback)
+  })
+}
+
+function matchesOrUnset(requested: string | undefined, actual: string): boolean {
+  return (
+    requested === undefined || requested === '' || requested.toLowerCase() === actual.toLowerCase()
+  )
+}
+
+/** The 32-bit images that each kind of node can run (see `image/oci/platform.ts`). */
+const ARCHITECTURES_32_BIT: ReadonlyMap<string, string> = new Map([
+  ['amd64', '386'],
+  ['i686', '386'],
+  ['arm64', 'arm'],
+  ['armv7l', 'arm'],
+])
+
+/** Maps kernel architecture names to Go's where they differ. */
+const GO_NAMES: ReadonlyMap<string, string> = new Map([
+  ['x86_64', 'amd64'],
+  ['aarch64', 'arm64'],
+])
+
+function toGoArchitecture(architecture: string): string {
+  return GO_NAMES.get(architecture) ?? architecture
+}
