@@ -102,6 +102,7 @@ const LAYERS: Readonly<Record<string, readonly string[]>> = {
     'formats',
     'identity/requester.ts',
     'store',
+    'mesh/links/heartbeat-intervals.ts',
     'image/interfaces.ts',
     'image/endpoint/interfaces.ts',
     'image/oci/digest.ts',

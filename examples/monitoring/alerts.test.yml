@@ -77,6 +77,23 @@ tests:
               summary: The swarm has a problem of the kind crash-loop. Run "skein status".
       - { alertname: SkeinProblem, eval_time: 12m, exp_alerts: [] }
 
+  - name: an offline site fires without the problems that it includes
+    interval: 1m
+    input_series:
+      - series: 'skein_problems{job="skein", instance="m1", kind="site-offline"}'
+        values: 1x10
+      - series: 'skein_problems{job="skein", instance="m1", kind="node-down"}'
+        values: 3x10
+      - series: 'skein_problems_included{job="skein", instance="m1", kind="node-down"}'
+        values: 3x10
+    alert_rule_test:
+      - alertname: SkeinProblem
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { job: skein, kind: site-offline, severity: warning }
+            exp_annotations:
+              summary: The swarm has a problem of the kind site-offline. Run "skein status".
+
   - name: a service is down unless it was scaled to zero
     interval: 1m
     input_series:

@@ -34,8 +34,10 @@ groups:
         annotations:
           summary: A manager has no leader, so it cannot replace failed tasks. Run "skein status".
 
+      # An offline site is one alert, so the problems that it includes are subtracted.
       - alert: SkeinProblem
-        expr: max by (job, kind) (skein_problems{kind!~"quorum-lost|no-leader"}) > 0
+        expr: |
+          max by (job, kind) (skein_problems - skein_problems_included or skein_problems{kind!~"quorum-lost|no-leader"}) > 0
         for: 5m
         labels: { severity: warning }
         annotations:

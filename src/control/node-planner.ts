@@ -5,12 +5,14 @@
  */
 import { formatCidr } from '../base/ipv4.ts'
 import { features } from '../store/features.ts'
-import { LEFT_MESSAGE, type Node } from '../store/tables/nodes.ts'
+import { siteOf } from '../store/specs/node-labels.ts'
+import { LEFT_MESSAGE, SILENT_MESSAGE, type Node } from '../store/tables/nodes.ts'
 import { ROLLOUT_ID, turnLimitMs } from '../store/tables/release-rollout.ts'
 import { isTerminal, type Task } from '../store/tables/tasks.ts'
 import { usedRanges } from './allocator/networks.ts'
 import type { Plan } from './plan.ts'
 import { DATA_GRACE_MS, RETURN_GRACE_MS, mayReturn } from './returning-nodes.ts'
+import { timeOfLoss } from './site-outages.ts'
 import { isUnassigned, shouldRun } from './task-state.ts'
 import { freeSubnets } from './allocator/subnets.ts'
 import { NS_PER_MS } from '../base/numbers.ts'
@@ -190,7 +192,7 @@ export class NodePlanner {
     }
   }
 
-  #markDown(plan: Plan, node: Node, message = 'heartbeat failure'): void {
+  #markDown(plan: Plan, node: Node, message = SILENT_MESSAGE): void {
     this.#downNodes.set(node.id, { sinceMs: plan.context.nowMs, silent: true })
     this.#graceStartMs.delete(node.id)
     const hasDataGrace = this.#wasLostWithManagers(plan, node.id)
@@ -276,7 +278,7 @@ function setState(plan: Plan, node: Node, status: Node['status']): void {
 }
 
 function outageFields(
-  { store }: Plan,
+  { store, context }: Plan,
   node: Node,
   state: Node['status']['state'],
 ): Partial<Node['status']> {
@@ -285,7 +287,12 @@ function outageFields(
   const isReturning =
     state === 'ready' &&
     store.list('nodes').some((other) => other.id !== node.id && mayReturn(other))
-  return { sinceIndex: store.index, ...(isReturning && { isReturning, hasDataGrace: true }) }
+  const lostAt = state === 'down' ? timeOfLoss(store, node, context.at) : node.status.lostAt
+  return {
+    sinceIndex: store.index,
+    ...(isReturning && { isReturning, hasDataGrace: true }),
+    ...(lostAt !== undefined && siteOf(node) !== '' && { lostAt }),
+  }
 }
 
 function downGraceMs(plan: Plan): number {

@@ -4,6 +4,7 @@
  */
 import { isTerminal } from '../../store/tables/tasks.ts'
 import { redactError } from '../access/reader-view.ts'
+import type { Problem } from '../problems/problem.ts'
 import type { StatusReport } from '../problems/status-report.ts'
 import type { ChangeFrame, Delta, EventSummary, SourceSummary, TaskSummary } from './change-json.ts'
 import { SUMMARY_TABLES, type ChangedIds, type ReplicaSummaries } from './replica-summaries.ts'
@@ -105,12 +106,14 @@ export class Subscriber {
 
   #maskStatus(status: StatusReport): StatusReport {
     if (!this.#isReadOnly) return status
-    const Problems = status.Problems.map((found) => ({
-      ...found,
-      Reason: redactError(found.Reason),
-    }))
-    return { ...status, Problems }
+    return { ...status, Problems: status.Problems.map(maskProblem) }
   }
+}
+
+function maskProblem(problem: Problem): Problem {
+  const { Reason, Includes } = problem
+  const included = Includes && { Includes: Includes.map(maskProblem) }
+  return { ...problem, Reason: redactError(Reason), ...included }
 }
 
 function deferredHistory({ tasks }: ReplicaSummaries): Set<string> {

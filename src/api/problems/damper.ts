@@ -8,6 +8,7 @@
  * - It ends once the problem has been gone for `forMs` without interruption. That time doubles
  *   whenever the problem returns soon after its alert ended. A problem does not count as gone
  *   while its subject is out of service, because it may only have turned into a worse one.
+ * - A problem that the problem of a site includes begins no alert, but is not gone either.
  * - An unclean restart has already happened, so its alert begins immediately. A restart with
  *   another state is a new one, whose alert begins as soon as the previous alert has ended.
  *
@@ -17,7 +18,7 @@
 import { backoffMs } from '../../base/backoff.ts'
 import type { Alert as StoredAlert } from '../../store/tables/alerts.ts'
 import { redactError, redactFailedCommand } from '../access/reader-view.ts'
-import { UNCLEAN_RESTART, type Problem } from './problem.ts'
+import { UNCLEAN_RESTART, withIncluded, type Problem } from './problem.ts'
 import { isOutage } from './severity.ts'
 
 /** Upper limit for the doubled delay before an alert ends. */
@@ -28,6 +29,8 @@ export const RECURRENCE_WINDOW_MS = 60 * 60_000
 
 /** An alert about a restart ends this soon, so that it does not hide the next restart. */
 const RESTART_HOLD_MS = 60_000
+
+const UNCONFIRMED_KINDS: ReadonlySet<string> = new Set(['node-unconfirmed', 'site-unconfirmed'])
 
 /** The fields of an alert that describe its problem. */
 export type Description = Pick<
@@ -47,7 +50,9 @@ type Alert = Pick<StoredAlert, 'id' | 'kind' | 'subjectId' | 'recurrences'> &
 export interface ObservedProblem extends Description {
   /** See `Problem.AwaitedTask`. */
   readonly awaitedTask?: string | undefined
-  /** Set if another alerter reports the problem. It only keeps its subject's alerts firing. */
+  /** See `Problem.AlertDelaySeconds`. */
+  readonly delayMs?: number
+  /** Set if another alerter or a site's problem reports it. It then only keeps alerts firing. */
   readonly isReportedElsewhere?: boolean
 }
 
@@ -77,16 +82,19 @@ export function problemKey({ kind, subjectId }: Pick<Alert, 'kind' | 'subjectId'
  * that stays unconfirmed is reported as down, after the grace period that the operator chose.
  */
 export function observedProblems(problems: readonly Problem[]): ObservedProblem[] {
-  return problems
-    .filter(({ Intended, Kind }) => Intended !== true && Kind !== 'node-unconfirmed')
-    .map(({ Kind, SubjectID, Subject, State, Reason, Advice, AwaitedTask }) => ({
-      kind: Kind,
-      subjectId: SubjectID,
-      subject: Subject,
-      state: State,
-      reason: redactFailedCommand(redactError(Reason)),
-      advice: Advice,
-      awaitedTask: AwaitedTask,
+  const listed = new Set(problems)
+  return withIncluded(problems)
+    .filter(({ Intended, Kind }) => Intended !== true && !UNCONFIRMED_KINDS.has(Kind))
+    .map((problem) => ({
+      kind: problem.Kind,
+      subjectId: problem.SubjectID,
+      subject: problem.Subject,
+      state: problem.State,
+      reason: redactFailedCommand(redactError(problem.Reason)),
+      advice: problem.Advice,
+      awaitedTask: problem.AwaitedTask,
+      delayMs: (problem.AlertDelaySeconds ?? 0) * 1000,
+      isReportedElsewhere: !listed.has(problem),
     }))
 }
 
@@ -118,8 +126,9 @@ export class Damper {
     const own = problems.filter(({ isReportedElsewhere }) => isReportedElsewhere !== true)
     const present = new Map(own.map((problem) => [problemKey(problem), problem]))
     const down = new Set(problems.filter(isOutage).map(({ subjectId }) => subjectId))
+    const all = new Map(problems.map((problem) => [problemKey(problem), problem]))
     const gone = firing.filter(
-      (alert) => !isAbout(alert, present.get(problemKey(alert))) && !down.has(alert.subjectId),
+      (alert) => !isAbout(alert, all.get(problemKey(alert))) && !down.has(alert.subjectId),
     )
     for (const alert of firing) present.delete(problemKey(alert))
     const ends = this.#findEnds(gone, nowMs)
@@ -129,6 +138,10 @@ export class Damper {
       decisions: [...ends.decisions, ...beginnings.decisions],
       nextInMs: Math.min(ends.nextInMs, beginnings.nextInMs),
     }
+  }
+
+  #waitMs(problem: ObservedProblem | undefined): number {
+    return Math.max(this.#forMs, problem?.delayMs ?? 0)
   }
 
   #findEnds(gone: readonly Alert[], nowMs: number): Evaluation {
@@ -159,7 +172,10 @@ export class Damper {
     const candidates = new Map<string, Candidate>()
     for (const [key, candidate] of this.#candidates) {
       const { balanceMs: before, isPresent } = candidate
-      const balanceMs = Math.min(this.#forMs, before + (isPresent ? elapsedMs : -elapsedMs))
+      const balanceMs = Math.min(
+        this.#waitMs(unreported.get(key)),
+        before + (isPresent ? elapsedMs : -elapsedMs),
+      )
       const { awaitedTask = candidate.awaitedTask } = unreported.get(key) ?? {}
       if (balanceMs <= 0 || awaitedTask !== candidate.awaitedTask) continue
       candidates.set(key, { ...candidate, balanceMs, isPresent: unreported.has(key) })
@@ -174,7 +190,8 @@ export class Damper {
         awaitedTask: problem.awaitedTask,
       }
       candidates.set(key, candidate)
-      const remainingMs = problem.kind === UNCLEAN_RESTART ? 0 : this.#forMs - candidate.balanceMs
+      const remainingMs =
+        problem.kind === UNCLEAN_RESTART ? 0 : this.#waitMs(problem) - candidate.balanceMs
       if (remainingMs > 0) {
         nextInMs = Math.min(nextInMs, remainingMs)
         continue

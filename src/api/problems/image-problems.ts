@@ -11,6 +11,7 @@ import type { Service } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
 import { describeRisk, type ImageLocation } from '../images/image-locations.ts'
 import type { Problem } from './problem.ts'
+import type { TracedProblem } from './traced-problems.ts'
 
 /** A transfer that reports no error is expected to finish within this time. */
 const TRANSFER_MS_MAX = 10 * 60_000
@@ -30,7 +31,7 @@ interface Components {
   readonly nowMs: number
 }
 
-export function imageProblems(components: Components, uses: readonly ImageUse[]): Problem[] {
+export function imageProblems(components: Components, uses: readonly ImageUse[]): TracedProblem[] {
   const { store } = components
   const nodes = store.list('nodes')
   if (!features(store).imageCopies) return []
@@ -56,7 +57,8 @@ export function imageProblems(components: Components, uses: readonly ImageUse[])
         return others.filter(({ id }) => id === nodeId).map((node) => ({ node, state, message }))
       }),
     ]
-    return [lastCopyProblem(users, locations)]
+    const away = holders.length > 1 ? holders.filter((node) => !isLive(node)) : []
+    return [{ ...lastCopyProblem(users, locations), dependsOn: away.map(({ id }) => id) }]
   })
 }
 

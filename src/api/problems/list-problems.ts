@@ -20,6 +20,8 @@ import { clockProblems } from './clock-problems.ts'
 import { repairProblems, targetSummary } from './repair-problems.ts'
 import { ownHeldTasks, standbyView } from '../standbys/standby-view.ts'
 import { heldProblems } from './held-problems.ts'
+import { withSites } from './site-report.ts'
+import { mergeProblems } from './traced-problems.ts'
 
 /** The API, metrics and alerts share one cache, so that they agree on when a crash loop ends. */
 const caches = new WeakMap<StoreView, ServiceHealthCache>()
@@ -37,7 +39,11 @@ export function statusReport(components: ProblemSources, unconfirmed?: Unconfirm
   const { state, failure, controlAvailable, nodeId } = components.swarm.status()
   if (store !== undefined && controlAvailable) {
     const facts = swarmFacts(components, store, unconfirmed)
-    const full = swarmReport(local, facts, components.clock.wallMs())
+    const full = groupBySite(
+      components,
+      store,
+      swarmReport(local, facts, components.clock.wallMs()),
+    )
     return { ...full, Swarm: full.Swarm + targetSummary(store) }
   }
   const report = localReport(local)
@@ -50,7 +56,7 @@ export function statusReport(components: ProblemSources, unconfirmed?: Unconfirm
   return {
     ...report,
     ...(standbys.length > 0 && { Standbys: standbys }),
-    Problems: [...report.Problems, ...contact, ...limits, ...held, ...problems],
+    Problems: [...report.Problems, ...contact, ...limits, ...held, ...mergeProblems(problems)],
   }
 }
 
@@ -78,7 +84,18 @@ export function replicaStatusReport(components: ProblemSources): StatusReport {
   const store = components.context()?.store
   if (store === undefined || state !== 'active' || controlAvailable) return statusReport(components)
   const facts = swarmFacts(components, store)
-  return workerReport(localFacts(components), facts, components.clock.wallMs())
+  const report = workerReport(localFacts(components), facts, components.clock.wallMs())
+  return groupBySite(components, store, report)
+}
+
+function groupBySite(
+  components: ProblemSources,
+  store: StoreView,
+  report: StatusReport,
+): StatusReport {
+  const { swarm, clock } = components
+  const { shown } = standbyView(components)
+  return withSites({ store, swarm, shown, nowMs: clock.wallMs() }, report)
 }
 
 function swarmFacts(

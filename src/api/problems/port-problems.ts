@@ -2,27 +2,36 @@
 import { addressesOnNode } from '../../store/port-addresses.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
-import type { Problem } from './problem.ts'
+import type { TracedProblem } from './traced-problems.ts'
 
-export function portProblems(store: StoreView): Problem[] {
+export function portProblems(store: StoreView): TracedProblem[] {
   return store.list('services').flatMap((service) => {
-    const reasons = unservedPorts(store, service)
-    if (reasons.length === 0) return []
+    const ports = unservedPorts(store, service)
+    if (ports.length === 0) return []
     const { Name: name } = service.spec
     return {
       Kind: 'port-unserved',
       SubjectID: service.id,
       Subject: name,
       State: 'unreachable',
-      Reason: reasons.join('; '),
+      Reason: ports.map(({ reason }) => reason).join('; '),
       Advice:
         'give a node that address, or choose another: ' +
         `skein service update --publish-add ADDRESS:PORT:TARGET ${name}`,
+      dependsOn: ports.every(({ owners }) => owners.length > 0)
+        ? ports.flatMap(({ owners }) => owners)
+        : [],
     }
   })
 }
 
-function unservedPorts(store: StoreView, { id, endpoint }: Service): string[] {
+interface UnservedPort {
+  readonly reason: string
+  /** The nodes that have a matching address. */
+  readonly owners: readonly string[]
+}
+
+function unservedPorts(store: StoreView, { id, endpoint }: Service): UnservedPort[] {
   const bound = (endpoint?.ports ?? []).filter(({ addresses }) => addresses !== undefined)
   if (bound.length === 0) return []
   const running = store
@@ -39,6 +48,10 @@ function unservedPorts(store: StoreView, { id, endpoint }: Service): string[] {
     if (servers.some((node) => addressesOnNode(port, node).length > 0)) return []
     const wanted = port.addresses?.join(' or ')
     const reason = `no node that ${which} has an address that matches ${wanted}`
-    return `port ${port.publishedPort}/${port.protocol} is not served: ${reason}`
+    const owners = store.list('nodes').filter((node) => addressesOnNode(port, node).length > 0)
+    return {
+      reason: `port ${port.publishedPort}/${port.protocol} is not served: ${reason}`,
+      owners: owners.map((node) => node.id),
+    }
   })
 }

@@ -9,6 +9,8 @@ export const PROBLEM_KINDS = [
   'no-leader',
   'no-manager-candidate',
   'manager-replaced',
+  'site-offline',
+  'site-unconfirmed',
   'clock-skew',
   'node-down',
   'node-unconfirmed',
@@ -56,7 +58,8 @@ export interface Problem {
   readonly Kind: string
   /**
    * Identifies the object that has the problem, in the same way on every manager: the ID of a node
-   * or service, an image digest, or `managers`. A kind and a subject ID occur together only once.
+   * or service, an image digest, `site:NAME`, `sites` or `managers`. A kind and a subject ID occur
+   * together only once.
    */
   readonly SubjectID: string
   /** The object's name. */
@@ -81,6 +84,27 @@ export interface Problem {
   readonly Starting?: true
   /** Set if the operator has chosen this state. It then fails no check and causes no alert. */
   readonly Intended?: true
+  /** The site of the node that has the problem, or the only site that the problem concerns. */
+  readonly Site?: string
+  /** For the problem of a site: the problems that it explains, and replaces in the list. */
+  readonly Includes?: readonly Problem[]
+  /** Set if the cause is a lost node whose whole site may follow. No alert begins sooner. */
+  readonly AlertDelaySeconds?: number
+}
+
+/** Whether the problem is the outage of one site or of all. */
+export function isSiteProblem({ Kind }: Pick<Problem, 'Kind'>): boolean {
+  return Kind === 'site-offline' || Kind === 'site-unconfirmed'
+}
+
+/** Adds the problems that those of sites include, unless the list has that kind and subject. */
+export function withIncluded(problems: readonly Problem[]): Problem[] {
+  const all = [...problems, ...problems.flatMap(({ Includes = [] }) => Includes)]
+  return [...Map.groupBy(all, identityOf).values()].flatMap((same) => same.slice(0, 1))
+}
+
+export function identityOf({ Kind, SubjectID }: Problem): string {
+  return `${Kind} ${SubjectID}`
 }
 
 /** Runs for every report of the swarm's problems, so it must be cheap. */

@@ -5,6 +5,7 @@ const CRITICAL_KINDS: ReadonlySet<string> = new Set([
   'quorum-lost',
   'no-leader',
   'node-error',
+  'site-offline',
   'node-down',
   'crash-loop',
   'replicas-missing',

@@ -12,6 +12,7 @@ import {
 } from './node-problems.ts'
 import type { Problem } from './problem.ts'
 import { serviceHealth, type ServiceHealth } from './service-problems.ts'
+import type { SiteJson } from './site-summaries.ts'
 import type { CheckResult } from './feature-problems.ts'
 import type { StandbyJson } from '../standbys/standby-json.ts'
 
@@ -21,9 +22,11 @@ export interface StatusReport {
   readonly Leader: string
   readonly Nodes: string
   readonly Services: string
+  /** Absent if no node has a site, or if this node knows only its own state. */
+  readonly Sites?: readonly SiteJson[]
   /** Absent if there are none. A worker lists only those of its own site. */
   readonly Standbys?: readonly StandbyJson[]
-  /** Causes come before their effects: first managers, then nodes, images and services. */
+  /** Causes come before their effects: first managers, then sites, nodes, images and services. */
   readonly Problems: readonly Problem[]
 }
 

@@ -115,7 +115,7 @@ export function suspectTaskFacts(
     .map((task, position) => ({ ...taskFacts(store, task), position, uptimeMs: uptimeMs(task) }))
 }
 
-function slotOf({ slot, nodeId }: Task): number | string {
+export function slotOf({ slot, nodeId }: Task): number | string {
   return slot > 0 ? slot : nodeId
 }
 

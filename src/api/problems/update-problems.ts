@@ -4,6 +4,7 @@ import {
   outstandingNodes,
   outstandingText,
 } from '../../control/orchestrator/late-slots.ts'
+import { isCanaryNode } from '../../control/orchestrator/canaries.ts'
 import { isDirty } from '../../control/orchestrator/outdated-tasks.ts'
 import { isJob } from '../../control/orchestrator/service-mode.ts'
 import { isAvailable } from '../../control/rebalancing/node-stability.ts'
@@ -11,6 +12,7 @@ import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { Problem } from './problem.ts'
+import type { TracedProblem } from './traced-problems.ts'
 import type { ServiceHealth } from './service-problems.ts'
 import { shownTasks } from '../../store/specs/standby.ts'
 import { CANARY_LABEL } from '../../store/specs/canary-labels.ts'
@@ -19,7 +21,7 @@ import { CANARY_LABEL } from '../../store/specs/canary-labels.ts'
 export function updateHealth(store: StoreView, service: Service): ServiceHealth {
   const { Name: name } = service.spec
   if (service.canary !== undefined)
-    return { isConverged: false, problems: [canaryProblem(service)] }
+    return { isConverged: false, problems: [canaryProblem(store, service)] }
   const late = outstandingNodes(store, service)
   if (service.updateStatus?.state.endsWith('paused') === true) {
     const Advice = `to resume the update: skein service update ${name}`
@@ -43,7 +45,8 @@ export function updateHealth(store: StoreView, service: Service): ServiceHealth 
 }
 
 /** Waiting for canaries is intended, unless they cannot pass. A failed one is `rollout-failed`. */
-function canaryProblem({ id, spec, canary, updateStatus }: Service): Problem {
+function canaryProblem(store: StoreView, service: Service): TracedProblem {
+  const { id, spec, canary, updateStatus } = service
   const { Name: name } = spec
   const found = {
     SubjectID: id,
@@ -55,13 +58,23 @@ function canaryProblem({ id, spec, canary, updateStatus }: Service): Problem {
     const remedy =
       canary.state === 'offline' ? 'bring the nodes back' : `change the label ${CANARY_LABEL}`
     const Advice = `${remedy}, or continue without canaries: skein service promote --force ${name}`
-    return { Kind: 'canary-blocked', ...found, Advice }
+    const dependsOn = canary.state === 'offline' ? absentCanaries(store, service) : []
+    return { Kind: 'canary-blocked', ...found, Advice, dependsOn }
   }
   const Advice =
     canary?.state === 'waiting'
       ? `to update the other tasks now: skein service promote ${name}`
       : `the update is in progress; see: skein service ps ${name}`
   return { Kind: 'update-outstanding', ...found, Advice, Intended: true }
+}
+
+/** Until the leader marks a node as down, the store does not show which one is silent. */
+function absentCanaries(store: StoreView, service: Service): string[] {
+  const nodes = nodesOfTasks(store, store.find('tasks', 'serviceId', service.id)).filter(
+    (node) => node.spec.Availability !== 'drain' && isCanaryNode(service, node),
+  )
+  const away = nodes.filter((node) => !isAvailable(node))
+  return (away.length > 0 ? away : nodes).map(({ id }) => id)
 }
 
 /** A job has no rolling updates, so the status that a rollback gives it never changes. */
@@ -81,8 +94,10 @@ function outstanding(
   { id, spec }: Service,
   nodes: readonly Node[],
   fields: Pick<Problem, 'Advice' | 'Intended'>,
-): Problem[] {
+): TracedProblem[] {
   if (nodes.length === 0) return []
   const subject = { SubjectID: id, Subject: spec.Name, State: 'outdated' }
-  return [{ Kind: 'update-outstanding', ...subject, Reason: outstandingText(nodes), ...fields }]
+  const dependsOn = nodes.filter(({ status }) => status.state === 'down').map((node) => node.id)
+  const Reason = outstandingText(nodes)
+  return [{ Kind: 'update-outstanding', ...subject, Reason, ...fields, dependsOn }]
 }

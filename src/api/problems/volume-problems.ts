@@ -7,21 +7,26 @@ import {
 } from '../../control/volumes/data-conflicts.ts'
 import { globalLosses, globalWaits } from '../../control/volumes/global-volumes.ts'
 import { isMovable } from '../../control/volumes/move-steps.ts'
+import { allowsNode } from '../../control/volumes/partners.ts'
 import { persistentMounts } from '../../control/volumes/task-volumes.ts'
 import { copyTrouble, idleNotice, moveTrouble } from '../../control/volumes/volume-status.ts'
 import type { VolumeTrouble } from '../../control/volumes/volume-status.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
+import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { Problem } from './problem.ts'
+import type { TracedProblem } from './traced-problems.ts'
+
+type TracedTrouble = VolumeTrouble & Pick<TracedProblem, 'dependsOn'>
 
 const CHECKS = [
   { Kind: 'volume-missing', State: 'waiting', check: missingTrouble },
   { Kind: 'volume-moved', State: 'idle', check: idleNotice },
   { Kind: 'volume-diverged', State: 'at risk', check: divergedTrouble },
   { Kind: 'volume-split', State: 'at risk', check: splitTrouble },
-  { Kind: 'volume-move-stuck', State: 'moving', check: moveTrouble },
-  { Kind: 'volume-copy-failing', State: 'at risk', check: copyTrouble },
+  { Kind: 'volume-move-stuck', State: 'moving', check: ofTransfer(moveTrouble) },
+  { Kind: 'volume-copy-failing', State: 'at risk', check: ofTransfer(copyTrouble) },
 ] as const
 
 const GLOBAL_CHECKS = [
@@ -29,20 +34,20 @@ const GLOBAL_CHECKS = [
   { Kind: 'volume-moved', State: 'at risk', check: globalLosses },
 ] as const
 
-/** Reports the lowest affected slot for each kind of problem, and counts the others. */
-export function volumeProblems(store: StoreView, service: Service): Problem[] {
-  return troubles(store, service).flatMap(({ Kind, State, found: [first, ...others] }) => {
-    if (first === undefined) return []
-    const more = others.length === 0 ? '' : ` (and ${others.length} more)`
-    const subject = { SubjectID: service.id, Subject: service.spec.Name }
-    return { Kind, ...subject, State, Reason: `${first.reason}${more}`, Advice: first.advice }
-  })
+/** Reports each affected slot, the lowest first. */
+export function volumeProblems(store: StoreView, service: Service): TracedProblem[] {
+  const subject = { SubjectID: service.id, Subject: service.spec.Name }
+  return troubles(store, service).flatMap(({ Kind, State, found }) =>
+    found.map(({ reason: Reason, advice: Advice, dependsOn = [] }) => {
+      return { Kind, ...subject, State, Reason, Advice, dependsOn }
+    }),
+  )
 }
 
 function troubles(
   store: StoreView,
   service: Service,
-): (Pick<Problem, 'Kind' | 'State'> & { readonly found: readonly VolumeTrouble[] })[] {
+): (Pick<Problem, 'Kind' | 'State'> & { readonly found: readonly TracedTrouble[] })[] {
   if (isGlobal(service.spec)) {
     const checks = persistentMounts(service.spec.TaskTemplate).length > 0 ? GLOBAL_CHECKS : []
     return checks.map(({ check, ...kind }) => ({ ...kind, found: check(store, service) }))
@@ -53,6 +58,22 @@ function troubles(
   return CHECKS.map(({ check, ...kind }) => {
     return { ...kind, found: records.flatMap((record) => check(store, service, record) ?? []) }
   })
+}
+
+/** A transfer needs its source, and then its destination or any node that could become it. */
+function ofTransfer(check: typeof copyTrouble) {
+  return (store: StoreView, service: Service, record: SlotVolumes): TracedTrouble | undefined => {
+    const trouble = check(store, service, record)
+    if (trouble === undefined) return undefined
+    const { nodeId: from } = record.current
+    if (store.get('nodes', from)?.status.state === 'down') return { ...trouble, dependsOn: [from] }
+    if (record.move?.toNodeId) return { ...trouble, dependsOn: [record.move.toNodeId] }
+    const others = store
+      .list('nodes')
+      .filter(({ id, spec }) => id !== from && spec.Availability !== 'drain')
+      .map(({ id }) => id)
+    return { ...trouble, dependsOn: others.filter((id) => allowsNode(store, service, id)) }
+  }
 }
 
 export function isMovingVolumes(store: StoreView, { id, spec }: Node): boolean {

@@ -12,12 +12,13 @@ export function supportsColour(
 const COLOUR_CODES = { good: 32, bad: 31, busy: 33 } as const
 
 const STATE_PATTERNS: readonly (readonly [keyof typeof COLOUR_CODES, RegExp])[] = [
-  ['good', /^(?:running|ready|complete|active|leader|reachable|up|healthy|yes)\b/i],
-  ['bad', /^(?:failed|rejected|down|error|unreachable|unhealthy|dead|exited \([1-9]|")/i],
+  ['good', /^(?:running|ready|complete|active|leader|reachable|up|online|healthy|yes)\b/i],
+  ['bad', /^(?:failed|rejected|down|offline|error|unreachable|unhealthy|dead|exited \([1-9]|")/i],
   [
     'busy',
     /^(?:new|pending|assigned|accepted|preparing|starting|pause|drain|unknown|created|at risk)/i,
   ],
+  ['busy', /^(?:degraded|returning)\b/],
 ]
 
 /** Colours text according to the state that it names. Other text is returned unchanged. */

@@ -6,6 +6,7 @@
  */
 import * as z from 'zod'
 import type { Mesh } from '../../mesh/interfaces.ts'
+import { STOPPED_MESSAGE } from '../../store/tables/nodes.ts'
 import type { StoreView } from '../../store/view.ts'
 import { OUTAGE_NOTICE_TIMEOUT_MS, STOP_NOTICE_TIMEOUT_MS } from '../limits.ts'
 import { ignored, meshMethod } from '../../base/mesh-method.ts'
@@ -22,7 +23,6 @@ const METHOD = meshMethod({
  * lacks this method treats the node as unresponsive.
  */
 const STOP_METHOD = { ...METHOD, name: 'cluster.stop' }
-const STOP_REASON = 'its daemon was stopped'
 
 /** Maximum length of a stored reason, in characters. */
 const REASON_LENGTH_MAX = 256
@@ -71,7 +71,7 @@ export class OutageNotices {
 
   /** Like `notify`, for a daemon that shuts down cleanly and leaves its containers running. */
   notifyStop(): Promise<void> {
-    return this.#send(STOP_METHOD, STOP_REASON, STOP_NOTICE_TIMEOUT_MS)
+    return this.#send(STOP_METHOD, STOPPED_MESSAGE, STOP_NOTICE_TIMEOUT_MS)
   }
 
   async #send(method: typeof METHOD, reason: string, timeoutMs: number): Promise<void> {

@@ -66,7 +66,8 @@ export class Alerter implements LoopBody {
     if (this.#channels.size === 0) return Number.POSITIVE_INFINITY
     const found = await findProblems()
     if (found === undefined) return RETRY_MS
-    const problems = found.length > FIRING_MAX ? [overflowProblem(found.length), ...found] : found
+    const { length } = found.filter(({ isReportedElsewhere }) => isReportedElsewhere !== true)
+    const problems = length > FIRING_MAX ? [overflowProblem(length), ...found] : found
     for (const [id, channel] of this.#channels) await this.#decide(id, channel, problems)
     return this.#pollMs
   }

@@ -151,7 +151,9 @@ export class MemberAlerts implements LoopBody {
     // A proposal made after losing the quorum could be committed much later. The loss is confirmed
     // with Raft, because the problem also counts promoted nodes that have no vote yet.
     if (problems.some(isLeaderless) && !(await this.#hasQuorum(signal))) return undefined
-    return problems.map((each) => ({ ...each, isReportedElsewhere: isLeaderless(each) }))
+    return problems.map((each) =>
+      isLeaderless(each) ? { ...each, isReportedElsewhere: true } : each,
+    )
   }
 
   async #hasQuorum(signal: AbortSignal): Promise<boolean> {

@@ -6,28 +6,22 @@ import { wallTimeText } from '../../base/clock.ts'
 import { formatVolumes } from '../../control/volumes/task-volumes.ts'
 import { SWARM_STATE, type Backup } from '../../store/tables/backups.ts'
 import type { StoreView } from '../../store/view.ts'
-import type { Problem } from '../../api/problems/problem.ts'
+import type { TracedProblem } from '../../api/problems/traced-problems.ts'
 
 /** A snapshot from further in the future than this shows that a clock is wrong. */
 const CLOCK_SKEW_MS_MAX = 3_600_000
 
-type Finding = Pick<Problem, 'Kind' | 'Reason' | 'Advice'>
+type Finding = Pick<TracedProblem, 'Kind' | 'Reason' | 'Advice' | 'dependsOn'>
 
-/** Reports the first affected backup of each service for each kind, and counts the others. */
-export function backupProblems(store: StoreView, nowMs: number): Problem[] {
+export function backupProblems(store: StoreView, nowMs: number): TracedProblem[] {
   const byService = Map.groupBy(store.list('backups'), ({ serviceId }) => serviceId)
   return [...byService].flatMap(([id, backups]) => {
     const name = id === SWARM_STATE ? 'swarm state' : store.get('services', id)?.spec.Name
     if (name === undefined) return []
-    const findings = backups
+    return backups
       .toSorted((a, b) => a.slot - b.slot)
       .flatMap((backup) => examine(store, backup, nowMs) ?? [])
-    return [...Map.groupBy(findings, ({ Kind }) => Kind).values()].flatMap(([first, ...others]) => {
-      if (first === undefined) return []
-      const Reason =
-        others.length > 0 ? `${first.Reason} (and ${others.length} more)` : first.Reason
-      return { ...first, Reason, SubjectID: id, Subject: name, State: 'at risk' }
-    })
+      .map((finding) => ({ ...finding, SubjectID: id, Subject: name, State: 'at risk' }))
   })
 }
 
@@ -57,6 +51,7 @@ function examine(store: StoreView, backup: Backup, nowMs: number): Finding | und
     Advice: isDown
       ? `bring ${hostname} back; it then makes up the backup`
       : `check the clock and the daemon's log on ${hostname}; a large upload may still be running`,
+    dependsOn: [backup.nodeId],
   }
 }
 

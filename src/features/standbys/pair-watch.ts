@@ -1,7 +1,5 @@
 /** Shows the swarm's pairs on a manager, and those of its own site on a worker. */
-import type { Problem } from '../../api/problems/problem.ts'
 import type { StandbyReport, StandbyView } from '../../api/standbys/standby-view.ts'
-import { at } from '../../base/assert.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { EventSink } from '../../base/event-log.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
@@ -93,11 +91,9 @@ export class PairWatch implements StandbyView {
     const reports = this.#services()
       .flatMap((service) => this.#slotReports(service))
       .toSorted((a, b) => byName(a.standby.Name, b.standby.Name))
-    const found = reports.flatMap(({ problems }) => problems)
-    const groups = Map.groupBy(found, ({ Kind, SubjectID }) => `${Kind} ${SubjectID}`)
     return {
       standbys: reports.map(({ standby }) => standby),
-      problems: [...groups.values()].map(mergeProblems),
+      problems: reports.flatMap(({ problems }) => problems),
     }
   }
 
@@ -163,12 +159,4 @@ export class PairWatch implements StandbyView {
     )
     return viewer?.Role === 'manager' || viewer?.Labels?.[SITE_LABEL] === node?.Labels?.[SITE_LABEL]
   }
-}
-
-/** A service has each kind of problem only once. */
-function mergeProblems(problems: readonly Problem[]): Problem {
-  const first = at(problems, 0)
-  return problems.length === 1
-    ? first
-    : { ...first, Reason: `${first.Reason} (and ${problems.length - 1} more)` }
 }

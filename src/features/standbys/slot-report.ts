@@ -1,5 +1,5 @@
 /** Describes one slot's standby and its problems. */
-import type { Problem } from '../../api/problems/problem.ts'
+import type { TracedProblem } from '../../api/problems/traced-problems.ts'
 import type { StandbyJson } from '../../api/standbys/standby-json.ts'
 import { wallTimeText } from '../../base/clock.ts'
 import { shellWord } from '../../base/wording.ts'
@@ -7,11 +7,12 @@ import { countsAsRunning } from '../../control/commands/commands.ts'
 import { standbyProblem } from '../../control/commands/standby-rules.ts'
 import { hostnameOf } from '../../control/volumes/move-text.ts'
 import { formatVolumes } from '../../control/volumes/task-volumes.ts'
+import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { LivePair, PairNode } from './live-pair.ts'
-import { SITE_LABEL } from '../../store/specs/node-labels.ts'
+import { SITE_LABEL, siteOf } from '../../store/specs/node-labels.ts'
 import { allowsNode } from '../../control/volumes/partners.ts'
 import { isAvailable } from '../../control/rebalancing/node-stability.ts'
 import { slotVolumesId } from '../../store/tables/slot-volumes.ts'
@@ -19,7 +20,7 @@ import { reportOf } from '../../control/volumes/claims.ts'
 
 export interface SlotReport {
   readonly standby: StandbyJson
-  readonly problems: readonly Problem[]
+  readonly problems: readonly TracedProblem[]
 }
 
 export interface SlotContext {
@@ -30,7 +31,7 @@ export interface SlotContext {
   readonly isManager: boolean
 }
 
-type Finding = Pick<Problem, 'Kind' | 'Reason' | 'Advice'>
+type Finding = Pick<TracedProblem, 'Kind' | 'Reason' | 'Advice' | 'dependsOn'>
 
 /** @param isKnown whether the stored state of `task` can be trusted */
 export function unpairedReport(context: SlotContext, task: Task, isKnown: boolean): SlotReport {
@@ -52,17 +53,23 @@ export function unpairedReport(context: SlotContext, task: Task, isKnown: boolea
     Kind: 'standby-missing',
     Reason: `${standby.Name} has no standby: ${Reason}`,
     Advice,
+    dependsOn: neighbours(store, task)
+      .filter(({ id, spec }) => spec.Availability === 'active' && allowsNode(store, service, id))
+      .map(({ id }) => id),
   }
   // A task that is not running has its own problem.
   return { standby, problems: stored === 'running' ? [problemOf(service, finding)] : [] }
 }
 
+function neighbours(store: StoreView, { nodeId }: Task): Node[] {
+  const site = siteOf(store.get('nodes', nodeId))
+  return store.list('nodes').filter((node) => node.id !== nodeId && siteOf(node) === site)
+}
+
 function placementObstacle({ store, service }: SlotContext, task: Task): string {
   if (!countsAsRunning(store, task)) return 'the leader places one once the task is running'
   const site = store.get('nodes', task.nodeId)?.spec.Labels?.[SITE_LABEL]
-  const others = store
-    .list('nodes')
-    .filter(({ id, spec }) => id !== task.nodeId && spec.Labels?.[SITE_LABEL] === site)
+  const others = neighbours(store, task)
   if (others.length === 0) {
     return site === undefined
       ? 'its site has no other node'
@@ -88,7 +95,11 @@ export function pairReport(context: SlotContext, live: LivePair): SlotReport {
       DataAgeSeconds: Math.round(ageMs / 1000),
     }),
   }
-  const findings = [...readinessFindings(standby, live), ...keptFindings(context, live)]
+  const dependsOn = [live.standby.nodeId]
+  const findings = [
+    ...readinessFindings(standby, live).map((finding) => ({ ...finding, dependsOn })),
+    ...keptFindings(context, live),
+  ]
   return { standby, problems: findings.map((finding) => problemOf(service, finding)) }
 }
 
@@ -103,7 +114,7 @@ function namesOf(
   }
 }
 
-function problemOf({ id, spec }: Service, finding: Finding): Problem {
+function problemOf({ id, spec }: Service, finding: Finding): TracedProblem {
   return { ...finding, SubjectID: id, Subject: spec.Name, State: 'at risk' }
 }
 

@@ -1,5 +1,5 @@
 import type { ApiComponents } from '../../api/components.ts'
-import { PROBLEM_KINDS } from '../../api/problems/problem.ts'
+import { PROBLEM_KINDS, isSiteProblem } from '../../api/problems/problem.ts'
 import { SwarmError, invalidArgument } from '../../base/errors.ts'
 import { json } from '../../http/reply.ts'
 import { timeParameter } from '../../http/request.ts'
@@ -7,6 +7,7 @@ import { skeinRoute, type Route } from '../../http/router.ts'
 import { ENTRY_KINDS } from './api-types.ts'
 import { collect, type TimelineComponents } from './collect.ts'
 import type { MergedEntry } from './merge.ts'
+import { nodeNamesBySite, withoutOutageEchoes } from './site-entries.ts'
 
 type Components = ApiComponents & TimelineComponents
 
@@ -27,7 +28,11 @@ export function routes(components: Components): readonly Route[] {
         subjectFilter(components, { type: 'node', references: list('node'), entries }),
         subjectFilter(components, { type: 'service', references: list('service'), entries }),
       )
-      const selected = entries.filter((entry) => filters.every((matches) => matches(entry)))
+      const nodes = components.context()?.store.list('nodes') ?? []
+      const shown = list('kind').includes('no-leader')
+        ? entries
+        : withoutOutageEchoes(entries, nodes)
+      const selected = shown.filter((entry) => filters.every((matches) => matches(entry)))
       return json({ Entries: selected.map((entry) => entry.json), ...rest })
     }),
   ]
@@ -70,10 +75,15 @@ function subjectFilter(
   const ownNode = components.describe().hostname
   const [existing, others] = type === 'node' ? [[...nodes, ownNode], services] : [services, nodes]
   const otherIds = new Set(others)
-  const namesOf = ({ json: { SubjectID, Subject }, witnesses }: MergedEntry): string[] => [
-    ...(otherIds.has(SubjectID) ? [] : [SubjectID, Subject]),
-    ...(type === 'node' ? witnesses : []),
-  ]
+  const bySite = nodeNamesBySite(type === 'node' ? (store?.list('nodes') ?? []) : [])
+  const namesOf = ({ json: entry, witnesses }: MergedEntry): readonly string[] => {
+    const { SubjectID, Subject, Problem: Kind = '' } = entry
+    if (isSiteProblem({ Kind })) return bySite.get(SubjectID) ?? []
+    return [
+      ...(otherIds.has(SubjectID) ? [] : [SubjectID, Subject]),
+      ...(type === 'node' ? witnesses : []),
+    ]
+  }
   for (const reference of references) {
     if (refersTo(reference, existing)) continue
     if (entries.some((entry) => refersTo(reference, namesOf(entry)))) continue

@@ -19,6 +19,10 @@ import type { Limitation } from './node-limitations.ts'
 
 /** The status message of a node that is down because it announced that it is leaving. */
 export const LEFT_MESSAGE = 'left the swarm'
+/** The status message of a node that went down without notice. */
+export const SILENT_MESSAGE = 'heartbeat failure'
+/** The status message of a node whose daemon shut down cleanly. */
+export const STOPPED_MESSAGE = 'its daemon was stopped'
 
 /** A runtime that a node offers. Tasks are scheduled on it unless its test task has failed. */
 export interface RuntimeReport {
@@ -141,9 +145,11 @@ export interface Node extends StoredObject {
     readonly message: string
     /**
      * The store's index when the leader found that the node had gone down or returned. Requires the
-     * `returningNodes` feature, as do the next two fields.
+     * `returningNodes` feature, as do the next three fields.
      */
     readonly sinceIndex?: number
+    /** When a node with a site was last marked as down (RFC 3339). It is kept after a return. */
+    readonly lostAt?: string
     /** Set for a grace period if the node returned while others were still down. */
     readonly isReturning?: true
     /**

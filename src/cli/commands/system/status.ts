@@ -2,8 +2,11 @@
  * `skein status` summarises the health of the swarm on one screen, with a reason and a suggested
  * fix for each problem.
  */
+import { isSiteProblem, type Problem } from '../../../api/problems/problem.ts'
+import { siteTitle, sitesText, worstFirst } from '../../../api/problems/site-summaries.ts'
 import type { StatusReport } from '../../../api/problems/status-report.ts'
 import { printableData } from '../../../base/printable.ts'
+import { nameList } from '../../../base/wording.ts'
 import { colouriseState } from '../../output/colours.ts'
 import { OBJECT_FORMAT_FLAG, type Command } from '../../parser/command.ts'
 import { truncate } from '../../output/human.ts'
@@ -16,6 +19,7 @@ import { standbyText } from '../../output/standby-text.ts'
  * one screen.
  */
 const PROBLEMS_MAX = 8
+const SITES_MAX = 6
 const STANDBYS_MAX = 6
 const REASON_LENGTH_MAX = 240
 
@@ -70,22 +74,52 @@ function reportText(report: StatusReport, colourise: (text: string) => string): 
   const summaryLines = (['Swarm', 'Leader', 'Nodes', 'Services'] as const)
     .filter((name) => report[name] !== '')
     .map((name) => `${`${name}:`.padEnd(10)}${colourise(report[name])}\n`)
-  const problemLines = report.Problems.slice(0, PROBLEMS_MAX).map(
-    ({ Subject, State, Reason, Advice }) => {
-      const reason = Reason === '' ? '' : `: ${truncate(Reason, REASON_LENGTH_MAX)}`
-      return `\n${Subject} ${colourise(State)}${reason}\n${Advice === '' ? '' : `  → ${Advice}\n`}`
-    },
-  )
+  const problemLines = shownProblems(report).map(({ Subject, State, Reason, Advice }) => {
+    const reason = Reason === '' ? '' : `: ${truncate(Reason, REASON_LENGTH_MAX)}`
+    return `\n${Subject} ${colourise(State)}${reason}\n${Advice === '' ? '' : `  → ${Advice}\n`}`
+  })
   const hiddenCount = report.Problems.length - problemLines.length
   const footer = hiddenCount > 0 ? `\nand ${hiddenCount} more: skein status --json\n` : ''
-  return summaryLines.join('') + standbyLines(report).join('') + problemLines.join('') + footer
+  const lists = [...siteLines(report, colourise), ...standbyLines(report)]
+  return [...summaryLines, ...lists, ...problemLines, footer].join('')
+}
+
+/** Many offline sites leave at least half of the room to the other problems. */
+function shownProblems({ Problems: all }: StatusReport): Problem[] {
+  const sites = all.filter(isSiteProblem)
+  const room = Math.max(PROBLEMS_MAX / 2, PROBLEMS_MAX - (all.length - sites.length))
+  const hidden = new Set(sites.slice(room))
+  return all.filter((problem) => !hidden.has(problem)).slice(0, PROBLEMS_MAX)
+}
+
+/** If there are too many sites to list, those that are online are only counted. */
+function siteLines({ Sites: all }: StatusReport, colourise: (text: string) => string): string[] {
+  if (all === undefined) return []
+  const notable = all.filter(({ State }) => State !== 'online' && State !== 'unknown')
+  const wanted = worstFirst(all.length > SITES_MAX ? notable : all)
+  const shown = wanted.slice(0, SITES_MAX)
+  const nameWidth = Math.max(...shown.map(({ Name }) => siteTitle(Name).length))
+  const stateWidth = Math.max(...shown.map(({ State }) => State.length))
+  const lines = shown.map(({ Name, State, Nodes, ReadyNodes, DownNodes }) => {
+    const down = ReadyNodes > 0 && ReadyNodes < Nodes ? ` (down: ${nameList(DownNodes)})` : ''
+    const ready = `${ReadyNodes}/${Nodes} ready${State === 'unknown' ? ' at last contact' : down}`
+    return `${siteTitle(Name).padEnd(nameWidth)}  ${colourise(State.padEnd(stateWidth))}  ${ready}`
+  })
+  return labelledLines(
+    'Sites:',
+    [colourise(sitesText(all)), ...lines],
+    wanted.length - shown.length,
+  )
 }
 
 /** Standbys that are not ready come first. */
 function standbyLines({ Standbys: all = [] }: StatusReport): string[] {
   const sorted = all.toSorted((a, b) => Number(a.State === 'ready') - Number(b.State === 'ready'))
   const lines = sorted.slice(0, STANDBYS_MAX).map(standbyText)
-  if (all.length > lines.length)
-    lines.push(`and ${all.length - lines.length} more: skein status --json`)
-  return lines.map((line, index) => `${(index === 0 ? 'Standbys:' : '').padEnd(10)}${line}\n`)
+  return labelledLines('Standbys:', lines, all.length - lines.length)
+}
+
+function labelledLines(label: string, lines: readonly string[], hiddenCount: number): string[] {
+  const all = hiddenCount > 0 ? [...lines, `and ${hiddenCount} more: skein status --json`] : lines
+  return all.map((line, index) => `${(index === 0 ? label : '').padEnd(10)}${line}\n`)
 }

@@ -1,6 +1,8 @@
 /** Docker's `swarm_*` metrics, and the swarm's services, scheduler and problems. */
-import { listProblems } from '../../../api/problems/list-problems.ts'
-import { PROBLEM_KINDS } from '../../../api/problems/problem.ts'
+import { loadProblemChecks } from '../../../api/problems/feature-problems.ts'
+import { statusReport } from '../../../api/problems/list-problems.ts'
+import { PROBLEM_KINDS, isSiteProblem, withIncluded } from '../../../api/problems/problem.ts'
+import type { Problem } from '../../../api/problems/problem.ts'
 import { serviceCounts } from '../../../control/commands/commands.ts'
 import { isJob } from '../../../control/orchestrator/service-mode.ts'
 import {
@@ -49,20 +51,37 @@ export const membershipMetrics = collector('membership', readMembership, [
 /** Leaves out a replica that a rollout is replacing, unless that is taking too long. */
 async function readProblems({ api }: MetricSources) {
   const declared = api.features.flatMap(({ problems }) => problems?.kinds ?? [])
-  const problems = (await listProblems(api)).filter(({ AwaitedTask, Since = '' }) => {
+  await loadProblemChecks(api)
+  const { Problems, Sites: sites = [] } = statusReport(api)
+  const listed = Problems.filter(({ AwaitedTask, Since = '' }) => {
     return AwaitedTask === undefined || !(api.clock.wallMs() - Date.parse(Since) < ROLLOUT_STEP_MS)
   })
-  return { problems, known: [...PROBLEM_KINDS, ...declared] }
+  const included = withIncluded(listed)
+    .slice(listed.length)
+    .filter((problem) => !isSiteProblem(problem))
+  return { listed, included, sites, known: [...PROBLEM_KINDS, ...declared] }
+}
+
+function kindsOf(problems: readonly Problem[]): string[] {
+  return problems.filter(({ Intended }) => Intended !== true).map(({ Kind }) => Kind)
 }
 
 export const problemMetrics = collector('problems', readProblems, [
   gauge(
     'skein_problems',
     'Problems that "skein status" reports, by kind.',
-    ({ problems, known }) => {
-      const kinds = problems.filter(({ Intended }) => Intended !== true).map(({ Kind }) => Kind)
-      return countsBy('kind', known, kinds)
-    },
+    ({ listed, included, known }) => countsBy('kind', known, kindsOf([...listed, ...included])),
+  ),
+  gauge(
+    'skein_problems_included',
+    'The part of skein_problems that offline sites explain, by kind.',
+    ({ included }) => countsBy('kind', [...new Set(kindsOf(included))], kindsOf(included)),
+  ),
+  gauge('skein_site_nodes', 'Nodes at each site.', ({ sites }) =>
+    sites.map(({ Name, Nodes }) => sample({ site: Name }, Nodes)),
+  ),
+  gauge('skein_site_nodes_ready', 'Ready nodes at each site.', ({ sites }) =>
+    sites.map(({ Name, ReadyNodes }) => sample({ site: Name }, ReadyNodes)),
   ),
 ])
 

@@ -1,6 +1,7 @@
 /** Collects the parts of a bundle that the daemon's API provides. */
 import { text as readText } from 'node:stream/consumers'
 import type { NodeJson } from '../../../api/nodes/node-json.ts'
+import { withIncluded } from '../../../api/problems/problem.ts'
 import type { StatusReport } from '../../../api/problems/status-report.ts'
 import type { ServiceJson } from '../../../api/services/service-json.ts'
 import type { InfoJson } from '../../../api/system/info-json.ts'
@@ -138,7 +139,7 @@ export class ApiParts {
       ]),
       ...sources.map((source) => this.#add(source)),
     ])
-    const troubled = new Set(status?.Problems.map(({ SubjectID }) => SubjectID))
+    const troubled = new Set(withIncluded(status?.Problems ?? []).map(({ SubjectID }) => SubjectID))
     const others = nodes.filter(({ ID }) => ID !== info?.Swarm.NodeID)
     await Promise.all([this.#collectMetrics(others, troubled), this.#explain(services, troubled)])
   }

@@ -6,9 +6,12 @@ const Standbys = fields(
   'Name ServiceID Primary PrimaryState Node NodeID State Reason DataTakenAt DataAgeSeconds',
 )
 
+const PROBLEM = 'Kind SubjectID Subject State Reason Advice Since Starting Intended Site'
+
 export const STATUS = fields('Swarm Leader Nodes Services', {
   Standbys,
-  Problems: fields('Kind SubjectID Subject State Reason Advice Since Starting Intended'),
+  Sites: fields('Name State Nodes ReadyNodes DownNodes'),
+  Problems: fields(`${PROBLEM} AlertDelaySeconds`, { Includes: fields(PROBLEM) }),
 })
 
 const TASK_REFERENCE = fields('ID Name Node')

@@ -1,10 +1,11 @@
 /** Lists problems, each with its cause and its fix. */
 import type { JSX } from 'preact'
 import { useState } from 'preact/hooks'
-import type { Problem } from '../../../../api/problems/problem.ts'
+import { isSiteProblem, type Problem } from '../../../../api/problems/problem.ts'
 import { useSwarm } from '../dashboard-context.ts'
 import { Link, pathOf } from '../router.tsx'
 import { adviceParts, problemHeadline } from '../swarm/problem-text.ts'
+import { sitePath } from '../swarm/sites.ts'
 import { criticalFirst, needsAttention, problemTone } from '../swarm/states.ts'
 import type { SwarmState } from '../swarm/swarm-state.ts'
 import { Ago } from './ago.tsx'
@@ -48,12 +49,13 @@ export function ProblemList({
 }
 
 function subjectPath(
-  { SubjectID: id, Kind }: Problem,
+  { SubjectID: id, Kind, Site }: Problem,
   { nodes, services }: SwarmState,
 ): string | undefined {
   const service = services.get(id)
   if (service !== undefined) return pathOf('services', service.Name)
   if (nodes.has(id)) return pathOf('nodes', id)
+  if (isSiteProblem({ Kind })) return Site === undefined ? '/nodes' : sitePath(Site)
   if (Kind === 'last-image-copy') return '/images'
   return id === 'managers' ? '/nodes' : undefined
 }

@@ -32,14 +32,24 @@ interface TableProps<T> {
    * the URL as `?filter=` and `?sort=`.
    */
   readonly isMain?: boolean
+  /** Returns the group of a row. Groups are shown only while the rows are in default order. */
+  readonly groupOf?: ((row: T) => RowGroup | undefined) | undefined
+}
+
+export interface RowGroup {
+  readonly key: string
+  readonly heading: ComponentChildren
 }
 
 export function Table<T>(props: TableProps<T>): JSX.Element {
-  const { label, columns, rows, keyOf, empty, isMain = false } = props
+  const { label, columns, rows, keyOf, empty, isMain = false, groupOf } = props
   const [[filter], [sort]] = [useQuery('filter'), useQuery('sort')]
   const [limit, setLimit] = useState(PAGE_ROWS)
   if (rows.length === 0) return <>{empty}</>
   const matches = isMain ? sortRows(filterRows(rows, columns, filter), columns, sort) : rows
+  const groups = Map.groupBy(matches.slice(0, limit), (row) =>
+    sort === '' ? groupOf?.(row) : undefined,
+  )
   return (
     <div class={isMain ? 'table card' : 'table'}>
       {isMain && <FilterBox label={label} shown={matches.length} total={rows.length} />}
@@ -51,17 +61,26 @@ export function Table<T>(props: TableProps<T>): JSX.Element {
             ))}
           </tr>
         </thead>
-        <tbody>
-          {matches.slice(0, limit).map((row) => (
-            <tr key={keyOf(row)}>
-              {columns.map(({ title, value, render = value, isNumeric }) => (
-                <td key={title} data-title={title} class={isNumeric ? 'numeric' : undefined}>
-                  <div>{render?.(row)}</div>
-                </td>
-              ))}
-            </tr>
-          ))}
-        </tbody>
+        {[...groups].map(([group, members]) => (
+          <tbody key={group?.key}>
+            {group && (
+              <tr class="row-group">
+                <th scope="rowgroup" colSpan={columns.length}>
+                  {group.heading}
+                </th>
+              </tr>
+            )}
+            {members.map((row) => (
+              <tr key={keyOf(row)}>
+                {columns.map(({ title, value, render = value, isNumeric }) => (
+                  <td key={title} data-title={title} class={isNumeric ? 'numeric' : undefined}>
+                    <div>{render?.(row)}</div>
+                  </td>
+                ))}
+              </tr>
+            ))}
+          </tbody>
+        ))}
       </table>
       {matches.length === 0 && <Empty title="Nothing matches the filter" />}
       {matches.length > limit && (

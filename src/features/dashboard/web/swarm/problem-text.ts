@@ -1,7 +1,7 @@
 /** Turns problems into sentences. The list itself comes from the daemon, as for `skein status`. */
 import type { Problem, ProblemKind } from '../../../../api/problems/problem.ts'
 
-type Headline = (subject: string, state: string) => string
+type Headline = (subject: string, state: string, site?: string) => string
 
 /** A headline is optional for the kinds of features. */
 const HEADLINES: Readonly<Record<ProblemKind, Headline> & Record<string, Headline>> = {
@@ -14,6 +14,8 @@ const HEADLINES: Readonly<Record<ProblemKind, Headline> & Record<string, Headlin
   'no-leader': () => 'The swarm has no leader',
   'no-manager-candidate': () => 'The swarm has too few candidates for manager',
   'manager-replaced': (node) => `Node ${node} is no longer a manager`,
+  'site-offline': (subject, state, site) => `${sitesAre(subject, site)} ${state}`,
+  'site-unconfirmed': (subject, _state, site) => `${sitesAre(subject, site)} not responding`,
   'clock-skew': (node) => `The clock of ${node} differs from the others`,
   'node-down': (node, state) => `Node ${node} is ${state === 'down' ? state : 'not ready'}`,
   'node-unconfirmed': (node) => `The state of node ${node} is unknown`,
@@ -61,13 +63,20 @@ const HEADLINES: Readonly<Record<ProblemKind, Headline> & Record<string, Headlin
   'check-failing': (check) => `The ${check} is failing`,
 }
 
+/** The problem of several sites has no `Site`, and their number as its subject. */
+function sitesAre(subject: string, site: string | undefined): string {
+  if (site !== undefined) return `Site ${subject} is`
+  return `${subject} ${subject.endsWith('s') ? 'are' : 'is'}`
+}
+
 export function problemHeadline({
   Kind,
   Subject,
   State,
-}: Pick<Problem, 'Kind' | 'Subject' | 'State'>): string {
+  Site,
+}: Pick<Problem, 'Kind' | 'Subject' | 'State' | 'Site'>): string {
   // A newer daemon may report kinds that this page does not know.
-  return HEADLINES[Kind]?.(Subject, State) ?? `${Subject}: ${State}`
+  return HEADLINES[Kind]?.(Subject, State, Site) ?? `${Subject}: ${State}`
 }
 
 /** A command runs to the end of its clause. Punctuation inside quotes does not end it. */

@@ -4,7 +4,7 @@ import type {
   ServiceSummary,
   TaskSummary,
 } from '../../../../api/changes/change-json.ts'
-import type { Problem } from '../../../../api/problems/problem.ts'
+import { withIncluded, type Problem } from '../../../../api/problems/problem.ts'
 import type { SwarmState } from './swarm-state.ts'
 
 /** Each tone has an icon as well as a colour. */
@@ -120,8 +120,13 @@ function labelWithoutRunningTasks(service: ServiceSummary, tasks: SwarmState['ta
   return isDone ? { tone: 'idle', text: 'done' } : { tone: 'busy', text: 'starting' }
 }
 
+const listsWithIncluded = new WeakMap<readonly Problem[], readonly Problem[]>()
+
+/** Also finds those that an offline site includes, so that their subject does not look healthy. */
 export function problemsOf(id: string, problems: readonly Problem[]): readonly Problem[] {
-  return problems.filter(({ SubjectID }) => SubjectID === id)
+  const all = listsWithIncluded.get(problems) ?? withIncluded(problems)
+  listsWithIncluded.set(problems, all)
+  return all.filter(({ SubjectID }) => SubjectID === id)
 }
 
 /** Whether the problem needs attention, unlike an intended state or a change in progress. */
@@ -133,6 +138,7 @@ const SEVERE_KINDS: readonly Problem['Kind'][] = [
   'node-error',
   'quorum-lost',
   'no-leader',
+  'site-offline',
   'node-down',
   'crash-loop',
   'job-failed',

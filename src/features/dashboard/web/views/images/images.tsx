@@ -1,5 +1,6 @@
 /** `/images`: the images that this node knows of, with their services and copies. */
 import type { ComponentChildren, JSX } from 'preact'
+import { withIncluded } from '../../../../../api/problems/problem.ts'
 import type { CatalogueImage } from '../../../../../api/images/catalogue-json.ts'
 import { sizeText } from '../../../../../formats/size-text.ts'
 import { useResource } from '../../api/use-resource.ts'
@@ -76,7 +77,9 @@ export function Images(): JSX.Element {
   )
   return (
     <Page title="Images" subtitle={subtitle}>
-      <ProblemList problems={status.Problems.filter(({ Kind }) => Kind === 'last-image-copy')} />
+      <ProblemList
+        problems={withIncluded(status.Problems).filter(({ Kind }) => Kind === 'last-image-copy')}
+      />
       <Loaded resource={resource}>
         {(images) => (
           <Table

@@ -1,6 +1,7 @@
 /** Decides which tasks the board shows, in which column and in which order. */
 import type { NodeSummary, TaskSummary } from '../../../../../api/changes/change-json.ts'
 import { byName } from '../../../../../base/wording.ts'
+import { siteName } from '../../swarm/sites.ts'
 import { hasEnded, isWanted, slotKey, taskLabel, type StateLabel } from '../../swarm/states.ts'
 import type { SwarmState } from '../../swarm/swarm-state.ts'
 
@@ -18,7 +19,7 @@ export interface BoardColumn {
   readonly tiles: readonly Tile[]
 }
 
-/** A filter that matches a node keeps all its tasks. Otherwise it applies to names and states. */
+/** A filter that matches a node or its site keeps all its tasks. Others match names and states. */
 export function boardColumns(swarm: SwarmState, filter: string): readonly BoardColumn[] {
   const byNode = Map.groupBy(currentTiles(swarm), ({ task }) => task.NodeID)
   // Workers rank after managers. The leader's column stays in place when it changes.
@@ -29,7 +30,8 @@ export function boardColumns(swarm: SwarmState, filter: string): readonly BoardC
   const matches = (text: string): boolean => text.toLowerCase().includes(needle)
   return [...nodes, undefined].flatMap((node) => {
     const all = byNode.get(node?.ID ?? '') ?? []
-    if (node !== undefined && matches(node.Name)) return [{ node, tiles: all }]
+    if (node !== undefined && (matches(node.Name) || matches(siteName(node))))
+      return [{ node, tiles: all }]
     const tiles = all.filter(({ name, text }) => matches(name) || matches(text))
     return tiles.length === 0 ? [] : [{ node, tiles }]
   })

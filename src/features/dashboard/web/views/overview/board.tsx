@@ -1,13 +1,15 @@
 /** Shows nodes as columns and tasks as tiles. A large swarm gets one small mark for each task. */
 import { Component, type JSX } from 'preact'
-import { useRef } from 'preact/hooks'
+import { useRef, useState } from 'preact/hooks'
 import type { NodeSummary } from '../../../../../api/changes/change-json.ts'
 import { Badge } from '../../components/badge.tsx'
 import { Icon } from '../../components/icon.tsx'
 import { Card } from '../../components/layout.tsx'
 import { Empty } from '../../components/notices.tsx'
+import { SiteHeading } from '../../components/site-heading.tsx'
 import { useSwarm } from '../../dashboard-context.ts'
 import { Link, followLink, pathOf, useQuery } from '../../router.tsx'
+import { groupBySite } from '../../swarm/sites.ts'
 import { nodeLabel, roleText, slotKey } from '../../swarm/states.ts'
 import { boardColumns, isSameColumn, type BoardColumn, type Tile } from './board-model.ts'
 import { useTileMoves } from './tile-moves.ts'
@@ -15,6 +17,8 @@ import { useTileMoves } from './tile-moves.ts'
 /** Beyond either limit, the board is compact unless the user chooses otherwise. */
 const DETAILED_COLUMNS_MAX = 12
 const DETAILED_TILES_MAX = 24
+
+const SITES_AT_FIRST = 12
 
 export function Board(): JSX.Element {
   const swarm = useSwarm()
@@ -28,7 +32,12 @@ export function Board(): JSX.Element {
   const board = useRef<HTMLDivElement>(null)
   useTileMoves(board, { isEnabled: !isCompact && !isLarge })
   const renderColumn = (column: BoardColumn): JSX.Element => (
-    <Column key={column.node?.ID} column={column} isCompact={isCompact} />
+    <Column
+      key={column.node?.ID}
+      column={column}
+      isCompact={isCompact}
+      isInSite={swarm.status.Sites !== undefined}
+    />
   )
   const controls = (
     <>
@@ -51,7 +60,7 @@ export function Board(): JSX.Element {
   return (
     <Card title="Nodes and tasks" aside={controls}>
       <div ref={board} class={isCompact ? 'board compact' : 'board'}>
-        <div class="board-nodes">{columns.filter(({ node }) => node).map(renderColumn)}</div>
+        <NodeColumns columns={columns.filter(({ node }) => node)} render={renderColumn} />
         {columns.filter(({ node }) => !node).map(renderColumn)}
       </div>
       {columns.length === 0 && <Empty title="Nothing matches the filter" />}
@@ -65,21 +74,62 @@ export function Board(): JSX.Element {
   )
 }
 
+interface NodeColumnsProps {
+  readonly columns: readonly BoardColumn[]
+  readonly render: (column: BoardColumn) => JSX.Element
+}
+
+function NodeColumns({ columns, render }: NodeColumnsProps): JSX.Element {
+  const swarm = useSwarm()
+  const [isExpanded, setIsExpanded] = useState(false)
+  if (swarm.status.Sites === undefined) return <div class="board-nodes">{columns.map(render)}</div>
+  const groups = groupBySite(swarm, columns, ({ node, tiles }) => {
+    const hasTrouble = tiles.some(({ tone }) => tone === 'bad' || tone === 'warning')
+    return { node, isFine: node?.State === 'ready' && !hasTrouble }
+  })
+  return (
+    <>
+      {groups.length > SITES_AT_FIRST && (
+        <button type="button" aria-expanded={isExpanded} onClick={() => setIsExpanded(!isExpanded)}>
+          {isExpanded
+            ? 'Show fewer sites'
+            : `Show all sites (${groups.length - SITES_AT_FIRST} more)`}
+        </button>
+      )}
+      <div class="board-sites">
+        {groups.slice(0, isExpanded ? undefined : SITES_AT_FIRST).map((group) => (
+          <div key={group.name} class="board-site" data-site={group.name}>
+            <h3>
+              <SiteHeading group={group} hasLink />
+            </h3>
+            <div class="board-nodes">{group.members.map(render)}</div>
+          </div>
+        ))}
+      </div>
+    </>
+  )
+}
+
 interface ColumnProps {
   readonly column: BoardColumn
   readonly isCompact: boolean
+  readonly isInSite: boolean
 }
 
 /** A class, so that a change to one task renders only its own column. */
 class Column extends Component<ColumnProps> {
-  override shouldComponentUpdate({ column, isCompact }: ColumnProps): boolean {
-    return isCompact !== this.props.isCompact || !isSameColumn(column, this.props.column)
+  override shouldComponentUpdate({ column, isCompact, isInSite }: ColumnProps): boolean {
+    return (
+      isCompact !== this.props.isCompact ||
+      isInSite !== this.props.isInSite ||
+      !isSameColumn(column, this.props.column)
+    )
   }
 
-  override render({ column: { node, tiles }, isCompact }: ColumnProps): JSX.Element {
+  override render({ column: { node, tiles }, isCompact, isInSite }: ColumnProps): JSX.Element {
     return (
       <div class={`board-column ${node ? nodeLabel(node).tone : 'warning'}`} data-node={node?.Name}>
-        <ColumnHeader node={node} isCompact={isCompact} />
+        <ColumnHeader node={node} isCompact={isCompact} isInSite={isInSite} />
         {isCompact ? (
           <div class="marks" aria-hidden="true">
             {tiles.map(mark)}
@@ -93,17 +143,16 @@ class Column extends Component<ColumnProps> {
   }
 }
 
-interface ColumnHeaderProps {
+interface ColumnHeaderProps extends Omit<ColumnProps, 'column'> {
   readonly node: NodeSummary | undefined
-  readonly isCompact: boolean
 }
 
-function ColumnHeader({ node, isCompact }: ColumnHeaderProps): JSX.Element {
+function ColumnHeader({ node, isCompact, isInSite }: ColumnHeaderProps): JSX.Element {
   if (node === undefined) return <h3>Waiting for a node</h3>
   const label = nodeLabel(node)
   return (
     <div class="board-node">
-      <h3>
+      <h3 aria-level={isInSite ? 4 : undefined}>
         <Link href={pathOf('nodes', node.ID)}>{node.Name}</Link>
       </h3>
       {(!isCompact || node.Role === 'manager') && (

@@ -41,8 +41,12 @@ function liveSentence(swarm: SwarmState): StateLabel {
   const count = (...wanted: readonly Tone[]): number =>
     labels.filter((tone) => wanted.includes(tone)).length
   const down = [...nodes.values()].filter(({ State }) => State === 'down').length
+  const { Sites: sites = [] } = status
+  const offline = sites.filter(({ State }) => State === 'offline')
+  const elsewhere = down - offline.reduce((sum, site) => sum + site.Nodes, 0)
   const clauses = [
-    ...share(down, nodes.size, 'node', ['is down', 'are down']),
+    ...share(offline.length, sites.length, 'site', ['is offline', 'are offline']),
+    ...share(elsewhere > 0 ? down : 0, nodes.size, 'node', ['is down', 'are down']),
     ...share(count('bad', 'warning'), services.size, 'service', [
       'needs attention',
       'need attention',

@@ -16,6 +16,7 @@ const node = (Name: string, rest = {}) => ({
   Name,
   Role: 'worker',
   State: 'ready',
+  Labels: {},
   ...rest,
 })
 const service = (Name: string, rest = {}) => {

@@ -55,6 +55,7 @@ function totals(swarm: SwarmState): readonly string[] {
   )
   return [
     ...(leader === undefined ? [] : [`Leader ${leader.Name}`]),
+    ...(swarm.status.Sites ? [pluralise(swarm.status.Sites.length, 'site')] : []),
     pluralise(managers, 'manager'),
     pluralise(nodes.length - managers, 'worker'),
     pluralise(running.length, 'running task'),

@@ -1,5 +1,6 @@
 /** `/volumes`: the volumes of all nodes, with their copies and backups. */
 import type { JSX } from 'preact'
+import { withIncluded } from '../../../../../api/problems/problem.ts'
 import type { ServiceJson } from '../../../../../api/services/service-json.ts'
 import type { ListedVolumeJson } from '../../../../../api/volumes/location-json.ts'
 import { sizeText } from '../../../../../formats/size-text.ts'
@@ -53,7 +54,7 @@ export function Volumes(): JSX.Element {
       {([{ Volumes: volumes, Warnings }, services]) => (
         <>
           <ProblemList
-            problems={swarm.status.Problems.filter(({ Kind }) =>
+            problems={withIncluded(swarm.status.Problems).filter(({ Kind }) =>
               /^(volume|backup)-|^standby-(copy|data)/.test(Kind),
             )}
           />

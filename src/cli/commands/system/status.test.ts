@@ -1,0 +1,34 @@
+import test from 'ava'
+import { SILENT_MESSAGE } from '../../../store/tables/nodes.ts'
+import { nodeDraft } from '../../../store/testing/fixtures.ts'
+import type { Action } from '../../../store/transactions/transaction.ts'
+import { manager, skein } from '../../testing/skein.ts'
+
+test('the status of 100 sites fits on a screen, and offline ones hide no other problem', async (t) => {
+  const fixture = await manager()
+  t.teardown(() => fixture.close())
+  for (let number = 1; number <= 100; number += 1) {
+    const Labels = { 'skein.site': number === 1 ? `a\n\u001B[2J${'x'.repeat(99)}` : `s${number}` }
+    const actions = [1, 2, 3].map((index): Action => {
+      const isDown = number <= 10 || (number === 50 && index === 2)
+      const object = nodeDraft(`${number}-${index}`, {
+        spec: { Role: 'worker', Availability: 'active', Labels },
+        status: isDown
+          ? { state: 'down', message: SILENT_MESSAGE }
+          : { state: 'ready', message: '' },
+      })
+      return { type: 'create', table: 'nodes', object }
+    })
+    await fixture.swarm.proposer.propose(actions)
+  }
+  const { out, exitCode } = await skein(fixture, 'status', '--check')
+  t.is(exitCode, 1)
+  t.regex(
+    out,
+    /Sites: +89\/100 online, 10 offline, 1 degraded\n +a\\n\\u001b\[2Jx+… +offline +0\/3/,
+  )
+  t.regex(out, /\nhost-50-2 down: heartbeat failure\n/)
+  t.true(out.split('\n').length < 40, out)
+  const filter = ['--filter', 'node.label=skein.site=s5', '--format', '{{.Hostname}}']
+  t.is((await skein(fixture, 'node', 'ls', ...filter)).out, 'host-5-1\nhost-5-2\nhost-5-3\n')
+})
