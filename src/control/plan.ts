@@ -171,7 +171,11 @@ export class Plan {
 
   /** Returns the task with its volume options decrypted. The result must never be written back. */
   decrypted(task: Task): Task {
-    if (task.spec.ContainerSpec.SealedOptions === undefined) return task
+    return task.spec.ContainerSpec.SealedOptions === undefined ? task : this.fullyDecrypted(task)
+  }
+
+  /** Like `decrypted`, but also decrypts the environment of a task without volume options. */
+  fullyDecrypted(task: Task): Task {
     return this.#decryptor?.decryptTask(task) ?? task
   }
 

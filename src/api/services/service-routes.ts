@@ -21,7 +21,10 @@ import { localityWarnings } from '../../control/commands/locality-warnings.ts'
 import { networkWarnings } from '../../control/commands/network-warnings.ts'
 import { portAddressWarnings } from '../../control/commands/port-addresses.ts'
 import { sctpWarnings } from '../../control/commands/sctp-ports.ts'
-import { assertValidTemplates } from '../../control/commands/service-templates.ts'
+import {
+  assertValidTemplates,
+  nodeLabelWarnings,
+} from '../../control/commands/service-templates.ts'
 import { taskWarnings } from '../../control/commands/task-warnings.ts'
 import { removeService, updateService } from '../../control/commands/commands.ts'
 import { isAutoscaled } from '../../control/orchestrator/autoscaled-count.ts'
@@ -136,6 +139,7 @@ async function create(components: ApiComponents, request: ApiRequest): Promise<R
     ...specWarnings(store, spec),
     ...limitationWarnings(store, spec),
     ...localityWarnings(store, spec),
+    ...nodeLabelWarnings(store, spec),
     ...portAddressWarnings(store, spec),
     ...pinAdvice(store, spec),
     ...canaryWarnings(store, spec),
@@ -193,6 +197,7 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
     ...(await checkServiceBackups(store, resulting, service.spec)),
     ...limitationWarnings(store, resulting),
     ...localityWarnings(store, resulting),
+    ...nodeLabelWarnings(store, resulting),
     ...portAddressWarnings(store, resulting, service.spec),
     ...(rollback
       ? earlierVersionWarnings(store, resulting)

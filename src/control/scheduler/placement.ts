@@ -27,6 +27,7 @@ import {
 import type { NodeUsage } from './node-usage.ts'
 import type { Wait } from './pending-queue.ts'
 import type { Ranking } from './ranking.ts'
+import { mayReadNodeLabels } from './template-labels.ts'
 import { awaitsHandover } from '../../store/specs/task-handover.ts'
 import { preferSameNode, usageFor, withSharedResources } from './handover-placement.ts'
 
@@ -259,6 +260,7 @@ export class Placement {
     const assigned: Writable<Task> = { ...task, nodeId, ports, status }
     if (networks.length > 0) assigned.networks = networks
     if (resources.length > 0) assigned.genericResources = usage.free.grant(resources) ?? []
+    if (mayReadNodeLabels(plan, task)) assigned.nodeLabels = usage.node.spec.Labels ?? {}
     if (address !== undefined) assigned.address = formatIpv4(address)
     return assigned
   }

@@ -18,7 +18,7 @@ const NOT_ON_DISK = /^(?:nfs4?|cifs|smb3|smbfs|ceph|(?:fuse\.)?glusterfs|lustre|
 const PER_TASK = /\{\{[^}]*\.Task\.(?:ID|Name)\b/
 
 /** Matches a template that gives a volume a different name on each node. */
-export const PER_NODE = /\{\{[^}]*\.Node\b/
+export const PER_NODE = /\{\{[^}]*(?:\.Node|\bnodeLabel)\b/
 
 /** Returns the mounts of named volumes that later tasks will also mount. */
 export function persistentMounts({ ContainerSpec: { Mounts } }: TaskSpec): readonly MountSpec[] {
@@ -56,7 +56,9 @@ export function volumeNames(
   mounts: readonly MountSpec[],
 ): readonly string[] {
   const [node, service] = [store.get('nodes', task.nodeId), store.get('services', task.serviceId)]
-  const values = templateValues({ task, node, service })
+  // A task without a node has empty labels, just as it has an empty host name.
+  const unplaced = task.nodeId === '' && { nodeLabels: { labels: {}, sampleLabel: () => '' } }
+  const values = { ...templateValues({ task, node, service }), ...unplaced }
   const names = mounts.map(({ Source: source = '' }) => {
     try {
       return expandTemplate(source, values)

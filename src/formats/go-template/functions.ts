@@ -45,7 +45,7 @@ function lengthOf(value: Value): bigint {
 }
 
 /** Implements `index`. As in Go, a missing map key yields the empty value. */
-function indexInto(value: Value, key: Value): Value {
+export function indexInto(value: Value, key: Value): Value {
   if (isMap(value)) {
     if (typeof key === 'string') return value.get(key) ?? ''
     throw new TemplateError('a map key must be a string')

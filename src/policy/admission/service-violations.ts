@@ -43,6 +43,7 @@ function expandForService(mount: MountSpec, { Name, Labels = {} }: ServiceSpec):
       service: { id: 'ID', name: Name, labels: Labels },
       node: { id: 'ID', hostname: 'HOSTNAME', os: 'linux', architecture: 'ARCHITECTURE' },
       task: { id: 'ID', name: 'TASK', slot: '1' },
+      nodeLabels: { labels: {}, sampleLabel: () => 'LABEL' },
     })
   } catch (error) {
     // No node can run a task with an invalid template.

@@ -5,10 +5,11 @@
  */
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import type { TemplateFunction } from '../../formats/go-template/evaluator.ts'
-import { expandGoTemplate } from '../../formats/go-template/template.ts'
+import { expandGoTemplate, type TemplateContext } from '../../formats/go-template/template.ts'
 import { TemplateError, toByteString, fromByteString } from '../../formats/go-template/value.ts'
 import type { Value } from '../../formats/go-template/value.ts'
 import { withoutPasswords } from './local-volume.ts'
+import { nodeLabelContext, type FieldKind, type NodeLabelSource } from './node-label-templates.ts'
 import type { Labels, MountSpec } from './spec.ts'
 import type { Node } from '../tables/nodes.ts'
 import type { Service } from '../tables/services.ts'
@@ -24,11 +25,13 @@ export interface TemplateValues {
     readonly architecture: string
   }
   readonly task: { readonly id: string; readonly name: string; readonly slot: string }
+  /** If undefined, templates cannot read node labels, as in older releases. */
+  readonly nodeLabels?: NodeLabelSource | undefined
 }
 
 /** Collects the template values of a task. */
 export function templateValues(inputs: {
-  readonly task: Pick<Task, 'id' | 'serviceId' | 'serviceName' | 'slot' | 'nodeId'>
+  readonly task: Pick<Task, 'id' | 'serviceId' | 'serviceName' | 'slot' | 'nodeId' | 'nodeLabels'>
   readonly node: Node | undefined
   readonly service: Pick<Service, 'spec'> | undefined
 }): TemplateValues {
@@ -48,6 +51,7 @@ export function templateValues(inputs: {
       architecture: node?.description.platform.architecture ?? '',
     },
     task: { id: task.id, name: `${task.serviceName}.${slot}.${task.id}`, slot },
+    nodeLabels: { labels: task.nodeLabels ?? node?.spec.Labels ?? {} },
   }
 }
 
@@ -57,23 +61,27 @@ const FUNCTIONS: ReadonlyMap<string, TemplateFunction> = new Map([
 ])
 
 /**
- * Expands the templates in `text`. If `isSecret` is set, error messages do not quote the text.
+ * Expands the templates in `text`, which by default is a host name or a field of a mount. If
+ * `isSecret` is set, error messages do not quote the text.
  * @throws INVALID_ARGUMENT
  */
 export function expandTemplate(
   text: string,
   values: TemplateValues,
-  { isSecret = false } = {},
+  {
+    isSecret = false,
+    kind = 'name',
+  }: { readonly isSecret?: boolean; readonly kind?: FieldKind } = {},
 ): string {
   if (!text.includes('{{')) return text
-  const context = { data: toTemplateData(values), functions: FUNCTIONS, isSecret }
+  const context = { ...buildContext(values, kind), isSecret }
   return fromByteString(expandGoTemplate(toByteString(text), context))
 }
 
 /** Expands `NAME=value`. Errors name the variable but not its value. @throws INVALID_ARGUMENT */
 export function expandVariable(entry: string, values: TemplateValues): string {
   try {
-    return expandTemplate(entry, values, { isSecret: true })
+    return expandTemplate(entry, values, { isSecret: true, kind: 'text' })
   } catch (error) {
     if (!isSwarmError(error)) throw error
     throw new SwarmError(error.code, `variable ${entry.split('=', 1)[0]}: ${error.message}`)
@@ -132,17 +140,14 @@ export function expandContent(
     const entry = environment.find((candidate) => candidate.startsWith(`${name}=`)) ?? ''
     return toByteString(entry.slice(name.length + 1))
   }
+  const context = buildContext(values, 'text')
   const functions = new Map([
-    ...FUNCTIONS,
+    ...(context.functions ?? []),
     ['env', unaryFunction(lookUpVariable)],
     ['secret', unaryFunction((target) => toLatin1(secret(target)))],
     ['config', unaryFunction((target) => toLatin1(config(target)))],
   ])
-  const text = expandGoTemplate(toLatin1(content), {
-    data: toTemplateData(values),
-    functions,
-    isSecret,
-  })
+  const text = expandGoTemplate(toLatin1(content), { ...context, functions, isSecret })
   return new Uint8Array(Buffer.from(text, 'latin1'))
 }
 
@@ -164,7 +169,14 @@ function toLatin1(content: Uint8Array): string {
   return Buffer.from(content).toString('latin1')
 }
 
-function toTemplateData({ service, node, task }: TemplateValues): Value {
+function buildContext(values: TemplateValues, kind: FieldKind): TemplateContext {
+  if (values.nodeLabels === undefined) return { data: toTemplateData(values), functions: FUNCTIONS }
+  const { map, functions, missing } = nodeLabelContext(values.nodeLabels, kind)
+  const data = toTemplateData(values, map)
+  return { data, functions: new Map([...FUNCTIONS, ...functions]), missing }
+}
+
+function toTemplateData({ service, node, task }: TemplateValues, nodeLabels?: Value): Value {
   const labels = Object.entries(service.labels).map(([name, value]): [string, string] => {
     return [toByteString(name), toByteString(value)]
   })
@@ -174,6 +186,7 @@ function toTemplateData({ service, node, task }: TemplateValues): Value {
       ID: node.id,
       Hostname: toByteString(node.hostname),
       Platform: { Architecture: node.architecture, OS: node.os },
+      ...(nodeLabels !== undefined && { Labels: nodeLabels }),
     },
     Task: { ID: task.id, Name: toByteString(task.name), Slot: task.slot },
   }

@@ -11,6 +11,7 @@ export const LITERAL_BRACES_ADVICE = 'to pass {{ to the program, write {{"{{"}}'
 
 /** The samples have the full length, because a template may take a slice of them. */
 const SAMPLE_ID = '0'.repeat(25)
+export const SAMPLE_LABEL = 'l'.repeat(64)
 const SAMPLE_NODE = {
   id: SAMPLE_ID,
   hostname: 'h'.repeat(64),
@@ -31,13 +32,17 @@ export type ReadFile = (
   reference: FileReference,
 ) => { readonly content: () => Uint8Array; readonly isTemplate: boolean } | undefined
 
-/** Returns the values for a task that does not exist yet. A global service ignores `slot`. */
+/**
+ * Returns the values for a task that does not exist yet. A global service ignores `slot`. Every
+ * node label has a value, because the user may add it to a node later.
+ */
 export function sampleValues(spec: ServiceSpec, slot = 1, node?: Node): TemplateValues {
   const isGlobal = (spec.Mode?.Global ?? spec.Mode?.GlobalJob) !== undefined
   const ids = { id: SAMPLE_ID, serviceId: SAMPLE_ID, nodeId: node?.id ?? SAMPLE_ID }
   const task = { ...ids, serviceName: spec.Name, slot: isGlobal ? 0 : slot }
   const values = templateValues({ task, node, service: { spec } })
-  return node === undefined ? { ...values, node: SAMPLE_NODE } : values
+  const nodeLabels = { labels: node?.spec.Labels ?? {}, sampleLabel: () => SAMPLE_LABEL }
+  return { ...values, nodeLabels, ...(node === undefined && { node: SAMPLE_NODE }) }
 }
 
 /** Without `read`, the contents of secrets and configs are not checked. */
@@ -60,7 +65,7 @@ export function templateProblems(
   for (const entry of container.Env ?? []) {
     const [name = ''] = entry.split('=', 1)
     check('variable', name, () =>
-      environment.push(expandTemplate(entry, values, { isSecret: true })),
+      environment.push(expandTemplate(entry, values, { isSecret: true, kind: 'text' })),
     )
   }
   for (const mount of container.Mounts ?? [])

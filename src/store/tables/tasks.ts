@@ -194,6 +194,11 @@ export interface Task extends StoredObject {
   /** The only site at which the task may run. Requires the `siteReplicas` feature. */
   readonly site?: string
   /**
+   * The labels that its node had when the task was assigned, if its templates may read them.
+   * Requires the `nodeLabelTemplates` feature.
+   */
+  readonly nodeLabels?: Readonly<Record<string, string>>
+  /**
    * Set if the task is prepared while its predecessor runs (`specs/task-handover.ts`). Requires the
    * `handovers` feature.
    */
@@ -284,6 +289,7 @@ export const TASK_FIELDS = {
   reload: maybe(fields({ specVersion: natural, signal: text })),
   handover: maybe(record),
   site: maybe(text),
+  nodeLabels: maybe(record),
   standby: maybe(
     fields({ pairId: identifier, partnerNodeId: identifier, turn: natural, delayMs: natural }),
   ),

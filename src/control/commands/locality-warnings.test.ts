@@ -1,0 +1,27 @@
+import test from 'ava'
+import { LATEST_FORMAT } from '../../store/format.ts'
+import type { ServiceSpec } from '../../store/specs/spec.ts'
+import { serviceSpec } from '../../store/testing/fixtures.ts'
+import { FakeSwarm } from '../testing/fake-swarm.ts'
+import { withTemplate } from '../testing/specs.ts'
+import { localityWarnings } from './locality-warnings.ts'
+
+test('skein.locality warns if it has no effect or leaves a site without a replica', async (t) => {
+  const swarm = new FakeSwarm(1, 24, LATEST_FORMAT)
+  await swarm.start(2)
+  const Labels = { 'skein.locality': 'site' }
+  const isolated = serviceSpec('db', 1, { Labels })
+  const spec = withTemplate(isolated, { Networks: [{ Target: 'back' }] })
+  const global = { ...spec, Mode: { Global: {} } }
+  const warning = (candidate: ServiceSpec): string =>
+    localityWarnings(swarm.store, candidate).join('\n')
+  t.regex(warning(isolated), /no overlay network and no port/)
+  t.regex(warning(spec), /until nodes have the label skein\.site/)
+  for (const [id, site] of Object.entries({ n0: 'north', n1: 'south' }))
+    swarm.updateNode(id, (node) => ({ spec: { ...node.spec, Labels: { 'skein.site': site } } }))
+  t.regex(warning(spec), /may not get one at each site/)
+  t.is(warning({ ...spec, Labels: { 'skein.locality': 'prefer-site' } }), '')
+  t.is(warning(global), '')
+  const Placement = { Constraints: ['node.labels.skein.site==north'] }
+  t.regex(warning(withTemplate(global, { Placement })), /all callers at site south,/)
+})
