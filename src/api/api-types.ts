@@ -8,6 +8,11 @@ import type { StatsFrame } from './stats/current-stats.ts'
 import type { StatsHistory } from './stats/past-stats.ts'
 import type { AuditEventJson } from './swarm/audit-text.ts'
 import type { JoinTokenRequest } from './swarm/swarm-schema.ts'
+import type {
+  LabelledTokenJson,
+  RevealedTokenJson,
+  labelledTokenBody,
+} from './swarm/token-routes.ts'
 import type { RestoredObjectsJson, resumeBody } from './swarm/backup-routes.ts'
 import type { LinkJson } from './nodes/link-routes.ts'
 import type { MeshReport, StorageReport } from './nodes/survey-json.ts'
@@ -95,6 +100,18 @@ declare module '../http/skein-routes.ts' {
       request: JoinTokenRequest
       response: { Token: string }
     }
+    /** List the labelled join tokens, without their secrets. */
+    'GET /skein/swarm/labelled-tokens': { access: 'read'; response: readonly LabelledTokenJson[] }
+    /** Create a worker token that gives `Labels` to each node that joins with it. */
+    'POST /skein/swarm/labelled-tokens': {
+      access: 'change'
+      request: input<typeof labelledTokenBody>
+      response: RevealedTokenJson
+    }
+    /** Show a labelled join token with its secret. */
+    'GET /skein/swarm/labelled-tokens/{name}': { access: 'change'; response: RevealedTokenJson }
+    /** Remove a labelled join token. The nodes that joined with it stay in the swarm. */
+    'DELETE /skein/swarm/labelled-tokens/{name}': { access: 'change' }
     /**
      * Enable all features of this release in the swarm. `force=1` leaves out the nodes that are
      * down or run an older release, and `Without` lists them.

@@ -105,7 +105,7 @@ test('flag errors exit with 125 and other errors with 1, using Docker’s messag
       [['service', 'create', '--limit-memory', '1x', 'a'], 125, /must be a size/],
       [['service', 'create'], 1, /^skein: 'skein service create' requires at least 1 argument/],
       [['node', 'ls', 'extra'], 1, /^skein: 'skein node ls' accepts no arguments/],
-      [['swarm', 'join-token'], 1, /requires 1 argument/],
+      [['swarm', 'join-token'], 1, /requires at least 1 argument/],
       [['bogus'], 1, /^skein: unknown command: skein bogus/],
       [['service', 'bogus'], 1, /^skein: unknown command: skein service bogus/],
       [['--bogus'], 125, /^unknown flag: --bogus/],

@@ -2,6 +2,7 @@
 import type { FailureCounts } from '../control/observations.ts'
 import type { Requester } from '../identity/requester.ts'
 import type { ClusterSpec } from '../store/specs/cluster-spec.ts'
+import type { LabelledToken } from '../store/tables/labelled-tokens.ts'
 import type { FailingLoop } from '../store/tables/nodes.ts'
 import type { Proposer } from '../store/transactions/transaction.ts'
 import type { StoreView } from '../store/view.ts'
@@ -50,6 +51,8 @@ export interface SwarmUpgrade {
  */
 export interface SwarmManagement {
   joinTokens(): Promise<{ readonly worker: string; readonly manager: string }>
+  /** Returns the text of a labelled token. */
+  labelledToken(token: LabelledToken): Promise<string>
   /**
    * Creates a one-time token that admits a single node.
    * @throws RESOURCE_EXHAUSTED if there are too many unused tokens
@@ -57,7 +60,7 @@ export interface SwarmManagement {
   createOneTimeToken(role: 'worker' | 'manager', requester?: Requester): Promise<string>
   /**
    * Replaces the join secrets. The old tokens are rejected from then on, as are unused one-time
-   * tokens for the same role.
+   * tokens for the same role. The labelled tokens change with the workers' token.
    */
   rotateJoinTokens(
     which: { readonly worker: boolean; readonly manager: boolean },

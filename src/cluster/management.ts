@@ -3,11 +3,13 @@ import type { NodeRevocation } from './roles/node-revocation.ts'
 import type { SwarmManagement, SwarmUpgrade } from './interfaces.ts'
 import { decryptBackup } from '../identity/backup-encryption.ts'
 import { updateCluster } from '../control/commands/commands.ts'
+import { formatJoinToken, labelledSecret } from '../identity/join-token.ts'
 import type { Requester } from '../identity/requester.ts'
 import { onBehalfOf, type Action } from '../store/transactions/transaction.ts'
+import type { LabelledToken } from '../store/tables/labelled-tokens.ts'
 import { retireRoots } from '../store/spiffe-authority.ts'
 import type { StoreView } from '../store/view.ts'
-import type { ClusterKeys } from './keys/cluster-keys.ts'
+import { currentCluster, type ClusterKeys } from './keys/cluster-keys.ts'
 import { proposeContended } from '../store/transactions/contended-proposal.ts'
 import type { SwarmMember } from './member.ts'
 import { revokeNode } from './roles/revocation.ts'
@@ -27,6 +29,12 @@ export class Management implements SwarmManagement {
   async joinTokens(): Promise<{ readonly worker: string; readonly manager: string }> {
     const { store, keys } = this.#manager()
     return Promise.resolve(keys.tokens(store))
+  }
+
+  async labelledToken(token: LabelledToken): Promise<string> {
+    const { store, keys } = this.#manager()
+    const secret = labelledSecret(keys.secrets(store), token)
+    return Promise.resolve(formatJoinToken(currentCluster(store).rootPublicKey, secret))
   }
 
   async rotateJoinTokens(

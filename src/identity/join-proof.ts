@@ -26,7 +26,7 @@ export interface JoinExchange {
   readonly joinerNonce: Uint8Array
 }
 
-/** A manager's join secrets: one per role, plus those of one-time tokens. */
+/** A manager's join secrets: one per role, plus those of one-time and labelled tokens. */
 export interface JoinSecrets {
   readonly worker: string
   readonly manager: string
@@ -35,6 +35,13 @@ export interface JoinSecrets {
    * a clear error.
    */
   readonly once: readonly OneTimeSecret[]
+  readonly labelled?: readonly LabelledSecret[]
+}
+
+/** The ID of a labelled token's row in the store, and the secret that is derived from it. */
+export interface LabelledSecret {
+  readonly id: string
+  readonly secret: string
 }
 
 /** The result of verifying a joining node's proof. */
@@ -42,6 +49,7 @@ export interface MatchedSecret {
   readonly role: JoinRole
   /** The matched secret, if it is a one-time secret. It is never logged. */
   readonly oneTimeSecret?: string
+  readonly labelled?: LabelledSecret
 }
 
 /** A secret that a joining node may present, with the role that it grants. */
@@ -61,6 +69,9 @@ export function joinCandidates(secrets: JoinSecrets): readonly JoinCandidate[] {
     { role: 'worker', secret: secrets.worker },
     { role: 'manager', secret: secrets.manager },
     ...secrets.once.map(({ role, secret }) => ({ role, secret, oneTimeSecret: secret })),
+    ...(secrets.labelled ?? []).map(
+      (labelled) => ({ role: 'worker', secret: labelled.secret, labelled }) as const,
+    ),
   ]
 }
 
@@ -99,6 +110,6 @@ export function findMatchingSecret(
     return isJoinProof(proof, secret, 'joiner', exchange)
   })
   if (matched === undefined) return undefined
-  const { role, oneTimeSecret } = matched
-  return oneTimeSecret === undefined ? { role } : { role, oneTimeSecret }
+  const { secret: _secret, ...granted } = matched
+  return granted
 }

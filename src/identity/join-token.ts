@@ -4,11 +4,14 @@
  * only a manager, which knows both secrets, can determine it. Source: swarmkit `ca/config.go`
  * (`GenerateJoinToken`, `ParseJoinToken`).
  */
+import { createHmac } from 'node:crypto'
 import { SwarmError } from '../base/errors.ts'
-import { IDENTIFIER_DIGITS, newIdentifier } from '../base/identifiers.ts'
+import { IDENTIFIER_DIGITS, base36, newIdentifier } from '../base/identifiers.ts'
 import type { Random } from '../base/random.ts'
 import { ROOT_DIGEST_DIGITS, rootDigest } from './cluster-root.ts'
+import { lengthPrefixed } from './fields.ts'
 
+const SECRET_BYTES = 16
 const PREFIX = 'SWMTKN'
 const VERSION = '1'
 const BASE36 = /^[0-9a-z]+$/
@@ -26,6 +29,22 @@ export interface JoinToken {
 /** Generates a join secret: 128 random bits as 25 base-36 digits. */
 export function newJoinSecret(random: Random): string {
   return newIdentifier(random)
+}
+
+/**
+ * Derives the secret of a labelled token. It depends on the workers' secret, so that whatever
+ * rotates their token also rotates this one. The key is the root key, because a worker may know
+ * that secret and has the token's row.
+ */
+export function labelledSecret(
+  cluster: { readonly rootPrivateKey: Uint8Array; readonly workerSecret: string },
+  { id, meta }: { readonly id: string; readonly meta: { readonly createdVersion: number } },
+): string {
+  const fields = ['skein labelled token 1', cluster.workerSecret, id, String(meta.createdVersion)]
+  const digest = createHmac('sha256', cluster.rootPrivateKey)
+    .update(lengthPrefixed(fields))
+    .digest()
+  return base36(digest.subarray(0, SECRET_BYTES), IDENTIFIER_DIGITS)
 }
 
 export function formatJoinToken(rootPublicKey: Uint8Array, secret: string): string {

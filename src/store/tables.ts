@@ -22,6 +22,7 @@ import { identityAuthority } from './tables/identity-authority.ts'
 import { imageCopies } from './tables/image-copies.ts'
 import { imageNames } from './tables/image-names.ts'
 import { keys } from './tables/keys.ts'
+import { labelledTokens } from './tables/labelled-tokens.ts'
 import { localRepositories } from './tables/local-repositories.ts'
 import { managerKeys } from './tables/manager-keys.ts'
 import { networks } from './tables/networks.ts'
@@ -60,6 +61,7 @@ export const TABLES = {
   bundles,
   volumes,
   backups,
+  labelledTokens,
 }
 
 export type TableName = keyof typeof TABLES

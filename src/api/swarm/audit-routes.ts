@@ -26,6 +26,8 @@ const DISPLAY_NAMES: Readonly<Record<string, string>> = {
   trustDomain: 'TrustDomain',
   lifetimeMs: 'Lifetime',
   roots: 'Roots',
+  labelledTokens: 'token',
+  uses: 'Uses',
   imageNames: 'image',
   imageCopies: 'prefetch',
   sealedSecrets: 'KeysAndTokens',

@@ -21,6 +21,7 @@ import {
   decodeUnlock,
   type InitBody,
 } from './swarm-schema.ts'
+import { tokenRoutes } from './token-routes.ts'
 import type { ClusterSpec } from '../../store/specs/cluster-spec.ts'
 
 /**
@@ -42,6 +43,7 @@ export function swarmRoutes(components: ManagerComponents): readonly Route[] {
     skeinRoute('POST /skein/swarm/join-tokens', 'change', (request) =>
       createOneTimeToken(components, request),
     ),
+    ...tokenRoutes(components),
     skeinRoute('POST /skein/swarm/upgrade', 'change', (request) => upgrade(components, request)),
     route('GET', '/swarm/unlockkey', 'read', async () => {
       requireManager(components)

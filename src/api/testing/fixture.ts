@@ -264,6 +264,10 @@ export class LocalSwarm implements SwarmControl, SwarmManagement {
     return Promise.resolve({ worker: token('worker'), manager: token('manager') })
   }
 
+  labelledToken({ id }: { readonly id: string }): Promise<string> {
+    return Promise.resolve(`SWMTKN-1-${TOKEN_DIGEST}-${id}`)
+  }
+
   createOneTimeToken(role: 'worker' | 'manager'): Promise<string> {
     const secret = newIdentifier(this.random)
     this.oneTimeTokens.push(role)

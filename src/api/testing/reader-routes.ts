@@ -20,7 +20,7 @@ const CORE = `
   /skein/volumes /skein/volumes/{name}/locations /skein/nodes/{node}/volumes
   /skein/nodes/{node}/volumes/{name} /skein/nodes/{node}/volumes/{name}/locations
   /plugins /plugins/{name*}/json
-  /skein/audit/stream
+  /skein/audit/stream /skein/swarm/labelled-tokens
   /skein/links /skein/ports /skein/images/plan /skein/images/prefetch /skein/audit /skein/explain
   /skein/status /skein/changes`
 

@@ -18,7 +18,7 @@ export const swarm: Group = {
     },
     'join-token': {
       short: 'Manage join tokens',
-      load: async () => (await import('../commands/swarm/swarm.ts')).joinToken,
+      load: async () => (await import('../commands/swarm/join-token.ts')).joinToken,
     },
     leave: {
       short: 'Leave the swarm',

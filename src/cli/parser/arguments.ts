@@ -33,6 +33,10 @@ export class Arguments {
     )
   }
 
+  withoutFirstPositional(): Arguments {
+    return new Arguments(this.#values, this.positionals.slice(1))
+  }
+
   /** The last value of a flag. */
   text(name: string): string | undefined {
     return this.#values.get(name)?.at(-1)

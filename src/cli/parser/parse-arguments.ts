@@ -59,7 +59,11 @@ function expandJsonFlag(
 }
 
 /** @throws CommandError if there are too few or too many positional arguments */
-export function checkArgumentCount(command: Command, path: string, args: Arguments): void {
+export function checkArgumentCount(
+  command: Pick<Command, 'minimum' | 'maximum'>,
+  path: string,
+  args: Arguments,
+): void {
   const count = args.positionals.length
   const { minimum, maximum } = command
   if (count >= minimum && (maximum === undefined || count <= maximum)) return

@@ -1,6 +1,6 @@
 /**
  * Admits a joining node that has proved it knows a join secret. The manager proposes a node record
- * with the role that the secret grants, and returns the data that a member needs to start. If the
+ * with the role and labels that the secret grants, and returns the data that a member needs to start. If the
  * node is already a member (the first reply was lost), its addresses are refreshed and it gets the
  * same reply.
  */
@@ -10,6 +10,7 @@ import type { JoinSecrets } from '../../identity/join-proof.ts'
 import { isUsedBy } from '../../identity/one-time-secrets.ts'
 import type { Member } from '../../mesh/interfaces.ts'
 import type { JoinAuthority, JoiningNode } from '../../mesh/join/join-server.ts'
+import type { LabelledTokenSpec } from '../../store/tables/labelled-tokens.ts'
 import type { Node, NodeDescription } from '../../store/tables/nodes.ts'
 import { onBehalfOf } from '../../store/transactions/transaction.ts'
 import type { Action, Draft, Proposer } from '../../store/transactions/transaction.ts'
@@ -19,6 +20,7 @@ import { assertCanReadLog } from '../upgrade/format-checks.ts'
 import { formatOf } from '../../store/format.ts'
 import { currentCluster, type ClusterKeys } from '../keys/cluster-keys.ts'
 import { isOutOfSequence, proposeContended } from '../../store/transactions/contended-proposal.ts'
+import { labelledAdmission, labelledSecrets } from './labelled-admission.ts'
 import { membersOf } from '../links/members.ts'
 import type { AdmissionRecord } from '../membership-file.ts'
 
@@ -63,12 +65,13 @@ const JOIN_REQUESTER = { user: '', command: 'swarm join' }
 /** Builds the join authority of the manager `nodeId`. */
 export function joinAuthority(components: Components, nodeId: string): JoinAuthority {
   const { store, keys } = components
+  const labelled = labelledSecrets(components)
   return {
     rootPublicKey: () => currentCluster(store).rootPublicKey,
     certificate: () => store.get('nodes', nodeId)?.certificate,
     secrets: (): JoinSecrets => {
       const { workerSecret, managerSecret, once } = keys.secrets(store)
-      return { worker: workerSecret, manager: managerSecret, once }
+      return { worker: workerSecret, manager: managerSecret, once, labelled: labelled() }
     },
     admit: (joining) =>
       admit(
@@ -100,21 +103,34 @@ async function admit(components: Components, joining: JoiningNode): Promise<Admi
   return { ...base, ...withoutUndefined({ dataKey }) }
 }
 
-/** Writes the node record and consumes the one-time token in a single transaction. */
+/** Writes the node record with its labels and counts the token's use in a single transaction. */
 async function recordJoin(components: Components, joining: JoiningNode): Promise<void> {
   const { store, proposer } = components
   await proposeContended(
     proposer,
-    () => [...nodeRecordActions(components, joining), ...tokenUseActions(components, joining)],
-    (error) => isOutOfSequence(error) || recordChanged(error, store, joining),
+    () => {
+      const { labels, actions } = labelledAdmission(components, joining)
+      const record = nodeRecordActions(components, joining, labels)
+      return [...record, ...actions, ...tokenUseActions(components, joining)]
+    },
+    (error) =>
+      isOutOfSequence(error) ||
+      recordChanged(error, store, joining) ||
+      // The token was removed, which the next attempt reports.
+      (joining.labelled !== undefined && isSwarmError(error, 'NOT_FOUND')),
   )
 }
 
-function nodeRecordActions({ store, keys }: Components, joining: JoiningNode): readonly Action[] {
+function nodeRecordActions(
+  { store, keys }: Components,
+  joining: JoiningNode,
+  Labels: LabelledTokenSpec['Labels'],
+): readonly Action[] {
   const details = joining.details as JoinDetails
   const existing = store.get('nodes', joining.nodeId)
   if (existing === undefined) {
-    const object = buildNode(joining, details)
+    const node = buildNode(joining, details)
+    const object = { ...node, spec: { ...node.spec, Labels } }
     const keyActions = joining.role === 'manager' ? keys.grantDataKey(store, object) : []
     return [{ type: 'create', table: 'nodes', object }, ...keyActions]
   }

@@ -22,7 +22,6 @@ import {
   type JoinSecrets,
   type MatchedSecret,
 } from '../../identity/join-proof.ts'
-import type { JoinRole } from '../../identity/join-token.ts'
 import { nodeIdOf } from '../../identity/peer-id.ts'
 import { rateLimitKey } from '../addresses.ts'
 import { deadline } from '../../base/deadline.ts'
@@ -53,13 +52,9 @@ const JOIN_ADMISSIONS_MAX = 16
 const LEGACY_JOIN_INTERVAL_MS = 100
 
 /** A node that has authenticated with a join secret. */
-export interface JoiningNode {
+export interface JoiningNode extends MatchedSecret {
   readonly nodeId: string
   readonly peerId: string
-  /** The role that the secret grants. */
-  readonly role: JoinRole
-  /** The secret that the node authenticated with, if it was a one-time secret. */
-  readonly oneTimeSecret?: string
   /** The node's description of itself, unverified. */
   readonly details: unknown
 }
@@ -192,7 +187,8 @@ export class JoinServer {
     }
     this.#nextLegacyJoinMs = now + waitMs + LEGACY_JOIN_INTERVAL_MS
     if (waitMs > 0) await delay(this.#clock, waitMs, signal)
-    return joinCandidates(secrets)
+    // A swarm with labelled tokens does not admit release 0.1.0.
+    return joinCandidates({ ...secrets, labelled: [] })
   }
 
   /**
@@ -268,8 +264,8 @@ class SecretIndex {
    * token.
    */
   find(secrets: JoinSecrets, id: Uint8Array): readonly JoinCandidate[] {
-    const { worker, manager, once } = this.#secrets ?? {}
-    if (worker !== secrets.worker || manager !== secrets.manager || once !== secrets.once) {
+    const kinds = ['worker', 'manager', 'once', 'labelled'] as const
+    if (kinds.some((kind) => this.#secrets?.[kind] !== secrets[kind])) {
       const entries = joinCandidates(secrets).map(
         (candidate) => [toHex(tokenId(candidate.secret)), candidate] as const,
       )

@@ -1,13 +1,12 @@
-/** `skein swarm init`, `join`, `leave`, `join-token` and `ca` */
+/** `skein swarm init`, `join`, `leave` and `ca` */
 import { setInterval as every } from 'node:timers/promises'
 import { printableLine } from '../../../base/printable.ts'
 import type { Arguments } from '../../parser/arguments.ts'
 import { CommandError, type Command, type CommandContext, type Flag } from '../../parser/command.ts'
-import { FULL_ACCESS_GROUP, HIDDEN } from '../../../http/callers.ts'
 import { SwarmApi } from '../../../client/swarm-api.ts'
 import { SETTING_FLAGS, applySettingFlags } from './swarm-settings.ts'
 import { unlockKeyText, fetchUnlockKey } from './swarm-lock.ts'
-import type { JoinTokenRequest } from '../../../api/swarm/swarm-schema.ts'
+import { joinInstructions } from './join-token.ts'
 import { QuorumWatch, printQuorumWarning, quorumWarning } from '../node/quorum-warning.ts'
 
 /** Interval between progress messages while joining. */
@@ -194,41 +193,6 @@ export const leave: Command = {
   },
 }
 
-export const joinToken: Command = {
-  usage: '[OPTIONS] (worker|manager)',
-  short: 'Manage join tokens',
-  minimum: 1,
-  maximum: 1,
-  flags: [
-    { name: 'quiet', short: 'q', kind: 'boolean', help: 'Only display token' },
-    { name: 'rotate', kind: 'boolean', help: 'Rotate join token' },
-    { name: 'once', kind: 'boolean', help: 'Generate a single-use token' },
-  ],
-  async run(context, args) {
-    const [role] = args.positionals
-    if (role !== 'worker' && role !== 'manager')
-      throw new CommandError(`unknown role ${role ?? ''}`)
-    const api = new SwarmApi(context.client)
-    if (args.flag('once') && args.flag('rotate')) {
-      throw new CommandError('--once and --rotate cannot be used together')
-    }
-    if (args.flag('rotate')) await rotateToken(context, api, { role, quiet: args.flag('quiet') })
-    const token = args.flag('once')
-      ? await createSingleUseToken(context, role)
-      : await fetchJoinToken(api, role)
-    if (args.flag('quiet')) {
-      context.console.write(`${token}\n`)
-      return 0
-    }
-    const node = await api.node(await api.resolveNodeReference('self'))
-    context.console.write(
-      joinInstructions(role, token, node.ManagerStatus?.Addr ?? node.Status.Addr),
-    )
-    if (args.flag('once')) context.console.write('This token can be used by only one node.\n\n')
-    return 0
-  },
-}
-
 export const ca: Command = {
   usage: '[OPTIONS]',
   short: "Display and rotate the swarm's root key",
@@ -259,39 +223,6 @@ export const ca: Command = {
   },
 }
 
-async function fetchJoinToken(api: SwarmApi, role: 'worker' | 'manager'): Promise<string> {
-  const { JoinTokens: tokens } = await api.swarm()
-  const token = role === 'worker' ? tokens.Worker : tokens.Manager
-  if (token !== HIDDEN) return token
-  throw new CommandError(
-    `only root and members of the ${FULL_ACCESS_GROUP} group can view join tokens`,
-  )
-}
-
-export async function createSingleUseToken(
-  { client }: CommandContext,
-  role: JoinTokenRequest['Role'],
-): Promise<string> {
-  return (await client.request('POST /skein/swarm/join-tokens', { body: { Role: role } })).Token
-}
-
-async function rotateToken(
-  { client, console }: CommandContext,
-  api: SwarmApi,
-  { role, quiet }: { readonly role: 'worker' | 'manager'; readonly quiet: boolean },
-): Promise<void> {
-  const swarm = await api.swarm()
-  await client.call('POST', '/swarm/update', {
-    query: {
-      version: String(swarm.Version.Index),
-      rotateWorkerToken: String(role === 'worker'),
-      rotateManagerToken: String(role === 'manager'),
-    },
-    body: swarm.Spec,
-  })
-  if (!quiet) console.write(`Successfully rotated ${role} join token.\n\n`)
-}
-
 function addressFields(args: Arguments): object {
   return {
     ListenAddr: args.text('listen-addr') ?? '',
@@ -299,11 +230,4 @@ function addressFields(args: Arguments): object {
     DataPathAddr: args.text('data-path-addr') ?? '',
     Availability: args.text('availability') ?? 'active',
   }
-}
-
-function joinInstructions(role: string, token: string, address: string): string {
-  return (
-    `To add a ${role} to this swarm, run the following command:\n\n` +
-    `    skein swarm join --token ${token} ${address}\n\n`
-  )
 }

@@ -16,9 +16,9 @@ import { INSTALL_BUILDER_FLAG } from '../packages.ts'
 import { provision, reportDoctor, type Provisioning, type RunningState } from '../provision.ts'
 import { exitOnInterrupt, waitUntilClear } from '../waiting.ts'
 import type { Arguments } from '../../../cli/parser/arguments.ts'
-import { CommandError, invalidFlag } from '../../../cli/parser/command.ts'
+import { CommandError, invalidFlag, usageError } from '../../../cli/parser/command.ts'
 import type { Command, CommandContext } from '../../../cli/parser/command.ts'
-import { createSingleUseToken } from '../../../cli/commands/swarm/swarm.ts'
+import { createSingleUseToken, fetchLabelledToken } from '../../../cli/commands/swarm/join-token.ts'
 import type { InfoJson } from '../../../api/system/info-json.ts'
 import { printQuorumWarning, quorumWarning } from '../../../cli/commands/node/quorum-warning.ts'
 
@@ -33,6 +33,8 @@ interface Addition extends Provisioning {
   readonly manager: SwarmApi
   readonly role: 'manager' | 'worker'
   readonly advertiseAddress: string | undefined
+  /** The labelled token to join with. Without one, each machine gets a single-use token. */
+  readonly token: string | undefined
   /** Machines join one at a time, because each manager changes the quorum. */
   readonly joins: Semaphore
 }
@@ -54,6 +56,12 @@ export const add: Command = {
   minimum: 1,
   flags: [
     { name: 'manager', kind: 'boolean', help: 'Add the machines as managers instead of workers' },
+    {
+      name: 'join-token',
+      kind: 'string',
+      value: 'name',
+      help: 'Join with this labelled token, which gives the nodes its labels',
+    },
     ...DAEMON_FLAGS,
     INSTALL_BUILDER_FLAG,
     RELEASE_FLAG,
@@ -67,6 +75,7 @@ export const add: Command = {
       manager,
       role: args.flag('manager') ? 'manager' : 'worker',
       advertiseAddress: args.text('advertise-addr'),
+      token: await requestedToken(context, args),
       joins: new Semaphore(1),
       daemonFlags: requestedDaemonFlags(args),
       executables: await openExecutables(args.text('release')),
@@ -86,6 +95,19 @@ export const add: Command = {
         'The command is safe to run again.',
     )
   },
+}
+
+async function requestedToken(
+  context: CommandContext,
+  args: Arguments,
+): Promise<string | undefined> {
+  const name = args.text('join-token')
+  if (name === undefined) return undefined
+  if (args.flag('manager')) throw usageError('--join-token and --manager cannot be used together')
+  if (name === '' || name.startsWith('SWMTKN-')) {
+    throw usageError('--join-token takes the name of a token; see: skein swarm join-token ls')
+  }
+  return await fetchLabelledToken(context, name)
 }
 
 function assertSharedFlags(args: Arguments): void {
@@ -134,6 +156,8 @@ async function addMachine(addition: Addition, machine: Machine): Promise<boolean
     const ids = { nodeId: swarm.NodeID, swarmId: (await manager.info()).Swarm.Cluster?.ID }
     rememberMachine(context.environment, { ...ids, name, ...machine.addresses(state) })
     if (!isNew) warnIfAddressIgnored(machine, addition.advertiseAddress, swarm)
+    if (!isNew && addition.token !== undefined)
+      machine.reporter.warn('the machine is already a member, so --join-token changes no labels')
     if (!isNew && role === 'manager') await setNodeRole(manager, swarm.NodeID, role)
     await reportMembership(manager, machine, swarm.NodeID)
   })
@@ -147,7 +171,8 @@ async function join(addition: Addition, machine: Machine, state: RunningState): 
     .filter(isReachableManager)
     .flatMap(({ ManagerStatus }) => ManagerStatus?.Addr ?? [])
   machine.reporter.step(`Joining the swarm at ${nameList(RemoteAddrs)}`)
-  const body = { RemoteAddrs, JoinToken: await createSingleUseToken(context, role) }
+  const JoinToken = addition.token ?? (await createSingleUseToken(context, role))
+  const body = { RemoteAddrs, JoinToken }
   const entry = { body, advertiseAddress, managerAddress: RemoteAddrs[0] }
   try {
     await enterSwarm(machine, state, { path: '/swarm/join', ...entry })
