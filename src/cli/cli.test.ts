@@ -171,6 +171,26 @@ test('swarm upgrade --force lists the nodes that it excludes', async (t) => {
   )
 })
 
+test('labelled join tokens are created, listed, shown and removed', async (t) => {
+  const fixture = await manager()
+  t.teardown(() => fixture.close())
+  const tokens = (line: string) => skein(fixture, 'swarm', 'join-token', ...line.split(' '))
+  const created = await tokens('create north -q --label skein.site=north --max-uses 3')
+  t.regex(created.out, /^SWMTKN-1-\S+\n$/)
+  const refusals = [
+    ['create north', /join token north already exists/],
+    ['create x --label skein.manager=candidate', /skein\.manager is not allowed/],
+    ['create x --label skein.link=slow', /is not "metered"/],
+    ['create manager', /must not be the name of a role/],
+    ['show ', /the name of the join token is empty/],
+    ['worker --label a=b', /--label cannot be used with worker/],
+  ] as const
+  for (const [line, message] of refusals) t.regex((await tokens(line)).err, message)
+  t.regex((await tokens('ls')).out, /^NAME .*\nnorth +skein\.site=north +0\/3 .*\n$/)
+  t.true((await tokens('show north')).out.includes(`--token ${created.out.trim()} `))
+  t.like(await tokens('rm south north'), { out: 'north\n', exitCode: 1 })
+})
+
 test('swarm init, join-token, join and leave print the expected messages', async (t) => {
   const fixture = await startFixture()
   t.teardown(() => fixture.close())

@@ -25,6 +25,7 @@ import { defaultDataDirectory } from './default-paths.ts'
 import { ADDRESS_POOL_RULE, parseAddressPools } from './flags/address-pools.ts'
 import { ACTION_FLAGS } from './flags/daemon-actions.ts'
 import { PORT_MAX, isOff, oneOf, parseBoolean } from './flags/daemon-values.ts'
+import { DISCOVERY_FLAGS } from './flags/discovery-flags.ts'
 import { parseImageRate } from './flags/image-rate.ts'
 import { METRICS_FLAGS, parseMetricsPort } from './flags/metrics-flags.ts'
 import { RUNTIME_FLAGS, runtimeOptions } from './flags/runtime-flags.ts'
@@ -56,21 +57,7 @@ export const OPTION_FLAGS: readonly Flag[] = [
     kind: 'string',
     help: 'Address advertised to other nodes (default: derived from --listen-addr)',
   },
-  {
-    name: 'discovery',
-    kind: 'string',
-    help:
-      'Discover other nodes on the local network over UDP port 2377 ("on", "off") ' +
-      '(default "on")',
-  },
-  {
-    name: 'seed',
-    kind: 'list',
-    value: 'host[:port]',
-    help:
-      'Address or host name of a swarm node to try while nodes are unreachable; ' +
-      'host names are resolved on every attempt',
-  },
+  ...DISCOVERY_FLAGS,
   {
     name: 'hostname',
     kind: 'string',
@@ -280,6 +267,7 @@ function readOptions(
     advertiseAddress: option('advertise-addr') ?? '',
     discovery: parseBoolean('discovery', option('discovery') ?? 'on'),
     seeds: options('seed').map((text) => validateHostAndPort('seed', withBrackets(text))),
+    joinTokenFile: option('join-token-file'),
     hostname: validateHostName(option('hostname') ?? ''),
     socketPath:
       option('socket') ?? (isSystemDaemon ? SOCKET_PATH_DEFAULT : join(dataDirectory, SOCKET_NAME)),

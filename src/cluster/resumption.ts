@@ -133,6 +133,6 @@ export class Resumption {
  * Returns a key that identifies the cause: the error text without its numbers. A full disk counts
  * as one cause, regardless of which operation failed.
  */
-function causeKey(failure: SwarmError): string {
+export function causeKey(failure: SwarmError): string {
   return failure.code === 'STORAGE_FULL' ? failure.code : errorText(failure).replaceAll(/\d+/g, '')
 }

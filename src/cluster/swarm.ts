@@ -41,8 +41,9 @@ import { Management } from './management.ts'
 import { assertCanForceNewCluster, forceNewCluster } from './join/force-new-cluster.ts'
 import { initCluster } from './join/init-cluster.ts'
 import { Unlocker } from './keys/unlocker.ts'
-import { reportLinks } from './links/link-report.ts'
+import { linkStateOf, reachabilityOf, reportLinks } from './links/link-report.ts'
 import { joinCluster, describeJoinProgress, untilCaughtUp } from './join/join-cluster.ts'
+import type { AutoJoin } from './join/token-file/auto-join.ts'
 import { INIT_TIMEOUT_MS, LEAVE_NOTICE_TIMEOUT_MS } from './limits.ts'
 import type { SwarmMember } from './member.ts'
 import { readMembership, writeMembership, type AddressOptions } from './membership-file.ts'
@@ -63,7 +64,7 @@ import {
   openMember,
   openStartContext,
 } from './join/start.ts'
-import type { StartContext, StartComponents, StartOptions } from './join/start.ts'
+import type { StartContext, StartOptions } from './join/start.ts'
 import {
   clearFailedAttempt,
   raftStores,
@@ -71,26 +72,8 @@ import {
   removeSwarmDirectory,
   writeRemovalReason,
 } from './swarm-directory.ts'
+import type { SwarmComponents, SwarmOptions } from './swarm-components.ts'
 import type { ActiveMember, AttachedServices, Outage, State } from './swarm-state.ts'
-
-interface SwarmComponents<A extends AttachedServices> extends StartComponents {
-  readonly attach: (member: SwarmMember, addresses: NodeAddresses) => Promise<A>
-  /** Removes all of this node's tasks when it abandons a membership that could not be resumed. */
-  readonly abandonTasks: (nodeId: string) => Promise<void>
-  /** Whether the host is shutting down. Never rejects. */
-  readonly isHostStopping: () => Promise<boolean>
-  /** Checks for free disk space before a membership is resumed. @throws STORAGE_FULL */
-  readonly assertSpace: () => Promise<void>
-}
-
-interface SwarmOptions {
-  readonly dataDirectory: string
-  /** The daemon's `--listen-addr` and `--advertise-addr`. */
-  readonly listenAddress: string
-  readonly advertiseAddress: string
-  /** A file that contains the unlock key. While it is missing, each retry checks for it again. */
-  readonly unlockKeyFile?: string | undefined
-}
 
 type LeaveOptions = Parameters<SwarmControl['leave']>[0]
 
@@ -107,6 +90,7 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
   #joinTargets: readonly string[] | undefined
   /** The clean-up that started when the swarm removed this node. */
   #removal: Promise<void> | undefined
+  #autoJoin: AutoJoin | undefined
 
   constructor(components: SwarmComponents<A>, options: SwarmOptions) {
     this.#components = components
@@ -128,6 +112,20 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
   async resume(): Promise<this> {
     await this.#resume(this.#components.log)
     return this
+  }
+
+  /** Joins with the token file at `path` whenever this node is not a member. */
+  async watchTokenFile(path: string): Promise<void> {
+    const { AutoJoin } = await import('./join/token-file/auto-join.ts')
+    this.#autoJoin = new AutoJoin(
+      this.#components,
+      { ...this.#options, path },
+      {
+        isMember: () => this.#state.type === 'active' || this.#state.type === 'error',
+        join: (request, unattended) =>
+          this.#initOrJoin(request, (start) => joinCluster(start, request, unattended)),
+      },
+    )
   }
 
   get member(): SwarmMember | undefined {
@@ -174,13 +172,17 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
     if (request.forceNewCluster && this.#state.type !== 'inactive') {
       return this.#resumption.suspendFor(() => this.#forceNewCluster(requester))
     }
-    return this.#initOrJoin(request, (start) => initCluster(start, request, requester))
+    return this.#withoutAutoJoin(() =>
+      this.#initOrJoin(request, (start) => initCluster(start, request, requester)),
+    )
   }
 
   async join(request: JoinRequest): Promise<void> {
     this.#joinTargets ??= request.remoteAddresses
     try {
-      await this.#initOrJoin(request, (start) => joinCluster(start, request))
+      await this.#withoutAutoJoin(() =>
+        this.#initOrJoin(request, (start) => joinCluster(start, request)),
+      )
       const { member } = this
       if (member !== undefined) await untilCaughtUp(member, this.#components.clock)
     } finally {
@@ -189,7 +191,9 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
   }
 
   leave(options: LeaveOptions, requester?: Requester): Promise<void> {
-    return this.#resumption.suspendFor(() => this.#leave(options, requester))
+    return this.#withoutAutoJoin(() =>
+      this.#resumption.suspendFor(() => this.#leave(options, requester)),
+    )
   }
 
   async unlock(text: string): Promise<void> {
@@ -221,10 +225,7 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
   }
 
   reachability(nodeId: string): 'reachable' | 'unreachable' | 'unknown' {
-    if (nodeId === this.member?.nodeId) return 'reachable'
-    const peer = this.linkState(nodeId)
-    if (peer === undefined) return 'unknown'
-    return peer.reachable ? 'reachable' : 'unreachable'
+    return this.member === undefined ? 'unknown' : reachabilityOf(this.member, nodeId)
   }
 
   async links(nodeId?: string): Promise<readonly LinkReport[]> {
@@ -233,17 +234,12 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
   }
 
   linkState(nodeId: string): PeerState | undefined {
-    const peer = this.member?.mesh.peer(nodeId)
-    return (
-      peer && {
-        ...peer,
-        duplicateAddresses: peer.duplicateAddresses ?? this.member?.duplicates.locationsOf(nodeId),
-      }
-    )
+    return this.member && linkStateOf(this.member, nodeId)
   }
 
   /** Stops everything except the containers, for daemon shutdown. */
   async close(): Promise<void> {
+    await this.#autoJoin?.stop()
     await this.#removal
     await this.#resumption.stop()
     const active = this.#active
@@ -353,8 +349,12 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
     const state = this.#state
     if (this.#joinTargets !== undefined)
       return describeJoinProgress(this.#joinTargets, this.member?.mesh)
-    const notice = state.type === 'inactive' ? state.reason : this.member?.notice
-    return notice ?? ''
+    if (state.type !== 'inactive') return this.member?.notice ?? ''
+    return [state.reason, this.#autoJoin?.notice].filter(Boolean).join('; ')
+  }
+
+  #withoutAutoJoin<T>(operation: () => Promise<T>): Promise<T> {
+    return this.#autoJoin?.suspendFor(operation) ?? operation()
   }
 
   get #failure(): SwarmError | undefined {
@@ -447,7 +447,7 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
       for (const listener of this.#listeners) listener(commit)
     })
     member.onRemoved((manager) => {
-      this.#removal = this.#onRemoved(active, manager)
+      this.#removal = this.#withoutAutoJoin(() => this.#onRemoved(active, manager))
     })
     member.onFailure((failure) => {
       if (this.#state.type !== 'active' || this.#state.member !== member) return

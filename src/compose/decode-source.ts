@@ -2,6 +2,7 @@
  * Decodes hand-written text files. They may be UTF-8, or UTF-16 as saved by Windows editors and
  * PowerShell, with or without a byte-order mark. The dashboard runs this in the browser.
  */
+import { detectUtf16 } from '../formats/utf16.ts'
 import { sourceError } from './errors.ts'
 
 /**
@@ -21,16 +22,6 @@ function decode(bytes: Uint8Array, file: string): string {
     const line = encoding === undefined ? firstInvalidLine(bytes) : 1
     throw sourceError({ file, line }, 'invalid UTF-8: save the file with UTF-8 encoding')
   }
-}
-
-/** Detects UTF-16 from the byte-order mark, or from the zero bytes in the first two characters. */
-function detectUtf16(bytes: Uint8Array): string | undefined {
-  const [first, second, third, fourth] = bytes
-  if (first === 0xff && second === 0xfe) return 'utf-16le'
-  if (first === 0xfe && second === 0xff) return 'utf-16be'
-  if (first !== 0 && second === 0 && third !== 0 && fourth === 0) return 'utf-16le'
-  if (first === 0 && second !== 0 && third === 0 && fourth !== 0) return 'utf-16be'
-  return undefined
 }
 
 /** Returns the number of the first line that is not valid UTF-8. */

@@ -26,6 +26,9 @@ export async function checkOptions(options: DaemonOptions): Promise<readonly str
     assertSocketPathFits(socketPath)
     await missingDirectories(dirname(socketPath))
   })
+  if (options.joinTokenFile?.includes('SWMTKN-') === true) {
+    throw invalidArgument('--join-token-file: expected the path of a file, not the token itself')
+  }
   await checkRuntimeOptions(options.runtimes)
   try {
     await checkPeerAddresses(options)

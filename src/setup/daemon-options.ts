@@ -35,6 +35,8 @@ export interface DaemonOptions {
   readonly discovery?: boolean
   /** `host[:port]` addresses to try when none of the known nodes can be reached. */
   readonly seeds?: readonly string[]
+  /** File with a worker's token, with which the node joins a swarm by itself. */
+  readonly joinTokenFile?: string | undefined
   /** Path of the API's Unix socket. */
   readonly socketPath: string
   /**
@@ -97,6 +99,9 @@ export const REGISTRY_LISTEN_DEFAULT = '127.0.0.1:5000'
 
 /** Default data directory of a daemon that runs as root. */
 export const DATA_DIRECTORY_DEFAULT = '/var/lib/skein'
+
+/** The token file of a daemon that uses the default data directory, if it exists at the start. */
+export const JOIN_TOKEN_FILE_DEFAULT = '/etc/skein/join-token'
 
 /** Name of the socket when it is inside the data directory. */
 export const SOCKET_NAME = 'skein.sock'

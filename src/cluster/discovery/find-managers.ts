@@ -22,14 +22,34 @@ const REPLY_TIMEOUTS_MS = [200, 400, 800, 1_600, 2_000]
 /** Maximum number of managers to try. Further replies are dropped. */
 const FOUND_MAX = 8
 
+interface Query {
+  readonly token: string
+  readonly nodeId: string
+  readonly listenHost: string
+  readonly signal?: AbortSignal
+}
+
 /**
  * Returns the `host:port` of each manager found.
  * @throws INVALID_ARGUMENT for an invalid token; UNAVAILABLE if no manager replies
  */
 export async function findManagers(
-  { clock, random, log }: BaseComponents,
-  request: { readonly token: string; readonly nodeId: string; readonly listenHost: string },
+  components: BaseComponents,
+  request: Query,
 ): Promise<readonly string[]> {
+  const { found, silence } = await searchForManagers(components, request)
+  if (found.length > 0) return found
+  throw new SwarmError(
+    'UNAVAILABLE',
+    `swarm join: ${silence}; specify a manager: skein swarm join --token TOKEN HOST:PORT`,
+  )
+}
+
+/** Like {@link findManagers}, but `found` may be empty. `silence` is the explanation for that. */
+export async function searchForManagers(
+  { clock, random, log }: BaseComponents,
+  request: Query,
+): Promise<{ readonly found: readonly string[]; readonly silence: string }> {
   const key = beaconKey('joiners', parseJoinToken(request.token).rootDigest)
   const nonce = random.bytes(BEACON_NONCE_BYTES)
   const found = new Set<string>()
@@ -41,19 +61,15 @@ export async function findManagers(
   })
   const query = encodeBeacon({ type: 'seek', port: 0, nonce, nodeId: request.nodeId }, key)
   for (const waitMs of REPLY_TIMEOUTS_MS) {
-    if (found.size > 0) break
+    if (found.size > 0 || addresses.length === 0) break
     await announcer.send(query)
-    await delay(clock, waitMs)
+    await delay(clock, waitMs, request.signal)
   }
-  if (found.size > 0)
-    return [...found].toSorted((a, b) => Number(isLinkLocal(a)) - Number(isLinkLocal(b)))
   const names = [...new Set(addresses.map(({ name }) => name))].join(', ')
-  const reason =
+  const silence =
     names === '' ? 'this node is not listening on any network' : `no manager responded on ${names}`
-  throw new SwarmError(
-    'UNAVAILABLE',
-    `swarm join: ${reason}; specify a manager: skein swarm join --token TOKEN HOST:PORT`,
-  )
+  const sorted = [...found].toSorted((a, b) => Number(isLinkLocal(a)) - Number(isLinkLocal(b)))
+  return { found: sorted, silence }
 }
 
 /**

@@ -1,8 +1,8 @@
 /**
  * Admits a joining node that has proved it knows a join secret. The manager proposes a node record
- * with the role and labels that the secret grants, and returns the data that a member needs to start. If the
- * node is already a member (the first reply was lost), its addresses are refreshed and it gets the
- * same reply.
+ * with the role and labels that the secret grants, and returns the data that a member needs to
+ * start. If the node is already a member (the first reply was lost), its addresses are refreshed
+ * and it gets the same reply.
  */
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
@@ -48,6 +48,8 @@ export interface JoinDetails {
   readonly description: NodeDescription
   /** The newest log format that the node reads. Nodes that only read format 1 omit it. */
   readonly format?: number
+  /** Set by a node that joins with a token file. */
+  readonly isWorkerOnly?: boolean
 }
 
 interface Components {
@@ -81,13 +83,22 @@ export function joinAuthority(components: Components, nodeId: string): JoinAutho
   }
 }
 
+export function managerTokenRefused(): SwarmError {
+  return new SwarmError(
+    'UNAUTHENTICATED',
+    "a token file cannot hold a manager's token; use a worker's token, and promote the node later",
+  )
+}
+
 function certifiedNodeIds(store: StoreView): readonly string[] {
   return store.list('nodes').flatMap(({ id, certificate }) => (certificate === undefined ? [] : id))
 }
 
 async function admit(components: Components, joining: JoiningNode): Promise<Admission> {
   const { store, keys } = components
-  assertCanReadLog(store, joining.details as JoinDetails)
+  const details = joining.details as JoinDetails
+  assertCanReadLog(store, details)
+  if (details.isWorkerOnly === true && joining.role === 'manager') throw managerTokenRefused()
   await recordJoin(components, joining)
   const { id, rootPublicKey } = currentCluster(store)
   const base = {

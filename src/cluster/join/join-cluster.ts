@@ -8,11 +8,12 @@ import type { JoinRequest } from '../interfaces.ts'
 import type { Clock, Timer } from '../../base/clock.ts'
 import { deadline, rejectOnAbort } from '../../base/deadline.ts'
 import { SwarmError } from '../../base/errors.ts'
+import { withoutUndefined } from '../../base/without-undefined.ts'
 import { join } from '../../mesh/join/join-client.ts'
 import { findManagers } from '../discovery/find-managers.ts'
 import type { MeshHost } from '../../mesh/mesh.ts'
 import type { TcpStats } from '../../mesh/transport/tcp-options.ts'
-import type { Admission } from './join-authority.ts'
+import { managerTokenRefused, type Admission } from './join-authority.ts'
 import { JOIN_CATCH_UP_TIMEOUT_MS, JOIN_SLOW_LINK_TIMEOUT_MS } from '../limits.ts'
 import type { SwarmMember } from '../member.ts'
 import { writeMembership } from '../membership-file.ts'
@@ -25,11 +26,22 @@ import { membershipRecord, openMember, buildJoinDetails, type StartContext } fro
 const SLOW_LINK_RTT_MS = 1_000
 const POLL_INTERVAL_MS = 1_000
 
+/** Controls a join that no user has requested. Such a join never makes the node a manager. */
+export interface UnattendedJoin {
+  /** Cancels the join, unless the node has already been admitted. */
+  readonly signal: AbortSignal
+  readonly onAdmitted: () => void
+}
+
 /**
  * Joins the cluster of `request.token` through one of `request.remoteAddresses`. If there are none,
  * it uses a manager that it discovers on the local networks.
  */
-export async function joinCluster(start: StartContext, request: JoinRequest): Promise<SwarmMember> {
+export async function joinCluster(
+  start: StartContext,
+  request: JoinRequest,
+  unattended?: UnattendedJoin,
+): Promise<SwarmMember> {
   const { remoteAddresses, token } = request
   const usesDiscovery = remoteAddresses.length === 0
   const joined = await join(start.components, {
@@ -37,9 +49,16 @@ export async function joinCluster(start: StartContext, request: JoinRequest): Pr
     addresses: usesDiscovery ? await discoverManagers(start, token) : remoteAddresses,
     areHints: usesDiscovery,
     token,
-    details: buildJoinDetails(start, request.availability),
+    details: {
+      ...buildJoinDetails(start, request.availability),
+      ...(unattended && { isWorkerOnly: true }),
+    },
+    ...withoutUndefined({ signal: unattended?.signal }),
   })
   const admission = joined.admission as Admission
+  // Managers of release 0.3.0 and earlier ignore `isWorkerOnly`.
+  if (unattended !== undefined && admission.role === 'manager') throw managerTokenRefused()
+  unattended?.onAdmitted()
   if (admission.dataKey !== undefined) await start.keys.file.write(admission.dataKey)
   const manager = admission.members.find(({ peerId }) => peerId === joined.managerPeerId)
   // Save the address that was used for the join if the manager does not advertise it. A manager

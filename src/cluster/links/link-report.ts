@@ -1,5 +1,6 @@
 /** Reports how this node reaches the others. The links are measured on demand. */
 import type { LinkReport } from '../interfaces.ts'
+import type { SwarmMember } from '../member.ts'
 import type { Clock } from '../../base/clock.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import { isSwarmError } from '../../base/errors.ts'
@@ -37,4 +38,23 @@ async function withLink(mesh: MeshHost, peer: PeerState): Promise<PeerState> {
     if (!isSwarmError(error)) throw error
     return { ...peer, reachable: false }
   }
+}
+
+type LinkedMember = Pick<SwarmMember, 'nodeId' | 'mesh' | 'duplicates'>
+
+export function reachabilityOf(
+  member: LinkedMember,
+  nodeId: string,
+): 'reachable' | 'unreachable' | 'unknown' {
+  if (nodeId === member.nodeId) return 'reachable'
+  const peer = member.mesh.peer(nodeId)
+  if (peer === undefined) return 'unknown'
+  return peer.reachable ? 'reachable' : 'unreachable'
+}
+
+export function linkStateOf(member: LinkedMember, nodeId: string): PeerState | undefined {
+  const peer = member.mesh.peer(nodeId)
+  if (peer === undefined) return undefined
+  const duplicateAddresses = peer.duplicateAddresses ?? member.duplicates.locationsOf(nodeId)
+  return { ...peer, duplicateAddresses }
 }

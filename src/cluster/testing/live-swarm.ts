@@ -33,14 +33,14 @@ const INIT = {
 export class LiveNode {
   readonly name: string
   readonly address: string
-  readonly #directory: string
+  readonly directory: string
   #swarm: Swarm<AttachedServices> | undefined
   id = ''
 
   constructor(name: string, location: { readonly address: string; readonly directory: string }) {
     this.name = name
     this.address = location.address
-    this.#directory = location.directory
+    this.directory = location.directory
   }
 
   get swarm(): Swarm<AttachedServices> {
@@ -56,7 +56,9 @@ export class LiveNode {
     return Object.keys(this.member.store.cluster()?.spec.Labels ?? {})
   }
 
-  async start(): Promise<void> {
+  async start(
+    overrides: Partial<ConstructorParameters<typeof Swarm<AttachedServices>>[0]> = {},
+  ): Promise<void> {
     const description = { ...nodeDraft('').description, hostname: this.name }
     // Seeded, so that two forced clusters never pick the same history.
     const seeded = seededRandom(this.name.charCodeAt(0))
@@ -71,8 +73,9 @@ export class LiveNode {
         abandonTasks: () => Promise.resolve(),
         isHostStopping: () => Promise.resolve(true),
         assertSpace: () => Promise.resolve(),
+        ...overrides,
       },
-      { dataDirectory: this.#directory, listenAddress: this.address, advertiseAddress: '' },
+      { dataDirectory: this.directory, listenAddress: this.address, advertiseAddress: '' },
     ).resume()
   }
 

@@ -2,6 +2,7 @@
  * The third start-up step: swarm membership, and the services that run while the node is in a
  * swarm.
  */
+import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { enforcesNetworkRules } from '../../node/network/network-policy.ts'
 import { Swarm } from '../../cluster/swarm.ts'
@@ -14,6 +15,7 @@ import type { Executor } from '../../runtime/executor.ts'
 import { truncateReportText } from '../../store/report-limits.ts'
 import type { NodeDescription } from '../../store/tables/nodes.ts'
 import { assertFreeSpace } from '../../setup/data-directory/free-space.ts'
+import { DATA_DIRECTORY_DEFAULT, JOIN_TOKEN_FILE_DEFAULT } from '../../setup/daemon-options.ts'
 import { MemberHooks } from '../member-hooks.ts'
 import { MemberServices } from '../member-services.ts'
 import { removeTasks } from '../../setup/purge.ts'
@@ -94,17 +96,27 @@ export async function openSwarm(
   return { host, engine, swarm, relayListener, hooks }
 }
 
-/** Resumes the membership stored in the data directory, if there is one. */
+/** Resumes the membership stored in the data directory, if there is one, or starts to join. */
 export async function resumeSwarm(
-  { refs }: Startup,
+  { refs, options }: Startup,
   { swarm, host, engine, hooks }: RunningNode,
 ): Promise<void> {
   await swarm.resume().finally(() => engine.overlays.onOpened())
   refs.swarm.set(swarm)
   refs.tasks.set(() => swarm.attachment?.agent.tasks() ?? [])
-  if (swarm.status().state !== 'inactive') return
-  await hooks.leave()
-  await removeSwarmLeftovers(host, engine)
+  if (swarm.status().state === 'inactive') {
+    await hooks.leave()
+    await removeSwarmLeftovers(host, engine)
+  }
+  const tokenFile = tokenFileOf(options)
+  if (tokenFile !== '') await swarm.watchTokenFile(tokenFile)
+}
+
+/** Returns '' if there is none. A second daemon on the machine does not use the default file. */
+function tokenFileOf({ joinTokenFile, dataDirectory }: Startup['options']): string {
+  if (joinTokenFile !== undefined) return joinTokenFile
+  const isUsed = dataDirectory === DATA_DIRECTORY_DEFAULT && existsSync(JOIN_TOKEN_FILE_DEFAULT)
+  return isUsed ? JOIN_TOKEN_FILE_DEFAULT : ''
 }
 
 async function openTpm({ base, options }: Startup): Promise<TpmUnlock | undefined> {

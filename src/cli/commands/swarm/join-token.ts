@@ -176,6 +176,7 @@ export async function fetchLabelledToken(
   { client }: CommandContext,
   name: string,
 ): Promise<string> {
+  if (name === '') throw new CommandError('the name of the join token is empty')
   const parameters = { name }
   const found = await client.request('GET /skein/swarm/labelled-tokens/{name}', { parameters })
   return found.JoinTokens.Worker

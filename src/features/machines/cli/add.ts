@@ -104,7 +104,7 @@ async function requestedToken(
   const name = args.text('join-token')
   if (name === undefined) return undefined
   if (args.flag('manager')) throw usageError('--join-token and --manager cannot be used together')
-  if (name === '' || name.startsWith('SWMTKN-')) {
+  if (name.startsWith('SWMTKN-')) {
     throw usageError('--join-token takes the name of a token; see: skein swarm join-token ls')
   }
   return await fetchLabelledToken(context, name)
