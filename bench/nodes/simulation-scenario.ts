@@ -13,7 +13,7 @@ import {
 /** Number of workers that join at the same time. */
 const JOIN_BATCH = 20
 /** Limit for every wait, in virtual time. */
-const TIMEOUT_MS = 300_000
+export const TIMEOUT_MS = 300_000
 /** Every node must notice a dead worker within this time. */
 const DETECTION_TIMEOUT_MS = 10_000
 /** How long the swarm is watched after each phase. It covers the grace period for lost nodes. */
@@ -62,7 +62,7 @@ export const PHASES: readonly Phase[] = [
   { name: 'all nodes reboot', run: rebootAll },
 ]
 
-async function joinAll(swarm: SimulatedSwarm): Promise<number> {
+export async function joinAll(swarm: SimulatedSwarm): Promise<number> {
   const { simulation, managers, workers } = swarm
   const first = at(managers, 0)
   await simulation.complete('the swarm is created', first.init(), TIMEOUT_MS)
@@ -114,7 +114,7 @@ async function killWorker(swarm: SimulatedSwarm): Promise<number> {
   return tookMs
 }
 
-async function killLeader(swarm: SimulatedSwarm): Promise<number> {
+export async function killLeader(swarm: SimulatedSwarm): Promise<number> {
   swarm.cutPower(defined(swarm.leader, 'the leader'))
   return untilAll(swarm, { followsLeader })
 }
@@ -162,7 +162,11 @@ async function untilRecovered(swarm: SimulatedSwarm): Promise<number> {
   return tookMs + (await untilConnected(swarm, swarm.running))
 }
 
-function until(swarm: SimulatedSwarm, subject: string, condition: () => boolean): Promise<number> {
+export function until(
+  swarm: SimulatedSwarm,
+  subject: string,
+  condition: () => boolean,
+): Promise<number> {
   return swarm.simulation.runUntil(subject, condition, TIMEOUT_MS)
 }
 
@@ -182,7 +186,7 @@ function reaches({ member }: SimulatedNode, { id }: SimulatedNode): boolean {
   return member?.mesh.peer(id)?.reachable === true
 }
 
-function leaderOf(swarm: SimulatedSwarm): SwarmMember {
+export function leaderOf(swarm: SimulatedSwarm): SwarmMember {
   return defined(swarm.leader?.member, 'the leader')
 }
 

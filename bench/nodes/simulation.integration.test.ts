@@ -4,11 +4,25 @@ import { TEST_SEED } from '../../src/base/testing/seed.ts'
 import { SERVER_CPU } from '../../src/mesh/testing/simulation/simulated-process.ts'
 import { PHASES, runPhase } from './simulation-scenario.ts'
 import { SimulatedSwarm } from '../../src/cluster/testing/simulation/simulated-swarm.ts'
+import { SITE_PHASES, nodesForSites } from './site-scenario.ts'
 
 test.serial('a simulated swarm survives dead nodes, a partition and a mass reboot', async (t) => {
   const cpus = { managerCpu: SERVER_CPU, workerCpu: SERVER_CPU }
   using swarm = new SimulatedSwarm({ seed: TEST_SEED, nodes: 12, latencyMs: 0.5, ...cpus })
   for (const phase of PHASES) {
+    await t.notThrowsAsync(runPhase(swarm, phase), `seed ${TEST_SEED}: ${phase.name}`)
+  }
+})
+
+test.serial('simulated sites keep their replicas through outages and an election', async (t) => {
+  const cpus = { managerCpu: SERVER_CPU, workerCpu: SERVER_CPU }
+  using swarm = new SimulatedSwarm({
+    seed: TEST_SEED,
+    nodes: nodesForSites(2),
+    latencyMs: 0.5,
+    ...cpus,
+  })
+  for (const phase of SITE_PHASES) {
     await t.notThrowsAsync(runPhase(swarm, phase), `seed ${TEST_SEED}: ${phase.name}`)
   }
 })

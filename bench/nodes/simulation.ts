@@ -6,6 +6,7 @@ import { FULL_MESH_MEMBERS_MAX } from '../../src/mesh/topology/topology.ts'
 import { exitWithUsage, HELP, parseCommandLine } from '../../scripts/usage.ts'
 import { PHASES, runPhase } from './simulation-scenario.ts'
 import { SimulatedSwarm } from '../../src/cluster/testing/simulation/simulated-swarm.ts'
+import { SITE_PHASES, nodesForSites } from './site-scenario.ts'
 
 const USAGE = `Usage: node bench/nodes/simulation.ts [OPTIONS]
 
@@ -13,6 +14,7 @@ Simulate a swarm with the real mesh, Raft and control code on a virtual clock. T
 if the swarm recovers from every failure.
 
   --nodes N          Number of nodes, including three managers (default 300)
+  --sites N          Instead, run a service at each of N sites of three workers
   --seed N           Seed for all random choices (default 1)
   --managers TYPE    CPU of the managers: server or board (default server)
   --workers TYPE     CPU of the workers: server or board (default board)
@@ -39,6 +41,7 @@ const COLUMNS = [
 const { values } = parseCommandLine(USAGE, {
   options: {
     nodes: { type: 'string', default: '300' },
+    sites: { type: 'string' },
     seed: { type: 'string', default: '1' },
     managers: { type: 'string', default: 'server' },
     workers: { type: 'string', default: 'board' },
@@ -78,9 +81,12 @@ function printResult(swarm: SimulatedSwarm, name: string, tookMs: number, cpuMs:
   ])
 }
 
+const sites = values.sites === undefined ? undefined : Number(values.sites)
+if (sites !== undefined && !(Number.isInteger(sites) && sites >= 2))
+  exitWithUsage(USAGE, '--sites must be an integer of at least 2')
 const options = {
   seed: Number(values.seed),
-  nodes: Number(values.nodes),
+  nodes: sites === undefined ? Number(values.nodes) : nodesForSites(sites),
   managerCpu: cpuOption('managers'),
   workerCpu: cpuOption('workers'),
   latencyMs: Number(values['latency-ms']),
@@ -89,12 +95,13 @@ const options = {
     : undefined,
 }
 if (!Number.isInteger(options.seed)) exitWithUsage(USAGE, '--seed must be an integer')
-if (!Number.isInteger(options.nodes) || options.nodes < NODES_MIN) {
+if (sites === undefined && (!Number.isInteger(options.nodes) || options.nodes < NODES_MIN)) {
   exitWithUsage(USAGE, `--nodes must be an integer of at least ${NODES_MIN}`)
 }
 if (!(options.latencyMs > 0)) exitWithUsage(USAGE, '--latency-ms must be a positive number')
 
-const flags = (['nodes', 'seed', 'managers', 'workers', 'latency-ms'] as const).map(
+const size = sites === undefined ? 'nodes' : 'sites'
+const flags = ([size, 'seed', 'managers', 'workers', 'latency-ms'] as const).map(
   (name) => `--${name} ${values[name]}`,
 )
 if (values['skip-partition']) flags.push('--skip-partition')
@@ -102,7 +109,7 @@ process.stdout.write(`node bench/nodes/simulation.ts ${flags.join(' ')}\n\n`)
 printRow(COLUMNS)
 printRow(COLUMNS.map(({ length }) => '-'.repeat(length)))
 using swarm = new SimulatedSwarm(options)
-for (const phase of PHASES) {
+for (const phase of sites === undefined ? PHASES : SITE_PHASES) {
   if (phase.isPartition === true && values['skip-partition']) continue
   const before = process.cpuUsage()
   try {

@@ -8,9 +8,9 @@ import { TEST_SEED } from '../../src/base/testing/seed.ts'
 const HEAP_MIB = 6_000
 const TIMEOUT_MS = 3_600_000
 
-test('300 simulated nodes survive dead nodes, a partition and a mass reboot', async (t) => {
+const simulate = test.macro(async (t, size: string) => {
   t.timeout(TIMEOUT_MS)
-  const command = ['bench/nodes/simulation.ts', '--nodes=300', `--seed=${TEST_SEED}`]
+  const command = ['bench/nodes/simulation.ts', size, `--seed=${TEST_SEED}`]
   const child = spawn(process.execPath, [`--max-old-space-size=${HEAP_MIB}`, ...command])
   t.teardown(() => child.kill())
   const [output, errors] = await Promise.all([
@@ -21,3 +21,15 @@ test('300 simulated nodes survive dead nodes, a partition and a mass reboot', as
   t.log(output)
   t.is(child.exitCode, 0, errors)
 })
+
+test.serial(
+  '300 simulated nodes survive dead nodes, a partition and a mass reboot',
+  simulate,
+  '--nodes=300',
+)
+
+test.serial(
+  '100 simulated sites keep their replicas through outages and an election',
+  simulate,
+  '--sites=100',
+)

@@ -282,7 +282,8 @@ function explainHints(services: readonly ServiceProgress[]): string[] {
 function warningLines({ service, slots }: ServiceProgress): string[] {
   const { SkeinHold: hold, Spec: spec } = service
   const notices = hold === undefined ? slots.map(taskNotice) : [`${hold.Reason}; ${hold.Advice}`]
-  return [...new Set(notices), service.SkeinOutstanding?.Message ?? ''].flatMap((text) =>
+  const absences = [service.SkeinOutstanding?.Message ?? '', service.SkeinSites?.Message ?? '']
+  return [...new Set(notices), ...absences].flatMap((text) =>
     text === '' ? [] : `WARNING: ${spec.Name}: ${text}`,
   )
 }

@@ -33,6 +33,9 @@ import { MovePlanner } from './volumes/move-planner.ts'
 import { hasOneSlot, plainVolumeNames } from './volumes/partners.ts'
 import { ReportPlanner } from './volumes/report-planner.ts'
 import { Worklist } from './worklist.ts'
+import { siteOf } from '../store/specs/node-labels.ts'
+import { isPerSite } from '../store/specs/site-replicas.ts'
+import { slotsAt } from './sites/site-slots.ts'
 
 /** The most actions that one pass writes, and the most changed objects that it handles. */
 interface PassLimits {
@@ -302,6 +305,7 @@ export class Planner {
         this.observations.onNode(before, after, nowMs)
         if (after === undefined) this.#forgetNode(id, nowMs)
         this.#markNode(id)
+        if (siteOf(before) !== siteOf(after)) this.#markSite(siteOf(before))
         return
       case 'cluster':
       case 'policies':
@@ -341,7 +345,8 @@ export class Planner {
 
   /** A waiting task without a record may find its data in a volume that a node has reported. */
   #onReport(before: StoredVolume | undefined, after: StoredVolume | undefined): void {
-    if (after !== undefined && before?.state !== after.state) this.#markMounting([after.name])
+    if (after !== undefined && before?.state !== after.state)
+      this.#markMounting([after.name], siteOf(this.#components.store.get('nodes', after.nodeId)))
   }
 
   #onTask(before: Task | undefined, after: Task | undefined, nowMs: number): void {
@@ -365,7 +370,8 @@ export class Planner {
 
   /** The slot's tasks may be waiting for a move, a copy or the data's previous node. */
   #onVolumes(before: SlotVolumes | undefined, after: SlotVolumes | undefined): void {
-    for (const record of [before, after]) this.#markMounting(record?.current.volumes ?? [])
+    for (const record of [before, after])
+      this.#markMounting(record?.current.volumes ?? [], record?.site)
     if (before === undefined || before.serviceId === '') return
     const { serviceId, slot, current, move } = before
     this.#markSlot(serviceId, slot)
@@ -373,20 +379,42 @@ export class Planner {
     if (move?.phase === 'first-copy') this.#worklist.nodes.add(current.nodeId)
   }
 
-  /** Marks the slots that may mount the volumes, such as partners (`volumes/partners.ts`). */
-  #markMounting(names: readonly string[]): void {
+  /**
+   * Marks the slots that may mount the volumes, such as partners (`volumes/partners.ts`). Of the
+   * slots that are bound to sites, only those at `site` are affected, if it is given.
+   */
+  #markMounting(names: readonly string[], site?: string): void {
     const { store } = this.#components
     for (const name of names) {
       // A slot keeps its partners until it has started on the volumes of its new spec.
-      const records = store.find('slotVolumes', 'name', name).filter(({ slot }) => slot === 1)
+      const records = store
+        .find('slotVolumes', 'name', name)
+        .filter((record) => record.slot === 1 || record.site)
       const former = records.flatMap(({ serviceId }) => store.get('services', serviceId) ?? [])
-      for (const { id, spec } of [...store.find('services', 'volume', name), ...former])
-        if (hasOneSlot(spec)) this.#markSlot(id, 1)
+      for (const service of new Set([...store.find('services', 'volume', name), ...former])) {
+        if (!hasOneSlot(service.spec)) continue
+        const slots = isPerSite(store, service.spec) ? this.#siteSlots(service, site) : [1]
+        for (const slot of slots) this.#markSlot(service.id, slot)
+      }
       // Any number in the name may be that of a slot.
       const slots = (name.match(/\d+/g) ?? []).map(Number)
       for (const { id } of store.find('services', 'volume', TEMPLATED_VOLUME)) {
         for (const slot of slots) if (this.#indexes.slots.get(id, slot)) this.#markSlot(id, slot)
       }
+    }
+  }
+
+  /** Returns the slots that one site, or by default every site, should run. */
+  #siteSlots(service: Service, site?: string): number[] {
+    const sites = site === undefined ? (service.siteSlots ?? []).map((each) => each.site) : [site]
+    return sites.flatMap((each) => slotsAt(this.#components.store, service, each))
+  }
+
+  #markSite(site: string): void {
+    for (const id of site === '' ? [] : this.#indexes.siteServices) {
+      const service = this.#components.store.get('services', id)
+      this.#summaries.get(id)?.changedSites?.add(site)
+      if (service !== undefined) this.#worklist.mark(id, this.#siteSlots(service, site))
     }
   }
 
@@ -415,6 +443,7 @@ export class Planner {
       if (record.serviceId !== '') worklist.markSlot(record.serviceId, record.slot)
     }
     for (const serviceId of this.#indexes.globalServices) worklist.markSlot(serviceId, nodeId)
+    this.#markSite(siteOf(this.#components.store.get('nodes', nodeId)))
     this.#notify(this.#nodeWatchers)
   }
 
@@ -430,6 +459,8 @@ export class Planner {
     this.#unallocated.delete(serviceId)
     this.#worklist.mark(serviceId, slots.keys(serviceId))
     if (globalServices.has(serviceId)) this.#worklist.mark(serviceId, allocations.nodeIds())
+    const service = this.#components.store.get('services', serviceId)
+    if (service !== undefined) this.#worklist.mark(serviceId, this.#siteSlots(service))
     if (pendingTasks.has(serviceId)) this.#scheduler.queue.wake(serviceId)
   }
 

@@ -18,6 +18,9 @@ import { reapOrphans, reapTasks } from './orchestrator/task-reaper.ts'
 import type { Plan } from './plan.ts'
 import { isStandby } from './task-state.ts'
 import { recordVolumes, releaseVolumes } from './volumes/record-starts.ts'
+import { isPerSite } from '../store/specs/site-replicas.ts'
+import { bindSlots } from './sites/slot-binding.ts'
+import { enforceSites, siteJobOrchestrator, siteOrchestrator } from './sites/site-orchestrators.ts'
 
 export interface ServiceResult {
   /** The part of the work that did not fit in the plan, if any. */
@@ -32,13 +35,15 @@ export function planService(marked: ServiceWork, isLastBatch: boolean): ServiceR
   const stored = { ...marked, slotKeys: skipHealthySlots(marked) }
   // No task may be replaced or reaped until the location of its data has been recorded.
   if (!recordVolumes(plan, stored.service, stored.slotKeys)) return { remaining: 'slots' }
+  if (!bindSlots(stored)) return { remaining: 'slots' }
   const overflows = plan.overflows
-  const blocked = allocateEndpoint(plan, stored.service)
   const current = (): Service => plan.get('services', stored.service.id) ?? stored.service
+  const blocked = allocateEndpoint(plan, current())
+  enforceSites({ ...stored, service: current() }, stored.slotKeys)
   planLateSlots({ ...stored, service: current() })
   const service = current()
   const work = { ...stored, service }
-  const orchestrator = orchestratorOf(service)
+  const orchestrator = orchestratorOf(plan, service)
   orchestrator?.planSlots(work)
   if (plan.overflows > overflows) return { remaining: 'slots', blocked }
   const isServicePlanned = plan.fitsAll(() => isLastBatch && orchestrator?.planService(work))
@@ -53,7 +58,7 @@ export function planService(marked: ServiceWork, isLastBatch: boolean): ServiceR
  */
 function skipHealthySlots(work: ServiceWork): ReadonlySet<SlotKey> {
   const { plan, service, summary, slotKeys } = work
-  if (summary.update !== undefined || orchestratorOf(service) !== replicatedOrchestrator) {
+  if (summary.update !== undefined || orchestratorOf(plan, service) !== replicatedOrchestrator) {
     return slotKeys
   }
   const { slots } = plan
@@ -79,6 +84,7 @@ function isPlain(task: Task): boolean {
   return (
     ContainerSpec.Mounts === undefined &&
     RunOptions?.devices === undefined &&
+    task.site === undefined &&
     !isFallback(task) &&
     !isStandby(task)
   )
@@ -97,10 +103,12 @@ export function planRemovedService(
 }
 
 /** Returns undefined for a restored service that must not start yet. */
-function orchestratorOf(service: Service): Orchestrator | undefined {
+function orchestratorOf({ store }: Plan, service: Service): Orchestrator | undefined {
   if (service.awaitedVolumes !== undefined) return undefined
   const mode = serviceMode(service.spec)
-  if (mode === 'replicated') return replicatedOrchestrator
+  const hasSites = isPerSite(store, service.spec)
+  if (mode === 'replicated') return hasSites ? siteOrchestrator : replicatedOrchestrator
   if (mode === 'global') return globalOrchestrator
-  return service.jobStatus?.restored === undefined ? jobOrchestrator : undefined
+  if (service.jobStatus?.restored !== undefined) return undefined
+  return hasSites ? siteJobOrchestrator : jobOrchestrator
 }

@@ -4,13 +4,14 @@ import type { BaseComponents } from '../../base/components.ts'
 import { deadline, rejectOnAbort } from '../../base/deadline.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
-import { CHECK_ADDRESSES_LABEL, partnerOf, type Pair } from '../../store/specs/standby.ts'
+import { partnerOf, type Pair } from '../../store/specs/standby.ts'
 import type { PairReport } from '../../store/tables/tasks.ts'
 import { TakeoverRule, type PairMessage, type TakeoverRequest } from '../../store/takeover-rule.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { Restraint } from '../runner-components.ts'
 import type { LocalPair, PairCopy, PairState } from './interfaces.ts'
 import { failsToStart, slotActivity, type SlotRunner } from './slot-activity.ts'
+import { CHECK_ADDRESSES_LABEL } from '../../store/specs/node-labels.ts'
 
 /** How long a standby tries to take over from a partner that is shutting down. */
 const RELIEF_TIMEOUT_MS = 300_000

@@ -2,7 +2,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import {
   autoscalePolicyOf,
-  withAutoscaledCount,
+  withEffectiveCount,
 } from '../../control/orchestrator/autoscaled-count.ts'
 import { isJob, jobSize, replicasOf } from '../../control/orchestrator/service-mode.ts'
 import { SCHEDULE_OFF, hasSchedule, jobSchedule } from '../../store/specs/job-schedule.ts'
@@ -10,12 +10,14 @@ import { rebalancesAutomatically } from '../../store/specs/service-labels.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
+import { isPerSite } from '../../store/specs/site-replicas.ts'
 
 /** Whether the leader may start tasks, now or later, that it would not start without the update. */
 export function addsTasks(store: StoreView, service: Service, next: ServiceSpec): boolean {
-  if (isJob(next)) return addsRuns(service, next)
+  if (isPerSite(store, next) !== isPerSite(store, service.spec)) return true
+  if (isJob(next)) return addsRuns(service, withEffectiveCount(store, next))
   const { spec: current, updateStatus } = service
-  const count = replicasOf(withAutoscaledCount(store, next, current))
+  const count = replicasOf(withEffectiveCount(store, next, current))
   // Every update resumes a paused rollout.
   const resumesRollout = count > 0 && updateStatus?.state.endsWith('paused') === true
   return (

@@ -11,6 +11,7 @@ import type { NodeSummary, ServiceSummary, TaskSummary } from './change-json.ts'
 import { nodeSummary, serviceSummary, taskSummary } from './summaries.ts'
 import type { Contact } from '../nodes/lost-contact.ts'
 import { wantsStandby, type TaskFilter } from '../../store/specs/standby.ts'
+import { isPerSite } from '../../store/specs/site-replicas.ts'
 
 export const SUMMARY_TABLES = ['nodes', 'services', 'tasks'] as const
 
@@ -107,7 +108,7 @@ export class ReplicaSummaries {
         return this.#onNodeChange(change.id)
       case 'cluster':
         // The swarm's format affects which nodes a global service can run on.
-        return this.#markGlobalServices()
+        return this.#markNodeDependents()
       default:
         return undefined
     }
@@ -137,16 +138,17 @@ export class ReplicaSummaries {
   /** A node decides whether its tasks count as running, and whether they meet new constraints. */
   #onNodeChange(id: string): void {
     this.nodes.mark(id)
-    this.#markGlobalServices()
+    this.#markNodeDependents()
     for (const task of this.store.find('tasks', 'nodeId', id)) {
       this.tasks.mark(task.id)
       this.services.mark(task.serviceId)
     }
   }
 
-  #markGlobalServices(): void {
+  /** Marks the services whose desired count depends on the nodes. */
+  #markNodeDependents(): void {
     for (const { id, spec } of this.store.list('services')) {
-      if (isGlobal(spec)) this.services.mark(id)
+      if (isGlobal(spec) || isPerSite(this.store, spec)) this.services.mark(id)
     }
   }
 }

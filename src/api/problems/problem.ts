@@ -27,6 +27,7 @@ export const PROBLEM_KINDS = [
   'volume-moved',
   'volume-diverged',
   'volume-split',
+  'volume-off-site',
   'volume-move-stuck',
   'volume-copy-failing',
   'standby-missing',

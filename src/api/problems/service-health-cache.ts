@@ -16,6 +16,9 @@ import { volumeProblems } from './volume-problems.ts'
 import { updateHealth } from './update-problems.ts'
 import { shownTasks, wantsStandby, type TaskFilter } from '../../store/specs/standby.ts'
 import { isReportedHeld } from './held-problems.ts'
+import { isPerSite } from '../../store/specs/site-replicas.ts'
+import { siteCensus } from '../../control/sites/site-counts.ts'
+import { isPending } from '../../control/task-state.ts'
 
 /** The tables that decide which tasks are desired, or have left data behind. */
 const SHARED_INPUTS: ReadonlySet<Change['table']> = new Set(['cluster', 'slotVolumes', 'volumes'])
@@ -51,7 +54,11 @@ export class ServiceHealthCache {
   #examine(service: Service, shown?: TaskFilter): CachedService {
     const store = this.#store
     const tasks = store.find('tasks', 'serviceId', service.id)
-    const visible = shownTasks(tasks, shown)
+    // An unavailable site is a problem of its own, and its replicas are not counted as desired.
+    const awaited = siteCensus(store, service)?.awaited
+    const visible = shownTasks(tasks, shown).filter((task) => {
+      return !isPending(task) || task.site === undefined || awaited?.includes(task.site) !== false
+    })
     const health = serviceHealth(serviceFacts(store, service, visible), {
       tasks: suspectTaskFacts(store, visible, (task) => this.#uptimeMs(task)),
       isNodeDown: (nodeId) => store.get('nodes', nodeId)?.status.state === 'down',
@@ -118,8 +125,8 @@ export class ServiceHealthCache {
   }
 
   /**
-   * A node's state matters to the services that have tasks on it, and to global ones. Its existence
-   * and name matter to any service that has left data there.
+   * A node's state matters to the services that have tasks on it, and to those whose counts
+   * depend on the nodes. Its existence and name matter to any service that has left data there.
    */
   #onNodeChange({ id, before, after }: Extract<Change, { table: 'nodes' }>): void {
     if (before?.description.hostname !== after?.description.hostname) this.#results.clear()
@@ -128,7 +135,8 @@ export class ServiceHealthCache {
     for (const { serviceId } of this.#store.find('slotVolumes', 'nodeId', id))
       this.#results.delete(serviceId)
     for (const { service } of this.#results.values()) {
-      if (isGlobal(service.spec)) this.#results.delete(service.id)
+      if (isGlobal(service.spec) || isPerSite(this.#store, service.spec))
+        this.#results.delete(service.id)
     }
   }
 

@@ -21,6 +21,7 @@ import {
   latestTask,
   oldestTask,
 } from './task-history.ts'
+import { PER_SITE_LABEL } from '../../store/specs/site-replicas.ts'
 
 interface Shortfall {
   readonly missingCount: number
@@ -241,7 +242,9 @@ function volumeMove({ Spec }: ServiceFacts, { tasks }: ServiceState): Finding | 
   const command = 'skein service accept-volumes'
   // With several replicas, the user has to find out which of them have moved.
   const alternative =
-    (mode?.Replicated?.Replicas ?? 1) === 1 && move.NodeID !== ''
+    (mode?.Replicated?.Replicas ?? 1) === 1 &&
+    Spec.Labels?.[PER_SITE_LABEL] === undefined &&
+    move.NodeID !== ''
       ? `to move back, scale to 0 and run: ${command} --node ${move.NodeID} ${name}`
       : `to see all tasks: skein service ps ${name}`
   const removals = volumeRemovals.join('; ')

@@ -5,6 +5,7 @@
 import { restartDelayNs } from '../../store/specs/restart-policy.ts'
 import type { ServiceFacts, TaskFacts } from './facts.ts'
 import { NS_PER_MS } from '../../base/numbers.ts'
+import { PER_SITE_LABEL } from '../../store/specs/site-replicas.ts'
 
 /** Terminal task states, split into normal and abnormal ones. */
 const FINISHED_STATES = new Set(['complete', 'shutdown', 'remove'])
@@ -76,7 +77,9 @@ export function currentTasks<T extends TaskFacts>(
  */
 function isSlotInUse(task: TaskFacts, service: ServiceFacts | undefined): boolean {
   if (task.JobIteration?.Index !== service?.JobStatus?.JobIteration.Index) return false
-  const replicas = service?.Spec.Mode?.Replicated?.Replicas ?? Infinity
+  // The slots of sites are not numbered from 1, and all tasks of an unused one are removed.
+  const hasSites = service?.Spec.Labels?.[PER_SITE_LABEL] !== undefined
+  const replicas = hasSites ? Infinity : (service?.Spec.Mode?.Replicated?.Replicas ?? Infinity)
   return task.DesiredState !== 'remove' && (isDesired(task) || (task.Slot ?? 0) <= replicas)
 }
 

@@ -16,6 +16,7 @@ import type { Service } from '../../store/tables/services.ts'
 import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { Problem } from './problem.ts'
+import { offSiteTrouble } from '../../control/sites/off-site-data.ts'
 import type { TracedProblem } from './traced-problems.ts'
 
 type TracedTrouble = VolumeTrouble & Pick<TracedProblem, 'dependsOn'>
@@ -25,6 +26,7 @@ const CHECKS = [
   { Kind: 'volume-moved', State: 'idle', check: idleNotice },
   { Kind: 'volume-diverged', State: 'at risk', check: divergedTrouble },
   { Kind: 'volume-split', State: 'at risk', check: splitTrouble },
+  { Kind: 'volume-off-site', State: 'at risk', check: offSiteTrouble },
   { Kind: 'volume-move-stuck', State: 'moving', check: ofTransfer(moveTrouble) },
   { Kind: 'volume-copy-failing', State: 'at risk', check: ofTransfer(copyTrouble) },
 ] as const

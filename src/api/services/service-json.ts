@@ -24,6 +24,12 @@ import { specJson } from './service-spec-json.ts'
 import type { ObjectJson } from '../object-json.ts'
 import { outstandingNodes, outstandingText } from '../../control/orchestrator/late-slots.ts'
 import { canaryJson, type CanaryJson } from './canary-json.ts'
+import {
+  censusNote,
+  siteCensus,
+  withCount,
+  type SiteCensus,
+} from '../../control/sites/site-counts.ts'
 
 export interface PortJson {
   readonly Protocol: string
@@ -59,10 +65,20 @@ export interface ServiceJson extends ObjectJson {
   readonly SkeinOutstanding?:
     | { readonly NodeIDs: readonly string[]; readonly Message: string }
     | undefined
+  /** Present with the label `skein.replicas-per-site`. The count in `Spec` is then the total. */
+  readonly SkeinSites?: SitesJson | undefined
   readonly SkeinBackups?: readonly BackupJson[] | undefined
   readonly SkeinSchedule?: ScheduleJson | undefined
   readonly SkeinSpiffeID?: string | undefined
   readonly PreviousSpec?: ServiceSpec | undefined
+}
+
+interface SitesJson {
+  readonly ReplicasPerSite: number
+  readonly Sites: readonly string[]
+  /** The sites whose nodes are all down or drained. */
+  readonly Unavailable: readonly string[]
+  readonly Message?: string | undefined
 }
 
 const IPV4_BITS = 32
@@ -78,7 +94,9 @@ export function serviceJson(
   // Tools such as shepherd compare `Spec` with `PreviousSpec` to learn whether their update changed
   // anything, so the two must be equal after a no-op update.
   const previousSpec = service.updatedFrom === service.specVersion ? spec : service.previousSpec
-  const visibleSpec = options.insertDefaults === true ? withServiceDefaults(spec) : spec
+  const census = siteCensus(store, service)
+  const counted = census === undefined ? spec : withCount(spec, census.total)
+  const visibleSpec = options.insertDefaults === true ? withServiceDefaults(counted) : counted
   const path = spec.TaskTemplate.RunOptions?.identity
   const outstanding = outstandingJson(store, service)
   return {
@@ -87,7 +105,7 @@ export function serviceJson(
     CreatedAt: service.meta.createdAt,
     UpdatedAt: service.meta.updatedAt,
     Spec: specJson(visibleSpec),
-    PreviousSpec: previousSpec && specJson(previousSpec),
+    PreviousSpec: previousSpec && specJson(previousSpec === spec ? counted : previousSpec),
     Endpoint: endpointJson(service, store),
     UpdateStatus: updateStatusJson(service.updateStatus, outstanding?.Message),
     JobStatus: jobStatusJson(service),
@@ -95,6 +113,7 @@ export function serviceJson(
     SkeinHold: holdJson(service),
     SkeinCanary: canaryJson(service),
     SkeinOutstanding: outstanding,
+    SkeinSites: census && sitesJson(census),
     SkeinRebalance: rebalanceJson(service),
     SkeinSchedule: scheduleJson(service),
     SkeinBackups: backupsJson(store, service.id),
@@ -189,6 +208,11 @@ function outstandingJson(store: StoreView, service: Service): ServiceJson['Skein
   const nodes = outstandingNodes(store, service)
   if (nodes.length === 0) return undefined
   return { NodeIDs: nodes.map(({ id }) => id), Message: outstandingText(nodes) }
+}
+
+function sitesJson(census: SiteCensus): SitesJson {
+  const { perSite: ReplicasPerSite, sites: Sites, unavailable: Unavailable } = census
+  return { ReplicasPerSite, Sites, Unavailable, Message: censusNote(census) }
 }
 
 function updateStatusJson(status: Service['updateStatus'], note: string | undefined) {

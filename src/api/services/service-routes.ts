@@ -45,7 +45,7 @@ import { jsonList } from '../../http/json-list.ts'
 import { empty, json, type Reply } from '../../http/reply.ts'
 import { flag, jsonBody, parameter, versionParameter, type ApiRequest } from '../../http/request.ts'
 import { route, type Route } from '../../http/router.ts'
-import { decodeServiceSpec } from './service-schema.ts'
+import { decodeServiceSpec, hasReplicaCount } from './service-schema.ts'
 import { withAdoptedNetworks } from '../networks/unscoped-networks.ts'
 import {
   credentialWarnings,
@@ -63,6 +63,8 @@ import { standbyWarnings } from '../../control/commands/standby-rules.ts'
 import { currentTaskFilter } from '../standbys/standby-view.ts'
 import { canaryWarnings } from '../../control/commands/canary-commands.ts'
 import { canaryRoutes } from './canary-routes.ts'
+import { assertSiteCountApplies, siteWarnings } from '../../control/commands/site-rules.ts'
+import { withSiteCount } from '../../control/sites/site-counts.ts'
 
 const SERVICE_FILTERS = ['id', 'name', 'label', 'mode', 'runtime'] as const
 
@@ -111,7 +113,8 @@ function matches(service: Service, filters: Filters): boolean {
   )
 }
 
-function specWarnings(store: StoreView, spec: ServiceSpec): readonly string[] {
+function specWarnings(store: StoreView, requested: ServiceSpec): readonly string[] {
+  const spec = withSiteCount(store, requested)
   return [
     ...credentialWarnings(store, spec),
     ...taskWarnings(spec, features(store)),
@@ -141,10 +144,11 @@ async function create(components: ApiComponents, request: ApiRequest): Promise<R
     ...localityWarnings(store, spec),
     ...nodeLabelWarnings(store, spec),
     ...portAddressWarnings(store, spec),
-    ...pinAdvice(store, spec),
+    ...pinAdvice(store, withSiteCount(store, spec)),
     ...canaryWarnings(store, spec),
     ...(await checkServiceBackups(store, spec)),
     ...autoscaleWarnings(store, { next: spec }),
+    ...siteWarnings(store, { next: spec }),
     ...scheduleWarnings(spec, request),
   ]
   const { id, actions } = createServiceActions(store, { spec, requestId: request.requestId })
@@ -159,7 +163,8 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
   const service = findService(store, parameter(request, 'id'))
   const version = versionParameter(request, 'service')
   const defaultReplicas = isAutoscaled(store, service.spec) ? replicasOf(service.spec) : 1
-  const decoded = decodeServiceSpec(await jsonBody(request), defaultReplicas)
+  const body = await jsonBody(request)
+  const decoded = decodeServiceSpec(body, defaultReplicas)
   const completed = request.isSkeinClient ? decoded : withSwapSettings(decoded, service.spec)
   // An unchanged template gets its stored `RunOptions` back, even if their labels were removed.
   const stored = toStoredForm(completed, service.spec)
@@ -180,12 +185,8 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
   if (maySkip('skipUnchangedJob') && isUnchangedJob(store, service, adopted)) {
     return json({ Warnings: null, SkeinSkipped: true })
   }
-  const proposed = { spec: adopted, warnings: pinned.warnings }
-  const { spec, ...admitted } = await admitUpdate(components, request, {
-    service,
-    proposed,
-    rollback,
-  })
+  const candidate = { service, proposed: { spec: adopted, warnings: pinned.warnings }, rollback }
+  const { spec, ...admitted } = await admitUpdate(components, request, candidate)
   const specs = { next: spec, current: service.spec }
   const resulting = resultingSpec(service, { spec, rollback })
   // A Skein extension for commands in which the user has typed the count.
@@ -202,6 +203,7 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
     ...(rollback
       ? earlierVersionWarnings(store, resulting)
       : [...autoscaleWarnings(store, specs), ...canaryWarnings(store, spec, service)]),
+    ...checkSites(store, request, { next: resulting, service, body }),
     ...scheduleWarnings(resulting, { current: service.spec, isSkeinClient: request.isSkeinClient }),
   ]
   const Warnings = warnings.length === 0 ? null : warnings
@@ -215,6 +217,19 @@ async function update(components: ApiComponents, request: ApiRequest): Promise<R
   const { change } = requireWriter(components, request, { minimumFormat })
   await change(() => updateService(store, { id: service.id, version, spec, rollback, at }))
   return json({ Warnings })
+}
+
+/** Returns the warnings about a service's sites. @throws FAILED_PRECONDITION */
+function checkSites(
+  store: StoreView,
+  request: ApiRequest,
+  { body, ...change }: { next: ServiceSpec; service: Service; body: unknown },
+): readonly string[] {
+  if (flag(request, 'requireReplicas')) assertSiteCountApplies(store, change)
+  // Skein's own client sends 1 if a stack file has no count.
+  const hasCount = !request.isSkeinClient && hasReplicaCount(body)
+  const isRollback = request.query.get('rollback') === 'previous'
+  return siteWarnings(store, { ...change, hasCount, isRollback })
 }
 
 async function admitUpdate(

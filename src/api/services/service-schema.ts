@@ -169,6 +169,12 @@ export function decodeServiceSpec(body: unknown, replicas = 1): ServiceSpec {
   return { ...spec, Mode: explicitMode(spec.Mode ?? {}, replicas) }
 }
 
+/** Whether the spec states a number of replicas or completions. @throws INVALID_ARGUMENT */
+export function hasReplicaCount(body: unknown): boolean {
+  const { Replicated, ReplicatedJob } = decode(serviceSpec, body).Mode ?? {}
+  return (Replicated?.Replicas ?? ReplicatedJob?.TotalCompletions) !== undefined
+}
+
 const MODES = ['Replicated', 'Global', 'ReplicatedJob', 'GlobalJob'] as const
 
 /**

@@ -3,19 +3,20 @@ import { isDeepStrictEqual } from 'node:util'
 import type { Service } from '../../store/tables/services.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { StoreView } from '../../store/view.ts'
-import { isJob, iterationOf, jobSize } from '../../control/orchestrator/service-mode.ts'
+import { isJob, iterationOf } from '../../control/orchestrator/service-mode.ts'
 import { specJson } from './service-spec-json.ts'
 import { hasSchedule } from '../../store/specs/job-schedule.ts'
 import { withNetworkIds } from '../../control/allocator/networks.ts'
 import { serviceSpecChanges } from '../dry-run/spec-changes.ts'
-import { withAutoscaledCount } from '../../control/orchestrator/autoscaled-count.ts'
+import { withEffectiveCount } from '../../control/orchestrator/autoscaled-count.ts'
+import { totalCount } from '../../control/sites/site-counts.ts'
 
 /** Whether an update would change nothing. It would still resume or clear an update that failed. */
 export function isUnchangedService(store: StoreView, service: Service, next: ServiceSpec): boolean {
   const { spec, updateStatus: { state } = { state: 'completed' } } = service
   if (isJob(spec) && !hasSchedule(next.Labels)) return false
   if (state !== 'completed' && state !== 'updating') return false
-  const stored = withAutoscaledCount(store, withNetworkIds(store, next), spec)
+  const stored = withEffectiveCount(store, withNetworkIds(store, next), spec)
   const isUnresolved = spec.TaskTemplate.ContainerSpec.Image.startsWith(
     `${next.TaskTemplate.ContainerSpec.Image}@`,
   )
@@ -35,7 +36,8 @@ export function isUnchangedJob(store: StoreView, service: Service, next: Service
   const image = next.TaskTemplate.ContainerSpec.Image
   // A tag that cannot be resolved at the moment does not count as a new image.
   if (before !== image && !before.startsWith(`${image}@`)) return false
-  return isDeepStrictEqual(definitionOf(withNetworkIds(store, next)), definitionOf(service.spec))
+  const stored = withEffectiveCount(store, withNetworkIds(store, next))
+  return isDeepStrictEqual(definitionOf(stored), definitionOf(service.spec))
 }
 
 /** Returns the spec as clients see it, without the image and the platforms that derive from it. */
@@ -53,7 +55,7 @@ function definitionOf(spec: ServiceSpec): unknown {
 /** Whether a slot of the current run has failed and has not completed since. */
 function hasFailures(store: StoreView, service: Service): boolean {
   const restored = service.jobStatus?.restored
-  if (restored !== undefined) return restored.completed < jobSize(service.spec).completions
+  if (restored !== undefined) return restored.completed < totalCount(store, service)
   const tasks = store
     .find('tasks', 'serviceId', service.id)
     .filter((task) => task.jobIteration === iterationOf(service))

@@ -6,6 +6,7 @@ import type { Task } from '../../store/tables/tasks.ts'
 import type { StoredVolume } from '../../store/tables/volumes.ts'
 import type { StoreView } from '../../store/view.ts'
 import { shownTasks } from '../../store/specs/standby.ts'
+import { siteOfSlot, slotsAt } from '../../control/sites/site-slots.ts'
 
 /** How strongly a volume is tied to a service. The volumes with the lowest rank are live. */
 export const RANKS = {
@@ -71,8 +72,13 @@ function volumesAt({ volumes, nodeId, hostname }: VolumeLocation): VolumeOnNode[
 
 function slotFacts(store: StoreView, record: SlotVolumes): VolumeFact[] {
   const { current, abandoned, renamed = [], copies = [], slot } = record
-  const spec = store.get('services', record.serviceId)?.spec
-  const isScaledDown = slot > Math.max(1, spec?.Mode?.Replicated?.Replicas ?? 1)
+  const service = store.get('services', record.serviceId)
+  const spec = service?.spec
+  const site = service && siteOfSlot(store, service, slot)
+  const isScaledDown =
+    service && site
+      ? !slotsAt(store, service, site).includes(slot)
+      : slot > Math.max(1, spec?.Mode?.Replicated?.Replicas ?? 1)
   const rank = spec === undefined ? RANKS.finished : RANKS[isScaledDown ? 'scaledDown' : 'current']
   const used = { type: 'used', rank, service: spec?.Name } as const
   return [

@@ -1,9 +1,13 @@
 /** `skein help labels` */
 import { FLOATING_LABEL } from '../../store/specs/floating-label.ts'
-import { LINK_LABEL, MANAGER_LABEL, SITE_LABEL } from '../../store/specs/node-labels.ts'
+import {
+  LINK_LABEL,
+  MANAGER_LABEL,
+  SITE_LABEL,
+  CHECK_ADDRESSES_LABEL,
+} from '../../store/specs/node-labels.ts'
 import { RELABEL_LABEL } from '../../store/specs/relabel-options.ts'
 import { SERVICE_LABELS } from '../../store/specs/service-labels.ts'
-import { CHECK_ADDRESSES_LABEL } from '../../store/specs/standby.ts'
 import { indentedText } from './help.ts'
 
 const NODE_LABELS = {

@@ -18,6 +18,7 @@ import type {
   ResourceSpec,
 } from '../../store/specs/spec.ts'
 import type { ServiceSpec, TaskSpec, UpdateConfig } from '../../store/specs/spec.ts'
+import { PER_SITE_LABEL } from '../../store/specs/site-replicas.ts'
 
 export type Section = Readonly<Record<string, unknown>>
 
@@ -172,6 +173,7 @@ function deploy(spec: ServiceSpec): Section {
 function mode({ Mode = {}, Labels = {} }: ServiceSpec): Section {
   if (Mode.Global !== undefined) return { mode: 'global' }
   if (Mode.GlobalJob !== undefined) return { mode: 'global-job' }
+  if (PER_SITE_LABEL in Labels) return Mode.ReplicatedJob ? { mode: 'replicated-job' } : {}
   if (Mode.ReplicatedJob === undefined) {
     return AUTOSCALE_LABEL in Labels
       ? {}

@@ -9,7 +9,7 @@ import type { StoreView } from '../../store/view.ts'
 import {
   autoscalePolicyOf,
   isAutoscaled,
-  withAutoscaledCount,
+  withEffectiveCount,
 } from '../orchestrator/autoscaled-count.ts'
 import { replicasOf, serviceMode } from '../orchestrator/service-mode.ts'
 import { formatVolumes, localMounts } from '../volumes/task-volumes.ts'
@@ -118,7 +118,8 @@ export function assertCountApplies(store: StoreView, request: SpecRequest): void
 }
 
 function countConflict(store: StoreView, { next, current }: SpecRequest): string | undefined {
-  const [requested, actual] = [next, withAutoscaledCount(store, next, current)].map(replicasOf)
+  if (!isAutoscaled(store, next)) return undefined
+  const [requested, actual] = [next, withEffectiveCount(store, next, current)].map(replicasOf)
   if (actual === undefined || actual === requested) return undefined
   return (
     `service ${next.Name} is autoscaled, so it gets ${pluralise(actual, 'replica')} instead of ` +

@@ -63,6 +63,7 @@ export type SavedObject =
       readonly account?: string
       /** Release 0.2.0 does not save or read `volumes` or `job`. */
       readonly volumes?: readonly SavedVolumes[]
+      readonly siteSlots?: Service['siteSlots']
       readonly job?: { readonly completed: number; readonly lastExecution: string }
     }
 
@@ -116,7 +117,7 @@ export function saveDefinitions(store: StoreView): Uint8Array {
 }
 
 function saveService(store: StoreView, service: Service): object {
-  const { id, spec, jobStatus, meta } = service
+  const { id, spec, jobStatus, siteSlots, meta } = service
   const job = isJob(spec)
     ? {
         completed: completedCount(service, store.find('tasks', 'serviceId', id)),
@@ -125,7 +126,7 @@ function saveService(store: StoreView, service: Service): object {
     : undefined
   const account = REGISTRY_CREDENTIALS.read(spec.TaskTemplate.ContainerSpec)
   const volumes = saveVolumes(store, service)
-  return { table: 'services', id, spec, volumes, ...withoutUndefined({ account, job }) }
+  return { table: 'services', id, spec, volumes, ...withoutUndefined({ account, job, siteSlots }) }
 }
 
 /**
@@ -202,6 +203,7 @@ export function restoreDefinition(
   const { completed = 0, lastExecution = at } = saved.job ?? {}
   const state = withoutUndefined({
     awaitedVolumes: awaitedVolumes(spec, saved.volumes),
+    siteSlots: features(store).siteReplicas ? saved.siteSlots : undefined,
     jobStatus: isJob(spec) ? { iteration: 0, lastExecution, restored: { completed } } : undefined,
   })
   const waitReason = holdReason({ spec, ...state })

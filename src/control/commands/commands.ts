@@ -36,7 +36,7 @@ import { assertPortsFree } from '../allocator/published-ports.ts'
 import { assertNotOnHold } from '../volumes/restored-volumes.ts'
 import { volumeLabelProblem } from '../volumes/volume-labels.ts'
 import { isJob, jobSize, replicasOf, serviceMode } from '../orchestrator/service-mode.ts'
-import { rollbackSpec, withAutoscaledCount } from '../orchestrator/autoscaled-count.ts'
+import { rollbackSpec, withEffectiveCount } from '../orchestrator/autoscaled-count.ts'
 import { isEligible } from '../orchestrator/global.ts'
 import { completedCount } from '../orchestrator/jobs.ts'
 import { contractProblem } from '../orchestrator/task-contract.ts'
@@ -44,6 +44,8 @@ import { isBetweenRuns } from '../../store/tables/schedule-status.ts'
 import { initialJobState, jobStateAfterUpdate, scheduleProblem } from './job-commands.ts'
 import { standbyProblem } from './standby-rules.ts'
 import { isWaitingStandby } from '../../store/specs/standby.ts'
+import { assertValidSites } from './site-rules.ts'
+import { siteCensus, totalCount } from '../sites/site-counts.ts'
 
 /**
  * Creates a service.
@@ -51,9 +53,9 @@ import { isWaitingStandby } from '../../store/specs/standby.ts'
  */
 export function createService(
   store: StoreView,
-  request: Pick<Service, 'id' | 'spec' | 'jobStatus' | 'awaitedVolumes'>,
+  request: Pick<Service, 'id' | 'spec' | 'jobStatus' | 'awaitedVolumes' | 'siteSlots'>,
 ): Action[] {
-  const spec = withAutoscaledCount(store, withNetworkIds(store, request.spec))
+  const spec = withEffectiveCount(store, withNetworkIds(store, request.spec))
   assertValidSpec(spec)
   assertValidJob(store, spec)
   assertSpecSize(`service "${spec.Name}"`, spec)
@@ -66,6 +68,7 @@ export function createService(
   }
   assertValidNetworks(store, spec)
   assertValidFileReferences(store, spec)
+  assertValidSites(store, spec)
   assertValidLabels(store, spec)
   assertValidCanaries(spec)
   assertValidMounts(store, spec)
@@ -97,7 +100,7 @@ export function updateService(store: StoreView, request: ServiceUpdate): Action[
   const spec =
     request.rollback === true
       ? rollbackSpec(store, { current: service.spec, previous: expectPreviousSpec(service) })
-      : withAutoscaledCount(store, withNetworkIds(store, request.spec), service.spec)
+      : withEffectiveCount(store, withNetworkIds(store, request.spec), service.spec)
   assertNotOnHold(service, spec)
   assertValidSpec(spec)
   assertValidJob(store, spec)
@@ -113,6 +116,7 @@ export function updateService(store: StoreView, request: ServiceUpdate): Action[
   }
   assertValidNetworks(store, spec)
   assertValidFileReferences(store, spec)
+  assertValidSites(store, spec, service.spec)
   assertValidLabels(store, spec, service.spec)
   assertValidCanaries(spec, service.spec)
   if (request.rollback !== true) assertValidMounts(store, spec, service.spec)
@@ -278,7 +282,7 @@ function desiredCounts(
   service: Service,
 ): Pick<ServiceCounts, 'desiredTasks' | 'completedTasks'> {
   const isGlobal = serviceMode(service.spec) === 'global'
-  const desiredTasks = isGlobal ? eligibleCount(store, service) : replicasOf(service.spec)
+  const desiredTasks = isGlobal ? eligibleCount(store, service) : totalCount(store, service)
   return { desiredTasks, completedTasks: 0 }
 }
 
@@ -294,7 +298,8 @@ function jobCounts(
   const completedTasks = completedCount(service, tasks)
   if (isBetweenRuns(service)) return { desiredTasks: 0, completedTasks }
   if (serviceMode(service.spec) === 'replicated-job') {
-    return { desiredTasks: jobSize(service.spec).concurrent, completedTasks }
+    const sites = siteCensus(store, service)?.awaited.length ?? 1
+    return { desiredTasks: sites * jobSize(service.spec).concurrent, completedTasks }
   }
   if (service.jobStatus?.restored !== undefined) return { desiredTasks: 0, completedTasks }
   const desiredTasks = Math.max(0, eligibleCount(store, service) - completedTasks)

@@ -21,6 +21,7 @@ import {
 } from '../orchestrator/unfinished-updates.ts'
 import { shouldRun } from '../task-state.ts'
 import { shownTasks } from '../../store/specs/standby.ts'
+import { isPerSite } from '../../store/specs/site-replicas.ts'
 
 type Amendment = Pick<Service, 'amendsUpdate' | 'updateStatus' | 'updatedFrom'>
 
@@ -36,7 +37,7 @@ export function rollbackTargetFields(
   if (!features(store).amendedUpdates) return {}
   const { spec, updateStatus, updatedFrom } = service
   const keepsTasks = hasSameTasks(spec, next)
-  const isScaling = keepsTasks && replicasOf(next) !== replicasOf(spec)
+  const isScaling = keepsTasks && changesOwnCount(store, spec, next)
   const amendsUpdate = isScaling ? 'replicas' : true
   const hasFailed = isPausedByFailure(store, service)
   if (hasFailed && isScaling && replicasOf(next) > 0) {
@@ -50,6 +51,11 @@ export function rollbackTargetFields(
   // If no outdated task is left, nothing else would show that the spec is still on trial.
   const resumed = { ...updateStatus, state: 'updating', message: 'update in progress' } as const
   return { amendsUpdate, updateStatus: resumed }
+}
+
+/** A rollback restores the labels, so it cannot keep a count that one of them has set. */
+function changesOwnCount(store: StoreView, spec: ServiceSpec, next: ServiceSpec): boolean {
+  return replicasOf(next) !== replicasOf(spec) && !isPerSite(store, spec) && !isPerSite(store, next)
 }
 
 function hasTargetToKeep(store: StoreView, service: Service): boolean {

@@ -3,7 +3,7 @@ import { posix } from 'node:path'
 import { features } from '../../store/features.ts'
 import { AUTOSCALE_LABEL } from '../../store/specs/autoscale-policy.ts'
 import { isSystemPath } from '../../store/specs/compose-mounts.ts'
-import { SITE_LABEL } from '../../store/specs/node-labels.ts'
+import { SITE_LABEL, siteOf } from '../../store/specs/node-labels.ts'
 import { PARTITION_LABEL, partitionContract } from '../../store/specs/partition-contract.ts'
 import { PIN, VOLUMES_LABEL, isPinned } from '../../store/specs/service-labels.ts'
 import type { MountSpec, ServiceSpec } from '../../store/specs/spec.ts'
@@ -20,6 +20,11 @@ import {
   persistentMounts,
   volumeNames,
 } from '../volumes/task-volumes.ts'
+import { isPerSite } from '../../store/specs/site-replicas.ts'
+import { byName, nameList } from '../../base/wording.ts'
+
+/** The most sites that a warning names. */
+const SITE_NAMES_MAX = 10
 
 const PER_SLOT = /\{\{[^}]*\.Task\.Slot\b/
 
@@ -185,7 +190,15 @@ function placementWarnings(store: StoreView, spec: ServiceSpec): string[] {
   const nodes = store.list('nodes').filter((node) => {
     return node.spec.Availability !== 'drain' && allowsNode(store, { spec }, node.id)
   })
-  const sites = Map.groupBy(nodes, (node) => node.spec.Labels?.[SITE_LABEL] ?? '')
+  const sites = Map.groupBy(nodes, siteOf)
+  if (isPerSite(store, spec)) {
+    const lonely = [...sites].flatMap(([site, { length }]) => (site && length < 2 ? site : []))
+    if (lonely.length === 0) return []
+    const names = nameList(lonely.toSorted(byName), SITE_NAMES_MAX)
+    return [
+      `label ${STANDBY_LABEL} has no effect at ${names}, where only one node can run the service`,
+    ]
+  }
   if (!sites.values().some(({ length }) => length > 1))
     return [`label ${STANDBY_LABEL} has no effect until two nodes of one site can run the service`]
   if (sites.size === 1) return []

@@ -10,6 +10,7 @@ import { isUnassigned } from '../task-state.ts'
 import { findHome } from '../volumes/volume-placement.ts'
 import { slotsWithData } from '../volumes/volume-records.ts'
 import { withNode, type NodeLoad } from './node-load.ts'
+import { isPerSite } from '../../store/specs/site-replicas.ts'
 
 /** Addresses are counted one at a time, so counting stops here. */
 const COUNTED_ADDRESSES_MAX = 256
@@ -38,7 +39,10 @@ export function groupTasks(plan: Plan, service: Service, tasks: readonly Task[])
     const nodeId = home?.nodeId ?? (isPreassigned ? task.nodeId : undefined)
     return { task, nodeId, isHome: home !== undefined }
   })
-  const groups = Map.groupBy(bound, ({ task, nodeId }) => `${task.specVersion}/${nodeId}`)
+  const groups = Map.groupBy(
+    bound,
+    ({ task, nodeId }) => `${task.specVersion}/${nodeId}/${task.site}`,
+  )
   return [...groups.values()].map((group) => {
     return { ...at(group, 0), tasks: group.map(({ task }) => task), count: group.length }
   })
@@ -56,6 +60,8 @@ export function asSeenBy({ isHome, nodeId }: Demand, load: NodeLoad): NodeLoad {
  * the spec is too large for a task to be stored.
  */
 export function nextTask(plan: Plan, service: Service): Task | undefined {
+  // No single slot would be next.
+  if (isPerSite(plan.store, service.spec)) return undefined
   const scratch = scratchPlan(plan)
   const number = isGlobal(service.spec) ? 0 : nextSlot(plan, service)
   const id = scratch.newId()

@@ -9,14 +9,7 @@ import { isTerminal, type Task } from '../../store/tables/tasks.ts'
 import { allocateEndpoint } from '../allocator/endpoints.ts'
 import type { Observations } from '../observations.ts'
 import { completedCount } from '../orchestrator/jobs.ts'
-import {
-  isGlobal,
-  isJob,
-  iterationOf,
-  jobSize,
-  replicasOf,
-  serviceMode,
-} from '../orchestrator/service-mode.ts'
+import { isGlobal, isJob, iterationOf, serviceMode } from '../orchestrator/service-mode.ts'
 import { finishedTask, hasStopped, isServing, listSlots } from '../orchestrator/slots.ts'
 import type { Plan } from '../plan.ts'
 import { isPending, isUnassigned, shouldRun } from '../task-state.ts'
@@ -38,6 +31,7 @@ import { copyTrouble, moveTrouble } from '../volumes/volume-status.ts'
 import { replacedTasks } from '../scheduler/handover-placement.ts'
 import { findAbsence, returnWait, waitsFor } from '../returning-nodes.ts'
 import { isWaitingStandby, shownTasks, type TaskFilter } from '../../store/specs/standby.ts'
+import { siteCensus, totalCount } from '../sites/site-counts.ts'
 
 type Note = Wait & { readonly tasks: readonly Task[] }
 
@@ -223,15 +217,19 @@ function serviceSummary(plan: Plan, service: Service, tasks: readonly Task[]): s
   const running = new Set(serving.map(({ slot, nodeId }) => slot || nodeId)).size
   const completed = completedCount(service, tasks)
   if (isBetweenRuns(service)) return 'scheduled job, not running'
+  const census = siteCensus(plan.store, service)
+  const atSites = census
+    ? `, ${census.perSite} per site at ${pluralise(census.sites.length, 'site')}`
+    : ''
   const mode = serviceMode(spec)
   switch (mode) {
     case 'replicated':
-      return `${running} of ${pluralise(replicasOf(spec), 'replica')} running`
+      return `${running} of ${pluralise(totalCount(plan.store, service), 'replica')} running${atSites}`
     case 'global':
       return `global, running on ${running} of ${pluralise(plan.list('nodes').length, 'node')}`
     case 'replicated-job': {
-      const total = pluralise(jobSize(spec).completions, 'task')
-      return `job, ${completed} of ${total} completed, ${running} running`
+      const total = pluralise(totalCount(plan.store, service), 'task')
+      return `job, ${completed} of ${total} completed, ${running} running${atSites}`
     }
     case 'global-job':
       return `global job, completed on ${pluralise(completed, 'node')}, running on ${running}`

@@ -18,6 +18,9 @@ import { isBetweenRuns } from '../../store/tables/schedule-status.ts'
 import { awaitsHandover, isTakingOver } from '../../store/specs/task-handover.ts'
 import { outstandingNodes, outstandingText } from '../orchestrator/late-slots.ts'
 import { isWaitingStandby } from '../../store/specs/standby.ts'
+import { censusNote, siteCensus, totalCount, type SiteCensus } from '../sites/site-counts.ts'
+import { SITE_LABEL } from '../../store/specs/node-labels.ts'
+import { PER_SITE_LABEL, isPerSite } from '../../store/specs/site-replicas.ts'
 
 export interface Wait {
   readonly reason: string
@@ -48,24 +51,35 @@ export function addressWait(reason: string): Wait {
 export function serviceWaits(plan: Plan, service: Service, tasks: readonly Task[]): Wait[] {
   const hold = holdReason(service)
   if (hold !== undefined) return [{ reason: hold, advice: holdAdvice(service.spec.Name) }]
+  const census = siteCensus(plan.store, service)
   const waits = isJob(service.spec)
-    ? [jobWait(service, tasks)]
+    ? [jobWait(plan, service, tasks)]
     : [
-        replicaWait(service, tasks),
+        replicaWait(plan, service, tasks),
         updateWait(plan, service, tasks),
         lateWait(plan, service),
         rebalanceWait(service),
       ]
-  return waits.filter((wait) => wait !== undefined)
+  return [census && siteWait(census), ...waits].filter((wait) => wait !== undefined)
 }
 
-function replicaWait({ spec }: Service, tasks: readonly Task[]): Wait | undefined {
+function siteWait(census: SiteCensus): Wait | undefined {
+  const note = censusNote(census)
+  const label = `give its nodes a site: skein node update --label-add ${SITE_LABEL}=NAME NODE`
+  if (note === undefined) return undefined
+  return { reason: `the service is ${note}`, advice: census.sites.length === 0 ? label : undefined }
+}
+
+function replicaWait({ store }: Plan, service: Service, tasks: readonly Task[]): Wait | undefined {
+  const { spec } = service
   if (serviceMode(spec) !== 'replicated') return undefined
   if (replicasOf(spec) === 0) {
-    const advice = `skein service scale ${shellWord(`${spec.Name}=1`)}`
+    const advice = isPerSite(store, spec)
+      ? `skein service update --label-add ${PER_SITE_LABEL}=1 ${shellWord(spec.Name)}`
+      : `skein service scale ${shellWord(`${spec.Name}=1`)}`
     return { reason: 'the service is scaled to 0 replicas', advice }
   }
-  const missing = replicasOf(spec) - new Set(tasks.map(({ slot }) => slot)).size
+  const missing = totalCount(store, service) - new Set(tasks.map(({ slot }) => slot)).size
   if (missing <= 0) return undefined
   return { reason: `the leader has yet to create ${pluralise(missing, 'task')}` }
 }
@@ -108,7 +122,7 @@ function rebalanceWait({ spec, rebalanceStatus: status }: Service): Wait | undef
   return { reason: `rebalancing ${status.message}`, advice }
 }
 
-function jobWait(service: Service, tasks: readonly Task[]): Wait | undefined {
+function jobWait({ store }: Plan, service: Service, tasks: readonly Task[]): Wait | undefined {
   if (isBetweenRuns(service)) {
     const { nextMs, obstacle = 'its schedule is off' } = service.scheduleStatus ?? {}
     const next = nextMs === undefined ? obstacle : `the next one is at ${wallTimeText(nextMs)}`
@@ -119,8 +133,8 @@ function jobWait(service: Service, tasks: readonly Task[]): Wait | undefined {
     return { reason, advice: forceUpdate(service) }
   }
   if (serviceMode(service.spec) !== 'replicated-job') return undefined
-  const { concurrent, completions } = jobSize(service.spec)
-  const unstarted = completions - new Set(tasks.map(({ slot }) => slot)).size
+  const { concurrent } = jobSize(service.spec)
+  const unstarted = totalCount(store, service) - new Set(tasks.map(({ slot }) => slot)).size
   if (unstarted <= 0) return undefined
   const limit = `the job runs ${concurrent} at a time (--max-concurrent)`
   return { reason: `${pluralise(unstarted, 'more task')} will start later, because ${limit}` }

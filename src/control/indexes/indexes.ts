@@ -16,6 +16,7 @@ import { NodeUsage } from '../scheduler/node-usage.ts'
 import { isPending, isUnassigned, shouldRun } from '../task-state.ts'
 import { Allocations } from './allocations.ts'
 import { SlotIndex } from './slot-index.ts'
+import { PER_SITE_LABEL } from '../../store/specs/site-replicas.ts'
 
 export class Indexes {
   readonly slots = new SlotIndex()
@@ -31,6 +32,8 @@ export class Indexes {
   readonly standbyServices = new Set<string>()
   /** IDs of the services and jobs that have a slot for each node. */
   readonly globalServices = new Set<string>()
+  /** IDs of the services and jobs whose label asks for replicas at each site. */
+  readonly siteServices = new Set<string>()
   /** IDs of the networks that have no address range. */
   readonly networksWithoutRange = new Set<string>()
   /** IDs of the networks that are deleted once their last task has stopped. */
@@ -102,6 +105,7 @@ export class Indexes {
   #onService(id: string, before: Service | undefined, after: Service | undefined): void {
     this.allocations.updateService(before, after)
     setMember(this.standbyServices, id, wantsStandby(after?.spec.Labels))
+    setMember(this.siteServices, id, after?.spec.Labels?.[PER_SITE_LABEL] !== undefined)
     setMember(this.globalServices, id, after !== undefined && isGlobal(after.spec))
   }
 

@@ -14,6 +14,7 @@ import {
 import { withReplicas } from '../../store/specs/replicas.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { replicasOf, serviceMode } from './service-mode.ts'
+import { withSiteCount } from '../sites/site-counts.ts'
 
 /** Returns the spec's policy, if any. Older releases stored the label without checking it. */
 export function autoscalePolicyOf(
@@ -30,14 +31,17 @@ export function isAutoscaled(store: FormatSource, spec: ServiceSpec | undefined)
   return spec !== undefined && autoscalePolicyOf(store, spec) !== undefined
 }
 
-/** Returns the spec to store when a user requests `next`. `current` is the stored spec, if any. */
-export function withAutoscaledCount(
+/**
+ * Returns the spec to store when a user requests `next`, with the count that its labels decide.
+ * `current` is the stored spec, if any.
+ */
+export function withEffectiveCount(
   store: FormatSource,
   next: ServiceSpec,
   current?: ServiceSpec,
 ): ServiceSpec {
   const policy = autoscalePolicyOf(store, next)
-  if (policy === undefined) return next
+  if (policy === undefined) return withSiteCount(store, next)
   const source = current !== undefined && isAutoscaled(store, current) ? current : next
   return withReplicas(next, withinRange(policy, replicasOf(source)))
 }
@@ -48,5 +52,5 @@ export function rollbackSpec(
   { current, previous }: { readonly current: ServiceSpec; readonly previous: ServiceSpec },
 ): ServiceSpec {
   if (!isAutoscaled(store, current) && !isAutoscaled(store, previous)) return previous
-  return withAutoscaledCount(store, withReplicas(previous, replicasOf(current)))
+  return withEffectiveCount(store, withReplicas(previous, replicasOf(current)))
 }

@@ -48,7 +48,12 @@ function planSlot(work: ServiceWork, key: SlotKey): void {
   if (slot !== undefined && !isCompleted(slot)) trimSlot(plan, service, slot)
   if (slot === undefined && isGlobal(service.spec)) startOnNode(work, String(key))
   summary.occupied.set(key, slot !== undefined)
-  setMember(summary.active, key, slot !== undefined && !isCompleted(slot) && slot.live.length > 0)
+  setMember(summary.active, key, isActive(slot))
+}
+
+/** Whether the slot has started and not finished. */
+export function isActive(slot: Slot | undefined): boolean {
+  return slot !== undefined && !isCompleted(slot) && slot.live.length > 0
 }
 
 /** Stops what is left of a run that has ended. The tasks stay in the history, with their logs. */
@@ -69,7 +74,7 @@ export function completedCount(service: Service, tasks: readonly Task[]): number
 }
 
 /** Returns the slot with only the tasks of the current iteration, or undefined if it has none. */
-function currentSlot({ plan, service }: ServiceWork, key: SlotKey): Slot | undefined {
+export function currentSlot({ plan, service }: ServiceWork, key: SlotKey): Slot | undefined {
   const { tasks = [] } = plan.slots.get(service.id, key) ?? {}
   return buildSlot(
     key,

@@ -14,6 +14,7 @@ import type { Plan } from '../plan.ts'
 import { isUnassigned, shouldRun, withoutStandbys } from '../task-state.ts'
 import { isDirty } from './outdated-tasks.ts'
 import { isLost, maySurviveOutage } from './slots.ts'
+import { awaitsItsSite } from '../sites/site-state.ts'
 
 /** The most nodes that a message names. */
 const NAMES_MAX = 10
@@ -28,7 +29,9 @@ export function isOutOfReach(plan: Plan, task: Task): boolean {
 }
 
 /** Whether the slot's node is down, and no other node has accepted its up-to-date successor. */
-export function awaitsItsNode(plan: Plan, service: Service, { tasks, live }: Slot): boolean {
+export function awaitsItsNode(plan: Plan, service: Service, slot: Slot): boolean {
+  if (awaitsItsSite(plan, service, slot.number)) return true
+  const { tasks, live } = slot
   const isAway = (task: Task): boolean =>
     isOutOfReach(plan, task) || (isFallback(task) && isLost(plan, task))
   const isStuck = (task: Task): boolean =>

@@ -42,6 +42,8 @@ export class ServiceSummary {
   readonly active = new Set<SlotKey>()
   /** The slots that a scale-down has chosen but could not fit in a plan. */
   surplus: readonly SlotKey[] = []
+  /** The sites whose nodes have changed since slots were last bound. Undefined stands for all. */
+  changedSites: Set<string> | undefined
   /** Exists only while tasks are being updated. */
   update: UpdateProgress | undefined
 }

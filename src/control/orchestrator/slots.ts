@@ -24,6 +24,7 @@ import { isJob, iterationOf } from './service-mode.ts'
 import { newTaskContract } from './task-contract.ts'
 import { isTakingOver } from '../../store/specs/task-handover.ts'
 import { promotedService } from './canaries.ts'
+import { siteOfSlot } from '../sites/site-slots.ts'
 
 /** Returns all slots of the service that are not being removed, ordered by number. */
 export function listSlots(plan: Plan, service: Service): Slot[] {
@@ -147,6 +148,7 @@ export function createReplicas(plan: Plan, service: Service, numbers: readonly n
   const others = newIdentifiers(plan.context.random, numbers.length - 1).map((id, position) => {
     const task = { ...first, id, slot: at(numbers, position + 1) }
     if (partition !== undefined) task.partition = { ...partition, leaseId: id }
+    if (first.site !== undefined) setSite(plan, task)
     return task
   })
   plan.createReplicas(first, others)
@@ -174,12 +176,20 @@ export function buildTask(plan: Plan, source: Service, seed: TaskSeed): Task {
   if (isJob(service.spec)) task.jobIteration = iterationOf(service)
   if (seed.predecessor !== undefined) task.predecessor = seed.predecessor.id
   if (seed.handover !== undefined) task.handover = seed.handover
+  if (service.siteSlots !== undefined) setSite(plan, task)
   setRestartCounters(plan, task, seed)
   const logDriver = defaultLogDriver(plan, service)
   if (logDriver !== undefined) task.logDriver = logDriver
   const partition = newTaskContract(plan.store, service.spec, id)
   if (partition !== undefined) task.partition = partition
   return task
+}
+
+/** The service's current label decides, even if the task is built from an earlier spec. */
+function setSite(plan: Plan, task: Writable<Task>): void {
+  const service = plan.get('services', task.serviceId)
+  const site = service && siteOfSlot(plan, service, task.slot)
+  if (site !== undefined) task.site = site
 }
 
 function defaultLogDriver({ store }: Plan, { spec }: Service): Task['logDriver'] {

@@ -18,6 +18,7 @@ import type { TaskRequirements } from '../scheduler/filters.ts'
 import { NodeUsage } from '../scheduler/node-usage.ts'
 import { measureNode } from '../scheduler/measure-node.ts'
 import { Ranking } from '../scheduler/ranking.ts'
+import { nodesAt } from '../sites/site-slots.ts'
 
 /** A replica and the node that it should move to. */
 export interface ChosenMove {
@@ -65,8 +66,7 @@ export class MoveChooser {
     this.#requirements = buildRequirements(replacement, service, plan.store)
     this.#objection = objection
     const byNode = Map.groupBy(replicas, ({ nodeId }) => nodeId)
-    this.#root = plan
-      .list('nodes')
+    this.#root = nodesAt(plan, replacement.site)
       .filter((node) => passes(STATIC_FILTERS, this.#requirements, new NodeUsage(node)))
       .map((node) => ({ node, staying: byNode.get(node.id) ?? [], arriving: 0 }))
     this.#descriptors = (replacement.spec.Placement?.Preferences ?? []).flatMap(

@@ -22,6 +22,7 @@ import { wouldFit } from '../scheduler/fit-check.ts'
 import { isUnassigned, shouldRun } from '../task-state.ts'
 import { awaitsHandover } from '../../store/specs/task-handover.ts'
 import { features } from '../../store/features.ts'
+import { isAtSite } from '../sites/site-slots.ts'
 
 /** A service that is being rebalanced, and its update settings. */
 export interface MoveContext extends ServiceContext {
@@ -94,6 +95,7 @@ function hasFailed({ plan, service, observations, settings }: MoveContext, task:
   const node = plan.get('nodes', task.nodeId)
   const constraints = service.spec.TaskTemplate.Placement?.Constraints
   if (node === undefined || !meetsConstraintExpressions(constraints, node)) return false
+  if (!isAtSite(node, task.site)) return false
   const runningMs = observations.runningSinceMs(task.id) ?? Infinity
   return observations.endedAtMs(task.id) - runningMs <= settings.monitorMs
 }

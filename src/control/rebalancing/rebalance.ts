@@ -22,7 +22,6 @@ import { FAILURE_WINDOW_MS } from '../observations.ts'
 import type { ServiceContext } from '../orchestrator/service-work.ts'
 import { settingsOf } from '../orchestrator/update-settings.ts'
 import { isDirty } from '../orchestrator/outdated-tasks.ts'
-import { replicasOf } from '../orchestrator/service-mode.ts'
 import { isServing, listSlots } from '../orchestrator/slots.ts'
 import type { Slot } from '../indexes/slot-index.ts'
 import { wouldFit } from '../scheduler/fit-check.ts'
@@ -31,6 +30,9 @@ import { PAIRED_REASON, localDataReason } from './eligibility.ts'
 import { MoveChooser, type ChosenMove } from './move-chooser.ts'
 import { advanceMove, isInProgress, maybeStartMove, type MoveContext } from './moves.ts'
 import { isAvailable } from './node-stability.ts'
+import { totalCount } from '../sites/site-counts.ts'
+import { awaitsItsSite } from '../sites/site-state.ts'
+import { at } from '../../base/assert.ts'
 
 /**
  * Maximum number of moves in a batch, whatever the parallelism, and in the status. It limits the
@@ -62,6 +64,7 @@ export function planRebalance({ plan, service: { id }, observations }: ServiceCo
   const settings = settingsOf(service.spec.UpdateConfig)
   const context = { plan, service, observations, settings }
   const slots = listSlots(plan, service)
+  const present = slots.filter(({ number }) => !awaitsItsSite(plan, service, number))
   const run = currentRun(context)
   if (run.moves.some(isInProgress)) {
     // The next batch is left to the pass that follows this write, which sees its changes.
@@ -71,8 +74,8 @@ export function planRebalance({ plan, service: { id }, observations }: ServiceCo
     const culprit = taskId === undefined ? 'moved tasks' : `task ${taskId}`
     finish(context, run, 'paused', `paused due to failure or early termination of ${culprit}`)
   } else if (!isWanted(service)) finish(context, run, 'cancelled', 'cancelled by the user')
-  else if (mustAwaitUpdate(context, slots)) wait(context, run, AWAITING_UPDATE)
-  else planBatch(context, run, slots)
+  else if (mustAwaitUpdate(context, present)) wait(context, run, AWAITING_UPDATE)
+  else planBatch(context, run, present)
 }
 
 /** Returns the status of the run in progress, or that of a run that would start now. */
@@ -113,9 +116,12 @@ function advanceMoves(
 }
 
 /** The failure action `rollback` also pauses, because each failed move has already been undone. */
-function hasTooManyFailures({ service, settings }: MoveContext, run: RebalanceStatus): boolean {
+function hasTooManyFailures(
+  { plan, service, settings }: MoveContext,
+  run: RebalanceStatus,
+): boolean {
   if (settings.failureAction === 'continue') return false
-  return run.failed / replicasOf(service.spec) > settings.maxFailureRatio
+  return run.failed / totalCount(plan.store, service) > settings.maxFailureRatio
 }
 
 function isUpdating({ updateStatus }: Service): boolean {
@@ -124,7 +130,11 @@ function isUpdating({ updateStatus }: Service): boolean {
 
 function hasOutdatedTasks({ plan, service }: MoveContext, slots: readonly Slot[]): boolean {
   if (!isAllocated(service)) return true
-  return slots.some(({ live }) => live.some((task) => isDirty(plan, service, task)))
+  return slots.some(({ number, live }) => {
+    return (
+      live.some((task) => isDirty(plan, service, task)) && !awaitsItsSite(plan, service, number)
+    )
+  })
 }
 
 /** An update never completes while a replica fits on no node, so that is not waited for. */
@@ -165,11 +175,24 @@ function planMoves(
   // A request need not wait for the replicas if none of them would move.
   if (waitingReason !== undefined && !isUnderWay(service)) return
   const objection = (node: Node) => objectionTo(context, run, { node, replacement })
-  const chooser = new MoveChooser(context, { replicas, replacement, objection })
+  // Replicas that are bound to sites are balanced within each site.
+  const choosers = [...Map.groupBy(replicas, ({ site }) => site).values()].map((atSite) => {
+    const model = replacementOf(context, at(atSite, 0))
+    return new MoveChooser(context, { replicas: atSite, replacement: model, objection })
+  })
+  const chooser = {
+    next: () =>
+      choosers
+        .values()
+        .map((each) => each.next())
+        .find(Boolean),
+  }
   const first = chooser.next()
-  if (first === undefined) finish(context, run, 'completed', resultMessage(chooser.obstacles))
+  if (first === undefined) finish(context, run, 'completed', resultMessage(choosers))
   else if (waitingReason !== undefined) wait(context, run, waitingReason)
-  else if (wouldFit(plan, service, { ...replacement, nodeId: first.nodeId })) {
+  else if (
+    wouldFit(plan, service, { ...replacementOf(context, first.task), nodeId: first.nodeId })
+  ) {
     startBatch(context, run, chooseBatch(context, first, chooser))
   } else finish(context, run, 'cancelled', 'one of its networks has no address for another task')
 }
@@ -233,7 +256,8 @@ function objectionTo(
   return isNew || stableAtMs > nowMs ? 'not yet stable' : undefined
 }
 
-function resultMessage(obstacles: ReadonlyMap<Node, string>): string {
+function resultMessage(choosers: readonly MoveChooser[]): string {
+  const obstacles = new Map(choosers.flatMap((chooser) => [...chooser.obstacles]))
   if (obstacles.size === 0) return 'balanced'
   const reasons = [...obstacles]
     .slice(0, NAMED_NODES_MAX)
@@ -246,7 +270,7 @@ function resultMessage(obstacles: ReadonlyMap<Node, string>): string {
 function chooseBatch(
   { plan, settings }: MoveContext,
   first: ChosenMove,
-  chooser: MoveChooser,
+  chooser: Pick<MoveChooser, 'next'>,
 ): ReplicaMove[] {
   const size = Math.min(settings.parallelism || MOVES_MAX, MOVES_MAX)
   const batch: ReplicaMove[] = []

@@ -30,13 +30,13 @@ export function enforceConstraints(plan: Plan, node: Node): void {
     const { nanoCpus, memoryBytes } = reservationOf(task)
     const generic = sharesResources(task) ? [] : (task.genericResources ?? [])
     if (!meetsConstraintExpressions(constraintsOf(plan, task), node)) {
-      reject(plan, task, 'assigned node no longer meets constraints')
+      evict(plan, task, 'assigned node no longer meets constraints')
     } else if (
       exceeds(reservedTotal.nanoCpus, nanoCpus, total.nanoCpus) ||
       exceeds(reservedTotal.memoryBytes, memoryBytes, total.memoryBytes) ||
       !free.has(generic)
     ) {
-      reject(plan, task, 'assigned node no longer has enough resources')
+      evict(plan, task, 'assigned node no longer has enough resources')
     } else {
       reservedTotal.nanoCpus += nanoCpus
       reservedTotal.memoryBytes += memoryBytes
@@ -69,7 +69,7 @@ function constraintsOf(plan: Plan, task: Task): readonly string[] | undefined {
  * task that takes its volumes along, because their final copy must wait for its real end. If that
  * move has already begun, it is left to stop the task.
  */
-function reject(plan: Plan, task: Task, reason: string): void {
+export function evict(plan: Plan, task: Task, reason: string): void {
   const [service, data] = [plan.get('services', task.serviceId), findSlotData(plan, task)]
   const isMovable = service !== undefined && policyOf(plan, service, data).mode === 'move'
   if (isMovable && data?.move?.phase === 'first-copy') return

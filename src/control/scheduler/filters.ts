@@ -26,10 +26,12 @@ import { meetsPlatforms } from './platforms.ts'
 import { networkPolicy } from './network-policy-filter.ts'
 import { hostPortKeys, type NodeUsage } from './node-usage.ts'
 import { userNamespace } from './remap-filter.ts'
+import { site, siteData } from './site-filters.ts'
 
 /** The requirements of a group of identical tasks, computed once per group. */
 export interface TaskRequirements extends CanaryRequirement {
   readonly task: Task
+  readonly store: StoreView
   readonly features: Features
   /** Matches no node if a constraint is invalid. */
   readonly meetsConstraints: NodeMatcher
@@ -52,13 +54,14 @@ export interface TaskRequirements extends CanaryRequirement {
 export function buildRequirements(
   task: Task,
   service: Service,
-  store: Pick<StoreView, 'cluster' | 'get'>,
+  store: StoreView,
 ): TaskRequirements {
   const { ports = [], networks = [] } = service.endpoint ?? {}
   const raisedVersion = store.cluster()?.raisedVersion ?? Number.MAX_SAFE_INTEGER
   const parsed = maybeParseConstraints(task.spec.Placement?.Constraints ?? [])
   return {
     task,
+    store,
     features: features(store),
     predatesUpgrade: service.meta.createdVersion < raisedVersion,
     meetsConstraints: parsed === undefined ? () => false : constraintMatcher(parsed),
@@ -252,6 +255,7 @@ const address: Filter = {
 
 /** Filters that depend only on the node, not on its tasks. */
 export const STATIC_FILTERS: readonly Filter[] = [
+  site,
   ready,
   executor,
   runtimeClass,
@@ -267,12 +271,14 @@ export const STATIC_FILTERS: readonly Filter[] = [
   hostAccess,
   devices,
   disk,
+  siteData,
 ]
 
 /** Filters whose result changes as tasks are assigned to the node. */
 export const LOAD_FILTERS: readonly Filter[] = [resources, hostPort, maxReplicas, address]
 
 const ALL_FILTERS: readonly Filter[] = [
+  site,
   ready,
   executor,
   runtimeClass,
@@ -289,6 +295,7 @@ const ALL_FILTERS: readonly Filter[] = [
   hostAccess,
   devices,
   disk,
+  siteData,
   hostPort,
   maxReplicas,
   address,

@@ -11,13 +11,14 @@ import { LOAD_FILTERS, buildRequirements, fitsOn, passes } from './filters.ts'
 import type { TaskRequirements } from './filters.ts'
 import { measureNode } from './measure-node.ts'
 import type { NodeUsage } from './node-usage.ts'
+import { usagesFor } from './site-filters.ts'
 
 /** Checks the tasks of one service against one state of the plan. */
 export class FitCheck {
   readonly #plan: Plan
   readonly #service: Service
-  /** Spec version → whether any node has capacity. Thousands of slots may need the answer. */
-  readonly #hasCapacity = new Map<number, boolean>()
+  /** Spec version and site → whether any node has capacity. Thousands of slots may ask. */
+  readonly #hasCapacity = new Map<string, boolean>()
 
   constructor(plan: Plan, service: Service) {
     this.#plan = plan
@@ -55,15 +56,16 @@ export class FitCheck {
 
   #anyNodeHasCapacity(requirements: TaskRequirements): boolean {
     const { allocations } = this.#plan
-    const { specVersion } = requirements.task
-    const known = this.#hasCapacity.get(specVersion)
+    const { task } = requirements
+    const key = `${task.specVersion}/${task.site ?? ''}`
+    const known = this.#hasCapacity.get(key)
     if (known !== undefined) return known
     // The nodes on which the plan stops tasks are measured as they will be once it is committed.
     const changed = [...allocations.nodeIds()].flatMap((id) => this.#usageWithout(id, []) ?? [])
-    const hasCapacity = [...changed, ...allocations.usages()].some((usage) =>
+    const hasCapacity = [...changed, ...usagesFor(this.#plan, task)].some((usage) =>
       fitsOn(requirements, usage),
     )
-    this.#hasCapacity.set(specVersion, hasCapacity)
+    this.#hasCapacity.set(key, hasCapacity)
     return hasCapacity
   }
 

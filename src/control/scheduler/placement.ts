@@ -30,6 +30,7 @@ import type { Ranking } from './ranking.ts'
 import { mayReadNodeLabels } from './template-labels.ts'
 import { awaitsHandover } from '../../store/specs/task-handover.ts'
 import { preferSameNode, usageFor, withSharedResources } from './handover-placement.ts'
+import { usagesFor } from './site-filters.ts'
 
 const NONE: readonly never[] = []
 
@@ -127,7 +128,7 @@ export class Placement {
         return
       }
       if (usage === undefined) {
-        const usages = allocations.usages().map((each) => usageFor(this.plan, task, each))
+        const usages = usagesFor(this.plan, task).map((each) => usageFor(this.plan, task, each))
         const reason = explainNoSuitableNode(requirements, usages)
         if (awaitsHandover(task)) {
           // The next task may still fit in place of its own predecessor.
@@ -205,7 +206,7 @@ export class Placement {
     const bestExcept = (nodeIds: readonly string[]): NodeUsage | undefined =>
       ranking.bestExcept([...new Set([...nodeIds, ...takenIds])])
     const names = hasLocalData(this.plan, task) ? locationOf(this.plan, task).volumes : undefined
-    const apart = names ? nodesWithoutPartners(this.plan, service, names) : NONE
+    const apart = names ? nodesWithoutPartners(this.plan, service, names, task.site) : NONE
     return (
       (apart.length > 0 ? bestExcept(apart) : undefined) ??
       (turn && bestExcept([turn.nodeId, ...(abandoned ?? [])])) ??
@@ -219,7 +220,9 @@ export class Placement {
     const absence = findAbsence(this.plan, task)
     if (absence === undefined) return NONE
     this.#returningNodes ??= this.plan.list('nodes').filter(({ status }) => status.isReturning)
-    const nodes = absence.hasData ? this.plan.list('nodes') : this.#returningNodes
+    const nodes = absence.hasData
+      ? usagesFor(this.plan, task).map(({ node }) => node)
+      : this.#returningNodes
     return nodes.filter((node) => waitsFor(node, absence)).map(({ id }) => id)
   }
 

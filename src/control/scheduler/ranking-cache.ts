@@ -7,6 +7,7 @@ import type { Observations } from '../observations.ts'
 import type { Plan } from '../plan.ts'
 import type { TaskRequirements } from './filters.ts'
 import { Ranking } from './ranking.ts'
+import { usagesFor } from './site-filters.ts'
 
 interface Cached {
   /** The service and the spec versions that the ranking is for. */
@@ -48,6 +49,7 @@ export class RankingCache {
 
   /** Returns the ranking for a group of tasks, or undefined if it must wait for a later pass. */
   get(plan: Plan, service: Service, requirements: TaskRequirements): Ranking | undefined {
+    if (requirements.task.site !== undefined) return this.#rankSite(plan, requirements)
     const { task, trial } = requirements
     const key = `${service.id}/${service.specVersion}/${task.specVersion}/${trial !== undefined}`
     // A service's other groups ignore the budget, because one pass must rank all of them.
@@ -84,11 +86,21 @@ export class RankingCache {
     this.#servedId = undefined
   }
 
-  #start(plan: Plan, key: string, requirements: TaskRequirements): Cached {
-    const { nowMs } = plan.context
-    const ranking = new Ranking(requirements, (nodeId) =>
-      this.#observations.recentFailures(nodeId, requirements.task, nowMs),
+  /** The rankings of all sites together examine each node only once, so they need no budget. */
+  #rankSite(plan: Plan, requirements: TaskRequirements): Ranking {
+    const ranking = this.#emptyRanking(plan, requirements)
+    for (const usage of usagesFor(plan, requirements.task)) ranking.update(usage)
+    return ranking
+  }
+
+  #emptyRanking({ context }: Plan, requirements: TaskRequirements): Ranking {
+    return new Ranking(requirements, (nodeId) =>
+      this.#observations.recentFailures(nodeId, requirements.task, context.nowMs),
     )
+  }
+
+  #start(plan: Plan, key: string, requirements: TaskRequirements): Cached {
+    const ranking = this.#emptyRanking(plan, requirements)
     return { key, ranking, unranked: [...plan.indexes.allocations.nodeIds()], stale: new Set() }
   }
 }

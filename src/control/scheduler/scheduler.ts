@@ -171,11 +171,13 @@ function withoutRetries(batch: Batch, earlier: Wait | undefined): Batch {
   return { ...batch, groups: [], wait: { ...earlier, handover: batch.wait.handover } }
 }
 
-/** Groups tasks by spec version, by whether they name their node, and by handover. */
+/** Groups tasks by spec version, by whether they name their node, by handover and by site. */
 function groupAlike(tasks: readonly Task[]): Task[][] {
   const groups = Map.groupBy(
     tasks,
     (task) => 4 * task.specVersion + 2 * Number(awaitsHandover(task)) + Number(task.nodeId === ''),
   )
-  return [...groups.values()]
+  return [...groups.values()].flatMap((group) =>
+    group.some(({ site }) => site) ? [...Map.groupBy(group, ({ site }) => site).values()] : [group],
+  )
 }

@@ -18,8 +18,9 @@ import { NodeUsage } from '../scheduler/node-usage.ts'
 import { isStandby, shouldRun } from '../task-state.ts'
 import { findHome, mustMove } from '../volumes/volume-placement.ts'
 import { pairedSlot } from './pair-state.ts'
+import { isAtSite } from '../sites/site-slots.ts'
 
-/** The tasks of one service are alike, apart from the nodes that have their data. */
+/** The tasks of one service are alike, apart from their sites and the nodes with their data. */
 const TASKS_PER_SERVICE = 8
 
 export function findDemands(plan: Plan): Demand[] {
@@ -27,7 +28,8 @@ export function findDemands(plan: Plan): Demand[] {
   return [...serviceIds].toSorted().flatMap((id) => {
     const service = plan.get('services', id)
     if (service === undefined || !isAllocated(service)) return []
-    const tasks = plan.pendingTasks(id).slice(0, TASKS_PER_SERVICE)
+    const bySite = Map.groupBy(plan.pendingTasks(id), ({ site }) => site)
+    const tasks = [...bySite.values()].flatMap((alike) => alike.slice(0, TASKS_PER_SERVICE))
     return tasks.map((task) => new Demand(plan, service, task))
   })
 }
@@ -86,6 +88,7 @@ export class Demand {
   /** Whether the task would fit on the node if that had exactly these standbys. */
   #fits(node: Node, standbys: readonly Task[]): boolean {
     const isOwn = (other: Task): boolean => slotKey(other) === slotKey(this.#task)
+    if (!isAtSite(node, this.#task.site)) return false
     if (!this.#allows(node.id) || standbys.some(isOwn)) return false
     if (!passes(STATIC_FILTERS, this.#requirements, new NodeUsage(node))) return false
     const usage = measureNode(

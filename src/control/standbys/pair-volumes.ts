@@ -17,6 +17,7 @@ import { allowsNode, sharersOf } from '../volumes/partners.ts'
 import { isGone, locationOn, withReportedCopies } from '../volumes/reported-volumes.ts'
 import { ownersOf } from '../volumes/shared-volumes.ts'
 import { earlierVolumes, hasLocalData, locationOf } from '../volumes/volume-records.ts'
+import { siteOfSlot } from '../sites/site-slots.ts'
 
 /**
  * Returns the records of the slot and of its jobs, as they are once the standby is the primary.
@@ -48,7 +49,10 @@ export function recordsAfterTakeover(plan: Plan, service: Service, primary: Task
       },
     )
   }
-  const jobs = sharersOf(plan, service.spec, { ...own.current, volumes: location.volumes })
+  const jobs = sharersOf(plan, service.spec, {
+    ...own,
+    current: { ...own.current, volumes: location.volumes },
+  })
   return [
     follow(own, location.volumes),
     ...jobs.map(({ record }) => follow(record, record.current.volumes)),
@@ -68,7 +72,10 @@ export function hasOtherData(record: SlotVolumes, nodeIds: readonly string[]): b
 }
 
 /** Whether the standby's node is the only one that could take a scheduled copy. */
-export function isCopiedOnlyByPair(store: StoreView, { serviceId, current }: SlotVolumes): boolean {
+export function isCopiedOnlyByPair(
+  store: StoreView,
+  { serviceId, slot, current }: SlotVolumes,
+): boolean {
   const [pair] = ownersOf(store, current.nodeId, current.volumes).flatMap(
     (owner) => findPair(store, owner) ?? [],
   )
@@ -78,7 +85,7 @@ export function isCopiedOnlyByPair(store: StoreView, { serviceId, current }: Slo
     return (
       partnerOf(pair, id) !== undefined ||
       spec.Availability === 'drain' ||
-      !allowsNode(store, service, id)
+      !allowsNode(store, service, id, siteOfSlot(store, service, slot))
     )
   })
 }

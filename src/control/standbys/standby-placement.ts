@@ -1,6 +1,6 @@
 /** Chooses the node of a standby. A standby is created on its node, and is never pending. */
 import { defined } from '../../base/assert.ts'
-import { SITE_LABEL } from '../../store/specs/node-labels.ts'
+import { siteOf } from '../../store/specs/node-labels.ts'
 import { holdsResources, slotKey, type Task, type TaskStandby } from '../../store/tables/tasks.ts'
 import { replacementSource } from '../orchestrator/earlier-spec.ts'
 import type { ServiceContext } from '../orchestrator/service-work.ts'
@@ -16,10 +16,10 @@ import { reportOf } from '../volumes/claims.ts'
 import { overlaps, ownersOf } from '../volumes/shared-volumes.ts'
 import { locationOf } from '../volumes/volume-records.ts'
 import type { Demand } from './demands.ts'
+import { usagesFor } from '../scheduler/site-filters.ts'
 
 export function isSameSite(plan: Plan, nodeId: string, otherId: string): boolean {
-  const site = (id: string): string => plan.get('nodes', id)?.spec.Labels?.[SITE_LABEL] ?? ''
-  return site(nodeId) === site(otherId)
+  return siteOf(plan.get('nodes', nodeId)) === siteOf(plan.get('nodes', otherId))
 }
 
 /** Judges nodes for the standby of one primary, against one state of the plan. */
@@ -53,7 +53,7 @@ export class StandbyPlacement {
     const { task } = this.#requirements
     const failures = (id: string): number =>
       observations.recentFailures(id, task, plan.context.nowMs)
-    const usages = plan.allocations.usages().filter(({ node }) => {
+    const usages = usagesFor(plan, task).filter(({ node }) => {
       return node.id !== this.#primary.nodeId && isSameSite(plan, node.id, this.#primary.nodeId)
     })
     return rankNodes(this.#requirements, usages, failures)

@@ -19,6 +19,7 @@ import { pairedSlot } from './pair-state.ts'
 import { StandbyPlacement } from './standby-placement.ts'
 import { mayRetire, planStandby, type UpkeepContext } from './standby-upkeep.ts'
 import { serviceOfPair } from '../orchestrator/canary-slots.ts'
+import { usagesFor } from '../scheduler/site-filters.ts'
 
 type SlotId = Pick<Task, 'serviceId' | 'slot'>
 
@@ -124,7 +125,9 @@ export class StandbyPlanner {
     const TaskTemplate = plan.decrypted({ ...task, spec: service.spec.TaskTemplate }).spec
     const delayMs = allowedStandbyDelayMs(plan.store, { ...service.spec, TaskTemplate })
     const findNode = (primary: Task): string | undefined => {
-      this.#rankedNodes += plan.allocations.nodeCount
+      this.#rankedNodes += primary.site
+        ? usagesFor(plan, primary).length
+        : plan.allocations.nodeCount
       this.#waiting.set(slotKey(primary), { serviceId: service.id, slot: primary.slot })
       return new StandbyPlacement(context, primary).bestNodeId(demands)
     }

@@ -37,6 +37,7 @@ import {
 } from './pair-state.ts'
 import { hasOtherData, ownRecord } from './pair-volumes.ts'
 import { StandbyPlacement, isSameSite } from './standby-placement.ts'
+import { isAtSite } from '../sites/site-slots.ts'
 
 /** How long a standby's node may be down before another node takes its place. */
 export const RETIRE_AFTER_MS = 5 * 60_000
@@ -141,6 +142,7 @@ function isObsolete(context: UpkeepContext, { pair, slot, standby }: PairedSlot)
   if (delayMs === undefined || isGone(plan.store, primaryNodeId) || isDrained(standbyNodeId))
     return true
   if (!isSameSite(plan, primaryNodeId, standbyNodeId)) return true
+  if (!isAtSite(plan.get('nodes', standbyNodeId), standby.site)) return true
   if (!isUp(plan, primaryNodeId)) return false
   const hasLeft = slot.live.every((task) => !isUnassigned(task) && task.nodeId !== primaryNodeId)
   if (hasLeft || isDrained(primaryNodeId)) return true

@@ -26,6 +26,7 @@ import { policyOf } from './volume-policy.ts'
 import { volumeView } from './volume-records.ts'
 import type { VolumeTrouble } from './volume-status.ts'
 import { isComposeMount } from '../../store/specs/compose-mounts.ts'
+import { onlySlot, siteOfSlot } from '../sites/site-slots.ts'
 
 /** Returns the volumes on other nodes to which a task has written what the slot's volume lacks. */
 export function divergedVolumes(store: StoreView, record: SlotVolumes): StoredVolume[] {
@@ -49,15 +50,21 @@ export function splitPartners(
   record: SlotVolumes,
 ): (Sharer & { readonly names: readonly string[] })[] {
   const { current, separate = [] } = record
-  const spec = store.get('services', record.serviceId)?.spec
-  if (spec === undefined || record.slot !== 1) return []
+  const owner = store.get('services', record.serviceId)
+  const site = owner && siteOfSlot(store, owner, record.slot)
+  if (owner === undefined || record.slot !== onlySlot(owner, site)) return []
+  const { spec } = owner
   const mounted = plainVolumeNames(spec).filter((name) => current.volumes.includes(name))
-  return partnersOf(volumeView(store), spec, mounted).flatMap(({ service, record: other }) => {
-    if (other === undefined || other.current.nodeId === current.nodeId) return []
-    const accepted = [...separate, ...(other.separate ?? [])]
-    const names = mounted.filter((n) => other.current.volumes.includes(n) && !accepted.includes(n))
-    return names.length === 0 ? [] : { service, record: other, names }
-  })
+  return partnersOf(volumeView(store), spec, mounted, site).flatMap(
+    ({ record: other, ...partner }) => {
+      if (other === undefined || other.current.nodeId === current.nodeId) return []
+      const accepted = [...separate, ...(other.separate ?? [])]
+      const names = mounted.filter(
+        (n) => other.current.volumes.includes(n) && !accepted.includes(n),
+      )
+      return names.length === 0 ? [] : { ...partner, record: other, names }
+    },
+  )
 }
 
 /** Reports a task that waits for data which its node has lost, or whose node is gone for good. */
@@ -115,7 +122,9 @@ function choiceTrouble(
   // A volume that has been restored on the slot's own node has a new ID.
   const isRestored = names.every((name) => reportOf(store, homeId, name)?.state === 'changed')
   const nodeIds = [...(isRestored ? [homeId] : []), ...holders.map(({ nodeId }) => nodeId)]
-  const nodeId = nodeIds.find((id) => allowsNode(store, service, id))
+  const nodeId = nodeIds.find((id) =>
+    allowsNode(store, service, id, siteOfSlot(store, service, record.slot)),
+  )
   const use = (id: string): string =>
     `; to continue with the data on ${hostnameOf(store, id)}: ` +
     command(`--node ${nodeReference(store, id)}`)
@@ -160,9 +169,7 @@ export function divergedTrouble(
   const [other] = divergedVolumes(store, record)
   if (other === undefined) return undefined
   // The service that has the standby reports this for its jobs too.
-  const sharers = isJob(service.spec)
-    ? sharersOf(volumeView(store), service.spec, record.current)
-    : []
+  const sharers = isJob(service.spec) ? sharersOf(volumeView(store), service.spec, record) : []
   if (sharers.some((sharer) => wantsStandby(sharer.service.spec.Labels))) return undefined
   const [here, there] = [record.current.hostname, hostnameOf(store, other.nodeId)]
   return {
@@ -185,14 +192,14 @@ export function splitTrouble(
   if (split === undefined) return undefined
   const [name, otherName] = [service.spec.Name, split.service.spec.Name]
   const { nodeId, hostname: there } = split.record.current
-  const join = (mover: string, owner: string, id: string): string =>
-    `to use the files of ${owner}, stop ${mover} and run: ` +
-    `skein service accept-volumes --node ${nodeReference(store, id)} ${mover}`
+  const join = (mover: Pick<Sharer, 'service' | 'record'>, owner: string, id: string): string =>
+    `to use the files of ${owner}, stop ${mover.service.spec.Name} and run: ` +
+    acceptCommand(mover.service, mover.record)(`--node ${nodeReference(store, id)}`)
   const options = [
     `if that is intended: skein service accept-volumes ${name}`,
-    allowsNode(store, service, nodeId) && join(name, otherName, nodeId),
+    allowsNode(store, service, nodeId) && join({ service, record }, otherName, nodeId),
     allowsNode(store, split.service, record.current.nodeId) &&
-      join(otherName, name, record.current.nodeId),
+      join(split, name, record.current.nodeId),
   ]
   return {
     reason:
@@ -202,7 +209,7 @@ export function splitTrouble(
   }
 }
 
-function acceptCommand({ spec }: Service, { slot }: SlotVolumes): (flags: string) => string {
-  const slotFlag = hasOneSlot(spec) ? '' : ` --slot ${slot}`
+function acceptCommand({ spec }: Service, { slot, site }: SlotVolumes): (flags: string) => string {
+  const slotFlag = hasOneSlot(spec) && site === undefined ? '' : ` --slot ${slot}`
   return (flags) => `skein service accept-volumes ${flags}${slotFlag} ${spec.Name}`
 }

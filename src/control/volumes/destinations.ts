@@ -21,6 +21,7 @@ import { completeCopies } from './copy-records.ts'
 import { overlaps, ownersOf, usersOf, volumesOf } from './shared-volumes.ts'
 import { formatVolumes } from './task-volumes.ts'
 import { sourceOfSlot } from '../orchestrator/earlier-spec.ts'
+import { isAtSite } from '../sites/site-slots.ts'
 
 interface Member {
   readonly requirements: TaskRequirements
@@ -91,8 +92,9 @@ export class Destinations {
 
   /** Explains why no node was chosen. */
   obstacle(usages: readonly NodeUsage[]): string {
-    const others = usages.filter(({ node }) => node.id !== this.#fromNodeId)
-    if (others.length === 0) return 'the swarm has no other node'
+    const { site } = at(this.#members, 0).requirements.task
+    const others = usages.filter(({ node }) => node.id !== this.#fromNodeId && isAtSite(node, site))
+    if (others.length === 0) return `${site ? `site ${site}` : 'the swarm'} has no other node`
     if (others.some((usage) => this.#withTasks(usage) !== undefined)) {
       return `every suitable node already uses ${formatVolumes(this.volumes)} for other data`
     }

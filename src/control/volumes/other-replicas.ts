@@ -22,6 +22,7 @@ export function nodesOfOtherReplicas(plan: Plan, task: Task): ReadonlyMap<string
     `${formatVolumes(names.filter((name) => volumes.includes(name)))} of ${task.serviceName}.${slot}`
   const records = plan.store
     .find('slotVolumes', 'serviceId', task.serviceId)
+    .filter(({ site }) => task.site === undefined || site === task.site)
     .filter(({ slot, current }) => slot !== task.slot && overlaps(current.volumes, volumes))
   const nodes = new Map<string, string>()
   for (const record of records) {

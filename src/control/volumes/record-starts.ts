@@ -32,6 +32,8 @@ import {
   locationOf,
   withCurrentLocation,
 } from './volume-records.ts'
+import { siteOfSlot } from '../sites/site-slots.ts'
+import { withSiteMark } from '../sites/site-volumes.ts'
 
 /**
  * Maximum number of records (about 500 bytes each) kept for removed services. The oldest are
@@ -82,6 +84,7 @@ function maybeRecord(plan: Plan, service: Service, tasks: readonly Task[]): bool
   const stored = plan.get('slotVolumes', id)
   // If this plan has relocated the slot, its stored tasks describe the old location.
   if (stored?.current.nodeId !== plan.store.get('slotVolumes', id)?.current.nodeId) return true
+  const site = siteOfSlot(plan, service, slot)
   const before = findSlotData(plan, task)
   let data = before
   if (active !== undefined) {
@@ -93,7 +96,7 @@ function maybeRecord(plan: Plan, service: Service, tasks: readonly Task[]): bool
   }
   if (data === undefined) return true
   const meta = stored?.meta ?? plan.newMeta()
-  const record = { ...withReleased(data, stored), id, serviceId, slot, meta }
+  const record = { ...withSiteMark(withReleased(data, stored), site), id, serviceId, slot, meta }
   return isDeepStrictEqual(record, stored) || plan.maybePut('slotVolumes', record)
 }
 
@@ -107,8 +110,9 @@ function newVolumes(plan: Plan, before: SlotData | undefined, task: Task): Start
 
 /** A service that was created again with other volumes may still return to the old ones. */
 function withReleased(data: SlotData, stored: SlotVolumes | undefined): SlotData {
-  if (stored?.serviceId !== '' || data.claims === undefined) return data
-  return withFields(data, { earlier: earlierVolumes(stored, data.current.volumes) })
+  const marked = withFields(data, { siteVolumeIds: stored?.siteVolumeIds })
+  if (stored?.serviceId !== '' || data.claims === undefined) return marked
+  return withFields(marked, { earlier: earlierVolumes(stored, data.current.volumes) })
 }
 
 /**
@@ -212,7 +216,7 @@ function leadSharers(plan: Plan, leader: Service, before: SlotData, start: Start
   if (before.current.nodeId === nodeId) return true
   const home = plan.get('nodes', before.current.nodeId)
   const isHomeFine = home !== undefined && isUsable(home) && before.isMissing !== true
-  const sharers = sharersOf(plan, leader.spec, before.current)
+  const sharers = sharersOf(plan, leader.spec, before)
   // Nothing is taken from a node that still works, except for the jobs of its last service.
   const isLast = !isJob(leader.spec) && sharers.every(({ service }) => isJob(service.spec))
   if (isHomeFine && !isLast) return true

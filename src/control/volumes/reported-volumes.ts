@@ -17,6 +17,8 @@ import { claimsOf, isNewer, reportOf, reportsNamed } from './claims.ts'
 import { withFields } from './copy-records.ts'
 import { allowsNode } from './partners.ts'
 import { ownersOf, usersOf } from './shared-volumes.ts'
+import { isAtSite } from '../sites/site-slots.ts'
+import { isForeignVolume } from '../sites/site-volumes.ts'
 
 export function locationOn(
   store: StoreView,
@@ -98,8 +100,9 @@ export function findUnclaimed(
   store: StoreView,
   service: Service,
   names: { readonly all: readonly string[]; readonly exclusive: readonly string[] },
+  site: string | undefined,
 ): SlotData | undefined {
-  const reports = names.exclusive.flatMap((name) => newestUnclaimed(store, service.id, name))
+  const reports = names.exclusive.flatMap((name) => newestUnclaimed(store, service.id, name, site))
   const eligible = reports.filter(({ nodeId }) => allowsNode(store, service, nodeId))
   const candidates = eligible.length > 0 ? eligible : reports
   const best = candidates.find((report) => !isUnchangedCopy(report)) ?? candidates[0]
@@ -122,31 +125,48 @@ export function findUnclaimed(
 /** Claims a volume that no service uses, for a slot that already has a node. */
 export function claimUnclaimed(
   store: StoreView,
-  { serviceId }: Task,
+  { serviceId, site }: Task,
   name: string,
   nodeId: string,
 ): VolumeClaim[] {
-  const reports = newestUnclaimed(store, serviceId, name)
+  const reports = newestUnclaimed(store, serviceId, name, site)
   const best = reports.find((report) => report.nodeId === nodeId) ?? reports[0]
   return best === undefined ? [] : [{ name, version: best.version }]
 }
 
 /** The most recently reported volume comes first. */
-function newestUnclaimed(store: StoreView, serviceId: string, name: string): StoredVolume[] {
+function newestUnclaimed(
+  store: StoreView,
+  serviceId: string,
+  name: string,
+  site: string | undefined,
+): StoredVolume[] {
   // A global service has no records, and uses the volume of every node.
   if (store.find('services', 'volume', name).some(({ spec }) => isGlobal(spec))) return []
   const records = store.find('slotVolumes', 'name', name).filter((record) => record.serviceId)
   const usedIds = new Set(records.flatMap(claimsOf).map(({ version }) => version?.volumeId))
-  const reports = reportsNamed(store, name).filter(({ nodeId, version }) => {
+  const reports = reportsNamed(store, name).filter((report) => {
+    const { nodeId, version } = report
     if (usedIds.has(version.volumeId) || isGone(store, nodeId)) return false
+    if (site !== undefined && !isFromSite(store, report, site)) return false
     const strangers = usersOf(store, nodeId, [name]).filter((user) => user.serviceId !== serviceId)
-    return ownersOf(store, nodeId, [name]).length === 0 && !strangers.some(shouldRun)
+    // Another site's record may still name a node on which a user has since replaced the volume.
+    const owners = ownersOf(store, nodeId, [name]).filter(
+      (owner) => !site || (owner.site ?? site) === site,
+    )
+    return owners.length === 0 && !strangers.some(shouldRun)
   })
   const isOutdated = ({ version }: StoredVolume): boolean =>
     reports.some((other) => other.state !== 'changed' && isNewer(other.version, version))
   return reports
     .filter((report) => !isOutdated(report))
     .toSorted((a, b) => rank(a) - rank(b) || b.meta.version - a.meta.version)
+}
+
+function isFromSite(store: StoreView, report: StoredVolume, site: string): boolean {
+  const { nodeId, otherNodeId = nodeId, name } = report
+  const nodes = [nodeId, otherNodeId].flatMap((id) => store.get('nodes', id) ?? [])
+  return nodes.every((node) => isAtSite(node, site)) && !isForeignVolume(store, nodeId, name)
 }
 
 function rank({ state }: StoredVolume): number {

@@ -21,6 +21,8 @@ import { replicasOf, serviceMode } from '../orchestrator/service-mode.ts'
 import { reportOf, reportsNamed } from './claims.ts'
 import { localMounts, formatVolumes } from './task-volumes.ts'
 import { findSlotData, volumeView } from './volume-records.ts'
+import { isAtSite, nodesAt, siteOfSlot } from '../sites/site-slots.ts'
+import { SITE_LABEL } from '../../store/specs/node-labels.ts'
 
 /** Nodes that a user chose for the slots of a service, instead of the saved ones. */
 interface ChosenNodes {
@@ -109,6 +111,10 @@ export function resumeService(store: StoreView, service: Service, chosen: Chosen
   const records = awaited.flatMap((saved): Action[] => {
     const { slot, volumes } = saved
     const choice = chosen.bySlot.get(slot) ?? chosen.others
+    const site = siteOfSlot(store, service, slot)
+    // A site that has closed must not hold up the others. If it returns, it finds its volumes.
+    const isClosed = site !== undefined && nodesAt(store, site).length === 0
+    if (isClosed && !byHostname.has(saved.hostname) && !chosen.bySlot.has(slot)) return []
     const candidates = choice ? [choice] : withLatestData(store, service, saved, byHostname)
     const node = pickHome(store, candidates, service, saved)
     const id = slotVolumesId(service.spec.Name, slot)
@@ -194,7 +200,13 @@ function pickHome(
     if (hostname === '') throw refusal('the backup does not record a node;')
     throw refusal(`node ${hostname} is not in this swarm; join it, or`)
   }
-  const [home, duplicate] = candidates.filter((node) => {
+  const site = siteOfSlot(store, service, saved.slot)
+  const local = candidates.filter((node) => isAtSite(node, site))
+  if (local.length === 0)
+    throw refusal(
+      `node ${name} is not at site ${site}; give it the label ${SITE_LABEL}=${site}, or`,
+    )
+  const [home, duplicate] = local.filter((node) => {
     return node.status.state === 'ready' && isEligible(store, service, node)
   })
   if (duplicate !== undefined) throw refusal(`several nodes are named ${name};`)

@@ -16,6 +16,7 @@ import { overlaps } from './shared-volumes.ts'
 import { allowsNode, hasOneSlot, othersMounting, plainVolumeNames } from './partners.ts'
 import { formatVolumes } from './task-volumes.ts'
 import { canGather } from './volume-policy.ts'
+import { PER_SITE_LABEL, isPerSite } from '../../store/specs/site-replicas.ts'
 
 /** Two services, and the names that both mount. */
 interface Pair {
@@ -29,8 +30,12 @@ export function sharingWarnings(store: StoreView, spec: ServiceSpec): string[] {
   const others = new Set(names.flatMap((name) => othersMounting(store, spec, name)))
   return [...others].flatMap(({ spec: other }) => {
     const pair = { spec, other, names: plainVolumeNames(other).filter((n) => names.includes(n)) }
-    const arePartners = features(store).volumeIdentities && hasOneSlot(spec) && hasOneSlot(other)
-    const cause = arePartners ? constraintCause(store, pair) : placementCause(store, pair)
+    const withSites = [spec, other].filter((each) => isPerSite(store, each))
+    const areSingle = features(store).volumeIdentities && hasOneSlot(spec) && hasOneSlot(other)
+    const arePartners = areSingle && withSites.length !== 1
+    let cause = arePartners ? constraintCause(store, pair) : placementCause(store, pair)
+    if (cause !== undefined && withSites.length === 1)
+      cause = `only ${withSites[0]?.Name} has the label ${PER_SITE_LABEL}`
     const split =
       `services ${spec.Name} and ${other.Name} both mount ${formatVolumes(pair.names)}, but may ` +
       `see different files, because each node has its own and ${cause}`
@@ -63,6 +68,8 @@ function constraintCause(store: StoreView, { spec, other, names }: Pair): string
   const nodes = store.list('nodes').filter(({ id }) => allowsNode(store, { spec }, id))
   if (nodes.length > 0 && !nodes.some(({ id }) => allowsNode(store, { spec: other }, id)))
     return 'no node meets the constraints of both'
+  // The rest compares the first slots, which may be at different sites.
+  if (isPerSite(store, spec)) return undefined
   const { current } = otherHome ?? {}
   if (ownHome !== undefined && current !== undefined && ownHome.current.nodeId !== current.nodeId)
     return `their data is already on nodes ${ownHome.current.hostname} and ${current.hostname}`

@@ -23,6 +23,8 @@ import { allowsNode, sharersOf } from './partners.ts'
 import { locationOn } from './reported-volumes.ts'
 import { hasStarted } from './task-volumes.ts'
 import { volumeView } from './volume-records.ts'
+import { isAtSite, onlySlot, siteOfSlot } from '../sites/site-slots.ts'
+import { isForeignVolume } from '../sites/site-volumes.ts'
 
 export interface VolumeChoice {
   /** The slots that the choice applies to. If empty, those that are waiting for their data. */
@@ -48,8 +50,11 @@ export function acceptMoves(store: StoreView, serviceId: string): Action[] {
   return writeRecords(store, records).slice(0, TRANSACTION_ACTIONS_MAX)
 }
 
-function withSharers(store: StoreView, { spec }: Service, record: SlotVolumes): SlotVolumes[] {
-  const sharers = record.slot === 1 ? sharersOf(volumeView(store), spec, record.current) : []
+function withSharers(store: StoreView, service: Service, record: SlotVolumes): SlotVolumes[] {
+  const sharers =
+    record.slot === onlySlot(service, siteOfSlot(store, service, record.slot))
+      ? sharersOf(volumeView(store), service.spec, record)
+      : []
   return [record, ...sharers.map((sharer) => sharer.record)]
 }
 
@@ -141,6 +146,17 @@ function assertCanChoose(store: StoreView, record: SlotVolumes, node: Node | und
   }
   if (node === undefined) return
   const { hostname } = node.description
+  const site = siteOfSlot(store, service, record.slot)
+  if (!isAtSite(node, site))
+    throw refusal(
+      service,
+      `slot ${record.slot} belongs to site ${site}, and node ${hostname} does not`,
+    )
+  if (
+    site !== undefined &&
+    record.current.volumes.some((name) => isForeignVolume(store, node.id, name))
+  )
+    throw refusal(service, `the data on node ${hostname} belongs to another site`)
   assertNotRenamed(store, service, record, node)
   if (!isUsable(node)) throw refusal(service, `node ${hostname} is down or drained`)
   if (!allowsNode(store, service, node.id))

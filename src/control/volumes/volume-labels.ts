@@ -83,7 +83,7 @@ export function pinAdvice(store: StoreView, spec: ServiceSpec): readonly string[
   const isSingle = serviceMode(spec) === 'replicated' && replicasOf(spec) === 1
   if (names.length === 0 || !isSingle) return []
   if (store.list('nodes').length < 2 || store.cluster()?.spec.WaitForVolumes === true) return []
-  const partners = partnersOf(volumeView(store), spec, names)
+  const partners = partnersOf(volumeView(store), spec, names, undefined)
   const specs = [spec, ...partners.map(({ service }) => service.spec)]
   if (specs.some((each) => activeLabels(each).length > 0 || wantsStandby(each.Labels))) return []
   return [

@@ -83,7 +83,7 @@ function mayLeave({ plan, service, task, data, home, policy }: Claimant): boolea
   if (policy.mode === 'pin' || home.isTemporary === true) return false
   if (home.obstacle === undefined) return data.isMissing === true
   // Without its volumes, a partner that leaves a full node would work on other files.
-  const isTied = policy.mode !== 'move' && sharersOf(plan, service.spec, data.current).length > 0
+  const isTied = policy.mode !== 'move' && sharersOf(plan, service.spec, data).length > 0
   return !(isTied && home.lacksCapacity === true)
 }
 
@@ -149,7 +149,7 @@ function startingHomes(plan: Plan, service: Service, task: Task): Home[] {
 
 /** Returns the node on which a partner is about to create the volume. */
 function partnerHome(plan: Plan, service: Service, task: Task): Home | undefined {
-  const partners = partnersOf(plan, service.spec, locationOf(plan, task).volumes)
+  const partners = partnersOf(plan, service.spec, locationOf(plan, task).volumes, task.site)
   const homes = partners
     .flatMap((partner) => placedTasks(plan, partner))
     .map(({ nodeId }) => homeAt(plan, service, task, locationOf(plan, { ...task, nodeId })))
@@ -158,7 +158,8 @@ function partnerHome(plan: Plan, service: Service, task: Task): Home | undefined
   if (home !== undefined || first === undefined) return home
   // Once the partner has a record, its volumes can move to a node that suits both.
   const specs = [service, ...partners.map((partner) => partner.service)].map(({ spec }) => spec)
-  if (allowsNode(plan, service, first.nodeId) || !canGather(plan.store, specs)) return undefined
+  if (allowsNode(plan, service, first.nodeId) || !canGather(plan.store, specs, task.site))
+    return undefined
   const volumes = formatVolumes(first.volumes)
   return {
     ...first,
@@ -166,8 +167,8 @@ function partnerHome(plan: Plan, service: Service, task: Task): Home | undefined
   }
 }
 
-function placedTasks(plan: Plan, { service }: Partner): Task[] {
-  const live = plan.slots.get(service.id, 1)?.live ?? []
+function placedTasks(plan: Plan, { service, slot }: Partner): Task[] {
+  const live = plan.slots.get(service.id, slot)?.live ?? []
   return live.filter((task) => !isUnassigned(task) && !isLost(plan, task))
 }
 
@@ -178,9 +179,9 @@ function placedTasks(plan: Plan, { service }: Partner): Task[] {
 function followPartner(slot: Claimant): Home | undefined {
   const { plan, service, data, home } = slot
   const hasCopy = newestUsableCopy(slot) !== undefined
-  for (const sharer of sharersOf(plan, service.spec, data.current)) {
+  for (const sharer of sharersOf(plan, service.spec, data)) {
     const placed = placedTasks(plan, sharer).find(({ nodeId }) => nodeId !== home.nodeId)
-    const pending = plan.slots.get(sharer.service.id, 1)?.live.findLast(isPending)
+    const pending = plan.slots.get(sharer.service.id, sharer.slot)?.live.findLast(isPending)
     const copy =
       hasCopy || !sharer.record.copies ? undefined : pending && findFailover(plan, pending)
     const nextNodeId = placed?.nodeId ?? copy?.nodeId
@@ -216,7 +217,7 @@ function newestUsableCopy({ plan, service, task, data, policy }: Claimant): Home
   if ((policy.mode === 'move' && canMove) || startsAfresh(data)) return undefined
   const checkedId = data.move?.phase === 'checked' ? data.move.toNodeId : undefined
   const oldestMs = Date.parse(plan.context.at) - policy.maxCopyAgeMs
-  const sharers = sharersOf(plan, service.spec, data.current)
+  const sharers = sharersOf(plan, service.spec, data)
   const rank = ({ nodeId }: { readonly nodeId: string }): number => {
     if (nodeId === checkedId) return 0
     return sharers.every((sharer) => allowsNode(plan, sharer.service, nodeId)) ? 1 : 2

@@ -22,6 +22,7 @@ import { isUsable } from '../orchestrator/slots.ts'
 import { startsAfresh } from './claims.ts'
 import { allowsNode, partnersOf, sharersOf, type RecordView } from './partners.ts'
 import { isCopyable } from './task-volumes.ts'
+import { nodesAt } from '../sites/site-slots.ts'
 
 export interface VolumePolicy {
   readonly mode: 'pin' | 'move' | 'default'
@@ -41,16 +42,19 @@ const UNBOUND: VolumePolicy = {
   maxCopyAgeMs: Infinity,
 }
 
+const NOWHERE = { nodeId: '', volumes: [] }
+
 export function policyOf(
   view: RecordView,
   service: Service,
   data: SlotData | undefined,
 ): VolumePolicy {
   if (data !== undefined && startsAfresh(data)) return UNBOUND
-  const { nodeId = '', volumes = [] } = data?.current ?? {}
-  const members = [{ service, record: data }, ...sharersOf(view, service.spec, { nodeId, volumes })]
+  const { current, site } = data ?? { current: NOWHERE }
+  const { nodeId, volumes } = current
+  const members = [{ service, record: data }, ...(data ? sharersOf(view, service.spec, data) : [])]
   // A restored partner has no record until it is resumed.
-  const held = partnersOf(view, service.spec, volumes).filter((partner) => {
+  const held = partnersOf(view, service.spec, volumes, site).filter((partner) => {
     return partner.service.awaitedVolumes !== undefined
   })
   const specs = [...members, ...held].map((member) => member.service.spec)
@@ -117,13 +121,14 @@ function mustGather(
   return canGather(
     view.store,
     members.map(({ service }) => service.spec),
+    members[0]?.record?.site,
   )
 }
 
 /** Whether the services' volumes can be moved to a node that meets the constraints of all. */
-export function canGather(store: StoreView, specs: readonly ServiceSpec[]): boolean {
+export function canGather(store: StoreView, specs: readonly ServiceSpec[], site?: string): boolean {
   if (!specs.every(({ TaskTemplate }) => isCopyable(TaskTemplate))) return false
-  return store.list('nodes').some((node) => {
+  return nodesAt(store, site).some((node) => {
     return isUsable(node) && specs.every((spec) => allowsNode(store, { spec }, node.id))
   })
 }

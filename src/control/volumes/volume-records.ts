@@ -33,6 +33,8 @@ import {
 } from './reported-volumes.ts'
 import { overlaps } from './shared-volumes.ts'
 import { PER_NODE, hasStarted, persistentMounts, localMounts, volumeNames } from './task-volumes.ts'
+import { onlySlot } from '../sites/site-slots.ts'
+import { withSiteMark } from '../sites/site-volumes.ts'
 
 /**
  * Maximum number of abandoned locations per slot. Once the list is full, each new location replaces
@@ -84,7 +86,7 @@ export function findSlotData(view: VolumeView, task: Task): SlotData | undefined
   const isSame = own !== undefined && overlaps(names, own.current.volumes)
   const found = isSame ? undefined : otherData(view, task, names, own)
   const data = found === undefined ? own : switchTo(found, own)
-  return data && withKnownClaims(view, task, data, names)
+  return data && withSiteMark(withKnownClaims(view, task, data, names), task.site)
 }
 
 function ownData(view: VolumeView, task: Task): SlotData | undefined {
@@ -161,7 +163,12 @@ function otherData(
   if (own === undefined && !isUnassigned(task)) return undefined
   // An earlier task that was rejected has found nothing, and may have left an empty volume.
   if (own === undefined && view.tasksOfSlot(task).some(startedVolumesOf)) return undefined
-  return findUnclaimed(store, service, { all: names, exclusive: exclusiveNames(view, task) })
+  return findUnclaimed(
+    store,
+    service,
+    { all: names, exclusive: exclusiveNames(view, task) },
+    task.site,
+  )
 }
 
 /** Replicas that all use one name have no way to tell which of its volumes is whose. */
@@ -176,9 +183,9 @@ function exclusiveNames(view: VolumeView, task: Task): readonly string[] {
 
 /** Returns the records of the task's partners that use any of the names. */
 function partnerRecords(view: VolumeView, task: Task, names: readonly string[]): SlotVolumes[] {
-  const spec = view.get('services', task.serviceId)?.spec
-  if (spec === undefined || task.slot !== 1) return []
-  return partnersOf(view, spec, names)
+  const service = view.get('services', task.serviceId)
+  if (service === undefined || task.slot !== onlySlot(service, task.site)) return []
+  return partnersOf(view, service.spec, names, task.site)
     .flatMap(({ record }) => record ?? [])
     .filter(({ current }) => overlaps(current.volumes, names))
 }

@@ -54,7 +54,7 @@ export function idleNotice(
 ): VolumeTrouble | undefined {
   if (!isJob(spec)) return undefined
   const noticeOf = (data: SlotVolumes) => dataNotice(store, data, data.current.nodeId)
-  const isReported = sharersOf(volumeView(store), spec, record.current).some((sharer) => {
+  const isReported = sharersOf(volumeView(store), spec, record).some((sharer) => {
     return (
       serviceMode(sharer.service.spec) === 'replicated' &&
       replicasOf(sharer.service.spec) > 0 &&

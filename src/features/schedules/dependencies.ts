@@ -6,7 +6,7 @@ import type { ClockAndLog } from '../../base/components.ts'
 import { deadline, rejectOnAbort } from '../../base/deadline.ts'
 import { isSwarmError } from '../../base/errors.ts'
 import { serviceCounts } from '../../control/commands/commands.ts'
-import { isGlobal, isJob, jobSize, replicasOf } from '../../control/orchestrator/service-mode.ts'
+import { isGlobal, isJob, replicasOf } from '../../control/orchestrator/service-mode.ts'
 import { isDirty } from '../../control/orchestrator/outdated-tasks.ts'
 import { isLost } from '../../control/orchestrator/slots.ts'
 import { byAge, shouldRun } from '../../control/task-state.ts'
@@ -18,6 +18,7 @@ import type { Service } from '../../store/tables/services.ts'
 import { isTerminal, type Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { shownTasks } from '../../store/specs/standby.ts'
+import { totalCount } from '../../control/sites/site-counts.ts'
 
 /** Other jobs are not planned while the leader waits for an answer. */
 const ANSWER_TIMEOUT_MS = 5_000
@@ -82,7 +83,7 @@ function hasCompleted(store: StoreView, service: Service): boolean {
   if (isJob(spec))
     return isGlobal(spec)
       ? completedTasks > 0 && desiredTasks === 0
-      : completedTasks >= jobSize(spec).completions
+      : completedTasks >= totalCount(store, service)
   const tasks = store.find('tasks', 'serviceId', service.id).toSorted(byAge)
   const results = tasks.filter((task) => isTerminal(task.status.state))
   const latest = [...new Map(results.map((task) => [slotKeyOf(task), task])).values()]

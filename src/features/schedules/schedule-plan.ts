@@ -20,6 +20,11 @@ import { slotKeyOf, type SlotKey } from '../../control/indexes/slot-index.ts'
 import { isEligible } from '../../control/orchestrator/global.ts'
 import { isGlobal, iterationOf, jobSize } from '../../control/orchestrator/service-mode.ts'
 import { byAge, shouldRun } from '../../control/task-state.ts'
+import { slotsAt } from '../../control/sites/site-slots.ts'
+import { awaitsItsSite } from '../../control/sites/site-state.ts'
+import { siteCensus, type SiteCensus } from '../../control/sites/site-counts.ts'
+import { pluralise } from '../../base/wording.ts'
+import { isTerminal } from '../../store/tables/tasks.ts'
 
 /** An earlier time predates this release, so it comes from a clock that has not been set. */
 const PLAUSIBLE_FROM_MS = Date.UTC(2025, 0, 1)
@@ -168,27 +173,51 @@ function runOutcome(
   service: Service,
 ): Pick<JobRun, 'state' | 'message'> | undefined {
   const all = store.find('tasks', 'serviceId', service.id)
-  const tasks = all.filter(({ jobIteration }) => jobIteration === iterationOf(service))
+  // Like a global job's run, a run does not wait for a place where nothing can run.
+  const tasks = all.filter(({ jobIteration, slot, status }) => {
+    if (jobIteration !== iterationOf(service)) return false
+    return isTerminal(status.state) || !awaitsItsSite(store, service, slot)
+  })
   // A replicated job's task on a lost node is about to be replaced. A global job's never is.
   const isUnfinished = (task: Task): boolean =>
     shouldRun(task) && !(isGlobal(service.spec) && isLost(store, task))
   if (tasks.some(isUnfinished)) return undefined
   const slots = Map.groupBy(tasks, slotKeyOf)
-  if (!expectedSlots(store, service).every((key) => slots.has(key))) return undefined
+  const census = siteCensus(store, service)
+  if (!expectedSlots(store, service, census).every((key) => slots.has(key))) return undefined
+  const note = census && skippedNote(census)
   if (slots.size === 0) {
     const message = isGlobal(service.spec) ? 'no node is eligible' : 'the job has 0 replicas'
-    return { state: 'failed', message }
+    return { state: 'failed', message: note ?? message }
   }
   const failures = [...slots.values()]
     .filter((slot) => !slot.some(({ status }) => status.state === 'complete'))
     .flatMap((slot) => slot.toSorted(byAge).slice(-1))
   const [first] = failures
-  if (first === undefined) return { state: 'completed' }
+  if (first === undefined) return { state: 'completed', ...(note && { message: note }) }
   const count = slots.size === 1 ? '' : `${failures.length} of ${slots.size} tasks failed; `
   return { state: 'failed', message: count + describeFailure(store, first) }
 }
 
-function expectedSlots(store: StoreView, service: Service): readonly SlotKey[] {
+function skippedNote({ sites, unavailable }: SiteCensus): string | undefined {
+  if (sites.length === 0) return 'no site has a suitable node'
+  if (unavailable.length === 0) return undefined
+  return `${unavailable.length} of ${pluralise(sites.length, 'site')} could not be reached`
+}
+
+function expectedSlots(
+  store: StoreView,
+  service: Service,
+  census: SiteCensus | undefined,
+): readonly SlotKey[] {
+  if (census !== undefined) {
+    const sites = census.sites.filter((site) => !census.unavailable.includes(site))
+    // Slot 0 never appears, and stands for one that has yet to be bound.
+    return sites.flatMap((site) => {
+      const slots = slotsAt(store, service, site)
+      return slots.length < census.perSite ? [0] : slots
+    })
+  }
   if (!isGlobal(service.spec)) {
     return Array.from({ length: jobSize(service.spec).completions }, (_, index) => index + 1)
   }

@@ -12,6 +12,10 @@ import type { ApiComponents } from '../../api/components.ts'
 import type { CopyLineJson } from './api-types.ts'
 import type { CopyProgress, CopyRequest, CopyResult, VolumeCopier } from './interfaces.ts'
 import type { CopierComponents } from './interfaces.ts'
+import { isAtSite } from '../../control/sites/site-slots.ts'
+import { sitesOfVolume } from '../../control/sites/site-volumes.ts'
+import { type StoreView } from '../../store/view.ts'
+import { hostnameOf } from '../../control/volumes/move-text.ts'
 
 /** An interrupted copy is retried for this long, or longer if data arrives. */
 const RESUME_TIMEOUT_MS = 5 * 60_000
@@ -62,7 +66,27 @@ function parseRequest(
   if (existing === undefined)
     throw new SwarmError('INVALID_ARGUMENT', 'copy: "existing" must be refuse, keep or replace')
   const nodes = { fromNodeId: nodeIdOf('from'), toNodeId: nodeIdOf('to') }
-  return { ...nodes, volumes: [parameter(request, 'name')], existing, containers: 'pause' }
+  const name = parameter(request, 'name')
+  assertStaysAtSite(store, name, nodes)
+  return { ...nodes, volumes: [name], existing, containers: 'pause' }
+}
+
+/** @throws FAILED_PRECONDITION if a site's data would leave it, or be replaced from outside */
+function assertStaysAtSite(
+  store: StoreView,
+  name: string,
+  { fromNodeId, toNodeId }: Pick<CopyRequest, 'fromNodeId' | 'toNodeId'>,
+): void {
+  const sitesOn = (nodeId: string): string[] => sitesOfVolume(store, nodeId, name).filter(Boolean)
+  const [[source], [replaced]] = [sitesOn(fromNodeId), sitesOn(toNodeId)]
+  const nodeId = source === undefined ? fromNodeId : toNodeId
+  const site = source ?? replaced
+  if (isAtSite(store.get('nodes', nodeId), site)) return
+  throw new SwarmError(
+    'FAILED_PRECONDITION',
+    `volume ${name}: its data belongs to site ${site}, and node ${hostnameOf(store, nodeId)} is not ` +
+      'there; to transfer the files as a new volume, use skein volume backup and skein volume restore',
+  )
 }
 
 /** A copy that cannot even begin fails immediately. */

@@ -45,7 +45,7 @@ export async function planHostBinds(
       if (anchors.size > 0) {
         const isNew = anchor(draft, bind, { anchors, nodes })
         if (creates === false) required.push(bind)
-        else if (isNew && !draft.isGlobal(service)) preferred.push(bind)
+        else if (isNew && !draft.isEverywhere(service)) preferred.push(bind)
       } else if (creates !== true && !maybeMakeOptional(draft, bind, nodes)) required.push(bind)
     }
     placeService(draft, service, { required, preferred, nodes })
@@ -118,7 +118,7 @@ function anchor(
     draft.refuse(bind, `${path} has disappeared from ${names}; ${advice}`)
   }
   const creation = 'A missing directory is created the first time only.'
-  if (draft.isGlobal(service)) draft.notices.add(`${path}: a path on each node. ${creation}`)
+  if (draft.isEverywhere(service)) draft.notices.add(`${path}: a path on each node. ${creation}`)
   else if (homes.length > 0)
     draft.notices.add(`${path}: a path on ${names}, where ${service} stays.`)
   else

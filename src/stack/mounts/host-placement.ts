@@ -83,7 +83,7 @@ export function placeService(draft: StackDraft, service: string, needs: PathNeed
     if (nodes.some(({ id }) => writingIds.includes(id))) return !writingIds.includes(node.id)
     if (deployed?.Placement?.Constraints?.includes(exclusion(node)))
       return node.missing?.length !== 0
-    return node.missing ? unsuitable.includes(node) : isScarce && !draft.isGlobal(service)
+    return node.missing ? unsuitable.includes(node) : isScarce && !draft.isEverywhere(service)
   })
   const remaining = nodes.filter(
     (node) => !excluded.includes(node) && !lacking(needed).includes(node),

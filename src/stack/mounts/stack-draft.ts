@@ -12,6 +12,7 @@ import { PIN, VOLUMES_LABEL } from '../../store/specs/service-labels.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
 import type { Content } from './archives.ts'
 import type { TaskJson } from '../../api/services/task-json.ts'
+import { PER_SITE_LABEL } from '../../store/specs/site-replicas.ts'
 
 /** A secret's name has at most 64 characters, including the hash, the part and the version. */
 const READABLE_LENGTH_MAX = 44
@@ -93,13 +94,19 @@ export class StackDraft {
     return this.service(service).deploy?.mode?.startsWith('global') === true
   }
 
+  /** Whether the service has tasks on every node or at every site, so that no node is its home. */
+  isEverywhere(service: string): boolean {
+    const { labels } = this.service(service).deploy ?? {}
+    return this.isGlobal(service) || labels?.[PER_SITE_LABEL] !== undefined
+  }
+
   isJob(service: string): boolean {
     return this.service(service).deploy?.mode?.endsWith('-job') === true
   }
 
   hasOneTask(service: string): boolean {
     const { deploy, scale = 1 } = this.service(service)
-    return !this.isGlobal(service) && (deploy?.replicas ?? scale) <= 1
+    return !this.isEverywhere(service) && (deploy?.replicas ?? scale) <= 1
   }
 
   /** Returns what the service runs now, if it has been deployed. */

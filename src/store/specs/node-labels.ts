@@ -1,7 +1,6 @@
 /** The node labels that Skein itself interprets. */
 import { isIP } from 'node:net'
-import type { Node } from '../tables/nodes.ts'
-import { CHECK_ADDRESSES_LABEL } from './standby.ts'
+import type { NodeSpec } from './spec.ts'
 
 /**
  * The value `metered` means that traffic to and from the node costs money, so idle traffic is
@@ -16,28 +15,31 @@ export const SITE_LABEL = 'skein.site'
 /** The value `candidate` lets the leader promote the node (`manager-target.ts`). */
 export const MANAGER_LABEL = 'skein.manager'
 export const CANDIDATE = 'candidate'
+/** A node label with the IP addresses that prove to a standby that it is on its network. */
+export const CHECK_ADDRESSES_LABEL = 'skein.standby.check-addresses'
+
+interface Labelled {
+  readonly spec: NodeSpec
+}
 
 /** A node that a user demotes stops being a candidate, or the leader would promote it again. */
-export function demotedSpec(spec: Node['spec']): Node['spec'] {
+export function demotedSpec(spec: NodeSpec): NodeSpec {
   const { [MANAGER_LABEL]: value, ...Labels } = spec.Labels ?? {}
   return { ...spec, Role: 'worker', ...(value === CANDIDATE && { Labels }) }
 }
 
 /** Whether traffic to and from `node` costs money. */
-export function isMetered({ spec }: Pick<Node, 'spec'>): boolean {
+export function isMetered({ spec }: Labelled): boolean {
   return spec.Labels?.[LINK_LABEL] === METERED
 }
 
 /** The name of a node's site, or '' if the node has none or is unknown. */
-export function siteOf(node: Pick<Node, 'spec'> | undefined): string {
+export function siteOf(node: Labelled | undefined): string {
   return node?.spec.Labels?.[SITE_LABEL] ?? ''
 }
 
 /** A task that is bound to a site still belongs to it after its node has been relabelled. */
-export function siteOfTask(
-  task: { readonly site?: string },
-  node: Pick<Node, 'spec'> | undefined,
-): string {
+export function siteOfTask(task: { readonly site?: string }, node: Labelled | undefined): string {
   return task.site ?? siteOf(node)
 }
 

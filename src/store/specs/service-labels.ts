@@ -34,6 +34,7 @@ import {
   parseFailoverMs,
 } from './volume-failover.ts'
 import { STANDBY_LABEL, STANDBY_VALUES, parseStandby } from './standby.ts'
+import { PER_SITE_LABEL, PER_SITE_VALUES, parsePerSite } from './site-replicas.ts'
 
 /**
  * With the value `client-ip`, a client is always sent to the same replica, whichever node it
@@ -222,6 +223,12 @@ export const SERVICE_LABELS: ReadonlyMap<string, LabelRule> = new Map([
     'portAddresses',
   ),
   row(REBALANCE_LABEL, 'Moves replicas to nodes that join or return.', ON_OR_OFF, 'rebalancing'),
+  row(
+    PER_SITE_LABEL,
+    'Runs this many replicas at each site.',
+    accepting((value) => parsePerSite(value) !== undefined, PER_SITE_VALUES),
+    'siteReplicas',
+  ),
   row(
     RUNTIME_LABEL,
     'Runs the tasks with this runtime, on nodes that offer it.',

@@ -11,9 +11,6 @@ import type { Labels } from './spec.ts'
 
 export const STANDBY_LABEL = 'skein.standby'
 
-/** A node label with the IP addresses that prove to a standby that it is on its network. */
-export const CHECK_ADDRESSES_LABEL = 'skein.standby.check-addresses'
-
 const DELAY_DEFAULT_MS = 30_000
 /** A shorter delay could not tell a late heartbeat from a death. */
 const DELAY_MIN_MS = 3_000

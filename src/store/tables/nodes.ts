@@ -16,6 +16,7 @@ import type { NodeSpec } from '../specs/spec.ts'
 import { withSpecVersion } from '../specs/spec-version.ts'
 import type { StoredObject, TableDefinition, TableWrites } from '../table-definition.ts'
 import type { Limitation } from './node-limitations.ts'
+import { siteOf } from '../specs/node-labels.ts'
 
 /** The status message of a node that is down because it announced that it is leaving. */
 export const LEFT_MESSAGE = 'left the swarm'
@@ -193,10 +194,12 @@ export const nodeDescription = fields({
   identityProblem: maybe(text),
 })
 
-export const nodes: TableDefinition<Node, 'name' | 'peerId' | 'port'> = {
+export const nodes: TableDefinition<Node, 'name' | 'peerId' | 'port' | 'site'> = {
   indexes: {
     name: (node) => node.spec.Name ?? node.description.hostname,
     peerId: (node) => node.peerId,
+    // The table's shape does not check the labels.
+    site: (node) => [siteOf(node)].filter((site) => typeof site === 'string' && site !== ''),
     /** The ports that the node's daemon listens on, such as `tcp/2377`. */
     port: (node) => node.addresses.flatMap((address) => /\/(tcp\/\d+)$/.exec(address)?.[1] ?? []),
   },

@@ -50,6 +50,12 @@ export interface CanaryPhase {
   readonly sinceIndex: number
 }
 
+/** The slots that are bound to a site. If it needs fewer, it runs the first ones. */
+export interface SiteSlots {
+  readonly site: string
+  readonly slots: readonly number[]
+}
+
 /** A service: its spec, its allocated resources, and the progress of its update. */
 export interface Service extends StoredObject {
   readonly spec: ServiceSpec
@@ -105,6 +111,11 @@ export interface Service extends StoredObject {
    * Present while a restored service waits for its data (`control/volumes/restored-volumes.ts`).
    */
   readonly awaitedVolumes?: readonly SavedVolumes[]
+  /**
+   * It only grows, and applies while the spec has the label `skein.replicas-per-site`. Requires the
+   * `siteReplicas` feature.
+   */
+  readonly siteSlots?: readonly SiteSlots[]
   /**
    * When a user requested a rebalance (RFC 3339). The leader removes it when that rebalance ends.
    * Requires the `rebalancing` feature, as does `rebalanceStatus`.
@@ -194,6 +205,7 @@ export const services: TableDefinition<Service, 'name' | 'port' | 'volume'> = {
     jobStatus: maybe(fields({ iteration: natural, lastExecution: text })),
     scheduleStatus,
     awaitedVolumes: maybe(listOf(fields({ slot: natural, hostname: text, volumes: listOf(text) }))),
+    siteSlots: maybe(listOf(fields({ site: text, slots: listOf(natural) }))),
     rebalanceRequest: maybe(text),
     rebalanceStatus,
     canary: maybe(fields({ state: oneOf(CANARY_STATES), sinceIndex: natural })),

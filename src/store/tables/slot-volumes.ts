@@ -113,6 +113,10 @@ export interface SlotVolumes extends StoredObject {
   readonly isNodeRevoked?: true
   /** The names that a user has accepted to be other volumes than those of the slot's partners. */
   readonly separate?: readonly string[]
+  /** The site that the slot is bound to. Requires `siteReplicas`, as does the next field. */
+  readonly site?: string
+  /** The IDs of the volumes that the slot has used at its site, wherever they are now. */
+  readonly siteVolumeIds?: readonly string[]
 }
 
 /** A record without the slot that it belongs to. */
@@ -162,6 +166,8 @@ export const slotVolumes: TableDefinition<SlotVolumes, Index> = {
     replaced: maybe(listOf(text)),
     dismissedBranches: maybe(listOf(text)),
     separate: maybe(listOf(text)),
+    site: maybe(text),
+    siteVolumeIds: maybe(listOf(text)),
   }),
 }
 

@@ -12,6 +12,7 @@ import { printRows, type Row } from '../../output/table.ts'
 import { isRunInProgress } from '../../../api/problems/schedule-problems.ts'
 import { INSPECT_FLAGS, PRETTY_FLAG, inspectAll } from '../inspect.ts'
 import type { ServiceJson } from '../../../api/services/service-json.ts'
+import { pluralise } from '../../../base/wording.ts'
 
 export const list: Command = {
   usage: '[OPTIONS]',
@@ -100,11 +101,18 @@ function completedText({ Spec: { Mode: mode }, ServiceStatus: status }: ServiceJ
   return ` (${completed}/${total === 0 ? concurrent : total} completed)`
 }
 
+function sitesText({ SkeinSites: sites }: ServiceJson): string {
+  if (sites === undefined) return ''
+  const { length } = sites.Unavailable
+  const unavailable = length === 0 ? '' : `, ${pluralise(length, 'site')} unavailable`
+  return ` (${sites.ReplicasPerSite} per site${unavailable})`
+}
+
 function replicasText(service: ServiceJson): string {
   const status = service.ServiceStatus
   const counts = `${status?.RunningTasks ?? 0}/${status?.DesiredTasks ?? 0}`
   const unknown = status?.SkeinUnknownTasks ? ` (${status.SkeinUnknownTasks} unknown)` : ''
-  const text = `${counts}${unknown}${completedText(service)}`
+  const text = `${counts}${unknown}${completedText(service)}${sitesText(service)}`
   const maxPerNode = service.Spec.TaskTemplate.Placement?.MaxReplicas ?? 0
   return maxPerNode > 0 ? `${text} (max ${maxPerNode} per node)` : text
 }

@@ -5,7 +5,6 @@ import type { SlotVolumes } from '../../../store/tables/slot-volumes.ts'
 import { lacksData, slotKey } from '../../../store/tables/tasks.ts'
 import type { StoreView } from '../../../store/view.ts'
 import { isUsable } from '../../orchestrator/slots.ts'
-import { meetsConstraintExpressions } from '../../scheduler/constraints.ts'
 import { parseCron, type NextTime } from '../../../formats/cron.ts'
 import { isCopiedOnlyByPair } from '../../standbys/pair-volumes.ts'
 import { isUnassigned, shouldRun, withoutStandbys } from '../../task-state.ts'
@@ -14,6 +13,8 @@ import { completeCopies, watchedCopies, type Route } from '../copy-records.ts'
 import { readySteps, type MoveStep } from '../move-steps.ts'
 import { sharingGroups, volumesOf } from '../shared-volumes.ts'
 import { persistentMounts } from '../task-volumes.ts'
+import { siteOfSlot } from '../../sites/site-slots.ts'
+import { allowsNode } from '../partners.ts'
 
 /** A copy whose time is further in the future than this was recorded under a wrong clock. */
 const CLOCK_SKEW_MS = 60_000
@@ -93,7 +94,8 @@ function wantsCopies(store: StoreView, record: SlotVolumes): boolean {
  * A copy that has failed stays due, because only a successful one clears the error.
  */
 function copyTimes(store: StoreView, record: SlotVolumes, wallMs: number) {
-  const spec = store.get('services', record.serviceId)?.spec
+  const service = store.get('services', record.serviceId)
+  const spec = service?.spec
   const expression = copySchedule(spec?.Labels) ?? ''
   const parsed = parseCron({ expression, timezone: 'UTC' })
   // The API refuses an invalid expression, and the first copy is worth making even without one.
@@ -101,7 +103,7 @@ function copyTimes(store: StoreView, record: SlotVolumes, wallMs: number) {
   const newest = completeCopies(record).find(({ nodeId }) => {
     const node = store.get('nodes', nodeId)
     if (node === undefined || node.spec.Availability === 'drain') return false
-    return meetsConstraintExpressions(spec?.TaskTemplate.Placement?.Constraints, node)
+    return service && allowsNode(store, service, nodeId, siteOfSlot(store, service, record.slot))
   })
   const isValid = newest !== undefined && newest.takenMs <= wallMs + CLOCK_SKEW_MS
   const upcomingMs = next(wallMs)

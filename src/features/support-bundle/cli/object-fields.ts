@@ -1,9 +1,13 @@
 /** The fields of Docker's objects that a bundle includes. */
 import { FLOATING_LABEL } from '../../../store/specs/floating-label.ts'
-import { LINK_LABEL, MANAGER_LABEL, SITE_LABEL } from '../../../store/specs/node-labels.ts'
+import {
+  LINK_LABEL,
+  MANAGER_LABEL,
+  SITE_LABEL,
+  CHECK_ADDRESSES_LABEL,
+} from '../../../store/specs/node-labels.ts'
 import { SERVICE_LABELS } from '../../../store/specs/service-labels.ts'
 import { STACK_LABEL } from '../../../store/specs/spec.ts'
-import { CHECK_ADDRESSES_LABEL } from '../../../store/specs/standby.ts'
 import { entries, fields, hidden, scalar, strings, type AllowList } from './allow-list.ts'
 
 const OWN_LABELS: ReadonlySet<string> = new Set([
@@ -135,6 +139,7 @@ export const SERVICE = fields(META, {
   JobStatus: fields('LastExecution', { JobIteration: Version }),
   SkeinHold: fields('Reason Advice'),
   SkeinOutstanding: fields('NodeIDs Message'),
+  SkeinSites: fields('ReplicasPerSite Sites Unavailable Message'),
   SkeinRebalance: fields('RequestedAt State Message Moved Failed StartedAt CompletedAt'),
   SkeinBackups: fields('Node Volumes LastSnapshot LastTime NextTime Error'),
   SkeinSchedule: fields('Expression Timezone NextRun QueuedRun Obstacle', {

@@ -37,6 +37,7 @@ const HEADLINES: Readonly<Record<ProblemKind, Headline> & Record<string, Headlin
   'upgrade-stopped': (upgrade) => `The ${upgrade} has stopped`,
   'volume-missing': (service) => `The data of ${service} is missing`,
   'volume-diverged': (service) => `Another node has writes that ${service} lacks`,
+  'volume-off-site': (service) => `Service ${service} has data on a node that has left its site`,
   'volume-split': (service) => `Service ${service} does not see the files of a shared volume`,
   'volume-moved': (service) => `Service ${service} has moved without its latest data`,
   'volume-move-stuck': (service) => `The volumes of ${service} cannot be moved`,

@@ -1,0 +1,40 @@
+/**
+ * Checks that slots and data stay at their sites. It judges data by the writes on the fake disks,
+ * and never by the records on which the swarm relies.
+ */
+import { ok } from 'node:assert'
+import { siteOf } from '../../store/specs/node-labels.ts'
+import type { Task } from '../../store/tables/tasks.ts'
+import { isPlaced } from '../task-state.ts'
+import type { FakeDisks } from './fake-disks.ts'
+import type { FakeSwarm } from './fake-swarm.ts'
+
+/** Makes `swarm` throw as soon as an invariant is violated. */
+export function watchSites(swarm: FakeSwarm, disks: FakeDisks): void {
+  const { store } = swarm
+  const violations: string[] = []
+  const [slotSites, taskSites] = [new Map<string, string>(), new Map<string, string>()]
+  const onTask = (before: Task | undefined, task: Task): void => {
+    const { site, nodeId } = task
+    if (site === undefined) return
+    const slot = `${task.serviceId}.${task.slot}`
+    if ((slotSites.get(slot) ?? site) !== site) violations.push(`slot ${slot} has changed sites`)
+    slotSites.set(slot, site)
+    taskSites.set(task.id, site)
+    // A node restarts its task in place, even if it has been relabelled a moment ago.
+    const isChosen = isPlaced(before, task) && task.restartDelay === undefined
+    if (isChosen && siteOf(store.get('nodes', nodeId)) !== site)
+      violations.push(`slot ${slot} of site ${site} was assigned to ${nodeId}`)
+  }
+  store.onCommit((commit) => {
+    for (const { table, before, after } of commit.type === 'changes' ? commit.changes : [])
+      if (table === 'tasks' && after !== undefined) onTask(before, after)
+  })
+  swarm.afterEachStep.push(() => {
+    ok(violations.length === 0, violations.join('; '))
+    for (const [path, { writes }] of disks.volumes) {
+      const sites = new Set([...writes.keys()].flatMap((id) => taskSites.get(id) ?? []))
+      ok(sites.size < 2, `${path} has the writes of sites ${[...sites].join(' and ')}`)
+    }
+  })
+}
