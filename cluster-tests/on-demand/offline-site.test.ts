@@ -39,6 +39,7 @@ testRequiring(...SITES_NEEDS).serial('a site that is cut off is one problem', as
   await create('agent', '--mode', 'global', '--update-order', 'start-first')
   await create('db', ...atNorth, '--label', 'skein.standby=on', '--mount', 'src=data,dst=/data')
   await create('till', '--replicas', '4', '--replicas-max-per-node', '1')
+  await create('cart', '--label', 'skein.replicas-per-site=1')
   await untilProblems(manager)
   const filter = ['--filter', 'node.label=skein.site=north', '--format', '{{.Hostname}}']
   t.is(await swarm.ok('node', 'ls', ...filter), 'north1\nnorth2')
@@ -54,7 +55,7 @@ testRequiring(...SITES_NEEDS).serial('a site that is cut off is one problem', as
   t.log(stdout)
   t.is(code, 1)
   t.regex(stdout, /north +offline +0\/2 ready\n +south +online +1\/1 ready\n/)
-  t.regex(stdout, /no replica of db is left; this affects agent and till\n/)
+  t.regex(stdout, /no replica of db is left; this affects agent, cart and till\n/)
   const metrics = await scrape(manager)
   t.is(metrics.value('skein_problems', { kind: 'node-down' }), 2)
   t.is(metrics.value('skein_problems_included', { kind: 'node-down' }), 2)

@@ -230,6 +230,37 @@ test('a service without any replica is reported unless it belongs to one site', 
   t.deepEqual(lines().slice(2), ['replicas-missing till 0/2', 'replicas-missing typo 0/1'])
 })
 
+function perSite(count: number): ServiceSpec {
+  const Labels = { 'skein.replicas-per-site': String(count) }
+  return { ...confined('till', 'node.role==worker', count), Labels }
+}
+
+test('a service with replicas per site adds no alert to that of a site', async (t) => {
+  const { create, cut, restore, pass, problems, messages } = await start()
+  await create(perSite(2))
+  for (const id of NORTH) {
+    cut(id)
+    await pass(8)
+  }
+  await pass(16)
+  t.regex(problems()[0]?.Reason ?? '', /; this affects till$/)
+  for (const id of NORTH) {
+    restore(id)
+    await pass(20)
+  }
+  t.deepEqual(messages, ['site-offline north', 'resolved site-offline north'])
+})
+
+test('a problem names the online site that lacks replicas, and not the offline one', async (t) => {
+  const { create, cut, pass, lines, problems } = await start()
+  await create(perSite(3))
+  t.like(problems(), [{ Kind: 'replicas-missing', State: '5/6', Site: 'south' }])
+  cut(...NORTH)
+  await pass(16)
+  t.deepEqual(lines(), ['site-offline north offline', 'replicas-missing till 2/3'])
+  t.regex(problems()[1]?.Reason ?? '', /^missing at site south: no suitable node/)
+})
+
 test('a site names the update that is waiting for its canaries', async (t) => {
   const { swarm, create, cut, pass, lines, problems } = await start()
   const Labels = { 'skein.update.first': 'node.labels.skein.site==north' }

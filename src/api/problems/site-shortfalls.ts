@@ -1,8 +1,9 @@
 /** Separates the replicas that are missing because of lost nodes from those with another cause. */
-import { byName, nameList, pluralise } from '../../base/wording.ts'
+import { byName, nameList } from '../../base/wording.ts'
 import { countsAsRunning } from '../../control/commands/commands.ts'
 import { isGlobal } from '../../control/orchestrator/service-mode.ts'
 import { isUsable } from '../../control/orchestrator/slots.ts'
+import { siteCensus } from '../../control/sites/site-counts.ts'
 import { byAge, isUnassigned, shouldRun } from '../../control/task-state.ts'
 import { allowsNode } from '../../control/volumes/partners.ts'
 import { siteOf } from '../../store/specs/node-labels.ts'
@@ -38,6 +39,7 @@ export class Shortfall {
   readonly #idle: readonly Slot[]
   /** The nodes that meet the service's constraints, and are not drained. */
   readonly #allowed: readonly Node[]
+  readonly #awaitedSites: ReadonlySet<string> | undefined
 
   constructor(sources: ShortfallSources, service: Service, problem: Problem) {
     const { store, shown } = sources
@@ -50,6 +52,8 @@ export class Shortfall {
     this.#allowed = store
       .list('nodes')
       .filter(({ id, spec }) => spec.Availability !== 'drain' && allowsNode(store, service, id))
+    const census = siteCensus(store, service)
+    this.#awaitedSites = census && new Set(census.awaited)
   }
 
   /** Returns a problem for each slot that `lost` explains, and the problems of the other slots. */
@@ -67,6 +71,12 @@ export class Shortfall {
       }),
       others: others.map((problem) => this.#withSites(problem, slots)),
     }
+  }
+
+  /** The desired count of a service with replicas per site leaves out the unavailable sites. */
+  #isAwaited(slot: Slot): boolean {
+    const site = slot.at(-1)?.site
+    return site === undefined || this.#awaitedSites?.has(site) !== false
   }
 
   /** Whether no replica runs, although the service is not confined to one site. */
@@ -93,13 +103,13 @@ export class Shortfall {
   #examineWithout(excluded: ReadonlySet<Slot>): Problem[] {
     const { store, nowMs } = this.#sources
     const isNodeDown = (id = ''): boolean => store.get('nodes', id)?.status.state === 'down'
-    const tasks = this.#slots.filter((slot) => !excluded.has(slot)).flat()
+    const tasks = this.#slots.filter((slot) => !excluded.has(slot) && this.#isAwaited(slot)).flat()
     const facts = serviceFacts(store, this.#service, tasks)
     const { RunningTasks = 0, DesiredTasks = 0 } = facts.ServiceStatus ?? {}
     // A global service already wants no task on a node that is down.
-    const excused = [...excluded].filter(
-      ([task]) => !isGlobal(this.#service.spec) || !isNodeDown(task?.nodeId),
-    )
+    const excused = [...excluded]
+      .filter((slot) => this.#isAwaited(slot))
+      .filter(([task]) => !isGlobal(this.#service.spec) || !isNodeDown(task?.nodeId))
     const ServiceStatus = { RunningTasks, DesiredTasks: DesiredTasks - excused.length }
     // A crash loop would have been reported instead, so every running task counts as stable.
     const state = { tasks: suspectTaskFacts(store, tasks, () => Infinity), isNodeDown, nowMs }
@@ -111,15 +121,17 @@ export class Shortfall {
   /** Names the sites that lack replicas of their own. */
   #withSites(problem: Problem, excluded: ReadonlySet<Slot>): Problem {
     if (problem.Kind !== 'replicas-missing') return problem
-    const latest = this.#idle.flatMap((slot) => (excluded.has(slot) ? [] : slot.slice(-1)))
+    const latest = this.#idle.flatMap((slot) =>
+      excluded.has(slot) || !this.#isAwaited(slot) ? [] : slot.slice(-1),
+    )
     const sites = latest.flatMap((task) =>
       task.desiredState === 'remove' ? [] : (task.site ?? []),
     )
     const names = [...new Set(sites)].toSorted(byName)
     const [Site] = names
     if (Site === undefined) return problem
-    const count = names.length === 1 ? 'site' : `${pluralise(names.length, 'site')},`
-    const where = `missing at ${count} ${nameList(names.map(siteTitle))}`
+    const noun = names.length === 1 ? 'site' : 'sites'
+    const where = `missing at ${noun} ${nameList(names.map(siteTitle))}`
     const Reason = problem.Reason === '' ? where : `${where}: ${problem.Reason}`
     return { ...problem, Reason, ...(names.length === 1 && { Site }) }
   }

@@ -7,6 +7,7 @@ import {
 } from '../../control/volumes/data-conflicts.ts'
 import { globalLosses, globalWaits } from '../../control/volumes/global-volumes.ts'
 import { isMovable } from '../../control/volumes/move-steps.ts'
+import { siteOfSlot } from '../../control/sites/site-slots.ts'
 import { allowsNode } from '../../control/volumes/partners.ts'
 import { persistentMounts } from '../../control/volumes/task-volumes.ts'
 import { copyTrouble, idleNotice, moveTrouble } from '../../control/volumes/volume-status.ts'
@@ -74,7 +75,8 @@ function ofTransfer(check: typeof copyTrouble) {
       .list('nodes')
       .filter(({ id, spec }) => id !== from && spec.Availability !== 'drain')
       .map(({ id }) => id)
-    return { ...trouble, dependsOn: others.filter((id) => allowsNode(store, service, id)) }
+    const site = siteOfSlot(store, service, record.slot)
+    return { ...trouble, dependsOn: others.filter((id) => allowsNode(store, service, id, site)) }
   }
 }
 
