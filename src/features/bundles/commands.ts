@@ -22,6 +22,10 @@ export const bundles: CliFeature = {
           aliases: ['list'],
           load: async () => (await import('./cli/list.ts')).list,
         },
+        publish: {
+          short: 'Add bundles to a channel that sites follow',
+          load: async () => (await import('./cli/publish.ts')).publish,
+        },
       },
     },
   },

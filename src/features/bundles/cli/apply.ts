@@ -3,12 +3,11 @@
  * metadata, deploys the stack and rolls out the release. Every step can be repeated.
  */
 import { indentedMessage, printableLine } from '../../../base/printable.ts'
-import { importImages } from '../file/import-images.ts'
+import { deployBundle, importBundle, isIncomplete, needsDeployment } from '../application.ts'
 import { bundleName, openBundle, type Bundle } from '../manifest.ts'
 import { errorWithFileNames } from '../template/bundle-paths.ts'
 import { SwarmApi, filterQuery } from '../../../client/swarm-api.ts'
 import type { DeployContext } from '../../../stack/deploy-context.ts'
-import { Deployment } from '../../../stack/deployment.ts'
 import { leftoverServices, leftoverWarning, stackFilters } from '../../../stack/objects.ts'
 import { changeLines } from '../../../stack/prediction-text.ts'
 import { DRY_RUN_FLAGS, EXIT_CHANGED, rejectFormat } from '../../../cli/dry-run/flags.ts'
@@ -17,9 +16,10 @@ import type { Command, CommandContext, Flag } from '../../../cli/parser/command.
 import { DEPLOY_TIMEOUT_FLAG, progressTimeoutMs } from '../../../cli/progress-timeout.ts'
 import { waitForServices } from '../../../cli/stack/progress.ts'
 import { printObject } from '../../../cli/commands/inspect.ts'
-import { planBundle, type BundlePlan } from './plan.ts'
+import { readRoot } from '../../../cli/signing/trust-directory.ts'
+import { planBundle, verifyBundle, type BundlePlan } from '../plan.ts'
 import { withProgress } from './progress.ts'
-import { SITE_FLAGS } from './site.ts'
+import { ROOT_FLAG, SITE_FLAGS, readSite } from './site.ts'
 import { featureHooks } from '../../../cli/commands.ts'
 import { at } from '../../../base/assert.ts'
 import { withReporting } from '../../../cli/stack/deploy-stack.ts'
@@ -40,12 +40,7 @@ const FLAGS: readonly Flag[] = [
   },
   { name: 'prune', kind: 'boolean', help: 'Prune services that are no longer in the stack' },
   { name: 'quiet', short: 'q', kind: 'boolean', help: 'Suppress the plan and progress output' },
-  {
-    name: 'root',
-    kind: 'string',
-    value: 'path',
-    help: 'Make a swarm without a trust repository trust this root.json',
-  },
+  ROOT_FLAG,
   { name: 'skip-release', kind: 'boolean', help: 'Do not roll out an included release of Skein' },
   DEPLOY_TIMEOUT_FLAG,
   ...SITE_FLAGS,
@@ -65,50 +60,59 @@ export const apply: Command = {
     const context = withReporting(command)
     try {
       const bundle = await openBundle(args.positionals[0] ?? '')
-      const plan = await planBundle(context, args, bundle)
+      const plan = await planFromFlags(context, args, bundle)
       for (const warning of plan.prediction.Warnings) context.warn(indentedMessage(warning))
       if (!args.flag('prune')) await warnAboutLeftovers(context, plan)
-      if (args.flag('dry-run')) return await showDryRun(context, args, { bundle, plan })
+      if (args.flag('dry-run')) return await showDryRun(context, args, plan)
       if (!args.flag('quiet')) context.print(planText(bundle, plan))
-      return await carryOut(context, { bundle, plan, timeoutMs, quiet: args.flag('quiet') })
+      return await carryOut(context, plan, { timeoutMs, quiet: args.flag('quiet') })
     } catch (error) {
       throw errorWithFileNames(error)
     }
   },
 }
 
-interface Application {
-  readonly bundle: Bundle
-  readonly plan: BundlePlan
+async function planFromFlags(
+  context: Context,
+  args: Arguments,
+  bundle: Bundle,
+): Promise<BundlePlan> {
+  const rootFile = args.text('root')
+  const Root = rootFile === undefined ? undefined : await readRoot(rootFile)
+  const quiet = args.flag('quiet') || args.has('format')
+  const verified = await withProgress(context, { quiet }, (onProgress) =>
+    verifyBundle(context, bundle, { Root, AllowOlder: args.flag('allow-older'), onProgress }),
+  )
+  const { site, problems: siteProblems } = await readSite(context, args)
+  return await planBundle(context, {
+    verified,
+    site,
+    siteProblems,
+    skipsRelease: args.flag('skip-release'),
+    prune: args.flag('prune'),
+    detach: args.flag('detach'),
+    timeoutMs: progressTimeoutMs(args),
+  })
 }
 
 async function carryOut(
   context: Context,
-  { bundle, plan, ...waiting }: Application & Parameters<typeof waitForServices>[3],
+  plan: BundlePlan,
+  waiting: Parameters<typeof waitForServices>[3],
 ): Promise<number> {
-  const { client } = context
-  const { content, base, name } = bundle.manifest
   const { options, release } = plan
-  if (plan.images.length > 0) {
-    const warnings = await withProgress(context, waiting, (onProgress) =>
-      importImages(
-        { client, file: bundle.file, content },
-        { base: base && bundleName(base), onProgress },
-      ),
-    )
-    for (const warning of warnings) context.warn(warning)
-  }
-  const mustDeploy = plan.prediction.Changed || isIncomplete(plan)
-  await client.request('POST /skein/bundles', { body: { ...plan.offer, Incomplete: mustDeploy } })
-  // Even an update that changes nothing would be written to the log.
-  const ids = mustDeploy
-    ? await new Deployment(context, plan.loaded, options).run()
-    : plan.serviceIds
-  const exitCode =
-    options.detach || ids.length === 0 ? 0 : await waitForServices(context, name, ids, waiting)
+  const warnings = await withProgress(context, waiting, (onProgress) =>
+    importBundle(context, plan, { onProgress }),
+  )
+  for (const warning of warnings) context.warn(warning)
+  const ids = await deployBundle(context, plan)
+  const isAwaited = !options.detach && ids.length > 0
+  const exitCode = isAwaited ? await waitForServices(context, options.name, ids, waiting) : 0
   // This must not replace the record of a newer bundle that was applied during the wait.
-  if (mustDeploy && exitCode === 0)
-    await client.request('POST /skein/bundles', { body: { ...plan.offer, AllowOlder: false } })
+  if (needsDeployment(plan) && exitCode === 0) {
+    const body = { ...plan.offer, AllowOlder: false }
+    await context.client.request('POST /skein/bundles', { body })
+  }
   if (release === undefined) return exitCode
   if (exitCode === 0) return await at(featureHooks('rollOut'), 0)(context, release, options)
   context.warn(`Skein ${release.version} was not rolled out, because the stack has not converged.`)
@@ -125,11 +129,8 @@ async function warnAboutLeftovers(
   if (leftovers.length > 0) context.warn(leftoverWarning(leftovers))
 }
 
-async function showDryRun(
-  context: Context,
-  args: Arguments,
-  { bundle, plan }: Application,
-): Promise<number> {
+async function showDryRun(context: Context, args: Arguments, plan: BundlePlan): Promise<number> {
+  const { bundle } = plan
   const { name: Name, version: Version } = bundle.manifest
   const Changed = isChanged(bundle, plan)
   const json = {
@@ -144,10 +145,6 @@ async function showDryRun(
     if (Changed) context.print('This was a dry run; nothing was changed.')
   }
   return Changed ? EXIT_CHANGED : 0
-}
-
-function isIncomplete({ check }: BundlePlan): boolean {
-  return check.Applied?.Incomplete === true
 }
 
 function isChanged(bundle: Bundle, plan: BundlePlan): boolean {

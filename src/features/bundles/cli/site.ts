@@ -13,6 +13,13 @@ import {
   type Flag,
 } from '../../../cli/parser/command.ts'
 
+export const ROOT_FLAG: Flag = {
+  name: 'root',
+  kind: 'string',
+  value: 'path',
+  help: 'Make a swarm without a trust repository trust this root.json',
+}
+
 export const SITE_FLAGS: readonly Flag[] = [
   {
     name: 'env',

@@ -23,10 +23,12 @@ import { VariableSurvey, secretOf } from './variable-survey.ts'
 export interface Site {
   readonly variables: Variables
   readonly hasEnvFile: boolean
-  /** The directory in which the files of secrets are looked up. */
-  readonly directory: string
+  /** The directory in which the files of secrets are looked up, if any. */
+  readonly directory: string | undefined
   /** The files that the operator has named, by the secret's key or its name in the swarm. */
   readonly secretFiles: ReadonlyMap<string, string>
+  /** The contents that a channel has stored, named in the same way. A stack need not use them. */
+  readonly storedSecrets?: ReadonlyMap<string, Buffer>
   /** The names of the secrets that the swarm has. */
   readonly secrets: ReadonlySet<string>
 }
@@ -78,6 +80,13 @@ class SiteLoader {
     const stack = { ...named, secrets: Object.fromEntries(secrets) }
     const readBytes = (path: string): Buffer =>
       this.#secretFiles.get(path) ?? access.readBytes(path)
+    for (const given of this.#site.storedSecrets?.keys() ?? []) {
+      const isUsed = secrets.some(([key, secret]) => {
+        const names = [key, nameInSwarm(this.#name, key, secret)]
+        return names.includes(given) && secret.file !== undefined
+      })
+      if (!isUsed) this.#notices.push(`The stack does not use --secret ${given}.`)
+    }
     return {
       loaded: { ...loaded, stack, access: { ...access, readBytes } },
       problems: [...this.#problems, ...relativeMountProblems(stack)].map(withFileNames),
@@ -171,12 +180,16 @@ class SiteLoader {
     const given = this.#site.secretFiles.get(key) ?? this.#site.secretFiles.get(name)
     if (external === true || secret.driver !== undefined) return secret
     if (given !== undefined) return { ...settings, file: this.#readSecret(name, given) }
+    const { storedSecrets, directory } = this.#site
+    const stored = storedSecrets?.get(key) ?? storedSecrets?.get(name)
+    if (stored !== undefined) return { ...settings, file: this.#holdSecret(name, stored) }
     const unset = this.#survey.uses
       .filter(({ path, isMissing }) => isMissing && secretOf(path) === key)
       .map((use) => use.name)
     if (environment !== undefined && !loaded.variables[environment]) unset.push(environment)
     if (unset.length === 0 && file === undefined) return secret
-    const path = unset.length === 0 ? sitePath(this.#site.directory, file ?? '') : undefined
+    const isFile = unset.length === 0 && directory !== undefined
+    const path = isFile ? sitePath(directory, file ?? '') : undefined
     if (path !== undefined && localFiles.kindOf(path) === 'file') {
       return { ...settings, file: this.#readSecret(name, path) }
     }
@@ -199,12 +212,16 @@ class SiteLoader {
     return { name, external: true }
   }
 
-  /** Returns a path that the loader never produces, so a config cannot refer to the content. */
   #readSecret(name: string, path: string): string {
     const bytes = localFiles.readBytes(path)
     if (bytes.length === 0)
       throw new SwarmError('INVALID_ARGUMENT', `secret ${name}: ${path} is empty`)
     this.#notices.push(`Secret ${name} is read from ${path === '-' ? 'standard input' : path}.`)
+    return this.#holdSecret(name, bytes)
+  }
+
+  /** Returns a path that the loader never produces, so a config cannot refer to the content. */
+  #holdSecret(name: string, bytes: Buffer): string {
     const key = `secret ${name}`
     this.#secretFiles.set(key, bytes)
     return key

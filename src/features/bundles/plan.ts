@@ -2,35 +2,42 @@
  * Verifies a bundle and works out what applying it would do, without changing anything. Whatever
  * the site lacks is reported in one error, because each attempt may cost a trip.
  */
-import type { BundleCheckJson, BundleOfferJson } from '../api-types.ts'
-import type { PredictionJson } from '../../../api/dry-run/prediction-json.ts'
-import { repositoryJson } from '../../../trust/tuf/repository-json.ts'
-import { isSwarmError } from '../../../base/errors.ts'
-import { verifyContent } from '../file/content.ts'
-import { checkImages } from '../file/import-images.ts'
-import { bundleName, type Bundle } from '../manifest.ts'
-import { checkPlatforms, missingImages, withBundledImage } from '../stack-images.ts'
-import { withFileNames } from '../template/bundle-paths.ts'
-import { loadSiteStack } from '../template/site-stack.ts'
-import { ApiError } from '../../../client/connection.ts'
-import { SwarmApi } from '../../../client/swarm-api.ts'
-import type { LoadedStack } from '../../../compose/load.ts'
-import type { DeployContext } from '../../../stack/deploy-context.ts'
-import { Deployment, type DeployOptions } from '../../../stack/deployment.ts'
-import { StackPlan } from '../../../stack/plan.ts'
-import { RecordingClient } from '../../../stack/recording-client.ts'
-import { NOTHING_DEPLOYED } from '../../../stack/validation.ts'
-import type { Arguments } from '../../../cli/parser/arguments.ts'
-import { CommandError, type CommandContext } from '../../../cli/parser/command.ts'
-import { progressTimeoutMs } from '../../../cli/progress-timeout.ts'
-import { readRoot } from '../../../cli/signing/trust-directory.ts'
+import type { BundleCheckJson, BundleOfferJson } from './api-types.ts'
+import type { PredictionJson } from '../../api/dry-run/prediction-json.ts'
+import { repositoryJson } from '../../trust/tuf/repository-json.ts'
+import { isSwarmError } from '../../base/errors.ts'
+import { verifyContent, type ProgressOptions } from './file/content.ts'
+import { checkImages } from './file/import-images.ts'
+import { bundleName, type Bundle } from './manifest.ts'
+import { checkPlatforms, missingImages, withBundledImage } from './stack-images.ts'
+import { withFileNames } from './template/bundle-paths.ts'
+import { loadSiteStack, type Site } from './template/site-stack.ts'
+import { ApiError } from '../../client/connection.ts'
+import { SwarmApi } from '../../client/swarm-api.ts'
+import type { LoadedStack } from '../../compose/load.ts'
+import type { DeployContext } from '../../stack/deploy-context.ts'
+import { Deployment, type DeployOptions } from '../../stack/deployment.ts'
+import { StackPlan } from '../../stack/plan.ts'
+import { RecordingClient } from '../../stack/recording-client.ts'
+import { NOTHING_DEPLOYED } from '../../stack/validation.ts'
+import { CommandError } from '../../base/command-error.ts'
 import { planRelease, type ReleasePlan } from './included-release.ts'
-import { withProgress } from './progress.ts'
-import { readSite } from './site.ts'
 
-export interface BundlePlan {
+export interface PlanRequest extends Pick<DeployOptions, 'prune' | 'detach' | 'timeoutMs'> {
+  readonly verified: VerifiedBundle
+  readonly site: Site
+  /** The problems that were found while reading the site's files. */
+  readonly siteProblems?: readonly string[]
+  readonly skipsRelease: boolean
+}
+
+export interface VerifiedBundle {
+  readonly bundle: Bundle
   readonly offer: BundleOfferJson
   readonly check: BundleCheckJson
+}
+
+export interface BundlePlan extends VerifiedBundle {
   readonly loaded: LoadedStack
   readonly options: DeployOptions
   /** The images that the manager lacks, or whose names will move. */
@@ -41,29 +48,25 @@ export interface BundlePlan {
   readonly release: ReleasePlan['release']
 }
 
-type Context = CommandContext & Pick<DeployContext, 'warn'>
-
 /** @throws CommandError, ApiError, INVALID_ARGUMENT */
 export async function planBundle(
-  context: Context,
-  args: Arguments,
-  bundle: Bundle,
+  context: DeployContext,
+  { verified, site, siteProblems = [], skipsRelease, ...settings }: PlanRequest,
 ): Promise<BundlePlan> {
+  const { bundle, offer, check } = verified
   const { client } = context
   const { name, template, content } = bundle.manifest
-  const { offer, check } = await verify(context, args, bundle)
   const api = new SwarmApi(client)
   const nodes = await api.nodes()
-  const { site, problems: fileProblems } = await readSite(context, args)
   const { loaded, isComplete, ...stack } = loadSiteStack(name, template, site)
-  const { release, ...included }: ReleasePlan = args.flag('skip-release')
+  const { release, ...included }: ReleasePlan = skipsRelease
     ? { notes: [], problems: [] }
     : await planRelease(bundle, { client, nodes, check })
   const platforms = checkPlatforms(content, nodes)
   for (const notice of [...stack.notices, ...included.notes, ...platforms.warnings])
     context.warn(notice)
   const problems = [
-    ...fileProblems,
+    ...siteProblems,
     ...stack.problems,
     ...missingImages(loaded.stack, content),
     ...platforms.problems,
@@ -72,9 +75,7 @@ export async function planBundle(
   const images = await collect(problems, () => changedImages(context, bundle))
   const options: DeployOptions = {
     name,
-    prune: args.flag('prune'),
-    detach: args.flag('detach'),
-    timeoutMs: progressTimeoutMs(args),
+    ...settings,
     isDryRun: false,
     // Resolving a tag could contact a registry.
     resolveImage: 'never',
@@ -86,32 +87,28 @@ export async function planBundle(
     ? await collect(problems, () => rehearse(context, { offer, loaded, options }))
     : undefined
   if (problems.length === 0 && images !== undefined && rehearsal !== undefined) {
-    return { offer, check, loaded, options, images, release, ...rehearsal }
+    return { ...verified, loaded, options, images, release, ...rehearsal }
   }
   const lines = [...new Set(problems)].map((problem) => `  ${withFileNames(problem)}`)
   const heading = `Bundle ${bundleName(bundle.manifest)} cannot be applied:`
   throw new CommandError([heading, ...lines, 'Nothing was changed.'].join('\n'))
 }
 
-/** The manager checks the manifest, whose digests then vouch for the content. */
-async function verify(
-  context: Context,
-  args: Arguments,
+/**
+ * The manager checks the manifest, whose digests then vouch for the content.
+ * @throws ApiError, INVALID_ARGUMENT
+ */
+export async function verifyBundle(
+  context: DeployContext,
   bundle: Bundle,
-): Promise<Pick<BundlePlan, 'offer' | 'check'>> {
-  const rootFile = args.text('root')
-  const offer = {
-    Manifest: bundle.text,
-    Repository: repositoryJson(bundle.repository.files),
-    Root: rootFile === undefined ? undefined : await readRoot(rootFile),
-    AllowOlder: args.flag('allow-older'),
-  }
+  { Root, AllowOlder, ...progress }: Pick<BundleOfferJson, 'Root' | 'AllowOlder'> & ProgressOptions,
+): Promise<VerifiedBundle> {
+  const Repository = repositoryJson(bundle.repository.files)
+  const offer = { Manifest: bundle.text, Repository, Root, AllowOlder: AllowOlder === true }
   const check = await context.client.request('POST /skein/bundles/check', { body: offer })
   for (const warning of check.Warnings) context.warn(warning)
-  await withProgress(context, { quiet: args.flag('quiet') || args.has('format') }, (onProgress) =>
-    verifyContent(bundle.file, bundle.manifest.content, { onProgress }),
-  )
-  return { offer, check }
+  await verifyContent(bundle.file, bundle.manifest.content, progress)
+  return { bundle, offer, check }
 }
 
 /** Returns the result of `action`, or adds the reasons why it failed to `problems`. */
@@ -125,7 +122,10 @@ async function collect<T>(problems: string[], action: () => Promise<T>): Promise
   }
 }
 
-async function changedImages({ client }: Context, { file, manifest }: Bundle): Promise<string[]> {
+async function changedImages(
+  { client }: DeployContext,
+  { file, manifest }: Bundle,
+): Promise<string[]> {
   const { content, base } = manifest
   const plan = await checkImages({ client, file, content }, { base: base && bundleName(base) })
   return plan.images.filter(({ isCurrent }) => !isCurrent).map(({ reference }) => reference)
@@ -133,7 +133,7 @@ async function changedImages({ client }: Context, { file, manifest }: Bundle): P
 
 /** Deploys to a copy of the store that has the bundle's signatures, which a policy may need. */
 async function rehearse(
-  context: Context,
+  context: DeployContext,
   { offer, loaded, options }: Pick<BundlePlan, 'offer' | 'loaded' | 'options'>,
 ): Promise<Pick<BundlePlan, 'prediction' | 'serviceIds'>> {
   const client = new RecordingClient(context.client)

@@ -1,15 +1,15 @@
 /** Decides what to do with the release in a bundle, and rolls it out. */
-import type { BundleCheckJson } from '../api-types.ts'
-import { repositoryFiles } from '../../../trust/tuf/repository-json.ts'
-import { openFiles } from '../file/packed-files.ts'
-import { bundleName, type Bundle } from '../manifest.ts'
-import { ApiError, type ApiClient } from '../../../client/connection.ts'
-import { compareVersions, isVersion } from '../../../formats/semver.ts'
-import { normalisePlatform } from '../../../image/oci/platform.ts'
-import { executableName, releaseProblem } from '../../../trust/tuf/releases.ts'
-import { verifyRepository } from '../../../trust/tuf/repository.ts'
-import type { RolloutRelease } from '../../../setup/release-files.ts'
-import type { NodeJson } from '../../../api/nodes/node-json.ts'
+import type { BundleCheckJson } from './api-types.ts'
+import { repositoryFiles } from '../../trust/tuf/repository-json.ts'
+import { openFiles } from './file/packed-files.ts'
+import { bundleName, type Bundle } from './manifest.ts'
+import { ApiError, type ApiClient } from '../../client/connection.ts'
+import { compareVersions, isVersion } from '../../formats/semver.ts'
+import { normalisePlatform } from '../../image/oci/platform.ts'
+import { executableName, releaseProblem } from '../../trust/tuf/releases.ts'
+import { verifyRepository } from '../../trust/tuf/repository.ts'
+import type { RolloutRelease } from '../../setup/release-files.ts'
+import type { NodeJson } from '../../api/nodes/node-json.ts'
 
 export interface ReleasePlan {
   /** Undefined if there is nothing to roll out. */
