@@ -59,6 +59,7 @@ const ARGUMENTS: Readonly<Record<string, string>> = {
   'alert add': '--webhook http://127.0.0.1/x',
   build: join(directory, 'files'),
   'image build': join(directory, 'files'),
+  'bundle follow': '/x',
   cp: `x:/x ${directory}`,
   daemon: '--balancer x',
   deploy: `-c ${file}`,

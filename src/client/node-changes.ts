@@ -79,6 +79,7 @@ function revocationText(revocation: RevocationJson): string {
     Name: name,
     Secrets: secrets = [],
     Webhooks: webhooks = [],
+    Channels: channels = [],
     Services: services,
   } = revocation
   const lines = [
@@ -92,6 +93,10 @@ function revocationText(revocation: RevocationJson): string {
       : [
           `It had access to the URLs of these webhooks, which you should replace: ${webhooks.join(', ')}`,
         ]),
+    ...channels.map(
+      (channel) =>
+        `It had access to the variables and credentials of channel ${channel}; replace them.`,
+    ),
   ]
   if (services.length === 0)
     return [...lines, 'It had no access to service variables or credentials.'].join('\n')

@@ -16,6 +16,7 @@ import { alerts } from './tables/alerts.ts'
 import { attachments } from './tables/attachments.ts'
 import { backups } from './tables/backups.ts'
 import { bundles } from './tables/bundles.ts'
+import { channels, rollbackPoints } from './tables/channels.ts'
 import { cluster } from './tables/cluster.ts'
 import { configs } from './tables/configs.ts'
 import { identityAuthority } from './tables/identity-authority.ts'
@@ -62,6 +63,8 @@ export const TABLES = {
   volumes,
   backups,
   labelledTokens,
+  channels,
+  rollbackPoints,
 }
 
 export type TableName = keyof typeof TABLES

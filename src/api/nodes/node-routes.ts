@@ -29,6 +29,8 @@ export interface RevocationJson {
   readonly Secrets?: readonly string[]
   /** Names of the webhooks whose URLs the node had access to. Older daemons omit this field. */
   readonly Webhooks?: readonly string[]
+  /** Names of the channels whose settings the node had access to. Absent if there are none. */
+  readonly Channels?: readonly string[] | undefined
   /** Absent if the swarm has no SPIFFE authority. */
   readonly Identities?: 'rotated' | 'pending' | undefined
   readonly Services: readonly {
@@ -159,6 +161,7 @@ async function revoke(
     KeepsKeys: keepsKeys,
     Secrets: secrets,
     Webhooks: webhooks,
+    Channels: revocation.channels,
     Identities: revocation.identities,
     Services: services.map((service) => ({
       Name: service.name,

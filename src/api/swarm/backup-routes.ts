@@ -16,6 +16,8 @@ import {
   webhookFormat,
   type WebhookDefinition,
 } from '../../control/commands/webhook-commands.ts'
+import { restoreChannel, type SavedChannel } from '../../control/commands/channel-commands.ts'
+import { channelId } from '../../store/tables/channels.ts'
 import { resumeService } from '../../control/volumes/restored-volumes.ts'
 import { requiredFormat } from '../../store/features.ts'
 import { FIRST_FORMAT } from '../../store/format.ts'
@@ -107,16 +109,9 @@ async function restore(components: ApiComponents, request: ApiRequest): Promise<
   const key = body.subarray(0, end).toString()
   const { management } = components.swarm
   const content = await management.openBackup(key, body.subarray(end + 1))
-  const {
-    objects,
-    repositories,
-    trust,
-    webhooks,
-    identity,
-    policy,
-    bundles,
-    labels: swarmLabels,
-  } = parseDefinitions(content)
+  const definitions = parseDefinitions(content)
+  const { objects, repositories, trust, webhooks, identity, policy, bundles, channels } =
+    definitions
   // A policy that comes from the backup does not refuse the services that ran under it.
   const admission = await serviceAdmission(components, request)
   const records = restoreRepositories(store, repositories)
@@ -156,8 +151,10 @@ async function restore(components: ApiComponents, request: ApiRequest): Promise<
       restoreWebhook(components, request, saved, part),
     )
   }
+  const firstPart = objects.length + 1 + webhooks.length
+  await restoreChannels(components, request, { channels, firstPart, result })
   if (result.Restored.includes('policy')) result.Notes.push(...(await violationNotes(components)))
-  result.Notes.push(...scheduleNotes(store, swarmLabels))
+  result.Notes.push(...scheduleNotes(store, definitions.labels))
   return json(result)
 }
 
@@ -172,6 +169,27 @@ async function restoreWebhook(
   if (store.find('webhooks', 'name', saved.spec.Name).length > 0) return 'Kept'
   await propose(createWebhook(saved), part)
   return 'Restored'
+}
+
+/** Must run last, because a channel may start to deploy its stack immediately. */
+async function restoreChannels(
+  components: ApiComponents,
+  request: ApiRequest,
+  {
+    channels,
+    firstPart,
+    result,
+  }: { channels: readonly SavedChannel[]; firstPart: number; result: RestoreResult },
+): Promise<void> {
+  const minimumFormat = requiredFormat('channels')
+  const { store, propose } = requireWriter(components, request, { minimumFormat })
+  for (const [position, saved] of channels.entries()) {
+    await recordOutcome(result, `channel ${saved.spec.Name}`, async () => {
+      if (store.get('channels', channelId(saved.spec.Name)) !== undefined) return 'Kept'
+      await propose([restoreChannel(saved)], firstPart + position)
+      return 'Restored'
+    })
+  }
 }
 
 /** An existing repository is always kept, because a backup must not undo a revocation. */

@@ -107,12 +107,16 @@ function affectsDataKey({ table, before, after }: Change): boolean {
  */
 function mayReleaseKey({ table, before, after }: Change): boolean {
   if (before === undefined) return false
-  if (hasSealedContent(table)) return after === undefined
+  if (hasSealedContent(table)) return contentKeyId(after) !== contentKeyId(before)
   if (table === 'identityAuthority') return true
   if (table === 'tasks') return after === undefined && keyIdsOf(before.spec).length > 0
   if (table !== 'services') return false
   const kept = after === undefined ? [] : templatesOf(after).flatMap(keyIdsOf)
   return templatesOf(before).some((spec) => keyIdsOf(spec).some((id) => !kept.includes(id)))
+}
+
+function contentKeyId(object: Change['after']): string | undefined {
+  return object !== undefined && 'keyId' in object ? object.keyId : undefined
 }
 
 /** Returns the next step, or undefined if there is nothing to do. */

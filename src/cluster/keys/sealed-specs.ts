@@ -8,7 +8,8 @@
  *
  * The content of a secret (`tables/secrets.ts`) is handled in the same way, and its key is added to
  * each task that references it. A task's node decrypts these values with `task-secrets.ts`.
- * A webhook's URL and the SPIFFE authority's keys are sealed like secrets that no task references.
+ * A webhook's URL, a channel's settings and the SPIFFE authority's keys are sealed like secrets
+ * that no task references.
  *
  * Sealing happens when proposing and decryption when reading, so the code in between is unaware of
  * both. An unchanged value keeps its ciphertext, so tasks are only replaced when a spec really
@@ -30,6 +31,7 @@ import {
 import type { SealedPart, Plaintext } from '../../store/specs/sealed-parts.ts'
 import type { ContainerSpec, ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
 import type { TableName } from '../../store/tables.ts'
+import { CHANNEL_TABLES } from '../../store/tables/channels.ts'
 import type { SealedKey } from '../../store/tables/keys.ts'
 import { noDataKeyError } from '../../store/tables/manager-keys.ts'
 import { CONTENT, type SealedContent } from '../../store/tables/secrets.ts'
@@ -90,14 +92,7 @@ export class SealedSpecs {
         const object = this.#withKeys(action.object)
         return [object === action.object ? action : { ...action, object }]
       }
-      if (action.table === 'secrets') {
-        const { object, added } = this.#sealContent(action.object)
-        return [{ ...action, object }, ...added]
-      }
-      if (action.table === 'webhooks') {
-        const { object, added } = this.#sealContent(action.object)
-        return [{ ...action, object }, ...added]
-      }
+      if (writesContent(action)) return this.#sealWrite(action)
       if (action.table === 'identityAuthority') {
         const sealed = action.object.roots.map((root) => this.#sealContent(root))
         const object = { ...action.object, roots: sealed.map((root) => root.object) }
@@ -197,6 +192,11 @@ export class SealedSpecs {
     }
     const TaskTemplate = { ...draft.spec.TaskTemplate, ContainerSpec }
     return { spec: { ...draft.spec, TaskTemplate }, added }
+  }
+
+  #sealWrite<A extends ContentWrite>(action: A): readonly (A | Action)[] {
+    const { object, added } = this.#sealContent(action.object)
+    return [{ ...action, object }, ...added]
   }
 
   /** Seals the content of a new secret or webhook. An existing one keeps its ciphertext. */
@@ -397,8 +397,14 @@ export function keyIdsOf({ ContainerSpec: container }: TaskSpec): readonly strin
 }
 
 /** The tables whose objects are {@link SealedContent}. */
-export const CONTENT_TABLES = ['secrets', 'webhooks'] as const
+export const CONTENT_TABLES = ['secrets', 'webhooks', ...CHANNEL_TABLES] as const
 
 export function hasSealedContent(table: TableName): boolean {
   return CONTENT_TABLES.some((name) => name === table)
+}
+
+type ContentWrite = Extract<Action, { object: SealedContent }>
+
+function writesContent(action: Extract<Action, { object: object }>): action is ContentWrite {
+  return hasSealedContent(action.table)
 }

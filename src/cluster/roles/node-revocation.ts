@@ -11,6 +11,8 @@ export interface NodeRevocation {
   readonly secrets: readonly string[]
   /** Names of the webhooks whose URLs the node could read. */
   readonly webhooks?: readonly string[]
+  /** Names of the channels whose variables and credentials the node could read. */
+  readonly channels?: readonly string[]
   /** Whether the SPIFFE authority has been rotated yet. Absent if the swarm has none. */
   readonly identities?: 'rotated' | 'pending'
   /** The services whose sensitive settings the node could read. */

@@ -74,7 +74,8 @@ function assessExposure(member: Revoker, id: string): NodeRevocation {
   const { hostname: name } = node.description
   const webhooks = wasManager ? store.list('webhooks').map(({ spec }) => spec.Name) : []
   const exposed = { secrets, webhooks, services: services.flatMap(exposedParts) }
-  return { name, wasManager, keepsKeys, ...exposed }
+  const channels = wasManager ? store.list('channels').map(({ spec }) => spec.Name) : []
+  return { name, wasManager, keepsKeys, ...exposed, ...(channels.length > 0 && { channels }) }
 }
 
 /** Removes a node that the quorum does not need, and replaces the data key and the join tokens. */

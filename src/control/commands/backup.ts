@@ -36,6 +36,7 @@ import { activeNetworks } from '../allocator/networks.ts'
 import { awaitedVolumes, holdAdvice, holdReason, saveVolumes } from '../volumes/restored-volumes.ts'
 import { isJob } from '../orchestrator/service-mode.ts'
 import { webhookUrl, type WebhookDefinition } from './webhook-commands.ts'
+import { saveChannel, type SavedChannel } from './channel-commands.ts'
 import { hasSchedule } from '../../store/specs/job-schedule.ts'
 
 const VERSION = 1
@@ -79,6 +80,7 @@ interface Definitions {
   readonly identity: IdentitySettings | undefined
   readonly policy: PolicySpec | undefined
   readonly bundles: readonly BundleRecord[]
+  readonly channels: readonly SavedChannel[]
   /** The swarm's labels, which include the schedule of these backups. They are not restored. */
   readonly labels: Labels
 }
@@ -113,7 +115,8 @@ export function saveDefinitions(store: StoreView): Uint8Array {
     .map(({ name, version, digest, images }) => ({ name, version, digest, images }))
   const version = policy === null ? VERSION : POLICY_VERSION
   const settings = { identity, policy, labels: store.cluster()?.spec.Labels ?? {} }
-  return pack({ version, objects, repositories, trust, webhooks, bundles, ...settings })
+  const updates = { bundles, channels: store.list('channels').map(saveChannel) }
+  return pack({ version, objects, repositories, trust, webhooks, ...updates, ...settings })
 }
 
 function saveService(store: StoreView, service: Service): object {
@@ -149,6 +152,7 @@ export function parseDefinitions(bytes: Uint8Array): Definitions {
       identity,
       policy: (value['policy'] ?? undefined) as PolicySpec | undefined,
       bundles: (value['bundles'] ?? []) as readonly BundleRecord[],
+      channels: (value['channels'] ?? []) as readonly SavedChannel[],
       labels: (value['labels'] ?? {}) as Labels,
     }
   }

@@ -3,7 +3,8 @@ import { wallTimeText } from '../../base/clock.ts'
 import type { WebhookSpec, WebhookType } from '../../store/tables/webhooks.ts'
 import { FITS, discordPayload, slackPayload, teamsPayload, type ChatText } from './chat-formats.ts'
 import { droppedText, textsOf, titleOf } from './message-text.ts'
-import { REJECTED_KIND, TEST_KIND, severityOf, type Message, type Notice } from './message.ts'
+import { REJECTED_KIND, TEST_KIND, isResult, severityOf } from './message.ts'
+import type { Message, Notice } from './message.ts'
 
 /** Recording a delivery may remove one row for each notice, all in one transaction. */
 const NOTICES_MAX = 150
@@ -135,7 +136,8 @@ function alertmanagerBody(message: Message, { swarmId, nowMs }: BodyContext): Bo
 
 function lifetimeOf({ kind, status }: Notice): number {
   if (status === 'resolved') return 0
-  return kind === TEST_KIND || kind === REJECTED_KIND ? ONE_OFF_EXPIRY_MS : ALERTMANAGER_EXPIRY_MS
+  const isOneOff = kind === TEST_KIND || kind === REJECTED_KIND || isResult({ kind })
+  return isOneOff ? ONE_OFF_EXPIRY_MS : ALERTMANAGER_EXPIRY_MS
 }
 
 /** Converts `node-down` to `SkeinNodeDown`. */

@@ -1,7 +1,7 @@
 /** Formats messages as human-readable text for chat services and ntfy. */
 import { printableLine } from '../../base/printable.ts'
 import { pluralise } from '../../base/wording.ts'
-import { TEST_KIND, type Message, type Notice } from './message.ts'
+import { TEST_KIND, isResult, type Message, type Notice } from './message.ts'
 
 /** A message with more notices lists only their subjects. */
 const DETAILED_MAX = 8
@@ -15,8 +15,15 @@ export function titleOf({ notices }: Message): string {
   if (first !== undefined && notices.length === 1) {
     return `${first.status === 'resolved' ? 'resolved ' : ''}${first.kind}: ${first.subject}`
   }
-  const firing = notices.filter(({ status }) => status === 'firing').length
-  const resolved = notices.length - firing
+  const alerts = notices.filter((notice) => !isResult(notice))
+  const results = pluralise(notices.length - alerts.length, 'bundle result')
+  if (alerts.length === notices.length) return countsText(alerts)
+  return alerts.length === 0 ? results : `${countsText(alerts)}, ${results}`
+}
+
+function countsText(alerts: readonly Notice[]): string {
+  const firing = alerts.filter(({ status }) => status === 'firing').length
+  const resolved = alerts.length - firing
   if (firing === 0) return `${pluralise(resolved, 'alert')} resolved`
   return `${pluralise(firing, 'alert')} firing${resolved === 0 ? '' : `, ${resolved} resolved`}`
 }
@@ -38,7 +45,11 @@ function detailedText(notice: Notice): string {
   if (kind === TEST_KIND) return reason
   const heading = `${headingOf(notice)}: ${subjectText(notice)}`
   if (endedAt !== undefined) return `${heading}, ${timeText(startedAt)} to ${timeText(endedAt)}`
-  const lines = [`${heading}, since ${timeText(startedAt)}`, reason, advice]
+  const lines = [
+    `${heading}, ${isResult(notice) ? 'at' : 'since'} ${timeText(startedAt)}`,
+    reason,
+    advice,
+  ]
   return lines.filter((line) => line !== '').join('\n  ')
 }
 
@@ -55,7 +66,7 @@ function summaryText(notices: readonly Notice[]): string {
 }
 
 function headingOf({ status, kind }: Notice): string {
-  return `${status.toUpperCase()} ${kind}`
+  return `${isResult({ kind }) ? 'RESULT' : status.toUpperCase()} ${kind}`
 }
 
 /** The state is from the beginning of the alert, so it would be misleading at the end. */

@@ -1,6 +1,7 @@
 /** The content of one request to a webhook, before it is formatted for the webhook's type. */
 import type { Description } from '../../api/problems/damper.ts'
 import { problemSeverity } from '../../api/problems/severity.ts'
+import { CHANNEL_OUTCOMES } from '../../store/tables/channels.ts'
 import type { QueuedEvent } from './outbox.ts'
 
 /** The kind of the notice that `skein alert test` sends. */
@@ -27,7 +28,12 @@ export interface Message {
 }
 
 export function severityOf({ kind }: Notice): 'critical' | 'warning' | 'info' {
-  return kind === TEST_KIND ? 'info' : problemSeverity(kind)
+  return kind === TEST_KIND || kind === 'bundle-applied' ? 'info' : problemSeverity(kind)
+}
+
+/** Whether the notice reports the result of a channel's update, which is never resolved. */
+export function isResult({ kind }: Pick<Notice, 'kind'>): boolean {
+  return CHANNEL_OUTCOMES.some((outcome) => kind === `bundle-${outcome}`)
 }
 
 export function noticeOf({ status, alert }: Omit<QueuedEvent, 'sequence'>): Notice {

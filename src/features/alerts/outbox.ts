@@ -6,7 +6,7 @@
 import { problemKey, type Decision, type Description } from '../../api/problems/damper.ts'
 import { wallTimeText } from '../../base/clock.ts'
 import { printableLine } from '../../base/printable.ts'
-import type { Alert as StoredAlert } from '../../store/tables/alerts.ts'
+import { isNotice, type Alert as StoredAlert } from '../../store/tables/alerts.ts'
 import { EMPTY_QUEUE, type QueueState } from '../../store/tables/webhooks.ts'
 import type { Draft } from '../../store/transactions/transaction.ts'
 
@@ -62,7 +62,8 @@ export function queuedEvents({ queue, alerts }: Outbox): readonly QueuedEvent[] 
     .flatMap((alert): readonly QueuedEvent[] => {
       const { began, ended } = alert
       const firing = { sequence: began.sequence, status: 'firing', alert } as const
-      return ended ? [firing, { sequence: ended.sequence, status: 'resolved', alert }] : [firing]
+      if (ended === undefined || isNotice(alert)) return [firing]
+      return [firing, { sequence: ended.sequence, status: 'resolved', alert }]
     })
     .filter(({ sequence }) => sequence > queue.delivered)
     .toSorted((a, b) => a.sequence - b.sequence)

@@ -7,9 +7,9 @@ import { unescape } from 'node:querystring'
 import { Readable } from 'node:stream'
 import type { Clock } from '../../base/clock.ts'
 import { deadline, rejectOnAbort } from '../../base/deadline.ts'
-import { SwarmError, isSwarmError, systemErrorCode } from '../../base/errors.ts'
+import { SwarmError } from '../../base/errors.ts'
 import { CERTS_DIRECTORY, type Fetcher } from '../../image/registry/transport/fetcher.ts'
-import { ProxyError } from '../../image/registry/transport/proxy-error.ts'
+import { connectionErrorText } from '../../image/registry/transport/connection-errors.ts'
 import type { WebhookSpec } from '../../store/tables/webhooks.ts'
 import { buildBody, type Body } from './bodies.ts'
 import type { Message } from './message.ts'
@@ -20,16 +20,6 @@ export const POST_TIMEOUT_MS = 15_000
 
 /** A larger difference from Alertmanager's clock is corrected. */
 const CLOCK_TOLERANCE_MS = 30_000
-
-const CONNECTION_ERRORS: readonly (readonly [RegExp, string])[] = [
-  [/^ECONNREFUSED$/, 'the connection was refused; check the port'],
-  [/^(ENOTFOUND|EAI_)/, 'the host name was not resolved; check the name and the uplink'],
-  [/UNREACH$|^ETIMEDOUT$/, 'the host is unreachable; check the uplink'],
-  [/^(ECONNRESET|EPIPE)$/, 'the connection was closed without a response'],
-  [/WRONG_VERSION_NUMBER|PACKET_LENGTH_TOO_LONG|EPROTO/, 'the receiver does not speak TLS'],
-  [/EXPIRED|NOT_YET_VALID/, "the certificate is not valid now; check it and this node's clock"],
-  [/ALTNAME_INVALID/, 'the certificate is for another host name'],
-]
 
 export interface Destination {
   readonly url: string
@@ -74,7 +64,7 @@ export class WebhookClient {
       signal,
     })
     const response = await rejectOnAbort(signal, request).catch((error: unknown) => {
-      throw new SwarmError('UNAVAILABLE', connectionErrorText(error, url))
+      throw new SwarmError('UNAVAILABLE', failureText(error, url))
     })
     // Only the status matters, so a truncated body is ignored.
     await Promise.allSettled([response.body?.cancel()])
@@ -96,21 +86,8 @@ function authorization({ username, password }: URL): Readonly<Record<string, str
   return { Authorization: `Basic ${credentials}` }
 }
 
-function connectionErrorText(error: unknown, url: URL): string {
-  if (isSwarmError(error, 'TIMED_OUT')) {
-    return `no response within ${POST_TIMEOUT_MS / 1_000} seconds; check the uplink`
-  }
-  if (isSwarmError(error)) return error.message
-  if (error instanceof ProxyError) {
-    const { proxy, status, cause } = error
-    if (status !== undefined) return `the proxy ${proxy} returned status ${status}`
-    return `the proxy ${proxy} failed: ${connectionErrorText(cause, url)}`
-  }
-  if (error instanceof AggregateError) return connectionErrorText(error.errors[0], url)
-  const code = systemErrorCode(error) ?? 'invalid response'
-  const known = CONNECTION_ERRORS.find(([pattern]) => pattern.test(code))
-  if (known !== undefined) return known[1]
-  if (!/CERT|VERIFY/.test(code)) return `the request failed (${code})`
+function failureText(error: unknown, url: URL): string {
   const directory = `${CERTS_DIRECTORY}/${url.port === '' ? 'HOST' : 'HOST:PORT'}`
-  return `the certificate is not trusted; put its CA in ${directory}/ca.crt`
+  const trustAdvice = `put its CA in ${directory}/ca.crt`
+  return connectionErrorText(error, { peer: 'receiver', timeoutMs: POST_TIMEOUT_MS, trustAdvice })
 }

@@ -13,10 +13,11 @@ import { checkPlatforms, missingImages, withBundledImage } from './stack-images.
 import { withFileNames } from './template/bundle-paths.ts'
 import { loadSiteStack, type Site } from './template/site-stack.ts'
 import { ApiError } from '../../client/connection.ts'
-import { SwarmApi } from '../../client/swarm-api.ts'
+import { SwarmApi, filterQuery } from '../../client/swarm-api.ts'
 import type { LoadedStack } from '../../compose/load.ts'
 import type { DeployContext } from '../../stack/deploy-context.ts'
 import { Deployment, type DeployOptions } from '../../stack/deployment.ts'
+import { leftoverServices, leftoverWarning, stackFilters } from '../../stack/objects.ts'
 import { StackPlan } from '../../stack/plan.ts'
 import { RecordingClient } from '../../stack/recording-client.ts'
 import { NOTHING_DEPLOYED } from '../../stack/validation.ts'
@@ -48,7 +49,18 @@ export interface BundlePlan extends VerifiedBundle {
   readonly release: ReleasePlan['release']
 }
 
-/** @throws CommandError, ApiError, INVALID_ARGUMENT */
+/** Lists everything that keeps a bundle from being applied. */
+export class PlanError extends CommandError {
+  readonly problems: readonly string[]
+
+  constructor({ manifest }: Bundle, problems: readonly string[]) {
+    const heading = `Bundle ${bundleName(manifest)} cannot be applied:`
+    super([heading, ...problems.map((line) => `  ${line}`), 'Nothing was changed.'].join('\n'))
+    this.problems = problems
+  }
+}
+
+/** @throws PlanError, ApiError, INVALID_ARGUMENT */
 export async function planBundle(
   context: DeployContext,
   { verified, site, siteProblems = [], skipsRelease, ...settings }: PlanRequest,
@@ -89,9 +101,19 @@ export async function planBundle(
   if (problems.length === 0 && images !== undefined && rehearsal !== undefined) {
     return { ...verified, loaded, options, images, release, ...rehearsal }
   }
-  const lines = [...new Set(problems)].map((problem) => `  ${withFileNames(problem)}`)
-  const heading = `Bundle ${bundleName(bundle.manifest)} cannot be applied:`
-  throw new CommandError([heading, ...lines, 'Nothing was changed.'].join('\n'))
+  throw new PlanError(bundle, [...new Set(problems)].map(withFileNames))
+}
+
+/** Warns about the services that have left the stack, unless they are pruned. */
+export async function warnAboutLeftovers(
+  context: DeployContext,
+  { loaded, options }: BundlePlan,
+): Promise<void> {
+  if (options.prune) return
+  const query = filterQuery(stackFilters(options.name))
+  const services = await new SwarmApi(context.client).services(query)
+  const leftovers = leftoverServices(loaded, options.name, services)
+  if (leftovers.length > 0) context.warn(leftoverWarning(leftovers))
 }
 
 /**

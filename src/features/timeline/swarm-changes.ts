@@ -1,15 +1,22 @@
 /** Finds the deployments, volume failovers and changes of availability in a change to the store. */
 import { pluralise } from '../../base/wording.ts'
 import { durationText } from '../../formats/quantity.ts'
+import { CHANNEL_TABLES } from '../../store/tables/channels.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import type { Change, StoreView } from '../../store/view.ts'
+import { channelResult } from './channel-results.ts'
 import type { Occurrence } from './entry.ts'
 
 type Finding = Pick<Occurrence, 'kind' | 'severity' | 'message'>
 
-export const RECORDED_TABLES: ReadonlySet<string> = new Set(['services', 'slotVolumes', 'nodes'])
+export const RECORDED_TABLES: ReadonlySet<string> = new Set([
+  'services',
+  'slotVolumes',
+  'nodes',
+  ...CHANNEL_TABLES,
+])
 
 const UPDATE_STATES: Readonly<Record<string, Finding>> = {
   completed: { kind: 'update-completed', severity: 'info', message: 'the update completed' },
@@ -33,6 +40,7 @@ export function occurrenceOf(
   change: Change,
 ): Occurrence | undefined {
   const shared = { id: `${change.id}-${store.index}`, isShared: true }
+  if (change.table === 'channels') return channelResult(change, shared)
   if (change.table === 'services') {
     const subject = (change.after ?? change.before)?.spec.Name ?? ''
     const found = deployment(store, change)
@@ -43,7 +51,7 @@ export function occurrenceOf(
     const found = availabilityChange(change.before, change.after)
     return found && { ...found, ...shared, subjectId: change.id, subject }
   }
-  if (change.table !== 'slotVolumes' || !change.before || !change.after) return undefined
+  if (change.table !== 'slotVolumes' || !change.after) return undefined
   const service = store.get('services', change.after.serviceId)
   const found = volumeFailover(change.before, change.after)
   return (
@@ -98,7 +106,8 @@ function availabilityChange(before: Node, after: Node): Finding | undefined {
 }
 
 /** A planned move takes the latest data along, and abandons nothing. */
-function volumeFailover(before: SlotVolumes, after: SlotVolumes): Finding | undefined {
+function volumeFailover(before: SlotVolumes | undefined, after: SlotVolumes): Finding | undefined {
+  if (before === undefined) return undefined
   const { current, abandoned, usedCopy, slot } = after
   if (!abandoned.some(({ nodeId }) => nodeId === before.current.nodeId)) return undefined
   if (current.nodeId === before.current.nodeId) return undefined

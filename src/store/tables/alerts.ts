@@ -29,6 +29,11 @@ export interface Alert extends StoredObject {
   readonly ended?: AlertTransition
 }
 
+/** A notice reports an event, such as an applied bundle. It is sent once, without an end. */
+export function isNotice({ began, ended }: Pick<Alert, 'began' | 'ended'>): boolean {
+  return began.sequence === ended?.sequence
+}
+
 const transition = fields({ sequence: natural, at: text })
 
 export const alerts: TableDefinition<Alert, 'webhookId'> = {

@@ -8,6 +8,7 @@ import type { SecretSpec } from '../specs/spec.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
 import { requiredFormat } from '../features.ts'
 import { fileRotation, type FileRotation } from './file-rotation.ts'
+import { noDataKeyError } from './manager-keys.ts'
 
 /**
  * The property key under which a manager holds a secret's clear-text content. The content is sealed
@@ -23,6 +24,20 @@ export interface SealedContent {
   /** The encrypted content. */
   readonly box: Uint8Array
   readonly [CONTENT]?: Uint8Array | undefined
+}
+
+/** Returns the fields of an object whose content is sealed when it is proposed. */
+export function unsealed(content: Uint8Array): SealedContent {
+  return { keyId: '', box: new Uint8Array(), [CONTENT]: content }
+}
+
+/**
+ * Returns the content of an object that was read from the decrypted store.
+ * @throws UNAVAILABLE while this manager lacks the data key
+ */
+export function sealedContent({ [CONTENT]: content }: SealedContent): Buffer {
+  if (content === undefined) throw noDataKeyError()
+  return Buffer.from(content)
 }
 
 /** A secret. Its content never changes. */

@@ -162,10 +162,13 @@ function trustedRoots(
     )
   }
   const { roots } = current.files
-  if (root === undefined || unlessRefused(() => extendRoots([root], extendRoots(roots, [root])))) {
-    return roots
-  }
+  if (root === undefined || isSameChain(roots, root)) return roots
   throw bundleError(bundle, 'was not applied, because the swarm already trusts a different root')
+}
+
+/** Whether `root` is one of `roots`, or their successor. */
+export function isSameChain(roots: readonly string[], root: string): boolean {
+  return unlessRefused(() => extendRoots([root], extendRoots(roots, [root]))) !== undefined
 }
 
 function verifyAgainst(roots: readonly string[], files: RepositoryFiles): Repository | undefined {

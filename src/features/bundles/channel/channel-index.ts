@@ -53,8 +53,8 @@ export function parseIndex(bytes: Uint8Array, subject = INDEX_NAME): ChannelInde
     throw new SwarmError('INVALID_ARGUMENT', message)
   }
   const value = tryParseJson(new TextDecoder().decode(bytes))
-  const format = z.object({ schemaVersion: z.int() }).safeParse(value).data?.schemaVersion ?? 0
-  if (format > INDEX_FORMAT) {
+  const declared = z.object({ schemaVersion: z.int() }).safeParse(value).data?.schemaVersion ?? 0
+  if (declared > INDEX_FORMAT) {
     const problem = 'was written by a newer release of Skein; upgrade Skein first'
     throw new SwarmError('NEWER_FORMAT', `${subject} ${problem}`)
   }

@@ -7,8 +7,13 @@ import { mkdir, open, readFile, rename, rm, stat, writeFile } from 'node:fs/prom
 import { join } from 'node:path'
 import { at } from '../../../base/assert.ts'
 import { syncPath } from '../../../base/durable-file.ts'
-import { SwarmError, hasErrno, ignoreErrno, isSwarmError } from '../../../base/errors.ts'
-import { preconditionError } from '../../../base/errors.ts'
+import {
+  hasErrno,
+  ignoreErrno,
+  isSwarmError,
+  preconditionError,
+  type SwarmError,
+} from '../../../base/errors.ts'
 import { sha256, type Digest } from '../../../image/oci/digest.ts'
 import { verifyContent, type ProgressOptions } from '../file/content.ts'
 import { asFileError } from '../file/file-errors.ts'
@@ -56,7 +61,8 @@ export async function publishBundles(
   for (const { file, manifest } of bundles) await verifyContent(file, manifest.content, options)
   try {
     await mkdir(directory, { recursive: true })
-    await using _lock = await lock(directory)
+    await using held = new AsyncDisposableStack()
+    held.use(await lock(directory))
     const before = await readIndex(directory)
     const index = withAdditions(before, additions, options)
     const listed = new Set(allEntries(index).map(({ digest }) => digest))

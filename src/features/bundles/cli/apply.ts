@@ -6,9 +6,7 @@ import { indentedMessage, printableLine } from '../../../base/printable.ts'
 import { deployBundle, importBundle, isIncomplete, needsDeployment } from '../application.ts'
 import { bundleName, openBundle, type Bundle } from '../manifest.ts'
 import { errorWithFileNames } from '../template/bundle-paths.ts'
-import { SwarmApi, filterQuery } from '../../../client/swarm-api.ts'
 import type { DeployContext } from '../../../stack/deploy-context.ts'
-import { leftoverServices, leftoverWarning, stackFilters } from '../../../stack/objects.ts'
 import { changeLines } from '../../../stack/prediction-text.ts'
 import { DRY_RUN_FLAGS, EXIT_CHANGED, rejectFormat } from '../../../cli/dry-run/flags.ts'
 import type { Arguments } from '../../../cli/parser/arguments.ts'
@@ -17,7 +15,7 @@ import { DEPLOY_TIMEOUT_FLAG, progressTimeoutMs } from '../../../cli/progress-ti
 import { waitForServices } from '../../../cli/stack/progress.ts'
 import { printObject } from '../../../cli/commands/inspect.ts'
 import { readRoot } from '../../../cli/signing/trust-directory.ts'
-import { planBundle, verifyBundle, type BundlePlan } from '../plan.ts'
+import { planBundle, verifyBundle, warnAboutLeftovers, type BundlePlan } from '../plan.ts'
 import { withProgress } from './progress.ts'
 import { ROOT_FLAG, SITE_FLAGS, readSite } from './site.ts'
 import { featureHooks } from '../../../cli/commands.ts'
@@ -62,7 +60,7 @@ export const apply: Command = {
       const bundle = await openBundle(args.positionals[0] ?? '')
       const plan = await planFromFlags(context, args, bundle)
       for (const warning of plan.prediction.Warnings) context.warn(indentedMessage(warning))
-      if (!args.flag('prune')) await warnAboutLeftovers(context, plan)
+      await warnAboutLeftovers(context, plan)
       if (args.flag('dry-run')) return await showDryRun(context, args, plan)
       if (!args.flag('quiet')) context.print(planText(bundle, plan))
       return await carryOut(context, plan, { timeoutMs, quiet: args.flag('quiet') })
@@ -117,16 +115,6 @@ async function carryOut(
   if (exitCode === 0) return await at(featureHooks('rollOut'), 0)(context, release, options)
   context.warn(`Skein ${release.version} was not rolled out, because the stack has not converged.`)
   return exitCode
-}
-
-async function warnAboutLeftovers(
-  context: Context,
-  { loaded, options }: BundlePlan,
-): Promise<void> {
-  const query = filterQuery(stackFilters(options.name))
-  const services = await new SwarmApi(context.client).services(query)
-  const leftovers = leftoverServices(loaded, options.name, services)
-  if (leftovers.length > 0) context.warn(leftoverWarning(leftovers))
 }
 
 async function showDryRun(context: Context, args: Arguments, plan: BundlePlan): Promise<number> {

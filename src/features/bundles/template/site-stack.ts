@@ -177,24 +177,29 @@ class SiteLoader {
   #supplySecret(loaded: LoadedStack, key: string, secret: SecretOrConfig): SecretOrConfig {
     const { file, content: _content, environment, external, ...settings } = secret
     const name = nameInSwarm(this.#name, key, secret)
-    const given = this.#site.secretFiles.get(key) ?? this.#site.secretFiles.get(name)
     if (external === true || secret.driver !== undefined) return secret
-    if (given !== undefined) return { ...settings, file: this.#readSecret(name, given) }
-    const { storedSecrets, directory } = this.#site
-    const stored = storedSecrets?.get(key) ?? storedSecrets?.get(name)
-    if (stored !== undefined) return { ...settings, file: this.#holdSecret(name, stored) }
+    const given = this.#givenSecret({ key, name })
+    if (given !== undefined) return { ...settings, file: given }
     const unset = this.#survey.uses
       .filter(({ path, isMissing }) => isMissing && secretOf(path) === key)
       .map((use) => use.name)
     if (environment !== undefined && !loaded.variables[environment]) unset.push(environment)
     if (unset.length === 0 && file === undefined) return secret
-    const isFile = unset.length === 0 && directory !== undefined
-    const path = isFile ? sitePath(directory, file ?? '') : undefined
+    const path = unset.length === 0 ? sitePath(this.#site.directory, file ?? '') : undefined
     if (path !== undefined && localFiles.kindOf(path) === 'file') {
       return { ...settings, file: this.#readSecret(name, path) }
     }
     const source = unset.length > 0 ? `set ${nameList(unset)}` : path && `create ${path}`
     return this.#existingSecret(loaded, { key, name, source })
+  }
+
+  /** Returns the loader's path for the content that `--secret` has supplied, if any. */
+  #givenSecret({ key, name }: { key: string; name: string }): string | undefined {
+    const { secretFiles, storedSecrets } = this.#site
+    const path = secretFiles.get(key) ?? secretFiles.get(name)
+    if (path !== undefined) return this.#readSecret(name, path)
+    const stored = storedSecrets?.get(key) ?? storedSecrets?.get(name)
+    return stored && this.#holdSecret(name, stored)
   }
 
   /** `source` says how to supply the secret, if there is a way other than `--secret`. */
@@ -235,7 +240,8 @@ class SiteLoader {
  * directory is often a home directory, which has keys in hidden files, or a stick, whose symbolic
  * links may lead anywhere.
  */
-function sitePath(directory: string, file: string): string | undefined {
+function sitePath(directory: string | undefined, file: string): string | undefined {
+  if (directory === undefined) return undefined
   const path = resolve(directory, fileName(file))
   if (!isVisibleIn(directory, path)) return undefined
   const isLinkedAway = existsSync(path) && !isVisibleIn(realpathSync(directory), realpathSync(path))

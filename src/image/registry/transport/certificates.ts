@@ -34,8 +34,9 @@ export class Certificates {
    * Combines the authorities of all `hosts` with the first client certificate that one of them has.
    * @throws UNAVAILABLE if a file is unreadable, malformed or unpaired
    */
-  async settingsFor(hosts: readonly string[]): Promise<TlsSettings> {
+  async settingsFor(hosts: readonly string[], authorities?: string): Promise<TlsSettings> {
     const files = new Map<string, string>()
+    if (authorities !== undefined) files.set('ca.crt', authorities)
     for (const host of new Set(hosts)) {
       for (const path of await listFiles(join(this.#directory, host))) {
         files.set(path, decodePem(await readFile(path).catch(unreadable(path))))
@@ -100,7 +101,7 @@ function readKeyPair(
   throw fileError(keyPath, `is not the key of ${path}`)
 }
 
-function parseCertificates(path: string, text: string): readonly string[] {
+export function parseCertificates(path: string, text: string): readonly string[] {
   const blocks = text.match(PEM_CERTIFICATE)
   if (blocks === null) {
     const advice = 'convert a DER file with: openssl x509 -inform der -in FILE'

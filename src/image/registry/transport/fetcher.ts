@@ -12,6 +12,8 @@ export interface HttpRequest {
    * server and to the hosts that it redirects to.
    */
   readonly registry: { readonly host: string; readonly isInsecure: boolean }
+  /** Further CA certificates to trust for this request, in PEM format. */
+  readonly authorities?: string | undefined
   readonly signal: AbortSignal
 }
 

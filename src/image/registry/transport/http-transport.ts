@@ -82,7 +82,7 @@ class HttpTransport {
     const proxy = proxyFor(url, this.#environment)
     const settings =
       url.protocol === 'https:'
-        ? await this.#certificates.settingsFor([url.host, registry.host])
+        ? await this.#certificates.settingsFor([url.host, registry.host], request.authorities)
         : undefined
     const tls = settings && {
       secureContext: settings.context,

@@ -44,6 +44,8 @@ const HEADLINES: Readonly<Record<ProblemKind, Headline> & Record<string, Headlin
   'volume-copy-failing': (service) => `The volumes of ${service} are not being copied`,
   'backup-failing': (subject) => `The backup of ${subject} is failing`,
   'backup-overdue': (subject) => `The backup of ${subject} is overdue`,
+  'channel-behind': (stack) => `Stack ${stack} lacks the newest version of its channel`,
+  'channel-unreachable': (stack) => `The channel of stack ${stack} cannot be read`,
   'standby-missing': (service) => `Service ${service} has no standby`,
   'standby-unready': (service) => `A standby of ${service} is not ready`,
   'standby-copy-failing': (service) => `A standby of ${service} is not getting new data`,

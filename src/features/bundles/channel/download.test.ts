@@ -1,0 +1,121 @@
+/** Downloads from servers on loopback that misbehave. */
+import { randomBytes } from 'node:crypto'
+import { once } from 'node:events'
+import { mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import { createServer, type RequestListener } from 'node:http'
+import type { AddressInfo } from 'node:net'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test from 'ava'
+import type { ExecutionContext } from 'ava'
+import { systemClock, type Clock } from '../../../base/clock.ts'
+import { httpTransport } from '../../../image/registry/transport/http-transport.ts'
+import { INDEX_NAME } from './channel-index.ts'
+import { downloadParts } from './download.ts'
+import { readPiece } from './drive-source.ts'
+import { HttpSource } from './http-source.ts'
+import { publicText } from './settings.ts'
+
+const CONTENT = randomBytes(50_000)
+const { signal } = new AbortController()
+
+async function serve(t: ExecutionContext, listener: RequestListener): Promise<string> {
+  const server = createServer(listener)
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  t.teardown(() => server.close().closeAllConnections())
+  return `http://127.0.0.1:${(server.address() as AddressInfo).port}/`
+}
+
+function site(t: ExecutionContext, url: string, clock: Clock = systemClock) {
+  const directory = mkdtempSync(join(tmpdir(), 'skein-channel-'))
+  t.teardown(() => rmSync(directory, { recursive: true }))
+  const fetch = httpTransport(systemClock, { environment: {}, certsDirectory: directory })
+  const source = new HttpSource({ clock, fetch }, url, { authorization: 'Bearer token' })
+  const download = async (sizeBytes = CONTENT.length, onProgress = () => {}): Promise<Buffer> => {
+    await downloadParts([{ name: 'file', sizeBytes }], { source, directory, signal, onProgress })
+    return readFileSync(join(directory, 'file'))
+  }
+  return { source, directory, download }
+}
+
+test('a download continues for as long as each connection gets further', async (t) => {
+  const offsets: number[] = []
+  const url = await serve(t, ({ headers: { range = '0' } }, response) => {
+    const offset = Number(/\d+/.exec(range)?.[0])
+    offsets.push(offset)
+    response.writeHead(offset > 0 ? 206 : 200, { 'Content-Range': `bytes ${offset}-49999/50000` })
+    response.end(CONTENT.subarray(offset, offset + 20_000))
+  })
+  t.deepEqual(await site(t, url).download(), CONTENT)
+  t.deepEqual(offsets, [0, 20_000, 40_000])
+})
+
+for (const [behaviour, status] of [
+  ['ignores', 200],
+  ['misreads', 206],
+  ['refuses', 416],
+] as const) {
+  test(`a download starts again if the server ${behaviour} the range`, async (t) => {
+    const url = await serve(t, ({ headers }, response) => {
+      response.writeHead(headers.range ? status : 200, { 'Content-Range': 'bytes 5-49999/50000' })
+      response.end(CONTENT)
+    })
+    const { directory, download } = site(t, url)
+    writeFileSync(join(directory, 'file'), CONTENT.subarray(0, 1_000))
+    t.deepEqual(await download(), CONTENT)
+  })
+}
+
+test('the index and a file are bounded by their limits and by the disk', async (t) => {
+  const url = await serve(t, (_, response) => void response.write(Buffer.alloc(1_000_000)))
+  const { source, download } = site(t, url)
+  await t.throwsAsync(source.index(signal), { message: /is larger than 256 KiB/ })
+  await t.throwsAsync(download(), { message: /is longer than the index says/ })
+  await t.throwsAsync(download(2 ** 52), { message: /but the leader has .* free/ })
+})
+
+test('a server that stalls is given up', async (t) => {
+  const timers: (() => void)[] = []
+  const clock: Clock = {
+    wallMs: () => 0,
+    monotonicMs: () => 0,
+    after: (_, callback) => ({ cancel: () => {}, index: timers.push(callback) }),
+  }
+  const expire = () => timers.at(-1)?.()
+  const url = await serve(t, ({ headers }, response) =>
+    headers.range ? expire() : response.write('x'),
+  )
+  await t.throwsAsync(site(t, url, clock).download(100, expire), {
+    message: /no response within 60/,
+  })
+})
+
+test('credentials follow a redirect only within the origin', async (t) => {
+  const seen: (string | undefined)[] = []
+  const mirror = await serve(t, ({ headers }, response) => {
+    seen.push(headers.authorization)
+    response.end(CONTENT)
+  })
+  const url = await serve(t, ({ url: path, headers }, response) => {
+    seen.push(headers.authorization)
+    response.writeHead(302, { Location: path === '/file' ? '/moved' : mirror }).end()
+  })
+  t.deepEqual(await site(t, url).download(), CONTENT)
+  t.deepEqual(seen, ['Bearer token', 'Bearer token', undefined])
+})
+
+test('a symbolic link on a drive is not followed', async (t) => {
+  const { directory } = site(t, 'http://127.0.0.1/')
+  writeFileSync(join(directory, 'private'), 'key')
+  symlinkSync('private', join(directory, INDEX_NAME))
+  await t.throwsAsync(readPiece({ directory, name: INDEX_NAME, offset: 0 }), { message: /ELOOP/ })
+})
+
+test("a message masks the site's values", (t) => {
+  const variables = { PORT: '8x', PASSWORD: 'a"b-cd' }
+  const values = { variables, hasEnvFile: true, secrets: { key: btoa('line one\nline two') } }
+  t.is(
+    publicText('port "8x" of 8x: a"b-cd, "a\\"b-cd"\n  line two', values),
+    'port "******" of 8x: ******, "******"; ******',
+  )
+})
