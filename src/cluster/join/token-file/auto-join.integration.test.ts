@@ -143,6 +143,8 @@ test('a node reports each obstacle once, and joins when its file is corrected', 
   await writeTokenFile(b, `${token} ${d.address} ${a.address}`)
   await untilStatus(/^active/)
   t.deepEqual(a.member.store.get('nodes', b.member.nodeId)?.spec.Labels, NORTH.Labels)
+  await until(() => existsSync(join(b.directory, 'used-join-tokens')))
+  await b.stop()
   t.deepEqual(warnings, [...new Set(warnings)])
   t.true(warnings.some((warning) => warning.includes('chmod 600')))
 })

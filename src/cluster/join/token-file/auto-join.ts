@@ -60,7 +60,8 @@ export class AutoJoin {
   readonly #used: UsedTokens
   readonly #loop: RetryLoop
   readonly #unsubscribe: (() => void) | undefined
-  readonly #logged = new Set<string>()
+  readonly #loggedCauses = new Set<string>()
+  #wasExposed = false
   #cancellation = new AbortController()
   #suspensions = 0
   /** Whether the file has been checked for a token during the current membership. */
@@ -127,14 +128,11 @@ export class AutoJoin {
       if (content === contentOf(file) && clock.monotonicMs() < untilMs) return
       await this.#joinAnyManager(file, signal)
       log.info({ path: this.#options.path }, 'joined the swarm with the token file')
-      this.#logged.clear()
+      this.#loggedCauses.clear()
       this.#obstacle = 'looking for a manager'
       await this.#record(file.token)
     } catch (error) {
-      if (signal.aborted) return
-      this.#obstacle = errorText(error)
-      const failure = isSwarmError(error) ? error : new SwarmError('INTERNAL', this.#obstacle)
-      this.#warnOnce(causeKey(failure), { err: error }, 'cannot join with the token file yet')
+      if (!signal.aborted) this.#report(error)
     }
   }
 
@@ -207,9 +205,13 @@ export class AutoJoin {
   }
 
   async #read(): Promise<TokenFile> {
-    const file = await readTokenFile(this.#options.path)
-    const warning = 'other users can read the token file; restrict it with chmod 600'
-    if (file.isExposed) this.#warnOnce(warning, {}, warning)
+    const { path } = this.#options
+    const file = await readTokenFile(path)
+    if (file.isExposed && !this.#wasExposed) {
+      const warning = 'other users can read the token file; restrict it with chmod 600'
+      this.#components.log.warn({ path }, warning)
+    }
+    this.#wasExposed = file.isExposed
     return file
   }
 
@@ -234,10 +236,13 @@ export class AutoJoin {
     )
   }
 
-  #warnOnce(key: string, fields: object, message: string): void {
-    if (this.#logged.has(key)) return
-    this.#logged.add(key)
-    this.#components.log.warn({ path: this.#options.path, ...fields }, message)
+  #report(error: unknown): void {
+    this.#obstacle = errorText(error)
+    const cause = causeKey(isSwarmError(error) ? error : new SwarmError('INTERNAL', this.#obstacle))
+    if (this.#loggedCauses.has(cause)) return
+    this.#loggedCauses.add(cause)
+    const { path } = this.#options
+    this.#components.log.warn({ path, err: error }, 'cannot join with the token file yet')
   }
 }
 
