@@ -65,7 +65,7 @@ function wordsOf(line: string): readonly string[] {
   if (SENTENCE.test(content) && !TOKEN.test(content)) return []
   return content
     .replace(COMMAND, '')
-    .split(/[\s,"'‘’“”\\\u200B]|--token\b=?/)
+    .split(/[\s,"'\u2018\u2019\u201C\u201D\\\u200B]|--token\b=?/)
     .filter((word) => word !== '')
 }
 
