@@ -35,7 +35,8 @@ async function follow(swarm: Sites, heading: string) {
 async function answers(swarm: Sites, shop: string) {
   const pages = new Set<string>()
   for (const { host } of swarm.site(shop).daemons) {
-    for (let count = 0; count < 10; count++) pages.add(await swarm.get(shop, `http://${host}:8080/`))
+    for (let count = 0; count < 10; count++)
+      pages.add(await swarm.get(shop, `http://${host}:8080/`))
   }
   // The till rewrites its page every second, so it is empty for a moment.
   return [...pages].filter((page) => page !== '')
@@ -73,7 +74,8 @@ async function inTills(swarm: Sites, shop: string, script: string) {
 
 async function checkLocalTraffic(t, swarm: Sites) {
   for (const shop of SHOPS) await untilServing(swarm, shop, 1)
-  for (const slot of [1, 2, 3]) await swarm.ok('exec', `shop_db.${slot}`, 'ln', '-s', '/content', '/data/')
+  for (const slot of [1, 2, 3])
+    await swarm.ok('exec', `shop_db.${slot}`, 'ln', '-s', '/content', '/data/')
   const before = SHOPS.map((shop) => swarm.traffic(shop))
   for (const shop of SHOPS) {
     t.deepEqual(await answers(swarm, shop), [`till 1, stock of ${shop}`])
