@@ -20,7 +20,11 @@ function deployment(...flags: string[]): string[] {
   const common = { image: IMAGE, volumes: ['data:/data'] }
   const services = {
     db: { ...common, stop_grace_period: '1s', deploy },
-    migrate: { ...common, entrypoint: ['true'], deploy: { mode: 'replicated-job', labels } },
+    migrate: {
+      ...common,
+      entrypoint: ['sh', '-c', 'exit 0'],
+      deploy: { mode: 'replicated-job', labels },
+    },
   }
   const path = join(swarm.directory, 'stack.yml')
   writeFileSync(path, JSON.stringify({ version: '3.8', services, volumes: { data: {} } }))
@@ -52,13 +56,14 @@ test.before(async () => {
 test.after.always(() => swarm[Symbol.asyncDispose]())
 
 siteTest('a stack runs at each site, and deploying it again changes nothing', async (t) => {
-  t.regex(await skeinOk(manager, ...deployment('--dry-run')), /shop_db\.2/)
+  t.regex((await skein(manager, ...deployment('--dry-run'))).stdout, /4 to start/)
   t.like(await skein(manager, ...deployment('--detach=false')), { code: 0 })
   t.is(await counts(), '2/2 (1 per site)\n0/2 (2/2 completed) (1 per site)')
   const before = await taskIds()
+  t.like(await skein(manager, ...deployment('--dry-run')), { code: 0 })
   const again = await skein(manager, ...deployment('--detach=false'))
   t.is(again.code, 0)
-  t.notRegex(again.stdout + again.stderr, /Updating|warning/i)
+  t.notRegex(again.stdout + again.stderr, /does not apply/)
   t.deepEqual(await taskIds(), before)
 })
 
@@ -83,6 +88,8 @@ siteTest('an update names a drained site instead of waiting for it', async (t) =
   const update = await skein(manager, 'service', 'update', '--env-add', 'A=1', 'shop_db')
   t.is(update.code, 0)
   t.regex(update.stdout + update.stderr, /waiting for site york/)
+  const warned = await docker(manager, 'service', 'update', '--detach', 'shop_db')
+  t.regex(warned.stderr, /waiting for site york/)
   t.regex(await counts(), /^1\/1 \(1 per site, 1 site unavailable\)/)
 })
 

@@ -339,3 +339,15 @@ test('a swarm without sites has no new fields', async (t) => {
   t.deepEqual(Object.keys(report()), ['Swarm', 'Leader', 'Nodes', 'Services', 'Problems'])
   t.notRegex(JSON.stringify(report()), /site|delay|includes/i)
 })
+
+test('an offline site does not hide the replicas that another site lacks', async (t) => {
+  const { swarm, create, cut, pass, lines } = await start()
+  const Labels = { 'skein.replicas-per-site': '2' }
+  await create({ ...confined('till', 'node.role==worker'), Labels })
+  cut(...NORTH)
+  await pass(14)
+  t.deepEqual(lines(), ['site-offline north offline'])
+  swarm.setAvailability('south2', 'drain')
+  await pass(2)
+  t.deepEqual(lines().toSorted(), ['replicas-missing till 1/2', 'site-offline north offline'])
+})

@@ -148,7 +148,7 @@ async function create(components: ApiComponents, request: ApiRequest): Promise<R
     ...canaryWarnings(store, spec),
     ...(await checkServiceBackups(store, spec)),
     ...autoscaleWarnings(store, { next: spec }),
-    ...siteWarnings(store, { next: spec }),
+    ...siteWarnings(store, { next: spec, isSkeinClient: request.isSkeinClient }),
     ...scheduleWarnings(spec, request),
   ]
   const { id, actions } = createServiceActions(store, { spec, requestId: request.requestId })
@@ -229,7 +229,12 @@ function checkSites(
   // Skein's own client sends 1 if a stack file has no count.
   const hasCount = !request.isSkeinClient && hasReplicaCount(body)
   const isRollback = request.query.get('rollback') === 'previous'
-  return siteWarnings(store, { ...change, hasCount, isRollback })
+  return siteWarnings(store, {
+    ...change,
+    hasCount,
+    isRollback,
+    isSkeinClient: request.isSkeinClient,
+  })
 }
 
 async function admitUpdate(

@@ -9,8 +9,8 @@ import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
 import { isGlobal, serviceMode } from '../orchestrator/service-mode.ts'
-import { countOf, totalCount } from '../sites/site-counts.ts'
-import { sitesOf } from '../sites/site-state.ts'
+import { countOf, totalCount, censusNote } from '../sites/site-counts.ts'
+import { sitesOf, siteState } from '../sites/site-state.ts'
 import { isUnassigned, shouldRun } from '../task-state.ts'
 import { localMounts } from '../volumes/task-volumes.ts'
 
@@ -50,6 +50,8 @@ interface SiteRequest {
   /** Whether a count of 1 was stated by the client, as opposed to being the default. */
   readonly hasCount?: boolean
   readonly isRollback?: boolean
+  /** Skein's own client names the unavailable sites itself, once it has waited for the others. */
+  readonly isSkeinClient?: boolean
 }
 
 /** Refuses a request whose count would not be applied. @throws FAILED_PRECONDITION */
@@ -82,9 +84,13 @@ export function siteWarnings(store: StoreView, request: SiteRequest): string[] {
         'volumes may move to other sites',
     ]
   }
+  const sites = sitesOf(store, { spec: next })
+  const unavailable = sites.filter((site) => siteState(store, { spec: next }, site) !== 'available')
+  const isReported = unavailable.length === 0 || request.isSkeinClient === true
   const warnings = [
+    isReported ? undefined : `service ${next.Name} is ${censusNote({ sites, unavailable })}`,
     request.isRollback === true ? undefined : countConflict(store, request),
-    sitesOf(store, { spec: next }).length === 0
+    sites.length === 0
       ? `service ${next.Name} gets no replicas until a node that meets its constraints has a ` +
         `site; to set one: skein node update --label-add ${SITE_LABEL}=NAME NODE`
       : undefined,

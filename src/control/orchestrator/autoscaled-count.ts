@@ -51,6 +51,7 @@ export function rollbackSpec(
   store: FormatSource,
   { current, previous }: { readonly current: ServiceSpec; readonly previous: ServiceSpec },
 ): ServiceSpec {
-  if (!isAutoscaled(store, current) && !isAutoscaled(store, previous)) return previous
+  if (!isAutoscaled(store, current) && !isAutoscaled(store, previous))
+    return withSiteCount(store, previous)
   return withEffectiveCount(store, withReplicas(previous, replicasOf(current)))
 }

@@ -80,7 +80,10 @@ export function withSiteCount(store: FormatSource, spec: ServiceSpec): ServiceSp
 }
 
 /** Says where the service does not run, if there is anything to say. */
-export function censusNote({ sites, unavailable }: SiteCensus): string | undefined {
+export function censusNote({
+  sites,
+  unavailable,
+}: Pick<SiteCensus, 'sites' | 'unavailable'>): string | undefined {
   if (sites.length === 0) return 'not running anywhere, because no site has a suitable node'
   if (unavailable.length === 0) return undefined
   const noun = unavailable.length === 1 ? 'site' : 'sites'

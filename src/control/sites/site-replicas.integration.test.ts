@@ -197,6 +197,24 @@ test("a relabelled node's data is reported, and never serves its new site", asyn
   t.is(shops.layout(id), '1@a2 2@a1')
 })
 
+test('a renamed site continues with a volume that has been restored on its node', async (t) => {
+  const shops = await Shops.start(['a1', 'a2'])
+  const { swarm, disks } = shops
+  const id = await shops.create(perSite(database(PIN), 1))
+  for (const node of ['a1', 'a2']) swarm.setAvailability(node, 'pause')
+  for (const node of ['a1', 'a2']) shops.label(node, 'z')
+  await shops.wait()
+  disks.contents.remove('a1/db')
+  await shops.wait()
+  disks.volumes.set('a1/db', { writes: new Map([['restored', 1]]) })
+  disks.contents.identify('a1/db')
+  await shops.wait()
+  swarm.setAvailability('a2', 'active')
+  await shops.wait()
+  t.is(shops.layout(id), '2@a1')
+  t.true(disks.volumes.get('a1/db')?.writes.has('restored'))
+})
+
 test('each site has its own standby, and a job follows the data of its site', async (t) => {
   const shops = await Shops.start(['b1', 'b2', 'b3'])
   const id = await shops.create(perSite(database(STANDBY), 1))

@@ -24,8 +24,8 @@ function suits(view: SiteView, subject: Subject, node: Node): boolean {
   return meetsConstraintExpressions(spec.TaskTemplate.Placement?.Constraints, node)
 }
 
-export function siteState(view: SiteView, service: Service, site: string): SiteState {
-  const nodes = nodesAt(view, site).filter((node) => suits(view, service, node))
+export function siteState(view: SiteView, subject: Subject, site: string): SiteState {
+  const nodes = nodesAt(view, site).filter((node) => suits(view, subject, node))
   if (nodes.length === 0) return 'absent'
   return nodes.some(isUsable) ? 'available' : 'unavailable'
 }

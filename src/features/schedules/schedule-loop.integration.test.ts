@@ -165,6 +165,22 @@ test('a job runs at its times, and not when it is created, updated or unschedule
   t.is(world.swarm.tasks(world.id).length, 2)
 })
 
+test('a run completes at each site, and reports the sites that it has skipped', async (t) => {
+  const world = await World.create(t, EVERY_MINUTE)
+  const { swarm, id } = world
+  swarm.write([{ type: 'raiseFormat', cluster: 'cluster', format: 4, release: '0.4.0' }])
+  for (const node of ['n0', 'n1'])
+    swarm.updateNode(node, ({ spec }) => ({ spec: { ...spec, Labels: { 'skein.site': node } } }))
+  await world.relabel({ ...EVERY_MINUTE, 'skein.replicas-per-site': '1' })
+  await world.pass(1)
+  swarm.unreachable.add('n1')
+  await world.pass(1)
+  const results = world.status?.runs.map(({ state, message = '' }) => `${state} ${message}`)
+  t.deepEqual(results, ['completed ', 'completed 1 of 2 sites could not be reached'])
+  const completed = swarm.tasks(id).filter(({ status }) => status.state === 'complete')
+  t.deepEqual(completed.map(({ site = '' }) => site).toSorted(), ['n0', 'n0', 'n1'])
+})
+
 test('a run keeps its task if the node returns before the replacement has started', async (t) => {
   const { TaskTemplate } = serviceSpec('job')
   const Placement = { Constraints: ['node.id==n1'] }
