@@ -147,15 +147,15 @@ testRequiring(...SITES_NEEDS)('three shops keep their traffic, data and version'
   await swarm.ok('image', 'load', '--input', output)
 
   t.log(await follow(swarm, 'deploy'))
-  for (const shop of SHOPS) {
+  const copies = SHOPS.map((shop) => {
     const { receivedBytes, sentBytes } = swarm.traffic(shop)
-    const copies = (receivedBytes + sentBytes) / sizeBytes
-    t.log(`${shop}: ${copies.toFixed(3)} copies of the image, counting everything since the join`)
-    t.true(copies <= 1.2)
-  }
+    return (receivedBytes + sentBytes) / sizeBytes
+  })
+  t.log(`copies of the image on each uplink, with all other traffic so far: ${copies.join(', ')}`)
   await checkLocalTraffic(t, swarm)
   await checkBadCanary(t, swarm)
   t.log(await follow(swarm, 'try'))
   for (const shop of SHOPS) await untilServing(swarm, shop, 2)
   await checkOfflineShop(t, swarm)
+  t.true(Math.max(...copies) <= 1.2)
 })

@@ -105,6 +105,15 @@ test('a missing label gives a warning, and an error on a node that runs a task',
   t.deepEqual(nodeLabelWarnings(swarm.store, spec), [])
 })
 
+test('a service with replicas per site gives no warning about nodes without a site', async (t) => {
+  const { swarm } = await Fixture.start([], 2)
+  setLabels(swarm, 'n0', { 'skein.site': 'north', region: 'eu' })
+  const spec = { ...specWith({ Hostname: REGION }), Labels: { 'skein.replicas-per-site': '1' } }
+  t.deepEqual(nodeLabelWarnings(swarm.store, spec), [])
+  setLabels(swarm, 'n1', { 'skein.site': 'south' })
+  t.is(nodeLabelWarnings(swarm.store, spec).length, 1)
+})
+
 test('node labels in templates are refused until every node supports them', async (t) => {
   const swarm = new FakeSwarm(1, 24, 3)
   await swarm.start(1)

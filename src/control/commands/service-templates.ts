@@ -9,6 +9,8 @@ import { byName, nameList } from '../../base/wording.ts'
 import { features, requiredRelease } from '../../store/features.ts'
 import type { FileReference } from '../../store/specs/file-references.ts'
 import { isNodeLabelProblem } from '../../store/specs/node-label-templates.ts'
+import { siteOf } from '../../store/specs/node-labels.ts'
+import { isPerSite } from '../../store/specs/site-replicas.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import {
   LITERAL_BRACES_ADVICE,
@@ -99,9 +101,10 @@ function hasLabel({ spec }: Node, label: string): boolean {
   return Object.hasOwn(spec.Labels ?? {}, label)
 }
 
-function eligibleNodes(store: StoreView, { TaskTemplate }: ServiceSpec): readonly Node[] {
-  const { Constraints: constraints } = TaskTemplate.Placement ?? {}
-  return store.list('nodes').filter((node) => meetsConstraintExpressions(constraints, node))
+function eligibleNodes(store: StoreView, spec: ServiceSpec): readonly Node[] {
+  const { Constraints: constraints } = spec.TaskTemplate.Placement ?? {}
+  const nodes = store.list('nodes').filter((node) => meetsConstraintExpressions(constraints, node))
+  return isPerSite(store, spec) ? nodes.filter((node) => siteOf(node) !== '') : nodes
 }
 
 function findProblems(store: StoreView, spec: ServiceSpec, check: TemplateCheck): string[] {
@@ -119,7 +122,7 @@ function findProblems(store: StoreView, spec: ServiceSpec, check: TemplateCheck)
   const tasks = store.find('tasks', 'serviceId', check.service?.id ?? '').filter(shouldRun)
   const ofTasks = tasks.slice(0, SAMPLES_MAX).flatMap(({ slot, nodeId }) => {
     const node = nodes.find(({ id }) => id === nodeId)
-    if (node === undefined || slot > replicasOf(spec)) return []
+    if (node === undefined || (slot > replicasOf(spec) && !isPerSite(store, spec))) return []
     const found = problemsAt(slot, node, { nodeLabels: { labels: node.spec.Labels ?? {} } })
     const { hostname } = node.description
     return found.map((text) => (isNodeLabelProblem(text) ? `on node ${hostname}, ${text}` : text))
