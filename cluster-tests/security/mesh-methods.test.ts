@@ -16,7 +16,7 @@ import { loopbackMesh } from '../../src/mesh/testing/swarm.ts'
 import { LATEST_FORMAT } from '../../src/store/format.ts'
 import { TestSwarm } from '../harness/swarm.ts'
 
-const CHUNK_EXCHANGE = ['chunks', 'has', 'layer', 'layerIndex', 'locate']
+const CHUNK_EXCHANGE = ['chunks', 'has', 'layer', 'layerIndex', 'locate', 'turn']
 
 /** Before you add a method here, consider what a compromised worker could do with it. */
 const OPEN_TO_WORKERS = Object.entries({
@@ -28,6 +28,7 @@ const OPEN_TO_WORKERS = Object.entries({
     'blob',
     'link',
     'manifest',
+    'neededFor',
     'progress',
     'pulling',
     'resolve',

@@ -42,6 +42,7 @@ import { LogServer } from '../logs/log-server.ts'
 import { MembershipNetwork } from '../node/network/membership-network.ts'
 import type { MembershipNetworkComponents } from '../node/network/membership-network.ts'
 import type { MeshImagePeers } from '../node/images/mesh-image-peers.ts'
+import { swarmSites } from '../node/images/swarm-sites.ts'
 import { networkPolicyHook } from '../node/network/network-policy.ts'
 import type { RuleCount } from '../network/policy/policy-reconciler.ts'
 import { MeshPeerLinks } from '../node/network/peer-links.ts'
@@ -235,7 +236,7 @@ export class MemberServices implements AttachedServices {
     )
     try {
       await components.kernel.claim(member.nodeId)
-      components.imagePeers.attach(member.mesh)
+      components.imagePeers.attach(member.mesh, swarmSites(member.store, member.nodeId))
       components.imageNames.attach(member, components.images)
       services.#network = await services.#startNetwork()
       await services.agent.start()

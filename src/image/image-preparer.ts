@@ -126,10 +126,12 @@ export class ImagePreparer {
   async #prepare(reference: string, target: TagTarget, options: FetchOptions): Promise<ReadyImage> {
     const { digest } = target
     await this.#components.local.verifyLayers(digest, options.signal)
-    const wasFetched = await this.#fetchIfMissing(reference, digest, options)
+    using untilUnpacked = new DisposableStack()
+    const wasFetched = await this.#fetchIfMissing(reference, digest, { ...options, untilUnpacked })
     const image = imageForHost(await this.#components.local.tree(digest), options.host)
     if (image === undefined) throw noMatchingPlatform(`image "${reference}"`, options.host)
     await this.#unpack(reference, image, options)
+    untilUnpacked.dispose()
     if (wasFetched) {
       await this.#registerFetched(reference, target)
       await this.#components.events.emitTransfer('pull', reference, digest)

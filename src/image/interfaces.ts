@@ -9,8 +9,9 @@ import type { ConfigDocument } from './oci/oci-document.ts'
 import type { ShortNameLookup } from './policy-interfaces.ts'
 import type { ReadyImage } from './ready-image.ts'
 import type { FoundSignatures, SignatureQuery } from './signature-interfaces.ts'
-import type { MeshRequests, MeshStream, Sent } from '../base/mesh-method.ts'
+import type { ImageLink } from './peer-interfaces.ts'
 
+export type * from './peer-interfaces.ts'
 export type { ImagePullPolicy, ShortNameLookup } from './policy-interfaces.ts'
 export type { FoundSignatures, SignatureQuery } from './signature-interfaces.ts'
 export type { DirectoryAttributes, LayerCopier, ReadyImage } from './ready-image.ts'
@@ -340,14 +341,6 @@ export interface Images {
   ): Promise<{ readonly untagged: readonly string[]; readonly deleted: readonly string[] }>
 }
 
-/** Properties of the link between two nodes. */
-export interface ImageLink {
-  /** Round-trip time. */
-  readonly rttMs?: number | undefined
-  /** The node that relays the link; undefined for a direct link. */
-  readonly via?: string | undefined
-}
-
 /** The cost of transferring an image to a node. */
 export interface ImageCost {
   readonly nodeId: string
@@ -359,40 +352,3 @@ export interface ImageCost {
   /** The reason why the estimate is incomplete. */
   readonly problem?: string
 }
-
-/**
- * The interface through which `image/` reaches other nodes. `daemon/` implements it on top of the
- * mesh.
- */
-export interface ImagePeers extends MeshRequests<[options: { readonly signal: AbortSignal }]> {
-  /** Returns the IDs of the nodes that are currently reachable. */
-  peers(): readonly string[]
-  /** Returns the number of unreachable nodes. Without this method, there are none. */
-  unreachableCount?(): number
-  /**
-   * Returns a hub that is linked to a reachable node, if this node is not. A request to such a node
-   * first opens a link. Without this method, all peers are treated as linked.
-   */
-  hubOf?(nodeId: string): string | undefined
-  /** Describes the link to a node. Without this method, all links are treated as equal. */
-  linkOf?(nodeId: string): ImageLink
-  /** Streams bytes from one peer, with credit-based flow control. */
-  download<Header extends DownloadHeader>(
-    nodeId: string,
-    method: MeshStream<Header>,
-    header: NoInfer<Sent<Header>>,
-    options: { readonly signal: AbortSignal },
-  ): AsyncIterable<Uint8Array>
-  /** Registers the handler for other nodes' `download` calls. */
-  handleDownload<Header extends DownloadHeader>(
-    method: MeshStream<Header>,
-    handler: NoInfer<DownloadHandler<Header>>,
-  ): void
-}
-
-export interface DownloadHeader {
-  /** The downloader's bandwidth limit, which `download` fills in. */
-  readonly bytesPerSecond?: number | undefined
-}
-
-export type DownloadHandler<Header> = (header: Header, from: string) => AsyncIterable<Uint8Array>

@@ -6,6 +6,7 @@ import test from 'ava'
 import * as fc from 'fast-check'
 import { StepSlices } from '../../base/time-slices.ts'
 import { imageHolders } from '../../store/image-holders.ts'
+import { siteOf } from '../../store/specs/node-labels.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
 import { Store } from '../../store/store.ts'
 import { imageCopyId } from '../../store/tables/image-copies.ts'
@@ -286,4 +287,27 @@ test('a manager pulls an image from Docker Hub once a task has failed to get it'
   t.true((await pullers('rejected', 'hub')).includes('m'))
   t.deepEqual(await pullers('preparing', 'hub'), [])
   t.deepEqual(await pullers('rejected', 'swarm'), [])
+})
+
+test('spare copies go to sites that have the image, and cross as few uplinks as possible', async (t) => {
+  for (const holder of ['north1', 'manager']) {
+    const swarm = new TestSwarm()
+    swarm.addNode('manager', 'manager')
+    for (const site of ['north', 'south', 'east', 'west']) {
+      for (const id of [`${site}1`, `${site}2`]) {
+        const spec = {
+          ...nodeDraft(id).spec,
+          Role: 'worker',
+          Labels: { 'skein.site': site },
+        } as const
+        writeTo(swarm.store, { type: 'create', table: 'nodes', object: nodeDraft(id, { spec }) })
+      }
+    }
+    for (let index = 0; index < 5; index++) swarm.addService(index, [holder])
+    await swarm.settle()
+    for (let index = 0; index < 5; index++) {
+      const holders = swarm.holders(index)
+      t.deepEqual([holders.length, new Set(holders.map(siteOf)).size], [COPIES_MIN, 2])
+    }
+  }
 })

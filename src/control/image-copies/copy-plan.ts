@@ -7,12 +7,13 @@
  * any missing copies through rows in `imageCopies`, so nothing is written while there are enough
  * copies. Managers are preferred, because they are allowed to have every image anyway. Next come
  * workers that could run the service's tasks. Workers that the service's constraints exclude get an
- * image only if it would otherwise exist on a single node. Ties are broken by a hash of node and
- * image (rendezvous hashing), which spreads images evenly and makes every leader choose the same
- * nodes.
+ * image only if it would otherwise exist on a single node. A node at a site that lacks the image
+ * comes after those that need no uplink to get it. Ties are broken by a hash of node and image
+ * (rendezvous hashing), which spreads images evenly and makes every leader choose the same nodes.
  */
 import type { TimeSlices } from '../../base/time-slices.ts'
 import { features } from '../../store/features.ts'
+import { siteOf } from '../../store/specs/node-labels.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
 import { HolderSurvey, type ImageStatus, type ImageHolders } from '../../store/image-holders.ts'
 import { imageCopyId, imageKey, type ImageCopy } from '../../store/tables/image-copies.ts'
@@ -146,20 +147,27 @@ function chooseNodes(state: PlanningState, needed: NeededImage): readonly Node[]
   const rejections = [...byNode.values()].filter((status) => status === 'rejected').length
   if (rejections >= REJECTIONS_MAX) return []
   const isRedundant = counted.length >= REDUNDANT_COPIES_MIN
-  const candidates = (missing > 0 ? nodes : managers)
+  let candidates = (missing > 0 ? nodes : managers)
     .filter((node) => isUp(node) && !hasOrIsFetching(byNode, node))
     .filter((node) => !isRedundant || isManager(node) || couldRun(node, needed))
     .filter((node) => canReceive(state, node, needed))
-    .map((node) => ({ node, rank: sortKey(node, needed, byNode) }))
-    .toSorted((a, b) => (a.rank < b.rank ? -1 : 1))
-    .map(({ node }) => node)
-  const chosen = candidates.filter(isManager).slice(0, Math.max(0, missingManagers))
-  for (const node of candidates.filter((entry) => !chosen.includes(entry))) {
-    const isEligible = isManager(node) || couldRun(node, needed)
+  const chosen: Node[] = []
+  for (;;) {
+    // Each choice may bring the image to another site, which changes the order of the rest.
+    const sites = new Set(['', ...[...holding.filter(isUp), ...chosen].map(siteOf)])
+    const sorted = candidates
+      .map((node) => ({ node, rank: sortKey(node, needed, { byNode, sites }) }))
+      .toSorted((a, b) => (a.rank < b.rank ? -1 : 1))
+      .map(({ node }) => node)
+    const manager = chosen.length < missingManagers ? sorted.find(isManager) : undefined
+    const next = manager ?? sorted[0]
+    if (next === undefined) return chosen
+    const isEligible = isManager(next) || couldRun(next, needed)
     const target = isEligible ? COPIES_MIN : REDUNDANT_COPIES_MIN
-    if (counted.length + chosen.length < target) chosen.push(node)
+    if (manager === undefined && counted.length + chosen.length >= target) return chosen
+    chosen.push(next)
+    candidates = candidates.filter((node) => node !== next)
   }
-  return chosen
 }
 
 /**
@@ -210,16 +218,17 @@ function canReceive(
   return supportsPlatform && store.get('imageCopies', imageCopyId(node.id, image)) === undefined
 }
 
-/** Returns a sort key. Lower keys are preferred. */
+/** Returns a sort key. Lower keys are preferred. `sites` can get the image without an uplink. */
 function sortKey(
   node: Node,
   needed: NeededImage,
-  byNode: ReadonlyMap<string, ImageStatus>,
+  { byNode, sites }: { byNode: ReadonlyMap<string, ImageStatus>; sites: ReadonlySet<string> },
 ): string {
   const penalties = [
     !isManager(node) && !couldRun(node, needed),
     byNode.get(node.id) === 'rejected',
     byNode.get(node.id) !== 'former',
+    !sites.has(siteOf(node)),
     !isManager(node),
   ]
   return `${penalties.map(Number).join('')} ${imageCopyId(node.id, needed.image)}`

@@ -114,6 +114,8 @@ function onlyPeer(peers: ImagePeers, { nodeId, onBytes }: LinkOptions): ImagePee
     unreachableCount: () => 0,
     // There is nothing to search for, so the source counts as linked.
     hubOf: () => undefined,
+    // No other node at this site fetches the same data.
+    sites: () => undefined,
     async *download(...request) {
       for await (const piece of peers.download(...request)) {
         onBytes(piece.length)

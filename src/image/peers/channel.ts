@@ -7,6 +7,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { Lazy } from '../../base/lazy.ts'
 import { CHUNK_METHODS } from '../chunks/transfer/chunk-protocol.ts'
 import type { DownloadHandler, DownloadHeader, ImagePeers } from '../interfaces.ts'
+import { TURN_METHOD } from '../sites/turn-arbiter.ts'
 import { SEARCH_METHODS } from './holder-search.ts'
 import type { MeshMethod, MeshStream, MethodHandler } from '../../base/mesh-method.ts'
 
@@ -16,6 +17,7 @@ const REQUESTS: readonly MeshMethod[] = [
   CHUNK_METHODS.layer,
   SEARCH_METHODS.has,
   SEARCH_METHODS.locate,
+  TURN_METHOD,
 ]
 const DOWNLOADS: readonly MeshStream<DownloadHeader>[] = [CHUNK_METHODS.index, CHUNK_METHODS.chunks]
 
@@ -39,6 +41,7 @@ export function lazyChannel<T>(
       unreachableCount: () => peers.unreachableCount?.() ?? 0,
       hubOf: (nodeId) => peers.hubOf?.(nodeId),
       linkOf: (nodeId) => peers.linkOf?.(nodeId) ?? {},
+      sites: () => peers.sites?.(),
       request: (nodeId, method, ...rest) => peers.request(nodeId, rename(method), ...rest),
       download: (nodeId, method, ...rest) => peers.download(nodeId, rename(method), ...rest),
       handle: (method, handler) => void handlers.set(method, handler),

@@ -5,7 +5,11 @@
  *
  * A task may be newer than this node's replica of the store. Each request carries the requester's
  * store index, and this node catches up to it before denying the request.
+ *
+ * A layer can also belong to an image whose documents this node lacks and may not see. If a node at
+ * the same site asks for such a layer, a manager confirms which of its images contains it.
  */
+import { BoundedMap } from '../../base/bounded-map.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import type { ContentStore } from '../storage/content-store.ts'
 import type { Digest } from '../oci/digest.ts'
@@ -20,6 +24,8 @@ export interface GuardComponents {
   readonly local: LocalImages
   readonly lookup: NameLookup
   readonly access: ImageAccess
+  /** Asks a manager which image that a node may fetch contains `digest`. */
+  readonly askManager?: (nodeId: string, digest: Digest) => Promise<Digest | undefined>
 }
 
 interface FetchRequest {
@@ -37,11 +43,14 @@ interface ImageDigests {
 
 /** Number of images to cache. The cache is cleared when it is full. */
 const CACHED_IMAGES_MAX = 256
+const CONFIRMATIONS_MAX = 1_024
 
 /** Authorises peer requests for this node's content. */
 export class FetchGuard {
   readonly #components: GuardComponents
   readonly #cache = new Map<Digest, ImageDigests>()
+  /** The image that a manager has found a digest in, by node ID and digest. */
+  readonly #confirmations = new BoundedMap<string, Digest>(CONFIRMATIONS_MAX)
 
   constructor(components: GuardComponents) {
     this.#components = components
@@ -55,6 +64,11 @@ export class FetchGuard {
       await access.waitForIndex(index)
       if (await this.#mayFetch(nodeId, digest)) return
     }
+    const image = await this.#components.askManager?.(nodeId, digest)
+    if (image !== undefined) {
+      this.#confirmations.set(`${nodeId} ${digest}`, image)
+      if (await this.#mayFetch(nodeId, digest)) return
+    }
     const reason =
       index > access.index
         ? 'the node that has the image cannot reach the leader and has not seen the task yet'
@@ -62,13 +76,19 @@ export class FetchGuard {
     throw new SwarmError('PERMISSION_DENIED', reason)
   }
 
+  /** Returns an image that contains `digest`, among those that a worker needs. */
+  async imageWith(nodeId: string, digest: Digest): Promise<Digest | undefined> {
+    const roots = await this.#resolveRoots(this.#components.access.neededBy(nodeId) ?? new Set())
+    if (roots.has(digest)) return digest
+    const confirmed = this.#confirmations.get(`${nodeId} ${digest}`)
+    if (confirmed !== undefined && roots.has(confirmed)) return confirmed
+    for (const root of roots) if ((await this.#referencedDigests(root)).has(digest)) return root
+    return undefined
+  }
+
   async #mayFetch(nodeId: string, digest: Digest): Promise<boolean> {
-    const references = this.#components.access.neededBy(nodeId)
-    if (references === undefined) return true
-    const roots = await this.#resolveRoots(references)
-    if (roots.has(digest)) return true
-    for (const root of roots) if ((await this.#referencedDigests(root)).has(digest)) return true
-    return false
+    if (this.#components.access.neededBy(nodeId) === undefined) return true
+    return (await this.imageWith(nodeId, digest)) !== undefined
   }
 
   async #resolveRoots(references: ReadonlySet<string>): Promise<ReadonlySet<Digest>> {

@@ -64,11 +64,12 @@ export class ImageRates {
       .toSorted((a, b) => b.prefix - a.prefix)
   }
 
-  /** Returns the limit for a link to `address`. */
-  limitFor(address: string | undefined): Limit {
-    if (address === undefined || isIP(address) === 0) return this.#defaultLimit
+  /** Returns the limit for a link to `address`. The default does not apply within a site. */
+  limitFor(address: string | undefined, { isWithinSite = false } = {}): Limit {
+    const defaultLimit = isWithinSite ? undefined : this.#defaultLimit
+    if (address === undefined || isIP(address) === 0) return defaultLimit
     const found = this.#networks.find(({ addresses }) => addresses.check(address, family(address)))
-    return found === undefined ? this.#defaultLimit : found.limit
+    return found === undefined ? defaultLimit : found.limit
   }
 
   /** Returns the limiter shared by all downloads of a node that asked to be sent data at `rate`. */

@@ -5,6 +5,7 @@
  *
  * - Peers are tried in random order, which spreads the load over all nodes that have an image.
  *   Linked peers come first, and then the ones that a hub has located (`holder-search.ts`).
+ * - At a site, the nodes fetch a blob in turn, and each asks the nodes at the site first.
  * - A failed download resumes from another peer at the same offset. If a blob assembled from two
  *   peers is corrupt, either may be at fault, so each is then tried on its own from the start.
  * - The fetcher keeps cycling through the peers as long as it makes progress, so even a single peer
@@ -28,6 +29,8 @@ import type { PeerResolution } from './peer-protocol.ts'
 import type { ImagePeers } from '../interfaces.ts'
 import type { ImageAccess } from '../swarm-interfaces.ts'
 import { abortError } from '../single-flight.ts'
+import { bestSourcesFirst, siteNodesToSearch } from '../sites/source-ranks.ts'
+import type { UplinkTurn } from '../sites/uplink-turn.ts'
 import { RESUME_TIMEOUT_MS, stallWatchdog } from '../stall-watchdog.ts'
 import type { BaseComponents } from '../../base/components.ts'
 import type { MeshMethod, Sent } from '../../base/mesh-method.ts'
@@ -76,6 +79,7 @@ interface BlobRequest {
   readonly onlyPeer?: string
   /** Per-peer failures, for the error message. */
   readonly failures: string[]
+  readonly turn: UplinkTurn | undefined
 }
 
 interface Attempt extends BlobRequest {
@@ -110,6 +114,11 @@ export class PeerFetcher implements ImageSource {
   async fetchLayer(diffId: Digest, signal: AbortSignal): Promise<boolean> {
     if (this.#components.access.needsBlobs) return false
     return await this.#exchange.fetch(diffId, signal)
+  }
+
+  /** Claims the site's uplink for `digest`. Returns undefined if this node has no site. */
+  joinTurn(digest: Digest): UplinkTurn | undefined {
+    return this.#exchange.turns.join(digest)
   }
 
   /** Measures the download of a layer. Returns undefined if there is none. */
@@ -260,8 +269,10 @@ export class PeerFetcher implements ImageSource {
   async fetchBlob(digest: Digest, sizeBytes: number, signal: AbortSignal): Promise<void> {
     if (this.#store.has(digest)) return
     await this.#store.assertSpaceFor(sizeBytes)
+    using turn = this.joinTurn(digest)
+    await turn?.wait(signal)
     const failures: string[] = []
-    const request = { digest, sizeBytes, bannedPeers: new Set<string>(), failures }
+    const request = { digest, sizeBytes, bannedPeers: new Set<string>(), failures, turn }
     const combined = await this.#download(request, signal)
     if (combined.isDone) return
     // A blob assembled from several peers is corrupt, so try each peer on its own from the start.
@@ -322,12 +333,15 @@ export class PeerFetcher implements ImageSource {
       if (this.#hasUsablePeer(request)) yield onlyPeer
       return
     }
-    const linked = linkedPeers(this.#components, bannedPeers)
-    yield* linked
-    const excluded = new Set([...linked, ...bannedPeers])
+    const { peers } = this.#components
+    const atSite = siteNodesToSearch(peers).filter((peer) => !bannedPeers.has(peer))
+    const linked = bestSourcesFirst(peers, linkedPeers(this.#components, bannedPeers))
+    const known = new Set([...atSite, ...linked])
+    yield* known
+    const excluded = known.union(bannedPeers)
     const located = await locateHolders(this.#components, { digest }, { excluded, signal })
     request.failures.push(...located.failures.map((failure) => errorText(failure)))
-    yield* located.nodeIds
+    yield* bestSourcesFirst(peers, located.nodeIds)
   }
 
   /** Tries each peer once. */
@@ -372,6 +386,7 @@ export class PeerFetcher implements ImageSource {
       const chunks = this.#components.peers.download(peer, METHODS.blob, request, options)
       for await (const chunk of chunks) {
         watch.extend()
+        download.turn?.onProgress()
         if (blob.sizeBytes + chunk.length > sizeBytes) return 'oversized'
         isWriting = true
         await blob.append(chunk)

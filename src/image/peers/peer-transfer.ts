@@ -15,6 +15,7 @@ import type { Clock } from '../../base/clock.ts'
 import { errorText, isSwarmError } from '../../base/errors.ts'
 import { forEachConcurrently } from '../for-each-concurrently.ts'
 import type { ImageCost, ImagePeers } from '../interfaces.ts'
+import { askManagers, serveSharedLayers } from '../sites/shared-layers.ts'
 import { stallWatchdog } from '../stall-watchdog.ts'
 
 const MAX_CONCURRENT_NODES = 4
@@ -67,7 +68,10 @@ export class PeerTransfer {
   ): void {
     const { peers, access } = this.#components
     const { content, signatures } = this.#storage
-    const guard = new FetchGuard({ content, access, local, lookup })
+    const askManager = (nodeId: string, digest: Digest): Promise<Digest | undefined> =>
+      askManagers(this.#components, { nodeId, digest })
+    const guard = new FetchGuard({ content, access, local, lookup, askManager })
+    serveSharedLayers(peers, guard)
     serveImages({ peers, content, signatures, guard, onPeerRequest, local })
     serveProximityQueries(peers)
     serveSearches(this.#components, (digest) => content.has(digest))

@@ -364,6 +364,7 @@ test('a node that claims to be pulling forever does not block the others', async
   const fetcher = {
     fetchDocument: () => Promise.resolve(false),
     isPulledElsewhere: () => Promise.resolve(true),
+    joinTurn: () => undefined,
   }
   const images = new ServiceImages({
     ...{ clock, log: silentLogger, random: systemRandom, peers: undefined },

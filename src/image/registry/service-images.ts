@@ -9,6 +9,9 @@
  *
  * A node draws no ticket if it may not pull (`pull-policy.ts`), or if it failed to reach the
  * registry and still cannot. Otherwise such nodes could take turns and lock out one that can.
+ *
+ * A node at a site draws a high ticket, so that the image is not uploaded from there if another
+ * node can pull it. It also needs the site's turn, so a site pulls once after the timeout.
  */
 import assert from 'node:assert/strict'
 import { backoffMs } from '../../base/backoff.ts'
@@ -17,14 +20,15 @@ import { delay } from '../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { registryHost } from '../../formats/image-registry.ts'
 import type { Digest } from '../oci/digest.ts'
-import { fetchImage, notFound, type FetchContext } from '../image-fetch.ts'
+import { fetchImage, notFound, type FetchContext, type ImageSource } from '../image-fetch.ts'
 import type { Resolution, NameLookup } from '../name-lookup.ts'
 import { PeerDeniedError } from '../peers/peer-denied-error.ts'
 import type { PeerFetcher } from '../peers/peer-fetcher.ts'
 import { METHODS, TICKET_RANGE } from '../peers/peer-protocol.ts'
 import type { ImagePullPolicy, PullDecision } from '../policy-interfaces.ts'
-import type { ImagePeers, LookupOptions } from '../interfaces.ts'
+import type { ImagePeers, LookupOptions, ProgressHandler } from '../interfaces.ts'
 import { tryParseReference } from '../oci/reference.ts'
+import { ownSite, placeRank } from '../sites/source-ranks.ts'
 import type { ContentStore } from '../storage/content-store.ts'
 import type { TagTarget } from '../storage/tag-table.ts'
 import { HUB_HOST } from './endpoints.ts'
@@ -43,6 +47,10 @@ export const PEER_PULL_TIMEOUT_MS = 5 * 60_000
 /** Registry timeout when a node already has a possibly stale answer to fall back on. */
 const REFRESH_TIMEOUT_MS = 2_000
 
+/** Nodes at sites draw from the highest tickets, in one band of this size for each rank. */
+const TICKET_BAND = 2 ** 20
+const TICKET_BANDS = 16
+
 const NEVER_ABORTED = new AbortController().signal
 
 export interface ServiceImageComponents extends BaseComponents {
@@ -57,7 +65,10 @@ export interface ServiceImageComponents extends BaseComponents {
 }
 
 /** The context for fetching a service's image, including its registry credentials. */
-export type ServiceFetch = Omit<FetchContext, 'source'> & Omit<LookupOptions, 'signal'>
+export interface ServiceFetch extends Omit<FetchContext, 'source'>, Omit<LookupOptions, 'signal'> {
+  /** Disposed of once the image is unpacked. A pull counts as running until then. */
+  readonly untilUnpacked?: DisposableStack
+}
 
 interface Ticket {
   readonly number: number
@@ -156,7 +167,7 @@ export class ServiceImages {
     const pinned = isPinned ? reference : `${reference}@${digest}`
     const deadlineMs = clock.monotonicMs() + PEER_PULL_TIMEOUT_MS
     for (let round = 0; ; round += 1) {
-      const failure = await this.#tryPeers(digest, fetch)
+      const failure = await this.#tryPeers(digest, fetch, { mayBePulled: true })
       if (failure === undefined) return
       const decision = policy.decide(reference, fetch.lookup)
       const mayWait = clock.monotonicMs() < deadlineMs
@@ -181,15 +192,37 @@ export class ServiceImages {
   }
 
   /** Fetches an image from peers. Returns the error if they do not have all of it. */
-  async #tryPeers(digest: Digest, fetch: ServiceFetch): Promise<SwarmError | undefined> {
-    const { fetcher } = this.#components
+  async #tryPeers(
+    digest: Digest,
+    fetch: ServiceFetch,
+    { mayBePulled = false } = {},
+  ): Promise<SwarmError | undefined> {
+    const { fetcher, peers } = this.#components
     if (fetcher === undefined) return notFound(fetch.subject)
+    const isAtSite = peers !== undefined && ownSite(peers) !== undefined
+    const source = mayBePulled && isAtSite ? this.#withoutFreshBlobs(fetcher, digest) : fetcher
     try {
-      await fetchImage({ ...fetch, source: fetcher }, digest)
+      await fetchImage({ ...fetch, source }, digest)
       return undefined
     } catch (error) {
       if (isMissing(error)) return error
       throw error
+    }
+  }
+
+  /**
+   * A node that is pulling has its layers as blobs first, and as chunks once it has unpacked them.
+   * A site waits for the chunks, or else its nodes would fetch a layer once in each form.
+   */
+  #withoutFreshBlobs(fetcher: PeerFetcher, image: Digest): ImageSource {
+    return {
+      fetchDocument: (...request) => fetcher.fetchDocument(...request),
+      fetchLayer: (...request) => fetcher.fetchLayer(...request),
+      fetchBlob: async (digest, sizeBytes, signal) => {
+        if (await this.#isPulledByPeer(image, signal))
+          throw new SwarmError('UNAVAILABLE', `blob ${digest}: another node is still pulling it`)
+        await fetcher.fetchBlob(digest, sizeBytes, signal)
+      },
     }
   }
 
@@ -250,18 +283,24 @@ export class ServiceImages {
     decision: PullDecision,
     { digest, fetch }: { readonly digest: Digest; readonly fetch: ServiceFetch },
   ): Promise<void> {
-    try {
-      // A peer may have finished its pull since it was asked for the image.
-      if ((await this.#tryPeers(digest, fetch)) === undefined) return
-      const { repository } = await this.#find(reference, decision, fetch)
-      const { content, progress } = fetch
-      const onStep = progress?.followRegistry(repository.host)
-      const source = new RegistrySource({ ...this.#components, content, repository, onStep })
-      await fetchImage({ ...fetch, source }, digest)
-      this.#components.log.info({ image: reference, registry: repository.host }, 'image pulled')
-    } finally {
-      this.#tickets.delete(digest)
+    using held = new DisposableStack()
+    held.defer(() => this.#tickets.delete(digest))
+    const turn = held.use(this.#components.fetcher?.joinTurn(digest))
+    await turn?.wait(fetch.signal)
+    // A peer may have finished its pull since it was asked for the image.
+    if ((await this.#tryPeers(digest, fetch)) === undefined) return
+    const { repository } = await this.#find(reference, decision, fetch)
+    const { content, progress } = fetch
+    const report = progress?.followRegistry(repository.host)
+    const onStep: ProgressHandler = (step) => {
+      if (step.progress !== undefined) turn?.onProgress()
+      report?.(step)
     }
+    const source = new RegistrySource({ ...this.#components, content, repository, onStep })
+    await fetchImage({ ...fetch, source }, digest)
+    this.#components.log.info({ image: reference, registry: repository.host }, 'image pulled')
+    turn?.onDownloaded()
+    fetch.untilUnpacked?.use(held.move())
   }
 
   async #isPulledByPeer(digest: Digest, signal: AbortSignal): Promise<boolean> {
@@ -275,12 +314,8 @@ export class ServiceImages {
     digest: Digest,
     { signal, mayWait }: { readonly signal: AbortSignal; readonly mayWait: boolean },
   ): Promise<boolean> {
-    const { fetcher, random } = this.#components
-    const ticket: Ticket = {
-      number: random.integer(TICKET_RANGE),
-      hasWon: false,
-      hasYielded: false,
-    }
+    const { fetcher } = this.#components
+    const ticket: Ticket = { number: this.#ticketNumber(), hasWon: false, hasYielded: false }
     this.#tickets.set(digest, ticket)
     try {
       const request = { digest, ticket: ticket.number }
@@ -290,6 +325,14 @@ export class ServiceImages {
     } finally {
       if (!ticket.hasWon) this.#tickets.delete(digest)
     }
+  }
+
+  #ticketNumber(): number {
+    const { peers, random } = this.#components
+    const place = peers && ownSite(peers)
+    if (place === undefined) return random.integer(TICKET_RANGE)
+    const band = TICKET_RANGE - (TICKET_BANDS - placeRank(place)) * TICKET_BAND
+    return band + random.integer(TICKET_BAND)
   }
 
   /** Whether a peer with `peerTicket` must leave the pull to this node. */

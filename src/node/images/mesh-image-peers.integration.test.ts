@@ -124,6 +124,19 @@ test('the most specific network applies, and a relayed link uses the relay’s a
   t.deepEqual(headers, [{ offset: 7, bytesPerSecond: 3_000 }])
   await countBytes(peers.download('unlinked', DOWNLOAD, {}, { signal }))
   t.deepEqual(headers[1], { bytesPerSecond: 2_000 }, 'a link is opened to learn its address')
+
+  // Within a site, only a limit for the peer's network applies, unless the relay is elsewhere.
+  states.push({ ...up, nodeId: 'near', address: '192.0.2.1' })
+  states.push({ ...up, nodeId: 'hub', address: '192.0.2.2' }, { ...up, nodeId: 'away', via: 'hub' })
+  const placeOf = (id: string) => ({
+    site: id === 'hub' ? '' : 'a',
+    hasManager: false,
+    isMetered: false,
+  })
+  peers.attach(mesh as ImageMesh, () => ({ selfId: 'self', placeOf }))
+  for (const nodeId of ['near', 'relay', 'away'])
+    await countBytes(peers.download(nodeId, DOWNLOAD, {}, { signal }))
+  t.deepEqual(headers.slice(2), [{}, { bytesPerSecond: 3_000 }, { bytesPerSecond: 1_000 }])
 })
 
 test('registry traffic has its own limit, and requests and responses arrive intact', async (t) => {

@@ -14,7 +14,9 @@ import type {
   DownloadHeader,
   ImageLink,
   ImagePeers,
+  SiteMap,
 } from '../../image/interfaces.ts'
+import { isAtOwnSite } from '../../image/sites/source-ranks.ts'
 import type { MeshHost } from '../../mesh/mesh.ts'
 import type { Mesh, PeerState } from '../../mesh/interfaces.ts'
 import type { ImageRates } from '../../image/peers/image-rates.ts'
@@ -30,6 +32,7 @@ export class MeshImagePeers implements ImagePeers {
   readonly #registrations: ((mesh: Mesh) => void)[] = []
   readonly #rates: ImageRates
   #mesh: ImageMesh | undefined
+  #sites: (() => SiteMap | undefined) | undefined
   #detached = new AbortController()
 
   constructor(rates: ImageRates) {
@@ -37,14 +40,16 @@ export class MeshImagePeers implements ImagePeers {
   }
 
   /** Starts using the peers of `mesh`. */
-  attach(mesh: ImageMesh): void {
+  attach(mesh: ImageMesh, sites?: () => SiteMap | undefined): void {
     this.#mesh = mesh
+    this.#sites = sites
     this.#detached = new AbortController()
     for (const register of this.#registrations) register(mesh)
   }
 
   detach(): void {
     this.#mesh = undefined
+    this.#sites = undefined
     this.#detached.abort(new SwarmError('UNAVAILABLE', 'image: this node has left its swarm'))
   }
 
@@ -64,6 +69,10 @@ export class MeshImagePeers implements ImagePeers {
   linkOf(nodeId: string): ImageLink {
     const { minRttMs: rttMs, via } = this.#peer(nodeId) ?? {}
     return withoutUndefined({ rttMs, via })
+  }
+
+  sites(): SiteMap | undefined {
+    return this.#sites?.()
   }
 
   /** Searches ask every linked peer, so only downloads keep a link open. */
@@ -140,7 +149,8 @@ export class MeshImagePeers implements ImagePeers {
   /** Returns the limit of the link to a node, or of the link to its relay if it has one. */
   #linkLimit(nodeId: string): RateLimit | undefined {
     const peer = this.#peer(nodeId)
-    return this.#rates.limitFor((peer?.via === undefined ? peer : this.#peer(peer.via))?.address)
+    const { address } = (peer?.via === undefined ? peer : this.#peer(peer.via)) ?? {}
+    return this.#rates.limitFor(address, { isWithinSite: isAtOwnSite(this, nodeId) })
   }
 
   #peer(nodeId: string): PeerState | undefined {

@@ -6,7 +6,8 @@ import { SwarmError, errorText, isSwarmError } from '../../../base/errors.ts'
 import type { Digest } from '../../oci/digest.ts'
 import { LINK_COST_MAX } from '../../peers/links.ts'
 import { abortError } from '../../single-flight.ts'
-import { RESUME_TIMEOUT_MS, stallWatchdog, type StallWatchdog } from '../../stall-watchdog.ts'
+import { NEAR } from '../../sites/source-ranks.ts'
+import { RESUME_TIMEOUT_MS, stallWatchdog } from '../../stall-watchdog.ts'
 import type { LocalLayers } from '../local-chunks.ts'
 import { CHUNK_METHODS, URGENCY, type ChunksRequest } from './chunk-protocol.ts'
 import { ChunkSet } from '../chunk-set.ts'
@@ -15,6 +16,7 @@ import type { DownloadTask, ExchangeComponents, Peer } from './download-peers.ts
 import { ExpectedFrames, assertDictionary } from './expected-frames.ts'
 import { FRAME_BYTES_MAX, compressChunks, readFrames } from './frame.ts'
 import type { ChunkRun, Frame, FrameHeader } from './frame.ts'
+import { UplinkShare } from './uplink-share.ts'
 import { verifyRun, type VerifiedRun } from './verified-run.ts'
 
 /** Number of concurrent requests per layer. */
@@ -46,8 +48,14 @@ const REASONS_MAX = 4
 
 type DownloadComponents = ExchangeComponents & { readonly layers: LocalLayers }
 
-interface ActiveRequest {
-  readonly nodeId: string
+interface ChunkOrder {
+  readonly peer: Peer
+  readonly wanted: ChunkSet
+  /** True if the request crosses this site's uplink. It then names exactly the chunks to send. */
+  readonly isForSite: boolean
+}
+
+interface ActiveRequest extends ChunkOrder {
   /** The runs whose frame headers have arrived so far. */
   readonly runs: ChunkRun[]
 }
@@ -57,6 +65,8 @@ export class ChunkDownload {
   readonly #components: DownloadComponents
   readonly #task: DownloadTask
   readonly #peers: DownloadPeers
+  /** Undefined if this node has no site. */
+  readonly #uplink: UplinkShare | undefined
   readonly #failureReasons: string[] = []
   /** In-flight requests and the runs that they are delivering. */
   readonly #active = new Set<ActiveRequest>()
@@ -72,6 +82,8 @@ export class ChunkDownload {
     this.#peers = new DownloadPeers(components, task, () => {
       this.#lastProgressMs = components.clock.monotonicMs()
     })
+    this.#uplink =
+      task.turn && new UplinkShare(task.turn, this.#peers, task.partial, components.random)
   }
 
   /**
@@ -85,8 +97,9 @@ export class ChunkDownload {
     const requests = new Map<number, Promise<void>>()
     try {
       while (!partial.isComplete) {
+        if (this.#uplink !== undefined) await this.#updateUplink(this.#uplink, combined)
         this.#startRequests(requests, combined)
-        if (requests.size > 0) await Promise.race(requests.values())
+        if (requests.size > 0) await this.#untilNextStep(requests, combined)
         else if (this.#shouldWait()) await delay(this.#components.clock, BACKOFF_MS, combined)
         else break
         await this.#peers.pollDue(combined)
@@ -106,19 +119,50 @@ export class ChunkDownload {
     throw new SwarmError('UNAVAILABLE', `layer ${diffId}: no node could send it: ${reasons}`)
   }
 
+  async #updateUplink(uplink: UplinkShare, signal: AbortSignal): Promise<void> {
+    await uplink.update(signal)
+    const isWaiting = this.#task.turn?.isWaiting === true || this.#peers.isAwaitingBetterSource
+    // These waits have their own limits.
+    if (isWaiting) this.#lastProgressMs = this.#components.clock.monotonicMs()
+  }
+
+  /** Waits for a request to end. A node at a site must also notice when the turn changes. */
+  async #untilNextStep(requests: Map<number, Promise<void>>, signal: AbortSignal): Promise<void> {
+    const tick = this.#uplink && [delay(this.#components.clock, POLL_INTERVAL_MS, signal)]
+    await Promise.race([...requests.values(), ...(tick ?? [])])
+  }
+
   /**
    * Starts requests in idle slots, as long as enough data is missing to justify another request.
    */
   #startRequests(requests: Map<number, Promise<void>>, signal: AbortSignal): void {
     for (let slot = 0; slot < REQUEST_SLOTS; slot++) {
       if (requests.has(slot)) continue
-      const { wanted: missing, sizeBytes } = this.#missingChunks(slot)
+      const { inSlot, all, sizeBytes } = this.#missingChunks(slot)
       const isWorthwhile = requests.size === 0 || sizeBytes > requests.size * REQUEST_BYTES
-      const peer = missing.size > 0 && isWorthwhile ? this.#choosePeer(missing) : undefined
-      if (peer === undefined) return
-      const request = this.#download(peer, missing, signal).finally(() => requests.delete(slot))
+      const order = all.size > 0 && isWorthwhile ? this.#nextOrder(inSlot, all) : undefined
+      if (order === undefined) return
+      const request = this.#download(order, signal).finally(() => requests.delete(slot))
       requests.set(slot, request)
     }
+  }
+
+  #nextOrder(inSlot: ChunkSet, all: ChunkSet): ChunkOrder | undefined {
+    const [peers, uplink] = [this.#peers, this.#uplink]
+    const ready = this.#bestFirst(peers.usable().filter((peer) => this.#isReady(peer)))
+    const requested = [...this.#active].flatMap((order) => (order.isForSite ? [order.wanted] : []))
+    for (const peer of ready) {
+      if (uplink === undefined || peers.rankOf(peer) === NEAR) {
+        // Chunks arrive at a site in order, so a peer there may have none in this slot's stripes.
+        const mayLeaveSlot = uplink !== undefined && !hasAny(peer.held, inSlot)
+        const wanted = mayLeaveSlot || inSlot.size === 0 ? all : inSlot
+        if (hasAny(peer.held, wanted)) return { peer, wanted, isForSite: false }
+      } else if (uplink.isOpen) {
+        const wanted = uplink.chunksFrom(peer, requested)
+        if (wanted.size > 0) return { peer, wanted, isForSite: true }
+      }
+    }
+    return undefined
   }
 
   #shouldWait(): boolean {
@@ -131,11 +175,8 @@ export class ChunkDownload {
     )
   }
 
-  /**
-   * Returns the missing chunks in a slot's stripes that are not in flight. If there are none,
-   * returns the missing chunks of all stripes that are not in flight.
-   */
-  #missingChunks(slot: number): { readonly wanted: ChunkSet; readonly sizeBytes: number } {
+  /** Returns the missing chunks that are not in flight, and those of them in a slot's stripes. */
+  #missingChunks(slot: number): { inSlot: ChunkSet; all: ChunkSet; sizeBytes: number } {
     const { index, held } = this.#task.partial
     const inSlot = new ChunkSet(index.sizes.length)
     const all = new ChunkSet(index.sizes.length)
@@ -151,34 +192,34 @@ export class ChunkDownload {
       sizeBytes += size
       if (Math.floor(chunk / stripe) % REQUEST_SLOTS === slot) inSlot.add(chunk)
     }
-    return { wanted: inSlot.size > 0 ? inSlot : all, sizeBytes }
+    return { inSlot, all, sizeBytes }
   }
 
   /**
-   * Picks the peer with the cheapest link, preferring peers with a partial copy on a tie. A peer
-   * whose link has closed comes last, because the cost of that link is unknown.
+   * Sorts peers by their rank and then by the cost of the link, preferring a partial copy
+   * on a tie. A link that has closed comes last, because its cost is unknown.
    */
-  #choosePeer(missing: ChunkSet): Peer | undefined {
+  #bestFirst(candidates: readonly Peer[]): Peer[] {
     const { random } = this.#components
     const peers = this.#peers
-    const rank = (peer: Peer): number =>
+    const cost = (peer: Peer): number =>
       2 * (peers.isLinked(peer.nodeId) ? peers.costOf(peer.nodeId) : LINK_COST_MAX) +
       (peer.held === undefined ? 1 : 0) +
       random.integer(TIE_BREAK_RANGE) / TIE_BREAK_RANGE
-    return peers
-      .reachable()
-      .filter((peer) => this.#isReady(peer) && hasAny(peer.held, missing))
-      .map((peer) => ({ peer, rank: rank(peer) }))
-      .toSorted((a, b) => a.rank - b.rank)[0]?.peer
+    return candidates
+      .map((peer) => ({ peer, rank: peers.rankOf(peer), cost: cost(peer) }))
+      .toSorted((a, b) => a.rank - b.rank || a.cost - b.cost)
+      .map(({ peer }) => peer)
   }
 
   /**
-   * Whether a request may be sent to the peer now. A peer that referred this node to other peers is
-   * not retried while a request to it is still in flight.
+   * Whether a request may be sent to the peer now. A peer that is failing, or that referred this
+   * node to other peers, is not retried while a request to it is still in flight.
    */
-  #isReady({ nodeId, retryAtMs, hasReferred }: Peer): boolean {
-    if (retryAtMs > this.#components.clock.monotonicMs()) return false
-    return !hasReferred || [...this.#active].every((request) => request.nodeId !== nodeId)
+  #isReady(peer: Peer): boolean {
+    if (peer.retryAtMs > this.#components.clock.monotonicMs()) return false
+    const isDoubtful = peer.hasReferred || this.#peers.isFailing(peer)
+    return !isDoubtful || [...this.#active].every((request) => request.peer !== peer)
   }
 
   /**
@@ -191,8 +232,9 @@ export class ChunkDownload {
     if (!peer.hasReferred) return URGENCY.none
     const cost = peers.costOf(peer.nodeId)
     const hasOthers = peers
-      .reachable()
-      .some((other) => other !== peer && peers.costOf(other.nodeId) <= cost)
+      .usable()
+      .filter((other) => other !== peer && peers.rankOf(other) <= peers.rankOf(peer))
+      .some((other) => peers.costOf(other.nodeId) <= cost)
     return hasOthers ? URGENCY.some : URGENCY.high
   }
 
@@ -200,8 +242,8 @@ export class ChunkDownload {
    * Requests chunks and stores those that arrive.
    * @throws ABORTED, or a local storage error
    */
-  async #download(peer: Peer, missing: ChunkSet, signal: AbortSignal): Promise<void> {
-    for await (const { run, bytes, packed } of this.#receive(peer, missing, signal)) {
+  async #download(order: ChunkOrder, signal: AbortSignal): Promise<void> {
+    for await (const { run, bytes, packed } of this.#receive(order, signal)) {
       await this.#task.partial.add(run, packed ?? (await compressChunks(bytes, 'fast')))
     }
   }
@@ -211,22 +253,14 @@ export class ChunkDownload {
    * @yields the verified chunks
    * @throws ABORTED
    */
-  async *#receive(peer: Peer, missing: ChunkSet, signal: AbortSignal): AsyncGenerator<VerifiedRun> {
-    const { clock, peers, access, log } = this.#components
-    const { diffId, partial } = this.#task
-    const query: ChunksRequest = {
-      diffId,
-      index: access.index,
-      indexDigest: partial.indexDigest,
-      wanted: missing.bytes,
-      sizeBytes: peer.requestBytes,
-      isThin: peer.isThin,
-      bases: [...partial.bases],
-      urgency: this.#urgencyFor(peer),
-    }
+  async *#receive(order: ChunkOrder, signal: AbortSignal): AsyncGenerator<VerifiedRun> {
+    const { clock, peers, log } = this.#components
+    const { diffId, partial, turn } = this.#task
+    const { peer } = order
+    const query = this.#buildRequest(order)
     const startMs = clock.monotonicMs()
     let bytes = 0
-    const request: ActiveRequest = { nodeId: peer.nodeId, runs: [] }
+    const request: ActiveRequest = { ...order, runs: [] }
     this.#active.add(request)
     using watchdog = stallWatchdog(clock, signal)
     try {
@@ -238,11 +272,16 @@ export class ChunkDownload {
         request.runs.push(header)
         partial.senders.add(peer.nodeId)
       }
-      for await (const frame of readFrames(withProgress(source, watchdog), onHeader)) {
+      const onPiece = (): void => {
+        watchdog.extend()
+        turn?.onProgress()
+      }
+      for await (const frame of readFrames(withProgress(source, onPiece), onHeader)) {
         bytes += frame.packed.length
         const verified = await this.#verify(frame, query.bases)
         if (verified !== undefined && verified.run.count > 0) yield verified
         peer.failures = 0
+        peer.failingSinceMs = undefined
         this.#hasReceived = true
         this.#lastProgressMs = clock.monotonicMs()
       }
@@ -257,9 +296,26 @@ export class ChunkDownload {
     } catch (error) {
       if (signal.aborted) throw abortError(`layer ${diffId}`, signal)
       log.debug({ peer: peer.nodeId, layer: diffId, err: error }, 'chunk request failed')
-      this.#onFailure(peer, error)
+      this.#onFailure(peer, error, bytes === 0 ? startMs : clock.monotonicMs())
     } finally {
       this.#active.delete(request)
+    }
+  }
+
+  #buildRequest({ peer, wanted, isForSite }: ChunkOrder): ChunksRequest {
+    const { diffId, partial } = this.#task
+    // Within a site, bandwidth is cheaper than the CPU time that better compression takes.
+    const isWithinSite = this.#uplink !== undefined && !isForSite
+    return {
+      diffId,
+      index: this.#components.access.index,
+      indexDigest: partial.indexDigest,
+      wanted: wanted.bytes,
+      sizeBytes: peer.requestBytes,
+      isThin: peer.isThin && !isWithinSite,
+      bases: isWithinSite ? [] : [...partial.bases],
+      urgency: isForSite ? URGENCY.high : this.#urgencyFor(peer),
+      ...(isForSite && { isForSite }),
     }
   }
 
@@ -314,7 +370,7 @@ export class ChunkDownload {
       peer.requestBytes = Math.max(peer.requestBytes / 2, REQUEST_BYTES_MIN)
   }
 
-  #onFailure(peer: Peer, error: unknown): void {
+  #onFailure(peer: Peer, error: unknown, silentSinceMs: number): void {
     const { clock, log } = this.#components
     const { nodeId } = peer
     this.#failureReasons.push(`${nodeId}: ${errorText(error)}`)
@@ -327,6 +383,7 @@ export class ChunkDownload {
     if (isSwarmError(error, 'RESOURCE_EXHAUSTED')) this.#lastProgressMs = clock.monotonicMs()
     else {
       peer.failures++
+      peer.failingSinceMs ??= silentSinceMs
       peer.requestBytes = Math.max(peer.requestBytes / 4, REQUEST_BYTES_MIN)
     }
     const delayMs = backoffMs(peer.failures, { minMs: BACKOFF_MS, maxMs: MAX_BACKOFF_MS })
@@ -340,10 +397,10 @@ function hasAny(held: ChunkSet | undefined, missing: ChunkSet): boolean {
 
 async function* withProgress(
   source: AsyncIterable<Uint8Array>,
-  watchdog: StallWatchdog,
+  onPiece: () => void,
 ): AsyncGenerator<Uint8Array, void> {
   for await (const piece of source) {
-    watchdog.extend()
+    onPiece()
     yield piece
   }
 }

@@ -45,6 +45,8 @@ export const CHUNK_METHODS = {
           indexDigest: digest,
           /** Bitmap of the chunks that the peer has. Omitted if it has every chunk. */
           held: bytesUpTo(BITMAP_BYTES_MAX).optional(),
+          /** Whether the layer came to the peer's site from elsewhere, as far as it remembers. */
+          isCopy: z.boolean().optional(),
           others: z.array(z.string().max(64)).max(OTHER_PEERS_MAX),
         })
         .nullable(),
@@ -73,6 +75,8 @@ export const CHUNK_METHODS = {
         bases: z.array(digest).max(BASES_MAX),
         /** See {@link URGENCY}. */
         urgency: z.int().min(0).max(2),
+        /** True if the requester will forward the chunks only within its own site. */
+        isForSite: z.boolean().optional(),
       }),
   }),
 } as const

@@ -1,7 +1,8 @@
 /**
  * Serves chunks to other nodes. Among the requested chunks, the server picks those that it has sent
  * least often. Nodes that fetch a layer at the same time therefore get different parts and can
- * exchange them, so the origin node uploads little more than one copy.
+ * exchange them, so the origin node uploads little more than one copy. Sites do not exchange chunks
+ * with each other, so what is sent to one site does not count for any other.
  */
 import { BoundedMap } from '../../../base/bounded-map.ts'
 import { deadline } from '../../../base/deadline.ts'
@@ -9,6 +10,7 @@ import { SwarmError } from '../../../base/errors.ts'
 import { Semaphore } from '../../../base/semaphore.ts'
 import type { Digest } from '../../oci/digest.ts'
 import type { ImagePeers } from '../../interfaces.ts'
+import { bestReferralsLast, isAtOwnSite } from '../../sites/source-ranks.ts'
 import type { ChunkSource } from '../local-chunks.ts'
 import { runBytes } from '../chunk-file.ts'
 import { CHUNK_METHODS, OTHER_PEERS_MAX } from './chunk-protocol.ts'
@@ -45,6 +47,8 @@ export interface ServerComponents extends BaseComponents {
   readonly packer: FramePacker
   /** Returns the complete or partial local copy of a layer. */
   readonly find: (diffId: Digest) => Promise<ChunkSource | undefined>
+  /** Whether a layer came to this node's site from elsewhere. */
+  readonly isCopy: (diffId: Digest) => boolean
   /** @throws PERMISSION_DENIED */
   readonly assertMayFetch: (nodeId: string, request: LayerRequest) => Promise<void>
 }
@@ -52,6 +56,8 @@ export interface ServerComponents extends BaseComponents {
 /** The upload state of one layer. */
 interface LayerUpload {
   readonly sent: SentChunks
+  /** The chunks that were sent to nodes at this node's site, which `sent` leaves out. */
+  sentWithinSite?: SentChunks
   /** The monotonic time of each node's last query. */
   readonly requesters: Map<string, number>
 }
@@ -87,7 +93,8 @@ class ChunkServer {
     return {
       indexDigest: source.indexDigest,
       ...(source.held && { held: source.held.bytes }),
-      others: others.slice(-OTHER_PEERS_MAX),
+      ...(this.#components.isCopy(request.diffId) && { isCopy: true }),
+      others: bestReferralsLast(this.#components.peers, others, nodeId).slice(-OTHER_PEERS_MAX),
     }
   }
 
@@ -103,7 +110,7 @@ class ChunkServer {
     const source = await this.#sourceFor(request, nodeId)
     const { sizeBytes, urgency } = request
     const wanted = new ChunkSet(source.index.sizes.length, request.wanted)
-    const { sent } = this.#uploadFor(request.diffId, source.index)
+    const sent = this.#historyFor(request, nodeId, source.index)
     for (let remaining = sizeBytes; remaining > 0;) {
       const nowMs = this.#components.clock.monotonicMs()
       const run = sent.next(source, wanted, { sizeBytes: remaining, urgency, nowMs })
@@ -151,6 +158,14 @@ class ChunkServer {
     }
     await this.#components.assertMayFetch(nodeId, request)
     return source
+  }
+
+  #historyFor(request: ChunksRequest, nodeId: string, index: LayerIndex): SentChunks {
+    const { peers, random } = this.#components
+    if (request.isForSite === true) return new SentChunks(index.sizes.length, random)
+    const upload = this.#uploadFor(request.diffId, index)
+    if (!isAtOwnSite(peers, nodeId)) return upload.sent
+    return (upload.sentWithinSite ??= new SentChunks(index.sizes.length, random))
   }
 
   #uploadFor(diffId: Digest, { sizes }: LayerIndex): LayerUpload {

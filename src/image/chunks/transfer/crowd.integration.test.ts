@@ -4,9 +4,6 @@
  * nodes start with a link only to the origin. A seed reproduces a run as far as event ordering
  * allows.
  */
-import { randomBytes } from 'node:crypto'
-import { setImmediate as turn } from 'node:timers/promises'
-import { promisify } from 'node:util'
 import test from 'ava'
 import { delay } from '../../../base/clock.ts'
 import { SwarmError } from '../../../base/errors.ts'
@@ -18,6 +15,7 @@ import { DiskReserve } from '../../storage/disk-reserve.ts'
 import type { ImagePeers } from '../../interfaces.ts'
 import { temporaryDirectory } from '../../testing/image-fixtures.ts'
 import { MemoryLayers } from '../../testing/memory-layers.ts'
+import { runUntil } from '../../testing/simulated-time.ts'
 import { SparseLinks } from '../../testing/sparse-links.ts'
 import { LayerExchange } from './layer-exchange.ts'
 import { fakeRequest } from '../../../base/testing/mesh-methods.ts'
@@ -33,29 +31,6 @@ const CHURN_RATE = 0.2
 const OFFLINE_MS = 60_000
 
 const clock = new ManualClock()
-const runPoolJob = promisify(randomBytes)
-
-/** Number of compression jobs that may run back to back with no other observable activity. */
-const COMPRESSIONS = 3
-
-/**
- * Runs the simulation until `work` settles. The clock advances only when all nodes are idle, so
- * computation and disk I/O take no simulated time.
- */
-async function runUntil(work: Promise<unknown>): Promise<void> {
-  const done = new AbortController()
-  const end = (): void => done.abort()
-  work.then(end, end)
-  while (!done.signal.aborted) {
-    await turn()
-    if (process.getActiveResourcesInfo().includes('FSReqPromise')) continue
-    // Pending compression jobs cannot be observed directly. A single-threaded pool runs its jobs in
-    // order, so wait for them by queueing jobs behind them.
-    for (let remaining = COMPRESSIONS; remaining > 0; remaining--) await runPoolJob(1)
-    await clock.advance(10)
-  }
-  await work
-}
 
 interface SimulatedNode {
   readonly handlers: Map<string, (body: unknown, from: string) => unknown>
@@ -185,7 +160,7 @@ test(`${NODES} nodes fetch a layer from one origin`, async (t) => {
       await delay(clock, 1_000)
     }
   })
-  await runUntil(Promise.all(fetched))
+  await runUntil(clock, Promise.all(fetched))
   const copies = network.node('origin').sentBytes / LAYER_BYTES
   const dials = Math.max(...fetched.map((_, index) => links.dialledBy(`n${index}`).length))
   t.log({ copies, dials, seconds: Math.round((clock.monotonicMs() - startMs) / 1_000) })

@@ -3,6 +3,9 @@ import type { Digest } from '../../oci/digest.ts'
 import { linkCost } from '../../peers/links.ts'
 import type { ImagePeers } from '../../interfaces.ts'
 import { abortError } from '../../single-flight.ts'
+import { NEAR, isAtOwnSite, isLastResort, ownSite } from '../../sites/source-ranks.ts'
+import { placeRank, siteNodesToSearch, sourceRank } from '../../sites/source-ranks.ts'
+import type { UplinkTurn } from '../../sites/uplink-turn.ts'
 import { stallWatchdog } from '../../stall-watchdog.ts'
 import type { ImageAccess } from '../../swarm-interfaces.ts'
 import { ChunkSet } from '../chunk-set.ts'
@@ -31,6 +34,10 @@ const PEERS_MIN = 3
 export const SMALL_DOWNLOAD_BYTES = 4 << 20
 /** A small download that takes longer than this is shared after all. */
 const UNSHARED_MS = 60_000
+/** Once a peer has been failing for this long, sources of a worse rank are used as well. */
+const FAILING_MS = 5_000
+/** How long a better source that is still downloading is waited for after its last progress. */
+const BETTER_SOURCE_WAIT_MS = 60_000
 
 export interface ExchangeComponents extends BaseComponents {
   readonly peers: ImagePeers
@@ -46,6 +53,8 @@ export interface DownloadTask {
   readonly bannedPeers: Set<string>
   /** When this node first tried to fetch the layer, counting attempts that have failed. */
   readonly firstAttemptMs: number
+  /** Undefined if this node has no site. */
+  readonly turn: UplinkTurn | undefined
 }
 
 /** A node that has all or part of the layer. */
@@ -53,11 +62,17 @@ export interface Peer {
   readonly nodeId: string
   /** The chunks that the peer has; undefined if it has all of them. */
   held: ChunkSet | undefined
+  /** Whether the layer came to the peer's site from elsewhere. */
+  isCopy: boolean
+  /** When the peer was first seen with the layer, or last had more of it. */
+  progressAtMs: number | undefined
   lastPollMs: number
   pollIntervalMs: number
   requestBytes: number
   isThin: boolean
   failures: number
+  /** Since when the peer has sent nothing, if its last request failed. */
+  failingSinceMs: number | undefined
   retryAtMs: number
   /** True if the peer sent nothing because it had already sent those chunks to other nodes. */
   hasReferred: boolean
@@ -94,6 +109,55 @@ export class DownloadPeers {
     return [...this.#peers.values()].filter(({ nodeId }) => reachable.has(nodeId))
   }
 
+  /** Returns the reachable peers that are not failing. */
+  working(): Peer[] {
+    return this.reachable().filter((peer) => !this.isFailing(peer))
+  }
+
+  /** Returns the reachable peers, except those that would needlessly upload from another site. */
+  usable(): Peer[] {
+    const worstRank = this.#awaitedRank() ?? this.#bestCompleteRank()
+    return this.reachable().filter((peer) => this.rankOf(peer) <= worstRank)
+  }
+
+  /** Whether this node is leaving a source that is a last resort to a better one. */
+  get isAwaitingBetterSource(): boolean {
+    return this.#awaitedRank() !== undefined
+  }
+
+  /** Without sites no peer is ever passed over, so none counts as failing. */
+  isFailing({ failingSinceMs = Infinity }: Peer): boolean {
+    const { clock, peers } = this.#components
+    return clock.monotonicMs() - failingSinceMs >= FAILING_MS && peers.sites?.() !== undefined
+  }
+
+  rankOf({ nodeId, isCopy }: Peer): number {
+    return sourceRank(this.#components.peers, nodeId, isCopy)
+  }
+
+  /** Adds the node that has the site's turn, and as many of the others as the links allow. */
+  addSiteNodes(holder: string | undefined, others: readonly string[]): void {
+    const isNew = (nodeId: string): boolean =>
+      !this.#peers.has(nodeId) && isAtOwnSite(this.#components.peers, nodeId)
+    if (holder !== undefined && isNew(holder)) this.#add(holder)
+    this.#followReferrals(others.filter(isNew))
+  }
+
+  /** Asks the nodes at this site for their chunks, until one has all of them. @throws ABORTED */
+  async searchSite(signal: AbortSignal): Promise<void> {
+    const nodeIds = siteNodesToSearch(this.#components.peers)
+    while (nodeIds.length > 0 && this.#bestCompleteRank() !== NEAR) {
+      const polls = nodeIds.splice(0, MAX_CONCURRENT_POLLS).map(async (nodeId) => {
+        if (this.#task.bannedPeers.has(nodeId)) return
+        const known = this.#peers.get(nodeId)
+        const peer = known ?? this.#add(nodeId)
+        await this.poll(peer, signal)
+        if (known === undefined && peer.progressAtMs === undefined) this.#peers.delete(nodeId)
+      })
+      await Promise.all(polls)
+    }
+  }
+
   isLinked(nodeId: string): boolean {
     return this.#components.peers.hubOf?.(nodeId) === undefined
   }
@@ -110,9 +174,17 @@ export class DownloadPeers {
   /** Asks some of the peers with partial copies which chunks they have now. @throws ABORTED */
   async pollDue(signal: AbortSignal): Promise<void> {
     const { clock, random } = this.#components
+    const bestRank = this.#bestCompleteRank()
+    const isWorthPolling = (peer: Peer): boolean => {
+      const rank = this.rankOf(peer)
+      if (rank === NEAR) return peer.held !== undefined
+      if (this.#task.turn?.isMine === false) return false
+      // A last resort may refer this node to a better source.
+      return peer.held === undefined ? rank === bestRank && isLastResort(rank) : rank < bestRank
+    }
     const due = this.reachable().filter(
-      ({ held, lastPollMs, pollIntervalMs }) =>
-        held !== undefined && clock.monotonicMs() - lastPollMs >= pollIntervalMs,
+      (peer) =>
+        clock.monotonicMs() - peer.lastPollMs >= peer.pollIntervalMs && isWorthPolling(peer),
     )
     while (due.length > MAX_CONCURRENT_POLLS) due.splice(random.integer(due.length), 1)
     await Promise.all(due.map((peer) => this.poll(peer, signal)))
@@ -143,6 +215,29 @@ export class DownloadPeers {
     peer.pollIntervalMs = Math.min(maxMs, Math.max(minMs, intervalMs))
   }
 
+  #bestCompleteRank(): number {
+    const complete = this.working().filter(({ held }) => held === undefined)
+    return Math.min(...complete.map((peer) => this.rankOf(peer)))
+  }
+
+  /**
+   * If only a last resort has the whole layer, returns the rank of a better source that is fetching
+   * it. That source must also outrank this node, so two nodes never wait for each other.
+   */
+  #awaitedRank(): number | undefined {
+    const { clock, peers } = this.#components
+    const place = ownSite(peers)
+    if (place === undefined) return undefined
+    const bestRank = this.#bestCompleteRank()
+    if (bestRank === Infinity || !isLastResort(bestRank)) return undefined
+    const sinceMs = clock.monotonicMs() - BETTER_SOURCE_WAIT_MS
+    const ranks = this.working()
+      .filter(({ progressAtMs = -Infinity }) => progressAtMs > sinceMs)
+      .map((peer) => this.rankOf(peer))
+      .filter((rank) => rank !== NEAR && rank < Math.min(bestRank, placeRank(place, true)))
+    return ranks.length === 0 ? undefined : Math.min(...ranks)
+  }
+
   /** Whether the download is small, a nearby peer has all of it, and sharing would need links. */
   #isCheaperUnshared(): boolean {
     const { partial, responses } = this.#task
@@ -156,15 +251,22 @@ export class DownloadPeers {
   }
 
   /** Records a peer's response, and returns whether the peer has received more chunks. */
-  #update(nodeId: string, { held, others }: NonNullable<LayerResponse>): boolean {
+  #update(nodeId: string, { held, isCopy, others }: NonNullable<LayerResponse>): boolean {
     const count = this.#task.partial.index.sizes.length
     const peer = this.#peers.get(nodeId) ?? this.#add(nodeId)
     const before = peer.held?.size ?? count
     peer.held = held && new ChunkSet(count, held)
     peer.lastPollMs = this.#components.clock.monotonicMs()
     const hasProgressed = (peer.held?.size ?? count) > before
+    peer.isCopy = isCopy === true
+    if (hasProgressed || peer.progressAtMs === undefined) peer.progressAtMs = peer.lastPollMs
     if (hasProgressed) this.#onProgress()
-    if (this.isShared) this.#followReferrals(others.filter((other) => !this.#peers.has(other)))
+    const bestRank = this.#bestCompleteRank()
+    const isUseful = (other: string): boolean => {
+      const rank = sourceRank(this.#components.peers, other, true)
+      return rank === NEAR ? this.isShared : rank < bestRank
+    }
+    this.#followReferrals(others.filter((other) => !this.#peers.has(other) && isUseful(other)))
     return hasProgressed
   }
 
@@ -191,11 +293,14 @@ export class DownloadPeers {
     const peer: Peer = {
       nodeId,
       held: new ChunkSet(0),
+      isCopy: true,
+      progressAtMs: undefined,
       lastPollMs: -Infinity,
       pollIntervalMs: POLL_INTERVAL_MS,
       requestBytes: REQUEST_BYTES,
       isThin: true,
       failures: 0,
+      failingSinceMs: undefined,
       retryAtMs: 0,
       hasReferred: false,
     }

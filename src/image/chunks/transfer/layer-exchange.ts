@@ -9,6 +9,8 @@
  * - Each chunk is verified on arrival, and a peer that sends a bad one is banned for the rest of
  *   the layer's download. If an index produces the wrong layer, it is discarded and the peers that
  *   reported it are banned.
+ * - The nodes of a site take turns, so that the index and each chunk cross the uplink only once
+ *   (`uplink-share.ts`).
  * - Frames shrink on slow or unreliable links, and downloaded chunks survive restarts.
  */
 import { rm } from 'node:fs/promises'
@@ -20,6 +22,9 @@ import { MAX_CONCURRENT_DIALS, linkedPeers, locateHolders } from '../../peers/ho
 import { linkCost } from '../../peers/links.ts'
 import type { DiskReserve } from '../../storage/disk-reserve.ts'
 import { SingleFlight, abortError } from '../../single-flight.ts'
+import { NEAR, bestSourcesFirst, isAtOwnSite } from '../../sites/source-ranks.ts'
+import { isLastResort, sourceRank } from '../../sites/source-ranks.ts'
+import { UplinkTurns, type UplinkTurn } from '../../sites/uplink-turn.ts'
 import { stallWatchdog } from '../../stall-watchdog.ts'
 import type { LayerSource } from '../../unpack/layer-unpacker.ts'
 import { PartialLayer } from './partial-layer.ts'
@@ -55,6 +60,8 @@ const QUERY_TIMEOUT_MS = 3_000
 const INDEX_BYTES_MAX = 64 << 20
 /** Number of unfinished layers whose first attempt is remembered. */
 const UNFINISHED_LAYERS_MAX = 64
+/** Number of layers that are remembered as having come from outside this node's site. */
+const COPIED_LAYERS_MAX = 1_024
 
 /** A search for the holders of a layer, with the responses so far. */
 interface LayerSearch {
@@ -65,6 +72,7 @@ interface LayerSearch {
 
 /** Fetches layers from peers and serves layers to them. */
 export class LayerExchange {
+  readonly turns: UplinkTurns
   readonly #components: ExchangeComponents
   readonly #layers: LayerTarget
   readonly #reserve: DiskReserve
@@ -72,6 +80,7 @@ export class LayerExchange {
   readonly #packer: FramePacker
   readonly #partialLayers = new Map<Digest, PartialLayer>()
   readonly #firstAttemptsMs = new BoundedMap<Digest, number>(UNFINISHED_LAYERS_MAX)
+  readonly #copiedLayers = new BoundedMap<Digest, true>(COPIED_LAYERS_MAX)
   readonly #fetches = new SingleFlight<boolean>()
 
   /** Partial layers are stored in `directory`. */
@@ -88,12 +97,15 @@ export class LayerExchange {
     this.#reserve = options.reserve
     this.#directory = options.directory
     this.#packer = new FramePacker(options.layers)
+    this.turns = new UplinkTurns(components)
   }
 
   /** Starts serving other nodes. `assertMayFetch` controls access. */
   serve(assertMayFetch: ServerComponents['assertMayFetch']): void {
     const components = { ...this.#components, packer: this.#packer, assertMayFetch }
-    serveChunks({ ...components, find: (diffId) => this.find(diffId) })
+    const isCopy = (diffId: Digest): boolean => this.#copiedLayers.has(diffId)
+    serveChunks({ ...components, isCopy, find: (diffId) => this.find(diffId) })
+    this.turns.serve()
     serveCostQueries(this.#components.peers, this.#layers)
   }
 
@@ -144,11 +156,14 @@ export class LayerExchange {
     const bannedPeers = new Set<string>()
     for (;;) {
       const responses = await this.#findHolders(diffId, bannedPeers, signal)
+      using turn = responses.size > 0 ? this.turns.join(diffId) : undefined
+      if (turn !== undefined)
+        await this.#waitForIndex(turn, { diffId, responses, signal }, bannedPeers)
       const indexDigest = mostCommonIndex(responses.values())
       if (indexDigest === undefined) return false
       const holders = [...responses].filter(([, response]) => response.indexDigest === indexDigest)
-      const encoded = await this.#downloadIndex(diffId, { indexDigest, holders }, signal)
-      const task = { responses: new Map(holders), bannedPeers }
+      const encoded = await this.#downloadIndex(diffId, { indexDigest, holders, turn }, signal)
+      const task = { responses: new Map(holders), bannedPeers, turn }
       if (
         encoded !== undefined &&
         (await this.#downloadAndUnpack(diffId, encoded, { task, signal }))
@@ -157,6 +172,26 @@ export class LayerExchange {
       }
       for (const [nodeId] of holders) bannedPeers.add(nodeId)
     }
+  }
+
+  /** Waits until a node at this site has the layer's index, or this node may fetch it. */
+  async #waitForIndex(
+    turn: UplinkTurn,
+    search: LayerSearch,
+    bannedPeers: ReadonlySet<string>,
+  ): Promise<void> {
+    const { diffId, responses, signal } = search
+    const atSite = (): NonNullable<LayerResponse>[] =>
+      [...responses].flatMap(([id, found]) =>
+        isAtOwnSite(this.#components.peers, id) ? [found] : [],
+      )
+    await turn.wait(signal, async () => {
+      const nodeIds = turn.others.filter((nodeId) => !bannedPeers.has(nodeId))
+      if (atSite().length === 0)
+        await this.#queryPeers(nodeIds.slice(0, MAX_CONCURRENT_DIALS), search)
+      return atSite().length > 0
+    })
+    if (atSite().every(({ isCopy }) => isCopy)) this.#copiedLayers.set(diffId, true)
   }
 
   /**
@@ -169,7 +204,7 @@ export class LayerExchange {
       task,
       signal,
     }: {
-      readonly task: Pick<DownloadTask, 'responses' | 'bannedPeers'>
+      readonly task: Pick<DownloadTask, 'responses' | 'bannedPeers' | 'turn'>
       readonly signal: AbortSignal
     },
   ): Promise<boolean> {
@@ -189,6 +224,7 @@ export class LayerExchange {
         await new ChunkDownload(components, { ...task, diffId, partial, firstAttemptMs }).run(
           signal,
         )
+        task.turn?.setMissingBytes(null)
         const isUnpacked = await this.#unpack(diffId, partial, signal)
         isFinished = isUnpacked || (await partial.dropDamaged()) === 0
         if (isFinished) return isUnpacked
@@ -222,27 +258,25 @@ export class LayerExchange {
     diffId: Digest,
     excluded: ReadonlySet<string>,
     signal: AbortSignal,
-  ): Promise<ReadonlyMap<string, NonNullable<LayerResponse>>> {
+  ): Promise<LayerSearch['responses']> {
     const { peers } = this.#components
     const responses = new Map<string, NonNullable<LayerResponse>>()
     const search = { diffId, responses, signal }
-    const linked = linkedPeers(this.#components, excluded)
+    const linked = bestSourcesFirst(peers, linkedPeers(this.#components, excluded))
     const asked = new Set([...linked, ...excluded])
     while (linked.length > 0 && responses.size < ENOUGH_HOLDERS)
       await this.#queryPeers(linked.splice(0, MAX_CONCURRENT_QUERIES), search)
-    const copyCosts = (): number[] =>
-      [...responses]
-        .filter(([, { held }]) => held === undefined)
-        .map(([nodeId]) => linkCost(peers.linkOf?.(nodeId)))
-    if (copyCosts().includes(0)) return responses
+    const complete = (): string[] =>
+      [...responses].flatMap(([nodeId, { held }]) => (held === undefined ? [nodeId] : []))
+    const hasGoodSource = (): boolean => complete().some((nodeId) => isGoodSource(peers, nodeId))
+    if (hasGoodSource()) return responses
     const options = { excluded: asked, signal }
-    const located = [
-      ...(await locateHolders(this.#components, { digest: diffId }, options)).nodeIds,
-    ]
-    while (located.length > 0 && !copyCosts().includes(0)) {
+    const { nodeIds } = await locateHolders(this.#components, { digest: diffId }, options)
+    const located = bestSourcesFirst(peers, nodeIds)
+    while (located.length > 0 && !hasGoodSource()) {
       await this.#queryPeers(located.splice(0, MAX_CONCURRENT_DIALS), search)
       // On an overloaded host every new link looks slow, and more links would make that worse.
-      if (copyCosts().length > 0 && linkedPeers(this.#components).length >= ENOUGH_LINKS) break
+      if (complete().length > 0 && linkedPeers(this.#components).length >= ENOUGH_LINKS) break
     }
     return responses
   }
@@ -275,7 +309,9 @@ export class LayerExchange {
     {
       indexDigest,
       holders,
+      turn,
     }: {
+      readonly turn: UplinkTurn | undefined
       readonly indexDigest: Digest
       readonly holders: readonly (readonly [string, NonNullable<LayerResponse>])[]
     },
@@ -283,7 +319,9 @@ export class LayerExchange {
   ): Promise<Uint8Array | undefined> {
     const { peers, access, clock, log } = this.#components
     const request = { diffId, indexDigest, index: access.index }
-    for (const [nodeId] of holders) {
+    const rank = ([nodeId, { isCopy }]: (typeof holders)[number]): number =>
+      sourceRank(peers, nodeId, isCopy)
+    for (const [nodeId] of holders.toSorted((a, b) => rank(a) - rank(b))) {
       using watchdog = stallWatchdog(clock, signal)
       try {
         const pieces: Uint8Array[] = []
@@ -291,6 +329,7 @@ export class LayerExchange {
         const options = { signal: watchdog.signal }
         for await (const piece of peers.download(nodeId, CHUNK_METHODS.index, request, options)) {
           watchdog.extend()
+          turn?.onProgress()
           pieces.push(piece)
           length += piece.length
           if (length > INDEX_BYTES_MAX)
@@ -306,6 +345,13 @@ export class LayerExchange {
     }
     return undefined
   }
+}
+
+/** Whether a node with a complete copy makes a further search pointless. */
+function isGoodSource(peers: ExchangeComponents['peers'], nodeId: string): boolean {
+  const rank = sourceRank(peers, nodeId)
+  if (rank !== NEAR) return !isLastResort(rank)
+  return isAtOwnSite(peers, nodeId) || linkCost(peers.linkOf?.(nodeId)) === 0
 }
 
 /** Returns the index digest that the most peers report. */
