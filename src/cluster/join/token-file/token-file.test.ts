@@ -50,6 +50,7 @@ test('an error in a token file names the line, and never quotes the secret', (t)
     [`${TOKEN}\n${TOKEN.replace('s3', 's4')}`, /several join tokens/],
     [`${TOKEN}\nhttp://${SECRET}/`, /^line 2: expected a join token or HOST/],
     [`skein swarm join --availability drain --token ${TOKEN}`, /only supported option is --token/],
+    [`${PRINTED}\n    SWMKEY-1-${SECRET}`, /^line \d+: .*unlock key/],
     [`${TOKEN} ${many}`, /17 addresses; the limit is 16/],
   ] as const) {
     const error = t.throws(() => parseTokenFile(Buffer.from(text)), { message })

@@ -88,6 +88,8 @@ function checkToken(word: string): string {
 }
 
 function parseAddress(word: string): string {
+  // `swarm init --autolock` prints the key. As a host name, it would reach DNS and the log.
+  if (/SWMKEY/i.test(word)) throw invalidArgument("remove the swarm's unlock key from the file")
   if (word.startsWith('-')) {
     throw invalidArgument("the only supported option is --token; use the daemon's settings instead")
   }
