@@ -51,7 +51,8 @@ export const joinToken: Command = {
     { help: 'List the labelled tokens', line: 'skein swarm join-token ls' },
     { help: 'Stop a token from admitting more nodes', line: 'skein swarm join-token rm north' },
   ],
-  minimum: 1,
+  // Each form checks its own arguments.
+  minimum: 0,
   flags: [
     { name: 'quiet', short: 'q', kind: 'boolean', help: 'Only display token (with ls, the names)' },
     {
@@ -69,7 +70,10 @@ export const joinToken: Command = {
     FORMAT_FLAG,
   ],
   async run(context, args) {
-    const [word = ''] = args.positionals
+    const [word = 'worker'] = args.positionals
+    // Docker's forms keep Docker's message.
+    if (word === 'worker' || word === 'manager')
+      checkArgumentCount({ minimum: 1, maximum: 1 }, 'skein swarm join-token', args)
     const form = FORMS.get(word)
     if (form === undefined) {
       const advice = 'use worker, manager, create NAME, show NAME, ls or rm NAME'
