@@ -1,7 +1,7 @@
 /** Finds the problems of nodes, of their disks, and of the managers' quorum. */
 import { byName } from '../../base/wording.ts'
 import type { LocalFacts, NodeFacts } from './facts.ts'
-import { since, type Problem } from './problem.ts'
+import { isWaitingToJoin, since, type Problem } from './problem.ts'
 
 const ADVICE_BY_STATE: Readonly<Record<string, string>> = {
   inactive: 'skein swarm init, or skein swarm join --token TOKEN',
@@ -39,13 +39,18 @@ export function localProblems(local: LocalFacts): Problem[] {
   const { LocalNodeState: State, Error: Reason } = local.Swarm
   const subject = localSubject(local)
   const isWorker = State === 'active'
-  const Advice = isWorker ? '' : (ADVICE_BY_STATE[State] ?? 'for details: skein info')
+  const Advice = isWorker ? '' : membershipAdvice(State, Reason)
   const error = { Kind: 'node-error', ...subject, State, Reason, Advice } as const
   return [
     ...(isWorker && Reason === '' ? [] : [error]),
     ...diskProblems(subject, local, Reason),
     ...identityProblems(subject, local.identityProblem),
   ]
+}
+
+function membershipAdvice(State: string, Reason: string): string {
+  if (isWaitingToJoin({ State, Reason })) return 'fix the cause; the daemon then joins by itself'
+  return ADVICE_BY_STATE[State] ?? 'for details: skein info'
 }
 
 /** Returns the error that a working manager reports about itself, if any. */

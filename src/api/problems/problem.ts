@@ -98,6 +98,11 @@ export function isSiteProblem({ Kind }: Pick<Problem, 'Kind'>): boolean {
   return Kind === 'site-offline' || Kind === 'site-unconfirmed'
 }
 
+/** Whether the node is in no swarm, but is trying to join one with a token file. */
+export function isWaitingToJoin({ State, Reason }: Pick<Problem, 'State' | 'Reason'>): boolean {
+  return State === 'inactive' && Reason.includes('not joined with the token file')
+}
+
 /** Adds the problems that those of sites include, unless the list has that kind and subject. */
 export function withIncluded(problems: readonly Problem[]): Problem[] {
   const all = [...problems, ...problems.flatMap(({ Includes = [] }) => Includes)]

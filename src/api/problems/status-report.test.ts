@@ -78,6 +78,12 @@ test('removing a node is not advised without a quorum', (t) => {
   t.like(problems.at(-1), { Subject: 'n2', Advice: 'start the node' })
 })
 
+test('a node that is waiting to join with a token file is not told to create a swarm', (t) => {
+  const waiting = 'not joined with the token file /etc/skein/join-token: looking for a manager'
+  t.regex(localReport(info('inactive', waiting)).Problems[0]?.Advice ?? '', /joins by itself/)
+  t.regex(localReport(info('inactive')).Problems[0]?.Advice ?? '', /^skein swarm init/)
+})
+
 test('a node that is locked or has an error is still part of its swarm', (t) => {
   t.like(localReport(info('locked')), {
     Swarm: 'n1 is part of a swarm, but must be unlocked',

@@ -1,5 +1,6 @@
 /** The first page: the swarm's health, its problems, what runs where, and recent events. */
 import type { JSX } from 'preact'
+import { isWaitingToJoin } from '../../../../../api/problems/problem.ts'
 import { pluralise } from '../../../../../base/wording.ts'
 import { Icon } from '../../components/icon.tsx'
 import { Page } from '../../components/layout.tsx'
@@ -32,7 +33,7 @@ export function Overview(): JSX.Element {
           {swarm.nodes.size > 0 && <p class="muted">{totals(swarm).join(' · ')}</p>}
         </div>
       </div>
-      {swarm.source.State === 'inactive' ? (
+      {swarm.source.State === 'inactive' && !problems.some(isWaitingToJoin) ? (
         <Empty title="Create a swarm, or join one" command="skein swarm init">
           To join a swarm, run <code>skein swarm join-token worker</code> on one of its managers.
         </Empty>
