@@ -1,11 +1,14 @@
 /** Cuts sites off, with the real control plane, and follows the problems and their alerts. */
 import test from 'ava'
+import { at } from '../../base/assert.ts'
 import { FakeSwarm } from '../../control/testing/fake-swarm.ts'
+import { backups } from '../../features/backups/feature.ts'
 import { LATEST_FORMAT } from '../../store/format.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { nodeDraft, serviceSpec, taskSpec } from '../../store/testing/fixtures.ts'
 import { STAND_INS } from '../testing/stand-ins.ts'
 import { Damper, observedProblems, type Description } from './damper.ts'
+import { loadProblemChecks } from './feature-problems.ts'
 import { statusReport } from './list-problems.ts'
 import type { ProblemSources } from './store-facts.ts'
 
@@ -33,7 +36,7 @@ async function start(sites: Record<string, number> = { north: 3, south: 2 }, lab
   const view = { leaderId: 'n0' as string | undefined }
   const status = { nodeId: 'n0', nodeAddress: '', error: '', remoteManagers: [] }
   const sources: ProblemSources = {
-    features: [],
+    features: [backups],
     pullPolicy: STAND_INS.pullPolicy,
     swarm: {
       status: () => ({ ...status, state: 'active', controlAvailable: true }),
@@ -78,6 +81,7 @@ async function start(sites: Record<string, number> = { north: 3, south: 2 }, lab
   return {
     swarm,
     view,
+    sources,
     report,
     problems,
     messages,
@@ -259,6 +263,78 @@ test('a problem names the online site that lacks replicas, and not the offline o
   await pass(16)
   t.deepEqual(lines(), ['site-offline north offline', 'replicas-missing till 2/3'])
   t.regex(problems()[1]?.Reason ?? '', /^missing at site south: no suitable node/)
+})
+
+test('an online site whose suitable nodes are all drained or down lacks its replicas', async (t) => {
+  const { swarm, create, cut, restore, pass, lines, problems, messages } = await start()
+  const TaskTemplate = taskSpec({ Placement: { Constraints: ['node.hostname!=host-south2'] } })
+  await create({ ...perSite(1), TaskTemplate })
+  swarm.setAvailability('south1', 'drain')
+  await pass(2)
+  t.like(problems(), [{ Kind: 'replicas-missing', State: '1/2', Site: 'south' }])
+  t.regex(problems()[0]?.Reason ?? '', /^missing at site south: .* down or drained$/)
+  swarm.setAvailability('south1', 'active')
+  await pass(4)
+  t.deepEqual(lines(), [])
+  cut('south1')
+  await pass(40, 4_000)
+  t.deepEqual(lines(), ['node-down host-south1 down', 'replicas-missing till 1/2'])
+  cut('south2')
+  await pass(16)
+  t.deepEqual(lines(), ['site-offline south offline'])
+  t.is(messages.filter((message) => message.startsWith('resolved')).length, 1)
+  restore('south1', 'south2')
+  await pass(4)
+  t.deepEqual(lines(), [])
+})
+
+test('a site includes the problems of its ports, images, backups and volume copies', async (t) => {
+  const { swarm, create, cut, pass, report, sources } = await start()
+  const Labels = { 'skein.publish': '192.0.2.7:81:80' }
+  const EndpointSpec = { Ports: [{ TargetPort: 80, PublishedPort: 81 }] }
+  swarm.updateNode('north1', ({ description }) => ({
+    description: { ...description, addresses: ['192.0.2.7'] },
+  }))
+  const db = confined('db', 'node.labels.skein.site==north')
+  const Mounts = [{ Type: 'volume', Source: 'data', Target: '/data' }] as const
+  const [, serviceId = ''] = await create(
+    { ...confined('web', 'node.role==manager'), Labels, EndpointSpec },
+    {
+      ...db,
+      Labels: { 'skein.volumes': 'pin', 'skein.volumes.copy': '@hourly' },
+      TaskTemplate: { ...db.TaskTemplate, ContainerSpec: { Image: 'web:1', Mounts } },
+    },
+  )
+  const { meta, ...record } = at(swarm.store.list('slotVolumes'), 0)
+  const { nodeId, volumes } = record.current
+  cut(...NORTH)
+  await pass(16)
+  // The leader would remove the backup, which has no repository.
+  await swarm.depose()
+  const secret = { secretId: '', secretKey: '', assignedIndex: 0 }
+  const schedule = { schedule: '@daily', status: { dueMs: 0, overdueMs: 0 } }
+  const backup = { id: 'b', serviceId, nodeId, slot: 1, volumes, ...secret, ...schedule }
+  const copy = (id: string, state: 'present' | 'full') => {
+    const row = { id, nodeId: id, image: 'web:1', state, message: '' }
+    return { type: 'create', table: 'imageCopies', object: row } as const
+  }
+  const object = { ...record, copyError: 'the node is down' }
+  swarm.write([
+    { type: 'create', table: 'backups', object: backup },
+    ...[copy('n0', 'present'), copy(nodeId, 'present'), copy('south1', 'full')],
+    { type: 'update', table: 'slotVolumes', object, version: meta.version },
+  ])
+  await loadProblemChecks(sources)
+  const [site, ...others] = report().Problems.filter(({ Intended }) => !Intended)
+  t.deepEqual(others, [])
+  t.deepEqual([...new Set(site?.Includes?.map(({ Kind }) => Kind))].toSorted(), [
+    'backup-overdue',
+    'last-image-copy',
+    'node-down',
+    'port-unserved',
+    'replicas-missing',
+    'volume-copy-failing',
+  ])
 })
 
 test('a site names the update that is waiting for its canaries', async (t) => {

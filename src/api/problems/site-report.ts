@@ -14,6 +14,7 @@ import { allSitesProblem, hostnames, outageState, siteProblem } from './site-pro
 import type { Incident } from './site-problems.ts'
 import { Shortfall, isShortfall, type ShortfallSources } from './site-shortfalls.ts'
 import type { SiteJson } from './site-summaries.ts'
+import { vacantSites } from './site-vacancies.ts'
 import type { StatusReport } from './status-report.ts'
 import type { ProblemSources } from './store-facts.ts'
 import { mergeProblems, type TracedProblem } from './traced-problems.ts'
@@ -91,8 +92,9 @@ class Sites {
 
   /** The sites' problems follow those of the managers, and precede all others. */
   group(problems: readonly TracedProblem[]): Problem[] {
+    const vacant = vacantSites(this.#sources, (id) => this.#offline.has(id) || this.#early.has(id))
     const { explained = [], own = [] } = Object.groupBy(
-      problems.flatMap((problem) => this.#trace(problem)),
+      [...problems.flatMap((problem) => this.#trace(problem)), ...vacant],
       (problem) => (dependsOnlyOn(problem, this.#offline) ? 'explained' : 'own'),
     )
     const merged = mergeProblems(own.map((problem) => this.#withSite(problem)))
