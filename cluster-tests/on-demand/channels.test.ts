@@ -2,11 +2,9 @@
 import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { cpSync, mkdirSync, readFileSync, readdirSync, statSync, writeFileSync } from 'node:fs'
-import { text as readText } from 'node:stream/consumers'
 import ava from 'ava'
 import { SKEIN, api, run, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
 import type { ServiceJson } from '../../src/api/services/service-json.ts'
-import { ApiClient } from '../../src/client/connection.ts'
 import {
   BUFFERED_BYTES_MAX,
   ChannelServer,
@@ -15,6 +13,7 @@ import {
   shopStack,
 } from '../harness/channels.ts'
 import { stackState, untilChannel } from '../harness/channels.ts'
+import { scrape } from '../harness/metrics.ts'
 import { TestSwarm } from '../harness/swarm.ts'
 import { WebhookReceiver } from '../harness/webhook-receiver.ts'
 
@@ -29,13 +28,7 @@ const environment = async (site: Daemon) =>
   (await service(site, 'web')).Spec.TaskTemplate.ContainerSpec.Env
 
 async function lastIndex(site: Daemon): Promise<number> {
-  const id = await skeinOk(site, 'info', '--format', '{{.Swarm.NodeID}}')
-  const text = await new ApiClient(site.host, 'test')
-    .open('GET', `/skein/metrics/nodes/${id}`)
-    .then(readText)
-  const index = Number(/^skein_raft_last_index\S* (\d+)/m.exec(text)?.[1])
-  if (index > 0) return index
-  throw new Error('the metrics have no log index')
+  return (await scrape(site)).value('skein_raft_last_index')
 }
 
 function untilResult(site: Daemon, pattern: RegExp) {
@@ -136,8 +129,10 @@ test('two swarms follow one channel through a cut download, a delta and bad file
   )
   t.deepEqual(await everywhere(stackState), before)
 
+  server.isDown = true
   writeFileSync(indexPath, genuine)
   await office.publish('@stable @4.skein')
+  server.isDown = false
   await untilOutcome('4.skein', 'was applied')
   const count = (outcome: string) =>
     receiver.alerts.filter(({ kind }) => kind === `bundle-${outcome}`).length
@@ -156,7 +151,7 @@ test('two swarms follow one channel through a cut download, a delta and bad file
   await office.succeed(south, 'bundle pause shop')
   const key = await skeinOk(south, 'swarm', 'backup', '--quiet', office.path('backup'))
   await skeinOk(builder, 'swarm', 'init')
-  const restore = ['-H', builder.host, 'swarm', 'restore', office.path('backup')]
+  const restore = ['-H', `unix://${builder.socket}`, 'swarm', 'restore', office.path('backup')]
   t.regex(execFileSync(SKEIN, restore, { input: key, encoding: 'utf8' }), /channel shop/)
   await office.succeed(builder, 'bundle resume shop')
   t.regex(await office.succeed(builder, 'bundle check shop'), /is up to date/)
@@ -194,7 +189,7 @@ test('an update survives the loss of the leader, and waits for a canary', async 
       .replace('[db]', '{ db: { condition: service_healthy } }')
   await office.create('1', onThird(shopStack(1)))
   await office.create('2', onThird(shopStack(2, { web: 'exit 1', helper: 'new' })))
-  await office.create('3', withCanary(shopStack(1)))
+  await office.create('3', withCanary(shopStack(1)).replace('skein.update.first', 'later'))
   await office.create('4', withCanary(shopStack(4)))
   await office.publish('@stable @1.skein')
   const [first, , third] = [swarm.node(0), swarm.node(1), swarm.node(2)]

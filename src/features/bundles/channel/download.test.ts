@@ -1,14 +1,17 @@
 /** Downloads from servers on loopback that misbehave. */
+import { execFileSync, spawnSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
 import { mkdtempSync, readFileSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
 import { createServer, type RequestListener } from 'node:http'
+import { createServer as createTlsServer } from 'node:https'
 import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { systemClock, type Clock } from '../../../base/clock.ts'
+import { testUnless } from '../../../base/testing/needs.ts'
 import { httpTransport } from '../../../image/registry/transport/http-transport.ts'
 import { INDEX_NAME } from './channel-index.ts'
 import { downloadParts } from './download.ts'
@@ -102,6 +105,29 @@ test('credentials follow a redirect only within the origin', async (t) => {
   })
   t.deepEqual(await site(t, url).download(), CONTENT)
   t.deepEqual(seen, ['Bearer token', 'Bearer token', undefined])
+})
+
+const testWithTls = testUnless(
+  spawnSync('openssl', ['version']).status === 0
+    ? undefined
+    : { need: 'openssl', reason: 'it is not installed' },
+)
+
+testWithTls('a private CA is trusted only by the channel that has it', async (t) => {
+  const key = '-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout - -days 2'
+  const args = `req -x509 ${key} -subj /CN=shop -addext subjectAltName=IP:127.0.0.1`
+  const pem = execFileSync('openssl', args.split(' '), { encoding: 'utf8', stdio: 'pipe' })
+  const server = createTlsServer({ key: pem, cert: pem }, (_, response) => response.end('x'))
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  t.teardown(() => server.close().closeAllConnections())
+  const url = `https://127.0.0.1:${(server.address() as AddressInfo).port}/`
+  const fetch = httpTransport(systemClock, { environment: {}, certsDirectory: '/nonexistent' })
+  const read = (authorities?: string) => {
+    const source = new HttpSource({ clock: systemClock, fetch }, url, { authorities })
+    return Array.fromAsync(source.read('file', 0, signal), ({ data }) => data.length)
+  }
+  t.deepEqual(await read(pem), [1])
+  await t.throwsAsync(read(), { message: /not trusted; give its CA with --ca-file/ })
 })
 
 test('a symbolic link on a drive is not followed', async (t) => {

@@ -75,9 +75,14 @@ async function deploy(session: Session, plan: BundlePlan): Promise<UpdatePhase> 
     session.components.signal.throwIfAborted()
     if (!isOperational(error)) throw error
     const canaries = servicesOf(session).filter(({ canary }) => canary !== undefined)
-    if (error instanceof CommandError && error.exitCode === EXIT_AWAITING_PROMOTION)
-      return { phase: 'converging', serviceIds: canaries.map(({ id }) => id), isPartial: true }
     const text = errorText(error)
+    const isBlocked = canaries.some(
+      ({ canary }) => canary?.state === 'offline' || canary?.state === 'unmatched',
+    )
+    const needsPromotion =
+      error instanceof CommandError && error.exitCode === EXIT_AWAITING_PROMOTION
+    if (needsPromotion || (isBlocked && TIMEOUT.test(text)))
+      return { phase: 'converging', serviceIds: canaries.map(({ id }) => id), isPartial: true }
     const isTemporary = !isRejection(error) || isSiteToBlame(session, text)
     return {
       phase: 'reverting',
@@ -193,10 +198,8 @@ function isSiteToBlame(session: Session, reason: string): boolean {
   if (FULL_DISK.test(reason)) return true
   if (!TIMEOUT.test(reason)) return false
   const { store } = session
-  const services = servicesOf(session)
-  if (services.some(({ canary }) => canary?.state === 'offline')) return true
   const down = store.list('nodes').filter(({ status }) => status.state !== 'ready')
-  return services
+  return servicesOf(session)
     .flatMap(({ id }) => store.find('tasks', 'serviceId', id))
     .filter(shouldRun)
     .some(({ nodeId }) => down.some(({ id }) => nodeId === '' || nodeId === id))
