@@ -18,6 +18,7 @@ import {
   until,
   type Phase,
 } from './simulation-scenario.ts'
+import { TRANSACTION_ACTIONS_MAX } from '../../src/store/transactions/transaction.ts'
 
 const SITE_NODES = 3
 /** Fewer than a site has nodes, so that a spare node is left. */
@@ -52,13 +53,17 @@ async function labelNodes(swarm: SimulatedSwarm): Promise<number> {
   const { simulation } = swarm
   const startMs = simulation.nowMs
   const { store, proposer } = leaderOf(swarm)
-  for (const [number, nodes] of sitesOf(swarm).entries()) {
-    const actions = nodes.flatMap(({ id }) => {
+  const actions = sitesOf(swarm).flatMap((nodes, number) =>
+    nodes.flatMap(({ id }) => {
       const node = defined(store.get('nodes', id), 'a member')
       const spec = { ...node.spec, Labels: { [SITE_LABEL]: `site-${number}` } }
       return updateNode(store, { id, version: versionOfSpec(node), spec })
-    })
-    await simulation.complete('a site is labelled', proposer.propose(actions), TIMEOUT_MS)
+    }),
+  )
+  // Every node handles every commit, so one for each site would make the simulation much slower.
+  for (let start = 0; start < actions.length; start += TRANSACTION_ACTIONS_MAX) {
+    const proposal = proposer.propose(actions.slice(start, start + TRANSACTION_ACTIONS_MAX))
+    await simulation.complete('the nodes are labelled', proposal, TIMEOUT_MS)
   }
   return simulation.nowMs - startMs
 }
