@@ -25,6 +25,7 @@ import { planBindMounts, type MountPlan } from './mounts/bind-mounts.ts'
 import { serveUploads } from './mounts/uploads.ts'
 import { retryIfStopped } from './stopped-services.ts'
 import { CommandError } from '../base/command-error.ts'
+import { earlyJobWarnings } from './early-jobs.ts'
 
 /** The statuses for a lost quorum, a timeout and a full disk, which the file does not cause. */
 const OUTAGE_STATUSES = new Set([503, 504, 507])
@@ -109,6 +110,7 @@ export class Deployment {
     const waiter = new DependencyWaiter(this.#context, this.#api, this.#options.timeoutMs)
     const services = plan.steps.filter((step) => step.type === 'service')
     this.#warnAboutSkippedGates(services)
+    for (const warning of earlyJobWarnings(services)) this.#warn(warning)
     for (const [index, step] of plan.steps.entries()) {
       // Wait for a service's dependencies before other services make way for it.
       const next = plan.steps

@@ -101,6 +101,8 @@ export interface ServiceSummary {
     readonly Message: string
     readonly StartedAt: string
     readonly CompletedAt?: string
+    /** The state of the canary phase, while the update has one. */
+    readonly Canary?: string
   }
   readonly CreatedAt: string
   readonly UpdatedAt: string

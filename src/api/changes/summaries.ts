@@ -85,6 +85,7 @@ export function serviceSummary(
         Message: update.message,
         StartedAt: update.startedAt,
         ...(update.completedAt !== undefined && { CompletedAt: update.completedAt }),
+        ...(service.canary && { Canary: service.canary.state }),
       },
     }),
     CreatedAt: meta.createdAt,

@@ -28,7 +28,7 @@ export function slotKey({ ServiceID, Slot, NodeID }: TaskFacts): string {
   return `${ServiceID} ${Slot ?? NodeID}`
 }
 
-export function isJob({ Spec: { Mode: mode } }: ServiceFacts): boolean {
+export function isJob({ Spec: { Mode: mode } }: Pick<ServiceFacts, 'Spec'>): boolean {
   return Boolean(mode?.ReplicatedJob ?? mode?.GlobalJob)
 }
 

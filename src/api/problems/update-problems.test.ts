@@ -4,6 +4,8 @@ import { withImage } from '../../control/testing/specs.ts'
 import { LATEST_FORMAT } from '../../store/format.ts'
 import { serviceSpec } from '../../store/testing/fixtures.ts'
 import { ServiceHealthCache } from './service-health-cache.ts'
+import { CanaryFixture } from '../../control/testing/canary-fixture.ts'
+import { updateHealth } from './update-problems.ts'
 
 for (const isLate of [false, true]) {
   test(`a service has not converged during ${isLate ? 'a late' : 'its'} download`, async (t) => {
@@ -43,4 +45,17 @@ test('the advice for a paused rollback is not another rollback', async (t) => {
   const problem = new ServiceHealthCache(swarm).services()[0]?.problems[0]
   t.regex(problem?.Reason ?? '', /^rollback paused/)
   t.regex(problem?.Advice ?? '', /fix the cause and update again$/)
+})
+
+test('waiting for promotion is intended, but an offline canary is a problem', async (t) => {
+  const web = await new CanaryFixture().start({}, { Mode: { Global: {} } })
+  const health = () => updateHealth(web.swarm.store, web.swarm.service(web.id))
+  await web.deploy('web:2')
+  t.like(health(), {
+    isConverged: false,
+    problems: [{ Kind: 'update-outstanding', Intended: true }],
+  })
+  web.swarm.unreachable.add('n2')
+  await web.run(12)
+  t.like(health().problems, [{ Kind: 'canary-blocked', Intended: undefined }])
 })

@@ -120,7 +120,9 @@ export function saveDefinitions(store: StoreView): Uint8Array {
 }
 
 function saveService(store: StoreView, service: Service): object {
-  const { id, spec, jobStatus, siteSlots, meta } = service
+  const { id, jobStatus, siteSlots, meta } = service
+  // A restored service has no canary phase, so it must start with the promoted spec.
+  const spec = (service.canary && service.previousSpec) ?? service.spec
   const job = isJob(spec)
     ? {
         completed: completedCount(service, store.find('tasks', 'serviceId', id)),

@@ -90,18 +90,10 @@ export function assertValidCanaries(spec: ServiceSpec, current?: ServiceSpec): v
   throw new SwarmError('INVALID_ARGUMENT', `service "${spec.Name}": ${problem}`)
 }
 
-/** Returns why the spec cannot have its canary labels. Those that `current` has are accepted. */
+/** Returns why the spec cannot have its constraint. The one that `current` has is accepted. */
 function canaryProblem(spec: ServiceSpec, current?: ServiceSpec): string | undefined {
-  const labels = [CANARY_LABEL, CANARY_WAIT_LABEL]
-  if (labels.every((label) => spec.Labels?.[label] === current?.Labels?.[label])) return undefined
   const text = canaryConstraint(spec.Labels)
-  if (text === undefined) {
-    // Removing only the constraint is how a user skips the canaries.
-    const isNew = spec.Labels?.[CANARY_WAIT_LABEL] !== undefined
-    return isNew && canaryConstraint(current?.Labels) === undefined
-      ? `label ${CANARY_WAIT_LABEL} needs the label ${CANARY_LABEL}, which chooses the canaries`
-      : undefined
-  }
+  if (text === undefined || text === canaryConstraint(current?.Labels)) return undefined
   if (isJob(spec)) {
     return (
       `label ${CANARY_LABEL} cannot be used on a job, because updating a job runs it again ` +

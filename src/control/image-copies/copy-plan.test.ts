@@ -4,6 +4,7 @@
  */
 import test from 'ava'
 import * as fc from 'fast-check'
+import { at } from '../../base/assert.ts'
 import { StepSlices } from '../../base/time-slices.ts'
 import { imageHolders } from '../../store/image-holders.ts'
 import { siteOf } from '../../store/specs/node-labels.ts'
@@ -310,4 +311,28 @@ test('spare copies go to sites that have the image, and cross as few uplinks as 
       t.deepEqual([holders.length, new Set(holders.map(siteOf)).size], [COPIES_MIN, 2])
     }
   }
+})
+
+test('an image is copied only to the canary nodes until it is promoted', async (t) => {
+  const cluster = new TestSwarm()
+  for (const id of ['n0', 'n1']) cluster.addNode(id, 'manager')
+  for (const id of ['n2', 'n3']) cluster.addNode(id, 'worker')
+  cluster.addService(1, ['n2'])
+  const write = (fields: object): void => {
+    const { meta, canary: _canary, ...service } = at(cluster.store.list('services'), 0)
+    const object = { ...service, ...fields }
+    writeTo(cluster.store, { type: 'update', table: 'services', object, version: meta.version })
+  }
+  const { spec } = at(cluster.store.list('services'), 0)
+  const old = { ...spec, TaskTemplate: { ContainerSpec: { Image: imageName(0) } } }
+  const holders = async () => {
+    await cluster.settle()
+    return cluster.holders(1).map(({ id }) => id)
+  }
+  write({ spec: old })
+  const Labels = { 'skein.update.first': 'node.role==worker' }
+  write({ spec: { ...spec, Labels }, canary: { state: 'waiting', sinceIndex: 0 } })
+  t.deepEqual(await holders(), ['n2', 'n3'])
+  write({})
+  t.deepEqual(await holders(), ['n0', 'n1', 'n2', 'n3'])
 })

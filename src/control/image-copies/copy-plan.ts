@@ -14,7 +14,7 @@
 import type { TimeSlices } from '../../base/time-slices.ts'
 import { features } from '../../store/features.ts'
 import { siteOf } from '../../store/specs/node-labels.ts'
-import type { TaskSpec } from '../../store/specs/spec.ts'
+import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
 import { HolderSurvey, type ImageStatus, type ImageHolders } from '../../store/image-holders.ts'
 import { imageCopyId, imageKey, type ImageCopy } from '../../store/tables/image-copies.ts'
 import type { Node } from '../../store/tables/nodes.ts'
@@ -23,6 +23,7 @@ import { TRANSACTION_ACTIONS_MAX, type Action } from '../../store/transactions/t
 import type { StoreView } from '../../store/view.ts'
 import { meetsConstraintExpressions } from '../scheduler/constraints.ts'
 import { meetsPlatforms } from '../scheduler/platforms.ts'
+import { isCanaryNode, isOnTrial, unpromotedSpec } from '../orchestrator/canaries.ts'
 
 export const MANAGERS_MIN = 2
 export const COPIES_MIN = 3
@@ -50,6 +51,8 @@ type Slices = Pick<TimeSlices, 'maybeYield'>
 interface NeededImage {
   readonly image: string
   readonly templates: readonly TaskSpec[]
+  /** The specs in which the image has not been promoted beyond the canaries. */
+  readonly trials: readonly ServiceSpec[]
 }
 
 /**
@@ -97,16 +100,18 @@ async function surveyImages(
   nodes: readonly Node[],
   slices: Slices,
 ): Promise<{ needed: ReadonlyMap<string, NeededImage>; holders: ImageHolders }> {
-  const needed = new Map<string, { readonly image: string; readonly templates: TaskSpec[] }>()
-  const addTemplate = (template: TaskSpec): void => {
+  const needed = new Map<string, { image: string; templates: TaskSpec[]; trials: ServiceSpec[] }>()
+  const addTemplate = (template: TaskSpec, trial?: ServiceSpec): void => {
     const image = template.ContainerSpec.Image
-    const known = needed.get(imageKey(image))
-    if (known === undefined) needed.set(imageKey(image), { image, templates: [template] })
-    else known.templates.push(template)
+    const known = needed.get(imageKey(image)) ?? { image, templates: [], trials: [] }
+    needed.set(imageKey(image), known)
+    known.templates.push(template)
+    if (trial !== undefined) known.trials.push(trial)
   }
-  for (const { spec, previousSpec } of store.list('services')) {
-    addTemplate(spec.TaskTemplate)
-    if (previousSpec !== undefined) addTemplate(previousSpec.TaskTemplate)
+  for (const service of store.list('services')) {
+    const trial = unpromotedSpec(service)
+    for (const spec of [service.spec, service.previousSpec])
+      if (spec !== undefined) addTemplate(spec.TaskTemplate, spec === trial ? trial : undefined)
   }
   const known = new Set([...needed.values()].map(({ image }) => image))
   const survey = new HolderSurvey(store)
@@ -118,7 +123,9 @@ async function surveyImages(
       const { Image: image } = task.spec.ContainerSpec
       if (known.has(image) || compareTaskStates(task.desiredState, 'running') > 0) continue
       known.add(image)
-      if (!needed.has(imageKey(image))) addTemplate(task.spec)
+      const service = store.get('services', task.serviceId)
+      const trial = service && isOnTrial(service, task) ? service.spec : undefined
+      if (!needed.has(imageKey(image))) addTemplate(task.spec, trial)
     }
     await slices.maybeYield(tasks.length)
   }
@@ -149,6 +156,7 @@ function chooseNodes(state: PlanningState, needed: NeededImage): readonly Node[]
   const isRedundant = counted.length >= REDUNDANT_COPIES_MIN
   let candidates = (missing > 0 ? nodes : managers)
     .filter((node) => isUp(node) && !hasOrIsFetching(byNode, node))
+    .filter((node) => isWithinCanaries(node, needed))
     .filter((node) => !isRedundant || isManager(node) || couldRun(node, needed))
     .filter((node) => canReceive(state, node, needed))
   const chosen: Node[] = []
@@ -232,6 +240,11 @@ function sortKey(
     !isManager(node),
   ]
   return `${penalties.map(Number).join('')} ${imageCopyId(node.id, needed.image)}`
+}
+
+/** An image that only canaries use does not cross the links to the other nodes. */
+function isWithinCanaries(node: Node, { templates, trials }: NeededImage): boolean {
+  return trials.length < templates.length || trials.some((spec) => isCanaryNode({ spec }, node))
 }
 
 /** Whether the constraints of any template that uses the image allow this node. */

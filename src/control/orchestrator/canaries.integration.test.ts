@@ -6,6 +6,12 @@ import { serviceSpec } from '../../store/testing/fixtures.ts'
 import { CanaryFixture, NORTH_FIRST } from '../testing/canary-fixture.ts'
 import { withImage, withTemplate } from '../testing/specs.ts'
 import { unfinishedUpdates } from './unfinished-updates.ts'
+import { LATEST_FORMAT } from '../../store/format.ts'
+import { parseDefinitions, restoreDefinition, saveDefinitions } from '../commands/backup.ts'
+import { moveToCurrentVersions, switchVersion } from '../commands/file-rotation.ts'
+import { createFile } from '../commands/secret-commands.ts'
+import { FakeSwarm } from '../testing/fake-swarm.ts'
+import { canaryWarnings } from '../commands/canary-commands.ts'
 
 const TIMED = { 'skein.update.wait': '20s' }
 const MODES = {
@@ -177,13 +183,58 @@ test('only the standbys of the canaries are updated', async (t) => {
   t.is(updated.length, web.running('north').length)
 })
 
+test('a rotated config is reloaded only by the canaries, and the old one is kept', async (t) => {
+  const web = await start({ 'skein.config-update': 'signal:HUP' })
+  const { swarm, id } = web
+  for (const node of swarm.store.list('nodes')) {
+    const executor = { ...node.description.executor, canReload: true }
+    swarm.updateNode(node.id, ({ description }) => ({ description: { ...description, executor } }))
+  }
+  const file = { table: 'configs', name: 'site' } as const
+  const first = { id: 'one', spec: { Name: 'site' }, content: Uint8Array.of(1) }
+  swarm.write(createFile(swarm.store, 'configs', first))
+  const Configs = [{ ConfigID: 'one', ConfigName: 'site', File: { Name: '/site' } }]
+  await web.change((spec) => withTemplate(spec, { ContainerSpec: { Image: 'web:1', Configs } }))
+  web.promote()
+  await web.run(10)
+  const rotate = async (version: string, byte: number) => {
+    swarm.write(switchVersion(swarm.store, file, { id: version, content: Uint8Array.of(byte) }))
+    swarm.write(moveToCurrentVersions(swarm.store, [file], id))
+    await web.run(3)
+  }
+  const configs = (where: 'north' | 'elsewhere') =>
+    new Set(web.running(where).map(({ spec }) => spec.ContainerSpec.Configs?.[0]?.ConfigID))
+  const canaries = web.running('north').map((task) => task.id)
+  await rotate('two', 2)
+  await rotate('three', 3)
+  swarm.setAvailability('n1', 'drain')
+  await web.run(3)
+  t.deepEqual([configs('north'), configs('elsewhere')], [new Set(['three']), new Set(['one'])])
+  t.true(canaries.every((task) => swarm.store.get('tasks', task)?.status.state === 'running'))
+  t.truthy(swarm.store.get('configs', 'one'))
+  swarm.badConfigs.set('four', 'rejected')
+  await rotate('four', 4)
+  await web.run(6)
+  t.deepEqual([web.state, configs('north')], ['rollback_completed', new Set(['one'])])
+})
+
+test('a backup has the promoted version', async (t) => {
+  const web = await start({}, MODES.global)
+  await web.deploy('web:2')
+  const { store } = web.swarm
+  const copy = new FakeSwarm(2, 24, LATEST_FORMAT)
+  for (const saved of parseDefinitions(saveDefinitions(store)).objects)
+    copy.write(restoreDefinition(copy.store, saved, { ids: new Map(), at: '' })?.actions ?? [])
+  t.is(copy.service(web.id).spec.TaskTemplate.ContainerSpec.Image, 'web:1')
+})
+
 test('labels and changes that cannot work are refused', async (t) => {
   const { swarm, id } = await start()
   const refused = (Labels: Labels, message: RegExp, fields = {}) =>
     t.throws(() => swarm.createService(serviceSpec('x', 1, { Labels, ...fields })), { message })
   refused({ 'skein.update.first': 'north' }, /is not a constraint/)
   refused({ 'skein.update.first': 'site==north' }, /write node\.labels\.site/)
-  refused(TIMED, /needs the label skein\.update\.first/)
+  t.regex(canaryWarnings(swarm.store, serviceSpec('x', 1, { Labels: TIMED })).join(), /no effect/)
   refused({ ...NORTH_FIRST, 'skein.update.wait': 'soon' }, /is not a duration/)
   refused(NORTH_FIRST, /cannot be used on a job/, { Mode: { ReplicatedJob: {} } })
   const EndpointSpec = { Ports: [{ TargetPort: 80 }] }

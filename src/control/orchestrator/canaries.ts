@@ -6,6 +6,7 @@
  * such a node. A replica therefore fails over as freely as it does outside an update.
  */
 import { canaryConstraint } from '../../store/specs/canary-labels.ts'
+import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
@@ -23,6 +24,14 @@ export function isOnTrial({ canary }: Service, task: Pick<Task, 'specVersion'>):
   return canary !== undefined && task.specVersion > canary.sinceIndex
 }
 
+/** Returns the spec that is on trial, or the one with canaries that has been rolled back. */
+export function unpromotedSpec(service: Service): ServiceSpec | undefined {
+  const { canary, spec, previousSpec, updateStatus } = service
+  if (canary !== undefined) return spec
+  const isRolledBack = updateStatus?.state.startsWith('rollback') === true
+  return isRolledBack && canaryConstraint(previousSpec?.Labels) ? previousSpec : undefined
+}
+
 /**
  * Returns the service as it is outside the canaries, where its template is the last promoted one
  * and its update is paused. The result must never be written back.
@@ -36,7 +45,8 @@ export function promotedService(service: Service): Service {
     ...rest,
     spec: { ...spec, TaskTemplate: previousSpec.TaskTemplate },
     specVersion,
-    updateStatus: { state: 'paused', startedAt: '', message: '' },
+    // As after a late failure, no task passes its own spec on. It may have been rolled back.
+    updateStatus: { state: 'paused', isLate: true, startedAt: '', message: '' },
     ...(isAllocated && { endpoint: { ...endpoint, allocatedFor: specVersion } }),
   }
 }

@@ -41,9 +41,10 @@ export function enterSlot<T extends ServiceContext>(context: T, key: SlotKey): T
   const promoted = promotedService(service)
   const kept = slot.live.findLast((task) => isServing(plan, task) && !isDirty(plan, promoted, task))
   for (const task of slot.live) {
-    const isReplaced = kept !== undefined && isDirty(plan, promoted, task)
-    const isStranded = isUnassigned(task) && isOnTrial(service, task)
-    if ((isReplaced || isStranded) && plan.hasCapacity()) plan.setDesiredState(task, 'shutdown')
+    if (kept === undefined && !isUnassigned(task)) continue
+    const isUnwanted =
+      isDirty(plan, promoted, task) || (isUnassigned(task) && isOnTrial(service, task))
+    if (isUnwanted && plan.hasCapacity()) plan.setDesiredState(task, 'shutdown')
   }
   return { ...context, service: promoted }
 }

@@ -29,8 +29,6 @@ export function withSpecOf(store: StoreView, service: Service, task: Task): Serv
 export function replacementSource(store: StoreView, service: Service, task: Task): Service {
   const { state, isLate } = service.updateStatus ?? {}
   if (state !== 'paused' || isLate === true || !features(store).handovers) return service
-  // Outside the canaries, the service has an earlier spec than a canary that has left them.
-  if (task.specVersion > service.specVersion) return service
   if (task.status.state === 'rejected' || !isDirty(store, service, task)) return service
   // The earlier version may not be safe without its contract.
   if (task.partition !== undefined && !hasSameContract(task, service.spec)) return service

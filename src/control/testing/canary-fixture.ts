@@ -21,6 +21,8 @@ export class CanaryFixture {
   readonly swarm: FakeSwarm
   /** The images that may be assigned outside the north. Any other one fails the next step. */
   readonly promoted = new Set(['web:1'])
+  /** The nodes that have changed their site. They may restart a canary after leaving the north. */
+  readonly formerCanaries = new Set<string>()
   id = ''
 
   constructor(seed = 1) {
@@ -85,13 +87,17 @@ export class CanaryFixture {
     this.promoted.add(service.spec.TaskTemplate.ContainerSpec.Image)
   }
 
-  #isNorth({ nodeId }: Task): boolean {
+  mayRunCanaries(nodeId: string): boolean {
+    return this.formerCanaries.has(nodeId) || this.#isNorth({ nodeId })
+  }
+
+  #isNorth({ nodeId }: Pick<Task, 'nodeId'>): boolean {
     return this.swarm.store.get('nodes', nodeId)?.spec.Labels?.[SITE_LABEL] === 'north'
   }
 
   #check(task: Task): void {
     const { Image: image } = task.spec.ContainerSpec
-    if (isUnassigned(task) || this.promoted.has(image) || this.#isNorth(task)) return
+    if (isUnassigned(task) || this.promoted.has(image) || this.mayRunCanaries(task.nodeId)) return
     this.swarm.afterEachStep.push(() => ok(false, `${image} was assigned to ${task.nodeId}`))
   }
 }

@@ -12,6 +12,7 @@ export type Action =
   | { readonly type: 'restart'; readonly service: string }
   | { readonly type: 'run-job'; readonly service: string }
   | { readonly type: 'roll-back'; readonly service: string }
+  | { readonly type: 'promote-update'; readonly service: string }
   | { readonly type: 'remove-service'; readonly service: string }
   | { readonly type: 'remove-stack'; readonly stack: string }
   | { readonly type: 'remove-volume'; readonly node: string; readonly volume: string }
@@ -58,12 +59,23 @@ export function argumentsFor(action: Action): readonly string[] {
       return ['service', 'run', '--replace', action.service]
     case 'roll-back':
       return ['service', 'rollback', action.service]
+    case 'promote-update':
+      return ['service', 'promote', action.service]
     case 'remove-service':
       return ['service', 'rm', action.service]
     case 'remove-stack':
       return ['stack', 'rm', action.stack]
     case 'remove-volume':
       return ['volume', 'rm', '--node', action.node, action.volume]
+    default:
+      return nodeArguments(action)
+  }
+}
+
+function nodeArguments(
+  action: Exclude<Extract<Action, { node: string }>, { volume: string }>,
+): readonly string[] {
+  switch (action.type) {
     case 'set-availability':
       return ['node', 'update', '--availability', action.availability, action.node]
     case 'add-label':

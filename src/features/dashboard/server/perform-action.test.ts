@@ -84,6 +84,7 @@ const REFUSED: readonly (readonly [Action, RegExp])[] = [
   [{ type: 'restart', service: '../nodes' }, /not found/],
   [{ type: 'set-image', service: 'web', image: 'Not Valid' }, /not a valid repository/],
   [{ type: 'roll-back', service: 'job' }, /previous spec/],
+  [{ type: 'promote-update', service: 'web' }, /cannot be promoted|0\.4\.0/],
   [{ type: 'remove-label', node: 'till', key: 'rack' }, /doesn't exist/],
 ]
 

@@ -19,6 +19,7 @@ export const actionSchema: z.ZodType<Action> = z.discriminatedUnion('type', [
   z.strictObject({ type: z.literal('restart'), ...onService }),
   z.strictObject({ type: z.literal('run-job'), ...onService }),
   z.strictObject({ type: z.literal('roll-back'), ...onService }),
+  z.strictObject({ type: z.literal('promote-update'), ...onService }),
   z.strictObject({ type: z.literal('remove-service'), ...onService }),
   z.strictObject({ type: z.literal('remove-stack'), stack: text }),
   z.strictObject({ type: z.literal('remove-volume'), ...onNode, volume: text }),
@@ -63,6 +64,11 @@ async function apply(api: SwarmApi, action: Exclude<Action, Removal>): Promise<r
       return (await rerunJob(api, action.service)).Warnings ?? []
     case 'roll-back':
       return (await api.rollBackService(await api.service(action.service))).Warnings ?? []
+    case 'promote-update':
+      await api.client.request('POST /skein/services/{id}/promote', {
+        parameters: { id: action.service },
+      })
+      return []
     case 'set-availability':
       await updateNode(api, action.node, { availability: action.availability })
       return []

@@ -136,6 +136,7 @@ export const SERVICE = fields(META, {
   Endpoint: fields('', { Ports: PORTS, VirtualIPs: fields('NetworkID Addr') }),
   ServiceStatus: fields('RunningTasks DesiredTasks CompletedTasks SkeinUnknownTasks'),
   UpdateStatus: fields('State StartedAt CompletedAt Message'),
+  SkeinCanary: fields('State Wait'),
   JobStatus: fields('LastExecution', { JobIteration: Version }),
   SkeinHold: fields('Reason Advice'),
   SkeinOutstanding: fields('NodeIDs Message'),

@@ -88,6 +88,7 @@ export function serviceLabel(
 ): StateLabel {
   const { RunningTasks: running, Update: update } = service
   if (service.UnknownTasks !== undefined) return UNKNOWN
+  if (update?.Canary === 'waiting') return { tone: 'busy', text: 'canary' }
   if (update?.State === 'updating') return { tone: 'busy', text: 'updating' }
   if (update?.State === 'rollback_started') return { tone: 'busy', text: 'rolling back' }
   const problems = problemsOf(service.ID, status.Problems)

@@ -24,7 +24,7 @@ export function Rollout({ service, tasks }: RolloutProps): JSX.Element | null {
   const { Update: update } = service
   if (update === undefined || update.State.endsWith('completed')) return null
   const { updated, outdated, total } = rolloutProgress(service, tasks)
-  const title = UPDATE_TITLES[update.State] ?? update.State
+  const title = update.Canary ? 'Canary update' : (UPDATE_TITLES[update.State] ?? update.State)
   const started = (
     <span>
       started <Ago time={update.StartedAt} />

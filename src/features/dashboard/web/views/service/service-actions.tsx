@@ -17,12 +17,28 @@ interface Props {
 export function ServiceActions({ service }: Props): JSX.Element {
   return (
     <>
+      {service.Update?.Canary !== undefined && <Promote service={service} />}
       <Scale service={service} />
       <ChangeImage service={service} />
       {service.IsScheduled ? <RunNow service={service} /> : <Restart service={service} />}
       <RollBack service={service} />
       <RemoveService service={service} />
     </>
+  )
+}
+
+function Promote({ service: { Name, Update: update } }: Props): JSX.Element {
+  const isReady = update?.Canary === 'waiting'
+  return (
+    <ActionButton
+      text="Promote"
+      title={`Promote the update of ${Name}?`}
+      action={isReady ? { type: 'promote-update', service: Name } : undefined}
+      doneText={`Updating the other tasks of ${Name}`}
+      obstacle={isReady ? undefined : `The update cannot be promoted yet: ${update?.Message}.`}
+    >
+      {isReady && <p>The canaries are running. All other tasks will be updated too.</p>}
+    </ActionButton>
   )
 }
 

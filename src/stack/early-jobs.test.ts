@@ -1,0 +1,21 @@
+import test from 'ava'
+import { serviceSpec } from '../store/testing/fixtures.ts'
+import { earlyJobWarnings } from './early-jobs.ts'
+import type { ServiceStep } from './steps.ts'
+
+const step = (name: string, fields: object, rest: object = {}) =>
+  ({
+    name,
+    spec: serviceSpec(name, 1, fields),
+    dependencies: [],
+    ...rest,
+  }) as unknown as ServiceStep
+
+test('a job is reported unless the deployment waits for the canaries before it', (t) => {
+  const web = step('web', { Labels: { 'skein.update.first': 'node.id==a' } }, { current: {} })
+  const job = (condition: string) =>
+    step('migrate', { Mode: { ReplicatedJob: {} } }, { dependencies: [{ name: 'web', condition }] })
+  t.regex(earlyJobWarnings([web, job('service_started')]).join(), /job migrate .* canaries of web/)
+  t.deepEqual(earlyJobWarnings([web, job('service_healthy')]), [])
+  t.deepEqual(earlyJobWarnings([{ ...web, current: undefined }, job('service_started')]), [])
+})
