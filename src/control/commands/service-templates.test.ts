@@ -106,7 +106,7 @@ test('a missing label gives a warning, and an error on a node that runs a task',
 })
 
 test('a service with replicas per site gives no warning about nodes without a site', async (t) => {
-  const { swarm } = await Fixture.start([], 2)
+  const { swarm } = await Fixture.start([serviceSpec('db')], 2)
   setLabels(swarm, 'n0', { 'skein.site': 'north', region: 'eu' })
   const spec = { ...specWith({ Hostname: REGION }), Labels: { 'skein.replicas-per-site': '1' } }
   t.deepEqual(nodeLabelWarnings(swarm.store, spec), [])
