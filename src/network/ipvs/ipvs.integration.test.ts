@@ -2,12 +2,14 @@
  * Tests the pure functions, and tests packet marks against this machine's kernel. The IPVS table is
  * tested in VMs.
  */
+import { createServer } from 'node:net'
 import test from 'ava'
 import * as fc from 'fast-check'
 import { systemClock } from '../../base/clock.ts'
 import { kernelTest } from '../netlink/testing/sandbox.ts'
 import { SCHEDULERS } from '../../store/specs/service-labels.ts'
 import type { Backend, VirtualServer } from '../interfaces.ts'
+import { listenInNetns } from '../testing/netns-sockets.ts'
 import { AppliedMarks } from './applied-marks.ts'
 import { NftMarks } from './nft-marks.ts'
 import type { PacketMarks } from './packet-marks.ts'
@@ -358,6 +360,29 @@ kernelTest(
     }
   },
 )
+
+kernelTest('a virtual address resets connections while it has no backend', async (t, sandbox) => {
+  const { native, netns, run } = sandbox
+  const marks = await NftMarks.open(native, { table: 'skein_test_lb', netns })
+  t.teardown(() => marks.close())
+  const address = '10.96.0.2'
+  run(`ip link set lo up; ip address add ${address} dev lo`)
+  // Without IPVS, this server gets the connections that the rules let through.
+  const listener = createServer((socket) => socket.destroy())
+  await listenInNetns(listener, netns, 80)
+  t.teardown(() => listener.close())
+  const desired = new DesiredPlacements(new TimeSlices(systemClock))
+  const applied = new AppliedMarks({ marks, desired, isRejected: () => false })
+  for (const weight of [0, 1, 0]) {
+    const backends = [{ ...backend(1, weight), port: 0 }]
+    const servers = [server({ protocol: 'any', address, port: 0, backends })]
+    applied.markDirty((await desired.change(diffServers(desired.servers, servers))).marks)
+    await applied.install()
+    const output = run(`bash -c ': </dev/tcp/${address}/80 && echo open' 2>&1 || true`)
+    t.regex(output, weight === 0 ? /refused/ : /open/)
+    t.false(await marks.check())
+  }
+})
 
 kernelTest('flushed rules are restored, and other tables are left alone', async (t, sandbox) => {
   const { native, netns, run } = sandbox

@@ -18,7 +18,7 @@ import type { PacketMark } from './placement.ts'
 
 /**
  * For each family, the marks of virtual addresses, of ports on all addresses, and of ports on one
- * address. The set `given` holds all marks.
+ * address. The set `given` holds all marks, and `closed` those of addresses without a backend.
  */
 const MARK_MAPS = {
   vips: { key: ['ipv4_addr'], data: 'mark' },
@@ -28,6 +28,7 @@ const MARK_MAPS = {
   bound: { key: ['ipv4_addr', 'inet_proto', 'inet_service'], data: 'mark' },
   bound6: { key: ['ipv6_addr', 'inet_proto', 'inet_service'], data: 'mark' },
   given: { key: ['mark'] },
+  closed: { key: ['mark'] },
 } as const satisfies Readonly<Record<string, SetType>>
 
 export type MarkMap = keyof typeof MARK_MAPS
@@ -52,6 +53,7 @@ const ASSIGN_CHAIN = `  chain assign {
     meta nfproto ipv6 ${MARK_LOCAL} ip6 daddr . ${PORT} map @bound6
   }`
 
+const REFUSE = 'meta mark @closed tcp flags & (syn | ack) == syn reject with tcp reset'
 const UNMARK = 'meta mark @given meta mark set 0'
 
 /**
@@ -60,7 +62,7 @@ const UNMARK = 'meta mark @given meta mark set 0'
  */
 function buildChains(delaysFin: boolean): string {
   const optional = (...rules: readonly string[]): readonly string[] => (delaysFin ? rules : [])
-  const mark = ['jump assign', ...optional(...BEFORE_IPVS)]
+  const mark = ['jump assign', REFUSE, ...optional(...BEFORE_IPVS)]
   const baseChains = [
     ['replies', 'prerouting', -150, optional(ON_REPLY)],
     ['arriving', 'input', 97, mark],
@@ -102,5 +104,6 @@ function mapElements({ mark, packets }: PacketMark): readonly MarkElement[] {
     return bound ?? [{ set: isIpv6 ? 'ports6' : 'ports', element: { key, data } }]
   }
   const set = familyOf(packets.address) === AF_INET6 ? 'vips6' : 'vips'
-  return [{ set, element: { key: [packets.address], data } }]
+  const closed = packets.isClosed ? [{ set: 'closed', element: { key: [data] } } as const] : []
+  return [{ set, element: { key: [packets.address], data } }, ...closed]
 }

@@ -70,6 +70,7 @@ export class NftMarks implements PacketMarks {
       bound: [],
       bound6: [],
       given: [],
+      closed: [],
     }
     for (const { set, element } of desired.flatMap(markElements)) fullSets[set].push(element)
     await this.#table.change({ fullSets })

@@ -12,7 +12,8 @@
  *   the userspace balancer or to a closed port, and are refused with a reset. IPVS would instead
  *   send `port unreachable`. A client on this host misses that error while it still holds its
  *   socket, and retries after a second. Existing connections need no mark. A virtual address always
- *   keeps its mark, because otherwise the node's own sockets would answer on that address.
+ *   keeps its mark, because otherwise the node's own sockets would answer on that address. Its
+ *   TCP clients are reset by an nft rule, since the kernel limits ICMP errors to one a second.
  * - A destination with weight 0 keeps its connections and gets no new ones. UDP flows never end, so
  *   on a published UDP port a draining backend is omitted, which moves its flows to another
  *   backend. It is kept if there is no other backend.
@@ -40,7 +41,12 @@ const DEFAULT_SCHEDULER: Scheduler = 'wrr'
 export interface PacketMark {
   readonly mark: number
   readonly packets:
-    | { readonly type: 'address'; readonly address: string }
+    | {
+        readonly type: 'address'
+        readonly address: string
+        /** Set if no backend accepts new connections. */
+        readonly isClosed?: true
+      }
     | {
         readonly type: 'port'
         readonly family: ServerFamily
@@ -77,12 +83,15 @@ export function buildPlacement(
   const balancing = serviceOptions(schedulerFor(scheduler, missing) ?? scheduler)
   const backends = kernelBackends(server)
   const service = tableService(key, balancing, buildDestinations(backends))
-  const isServing = server.protocol === 'any' || backends.some(({ weight }) => weight > 0)
+  const isServing = backends.some(({ weight }) => weight > 0)
+  const packets = markedPackets(server)
+  const closed =
+    packets.type === 'address' ? [{ mark, packets: { ...packets, isClosed: true } as const }] : []
   return {
     server,
     mark,
     service,
-    marks: isServing ? [{ mark, packets: markedPackets(server) }] : [],
+    marks: isServing ? [{ mark, packets }] : closed,
   }
 }
 

@@ -104,9 +104,14 @@ export async function listenInNetns(
   await once(server, 'listening')
 }
 
-/** Binds a UDP socket to a port of all IPv4 addresses in the namespace at `netns`. */
-export function bindInNetns(socket: DatagramSocket, netns: string, port: number): void {
-  socket.bind({ fd: boundSocket(netns, SOCK_DGRAM, '0.0.0.0', port) })
+/** Binds a UDP socket in the namespace at `netns`, by default on all IPv4 addresses. */
+export function bindInNetns(
+  socket: DatagramSocket,
+  netns: string,
+  port: number,
+  address = '0.0.0.0',
+): void {
+  socket.bind({ fd: boundSocket(netns, SOCK_DGRAM, address, port) })
 }
 
 /** A raw socket for one IP protocol, bound to one address. */
