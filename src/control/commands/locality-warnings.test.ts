@@ -22,6 +22,7 @@ test('skein.locality warns if it has no effect or leaves a site without a replic
   t.regex(warning(spec), /may not get one at each site/)
   t.is(warning({ ...spec, Labels: { 'skein.locality': 'prefer-site' } }), '')
   t.is(warning(global), '')
+  t.is(warning({ ...spec, Labels: { ...Labels, 'skein.replicas-per-site': '1' } }), '')
   const Placement = { Constraints: ['node.labels.skein.site==north'] }
   t.regex(warning(withTemplate(global, { Placement })), /all callers at site south,/)
 })

@@ -2,6 +2,7 @@
 import { byName, nameList } from '../../base/wording.ts'
 import { LOCALITY_LABEL, localityOf } from '../../store/specs/locality.ts'
 import { SITE_LABEL, siteOf } from '../../store/specs/node-labels.ts'
+import { PER_SITE_LABEL, isPerSite } from '../../store/specs/site-replicas.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { StoreView } from '../../store/view.ts'
 import { meetsConstraintExpressions } from '../scheduler/constraints.ts'
@@ -35,9 +36,8 @@ function uncoveredSites(store: StoreView, spec: ServiceSpec): string | undefined
   const eligible = nodes.filter((node) => meetsConstraintExpressions(constraints, node))
   const covered = new Set(eligible.map(siteOf))
   const replicas = spec.Mode?.Replicated?.Replicas
-  const isPerSite = spec.Labels?.['skein.replicas-per-site'] !== undefined
-  if (replicas !== undefined && replicas > 0 && !isPerSite && covered.size > 1) {
-    const advice = 'use skein.replicas-per-site or global mode'
+  if (replicas !== undefined && replicas > 0 && !isPerSite(store, spec) && covered.size > 1) {
+    const advice = `use ${PER_SITE_LABEL} or global mode`
     return `refuses callers at a site without a replica, and this service may not get one at each site; ${advice}`
   }
   // Unlabelled nodes, such as the managers, often have no callers.

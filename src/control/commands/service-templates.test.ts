@@ -1,6 +1,7 @@
 /** Tests node labels in templates: their expansion, their validation, and the task's copy. */
 import test from 'ava'
 import { at } from '../../base/assert.ts'
+import { LATEST_FORMAT } from '../../store/format.ts'
 import type { ContainerSpec, Labels, ServiceSpec } from '../../store/specs/spec.ts'
 import { expandContent, expandMount, expandVariable } from '../../store/specs/task-templates.ts'
 import { expandTemplate, templateValues } from '../../store/specs/task-templates.ts'
@@ -10,7 +11,7 @@ import { serviceSpec, taskDraft } from '../../store/testing/fixtures.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
 import { volume, withTemplate } from '../testing/specs.ts'
 import { Fixture } from '../testing/volume-fixture.ts'
-import { isCopyable } from '../volumes/task-volumes.ts'
+import { isCopyable, volumeNames } from '../volumes/task-volumes.ts'
 import { assertValidTemplates, nodeLabelWarnings } from './service-templates.ts'
 
 const REGION = '{{.Node.Labels.region}}'
@@ -112,6 +113,20 @@ test('a service with replicas per site gives no warning about nodes without a si
   t.deepEqual(nodeLabelWarnings(swarm.store, spec), [])
   setLabels(swarm, 'n1', { 'skein.site': 'south' })
   t.is(nodeLabelWarnings(swarm.store, spec).length, 1)
+})
+
+test('each site’s replica gets a volume that is named after the site', async (t) => {
+  const { swarm } = new Fixture(LATEST_FORMAT)
+  await swarm.start(3)
+  setLabels(swarm, 'n1', { 'skein.site': 'north' })
+  setLabels(swarm, 'n2', { 'skein.site': 'south' })
+  const Mounts = [volume('db-{{index .Node.Labels "skein.site"}}')]
+  const spec = { ...specWith({ Mounts }), Labels: { 'skein.replicas-per-site': '1' } }
+  t.deepEqual(nodeLabelWarnings(swarm.store, spec), [], 'a node without a site gets no task')
+  const id = swarm.createService(spec)
+  await swarm.settle()
+  const names = swarm.running(id).flatMap((task) => volumeNames(swarm.store, task, Mounts))
+  t.deepEqual(names.toSorted(), ['db-north', 'db-south'])
 })
 
 test('node labels in templates are refused until every node supports them', async (t) => {
