@@ -50,6 +50,7 @@ async function checkLocality(node: Topology, balancer: IpvsBalancer): Promise<vo
     shInNamespace(node.node, 'nstat -asz IcmpOutDestUnreachs Icmp6OutDestUnreachs | tail -n +2')
   const before = icmpErrors()
   assert.equal(await answers(node, 'get'), 'ECONNREFUSED')
+  assert.match(await answers(node, 'get', 'pool'), /^ECONN\w+( ECONN\w+)?$/)
   assert.equal(icmpErrors(), before, 'a refusal is a reset, which is not rate-limited')
   assert.equal(await answers(node, 'datagram', 'flow'), 'silence')
 }

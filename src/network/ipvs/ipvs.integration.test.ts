@@ -366,20 +366,22 @@ kernelTest('a virtual address resets connections while it has no backend', async
   const marks = await NftMarks.open(native, { table: 'skein_test_lb', netns })
   t.teardown(() => marks.close())
   const address = '10.96.0.2'
-  run(`ip link set lo up; ip address add ${address} dev lo`)
+  run('ip link set lo up; ip address add 10.32.0.1 dev lo')
+  run(`ip route add local ${address} dev lo src 10.32.0.1`)
   // Without IPVS, this server gets the connections that the rules let through.
   const listener = createServer((socket) => socket.destroy())
   await listenInNetns(listener, netns, 80)
   t.teardown(() => listener.close())
   const desired = new DesiredPlacements(new TimeSlices(systemClock))
   const applied = new AppliedMarks({ marks, desired, isRejected: () => false })
-  for (const weight of [0, 1, 0]) {
-    const backends = [{ ...backend(1, weight), port: 0 }]
+  for (const backends of [[], [{ ...backend(1), port: 0 }], []]) {
     const servers = [server({ protocol: 'any', address, port: 0, backends })]
     applied.markDirty((await desired.change(diffServers(desired.servers, servers))).marks)
     await applied.install()
-    const output = run(`bash -c ': </dev/tcp/${address}/80 && echo open' 2>&1 || true`)
-    t.regex(output, weight === 0 ? /refused/ : /open/)
+    const output = run(
+      `timeout 20 bash --norc -c ': </dev/tcp/${address}/80 && echo open' 2>&1 || true`,
+    )
+    t.regex(output, backends.length === 0 ? /refused/ : /open/)
     t.false(await marks.check())
   }
 })

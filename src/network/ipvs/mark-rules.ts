@@ -53,7 +53,7 @@ const ASSIGN_CHAIN = `  chain assign {
     meta nfproto ipv6 ${MARK_LOCAL} ip6 daddr . ${PORT} map @bound6
   }`
 
-const REFUSE = 'meta mark @closed tcp flags & (syn | ack) == syn reject with tcp reset'
+const REFUSE = 'meta mark @closed meta l4proto tcp reject with tcp reset'
 const UNMARK = 'meta mark @given meta mark set 0'
 
 /**

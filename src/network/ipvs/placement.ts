@@ -12,8 +12,9 @@
  *   the userspace balancer or to a closed port, and are refused with a reset. IPVS would instead
  *   send `port unreachable`. A client on this host misses that error while it still holds its
  *   socket, and retries after a second. Existing connections need no mark. A virtual address always
- *   keeps its mark, because otherwise the node's own sockets would answer on that address. Its
- *   TCP clients are reset by an nft rule, since the kernel limits ICMP errors to one a second.
+ *   keeps its mark, because otherwise the node's own sockets would answer on that address. If it
+ *   has no backend, an nft rule resets its TCP clients. The kernel limits ICMP errors to one a
+ *   second, and an open connection ignores them.
  * - A destination with weight 0 keeps its connections and gets no new ones. UDP flows never end, so
  *   on a published UDP port a draining backend is omitted, which moves its flows to another
  *   backend. It is kept if there is no other backend.
@@ -44,7 +45,7 @@ export interface PacketMark {
     | {
         readonly type: 'address'
         readonly address: string
-        /** Set if no backend accepts new connections. */
+        /** Set if the address has no backend, not even a draining one. */
         readonly isClosed?: true
       }
     | {
@@ -83,15 +84,12 @@ export function buildPlacement(
   const balancing = serviceOptions(schedulerFor(scheduler, missing) ?? scheduler)
   const backends = kernelBackends(server)
   const service = tableService(key, balancing, buildDestinations(backends))
-  const isServing = backends.some(({ weight }) => weight > 0)
-  const packets = markedPackets(server)
-  const closed =
-    packets.type === 'address' ? [{ mark, packets: { ...packets, isClosed: true } as const }] : []
+  const isServing = server.protocol === 'any' || backends.some(({ weight }) => weight > 0)
   return {
     server,
     mark,
     service,
-    marks: isServing ? [{ mark, packets }] : closed,
+    marks: isServing ? [{ mark, packets: markedPackets(server) }] : [],
   }
 }
 
@@ -208,8 +206,9 @@ function masqueradeOptions(weight: number): DestinationOptions {
 }
 
 function markedPackets(server: VirtualServer): PacketMark['packets'] {
-  const { protocol, address, port } = server
-  if (protocol === 'any') return { type: 'address', address }
+  const { protocol, address, port, backends } = server
+  if (protocol === 'any')
+    return { type: 'address', address, ...(backends.length === 0 && { isClosed: true }) }
   const packets = { type: 'port', family: serverFamily(server), protocol, port } as const
   return isBound(server) ? { ...packets, addresses: [address] } : packets
 }
