@@ -29,20 +29,20 @@ function untilInfo(daemon: Daemon, pattern: RegExp): Promise<boolean> {
   return until(`info to match ${pattern}`, matches, JOIN_TIMEOUT_MS)
 }
 
-test.serial('a machine that boots before the swarm is reachable joins with labels', async (t) => {
+test.serial('a machine joins with labels once it can reach a manager', async (t) => {
   const path = tokenPath(t)
   await using swarm = new TestSwarm(2, 217, [{}, { env: { SKEIN_JOIN_TOKEN_FILE: path } }])
   const [manager, machine] = [swarm.node(0), swarm.node(1)]
   await manager.start()
   await skeinOk(manager, 'swarm', 'init')
   const printed = await skeinOk(manager, ...CREATE)
-  await manager.kill('SIGTERM')
 
-  writeFileSync(path, printed, PRIVATE)
+  // Restarting the manager instead would give the backoff time to grow.
+  writeFileSync(path, printed.replace('127.217.0.1:', '127.217.0.3:'), PRIVATE)
   await machine.start()
   await untilInfo(machine, /^inactive: not joined .* cannot reach the manager/)
-  t.regex((await skein(machine, 'status')).stdout, /not joined with the token file/)
-  await manager.start()
+  t.regex((await skein(machine, 'status')).stdout, /not joined with the token file.*by itself/s)
+  writeFileSync(path, printed)
   await untilInfo(machine, /^active/)
   await swarm.untilReady(manager, 2)
   const [id = ''] = (await swarm.nodes(manager)).flatMap(({ ID, Spec }) =>
