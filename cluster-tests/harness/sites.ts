@@ -17,6 +17,8 @@ export const SITES_NEEDS = ['root', 'namespaces', 'nftables', 'busybox'] as cons
 
 const WAN = '172.31.130'
 const MESH_PORT = 2377
+/** The protocol field of the inner IP header is 39 bytes after the start of the UDP header. */
+const ICMP_IN_VXLAN = 'udp dport 4789 @th,312,8 1'
 
 /** Flags for `service create` that let `containers` find a service's containers. */
 export const TRACEABLE: readonly string[] = [
@@ -48,8 +50,8 @@ export interface TestSite {
 export interface UplinkTraffic {
   readonly receivedBytes: number
   readonly sentBytes: number
-  /** Packets in either direction that do not belong to the mesh, such as those of an overlay. */
-  readonly otherPackets: number
+  /** Packets in either direction, other than those of the mesh and the tunnels' probes. */
+  readonly servicePackets: number
 }
 
 export class Sites extends TestSwarm {
@@ -138,7 +140,7 @@ export class Sites extends TestSwarm {
     return {
       receivedBytes: this.wan.bytes(router, 'rx'),
       sentBytes: this.wan.bytes(router, 'tx'),
-      otherPackets: Number(/packets (\d+)/.exec(counter)?.[1]),
+      servicePackets: Number(/packets (\d+)/.exec(counter)?.[1]),
     }
   }
 
@@ -169,7 +171,7 @@ export class Sites extends TestSwarm {
   #connect(lan: TestHosts, router: number): void {
     lan.routeThrough(at(this.wan.names, router))
     const mesh = `tcp dport ${MESH_PORT} accept; tcp sport ${MESH_PORT} accept`
-    const rules = `type filter hook forward priority 0; ${mesh}; counter name other`
+    const rules = `type filter hook forward priority 0; ${mesh}; ${ICMP_IN_VXLAN} accept; counter name other`
     this.wan.run(
       router,
       'nft',

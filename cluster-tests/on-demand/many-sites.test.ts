@@ -85,8 +85,8 @@ async function checkLocalTraffic(t, swarm: Sites) {
   for (const [index, shop] of SHOPS.entries()) {
     const [start, end] = [before[index], swarm.traffic(shop)]
     const bytes = end.receivedBytes + end.sentBytes - start.receivedBytes - start.sentBytes
-    const packets = end.otherPackets - start.otherPackets
-    t.log(`${shop}: ${bytes} bytes on the uplink, and ${packets} packets outside the mesh`)
+    const packets = end.servicePackets - start.servicePackets
+    t.log(`${shop}: ${bytes} bytes on the uplink, and ${packets} packets of services`)
     t.is(packets, 0)
     // A connection could also be relayed through the mesh.
     t.true(bytes < CONTENT_BYTES / 10)
@@ -132,6 +132,16 @@ async function checkOfflineShop(t, swarm: Sites) {
   t.deepEqual(swarm.containerPids(swarm.site('west').daemons), pids)
 }
 
+/** Shows that the routers' counters would have noticed a connection to another shop. */
+async function checkCounters(t, swarm: Sites) {
+  const before = swarm.traffic('south').servicePackets
+  await swarm.ok('service', 'update', '--detach', '--label-rm', 'skein.locality', 'shop_db')
+  await until('a page from another shop', async () => {
+    return (await answers(swarm, 'south')).some((page) => /stock of (?:north|west)/.test(page))
+  })
+  t.true(swarm.traffic('south').servicePackets > before)
+}
+
 testRequiring(...SITES_NEEDS)('three shops keep their traffic, data and version', async (t) => {
   await using swarm = new Sites({ managers: 3, sites: { north: 2, south: 2, west: 2 } })
   mkdirSync(join(swarm.directory, 'bin'))
@@ -157,5 +167,6 @@ testRequiring(...SITES_NEEDS)('three shops keep their traffic, data and version'
   t.log(await follow(swarm, 'try'))
   for (const shop of SHOPS) await untilServing(swarm, shop, 2)
   await checkOfflineShop(t, swarm)
+  await checkCounters(t, swarm)
   t.true(Math.max(...copies) <= 1.2)
 })
