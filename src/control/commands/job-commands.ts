@@ -12,7 +12,7 @@ import {
 } from '../../store/specs/job-schedule.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import { activeRun, withRun, withRunEnded } from '../../store/tables/schedule-status.ts'
-import type { ScheduleStatus } from '../../store/tables/schedule-status.ts'
+import type { JobRun, ScheduleStatus } from '../../store/tables/schedule-status.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { isTerminal } from '../../store/tables/tasks.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
@@ -100,12 +100,12 @@ export function runJob(
 export function startedRun(
   service: Service,
   status: ScheduleStatus | undefined,
-  times: { readonly startedMs: number; readonly scheduledMs?: number },
+  run: Pick<JobRun, 'scheduledMs' | 'omitted'> & { readonly startedMs: number },
 ): JobState {
   const iteration = iterationOf(service) + 1
   return {
-    jobStatus: { iteration, lastExecution: wallTimeText(times.startedMs) },
-    ...(status && { scheduleStatus: withRun(status, { state: 'running', iteration, ...times }) }),
+    jobStatus: { iteration, lastExecution: wallTimeText(run.startedMs) },
+    ...(status && { scheduleStatus: withRun(status, { state: 'running', iteration, ...run }) }),
   }
 }
 

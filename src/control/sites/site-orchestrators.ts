@@ -14,7 +14,7 @@ import { createReplicas, isLost } from '../orchestrator/slots.ts'
 import { planRebalance } from '../rebalancing/rebalance.ts'
 import { evict } from '../scheduler/constraint-enforcer.ts'
 import { isStandby, isUnassigned, shouldRun } from '../task-state.ts'
-import { isBetweenRuns } from '../../store/tables/schedule-status.ts'
+import { activeRun, isBetweenRuns } from '../../store/tables/schedule-status.ts'
 import { isAtSite, siteOfSlot, slotsAt } from './site-slots.ts'
 import { siteState } from './site-state.ts'
 
@@ -70,6 +70,7 @@ function removeUnwanted({ plan, service, slotKeys }: ServiceWork): Map<number, s
 function nextJobSlots(work: ServiceWork, site: string): number[] {
   const { plan, service } = work
   if (siteState(plan, service, site) !== 'available') return []
+  if (activeRun(service.scheduleStatus)?.omitted?.sites.includes(site) === true) return []
   const numbers = slotsAt(plan, service, site)
   const active = numbers.filter((number) => isActive(currentSlot(work, number))).length
   const free = Math.max(0, jobSize(service.spec).concurrent - active)

@@ -13,18 +13,27 @@ import { byAge, shouldRun } from '../../control/task-state.ts'
 import { slotKeyOf } from '../../control/indexes/slot-index.ts'
 import { features } from '../../store/features.ts'
 import { jobDependencies, type JobDependency } from '../../store/specs/job-dependencies.ts'
-import { activeRun, type ScheduleStatus } from '../../store/tables/schedule-status.ts'
+import { activeRun } from '../../store/tables/schedule-status.ts'
+import type { OmittedSites, ScheduleStatus } from '../../store/tables/schedule-status.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { isTerminal, type Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { shownTasks } from '../../store/specs/standby.ts'
-import { totalCount } from '../../control/sites/site-counts.ts'
+import { countOf, siteCensus, totalCount } from '../../control/sites/site-counts.ts'
+import { slotsAt } from '../../control/sites/site-slots.ts'
+import { siteState } from '../../control/sites/site-state.ts'
+import { completedCount } from '../../control/orchestrator/jobs.ts'
+import { isPerSite } from '../../store/specs/site-replicas.ts'
+import { nameList, pluralise } from '../../base/wording.ts'
 
 /** Other jobs are not planned while the leader waits for an answer. */
 const ANSWER_TIMEOUT_MS = 5_000
 
 /** One running task is enough. Others are asked once the store shows that these are gone. */
 const ASKED_TASKS_MAX = 3
+
+/** The most sites that a message names. */
+const NAMES_MAX = 10
 
 export interface DependencyComponents extends ClockAndLog {
   readonly store: StoreView
@@ -34,15 +43,58 @@ export interface DependencyComponents extends ClockAndLog {
 
 type Components = DependencyComponents & { readonly signal: AbortSignal }
 
-/** Returns why the job's run for the time `dueMs` must wait, if it must. */
-export async function unmetDependency(
+export interface Readiness {
+  /** Why the run must wait, if it must. */
+  readonly reason: string | undefined
+  /** Present if the run could start now at all sites but these. */
+  readonly omitted?: OmittedSites
+}
+
+/**
+ * Checks the job's run for the time `dueMs`. If both the job and a dependency have replicas at each
+ * site, each site depends on its own.
+ */
+export async function checkDependencies(
   components: Components,
   job: Service,
   dueMs: number,
+): Promise<Readiness> {
+  const { store } = components
+  if (!features(store).jobDependencies) return { reason: undefined }
+  const { sites = [], awaited = [], unavailable = [] } = siteCensus(store, job) ?? {}
+  const { local = [], shared = [] } = Object.groupBy(jobDependencies(job.spec.Labels), (each) => {
+    const [service] = store.find('services', 'name', each.name)
+    return sites.length > 0 && service && isPerSite(store, service.spec) ? 'local' : 'shared'
+  })
+  const reason = await unmetDependency(components, shared, { dueMs })
+  if (reason !== undefined || local.length === 0) return { reason }
+  const reasons = await Promise.all(
+    awaited.map((site) => unmetDependency(components, local, { dueMs, site })),
+  )
+  const first = reasons.find((each) => each !== undefined)
+  if (first === undefined)
+    return { reason, ...(unavailable.length > 0 && { omitted: { sites: unavailable } }) }
+  const unready = awaited.filter((_, position) => reasons[position] !== undefined)
+  const alike = awaited.filter((_, position) => reasons[position] === first)
+  const cause = `${first} at ${alike.length === 1 ? 'site' : 'sites'} ${nameList(alike, NAMES_MAX)}`
+  if (unready.length === awaited.length) return { reason: cause }
+  const share = `${unready.length} of ${pluralise(sites.length, 'site')}`
+  const failure = `it skipped ${share}, because ${cause}`
+  return { reason: cause, omitted: { sites: [...unready, ...unavailable], failure } }
+}
+
+interface Scope {
+  readonly dueMs: number
+  readonly site?: string
+}
+
+async function unmetDependency(
+  components: Components,
+  dependencies: readonly JobDependency[],
+  scope: Scope,
 ): Promise<string | undefined> {
-  if (!features(components.store).jobDependencies) return undefined
-  for (const dependency of jobDependencies(job.spec.Labels)) {
-    const problem = await problemOf(components, dependency, dueMs)
+  for (const dependency of dependencies) {
+    const problem = await problemOf(components, dependency, scope)
     if (problem !== undefined) return `its dependency ${dependency.name} ${problem}`
   }
   return undefined
@@ -51,7 +103,7 @@ export async function unmetDependency(
 async function problemOf(
   components: Components,
   { name, mustComplete }: JobDependency,
-  dueMs: number,
+  { dueMs, site: jobSite }: Scope,
 ): Promise<string | undefined> {
   const { store } = components
   const [service] = store.find('services', 'name', name)
@@ -59,10 +111,12 @@ async function problemOf(
   if (service.scheduleStatus !== undefined)
     return hasRunDue(service.scheduleStatus, dueMs) ? 'has yet to finish its own run' : undefined
   if (replicasOf(service.spec) === 0) return undefined
-  const all = shownTasks(store.find('tasks', 'serviceId', service.id))
+  // A site at which the dependency does not run relies on the other sites.
+  const site = jobSite && siteState(store, service, jobSite) !== 'absent' ? jobSite : undefined
+  const all = shownTasks(tasksAt(store, service, site))
   // A server that exited with status 0 and is being restarted is not ready.
-  if ((mustComplete || isJob(service.spec) || !all.some(shouldRun)) && hasCompleted(store, service))
-    return undefined
+  const mayBeDone = mustComplete || isJob(service.spec) || !all.some(shouldRun)
+  if (mayBeDone && hasCompleted(store, service, site)) return undefined
   if (mustComplete) return 'has not completed'
   const tasks = all
     .filter((task) => task.status.state === 'running' && shouldRun(task) && !isLost(store, task))
@@ -77,20 +131,28 @@ function hasRunDue(status: ScheduleStatus, dueMs: number): boolean {
   return times.some((timeMs) => timeMs !== undefined && timeMs <= dueMs)
 }
 
-function hasCompleted(store: StoreView, service: Service): boolean {
+function tasksAt(store: StoreView, service: Service, site: string | undefined): readonly Task[] {
+  const tasks = store.find('tasks', 'serviceId', service.id)
+  if (site === undefined) return tasks
+  const slots = slotsAt(store, service, site)
+  return tasks.filter(({ slot }) => slots.includes(slot))
+}
+
+function hasCompleted(store: StoreView, service: Service, site: string | undefined): boolean {
   const { spec } = service
+  const tasks = tasksAt(store, service, site).toSorted(byAge)
+  if (site !== undefined && isJob(spec)) return completedCount(service, tasks) >= countOf(spec)
   const { completedTasks, desiredTasks } = serviceCounts(store, service)
   if (isJob(spec))
     return isGlobal(spec)
       ? completedTasks > 0 && desiredTasks === 0
       : completedTasks >= totalCount(store, service)
-  const tasks = store.find('tasks', 'serviceId', service.id).toSorted(byAge)
   const results = tasks.filter((task) => isTerminal(task.status.state))
   const latest = [...new Map(results.map((task) => [slotKeyOf(task), task])).values()]
   const finished = latest.filter(
     (task) => task.status.state === 'complete' && !isDirty(store, service, task),
   )
-  return finished.length >= Math.max(1, desiredTasks)
+  return finished.length >= Math.max(1, site === undefined ? desiredTasks : countOf(spec))
 }
 
 async function isConfirmed(

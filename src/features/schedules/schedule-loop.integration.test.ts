@@ -181,6 +181,42 @@ test('a run completes at each site, and reports the sites that it has skipped', 
   t.deepEqual(completed.map(({ site = '' }) => site).toSorted(), ['n0', 'n0', 'n1'])
 })
 
+for (const after of ['db', 'db:completed']) {
+  test(`a run skips only the site at which its dependency ${after} is not met`, async (t) => {
+    const world = await World.create(t, NIGHTLY)
+    const { swarm, id } = world
+    const Labels = { 'skein.replicas-per-site': '1' }
+    const Mode = after === 'db' ? {} : { ReplicatedJob: {} }
+    swarm.write([{ type: 'raiseFormat', cluster: 'cluster', format: 4, release: '0.4.0' }])
+    for (const node of ['n0', 'n1'])
+      swarm.updateNode(node, ({ spec }) => ({ spec: { ...spec, Labels: { 'skein.site': node } } }))
+    swarm.behaviours.set('db:1', after === 'db' ? 'run' : 'complete')
+    swarm.setAvailability('n1', 'pause')
+    swarm.createService({
+      ...serviceSpec('db'),
+      TaskTemplate: { ContainerSpec: { Image: 'db:1' } },
+      Labels,
+      Mode,
+    })
+    await swarm.settle(300)
+    swarm.behaviours.set('db:1', 'wait')
+    swarm.setAvailability('n1', 'active')
+    await world.relabel({ ...NIGHTLY, ...Labels, 'skein.schedule.after': after })
+    await world.elect('2026-06-01T03:00Z')
+    t.regex(world.status?.waiting?.reason ?? '', /^its dependency db .* at site n1$/)
+    await world.pass(5.5)
+    t.deepEqual(
+      swarm.tasks(id).map(({ site, status }) => `${site} ${status.state}`),
+      ['n0 complete'],
+    )
+    t.regex(world.problems.join(), /^job-failed: .*skipped 1 of 2 sites, because .* at site n1/)
+
+    await world.relabel({ ...EVERY_MINUTE, ...Labels, 'skein.schedule.after': after })
+    await world.pass(2)
+    t.true(world.started.length > 1, 'a frequent job does not wait past its next time')
+  })
+}
+
 test('a run keeps its task if the node returns before the replacement has started', async (t) => {
   const { TaskTemplate } = serviceSpec('job')
   const Placement = { Constraints: ['node.id==n1'] }

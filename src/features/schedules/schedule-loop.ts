@@ -12,7 +12,7 @@ import type { Proposer } from '../../store/transactions/transaction.ts'
 import type { Change } from '../../store/view.ts'
 import { writeJobState, type JobState } from '../../control/commands/job-commands.ts'
 import { parseCron } from '../../formats/cron.ts'
-import { unmetDependency, type DependencyComponents } from './dependencies.ts'
+import { checkDependencies, type DependencyComponents } from './dependencies.ts'
 import { planSchedule, startOrWait, startableTime, type ScheduleInput } from './schedule-plan.ts'
 
 /** Timers do not follow the wall clock, so it is read at least this often to notice a jump. */
@@ -108,12 +108,12 @@ export class ScheduleLoop implements LoopBody {
     scheduledMs: number,
   ): Promise<void> {
     const { service } = input
-    const reason = await unmetDependency(this.#components, service, scheduledMs)
+    const readiness = await checkDependencies(this.#components, service, scheduledMs)
     const nowMs = this.#components.clock.monotonicMs()
     watched.waitingSinceMs = (status.waiting && watched.waitingSinceMs) ?? nowMs
     const state = startOrWait(input, status, {
       scheduledMs,
-      reason,
+      ...readiness,
       waitedMs: nowMs - watched.waitingSinceMs,
     })
     if (isDeepStrictEqual(state.scheduleStatus, service.scheduleStatus))

@@ -14,6 +14,7 @@ import type { StoreView } from '../../store/view.ts'
 import { startedRun, type JobState } from '../../control/commands/job-commands.ts'
 import { hasStopped, isLost } from '../../control/orchestrator/slots.ts'
 import { latestTime, type NextTime } from '../../formats/cron.ts'
+import type { Readiness } from './dependencies.ts'
 import { nextUnhandled, spanBefore, withSpan } from './handled-times.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { slotKeyOf, type SlotKey } from '../../control/indexes/slot-index.ts'
@@ -41,6 +42,9 @@ const CLOCK_SKEW_MS = 5 * ON_TIME_MS
 /** A dependency may take this long to start before the wait becomes a problem. */
 const OVERDUE_MS = 5 * 60_000
 
+/** Leaves time for one more check of the dependencies before a run is too late to start. */
+const LAST_CHECK_MS = 15_000
+
 export interface ScheduleInput {
   readonly store: StoreView
   readonly service: Service
@@ -67,20 +71,24 @@ export function startableTime(
   return tasks.every((task) => hasStopped(store, task)) ? status.queuedMs : undefined
 }
 
-/** Starts the queued run, or records the `reason` why it waits for a dependency. */
+/**
+ * Starts the queued run, or records the `reason` why it waits for a dependency. Sites that are
+ * ready wait for the others only until the wait is overdue, or would cost them the run.
+ */
 export function startOrWait(
-  { service, wallMs }: ScheduleInput,
+  { service, schedule, wallMs }: ScheduleInput,
   status: ScheduleStatus,
-  run: {
-    readonly scheduledMs: number
-    readonly reason: string | undefined
-    readonly waitedMs: number
-  },
+  run: Readiness & { readonly scheduledMs: number; readonly waitedMs: number },
 ): JobState {
-  const { scheduledMs, reason, waitedMs } = run
+  const { scheduledMs, reason, omitted, waitedMs } = run
   const { queuedMs: _queuedMs, waiting, ...dequeued } = status
-  if (reason === undefined) return startedRun(service, dequeued, { scheduledMs, startedMs: wallMs })
   const isOverdue = waiting?.isOverdue === true || waitedMs >= OVERDUE_MS
+  const latestMs = Math.min(scheduledMs + schedule.latenessMsMax, status.nextMs ?? Infinity)
+  const isUrgent = waitedMs >= OVERDUE_MS || wallMs >= latestMs - LAST_CHECK_MS
+  if (reason === undefined || (omitted !== undefined && isUrgent)) {
+    const started = { scheduledMs, startedMs: wallMs, ...withoutUndefined({ omitted }) }
+    return startedRun(service, dequeued, started)
+  }
   return { scheduleStatus: { ...status, waiting: { reason, isOverdue } } }
 }
 
@@ -183,7 +191,8 @@ function runOutcome(
     shouldRun(task) && !(isGlobal(service.spec) && isLost(store, task))
   if (tasks.some(isUnfinished)) return undefined
   const slots = Map.groupBy(tasks, slotKeyOf)
-  const census = siteCensus(store, service)
+  const { omitted } = activeRun(service.scheduleStatus) ?? {}
+  const census = withOmittedSites(siteCensus(store, service), omitted?.sites)
   if (!expectedSlots(store, service, census).every((key) => slots.has(key))) return undefined
   const note = census && skippedNote(census)
   if (slots.size === 0) {
@@ -194,9 +203,22 @@ function runOutcome(
     .filter((slot) => !slot.some(({ status }) => status.state === 'complete'))
     .flatMap((slot) => slot.toSorted(byAge).slice(-1))
   const [first] = failures
-  if (first === undefined) return { state: 'completed', ...(note && { message: note }) }
+  if (first === undefined) {
+    if (omitted?.failure !== undefined) return { state: 'failed', message: omitted.failure }
+    return { state: 'completed', ...(note && { message: note }) }
+  }
   const count = slots.size === 1 ? '' : `${failures.length} of ${slots.size} tasks failed; `
-  return { state: 'failed', message: count + describeFailure(store, first) }
+  const messages = [count + describeFailure(store, first), omitted?.failure]
+  return { state: 'failed', message: messages.filter(Boolean).join('; ') }
+}
+
+/** A site that the run has omitted counts as unavailable, even if it has returned since. */
+function withOmittedSites(
+  census: SiteCensus | undefined,
+  omitted: readonly string[] = [],
+): SiteCensus | undefined {
+  const missing = new Set([...(census?.unavailable ?? []), ...omitted])
+  return census && { ...census, unavailable: census.sites.filter((site) => missing.has(site)) }
 }
 
 function skippedNote({ sites, unavailable }: SiteCensus): string | undefined {

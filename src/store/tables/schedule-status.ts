@@ -26,6 +26,15 @@ export interface JobRun {
   readonly message?: string
   /** The number of consecutive runs that were skipped, starting with this one. */
   readonly count?: number
+  /** Requires the `siteReplicas` feature. */
+  readonly omitted?: OmittedSites
+}
+
+/** The sites that get no tasks in a run, because its dependencies were not met there. */
+export interface OmittedSites {
+  readonly sites: readonly string[]
+  /** Absent if all of them were merely unavailable, which is not a failure. */
+  readonly failure?: string
 }
 
 /** A period that includes both of its ends. */
@@ -55,7 +64,13 @@ export interface ScheduleStatus {
 export const scheduleStatus = maybe(
   fields({
     handled: listOf(fields({ fromMs: natural, toMs: natural })),
-    runs: listOf(fields({ state: oneOf(RUN_STATES), iteration: maybe(natural) })),
+    runs: listOf(
+      fields({
+        state: oneOf(RUN_STATES),
+        iteration: maybe(natural),
+        omitted: maybe(fields({ sites: listOf(text) })),
+      }),
+    ),
     queuedMs: maybe(natural),
     nextMs: maybe(natural),
     obstacle: maybe(text),
