@@ -36,6 +36,8 @@ export const snapshotBody = z.looseObject({
   Volume: z.string().optional(),
   /** The ID of the snapshot to read or restore. The default is `latest`. */
   Snapshot: z.string().default('latest'),
+  /** When restoring a volume, the site whose snapshots may be used. The default is the node's. */
+  Site: z.string().optional(),
 })
 
 /** The name under which the swarm's state is listed. No volume can have it. */
@@ -54,6 +56,8 @@ export interface SnapshotJson {
   readonly Service: string
   /** The slot's number, or the host name for a global service. */
   readonly Replica: string
+  /** Present if the service had replicas at each site. */
+  readonly Site?: string | undefined
   readonly Node: string
 }
 

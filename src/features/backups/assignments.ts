@@ -2,6 +2,7 @@
 import { isDeepStrictEqual } from 'node:util'
 import { identifierFrom } from '../../base/identifiers.ts'
 import { isGlobal } from '../../control/orchestrator/service-mode.ts'
+import { isAtSite } from '../../control/sites/site-slots.ts'
 import { claimsOf } from '../../control/volumes/claims.ts'
 import {
   driverOptions,
@@ -14,6 +15,7 @@ import { backupSchedule } from '../../store/specs/backup-labels.ts'
 import { SWARM_STATE, type Backup, type BackupStatus } from '../../store/tables/backups.ts'
 import type { Secret } from '../../store/tables/secrets.ts'
 import type { Service } from '../../store/tables/services.ts'
+import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { GRACE_MS_MIN, deadlines } from './deadlines.ts'
@@ -98,7 +100,12 @@ function liveLocations(
   { id, spec }: Service,
 ): { readonly nodeId: string; readonly slot: number; readonly used: readonly string[] }[] {
   if (!isGlobal(spec)) {
-    const records = store.find('slotVolumes', 'serviceId', id).toSorted((a, b) => a.slot - b.slot)
+    // The record of a node's former site may still name a volume that has since been replaced.
+    const rank = ({ current, site }: SlotVolumes): number =>
+      Number(!isAtSite(store.get('nodes', current.nodeId), site))
+    const records = store
+      .find('slotVolumes', 'serviceId', id)
+      .toSorted((a, b) => rank(a) - rank(b) || a.slot - b.slot)
     return records.map((record) => {
       // A volume that a user has removed or given up is no longer the slot's data.
       const used = claimsOf(record).flatMap(({ name, choice }) => (choice === 'empty' ? [] : name))

@@ -12,6 +12,7 @@ import type { Random } from '../../base/random.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
 import { decryptSecretContent } from '../../cluster/keys/task-secrets.ts'
 import { saveDefinitions } from '../../control/commands/backup.ts'
+import { siteOfSlot } from '../../control/sites/site-slots.ts'
 import { parseCron } from '../../formats/cron.ts'
 import { parseResticSettings, type ResticSettings } from '../../formats/restic-settings.ts'
 import { isAtOrBelow, readMountTable, findMount, type MountEntry } from '../../host/mount-table.ts'
@@ -64,7 +65,8 @@ export class BackupRunner {
     const earlier =
       (await repository.snapshots()) ?? (await this.#create(repository, backup, storage))
     const hostname = store.get('nodes', nodeId)?.description.hostname ?? nodeId
-    const service = store.get('services', backup.serviceId)?.spec.Name ?? ''
+    const owner = store.get('services', backup.serviceId)
+    const [service, site] = [owner?.spec.Name ?? '', owner && siteOfSlot(store, owner, backup.slot)]
     const takenMs = Math.max(0, clock.wallMs())
     await using cleanUp = new AsyncDisposableStack()
     cleanUp.defer(() => rm(paths.staging, { recursive: true, force: true }))
@@ -72,7 +74,8 @@ export class BackupRunner {
     const isState = backup.serviceId === SWARM_STATE
     const staged = isState ? await this.#stageState(settings) : await this.#stage(backup, signal)
     const { directory, volumes, pausedMs } = staged
-    const content = { service, replica: backup.slot > 0 ? String(backup.slot) : hostname, volumes }
+    const replica = backup.slot > 0 ? String(backup.slot) : hostname
+    const content = { service, replica, site, volumes }
     const tags = tagsOf(content, (earlier.at(-1)?.sequence ?? 0) + 1)
     const names = isState ? [STATE_FILE] : backup.volumes
     const snapshotId = await repository.upload({ directory, names, tags, hostname })

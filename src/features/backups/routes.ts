@@ -8,6 +8,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { localMounts } from '../../control/volumes/task-volumes.ts'
 import { parseResticSettings } from '../../formats/restic-settings.ts'
 import { backupLabelsOf, findBackupSecret } from '../../store/backup-secrets.ts'
+import { siteOf } from '../../store/specs/node-labels.ts'
 import { SWARM_STATE } from '../../store/tables/backups.ts'
 import { CONTENT, type Secret } from '../../store/tables/secrets.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -51,11 +52,16 @@ export function snapshotRoutes(components: ApiComponents & SnapshotComponents): 
       const volume = parameter(request, 'name')
       return serve(components, request, {
         volume,
-        operation: (snapshots, repository, { Snapshot }) =>
-          snapshots.restore(repository, volume, Snapshot),
+        operation: (snapshots, repository, { Snapshot, Site }) =>
+          snapshots.restore(repository, volume, Snapshot, Site || ownSite(components)),
       })
     }),
   ]
+}
+
+function ownSite(components: ApiComponents): string {
+  const context = components.context()
+  return siteOf(context?.store.get('nodes', context.nodeId))
 }
 
 async function serve<T>(

@@ -40,7 +40,12 @@ export class SnapshotReader {
   }
 
   /** The volume's previous files are kept under another name. On failure, nothing changes. */
-  async restore(request: SnapshotRequest, name: string, reference: string): Promise<RestoreJson> {
+  async restore(
+    request: SnapshotRequest,
+    name: string,
+    reference: string,
+    site?: string,
+  ): Promise<RestoreJson> {
     const fill = async (directory: string, id: string): Promise<void> => {
       await this.#extract(request, { id, name, directory })
       // restic has created the volume's directory inside the one that it has to replace.
@@ -57,7 +62,7 @@ export class SnapshotReader {
     }
     const { volumes } = this.#components
     const { repository, snapshots } = await this.#open(request)
-    const chosen = chooseSnapshot(snapshots, name, reference)
+    const chosen = chooseSnapshot(snapshots, name, reference, site)
     const { ID: id, Size: size } = chosen.Snapshot
     if (!repository.restoresHoles && size > (await bytesAboveReserve(volumes.copies.root)))
       throw noSpaceError(`the snapshot needs ${sizeText(size)}`)

@@ -51,6 +51,27 @@ test('latest is the last backup, and mentions an earlier volume of that name', (
   t.throws(() => chooseSnapshot(snapshots, 'db', 'a'), { message: /several snapshots/ })
 })
 
+test("a site's snapshots are neither expired nor restored by another site", (t) => {
+  const early = content({ db: 'one' })
+  const [leeds, york] = [
+    { ...early, site: 'Leeds, A&B' },
+    { ...content({ db: 'two' }, 'db.2'), site: 'york' },
+  ]
+  const snapshots = repository(early, leeds, york, york)
+  const choose = (reference: string, site?: string) => () =>
+    chooseSnapshot(snapshots, 'db', reference, site).Snapshot.ID
+  t.deepEqual(
+    expiredSnapshots(snapshots, york, 1).map(({ id }) => id),
+    ['a3', 'a2'],
+  )
+  t.deepEqual([choose('latest', leeds.site)(), choose('latest', 'york')()], ['a1', 'a3'])
+  t.throws(choose('latest', 'hull'), { message: /no snapshot of volume db from site hull/ })
+  for (const id of ['a0', 'a1'])
+    t.throws(choose(id, 'york'), { message: /not of site york.* --from-site 'Leeds, A&B'$/ })
+  t.is(choose('a1')(), 'a1', 'a node without a site can restore any snapshot')
+  t.throws(choose('latest'), { message: /several replicas/ })
+})
+
 test('latest is refused if replicas have different volumes of one name', (t) => {
   const snapshots = repository(content({ db: 'one' }), content({ db: 'two' }, 'db.2'))
   t.throws(() => chooseSnapshot(snapshots, 'db', 'latest'), {

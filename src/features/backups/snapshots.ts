@@ -6,6 +6,7 @@
 import * as z from 'zod'
 import { STATE_NAME, type SnapshotJson } from './api-types.ts'
 import { SwarmError } from '../../base/errors.ts'
+import { shellWord } from '../../base/wording.ts'
 import { sizeText } from '../../formats/size-text.ts'
 import { ANCESTORS_MAX } from '../../store/specs/volume-version.ts'
 
@@ -26,6 +27,8 @@ export interface SavedVolume {
 export interface SnapshotContent {
   readonly service: string
   readonly replica: string
+  /** Present if the service has replicas at each site. */
+  readonly site?: string | undefined
   readonly volumes: readonly SavedVolume[]
 }
 
@@ -47,10 +50,12 @@ const listSchema = z
   )
   .nullable()
 
-export function tagsOf({ service, replica, volumes }: SnapshotContent, sequence: number): string[] {
+export function tagsOf(content: SnapshotContent, sequence: number): string[] {
+  const { service, replica, site, volumes } = content
   return [
     `sequence=${sequence}`,
     ...(service === '' ? [] : [`service=${service}`, `replica=${encodeURIComponent(replica)}`]),
+    ...(site === undefined ? [] : [`site=${encodeURIComponent(site)}`]),
     ...volumes.flatMap(({ name, id, sizeBytes, branches = [] }) => {
       if (name === STATE_NAME) return ['swarm-state', `skein=:${id}:${sizeBytes}`]
       return [`volume=${name}`, [`skein=${name}`, id, sizeBytes, ...branches].join(':')]
@@ -70,7 +75,7 @@ export function parseSnapshots(output: string): Snapshot[] {
     })
     const sequence = /^\d{1,15}$/.test(valueOf('sequence')) ? Number(valueOf('sequence')) : 0
     const owner = { service: valueOf('service'), replica: valueOf('replica') }
-    return { ...snapshot, ...owner, sequence, volumes }
+    return { ...snapshot, ...owner, site: valueOf('site') || undefined, sequence, volumes }
   })
   return snapshots
     .filter(({ volumes }) => volumes.length > 0)
@@ -149,22 +154,49 @@ function assertOneBranch(snapshots: readonly Snapshot[], chosen: SnapshotJson): 
 }
 
 export function snapshotRows(snapshots: readonly Snapshot[]): SnapshotJson[] {
-  return snapshots.flatMap(({ id: ID, time: Time, volumes, ...snapshot }) => {
+  return snapshots.flatMap(({ id: ID, time: Time, site: Site, volumes, ...snapshot }) => {
     const owner = { Service: snapshot.service, Replica: snapshot.replica, Node: snapshot.hostname }
     return volumes.map(({ name, id, sizeBytes }) => {
-      return { ID, Time, Volume: name, VolumeID: id, Size: sizeBytes, ...owner }
+      return { ID, Time, Volume: name, VolumeID: id, Size: sizeBytes, ...owner, Site }
     })
   })
 }
 
-/** Resolves `latest` or a prefix of an ID. @throws NOT_FOUND, INVALID_ARGUMENT */
+/**
+ * Returns the rows that `reference` may choose from, which exclude the data of other sites.
+ * @throws NOT_FOUND, INVALID_ARGUMENT if it refers only to such data
+ */
+function rowsOfSite(rows: SnapshotJson[], reference: string, site: string): SnapshotJson[] {
+  // A snapshot from before the service had sites belongs to the site that has continued its volume.
+  const lastSites = new Map(rows.map(({ VolumeID, Site }) => [VolumeID, Site]))
+  const siteOfRow = (row: SnapshotJson): string => row.Site ?? lastSites.get(row.VolumeID) ?? site
+  const own = rows.filter((row) => siteOfRow(row) === site)
+  const isMeant = ({ ID }: SnapshotJson): boolean =>
+    reference === 'latest' || (reference !== '' && ID.startsWith(reference))
+  const foreign = own.some(isMeant) ? undefined : rows.findLast(isMeant)
+  if (foreign === undefined) return own
+  if (reference === 'latest') {
+    const problem = `there is no snapshot of volume ${foreign.Volume} from site ${site}`
+    throw new SwarmError('NOT_FOUND', `${problem}; to use another site's, add --from-site SITE`)
+  }
+  const other = siteOfRow(foreign)
+  throw new SwarmError(
+    'INVALID_ARGUMENT',
+    `snapshot ${shortId(foreign)} has the data of site ${other}, and not of site ${site}; ` +
+      `choose the node with --node, or confirm with --from-site ${shellWord(other)}`,
+  )
+}
+
+/** Resolves `latest` or a prefix of an ID, within `site`. @throws NOT_FOUND, INVALID_ARGUMENT */
 export function chooseSnapshot(
   snapshots: readonly Snapshot[],
   volume: string,
   reference: string,
+  site = '',
 ): { readonly Snapshot: SnapshotJson; readonly Warnings: string[] } {
   const subject = volume === STATE_NAME ? "the swarm's state" : `volume ${volume}`
-  const rows = snapshotRows(snapshots).filter(({ Volume }) => Volume === volume)
+  const all = snapshotRows(snapshots).filter(({ Volume }) => Volume === volume)
+  const rows = site === '' ? all : rowsOfSite(all, reference, site)
   const isLatest = reference === 'latest'
   const matches = isLatest ? rows : rows.filter(({ ID }) => reference && ID.startsWith(reference))
   const chosen = matches.at(-1)

@@ -37,6 +37,13 @@ export const SNAPSHOT_FLAGS: readonly Flag[] = [
   ...REPOSITORY_FLAGS,
 ]
 
+export const FROM_SITE_FLAG: Flag = {
+  name: 'from-site',
+  kind: 'string',
+  value: 'site',
+  help: "Restore a snapshot of this site (default: the node's own site)",
+}
+
 export const snapshots: Command = {
   usage: '[OPTIONS] [VOLUME]',
   short: 'List the snapshots that scheduled backups have made, oldest first',
@@ -60,6 +67,7 @@ export const snapshots: Command = {
       Size: sizeText(snapshot.Size),
       Replica: snapshot.Service && `${snapshot.Service}.${snapshot.Replica}`,
       Node: snapshot.Node,
+      Site: snapshot.Site ?? '',
     }))
     await printRows(context, rows, {
       args,
@@ -72,6 +80,7 @@ export const snapshots: Command = {
         ['SIZE', 'Size'],
         ['REPLICA', 'Replica'],
         ['NODE', 'Node'],
+        ...(rows.some(({ Site }) => Site !== '') ? [['SITE', 'Site'] as const] : []),
       ],
     })
     return 0
@@ -82,14 +91,14 @@ export const snapshots: Command = {
 export function usesSnapshot(args: Arguments, source: string | undefined): boolean {
   if (args.has('snapshot') && source !== undefined)
     throw new CommandError('--snapshot cannot be used together with a file')
-  const flag = REPOSITORY_FLAGS.find(({ name }) => args.has(name))
+  const flag = [...REPOSITORY_FLAGS, FROM_SITE_FLAG].find(({ name }) => args.has(name))
   if (flag === undefined || args.has('snapshot')) return args.has('snapshot')
   throw new CommandError(`--${flag.name} needs --snapshot ID or --snapshot latest`)
 }
 
 /** Returns the given {@link SNAPSHOT_FLAGS} as words, for a command that is suggested. */
 export function snapshotOptions(args: Arguments): string[] {
-  const given = SNAPSHOT_FLAGS.filter(({ name }) => args.has(name))
+  const given = [...SNAPSHOT_FLAGS, FROM_SITE_FLAG].filter(({ name }) => args.has(name))
   return given.flatMap(({ name }) => [`--${name}`, args.text(name) ?? ''])
 }
 
@@ -105,7 +114,7 @@ export async function fetchSnapshot(
       ? await client.request('POST /skein/snapshots/state', { body })
       : await client.request('POST /skein/snapshots/volumes/{name}/restore', {
           parameters: { name: volume.name },
-          body: { ...body, Node: volume.node },
+          body: { ...body, Node: volume.node, Site: args.text('from-site') },
         })
   const { Snapshot: snapshot, KeptAs: keptAs, Warnings: warnings } = result
   const id = snapshot.ID.slice(0, SHORT_ID_LENGTH)

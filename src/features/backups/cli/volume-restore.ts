@@ -7,7 +7,13 @@ import {
   warnIfLiveElsewhere,
 } from '../../../cli/commands/volume-locations.ts'
 import { NODE_FLAG, volumeRoute } from '../../../cli/commands/volume-nodes.ts'
-import { SNAPSHOT_FLAGS, fetchSnapshot, snapshotOptions, usesSnapshot } from './snapshots.ts'
+import {
+  FROM_SITE_FLAG,
+  SNAPSHOT_FLAGS,
+  fetchSnapshot,
+  snapshotOptions,
+  usesSnapshot,
+} from './snapshots.ts'
 
 export const restore: Command = {
   usage: '[OPTIONS] VOLUME',
@@ -29,6 +35,7 @@ export const restore: Command = {
     { name: 'input', short: 'i', kind: 'string', help: 'Read from a file, instead of STDIN' },
     NODE_FLAG,
     ...SNAPSHOT_FLAGS,
+    FROM_SITE_FLAG,
   ],
   async run(context, args) {
     const { client, console } = context
