@@ -1,14 +1,17 @@
 /* The leader's decisions about services that have replicas at each site. */
 import test from 'ava'
 import { at } from '../../base/assert.ts'
+import { assignBackups } from '../../features/backups/assignments.ts'
 import { withReplicas } from '../../store/specs/replicas.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
+import { readSnapshot, writeSnapshot } from '../../store/snapshot.ts'
+import { Store } from '../../store/store.ts'
 import { serviceSpec } from '../../store/testing/fixtures.ts'
 import { parseDefinitions, restoreDefinition, saveDefinitions } from '../commands/backup.ts'
 import { removeNode, removeService, serviceCounts } from '../commands/commands.ts'
 import { assertSiteCountApplies, siteWarnings } from '../commands/site-rules.ts'
 import { isPending, isStandby, shouldRun } from '../task-state.ts'
-import { STANDBY } from '../testing/fake-site.ts'
+import { FakeSite, STANDBY } from '../testing/fake-site.ts'
 import { Shops, perSite } from '../testing/shop-fixture.ts'
 import { perNode, withImage, withTemplate } from '../testing/specs.ts'
 import { HOURLY, MOVE, PIN, database } from '../testing/volume-fixture.ts'
@@ -200,7 +203,8 @@ test("a relabelled node's data is reported, and never serves its new site", asyn
 test('a renamed site continues with a volume that has been restored on its node', async (t) => {
   const shops = await Shops.start(['a1', 'a2'])
   const { swarm, disks } = shops
-  const id = await shops.create(perSite(database(PIN), 1))
+  const backups = { 'skein.backup': '@hourly', 'skein.backup.repository': 'repo' }
+  const id = await shops.create(perSite(database({ ...HOURLY, ...backups }), 1))
   for (const node of ['a1', 'a2']) swarm.setAvailability(node, 'pause')
   for (const node of ['a1', 'a2']) shops.label(node, 'z')
   await shops.wait()
@@ -213,6 +217,9 @@ test('a renamed site continues with a volume that has been restored on its node'
   await shops.wait()
   t.is(shops.layout(id), '2@a1')
   t.true(disks.volumes.get('a1/db')?.writes.has('restored'))
+  const { store } = swarm
+  swarm.write(assignBackups({ store, leaderId: 'n0', nowMs: 0, grant: () => '' }, id))
+  t.like(store.list('backups'), [{ nodeId: 'a1', slot: 2 }], "the new site's slot is backed up")
 })
 
 test('each site has its own standby, and a job follows the data of its site', async (t) => {
@@ -226,6 +233,68 @@ test('each site has its own standby, and a job follows the data of its site', as
   const job = await shops.create(perSite({ ...database({}, { name: 'dump' }), ...JOB }, 1))
   await shops.wait(20_000)
   t.is(shops.layout(job), '1@a1 2@b1')
+})
+
+test('a host port is used once on each node, and a replica waits at its own site', async (t) => {
+  const shops = await Shops.start(['a1', 'b1', 'b2', 'b3'])
+  const Ports = [{ TargetPort: 80, PublishedPort: 80, PublishMode: 'host' } as const]
+  const id = await shops.create(perSite({ ...WEB, EndpointSpec: { Ports } }, 2))
+  t.is(shops.layout(id), '1@a1 3@b1 4@b2')
+  shops.addNode('a2')
+  await shops.wait()
+  t.is(shops.layout(id), '1@a1 2@a2 3@b1 4@b2')
+})
+
+test('the sites of slots and tasks survive a snapshot', async (t) => {
+  const shops = await Shops.start()
+  const id = await shops.create(perSite(WEB, 2))
+  const copy = new Store()
+  copy.load(await readSnapshot(writeSnapshot(shops.swarm.store.image())))
+  t.deepEqual(copy.get('services', id)?.siteSlots, [
+    { site: 'a', slots: [1, 2] },
+    { site: 'b', slots: [3, 4] },
+  ])
+  const slots = copy.list('tasks').map(({ slot, site }) => `${slot}${site}`)
+  t.deepEqual(slots.toSorted(), ['1a', '2a', '3b', '4b'])
+})
+
+for (const contract of ['stop:30s', 'single']) {
+  test(`with skein.partition=${contract}, a site restarts its replica after a cut`, async (t) => {
+    const shops = await Shops.start()
+    const Labels = { ...WEB.Labels, 'skein.partition': contract }
+    const id = await shops.create({ ...WEB, Labels })
+    await shops.lose('b1', 'b2')
+    await shops.wait(120_000)
+    t.is(counts(shops, id), '1/1')
+    await shops.reconnect()
+    await shops.wait(120_000)
+    t.regex(shops.layout(id), /^1@a1 2@b\d$/)
+  })
+}
+
+test("a standby takes over while its site is offline, and keeps the site's slot", async (t) => {
+  const site = await FakeSite.start(perSite(database(STANDBY), 1), 4)
+  for (const [index, name] of ['a', 'a', 'b', 'b'].entries())
+    site.label(`n${index + 1}`, { 'skein.site': name })
+  await site.wait(20_000)
+  for (const node of ['n3', 'n4']) site.offline.add(node)
+  site.powerOff('n3')
+  await site.wait(30_000)
+  site.offline.clear()
+  site.powerOn('n3')
+  await site.wait(30_000)
+  const roles = site.swarm
+    .tasks(site.id)
+    .filter(shouldRun)
+    .map((task) => {
+      return `${task.slot}${task.site}@${task.nodeId}${isStandby(task) ? ' standby' : ''}`
+    })
+  t.deepEqual(roles.toSorted(), ['1a@n1', '1a@n2 standby', '2b@n3 standby', '2b@n4'])
+  t.like(site.swarm.store.find('slotVolumes', 'nodeId', 'n4'), [{ slot: 2, site: 'b' }])
+  t.deepEqual(
+    site.started.map(({ nodeId }) => nodeId),
+    ['n1', 'n4'],
+  )
 })
 
 test('a job completes at each site, and at an offline one when it returns', async (t) => {
