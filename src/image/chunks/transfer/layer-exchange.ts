@@ -56,6 +56,8 @@ export interface LayerTarget extends LocalLayers {
 const MAX_CONCURRENT_QUERIES = 16
 const ENOUGH_HOLDERS = 8
 const QUERY_TIMEOUT_MS = 3_000
+/** A neighbour asks the managers before it refuses a query, so retries use the uplink. */
+const NEIGHBOUR_RETRY_MS = 5_000
 /** Maximum size of a compressed index. */
 const INDEX_BYTES_MAX = 64 << 20
 /** Number of unfinished layers whose first attempt is remembered. */
@@ -185,10 +187,15 @@ export class LayerExchange {
       [...responses].flatMap(([id, found]) =>
         isAtOwnSite(this.#components.peers, id) ? [found] : [],
       )
+    const retryAtMs = new Map<string, number>()
     await turn.wait(signal, async () => {
-      const nodeIds = turn.others.filter((nodeId) => !bannedPeers.has(nodeId))
-      if (atSite().length === 0)
-        await this.#queryPeers(nodeIds.slice(0, MAX_CONCURRENT_DIALS), search)
+      if (atSite().length > 0) return true
+      const nowMs = this.#components.clock.monotonicMs()
+      const nodeIds = turn.others
+        .filter((nodeId) => !bannedPeers.has(nodeId) && (retryAtMs.get(nodeId) ?? 0) <= nowMs)
+        .slice(0, MAX_CONCURRENT_DIALS)
+      for (const nodeId of nodeIds) retryAtMs.set(nodeId, nowMs + NEIGHBOUR_RETRY_MS)
+      await this.#queryPeers(nodeIds, search)
       return atSite().length > 0
     })
     if (atSite().every(({ isCopy }) => isCopy)) this.#copiedLayers.set(diffId, true)

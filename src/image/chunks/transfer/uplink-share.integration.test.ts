@@ -16,6 +16,7 @@ import { MemoryLayers } from '../../testing/memory-layers.ts'
 import { runUntil } from '../../testing/simulated-time.ts'
 import { SiteNetwork } from '../../testing/site-network.ts'
 import { SparseLinks } from '../../testing/sparse-links.ts'
+import { CHUNK_METHODS } from './chunk-protocol.ts'
 import { ENOUGH_LINKS } from './download-peers.ts'
 import { LayerExchange } from './layer-exchange.ts'
 
@@ -168,6 +169,24 @@ test.serial(
     assertCopies('north', 1.02)
   },
 )
+
+test.serial('a node does not flood a neighbour that refuses it a layer', async (t) => {
+  const { add, run, untilHalfway } = await createSwarm(t, SMALL)
+  add('hub1').layers.add(SMALL)
+  let refusals = 0
+  const refused = add('north2', (peers) => ({
+    ...peers,
+    request: (to, method, ...rest) => {
+      if (to !== 'north1' || method.name !== CHUNK_METHODS.layer.name)
+        return peers.request(to, method, ...rest)
+      refusals++
+      return Promise.reject(new SwarmError('PERMISSION_DENIED', 'no task uses this image'))
+    },
+  }))
+  await run(add('north1').fetch(), untilHalfway().then(refused.fetch))
+  // Each refusal costs a request to the managers, which crosses the uplink.
+  t.true(refusals < 12, `${refusals} refusals`)
+})
 
 test.serial('a download resumes after the uplink has been cut', async (t) => {
   const { add, run, clock, network, untilHalfway, assertCopies } = await createSwarm(t, LARGE)
