@@ -287,8 +287,11 @@ export class ServiceImages {
     held.defer(() => this.#tickets.delete(digest))
     const turn = held.use(this.#components.fetcher?.joinTurn(digest))
     await turn?.wait(fetch.signal)
+    // Peers may take a long time to send the layers that they have.
+    turn?.setKept(true)
     // A peer may have finished its pull since it was asked for the image.
     if ((await this.#tryPeers(digest, fetch)) === undefined) return
+    turn?.setKept(false)
     const { repository } = await this.#find(reference, decision, fetch)
     const { content, progress } = fetch
     const report = progress?.followRegistry(repository.host)
@@ -299,7 +302,7 @@ export class ServiceImages {
     const source = new RegistrySource({ ...this.#components, content, repository, onStep })
     await fetchImage({ ...fetch, source }, digest)
     this.#components.log.info({ image: reference, registry: repository.host }, 'image pulled')
-    turn?.onDownloaded()
+    turn?.setKept(true)
     fetch.untilUnpacked?.use(held.move())
   }
 

@@ -3,8 +3,7 @@ import { randomBytes } from 'node:crypto'
 import { gzipSync } from 'node:zlib'
 import test, { type ExecutionContext } from 'ava'
 import { at } from '../../base/assert.ts'
-import { systemClock } from '../../base/clock.ts'
-import { unlimitedClock } from '../../base/testing/until.ts'
+import { unlimitedClock, until } from '../../base/testing/until.ts'
 import { CHUNK_METHODS } from '../chunks/transfer/chunk-protocol.ts'
 import { sha256 } from '../oci/digest.ts'
 import { MEDIA_TYPES } from '../oci/oci-document.ts'
@@ -16,6 +15,7 @@ import { SiteNetwork } from '../testing/site-network.ts'
 import { appLayer, baseLayer, load, open } from '../testing/store-helpers.ts'
 import { TestRegistry } from '../testing/test-registry.ts'
 import { METHODS } from '../peers/peer-protocol.ts'
+import { TURN_METHOD, TURN_STALL_MS, TurnArbiter } from './turn-arbiter.ts'
 
 const LAYER_BYTES = 300_000
 const randomLayer = () => buildTar([{ path: 'big', content: randomBytes(LAYER_BYTES) }])
@@ -58,27 +58,45 @@ test('a node outside the sites pulls, and a site fetches one copy from it', asyn
   t.deepEqual(copies(network, 'north'), [1, 0])
 })
 
-test('a site pulls once when its nodes have given up on a pull elsewhere', async (t) => {
+test('a site pulls once when its nodes have given up on a slow pull elsewhere', async (t) => {
   await using registry = await TestRegistry.start()
   await using fixture = await registryFixture()
   const layout = new Layout()
   const root = layout.image([gzipped(randomLayer())])
   registry.add('web', '1', { layout, root })
   const network = new SiteNetwork()
-  const waiting = new Set<string>()
+  const [waiting, claimants] = [new Set<string>(), new Set<string>()]
+  let slowMs = 0
   // Time jumps past the timeout once both nodes have been told to wait.
-  network.node('hub1').handle(METHODS.pulling, (_, from) => waiting.add(from).size > 0)
-  network.node('hub1').handle(METHODS.manifest, () => null)
-  network.node('hub1').handle(CHUNK_METHODS.layer, () => null)
-  network.node('hub1').handle(METHODS.resolve, () => null)
-  const clock = {
-    ...unlimitedClock,
-    monotonicMs: () => systemClock.monotonicMs() + (waiting.size < 2 ? 0 : PEER_PULL_TIMEOUT_MS),
-  }
+  const monotonicMs = () => slowMs + (waiting.size < 2 ? 0 : PEER_PULL_TIMEOUT_MS)
+  const clock = { ...unlimitedClock, monotonicMs }
+  const hub = network.node('hub1')
+  hub.handle(METHODS.pulling, (_, from) => waiting.add(from).size > 0)
+  hub.handle(CHUNK_METHODS.layer, () => null)
+  hub.handle(METHODS.resolve, () => null)
+  // The node with the turn spends a long time on the hub before it turns to the registry.
+  hub.handle(METHODS.manifest, async (_, from) => {
+    if (!claimants.has(from) || slowMs > 0) return null
+    const hasPulled = () => registry.count(/blobs/) > 0
+    while (slowMs < 1.5 * TURN_STALL_MS) {
+      slowMs += 8_000
+      claimants.clear()
+      await until(() => claimants.size === 2 || hasPulled())
+    }
+    t.false(hasPulled(), 'the other node is still waiting')
+    return null
+  })
+  const peers = network.node('north0')
+  const arbiter = new TurnArbiter({ clock, peers })
+  peers.handle(TURN_METHOD, (claim, from) => {
+    claimants.add(from)
+    return arbiter.claim(claim, from)
+  })
   const stores = await Promise.all(
     ['north1', 'north2'].map((name) => fixture.store({ peers: network.node(name), clock })),
   )
   await Promise.all(stores.map((store) => store.ensure(`${registry.host}/web:1@${root.digest}`)))
+  t.true(slowMs > 0)
   t.is(registry.count(/blobs/), 2, 'the config and the layer, once each')
 })
 

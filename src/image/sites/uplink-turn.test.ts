@@ -51,7 +51,7 @@ test('a node that receives nothing loses the turn, unless it is unpacking', asyn
   t.deepEqual([first.isMine, second.isMine], [true, false])
   await clock.advance(3_000)
   t.deepEqual([first.isMine, second.isMine], [false, true])
-  second.onDownloaded()
+  second.setKept(true)
   await clock.advance(2 * TURN_STALL_MS)
   t.deepEqual([first.isMine, second.isMine], [false, true])
 })
@@ -75,6 +75,8 @@ test('an arbiter that never grants the turn cannot block a node for ever', async
   t.true(turn.isWaiting)
   clock.jump(TURN_WAIT_MAX_MS)
   t.true(turn.isMine)
+  turn.onProgress()
+  t.true(turn.isMine, 'the first bytes do not start another wait')
 })
 
 test('a node without a site takes no turns, and one at another site is refused', async (t) => {

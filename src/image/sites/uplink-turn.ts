@@ -26,7 +26,7 @@ const ARBITER_TIMEOUT_MS = 3_000
 /** How long a node that failed to respond, or runs an older release, is not used as the arbiter. */
 const ARBITER_RETRY_MS = 30_000
 const FAILED_ARBITERS_MAX = 1_024
-/** A node that has received nothing for this long stops believing in another node's progress. */
+/** A node that has received nothing for this long fetches the rest without a turn. */
 export const TURN_WAIT_MAX_MS = 60 * 60_000
 
 interface Components extends ClockAndLog {
@@ -88,7 +88,8 @@ export class UplinkTurn implements Disposable {
   #missingBytes: number | null = UNKNOWN_BYTES
   #progress = 0
   #progressAtMs: number
-  #status: 'fetching' | 'finishing' | 'ended' = 'fetching'
+  #isKept = false
+  #hasEnded = false
   /** Aborted when the claim changes, which outdates the response and ends the pause. */
   #change = new AbortController()
 
@@ -106,8 +107,7 @@ export class UplinkTurn implements Disposable {
 
   /** Whether this node may use the uplink now. */
   get isMine(): boolean {
-    const waitedMs = this.#components.clock.monotonicMs() - this.#progressAtMs
-    return this.#response.holder === this.#selfId || waitedMs > TURN_WAIT_MAX_MS
+    return this.#response.holder === this.#selfId || this.#hasWaitedTooLong()
   }
 
   /** Whether this node is waiting for the turn, or for another node that has it. */
@@ -137,12 +137,12 @@ export class UplinkTurn implements Disposable {
   /** Must be called whenever data arrives, or else the turn passes to another node. */
   onProgress(): void {
     this.#progress++
-    this.#progressAtMs = this.#components.clock.monotonicMs()
+    if (!this.#hasWaitedTooLong()) this.#progressAtMs = this.#components.clock.monotonicMs()
   }
 
-  /** Keeps the turn during local work, such as unpacking, that must precede serving the content. */
-  onDownloaded(): void {
-    this.#status = 'finishing'
+  /** Keeps the turn without `onProgress`, during work such as unpacking that ends by itself. */
+  setKept(isKept: boolean): void {
+    this.#isKept = isKept
   }
 
   /** Waits for the turn, or until `isDone` returns true. @throws ABORTED */
@@ -160,17 +160,21 @@ export class UplinkTurn implements Disposable {
   }
 
   [Symbol.dispose](): void {
-    this.#status = 'ended'
+    this.#hasEnded = true
     this.#change.abort()
+  }
+
+  #hasWaitedTooLong(): boolean {
+    return this.#components.clock.monotonicMs() - this.#progressAtMs > TURN_WAIT_MAX_MS
   }
 
   async #repeatClaim(): Promise<void> {
     const { clock, peers, send } = this.#components
     const digest = this.#digest
-    for (let round = 0; this.#status !== 'ended'; round++) {
+    for (let round = 0; !this.#hasEnded; round++) {
       this.#change = new AbortController()
       const { signal } = this.#change
-      if (this.#status === 'finishing') this.onProgress()
+      if (this.#isKept) this.onProgress()
       const { holder } = this.#response
       const claim = { digest, missingBytes: this.#missingBytes, progress: this.#progress }
       const response = await send(holder === undefined ? claim : { ...claim, holder })
