@@ -16,7 +16,7 @@ import { shownTasks } from '../../store/specs/standby.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
-import { isCanaryNode } from '../orchestrator/canaries.ts'
+import { isCanaryNode, unpromotedSpec } from '../orchestrator/canaries.ts'
 import { promoted } from '../orchestrator/canary-phase.ts'
 import { isFailedCanary } from '../orchestrator/canary-slots.ts'
 import { isJob } from '../orchestrator/service-mode.ts'
@@ -48,6 +48,22 @@ export function updateFields(store: StoreView, service: Service, next: ServiceSp
   const kept = canary !== undefined || updateStatus?.state === 'paused' ? fields : {}
   if (kept.amendsUpdate !== undefined && hasSameTasks(previousSpec, next)) return kept
   return { ...kept, canary: { state: 'updating', sinceIndex: canary?.sinceIndex ?? store.index } }
+}
+
+/** Whether a rollback would undo another one, and so update every task without canaries. */
+export function wouldSkipCanaries(store: StoreView, service: Service): boolean {
+  const undone = service.canary === undefined ? unpromotedSpec(service) : undefined
+  return undone !== undefined && wantsCanaries(store, undone) && !hasSameTasks(undone, service.spec)
+}
+
+/** Refuses such a rollback. @throws FAILED_PRECONDITION */
+export function assertKeepsCanaries(store: StoreView, service: Service): void {
+  if (!wouldSkipCanaries(store, service)) return
+  throw new SwarmError(
+    'FAILED_PRECONDITION',
+    `service "${service.spec.Name}" has already been rolled back, and another rollback would ` +
+      'restore the newer version on all nodes without canaries; to retry it, update the service',
+  )
 }
 
 /** Older releases stored the label without checking it. */

@@ -23,7 +23,7 @@ import type { StoreView } from '../../store/view.ts'
 import { parseConstraints } from '../scheduler/constraints.ts'
 import { AUTOSCALE_LABEL } from '../../store/specs/autoscale-policy.ts'
 import { autoscaleProblem } from './autoscale-rules.ts'
-import { assertValidCanaries, updateFields } from './canary-commands.ts'
+import { assertKeepsCanaries, assertValidCanaries, updateFields } from './canary-commands.ts'
 import { assertSpecSize } from './entry-size.ts'
 import { assertValidFileReferences } from './file-references.ts'
 import { assertValidHealthcheck } from './healthcheck.ts'
@@ -99,7 +99,7 @@ export function updateService(store: StoreView, request: ServiceUpdate): Action[
   assertVersion(service, request.version)
   const spec =
     request.rollback === true
-      ? rollbackSpec(store, { current: service.spec, previous: expectPreviousSpec(service) })
+      ? rollbackSpec(store, { current: service.spec, previous: expectPreviousSpec(store, service) })
       : withEffectiveCount(store, withNetworkIds(store, request.spec), service.spec)
   assertNotOnHold(service, spec)
   assertValidSpec(spec)
@@ -372,7 +372,8 @@ function assertValidLabels(store: StoreView, spec: ServiceSpec, current?: Servic
   throw new SwarmError('INVALID_ARGUMENT', `service "${spec.Name}": ${problem}`)
 }
 
-function expectPreviousSpec(service: Service): ServiceSpec {
+function expectPreviousSpec(store: StoreView, service: Service): ServiceSpec {
+  assertKeepsCanaries(store, service)
   if (service.previousSpec !== undefined) return service.previousSpec
   throw new SwarmError('FAILED_PRECONDITION', `service ${service.id} does not have a previous spec`)
 }

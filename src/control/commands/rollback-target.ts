@@ -37,8 +37,8 @@ export function rollbackTargetFields(
   if (!features(store).amendedUpdates) return {}
   const { spec, updateStatus, updatedFrom } = service
   const keepsTasks = hasSameTasks(spec, next)
-  const isScaling = keepsTasks && changesOwnCount(store, spec, next)
-  const amendsUpdate = isScaling ? 'replicas' : true
+  const isScaling = keepsTasks && changesCount(store, spec, next)
+  const amendsUpdate = isScaling ? scalingAmendment(store, service) : true
   const hasFailed = isPausedByFailure(store, service)
   if (hasFailed && isScaling && replicasOf(next) > 0) {
     // `updatedFrom` tells a manual rollback from an automatic one.
@@ -53,9 +53,14 @@ export function rollbackTargetFields(
   return { amendsUpdate, updateStatus: resumed }
 }
 
-/** A rollback restores the labels, so it cannot keep a count that one of them has set. */
-function changesOwnCount(store: StoreView, spec: ServiceSpec, next: ServiceSpec): boolean {
-  return replicasOf(next) !== replicasOf(spec) && !isPerSite(store, spec) && !isPerSite(store, next)
+function changesCount(store: StoreView, spec: ServiceSpec, next: ServiceSpec): boolean {
+  return replicasOf(next) !== replicasOf(spec) && isPerSite(store, spec) === isPerSite(store, next)
+}
+
+/** A count per site cannot take the place of a total in the previous spec, or the reverse. */
+function scalingAmendment(store: StoreView, service: Service): 'replicas' | true {
+  const { spec, previousSpec = spec } = service
+  return isPerSite(store, spec) === isPerSite(store, previousSpec) ? 'replicas' : true
 }
 
 function hasTargetToKeep(store: StoreView, service: Service): boolean {

@@ -4,7 +4,7 @@ import { at } from '../../base/assert.ts'
 import type { Labels, ServiceSpec } from '../../store/specs/spec.ts'
 import { serviceSpec } from '../../store/testing/fixtures.ts'
 import { CanaryFixture, NORTH_FIRST } from '../testing/canary-fixture.ts'
-import { withImage, withTemplate } from '../testing/specs.ts'
+import { volume, withImage, withTemplate } from '../testing/specs.ts'
 import { unfinishedUpdates } from './unfinished-updates.ts'
 import { LATEST_FORMAT } from '../../store/format.ts'
 import { parseDefinitions, restoreDefinition, saveDefinitions } from '../commands/backup.ts'
@@ -12,6 +12,8 @@ import { moveToCurrentVersions, switchVersion } from '../commands/file-rotation.
 import { createFile } from '../commands/secret-commands.ts'
 import { FakeSwarm } from '../testing/fake-swarm.ts'
 import { canaryWarnings } from '../commands/canary-commands.ts'
+import { PER_SITE_LABEL } from '../../store/specs/site-replicas.ts'
+import { isMovable } from '../volumes/move-steps.ts'
 
 const TIMED = { 'skein.update.wait': '20s' }
 const MODES = {
@@ -143,6 +145,45 @@ test('new constraints and new nodes of a global service follow the phase', async
   web.promote()
   await web.run(10)
   t.deepEqual([web.state, others(web).length], ['completed', 2])
+})
+
+test('a rollback keeps the number of replicas per site', async (t) => {
+  const web = await start({ [PER_SITE_LABEL]: '1' })
+  await web.deploy('web:2')
+  await web.change((spec) => ({ ...spec, Labels: { ...spec.Labels, [PER_SITE_LABEL]: '2' } }))
+  const before = others(web)
+  web.swarm.crashTask(at(web.running('north'), 0))
+  await web.run(9)
+  t.deepEqual([web.state, web.images('north')], ['rollback_completed', ['web:1']])
+  t.deepEqual([others(web), before.length], [before, 4])
+})
+
+test('a second rollback does not spread the version whose canary has failed', async (t) => {
+  const web = await start()
+  web.swarm.behaviours.set('web:2', 'fail')
+  await web.deploy('web:2', 9)
+  t.throws(() => web.swarm.updateService(web.id, (spec) => spec, true), {
+    message: /has already been rolled back/,
+  })
+})
+
+test('constraints that exclude the canary nodes do not evict the old version', async (t) => {
+  const web = await start()
+  const before = web.running('north').map(({ id }) => id)
+  const Placement = { Constraints: ['node.labels.skein.site!=north'] }
+  await web.change((spec) => withTemplate(spec, { Placement }))
+  await web.swarm.restartLeader()
+  await web.run(3)
+  t.deepEqual([web.state, web.running('north').map(({ id }) => id)], ['canary updating', before])
+})
+
+test('a volume that the new version drops is still moved for the old one', async (t) => {
+  const Mounts = [volume('data-{{.Task.Slot}}')]
+  const TaskTemplate = { ContainerSpec: { Image: '', Mounts } }
+  const web = await start({ 'skein.volumes': 'move' }, { TaskTemplate })
+  await web.change((spec) => withTemplate(spec, { ContainerSpec: { Image: 'web:2' } }))
+  const { store } = web.swarm
+  t.is(store.list('slotVolumes').filter((record) => isMovable(store, record)).length, 6)
 })
 
 test('a second update starts over, and the last promoted version stays the target', async (t) => {

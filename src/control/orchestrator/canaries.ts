@@ -51,6 +51,13 @@ export function promotedService(service: Service): Service {
   }
 }
 
+/** Returns the specs from which the service's new tasks are built. */
+export function specsInUse(service: Service): readonly ServiceSpec[] {
+  return service.canary === undefined
+    ? [service.spec]
+    : [service.spec, promotedService(service).spec]
+}
+
 /** Returns the service as it applies to the tasks on a node. */
 export function serviceOnNode(
   store: Pick<StoreView, 'get'>,

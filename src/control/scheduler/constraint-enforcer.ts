@@ -17,7 +17,8 @@ import { policyOf } from '../volumes/volume-policy.ts'
 import { findSlotData } from '../volumes/volume-records.ts'
 import { isLeaving } from './handover-placement.ts'
 import { reservationOf, sharesResources } from './node-usage.ts'
-import { serviceOnNode } from '../orchestrator/canaries.ts'
+import { isOnTrial, promotedService, serviceOnNode } from '../orchestrator/canaries.ts'
+import { isDirty } from '../orchestrator/outdated-tasks.ts'
 
 /** Rejects the tasks that no longer fit on `node`. */
 export function enforceConstraints(plan: Plan, node: Node): void {
@@ -58,8 +59,11 @@ function constraintsOf(plan: Plan, task: Task): readonly string[] | undefined {
   if ((standbys.some(holdsResources) && live.some(isUnassigned)) || isLeaving(plan, task))
     return task.spec.Placement?.Constraints
   const service = plan.get('services', task.serviceId)
-  const template = service ? serviceOnNode(plan, service, task.nodeId).spec.TaskTemplate : task.spec
-  return template.Placement?.Constraints
+  if (service === undefined) return task.spec.Placement?.Constraints
+  // An evicted task of the promoted spec could be replaced on the same node, again and again.
+  const isOld = service.canary && !isOnTrial(service, task) && isDirty(plan, service, task)
+  const { spec } = isOld ? promotedService(service) : serviceOnNode(plan, service, task.nodeId)
+  return spec.TaskTemplate.Placement?.Constraints
 }
 
 /**

@@ -13,6 +13,7 @@ import { CanaryFixture } from './canary-fixture.ts'
 import { FakeDisks } from './fake-disks.ts'
 import { volume } from './specs.ts'
 import { anyEvent, applyEvent, type Event } from './world-events.ts'
+import { wouldSkipCanaries } from '../commands/canary-commands.ts'
 import { serviceCounts } from '../commands/commands.ts'
 
 const TaskTemplate = { ContainerSpec: { Image: '', Mounts: [volume('data-{{.Task.Slot}}')] } }
@@ -119,8 +120,8 @@ async function apply(web: CanaryFixture, event: CanaryEvent | Event): Promise<vo
     web.formerCanaries.add(`n${event.target}`)
     web.setSite(`n${event.target}`, event.site)
   } else if (event.type === 'wait') await web.run(event.durationMs / 1000)
-  else {
-    // A second rollback returns to the version that was rolled back, without canaries.
+  else if (event.type !== 'rollback' || !wouldSkipCanaries(swarm.store, swarm.service(web.id))) {
+    // A rollback has no canary phase.
     if (event.type === 'rollback' && canary === undefined && previousSpec !== undefined)
       web.promoted.add(previousSpec.TaskTemplate.ContainerSpec.Image)
     await applyEvent(swarm, event)

@@ -8,7 +8,7 @@ import type { StoreView } from '../../store/view.ts'
 import { recordsAfterCopy, withFields, withoutCopies } from './copy-records.ts'
 import type { FinishedCopy, Route } from './copy-records.ts'
 import { ownersOf, sharingGroups, usersOf, volumesOf } from './shared-volumes.ts'
-import { persistentMounts } from './task-volumes.ts'
+import { hasPersistentMounts } from './task-volumes.ts'
 import { policyOf } from './volume-policy.ts'
 import { volumeView } from './volume-records.ts'
 
@@ -21,7 +21,7 @@ export interface MoveStep extends Route {
 export function isMovable(store: StoreView, record: SlotVolumes): boolean {
   const service = store.get('services', record.serviceId)
   if (service === undefined || record.isMissing === true) return false
-  if (persistentMounts(service.spec.TaskTemplate).length === 0) return false
+  if (!hasPersistentMounts(service)) return false
   return policyOf(volumeView(store), service, record).mode === 'move'
 }
 

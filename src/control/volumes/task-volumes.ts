@@ -5,9 +5,11 @@
  */
 import { isSwarmError } from '../../base/errors.ts'
 import type { Labels, MountSpec, TaskSpec } from '../../store/specs/spec.ts'
+import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { expandTemplate, templateValues } from '../../store/specs/task-templates.ts'
 import type { StoreView } from '../../store/view.ts'
+import { specsInUse } from '../orchestrator/canaries.ts'
 
 /** File system types that keep their files on a server or in memory. */
 const NOT_ON_DISK = /^(?:nfs4?|cifs|smb3|smbfs|ceph|(?:fuse\.)?glusterfs|lustre|tmpfs|ramfs)$/
@@ -25,6 +27,10 @@ export function persistentMounts({ ContainerSpec: { Mounts } }: TaskSpec): reado
   return (Mounts ?? []).filter(({ Type: type, Source: source }) => {
     return type === 'volume' && Boolean(source) && !PER_TASK.test(source ?? '')
   })
+}
+
+export function hasPersistentMounts(service: Service): boolean {
+  return specsInUse(service).some(({ TaskTemplate }) => persistentMounts(TaskTemplate).length > 0)
 }
 
 /** Returns the mounts that hold node-local data. */

@@ -32,7 +32,14 @@ import {
   withReportedCopies,
 } from './reported-volumes.ts'
 import { overlaps } from './shared-volumes.ts'
-import { PER_NODE, hasStarted, persistentMounts, localMounts, volumeNames } from './task-volumes.ts'
+import {
+  PER_NODE,
+  hasPersistentMounts,
+  hasStarted,
+  persistentMounts,
+  localMounts,
+  volumeNames,
+} from './task-volumes.ts'
 import { onlySlot } from '../sites/site-slots.ts'
 import { withSiteMark } from '../sites/site-volumes.ts'
 
@@ -290,7 +297,7 @@ export function withCurrentLocation(
  * named volume.
  */
 export function slotsWithData(plan: Plan, service: Service): readonly number[] {
-  if (persistentMounts(service.spec.TaskTemplate).length === 0) return []
+  if (!hasPersistentMounts(service)) return []
   const records = plan.store.find('slotVolumes', 'serviceId', service.id)
   return records.map(({ slot }) => slot).toSorted((a, b) => a - b)
 }

@@ -1,6 +1,7 @@
 /** Decides which node backs up which volumes of a service, or the swarm's state. */
 import { isDeepStrictEqual } from 'node:util'
 import { identifierFrom } from '../../base/identifiers.ts'
+import { specsInUse } from '../../control/orchestrator/canaries.ts'
 import { isGlobal } from '../../control/orchestrator/service-mode.ts'
 import { isAtSite } from '../../control/sites/site-slots.ts'
 import { claimsOf } from '../../control/volumes/claims.ts'
@@ -79,9 +80,9 @@ function statePlacement({ store, leaderId }: AssignmentContext): Placement {
 /** Replicas that use the same volumes on one node share a backup. */
 function volumePlacements(store: StoreView, service: Service): Placement[] {
   if (service.awaitedVolumes !== undefined) return []
-  const mounts = localMounts(service.spec.TaskTemplate).filter((mount) => {
-    return Object.keys(driverOptions(mount)).length === 0
-  })
+  const mounts = specsInUse(service)
+    .flatMap(({ TaskTemplate }) => localMounts(TaskTemplate))
+    .filter((mount) => Object.keys(driverOptions(mount)).length === 0)
   const placements = new Map<string, Placement>()
   for (const { nodeId, slot, used } of liveLocations(store, service)) {
     const task = { id: '', serviceId: service.id, serviceName: service.spec.Name, nodeId, slot }

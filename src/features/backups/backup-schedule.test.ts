@@ -121,6 +121,16 @@ test('a node keeps the schedule without a leader, and makes up missed times once
   t.deepEqual([store.index, clock.pending, world.problems()], [index, 0, []])
 })
 
+test('a volume that a canary replaces is backed up until the promotion', async (t) => {
+  const world = await startWorld(t)
+  const { meta, ...service } = world.store.get('services', 'db') ?? t.fail()
+  const spec = { ...service.spec, TaskTemplate: { ContainerSpec: { Image: 'db:2' } } }
+  const object = { ...service, spec, canary: { state: 'waiting', sinceIndex: 0 } } as const
+  world.write({ type: 'update', table: 'services', object, version: meta.version })
+  world.assign()
+  t.like(world.store.list('backups'), [{ volumes: ['db1'] }])
+})
+
 test('a failure is written once, and is a problem until a backup succeeds', async (t) => {
   const world = await startWorld(t)
   const { index } = world.store

@@ -12,6 +12,7 @@ import {
   text,
 } from '../transactions/shape.ts'
 import { featuresAt } from '../features.ts'
+import { PER_SITE_LABEL } from '../specs/site-replicas.ts'
 import type { MountSpec, ServiceSpec, UpdateConfig } from '../specs/spec.ts'
 import type { StoredObject, TableDefinition } from '../table-definition.ts'
 import { networkAttachments, type NetworkAttachment, type VirtualAddress } from './networks.ts'
@@ -260,9 +261,18 @@ function previousSpecFields(
 ): Pick<Service, 'previousSpec' | 'previousSpecVersion'> {
   const { previousSpecVersion } = service
   const kept = amendment?.amendsUpdate === 'rollback' ? service.spec : service.previousSpec
-  const Mode = amendment?.amendsUpdate === 'replicas' ? amendment.spec.Mode : undefined
-  const previousSpec = kept && Mode ? { ...kept, Mode } : kept
+  const isScaled = kept !== undefined && amendment?.amendsUpdate === 'replicas'
+  const previousSpec = isScaled ? withScaleOf(kept, amendment.spec) : kept
   return withoutUndefined({ previousSpec, previousSpecVersion })
+}
+
+function withScaleOf(spec: ServiceSpec, { Mode, Labels }: ServiceSpec): ServiceSpec {
+  const perSite = Labels?.[PER_SITE_LABEL]
+  return {
+    ...spec,
+    ...(Mode && { Mode }),
+    ...(perSite !== undefined && { Labels: { ...spec.Labels, [PER_SITE_LABEL]: perSite } }),
+  }
 }
 
 /** Returns `object` without the fields in `names`. */

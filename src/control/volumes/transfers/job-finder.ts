@@ -12,7 +12,7 @@ import { claimsOf } from '../claims.ts'
 import { completeCopies, watchedCopies, type Route } from '../copy-records.ts'
 import { readySteps, type MoveStep } from '../move-steps.ts'
 import { sharingGroups, volumesOf } from '../shared-volumes.ts'
-import { persistentMounts } from '../task-volumes.ts'
+import { hasPersistentMounts } from '../task-volumes.ts'
 import { siteOfSlot } from '../../sites/site-slots.ts'
 import { allowsNode } from '../partners.ts'
 
@@ -74,12 +74,12 @@ function scheduledJobs(store: StoreView, all: readonly SlotVolumes[], wallMs: nu
 
 /** Whether the slot has a schedule, is in use, has its data, and is not about to run elsewhere. */
 function wantsCopies(store: StoreView, record: SlotVolumes): boolean {
-  const spec = store.get('services', record.serviceId)?.spec
-  if (spec === undefined || copySchedule(spec.Labels) === undefined) return false
+  const service = store.get('services', record.serviceId)
+  if (service === undefined || copySchedule(service.spec.Labels) === undefined) return false
   const node = store.get('nodes', record.current.nodeId)
   if (node === undefined || !isUsable(node) || isCopiedOnlyByPair(store, record)) return false
   const tasks = withoutStandbys(store.find('tasks', 'slot', slotKey(record)))
-  if (tasks.length === 0 || persistentMounts(spec.TaskTemplate).length === 0) return false
+  if (tasks.length === 0 || !hasPersistentMounts(service)) return false
   if (record.isMissing === true || claimsOf(record).some(({ choice }) => choice)) return false
   return tasks.filter(shouldRun).every((task) => {
     if (lacksData(task)) return false
