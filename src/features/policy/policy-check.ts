@@ -3,6 +3,8 @@ import { deadline } from '../../base/deadline.ts'
 import { errorText, isSwarmError } from '../../base/errors.ts'
 import { Semaphore } from '../../base/semaphore.ts'
 import { byName } from '../../base/wording.ts'
+import { specsInUse } from '../../control/orchestrator/canaries.ts'
+import { mergeViolations } from '../../policy/admission/outcome.ts'
 import { ruleFor, traitViolations } from '../../policy/admission/rules.ts'
 import { serviceViolations } from '../../policy/admission/service-violations.ts'
 import { checkSignature, digestOfContent } from '../../policy/admission/signatures.ts'
@@ -76,6 +78,11 @@ class PolicyCheck {
   }
 
   async service(service: Service): Promise<PolicyViolationJson[]> {
+    const lists = specsInUse(service).map((spec) => this.#violations({ ...service, spec }))
+    return toJson(serviceWorkload(service.spec), mergeViolations(await Promise.all(lists)))
+  }
+
+  async #violations(service: Service): Promise<Violation[]> {
     const { store, policy } = this.#scope
     const { admission, network } = policy
     const { spec } = service
@@ -83,12 +90,12 @@ class PolicyCheck {
     const imageUser =
       ruleFor(admission, 'rootUser', workload) &&
       (await findImageUser(this.#components, spec, this.#scope.signal))
-    return toJson(workload, [
+    return [
       ...(await this.#signature(workload, spec.TaskTemplate)),
       ...serviceViolations(store, admission, { spec, imageUser }),
       ...networkViolations(store, network, spec),
       ...unenforcedViolations(store, network, service),
-    ])
+    ]
   }
 
   async container({ name, task, local }: NodeContainer): Promise<PolicyViolationJson[]> {

@@ -1,5 +1,7 @@
 /** Finds the violations of a service that the replica alone shows, for `skein status`. */
+import { specsInUse } from '../../control/orchestrator/canaries.ts'
 import { tryParseReference } from '../../image/oci/reference.ts'
+import { mergeViolations } from '../../policy/admission/outcome.ts'
 import { ruleFor } from '../../policy/admission/rules.ts'
 import { serviceViolations } from '../../policy/admission/service-violations.ts'
 import { fieldName } from '../../policy/admission/task-traits.ts'
@@ -25,13 +27,13 @@ export function storedViolations(
   policy: PolicySpec,
   service: Service,
 ): Violation[] {
-  const { spec } = service
-  return [
+  const lists = specsInUse(service).map((spec) => [
     ...signatureViolations(sources, policy, spec),
     ...serviceViolations(sources.store, policy.admission, { spec }),
     ...networkViolations(sources.store, policy.network, spec),
     ...unenforcedViolations(sources.store, policy.network, service),
-  ]
+  ])
+  return mergeViolations(lists)
 }
 
 function signatureViolations(

@@ -10,6 +10,13 @@ export function isSameViolation(a: Violation, b: Violation): boolean {
   return a.rule === b.rule && a.field === b.field && a.reason === b.reason
 }
 
+/** Joins the lists, without repeating the violations that the first one already has. */
+export function mergeViolations([first = [], ...others]: readonly Violation[][]): Violation[] {
+  const isNew = (violation: Violation): boolean =>
+    !first.some((old) => isSameViolation(old, violation))
+  return [...first, ...others.flat().filter(isNew)]
+}
+
 /**
  * Returns a warning for each violation, unless one of them is enforced.
  * @throws PERMISSION_DENIED

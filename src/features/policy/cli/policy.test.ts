@@ -58,6 +58,18 @@ test('apply says what changed, and the output of show changes nothing', async (t
   t.is(end, '')
 })
 
+test('check and status cover the old version during a canary phase', async (t) => {
+  const { fixture, skein, withFile } = await start(t)
+  const Labels = { 'skein.update.first': 'node.labels.canary==yes' }
+  const TaskTemplate = { ContainerSpec: { Image: 'web:1' } }
+  await createService(fixture, { Name: 'web', Labels, TaskTemplate })
+  const limits = ['--limit-memory', '64m', '--limit-cpu', '1', '--limit-pids', '9']
+  t.is((await skein('service', 'update', '--detach', ...limits, 'web')).exitCode, 0)
+  await withFile('apply', 'admission: {limits: enforce}')
+  t.regex((await skein('policy', 'check')).out, /\nservice +web +limits +enforce/)
+  t.regex((await skein('status', '--json')).out, /policy-violation/)
+})
+
 test('check, apply and status list the services that violate the policy', async (t) => {
   const { fixture, skein, withFile, stored } = await start(t)
   await createService(fixture, ON_HOST)
