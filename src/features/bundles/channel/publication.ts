@@ -1,6 +1,6 @@
 /**
  * Adds bundles to a channel's directory. The files are complete before the index names them, and
- * are deleted only after it has dropped them. No file is deleted unless the index had listed it.
+ * are deleted only after it has dropped them. No file is deleted unless it is the listed bundle.
  */
 import { createReadStream } from 'node:fs'
 import { mkdir, open, readFile, rename, rm, stat, writeFile } from 'node:fs/promises'
@@ -16,7 +16,7 @@ import {
 } from '../../../base/errors.ts'
 import { sha256, type Digest } from '../../../image/oci/digest.ts'
 import { verifyContent, type ProgressOptions } from '../file/content.ts'
-import { asFileError } from '../file/file-errors.ts'
+import { asFileError, damaged } from '../file/file-errors.ts'
 import { digestSchema } from '../file/part-format.ts'
 import { bundleName, openBundle, type Bundle, type Manifest } from '../manifest.ts'
 import { DELTAS_MAX, INDEX_BYTES_MAX, INDEX_FORMAT, INDEX_NAME } from './channel-index.ts'
@@ -75,12 +75,22 @@ export async function publishBundles(
     if (text !== JSON.stringify(before)) await replace(join(directory, INDEX_NAME), text, options)
     await syncDirectory(directory)
     const removed = allEntries(before).filter(({ digest }) => !listed.has(digest))
-    for (const { name } of removed.flatMap((entry) => partsOf(index.name, entry)))
-      await rm(join(directory, name), { force: true })
+    for (const entry of removed) await maybeDelete(directory, index, entry)
     return { index, copied, removed }
   } catch (error) {
     throw asFileError(directory, 'write', error)
   }
+}
+
+/** A damaged index could name a file that is still in use, or that is not its bundle. */
+async function maybeDelete(directory: string, index: ChannelIndex, entry: Entry): Promise<void> {
+  const bundle = await openBundle(join(directory, fileName(index.name, entry))).catch(unreadable)
+  if (bundle?.digest !== entry.digest) return
+  for (const path of bundle.file.paths) await rm(path, { force: true })
+}
+
+function unreadable(error: unknown): undefined {
+  if (!isSwarmError(error, 'NOT_FOUND', 'INVALID_ARGUMENT', 'NEWER_FORMAT')) throw error
 }
 
 async function describe(bundle: Bundle): Promise<Addition> {
@@ -175,13 +185,14 @@ async function maybeCopy(
   const { name } = bundle.manifest
   const verifyCopy = async (): Promise<void> => {
     const copy = await openBundle(join(directory, fileName(name, entry)))
+    if (copy.digest !== entry.digest) throw damaged(copy.file.name, 'this is another bundle')
     await verifyContent(copy.file, bundle.manifest.content, options)
   }
   try {
     await verifyCopy()
     return false
   } catch (error) {
-    if (!isSwarmError(error, 'NOT_FOUND', 'INVALID_ARGUMENT')) throw error
+    unreadable(error)
   }
   for (const [index, part] of partsOf(name, entry).entries()) {
     options.onProgress?.({ status: `Copying ${part.name}` })
@@ -200,7 +211,9 @@ async function replace(
 ): Promise<void> {
   const temporary = `${path}.partial`
   try {
-    await writeFile(temporary, content, { signal })
+    // A leftover could be a link to another file.
+    await rm(temporary, { force: true })
+    await writeFile(temporary, content, { signal, flag: 'wx' })
     {
       await using file = await open(temporary, 'r+')
       await file.sync()
