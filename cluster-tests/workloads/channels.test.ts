@@ -1,10 +1,12 @@
 /** Publishes a channel, and has a one-node swarm follow it. */
 import { randomBytes } from 'node:crypto'
 import { existsSync, mkdirSync, readFileSync, readdirSync, statSync, writeFileSync } from 'node:fs'
+import { symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import ava from 'ava'
 import { api, until } from '../../scripts/daemon-process.ts'
 import type { ServiceJson } from '../../src/api/services/service-json.ts'
+import type { ChannelIndex, Edition } from '../../src/features/bundles/channel/channel-index.ts'
 import { BUFFERED_BYTES_MAX, ChannelServer, Office } from '../harness/channels.ts'
 import { channelOf, shopStack, stackState } from '../harness/channels.ts'
 import { TestSwarm } from '../harness/swarm.ts'
@@ -57,6 +59,24 @@ test('publish keeps a channel usable by any site, and deletes only its own files
   t.regex(await refuse('@2.skein'), /this is not newer/)
   await office.publish('@promoted --from @trial')
   t.deepEqual(filesOf('trial'), ['shop-1-0123456789ab.skein', ...filesOf('promoted')])
+
+  // A damaged index lists the foreign file, and a second digest for the newest files.
+  const intact = filesOf('trial')
+  const text = readFileSync(office.path('trial/skein-channel.json'), 'utf8')
+  const index = JSON.parse(text) as ChannelIndex
+  const [newest] = index.editions as [Edition]
+  const others = [
+    { ...newest.full, digest: newest.full.digest.slice(0, -16).padEnd(71, '0') },
+    { version: 1, digest: 'sha256:0123456789ab'.padEnd(71, '0'), parts: [10] },
+  ].map((full) => ({ ...newest, full, deltas: [] }))
+  office.write(
+    'trial/skein-channel.json',
+    JSON.stringify({ ...index, editions: [newest, ...others] }),
+  )
+  symlinkSync('shop-1-0123456789ab.skein', office.path('trial/skein-channel.json.partial'))
+  await office.publish('@trial @3.skein --keep 1')
+  t.deepEqual(filesOf('trial'), intact)
+  t.is(readFileSync(office.path('trial/shop-1-0123456789ab.skein'), 'utf8'), 'not listed')
 })
 
 test('follow stores nothing that cannot work', async (t) => {
@@ -104,6 +124,10 @@ test('an oversized or tampered file changes nothing, and does not block its vers
   const part = office.path(`stable/${filesOf('stable').find((name) => name.endsWith('.002'))}`)
   writeFileSync(part, readFileSync(part).fill(7, 9_000, 9_010))
   t.regex(await office.fail(site, `${follow} --max-size 1g`), /refused: .*has been modified/)
+  const first = part.replace(/2$/, '1')
+  const label = readFileSync(first, 'latin1').replace(/(?<="parts": ?)\d/, '9')
+  writeFileSync(first, label, 'latin1')
+  t.regex(await office.fail(site, 'bundle check shop'), /refused: .*parts cannot be found/)
   t.deepEqual(await stackState(site), before)
 
   await office.publish('@stable @3.skein')
@@ -114,9 +138,15 @@ test('an oversized or tampered file changes nothing, and does not block its vers
 })
 
 test('each result is reported once, and no report has a secret', async (t) => {
-  const expected = ['postponed', 'applied', 'failed', 'refused', 'refused', 'applied'].map(
-    (each) => `bundle-${each}`,
-  )
+  const expected = [
+    'postponed',
+    'applied',
+    'failed',
+    'refused',
+    'refused',
+    'refused',
+    'applied',
+  ].map((each) => `bundle-${each}`)
   await until('the results', () =>
     Promise.resolve(results().length >= expected.length || undefined),
   )

@@ -97,6 +97,8 @@ export class Checker {
     const { applied, channel } = this.#session
     const { status, revision } = channel
     if (status.update !== undefined || status.revision !== revision) return false
+    // `bundle apply` has recorded the bundle, but has not finished deploying it.
+    if (applied?.isIncomplete === true) return false
     return entriesOf(edition).some(({ digest }) => digest === applied?.digest)
   }
 

@@ -1,6 +1,7 @@
 /** Downloads, verifies and plans the smallest bundle of an edition that this site can use. */
 import { join } from 'node:path'
 import { CommandError } from '../../../base/command-error.ts'
+import { errorText } from '../../../base/errors.ts'
 import { totalBytes } from '../../../base/numbers.ts'
 import { copyVariables } from '../../../compose/variable-files.ts'
 import { sizeText } from '../../../formats/size-text.ts'
@@ -12,7 +13,7 @@ import type { BundlePlan, VerifiedBundle } from '../plan.ts'
 import { entriesOf, fileName, partsOf, type Edition, type Entry } from './channel-index.ts'
 import { deleteExcept, downloadParts } from './download.ts'
 import type { Session } from './session.ts'
-import { Setback, isRejection } from './setback.ts'
+import { Setback, isOutage, isRejection } from './setback.ts'
 import { settingsOf } from './settings.ts'
 import type { Source } from './source.ts'
 
@@ -139,8 +140,10 @@ export class Fetch {
         onProgress: (progress) => void (session.progress = progress),
       })
     } catch (error) {
-      if (!isRejection(error)) throw error
-      const reason = error.message
+      this.#options.signal.throwIfAborted()
+      // Any other error may come from the file, which would block its version if it were kept.
+      if (isOutage(error)) throw error
+      const reason = errorText(error)
         .replaceAll(`${directory}/`, '')
         .replace(/; copy it again from the original|\. To go back on purpose.*/, '')
       throw new Setback('refused', reason)
