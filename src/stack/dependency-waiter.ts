@@ -13,7 +13,7 @@ import type { DeployContext } from './deploy-context.ts'
 import { filterQuery, type SwarmApi } from '../client/swarm-api.ts'
 import { fetchProgress, monitorMs, progressLine } from './progress/progress-state.ts'
 import type { Failure, ServiceProgress } from './progress/progress-state.ts'
-import { ProgressTimeout } from './progress/progress-timeout.ts'
+import { ProgressTimeout, ProgressTimeoutError } from './progress/progress-timeout.ts'
 import { hasEnded, hasFailed, isJob, latestTask, slotKey } from '../api/problems/task-history.ts'
 import {
   EXIT_AWAITING_PROMOTION,
@@ -116,11 +116,12 @@ export class DependencyWaiter {
       const tasks = progress.tasks.filter(({ Status }) => Status.State !== 'running')
       if (!timeout.hasExpired(this.#context.now(), { services: [service], tasks, done })) continue
       const taskId = latestTask(tasks.filter(hasFailed))?.ID
-      throw stopped(
+      const { message, exitCode } = stopped(
         `Timed out. ${this.#notReadyText(progress, this.#timeoutMs)}.`,
         'It continues in the background. To wait longer, use --timeout.',
         ...(await this.#describe(progress, { taskId, hasNoTask: taskId === undefined })),
       )
+      throw new ProgressTimeoutError(message, { exitCode })
     }
   }
 

@@ -99,8 +99,10 @@ export function switchVersion(store: StoreView, file: FileName, target: Rotation
   const first = earlier.length > 0 ? lastVersion + 1 : 1
   const { deployed, ...rotation } = current.rotation ?? { name, version: first, deployed: first }
   const rotationTo = (version: number): FileRotation => {
-    if (!features(store).deployedVersions || !isInStack(current.spec)) return { name, version }
     const isDeployment = 'content' in target && target.isDeployment === true
+    // A deployment that adopts a secret adds the stack's label only afterwards.
+    const isTracked = features(store).deployedVersions && (isDeployment || isInStack(current.spec))
+    if (!isTracked) return { name, version }
     return { name, version, ...withoutUndefined({ deployed: isDeployment ? version : deployed }) }
   }
   // If a user has taken the version's name, its ID serves instead.

@@ -49,7 +49,7 @@ export const followBody = z.object({
   Timezone: z.string().max(100).optional(),
   /** The size of the largest bundle to download, in bytes. */
   MaxSize: z.int().positive().optional(),
-  /** How long the channel may be unreachable, in nanoseconds. Zero means no limit. */
+  /** How long an outage or an update may last, in nanoseconds. Zero means no limit. */
   AlertAfter: z.number().nonnegative().optional(),
   /** How long an update may make no progress, in nanoseconds. Zero means no limit. */
   Timeout: z.number().nonnegative().optional(),

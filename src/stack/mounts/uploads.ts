@@ -14,6 +14,7 @@ import { hasSchedule } from '../../store/specs/job-schedule.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { DeployContext } from '../deploy-context.ts'
 import { fetchProgress, progressLine, type ServiceProgress } from '../progress/progress-state.ts'
+import { ProgressTimeoutError } from '../progress/progress-timeout.ts'
 import { archive, filesOf, type Content } from './archives.ts'
 import {
   EXIT_AWAITING_PROMOTION,
@@ -54,7 +55,7 @@ export async function serveUploads(
     if (isInTimedWait(progress.service)) sinceMs = context.now()
     if (context.now() - sinceMs < limitMs) continue
     const state = progressLine(progress, context.now())
-    throw new CommandError(
+    throw new ProgressTimeoutError(
       `timed out waiting to fill the volumes of ${state}; deploy again to continue`,
     )
   }

@@ -2,6 +2,7 @@
  * Decides when the client stops waiting for services that make no progress, and builds the timeout
  * message.
  */
+import { CommandError } from '../../base/command-error.ts'
 import { printableLine } from '../../base/printable.ts'
 import { slotKey } from '../../api/problems/task-history.ts'
 import type { ServiceJson } from '../../api/services/service-json.ts'
@@ -10,6 +11,9 @@ import { isInTimedWait } from './canary-progress.ts'
 
 /** Default time to wait for another task to start running. */
 export const TIMEOUT_DEFAULT_MS = 300_000
+
+/** Ends a deployment that has waited too long for a service. */
+export class ProgressTimeoutError extends CommandError {}
 
 /** Tracks the time since any task last started or made progress. */
 export class ProgressTimeout {

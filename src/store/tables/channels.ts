@@ -17,7 +17,7 @@ export interface ChannelSpec {
   readonly Schedule: string
   readonly Timezone: string
   readonly MaxSizeBytes: number
-  /** How long the channel may be unreachable before that is a problem. Zero means no limit. */
+  /** How long an outage or an update may last before that is a problem. Zero means no limit. */
   readonly AlertAfterMs: number
   readonly TimeoutMs: number
   readonly Prune: boolean

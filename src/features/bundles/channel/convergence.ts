@@ -9,6 +9,11 @@ import type { Session } from './session.ts'
 
 const POLL_INTERVAL_MS = 500
 
+export interface Failure {
+  readonly reason: string
+  readonly isTimeout: boolean
+}
+
 /**
  * Resolves to the reason why the services do not work, or to undefined once they are stable.
  * @throws CommandError if one has been removed
@@ -17,7 +22,7 @@ export async function awaitServices(
   session: Session,
   ids: readonly string[],
   { isRollback }: { readonly isRollback: boolean },
-): Promise<string | undefined> {
+): Promise<Failure | undefined> {
   const { clock, signal } = session.components
   const newTimeout = () => new ProgressTimeout(clock.monotonicMs(), session.channel.spec.TimeoutMs)
   let timeout = newTimeout()
@@ -27,7 +32,8 @@ export async function awaitServices(
     const { services } = snapshot
     const nowMs = clock.monotonicMs()
     const failed = services.find(({ failure }) => failure !== undefined)
-    if (failed !== undefined) return `${failed.failure?.summary}${lastError(failed)}`
+    if (failed !== undefined)
+      return { reason: `${failed.failure?.summary}${lastError(failed)}`, isTimeout: false }
     const canary = services.find(awaitsCanaries)
     session.progress = progressOf(services, { canary, isRollback })
     const key = canary === undefined ? convergedTasks(services) : ''
@@ -37,7 +43,8 @@ export async function awaitServices(
     else if (key === '' && hasExpired(timeout, nowMs, snapshot)) {
       const late = services.filter(({ isConverged }) => !isConverged)
       const lines = late.map((each) => progressLine(each, clock.wallMs()))
-      return `no progress for ${timeout.limitMs / 1000} s: ${lines.join('; ')}`
+      const reason = `no progress for ${timeout.limitMs / 1000} s: ${lines.join('; ')}`
+      return { reason, isTimeout: true }
     }
     await delay(clock, POLL_INTERVAL_MS, signal)
   }

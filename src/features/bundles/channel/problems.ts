@@ -1,6 +1,7 @@
 /** Finds the channels that cannot be read, or whose newest version is not applied. */
 import type { Problem } from '../../../api/problems/problem.ts'
 import { wallTimeText } from '../../../base/clock.ts'
+import { STACK_LABEL } from '../../../store/specs/spec.ts'
 import { bundleId } from '../../../store/tables/bundles.ts'
 import type { Channel, ChannelOutcome, ChannelResult } from '../../../store/tables/channels.ts'
 import type { StoreView } from '../../../store/view.ts'
@@ -21,6 +22,28 @@ export function setbackOf(store: StoreView, { spec, status }: Channel): ChannelR
   return isStuck && status.stuckAt !== undefined ? status.result : undefined
 }
 
+/** A channel is not checked during an update, so one that never ends holds up later versions. */
+function overdueUpdate(
+  store: StoreView,
+  { id, spec, status: { update } }: Channel,
+  nowMs: number,
+): Omit<Problem, 'SubjectID' | 'Subject'> | undefined {
+  const Since = store.get('rollbackPoints', id)?.meta.createdAt
+  if (update === undefined || Since === undefined || spec.AlertAfterMs === 0) return undefined
+  if (nowMs - Date.parse(Since) < spec.AlertAfterMs) return undefined
+  const canary = store
+    .list('services')
+    .find((each) => each.canary !== undefined && each.spec.Labels?.[STACK_LABEL] === spec.Name)
+    ?.spec.Name
+  const delay = canary === undefined ? 'has not finished' : `waits for the canaries of ${canary}`
+  const Advice =
+    canary === undefined
+      ? `to see its progress: skein bundle status ${spec.Name}`
+      : `run skein service promote ${canary}, or skein service rollback ${canary}`
+  const Reason = `the update to version ${update.version} ${delay}, so the channel is not checked`
+  return { Kind: 'channel-behind', State: 'updating', Reason, Advice, Since }
+}
+
 export function channelProblems(store: StoreView, nowMs: number): Problem[] {
   return store.list('channels').flatMap((channel) => {
     const {
@@ -35,7 +58,9 @@ export function channelProblems(store: StoreView, nowMs: number): Problem[] {
     }
     const problems: Problem[] = []
     const setback = setbackOf(store, channel)
-    if (setback !== undefined) {
+    const overdue = overdueUpdate(store, channel, nowMs)
+    if (overdue !== undefined) problems.push({ ...subject, ...overdue })
+    else if (setback !== undefined) {
       problems.push({
         ...subject,
         Kind: 'channel-behind',

@@ -5,6 +5,7 @@
  */
 import { isDeepStrictEqual } from 'node:util'
 import { deflateRawSync, inflateRawSync } from 'node:zlib'
+import type { ObjectChangeJson } from '../../../api/dry-run/prediction-json.ts'
 import type { ServiceJson } from '../../../api/services/service-json.ts'
 import { defined } from '../../../base/assert.ts'
 import { delay } from '../../../base/clock.ts'
@@ -15,6 +16,7 @@ import {
   withCurrentVersions,
 } from '../../../control/commands/file-rotation.ts'
 import {
+  nounOf,
   rewriteFile,
   type FileTable,
   type StoredFile,
@@ -23,7 +25,7 @@ import { SECRET_AND_CONFIG_KINDS, fetchStackObjects, stackFilters } from '../../
 import { portsOf, withoutPorts } from '../../../stack/port-moves.ts'
 import { STACK_LABEL, type Labels, type ServiceSpec } from '../../../store/specs/spec.ts'
 import { bundleId, type AppliedBundle } from '../../../store/tables/bundles.ts'
-import { sealedContent, unsealed } from '../../../store/tables/secrets.ts'
+import { sealedContent, unsealed, type SealedContent } from '../../../store/tables/secrets.ts'
 import type { Action, Draft } from '../../../store/transactions/transaction.ts'
 import type { StoreView } from '../../../store/view.ts'
 import { awaitServices } from './convergence.ts'
@@ -48,18 +50,37 @@ interface SavedFile {
 interface SavedStack {
   readonly record: Draft<AppliedBundle> | undefined
   readonly specs: readonly ServiceSpec[]
+  /** The names of the services whose saved spec had not been promoted. */
+  readonly unpromoted: readonly string[]
+  /** What the update does, as in `create network shop_default`. The rest is the operator's work. */
+  readonly changes: readonly string[]
   readonly networkIds: readonly string[]
   /** Those of the whole swarm, because a deployment can adopt one. */
   readonly files: Readonly<Record<FileTable, readonly SavedFile[]>>
 }
 
-export async function saveRollbackPoint({
-  api,
-  store,
-  name,
-  id,
-  applied,
-}: Session): Promise<Action> {
+/**
+ * Resolves to a function that derives the actions. An interrupted update keeps its saved state,
+ * even if it continues with another bundle.
+ */
+export async function saveRollbackPoint(
+  session: Session,
+  predicted: readonly ObjectChangeJson[],
+): Promise<() => Action[]> {
+  const { store, id } = session
+  const earlier = store.get('rollbackPoints', id)
+  const saved = earlier === undefined ? await currentStack(session) : savedStack(earlier)
+  const added = predicted.map(({ Action, Kind, Name }) => `${Action} ${Kind} ${Name}`)
+  const changes = [...new Set([...saved.changes, ...added])]
+  const object = { id, ...unsealed(deflateRawSync(JSON.stringify({ ...saved, changes }))) }
+  return () => {
+    const version = store.get('rollbackPoints', id)?.meta.version
+    if (version === undefined) return [{ type: 'create', table: 'rollbackPoints', object }]
+    return [{ type: 'update', table: 'rollbackPoints', object, version }]
+  }
+}
+
+async function currentStack({ api, store, name, applied }: Session): Promise<SavedStack> {
   const { services, networks } = await fetchStackObjects(api, name)
   const filesOf = (table: FileTable): SavedFile[] =>
     store.list(table).map((file) => ({
@@ -68,15 +89,18 @@ export async function saveRollbackPoint({
       labels: file.spec.Labels ?? {},
       deployed: file.rotation?.deployed ?? versionOf(file),
     }))
-  const files = { secrets: filesOf('secrets'), configs: filesOf('configs') }
-  const saved: SavedStack = {
+  return {
     record: applied && withoutMeta(applied),
     networkIds: networks.map(({ Id }) => Id),
     specs: services.map(({ Spec }) => Spec),
-    files,
+    unpromoted: services.filter(({ SkeinCanary }) => SkeinCanary).map(({ Spec }) => Spec.Name),
+    changes: [],
+    files: { secrets: filesOf('secrets'), configs: filesOf('configs') },
   }
-  const object = { id, ...unsealed(deflateRawSync(JSON.stringify(saved))) }
-  return { type: 'create', table: 'rollbackPoints', object }
+}
+
+function savedStack(point: SealedContent): SavedStack {
+  return JSON.parse(inflateRawSync(sealedContent(point)).toString()) as SavedStack
 }
 
 function withoutMeta({ meta: _meta, ...record }: AppliedBundle): Draft<AppliedBundle> {
@@ -97,12 +121,12 @@ class Rollback {
   constructor(session: Session) {
     const point = defined(session.store.get('rollbackPoints', session.id), 'the rollback point')
     this.#session = session
-    this.#saved = JSON.parse(inflateRawSync(sealedContent(point)).toString()) as SavedStack
+    this.#saved = savedStack(point)
   }
 
   async run(digest: string): Promise<readonly string[]> {
     const session = this.#session
-    const { record } = this.#saved
+    const { record, specs, unpromoted } = this.#saved
     if (![digest, record?.digest].includes(session.applied?.digest))
       return ['another bundle has been applied by hand']
     // The policy accepts the images of the recorded bundle.
@@ -114,10 +138,15 @@ class Rollback {
       }
     }
     await this.#restoreServices()
-    const ids = (await this.#services()).map(({ ID }) => ID)
+    const names = new Set(specs.map(({ Name }) => Name)).difference(new Set(unpromoted))
+    const ids = (await this.#services()).flatMap(({ ID, Spec }) => (names.has(Spec.Name) ? ID : []))
     const failure = await awaitServices(session, ids, { isRollback: true })
     await this.#removeAddedObjects()
-    return [...(failure === undefined ? [] : [failure]), ...this.#faults.values()]
+    return [...(failure === undefined ? [] : [failure.reason]), ...this.#faults.values()]
+  }
+
+  #wasPredicted(action: ObjectChangeJson['Action'], kind: string, name: string): boolean {
+    return this.#saved.changes.includes(`${action} ${kind} ${name}`)
   }
 
   #services(): Promise<ServiceJson[]> {
@@ -129,7 +158,8 @@ class Rollback {
     const { store, components } = this.#session
     let pending = this.#saved.specs.map((spec) => withCurrentVersions(store, spec))
     for (const { ID, Spec } of await this.#services()) {
-      if (!pending.some(({ Name }) => Name === Spec.Name)) await this.#remove(`/services/${ID}`)
+      if (pending.some(({ Name }) => Name === Spec.Name)) continue
+      if (this.#wasPredicted('create', 'service', Spec.Name)) await this.#remove(`/services/${ID}`)
     }
     for (let round = 1; pending.length > 0 && round <= ROUNDS_MAX; round++) {
       if (round > 1) await delay(components.clock, ROUND_DELAY_MS, components.signal)
@@ -140,17 +170,25 @@ class Rollback {
     }
   }
 
-  async #restoreService(spec: ServiceSpec): Promise<unknown> {
+  async #restoreService(spec: ServiceSpec): Promise<void> {
     const { api } = this.#session
     const current = (await this.#services()).find(({ Spec }) => Spec.Name === spec.Name)
-    if (current === undefined) return await api.createService(spec, {}, AS_SAVED)
+    if (current === undefined) {
+      if (this.#wasPredicted('remove', 'service', spec.Name))
+        await api.createService(spec, {}, AS_SAVED)
+      return
+    }
     const isStuck = current.UpdateStatus?.State.endsWith('paused') === true
-    if (isDeepStrictEqual(current.Spec, spec) && !isStuck) return undefined
-    // A real rollback follows `rollback_config`, and does not wait for canaries.
-    const query = isDeepStrictEqual(current.PreviousSpec, spec)
-      ? { rollback: 'previous' }
-      : AS_SAVED
-    return await api.updateService(current, spec, {}, query)
+    if (isStuck || !isDeepStrictEqual(current.Spec, spec)) {
+      // A real rollback follows `rollback_config`.
+      const isPrevious = isDeepStrictEqual(current.PreviousSpec, spec)
+      await api.updateService(current, spec, {}, isPrevious ? { rollback: 'previous' } : AS_SAVED)
+    }
+    // An ordinary update begins with canaries, which would leave the failed version on other nodes.
+    const { ID: id, SkeinCanary: canary } = await api.service(current.ID)
+    if (canary === undefined || this.#saved.unpromoted.includes(spec.Name)) return
+    const promotion = { parameters: { id }, query: { force: '1' } }
+    await api.client.request('POST /skein/services/{id}/promote', promotion)
   }
 
   async #releasePorts(spec: ServiceSpec): Promise<void> {
@@ -167,14 +205,19 @@ class Rollback {
     const { api, store, name } = this.#session
     for (const table of SECRET_AND_CONFIG_KINDS) {
       const saved = this.#saved.files[table]
+      const isDeployed = ({ spec, rotation }: StoredFile): boolean =>
+        (['create', 'update'] as const).some((action) =>
+          this.#wasPredicted(action, nounOf(table), rotation?.name ?? spec.Name),
+        )
       const added = store
         .list(table)
-        .filter((file) => isInStack(file, name))
+        .filter((file) => isInStack(file, name) && isDeployed(file))
         .filter(({ id, spec }) => !saved.some((file) => file.id === id || file.name === spec.Name))
       for (const { id } of added) await this.#remove(`/${table}/${id}`)
     }
-    for (const { Id } of await api.networks(filterQuery(stackFilters(name)))) {
-      if (!this.#saved.networkIds.includes(Id)) await this.#remove(`/networks/${Id}`)
+    for (const { Id, Name } of await api.networks(filterQuery(stackFilters(name)))) {
+      if (this.#saved.networkIds.includes(Id)) continue
+      if (this.#wasPredicted('create', 'network', Name)) await this.#remove(`/networks/${Id}`)
     }
   }
 

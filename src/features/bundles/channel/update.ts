@@ -8,6 +8,7 @@ import { at } from '../../../base/assert.ts'
 import { CommandError } from '../../../base/command-error.ts'
 import { errorText } from '../../../base/errors.ts'
 import { EXIT_AWAITING_PROMOTION } from '../../../stack/progress/canary-progress.ts'
+import { ProgressTimeoutError } from '../../../stack/progress/progress-timeout.ts'
 import type { Service } from '../../../store/tables/services.ts'
 import { STACK_LABEL } from '../../../store/specs/spec.ts'
 import type {
@@ -20,7 +21,7 @@ import { shouldRun } from '../../../control/task-state.ts'
 import type { Action } from '../../../store/transactions/transaction.ts'
 import { deployBundle, importBundle, needsDeployment } from '../application.ts'
 import type { BundlePlan } from '../plan.ts'
-import { awaitServices } from './convergence.ts'
+import { awaitServices, type Failure } from './convergence.ts'
 import { rollBack, saveRollbackPoint } from './rollback.ts'
 import type { Session } from './session.ts'
 import { Setback, isOperational, isRejection } from './setback.ts'
@@ -28,14 +29,13 @@ import { Setback, isOperational, isRejection } from './setback.ts'
 /** The number of failed bundles that are remembered. */
 const FAILED_MAX = 32
 
+/** Tasks have no error codes, and a job can report a full disk only in its output. */
 const FULL_DISK = /no space left on device|ENOSPC|disk is full/i
-const TIMEOUT = /^(?:timed out|no progress)/i
 
 /** The end of a deployment's error quotes a task's output, and has advice for the CLI. */
 const DETAILS =
   /\n(?:Output of|The output|Last log|The task logged|Its logs|It continues|The deployment)[^]*/
 
-/** An interrupted update keeps its rollback point, even if it continues with another bundle. */
 export async function startUpdate(
   session: Session,
   plan: BundlePlan,
@@ -57,10 +57,9 @@ export async function startUpdate(
     revision,
     hasRelease: plan.release !== undefined,
   }
-  const point = status.update === undefined ? [await saveRollbackPoint(session)] : []
   await session.setStatus(
     () => ({ update: { ...attempt, phase: 'deploying' }, unreachable: undefined }),
-    () => point,
+    await saveRollbackPoint(session, plan.prediction.Objects),
   )
   const update = { ...attempt, ...(await deploy(session, plan)) }
   await session.setStatus(() => ({ update }))
@@ -81,9 +80,10 @@ async function deploy(session: Session, plan: BundlePlan): Promise<UpdatePhase> 
     )
     const needsPromotion =
       error instanceof CommandError && error.exitCode === EXIT_AWAITING_PROMOTION
-    if (needsPromotion || (isBlocked && TIMEOUT.test(text)))
+    const isTimeout = error instanceof ProgressTimeoutError
+    if (needsPromotion || (isBlocked && isTimeout))
       return { phase: 'converging', serviceIds: canaries.map(({ id }) => id), isPartial: true }
-    const isTemporary = !isRejection(error) || isSiteToBlame(session, text)
+    const isTemporary = !isRejection(error) || isSiteToBlame(session, { reason: text, isTimeout })
     return {
       phase: 'reverting',
       isTemporary,
@@ -127,18 +127,17 @@ async function converge(
   update: Extract<ChannelUpdate, { phase: 'converging' }>,
 ): Promise<void> {
   const { version, digest, revision, hasRelease, serviceIds } = update
-  const reason = await awaitServices(session, serviceIds, { isRollback: false }).catch(removal)
+  const failure = await awaitServices(session, serviceIds, { isRollback: false }).catch(removal)
   const isRemoved = serviceIds.some((id) => session.store.get('services', id) === undefined)
   if (isRemoved || session.applied?.digest !== digest) {
     // A rollback would undo what the operator has done.
     const message = `version ${version} was given up, because the stack was changed by hand`
     return await end(session, update, { outcome: 'failed', message })
   }
-  if (reason !== undefined)
-    return await beginRollback(session, update, {
-      reason,
-      isTemporary: isSiteToBlame(session, reason),
-    })
+  if (failure !== undefined) {
+    const isTemporary = isSiteToBlame(session, failure)
+    return await beginRollback(session, update, { reason: failure.reason, isTemporary })
+  }
   if (update.isPartial) {
     const rest = { version, digest, revision, hasRelease, phase: 'deploying' } as const
     return await session.setStatus(() => ({ update: rest }))
@@ -149,8 +148,8 @@ async function converge(
   await end(session, update, { outcome: 'applied', message }, { revision, pendingRelease })
 }
 
-function removal(error: unknown): string {
-  if (error instanceof CommandError) return error.message
+function removal(error: unknown): Failure {
+  if (error instanceof CommandError) return { reason: error.message, isTimeout: false }
   throw error
 }
 
@@ -194,9 +193,9 @@ async function end(
 }
 
 /** Whether a disk is full, or the stack's tasks are waiting while a node is down. */
-function isSiteToBlame(session: Session, reason: string): boolean {
+function isSiteToBlame(session: Session, { reason, isTimeout }: Failure): boolean {
   if (FULL_DISK.test(reason)) return true
-  if (!TIMEOUT.test(reason)) return false
+  if (!isTimeout) return false
   const { store } = session
   const down = store.list('nodes').filter(({ status }) => status.state !== 'ready')
   return servicesOf(session)

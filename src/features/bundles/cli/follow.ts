@@ -15,7 +15,7 @@ const FLAGS: readonly Flag[] = [
   {
     name: 'alert-after',
     kind: 'duration',
-    help: 'Report a channel that is unreachable for this long (0 for never) (default 24h)',
+    help: 'Report an outage or an update that lasts this long (0 for never) (default 24h)',
   },
   {
     name: 'ca-file',
