@@ -1,11 +1,14 @@
 /** Delivers releases of Skein in bundles, to a node that runs a real executable. */
 import { statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import test from 'ava'
+import ava from 'ava'
+import { until } from '../../scripts/daemon-process.ts'
 import { launchedProgram } from '../harness/launched-program.ts'
 import { Operator } from '../harness/rollouts.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 import { testBuild } from '../harness/test-builds.ts'
+
+const test = ava.serial
 
 test('a bundle upgrades the site, with only the chunks that differ from its release', async (t) => {
   const [current, next] = [await testBuild('current'), await testBuild('relabelled')]
@@ -35,4 +38,26 @@ test('a bundle upgrades the site, with only the chunks that differ from its rele
   t.log(await operator.expect(0, `bundle apply ${second}`))
   t.deepEqual(await operator.versions(), { n1: next.version })
   t.regex(await operator.expect(0, `bundle apply ${second}`), /No changes.*Skipping/s)
+})
+
+test('a channel rolls out the release in its bundle', async (t) => {
+  const [current, next] = [await testBuild('current'), await testBuild('relabelled')]
+  await using swarm = new TestSwarm(1, 195, [{ program: launchedProgram(current.path) }])
+  await swarm.start()
+  await swarm.form(1)
+  await swarm.loadImage()
+  const operator = new Operator(swarm)
+  const path = (name: string): string => join(swarm.directory, name)
+  const [stack, bundle, channel] = [path('stack.yml'), path('shop.skein'), path('stable')]
+  writeFileSync(stack, `services: { web: { image: "${IMAGE}", deploy: { replicas: 0 } } }`)
+  await operator.expect(0, 'trust init')
+  await operator.expect(0, `bundle create -c ${stack} -o ${bundle} --release ${next.path}`)
+  await operator.expect(0, `bundle publish ${channel} ${bundle}`)
+  t.regex(await operator.expect(0, `bundle follow ${channel}`), /the upgrade to .* has started/)
+  await until(
+    'the upgrade',
+    async () => (await operator.versions())['n1'] === next.version || undefined,
+    120_000,
+  )
+  t.regex(await operator.expect(0, 'bundle check shop'), /is up to date/)
 })

@@ -256,3 +256,45 @@ test('the leader reads a drive that only another manager has', async (t) => {
   await office.publish('@drive/shop @1.skein')
   t.regex(await office.succeed(leader, 'bundle check shop'), /was applied/)
 })
+
+test('a Compose project keeps its data and gets its files back in a rollback', async (t) => {
+  await using swarm = new TestSwarm(2, 182)
+  const [site, builder] = [swarm.node(0), swarm.node(1)]
+  const office = new Office(swarm.directory, builder)
+  await Promise.all([swarm.start(), office.createKeys()])
+  await office.succeed(site, 'swarm init')
+  await office.buildImage(randomBytes(100_000))
+  mkdirSync(office.path('data'))
+  office.write('data/rows', 'seed\n')
+  const publish = async (version: number, { status = 0, database = 'db' } = {}) => {
+    office.write('page.txt', `page ${version}\n`)
+    const common = `image: 'web:latest', stop_grace_period: 0s, restart: always, healthcheck: { test: [CMD, 'true'], interval: 1s }`
+    const stack = `
+services:
+  ${database}: { ${common}, command: [sleep, '1000'], volumes: ['./data:/data', './page.txt:/page:ro'] }
+  web: { ${common}, command: [sleep, '1000'], volumes: ['./page.txt:/page:ro'], secrets: [token] }
+  migrate:
+    { image: 'web:latest', command: [sh, -c, 'exit ${status}', v${version}], depends_on: [${database}, web] }
+secrets:
+  token: { environment: TOKEN }
+`
+    await office.create(String(version), stack, { options: '--compose' })
+    await office.publish(`@stable @${version}.skein`)
+  }
+  const read = (path: string) => skeinOk(site, 'exec', 'shop_db.1', 'cat', path)
+  await publish(1)
+  await office.succeed(site, 'bundle follow @stable --root @root.json --prune -e TOKEN=north-token')
+  await skeinOk(site, 'exec', 'shop_db.1', 'sh', '-c', 'echo sale >> /data/rows')
+  const before = await stackState(site)
+
+  await publish(2, { status: 1, database: 'renamed' })
+  t.regex(await office.fail(site, 'bundle check shop'), /failed and was rolled back/)
+  t.deepEqual(await stackState(site), before)
+  t.regex(await read('/data/rows'), /seed\nsale/)
+  t.regex(await read('/page'), /page 1/)
+
+  await publish(3)
+  t.regex(await office.succeed(site, 'bundle check shop'), /was applied/)
+  t.regex(await read('/data/rows'), /seed\nsale/)
+  t.regex(await read('/page'), /page 3/)
+})
