@@ -1,7 +1,7 @@
 /** Delivers releases of Skein in bundles, to a node that runs a real executable. */
 import { statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import ava from 'ava'
+import ava, { type ExecutionContext } from 'ava'
 import { until } from '../../scripts/daemon-process.ts'
 import { launchedProgram } from '../harness/launched-program.ts'
 import { Operator } from '../harness/rollouts.ts'
@@ -10,14 +10,20 @@ import { testBuild } from '../harness/test-builds.ts'
 
 const test = ava.serial
 
-test('a bundle upgrades the site, with only the chunks that differ from its release', async (t) => {
+async function startSite(t: ExecutionContext) {
   const [current, next] = [await testBuild('current'), await testBuild('relabelled')]
-  await using swarm = new TestSwarm(1, 195, [{ program: launchedProgram(current.path) }])
+  const swarm = new TestSwarm(1, 195, [{ program: launchedProgram(current.path) }])
+  t.teardown(() => swarm[Symbol.asyncDispose]())
   await swarm.start()
   await swarm.form(1)
   await swarm.loadImage()
   const operator = new Operator(swarm)
   const path = (name: string): string => join(swarm.directory, name)
+  return { current, next, operator, path }
+}
+
+test('a bundle upgrades the site, with only the chunks that differ from its release', async (t) => {
+  const { current, next, operator, path } = await startSite(t)
   writeFileSync(
     path('stack.yml'),
     `services: { web: { image: "${IMAGE}", deploy: { replicas: 0 } } }`,
@@ -41,13 +47,7 @@ test('a bundle upgrades the site, with only the chunks that differ from its rele
 })
 
 test('a channel rolls out the release in its bundle', async (t) => {
-  const [current, next] = [await testBuild('current'), await testBuild('relabelled')]
-  await using swarm = new TestSwarm(1, 195, [{ program: launchedProgram(current.path) }])
-  await swarm.start()
-  await swarm.form(1)
-  await swarm.loadImage()
-  const operator = new Operator(swarm)
-  const path = (name: string): string => join(swarm.directory, name)
+  const { next, operator, path } = await startSite(t)
   const [stack, bundle, channel] = [path('stack.yml'), path('shop.skein'), path('stable')]
   writeFileSync(stack, `services: { web: { image: "${IMAGE}", deploy: { replicas: 0 } } }`)
   await operator.expect(0, 'trust init')
