@@ -64,6 +64,13 @@ export class ServiceFixture {
       status: running([{ targetPort: 80, hostPort: peer.port }]),
     })
   }
+
+  setSite(id: string, site: string | undefined): void {
+    const { meta, ...node } = this.store.get('nodes', id) ?? fail(id)
+    const Labels = site === undefined ? {} : { 'skein.site': site }
+    const object = { ...node, spec: { ...node.spec, Labels } }
+    this.write({ type: 'update', table: 'nodes', object, version: meta.version })
+  }
 }
 
 /** Throws for a value that the test expected to exist. */

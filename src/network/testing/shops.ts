@@ -75,13 +75,6 @@ export class Shops extends ServiceFixture {
     this.write({ type: 'update', table: 'services', object, version: meta.version })
   }
 
-  setSite(id: string, site: string | undefined): void {
-    const { meta, ...node } = defined(this.store.get('nodes', id), id)
-    const Labels = site === undefined ? {} : { 'skein.site': site }
-    const object = { ...node, spec: { ...node.spec, Labels } }
-    this.write({ type: 'update', table: 'nodes', object, version: meta.version })
-  }
-
   setLink(id: string, state: LinkState): void {
     this.#links.set(id, state)
     this.#servers.onLinksChanged()

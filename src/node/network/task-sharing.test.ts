@@ -233,6 +233,31 @@ test('a standby gets traffic only once it runs, and its partner none once it yie
   for (const node of site.nodes) t.deepEqual(await node.servingAfter(100), ['spare', 't1'])
 })
 
+test('a standby that takes over without a leader serves only its site', async (t) => {
+  const site = new Site(4)
+  const [a, b] = site.pair
+  const parked = { standby: STANDBY, status: { ...running(), state: 'ready' } } as const
+  site.commit((replica) => {
+    const { meta, ...service } = at(replica.store.list('services'), 0)
+    const object = { ...service, spec: { ...service.spec, Labels: { 'skein.locality': 'site' } } }
+    replica.write({ type: 'update', table: 'services', object, version: meta.version })
+    for (const id of ['n0', 'n1', 'n2']) replica.setSite(id, 'north')
+    replica.update('t0', { site: 'north' })
+    replica.update('t1', { status: ended() })
+    replica.task('spare', { nodeId: b.id, address: '10.0.1.3', site: 'north', ...parked })
+  })
+  b.observe('t1', {})
+  b.observe('spare', {})
+  site.loseLeader()
+  const [neighbour, stranger] = [at(site.nodes, 2), at(site.nodes, 3)]
+  t.deepEqual(await neighbour.servingAfter(2_000), ['t0'])
+  site.setLink(a.id, { reachable: false })
+  b.observe('spare', { status: { ...running(), pair: { id: 'pair', turn: 1, isReady: false } } })
+  t.deepEqual(await b.servingAfter(100), ['spare'])
+  t.true((await neighbour.servingAfter(0)).includes('spare'))
+  t.deepEqual(await stranger.servingAfter(0), [])
+})
+
 test('a standby’s stored state counts only after a takeover, but its report always does', async (t) => {
   const site = new Site()
   const [a, b] = site.pair
