@@ -50,6 +50,7 @@ export class WireguardFixture {
       clock: systemClock,
       log: silentLogger,
       links: { linkTo: () => 'direct', meteredMs: () => 0, onChange: () => () => {} },
+      defersLink: () => false,
       openEcho: (address, onAnswer) => openEchoSocket(this.#native, { address, netns }, onAnswer),
       exchangeKeys: (to, key) =>
         Promise.resolve(this.#paths.get(to)?.handleKeyExchange(id, key) ?? ''),

@@ -21,6 +21,12 @@ import { OPEN_CHECK_MS, TunnelProber, type TunnelReachability } from './tunnel-p
 const BATCH_SIZE = 4
 const BATCH_MS = 4_000
 
+/**
+ * A node with more unconfirmed peers than this is probably behind NAT. A link to each would need a
+ * relay, and the relays cannot carry one for every pair of nodes.
+ */
+export const UNCONFIRMED_PEERS_MAX = 16
+
 /** On a metered link, a tunnel is probed at most once in this many keepalive intervals. */
 const METERED_PROBE_INTERVALS = 8
 
@@ -43,6 +49,8 @@ export interface PathComponents {
   readonly clock: Pick<Clock, 'after' | 'monotonicMs'>
   readonly log: Logger
   readonly links: PathLinks
+  /** Whether the mesh can carry the packets to a node if its tunnel is blocked. */
+  readonly hasFallback: (nodeId: string) => boolean
   /** Opens an echo socket that sends from `address`. @throws NetlinkError */
   readonly openEcho: (address: string, onReply: (reply: EchoReply) => void) => Promise<EchoSocket>
 }
@@ -86,6 +94,8 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
   readonly #silenceListeners = new Set<() => void>()
   readonly #components: PathComponents
   readonly #peers = new Map<string, Peer>()
+  /** The peers that have neither answered a probe nor sent packets over the mesh. */
+  readonly #unconfirmed = new Set<string>()
   readonly #listeners = new Set<() => void>()
   readonly #unsubscribe: () => void
   readonly #linkChecks: LinkChecks
@@ -132,9 +142,16 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
     }
   }
 
+  /** Whether a link to the node should be opened only once there are packets for it. */
+  defersLink(nodeId: string): boolean {
+    if (this.#unconfirmed.size <= UNCONFIRMED_PEERS_MAX) return false
+    return this.#unconfirmed.has(nodeId) && this.#components.hasFallback(nodeId)
+  }
+
   /** Records that a node is sending packets over the mesh, so this node must accept them. */
   onMeshPackets(nodeId: string): void {
     this.#peers.get(nodeId)?.prober.assumeBlocked()
+    this.#confirm(nodeId)
     if (this.#usesMeshCarrier) return
     this.#usesMeshCarrier = true
     this.#notify()
@@ -177,6 +194,12 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
     for (const listener of this.#silenceListeners) listener()
   }
 
+  #confirm(nodeId: string): void {
+    const wasDeferring = this.#unconfirmed.size > UNCONFIRMED_PEERS_MAX
+    if (!this.#unconfirmed.delete(nodeId) || !wasDeferring) return
+    for (const listener of this.#silenceListeners) listener()
+  }
+
   /** Starts probing each tunnel whose path has changed. */
   #probeChangedPaths(): void {
     if (this.#dataPlane === undefined) return
@@ -206,6 +229,7 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
     peer.fallbackTimer?.cancel()
     this.#linkChecks.cancel(nodeId)
     this.#peers.delete(nodeId)
+    this.#unconfirmed.delete(nodeId)
   }
 
   #addPeer(nodeId: string, tunnelAddress: string): Peer {
@@ -223,6 +247,7 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
     })
     const peer: Peer = { prober, isNew: true, isSilent: false, tunnelAddress, pathKey: '' }
     this.#peers.set(nodeId, peer)
+    this.#unconfirmed.add(nodeId)
     return peer
   }
 
@@ -231,7 +256,7 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
    */
   #onDoubt(nodeId: string): void {
     const { clock, links } = this.#components
-    this.#linkChecks.request(nodeId)
+    if (!this.defersLink(nodeId)) this.#linkChecks.request(nodeId)
     if (clock.monotonicMs() - this.#checkedAllMs < OPEN_CHECK_MS) return
     this.#checkedAllMs = clock.monotonicMs()
     for (const [id, { prober, pathKey }] of this.#peers) {
@@ -278,6 +303,7 @@ export class OverlayPaths implements PeerLinks, PeerRelays {
       this.#linkChecks.cancel(nodeId)
       peer.isNew = false
       peer.prober.onReply(bytes)
+      this.#confirm(nodeId)
     }
   }
 

@@ -5,8 +5,10 @@ import { silentLogger } from '../../base/log.ts'
 import { ManualClock } from '../../control/testing/manual-clock.ts'
 import type { DataPlanePeer } from '../plane/desired-peers.ts'
 import type { LinkState } from '../servers/usable-links.ts'
+import type { Tunnels } from '../wireguard/kernel-tunnels.ts'
+import { WireguardPaths } from '../wireguard/wireguard-paths.ts'
 import type { EchoReply } from './echo-socket.ts'
-import { FALLBACK_SETUP_MS, OverlayPaths } from './overlay-paths.ts'
+import { FALLBACK_SETUP_MS, OverlayPaths, UNCONFIRMED_PEERS_MAX } from './overlay-paths.ts'
 import {
   BLOCKED_CHECK_MS,
   BLOCKED_CHECK_MS_MAX,
@@ -27,6 +29,12 @@ const PEER: DataPlanePeer = {
   mark: 2,
 }
 
+function manyPeers(length: number): DataPlanePeer[] {
+  return Array.from({ length }, (_, index) => {
+    return { ...PEER, nodeId: `peer ${index}`, tunnelAddress: `10.33.${index}.0` }
+  })
+}
+
 /** A node, its link to a peer, and a simulated network that only passes some packet sizes. */
 class Fixture {
   readonly clock = new ManualClock()
@@ -37,6 +45,7 @@ class Fixture {
   link: LinkState = 'direct'
   changes = 0
   meteredMs = 0
+  hasFallback = false
   readonly checkedLinks: string[] = []
   #linkListener: () => void = () => {}
 
@@ -61,7 +70,8 @@ class Fixture {
         return () => {}
       },
     }
-    this.paths = new OverlayPaths({ clock, log: silentLogger, links, openEcho })
+    const hasFallback = () => this.hasFallback
+    this.paths = new OverlayPaths({ clock, log: silentLogger, links, hasFallback, openEcho })
     this.paths.onChange(() => (this.changes += 1))
     // On a link change, apply the data plane again so that the paths are re-evaluated.
     links.onChange(() => this.paths.follow(this.plane(), MTU))
@@ -216,9 +226,7 @@ test('a peer that comes up after the last large probe is not taken for one that 
 
 test('a node whose peers are slow to reply at first opens links to only a few', async (t) => {
   const fixture = new Fixture()
-  const peers = Array.from({ length: 100 }, (_, index) => {
-    return { ...PEER, nodeId: `peer ${index}`, tunnelAddress: `10.33.${index}.0` }
-  })
+  const peers = manyPeers(100)
   fixture.passes = () => false
   fixture.paths.follow({ ...fixture.plane(), peers }, MTU)
   await fixture.clock.advance(5_000)
@@ -229,9 +237,7 @@ test('a node whose peers are slow to reply at first opens links to only a few', 
 
 test('a node with many peers checks tunnels at a constant rate, and all if one fails', async (t) => {
   const fixture = new Fixture()
-  const peers = Array.from({ length: 100 }, (_, index) => {
-    return { ...PEER, nodeId: `peer ${index}`, tunnelAddress: `10.33.${index}.0` }
-  })
+  const peers = manyPeers(100)
   fixture.paths.follow({ ...fixture.plane(), peers }, MTU)
   await fixture.clock.advance(11_000)
   fixture.probes.length = 0
@@ -245,4 +251,48 @@ test('a node with many peers checks tunnels at a constant rate, and all if one f
     fixture.checkedLinks.toSorted(),
     site.map(({ nodeId }) => nodeId),
   )
+})
+
+test('a node behind NAT opens no links to many other sites, unless it depends on relays', async (t) => {
+  const linksOpened = async (count: number, hasFallback: boolean) => {
+    const fixture = Object.assign(new Fixture(), { hasFallback, passes: () => false })
+    fixture.paths.follow({ ...fixture.plane(), peers: manyPeers(count) }, MTU)
+    await fixture.clock.advance(30_000)
+    t.is(fixture.paths.reachabilityOf('peer 0'), 'none')
+    return fixture.checkedLinks.length
+  }
+  const many = UNCONFIRMED_PEERS_MAX + 1
+  t.is(await linksOpened(many, true), 0)
+  t.is(await linksOpened(many, false), many)
+  t.is(await linksOpened(UNCONFIRMED_PEERS_MAX, true), UNCONFIRMED_PEERS_MAX)
+})
+
+test('a node behind NAT exchanges keys and checks links only with peers that it has heard from', async (t) => {
+  const fixture = Object.assign(new Fixture(), { hasFallback: true })
+  const { clock, paths } = fixture
+  const exchanged: string[] = []
+  const wireguard = new WireguardPaths({
+    clock,
+    log: silentLogger,
+    links: { ...paths.tested, meteredMs: () => 0 },
+    defersLink: (id) => paths.defersLink(id),
+    openEcho: async () => ({ send: () => {}, close: () => {} }),
+    exchangeKeys: async (id) => {
+      exchanged.push(id)
+      return ''
+    },
+    changed: () => {},
+  })
+  const plane = { ...fixture.plane(), peers: manyPeers(30) }
+  const peers: Tunnels['peers'] = new Map([['peer 1', { key: 'earlier', isOpen: true }]])
+  fixture.passes = (_, address) => address === '10.33.2.0'
+  paths.follow(plane, MTU)
+  await wireguard.follow(plane, { key: 'own', mtu: MTU, peers })
+  await clock.advance(15_000)
+  t.deepEqual(exchanged, ['peer 1', 'peer 2'])
+  paths.onMeshPackets('peer 3')
+  t.deepEqual(exchanged, ['peer 1', 'peer 2', 'peer 3'])
+  fixture.passes = () => false
+  await clock.advance(90_000)
+  t.deepEqual(fixture.checkedLinks, ['peer 2'])
 })

@@ -32,8 +32,10 @@ export const KEYS_METHOD = meshMethod({
 
 const KEY_PATTERN = /^[A-Za-z0-9+/]{42}[AEIMQUYcgkosw048]=$/
 
-export interface WireguardComponents extends Omit<PathComponents, 'links'> {
+export interface WireguardComponents extends Omit<PathComponents, 'links' | 'hasFallback'> {
   readonly links: Pick<PathComponents['links'], 'linkTo' | 'meteredMs' | 'onChange'>
+  /** Whether a key exchange must wait, because it would open a link that nothing else needs. */
+  readonly defersLink: (nodeId: string) => boolean
   /** Calls {@link WireguardPaths.handleKeyExchange} on another node. @throws UNAVAILABLE, … */
   readonly exchangeKeys: (nodeId: string, key: string) => Promise<string>
   /** Called when {@link WireguardPaths.peers} changes. */
@@ -172,10 +174,13 @@ export class WireguardPaths {
   }
 
   #exchangeAll(): void {
+    const { links, defersLink } = this.#components
     for (const nodeId of this.#peers.keys()) {
       const key = this.#keyFor(nodeId)
-      if (this.#components.links.linkTo(nodeId) === 'none') this.#sentKeys.delete(nodeId)
-      else if (this.#sentKeys.get(nodeId) !== key) void this.#exchangeKeys(nodeId, key)
+      const isDeferred = defersLink(nodeId) && !this.isOpen(nodeId)
+      if (links.linkTo(nodeId) === 'none') this.#sentKeys.delete(nodeId)
+      else if (!isDeferred && this.#sentKeys.get(nodeId) !== key)
+        void this.#exchangeKeys(nodeId, key)
     }
   }
 

@@ -50,9 +50,23 @@ export async function openKernel(
     const balancer = await kernel.openBalancer(nodeId)
     if (plane === undefined || balancer === undefined) return undefined
     const openEcho = kernel.openEcho.bind(kernel)
-    const paths = new OverlayPaths({ clock, log, links, openEcho })
+    const hasFallback = (id: string): boolean =>
+      [nodeId, id].every((end) => store.get('nodes', end)?.description.encrypts === true)
+    const paths = new OverlayPaths({ clock, log, links, hasFallback, openEcho })
     const changed = (): void => reconciler.markDirty()
-    const wireguard = new WireguardPaths({ clock, log, links, openEcho, exchangeKeys, changed })
+    const wireguard = new WireguardPaths({
+      clock,
+      log,
+      links: {
+        linkTo: (id) => links.linkTo(id),
+        meteredMs: (id) => links.meteredMs(id),
+        onChange: (listener) => paths.tested.onChange(listener),
+      },
+      defersLink: (id) => paths.defersLink(id),
+      openEcho,
+      exchangeKeys,
+      changed,
+    })
     const policy = new NetworkPolicy({ store, clock, log, ownTasks, plane, onPass }, { nodeId })
     const reconciler = new DataPlaneReconciler(
       {
