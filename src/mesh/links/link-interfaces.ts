@@ -58,7 +58,7 @@ export const DEFAULT_LINK_TIMERS: LinkTimers = {
 /** Dependencies of a link. */
 export interface LinkComponents extends BaseComponents {
   readonly handlers: RequestHandlers
-  readonly slots: Semaphore
+  readonly slots: Pick<Semaphore, 'take'>
   /** Connects to `address` and verifies that the remote peer is `peerId`. */
   dial(
     peerId: string,

@@ -76,6 +76,8 @@ export class LinkManager {
   readonly #dialSlots = new Semaphore(PARALLEL_DIALS_MAX)
   /** Links to managers do not queue behind the others, because elections depend on them. */
   readonly #managerDialSlots = new Semaphore(PARALLEL_DIALS_MAX)
+  /** Behind NAT, the dials of relayed links time out forever, and would starve all the others. */
+  readonly #relayedDialSlots = new Semaphore(PARALLEL_DIALS_MAX)
   readonly #tunnelSlots = new Semaphore(PARALLEL_DIALS_MAX)
   /** The links that exist, which on a worker are far fewer than the members. */
   readonly #links = new Set<Link>()
@@ -138,6 +140,7 @@ export class LinkManager {
     this.#tickTimer?.cancel()
     this.#dialSlots.close()
     this.#managerDialSlots.close()
+    this.#relayedDialSlots.close()
     this.#tunnelSlots.close()
     this.#tunnels.close()
     this.#topology.close()
@@ -145,6 +148,11 @@ export class LinkManager {
 
   #meteredMs({ isMetered = false }: Member): number {
     return isMetered || this.#isMetered ? meteredHeartbeatMs(this.peers.size) : 0
+  }
+
+  #dialSlotsFor({ member, link }: Peer): Semaphore {
+    if (member.role === 'manager') return this.#managerDialSlots
+    return link?.session?.via === undefined ? this.#dialSlots : this.#relayedDialSlots
   }
 
   #createLink(peer: Peer): Link {
@@ -158,7 +166,7 @@ export class LinkManager {
       random,
       log,
       handlers,
-      slots: peer.member.role === 'manager' ? this.#managerDialSlots : this.#dialSlots,
+      slots: { take: () => this.#dialSlotsFor(peer).take() },
       dial: (peerId, address, { signal, extend }) => host.dial(address, peerId, signal, extend),
       tunnel: async (nodeId) => (mayTunnel() ? this.#tunnels.open(nodeId) : undefined),
       tunnelSlots: this.#tunnelSlots,

@@ -492,3 +492,13 @@ test('workers behind one and two relays are reachable from all others', async (t
     [],
   )
 })
+
+test('redials of relayed links do not delay a new link within the site', async (t) => {
+  const swarm = await Swarm.formed(30)
+  swarm.block((a, b) => Math.min(a, b) === 4 && Math.max(a, b) > 6)
+  for (const other of swarm.all.slice(7)) await swarm.echo(4, other)
+  await swarm.simulation.runFor(20_000)
+  t.is(swarm.peer(4, 6)?.link, 'none')
+  t.is(await swarm.echo(4, 6), 'hello')
+  t.like(swarm.peer(4, 6), { link: 'up', via: undefined })
+})
