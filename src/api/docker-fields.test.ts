@@ -65,10 +65,10 @@ const FIELDS_BY_READER: Readonly<Record<string, readonly string[]>> = {
   'control/orchestrator/update-settings.ts': ['UpdateConfig', 'RollbackConfig'].map(
     (field) => `service.${field}`,
   ),
+  'control/scheduler/platforms.ts': [`${TASK}.Placement.Platforms`],
   'control/scheduler/filters.ts': [
     `${TASK}.Placement.MaxReplicas`,
     `${TASK}.Placement.Constraints`,
-    `${TASK}.Placement.Platforms`,
     `${TASK}.Resources.Reservations.NanoCPUs`,
     `${TASK}.Resources.Reservations.MemoryBytes`,
     'node.Availability',
