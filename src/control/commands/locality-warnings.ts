@@ -1,27 +1,45 @@
-/** Warns if `skein.locality` can have no effect, or would cut callers off from the service. */
+/** Warns if `skein.locality` is missing, can have no effect, or would cut callers off. */
 import { byName, nameList } from '../../base/wording.ts'
 import { LOCALITY_LABEL, localityOf } from '../../store/specs/locality.ts'
 import { SITE_LABEL, siteOf } from '../../store/specs/node-labels.ts'
 import { PER_SITE_LABEL, isPerSite } from '../../store/specs/site-replicas.ts'
 import type { ServiceSpec } from '../../store/specs/spec.ts'
 import type { StoreView } from '../../store/view.ts'
+import { isJob } from '../orchestrator/service-mode.ts'
 import { meetsConstraintExpressions } from '../scheduler/constraints.ts'
+import { persistentMounts } from '../volumes/task-volumes.ts'
 
 const NAMES_MAX = 5
 
 export function localityWarnings(store: StoreView, spec: ServiceSpec): readonly string[] {
   const locality = localityOf(spec.Labels)
+  if (locality !== 'site' && servesSiteData(store, spec)) {
+    return [
+      `service ${spec.Name} keeps separate data at each site, but a caller may reach another ` +
+        `site's replica; to prevent that, set the label ${LOCALITY_LABEL}=site`,
+    ]
+  }
   if (locality === undefined) return []
   const problem =
     uselessReason(store, spec) ?? (locality === 'site' ? uncoveredSites(store, spec) : undefined)
   return problem === undefined ? [] : [`label ${LOCALITY_LABEL}=${locality} ${problem}`]
 }
 
-function uselessReason(store: StoreView, spec: ServiceSpec): string | undefined {
+/** A job, such as a migration, has no callers. */
+function servesSiteData(store: StoreView, spec: ServiceSpec): boolean {
+  if (!isPerSite(store, spec) || isJob(spec) || !isReachable(spec)) return false
+  return persistentMounts(spec.TaskTemplate).some((mount) => mount.ReadOnly !== true)
+}
+
+function isReachable(spec: ServiceSpec): boolean {
   const networks = [...(spec.TaskTemplate.Networks ?? []), ...(spec.Networks ?? [])]
   const hasNames = networks.some(({ Target }) => Target !== 'host' && Target !== 'none')
   const isBalanced = (spec.EndpointSpec?.Ports ?? []).some((port) => port.PublishMode !== 'host')
-  if (!hasNames && !isBalanced) {
+  return hasNames || isBalanced
+}
+
+function uselessReason(store: StoreView, spec: ServiceSpec): string | undefined {
+  if (!isReachable(spec)) {
     return 'has no effect, because the service has no overlay network and no port in ingress mode'
   }
   if (store.list('nodes').some((node) => siteOf(node) !== '')) return undefined
