@@ -23,6 +23,14 @@ export function suggestionText(word: string, validWords: Iterable<string>, prefi
   return found === undefined ? '' : `\nDid you mean '${prefix}${found}'?`
 }
 
+/** Like {@link findClosest}, but ignores `skein.`, which would make unrelated labels look alike. */
+export function findClosestLabel(label: string, validLabels: Iterable<string>): string | undefined {
+  const prefix = 'skein.'
+  const suffix = (name: string): string => name.slice(prefix.length)
+  const found = findClosest(suffix(label), [...validLabels].map(suffix))
+  return found === undefined ? undefined : `${prefix}${found}`
+}
+
 /** Edit distance, counting insertions, deletions, substitutions and swaps of adjacent letters. */
 function editDistance(source: string, target: string): number {
   const rows: number[][] = [Array.from({ length: target.length + 1 }, (_, column) => column)]

@@ -47,7 +47,7 @@ test('a skein label is either applied, rejected or reported in a warning', async
   const bad = { ...DATABASE, Labels: { 'skein.volumes': 'yes' } }
   t.is(await create(bad), '400 service "s0": label skein.volumes "yes" is not one of "pin", "move"')
   const unknown = { ...DATABASE, Labels: { 'skein.volume': 'pin' } }
-  t.regex(await create(unknown), /^label skein\.volume is unknown .* skein\.volumes\b/)
+  t.regex(await create(unknown), /^label skein\.volume is unknown .*did you mean skein\.volumes\?/)
   const { Version } = (await call('GET', '/services/s1')).json() as { Version: { Index: number } }
   const update = await call('POST', `/services/s1/update?version=${Version.Index}`, {
     ...bad,

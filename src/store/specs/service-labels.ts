@@ -1,5 +1,5 @@
 /** The `skein.*` labels of services. One table drives their validation and their help. */
-import { findClosest } from '../../base/suggestions.ts'
+import { findClosestLabel } from '../../base/suggestions.ts'
 import { isSignal } from '../../formats/signals.ts'
 import { requiredFormat } from '../features.ts'
 import { FIRST_FORMAT } from '../format.ts'
@@ -329,7 +329,6 @@ export function formatForLabels(labels: Labels = {}, before: Labels = {}): numbe
 /** Warnings about `skein.*` labels that are unknown, or are set on the containers by mistake. */
 export function labelWarnings(spec: ServiceSpec): readonly string[] {
   const serviceLabels = spec.Labels ?? {}
-  const supported = [...SERVICE_LABELS.keys()].join(', ')
   const unknown = Object.keys(serviceLabels).filter((label) => {
     return label.startsWith('skein.') && !SERVICE_LABELS.has(label)
   })
@@ -341,7 +340,7 @@ export function labelWarnings(spec: ServiceSpec): readonly string[] {
     ...unknown.map((label) =>
       label === RELABEL_LABEL
         ? `label ${label} has no effect on the service; set it with --container-label`
-        : `label ${label} is unknown and has no effect; supported labels: ${supported}`,
+        : unknownWarning(label),
     ),
     ...relabelWarnings(spec.TaskTemplate.ContainerSpec),
     ...misplaced.map(
@@ -352,14 +351,18 @@ export function labelWarnings(spec: ServiceSpec): readonly string[] {
   ]
 }
 
+function unknownWarning(label: string): string {
+  const meant = findClosestLabel(label, SERVICE_LABELS.keys())
+  const hint = meant === undefined ? '' : ` (did you mean ${meant}?)`
+  const supported = [...SERVICE_LABELS.keys()].join(', ')
+  return `label ${label} is unknown and has no effect${hint}; supported labels: ${supported}`
+}
+
 function misspellingWarning(label: string): string | undefined {
-  const prefix = 'skein.'
-  if (!label.startsWith(prefix) || SERVICE_LABELS.has(label)) return undefined
-  // The shared prefix would make unrelated labels look alike.
-  const suffix = (name: string): string => name.slice(prefix.length)
-  const meant = findClosest(suffix(label), SERVICE_LABELS.keys().map(suffix))
+  if (!label.startsWith('skein.') || SERVICE_LABELS.has(label)) return undefined
+  const meant = findClosestLabel(label, SERVICE_LABELS.keys())
   if (meant === undefined) return undefined
-  return `container label ${label} has no effect; did you mean the service label skein.${meant}?`
+  return `container label ${label} has no effect; did you mean the service label ${meant}?`
 }
 
 /** Whether a service's tasks wait for the node that has their volumes. */

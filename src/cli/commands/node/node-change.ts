@@ -3,8 +3,10 @@ import type { NodeSpec } from '../../../store/specs/spec.ts'
 import { CommandError, type Command, type CommandContext } from '../../parser/command.ts'
 import { revokeNode, setNodeRole, updateNode } from '../../../client/node-changes.ts'
 import { SwarmApi } from '../../../client/swarm-api.ts'
+import { parsePairs } from '../../flags/service-parts.ts'
 import { runForEach } from '../run-for-each.ts'
 import { withDryRun } from '../../dry-run/command.ts'
+import { warnAboutNodeLabels } from './label-warnings.ts'
 import { QuorumWatch } from './quorum-warning.ts'
 
 export const promote: Command = {
@@ -54,15 +56,14 @@ export const update: Command = withDryRun({
     const [reference = ''] = args.positionals
     const changesRole = args.has('role') && !args.flag('dry-run')
     const quorum = changesRole ? await QuorumWatch.start(context) : undefined
+    const labels = parsePairs(args.list('label-add'))
     await updateNode(api, reference, {
-      addedLabels: args.list('label-add').map((text) => {
-        const [key = '', ...value] = text.split('=')
-        return [key, value.join('=')]
-      }),
+      addedLabels: Object.entries(labels),
       removedLabels: args.list('label-rm'),
       availability: parseChoice('availability', args.text('availability'), AVAILABILITIES),
       role: parseChoice('role', args.text('role'), ROLES),
     })
+    warnAboutNodeLabels(context, labels)
     context.console.write(`${reference}\n`)
     await quorum?.update()
     quorum?.report()

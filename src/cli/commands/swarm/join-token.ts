@@ -11,6 +11,7 @@ import type { Arguments } from '../../parser/arguments.ts'
 import { CommandError, FORMAT_FLAG, invalidFlag, usageError } from '../../parser/command.ts'
 import type { Command, CommandContext } from '../../parser/command.ts'
 import { checkArgumentCount } from '../../parser/parse-arguments.ts'
+import { warnAboutNodeLabels } from '../node/label-warnings.ts'
 import { runForEach } from '../run-for-each.ts'
 
 type Role = JoinTokenRequest['Role']
@@ -111,6 +112,7 @@ async function create(context: CommandContext, args: Arguments): Promise<number>
   if (MaxUses === 0) throw invalidFlag('max-uses', '0', 'must be at least 1')
   const body = { Name, Labels: parsePairs(args.list('label')), ...withoutUndefined({ MaxUses }) }
   const created = await context.client.request('POST /skein/swarm/labelled-tokens', { body })
+  warnAboutNodeLabels(context, body.Labels)
   await printToken(context, args, { role: 'worker', token: created.JoinTokens.Worker })
   return 0
 }
