@@ -390,3 +390,18 @@ test('a stack is deployed with a warning if the daemon cannot validate it', asyn
   t.regex(err, /^This daemon is too old to validate the whole stack/)
   t.deepEqual(paths, ['/skein/validate', '/networks/create', '/services/create'])
 })
+
+test('only a deployment that runs a job warns that it does not wait for canaries', async (t) => {
+  const { run, write } = await setUp(t)
+  const deployJob = async (command: string): Promise<string> => {
+    const path = await write(`version: '3.9'
+services:
+  migrate: {image: 'web:1', command: ${command}, deploy: {mode: replicated-job}}
+  till: {image: 'web:1', deploy: {labels: {skein.update.first: node.role==manager}}}
+`)
+    return await run(deploy, '--detach', '-c', path, 'shop')
+  }
+  t.notRegex(await deployJob('one'), /without waiting/)
+  t.notRegex(await deployJob('one'), /without waiting/)
+  t.regex(await deployJob('two'), /job shop_migrate runs everywhere without waiting/)
+})

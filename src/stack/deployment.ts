@@ -25,7 +25,7 @@ import { planBindMounts, type MountPlan } from './mounts/bind-mounts.ts'
 import { serveUploads } from './mounts/uploads.ts'
 import { retryIfStopped } from './stopped-services.ts'
 import { CommandError } from '../base/command-error.ts'
-import { earlyJobWarnings } from './early-jobs.ts'
+import { earlyJobWarning } from './early-jobs.ts'
 
 /** The statuses for a lost quorum, a timeout and a full disk, which the file does not cause. */
 const OUTAGE_STATUSES = new Set([503, 504, 507])
@@ -110,7 +110,6 @@ export class Deployment {
     const waiter = new DependencyWaiter(this.#context, this.#api, this.#options.timeoutMs)
     const services = plan.steps.filter((step) => step.type === 'service')
     this.#warnAboutSkippedGates(services)
-    for (const warning of earlyJobWarnings(services)) this.#warn(warning)
     for (const [index, step] of plan.steps.entries()) {
       // Wait for a service's dependencies before other services make way for it.
       const next = plan.steps
@@ -224,6 +223,12 @@ export class Deployment {
     )
   }
 
+  #warnAboutEarlyJob(name: string, { steps }: StackPlan): void {
+    const services = steps.filter((step) => step.type === 'service')
+    const warning = earlyJobWarning(services, { name, isDryRun: this.#options.isDryRun })
+    if (warning !== undefined) this.#warn(warning)
+  }
+
   async #waitForDependencies(
     step: ServiceStep,
     services: readonly ServiceStep[],
@@ -266,6 +271,7 @@ export class Deployment {
       this.#context.print(`Creating service ${spec.Name}`)
       const created = await this.#api.createService(this.#pinned(spec), headers, query)
       for (const warning of created.Warnings ?? []) this.#warn(warning)
+      this.#warnAboutEarlyJob(name, plan)
       return created.ID
     }
     const change = (before: ServiceSpec): ServiceSpec =>
@@ -283,6 +289,7 @@ export class Deployment {
       this.#context.print(`Job ${spec.Name} is unchanged. To run it again: ${rerun}`)
     } else if (response.SkeinUnchanged !== true) {
       this.#context.print(`Updating service ${spec.Name} (id: ${current.ID})`)
+      this.#warnAboutEarlyJob(name, plan)
     } else await retryIfStopped(this.#context, current.ID)
     for (const warning of response.Warnings ?? []) this.#warn(warning)
     return current.ID
