@@ -63,6 +63,8 @@ export interface ServiceFacts extends Pick<ServiceJson, 'SkeinHold' | 'SkeinSche
   readonly wasRolledBack?: boolean
   /** Daemon only: whether the update is paused only for the nodes that missed it. */
   readonly hasFailedLate?: boolean
+  /** Daemon only: the progress of a job that runs at each site. */
+  readonly siteRun?: { readonly completed: number; readonly total: number } | undefined
 }
 
 export interface TaskFacts {
@@ -89,6 +91,8 @@ export interface TaskFacts {
   readonly position?: number
   /** Daemon only. */
   readonly specVersion?: number
+  /** Daemon only: the site that the task is bound to. */
+  readonly site?: string | undefined
   /** Daemon only: how many failures in its slot led up to this task. */
   readonly restarts?: number
   /** Daemon only: how long the task has been running, corrected for its node's clock. */

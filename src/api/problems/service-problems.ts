@@ -1,8 +1,10 @@
 /** Finds a service's problems, and suggests fixes. */
+import { byName, nameList } from '../../base/wording.ts'
 import { rebalancesAutomatically } from '../../store/specs/service-labels.ts'
 import type { ServiceFacts, TaskFacts } from './facts.ts'
 import { since, type Problem } from './problem.ts'
 import { blockedSchedule, failedRun, isRunInProgress } from './schedule-problems.ts'
+import { siteTitle } from './site-summaries.ts'
 import {
   crashLoop,
   crashLoopReason,
@@ -47,7 +49,6 @@ type Finding = Omit<Problem, 'SubjectID' | 'Subject' | 'State'>
 
 /** Reports why the service has not converged, and any events that need a review. */
 export function serviceHealth(service: ServiceFacts, state: ServiceState): ServiceHealth {
-  const { RunningTasks: running = 0, DesiredTasks: desired = 0 } = service.ServiceStatus ?? {}
   const subject = { SubjectID: service.ID, Subject: service.Spec.Name }
   const obstacles = findObstacles(service, state)
   const rollback = isPaused(service) ? undefined : rolledBack(service, state)
@@ -57,9 +58,15 @@ export function serviceHealth(service: ServiceFacts, state: ServiceState): Servi
     isConverged: obstacles.length === 0,
     problems: [
       ...(move === undefined ? [] : [{ ...subject, State: 'moved', ...move }]),
-      ...counted.map((finding) => ({ ...subject, State: `${running}/${desired}`, ...finding })),
+      ...counted.map((finding) => ({ ...subject, State: countText(service), ...finding })),
     ],
   }
+}
+
+function countText({ ServiceStatus, SkeinSchedule, siteRun }: ServiceFacts): string {
+  if (siteRun !== undefined && SkeinSchedule === undefined)
+    return `${siteRun.completed}/${siteRun.total} completed`
+  return `${ServiceStatus?.RunningTasks ?? 0}/${ServiceStatus?.DesiredTasks ?? 0}`
 }
 
 /** A paused rollout and missing tasks are separate problems, so neither hides the other. */
@@ -116,9 +123,13 @@ function failedJob(service: ServiceFacts, slots: Slots): Finding | undefined {
   const failed = isJob(service) ? slots.current.filter((task) => slots.final.has(task)) : []
   const [task] = failed
   if (task === undefined) return undefined
+  const sites = [...new Set(failed.flatMap(({ site }) => site ?? []))].toSorted(byName)
+  const [Site] = sites
+  const where = `${sites.length === 1 ? 'site' : 'sites'} ${nameList(sites.map(siteTitle))}`
   return {
     Kind: 'job-failed',
-    Reason: taskError(task),
+    Reason: Site === undefined ? taskError(task) : `failed at ${where}: ${taskError(task)}`,
+    ...(Site !== undefined && sites.length === 1 && { Site }),
     Advice: adviceFor(service, task, slots.historyOf(task)),
     ...since(slots.nowMs, failed.map(changedAt)),
   }

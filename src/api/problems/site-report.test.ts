@@ -427,3 +427,17 @@ test('an offline site does not hide the replicas that another site lacks', async
   await pass(2)
   t.deepEqual(lines().toSorted(), ['replicas-missing till 1/2', 'site-offline north offline'])
 })
+
+test('a job that has failed at one site names it, and counts the completions', async (t) => {
+  const { swarm, create, problems } = await start({ north: 1, south: 1, west: 1 })
+  const [id = ''] = await create({
+    ...serviceSpec('migrate', 1, { Labels: { 'skein.replicas-per-site': '1' } }),
+    Mode: { ReplicatedJob: { MaxConcurrent: 1, TotalCompletions: 1 } },
+    TaskTemplate: taskSpec({ RestartPolicy: { Condition: 'none' } }),
+  })
+  for (const task of swarm.tasks(id))
+    swarm.endTask(task, task.site === 'south' ? 'failed' : 'complete')
+  await swarm.settle()
+  t.like(problems(), [{ Kind: 'job-failed', State: '2/3 completed', Site: 'south' }])
+  t.regex(at(problems(), 0).Reason, /^failed at site south: /)
+})

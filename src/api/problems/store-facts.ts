@@ -1,6 +1,7 @@
 /** Builds facts from the store. This is far cheaper than building the API's JSON. */
 import { serviceCounts } from '../../control/commands/commands.ts'
 import { isJob, iterationOf } from '../../control/orchestrator/service-mode.ts'
+import { siteCensus } from '../../control/sites/site-counts.ts'
 import { moveNotice } from '../../control/volumes/volume-notices.ts'
 import { isStillManager, type Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
@@ -68,7 +69,8 @@ export function serviceFacts(
   service: Service,
   tasks?: readonly Task[],
 ): ServiceFacts {
-  const { runningTasks, desiredTasks } = serviceCounts(store, service, tasks)
+  const { runningTasks, desiredTasks, completedTasks } = serviceCounts(store, service, tasks)
+  const census = isJob(service.spec) ? siteCensus(store, service) : undefined
   const { updateStatus: update, rebalanceStatus: rebalance } = service
   return {
     ID: service.id,
@@ -87,6 +89,7 @@ export function serviceFacts(
     SkeinSchedule: scheduleJson(service),
     wasRolledBack: wasRolledBack(service),
     hasFailedLate: update?.isLate === true,
+    siteRun: census && { completed: completedTasks, total: census.total },
   }
 }
 
@@ -149,6 +152,7 @@ function taskFacts(store: StoreView, task: Task): TaskFacts {
       ContainerStatus: status.container,
     },
     specVersion: task.specVersion,
+    site: task.site,
     restarts: task.attempt - (task.interruptions ?? 0),
   }
 }
