@@ -20,7 +20,7 @@ import { isCanaryNode, unpromotedSpec } from '../orchestrator/canaries.ts'
 import { promoted } from '../orchestrator/canary-phase.ts'
 import { isFailedCanary } from '../orchestrator/canary-slots.ts'
 import { isJob } from '../orchestrator/service-mode.ts'
-import { isKnownKey, maybeParseConstraints } from '../scheduler/constraints.ts'
+import { intendedLabelKey, isKnownKey, maybeParseConstraints } from '../scheduler/constraints.ts'
 import { shouldRun } from '../task-state.ts'
 import { hostnameOf } from '../volumes/move-text.ts'
 import { hasSameTasks, rollbackTargetFields } from './rollback-target.ts'
@@ -121,7 +121,7 @@ function canaryProblem(spec: ServiceSpec, current?: ServiceSpec): string | undef
   if (isKnownKey(constraint.key)) return undefined
   return (
     `label ${CANARY_LABEL} "${text}" can never match, because nodes have no property ` +
-    `"${constraint.key}"; for a node's label, write node.labels.${constraint.key}`
+    `"${constraint.key}"; for a node's label, write ${intendedLabelKey(constraint.key)}`
   )
 }
 

@@ -11,6 +11,7 @@ import type { Node } from '../../store/tables/nodes.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import { shouldRun } from '../task-state.ts'
 import {
+  intendedLabelKey,
   maybeParseConstraints,
   meetsConstraints,
   propertyReader,
@@ -192,8 +193,7 @@ function actualValue({ key }: Constraint, node: Node): string {
   const actual = key.toLowerCase() === 'node.ip' ? node.advertiseHost : propertyReader(key)(node)
   if (actual === '') return 'the label is not set'
   if (actual !== undefined) return `it is ${JSON.stringify(actual)}`
-  const label = key.replace(/^(?:node\.)?(?:labels?\.)?/i, '')
-  return `the key is unknown and never matches (for a label, write ${NODE_LABELS}${label})`
+  return `the key is unknown and never matches (for a label, write ${intendedLabelKey(key)})`
 }
 
 function labelRemedies({ key: fullKey, operator, value }: Constraint, node: Node): Remedy[] {

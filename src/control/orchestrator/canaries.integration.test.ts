@@ -275,6 +275,7 @@ test('labels and changes that cannot work are refused', async (t) => {
     t.throws(() => swarm.createService(serviceSpec('x', 1, { Labels, ...fields })), { message })
   refused({ 'skein.update.first': 'north' }, /is not a constraint/)
   refused({ 'skein.update.first': 'site==north' }, /write node\.labels\.site/)
+  refused({ 'skein.update.first': 'node.label.site==north' }, /write node\.labels\.site/)
   t.regex(canaryWarnings(swarm.store, serviceSpec('x', 1, { Labels: TIMED })).join(), /no effect/)
   refused({ ...NORTH_FIRST, 'skein.update.wait': 'soon' }, /is not a duration/)
   refused(NORTH_FIRST, /cannot be used on a job/, { Mode: { ReplicatedJob: {} } })

@@ -108,6 +108,11 @@ export function isKnownKey(key: string): boolean {
   return PROPERTIES.has(key.toLowerCase()) || /^(node\.ip$|(node|engine)\.labels\..)/i.test(key)
 }
 
+/** Returns the key of the node label that an unknown key was probably meant to name. */
+export function intendedLabelKey(key: string): string {
+  return `node.labels.${key.replace(/^(?:node\.)?(?:labels?\.)?/i, '')}`
+}
+
 /** Returns a function that reads the property with a constraint or spread key. */
 export function propertyReader(key: string): PropertyReader {
   const lowerKey = key.toLowerCase()
