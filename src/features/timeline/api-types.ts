@@ -32,6 +32,8 @@ export const ENTRY_KINDS = [
   'service-created',
   'service-updated',
   'service-removed',
+  'canary-waiting',
+  'canary-promoted',
   'update-completed',
   'update-paused',
   'rollback-started',

@@ -70,11 +70,19 @@ function deployment(
   const progress = state === before.updateStatus?.state ? undefined : UPDATE_STATES[state]
   if (progress?.kind === 'rollback-started')
     return { ...progress, message: `${progress.message} to ${imageOf(after)}` }
-  if (progress !== undefined || before.specVersion === after.specVersion) return progress
+  if (progress !== undefined) return progress
+  if (before.specVersion === after.specVersion) return canaryStep(before, after)
   // The audit log names the changed fields without their values.
   const audited = store.audit().findLast(({ index }) => index === store.index)
   const fields = audited?.changes.find((each) => each.id === id)?.members ?? []
   return { kind: 'service-updated', severity: 'info', message: updateText(before, after, fields) }
+}
+
+function canaryStep(before: Service, { canary, updateStatus }: Service): Finding | undefined {
+  if (updateStatus?.state !== 'updating' || canary?.state === before.canary?.state) return undefined
+  const step = { severity: 'info', message: updateStatus.message } as const
+  if (canary === undefined) return { kind: 'canary-promoted', ...step }
+  return canary.state === 'waiting' ? { kind: 'canary-waiting', ...step } : undefined
 }
 
 /** The message describes the first two in words. The others only count a job's runs. */

@@ -470,6 +470,9 @@ test("each step of a deployment is one entry, and the autoscaler's changes are n
     service(1, 1),
     service(2, 1),
     service(3, 2),
+    { ...service(3, 2, 'updating'), canary: { state: 'updating' } },
+    { ...service(3, 2, 'updating'), canary: { state: 'waiting' } },
+    { ...service(3, 2, 'updating'), canary: { state: 'waiting' } },
     service(3, 2, 'updating'),
     service(3, 2, 'paused'),
     service(1, 3, 'rollback_started'),
@@ -482,7 +485,7 @@ test("each step of a deployment is one entry, and the autoscaler's changes are n
   })
   t.is(
     kinds.join(' '),
-    'service-created - service-updated - update-paused rollback-started rollback-completed service-removed',
+    'service-created - service-updated - canary-waiting - canary-promoted update-paused rollback-started rollback-completed service-removed',
   )
 })
 
