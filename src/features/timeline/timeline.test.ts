@@ -485,7 +485,8 @@ test("each step of a deployment is one entry, and the autoscaler's changes are n
   })
   t.is(
     kinds.join(' '),
-    'service-created - service-updated - canary-waiting - canary-promoted update-paused rollback-started rollback-completed service-removed',
+    'service-created - service-updated - canary-waiting - canary-promoted ' +
+      'update-paused rollback-started rollback-completed service-removed',
   )
 })
 
