@@ -35,7 +35,7 @@ import { ReportPlanner } from './volumes/report-planner.ts'
 import { Worklist } from './worklist.ts'
 import { siteOf } from '../store/specs/node-labels.ts'
 import { isPerSite } from '../store/specs/site-replicas.ts'
-import { slotsAt } from './sites/site-slots.ts'
+import { slotsOfSites } from './sites/site-slots.ts'
 
 /** The most actions that one pass writes, and the most changed objects that it handles. */
 interface PassLimits {
@@ -339,6 +339,7 @@ export class Planner {
       this.observations.excuseFailures(this.#components.store.find('tasks', 'serviceId', id))
     this.observations.onService(id, after, this.#components.clock.monotonicMs())
     this.#markService(id)
+    for (const each of this.#indexes.siteDependents(after ?? before)) this.#markSiteSlots(each)
     for (const each of [before, after]) this.#markMounting(each ? plainVolumeNames(each.spec) : [])
     if (!isDeepStrictEqual(before?.endpoint, after?.endpoint)) this.#markUnallocated()
   }
@@ -354,6 +355,9 @@ export class Planner {
     this.#scheduler.onTask(before, after, nowMs)
     if (before !== undefined) this.#worklist.markSlot(before.serviceId, slotKeyOf(before))
     if (after !== undefined) this.#worklist.markSlot(after.serviceId, slotKeyOf(after))
+    const { site, serviceId = '' } = after ?? before ?? {}
+    const service = site ? this.#components.store.get('services', serviceId) : undefined
+    for (const id of this.#indexes.siteDependents(service)) this.#markSiteSlots(id, site)
     if (this.#loadWatchers.size > 0 && (isPlaced(before, after) || isReleased(before, after)))
       this.#notify(this.#loadWatchers)
     if (after !== undefined || before === undefined) return
@@ -393,7 +397,7 @@ export class Planner {
       const former = records.flatMap(({ serviceId }) => store.get('services', serviceId) ?? [])
       for (const service of new Set([...store.find('services', 'volume', name), ...former])) {
         if (!hasOneSlot(service.spec)) continue
-        const slots = isPerSite(store, service.spec) ? this.#siteSlots(service, site) : [1]
+        const slots = isPerSite(store, service.spec) ? slotsOfSites(store, service, site) : [1]
         for (const slot of slots) this.#markSlot(service.id, slot)
       }
       // Any number in the name may be that of a slot.
@@ -404,18 +408,17 @@ export class Planner {
     }
   }
 
-  /** Returns the slots that one site, or by default every site, should run. */
-  #siteSlots(service: Service, site?: string): number[] {
-    const sites = site === undefined ? (service.siteSlots ?? []).map((each) => each.site) : [site]
-    return sites.flatMap((each) => slotsAt(this.#components.store, service, each))
-  }
-
   #markSite(site: string): void {
     for (const id of site === '' ? [] : this.#indexes.siteServices) {
-      const service = this.#components.store.get('services', id)
       this.#summaries.get(id)?.changedSites?.add(site)
-      if (service !== undefined) this.#worklist.mark(id, this.#siteSlots(service, site))
+      this.#markSiteSlots(id, site)
     }
+  }
+
+  #markSiteSlots(id: string, site?: string): void {
+    const { store } = this.#components
+    const service = store.get('services', id)
+    if (service !== undefined) this.#worklist.mark(id, slotsOfSites(store, service, site))
   }
 
   #markSlot(serviceId: string, slot: number): void {
@@ -459,8 +462,7 @@ export class Planner {
     this.#unallocated.delete(serviceId)
     this.#worklist.mark(serviceId, slots.keys(serviceId))
     if (globalServices.has(serviceId)) this.#worklist.mark(serviceId, allocations.nodeIds())
-    const service = this.#components.store.get('services', serviceId)
-    if (service !== undefined) this.#worklist.mark(serviceId, this.#siteSlots(service))
+    this.#markSiteSlots(serviceId)
     if (pendingTasks.has(serviceId)) this.#scheduler.queue.wake(serviceId)
   }
 

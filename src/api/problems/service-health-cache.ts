@@ -19,6 +19,7 @@ import { isReportedHeld } from './held-problems.ts'
 import { isPerSite } from '../../store/specs/site-replicas.ts'
 import { siteCensus } from '../../control/sites/site-counts.ts'
 import { isPending } from '../../control/task-state.ts'
+import { jobDependencies } from '../../store/specs/job-dependencies.ts'
 
 /** The tables that decide which tasks are desired, or have left data behind. */
 const SHARED_INPUTS: ReadonlySet<Change['table']> = new Set(['cluster', 'slotVolumes', 'volumes'])
@@ -46,7 +47,10 @@ export class ServiceHealthCache {
       const result = this.#results.get(service.id) ?? this.#examine(service, shown)
       // A crash loop ends without a commit, and a takeover needs none either.
       const isLooping = result.problems.some(({ Kind }) => Kind === 'crash-loop')
-      if (!isLooping && !wantsStandby(service.spec.Labels)) this.#results.set(service.id, result)
+      const { Labels: labels } = service.spec
+      // Whether a site waits depends on the tasks of other services.
+      const mayWait = isPerSite(this.#store, service.spec) && jobDependencies(labels).length > 0
+      if (!isLooping && !mayWait && !wantsStandby(labels)) this.#results.set(service.id, result)
       return result
     })
   }

@@ -16,12 +16,18 @@ import type { TracedProblem } from './traced-problems.ts'
 import type { ServiceHealth } from './service-problems.ts'
 import { shownTasks } from '../../store/specs/standby.ts'
 import { CANARY_LABEL } from '../../store/specs/canary-labels.ts'
+import { dependencyWaits } from '../../control/sites/site-dependencies.ts'
 
 /** Old tasks run during a download, so the replica count does not show an unfinished update. */
 export function updateHealth(store: StoreView, service: Service): ServiceHealth {
   const { Name: name } = service.spec
-  if (service.canary !== undefined)
-    return { isConverged: false, problems: [canaryProblem(store, service)] }
+  const waits = dependencyProblems(store, service)
+  if (service.canary !== undefined) {
+    const canary = canaryProblem(store, service)
+    const others = waits.filter(({ Kind }) => Kind !== canary.Kind)
+    return { isConverged: false, problems: [canary, ...others] }
+  }
+  if (waits.length > 0) return { isConverged: false, problems: waits }
   const late = outstandingNodes(store, service)
   if (service.updateStatus?.state.endsWith('paused') === true) {
     const Advice = `to resume the update: skein service update ${name}`
@@ -42,6 +48,15 @@ export function updateHealth(store: StoreView, service: Service): ServiceHealth 
           Intended: true,
         })
   return { isConverged: updating.length === 0, problems }
+}
+
+function dependencyProblems(store: StoreView, service: Service): TracedProblem[] {
+  const waits = dependencyWaits(store, service)
+  const [first] = waits
+  if (first === undefined) return []
+  const subject = { SubjectID: service.id, Subject: service.spec.Name, State: 'waiting' }
+  const Reason = waits.map(({ reason }) => reason).join('; ')
+  return [{ Kind: 'update-outstanding', ...subject, Reason, Advice: first.advice }]
 }
 
 /** Waiting for canaries is intended, unless they cannot pass. A failed one is `rollout-failed`. */

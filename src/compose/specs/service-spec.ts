@@ -7,6 +7,7 @@ import { parseCpus } from '../../formats/quantity.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
 import { dependencyLabels } from '../../store/specs/job-dependencies.ts'
 import { hasSchedule } from '../../store/specs/job-schedule.ts'
+import { PER_SITE_LABEL } from '../../store/specs/site-replicas.ts'
 import { parseHostAddress, withPublications } from '../../store/specs/published-addresses.ts'
 import type { Publication } from '../../store/specs/published-addresses.ts'
 import type { ServiceSpec, TaskSpec, UpdateConfig, Labels } from '../../store/specs/spec.ts'
@@ -63,7 +64,7 @@ export function buildServiceSpec(name: string, context: StackContext): ServiceSp
   const spec = {
     Name: nameInSwarm(context.name, name),
     Labels: {
-      ...(hasSchedule(deploy.labels) && scheduleDependencies(name, context)),
+      ...leaderDependencies(name, context),
       ...stackLabels(context.name, deploy.labels),
       ...runOptionLabels(
         context.stack.dialect === 'compose' ? withGpuDevices(service, path) : service,
@@ -97,13 +98,20 @@ export function buildServiceSpec(name: string, context: StackContext): ServiceSp
   return complete
 }
 
-/** The leader starts scheduled runs, so it needs to know their dependencies. */
-function scheduleDependencies(job: string, context: StackContext): Labels {
+/** The leader starts scheduled runs, and the tasks of sites that a deployment has not reached. */
+function leaderDependencies(dependent: string, context: StackContext): Labels {
+  const { services } = context.stack
+  const isPerSite = (name: string): boolean =>
+    services[name]?.deploy?.labels?.[PER_SITE_LABEL] !== undefined
+  const isScheduled = hasSchedule(services[dependent]?.deploy?.labels)
+  if (!isScheduled && !isPerSite(dependent)) return {}
   return dependencyLabels(
-    dependenciesOf(context.stack.services, job).map(({ name, condition }) => ({
-      name: nameInSwarm(context.name, name),
-      mustComplete: condition === 'service_completed_successfully',
-    })),
+    dependenciesOf(services, dependent)
+      .filter(({ name }) => isScheduled || isPerSite(name))
+      .map(({ name, condition }) => ({
+        name: nameInSwarm(context.name, name),
+        mustComplete: condition === 'service_completed_successfully',
+      })),
   )
 }
 

@@ -9,6 +9,7 @@ import { labelWarnings } from '../../store/specs/service-labels.ts'
 import { DISABLED_MODES } from '../../store/specs/security-modes.ts'
 import type { ServiceSpec, TaskSpec } from '../../store/specs/spec.ts'
 import { rebalanceWarnings } from '../rebalancing/eligibility.ts'
+import { PER_SITE_LABEL } from '../../store/specs/site-replicas.ts'
 
 /** Docker's log drivers that `service logs` can read, plus `none`. */
 const LOG_DRIVERS: ReadonlySet<string> = new Set(['', 'json-file', 'local', JOURNALD, 'none'])
@@ -73,9 +74,11 @@ function dependencyWarning(
   { Labels: labels }: ServiceSpec,
   available: Features,
 ): readonly string[] {
-  if (jobDependencies(labels).length === 0) return []
+  if (jobDependencies(labels).length === 0 || labels?.[PER_SITE_LABEL] !== undefined) return []
   if (!hasSchedule(labels))
-    return [`label ${AFTER_LABEL} has no effect without the label ${SCHEDULE_LABEL}`]
+    return [
+      `label ${AFTER_LABEL} has no effect without the label ${SCHEDULE_LABEL} or ${PER_SITE_LABEL}`,
+    ]
   return warnIf(
     !available.jobDependencies,
     `scheduled runs do not wait for their dependencies ${untilUpgraded('jobDependencies')}`,

@@ -21,6 +21,7 @@ import { isWaitingStandby } from '../../store/specs/standby.ts'
 import { censusNote, siteCensus, totalCount, type SiteCensus } from '../sites/site-counts.ts'
 import { SITE_LABEL } from '../../store/specs/node-labels.ts'
 import { PER_SITE_LABEL, isPerSite } from '../../store/specs/site-replicas.ts'
+import { dependencyWaits } from '../sites/site-dependencies.ts'
 
 export interface Wait {
   readonly reason: string
@@ -52,14 +53,12 @@ export function serviceWaits(plan: Plan, service: Service, tasks: readonly Task[
   const hold = holdReason(service)
   if (hold !== undefined) return [{ reason: hold, advice: holdAdvice(service.spec.Name) }]
   const census = siteCensus(plan.store, service)
+  const unmet = dependencyWaits(plan.store, service)
+  const countWait = isJob(service.spec) ? jobWait : replicaWait
+  const counts = unmet.length > 0 ? unmet : [countWait(plan, service, tasks)]
   const waits = isJob(service.spec)
-    ? [jobWait(plan, service, tasks)]
-    : [
-        replicaWait(plan, service, tasks),
-        updateWait(plan, service, tasks),
-        lateWait(plan, service),
-        rebalanceWait(service),
-      ]
+    ? counts
+    : [...counts, updateWait(plan, service, tasks), lateWait(plan, service), rebalanceWait(service)]
   return [census && siteWait(census), ...waits].filter((wait) => wait !== undefined)
 }
 

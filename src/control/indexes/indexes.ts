@@ -16,6 +16,7 @@ import { NodeUsage } from '../scheduler/node-usage.ts'
 import { isPending, isUnassigned, shouldRun } from '../task-state.ts'
 import { Allocations } from './allocations.ts'
 import { SlotIndex } from './slot-index.ts'
+import { jobDependencies } from '../../store/specs/job-dependencies.ts'
 import { PER_SITE_LABEL } from '../../store/specs/site-replicas.ts'
 
 export class Indexes {
@@ -54,6 +55,17 @@ export class Indexes {
     for (const change of changes) this.#onChange(change, nodeIds)
     // This comes last because it reads the store, which already has all of the changes.
     for (const nodeId of nodeIds) this.#measure(nodeId)
+  }
+
+  /** Returns the IDs of the services whose wait at a site may end with a change of `service`. */
+  siteDependents(service: Service | undefined): string[] {
+    if (service === undefined) return []
+    return [...this.siteServices].filter((id) =>
+      // A service's own tasks also decide whether it waits (`sites/site-dependencies.ts`).
+      jobDependencies(this.#store.get('services', id)?.spec.Labels).some(
+        ({ name }) => name === service.spec.Name || id === service.id,
+      ),
+    )
   }
 
   /** Adds to `nodeIds` the nodes whose load must be measured again. */

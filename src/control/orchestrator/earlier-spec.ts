@@ -8,6 +8,7 @@ import type { StoreView } from '../../store/view.ts'
 import { isStandby, isUnassigned, shouldRun } from '../task-state.ts'
 import { hasSameContract } from './task-contract.ts'
 import { promotedService } from './canaries.ts'
+import { awaitsDependency } from '../sites/site-dependencies.ts'
 
 /**
  * Returns the service with the task's spec, to build a task from. The result is undefined if one of
@@ -25,8 +26,13 @@ export function withSpecOf(store: StoreView, service: Service, task: Task): Serv
  * Returns the service from which to build a task's replacement. A paused update must not spread
  * through drains and outages. It does so only if it has succeeded everywhere but on a late node, or
  * if the earlier spec is rejected, for example because its image was lost with the node.
+ * Nor does an update reach a site in this way while the site waits for a dependency.
  */
 export function replacementSource(store: StoreView, service: Service, task: Task): Service {
+  if (awaitsDependency(store, service, task.slot)) {
+    const isSafe = task.partition === undefined || hasSameContract(task, service.spec)
+    return (isSafe ? withSpecOf(store, promotedService(service), task) : undefined) ?? service
+  }
   const { state, isLate } = service.updateStatus ?? {}
   if (state !== 'paused' || isLate === true || !features(store).handovers) return service
   if (task.status.state === 'rejected' || !isDirty(store, service, task)) return service

@@ -1,5 +1,6 @@
 /**
- * A slot is *late* if it missed an update because its node was down, or paused in a global service.
+ * A slot is *late* if it missed an update because its node was down, or paused in a global service,
+ * or because its site was waiting for a dependency.
  * The task that it last ran is its *fallback*, and is marked with `Task.lateSince` until a newer
  * task has passed its monitoring period (`late-updates.ts`).
  */

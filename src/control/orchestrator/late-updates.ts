@@ -23,6 +23,7 @@ import { isJob } from './service-mode.ts'
 import { changedSlots, type ServiceContext, type ServiceWork } from './service-work.ts'
 import { buildTask, finishedTask, isLost, isServing } from './slots.ts'
 import { updateSettings } from './update-settings.ts'
+import { awaitsDependency } from '../sites/site-dependencies.ts'
 
 export function planLateSlots(work: ServiceWork): void {
   const { plan, service } = work
@@ -42,8 +43,15 @@ function markIfLate(context: ServiceContext, slot: Slot): void {
   if (task?.status.state !== 'running' && task?.status.state !== 'shutdown') return
   const node = plan.get('nodes', task.nodeId)
   const isPaused = slot.nodeId !== '' && node?.spec.Availability === 'pause'
-  if ((node?.status.state !== 'down' && !isPaused) || !needsUpdate(context, task)) return
+  const isLeftOut = isPaused || isLeftWaiting(context, slot)
+  if ((node?.status.state !== 'down' && !isLeftOut) || !needsUpdate(context, task)) return
   if (!slot.live.some((other) => other !== task && isServing(plan, other))) mark(plan, task)
+}
+
+/** Once an update has begun elsewhere, it may complete without a site that waits. */
+function isLeftWaiting({ plan, service }: ServiceContext, { number }: Slot): boolean {
+  const hasBegun = service.updateStatus !== undefined && service.canary === undefined
+  return hasBegun && awaitsDependency(plan.store, service, number)
 }
 
 function planLateSlot(context: ServiceContext, slot: Slot, fallback: Task): void {

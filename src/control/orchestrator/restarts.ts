@@ -35,6 +35,7 @@ import { policyOf } from '../volumes/volume-policy.ts'
 import { OLD_TASK_WAIT_MS, awaitsHandover } from '../../store/specs/task-handover.ts'
 import { advanceHandover } from './download-first.ts'
 import { isDirty } from './outdated-tasks.ts'
+import { awaitsDependency } from '../sites/site-dependencies.ts'
 
 /** A disk that is mounted late in the boot must not cause a failover. */
 export const MISSING_DATA_GRACE_MS = 60_000
@@ -139,7 +140,7 @@ function replace(context: ServiceContext, slot: Slot, task: Task, attempt: numbe
   if (createSuccessor(context, slot, task, attempt)) context.plan.setDesiredState(task, 'shutdown')
 }
 
-/** Creates a new task in the slot on any node. Returns false if it does not fit in the plan. */
+/** Creates a new task in the slot on any node. Returns false if that has to wait. */
 function createSuccessor(
   { plan, service }: ServiceContext,
   { number, nodeId }: Slot,
@@ -147,7 +148,10 @@ function createSuccessor(
   attempt = predecessor.attempt,
 ): boolean {
   const seed = { number, nodeId, desiredState: 'running', predecessor, attempt } as const
-  return maybeCreateTask(plan, replacementSource(plan.store, service, predecessor), seed, 1)
+  const source = replacementSource(plan.store, service, predecessor)
+  // The earlier spec can no longer run, and the current one must not run yet.
+  if (source === service && awaitsDependency(plan.store, service, number)) return false
+  return maybeCreateTask(plan, source, seed, 1)
 }
 
 /**

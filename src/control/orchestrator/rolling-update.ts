@@ -49,6 +49,7 @@ import { awaitsItsNode, isFallback, isOutOfReach } from './late-slots.ts'
 import { maybeBreakPortCycle } from './port-cycles.ts'
 import { isUpdateFailure, maybeComplete, maybeEndCanaryPhase, maybeFail } from './update-outcome.ts'
 import { awaitsPromotion, canarySlot } from './canary-slots.ts'
+import { awaitsDependency } from '../sites/site-dependencies.ts'
 
 /** The state needed to judge the slots of one service against one state of the plan. */
 interface UpdateContext extends ServiceContext {
@@ -151,10 +152,11 @@ function recordSlots(
   }
 }
 
-/** Whether the slot can only be updated later (`late-slots.ts`, `canary-slots.ts`). */
+/** Whether the slot must first wait for a promotion, a dependency or its node. */
 function isSkipped(context: ServiceContext, slot: Slot): boolean {
   const { plan, service } = context
-  if (awaitsPromotion(context, slot)) return true
+  if (awaitsPromotion(context, slot) || awaitsDependency(plan.store, service, slot.number))
+    return true
   if (slot.nodeId === '') return awaitsItsNode(plan, service, slot)
   const node = plan.get('nodes', slot.nodeId)
   return node?.spec.Availability === 'pause' || node?.status.state === 'down'

@@ -61,7 +61,7 @@ const EVENTS = {
 const anyEvent = fc.tuple(
   fc.constantFrom(...(Object.keys(EVENTS) as (keyof typeof EVENTS)[]), 'relabel', 'wait'),
   fc.constantFrom(...NODES),
-  fc.nat(2),
+  fc.nat(3),
   fc.nat(11),
 )
 
@@ -96,11 +96,13 @@ test('no slot and no data ever serves another site, and each site gets its repli
       const { swarm } = shops
       swarm.latencyMs = latencyMs
       const dump = { ...database({}, { name: 'dump' }), Mode: { ReplicatedJob: {} } }
-      swarm.createService(perSite(withMounts(database({}, { name: 'web' })), 2))
+      const after = seed % 2 === 0 ? { 'skein.schedule.after': 'cache' } : {}
+      swarm.createService(perSite(withMounts(database({}, { name: 'cache' })), 1))
+      swarm.createService(perSite(withMounts(database(after, { name: 'web' })), 2))
       swarm.createService(perSite(database(labels), 1))
       await shops.create(perSite(dump, 1))
       for (const [type, nodeId, position, number] of events) {
-        const name = at(['web', 'db', 'dump'], position)
+        const name = at(['web', 'db', 'dump', 'cache'], position)
         const service = at(swarm.store.find('services', 'name', name), 0)
         await EVENTS[type]({ shops, nodeId, service, number })
         await swarm.settle(20)

@@ -17,6 +17,7 @@ import { isStandby, isUnassigned, shouldRun } from '../task-state.ts'
 import { activeRun, isBetweenRuns } from '../../store/tables/schedule-status.ts'
 import { isAtSite, siteOfSlot, slotsAt } from './site-slots.ts'
 import { siteState } from './site-state.ts'
+import { unmetDependency } from './site-dependencies.ts'
 
 export const siteOrchestrator: Orchestrator = {
   planSlots(work) {
@@ -24,7 +25,7 @@ export const siteOrchestrator: Orchestrator = {
     const wanted = removeUnwanted(work)
     replicatedOrchestrator.planSlots({ ...work, slotKeys: new Set(wanted.keys()) })
     const empty = [...wanted].filter(([slot, site]) => {
-      return !summary.occupied.has(slot) && siteState(plan, service, site) === 'available'
+      return !summary.occupied.has(slot) && mayStartAt(work, site)
     })
     createReplicas(
       plan,
@@ -66,10 +67,15 @@ function removeUnwanted({ plan, service, slotKeys }: ServiceWork): Map<number, s
   return wanted
 }
 
+function mayStartAt({ plan, service }: ServiceContext, site: string): boolean {
+  if (siteState(plan, service, site) !== 'available') return false
+  return unmetDependency(plan.store, service, site) === undefined
+}
+
 /** The limit on a job's concurrency applies to each site. */
 function nextJobSlots(work: ServiceWork, site: string): number[] {
   const { plan, service } = work
-  if (siteState(plan, service, site) !== 'available') return []
+  if (!mayStartAt(work, site)) return []
   if (activeRun(service.scheduleStatus)?.omitted?.sites.includes(site) === true) return []
   const numbers = slotsAt(plan, service, site)
   const active = numbers.filter((number) => isActive(currentSlot(work, number))).length

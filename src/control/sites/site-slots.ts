@@ -41,6 +41,12 @@ export function slotsAt(view: SiteView, service: Service, site: string): readonl
   return layoutOf(service).slotsBySite.get(site)?.slice(0, count) ?? []
 }
 
+/** Returns the slots that one site, or by default every site, should run. */
+export function slotsOfSites(view: SiteView, service: Service, site?: string): number[] {
+  const sites = site === undefined ? (service.siteSlots ?? []).map((each) => each.site) : [site]
+  return sites.flatMap((each) => slotsAt(view, service, each))
+}
+
 /** Returns the slot of a service that has only one, or only one at each site. */
 export function onlySlot(service: Service, site: string | undefined): number | undefined {
   return site === undefined ? 1 : layoutOf(service).slotsBySite.get(site)?.[0]

@@ -1,4 +1,4 @@
-/** The label that lists the services for which a job's scheduled runs wait. */
+/** The label that lists the services for which scheduled runs, or a service's sites, wait. */
 import { unquoted } from './job-schedule.ts'
 import type { Labels } from './spec.ts'
 

@@ -239,7 +239,7 @@ export const SERVICE_LABELS: ReadonlyMap<string, LabelRule> = new Map([
   // Existing stack files imply this label, so an older format gets a warning instead of an error.
   row(
     AFTER_LABEL,
-    'Makes scheduled runs wait for these services.',
+    'Makes scheduled runs, or each site, wait for these services.',
     parsedBy(parseJobDependencies, 'a list of services, such as "db,migrate:completed"'),
   ),
   row(SCHEDULER_LABEL, 'Sets how the kernel picks a replica.', oneOf(SCHEDULERS)),
