@@ -6,6 +6,7 @@ import { errorText } from '../../../base/errors.ts'
 import { entriesOf, type Edition } from './channel-index.ts'
 import { Fetch } from './fetch.ts'
 import { openSource } from './open-source.ts'
+import { withOutstanding } from './outstanding.ts'
 import type { Session } from './session.ts'
 import { Setback, isOperational } from './setback.ts'
 import { settingsOf } from './settings.ts'
@@ -89,7 +90,8 @@ export class Checker {
     }
     if (!isApplied || status.pendingRelease === session.applied?.digest) return false
     await session.setStatus(() => ({ stuckAt: undefined }))
-    session.conclude(`version ${session.applied?.version} is up to date`, { isOk: true })
+    const message = withOutstanding(session, `version ${session.applied?.version} is up to date`)
+    session.conclude(message, { isOk: true })
     return true
   }
 

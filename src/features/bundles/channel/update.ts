@@ -22,6 +22,7 @@ import type { Action } from '../../../store/transactions/transaction.ts'
 import { deployBundle, importBundle, needsDeployment } from '../application.ts'
 import type { BundlePlan } from '../plan.ts'
 import { awaitServices, type Failure } from './convergence.ts'
+import { withOutstanding } from './outstanding.ts'
 import { rollBack, saveRollbackPoint } from './rollback.ts'
 import type { Session } from './session.ts'
 import { Setback, isOperational, isRejection } from './setback.ts'
@@ -144,7 +145,7 @@ async function converge(
   }
   await session.write(() => markComplete(session, digest))
   const pendingRelease = hasRelease ? digest : undefined
-  const message = `version ${version} was applied`
+  const message = withOutstanding(session, `version ${version} was applied`)
   await end(session, update, { outcome: 'applied', message }, { revision, pendingRelease })
 }
 
@@ -228,5 +229,6 @@ export async function rollOutRelease(session: Session, { release }: BundlePlan):
   await session.setStatus(() => ({ pendingRelease: undefined, stuckAt: undefined }))
   const upgrade =
     release === undefined ? '' : `, and the upgrade to Skein ${release.version} has started`
-  session.conclude(`version ${session.applied?.version} was applied${upgrade}`, { isOk: true })
+  const message = `version ${session.applied?.version} was applied${upgrade}`
+  session.conclude(withOutstanding(session, message), { isOk: true })
 }
