@@ -12,7 +12,7 @@ function fileOn({ dataDirectory }: Daemon): string {
 }
 
 testRequiring('root', 'mounts', 'restic').serial(
-  "a site restores another site's snapshot only on request (long)",
+  "a site restores another site's snapshot only on request",
   async (t) => {
     await using swarm = new TestSwarm(2, 249)
     await swarm.start()
