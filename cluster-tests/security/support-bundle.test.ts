@@ -1,5 +1,5 @@
 /**
- * Plants a canary in every place that can hold a secret, and searches the unpacked support bundle
+ * Plants a marker in every place that can hold a secret, and searches the unpacked support bundle
  * for them. Also checks that the bundle still explains what is wrong.
  */
 import { globSync, mkdtempSync, readFileSync, statSync, writeFileSync } from 'node:fs'
@@ -19,8 +19,8 @@ const rootTest = testRequiring('root', 'namespaces').serial
 
 const planted = new Set<string>()
 
-function canary(place: string): string {
-  const value = `canary-${place}-7f3a`
+function marker(place: string): string {
+  const value = `marker-${place}-7f3a`
   planted.add(value)
   return value
 }
@@ -36,7 +36,7 @@ interface Unpacked {
   readonly file: (name: string) => string
 }
 
-/** Writes a bundle, unpacks it with tar, and checks that it has no canary. */
+/** Writes a bundle, unpacks it with tar, and checks that it has no marker. */
 async function takeBundle(
   t: ExecutionContext,
   daemon: Daemon,
@@ -68,7 +68,7 @@ async function takeBundle(
     const found = [...planted].filter((secret) =>
       encodings(secret).some((form) => text.includes(form)),
     )
-    return [...found, ...(text.match(/canary-\S*/g) ?? [])].map((secret) => `${secret} in ${name}`)
+    return [...found, ...(text.match(/marker-\S*/g) ?? [])].map((secret) => `${secret} in ${name}`)
   })
   t.deepEqual(leaks, [])
   return { stderr, file }
@@ -78,35 +78,35 @@ async function plantInServices(daemon: Daemon): Promise<void> {
   const create = (Name: string, container: object, task: object = {}): Promise<unknown> => {
     const ContainerSpec = { Image: IMAGE, StopSignal: 'KILL', ...container }
     const TaskTemplate = { ContainerSpec, RestartPolicy: { Condition: 'none' }, ...task }
-    const Labels = { note: canary('service-label'), 'skein.unknown': canary('unknown-label') }
+    const Labels = { note: marker('service-label'), 'skein.unknown': marker('unknown-label') }
     return api(daemon.socket, 'POST', '/services/create', { Name, Labels, TaskTemplate })
   }
   await create(
     'crash',
     {
-      Command: ['sh', '-c', `echo ${canary('container-output')}; exit 3`],
-      Args: [canary('argument')],
-      Env: [`PASSWORD=${canary('previous-variable')}`],
-      Labels: { note: canary('container-label') },
+      Command: ['sh', '-c', `echo ${marker('container-output')}; exit 3`],
+      Args: [marker('argument')],
+      Env: [`PASSWORD=${marker('previous-variable')}`],
+      Labels: { note: marker('container-label') },
     },
-    { LogDriver: { Name: 'json-file', Options: { tag: canary('log-option') } } },
+    { LogDriver: { Name: 'json-file', Options: { tag: marker('log-option') } } },
   )
-  const Test = ['CMD-SHELL', `echo ${canary('health-command')} "$PASSWORD"; exit 1`]
+  const Test = ['CMD-SHELL', `echo ${marker('health-command')} "$PASSWORD"; exit 1`]
   const Healthcheck = { Test, Interval: 100e6, Retries: 1 }
-  await create('unhealthy', { Env: [`PASSWORD=${canary('health-output')}`], Healthcheck })
-  await create('unsplit', { Command: [`app --password ${canary('command-line')}`] })
-  const template = `{{if ne .Task.ID .Service.ID}}{{index 1 "${canary('template')}"}}{{end}}`
+  await create('unhealthy', { Env: [`PASSWORD=${marker('health-output')}`], Healthcheck })
+  await create('unsplit', { Command: [`app --password ${marker('command-line')}`] })
+  const template = `{{if ne .Task.ID .Service.ID}}{{index 1 "${marker('template')}"}}{{end}}`
   await create('braces', { Env: [`PASSWORD=${template}`] })
-  const o = `password=${canary('share-password')},other=${canary('volume-option')}`
-  const Options = { type: 'nosuchfs', device: `//127.0.0.1/${canary('device')}`, o }
-  const VolumeOptions = { Labels: { note: canary('volume-label') }, DriverConfig: { Options } }
+  const o = `password=${marker('share-password')},other=${marker('volume-option')}`
+  const Options = { type: 'nosuchfs', device: `//127.0.0.1/${marker('device')}`, o }
+  const VolumeOptions = { Labels: { note: marker('volume-label') }, DriverConfig: { Options } }
   await create('share', {
     Mounts: [{ Type: 'volume', Source: 'nas', Target: '/nas', VolumeOptions }],
   })
   await create(
     'stuck',
     {},
-    { Placement: { Constraints: [`node.labels.rack==${canary('constraint')}`] } },
+    { Placement: { Constraints: [`node.labels.rack==${marker('constraint')}`] } },
   )
 }
 
@@ -115,23 +115,23 @@ async function plantInSwarm(t: ExecutionContext, daemon: Daemon): Promise<void> 
     api(daemon.socket, 'POST', path, body)
   const object = (place: string): object => ({
     Name: place,
-    Labels: { note: canary(`${place}-label`) },
+    Labels: { note: marker(`${place}-label`) },
   })
-  await post('/secrets/create', { ...object('secret'), Data: btoa(canary('secret-data')) })
-  await post('/configs/create', { ...object('config'), Data: btoa(canary('config-data')) })
-  const repository = `RESTIC_REPOSITORY=rest:http://ann:${canary('backup-url')}@127.0.0.1:1/\nRESTIC_PASSWORD=${canary('backup-password')}\n`
+  await post('/secrets/create', { ...object('secret'), Data: btoa(marker('secret-data')) })
+  await post('/configs/create', { ...object('config'), Data: btoa(marker('config-data')) })
+  const repository = `RESTIC_REPOSITORY=rest:http://ann:${marker('backup-url')}@127.0.0.1:1/\nRESTIC_PASSWORD=${marker('backup-password')}\n`
   await post('/secrets/create', { Name: 'repository', Data: btoa(repository) })
   await post('/networks/create', { ...object('network'), Driver: 'overlay' })
-  await skeinOk(daemon, 'node', 'update', '--label-add', `rack=${canary('node-label')}`, 'n1')
+  await skeinOk(daemon, 'node', 'update', '--label-add', `rack=${marker('node-label')}`, 'n1')
 
   const receiver = createServer((request, response) => response.writeHead(500).end(request.url))
   await new Promise<void>((resolve) => receiver.listen(0, '127.0.0.1', resolve))
   t.teardown(() => void receiver.close())
   const { port } = receiver.address() as AddressInfo
-  const URL = `http://ann:${canary('webhook-password')}@127.0.0.1:${port}/${canary('webhook-path')}`
+  const URL = `http://ann:${marker('webhook-password')}@127.0.0.1:${port}/${marker('webhook-path')}`
   await post('/skein/alerts', { URL, For: 1e9 })
 
-  const auths = { 'registry.invalid': { auth: btoa(`ann:${canary('registry-password')}`) } }
+  const auths = { 'registry.invalid': { auth: btoa(`ann:${marker('registry-password')}`) } }
   const config = mkdtempSync(join(daemon.options.directory, 'docker-'))
   writeFileSync(join(config, 'config.json'), JSON.stringify({ auths }))
   const flags = '-d --name private --with-registry-auth --no-resolve-image --restart-condition none'
@@ -141,16 +141,16 @@ async function plantInSwarm(t: ExecutionContext, daemon: Daemon): Promise<void> 
     { code: 0 },
   )
 
-  const Cmd = ['sh', '-c', `sleep 1000 # ${canary('run-argument')}`]
+  const Cmd = ['sh', '-c', `sleep 1000 # ${marker('run-argument')}`]
   const { Name: _name, ...labels } = object('run') as { Name: string }
   await post('/containers/create?name=local', {
     Image: IMAGE,
     Cmd,
-    Env: [`A=${canary('run-variable')}`],
+    Env: [`A=${marker('run-variable')}`],
     ...labels,
   })
   await post('/containers/local/start', {})
-  await skeinOk(daemon, 'exec', 'local', 'echo', canary('exec-argument'))
+  await skeinOk(daemon, 'exec', 'local', 'echo', marker('exec-argument'))
 }
 
 /** Adds the secrets that Skein generates to the canaries. */
@@ -168,7 +168,7 @@ async function collectKeys(daemon: Daemon): Promise<void> {
 }
 
 rootTest('a support bundle explains failing services, and has none of their secrets', async (t) => {
-  const proxy = `http://ann:${canary('proxy-password')}@127.0.0.1:1`
+  const proxy = `http://ann:${marker('proxy-password')}@127.0.0.1:1`
   const env = {
     HTTP_PROXY: proxy,
     HTTPS_PROXY: proxy,
@@ -191,12 +191,12 @@ rootTest('a support bundle explains failing services, and has none of their secr
     'update',
     '-d',
     '--env-add',
-    `PASSWORD=${canary('variable')}`,
+    `PASSWORD=${marker('variable')}`,
     'crash',
   )
   await collectKeys(daemon)
   // The daemon's own log has secrets, so the test shows that the bundle filters it.
-  t.regex(daemon.log(), /canary-health-output/)
+  t.regex(daemon.log(), /marker-health-output/)
 
   const { file, stderr } = await takeBundle(t, daemon)
   t.notRegex(stderr, /could not be collected/)
