@@ -173,6 +173,12 @@ void hide_descriptors(void);
 napi_value js_replace_mount(napi_env env, napi_callback_info info);
 napi_value js_copy_mount(napi_env env, napi_callback_info info);
 
+/* files.c */
+napi_value js_list_names(napi_env env, napi_callback_info info);
+napi_value js_inspect_files(napi_env env, napi_callback_info info);
+napi_value js_create_files(napi_env env, napi_callback_info info);
+napi_value js_link_files(napi_env env, napi_callback_info info);
+
 /* clock.c */
 napi_value js_boot_time_ms(napi_env env, napi_callback_info info);
 

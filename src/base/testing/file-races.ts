@@ -23,6 +23,9 @@ import { join } from 'node:path'
 /** The content of the simulated host files. */
 export const HOST_SECRET = 'only for the host'
 
+/** The asynchronous resources of Node's file system calls and of the addon's file jobs. */
+const FILE_CALL = /^(?:FSREQ|listNames$|(?:inspect|create|link)Files$)/
+
 /** A container's root, next to a directory that represents the host's files. */
 export class RaceFixture implements AsyncDisposable {
   readonly base = mkdtempSync(join(tmpdir(), 'skein-race-'))
@@ -81,7 +84,7 @@ export async function atEveryStep(
     await round(fixture, async (work, interfere) => {
       const hook = createHook({
         init(_id, type) {
-          if (type.startsWith('FSREQ') && ++calls === step) interfere()
+          if (FILE_CALL.test(type) && ++calls === step) interfere()
         },
       }).enable()
       const [result] = await Promise.allSettled([work()])

@@ -5,7 +5,7 @@
  */
 import type { Stats } from 'node:fs'
 import { lstat, type FileHandle } from 'node:fs/promises'
-import { ignoreErrno } from '../../base/errors.ts'
+import { ignoreVanished } from './file-inspection.ts'
 import { openFile, type Directory, type FileLocation } from './rooted-files.ts'
 import type { TreeEntry } from './tree-writer.ts'
 
@@ -104,11 +104,7 @@ async function hardLinkKey({ directory, name, stats }: FileLocation): Promise<st
   return exact && `${exact.dev}:${exact.ino}`
 }
 
-/**
- * A `catch` handler that ignores a file that has vanished. readlink(2) fails with EINVAL if the
- * file is no longer a link.
- */
-export const ignoreVanished = ignoreErrno('ENOENT', 'EINVAL')
+export { ignoreVanished }
 
 function entryType(stats: Stats): TreeEntry['type'] | undefined {
   if (stats.isFile()) return 'file'

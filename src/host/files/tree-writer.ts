@@ -11,6 +11,7 @@
  */
 import { constants } from 'node:fs'
 import { assert } from '../../base/assert.ts'
+import { createFiles, encodedBytes, type NamedFile, type SmallFile } from './file-creation.ts'
 import { ignoreUnresolved, fromByteString } from './rooted-files.ts'
 import type { Directory, OpenLocation, FileLocation } from './rooted-files.ts'
 import type { SpecialFile } from '../system-calls.ts'
@@ -25,6 +26,9 @@ const OWNER_DIRECTORY_MODE = 0o700
 const PERMISSIONS = 0o777
 const PAGE_BYTES = 4_096
 const ZERO_PAGE = Buffer.alloc(PAGE_BYTES)
+/** Queued files are created once there are this many files or bytes. */
+const BATCH_FILES = 256
+const BATCH_BYTES = 512 * 1024
 
 /** One file of a tree, as in a tar header. Paths are byte strings. */
 export interface TreeEntry {
@@ -70,9 +74,13 @@ interface OpenFile {
   sizeBytes: number
 }
 
+interface QueuedFile extends NamedFile {
+  readonly fallback: () => Promise<void>
+}
+
 /**
  * Writes one tree. For each entry, call `locate` and `create`, then `write` or `skip` for its
- * content, and finally `end`.
+ * content, and finally `end`. For a small file, `addFile` does all of that much faster.
  */
 export class TreeWriter implements AsyncDisposable {
   readonly #root: Directory
@@ -83,6 +91,9 @@ export class TreeWriter implements AsyncDisposable {
   #parent: Directory | undefined
   #parentPath: string | undefined
   #file: OpenFile | undefined
+  /** Small files that have yet to be created in `#parent`. */
+  #queue: QueuedFile[] = []
+  #queuedBytes = 0
 
   /** The caller remains responsible for closing `root`. */
   constructor(root: Directory, rules: WriteRules) {
@@ -95,18 +106,38 @@ export class TreeWriter implements AsyncDisposable {
    * @throws INVALID_ARGUMENT
    */
   async locate(path: string): Promise<FileLocation> {
-    assert(this.#file === undefined, 'the previous entry must be ended first')
-    const names = splitEntryPath(path)
-    const name = names.pop() ?? '.'
-    const parentPath = [this.#rules.target ?? '', ...names].join('/')
-    if (this.#parent === undefined || parentPath !== this.#parentPath) {
-      await this.#closeParent()
-      this.#parent = await this.#root.findDirectory(parentPath, (parent) =>
-        this.#onParentCreated(parent),
-      )
-      this.#parentPath = parentPath
-    }
-    return this.#parent.entry(name)
+    const { parentPath, name } = this.#split(path)
+    return (await this.#enter(parentPath)).entry(name)
+  }
+
+  /**
+   * Queues a small file, to be created together with its neighbours. Its content must not change.
+   * If that fails, for example because the name exists, this or a later method calls `fallback`,
+   * which must write the file step by step.
+   */
+  async addFile(file: SmallFile, fallback: () => Promise<void>): Promise<void> {
+    const { entry, content } = file
+    const { parentPath, name } = this.#split(entry.path)
+    // A batch cannot make holes, and a NUL byte in the name of an attribute would corrupt it.
+    const hasBadName = [...(entry.xattrs?.keys() ?? [])].some((key) => key.includes('\0'))
+    if (hasBadName || (this.#rules.isSparse && hasZeroPage(content))) return fallback()
+    if (parentPath !== this.#parentPath) await this.#enter(parentPath)
+    const queued = { name, file, fallback }
+    this.#queuedBytes += encodedBytes(queued)
+    if (this.#queue.push(queued) >= BATCH_FILES || this.#queuedBytes >= BATCH_BYTES)
+      await this.flush()
+  }
+
+  /** Creates the queued files. */
+  async flush(): Promise<void> {
+    const files = this.#queue
+    if (files.length === 0) return
+    this.#queue = []
+    this.#queuedBytes = 0
+    assert(this.#parent !== undefined, 'the parent of queued files must be open')
+    const { setsOwners, setXattr } = this.#rules
+    const options = { setsOwners, setsXattrs: setXattr !== undefined }
+    for (const { fallback } of await createFiles(this.#parent, files, options)) await fallback()
   }
 
   /** Creates the entry, replacing any existing file. @throws INVALID_ARGUMENT, system errors */
@@ -197,6 +228,7 @@ export class TreeWriter implements AsyncDisposable {
 
   /** Finishes the tree by setting the modes and times of its directories. */
   async finish(): Promise<void> {
+    await this.flush()
     for (const [path, { mode, modifiedSeconds }] of [...this.#directories].toReversed()) {
       await using location = await this.#root
         .find(path, { followsLast: false })
@@ -216,9 +248,30 @@ export class TreeWriter implements AsyncDisposable {
     if (file !== undefined) await this.#root.calls.close(file.descriptor)
   }
 
+  #split(path: string): { readonly parentPath: string; readonly name: string } {
+    assert(this.#file === undefined, 'the previous entry must be ended first')
+    const names = splitEntryPath(path)
+    const name = names.pop() ?? '.'
+    return { parentPath: [this.#rules.target ?? '', ...names].join('/'), name }
+  }
+
+  /** Creates the queued files, and then opens the parent of the next entry. */
+  async #enter(parentPath: string): Promise<Directory> {
+    await this.flush()
+    if (this.#parent === undefined || parentPath !== this.#parentPath) {
+      await this.#closeParent()
+      this.#parent = await this.#root.findDirectory(parentPath, (parent) =>
+        this.#onParentCreated(parent),
+      )
+      this.#parentPath = parentPath
+    }
+    return this.#parent
+  }
+
   async #closeParent(): Promise<void> {
     const parent = this.#parent
     this.#parent = undefined
+    this.#parentPath = undefined
     await parent?.[Symbol.asyncDispose]()
   }
 
@@ -289,6 +342,11 @@ function splitEntryPath(path: string): string[] {
     else if (name !== '' && name !== '.') names.push(name)
   }
   return names
+}
+
+function hasZeroPage(bytes: Uint8Array): boolean {
+  const [first] = nonZeroRanges(bytes, 0)
+  return (first === undefined ? 0 : first[1] - first[0]) < bytes.length
 }
 
 /**
