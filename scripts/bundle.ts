@@ -1,15 +1,19 @@
 /**
- * Bundles Skein and its dependencies into one JavaScript file for the single executable. A bundle
- * starts much faster than separate files and takes less memory. `loadAddon` loads native addons from
- * the executable's assets.
+ * Bundles Skein and its dependencies for the single executable. A bundle starts much faster than
+ * separate files and takes less memory. It is split into chunks at each `import()`, and
+ * `src/executable-chunks.ts` loads them. `loadAddon` loads native addons from the executable's assets.
  */
 import { isAscii } from 'node:buffer'
-import { readFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { readFileSync, writeFileSync } from 'node:fs'
+import { basename, join } from 'node:path'
 import { build, type BuildOptions, type Plugin } from 'esbuild'
+import { chunkScript } from './chunk-script.ts'
 
 const ROOT = join(import.meta.dirname, '..')
-const PROGRAM_FILES = join(ROOT, 'src/host/program-files.ts')
+
+/** The sources of the chunks that are loaded by name. */
+const ENTRY_POINTS = ['src/executable-program.ts', 'src/host/addon.ts', 'src/host/program-files.ts']
+const PROGRAM_FILES = './program-files.js'
 
 /** The settings that the single executable shares with the npm package (`compile.ts`). */
 export const BUNDLE_OPTIONS = {
@@ -74,47 +78,53 @@ function sourceEdit({ path, find, replacement }: SourceEdit): Plugin {
   }
 }
 
-/** Output paths for the two JavaScript files in the single executable. */
+/** The paths of the JavaScript files in the single executable. */
 interface Bundle {
   /** The executable's entry point. */
   readonly main: string
-  /**
-   * All of Skein's code, which `main` reads as an asset. It is an ASCII script that evaluates to a
-   * `ProgramFactory` (`src/executable.ts`).
-   */
-  readonly program: string
+  /** All of Skein's code, which `main` reads from assets with these names. */
+  readonly chunks: Readonly<Record<string, string>>
 }
 
 /**
- * Writes both files.
- * @throws if an import cannot be resolved, or the program is not ASCII
+ * Writes the files to `directory`.
+ * @throws if an import cannot be resolved, or a chunk cannot be converted to an ASCII script
  */
 export async function bundle(
-  { main, program }: Bundle,
+  directory: string,
   edits: readonly SourceEdit[] = [],
-): Promise<void> {
+): Promise<Bundle> {
   const common = {
     ...BUNDLE_OPTIONS,
     plugins: [nativeAddons, ...edits.map(sourceEdit)],
-    // CommonJS packages expect `__filename` and `__dirname`. `import.meta` is only read when running
-    // outside the executable.
-    define: { __filename: '"/skein"', __dirname: '"/"', 'import.meta': '{}' },
+    // CommonJS packages expect `__filename` and `__dirname`.
+    define: { __filename: '"/skein"', __dirname: '"/"' },
+    // `import.meta` is only read when running outside the executable.
+    supported: { ...BUNDLE_OPTIONS.supported, 'import-meta': false },
+    logOverride: { 'empty-import-meta': 'silent' },
   } satisfies BuildOptions
-  await build({
+  const main = join(directory, 'main.cjs')
+  await build({ ...common, entryPoints: [join(ROOT, 'src/executable.ts')], outfile: main })
+  const { outputFiles } = await build({
     ...common,
-    entryPoints: [join(ROOT, 'src/executable.ts')],
-    outfile: main,
+    entryPoints: ENTRY_POINTS.map((path) => join(ROOT, path)),
+    entryNames: '[name]',
+    external: [PROGRAM_FILES],
+    format: 'esm',
+    splitting: true,
+    outdir: directory,
+    write: false,
   })
-  await build({
-    ...common,
-    entryPoints: [join(ROOT, 'src/executable-program.ts')],
-    outfile: program,
-    banner: { js: '(function (require, module) {' },
-    footer: { js: 'return module.exports })' },
-  })
-  // V8 stores ASCII in one byte per character. esbuild escapes other characters, except in regular
-  // expressions.
-  if (!isAscii(readFileSync(program))) {
-    throw new Error(`${program}: escape the non-ASCII characters in regular expressions`)
+  const chunks: Record<string, string> = {}
+  for (const { path, contents, text } of outputFiles) {
+    // V8 stores ASCII in one byte per character. esbuild escapes other characters, except in regular
+    // expressions.
+    if (!isAscii(contents)) {
+      const excerpt = /.{0,40}[^\0-~].{0,40}/.exec(text)?.[0]
+      throw new Error(`escape the non-ASCII characters in this regular expression: ${excerpt}`)
+    }
+    writeFileSync(path, chunkScript(text))
+    chunks[`./${basename(path)}`] = path
   }
+  return { main, chunks }
 }

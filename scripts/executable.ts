@@ -8,7 +8,9 @@ import { copyFileSync, existsSync, mkdirSync, mkdtempSync } from 'node:fs'
 import { readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { errorText } from '../src/base/errors.ts'
+import { CACHE_SUFFIX } from '../src/executable-chunks.ts'
 import { ARCHIVE_PATH } from '../src/features/dashboard/server/assets.ts'
+import { findTool } from '../src/host/find-tool.ts'
 import { packageVersion } from '../src/host/program-files.ts'
 import { bundle, type SourceEdit } from './bundle.ts'
 import { makeDebianPackage } from './debian.ts'
@@ -59,8 +61,7 @@ export async function buildExecutable(
   const modules = modulesFor(processor)
   const scratch = mkdtempSync(join(ROOT, 'build/executable-'))
   try {
-    const [code, program] = [join(scratch, 'main.cjs'), join(scratch, 'program.js')]
-    await bundle({ main: code, program }, edits)
+    const { main: code, chunks } = await bundle(scratch, edits)
     const node = join(scratch, 'node')
     copyFileSync(join(modules, `node-${platform}/bin/node`), node)
     // Strip the binary, because half of it is debug information.
@@ -68,7 +69,8 @@ export async function buildExecutable(
     const level = `classic-level/prebuilds/${platform}/${LEVEL_ADDONS[processor]}`
     const koffi = `@koromix/koffi-${platform}/linux_${processor}/koffi.node`
     const assets = {
-      'program.js': program,
+      ...chunks,
+      ...cachesOf(chunks),
       'package.json': writeManifest(version, scratch),
       [basename(addon)]: addon,
       [basename(keeper)]: keeper,
@@ -76,6 +78,7 @@ export async function buildExecutable(
       'koffi.node': join(modules, koffi),
       'classic-level.node': join(ROOT, 'node_modules', level),
     }
+    writeCodeCaches(processor, assets, scratch)
     const settings = join(scratch, 'settings.json')
     writeFileSync(
       settings,
@@ -85,7 +88,7 @@ export async function buildExecutable(
         output: target,
         disableExperimentalSEAWarning: true,
         execArgv: NODE_FLAGS,
-        assets: { ...assets, ...buildCodeCache(processor, assets, scratch) },
+        assets,
       }),
     )
     execFileSync(process.execPath, ['--build-sea', settings], {
@@ -125,19 +128,36 @@ function writeManifest(version: string, directory: string): string {
   return path
 }
 
-/**
- * Writes V8's code cache to `directory` and returns it as an asset. Only the target's own Node
- * binary can produce the cache, so an executable for another architecture has none.
- */
-function buildCodeCache(processor: Processor, assets: Assets, directory: string): Assets {
-  if (processor !== process.arch) return {}
+function cachesOf(chunks: Assets): Assets {
+  const entries = Object.entries(chunks)
+  return Object.fromEntries(
+    entries.map(([name, path]) => [name + CACHE_SUFFIX, path + CACHE_SUFFIX]),
+  )
+}
+
+/** Only the target's own Node binary can produce V8's code cache, so it may have to be emulated. */
+function writeCodeCaches(processor: Processor, assets: Assets, directory: string): void {
+  const list = join(directory, 'assets.json')
+  writeFileSync(list, JSON.stringify(assets))
   const node = join(modulesFor(processor), `node-linux-${processor}/bin/node`)
-  const cache = join(directory, 'program.cache')
   const script = join(ROOT, 'scripts/code-cache.ts')
-  execFileSync(node, [...NODE_FLAGS, script, JSON.stringify(assets), cache], {
-    stdio: ['ignore', 'ignore', 'inherit'],
-  })
-  return { 'program.cache': cache }
+  const [file, ...args] = [...emulatorFor(processor), node, ...NODE_FLAGS, script, list]
+  execFileSync(file, args, { stdio: ['ignore', 'ignore', 'inherit'] })
+}
+
+/** Returns the command prefix that runs a program for `processor`. Exits if QEMU is missing. */
+function emulatorFor(processor: Processor): readonly string[] {
+  if (processor === process.arch) return []
+  const { machine, debian } = PROCESSORS[processor]
+  const libraries = `/usr/${machine}-linux-gnu`
+  const qemu = findTool(`qemu-${machine}`) ?? findTool(`qemu-${machine}-static`)
+  if (qemu !== undefined && existsSync(join(libraries, 'lib/libstdc++.so.6'))) {
+    return [qemu, '-L', libraries]
+  }
+  return exitWithError(
+    `cannot build the code cache for ${processor}; on Debian, run: ` +
+      `apt install qemu-user libstdc++6-${debian}-cross`,
+  )
 }
 
 /** Packages the executable `program` as `skein_VERSION_ARCH.deb` and returns the path. */

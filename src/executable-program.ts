@@ -1,18 +1,21 @@
 /**
- * Entry point of the bundle that is embedded in the single executable, which has no source files to
- * import.
+ * The first chunk that the single executable runs. The executable has no source files, so its child
+ * processes are commands too.
  */
-import { run } from './cli/run.ts'
+import { UNPACK_COMMAND } from './image/unpack/protocol.ts'
 import { LOADER_COMMAND } from './stack/posted/protocol.ts'
 
 /** Runs the command line of this process. */
 export async function main(): Promise<void> {
-  if (process.argv[2] === LOADER_COMMAND) await import('./stack/posted/loader-child.ts')
-  else process.exitCode = await run(process.argv.slice(2))
+  const args = process.argv.slice(2)
+  if (args[0] === UNPACK_COMMAND) await import('./image/unpack/child.ts')
+  else if (args[0] === LOADER_COMMAND) await import('./stack/posted/loader-child.ts')
+  else process.exitCode = await (await import('./cli/run.ts')).run(args)
 }
 
 /** Loads the modules that every daemon needs, so that `scripts/code-cache.ts` can cache them. */
 export async function preload(): Promise<void> {
+  await import('./cli/run.ts')
   await import('./cli/daemon.ts')
   await import('./daemon/daemon.ts')
 }

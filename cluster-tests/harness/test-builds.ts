@@ -144,7 +144,7 @@ function removeUnused(): void {
 function sourceDigest(edits: readonly SourceEdit[]): string {
   const patterns = [
     '{src,native}/**/*.*',
-    'scripts/{bundle,code-cache,elf-segments,executable}.ts',
+    'scripts/{bundle,chunk-script,code-cache,elf-segments,executable}.ts',
     'package*.json',
     'cluster-tests/harness/test-builds.ts',
   ]

@@ -11,7 +11,8 @@ fi
 package=${1:+$(realpath "$1")}
 cd "$here/../../.."
 
-install_missing qemu-system-arm busybox-static gcc-aarch64-linux-gnu libc6-dev-arm64-cross >&2
+install_missing qemu-system-arm busybox-static gcc-aarch64-linux-gnu libc6-dev-arm64-cross \
+  libstdc++6-arm64-cross qemu-user >&2
 [ -n "$package" ] || package=$(npm run -s executable -- --arch arm64 --debian | tail -n 1)
 
 unpack_system() {
