@@ -179,6 +179,11 @@ napi_value js_inspect_files(napi_env env, napi_callback_info info);
 napi_value js_create_files(napi_env env, napi_callback_info info);
 napi_value js_link_files(napi_env env, napi_callback_info info);
 
+/* cipher.c */
+napi_value js_create_cipher(napi_env env, napi_callback_info info);
+napi_value js_encrypt(napi_env env, napi_callback_info info);
+napi_value js_decrypt(napi_env env, napi_callback_info info);
+
 /* clock.c */
 napi_value js_boot_time_ms(napi_env env, napi_callback_info info);
 

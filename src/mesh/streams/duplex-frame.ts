@@ -1,6 +1,6 @@
 /** The frames of a byte stream: a kind byte, followed by a body that depends on the kind. */
 import { SwarmError } from '../../base/errors.ts'
-import { encodeFrame, SEND_BYTES_MAX } from './frames.ts'
+import { encodeTaggedFrame, SEND_BYTES_MAX } from './frames.ts'
 
 /** First byte of each frame's body. */
 export const FRAME_KIND = {
@@ -33,10 +33,7 @@ export interface Acknowledgement {
 
 /** Encodes a length-prefixed frame of `kind`. */
 export function encodeDuplexFrame(kind: number, body: Uint8Array): Uint8Array {
-  const tagged = new Uint8Array(1 + body.length)
-  tagged[0] = kind
-  tagged.set(body, 1)
-  return encodeFrame(tagged)
+  return encodeTaggedFrame(kind, body)
 }
 
 export function encodeAcknowledgement(counts: Acknowledgement): Uint8Array {

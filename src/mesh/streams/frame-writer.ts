@@ -1,8 +1,8 @@
 /**
  * Writes frames to one stream. Frames written in one turn of the event loop are coalesced into
  * sends of at most 64 KiB. Whatever the stream cannot take stays in a bounded queue until its
- * `drain` event. Coalescing matters because a message sent alone costs 60 µs in Noise and Yamux,
- * but only 6–11 µs in a batch.
+ * `drain` event. Coalescing matters because each send is encrypted separately and costs a system
+ * call.
  *
  * Invariants:
  * - The stream's own buffer holds at most one send beyond what the stream accepts.
@@ -77,10 +77,8 @@ export class FrameWriter {
   #schedule(): void {
     if (this.#flushScheduled) return
     this.#flushScheduled = true
-    queueMicrotask(() => {
-      this.#flushScheduled = false
-      this.#flush()
-    })
+    // `queueMicrotask` would also create an asynchronous resource.
+    void Promise.resolve().then(() => this.#flush())
   }
 
   readonly #onDrain = (): void => this.#schedule()
@@ -93,6 +91,7 @@ export class FrameWriter {
   }
 
   #flush(): void {
+    this.#flushScheduled = false
     while (!this.#closed && !isCongested(this.#stream)) {
       const batch = this.#nextBatch()
       if (batch === undefined) return
@@ -113,9 +112,13 @@ export class FrameWriter {
 
   /** Takes up to `SEND_BYTES_MAX` of queued frames, keyed ones first. */
   #nextBatch(): Uint8Array | undefined {
-    const frames = [...this.#latest.values()]
-    this.#latest.clear()
-    let size = frames.reduce((sum, frame) => sum + frame.length, 0)
+    const frames: Uint8Array[] = []
+    let size = 0
+    for (const frame of this.#latest.values()) {
+      frames.push(frame)
+      size += frame.length
+    }
+    if (size > 0) this.#latest.clear()
     let [head] = this.#queue
     while (head !== undefined && (frames.length === 0 || size + head.length <= SEND_BYTES_MAX)) {
       frames.push(head)

@@ -27,6 +27,15 @@ export function encodeFrame(body: Uint8Array): Uint8Array {
   return buildFrame(body, 0)
 }
 
+/** Encodes the byte `tag`, followed by `rest`, as one frame. */
+export function encodeTaggedFrame(tag: number, rest: Uint8Array): Uint8Array {
+  const frame = Buffer.allocUnsafe(FRAME_HEADER_BYTES + 1 + rest.length)
+  frame.writeUInt32BE(1 + rest.length)
+  frame[FRAME_HEADER_BYTES] = tag
+  frame.set(rest, FRAME_HEADER_BYTES + 1)
+  return frame
+}
+
 /** Encodes `body` as one frame, or as several parts if it is long. */
 export function encodeParts(body: Uint8Array): Uint8Array[] {
   if (body.length <= PART_BYTES_MAX) return [encodeFrame(body)]
@@ -44,8 +53,8 @@ export function encodeParts(body: Uint8Array): Uint8Array[] {
 }
 
 function buildFrame(body: Uint8Array, flags: number): Uint8Array {
-  const frame = new Uint8Array(FRAME_HEADER_BYTES + body.length)
-  new DataView(frame.buffer).setUint32(0, (flags | body.length) >>> 0)
+  const frame = Buffer.allocUnsafe(FRAME_HEADER_BYTES + body.length)
+  frame.writeUInt32BE((flags | body.length) >>> 0)
   frame.set(body, FRAME_HEADER_BYTES)
   return frame
 }
@@ -79,8 +88,7 @@ export class FrameReader {
     for (;;) {
       const header = this.#nextHeader()
       if (header === undefined || this.#size < FRAME_HEADER_BYTES + header.length) return frames
-      this.#take(FRAME_HEADER_BYTES)
-      const body = this.#take(header.length)
+      const body = this.#takeBody(FRAME_HEADER_BYTES + header.length)
       const completeBody = header.isPart ? this.#append(body, header.isLast) : body
       if (completeBody !== undefined) frames.push(completeBody)
     }
@@ -94,7 +102,9 @@ export class FrameReader {
   #nextHeader(): { length: number; isPart: boolean; isLast: boolean } | undefined {
     if (this.#size < FRAME_HEADER_BYTES) return undefined
     const bytes = this.#peekHeader()
-    const word = new DataView(bytes.buffer, bytes.byteOffset).getUint32(0)
+    let word = 0
+    for (let index = 0; index < FRAME_HEADER_BYTES; index += 1)
+      word = (word << 8) | (bytes[index] ?? 0)
     const isPart = (word & PART_FLAG) !== 0
     const length = word & LENGTH_MASK
     const totalBytes = isPart ? this.#partsBytes + length : length
@@ -126,14 +136,17 @@ export class FrameReader {
     return joined
   }
 
-  #take(length: number): Uint8Array {
+  /** Consumes a frame of `length` bytes, including its header. */
+  #takeBody(length: number): Uint8Array {
     let [first] = this.#chunks
-    if (first === undefined || first.length < length) first = this.#concatChunks()
-    const remainder = first.subarray(length)
-    this.#chunks = first === this.#chunks[0] ? this.#chunks.slice(1) : []
-    if (remainder.length > 0) this.#chunks.unshift(remainder)
+    if (first === undefined || first.length < length) {
+      first = this.#concatChunks()
+      this.#chunks = [first]
+    }
+    if (first.length > length) this.#chunks[0] = first.subarray(length)
+    else this.#chunks.shift()
     this.#size -= length
-    return first.subarray(0, length)
+    return first.subarray(FRAME_HEADER_BYTES, length)
   }
 
   #concatChunks(): Uint8Array {

@@ -2,10 +2,10 @@
 import type { ConnectionEncrypter, MessageStream } from '@libp2p/interface'
 
 /** An encrypter factory, in the form that libp2p takes. */
-export type EncrypterFactory<C, E> = (components: C) => ConnectionEncrypter<E>
+type EncrypterFactory<C, E> = (components: C) => ConnectionEncrypter<E>
 
 interface HandshakeHooks {
-  readonly before?: (connection: MessageStream) => void
+  readonly before: (connection: MessageStream) => void
   /** `secured` is the stream that the multiplexer gets, and `connection` is the one beneath it. */
   readonly after: (secured: MessageStream, connection: MessageStream) => void
 }
@@ -21,13 +21,13 @@ export function withHandshakeHooks<C, E>(
     const secureOutbound = encrypter.secureOutbound.bind(encrypter)
     return Object.assign(encrypter, {
       secureInbound: async (...[connection, options]: Parameters<typeof secureInbound>) => {
-        before?.(connection)
+        before(connection)
         const secured = await secureInbound(connection, options)
         after(secured.connection, connection)
         return secured
       },
       secureOutbound: async (...[connection, options]: Parameters<typeof secureOutbound>) => {
-        before?.(connection)
+        before(connection)
         const secured = await secureOutbound(connection, options)
         after(secured.connection, connection)
         return secured

@@ -34,7 +34,7 @@ import { IdleKeepalives, keepaliveNoise } from './idle-keepalive.ts'
 import { silentComponentLogger } from './silent-logger.ts'
 import { HANDSHAKES_PER_SOURCE_MAX, Handshakes, NonMembers } from '../links/non-members.ts'
 import type { Membership } from '../links/non-members.ts'
-import { coalesceWrites } from './coalesced-writes.ts'
+import { withDirectFrames } from './yamux-frames.ts'
 import { withSmallSegments } from './tcp-options.ts'
 import { ReadBufferLimiter } from './read-buffer-limiter.ts'
 
@@ -183,8 +183,8 @@ function createNode(
     logger: silentComponentLogger,
     addresses: { listen: [...options.listenAddresses] },
     transports: [withSmallSegments(withLinkLocal(tcp({ maxConnections: CONNECTIONS_MAX })))],
-    connectionEncrypters: [coalesceWrites(keepaliveNoise(keepalives), STREAM_WINDOW_BYTES)],
-    streamMuxers: [muxer()],
+    connectionEncrypters: [keepaliveNoise(keepalives)],
+    streamMuxers: [withDirectFrames(muxer(), STREAM_WINDOW_BYTES)],
     connectionGater: gater,
     connectionMonitor: { enabled: false },
     services: { internals: ({ upgrader }: { readonly upgrader: Upgrader }) => ({ upgrader }) },

@@ -11,7 +11,9 @@ import type { Connection, MessageStream } from '@libp2p/interface'
 import { noise } from '@libp2p/noise'
 import { descriptorOf, setReading } from '../../host/socket-descriptor.ts'
 import { withHandshakeHooks } from './handshake-hooks.ts'
-import { CapturingCrypto, type TransportCiphers } from './transport-cipher.ts'
+import { sendDirectly } from './direct-paths.ts'
+import { takeOverMessages, type ConnectionLayers } from './noise-messages.ts'
+import { CapturingCrypto } from './transport-cipher.ts'
 import { requireAddon } from '../../host/addon.ts'
 
 /** Number of keepalives prepared at a time, enough for half a minute on a fast link. */
@@ -112,9 +114,15 @@ export class IdleKeepalives {
 export function keepaliveNoise(keepalives: IdleKeepalives): ReturnType<typeof noise> {
   const capturing = new CapturingCrypto()
   return withHandshakeHooks(noise({ crypto: capturing.crypto }), {
+    before: (wire) => {
+      // libp2p would also write each piece of a message separately, at the cost of a packet each.
+      const socket = socketUnder(wire)
+      if (socket !== undefined) sendDirectly(wire, (bytes) => socket.write(bytes))
+    },
     after: (secured, wire) => {
-      const ciphers = capturing.takeOver(secured, () => idleKeepalive?.end())
-      const idleKeepalive = ciphers && new IdleKeepalive(keepalives, { secured, wire, ciphers })
+      const layers = { secured, wire, ciphers: capturing.takeOver(secured) }
+      const idleKeepalive = new IdleKeepalive(keepalives, layers)
+      takeOverMessages(layers, () => idleKeepalive.end())
       Object.assign(wire, { idleKeepalive })
     },
   })
@@ -129,13 +137,8 @@ export function keepaliveOf(connection: Connection): IdleKeepalive | undefined {
     : undefined
 }
 
-/** The layers of one connection. */
-interface ConnectionLayers {
-  /** The stream that the multiplexer writes to. */
-  readonly secured: MessageStream
-  /** The underlying transport: a socket or a tunnel through another member. */
-  readonly wire: MessageStream
-  readonly ciphers: TransportCiphers
+function socketUnder(wire: MessageStream): Socket | undefined {
+  return 'socket' in wire && wire.socket instanceof Socket ? wire.socket : undefined
 }
 
 /** Controls idle mode on one connection. */
@@ -151,8 +154,7 @@ export class IdleKeepalive {
   constructor(keepalives: IdleKeepalives, layers: ConnectionLayers) {
     this.#keepalives = keepalives
     this.#layers = layers
-    const socket = 'socket' in layers.wire ? layers.wire.socket : undefined
-    this.#socket = socket instanceof Socket ? socket : undefined
+    this.#socket = socketUnder(layers.wire)
     this.#socket?.once('close', () => this.end())
   }
 

@@ -8,11 +8,14 @@
  */
 import type { MessageStream } from '@libp2p/interface'
 import { defaultCrypto } from '@libp2p/noise/crypto'
+import { defined } from '../../base/assert.ts'
 import { SwarmError } from '../../base/errors.ts'
+import { optionalAddon } from '../../host/addon.ts'
 
-/** Size of an empty message: a two-byte length and the authentication tag. */
-const EMPTY_MESSAGE_BYTES = 18
-const TAG_BYTES = 16
+/** A message has its length before the ciphertext, and its authentication tag after it. */
+export const LENGTH_BYTES = 2
+export const TAG_BYTES = 16
+const EMPTY_MESSAGE_BYTES = LENGTH_BYTES + TAG_BYTES
 const NONCE_BYTES = 12
 const COUNTER_OFFSET = 4
 /** libp2p's counter has 32 bits. Links reconnect long before it runs out (`link.ts`). */
@@ -23,17 +26,56 @@ const EMPTY = new Uint8Array()
 type Crypto = typeof defaultCrypto
 type Bytes = Parameters<Crypto['chaCha20Poly1305Encrypt']>[0]
 
+/** ChaCha20-Poly1305 with one key, in place. The last `TAG_BYTES` of a message are for the tag. */
+interface Aead {
+  encrypt(counter: number, message: Uint8Array): void
+  /** Throws if the tag does not match. */
+  decrypt(counter: number, message: Uint8Array): void
+}
+
+/** See `native/cipher.c`. */
+interface CipherAddon {
+  createCipher(key: Uint8Array): object | undefined
+  encrypt(handle: object, counter: number, message: Uint8Array): void
+  decrypt(handle: object, counter: number, message: Uint8Array): void
+}
+
+/** Returns undefined without the addon, or if Node does not export its OpenSSL. */
+export function nativeAead(key: Uint8Array): Aead | undefined {
+  const addon = optionalAddon<CipherAddon>()
+  const handle = addon?.createCipher(key)
+  if (addon === undefined || handle === undefined) return undefined
+  return {
+    encrypt: (counter, message) => addon.encrypt(handle, counter, message),
+    decrypt: (counter, message) => addon.decrypt(handle, counter, message),
+  }
+}
+
+/** Uses libp2p's implementation, which is several times slower for small messages. */
+export function portableAead(key: Uint8Array): Aead {
+  const nonce = Buffer.alloc(NONCE_BYTES)
+  return {
+    encrypt: (counter, message) => {
+      nonce.writeUInt32LE(counter, COUNTER_OFFSET)
+      const plaintext = message.subarray(0, message.length - TAG_BYTES)
+      message.set(defaultCrypto.chaCha20Poly1305Encrypt(plaintext, nonce, EMPTY, key).subarray())
+    },
+    decrypt: (counter, message) => {
+      nonce.writeUInt32LE(counter, COUNTER_OFFSET)
+      message.set(defaultCrypto.chaCha20Poly1305Decrypt(message, nonce, EMPTY, key).subarray())
+    },
+  }
+}
+
 /** Encrypts or decrypts one direction of a connection. */
 class TransportCipher {
-  readonly #key: Uint8Array
-  readonly #nonce = new Uint8Array(NONCE_BYTES)
-  readonly #view = new DataView(this.#nonce.buffer)
+  readonly #aead: Aead
   #counter: number
   /** The last result of `emptyMessages`, and the counter of its first message. */
   #prepared = { counter: 0, bytes: EMPTY }
 
   constructor(key: Uint8Array, counter: number) {
-    this.#key = key
+    this.#aead = nativeAead(key) ?? portableAead(key)
     this.#counter = counter
   }
 
@@ -42,28 +84,16 @@ class TransportCipher {
     return this.#counter
   }
 
-  encrypt(plaintext: Bytes): Bytes {
-    const ciphertext = defaultCrypto.chaCha20Poly1305Encrypt(
-      plaintext,
-      this.#nonceAt(0),
-      EMPTY,
-      this.#key,
-    )
+  /** Encrypts the next message in place, and writes the tag into its last `TAG_BYTES`. */
+  encrypt(message: Uint8Array): void {
+    this.#aead.encrypt(this.#counterAt(0), message)
     this.#counter += 1
-    return ciphertext
   }
 
-  decrypt(ciphertext: Bytes, output?: Uint8Array): Bytes {
-    const nonce = this.#nonceAt(0)
-    const plaintext = defaultCrypto.chaCha20Poly1305Decrypt(
-      ciphertext,
-      nonce,
-      EMPTY,
-      this.#key,
-      output,
-    )
+  /** Decrypts the next message in place. Throws if it is not authentic. */
+  decrypt(message: Uint8Array): void {
+    this.#aead.decrypt(this.#counterAt(0), message)
     this.#counter += 1
-    return plaintext
   }
 
   /**
@@ -76,14 +106,9 @@ class TransportCipher {
     const reused = this.#prepared.bytes.subarray(offset, offset + bytes.length)
     bytes.set(reused)
     for (let index = reused.length / EMPTY_MESSAGE_BYTES; index < count; index += 1) {
-      const tag = defaultCrypto.chaCha20Poly1305Encrypt(
-        EMPTY,
-        this.#nonceAt(index),
-        EMPTY,
-        this.#key,
-      )
-      bytes[index * EMPTY_MESSAGE_BYTES + 1] = TAG_BYTES
-      bytes.set(tag.subarray(), index * EMPTY_MESSAGE_BYTES + 2)
+      const end = (index + 1) * EMPTY_MESSAGE_BYTES
+      bytes[end - TAG_BYTES - 1] = TAG_BYTES
+      this.#aead.encrypt(this.#counterAt(index), bytes.subarray(end - TAG_BYTES, end))
     }
     if (reused.length < bytes.length) this.#prepared = { counter: this.#counter, bytes }
     return bytes
@@ -94,13 +119,12 @@ class TransportCipher {
     this.#counter += count
   }
 
-  #nonceAt(offset: number): Uint8Array {
+  #counterAt(offset: number): number {
     const counter = this.#counter + offset
     if (counter > COUNTER_MAX) {
       throw new SwarmError('RESOURCE_EXHAUSTED', 'connection: message limit reached')
     }
-    this.#view.setUint32(COUNTER_OFFSET, counter, true)
-    return this.#nonce
+    return counter
   }
 }
 
@@ -127,37 +151,27 @@ export class CapturingCrypto {
       this.#capture(parameters) ?? defaultCrypto.chaCha20Poly1305Decrypt(...parameters),
   }
 
-  /**
-   * Takes over the ciphers of a connection that has just been secured. `onSend` is called before
-   * anything is encrypted. Returns undefined if Noise's internals differ from those expected.
-   */
-  takeOver(connection: MessageStream, onSend: () => void): TransportCiphers | undefined {
-    if (!('handshake' in connection) || !isHandshake(connection.handshake)) return undefined
-    const { handshake } = connection
+  /** Takes the ciphers away from a connection that has just been secured. */
+  takeOver(connection: MessageStream): TransportCiphers {
+    const secured = connection as MessageStream & { handshake: Handshake | undefined }
+    const handshake = defined(secured.handshake, 'the ciphers of a secured connection')
+    // libp2p must not encrypt anything more, because it would reuse counter values.
+    secured.handshake = undefined
     const sending = this.#captureFrom(() => handshake.encrypt(EMPTY))
     const receiving = this.#captureFrom(() => handshake.decrypt(new Uint8Array(TAG_BYTES)))
-    if (sending === undefined || receiving === undefined) return undefined
-    connection.handshake = {
-      ...handshake,
-      encrypt: (plaintext: Bytes): Bytes => {
-        onSend()
-        return sending.encrypt(plaintext)
-      },
-      decrypt: (ciphertext: Bytes, output?: Uint8Array): Bytes =>
-        receiving.decrypt(ciphertext, output),
-    }
     return { sending, receiving }
   }
 
-  #captureFrom(use: () => unknown): TransportCipher | undefined {
-    this.#captured = undefined
+  #captureFrom(use: () => unknown): TransportCipher {
     this.#isCapturing = true
     try {
       use()
     } finally {
       this.#isCapturing = false
     }
-    return this.#captured
+    const captured = defined(this.#captured, 'a captured cipher')
+    this.#captured = undefined
+    return captured
   }
 
   /**
@@ -177,9 +191,4 @@ export class CapturingCrypto {
 interface Handshake {
   encrypt(plaintext: Uint8Array): unknown
   decrypt(ciphertext: Uint8Array): unknown
-}
-
-function isHandshake(value: unknown): value is Handshake {
-  if (typeof value !== 'object' || value === null) return false
-  return 'encrypt' in value && 'decrypt' in value
 }
