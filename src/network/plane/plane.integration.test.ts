@@ -13,6 +13,7 @@ import { NetlinkMonitor } from '../netlink/monitor.ts'
 import { RTM, RTNLGRP } from '../netlink/rtnetlink/route-layout.ts'
 import { decodeForwardingEntry } from '../netlink/rtnetlink/neighbour.ts'
 import { kernelTest } from '../netlink/testing/sandbox.ts'
+import { decodeEvent } from '../repair/kernel-events.ts'
 import { netnsHost } from '../testing/netns-sockets.ts'
 import { chooseDriver, probeCapabilities } from './capabilities.ts'
 import { toIpv6Address } from '../../store/ipv6.ts'
@@ -477,3 +478,29 @@ kernelTest(
     t.deepEqual(counted, ['0', '0', '1'])
   },
 )
+
+kernelTest('a new task causes no check, but a change to the bridge does', async (t, sandbox) => {
+  await using overlay = await Overlay.create(sandbox, 1)
+  const node = at(overlay.nodes, 0)
+  await overlay.apply()
+  const { bridge } = kernelNames(node.id)
+  const seen: { name: string; mtu: number; isRelevant: boolean }[] = []
+  using _monitor = await NetlinkMonitor.open(
+    sandbox.native,
+    { protocol: 'route', netns: node.netns, groups: [RTNLGRP.link] },
+    {
+      onMessage: (message) => {
+        const event = decodeEvent('route', message)
+        if (event?.type !== 'device') return
+        seen.push({ ...event, isRelevant: node.plane.events.isAffectedBy(event) })
+      },
+      onLost: (error) => t.fail(error.message),
+    },
+  )
+  await overlay.task('a1', node, [])
+  overlay.run(node.netns, `ip link set ${bridge} mtu 1300`)
+  while (!seen.some(({ mtu }) => mtu === 1300)) await sleep(10)
+  const ofBridge = seen.filter(({ name }) => name === bridge)
+  t.true(ofBridge.some(({ mtu }) => mtu !== 1300))
+  for (const { mtu, isRelevant } of seen) t.is(isRelevant, mtu === 1300)
+})

@@ -4,7 +4,7 @@ import { Attributes } from '../netlink/attributes.ts'
 import { headerView, type NetlinkMessage } from '../netlink/message.ts'
 import { nfnetlinkAttributes } from '../netlink/netfilter/nfnetlink.ts'
 import { NFT_MSG, TABLE_ATTR } from '../netlink/netfilter/nft-layout.ts'
-import { decodeLink } from '../netlink/rtnetlink/link-reply.ts'
+import { decodeLink, type Link } from '../netlink/rtnetlink/link-reply.ts'
 import { RTM, RTNLGRP } from '../netlink/rtnetlink/route-layout.ts'
 import { routeProtocolOf } from '../netlink/rtnetlink/route.ts'
 
@@ -14,7 +14,7 @@ export type KernelEvent =
   /** A routing rule, an address or one of Skein's routes was deleted. */
   | { readonly type: 'deletion' }
   /** A device has changed. `isUnattached` means that it is up, but not a port of any bridge. */
-  | { readonly type: 'device'; readonly name: string; readonly isUnattached: boolean }
+  | ({ readonly type: 'device'; readonly isUnattached: boolean } & Link)
   /** A setting such as `forwarding` or `rp_filter` has changed, for one device or for all. */
   | { readonly type: 'setting'; readonly link: number | 'all' }
 
@@ -68,6 +68,6 @@ function decodeRouting(message: NetlinkMessage): KernelEvent | undefined {
 function decodeDevice(message: NetlinkMessage): KernelEvent | undefined {
   const family = headerView(message, 1).getUint8(0)
   if (family !== 0) return undefined
-  const { name, isUp, master } = decodeLink(message)
-  return { type: 'device', name, isUnattached: isUp && master === undefined }
+  const link = decodeLink(message)
+  return { type: 'device', isUnattached: link.isUp && link.master === undefined, ...link }
 }
