@@ -3,6 +3,7 @@ import { systemClock } from '../base/clock.ts'
 import { SwarmError } from '../base/errors.ts'
 import { silentLogger } from '../base/log.ts'
 import { seededRandom } from '../base/random.ts'
+import { ManualClock } from '../control/testing/manual-clock.ts'
 import { featuresAt } from '../store/features.ts'
 import type { Task, TaskState, TaskStatus } from '../store/tables/tasks.ts'
 import { initialRestarts, successorTaskId } from '../store/specs/restart-policy.ts'
@@ -72,6 +73,26 @@ test('reports are batched into one proposal with each task’s newest status', a
     { type: 'observeTask', id: 'a', nodeId: 'node', status: status('starting') },
     { type: 'observeTask', id: 'b', nodeId: 'node', status: status('running') },
   ])
+})
+
+test('a report waits for further tasks while they keep changing, but not forever', async (t) => {
+  const proposer = new FakeProposer()
+  const clock = new ManualClock()
+  const reporter = new StatusReporter({ ...components(proposer), clock }, { nodeId: 'node' })
+  const stop = new AbortController()
+  const loop = reporter.run(stop.signal)
+  const sizes = (): number[] => proposer.proposals.map(({ actions }) => actions.length)
+  reporter.observe('alone', status('running'))
+  await clock.advance(10)
+  t.deepEqual(sizes(), [1])
+  for (let index = 0; index < 20; index += 1) {
+    reporter.observe(`task${index}`, status('running'))
+    await clock.advance(5)
+  }
+  await clock.advance(20)
+  stop.abort()
+  await loop
+  t.deepEqual(sizes(), [1, 12, 8])
 })
 
 test('a failed report is retried with the same request ID', async (t) => {

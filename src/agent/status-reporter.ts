@@ -18,6 +18,12 @@ import type { BaseComponents } from '../base/components.ts'
 /** How long a report waits so that other reports can be batched with it. */
 const COALESCE_MS = 10
 
+/**
+ * While further tasks keep changing, the wait is repeated up to this many times. Every commit costs
+ * CPU time on every node, and competes with the containers that are starting.
+ */
+const COALESCE_ROUNDS_MAX = 6
+
 /** Delay after a failed proposal. */
 const RETRY_BACKOFF = { minMs: 100, maxMs: 5_000 }
 
@@ -62,13 +68,23 @@ export class StatusReporter {
     while (!signal.aborted) {
       await this.#untilQueued(signal)
       this.#isReporting = true
-      if (!(await pause(this.#components.clock, COALESCE_MS, signal))) return
+      if (!(await this.#coalesce(signal))) return
       await this.#report(signal)
       this.#isReporting = false
       if (this.#pending.size > 0) continue
       this.#settled.resolve()
       this.#settled = Promise.withResolvers()
     }
+  }
+
+  /** Waits for further reports. Returns false if `signal` aborts. */
+  async #coalesce(signal: AbortSignal): Promise<boolean> {
+    for (let round = 0; round < COALESCE_ROUNDS_MAX; round += 1) {
+      const before = this.#pending.size
+      if (!(await pause(this.#components.clock, COALESCE_MS, signal))) return false
+      if (this.#pending.size <= before) break
+    }
+    return true
   }
 
   async #report(signal: AbortSignal): Promise<void> {
