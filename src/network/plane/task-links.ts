@@ -18,6 +18,7 @@ import { newLink, setBridgePort, setLink, type LinkKind } from '../netlink/rtnet
 import type { Native } from '../../host/addon.ts'
 import { setBridgeEntry } from '../netlink/rtnetlink/neighbour.ts'
 import { setAddress, setRoute } from '../netlink/rtnetlink/route.ts'
+import type { NetlinkRequest } from '../netlink/message-writer.ts'
 import { NetlinkSocket } from '../netlink/socket.ts'
 import { portFlags } from './bridge-ports.ts'
 import { deleteDevice, findLink, disableLinkLocal } from './devices.ts'
@@ -220,10 +221,10 @@ export class TaskLinks implements AsyncDisposable {
     const port = await findLink(this.#socket, name)
     if (port === undefined)
       throw new SwarmError('FAILED_PRECONDITION', `device "${name}" no longer exists`)
-    await this.#socket.request(
+    await requestAll(this.#socket, [
       setBridgePort(port.index, { ...portFlags(isGuarded), learning: false }),
-    )
-    await this.#socket.request(setBridgeEntry(port.index, taskMac(cidr)))
+      setBridgeEntry(port.index, taskMac(cidr)),
+    ])
     await disableLinkLocal(this.#socket, name)
     await this.#socket.request(setLink(port.index, { up: true }))
   }
@@ -248,17 +249,17 @@ async function configureNamespace(
   link: TaskLink,
   { device, ranges }: VethEnd,
 ): Promise<void> {
-  await inside.request(setLink('lo', { up: true }))
   await disableLinkLocal(inside, device)
-  await inside.request(setLink(device, { up: true, mtu: link.mtu }))
   const { index } = await requireLink(inside, device)
   const [address = ''] = link.cidr.split('/')
-  await inside.request(setAddress({ link: index, prefix: `${address}/32` }))
-  for (const destination of ranges) {
-    await inside.request(
+  await requestAll(inside, [
+    setLink('lo', { up: true }),
+    setLink(device, { up: true, mtu: link.mtu }),
+    setAddress({ link: index, prefix: `${address}/32` }),
+    ...ranges.map((destination) =>
       setRoute({ destination, gateway: link.gateway, link: index, onlink: true }),
-    )
-  }
+    ),
+  ])
   if (link.ipv6 !== undefined) {
     await inside.request(setAddress({ link: index, prefix: `${link.ipv6.address}/128` }))
     await inside.request(setRoute({ destination: `${link.ipv6.gateway}/128`, link: index }))
@@ -270,6 +271,12 @@ async function configureNamespace(
     const { index: extraIndex } = await requireLink(inside, name)
     await inside.request(setAddress({ link: extraIndex, prefix: extra.cidr }))
   }
+}
+
+/** Sends the requests in one exchange. @throws NetlinkError for the first one that fails */
+async function requestAll(socket: NetlinkSocket, requests: NetlinkRequest[]): Promise<void> {
+  const [failure] = await socket.batch(requests)
+  if (failure !== undefined) throw failure.error
 }
 
 async function requireLink(

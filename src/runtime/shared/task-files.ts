@@ -94,6 +94,8 @@ export class TaskFiles {
   }
 
   async readProcess(): Promise<ProcessIdentity | undefined> {
+    // Every start looks for this file and the exit file several times, and a failed read is slow.
+    if (!existsSync(this.#process)) return undefined
     return decodeProcessIdentity(await readJsonFile(this.#process))
   }
 
@@ -124,7 +126,7 @@ export class TaskFiles {
 
   /** Returns the exit status if the monitor has written it. */
   async readExit(): Promise<TaskExit | undefined> {
-    const text = await readTextFile(this.exit)
+    const text = existsSync(this.exit) ? await readTextFile(this.exit) : undefined
     if (text === undefined) return undefined
     const code = Number.parseInt(text, 10)
     return {
