@@ -8,6 +8,7 @@ import {
   fromByteString,
   type FileLocation,
 } from '../host/files/rooted-files.ts'
+import { extractArchive } from '../host/files/tree-extraction.ts'
 import { TreeWriter, type WriteRules } from '../host/files/tree-writer.ts'
 import type { TarEntry } from '../formats/tar/tar-header.ts'
 import { TarReader } from '../formats/tar/tar-reader.ts'
@@ -54,17 +55,12 @@ export async function unpackInRoot(
   })
   const reader = createCopyReader()
   try {
-    for await (const chunk of tar) {
-      for (const event of reader.push(chunk)) {
-        if (event.type === 'entry') {
-          onEntry?.(event.entry)
-          const entry = withHostOwner({ ...event.entry, ...ownership }, mapping)
-          await beginEntry(writer, entry, noOverwriteDirNonDir)
-        } else if (event.type === 'data') await writer.write(event.bytes)
-        else if (event.type === 'hole') writer.skip(event.sizeBytes)
-        else await writer.end()
-      }
-    }
+    await extractArchive(tar, reader, (header) => {
+      onEntry?.(header)
+      const entry = withHostOwner({ ...header, ...ownership }, mapping)
+      const begin = (): Promise<TreeWriter> => beginEntry(writer, entry, noOverwriteDirNonDir)
+      return { begin, batch: { writer, entry } }
+    })
     reader.finish({ mayLackPadding })
     await writer.finish()
   } catch (error) {
@@ -97,10 +93,11 @@ async function beginEntry(
   writer: TreeWriter,
   entry: TarEntry,
   noOverwriteDirNonDir: boolean,
-): Promise<void> {
+): Promise<TreeWriter> {
   const location = await writer.locate(entry.path)
   if (noOverwriteDirNonDir) assertSameKind(location, entry.type === 'directory')
   await writer.create(entry, location)
+  return writer
 }
 
 function assertSameKind({ path, stats }: FileLocation, isDirectory: boolean): void {

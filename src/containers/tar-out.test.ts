@@ -139,9 +139,10 @@ test.serial('stat does not see the host when a parent is swapped for a link', as
 test.serial('a reader that stops early leaves no descriptor open', async (t) => {
   await using fixture = new RaceFixture()
   makeFiles(fixture.root)
+  writeFileSync(`${fixture.root}/data/inner/large`, Buffer.alloc(1024 * 1024, 'x'))
   const before = readdirSync('/proc/self/fd').length
   for await (const chunk of packPath(fixture.root, '/data')) {
-    if (Buffer.from(chunk).toString() === 'inner') break
+    if (Buffer.from(chunk).includes('xxx')) break
   }
   t.is(readdirSync('/proc/self/fd').length, before)
 })

@@ -56,8 +56,8 @@ export async function* packPath(
   const name = /(^|\/)\.$/.test(path) ? '.' : nameOf(path, location)
   // The root's kernel file systems are not the container's files, and parts cannot be read.
   const { dev: device } = location.stats
-  const reader = new TreeReader((directory) => {
-    return SYSTEM_DIRECTORIES.has(directory.path) && directory.stats?.dev !== device
+  const reader = new TreeReader({
+    isSkipped: (directory, other) => SYSTEM_DIRECTORIES.has(directory) && other !== device,
   })
   yield* archiveTree(withContainerOwners(reader.read(location, name), mapping))
 }
@@ -69,7 +69,7 @@ export async function* packPath(
 export async function* packRoot(root: string, mapping?: IdMapping): AsyncGenerator<Uint8Array> {
   await using directory = await Directory.openRoot(root)
   const { stats } = await directory.entry('.')
-  const reader = new TreeReader((other) => other.stats?.dev !== stats?.dev)
+  const reader = new TreeReader({ isSkipped: (_path, device) => device !== stats?.dev })
   yield* archiveTree(withContainerOwners(reader.readAll(directory, ''), mapping))
 }
 

@@ -12,6 +12,7 @@ import { TarReader } from '../formats/tar/tar-reader.ts'
 import { parseGroups, parsePasswd } from '../formats/user-database.ts'
 import { Directory, fromByteString, readTextInRoot } from '../host/files/rooted-files.ts'
 import type { FileLocation } from '../host/files/rooted-files.ts'
+import { extractArchive, type EntryPlan } from '../host/files/tree-extraction.ts'
 import { TreeWriter, findEntry } from '../host/files/tree-writer.ts'
 import { makeNode, setModifiedTime, setXattr } from '../host/system-calls.ts'
 
@@ -49,14 +50,7 @@ export async function unpackVolumeFiles(
   await using extractor = new VolumeExtractor(root, await hostIds())
   // Whatever could be backed up must be restorable, so only the disk limits the archive.
   const reader = new TarReader({ maxEntries: Infinity, maxContentBytes: Infinity })
-  for await (const chunk of tar) {
-    for (const event of reader.push(chunk)) {
-      if (event.type === 'entry') await extractor.begin(event.entry, reader.records)
-      else if (event.type === 'data') await extractor.writer.write(event.bytes)
-      else if (event.type === 'hole') extractor.writer.skip(event.sizeBytes)
-      else await extractor.end()
-    }
-  }
+  await extractArchive(tar, reader, (entry) => extractor.plan(entry, reader.records))
   reader.finish({ needsEndMarker: true })
   return await extractor.finish()
 }
@@ -72,20 +66,20 @@ async function hostIds(): Promise<IdLookup> {
 }
 
 class VolumeExtractor implements AsyncDisposable {
-  readonly writer: TreeWriter
+  readonly #writer: TreeWriter
   readonly #root: Directory
   readonly #idOf: IdLookup
   /** Directories are completed last, because new files would inherit a default ACL. */
   readonly #directories: Member[] = []
   /** For each kind of loss, the first file that it affects and the number of others. */
   readonly #losses = new Map<string, { readonly path: string; others: number }>()
-  #current: { readonly member: Member; readonly location: FileLocation } | undefined
+  /** The file whose attributes are being set. */
   #path = ''
 
   constructor(root: Directory, idOf: IdLookup) {
     this.#root = root
     this.#idOf = idOf
-    this.writer = new TreeWriter(root, {
+    this.#writer = new TreeWriter(root, {
       // Without root, containers have only one user.
       setsOwners: process.geteuid?.() === 0,
       isSparse: false,
@@ -96,31 +90,35 @@ class VolumeExtractor implements AsyncDisposable {
     })
   }
 
-  async begin(entry: TarEntry, records: PaxRecords): Promise<void> {
-    const { path, mode, type } = entry
-    this.#path = path
+  plan(header: TarEntry, records: PaxRecords): EntryPlan {
+    const { path, mode, type } = header
     const { skippedAclEntries, xattrs, modifiedNs } = decodeMetadata(records, this.#idOf)
     for (const text of skippedAclEntries) {
-      this.#recordLoss(
-        `the ACL entry ${text} was not restored: this node has no such user or group`,
-      )
+      const loss = `the ACL entry ${text} was not restored: this node has no such user or group`
+      this.#recordLoss(loss, path)
     }
-    const location = await this.writer.locate(path)
-    await this.writer.create({ ...entry, xattrs }, location)
+    const writer = this.#writer
+    const entry = { ...header, xattrs }
     const member = { path, mode, xattrs, modifiedNs }
-    if (type === 'directory') this.#directories.push(member)
-    else if (type !== 'hardlink') this.#current = { member, location }
-  }
-
-  async end(): Promise<void> {
-    const current = this.#current
-    this.#current = undefined
-    await this.writer.end()
-    if (current !== undefined) await this.#complete(current.member, current.location)
+    let location: FileLocation | undefined
+    return {
+      batch: { writer, entry, modifiedNs },
+      begin: async () => {
+        location = await writer.locate(path)
+        this.#path = path
+        await writer.create(entry, location)
+        return writer
+      },
+      complete: async () => {
+        if (type === 'directory') this.#directories.push(member)
+        else if (type !== 'hardlink' && location !== undefined)
+          await this.#complete(member, location)
+      },
+    }
   }
 
   async finish(): Promise<readonly string[]> {
-    await this.writer.finish()
+    await this.#writer.finish()
     for (const member of this.#directories.toReversed()) {
       await using location = await findEntry(this.#root, member.path)
       if (location?.stats?.isDirectory() === true) await this.#complete(member, location)
@@ -132,7 +130,7 @@ class VolumeExtractor implements AsyncDisposable {
   }
 
   [Symbol.asyncDispose](): Promise<void> {
-    return this.writer[Symbol.asyncDispose]()
+    return this.#writer[Symbol.asyncDispose]()
   }
 
   /** Sets the ACLs and the exact time, once the writer has set the mode and a rough time. */
@@ -161,11 +159,11 @@ class VolumeExtractor implements AsyncDisposable {
     }
   }
 
-  #recordLoss(description: string): void {
+  #recordLoss(description: string, path = this.#path): void {
     const isListed = this.#losses.has(description) || this.#losses.size < WARNINGS_MAX
     const key = isListed ? description : 'further attributes were not restored'
     const loss = this.#losses.get(key)
-    if (loss === undefined) this.#losses.set(key, { path: this.#path, others: 0 })
+    if (loss === undefined) this.#losses.set(key, { path, others: 0 })
     else loss.others += 1
   }
 }

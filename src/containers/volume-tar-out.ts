@@ -2,16 +2,14 @@
  * Packs a volume into a tar archive. Unlike `cp`, it keeps ACLs, extended attributes, holes and
  * exact times, in the form that GNU tar reads.
  */
-import { lstatSync } from 'node:fs'
 import type { FileHandle } from 'node:fs/promises'
-import { hasErrno } from '../base/errors.ts'
 import { encodeMetadata } from '../formats/tar/file-metadata.ts'
-import { BLOCK_BYTES, type PaxRecords } from '../formats/tar/tar-header.ts'
+import { BLOCK_BYTES } from '../formats/tar/tar-header.ts'
 import type { Extent } from '../formats/tar/tar-sparse.ts'
-import { sparseHeader, tarEnd, tarHeader, tarPadding } from '../formats/tar/tar-writer.ts'
-import { Directory } from '../host/files/rooted-files.ts'
+import { Directory, openFile } from '../host/files/rooted-files.ts'
+import { archiveTree, type ArchiveItem } from '../host/files/tree-archive.ts'
 import { TreeReader, readContent, type TreeItem } from '../host/files/tree-reader.ts'
-import { nextDataOffset, nextHoleOffset, readXattrs } from '../host/system-calls.ts'
+import { nextDataOffset, nextHoleOffset } from '../host/system-calls.ts'
 
 /** Maximum number of extents in a file's map. Any further holes are stored as zeros. */
 const EXTENTS_MAX = 100_000
@@ -19,58 +17,51 @@ const EXTENTS_MAX = 100_000
 /** The unit of `stat.blocks`. */
 const STAT_BLOCK_BYTES = 512
 
-const READ_ATTEMPTS = 3
+const ZERO_BLOCK = Buffer.alloc(BLOCK_BYTES)
 
-/** @yields the archive. Its last chunk is the end marker. */
-export async function* packVolumeFiles(root: string): AsyncGenerator<Uint8Array> {
-  await using directory = await Directory.openRoot(root)
-  for await (const item of new TreeReader().read(await directory.entry('.'), '.')) {
-    yield* packItem(item)
-  }
-  yield tarEnd()
+/** Returns the archive. Its last chunk is the end marker. */
+export function packVolumeFiles(root: string): AsyncGenerator<Uint8Array> {
+  return archiveTree(readVolume(root))
 }
 
-async function* packItem(item: TreeItem): AsyncGenerator<Uint8Array> {
-  const { entry, file, content } = item
-  const { xattrs: _none, ...fields } = entry
-  const member = {
-    ...fields,
-    modifiedSeconds: Math.floor(entry.modifiedSeconds),
-    nameEncoding: 'latin1' as const,
-    records: entry.type === 'hardlink' ? undefined : readMetadata(item),
+async function* readVolume(root: string): AsyncGenerator<ArchiveItem> {
+  await using directory = await Directory.openRoot(root)
+  const reader = new TreeReader({ readsXattrs: true })
+  for await (const item of reader.read(await directory.entry('.'), '.')) {
+    const { entry, content, info } = item
+    const metadata = { xattrs: info.xattrs, modifiedNs: info.mtimeNs }
+    const records = entry.type === 'hardlink' ? undefined : encodeMetadata(metadata)
+    if (mayHaveHoles(item)) yield* readSparseFile(item, { entry, content, records })
+    else yield { entry, content, records }
   }
-  if (file === undefined || !mayHaveHoles(item)) {
-    yield tarHeader(member)
-    if (content === undefined) return
-    yield* content
-    yield tarPadding(entry.sizeBytes)
+}
+
+async function* readSparseFile(item: TreeItem, whole: ArchiveItem): AsyncGenerator<ArchiveItem> {
+  const { entry, directory, info } = item
+  await using opened = item.file ? undefined : await openFile({ directory, name: info.name })
+  const file = item.file ?? opened
+  if (file === undefined) {
+    // The file has vanished since its content was read.
+    yield whole
     return
   }
   const extents = findExtents(file, entry.sizeBytes)
   const dataBytes = extents.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0)
   // A file system that compresses also uses fewer blocks than the size suggests.
-  yield dataBytes === entry.sizeBytes ? tarHeader(member) : sparseHeader(member, extents)
+  yield dataBytes === entry.sizeBytes
+    ? whole
+    : { ...whole, extents, content: readExtents(file, extents) }
+}
+
+async function* readExtents(
+  file: FileHandle,
+  extents: readonly Extent[],
+): AsyncGenerator<Uint8Array> {
   for (const { offset, sizeBytes } of extents) yield* readContent(file, offset + sizeBytes, offset)
-  yield tarPadding(dataBytes)
 }
 
-/** Returns undefined if the file has vanished. */
-function readMetadata(item: TreeItem, attempts = READ_ATTEMPTS): PaxRecords | undefined {
-  const path = item.location.directory.at(item.location.name)
-  try {
-    const modifiedNs = lstatSync(path, { bigint: true }).mtimeNs
-    return encodeMetadata({ xattrs: readXattrs(path, 'latin1'), modifiedNs })
-  } catch (error) {
-    // An attribute changed while it was being read.
-    if (attempts > 1 && hasErrno(error, 'ENODATA', 'ERANGE'))
-      return readMetadata(item, attempts - 1)
-    if (hasErrno(error, 'ENOENT')) return undefined
-    throw error
-  }
-}
-
-function mayHaveHoles({ entry, location }: TreeItem): boolean {
-  return (location.stats?.blocks ?? 0) * STAT_BLOCK_BYTES < entry.sizeBytes
+function mayHaveHoles({ entry, info: { blocks, content } }: TreeItem): boolean {
+  return blocks * STAT_BLOCK_BYTES < entry.sizeBytes && (content?.includes(ZERO_BLOCK) ?? true)
 }
 
 /** Extents consist of whole blocks, up to the end of the file, as GNU tar requires. */

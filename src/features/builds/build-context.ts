@@ -13,7 +13,7 @@ import {
   openFile,
   openInRoot,
 } from '../../host/files/rooted-files.ts'
-import { TreeReader } from '../../host/files/tree-reader.ts'
+import { TreeReader, chunksOf } from '../../host/files/tree-reader.ts'
 import { decompress } from '../../image/archives/decompression.ts'
 import { DiskReserve } from '../../image/storage/disk-reserve.ts'
 
@@ -131,11 +131,12 @@ export async function hashFiles({ directory }: BuildContext, path: string): Prom
   await using location = await findInRoot(directory, path, { followsLast: true }).catch(
     ignoreUnresolved,
   )
-  for await (const { entry, content } of location ? new TreeReader().read(location, '.') : []) {
+  for await (const item of location ? new TreeReader().read(location, '.') : []) {
+    const { entry } = item
     hash.update(
       JSON.stringify([entry.path, entry.type, entry.mode, entry.linkPath, entry.sizeBytes]),
     )
-    for await (const chunk of content ?? []) hash.update(chunk)
+    for await (const chunk of chunksOf(item)) hash.update(chunk)
   }
   return hash.digest('hex')
 }

@@ -58,7 +58,8 @@ export function decodeMetadata(
 }
 
 function recordText(records: PaxRecords, keyword: string): string {
-  return Buffer.from(records.get(keyword) ?? []).toString()
+  const value = records.get(keyword)
+  return value === undefined ? '' : Buffer.from(value).toString()
 }
 
 function timeText(timeNs: bigint): string {

@@ -89,6 +89,11 @@ const FIELDS = {
   sparseSize: [483, 495],
 } as const satisfies Record<string, readonly [number, number]>
 
+/** Returns the number of zeros that pad content to a whole block. */
+export function paddingBytes(sizeBytes: number): number {
+  return (BLOCK_BYTES - (sizeBytes % BLOCK_BYTES)) % BLOCK_BYTES
+}
+
 export function typeFlag(block: Uint8Array): string {
   return String.fromCharCode(block[156] ?? 0)
 }
@@ -100,7 +105,7 @@ export function rawSize(block: Uint8Array): number {
 
 /** Whether a block has the ustar magic, which all but the oldest archives use. */
 export function hasMagic(block: Uint8Array): boolean {
-  return latin1(block.subarray(257, 262)) === 'ustar'
+  return latin1(block, 257, 262) === 'ustar'
 }
 
 /** Whether a header block's checksum is correct. */
@@ -110,7 +115,7 @@ export function hasValidChecksum(block: Uint8Array): boolean {
   for (let index = 0; index < BLOCK_BYTES; index++) {
     if (index < start || index >= end) sum += block[index] ?? 0
   }
-  const stored = untilNul(block.subarray(start, end)).trim()
+  const stored = cString(block, FIELDS.checksum).trim()
   return /^[0-7]+$/.test(stored) && Number.parseInt(stored, 8) === sum
 }
 
@@ -172,15 +177,15 @@ export function decodePax(body: Uint8Array): PaxRecords {
   let offset = 0
   while (offset < body.length) {
     const space = body.indexOf(0x20, offset)
-    const digits = space === -1 ? '' : latin1(body.subarray(offset, space))
+    const digits = space === -1 ? '' : latin1(body, offset, space)
     const length = /^[0-9]{1,10}$/.test(digits) ? Number(digits) : 0
     const end = offset + length
     const equals = body.indexOf(0x3d, space + 1)
     const isComplete =
       end <= body.length && body[end - 1] === 0x0a && equals > space && equals < end
     if (length === 0 || !isComplete) throw badTar('PAX header is malformed')
-    const keyword = latin1(body.subarray(space + 1, equals))
-    const value = body.slice(equals + 1, end - 1)
+    const keyword = latin1(body, space + 1, equals)
+    const value = new Uint8Array(body.subarray(equals + 1, end - 1))
     if (SPARSE_EXTENT_KEYWORDS.has(keyword)) map.push(latin1(value))
     else records.set(keyword, value)
     offset = end
@@ -191,25 +196,27 @@ export function decodePax(body: Uint8Array): PaxRecords {
 
 /** Returns the bytes before the first NUL as a byte string. */
 export function untilNul(bytes: Uint8Array): string {
-  const end = bytes.indexOf(0)
-  return latin1(end === -1 ? bytes : bytes.subarray(0, end))
+  return cString(bytes, [0, bytes.length])
 }
 
-function latin1(bytes: Uint8Array): string {
-  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.byteLength).toString('latin1')
+/** Returns bytes as a byte string. */
+export function latin1(bytes: Uint8Array, start = 0, end = bytes.length): string {
+  return (Buffer.isBuffer(bytes) ? bytes : Buffer.from(bytes)).toString('latin1', start, end)
 }
 
-function cString(block: Uint8Array, [start, end]: readonly [number, number]): string {
-  return untilNul(block.subarray(start, end))
+function cString(block: Uint8Array, [start, limit]: readonly [number, number]): string {
+  let end = start
+  while (end < limit && block[end] !== 0) end++
+  return latin1(block, start, end)
 }
 
 function headerPath(block: Uint8Array): string {
   const name = cString(block, FIELDS.name)
-  if (latin1(block.subarray(257, 263)) !== 'ustar\0') return name
   const [start, end] = FIELDS.prefix
-  const isStar = latin1(block.subarray(508, 512)) === 'tar\0'
-  const prefix = untilNul(block.subarray(start, isStar ? start + 131 : end))
-  return prefix === '' ? name : `${prefix}/${name}`
+  if (block[start] === 0 || latin1(block, 257, 263) !== 'ustar\0') return name
+  const isStar = latin1(block, 508, 512) === 'tar\0'
+  const prefix = cString(block, [start, isStar ? start + 131 : end])
+  return `${prefix}/${name}`
 }
 
 /** Decodes a numeric field: octal, or GNU's base 256 if the high bit is set. */
@@ -218,15 +225,28 @@ function decodeNumber(
   field: readonly [number, number],
   fieldName: string,
 ): number {
-  const bytes = block.subarray(field[0], field[1])
-  const first = bytes[0] ?? 0
-  if ((first & 0x80) !== 0) return decodeBase256(bytes, fieldName)
-  const digits = latin1(bytes)
-    .replace(/[\0 ]+$/, '')
-    .replace(/^[\0 ]+/, '')
-  if (digits === '') return 0
-  if (!/^[0-7]+$/.test(digits)) throw badTar(`${fieldName} field is malformed`)
-  return Number.parseInt(digits, 8)
+  let [index, end] = field
+  if (((block[index] ?? 0) & 0x80) !== 0)
+    return decodeBase256(block.subarray(index, end), fieldName)
+  while (index < end && isBlank(block[index])) index++
+  while (index < end && isBlank(block[end - 1])) end--
+  const value = decodeOctal(block, index, end)
+  if (value === undefined) throw badTar(`${fieldName} field is malformed`)
+  return value
+}
+
+function isBlank(byte: number | undefined): boolean {
+  return byte === 0 || byte === 0x20
+}
+
+function decodeOctal(block: Uint8Array, start: number, end: number): number | undefined {
+  let value = 0
+  for (let index = start; index < end; index++) {
+    const digit = (block[index] ?? 0) - 0x30
+    if (digit < 0 || digit > 7) return undefined
+    value = value * 8 + digit
+  }
+  return value
 }
 
 function decodeBase256(bytes: Uint8Array, fieldName: string): number {

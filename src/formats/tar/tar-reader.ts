@@ -23,6 +23,7 @@ import {
   decodeHeader,
   decodePax,
   decodeContinuationBlock,
+  paddingBytes,
   rawSize,
   typeFlag,
   untilNul,
@@ -75,7 +76,7 @@ const PADDING_BYTES_MAX = 16 * 1024 * 1024
 /** Reads one archive. */
 export class TarReader {
   readonly #limits: TarLimits
-  readonly #block = new Uint8Array(BLOCK_BYTES)
+  readonly #block = Buffer.alloc(BLOCK_BYTES)
   /** Number of bytes in `#block` so far. */
   #blockFilled = 0
   #state: State = { name: 'header' }
@@ -186,7 +187,7 @@ export class TarReader {
 
   *#onBlock(): Generator<TarEvent, void> {
     this.#blockFilled = 0
-    if (this.#block.every((byte) => byte === 0)) {
+    if (this.#block[0] === 0 && this.#block.every((byte) => byte === 0)) {
       if (this.#metadataHeaders > 0) throw badTar('archive is truncated')
       this.#state = { name: 'ended' }
       return
@@ -252,7 +253,7 @@ export class TarReader {
     if (size === 0 || size > MAX_METADATA_BYTES) throw badTar('metadata header has an invalid size')
     this.#metadataHeaders++
     if (this.#metadataHeaders > MAX_METADATA_HEADERS) throw badTar('too many metadata headers')
-    this.#state = { name: 'metadata', flag, body: new Uint8Array(size), filled: 0 }
+    this.#state = { name: 'metadata', flag, body: Buffer.allocUnsafe(size), filled: 0 }
   }
 
   #onMetadataBytes(state: State & { name: 'metadata' }, input: Uint8Array): Uint8Array {
@@ -306,10 +307,6 @@ export class TarReader {
     this.#state = stateAfterBody(padding)
     return { type: 'entryEnd' }
   }
-}
-
-function paddingBytes(sizeBytes: number): number {
-  return (BLOCK_BYTES - (sizeBytes % BLOCK_BYTES)) % BLOCK_BYTES
 }
 
 function stateAfterBody(padding: number): State {

@@ -3,7 +3,14 @@
  * names, large files and IDs, extended attributes). The output is deterministic. It is used by
  * exports, `scripts/make-image.ts` and tests.
  */
-import { BLOCK_BYTES, type PaxRecords, type TarEntryType } from './tar-header.ts'
+import {
+  BLOCK_BYTES,
+  XATTR_KEYWORD,
+  latin1,
+  paddingBytes,
+  type PaxRecords,
+  type TarEntryType,
+} from './tar-header.ts'
 import type { Extent } from './tar-sparse.ts'
 
 /** An archive member. Omitted fields default to zero or empty, except for the mode and type. */
@@ -36,6 +43,13 @@ const TYPE_FLAGS: Readonly<Record<TarEntryType, string>> = {
   fifo: '6',
 }
 
+/** A member's names as byte strings. */
+interface Names {
+  readonly path: string
+  readonly linkPath: string
+}
+
+const PAX_NAMES: Names = { path: 'PaxHeader', linkPath: '' }
 const NAME_BYTES = 100
 /** The largest number that fits in eleven octal digits. */
 const MAX_OCTAL = 8 ** 11 - 1
@@ -46,14 +60,16 @@ const DEFAULT_DIRECTORY_MODE = 0o755
 
 /** Builds a member's header blocks. The caller writes the content and then {@link tarPadding}. */
 export function tarHeader(member: TarMember): Uint8Array {
-  const records = paxRecords(member)
-  for (const [keyword, value] of member.records ?? [])
-    records.push(paxRecord(keyword, value, 'latin1'))
-  const header = headerBlock(member)
-  if (records.length === 0) return header
-  const body = Buffer.concat(records)
-  const paxHeader = headerBlock({ path: 'PaxHeader', sizeBytes: body.length }, 'x')
-  return Buffer.concat([paxHeader, body, tarPadding(body.length), header])
+  const names = encodeNames(member)
+  const records = paxRecords(member, names)
+  const paxBytes = records === '' ? 0 : BLOCK_BYTES + records.length + paddingBytes(records.length)
+  const blocks = Buffer.allocUnsafe(paxBytes + BLOCK_BYTES).fill(0)
+  if (records !== '') {
+    writeHeader(new HeaderBlock(blocks, 0), { sizeBytes: records.length }, PAX_NAMES, 'x')
+    blocks.write(records, BLOCK_BYTES, 'latin1')
+  }
+  writeHeader(new HeaderBlock(blocks, paxBytes), member, names, TYPE_FLAGS[member.type ?? 'file'])
+  return blocks
 }
 
 /**
@@ -76,7 +92,7 @@ export function sparseHeader(member: TarMember, extents: readonly Extent[]): Uin
       ...(member.records ?? []),
       ['GNU.sparse.major', Buffer.from('1')],
       ['GNU.sparse.minor', Buffer.from('0')],
-      ['GNU.sparse.name', encodeNames(member).path],
+      ['GNU.sparse.name', Buffer.from(encodeNames(member).path, 'latin1')],
       ['GNU.sparse.realsize', Buffer.from(String(sizeBytes))],
     ]),
   })
@@ -85,7 +101,7 @@ export function sparseHeader(member: TarMember, extents: readonly Extent[]): Uin
 
 /** Returns the zeros that pad `sizeBytes` of content to a whole block. */
 export function tarPadding(sizeBytes: number): Uint8Array {
-  return new Uint8Array((BLOCK_BYTES - (sizeBytes % BLOCK_BYTES)) % BLOCK_BYTES)
+  return Buffer.allocUnsafe(paddingBytes(sizeBytes)).fill(0)
 }
 
 /** Builds a complete member from content in memory. */
@@ -99,60 +115,96 @@ export function tarEnd(): Uint8Array {
   return new Uint8Array(2 * BLOCK_BYTES)
 }
 
-function encodeNames(member: TarMember): { readonly path: Buffer; readonly linkPath: Buffer } {
-  const { path, linkPath = '', nameEncoding } = member
-  return { path: Buffer.from(path, nameEncoding), linkPath: Buffer.from(linkPath, nameEncoding) }
+function encodeNames({ path, linkPath = '', nameEncoding }: TarMember): Names {
+  if (nameEncoding === 'latin1') return { path, linkPath }
+  return { path: latin1(Buffer.from(path)), linkPath: latin1(Buffer.from(linkPath)) }
 }
 
-function paxRecords(member: TarMember): Uint8Array[] {
-  const records: Uint8Array[] = []
-  const { sizeBytes = 0, modifiedSeconds = 0, xattrs = {} } = member
-  const { path, linkPath } = encodeNames(member)
-  if (path.length > NAME_BYTES) records.push(paxRecord('path', path))
-  if (linkPath.length > NAME_BYTES) records.push(paxRecord('linkpath', linkPath))
-  if (sizeBytes > MAX_OCTAL) records.push(paxRecord('size', Buffer.from(String(sizeBytes))))
-  if (modifiedSeconds < 0 || modifiedSeconds > MAX_OCTAL) {
-    records.push(paxRecord('mtime', Buffer.from(String(modifiedSeconds))))
-  }
-  for (const field of ['uid', 'gid'] as const) {
-    const id = member[field] ?? 0
-    if (id > MAX_OCTAL_ID) records.push(paxRecord(field, Buffer.from(String(id))))
-  }
-  for (const [name, value] of Object.entries(xattrs)) {
-    records.push(paxRecord(`SCHILY.xattr.${name}`, value))
-  }
+/** Returns the body of the PAX header as a byte string, which is empty if none is needed. */
+function paxRecords(member: TarMember, names: Names): string {
+  let records = overflowRecords(member, names)
+  for (const [name, value] of Object.entries(member.xattrs ?? {}))
+    records += paxRecord(XATTR_KEYWORD + latin1(Buffer.from(name)), latin1(value))
+  for (const [keyword, value] of member.records ?? []) records += paxRecord(keyword, latin1(value))
+  return records
+}
+
+/** Returns the records for the values that do not fit in their fields. */
+function overflowRecords(member: TarMember, { path, linkPath }: Names): string {
+  const { sizeBytes = 0, modifiedSeconds = 0, uid = 0, gid = 0 } = member
+  let records = ''
+  if (path.length > NAME_BYTES) records += paxRecord('path', path)
+  if (linkPath.length > NAME_BYTES) records += paxRecord('linkpath', linkPath)
+  if (sizeBytes > MAX_OCTAL) records += paxRecord('size', String(sizeBytes))
+  if (modifiedSeconds < 0 || modifiedSeconds > MAX_OCTAL)
+    records += paxRecord('mtime', String(modifiedSeconds))
+  if (uid > MAX_OCTAL_ID) records += paxRecord('uid', String(uid))
+  if (gid > MAX_OCTAL_ID) records += paxRecord('gid', String(gid))
   return records
 }
 
 /** Builds `length keyword=value\n`, where the length includes its own digits. */
-function paxRecord(keyword: string, value: Uint8Array, encoding?: 'latin1'): Uint8Array {
-  const rest = Buffer.concat([Buffer.from(` ${keyword}=`, encoding), value, Buffer.from('\n')])
+function paxRecord(keyword: string, value: string): string {
+  const rest = ` ${keyword}=${value}\n`
   let length = rest.length + 1
   while (String(length).length + rest.length !== length) length++
-  return Buffer.concat([Buffer.from(String(length)), rest])
+  return `${length}${rest}`
 }
 
-function headerBlock(member: TarMember, flag = TYPE_FLAGS[member.type ?? 'file']): Uint8Array {
-  const block = Buffer.alloc(BLOCK_BYTES)
-  const writeOctal = (value: number, offset: number, width: number): void => {
-    const digits = Math.max(0, Math.min(value, 8 ** (width - 1) - 1)).toString(8)
-    block.write(digits.padStart(width - 1, '0'), offset, 'latin1')
-  }
+function writeHeader(
+  block: HeaderBlock,
+  member: Omit<TarMember, 'path'>,
+  names: Names,
+  flag: string,
+): void {
   const defaultMode = member.type === 'directory' ? DEFAULT_DIRECTORY_MODE : DEFAULT_FILE_MODE
-  const { path, linkPath } = encodeNames(member)
-  block.set(path.subarray(0, NAME_BYTES), 0)
-  writeOctal(member.mode ?? defaultMode, 100, 8)
-  writeOctal(member.uid ?? 0, 108, 8)
-  writeOctal(member.gid ?? 0, 116, 8)
-  writeOctal(member.sizeBytes ?? 0, 124, 12)
-  writeOctal(member.modifiedSeconds ?? 0, 136, 12)
-  block.fill(' ', 148, 156)
-  block.write(flag, 156, 'latin1')
-  block.set(linkPath.subarray(0, NAME_BYTES), 157)
-  block.write('ustar\x0000', 257, 'latin1')
-  writeOctal(member.major ?? 0, 329, 8)
-  writeOctal(member.minor ?? 0, 337, 8)
-  const checksum = block.reduce((sum, byte) => sum + byte, 0)
-  block.write(`${checksum.toString(8).padStart(6, '0')}\0 `, 148, 'latin1')
-  return block
+  block.writeText(names.path, 0)
+  block.writeOctal(member.mode ?? defaultMode, 100, 7)
+  block.writeOctal(member.uid ?? 0, 108, 7)
+  block.writeOctal(member.gid ?? 0, 116, 7)
+  block.writeOctal(member.sizeBytes ?? 0, 124, 11)
+  block.writeOctal(member.modifiedSeconds ?? 0, 136, 11)
+  block.writeText(flag, 156)
+  block.writeText(names.linkPath, 157)
+  block.writeText('ustar\x0000', 257)
+  block.writeOctal(member.major ?? 0, 329, 7)
+  block.writeOctal(member.minor ?? 0, 337, 7)
+  block.writeChecksum()
+}
+
+/** Fills a block of zeros, and adds up its bytes on the way. */
+class HeaderBlock {
+  readonly #bytes: Uint8Array
+  readonly #start: number
+  /** The checksum's own field counts as eight spaces. */
+  #sum = 8 * 0x20
+
+  constructor(bytes: Uint8Array, start: number) {
+    this.#bytes = bytes
+    this.#start = start
+  }
+
+  /** Writes as much of a byte string as fits in a name field. */
+  writeText(text: string, offset: number): void {
+    const length = Math.min(text.length, NAME_BYTES)
+    for (let index = 0; index < length; index++) {
+      const byte = text.charCodeAt(index) & 0xff
+      this.#bytes[this.#start + offset + index] = byte
+      this.#sum += byte
+    }
+  }
+
+  writeOctal(value: number, offset: number, digits: number): void {
+    let rest = Math.max(0, Math.min(Math.floor(value), digits > 7 ? MAX_OCTAL : MAX_OCTAL_ID))
+    for (let index = digits - 1; index >= 0; index--, rest = Math.floor(rest / 8)) {
+      const byte = 0x30 + (rest & 7)
+      this.#bytes[this.#start + offset + index] = byte
+      this.#sum += byte
+    }
+  }
+
+  writeChecksum(): void {
+    this.writeOctal(this.#sum, 148, 6)
+    this.writeText(' ', 155)
+  }
 }

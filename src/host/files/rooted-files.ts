@@ -82,10 +82,16 @@ export class Directory implements AsyncDisposable {
     return Buffer.concat([this.#held.address, Buffer.from(`/${name}`, 'latin1')])
   }
 
+  /** Returns the path of an entry from the root. */
+  pathOf(name: string): string {
+    if (name === '.') return this.path
+    return this.path === '' ? name : `${this.path}/${name}`
+  }
+
   /** Looks up an entry. The location is valid while this directory is open. */
   async entry(name: string): Promise<FileLocation> {
     const stats = await this.calls.lstat(this.at(name))
-    return { directory: this, name, path: this.#pathOf(name), stats }
+    return { directory: this, name, path: this.pathOf(name), stats }
   }
 
   /** Returns the sorted names of all entries. */
@@ -98,7 +104,7 @@ export class Directory implements AsyncDisposable {
     try {
       const flags = constants.O_DIRECTORY | constants.O_NOFOLLOW
       const held = await holdFile(this.calls, this.at(name), flags)
-      return new Directory(this.calls, held, this.#pathOf(name))
+      return new Directory(this.calls, held, this.pathOf(name))
     } catch (error) {
       if (hasErrno(error, 'ENOENT', 'ENOTDIR')) return undefined
       throw error
@@ -143,11 +149,6 @@ export class Directory implements AsyncDisposable {
 
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#held[Symbol.asyncDispose]()
-  }
-
-  #pathOf(name: string): string {
-    if (name === '.') return this.path
-    return this.path === '' ? name : `${this.path}/${name}`
   }
 }
 
@@ -281,8 +282,10 @@ export async function pinEntry({ directory, name }: FileLocation): Promise<FileH
 }
 
 /** Opens a regular file for reading. Returns undefined for any other type, without opening it. */
-export async function openFile(location: FileLocation, flags = 0): Promise<FileHandle | undefined> {
-  const { directory, name } = location
+export async function openFile(
+  { directory, name }: Pick<FileLocation, 'directory' | 'name'>,
+  flags = 0,
+): Promise<FileHandle | undefined> {
   const holding = holdFile(directory.calls, directory.at(name), constants.O_NOFOLLOW)
   await using found = await holding.catch(ignoreErrno('ENOENT'))
   if (found === undefined || !(await found.stat()).isFile()) return undefined

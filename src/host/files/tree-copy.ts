@@ -3,9 +3,10 @@
  * would follow a symbolic link that a container had planted.
  */
 import { hasErrno } from '../../base/errors.ts'
+import { SELINUX_LABEL } from '../../formats/tar/file-metadata.ts'
 import { Directory } from './rooted-files.ts'
-import { makeNode, readXattrs, setXattr } from '../system-calls.ts'
-import { TreeReader } from './tree-reader.ts'
+import { makeNode, setXattr } from '../system-calls.ts'
+import { TreeReader, chunksOf } from './tree-reader.ts'
 import { TreeWriter } from './tree-writer.ts'
 
 /**
@@ -16,21 +17,27 @@ export async function copyTree(source: Directory, target: string): Promise<void>
   await using root = await Directory.openRoot(target)
   const rules = { setsOwners: process.geteuid?.() === 0, isSparse: true, makeNode }
   await using writer = new TreeWriter(root, { ...rules, setXattr: copyXattr })
-  const items = new TreeReader().read(await source.entry('.'), '.')
-  for await (const { entry, location, content } of items) {
-    const xattrs = readXattrs(location.directory.at(location.name))
-    await writer.create({ ...entry, xattrs }, await writer.locate(entry.path))
-    for await (const chunk of content ?? []) await writer.write(chunk)
-    await writer.end()
+  for await (const item of new TreeReader({ readsXattrs: true }).read(
+    await source.entry('.'),
+    '.',
+  )) {
+    // SELinux labels depend on the destination, so they are not copied.
+    const xattrs = new Map([...item.info.xattrs].filter(([name]) => name !== SELINUX_LABEL))
+    const entry = { ...item.entry, xattrs }
+    const write = async (): Promise<void> => {
+      await writer.create(entry, await writer.locate(entry.path))
+      for await (const chunk of chunksOf(item)) await writer.write(chunk)
+      await writer.end()
+    }
+    const { content } = item
+    await (content instanceof Uint8Array ? writer.addFile({ entry, content }, write) : write())
   }
   await writer.finish()
 }
 
 function copyXattr(path: Uint8Array, name: string, value: Uint8Array): void {
-  // SELinux labels depend on the destination, so they are not copied.
-  if (name === 'security.selinux') return
   try {
-    setXattr(path, name, value)
+    setXattr(path, Buffer.from(name, 'latin1'), value)
   } catch (error) {
     if (!hasErrno(error, 'ENOTSUP', 'EOPNOTSUPP', 'EPERM', 'ENOSPC', 'E2BIG')) throw error
   }

@@ -4,52 +4,54 @@
  * grows or shrinks is truncated or padded to the size in its entry.
  */
 import type { Stats } from 'node:fs'
-import { lstat, type FileHandle } from 'node:fs/promises'
-import { ignoreVanished } from './file-inspection.ts'
+import type { FileHandle } from 'node:fs/promises'
+import { fileType, inspectFile, listFiles } from './file-inspection.ts'
+import type { FileInfo, InspectOptions } from './file-inspection.ts'
 import { openFile, type Directory, type FileLocation } from './rooted-files.ts'
 import type { TreeEntry } from './tree-writer.ts'
+
+export { ignoreVanished } from './file-inspection.ts'
 
 const READ_BYTES = 256 * 1024
 const MODE_BITS = 0o7777
 
-/** One file of a tree. Its location and content are valid until the next item is requested. */
+/** One file of a tree. Its directory and content are valid until the next item is requested. */
 export interface TreeItem {
   readonly entry: TreeEntry
-  readonly location: FileLocation
+  readonly info: FileInfo
+  /** The directory that contains the file. */
+  readonly directory: Directory
   /** The content of a regular file: exactly `entry.sizeBytes` bytes. */
-  readonly content?: AsyncIterable<Uint8Array>
-  /** The open regular file. */
+  readonly content?: Uint8Array | AsyncIterable<Uint8Array> | undefined
+  /** The open regular file, unless its content is already in memory. */
   readonly file?: FileHandle
+}
+
+interface ReadOptions {
+  /** Selects directories that appear empty, by their path from the root and their device. */
+  readonly isSkipped?: (path: string, device: number) => boolean
+  readonly readsXattrs?: boolean
 }
 
 /** Reads one tree, parents before their children. Sockets are skipped. */
 export class TreeReader {
-  readonly #isSkipped: (directory: FileLocation) => boolean
+  readonly #isSkipped: ReadOptions['isSkipped']
+  readonly #options: InspectOptions
   /** The first path seen for each hard-linked file, by device and inode. */
   readonly #paths = new Map<string, string>()
 
-  /** Directories that `isSkipped` selects appear empty. */
-  constructor(isSkipped: (directory: FileLocation) => boolean = () => false) {
+  constructor({ isSkipped, readsXattrs = false }: ReadOptions = {}) {
     this.#isSkipped = isSkipped
+    this.#options = { readsXattrs, readsContent: true }
   }
 
   /**
    * Reads the file at `location`, and everything below it if it is a directory.
    * @yields each file, starting with the one at `location`, whose entry is named `path`
    */
-  async *read(location: FileLocation, path: string): AsyncGenerator<TreeItem> {
-    const { stats } = location
-    const entry = stats && toTreeEntry(path, stats)
-    if (stats === undefined || entry === undefined) return
-    if (entry.type !== 'directory') {
-      yield* this.#readLeaf(entry, location)
-      return
-    }
-    const prefix = path.endsWith('/') ? path : `${path}/`
-    yield { entry: { ...entry, path: prefix }, location }
-    if (this.#isSkipped(location)) return
-    await using directory = await location.directory.open(location.name)
-    if (directory !== undefined) yield* this.readAll(directory, prefix)
+  async *read({ directory, name }: FileLocation, path: string): AsyncGenerator<TreeItem> {
+    const info = await inspectFile(directory, name, this.#options)
+    if (info !== undefined) yield* this.#readFiles(directory, [info], () => path)
   }
 
   /**
@@ -57,36 +59,57 @@ export class TreeReader {
    * @yields each file, with `prefix` before its name
    */
   async *readAll(directory: Directory, prefix: string): AsyncGenerator<TreeItem> {
-    for (const name of (await directory.names().catch(ignoreVanished)) ?? []) {
-      yield* this.read(await directory.entry(name), `${prefix}${name}`)
+    for await (const files of listFiles(directory, this.#options))
+      yield* this.#readFiles(directory, files, (name) => prefix + name)
+  }
+
+  async *#readFiles(
+    directory: Directory,
+    files: readonly FileInfo[],
+    pathOf: (name: string) => string,
+  ): AsyncGenerator<TreeItem> {
+    for (const info of files) {
+      const entry = describe(pathOf(info.name), info, secondsOf(info.mtimeNs))
+      if (entry === undefined) continue
+      const item = { entry, info, directory, content: info.content }
+      if (entry.type === 'directory') {
+        yield* this.#readDirectory(item)
+        continue
+      }
+      const inode = info.nlink < 2 ? undefined : `${info.dev}:${info.ino}`
+      const linkPath = inode === undefined ? undefined : this.#paths.get(inode)
+      if (linkPath !== undefined) {
+        yield { entry: { ...entry, type: 'hardlink', linkPath, sizeBytes: 0 }, info, directory }
+        continue
+      }
+      if (entry.type !== 'file' || info.content !== undefined) yield item
+      else if (!(yield* readLargeFile(item))) continue
+      if (inode !== undefined) this.#paths.set(inode, entry.path)
     }
   }
 
-  async *#readLeaf(entry: TreeEntry, location: FileLocation): AsyncGenerator<TreeItem> {
-    const inode = await hardLinkKey(location)
-    const first = inode === undefined ? undefined : this.#paths.get(inode)
-    if (first !== undefined) {
-      yield { entry: { ...entry, type: 'hardlink', linkPath: first }, location }
-      return
-    }
-    if (entry.type === 'file') {
-      await using file = await openFile(location)
-      if (file === undefined) return
-      const { size } = await file.stat()
-      yield {
-        entry: { ...entry, sizeBytes: size },
-        location,
-        file,
-        content: readContent(file, size),
-      }
-    } else {
-      const linkPath =
-        entry.type === 'symlink' ? await readLinkTarget(location).catch(ignoreVanished) : ''
-      if (linkPath === undefined) return
-      yield { entry: { ...entry, linkPath }, location }
-    }
-    if (inode !== undefined) this.#paths.set(inode, entry.path)
+  async *#readDirectory({ entry, info, directory }: TreeItem): AsyncGenerator<TreeItem> {
+    const prefix = entry.path.endsWith('/') ? entry.path : `${entry.path}/`
+    yield { entry: { ...entry, path: prefix }, info, directory }
+    if (this.#isSkipped?.(directory.pathOf(info.name), Number(info.dev)) === true) return
+    await using children = await directory.open(info.name)
+    if (children !== undefined) yield* this.readAll(children, prefix)
   }
+}
+
+/** @yields the item with its open file. Returns false instead if the file has vanished. */
+async function* readLargeFile(item: TreeItem): AsyncGenerator<TreeItem, boolean> {
+  const { entry, info, directory } = item
+  await using file = await openFile({ directory, name: info.name })
+  if (file === undefined) return false
+  const { size } = await file.stat()
+  yield { ...item, entry: { ...entry, sizeBytes: size }, file, content: readContent(file, size) }
+  return true
+}
+
+/** Returns the chunks of an item's content. */
+export function chunksOf({ content }: TreeItem): Iterable<Uint8Array> | AsyncIterable<Uint8Array> {
+  return content instanceof Uint8Array ? [content] : (content ?? [])
 }
 
 /** Returns the target of the symbolic link at `location`, as a byte string. */
@@ -94,45 +117,38 @@ export async function readLinkTarget({ directory, name }: FileLocation): Promise
   return directory.calls.readlink(directory.at(name), 'latin1')
 }
 
-/**
- * Returns a key that identifies a hard-linked file, or undefined if the file has only one link. It
- * reads the stats again as bigints, because inode numbers may be too large for a `number`.
- */
-async function hardLinkKey({ directory, name, stats }: FileLocation): Promise<string | undefined> {
-  if (stats === undefined || stats.nlink < 2) return undefined
-  const exact = await lstat(directory.at(name), { bigint: true }).catch(ignoreVanished)
-  return exact && `${exact.dev}:${exact.ino}`
-}
-
-export { ignoreVanished }
-
-function entryType(stats: Stats): TreeEntry['type'] | undefined {
-  if (stats.isFile()) return 'file'
-  if (stats.isDirectory()) return 'directory'
-  if (stats.isSymbolicLink()) return 'symlink'
-  if (stats.isFIFO()) return 'fifo'
-  if (stats.isCharacterDevice()) return 'characterDevice'
-  return stats.isBlockDevice() ? 'blockDevice' : undefined
-}
-
-/** Describes a file, apart from its size and link target. Returns undefined for a socket. */
+/** Describes a file, apart from its link target. Returns undefined for a socket. */
 export function toTreeEntry(path: string, stats: Stats): TreeEntry | undefined {
-  const type = entryType(stats)
-  if (type === undefined) return undefined
-  const { uid, gid, mode, mtimeMs, rdev } = stats
+  const { uid, gid, mode, rdev, size } = stats
+  const info = { type: fileType(mode), linkPath: '', sizeBytes: size, mode, uid, gid, rdev }
+  return describe(path, info, stats.mtimeMs / 1000)
+}
+
+function describe(
+  path: string,
+  info: Pick<FileInfo, 'type' | 'linkPath' | 'sizeBytes' | 'mode' | 'uid' | 'gid' | 'rdev'>,
+  modifiedSeconds: number,
+): TreeEntry | undefined {
+  const { type, linkPath, sizeBytes, uid, gid, mode, rdev } = info
+  if (type === 'socket') return undefined
   return {
     type,
     path,
-    linkPath: '',
-    sizeBytes: 0,
+    linkPath,
+    sizeBytes: type === 'file' ? sizeBytes : 0,
     mode: mode & MODE_BITS,
     uid,
     gid,
-    modifiedSeconds: Math.max(0, mtimeMs / 1000),
+    modifiedSeconds: Math.max(0, modifiedSeconds),
     // Decodes the low 32 bits of a Linux device number.
     major: (rdev >> 8) & 0xfff,
     minor: (rdev & 0xff) | ((rdev >> 12) & 0xfff00),
   }
+}
+
+/** Keeps only microseconds, so that the result is never rounded up to the next second. */
+function secondsOf(timeNs: bigint): number {
+  return Number(timeNs / 1000n) / 1e6
 }
 
 /** @yields exactly the bytes from `start` up to `end` */

@@ -11,6 +11,7 @@ import type { TarEntry } from '../../../formats/tar/tar-header.ts'
 import { TarReader } from '../../../formats/tar/tar-reader.ts'
 import { clientCalls } from '../../../host/files/file-calls.ts'
 import { Directory, fromByteString, toByteString } from '../../../host/files/rooted-files.ts'
+import { extractArchive, type EntryPlan } from '../../../host/files/tree-extraction.ts'
 import { TreeWriter, type WriteRules } from '../../../host/files/tree-writer.ts'
 import { CommandError } from '../../parser/command.ts'
 import { Spellings } from './copy-spellings.ts'
@@ -44,14 +45,7 @@ export async function extractCopy(
 ): Promise<void> {
   await using extraction = new Extraction(options)
   const reader = new TarReader({ maxEntries: ENTRIES_MAX })
-  for await (const chunk of archive) {
-    for (const event of reader.push(chunk)) {
-      if (event.type === 'entry') await extraction.begin(event.entry)
-      else if (event.type === 'data') await extraction.writer?.write(event.bytes)
-      else if (event.type === 'hole') extraction.writer?.skip(event.sizeBytes)
-      else await extraction.writer?.end()
-    }
-  }
+  await extractArchive(archive, reader, (entry) => extraction.plan(entry))
   reader.finish({ needsEndMarker: true })
   await extraction.finish()
 }
@@ -72,20 +66,21 @@ class Extraction implements AsyncDisposable {
     this.#options = options
   }
 
-  /** The writer that receives the content of the current entry. */
-  get writer(): TreeWriter | undefined {
-    return this.#writers.at(-1)
-  }
-
-  async begin(entry: TarEntry): Promise<void> {
-    const { writer } = this
-    if (writer === undefined) return this.#beginCopy(entry)
-    const linkPath = entry.type === 'hardlink' ? this.#relative(entry.linkPath) : entry.linkPath
-    await this.#create(writer, { ...entry, path: this.#relative(entry.path), linkPath })
+  plan(header: TarEntry): EntryPlan {
+    const writer = this.#writers.at(-1)
+    if (writer === undefined) return { begin: () => this.#beginCopy(header) }
+    const linkPath = header.type === 'hardlink' ? this.#relative(header.linkPath) : header.linkPath
+    const path = this.#relative(header.path)
+    const entry = { ...header, path, linkPath, mode: this.#modeOf(header) }
+    const isBatched = entry.type === 'file' && this.#spellings?.maybeAdd(path) === true
+    return {
+      begin: () => this.#create(writer, entry),
+      batch: isBatched ? { writer, entry } : undefined,
+    }
   }
 
   async finish(): Promise<void> {
-    if (this.writer === undefined) throw new CommandError('this type of file cannot be copied')
+    if (this.#writers.length === 0) throw new CommandError('this type of file cannot be copied')
     for (const writer of this.#writers.toReversed()) await writer.finish()
     if (this.#staged !== undefined) await rename(this.#staged.from, this.#staged.to)
   }
@@ -94,7 +89,7 @@ class Extraction implements AsyncDisposable {
     return this.#resources.disposeAsync()
   }
 
-  async #beginCopy(entry: TarEntry): Promise<void> {
+  async #beginCopy(entry: TarEntry): Promise<TreeWriter> {
     const isDirectory = entry.type === 'directory'
     const { name: sourceName, destination } = this.#options
     const target = findCopyTarget({ name: sourceName, isDirectory }, destination)
@@ -105,15 +100,16 @@ class Extraction implements AsyncDisposable {
     const parent = await Directory.openRoot(target.directory, clientCalls())
     const writer = this.#addWriter(parent)
     // An existing destination keeps its own mode and owner.
-    if (name !== CONTENTS) await this.#create(writer, { ...entry, path: name })
-    if (!isDirectory) return
+    if (name !== CONTENTS)
+      await this.#create(writer, { ...entry, path: name, mode: this.#modeOf(entry) })
+    if (!isDirectory) return writer
     await using copy = await parent.open(name)
     if (copy === undefined) throw new CommandError(`${target.name} was replaced during the copy`)
     // Reopen it as a root, so that the writer's paths are relative to the copy.
     const root = await copy.reopenAsRoot()
-    this.#addWriter(root)
     this.#spellings = new Spellings(root)
     this.#prefix = entry.path.replace(/\/*$/, '/')
+    return this.#addWriter(root)
   }
 
   /** Returns the name to write a file under, so that a failed copy leaves the old file intact. */
@@ -145,11 +141,14 @@ class Extraction implements AsyncDisposable {
     return path.slice(prefix.length)
   }
 
-  async #create(writer: TreeWriter, entry: TarEntry): Promise<void> {
+  async #create(writer: TreeWriter, entry: TarEntry): Promise<TreeWriter> {
     const { preservesAll, onSkipped } = this.#options
     const path = fromByteString(entry.path)
     const makesNodes = preservesAll && process.platform === 'linux'
-    if (!makesNodes && SPECIAL_TYPES.has(entry.type)) return onSkipped(path)
+    if (!makesNodes && SPECIAL_TYPES.has(entry.type)) {
+      onSkipped(path)
+      return writer
+    }
     const location = await writer.locate(entry.path)
     await this.#spellings?.check(location)
     const isDirectory = entry.type === 'directory'
@@ -157,8 +156,12 @@ class Extraction implements AsyncDisposable {
       const [old, other] = isDirectory ? ['file', 'directory'] : ['directory', 'file']
       throw new CommandError(`cannot overwrite the ${old} "${path}" with a ${other}`)
     }
-    const mode = preservesAll || isDirectory ? entry.mode : entry.mode & ~SET_ID_BITS
-    await writer.create({ ...entry, mode }, location)
+    await writer.create(entry, location)
+    return writer
+  }
+
+  #modeOf({ type, mode }: TarEntry): number {
+    return this.#options.preservesAll || type === 'directory' ? mode : mode & ~SET_ID_BITS
   }
 }
 

@@ -16,9 +16,17 @@ export class Spellings {
     this.#root = root
   }
 
+  /** Records a path, unless an earlier one has the same folded form. Then it needs a `check`. */
+  maybeAdd(path: string): boolean {
+    const folded = fold(path)
+    if (this.#paths.has(folded)) return false
+    this.#paths.set(folded, path)
+    return true
+  }
+
   /** @throws CommandError if writing an entry at this location would replace an earlier one */
   async check({ path, stats }: FileLocation): Promise<void> {
-    const folded = fromByteString(path).normalize().toLowerCase()
+    const folded = fold(path)
     const earlier = this.#paths.get(folded)
     this.#paths.set(folded, path)
     // Directories are merged, which loses nothing.
@@ -40,4 +48,8 @@ export class Spellings {
     }
     return true
   }
+}
+
+function fold(path: string): string {
+  return fromByteString(path).normalize().toLowerCase()
 }

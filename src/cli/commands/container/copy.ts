@@ -159,7 +159,7 @@ async function* readLocalTree(path: string, name: string): AsyncGenerator<TreeIt
   if (name === CONTENTS) {
     // Without an entry for the source directory, the destination keeps its own mode and owner.
     await using source = await Directory.openRoot(path, clientCalls())
-    for (const child of await source.names()) yield* reader.read(await source.entry(child), child)
+    yield* reader.readAll(source, '')
     return
   }
   await using parent = await Directory.openRoot(dirname(path), clientCalls())

@@ -157,8 +157,7 @@ class Packer {
 function toMember(path: string, stats: Stats): TarMember | undefined {
   const entry = toTreeEntry(path, stats)
   if (entry === undefined) return undefined
-  const { type, mode, major, minor } = entry
-  const sizeBytes = type === 'file' ? stats.size : 0
+  const { type, mode, major, minor, sizeBytes } = entry
   const modifiedSeconds = Math.floor(entry.modifiedSeconds)
   return { path, nameEncoding: 'latin1', type, mode, major, minor, sizeBytes, modifiedSeconds }
 }
