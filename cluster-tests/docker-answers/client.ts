@@ -83,8 +83,8 @@ export async function createService(socketPath: string, name: string): Promise<v
 async function parseBody(bytes: Buffer, exchange: Exchange, status: number): Promise<unknown> {
   if (exchange.stream !== undefined && status <= 200) {
     const records: unknown[] = []
-    for await (const { stream, text } of readRecords(oneChunk(bytes))) {
-      records.push({ stream, data: text })
+    for await (const { stream, texts } of readRecords(oneChunk(bytes))) {
+      records.push(...texts.map((data) => ({ stream, data })))
     }
     return records
   }

@@ -28,7 +28,7 @@ taskTest('an assigned task is run, and its status identifies its container', asy
   t.true(existsSync(`/proc/${status.container?.pid ?? 0}`))
   t.deepEqual(countTasks(fixture.agent), { running: 1, total: 1 })
   await until('the log', async () => (await readLogLines(fixture, id)).includes('hello'))
-  const [line] = await collect(fixture.agent.readLogs(id))
+  const [line] = (await collect(fixture.agent.readLogs(id))).flat()
   t.regex(line?.time ?? '', /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}/)
 })
 

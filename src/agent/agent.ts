@@ -246,7 +246,7 @@ export class Agent {
    * Reads the output of one of this node's tasks.
    * @throws NOT_FOUND
    */
-  readLogs(taskId: string, query: LogQuery = {}): AsyncIterable<LogLine> {
+  readLogs(taskId: string, query: LogQuery = {}): AsyncIterable<readonly LogLine[]> {
     const directory = this.#directories.path(taskId)
     if (!/^[0-9a-z]+$/.test(taskId) || !existsSync(directory)) {
       throw taskNotFoundError(taskId)

@@ -17,7 +17,8 @@ import { gatewayOf, subnetOf } from '../base/ipv4.ts'
 import { signalNumber } from '../formats/signals.ts'
 import { Semaphore } from '../base/semaphore.ts'
 import { TaskFiles } from '../runtime/shared/task-files.ts'
-import { readTaskLog, type LogLine, type LogQuery } from '../runtime/output/task-log.ts'
+import type { LogLine, LogQuery } from '../runtime/output/task-log.ts'
+import { readLines } from '../runtime/testing/log-lines.ts'
 import { expandMount, expandTemplate } from '../store/specs/task-templates.ts'
 import { taskNetworking } from './task-plan.ts'
 import { buildTestImage } from '../runtime/testing/rootfs.ts'
@@ -193,7 +194,7 @@ async function withLog(
   const files = new TaskFiles(await mkdtemp(join(tmpdir(), 'skein-agent-')))
   try {
     await body(files, (query = {}, finished = () => true) =>
-      readTaskLog(files, query, {
+      readLines(files, query, {
         clock: systemClock,
         isFinished: () => Promise.resolve(finished()),
       }),

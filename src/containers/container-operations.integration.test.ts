@@ -135,7 +135,7 @@ withTasks('logs contain only the requested streams, and kill ends the wait', asy
   const options = { stdout: true, stderr: false, follow: false, signal: timeoutSignal() }
   const records = await toArray(operations.logs(container, options))
   t.deepEqual(
-    records.map(({ line }) => Buffer.from(line).toString()),
+    records.flat().map(({ line }) => line),
     ['up\n'],
   )
 })

@@ -31,7 +31,7 @@ import { signalNumber } from '../formats/signals.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import type { EventAttributes, EventLog } from '../base/event-log.ts'
 import type { Images } from '../image/interfaces.ts'
-import { toLogRecord } from '../logs/task-lines.ts'
+import { toLogRecords } from '../logs/task-lines.ts'
 import { maybeFind, waitForStandalone, waitForTask } from './container-wait.ts'
 import { listFileChanges } from './file-changes.ts'
 import type { ContainerPauses, PauseListener } from './pauses.ts'
@@ -149,7 +149,7 @@ export class NodeContainerOperations implements ContainerOperations {
     return (await this.#require(container, 'stats')).usage(this.#directory(container))
   }
 
-  async *logs(container: NodeContainer, options: LogOptions): AsyncGenerator<LogRecord> {
+  async *logs(container: NodeContainer, options: LogOptions): AsyncGenerator<readonly LogRecord[]> {
     const { runtimes, containers } = this.#components
     const { follow, tail, sinceMs, untilMs, signal, ...streams } = options
     const since = sinceMs === undefined ? undefined : wallTimeText(sinceMs)
@@ -158,8 +158,9 @@ export class NodeContainerOperations implements ContainerOperations {
       return Promise.resolve(current === undefined || !isUp(current))
     }
     const query = withoutUndefined({ follow, tail, since, untilMs, signal })
-    for await (const line of runtimes.logs.read(this.#directory(container), query, isFinished)) {
-      if (streams[line.stream]) yield toLogRecord(container.task, line)
+    for await (const lines of runtimes.logs.read(this.#directory(container), query, isFinished)) {
+      const selected = lines.filter(({ stream }) => streams[stream])
+      if (selected.length > 0) yield toLogRecords(container.task, selected)
     }
   }
 

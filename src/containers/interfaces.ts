@@ -96,7 +96,7 @@ export interface ContainerOperations {
   ): Promise<{ readonly titles: readonly string[]; readonly rows: readonly (readonly string[])[] }>
   usage(container: NodeContainer): Promise<ContainerUsage>
   /** Reads the output of the main process, across all its runs. */
-  logs(container: NodeContainer, options: LogOptions): AsyncIterable<LogRecord>
+  logs(container: NodeContainer, options: LogOptions): AsyncIterable<readonly LogRecord[]>
   changes(container: NodeContainer): Promise<readonly FileChange[]>
   /** With `pause`, a running container is paused while the layer is being read. */
   openLayer(container: NodeContainer, options: { readonly pause: boolean }): Promise<ContainerLayer>

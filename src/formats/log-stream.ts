@@ -18,22 +18,32 @@ interface StreamFrame {
   readonly bytes: Buffer
 }
 
-/** A log line, including any prefix that the daemon added. */
-interface StreamRecord {
+/** Consecutive log lines of one stream, including any prefix that the daemon added. */
+interface StreamRecords {
   readonly stream: 'stdout' | 'stderr'
-  readonly text: string
+  readonly texts: string[]
 }
 
 /**
  * Splits the stream into text records.
- * @yields records in order
+ * @yields the records that have arrived, in order
  * @throws see {@link readFrames}
  */
 export async function* readRecords(
   chunks: AsyncIterable<Uint8Array>,
-): AsyncGenerator<StreamRecord> {
-  for await (const { stream, bytes } of readFrames(chunks)) {
-    yield { stream, text: bytes.toString('utf8') }
+): AsyncGenerator<StreamRecords> {
+  for await (const bytes of wholeFrames(chunks)) {
+    let run: StreamRecords | undefined
+    for (let start = 0, end; start < bytes.length; start = end) {
+      end = frameEnd(bytes, start)
+      const stream = streamAt(bytes, start)
+      if (run?.stream !== stream) {
+        if (run !== undefined) yield run
+        run = { stream, texts: [] }
+      }
+      run.texts.push(bytes.toString('utf8', start + HEADER_BYTES, end))
+    }
+    if (run !== undefined) yield run
   }
 }
 
@@ -43,29 +53,52 @@ export async function* readRecords(
  * @throws CommandError if the daemon reports an error, after yielding every frame that preceded it
  */
 export async function* readFrames(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<StreamFrame> {
+  for await (const bytes of wholeFrames(chunks)) {
+    for (let start = 0, end; start < bytes.length; start = end) {
+      end = frameEnd(bytes, start)
+      yield { stream: streamAt(bytes, start), bytes: bytes.subarray(start + HEADER_BYTES, end) }
+    }
+  }
+}
+
+/** @yields the stream's bytes up to the first error, split only between frames */
+async function* wholeFrames(chunks: AsyncIterable<Uint8Array>): AsyncGenerator<Buffer> {
   let buffered: Buffer = Buffer.alloc(0)
   for await (const chunk of chunks) {
-    buffered = buffered.length === 0 ? Buffer.from(chunk) : Buffer.concat([buffered, chunk])
-    for (let end = frameEnd(buffered); end <= buffered.length; end = frameEnd(buffered)) {
-      const bytes = buffered.subarray(HEADER_BYTES, end)
-      if (buffered[0] === ERROR_STREAM) {
-        throw new CommandError(`error from daemon in stream: ${bytes.toString('utf8').trimEnd()}`)
-      }
-      yield { stream: buffered[0] === 2 ? 'stderr' : 'stdout', bytes }
-      buffered = buffered.subarray(end)
+    buffered = Buffer.concat([buffered, chunk])
+    let length = 0
+    while (frameEnd(buffered, length) <= buffered.length && buffered[length] !== ERROR_STREAM) {
+      length = frameEnd(buffered, length)
     }
+    yield buffered.subarray(0, length)
+    buffered = buffered.subarray(length)
+    assertNoError(buffered)
   }
   if (buffered.length > 0) throw new CommandError('the log stream ended in the middle of a record')
 }
 
-/**
- * Returns the offset at which the first frame ends. If the frame is incomplete, the offset lies
- * beyond the end of `bytes`.
- */
-function frameEnd(bytes: Buffer): number {
-  if (bytes.length < HEADER_BYTES) return Infinity
-  const length = bytes.readUInt32BE(4)
-  if (length > RECORD_BYTES_MAX)
+/** @throws CommandError if the first frame is too large, or is a complete error frame */
+function assertNoError(bytes: Buffer): void {
+  if (bytes.length < HEADER_BYTES) return
+  const end = frameEnd(bytes, 0)
+  const length = end - HEADER_BYTES
+  if (length > RECORD_BYTES_MAX) {
     throw new CommandError(`log record of ${length} bytes is too large`)
-  return HEADER_BYTES + length
+  }
+  if (bytes[0] !== ERROR_STREAM || end > bytes.length) return
+  const message = bytes.toString('utf8', HEADER_BYTES, end).trimEnd()
+  throw new CommandError(`error from daemon in stream: ${message}`)
+}
+
+function streamAt(bytes: Buffer, start: number): StreamFrame['stream'] {
+  return bytes[start] === 2 ? 'stderr' : 'stdout'
+}
+
+/**
+ * Returns the offset at which the frame at `start` ends. If the frame is incomplete, the offset
+ * lies beyond the end of `bytes`.
+ */
+function frameEnd(bytes: Buffer, start: number): number {
+  if (start + HEADER_BYTES > bytes.length) return Infinity
+  return start + HEADER_BYTES + bytes.readUInt32BE(start + 4)
 }

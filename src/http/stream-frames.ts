@@ -39,6 +39,25 @@ export function frame(stream: number, payload: Uint8Array): Uint8Array {
   return Buffer.concat([header, payload])
 }
 
+/** Encodes each text as a frame. All of them are converted to UTF-8 in one call. */
+export function textFrames(
+  payloads: readonly { readonly stream: keyof typeof FRAME_STREAMS; readonly text: string }[],
+): Uint8Array {
+  const emptyHeader = '\0'.repeat(HEADER_BYTES)
+  let joined = ''
+  for (const { text } of payloads) joined += emptyHeader + text
+  const bytes = Buffer.from(joined)
+  const isAscii = bytes.length === joined.length
+  let offset = 0
+  for (const { stream, text } of payloads) {
+    const length = isAscii ? text.length : Buffer.byteLength(text)
+    bytes[offset] = FRAME_STREAMS[stream]
+    bytes.writeUInt32BE(length, offset + 4)
+    offset += HEADER_BYTES + length
+  }
+  return bytes
+}
+
 /** Returns the content type of a stream for the client's API version. */
 export function streamType({ apiVersion }: ApiRequest, hasTerminal: boolean): string {
   const knowsFramedType = compareVersions(apiVersion, FRAMED_TYPE_SINCE) >= 0

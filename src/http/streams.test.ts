@@ -6,6 +6,7 @@ import { SwarmError } from '../base/errors.ts'
 import { startFixture } from '../api/testing/fixture.ts'
 import { parseDetachKeys, withoutDetachKeys } from '../api/containers/detach-keys.ts'
 import type { LogRecord } from '../logs/interfaces.ts'
+import { frame } from './stream-frames.ts'
 import { open, send } from '../api/testing/client.ts'
 import { startManagerFixture, createService, withTimeout } from '../api/testing/manager-steps.ts'
 
@@ -76,11 +77,11 @@ test('logs are framed as Docker does, with details after the timestamp', async (
     serviceId: 's1',
     stream: 'stderr',
     timestamp: '2026-01-01T00:00:00Z',
-    line: Buffer.from('hello\n'),
+    line: 'hello\n',
   }
   const logs = {
     async *read() {
-      yield await Promise.resolve(record)
+      yield await Promise.resolve([record, { ...record, stream: 'stdout', line: 'é\n' } as const])
     },
   }
   const fixture = await startFixture({ logs })
@@ -92,14 +93,14 @@ test('logs are framed as Docker does, with details after the timestamp', async (
   t.is(stream.headers['content-type'], 'application/vnd.docker.multiplexed-stream')
   const chunks: Uint8Array[] = []
   for await (const chunk of stream as AsyncIterable<Uint8Array>) chunks.push(chunk)
-  const bytes = Buffer.concat(chunks)
-  t.is(bytes.readUInt8(0), 2)
-  t.is(bytes.readUInt32BE(4), bytes.length - 8)
-  t.is(
-    bytes.subarray(8).toString(),
+  const prefix =
     '2026-01-01T00:00:00Z com.docker.swarm.node.id=n1,com.docker.swarm.service.id=s1,' +
-      'com.docker.swarm.task.id=t1 hello\n',
-  )
+    'com.docker.swarm.task.id=t1'
+  const frames = [
+    frame(2, Buffer.from(`${prefix} hello\n`)),
+    frame(1, Buffer.from(`${prefix} é\n`)),
+  ]
+  t.deepEqual(Buffer.concat(chunks), Buffer.concat(frames))
   const neither = await send(fixture.socketPath, { path: '/services/s/logs' })
   t.is(neither.status, 400)
 })
@@ -121,7 +122,7 @@ test('a client that disconnects aborts its request', async (t) => {
     logs: {
       async *read(_target, { signal }) {
         const disconnected = once(signal, 'abort')
-        yield { ...EMPTY_RECORD }
+        yield [EMPTY_RECORD]
         await disconnected
         aborted.resolve()
       },
@@ -146,7 +147,7 @@ const EMPTY_RECORD: LogRecord = {
   serviceId: '',
   stream: 'stdout',
   timestamp: '',
-  line: Buffer.from('x\n'),
+  line: 'x\n',
 }
 
 test('detach keys are detected across chunk boundaries, and other input passes through', async (t) => {

@@ -26,7 +26,7 @@ export interface LogRecord {
   /** An RFC 3339 timestamp. */
   readonly timestamp: string
   /** Includes the trailing newline, if there was one. */
-  readonly line: Uint8Array
+  readonly line: string
 }
 
 export interface StackTarget {
@@ -38,7 +38,7 @@ export interface StackTarget {
 /** Selects the logs to read: those of a service, a task or a stack. */
 export type LogTarget = { readonly serviceId: string } | { readonly taskId: string } | StackTarget
 
-/** Reads logs from any node in the swarm. */
+/** Reads logs from any node in the swarm, in batches. */
 export interface LogReader {
-  read(target: LogTarget, options: LogOptions): AsyncIterable<LogRecord>
+  read(target: LogTarget, options: LogOptions): AsyncIterable<readonly LogRecord[]>
 }

@@ -15,7 +15,7 @@ import { SwarmError, errorText, isSwarmError, type ErrorCode } from '../base/err
 import { isTerminal, type Task } from '../store/tables/tasks.ts'
 import { LogMerge } from './log-merge.ts'
 import { affectsTarget, isTargetRemoved, tasksOf } from './log-targets.ts'
-import { readTaskLines, toLogRecord } from './task-lines.ts'
+import { readTaskLines, toLogRecords } from './task-lines.ts'
 import type { LineOptions, LineSources, Position } from './task-lines.ts'
 import { pause } from '../base/deadline.ts'
 
@@ -56,7 +56,7 @@ export class SwarmLogReader implements LogReader {
    * @yields the existing lines by time, and then new lines in order of arrival
    * @throws UNAVAILABLE after the last record if a node was unreachable; SHUTTING_DOWN
    */
-  async *read(target: LogTarget, options: LogOptions): AsyncGenerator<LogRecord> {
+  async *read(target: LogTarget, options: LogOptions): AsyncGenerator<readonly LogRecord[]> {
     const cancel = new AbortController()
     const signal = AbortSignal.any([options.signal, cancel.signal, this.#closing.signal])
     const follow = options.follow && (options.untilMs ?? Infinity) > this.#components.clock.wallMs()
@@ -148,7 +148,7 @@ class LogRead {
     this.merge.addBacklog((onCaughtUp) => this.#readInTurn(task, { ...this.#options, onCaughtUp }))
   }
 
-  async *#readInTurn(task: Task, options: LineOptions): AsyncGenerator<LogRecord> {
+  async *#readInTurn(task: Task, options: LineOptions): AsyncGenerator<readonly LogRecord[]> {
     yield* this.#readTask(task, options)
     this.#readNext()
   }
@@ -187,31 +187,31 @@ class LogRead {
     this.merge.seal()
   }
 
-  async *#follow(task: Task, options: LineOptions): AsyncGenerator<LogRecord> {
+  async *#follow(task: Task, options: LineOptions): AsyncGenerator<readonly LogRecord[]> {
     if (this.#followedCount >= FOLLOWED_LOGS_MAX) throw tooManyLogsError()
     this.#followedCount += 1
     yield* this.#readTask(task, options)
     this.#followedCount -= 1
   }
 
-  #readTask(task: Task, options: LineOptions): AsyncGenerator<LogRecord> {
+  #readTask(task: Task, options: LineOptions): AsyncGenerator<readonly LogRecord[]> {
     // The other logs should not wait for a connection that is likely to time out.
     const node = this.#components.store.get('nodes', task.nodeId)
     if (node?.status.state === 'down') options.onCaughtUp()
     return options.follow ? this.#keepReading(task, options) : this.#readOnce(task, options)
   }
 
-  async *#readOnce(task: Task, options: LineOptions): AsyncGenerator<LogRecord> {
+  async *#readOnce(task: Task, options: LineOptions): AsyncGenerator<readonly LogRecord[]> {
     try {
-      for await (const line of readTaskLines(this.#components, task, options)) {
-        yield toLogRecord(task, line)
+      for await (const lines of readTaskLines(this.#components, task, options)) {
+        yield toLogRecords(task, lines)
       }
     } catch (error) {
       if (!options.signal.aborted) this.#addFailure(task, describeFailure(task, error))
     }
   }
 
-  async *#keepReading(task: Task, options: LineOptions): AsyncGenerator<LogRecord> {
+  async *#keepReading(task: Task, options: LineOptions): AsyncGenerator<readonly LogRecord[]> {
     const { clock } = this.#components
     const signal = AbortSignal.any([options.signal, this.#end.signal])
     let after: Position | undefined
@@ -219,10 +219,10 @@ class LogRead {
     do {
       try {
         const attempt = { ...options, after, signal }
-        for await (const line of readTaskLines(this.#components, task, attempt)) {
+        for await (const lines of readTaskLines(this.#components, task, attempt)) {
           warned = false
-          after = advance(after, line)
-          yield toLogRecord(task, line)
+          after = lines.reduce(advance, after)
+          yield toLogRecords(task, lines)
         }
         if (!signal.aborted) return
       } catch (error) {
@@ -231,7 +231,7 @@ class LogRead {
         const failure = describeFailure(task, error)
         if (failure !== undefined && !warned) {
           warned = true
-          yield toLogRecord(task, gapNotice(failure, clock.wallMs()))
+          yield toLogRecords(task, [gapNotice(failure, clock.wallMs())])
         }
         if (!this.#mayStillWrite(task)) {
           this.#addFailure(task, failure)

@@ -4,8 +4,7 @@ import type { LogLine, LogQuery } from '../runtime/output/task-log.ts'
 import { SwarmError } from '../base/errors.ts'
 import type { Duplex } from '../mesh/interfaces.ts'
 import { encodeFrame } from '../mesh/streams/frames.ts'
-import { BatchWriter } from './batch-writer.ts'
-import { encodeLine, type LogRequest } from './log-protocol.ts'
+import { encodeLines, type LogRequest } from './log-protocol.ts'
 
 /**
  * Maximum number of logs served concurrently, since each holds files open. Further requests fail
@@ -19,19 +18,26 @@ export type LocalLogs = Pick<Agent, 'readLogs'>
 /**
  * Reads the log of a local task. Partial lines are returned as whole lines, because they will be
  * merged with other tasks' output.
- * @yields lines in log order
+ * @yields non-empty batches in log order
  * @throws NOT_FOUND
  */
 export async function* readLocalLog(
   agent: LocalLogs,
   request: LogRequest,
   { signal, onCaughtUp }: Required<Pick<LogQuery, 'signal' | 'onCaughtUp'>>,
-): AsyncGenerator<LogLine> {
+): AsyncGenerator<readonly LogLine[]> {
   const { taskId, stdout, stderr, follow, tail, since, untilMs } = request
-  const lines = agent.readLogs(taskId, { follow, signal, tail, since, untilMs, onCaughtUp })
-  for await (const { stream, time, line } of lines) {
-    if (stream === 'stdout' ? stdout : stderr) yield { stream, time, line }
+  const query = { follow, signal, tail, since, untilMs, onCaughtUp }
+  for await (const lines of agent.readLogs(taskId, query)) {
+    const selected = lines
+      .filter(({ stream }) => (stream === 'stdout' ? stdout : stderr))
+      .map((line) => (line.isPartial === true ? wholeLine(line) : line))
+    if (selected.length > 0) yield selected
   }
+}
+
+function wholeLine({ stream, time, line }: LogLine): LogLine {
+  return { stream, time, line }
 }
 
 /** Handles `agent.logs` streams. */
@@ -56,18 +62,12 @@ export class LogServer {
     const cancel = new AbortController()
     void abortAtEnd(stream, cancel)
     const signal = AbortSignal.any([cancel.signal, this.#closing.signal])
-    const writer = new BatchWriter(stream)
     const onCaughtUp = async (): Promise<void> => {
-      if (request.marksBacklog === true) await writer.write(encodeFrame(new Uint8Array(0)))
+      if (request.marksBacklog === true) await stream.write(encodeFrame(new Uint8Array(0)))
     }
     try {
-      try {
-        for await (const line of readLocalLog(this.#agent, request, { signal, onCaughtUp })) {
-          await writer.write(encodeLine(line))
-        }
-      } finally {
-        // If the log is incomplete, send the lines that were read before reporting the error.
-        await writer.flush()
+      for await (const lines of readLocalLog(this.#agent, request, { signal, onCaughtUp })) {
+        await stream.write(encodeLines(lines, request))
       }
       if (this.#closing.signal.aborted) throw this.#closing.signal.reason as Error
     } finally {

@@ -2,19 +2,21 @@
  * Tests the log reader and server over real meshes with scripted logs, and their helpers in
  * isolation.
  */
+import { Readable } from 'node:stream'
 import { setImmediate as nextTurn } from 'node:timers/promises'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
+import * as fc from 'fast-check'
 import type { LogOptions } from './interfaces.ts'
 import { until } from '../base/testing/until.ts'
 import { systemClock, type Clock } from '../base/clock.ts'
 import type { Duplex } from '../mesh/interfaces.ts'
+import { FrameReader } from '../mesh/streams/frames.ts'
 import { rejectionOf } from '../mesh/testing/swarm.ts'
 import { STACK_LABEL } from '../store/specs/spec.ts'
 import { FIXTURE_TIME, serviceDraft, serviceSpec, taskDraft } from '../store/testing/fixtures.ts'
-import { BATCH_BYTES_MAX, BatchWriter } from './batch-writer.ts'
 import { LogMerge } from './log-merge.ts'
-import { LOGS_METHOD, LOG_RECORD_BYTES_MAX, decodeLine, encodeLine } from './log-protocol.ts'
+import { LOGS_METHOD, LOG_RECORD_BYTES_MAX, decodeLines, encodeLines } from './log-protocol.ts'
 import { BACKLOG_WAIT_MS, FOLLOWED_LOGS_MAX, SwarmLogReader } from './log-reader.ts'
 import { LogServer, SERVED_LOGS_MAX } from './log-server.ts'
 import {
@@ -41,7 +43,7 @@ test('logs are read from local and remote tasks and labelled with their origin',
     'remote: four',
     'remote: three',
   ])
-  const four = collector.records.find((record) => Buffer.from(record.line).toString() === 'four\n')
+  const four = collector.records.find((record) => record.line === 'four\n')
   t.like(four, {
     ...{ taskId: 'remote', nodeId: worker.nodeId, serviceId: 'service', stream: 'stderr' },
     timestamp: '2026-01-01T00:00:00.000000001Z',
@@ -369,10 +371,21 @@ test('following a stack shows its new services and tasks, and ends with the stac
 })
 
 test('records survive encoding, long lines are truncated, and malformed input is rejected', (t) => {
-  const line = { ...logLine('tea for two ☕'), stream: 'stderr' } as const
-  t.deepEqual(decodeLine(encodeLine(line).subarray(4)), line)
-  t.true(encodeLine(logLine('☕'.repeat(LOG_RECORD_BYTES_MAX))).length <= LOG_RECORD_BYTES_MAX)
-  t.throws(() => decodeLine(Buffer.from('nonsense')), { code: 'INVALID_ARGUMENT' })
+  const lines = [
+    { ...logLine(' tea for two ☕\r\u2028'), stream: 'stderr' } as const,
+    ...['', '☕'.repeat(100_000), '☕'.repeat(100_000), 'last'].map((text) => logLine(text)),
+  ]
+  const tooLong = logLine('☕'.repeat(LOG_RECORD_BYTES_MAX))
+  const expected = [...lines, logLine('☕'.repeat(LOG_RECORD_BYTES_MAX / 8))]
+  for (const acceptsBatches of [false, true]) {
+    const bytes = encodeLines([...lines, tooLong], { acceptsBatches })
+    const frames = new FrameReader(LOG_RECORD_BYTES_MAX).push(bytes)
+    t.is(frames.length, acceptsBatches ? 3 : 6)
+    t.deepEqual(frames.flatMap(decodeLines), expected)
+  }
+  for (const text of ['nonsense', '\u00C1nonsense\n', '\u00C1stdout 2026 no newline']) {
+    t.throws(() => decodeLines(Buffer.from(text, 'latin1')), { code: 'INVALID_ARGUMENT' })
+  }
   t.throws(() => parseBody(LOGS_METHOD.header, { taskId: 'a', ...OPTIONS, tail: -1 }, 'header'), {
     code: 'INVALID_ARGUMENT',
   })
@@ -381,8 +394,8 @@ test('records survive encoding, long lines are truncated, and malformed input is
 test('a merge blocks its sources while it is not being read', async (t) => {
   const merge = new LogMerge<number>()
   let produced = 0
-  const source = async function* (): AsyncGenerator<number> {
-    for (;;) yield (produced += 1)
+  const source = async function* (): AsyncGenerator<number[]> {
+    for (;;) yield [(produced += 1)]
   }
   merge.add(source())
   const records = merge.read()
@@ -394,23 +407,21 @@ test('a merge blocks its sources while it is not being read', async (t) => {
   t.is(merge.active, 0)
 })
 
-test('small writes are batched, and a failed write is reported to the caller', async (t) => {
-  const chunks: number[] = []
-  const writer = new BatchWriter({
-    write: (chunk) => {
-      chunks.push(chunk.length)
-      return Promise.resolve()
-    },
+test.serial('a merge orders batches as if it took one record at a time', async (t) => {
+  const logs = fc.array(fc.array(fc.array(fc.nat(9), { size: 'medium' })), { maxLength: 6 })
+  const property = fc.asyncProperty(logs, async (sources) => {
+    const merge = new LogMerge<string>((record) => record.charAt(0))
+    const named = sources.map((batches, source) =>
+      batches.map((times) => times.map((time) => `${time} from ${source}`)),
+    )
+    for (const batches of named) merge.addBacklog(() => Readable.from(batches))
+    merge.seal()
+    const queues = named.map((batches) => batches.flat())
+    const expected = queues.flat().map(() => {
+      const [oldest] = queues.flatMap((queue) => queue.slice(0, 1)).toSorted()
+      return queues.find(([first]) => first === oldest)?.shift()
+    })
+    t.is((await Array.fromAsync(merge.read())).flat().join(), expected.join())
   })
-  for (let line = 0; line < 3000; line += 1) await writer.write(Buffer.alloc(100))
-  await writer.flush()
-  t.is(
-    chunks.reduce((sum, length) => sum + length, 0),
-    300_000,
-  )
-  t.true(chunks.length <= Math.ceil(300_000 / BATCH_BYTES_MAX) + 1)
-  const broken = new BatchWriter({ write: () => Promise.reject(new Error('reset')) })
-  await broken.write(Buffer.alloc(1))
-  t.is((await rejectionOf(broken.flush())).message, 'reset')
-  t.is((await rejectionOf(broken.write(Buffer.alloc(1)))).message, 'reset')
+  await fc.assert(property, { numRuns: 25 })
 })

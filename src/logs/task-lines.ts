@@ -4,12 +4,13 @@ import { SwarmError } from '../base/errors.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import type { Mesh } from '../mesh/interfaces.ts'
 import { FrameReader } from '../mesh/streams/frames.ts'
-import { isAfter, type LogLine } from '../runtime/output/task-log.ts'
+import { isAfter, utcConverter } from '../runtime/output/log-time.ts'
+import type { LogLine } from '../runtime/output/task-log.ts'
 import { features } from '../store/features.ts'
 import type { Task } from '../store/tables/tasks.ts'
 import type { StoreView } from '../store/view.ts'
 import type { LogOptions, LogRecord } from './interfaces.ts'
-import { LOGS_METHOD, LOG_RECORD_BYTES_MAX, decodeLine, type LogRequest } from './log-protocol.ts'
+import { LOGS_METHOD, LOG_RECORD_BYTES_MAX, decodeLines, type LogRequest } from './log-protocol.ts'
 import { readLocalLog, type LocalLogs } from './log-server.ts'
 
 export interface LineSources {
@@ -35,14 +36,14 @@ export interface LineOptions extends LogOptions {
 }
 
 /**
- * @yields lines in log order
+ * @yields non-empty batches in log order
  * @throws NOT_FOUND, or the error of the mesh or the task's node
  */
 export async function* readTaskLines(
   sources: LineSources,
   task: Task,
   options: LineOptions,
-): AsyncGenerator<LogLine> {
+): AsyncGenerator<readonly LogLine[]> {
   const { stdout, stderr, follow, sinceMs, untilMs, after } = options
   const since = after?.time ?? (sinceMs === undefined ? undefined : wallTimeText(sinceMs))
   const tail = after === undefined ? options.tail : undefined
@@ -51,16 +52,18 @@ export async function* readTaskLines(
     stdout,
     stderr,
     follow,
+    acceptsBatches: true,
     ...withoutUndefined({ tail, since, untilMs, marksBacklog: follow || undefined }),
   }
-  const lines =
+  const batches =
     task.nodeId === sources.nodeId
       ? readLocalLog(sources.agent, request, options)
       : readRemoteRange(sources, task.nodeId, request, options)
   let linesToSkip = after?.count ?? 0
-  for await (const line of lines) {
-    if (linesToSkip > 0 && line.time === after?.time) linesToSkip -= 1
-    else yield line
+  const isNew = ({ time }: LogLine): boolean => time !== after?.time || (linesToSkip -= 1) < 0
+  for await (const batch of batches) {
+    const lines = linesToSkip > 0 ? batch.filter(isNew) : batch
+    if (lines.length > 0) yield lines
   }
 }
 
@@ -73,7 +76,7 @@ function readRemoteRange(
   nodeId: string,
   request: LogRequest,
   options: LineOptions,
-): AsyncIterable<LogLine> {
+): AsyncIterable<readonly LogLine[]> {
   const { tail, ...withoutTail } = request
   const mayIgnoreEnd = request.untilMs !== undefined && !features(store).logRanges
   return mayIgnoreEnd && !request.follow && tail !== undefined && tail > 0
@@ -81,18 +84,22 @@ function readRemoteRange(
     : readRemoteLines(mesh, nodeId, request, options)
 }
 
-async function* lastLines(lines: AsyncIterable<LogLine>, count: number): AsyncGenerator<LogLine> {
-  let kept: LogLine[] = []
+async function* lastLines(
+  batches: AsyncIterable<readonly LogLine[]>,
+  count: number,
+): AsyncGenerator<readonly LogLine[]> {
+  const kept: (readonly LogLine[])[] = []
+  let excess = -count
   try {
-    for await (const line of lines) {
-      if (kept.push(line) >= 2 * count) kept = kept.slice(-count)
+    for await (const lines of batches) {
+      kept.push(lines)
+      excess += lines.length
+      while (excess >= (kept[0]?.length ?? Infinity)) excess -= kept.shift()?.length ?? 0
     }
-  } catch (error) {
-    // A node reports a gap in its log after the last line.
-    yield* kept.slice(-count)
-    throw error
+  } finally {
+    // A node reports a gap in its log after the last line, so the lines precede any error.
+    yield* kept.map((lines, index) => (index === 0 ? lines.slice(Math.max(0, excess)) : lines))
   }
-  yield* kept.slice(-count)
 }
 
 async function* readRemoteLines(
@@ -100,7 +107,7 @@ async function* readRemoteLines(
   nodeId: string,
   request: LogRequest,
   { signal, onCaughtUp }: LineOptions,
-): AsyncGenerator<LogLine> {
+): AsyncGenerator<readonly LogLine[]> {
   const stream = await mesh.openStream(nodeId, LOGS_METHOD, request, { signal })
   const onAbort = (): void => stream.abort(new SwarmError('ABORTED', 'logs: the reader stopped'))
   signal.addEventListener('abort', onAbort, { once: true })
@@ -109,11 +116,13 @@ async function* readRemoteLines(
   let complete = false
   try {
     for await (const chunk of stream.source) {
-      for (const frame of frames.push(chunk)) {
-        const line = frame.length === 0 ? undefined : decodeLine(frame)
-        if (line === undefined) onCaughtUp()
-        else if (!isAfter(line, request.untilMs)) yield line
+      const bodies = frames.push(chunk)
+      const mark = bodies.findIndex(({ length }) => length === 0)
+      if (mark >= 0) {
+        yield linesInRange(bodies.splice(0, mark + 1), request)
+        onCaughtUp()
       }
+      yield linesInRange(bodies, request)
     }
     await stream.end()
     complete = true
@@ -123,23 +132,23 @@ async function* readRemoteLines(
   }
 }
 
-/** Converts a line of a task's log to the API's record. */
-export function toLogRecord(task: Task, { stream, time, line, isPartial }: LogLine): LogRecord {
-  return {
+function linesInRange(bodies: readonly Uint8Array[], { untilMs }: LogRequest): LogLine[] {
+  const lines: LogLine[] = []
+  for (const body of bodies.filter(({ length }) => length > 0)) {
+    for (const line of decodeLines(body)) if (!isAfter(line.time, untilMs)) lines.push(line)
+  }
+  return lines
+}
+
+/** Converts lines of a task's log to the API's records. Docker clients expect times in UTC. */
+export function toLogRecords(task: Task, lines: readonly LogLine[]): LogRecord[] {
+  const toUtc = utcConverter()
+  return lines.map(({ stream, time, line, isPartial }) => ({
     taskId: task.id,
     nodeId: task.nodeId,
     serviceId: task.serviceId,
     stream,
-    timestamp: toUtcTime(time),
-    line: Buffer.from(isPartial === true ? line : `${line}\n`),
-  }
-}
-
-/** Converts conmon's local time to the UTC that Docker clients expect, keeping the precision. */
-function toUtcTime(time: string): string {
-  if (time.endsWith('Z')) return time
-  const ms = Date.parse(time)
-  if (Number.isNaN(ms)) return time
-  const decimals = /\.\d+/.exec(time)?.[0] ?? ''
-  return `${new Date(ms).toISOString().slice(0, 19)}${decimals}Z`
+    timestamp: toUtc(time),
+    line: isPartial === true ? line : `${line}\n`,
+  }))
 }

@@ -196,7 +196,7 @@ export async function collect<T>(values: AsyncIterable<T>): Promise<T[]> {
 
 /** Returns the lines that a task has written. */
 export async function readLogLines(fixture: AgentFixture, taskId: string): Promise<string[]> {
-  return (await collect(fixture.agent.readLogs(taskId))).map(({ line }) => line)
+  return (await collect(fixture.agent.readLogs(taskId))).flat().map(({ line }) => line)
 }
 
 /** Counts an agent's running tasks and all of its tasks. */

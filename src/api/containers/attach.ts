@@ -16,8 +16,9 @@ import type { ApiComponents } from '../components.ts'
 import { empty, errorJson, type Reply } from '../../http/reply.ts'
 import { flag, parameter, type ApiRequest } from '../../http/request.ts'
 import { route, type Route } from '../../http/router.ts'
-import { FRAME_STREAMS, frame, streamType } from '../../http/stream-frames.ts'
+import { streamType } from '../../http/stream-frames.ts'
 import type { LogRecord } from '../../logs/interfaces.ts'
+import { encodeRecords } from '../services/log-routes.ts'
 import { sizeParameter } from './exec.ts'
 import { rejectUnlessRunning } from './running-container.ts'
 import { containerEvent } from '../../containers/local-events.ts'
@@ -143,12 +144,12 @@ interface ReplayOptions {
 
 async function replayLogs(
   connection: Duplex,
-  records: AsyncIterable<LogRecord>,
+  records: AsyncIterable<readonly LogRecord[]>,
   { isFramed, untilMs = Infinity, signal }: ReplayOptions,
 ): Promise<void> {
-  for await (const { stream, line, timestamp } of records) {
-    if (Date.parse(timestamp) > untilMs) continue
-    const hasCapacity = connection.write(isFramed ? frame(FRAME_STREAMS[stream], line) : line)
+  for await (const batch of records) {
+    const earlier = batch.filter(({ timestamp }) => !(Date.parse(timestamp) > untilMs))
+    const hasCapacity = connection.write(encodeRecords(earlier, { terminal: !isFramed }))
     if (!hasCapacity) await once(connection, 'drain', { signal })
   }
 }

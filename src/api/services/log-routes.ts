@@ -14,7 +14,7 @@ import type { ApiComponents } from '../components.ts'
 import type { Reply } from '../../http/reply.ts'
 import { flag, timeParameter, parameter, type ApiRequest } from '../../http/request.ts'
 import { route, skeinRoute, type Route } from '../../http/router.ts'
-import { FRAME_STREAMS, frame, streamType } from '../../http/stream-frames.ts'
+import { FRAME_STREAMS, frame, streamType, textFrames } from '../../http/stream-frames.ts'
 import { currentTaskFilter } from '../standbys/standby-view.ts'
 
 type Components = Pick<
@@ -89,7 +89,7 @@ async function taskLogs(
 
 /** Log records and how to format them. */
 interface LogOutput {
-  readonly records: AsyncIterable<LogRecord>
+  readonly records: AsyncIterable<readonly LogRecord[]>
   readonly isTerminal: boolean
   /** Whether each line identifies its task. */
   readonly hasOrigin: boolean
@@ -137,22 +137,22 @@ function logOptions(request: ApiRequest): LogOptions {
   }
 }
 
-interface EncodeOptions {
+interface LogFormat {
   readonly terminal: boolean
-  readonly timestamps: boolean
-  readonly details: boolean
+  readonly timestamps?: boolean
+  readonly details?: boolean
+}
+
+interface EncodeOptions extends LogFormat {
   readonly signal: AbortSignal
 }
 
 async function* encode(
-  records: AsyncIterable<LogRecord>,
+  records: AsyncIterable<readonly LogRecord[]>,
   options: EncodeOptions,
 ): AsyncGenerator<Uint8Array> {
   try {
-    for await (const record of records) {
-      const payload = Buffer.concat([Buffer.from(prefix(record, options)), record.line])
-      yield options.terminal ? payload : frame(FRAME_STREAMS[record.stream], payload)
-    }
+    for await (const batch of records) yield encodeRecords(batch, options)
     // The records also end when the daemon stops. Report an error in that case, so that the client
     // does not mistake it for the end of the log.
     options.signal.throwIfAborted()
@@ -165,11 +165,22 @@ async function* encode(
   }
 }
 
-function prefix(record: LogRecord, { timestamps, details }: EncodeOptions): string {
-  const time = timestamps ? `${record.timestamp} ` : ''
-  const origin = details
-    ? `com.docker.swarm.node.id=${record.nodeId},com.docker.swarm.service.id=` +
-      `${record.serviceId},com.docker.swarm.task.id=${record.taskId} `
-    : ''
+/** Encodes records as frames, or as plain text for a terminal. */
+export function encodeRecords(records: readonly LogRecord[], format: LogFormat): Uint8Array {
+  const payloads = records.map((record) => ({
+    stream: record.stream,
+    text: prefix(record, format) + record.line,
+  }))
+  if (!format.terminal) return textFrames(payloads)
+  return Buffer.from(payloads.map(({ text }) => text).join(''))
+}
+
+function prefix(record: LogRecord, { timestamps, details }: LogFormat): string {
+  const time = timestamps === true ? `${record.timestamp} ` : ''
+  const origin =
+    details === true
+      ? `com.docker.swarm.node.id=${record.nodeId},com.docker.swarm.service.id=` +
+        `${record.serviceId},com.docker.swarm.task.id=${record.taskId} `
+      : ''
   return time + origin
 }

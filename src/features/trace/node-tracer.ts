@@ -5,7 +5,7 @@
 import type { TraceTarget } from './api-types.ts'
 import { delay } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
-import { BatchWriter } from '../../logs/batch-writer.ts'
+import { BatchWriter } from './batch-writer.ts'
 import type { Duplex } from '../../mesh/interfaces.ts'
 import type { StoreView } from '../../store/view.ts'
 import { KernelProbe, READ_EVENTS_MAX } from './kernel-probe.ts'

@@ -1,6 +1,7 @@
 /** Tests how a manager combines scripted nodes, and how a node guards its side. */
 import { once } from 'node:events'
 import test from 'ava'
+import { BATCH_BYTES_MAX, BatchWriter } from './batch-writer.ts'
 import type { TraceRecord, TraceTarget } from './api-types.ts'
 import { systemClock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
@@ -158,4 +159,25 @@ test('malformed messages are refused, and a report cannot name its own node', (t
   t.throws(() => parseBody(TRACE_METHOD.header, { taskId: '../x' }, 'header'), {
     code: 'INVALID_ARGUMENT',
   })
+})
+
+test('small writes are batched, and a failed write is reported to the caller', async (t) => {
+  const chunks: number[] = []
+  const writer = new BatchWriter({
+    write: (chunk) => {
+      chunks.push(chunk.length)
+      return Promise.resolve()
+    },
+  })
+  for (let line = 0; line < 3000; line += 1) await writer.write(Buffer.alloc(100))
+  await writer.flush()
+  t.is(
+    chunks.reduce((sum, length) => sum + length, 0),
+    300_000,
+  )
+  t.true(chunks.length <= Math.ceil(300_000 / BATCH_BYTES_MAX) + 1)
+  const broken = new BatchWriter({ write: () => Promise.reject(new Error('reset')) })
+  await broken.write(Buffer.alloc(1))
+  await t.throwsAsync(broken.flush(), { message: 'reset' })
+  await t.throwsAsync(broken.write(Buffer.alloc(1)), { message: 'reset' })
 })

@@ -79,7 +79,7 @@ export class SwarmTrace {
     try {
       for (const nodeId of this.#standbyNodeIds()) this.#addNode(nodeId)
       this.#update()
-      yield* this.#merge.read()
+      for await (const records of this.#merge.read()) yield* records
     } finally {
       unsubscribe()
       this.#cancel.abort(new SwarmError('ABORTED', 'trace: the client disconnected'))
@@ -123,7 +123,7 @@ export class SwarmTrace {
   #addNode(nodeId: string): void {
     if (this.#followedNodeIds.has(nodeId)) return
     this.#followedNodeIds.add(nodeId)
-    this.#merge.add(this.#follow(nodeId))
+    this.#merge.add(oneByOne(this.#follow(nodeId)))
   }
 
   async *#follow(NodeID: string): AsyncGenerator<TraceRecord> {
@@ -190,4 +190,8 @@ function describeFailure(error: SwarmError): Failure {
   }
   if (['UNAVAILABLE', 'TIMED_OUT', 'SHUTTING_DOWN'].includes(error.code)) return UNREACHABLE
   return { reason: errorText(error), isPermanent: error.code === 'FAILED_PRECONDITION' }
+}
+
+async function* oneByOne(records: AsyncIterable<TraceRecord>): AsyncGenerator<TraceRecord[]> {
+  for await (const record of records) yield [record]
 }

@@ -4,7 +4,8 @@ import { systemClock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { MeshHost } from '../../mesh/mesh.ts'
 import { connectAll, waitUntilConnected, loopbackMesh } from '../../mesh/testing/swarm.ts'
-import { isAfter, type LogLine } from '../../runtime/output/task-log.ts'
+import { isAfter } from '../../runtime/output/log-time.ts'
+import type { LogLine } from '../../runtime/output/task-log.ts'
 import { Store } from '../../store/store.ts'
 import {
   nodeDraft,
@@ -18,6 +19,9 @@ import type { LogOptions, LogRecord, LogTarget } from '../interfaces.ts'
 import { LOGS_METHOD } from '../log-protocol.ts'
 import { SwarmLogReader } from '../log-reader.ts'
 import { LogServer, type LocalLogs } from '../log-server.ts'
+
+/** Batches are small, so that short logs have several. */
+const BATCH_LINES = 3
 
 export const OPTIONS = { stdout: true, stderr: true, follow: false }
 
@@ -46,7 +50,7 @@ class ScriptedLogs implements LocalLogs {
   readLogs(
     taskId: string,
     query: Parameters<LocalLogs['readLogs']>[1] = {},
-  ): AsyncIterable<LogLine> {
+  ): AsyncIterable<readonly LogLine[]> {
     if (!this.#lines.has(taskId)) throw new SwarmError('NOT_FOUND', `task ${taskId}: not here`)
     const { untilMs: _untilMs, onCaughtUp: _onCaughtUp, ...oldQuery } = query
     return this.#read(taskId, this.isOld ? oldQuery : query)
@@ -55,16 +59,17 @@ class ScriptedLogs implements LocalLogs {
   async *#read(
     taskId: string,
     query: NonNullable<Parameters<LocalLogs['readLogs']>[1]>,
-  ): AsyncGenerator<LogLine> {
+  ): AsyncGenerator<readonly LogLine[]> {
     this.reading += 1
     try {
       const lines = (): LogLine[] =>
-        (this.#lines.get(taskId) ?? []).filter((line) => !isAfter(line, query.untilMs))
+        (this.#lines.get(taskId) ?? []).filter((line) => !isAfter(line.time, query.untilMs))
       let position = query.tail === undefined ? 0 : Math.max(0, lines().length - query.tail)
       for (let round = 0; ; round += 1) {
-        for (const line of lines().slice(position)) {
-          position += 1
-          if (query.since === undefined || line.time >= query.since) yield line
+        const { since = '' } = query
+        for (let batch; (batch = lines().slice(position, position + BATCH_LINES)).length > 0;) {
+          position += batch.length
+          yield batch.filter(({ time }) => time >= since)
         }
         if (query.follow !== true || this.#ended.has(taskId)) return
         if (round === 0) await query.onCaughtUp?.()
@@ -101,7 +106,9 @@ async function startNode(store: Store): Promise<TestNode> {
   const reader = new SwarmLogReader({ store, agent: logs, mesh, clock: systemClock }, { nodeId })
   const node: TestNode = { nodeId, mesh, logs, server, reader }
   mesh.setManagerCheck((caller) => store.get('nodes', caller)?.spec.Role === 'manager')
-  mesh.handleStream(LOGS_METHOD, (header, stream) => node.server.serve(header, stream))
+  mesh.handleStream(LOGS_METHOD, (header, stream) =>
+    node.server.serve(logs.isOld ? { ...header, acceptsBatches: false } : header, stream),
+  )
   return node
 }
 
@@ -157,10 +164,10 @@ export class LogCollector {
     this.#controller.abort(new SwarmError('ABORTED', 'enough'))
   }
 
-  async #read(records: AsyncIterable<LogRecord>): Promise<void> {
-    for await (const record of records) {
-      this.records.push(record)
-      this.lines.push(`${record.taskId}: ${Buffer.from(record.line).toString().replace(/\n$/, '')}`)
+  async #read(batches: AsyncIterable<readonly LogRecord[]>): Promise<void> {
+    for await (const records of batches) {
+      this.records.push(...records)
+      this.lines.push(...records.map(({ taskId, line }) => `${taskId}: ${line.replace(/\n$/, '')}`))
     }
   }
 }

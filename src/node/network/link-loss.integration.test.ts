@@ -137,7 +137,7 @@ const serviceLogs: Traffic = async (t, { localMesh, remoteMesh, to }) => {
     agent: {
       async *readLogs(_taskId, query) {
         reading += 1
-        yield { stream: 'stdout', time: '2026-01-01T00:00:00Z', line: 'up' }
+        yield [{ stream: 'stdout', time: '2026-01-01T00:00:00Z', line: 'up' }]
         await once(query?.signal ?? signal, 'abort')
         reading -= 1
       },

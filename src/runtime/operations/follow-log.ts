@@ -50,7 +50,7 @@ function followStream(
     let hasGap = false
     for (let isFinished = false; !isFinished && !stream.destroyed;) {
       isFinished = await hasEnded(files, clock)
-      for await (const chunk of reader.read()) {
+      for await (const chunk of reader.read().chunks) {
         if (chunk.type === 'gap') hasGap = true
         else yield chunk.bytes
       }

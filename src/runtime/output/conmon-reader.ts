@@ -2,7 +2,8 @@
 import { closeSync, fstatSync } from 'node:fs'
 import type { TaskFiles } from '../shared/task-files.ts'
 import { nextFilePath, numberedFiles } from './conmon-rotation.ts'
-import { openIfExists, readChunk, statIfExists, type LogChunk, type LogReader } from './log-file.ts'
+import { openIfExists, readChunk, statIfExists } from './log-file.ts'
+import type { FileRange, LogChunk, LogPass, LogReader } from './log-file.ts'
 import { READER_LAG_BYTES_MAX } from './log-limits.ts'
 
 /**
@@ -60,13 +61,14 @@ export class ConmonReader implements LogReader {
     this.#limitLag()
   }
 
-  read(): AsyncIterable<LogChunk> {
+  read(): LogPass {
     this.openNewFiles()
     this.#initialFiles ??= new Set(this.#openFiles)
     const ends = [...this.#openFiles].map(
       (file) => [file, fstatSync(file.descriptor).size] as const,
     )
-    return this.#readTo(new Map(ends))
+    const ranges = ends.map(([file, end]) => unreadRange(file, end))
+    return { ranges, chunks: this.#readTo(new Map(ends)) }
   }
 
   [Symbol.dispose](): void {
@@ -124,6 +126,15 @@ export class ConmonReader implements LogReader {
     closeSync(file.descriptor)
     this.#openFiles.delete(file)
   }
+}
+
+function unreadRange(file: OpenFile, end: number): FileRange {
+  const { descriptor, position: start, followsGap } = file
+  const skipTo = (offset: number): void => {
+    file.position = offset
+    file.followsGap = false
+  }
+  return { descriptor, start, end, modifiedMs: 0, followsGap, skipTo }
 }
 
 async function* readFile(file: OpenFile, end: number): AsyncGenerator<LogChunk> {

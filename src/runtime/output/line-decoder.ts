@@ -3,8 +3,9 @@
  * <text>`, where P marks a part of a longer line. Raw logs have no timestamps: their lines get the
  * time at which the file was last written, which is accurate only for the newest line.
  */
+import { isAscii } from 'node:buffer'
 import { StringDecoder } from 'node:string_decoder'
-import { NEWLINE, type LogChunk } from './log-file.ts'
+import type { LogChunk } from './log-file.ts'
 
 /** A line is returned in pieces once it has this many characters. */
 const LINE_LENGTH_MAX = 64 * 1024
@@ -14,8 +15,8 @@ const LINE_LENGTH_MAX = 64 * 1024
  */
 const RECORD_BYTES_MAX = 64 * 1024
 
-const HEADER = /(\d{4}-[\dT:.+Z-]+) (stdout|stderr) ([FP]) $/
-const HEADER_BYTES_AFTER_TIME = ' stdout F '.length
+/** A truncation can leave other bytes, such as zeros, before the time. */
+const HEADER = /[^ \n]*?(\d{4}-[\dT:.+Z-]+) (stdout|stderr) ([FP]) /y
 
 const GAP_TEXT = 'skein: lines may be missing here: the log was rotated before they were read'
 
@@ -33,6 +34,41 @@ export interface LogLine {
   readonly isGap?: true
 }
 
+/** The header of one of conmon's records. */
+interface Header {
+  readonly time: string
+  readonly stream: Stream
+  readonly endsLine: boolean
+  /** The offset of the record's text. */
+  readonly textStart: number
+}
+
+/** Parses the header at `start`. A record that was torn by a truncation has none. */
+export function matchHeader(text: string, start: number): Header | undefined {
+  HEADER.lastIndex = start
+  const match = HEADER.exec(text)
+  if (match === null) return undefined
+  const stream = match[2] === 'stderr' ? 'stderr' : 'stdout'
+  return { time: match[1] ?? '', stream, endsLine: match[3] === 'F', textStart: HEADER.lastIndex }
+}
+
+/** Bytes together with their Latin-1 text, which has the same offsets and is faster to search. */
+class Block {
+  readonly bytes: Buffer
+  readonly text: string
+  readonly #isAscii: boolean
+
+  constructor(bytes: Buffer) {
+    this.bytes = bytes
+    this.text = bytes.toString('latin1')
+    this.#isAscii = isAscii(bytes)
+  }
+
+  utf8(start: number, end: number): string {
+    return this.#isAscii ? this.text.slice(start, end) : this.bytes.toString('utf8', start, end)
+  }
+}
+
 /** Decodes one log. */
 export class LineDecoder {
   /** The stream of a raw log, or undefined if the log is in conmon's format. */
@@ -42,6 +78,8 @@ export class LineDecoder {
   /** Lines that are not terminated yet, oldest first. */
   readonly #unfinished = new Map<Stream, string>()
   readonly #decoders = { stdout: new StringDecoder(), stderr: new StringDecoder() }
+  /** Whether a stream's last record left its line, and possibly a character, incomplete. */
+  readonly #isInLine = { stdout: false, stderr: false }
   #time = new Date(0).toISOString()
   /** A gap notice is held until the next line arrives, and uses that line's timestamp. */
   #hasGap = false
@@ -59,9 +97,7 @@ export class LineDecoder {
     } else if (this.#rawStream === undefined) this.#pushRecords(chunk.bytes)
     else {
       this.#time = new Date(chunk.modifiedMs).toISOString()
-      const { lines, rest } = splitLines(chunk.bytes)
-      for (const line of lines) this.#append(this.#rawStream, line, true)
-      if (rest.length > 0) this.#append(this.#rawStream, rest, false)
+      this.#pushRaw(this.#rawStream, new Block(chunk.bytes))
     }
     return this.#takeLines()
   }
@@ -75,25 +111,39 @@ export class LineDecoder {
     return this.#takeLines()
   }
 
-  #pushRecords(bytes: Buffer): void {
-    const { lines: records, rest } = splitLines(Buffer.concat([this.#partialRecord, bytes]))
-    this.#partialRecord = rest.subarray(-RECORD_BYTES_MAX)
-    for (const record of records) {
-      const textStart = record.indexOf(' ') + HEADER_BYTES_AFTER_TIME
-      const [, time, stream, kind] = HEADER.exec(record.toString('latin1', 0, textStart)) ?? []
-      // A record that was torn by a truncation has no header.
-      if (time === undefined) continue
-      this.#time = time
-      this.#append(
-        stream === 'stderr' ? stream : 'stdout',
-        record.subarray(textStart),
-        kind === 'F',
-      )
+  #pushRaw(stream: Stream, block: Block): void {
+    const { bytes, text } = block
+    let start = 0
+    for (let end; (end = text.indexOf('\n', start)) >= 0; start = end + 1) {
+      this.#endLine(stream, block, start, end)
     }
+    if (start < bytes.length) this.#append(stream, bytes.subarray(start), false)
+  }
+
+  #pushRecords(chunk: Buffer): void {
+    const block = new Block(Buffer.concat([this.#partialRecord, chunk]))
+    const { bytes, text } = block
+    let start = 0
+    for (let end; (end = text.indexOf('\n', start)) >= 0; start = end + 1) {
+      const header = matchHeader(text, start)
+      if (header === undefined) continue
+      const { time, stream, endsLine, textStart } = header
+      this.#time = time
+      if (endsLine) this.#endLine(stream, block, textStart, end)
+      else this.#append(stream, bytes.subarray(textStart, end), false)
+    }
+    this.#partialRecord = bytes.subarray(start).subarray(-RECORD_BYTES_MAX)
+  }
+
+  #endLine(stream: Stream, block: Block, start: number, end: number): void {
+    this.#reportGap()
+    if (this.#isInLine[stream]) this.#append(stream, block.bytes.subarray(start, end), true)
+    else this.#lines.push({ stream, time: this.#time, line: block.utf8(start, end) })
   }
 
   #append(stream: Stream, bytes: Buffer, endsLine: boolean): void {
     this.#reportGap()
+    this.#isInLine[stream] = !endsLine
     const decoder = this.#decoders[stream]
     const text = endsLine ? decoder.end(bytes) : decoder.write(bytes)
     const line = (this.#unfinished.get(stream) ?? '') + text
@@ -123,14 +173,4 @@ export class LineDecoder {
     this.#lines = []
     return lines
   }
-}
-
-function splitLines(bytes: Buffer): { readonly lines: Buffer[]; readonly rest: Buffer } {
-  const lines = []
-  let start = 0
-  for (let end = bytes.indexOf(NEWLINE); end >= 0; end = bytes.indexOf(NEWLINE, start)) {
-    lines.push(bytes.subarray(start, end))
-    start = end + 1
-  }
-  return { lines, rest: bytes.subarray(start) }
 }

@@ -1,15 +1,17 @@
 import { appendFileSync, existsSync, mkdirSync, readdirSync, renameSync, rmSync } from 'node:fs'
-import { mkdtempSync, truncateSync, utimesSync, writeFileSync } from 'node:fs'
+import { mkdtempSync, readFileSync, truncateSync, utimesSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { buffer } from 'node:stream/consumers'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
+import * as fc from 'fast-check'
 import { systemClock } from '../../base/clock.ts'
 import { silentLogger } from '../../base/log.ts'
 import { TaskFiles } from '../shared/task-files.ts'
-import { readTaskLog, type LogLine, type LogQuery } from './task-log.ts'
+import { readLines } from '../testing/log-lines.ts'
+import type { LogLine, LogQuery } from './task-log.ts'
 import { followLog } from '../operations/follow-log.ts'
 import { ConmonRotation } from './conmon-rotation.ts'
 import type { LogReader } from './log-file.ts'
@@ -53,7 +55,7 @@ class TestLog {
 
   read(query: LogQuery = {}): AsyncGenerator<LogLine> {
     const isFinished = (): Promise<boolean> => Promise.resolve(this.isFinished)
-    return readTaskLog(this.files, query, { ...this.components, isFinished })
+    return readLines(this.files, query, { ...this.components, isFinished })
   }
 
   async text(query: LogQuery = {}): Promise<string> {
@@ -292,4 +294,78 @@ test('an end time inside a log without timestamps is an error', async (t) => {
   utimesSync(path, new Date(nowMs), new Date(nowMs + 60_000))
   await t.throwsAsync(log.text({ untilMs: nowMs + 30_000 }), { message: /no timestamps/ })
   t.is(await log.text({ untilMs: nowMs + 90_000 }), 'early\nlate\n')
+})
+
+/** Writes the files of a rotated log. A skipped number marks a gap. */
+function writeRotated(log: TestLog, files: readonly (readonly [number, string])[]): void {
+  rmSync(log.files.logDirectory, { recursive: true, force: true })
+  mkdirSync(log.files.logDirectory)
+  for (const [number, text] of files) {
+    writeFileSync(join(log.files.logDirectory, String(number)), text, 'latin1')
+  }
+}
+
+/** Returns the bytes that this process has read so far, so its tests must be serial. */
+function bytesRead(): number {
+  return Number(/rchar: (\d+)/.exec(readFileSync('/proc/self/io', 'latin1'))?.[1])
+}
+
+test.serial('a tail reads only the end of a large log', async (t) => {
+  const [conmon, raw] = [new TestLog(t), new TestLog(t)]
+  const text = 'x'.repeat(100)
+  const records = `${TIME} stdout F ${text}\n`.repeat(20_000)
+  const last = `${TIME} stderr P b\n${TIME} stdout F a\n${TIME} stderr F c\n`
+  writeRotated(conmon, [...[records, records, last, ''].entries()])
+  writeFileSync(raw.files.rawLog('stdout'), `${`${text}\n`.repeat(40_000)}a\nbc\n`)
+  for (const log of [conmon, raw]) {
+    for (const query of [{}, { follow: true }, { since: TIME, untilMs: Date.now() + 1000 }]) {
+      const before = bytesRead()
+      t.is(await log.text({ ...query, tail: 10 }), `${`${text}\n`.repeat(8)}a\nbc\n`)
+      t.true(bytesRead() - before < 256 * 1024, `${bytesRead() - before} bytes`)
+    }
+  }
+})
+
+test('a tail is the end of the whole log, whatever its parts, gaps and times', async (t) => {
+  const log = new TestLog(t)
+  const timeAt = (second: number): string => `2026-01-01T11:00:0${second}.5+01:00`
+  const record = fc
+    .tuple(
+      fc.nat(9).map(timeAt),
+      fc.constantFrom('stdout F', 'stdout F', 'stdout P', 'stderr F', 'stderr P', 'torn'),
+      fc.constantFrom('', 'a', 'b c', '\u00C3', '\u00A9', 'x'.repeat(5000)),
+    )
+    .map((fields) => `${fields.join(' ')}\n`)
+  const longLine = fc.constant(`${TIME} stdout P ${'y'.repeat(8000)}\n`.repeat(20))
+  const part = fc.oneof({ arbitrary: record, weight: 40 }, { arbitrary: longLine, weight: 1 })
+  const file = fc.tuple(fc.boolean(), fc.array(part, { maxLength: 12 }))
+  const range = fc.record(
+    { since: fc.nat(5).map(timeAt), untilMs: fc.nat(9).map((at) => Date.parse(timeAt(at))) },
+    { requiredKeys: [] },
+  )
+  const read = async (query: LogQuery): Promise<string[]> => {
+    const lines: string[] = []
+    try {
+      for await (const line of log.read(query)) lines.push(JSON.stringify(line))
+    } catch (error) {
+      t.like(error, { code: 'RESOURCE_EXHAUSTED' })
+    }
+    return lines
+  }
+  const parameters = [fc.array(file, { maxLength: 4 }), range, fc.nat(8), fc.boolean()] as const
+  const property = fc.asyncProperty(...parameters, async (files, query, tail, isFinished) => {
+    // A tail leaves out a part that is followed by too much output of the other stream.
+    const isLarge = files.some(([, parts]) => parts.join('').length > 60_000)
+    let number = 0
+    const texts = files.map(([followsGap, parts]) => {
+      const text = parts.join('')
+      number += followsGap ? 2 : 1
+      return [number, isLarge ? text.replaceAll('stderr P', 'stderr F') : text] as const
+    })
+    writeRotated(log, texts)
+    log.isFinished = isFinished
+    const expected = tail === 0 ? [] : (await read(query)).slice(-tail)
+    return (await read({ ...query, tail })).join() === expected.join()
+  })
+  await t.notThrowsAsync(fc.assert(property, { numRuns: 100 }))
 })

@@ -12,7 +12,7 @@ import { runTool } from '../../host/run-command.ts'
 import { hasErrno } from '../../base/errors.ts'
 import type { TaskFiles } from '../shared/task-files.ts'
 import { findLineStart, openIfExists, readChunk, statIfExists } from './log-file.ts'
-import type { LogChunk, LogReader } from './log-file.ts'
+import type { LogChunk, LogPass, LogReader } from './log-file.ts'
 import { READER_LAG_BYTES_MAX, type LogLimits } from './log-limits.ts'
 
 /** Freeing less than this is not worth a sync and a run of fallocate(1). */
@@ -84,12 +84,19 @@ export class RawReader implements LogReader {
     this.#descriptor ??= openIfExists(this.path)
   }
 
-  read(): AsyncIterable<LogChunk> {
+  read(): LogPass {
     this.openNewFiles()
-    const { size = 0, mtimeMs = 0 } =
-      this.#descriptor === undefined ? {} : fstatSync(this.#descriptor)
+    const descriptor = this.#descriptor
+    const { size = 0, mtimeMs = 0 } = descriptor === undefined ? {} : fstatSync(descriptor)
     if (size < this.#position) this.skipTo(0)
-    return this.#readTo(size, mtimeMs)
+    const chunks = this.#readTo(size, mtimeMs)
+    if (descriptor === undefined) return { ranges: [], chunks }
+    // The rotation may have moved this reader further in the meantime.
+    const skipTo = (offset: number): void => {
+      this.#position = Math.max(this.#position, offset)
+    }
+    const range = { start: this.#position, end: size, modifiedMs: mtimeMs, followsGap: false }
+    return { ranges: [{ ...range, descriptor, skipTo }], chunks }
   }
 
   [Symbol.dispose](): void {

@@ -1,12 +1,15 @@
 /**
- * Reads a task's log as lines, across rotations. A follower polls: a few system calls
+ * Reads a task's log as batches of lines, across rotations. A follower polls: a few system calls
  * every `FOLLOW_POLL_MS` cost less than a wake-up for each line.
  */
 import type { Clock } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { ConmonReader } from './conmon-reader.ts'
 import { LineDecoder, type LogLine } from './line-decoder.ts'
-import { statIfExists, type LogChunk, type LogReader } from './log-file.ts'
+import { peekRanges, statIfExists } from './log-file.ts'
+import type { FileRange, LogChunk, LogPass, LogReader } from './log-file.ts'
+import { findConmonTail, findRawTail, type LogPosition } from './log-tail.ts'
+import { beforeTest, isAfter, type TimeRange } from './log-time.ts'
 import { OpenReaders } from './open-readers.ts'
 import { RawLog, RawReader } from './raw-log.ts'
 import type { TaskFiles } from '../shared/task-files.ts'
@@ -41,17 +44,27 @@ interface LogComponents {
   readonly readers?: OpenReaders
 }
 
-/** The reader and decoder for one of a task's logs: conmon's log, or the raw log of one stream. */
+/** One of a task's logs: conmon's log, or the raw log of one stream. */
 interface Cursor {
   readonly reader: LogReader
+  readonly rawStream: LogLine['stream'] | undefined
+  readonly decoding: Decoding
+}
+
+/** The state of decoding a log, which is kept from one pass to the next. */
+interface Decoding {
   readonly decoder: LineDecoder
   /** Whether the latest line was written after `untilMs`. */
-  isPastEnd?: boolean
+  isPastEnd: boolean
+}
+
+interface DecodeOptions extends TimeRange {
+  readonly isFinished: boolean
 }
 
 /**
  * Reads a task's log to its end or, with `follow`, until the task has ended.
- * @yields lines in log order; for raw logs, all of one stream and then all of the other
+ * @yields non-empty batches in log order; for raw logs, all of one stream and then all of the other
  * @throws RESOURCE_EXHAUSTED after the last line, if some lines may be missing;
  * FAILED_PRECONDITION after it, if `untilMs` falls inside a raw log
  */
@@ -59,12 +72,12 @@ export async function* readTaskLog(
   files: TaskFiles,
   query: LogQuery,
   components: LogComponents,
-): AsyncGenerator<LogLine> {
+): AsyncGenerator<readonly LogLine[]> {
   let hasGap = false
   const hasUntimedLines = spansRawLog(files, query.untilMs)
   for await (const lines of readBatches(files, query, components)) {
     hasGap ||= lines.some((line) => line.isGap === true)
-    yield* lines
+    if (lines.length > 0) yield lines
   }
   if (hasUntimedLines) {
     const message =
@@ -77,11 +90,6 @@ export async function* readTaskLog(
     'the log may be incomplete: it was rotated while the daemon was down or the client was ' +
     'too far behind; raise the log options max-size and max-file to keep more'
   throw new SwarmError('RESOURCE_EXHAUSTED', message)
-}
-
-/** Whether a line was written after `untilMs`, to the millisecond. */
-export function isAfter({ time }: LogLine, untilMs: number | undefined): boolean {
-  return untilMs !== undefined && Date.parse(time) > untilMs
 }
 
 /** Whether a raw log may have lines from both before and after a time. */
@@ -98,47 +106,29 @@ async function* readBatches(
   query: LogQuery,
   components: LogComponents,
 ): AsyncGenerator<readonly LogLine[]> {
-  const { tail, untilMs, signal } = query
-  const since = query.since === undefined ? undefined : timeKey(query.since)
+  const { tail, since, untilMs, signal } = query
   let isFinished = await components.isFinished()
   const hasMore = (): boolean =>
     query.follow === true && !isFinished && components.clock.wallMs() <= (untilMs ?? Infinity)
   let isFollowing = hasMore()
-  // The readers below are opened and started without an `await` in between, so the rotation cannot
-  // delete anything in the meantime.
-  const read = (cursor: Cursor): AsyncIterable<readonly LogLine[]> =>
-    decode(cursor.reader.read(), cursor, { isFinished, since, untilMs })
   using scope = new DisposableStack()
-  using countingScope = new DisposableStack()
-  // An extra pass counts the lines first, so that a long tail does not have to be held in memory.
-  // The counting readers are opened first: the task may write in between, and every counted line
-  // must also be read.
-  const batchesToCount =
-    tail === undefined ? [] : openCursors(files, components, countingScope).map(read)
+  // The readers are opened and started without an `await` in between, so the rotation cannot
+  // delete anything in the meantime.
   const cursors = openCursors(files, components, scope)
-  const existingBatches = cursors.map(read)
-  const counts = []
-  for (const batches of batchesToCount)
-    counts.push(tail === 0 ? Infinity : await countLines(batches))
-  countingScope.dispose()
-  for (const [index, batches] of existingBatches.entries()) {
-    // A gap in a raw log appears only during the read, so the count does not include it.
-    const keepsGaps = cursors[index]?.reader instanceof RawReader
-    yield* slice(batches, { ...tailRange(query, counts[index]), keepsGaps })
+  const passes = cursors.map((cursor) => [cursor, cursor.reader.read()] as const)
+  for (const [cursor, pass] of passes) {
+    const options = { isFinished, since, untilMs }
+    yield* tail === undefined
+      ? decode(pass.chunks, cursor.decoding, options)
+      : readTail(cursor, pass, tail, options)
   }
   if (isFollowing) await query.onCaughtUp?.()
   while (isFollowing && (await pause(components.clock, FOLLOW_POLL_MS, signal))) {
     isFinished = await components.isFinished()
     isFollowing = hasMore()
-    for (const cursor of cursors) yield* read(cursor)
-  }
-}
-
-/** Returns the range of the existing lines to read. They were counted only if there is a tail. */
-function tailRange({ tail, follow }: LogQuery, lineCount: number | undefined) {
-  return {
-    start: (lineCount ?? 0) - (tail ?? 0),
-    end: follow === true ? Infinity : (lineCount ?? Infinity),
+    for (const { reader, decoding } of cursors) {
+      yield* decode(reader.read().chunks, decoding, { isFinished, since, untilMs })
+    }
   }
 }
 
@@ -148,67 +138,64 @@ function openCursors(
   scope: DisposableStack,
 ): Cursor[] {
   const { readers = new OpenReaders() } = components
-  const raw = (['stdout', 'stderr'] as const).map((stream) => ({
-    reader: readers.add(files, new RawReader(new RawLog(files, stream), 'start'), scope),
-    decoder: new LineDecoder(stream),
-  }))
-  const reader = readers.add(files, new ConmonReader(files), scope)
-  return [{ reader, decoder: new LineDecoder() }, ...raw]
+  return ([undefined, 'stdout', 'stderr'] as const).map((rawStream) => {
+    const reader =
+      rawStream === undefined
+        ? new ConmonReader(files)
+        : new RawReader(new RawLog(files, rawStream), 'start')
+    const decoding = startDecoding(rawStream)
+    return { reader: readers.add(files, reader, scope), rawStream, decoding }
+  })
+}
+
+function startDecoding(rawStream: Cursor['rawStream']): Decoding {
+  return { decoder: new LineDecoder(rawStream), isPastEnd: false }
 }
 
 async function* decode(
   chunks: AsyncIterable<LogChunk>,
-  cursor: Cursor,
-  options: Pick<LogQuery, 'since' | 'untilMs'> & { readonly isFinished: boolean },
+  decoding: Decoding,
+  { isFinished, since, untilMs }: DecodeOptions,
 ): AsyncGenerator<readonly LogLine[]> {
-  const { decoder } = cursor
-  const { isFinished, since, untilMs } = options
-  const isInRange = (line: LogLine): boolean => {
+  const { decoder } = decoding
+  const isBefore = beforeTest(since)
+  const isInRange = ({ time, isGap }: LogLine): boolean => {
     // A gap has the time of the line after it, but it begins at the line before it.
-    if (line.isGap !== true) cursor.isPastEnd = isAfter(line, untilMs)
-    return cursor.isPastEnd !== true && (since === undefined || timeKey(line.time) >= since)
+    if (isGap !== true) decoding.isPastEnd = isAfter(time, untilMs)
+    return !decoding.isPastEnd && !isBefore(time)
   }
   for await (const chunk of chunks) yield decoder.push(chunk).filter(isInRange)
   yield decoder.end({ isFinished }).filter(isInRange)
 }
 
-async function countLines(batches: AsyncIterable<readonly LogLine[]>): Promise<number> {
-  let sum = 0
-  for await (const lines of batches) sum += lines.length
-  return sum
-}
-
-interface LineRange {
-  readonly start: number
-  readonly end: number
-  /** Keep gap notices even if they are outside the range. */
-  readonly keepsGaps: boolean
-}
-
-async function* slice(
-  batches: AsyncIterable<readonly LogLine[]>,
-  { start, end, keepsGaps }: LineRange,
+/**
+ * Skips to the end of the log, and counts the remaining lines before it reads them, so that a long
+ * tail does not have to be held in memory.
+ * @yields the last `tail` lines of the pass
+ */
+async function* readTail(
+  { rawStream, decoding }: Cursor,
+  { ranges, chunks }: LogPass,
+  tail: number,
+  options: DecodeOptions,
 ): AsyncGenerator<readonly LogLine[]> {
-  let offset = 0
-  const isKept = (line: LogLine, index: number): boolean =>
-    (offset + index >= start && offset + index < end) || (keepsGaps && line.isGap === true)
-  for await (const lines of batches) {
-    yield lines.filter(isKept)
-    offset += lines.length
+  const isRaw = rawStream !== undefined
+  const start = await (isRaw ? findRawTail(ranges, tail) : findConmonTail(ranges, tail, options))
+  const remaining = start === undefined ? ranges : skipTo(ranges, start)
+  let linesToSkip = -tail
+  for await (const lines of decode(peekRanges(remaining), startDecoding(rawStream), options)) {
+    linesToSkip += lines.length
+  }
+  for await (const lines of decode(chunks, decoding, options)) {
+    // A gap in a raw log appears only during the read, so the count does not include it.
+    yield lines.filter(({ isGap }) => (isRaw && isGap === true) || (linesToSkip -= 1) < 0)
   }
 }
 
-/** Normalises an RFC 3339 time to UTC with nine decimals, so that times compare as strings. */
-function timeKey(time: string): string {
-  const match = /^(.{19})(?:\.(\d+))?/.exec(toUtc(time))
-  return `${match?.[1] ?? ''}.${(match?.[2] ?? '').padEnd(9, '0')}`
-}
-
-function toUtc(time: string): string {
-  if (time.endsWith('Z')) return time
-  const offset = /[+-]\d\d:\d\d$/.exec(time)
-  if (offset === null) return time
-  const decimals = /\.(\d+)/.exec(time)?.[1] ?? ''
-  const seconds = new Date(time).toISOString().slice(0, 19)
-  return decimals === '' ? `${seconds}Z` : `${seconds}.${decimals}Z`
+/** Moves the reader to a position, and returns the ranges that it has yet to read. */
+function skipTo(ranges: readonly FileRange[], { range, offset }: LogPosition): FileRange[] {
+  const index = ranges.indexOf(range)
+  for (const skipped of ranges.slice(0, index)) skipped.skipTo(skipped.end)
+  range.skipTo(offset)
+  return [{ ...range, start: offset, followsGap: false }, ...ranges.slice(index + 1)]
 }

@@ -25,7 +25,7 @@ export class TaskLogs {
     directory: string,
     query: LogQuery,
     isFinished: () => Promise<boolean>,
-  ): AsyncGenerator<LogLine> {
+  ): AsyncGenerator<readonly LogLine[]> {
     const components = { clock: this.#clock, readers: this.readers, isFinished }
     return readTaskLog(new TaskFiles(directory), query, components)
   }

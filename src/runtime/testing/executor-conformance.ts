@@ -8,7 +8,7 @@ import { systemRandom } from '../../base/random.ts'
 import type { DeclareTest } from '../../base/testing/needs.ts'
 import type { CheckResult, Executor, InjectedFile, TaskPlan } from '../executor.ts'
 import { TaskFiles } from '../shared/task-files.ts'
-import { readTaskLog } from '../output/task-log.ts'
+import { readLines } from './log-lines.ts'
 import { testPlan, type PlanFixture, type PlanOptions } from './test-plans.ts'
 import { STAYS_UP, type Program, type Step } from './test-programs.ts'
 import { requireCapability } from '../classes/runtimes.ts'
@@ -25,7 +25,7 @@ export type Limitations = readonly ('exec' | 'signal handlers')[]
 export async function readOutput(directory: string): Promise<string[]> {
   const components = { clock: systemClock, isFinished: () => Promise.resolve(true) }
   const lines: string[] = []
-  for await (const { stream, line } of readTaskLog(new TaskFiles(directory), {}, components)) {
+  for await (const { stream, line } of readLines(new TaskFiles(directory), {}, components)) {
     lines.push(`${stream}:${line}`)
   }
   return lines
@@ -60,7 +60,7 @@ export async function untilOutput(directory: string, line: string): Promise<void
   const signal = timeoutSignal()
   const components = { clock: systemClock, isFinished: () => Promise.resolve(signal.aborted) }
   const query = { follow: true, signal }
-  for await (const entry of readTaskLog(new TaskFiles(directory), query, components)) {
+  for await (const entry of readLines(new TaskFiles(directory), query, components)) {
     if (entry.line === line) return
   }
   throw new Error(`task in ${directory} ended without printing "${line}"`)

@@ -12,7 +12,8 @@ import { timeoutSignal, until } from '../../base/testing/until.ts'
 import { logLimits } from '../output/log-limits.ts'
 import { LogRotation } from '../output/log-rotation.ts'
 import { TaskFiles } from '../shared/task-files.ts'
-import { readTaskLog, type LogLine } from '../output/task-log.ts'
+import type { LogLine } from '../output/task-log.ts'
+import { readLines } from './log-lines.ts'
 import { readOutput, startTask } from './executor-conformance.ts'
 import type { ExecutorFixture, Limitations } from './executor-conformance.ts'
 import { testPlan, type PlanOptions } from './test-plans.ts'
@@ -107,7 +108,7 @@ function rotationTests(test: DeclareTest, name: string, fixture: () => ExecutorF
     const limits = logLimits({ Options: { 'max-size': '4k', 'max-file': '3' } })
     const rotation = new LogRotation(components, files, limits)
     const isFinished = async (): Promise<boolean> => (await files.readExit()) !== undefined
-    const follower = readTaskLog(files, { follow: true }, { ...components, isFinished })
+    const follower = readLines(files, { follow: true }, { ...components, isFinished })
     const followed: Promise<LogLine[]> = Readable.from(follower).toArray()
     await rotation.rotateWhile(async () => {
       await executor.start(plan)

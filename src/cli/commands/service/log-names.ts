@@ -31,13 +31,21 @@ export class LogNames {
     this.#widths = widths
   }
 
-  /** Rewrites `[time ]details line` as `[time ]task@node    | line`. */
-  async prefix(text: string): Promise<string> {
-    const pattern = this.#args.flag('timestamps') ? /^(\S+ )(\S+) (.*)$/s : /^()(\S+) (.*)$/s
-    const [, time = '', details = '', line = text] = pattern.exec(text) ?? []
-    const name = this.#byDetails.get(details) ?? printableLine(await this.#taskName(details))
-    this.#byDetails.set(details, name)
-    return `${time}${name}    | ${line.startsWith(GAP_NOTICE) ? await this.nameNodes(line) : line}`
+  /** Rewrites each `[time ]details line` as `[time ]task@node    | line`, and joins them. */
+  async prefix(texts: readonly string[]): Promise<string> {
+    const pattern = this.#args.flag('timestamps') ? /^(\S+ )(\S+) / : /^()(\S+) /
+    let lines = ''
+    let last: { readonly details: string; readonly name: string } | undefined
+    for (const text of texts) {
+      const [start = '', time = '', details = ''] = pattern.exec(text) ?? []
+      if (details !== last?.details) {
+        last = { details, name: this.#byDetails.get(details) ?? (await this.#lookUp(details)) }
+      }
+      const line = text.slice(start.length)
+      const named = line.startsWith(GAP_NOTICE) ? await this.nameNodes(line) : line
+      lines += `${time}${last.name}    | ${named}`
+    }
+    return lines
   }
 
   /** Replaces the node IDs in one of the daemon's messages with host names. */
@@ -53,6 +61,12 @@ export class LogNames {
       named = named.replaceAll(id, () => name)
     }
     return named
+  }
+
+  async #lookUp(details: string): Promise<string> {
+    const name = printableLine(await this.#taskName(details))
+    this.#byDetails.set(details, name)
+    return name
   }
 
   async #taskName(details: string): Promise<string> {

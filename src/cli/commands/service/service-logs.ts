@@ -100,12 +100,10 @@ async function printLogs(
   })
   if (target.terminal) return printRaw(context, chunks)
   const names = new LogNames(api, args, target.widths)
+  const format = (texts: readonly string[]): string | Promise<string> =>
+    details === undefined ? texts.join('') : names.prefix(texts)
   try {
-    for await (const { stream, text } of readRecords(chunks)) {
-      const line = details === undefined ? text : await names.prefix(text)
-      if (stream === 'stderr') context.console.writeError(line, 'verbatim')
-      else context.console.write(line, 'verbatim')
-    }
+    await printRecords(context, chunks, format)
   } catch (error) {
     if (error instanceof CommandError || error instanceof ApiError) {
       error.message = await names.nameNodes(error.message)
@@ -229,12 +227,27 @@ function buildLogQuery(args: Arguments, nowMs: number): Record<string, string | 
   }
 }
 
+async function printRecords(
+  { console }: CommandContext,
+  chunks: AsyncIterable<Uint8Array>,
+  format: (texts: readonly string[]) => string | Promise<string>,
+): Promise<void> {
+  for await (const { stream, texts } of readRecords(chunks)) {
+    const lines = await format(texts)
+    if (stream === 'stderr') console.writeError(lines, 'verbatim')
+    else console.write(lines, 'verbatim')
+    await console.drained?.()
+  }
+}
+
 async function printRaw(
   context: CommandContext,
   chunks: AsyncIterable<Uint8Array>,
 ): Promise<number> {
   const decoder = new TextDecoder()
-  for await (const chunk of chunks)
+  for await (const chunk of chunks) {
     context.console.write(decoder.decode(chunk, { stream: true }), 'verbatim')
+    await context.console.drained?.()
+  }
   return 0
 }

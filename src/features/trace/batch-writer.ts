@@ -1,6 +1,6 @@
 /**
  * Batches small writes to a stream. Chunks written in the same event loop turn, or while a write is
- * in progress, are sent together. Sending a single log line costs about as much as sending a 64 KiB
+ * in progress, are sent together. Sending a single report costs about as much as sending a 64 KiB
  * batch.
  */
 import { setImmediate as nextTurn } from 'node:timers/promises'
