@@ -6,6 +6,7 @@
  *   volumes/.copies/NAME/kept        the name under which a restore is keeping the old files
  *   volumes/.copies/NAME/marker      the volume is an unchanged copy
  *   volumes/.copies/NAME/scan        the chunks of its files, so that they need not be read again
+ *   volumes/.copies/NAME/scan-summary  a checksum of all its files, and the digest of its manifest
  *   volumes/.copies/NAME/incoming/   a copy that is being received
  *   volumes/.copies/.journals/NAME   a copy that is being installed
  * ```

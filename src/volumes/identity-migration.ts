@@ -3,7 +3,8 @@
  * that a copy came from, so the original and its copies each derive the same ID from that node and
  * the name. Any other volume gets a random ID, and so never replaces another.
  */
-import { stat } from 'node:fs/promises'
+import { lstat, stat } from 'node:fs/promises'
+import { ignoreErrno } from '../base/errors.ts'
 import { identifierFrom, newIdentifier } from '../base/identifiers.ts'
 import type { Random } from '../base/random.ts'
 import { isExternalVolume, type Volume } from '../store/specs/local-volume.ts'
@@ -53,11 +54,15 @@ async function wasScanned(volume: Volume, scanFile: string): Promise<boolean> {
   const { listTree, stampOf } = await import('./scanning/tree-listing.ts')
   let isFound = false
   await listTree(volume.mountpoint, {
-    segmentsOf: ({ stats }) => {
-      const inode = String(stats.ino)
-      const isOlder = stats.birthtimeNs > 0n && stats.birthtimeNs <= scannedNs
-      isFound ||= stamps.has(inode) && (isOlder || stamps.get(inode) === stampOf(stats))
-      return Promise.resolve([])
+    async segmentsOf(file, { directory }) {
+      const inode = String(file.ino)
+      if (isFound || !stamps.has(inode)) return []
+      const stats = await lstat(directory.at(file.name), { bigint: true }).catch(
+        ignoreErrno('ENOENT'),
+      )
+      const bornNs = stats?.ino === file.ino ? stats.birthtimeNs : 0n
+      isFound = (bornNs > 0n && bornNs <= scannedNs) || stamps.get(inode) === stampOf(file)
+      return []
     },
   })
   return isFound

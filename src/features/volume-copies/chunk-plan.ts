@@ -5,7 +5,7 @@ import type { Entry } from '../../volumes/scanning/manifest.ts'
 import type { PackPart } from './messages.ts'
 import type { ReceivedChunks } from './received-chunks.ts'
 import {
-  CHUNKS_PER_TURN,
+  HASHED_BYTES_PER_TURN,
   SEGMENT_BYTES,
   byIndex,
   chunksOf,
@@ -36,17 +36,16 @@ export class ChunkPlan {
   /** The size of the new copy's data, less the chunks that have already been received. */
   unreceivedBytes = 0
   /** The files of the existing volume, by path. */
-  readonly oldFiles: ReadonlyMap<string, Entry>
+  readonly oldFiles = new Map<string, Entry>()
   readonly #received: ReceivedChunks
   /** The segments that the existing volume does not have at the same offset. */
   readonly #changed = new Set<Segment>()
   /** Where the existing volume has the chunks of those segments, if it does. */
   readonly #locations = new Map<string, ChunkLocation | undefined>()
   readonly #slices = new StepSlices(STEPS_PER_TURN)
+  readonly #hashing = new StepSlices(HASHED_BYTES_PER_TURN)
 
-  private constructor(oldEntries: readonly Entry[], received: ReceivedChunks) {
-    const files = oldEntries.filter(({ type }) => type === 'file')
-    this.oldFiles = new Map(files.map((entry) => [entry.path, entry]))
+  private constructor(received: ReceivedChunks) {
     this.#received = received
   }
 
@@ -54,10 +53,15 @@ export class ChunkPlan {
     { entries, oldEntries }: Readonly<Record<'entries' | 'oldEntries', readonly Entry[]>>,
     received: ReceivedChunks,
   ): Promise<ChunkPlan> {
-    const plan = new ChunkPlan(oldEntries, received)
+    const plan = new ChunkPlan(received)
+    for (const entry of oldEntries) {
+      if (entry.type === 'file') plan.oldFiles.set(entry.path, entry)
+      await plan.#slices.maybeYield()
+    }
     received.resetReads()
     for (const entry of entries) await plan.#findChanges(entry)
-    if (plan.#locations.size > 0) for (const entry of oldEntries) await plan.#findLocations(entry)
+    if (plan.#locations.size === 0) return plan
+    for (const entry of oldEntries) await plan.#findLocations(entry)
     for (const [number, entry] of entries.entries()) await plan.#requestMissing(number, entry)
     return plan
   }
@@ -88,16 +92,17 @@ export class ChunkPlan {
         const message = 'the previous copy or the received data is damaged; try again'
         throw new SwarmError('STORAGE_CORRUPT', message)
       }
-      await this.#slices.maybeYield(STEPS_PER_TURN / CHUNKS_PER_TURN)
+      await this.#hashing.maybeYield(length)
     }
     return bytes
   }
 
   async #findChanges({ path, segments, sizeBytes }: Entry): Promise<void> {
-    const old = byIndex(this.oldFiles.get(path)?.segments)
+    const oldFile = this.oldFiles.get(path)
+    const old = oldFile && byIndex(oldFile.segments)
     for (const segment of segments) {
       this.unreceivedBytes += segmentLength(segment.index, sizeBytes)
-      if (old.get(segment.index)?.keys === segment.keys) continue
+      if (old?.get(segment.index)?.keys === segment.keys) continue
       this.#changed.add(segment)
       const chunks = chunksOf(segment)
       for (const chunk of chunks) {

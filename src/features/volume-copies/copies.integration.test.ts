@@ -13,6 +13,7 @@ import { CopyNodes } from './testing/copy-nodes.ts'
 import { decodeManifest, encodeManifest, type Entry } from '../../volumes/scanning/manifest.ts'
 import { SEGMENT_BYTES, keyOf } from '../../volumes/scanning/segments.ts'
 import { VolumeScanner } from '../../volumes/scanning/volume-scanner.ts'
+import type { Step } from './messages.ts'
 import { COPY_METHOD } from './methods.ts'
 import { at } from '../../base/assert.ts'
 
@@ -100,7 +101,33 @@ test('only changes are sent, and a large file is patched in place', async (t) =>
   t.is(inodeOf('b/db/table'), table)
   t.true(hasSameContent(nodes, 'db/table') && hasSameContent(nodes, 'db/renamed'))
   t.deepEqual(describeTree(nodes.path('b/db')), describeTree(nodes.path('a/db')))
-  t.deepEqual(fs.readdirSync(nodes.path('b/.copies/db')), ['marker', 'scan'])
+  t.deepEqual(fs.readdirSync(nodes.path('b/.copies/db')), ['marker', 'scan', 'scan-summary'])
+})
+
+test('an unchanged volume is recognised, and a later edit on either node is not missed', async (t) => {
+  await using nodes = await CopyNodes.start()
+  for (const name of ['one', 'two', 'sub/three']) nodes.write(`a/db/${name}`, 'rows')
+  await nodes.copy()
+  const scans: Step[] = []
+  nodes.beforeStep = (step) => step.type === 'scan' && scans.push(step)
+  t.like(await nodes.copy(), { sentBytes: 0, sizeBytes: 12 })
+  t.true(scans.every((step) => step.type === 'scan' && typeof step.held?.[0] === 'string'))
+
+  nodes.beforeStep = async (step) => {
+    if (step.type !== 'scan' || !step.isFinal) return
+    await using user = await nodes.use('a')
+    t.truthy(user)
+    nodes.write('a/db/one', 'ROWS')
+  }
+  await nodes.copy()
+  t.true(hasSameContent(nodes, 'db/one'))
+
+  nodes.beforeStep = () => undefined
+  nodes.write('b/db/two', 'ROWS')
+  await t.throwsAsync(nodes.copy(), { code: 'ALREADY_EXISTS' })
+  await nodes.copy({ existing: 'replace' })
+  t.true(hasSameContent(nodes, 'db/two'))
+  t.deepEqual(describeTree(nodes.path('b/db')), describeTree(nodes.path('a/db')))
 })
 
 test('a file that has a hard link outside the volume is not patched', async (t) => {

@@ -26,6 +26,8 @@ export interface ReceiverComponents extends IncomingComponents {
 
 type ReceiveRequest = ReceiveStep & { readonly history: CopyHistory | undefined }
 
+type WantedPack = readonly [IncomingVolume, PlannedPack]
+
 export class CopyReceiver implements AsyncDisposable {
   readonly #components: ReceiverComponents
   readonly #id: string
@@ -66,7 +68,7 @@ export class CopyReceiver implements AsyncDisposable {
     return [await this.#install(step.type === 'install' ? step.snapshots : [], context.signal)]
   }
 
-  async #open(signal: AbortSignal): Promise<null> {
+  async #open(signal: AbortSignal): Promise<Message<'receiveResult'>> {
     const { volumes: names } = this.#request
     for (const name of names.toSorted())
       this.#resources.use(await this.#components.locks.acquire(name, signal))
@@ -79,9 +81,9 @@ export class CopyReceiver implements AsyncDisposable {
       const options = { ...this.#request, announced, onBytes }
       const incoming = new IncomingVolume(this.#components, name, options)
       this.#incoming.push(this.#resources.use(incoming))
-      await incoming.open()
+      await incoming.open(signal)
     }
-    return null
+    return { held: this.#incoming.map(({ heldManifest }) => heldManifest ?? null) }
   }
 
   async #index(context: StepContext): Promise<null> {
@@ -94,7 +96,7 @@ export class CopyReceiver implements AsyncDisposable {
     context: StepContext,
   ): Promise<Message<'fetchResult'>> {
     const { signal, progress } = context
-    const packs: (readonly [IncomingVolume, PlannedPack])[] = []
+    const packs: WantedPack[] = []
     for (const [index, incoming] of this.#incoming.entries()) {
       const digest = manifests[index]
       if (digest === undefined) throw new SwarmError('INVALID_ARGUMENT', 'a volume is missing')
@@ -109,20 +111,39 @@ export class CopyReceiver implements AsyncDisposable {
     const neededBytes = this.#incoming.reduce((sum, incoming) => sum + incoming.neededBytes, 0)
     await assertSpace(this.#components.volumes.copies.root, neededBytes)
     progress.totalBytes = chunkBytes
-    for (const [incoming, pack] of packs) await this.#fetchPack(incoming, pack, context)
+    await this.#fetchPacks(packs, context)
     if (isFinal && packs.length > 0) await this.#assertComplete()
     return { chunkBytes, sentBytes: this.#sentBytes }
   }
 
-  async #fetchPack(
-    incoming: IncomingVolume,
-    { parts, sizeBytes }: PlannedPack,
+  /** Lets the source assemble the next pack during each download, if it can. */
+  async #fetchPacks(packs: readonly WantedPack[], context: StepContext): Promise<void> {
+    const { signal } = context
+    let requested: Digest | null | undefined
+    for (const [index, pack] of packs.entries()) {
+      const digest = requested === undefined ? await this.#requestPack(pack, signal) : requested
+      const next = this.#request.keepsLastPack === true ? packs[index + 1] : undefined
+      const [download, request] = await Promise.allSettled([
+        this.#download(pack, digest, context),
+        next && this.#requestPack(next, signal),
+      ])
+      if (download.status === 'rejected') throw download.reason
+      if (request.status === 'rejected') throw request.reason
+      requested = request.value
+    }
+  }
+
+  #requestPack([{ name }, { parts }]: WantedPack, signal: AbortSignal): Promise<Digest | null> {
+    const request = { id: this.#id, volume: name, parts }
+    const options = { signal, timeoutMs: PACK_TIMEOUT_MS }
+    return this.#components.mesh.request(this.#request.fromNodeId, PACK_METHOD, request, options)
+  }
+
+  async #download(
+    [incoming, { sizeBytes }]: WantedPack,
+    digest: Digest | null,
     { signal, progress }: StepContext,
   ): Promise<void> {
-    const request = { id: this.#id, volume: incoming.name, parts }
-    const options = { signal, timeoutMs: PACK_TIMEOUT_MS }
-    const { mesh } = this.#components
-    const digest = await mesh.request(this.#request.fromNodeId, PACK_METHOD, request, options)
     const endBytes = progress.doneBytes + sizeBytes
     this.#onBytes = (bytes) => {
       progress.doneBytes = Math.min(endBytes, progress.doneBytes + bytes)
@@ -157,7 +178,7 @@ export class CopyReceiver implements AsyncDisposable {
     const { clock, volumes } = this.#components
     return volumes.exclusively(this.#request.volumes, async () => {
       for (const [index, incoming] of this.#incoming.entries())
-        await incoming.accept(snapshots?.[index] ?? undefined)
+        await incoming.accept(snapshots?.[index] ?? undefined, signal)
       signal.throwIfAborted()
       const copy = { nodeId: this.#request.fromNodeId, copiedAt: wallTimeText(clock.wallMs()) }
       const installations: Installation[] = []

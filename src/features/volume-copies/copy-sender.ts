@@ -7,7 +7,8 @@ import { syncFileSystems } from '../../host/files/durable-directory.ts'
 import type { ChunkSource } from '../../image/chunks/local-chunks.ts'
 import { isExternalVolume } from '../../store/specs/local-volume.ts'
 import { mountedStorageError, type VolumeStore } from '../../volumes/volume-store.ts'
-import { fingerprintOf, totalBytes } from '../../volumes/scanning/manifest.ts'
+import { totalBytes } from '../../volumes/scanning/manifest.ts'
+import type { VolumeSummary } from '../../volumes/scanning/scan-file.ts'
 import type { PackRequest, Message, SendStep, Step, StepContext } from './messages.ts'
 import { OutgoingVolume } from './outgoing-volume.ts'
 import { SourceVersion } from './source-version.ts'
@@ -37,10 +38,14 @@ export class CopySender implements AsyncDisposable {
   readonly #outgoing: OutgoingVolume[] = []
   /** Keeps a destination from having several packs assembled together, or one during a scan. */
   readonly #queue = new SerialQueue()
-  #manifests: readonly ChunkSource[] = []
-  #pack: ChunkSource | undefined
+  /** The destination downloads one pack while the next is assembled. */
+  #packs: (ChunkSource | undefined)[] = []
   /** Functions that tell whether each volume has been used since the final pass. */
   #wasUsed: readonly (() => boolean)[] = []
+  /** Tells whether no container has used the volumes since the session opened. */
+  #hasStayedIdle = (): boolean => false
+  /** Whether the last pass found that the destination already has all volumes. */
+  #isHeld = false
 
   constructor(components: SenderComponents, request: SendStep) {
     this.#components = components
@@ -53,7 +58,8 @@ export class CopySender implements AsyncDisposable {
 
   /** The layers that the destination may download. */
   get layers(): readonly ChunkSource[] {
-    return this.#pack === undefined ? this.#manifests : [...this.#manifests, this.#pack]
+    const layers = [...this.#outgoing.map(({ manifest }) => manifest), ...this.#packs]
+    return layers.filter((layer) => layer !== undefined)
   }
 
   run(step: Step, context: StepContext): Promise<unknown> {
@@ -63,15 +69,16 @@ export class CopySender implements AsyncDisposable {
     throw new SwarmError('INVALID_ARGUMENT', `copy: the source has no step "${step.type}"`)
   }
 
-  /** Assembles a pack, which replaces the previous one. @throws INVALID_ARGUMENT */
+  /** Assembles a pack, which replaces the last but one. @throws INVALID_ARGUMENT */
   pack({ volume, parts }: PackRequest): Promise<Digest | null> {
     const outgoing = this.#outgoing.find((candidate) => candidate.volume.name === volume)
     if (outgoing === undefined || this.#queue.size > 0)
       throw new SwarmError('INVALID_ARGUMENT', `volume ${volume}: unexpected request for chunks`)
     return this.#queue.run(async () => {
-      this.#pack = undefined
-      this.#pack = await outgoing.pack(parts)
-      return this.#pack?.indexDigest ?? null
+      this.#packs = this.#packs.slice(-1)
+      const pack = await outgoing.pack(parts)
+      this.#packs.push(pack)
+      return pack?.indexDigest ?? null
     })
   }
 
@@ -96,7 +103,20 @@ export class CopySender implements AsyncDisposable {
       this.#outgoing.push(new OutgoingVolume(volume, { scanner, version }, volumes.copies.root))
     }
     if (this.#request.containers === 'stopped') await this.#untilStopped(signal)
-    return { versions: this.#outgoing.map(({ version }) => version.announced ?? null) }
+    this.#hasStayedIdle = await this.#watchIdle()
+    // Several checks at once would fill the thread pool.
+    this.#outgoing[0]?.beginCheck(signal)
+    const versions = this.#outgoing.map(({ version }) => version.announced ?? null)
+    return { versions, keepsLastPack: true }
+  }
+
+  #watchIdle(): Promise<() => boolean> {
+    const { volumes } = this.#components
+    return volumes.exclusively(this.#request.volumes, async () => {
+      const wasUsed = this.#request.volumes.map((name) => volumes.copies.watch(name))
+      const isIdle = (await this.#activeVolume()) === undefined
+      return () => isIdle && !wasUsed.some((check) => check())
+    })
   }
 
   async #untilStopped(signal: AbortSignal): Promise<void> {
@@ -114,24 +134,27 @@ export class CopySender implements AsyncDisposable {
     const { signal, progress } = context
     const onRead = (bytes: number): void => void (progress.doneBytes += bytes)
     const scanAll = async (setsAside: boolean): Promise<void> => {
-      for (const outgoing of this.#outgoing)
-        await outgoing.scan({ signal, onRead, isUrgent: isFinal }, { setsAside })
+      // Nothing had to be sent since the last pass, so that pass is as good as a new one.
+      if (isFinal && this.#isHeld && this.#hasStayedIdle()) return
+      for (const [index, outgoing] of this.#outgoing.entries()) {
+        const held = step.held?.[index] ?? undefined
+        await outgoing.scan({ signal, onRead, isUrgent: isFinal }, { setsAside, held })
+      }
     }
-    this.#pack = undefined
+    this.#packs = []
     let pausedMs = 0
     if (!isFinal) await scanAll(false)
     else if (this.#request.containers === 'pause')
       pausedMs = await this.#whilePaused(() => scanAll(true), takenMs, signal)
     else await this.#whileStopped(() => scanAll(false), takenMs)
-    const manifests: ChunkSource[] = []
-    for (const outgoing of this.#outgoing) manifests.push(await outgoing.publish())
-    this.#manifests = manifests
-    const listings = this.#outgoing.map(({ listing }) => listing)
+    const summaries: VolumeSummary[] = []
+    for (const outgoing of this.#outgoing) summaries.push(await outgoing.publish())
+    this.#isHeld = this.#outgoing.every(({ manifest }) => manifest === undefined)
     return {
-      manifests: manifests.map(({ indexDigest }) => indexDigest),
+      manifests: summaries.map(({ manifest }) => manifest),
       snapshots: this.#outgoing.map(({ version }) => version.snapshot ?? null),
-      sizeBytes: totalBytes(listings.flatMap(({ entries }) => entries)),
-      skippedFiles: listings.reduce((sum, { skippedFiles }) => sum + skippedFiles, 0),
+      sizeBytes: totalBytes(summaries),
+      skippedFiles: summaries.reduce((sum, { skippedFiles }) => sum + skippedFiles, 0),
       pausedMs: Math.ceil(pausedMs),
     }
   }
@@ -177,8 +200,9 @@ export class CopySender implements AsyncDisposable {
 
   /** `open` lists the volumes that containers had open when the final pass began. */
   async #seal(takenMs: number, open: ReadonlySet<string>): Promise<void> {
-    for (const { volume, listing, version } of this.#outgoing) {
-      const fingerprint = await fingerprintOf(listing.entries)
+    for (const outgoing of this.#outgoing) {
+      const { volume, version } = outgoing
+      const fingerprint = await outgoing.fingerprint()
       await version.seal({ fingerprint, takenMs, isOpen: open.has(volume.name) })
     }
   }
@@ -194,8 +218,9 @@ export class CopySender implements AsyncDisposable {
       // A power cut could otherwise keep the marker and lose the container's last writes.
       await syncFileSystems(this.#outgoing.map(({ volume }) => volume.mountpoint))
       const copy = { nodeId: this.toNodeId, copiedAt: wallTimeText(clock.wallMs()) }
-      for (const { volume, listing, version } of this.#outgoing) {
-        const fingerprint = await fingerprintOf(listing.entries)
+      for (const outgoing of this.#outgoing) {
+        const { volume, version } = outgoing
+        const fingerprint = await outgoing.fingerprint()
         await volumes.copies.mark(volume.name, { ...copy, fingerprint })
         await version.leaveBehind(this.toNodeId)
       }

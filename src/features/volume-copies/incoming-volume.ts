@@ -19,12 +19,15 @@ import type { VolumeStore } from '../../volumes/volume-store.ts'
 import { ChunkPlan, type PlannedPack } from './chunk-plan.ts'
 import type { FilePatch } from '../../volumes/scanning/file-patches.ts'
 import { stagingPaths, type Installation } from '../../volumes/scanning/install-journal.ts'
-import { decodeManifest, encodeManifest, totalBytes } from '../../volumes/scanning/manifest.ts'
+import { areEqual, decodeManifest, totalBytes } from '../../volumes/scanning/manifest.ts'
 import type { Entry, Manifest } from '../../volumes/scanning/manifest.ts'
 import { layerOfBytes } from './memory-layer.ts'
 import type { ReceiveStep, StepContext } from './messages.ts'
 import { ReceivedChunks } from './received-chunks.ts'
 import { emptySourceProblem, replacementProblem, type ReplacedVolume } from './replacement-rule.ts'
+import { removeTree } from '../../volumes/scanning/remove-tree.ts'
+import { removeScan } from '../../volumes/scanning/scan-file.ts'
+import { currentSummary, scanAndSummarise, summaryOf } from './volume-summary.ts'
 import { SourceLink } from './source-link.ts'
 import { buildTree } from './tree-builder.ts'
 import { treeFingerprint } from '../../volumes/scanning/tree-listing.ts'
@@ -54,6 +57,8 @@ interface IncomingOptions extends Pick<ReceiveStep, 'fromNodeId' | 'existing' | 
 interface ExistingVolume extends ReplacedVolume {
   readonly volume: Volume
   readonly fingerprint: string
+  /** Set if the volume has not changed since its last scan. */
+  readonly manifest: Digest | undefined
   /** Whether this is only an empty directory, which has taken the place of a volume. */
   readonly isVacant: boolean
 }
@@ -65,8 +70,12 @@ export class IncomingVolume implements AsyncDisposable {
   readonly #paths: ReturnType<typeof stagingPaths>
   readonly #reserve: DiskReserve
   readonly #link: SourceLink
+  /** The digest of the existing volume's manifest, once it is known. */
+  heldManifest: Digest | undefined
+  #lastManifest: Digest | undefined
   #wasUsed = (): boolean => false
   #existing: ExistingVolume | undefined
+  /** An unchanged volume is not scanned, unless the source's differs from it. */
   #old: { readonly entries: readonly Entry[]; readonly layer: ChunkSource } | undefined
   #new: { readonly manifest: Manifest; readonly layer: ChunkSource } | undefined
   #received: ReceivedChunks | undefined
@@ -93,7 +102,7 @@ export class IncomingVolume implements AsyncDisposable {
 
   /** Whether the existing volume already equals the snapshot. */
   get isUpToDate(): boolean {
-    return this.#old !== undefined && this.#old.layer.indexDigest === this.#new?.layer.indexDigest
+    return this.heldManifest !== undefined && this.heldManifest === this.#lastManifest
   }
 
   get wasCopy(): boolean {
@@ -106,21 +115,22 @@ export class IncomingVolume implements AsyncDisposable {
 
   /** The free space that the last manifest needs. A kept volume shares no files with the copy. */
   get neededBytes(): number {
+    if (this.isUpToDate) return 0
     const { packs, unreceivedBytes } = required(this.#plan)
     // The estimate ignores compression, so it is only for a pair, which would retry forever.
-    if (this.#keeps && !this.isUpToDate && this.#options.history !== undefined)
-      return unreceivedBytes
+    if (this.#keeps && this.#options.history !== undefined) return unreceivedBytes
     return packs.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0)
   }
 
   /** Checks that the volume may be replaced. @throws ALREADY_EXISTS, FAILED_PRECONDITION */
-  async open(): Promise<void> {
+  async open(signal: AbortSignal): Promise<void> {
     const { name } = this
     const { volumes } = this.#components
     await volumes.exclusively([name], async () => {
       await volumes.copies.beforeRead(name)
       await this.#removeStaged()
-      this.#existing = await this.#examine()
+      this.#existing = await this.#examine(signal)
+      this.heldManifest = this.#existing?.manifest
       this.#wasUsed = volumes.copies.watch(name)
     })
     this.#onProblem(this.#problemWith(this.#options.announced))
@@ -132,29 +142,31 @@ export class IncomingVolume implements AsyncDisposable {
     this.#received = await ReceivedChunks.open(directory, this.#reserve)
     await this.#link.salvage(this.#received)
     if (this.#existing === undefined) return
-    const scanner = await this.#openScanner()
-    const { entries } = await scanner.scan({ signal })
-    await scanner.save()
-    const { labels } = this.#existing.volume
-    this.#old = { entries, layer: await layerOfBytes(await encodeManifest({ labels, entries })) }
+    if (this.heldManifest === undefined) await this.#scanExisting(this.#existing.volume, signal)
     this.#keeps &&= this.#problemWith(this.#options.announced) !== undefined
   }
 
   async fetchManifest(digest: Digest, signal: AbortSignal): Promise<void> {
-    if (digest === this.#new?.layer.indexDigest) return
+    this.#lastManifest = digest
+    if (this.isUpToDate || digest === this.#new?.layer.indexDigest) return
+    if (this.#existing !== undefined && this.#old === undefined)
+      await this.#scanExisting(this.#existing.volume, signal)
     const similar = [this.#new?.layer, this.#old?.layer].filter((layer) => layer !== undefined)
+    this.#plan = undefined
     const bytes = await this.#link.manifest(digest, similar, signal)
     this.#new = { manifest: await decodeManifest(bytes), layer: await layerOfBytes(bytes) }
   }
 
   /** @throws ALREADY_EXISTS */
   checkFinalManifest(): void {
-    if (this.#old === undefined || this.#existing?.version !== undefined) return
+    if (this.isUpToDate || this.#old === undefined || this.#existing?.version !== undefined) return
     this.#onProblem(emptySourceProblem(this.#old.entries, required(this.#new).manifest.entries))
   }
 
   /** Returns the chunks that the last manifest needs and this node lacks. */
   async missingPacks(): Promise<readonly PlannedPack[]> {
+    if (this.isUpToDate) return []
+    if (this.#plan?.packs.length === 0) return []
     const { entries } = required(this.#new).manifest
     const received = required(this.#received)
     this.#plan = await ChunkPlan.create({ entries, oldEntries: this.#old?.entries ?? [] }, received)
@@ -179,7 +191,7 @@ export class IncomingVolume implements AsyncDisposable {
       this.#patches = await buildTree(required(this.#new).manifest.entries, options)
     } catch (error) {
       // The next attempt must read the existing files again.
-      if (isSwarmError(error, 'STORAGE_CORRUPT')) await rm(this.#scanFile, { force: true })
+      if (isSwarmError(error, 'STORAGE_CORRUPT')) await removeScan(this.#scanFile)
       throw error
     }
     // The patches may make files longer.
@@ -192,9 +204,11 @@ export class IncomingVolume implements AsyncDisposable {
    * Checks again that the snapshot may be installed. Call while holding the volume exclusively.
    * @throws ABORTED, FAILED_PRECONDITION
    */
-  async accept(snapshot: Snapshot | undefined): Promise<void> {
+  async accept(snapshot: Snapshot | undefined, signal: AbortSignal): Promise<void> {
     const { fingerprint } = this.#existing ?? {}
-    this.#existing = await this.#examine()
+    // Nothing is replaced, and the marker will reveal an edit since the first look.
+    const known = this.isUpToDate && this.#old === undefined ? this.#existing : undefined
+    this.#existing = await this.#examine(signal, known)
     if (this.#wasUsed() || fingerprint !== this.#existing?.fingerprint) {
       const message = `volume ${this.name} was used or changed during the copy, so it was kept`
       throw new SwarmError('ABORTED', message)
@@ -235,7 +249,13 @@ export class IncomingVolume implements AsyncDisposable {
     await (this.#identifies ? identities.ensure(name) : identities.read(name))
     if (this.isUpToDate) return
     const scanner = await this.#openScanner()
-    await scanner.assume(required(this.#new).manifest.entries)
+    const { manifest, layer } = required(this.#new)
+    const listing = await scanner.assume(manifest.entries)
+    // The file system may have rounded a time, or added an attribute.
+    if (await areEqual(listing.entries, manifest.entries)) {
+      const { labels } = manifest
+      scanner.summarise(await summaryOf(listing, { labels, manifest: layer.indexDigest }))
+    }
     await scanner.save()
   }
 
@@ -259,29 +279,41 @@ export class IncomingVolume implements AsyncDisposable {
     return VolumeScanner.open(this.#components.clock, paths)
   }
 
+  async #scanExisting(volume: Volume, signal: AbortSignal): Promise<void> {
+    const scanner = await this.#openScanner()
+    const { entries, layer } = await scanAndSummarise(scanner, volume, signal)
+    await scanner.save()
+    this.#old = { entries, layer }
+    this.heldManifest = layer.indexDigest
+  }
+
   /** Call while holding the volume exclusively. @throws FAILED_PRECONDITION */
-  async #examine(): Promise<ExistingVolume | undefined> {
+  async #examine(signal: AbortSignal, known?: ExistingVolume): Promise<ExistingVolume | undefined> {
     const { name } = this
     const { volumes } = this.#components
     const { identities, copies } = volumes
     const found = await volumes.find(name)
     if (found === undefined) return undefined
     await this.#assertReplaceable(found)
-    const fingerprint = await treeFingerprint(found.mountpoint)
+    const scanner = await this.#openScanner()
+    const isKnown = known !== undefined && known.volume.createdAt === found.createdAt
+    const summary = isKnown
+      ? known
+      : await currentSummary(scanner, found, { signal, isUrgent: true })
+    const fingerprint = summary?.fingerprint ?? (await treeFingerprint(found.mountpoint))
     const identity = await (this.#identifies ? identities.ensure(name) : identities.read(name))
     const isVacant = identity === undefined && identities.hasFile(name)
     if (!isVacant) await copies.checkMarker(name, fingerprint)
     const version = (await identities.read(name))?.version
     const isCopy = !isVacant && (await volumes.find(name))?.copy !== undefined
-    return { volume: found, fingerprint, version, isCopy, isVacant }
+    return { volume: found, fingerprint, manifest: summary?.manifest, version, isCopy, isVacant }
   }
 
   #problemWith(source: VolumeVersion | undefined): string | undefined {
     const existing = this.#existing
     if (existing?.isVacant !== false) return undefined
     const last = this.#options.history?.snapshots.find(({ name }) => name === this.name)
-    const isUnchanged =
-      last?.manifest !== undefined && last.manifest === this.#old?.layer.indexDigest
+    const isUnchanged = last?.manifest !== undefined && last.manifest === this.heldManifest
     return replacementProblem(isUnchanged ? { ...last, isCopy: true } : existing, source)
   }
 
@@ -321,7 +353,7 @@ export class IncomingVolume implements AsyncDisposable {
 
   async #removeStaged(): Promise<void> {
     const { tree, patches, discarded } = this.#paths
-    for (const path of [tree, patches, discarded]) await rm(path, { recursive: true, force: true })
+    for (const path of [tree, patches, discarded]) await removeTree(path)
   }
 }
 

@@ -5,16 +5,21 @@ import { CHUNK_DIGEST_BYTES, encodeIndex, type LayerIndex } from '../../image/ch
 import type { ChunkSource, LocalLayers } from '../../image/chunks/local-chunks.ts'
 import { prefixSums } from '../../image/chunks/offsets.ts'
 import { sha256, type Digest } from '../../image/oci/digest.ts'
-import { chunksOf, splitIntoChunks } from '../../volumes/scanning/segments.ts'
+import { KEY_BYTES, splitIntoChunks } from '../../volumes/scanning/segments.ts'
 
 /** Builds a layer from the concatenated keys of chunks and their concatenated content. */
 export function memoryLayer(keys: string, bytes: Uint8Array): ChunkSource {
-  const chunks = chunksOf({ keys })
+  const decoded = Buffer.from(keys, 'base64')
+  const sizes = new Uint32Array(decoded.length / KEY_BYTES)
+  const digests = Buffer.alloc(sizes.length * CHUNK_DIGEST_BYTES)
+  for (const chunk of sizes.keys()) {
+    const start = chunk * KEY_BYTES
+    decoded.copy(digests, chunk * CHUNK_DIGEST_BYTES, start, start + CHUNK_DIGEST_BYTES)
+    sizes[chunk] = decoded.readUInt16BE(start + CHUNK_DIGEST_BYTES) + 1
+  }
   const index: LayerIndex = {
-    sizes: Uint32Array.from(chunks, ({ sizeBytes }) => sizeBytes),
-    digests: Buffer.concat(
-      chunks.map(({ key }) => Buffer.from(key, 'base64').subarray(0, CHUNK_DIGEST_BYTES)),
-    ),
+    sizes,
+    digests,
     metadataCount: 0,
     runs: [0, bytes.length],
   }
@@ -23,6 +28,7 @@ export function memoryLayer(keys: string, bytes: Uint8Array): ChunkSource {
   return {
     index,
     indexDigest: sha256(encoded),
+    isVerified: true,
     read: (first, count) =>
       Promise.resolve(bytes.subarray(at(starts, first), at(starts, first + count))),
     encodedIndex: () => Promise.resolve(encoded),

@@ -63,11 +63,15 @@ export class MeshCopier implements VolumeCopier {
       'sendResult',
       await source.run({ type: 'send', ...subject, toNodeId, containers, index: logIndex() }),
     )
-    await destination.run({ type: 'receive', ...subject, ...announced, fromNodeId, existing })
-    await copyInRounds(source, destination)
+    const held = decodeMessage(
+      'receiveResult',
+      await destination.run({ type: 'receive', ...subject, ...announced, fromNodeId, existing }),
+    )
+    await copyInRounds(source, destination, held)
     const snapshotMs = clock.monotonicMs()
     const takenMs = Math.floor(clock.wallMs())
-    const { manifests, snapshots = [], ...figures } = await source.scan({ isFinal: true, takenMs })
+    const final = await source.scan({ isFinal: true, takenMs, ...held })
+    const { manifests, snapshots = [], ...figures } = final
     await options.afterSnapshot?.()
     const { sentBytes } = await destination.fetch({ manifests, isFinal: true })
     await destination.run({ type: 'build' }, 'install')
@@ -99,11 +103,15 @@ export class MeshCopier implements VolumeCopier {
   }
 }
 
-async function copyInRounds(source: RemoteSession, destination: RemoteSession): Promise<void> {
+async function copyInRounds(
+  source: RemoteSession,
+  destination: RemoteSession,
+  held: Message<'receiveResult'>,
+): Promise<void> {
   const indexed = destination.run({ type: 'index' })
   let previousBytes = Infinity
   for (let round = 1; round <= ROUNDS_MAX; round++) {
-    const [{ manifests }] = await Promise.all([source.scan({ isFinal: false }), indexed])
+    const [{ manifests }] = await Promise.all([source.scan({ isFinal: false, ...held }), indexed])
     const { chunkBytes } = await destination.fetch({ manifests, isFinal: false })
     if (chunkBytes <= SMALL_ROUND_BYTES || chunkBytes > previousBytes / 2) return
     previousBytes = chunkBytes

@@ -3,6 +3,7 @@ import * as z from 'zod'
 import {
   VOLUMES_MAX,
   count,
+  heldManifests,
   manifests,
   pairVolumes,
   snapshots,
@@ -18,7 +19,8 @@ const progress = z.object({ doneBytes: count(), totalBytes: count() })
 
 const schemas = {
   status: z.object({ isDone: z.boolean(), progress, result: z.unknown() }),
-  sendResult: z.object({ versions: versions() }).nullable(),
+  sendResult: z.object({ versions: versions(), keepsLastPack: z.boolean().optional() }).nullable(),
+  receiveResult: z.object({ held: heldManifests() }).nullable(),
   scanResult: z.object({
     manifests: manifests(),
     snapshots: snapshots(),

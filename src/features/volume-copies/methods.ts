@@ -1,7 +1,7 @@
 /**
  * The messages of a copy. A manager opens a session on each of the two nodes, and starts its steps
  * one at a time. The destination asks the source for packs of chunks, and downloads them through
- * the chunk exchange. The fields about versions are optional, because release 0.3.0 lacks them.
+ * the chunk exchange. Most optional fields are those that release 0.3.0 lacks.
  */
 import * as z from 'zod'
 import { SwarmError } from '../../base/errors.ts'
@@ -15,7 +15,7 @@ import {
 } from '../../store/specs/volume-version.ts'
 
 export const VOLUMES_MAX = 64
-/** The source holds one pack in memory. These limits also bound the time to assemble it. */
+/** The source holds two packs in memory. These limits also bound the time to assemble it. */
 export const PACK_BYTES_MAX = 16 << 20
 export const PACK_CHUNKS_MAX = 2_048
 export const ERROR_LENGTH_MAX = 1_000
@@ -29,6 +29,9 @@ const volume = () => z.string().regex(VOLUME_NAME)
 export const volumes = (): z.ZodType<string[]> => z.array(volume()).max(VOLUMES_MAX)
 const digest = () => z.custom<Digest>(isDigest)
 export const manifests = (): z.ZodType<Digest[]> => z.array(digest()).max(VOLUMES_MAX)
+/** For each volume, the manifest that the destination's files are known to match, or null. */
+export const heldManifests = (): z.ZodType<(Digest | null)[]> =>
+  z.array(digest().nullable()).max(VOLUMES_MAX)
 const version = () =>
   z
     .custom<VolumeVersion>((value) => volumeVersion(value) === undefined)
@@ -63,6 +66,14 @@ const sendStep = () =>
     identifies: identifies(),
   })
 
+const scanStep = () =>
+  z.object({
+    type: z.literal('scan'),
+    isFinal: z.boolean(),
+    takenMs: count().optional(),
+    held: heldManifests().optional(),
+  })
+
 const receiveStep = () =>
   z.object({
     type: z.literal('receive'),
@@ -71,12 +82,14 @@ const receiveStep = () =>
     existing: z.enum(['refuse', 'keep', 'replace']),
     identifies: identifies(),
     versions: versions().optional(),
+    /** Whether the source still offers a pack after the next one has been requested. */
+    keepsLastPack: z.boolean().optional(),
   })
 
 const step = () =>
   z.discriminatedUnion('type', [
     sendStep(),
-    z.object({ type: z.literal('scan'), isFinal: z.boolean(), takenMs: count().optional() }),
+    scanStep(),
     /** Checks that stopped volumes are still unused, and optionally marks them as copies. */
     z.object({ type: z.literal('confirm'), marks: z.boolean() }),
     receiveStep(),

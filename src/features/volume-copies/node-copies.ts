@@ -19,7 +19,7 @@ import type { Digest } from '../../image/oci/digest.ts'
 
 /** A session ends if its owner has not polled for this long. */
 const LEASE_MS = 30_000
-/** Each session needs memory for a manifest and a pack. More are refused. */
+/** Each session needs memory for a manifest and two packs. More are refused. */
 const SESSIONS_MAX = 16
 
 type NodeCopyComponents = SenderComponents & Omit<ReceiverComponents, 'locks'>

@@ -11,11 +11,19 @@ import type { ChunkSource } from '../../image/chunks/local-chunks.ts'
 import { DiskReserve } from '../../image/storage/disk-reserve.ts'
 import { writeAt } from '../../image/storage/write-at.ts'
 import type { Volume } from '../../store/specs/local-volume.ts'
-import { MANIFEST_BYTES_MAX, encodeManifest } from '../../volumes/scanning/manifest.ts'
+import {
+  MANIFEST_BYTES_MAX,
+  encodeManifest,
+  fingerprintOf,
+  type Entry,
+} from '../../volumes/scanning/manifest.ts'
+import type { Digest } from '../../image/oci/digest.ts'
+import type { VolumeSummary } from '../../volumes/scanning/scan-file.ts'
+import { currentSummary, summaryOf } from './volume-summary.ts'
 import { layerOfBytes, memoryLayer } from './memory-layer.ts'
 import type { PackPart } from './messages.ts'
 import {
-  CHUNKS_PER_TURN,
+  HASHED_BYTES_PER_TURN,
   SEGMENT_BYTES,
   chunksOf,
   keyOf,
@@ -28,10 +36,17 @@ import { VolumeReader } from './volume-reader.ts'
 import type { ScanOptions, VolumeScanner } from '../../volumes/scanning/volume-scanner.ts'
 import { PACK_BYTES_MAX, PACK_CHUNKS_MAX } from './methods.ts'
 
+const NO_FILES: Listing = { entries: [], skippedFiles: 0 }
+
 export class OutgoingVolume implements AsyncDisposable {
   readonly volume: Volume
   readonly version: SourceVersion
-  listing: Listing = { entries: [], skippedFiles: 0 }
+  /** Undefined until it is published, and if the destination already has it. */
+  manifest: ChunkSource | undefined
+  #listing: Listing = NO_FILES
+  #fingerprint: string | undefined
+  /** The first check of the stored summary, which runs while the destination opens its session. */
+  #earlyCheck: { readonly result: Promise<unknown>; cancel(): Promise<unknown> } | undefined
   readonly #scanner: VolumeScanner
   readonly #spoolDirectory: string
   readonly #reserve: DiskReserve
@@ -53,22 +68,55 @@ export class OutgoingVolume implements AsyncDisposable {
     this.#reserve = new DiskReserve(spoolDirectory)
   }
 
-  /** With `setsAside`, keeps the chunks that the destination cannot have from an earlier scan. */
-  async scan(options: ScanOptions, { setsAside = false } = {}): Promise<void> {
-    this.#scanner.invalidate(this.#omitted)
-    this.#omitted.clear()
-    const onChange = this.#setAside.bind(this)
-    this.listing = await this.#scanner.scan(setsAside ? { ...options, onChange } : options)
+  beginCheck(closing: AbortSignal): void {
+    const unneeded = new AbortController()
+    const signal = AbortSignal.any([closing, unneeded.signal])
+    const result = currentSummary(this.#scanner, this.volume, { signal })
+    const ended = Promise.allSettled([result])
+    const cancel = (): Promise<unknown> => {
+      unneeded.abort()
+      return ended
+    }
+    this.#earlyCheck = { result, cancel }
   }
 
-  /** Saves the last scan, and returns its manifest. @throws RESOURCE_EXHAUSTED */
-  async publish(): Promise<ChunkSource> {
-    const { name, labels } = this.volume
-    const bytes = await encodeManifest({ labels, entries: this.listing.entries })
-    if (bytes.length > MANIFEST_BYTES_MAX)
-      throw new SwarmError('RESOURCE_EXHAUSTED', `volume ${name} is too large to be copied`)
+  /**
+   * With `setsAside`, keeps the chunks that the destination cannot have from an earlier scan. `held`
+   * is the manifest that the destination's volume matches.
+   */
+  async scan(
+    options: ScanOptions,
+    { setsAside, held }: { readonly setsAside: boolean; readonly held: Digest | undefined },
+  ): Promise<void> {
+    const scanner = this.#scanner
+    scanner.invalidate(this.#omitted)
+    this.#omitted.clear()
+    const mayReuse = this.manifest !== undefined || scanner.summary?.manifest === held
+    // A final pass cannot rely on a check from before the pause.
+    if (options.isUrgent === true) await this.#earlyCheck?.cancel()
+    const early = options.isUrgent === true ? undefined : this.#earlyCheck
+    this.#earlyCheck = undefined
+    if (!mayReuse) await early?.cancel()
+    else if (await (early?.result ?? currentSummary(scanner, this.volume, options))) return
+    // The previous listing need not stay in memory during the scan.
+    this.#listing = NO_FILES
+    this.manifest = this.#fingerprint = undefined
+    const onChange = this.#setAside.bind(this)
+    this.#listing = await scanner.scan(setsAside ? { ...options, onChange } : options)
+  }
+
+  /** Returns the fingerprint of the last scan. */
+  async fingerprint(): Promise<string> {
+    this.#fingerprint ??=
+      this.#scanner.summary?.fingerprint ?? (await fingerprintOf(this.#listing.entries))
+    return this.#fingerprint
+  }
+
+  /** Saves the last scan, and offers its manifest. @throws RESOURCE_EXHAUSTED */
+  async publish(): Promise<VolumeSummary> {
+    const summary = this.#scanner.summary ?? (await this.#summarise())
     await this.#scanner.save()
-    return await layerOfBytes(bytes)
+    return summary
   }
 
   /** Returns undefined if none of the chunks is available. @throws INVALID_ARGUMENT */
@@ -79,24 +127,26 @@ export class OutgoingVolume implements AsyncDisposable {
     await using reader = new VolumeReader(this.volume.mountpoint)
     const bytes = Buffer.allocUnsafeSlow(sizeBytes)
     const keys: string[] = []
-    const slices = new StepSlices(CHUNKS_PER_TURN)
+    const slices = new StepSlices(HASHED_BYTES_PER_TURN)
     let end = 0
-    for (const { path, key, offset, sizeBytes: length } of wanted) {
+    reader.expect(wanted.flatMap(({ entry, key }) => (this.#spoolOffsets.has(key) ? [] : entry)))
+    for (const { entry, key, offset, sizeBytes: length } of wanted) {
       const chunk = bytes.subarray(end, end + length)
       const spoolOffset = this.#spoolOffsets.get(key)
       if (this.#spool === undefined || spoolOffset === undefined)
-        await reader.read(path, chunk, offset)
+        await reader.read(entry.path, chunk, offset)
       else await readAt(this.#spool, chunk, spoolOffset)
       if (keyOf(chunk) === key) {
         keys.push(key)
         end += length
       } else this.#omitted.add(key)
-      await slices.maybeYield()
+      await slices.maybeYield(length)
     }
     return end === 0 ? undefined : memoryLayer(keys.join(''), bytes.subarray(0, end))
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
+    await this.#earlyCheck?.cancel()
     await this.#spool?.close()
     if (this.#omitted.size === 0) return
     // If the disk has damaged a file, its stamp is unchanged, and every later copy would fail too.
@@ -104,19 +154,32 @@ export class OutgoingVolume implements AsyncDisposable {
     await this.#scanner.save()
   }
 
+  async #summarise(): Promise<VolumeSummary> {
+    const { name, labels } = this.volume
+    const bytes = await encodeManifest({ labels, entries: this.#listing.entries })
+    if (bytes.length > MANIFEST_BYTES_MAX)
+      throw new SwarmError('RESOURCE_EXHAUSTED', `volume ${name} is too large to be copied`)
+    this.manifest = await layerOfBytes(bytes)
+    const known = { manifest: this.manifest.indexDigest, fingerprint: await this.fingerprint() }
+    const summary = await summaryOf(this.#listing, { ...this.volume, ...known })
+    this.#scanner.summarise(summary)
+    return summary
+  }
+
   /** Looks up the requested chunks. Their offsets are relative to their files. */
-  #resolve(parts: readonly PackPart[]): (Chunk & { readonly path: string })[] {
+  #resolve(parts: readonly PackPart[]): (Chunk & { readonly entry: Entry })[] {
     if (parts.reduce((sum, { chunks }) => sum + chunks.length, 0) > PACK_CHUNKS_MAX)
       throw invalidPack()
     return parts.flatMap((part) => {
-      const entry = this.listing.entries[part.entry]
+      const entry = this.#listing.entries[part.entry]
       const segment = entry?.segments[part.segment]
       if (entry === undefined || segment === undefined) throw invalidPack()
       const chunks = chunksOf(segment)
       return part.chunks.map((number) => {
         const chunk = chunks[number]
         if (chunk === undefined) throw invalidPack()
-        return { ...chunk, path: entry.path, offset: segment.index * SEGMENT_BYTES + chunk.offset }
+        const { key, offset, sizeBytes } = chunk
+        return { key, sizeBytes, entry, offset: segment.index * SEGMENT_BYTES + offset }
       })
     })
   }

@@ -10,7 +10,12 @@ import { CHUNK_DIGEST_BYTES, tarSizeBytes } from '../../image/chunks/layer-index
 import type { ChunkSource } from '../../image/chunks/local-chunks.ts'
 import type { DiskReserve } from '../../image/storage/disk-reserve.ts'
 import { BufferedFile } from './buffered-file.ts'
-import { CHUNKS_PER_TURN, KEY_BYTES, keyOf, sizeOfKey } from '../../volumes/scanning/segments.ts'
+import {
+  HASHED_BYTES_PER_TURN,
+  KEY_BYTES,
+  keyOf,
+  sizeOfKey,
+} from '../../volumes/scanning/segments.ts'
 
 interface Pack {
   readonly path: string
@@ -46,18 +51,15 @@ export class ReceivedChunks implements AsyncDisposable {
   async add(layer: ChunkSource): Promise<void> {
     const { sizes, digests } = layer.index
     const bytes = Buffer.allocUnsafeSlow(tarSizeBytes(layer.index) + sizes.length * KEY_BYTES)
-    const slices = new StepSlices(CHUNKS_PER_TURN)
     const offsets = new Map<string, number>()
     let end = 0
     for (const [number, size] of sizes.entries()) {
       if (layer.held?.has(number) === false) continue
-      const key = bytes.subarray(end, end + KEY_BYTES)
-      digests.copy(key, 0, number * CHUNK_DIGEST_BYTES, (number + 1) * CHUNK_DIGEST_BYTES)
-      key.writeUInt16BE(size - 1, CHUNK_DIGEST_BYTES)
+      digests.copy(bytes, end, number * CHUNK_DIGEST_BYTES, (number + 1) * CHUNK_DIGEST_BYTES)
+      bytes.writeUInt16BE(size - 1, end + CHUNK_DIGEST_BYTES)
       bytes.set(await layer.read(number, 1), end + KEY_BYTES)
-      offsets.set(key.toString('base64'), end + KEY_BYTES)
+      offsets.set(bytes.toString('base64', end, end + KEY_BYTES), end + KEY_BYTES)
       end += KEY_BYTES + size
-      await slices.maybeYield()
     }
     await this.#reserve.consume(end)
     const pack = this.#addPack(this.#nextNumber)
@@ -120,14 +122,14 @@ export class ReceivedChunks implements AsyncDisposable {
   async #load(name: string): Promise<void> {
     const pack = this.#addPack(Number(name))
     const bytes = await readFile(pack.path)
-    const slices = new StepSlices(CHUNKS_PER_TURN)
+    const slices = new StepSlices(HASHED_BYTES_PER_TURN)
     for (let offset = KEY_BYTES; offset < bytes.length;) {
       const key = bytes.toString('base64', offset - KEY_BYTES, offset)
       const chunk = bytes.subarray(offset, offset + sizeOfKey(key))
       if (keyOf(chunk) !== key) return
       this.#chunks.set(key, { pack, offset })
       offset += chunk.length + KEY_BYTES
-      await slices.maybeYield()
+      await slices.maybeYield(chunk.length)
     }
   }
 }

@@ -6,12 +6,19 @@
 import { link, mkdir, open, type FileHandle } from 'node:fs/promises'
 import { isDeepStrictEqual } from 'node:util'
 import { SwarmError, errorText, hasErrno } from '../../base/errors.ts'
-import { Directory, fromByteString, type FileLocation } from '../../host/files/rooted-files.ts'
+import { linkFiles } from '../../host/files/file-creation.ts'
+import { SMALL_FILE_BYTES } from '../../host/files/file-inspection.ts'
+import {
+  Directory,
+  fromByteString,
+  toByteString,
+  type FileLocation,
+} from '../../host/files/rooted-files.ts'
 import { TreeWriter, type TreeEntry } from '../../host/files/tree-writer.ts'
 import { makeNode, setModifiedTime, setXattr } from '../../host/system-calls.ts'
 import type { ChunkPlan } from './chunk-plan.ts'
 import { encodeDifferences, type FilePatch } from '../../volumes/scanning/file-patches.ts'
-import type { Entry } from '../../volumes/scanning/manifest.ts'
+import { isSameEntry, splitPath, type Entry } from '../../volumes/scanning/manifest.ts'
 import type { StepContext } from './messages.ts'
 import { SEGMENT_BYTES, byIndex, chunksOf, segmentLength } from '../../volumes/scanning/segments.ts'
 import { VolumeReader } from './volume-reader.ts'
@@ -48,6 +55,7 @@ export async function buildTree(
   await using patchFile = await open(paths.patches, 'w', 0o600)
   const builder = new TreeBuilder({ writer, reader, patchFile }, options)
   for (const entry of entries) await explainingFailure(entry, builder.add(entry))
+  await builder.flush()
   // Attributes of directories come last, because new files would inherit a default ACL.
   const directories = entries.filter(({ type }) => type === 'directory')
   for (const entry of directories) await explainingFailure(entry, builder.setXattrs(entry))
@@ -68,6 +76,8 @@ class TreeBuilder {
   readonly #options: BuildOptions
   readonly #buffer = Buffer.allocUnsafeSlow(SEGMENT_BYTES)
   readonly #oldBuffer = Buffer.allocUnsafeSlow(SEGMENT_BYTES)
+  /** Unchanged files of one directory that have yet to be linked into the new tree. */
+  readonly #links = { parent: '', names: new Array<string>() }
 
   constructor(files: OpenFiles, options: BuildOptions) {
     this.#files = files
@@ -76,23 +86,24 @@ class TreeBuilder {
 
   async add(entry: Entry): Promise<void> {
     const { plan, signal, progress, reusesFiles, claimSpace } = this.#options
-    const { writer } = this.#files
     signal.throwIfAborted()
     await claimSpace(ENTRY_BYTES)
     const doneBytes = progress.doneBytes + entry.sizeBytes
-    const location = await writer.locate(entry.path)
     const old = reusesFiles && entry.type === 'file' ? plan.oldFiles.get(entry.path) : undefined
-    const isReused =
-      old !== undefined &&
-      this.#canReuse(entry, old) &&
-      (await this.#maybeReuse(entry, old, location))
-    if (!isReused) {
-      await writer.create(toTreeEntry(entry), location)
-      await this.#writeContent(entry)
-      await writer.end()
-      if (entry.type !== 'directory' && entry.type !== 'hardlink') setTime(location, entry)
+    if (old !== undefined && isSameEntry(entry, old)) await this.#queueLink(entry)
+    else {
+      // A hard link may refer to a file that is still queued.
+      if (entry.type === 'hardlink') await this.#linkQueued()
+      const isReused =
+        old !== undefined && this.#canReuse(entry, old) && (await this.#maybePatch(entry, old))
+      if (!isReused) await (isSmallFile(entry) ? this.#queueFile(entry) : this.#create(entry))
     }
     progress.doneBytes = Math.min(doneBytes, progress.totalBytes)
+  }
+
+  async flush(): Promise<void> {
+    await this.#linkQueued()
+    await this.#files.writer.flush()
   }
 
   async setXattrs(entry: Entry): Promise<void> {
@@ -100,6 +111,43 @@ class TreeBuilder {
       const { directory, name } = await this.#files.writer.locate(entry.path)
       setXattr(directory.at(name), key, value)
     }
+  }
+
+  async #queueLink({ path }: Entry): Promise<void> {
+    const { parent, name } = splitPath(path)
+    if (parent !== this.#links.parent) await this.#linkQueued()
+    this.#links.parent = parent
+    this.#links.names.push(name)
+  }
+
+  async #linkQueued(): Promise<void> {
+    const { parent, names } = this.#links
+    const [first] = names
+    if (first === undefined) return
+    await using root = await Directory.openRoot(this.#options.paths.volume)
+    await using source = await root.findDirectory(parent)
+    const { directory } = await this.#files.writer.locate(`${parent}/${first}`)
+    await linkFiles(source, directory, names.splice(0))
+  }
+
+  async #queueFile(entry: Entry): Promise<void> {
+    const { plan, claimSpace } = this.#options
+    const { writer, reader } = this.#files
+    const content = Buffer.allocUnsafe(entry.sizeBytes)
+    const [segment] = entry.segments
+    if (segment !== undefined) await plan.read(entry, segment, { reader, buffer: content })
+    await claimSpace(content.length)
+    const file = { entry: toTreeEntry(entry), content, modifiedNs: BigInt(entry.modifiedNs) }
+    await writer.addFile(file, () => explainingFailure(entry, this.#create(entry, content)))
+  }
+
+  async #create(entry: Entry, content?: Buffer): Promise<void> {
+    const { writer } = this.#files
+    const location = await writer.locate(entry.path)
+    await writer.create(toTreeEntry(entry), location)
+    await (content === undefined ? this.#writeContent(entry) : writer.write(content))
+    await writer.end()
+    if (entry.type !== 'directory' && entry.type !== 'hardlink') setTime(location, entry)
   }
 
   /** A patch is written twice, so it pays off only if less than half of the file changed. */
@@ -132,15 +180,16 @@ class TreeBuilder {
   }
 
   /** Returns false if a patch would also change the file under another name, perhaps a backup. */
-  async #maybeReuse(entry: Entry, old: Entry, location: FileLocation): Promise<boolean> {
+  async #maybePatch(entry: Entry, old: Entry): Promise<boolean> {
     const { plan, paths, signal, claimSpace } = this.#options
-    const { reader, patchFile } = this.#files
+    const { writer, reader, patchFile } = this.#files
     const { path, sizeBytes, modifiedNs } = entry
     await using root = await Directory.openRoot(paths.volume)
     await using source = await root.find(path, { followsLast: false })
     const changed = entry.segments.filter((segment) => plan.isChanged(segment))
     if ((changed.length > 0 || !hasSameStamp(entry, old)) && source.stats?.nlink !== 1) return false
     if (sizeBytes > old.sizeBytes) await this.#assertSizeAllowed(sizeBytes)
+    const location = await writer.locate(path)
     await link(source.directory.at(source.name), location.directory.at(location.name))
     let patchBytes = 0
     for (const segment of changed) {
@@ -183,6 +232,13 @@ class TreeBuilder {
   }
 }
 
+/** Holes and attributes with non-ASCII names are rare, and are left to the ordinary calls. */
+function isSmallFile({ type, sizeBytes, segments, xattrs }: Entry): boolean {
+  const isDense = sizeBytes === 0 || segments.length > 0
+  const hasAsciiNames = xattrs.every(([key]) => toByteString(key) === key)
+  return type === 'file' && sizeBytes <= SMALL_FILE_BYTES && isDense && hasAsciiNames
+}
+
 function hasSameStamp(entry: Entry, old: Entry): boolean {
   return entry.sizeBytes === old.sizeBytes && entry.modifiedNs === old.modifiedNs
 }
@@ -195,7 +251,20 @@ function xattrsOf({ xattrs }: Entry): Map<string, Uint8Array> {
 function toTreeEntry(entry: Entry): TreeEntry {
   const type = entry.type === 'whiteout' ? 'characterDevice' : entry.type
   const xattrs = type === 'directory' ? new Map<string, Uint8Array>() : xattrsOf(entry)
-  return { ...entry, type, xattrs, modifiedSeconds: 0, major: 0, minor: 0 }
+  const { path, linkPath, sizeBytes, mode, uid, gid } = entry
+  return {
+    type,
+    path,
+    linkPath,
+    sizeBytes,
+    mode,
+    uid,
+    gid,
+    xattrs,
+    modifiedSeconds: 0,
+    major: 0,
+    minor: 0,
+  }
 }
 
 function setTime({ directory, name }: FileLocation, { modifiedNs }: Entry): void {

@@ -1,5 +1,5 @@
 /** Splits a stream into chunks and computes their digests. */
-import { createHash } from 'node:crypto'
+import { createHash, hash } from 'node:crypto'
 import { Chunker } from './chunker.ts'
 import type { ChunkRun } from './transfer/frame.ts'
 import { CHUNK_DIGEST_BYTES, type LayerIndex } from './layer-index.ts'
@@ -14,10 +14,9 @@ export function matchesIndex(
   for (let chunk = first; chunk < first + count; chunk++) {
     const end = start + (sizes[chunk] ?? 0)
     const offset = chunk * CHUNK_DIGEST_BYTES
-    const digest = createHash('sha256').update(bytes.subarray(start, end)).digest()
-    if (digest.compare(digests, offset, offset + CHUNK_DIGEST_BYTES, 0, CHUNK_DIGEST_BYTES) !== 0) {
-      return false
-    }
+    const digest = hash('sha256', bytes.subarray(start, end), 'hex')
+    const expected = digests.toString('hex', offset, offset + CHUNK_DIGEST_BYTES)
+    if (digest.slice(0, 2 * CHUNK_DIGEST_BYTES) !== expected) return false
     start = end
   }
   return true

@@ -10,6 +10,8 @@ export interface ChunkSource {
   readonly indexDigest: Digest
   /** The chunks that are available; undefined if all of them are. */
   readonly held?: ChunkSet
+  /** Set if the chunks are in memory and have been verified, so that no disk can damage them. */
+  readonly isVerified?: boolean
   /** Reads a run of available chunks. */
   read(first: number, count: number): Promise<Uint8Array>
   encodedIndex(): Promise<Uint8Array>

@@ -21,6 +21,7 @@ import type { Volume, VolumeCopy } from '../../store/specs/local-volume.ts'
 import type { CopyState, KeptVolume } from '../copy-state.ts'
 import { saveIdentities, type IdentityEntry } from '../identity-file.ts'
 import { applyPatches, type FilePatch } from './file-patches.ts'
+import { removeTree } from './remove-tree.ts'
 import { treeFingerprint } from './tree-listing.ts'
 
 export interface Installation {
@@ -97,7 +98,10 @@ async function finishAll(
     for (const installation of installations) await finish(state, installation)
     await removeDurably(journal)
   })
-  for (const name of names) await rm(state.path(name, 'incoming'), { recursive: true, force: true })
+  for (const name of names) {
+    await removeTree(stagingPaths(state, name).discarded)
+    await rm(state.path(name, 'incoming'), { recursive: true, force: true })
+  }
 }
 
 /** The missing part of a patch file would be written to the volume as zeros. */

@@ -7,6 +7,8 @@
  * are unique and below directories of the same manifest, and hard links refer to its own files.
  */
 import { createHash } from 'node:crypto'
+import { setImmediate } from 'node:timers/promises'
+import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
 import { SwarmError } from '../../base/errors.ts'
 import { StepSlices } from '../../base/time-slices.ts'
@@ -14,12 +16,15 @@ import { fromByteString } from '../../host/files/rooted-files.ts'
 import { KEY_LENGTH, SEGMENT_BYTES, chunksOf, segmentLength, type Segment } from './segments.ts'
 
 /** Both nodes hold the manifest in memory, so larger volumes are refused. */
-export const ENTRIES_MAX = 500_000
+export const ENTRIES_MAX = 600_000
 export const MANIFEST_BYTES_MAX = 128 << 20
 /** Each level holds a descriptor open. */
 export const DEPTH_MAX = 250
 
 export const ROOT_PATH = '.'
+
+/** Shared by all entries that have no attributes or no segments, to save memory. */
+export const NONE: never[] = []
 
 const ENTRIES_PER_TURN = 500
 const NEWLINE = 0x0a
@@ -47,6 +52,8 @@ const entrySchema = z.object({
   ),
 })
 
+const METADATA_FIELDS = entrySchema.omit({ xattrs: true, segments: true }).keyof().options
+
 const headerSchema = z.object({ labels: z.record(z.string(), z.string()).optional() })
 
 export interface Entry extends Readonly<Omit<z.infer<typeof entrySchema>, 'segments'>> {
@@ -59,14 +66,11 @@ export interface Manifest {
 }
 
 export async function encodeManifest({ labels, entries }: Manifest): Promise<Buffer> {
-  const slices = new StepSlices(ENTRIES_PER_TURN)
-  const lines = [Buffer.from(`${JSON.stringify({ labels })}\n`)]
-  for (const entry of entries) {
+  const pieces = await joinLines(`${JSON.stringify({ labels })}\n`, entries, (entry) => {
     const segments = entry.segments.map(({ index, keys }) => ({ index, keys }))
-    lines.push(Buffer.from(`${JSON.stringify({ ...entry, segments })}\n`))
-    await slices.maybeYield()
-  }
-  return Buffer.concat(lines)
+    return JSON.stringify({ ...entry, segments })
+  })
+  return Buffer.concat(pieces)
 }
 
 /** @throws INVALID_ARGUMENT */
@@ -79,6 +83,7 @@ export async function decodeManifest(bytes: Buffer): Promise<Manifest> {
     const entry = parseLine(entrySchema, line)
     const problem = placeProblem(entry, entries) ?? (await contentProblem(entry, slices))
     if (problem !== undefined) throw invalidManifest(`${fromByteString(entry.path)} ${problem}`)
+    if (entry.xattrs.length === 0) entry.xattrs = NONE
     if (entries.set(entry.path, entry).size > ENTRIES_MAX) throw invalidManifest('too many files')
     await slices.maybeYield()
   }
@@ -88,18 +93,47 @@ export async function decodeManifest(bytes: Buffer): Promise<Manifest> {
 
 /** Returns a digest of the files' names, owners, modes, sizes and times. */
 export async function fingerprintOf(entries: readonly Entry[]): Promise<string> {
-  const slices = new StepSlices(ENTRIES_PER_TURN)
   const hash = createHash('sha256')
-  for (const entry of entries) {
-    hash.update(JSON.stringify({ ...entry, xattrs: undefined, segments: undefined }))
-    await slices.maybeYield()
+  for (let start = 0; start < entries.length; start += ENTRIES_PER_TURN) {
+    const slice = entries.slice(start, start + ENTRIES_PER_TURN)
+    hash.update(slice.map((entry) => JSON.stringify(metadataOf(entry))).join(''))
+    await setImmediate()
   }
   return hash.digest('base64')
 }
 
-export function totalBytes(entries: readonly Entry[]): number {
+/** Whether two lists describe the same files, with the same content. */
+export async function areEqual(a: readonly Entry[], b: readonly Entry[]): Promise<boolean> {
+  const slices = new StepSlices(ENTRIES_PER_TURN)
+  for (const [index, entry] of a.entries()) {
+    const other = b[index]
+    if (other === undefined || !isSameEntry(entry, other)) return false
+    await slices.maybeYield()
+  }
+  return a.length === b.length
+}
+
+export function isSameEntry(a: Entry, b: Entry): boolean {
+  return (
+    METADATA_FIELDS.every((field) => a[field] === b[field]) &&
+    ((a.xattrs.length === 0 && b.xattrs.length === 0) || isDeepStrictEqual(a.xattrs, b.xattrs)) &&
+    a.segments.length === b.segments.length &&
+    a.segments.every(({ index, keys }, position) => {
+      const other = b.segments[position]
+      return index === other?.index && keys === other.keys
+    })
+  )
+}
+
+export function totalBytes(entries: readonly Pick<Entry, 'sizeBytes'>[]): number {
   const sum = entries.reduce((bytes, { sizeBytes }) => bytes + sizeBytes, 0)
   return Math.min(sum, Number.MAX_SAFE_INTEGER)
+}
+
+/** Splits the path of any entry but the root. */
+export function splitPath(path: string): { readonly parent: string; readonly name: string } {
+  const slash = path.lastIndexOf('/')
+  return { parent: path.slice(0, Math.max(0, slash)), name: path.slice(slash + 1) }
 }
 
 /** @yields each complete line */
@@ -109,16 +143,40 @@ export function* linesOf(bytes: Buffer): Generator<string, undefined> {
   }
 }
 
+/** Returns `head` and a line for each item, in pieces. */
+export async function joinLines<T>(
+  head: string,
+  items: Iterable<T>,
+  lineOf: (item: T) => string,
+): Promise<Buffer[]> {
+  const pieces = [Buffer.from(head)]
+  let [text, count] = ['', 0]
+  for (const item of items) {
+    text += `${lineOf(item)}\n`
+    if (++count % ENTRIES_PER_TURN !== 0) continue
+    pieces.push(Buffer.from(text))
+    text = ''
+    await setImmediate()
+  }
+  return [...pieces, Buffer.from(text)]
+}
+
+/** Stored fingerprints depend on the order of these fields. */
+function metadataOf(entry: Entry): Omit<Entry, 'xattrs' | 'segments'> {
+  const { path, type, mode, uid, gid, modifiedNs, sizeBytes, linkPath } = entry
+  return { path, type, mode, uid, gid, modifiedNs, sizeBytes, linkPath }
+}
+
 function placeProblem(entry: Entry, earlier: ReadonlyMap<string, Entry>): string | undefined {
   const { path, type, linkPath } = entry
   if (earlier.size === 0) {
     return path === ROOT_PATH && type === 'directory' ? undefined : 'is not the root directory'
   }
   if (earlier.has(path)) return 'is listed twice'
-  const names = path.split('/')
-  const name = names.pop() ?? ''
-  if (['', '.', '..'].includes(name) || names.length > DEPTH_MAX) return 'is not a valid path'
-  if (earlier.get(names.join('/'))?.type !== 'directory') return 'is not in a directory'
+  const { parent, name } = splitPath(path)
+  const isDeep = path.length > 2 * DEPTH_MAX && parent.split('/').length > DEPTH_MAX
+  if (['', '.', '..'].includes(name) || isDeep) return 'is not a valid path'
+  if (earlier.get(parent)?.type !== 'directory') return 'is not in a directory'
   const target = earlier.get(linkPath)?.type ?? 'directory'
   return type === 'hardlink' && target === 'directory' ? 'is not a link to a file' : undefined
 }

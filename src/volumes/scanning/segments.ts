@@ -3,9 +3,9 @@
  * the content-defined chunks that images use. Segments are independent, so a change to a large file
  * requires hashing only the segments that it touched. Segments of zeros are left out.
  */
-import { createHash } from 'node:crypto'
+import { hash } from 'node:crypto'
 import type { FileHandle } from 'node:fs/promises'
-import { setImmediate } from 'node:timers/promises'
+import { StepSlices } from '../../base/time-slices.ts'
 import { Chunker } from '../../image/chunks/chunker.ts'
 import { CHUNK_DIGEST_BYTES } from '../../image/chunks/layer-index.ts'
 
@@ -16,8 +16,10 @@ export const SEGMENT_BYTES = 4 << 20
 export const KEY_BYTES = CHUNK_DIGEST_BYTES + 2
 export const KEY_LENGTH = (KEY_BYTES / 3) * 4
 
-/** Number of chunks that are hashed before the event loop gets a turn. */
-export const CHUNKS_PER_TURN = 32
+const BASE64_DIGITS = 'ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/'
+
+/** Bytes that are hashed before the event loop gets a turn. */
+export const HASHED_BYTES_PER_TURN = 512 << 10
 
 export interface Segment {
   /** The offset in the file, divided by {@link SEGMENT_BYTES}. */
@@ -34,13 +36,18 @@ export interface Chunk {
 }
 
 export function keyOf(chunk: Uint8Array): string {
-  const key = createHash('sha256').update(chunk).digest()
-  key.writeUInt16BE(chunk.length - 1, CHUNK_DIGEST_BYTES)
-  return key.toString('base64', 0, KEY_BYTES)
+  // Strings are much cheaper to allocate than buffers.
+  const digest = hash('sha256', chunk, 'binary').slice(0, CHUNK_DIGEST_BYTES)
+  const size = chunk.length - 1
+  return btoa(digest + String.fromCodePoint(size >> 8, size & 0xff))
 }
 
 export function sizeOfKey(key: string): number {
-  return Buffer.from(key, 'base64').readUInt16BE(CHUNK_DIGEST_BYTES) + 1
+  // Decoding only the last four digits is much faster than creating a buffer.
+  let bits = 0
+  for (let digit = KEY_LENGTH - 4; digit < KEY_LENGTH; digit++)
+    bits = (bits << 6) | BASE64_DIGITS.indexOf(key.charAt(digit))
+  return (bits & 0xffff) + 1
 }
 
 export function chunksOf({ keys }: Pick<Segment, 'keys'>): Chunk[] {
@@ -57,10 +64,12 @@ export function chunksOf({ keys }: Pick<Segment, 'keys'>): Chunk[] {
 /** Splits bytes into chunks, and returns their concatenated keys. */
 export async function splitIntoChunks(bytes: Uint8Array): Promise<string> {
   const chunker = new Chunker()
+  const slices = new StepSlices(HASHED_BYTES_PER_TURN)
   const keys: string[] = []
   for (let start = 0; start < bytes.length;) {
     const end = chunker.next(bytes, start) || bytes.length
-    if (keys.push(keyOf(bytes.subarray(start, end))) % CHUNKS_PER_TURN === 0) await setImmediate()
+    keys.push(keyOf(bytes.subarray(start, end)))
+    await slices.maybeYield(end - start)
     start = end
   }
   return keys.join('')

@@ -1,36 +1,34 @@
 /**
  * Finds the chunks of a volume's files, and reads as little as it can when it is asked again.
  *
- * A file is skipped if its stamp (ctime, mtime and size) is unchanged. That alone would miss two
- * kinds of write: one in the same clock tick as the stamp, and one through a memory mapping to a
- * page that is already dirty. A stamp is therefore kept only if the file had last changed well
- * before the scan, and its pages were written back before it was read. The next write to such a
- * file faults and changes its ctime.
+ * A file is skipped if its stamp (ctime, mtime and size) is unchanged, and had settled when it was
+ * last read (`settling.ts`).
  *
  * Other files are read again. A keyed checksum, which is much faster than chunking and SHA-256,
  * then picks the segments that changed. The key and the checksums never leave the node.
+ *
+ * A scan also yields one checksum of the whole tree, by the same rules (`tree-checksum.ts`). Checking
+ * it is much faster than another scan.
  */
-import { createCipheriv } from 'node:crypto'
-import type { BigIntStats } from 'node:fs'
-import { statfs, type FileHandle } from 'node:fs/promises'
+import type { FileHandle } from 'node:fs/promises'
 import type { Clock } from '../../base/clock.ts'
-import { Lazy } from '../../base/lazy.ts'
-import { syncFileSystems } from '../../host/files/durable-directory.ts'
+import { StepSlices } from '../../base/time-slices.ts'
+import { CHUNK_BYTES } from '../../image/chunks/chunker.ts'
+import { SMALL_FILE_BYTES, type FileInfo } from '../../host/files/file-inspection.ts'
 import { openFile } from '../../host/files/rooted-files.ts'
 import { nextDataOffset } from '../../host/system-calls.ts'
 import type { Entry } from './manifest.ts'
-import { loadScan, saveScan, type FileScan, type ScannedSegment } from './scan-file.ts'
-import { SEGMENT_BYTES, byIndex, chunksOf, readAt, segmentLength } from './segments.ts'
-import { splitIntoChunks } from './segments.ts'
-import type { Segment } from './segments.ts'
-import { inodeKey, listTree, stampOf, type FoundFile, type Listing } from './tree-listing.ts'
+import { emptyScan, loadScan, loadSummary, saveScan, saveSummary } from './scan-file.ts'
+import type { FileScan, ScannedSegment, StoredScan, VolumeSummary } from './scan-file.ts'
+import { SEGMENT_BYTES, byIndex, chunksOf, keyOf, readAt, segmentLength } from './segments.ts'
+import { splitIntoChunks, type Segment } from './segments.ts'
+import { NO_CUTOFF_NS, Settling, toNanoseconds } from './settling.ts'
+import { KeyedChecksum, TreeChecksum, type TreeProof } from './tree-checksum.ts'
+import { inodeKey, listTree, stampOf, type Listing, type Segments } from './tree-listing.ts'
+import { walkTree, type FileBatch, type WalkOptions } from './tree-walk.ts'
 
-/** Longer than the coarsest timestamps, and than a write(2) takes after it has set the ctime. */
-const SETTLE_MS = 5_000
-/** ext4, XFS, Btrfs and F2FS. Others, such as tmpfs, do not notice every write to a mapping. */
-const TRACKING_FILE_SYSTEMS = new Set([0xef53, 0x58_46_53_42, 0x91_23_68_3e, 0xf2_f5_20_10])
-const NONCE = Buffer.alloc(12)
-const BLOCK_BYTES = 512n
+const FILES_PER_TURN = 2_000
+const BLOCK_BYTES = 512
 
 export interface ScanOptions {
   readonly signal: AbortSignal
@@ -46,144 +44,247 @@ export interface ScanOptions {
   ) => Promise<void>
 }
 
-interface Pass extends ScanOptions {
-  readonly buffer: Buffer
-  /** Returns whether the file's stamp can be trusted once the file has been read. */
-  readonly settle: (stats: BigIntStats) => Promise<boolean>
+interface ScanPaths {
+  readonly root: string
+  readonly scanFile: string
 }
+
+interface Pass extends ScanOptions {
+  readonly before: StoredScan
+  readonly settling: Settling
+  readonly buffer: Buffer
+}
+
+/** Returns undefined if the file has vanished. */
+type ScanFile = (
+  file: FileInfo,
+  before: FileScan | undefined,
+  batch: FileBatch,
+) => FileScan | Promise<FileScan | undefined> | undefined
 
 export class VolumeScanner {
   readonly #clock: Clock
-  readonly #root: string
-  readonly #scanFile: string
-  readonly #key: Buffer
-  /** The result of the last scan, by inode. */
-  #files: Map<string, FileScan>
-  #isSaved = true
+  readonly #paths: ScanPaths
+  /** The result of the last scan. It is not loaded unless the volume has to be scanned. */
+  #stored: StoredScan | undefined
+  #proof: TreeProof | undefined
+  /** The latest ctime that an earlier walk could trust. */
+  #cutoffNs = NO_CUTOFF_NS
+  #summary: VolumeSummary | undefined
+  #isScanSaved = true
+  #isSummarySaved = true
 
-  private constructor(
-    clock: Clock,
-    paths: { readonly root: string; readonly scanFile: string },
-    { key, files }: Awaited<ReturnType<typeof loadScan>>,
-  ) {
+  private constructor(clock: Clock, paths: ScanPaths) {
     this.#clock = clock
-    this.#root = paths.root
-    this.#scanFile = paths.scanFile
-    this.#key = key
-    this.#files = files
+    this.#paths = paths
   }
 
-  static async open(
-    clock: Clock,
-    paths: { readonly root: string; readonly scanFile: string },
-  ): Promise<VolumeScanner> {
-    return new VolumeScanner(clock, paths, await loadScan(paths.scanFile))
+  static async open(clock: Clock, paths: ScanPaths): Promise<VolumeScanner> {
+    const scanner = new VolumeScanner(clock, paths)
+    const stored = await loadSummary(paths.scanFile)
+    scanner.#proof = stored?.proof
+    scanner.#cutoffNs = BigInt(stored?.proof.cutoffNs ?? NO_CUTOFF_NS)
+    scanner.#summary = stored?.summary
+    return scanner
+  }
+
+  /** Describes the last scan, if {@link summarise} was called after it. */
+  get summary(): VolumeSummary | undefined {
+    return this.#summary
+  }
+
+  summarise(summary: VolumeSummary): void {
+    this.#summary = summary
+    this.#isSummarySaved = false
+  }
+
+  /** Returns true only if a scan would find the same as the last one. */
+  async isUnchanged(options: Omit<ScanOptions, 'onChange'>): Promise<boolean> {
+    const proof = this.#proof
+    if (proof === undefined) return false
+    const settling = await Settling.begin(this.#clock, this.#paths.root, options)
+    const same = TreeChecksum.like(proof)
+    /** Spares the next check the files that have settled in the meantime. */
+    const next = settling.cutoffNs > same.cutoffNs ? new TreeChecksum(settling.cutoffNs) : undefined
+    await walkTree(this.#paths.root, {
+      signal: options.signal,
+      select: (files) => settling.beforeRead(files.filter((file) => same.isRecent(file))),
+      visit(batch) {
+        same.add(batch)
+        next?.add(batch)
+      },
+    })
+    if (same.finish()?.checksum !== proof.checksum) {
+      this.#proof = undefined
+      return false
+    }
+    if (next !== undefined && settling.hasSettled) {
+      this.#proof = next.finish()
+      this.#isSummarySaved = false
+    }
+    return true
   }
 
   async scan(options: ScanOptions): Promise<Listing> {
-    const settle = await this.#settler(options)
-    const pass = { ...options, settle, buffer: Buffer.allocUnsafeSlow(SEGMENT_BYTES) }
-    return await this.#update((file) => this.#scanFileContent(file, pass), options.signal)
+    const before = (this.#stored ??= await loadScan(this.#paths.scanFile))
+    const settling = await Settling.begin(this.#clock, this.#paths.root, options)
+    const pass = { ...options, before, settling, buffer: Buffer.allocUnsafeSlow(SEGMENT_BYTES) }
+    const checksum = new TreeChecksum(
+      settling.cutoffNs > this.#cutoffNs ? settling.cutoffNs : this.#cutoffNs,
+    )
+    const needsReading = (file: FileInfo): boolean =>
+      checksum.isRecent(file) ||
+      (file.type === 'file' &&
+        file.sizeBytes <= SMALL_FILE_BYTES &&
+        before.files.get(inodeKey(file))?.stamp !== stampOf(file))
+    return await this.#update(
+      (file, old, batch) => {
+        if (old?.stamp === stampOf(file)) return old
+        if (file.content === undefined) return readLargeFile({ file, old, batch }, pass)
+        return readSmallFile({ file, old, content: file.content }, pass)
+      },
+      {
+        checksum,
+        signal: options.signal,
+        select: (files) => settling.beforeRead(files.filter((file) => needsReading(file))),
+      },
+    )
   }
 
   /** Remembers the content of files that were just written, and that nothing else has open. */
-  async assume(entries: readonly Entry[]): Promise<void> {
-    const byPath = new Map(entries.map(({ path, segments }) => [path, segments]))
-    await this.#update(({ location, stats }) => {
-      const segments = byPath.get(location.path)
-      return Promise.resolve(segments && { stamp: stampOf(stats), segments })
-    })
+  async assume(entries: readonly Entry[]): Promise<Listing> {
+    const byPath = new Map<string, readonly Segment[]>()
+    const slices = new StepSlices(FILES_PER_TURN)
+    for (const { path, segments } of entries) {
+      byPath.set(path, segments)
+      await slices.maybeYield()
+    }
+    this.#stored = emptyScan()
+    this.#isScanSaved = false
+    return await this.#update(
+      (file, _, { prefix }) => {
+        const segments = byPath.get(prefix + file.name)
+        return segments && { stamp: stampOf(file), segments }
+      },
+      { checksum: new TreeChecksum(toNanoseconds(this.#clock.wallMs())) },
+    )
   }
 
   /** Makes the next scan report the segments that contain these chunks as changed. */
   invalidate(keys: ReadonlySet<string>): void {
-    if (keys.size === 0) return
-    for (const [inode, { segments }] of this.#files) {
+    if (keys.size === 0 || this.#stored === undefined) return
+    const { files } = this.#stored
+    for (const [inode, { segments }] of files) {
       const kept = segments.filter((segment) => !chunksOf(segment).some(({ key }) => keys.has(key)))
       if (kept.length === segments.length) continue
-      this.#files.set(inode, { segments: kept })
-      this.#isSaved = false
+      files.set(inode, { segments: kept })
+      this.#proof = undefined
+      this.#isScanSaved = false
     }
   }
 
   /** Stores the result for the next copy, unless nothing has changed. */
   async save(): Promise<void> {
-    if (!this.#isSaved) await saveScan(this.#scanFile, { key: this.#key, files: this.#files })
-    this.#isSaved = true
+    const { scanFile } = this.#paths
+    const [stored, proof, summary] = [this.#stored, this.#proof, this.#summary]
+    if (!this.#isScanSaved && stored !== undefined) await saveScan(scanFile, stored)
+    if (!this.#isSummarySaved && proof !== undefined && summary !== undefined)
+      await saveSummary(scanFile, { proof, summary })
+    this.#isScanSaved = this.#isSummarySaved = true
   }
 
   async #update(
-    scanFile: (file: FoundFile) => Promise<FileScan | undefined>,
-    signal?: AbortSignal,
+    scanFile: ScanFile,
+    { checksum, ...options }: Partial<WalkOptions> & { readonly checksum: TreeChecksum },
   ): Promise<Listing> {
+    const before = this.#stored ?? emptyScan()
     const files = new Map<string, FileScan>()
-    const segmentsOf = async (file: FoundFile): Promise<readonly Segment[] | undefined> => {
-      const scan = await scanFile(file)
-      if (scan === undefined) return undefined
-      const inode = inodeKey(file.stats)
-      if (!isSameScan(scan, this.#files.get(inode))) this.#isSaved = false
-      files.set(inode, scan)
-      return scan.segments
+    let unprovenFiles = 0
+    const segmentsOf = (file: FileInfo, batch: FileBatch): Segments | Promise<Segments> => {
+      const inode = inodeKey(file)
+      const old = before.files.get(inode)
+      const record = (scan: FileScan | undefined): Segments => {
+        if (scan === undefined || (scan.stamp === undefined && !checksum.isRecent(file)))
+          unprovenFiles += 1
+        if (scan === undefined) return undefined
+        if (!isSameScan(scan, old)) this.#isScanSaved = false
+        files.set(inode, scan)
+        return scan.segments
+      }
+      const scan = scanFile(file, old, batch)
+      return scan instanceof Promise ? scan.then(record) : record(scan)
     }
-    const listing = await listTree(this.#root, { segmentsOf, ...(signal && { signal }) })
-    this.#files = files
+    this.#proof = this.#summary = undefined
+    const visit = (batch: FileBatch): void => checksum.add(batch)
+    const { root } = this.#paths
+    const listing = await listTree(root, { ...options, readsXattrs: true, segmentsOf, visit })
+    this.#stored = { key: before.key, files }
+    this.#cutoffNs = checksum.cutoffNs
+    if (unprovenFiles === 0) this.#proof = checksum.finish()
     return listing
-  }
-
-  async #settler({ isUrgent = false }: ScanOptions): Promise<Pass['settle']> {
-    const { type } = await statfs(this.#root)
-    if (isUrgent || !TRACKING_FILE_SYSTEMS.has(type >>> 0)) return () => Promise.resolve(false)
-    const clock = this.#clock
-    const [startWallMs, startMs] = [clock.wallMs(), clock.monotonicMs()]
-    const flush = new Lazy(() => syncFileSystems([this.#root]))
-    return async ({ ctimeMs }) => {
-      // If the wall clock has been set since the start, the earlier reading is the safe one.
-      const startNowMs = clock.wallMs() - (clock.monotonicMs() - startMs)
-      if (Number(ctimeMs) > Math.min(startWallMs, startNowMs) - SETTLE_MS) return false
-      await flush.get()
-      return true
-    }
-  }
-
-  async #scanFileContent(
-    { location, stats }: FoundFile,
-    pass: Pass,
-  ): Promise<FileScan | undefined> {
-    const before = this.#files.get(inodeKey(stats))
-    const stamp = stampOf(stats)
-    if (before?.stamp === stamp) return before
-    const isSettled = await pass.settle(stats)
-    await using file = await openFile(location)
-    if (file === undefined || (await file.stat({ bigint: true })).ino !== stats.ino)
-      return undefined
-    const earlier = byIndex(before?.segments)
-    const segments: ScannedSegment[] = []
-    for (const index of segmentsWithData(file, stats)) {
-      pass.signal.throwIfAborted()
-      const bytes = pass.buffer.subarray(0, segmentLength(index, Number(stats.size)))
-      await readAt(file, bytes, index * SEGMENT_BYTES)
-      pass.onRead?.(bytes.length)
-      if (isZero(bytes)) continue
-      const checksum = this.#checksum(bytes)
-      const old = earlier.get(index)
-      const segment =
-        old?.checksum === checksum ? old : { index, keys: await splitIntoChunks(bytes), checksum }
-      if (segment !== old) await pass.onChange?.(bytes, segment, old, inodeKey(stats))
-      segments.push(segment)
-    }
-    return isSettled ? { stamp, segments } : { segments }
-  }
-
-  /** Computes Poly1305, which is a universal hash as long as its results stay secret. */
-  #checksum(bytes: Buffer): string {
-    const cipher = createCipheriv('chacha20-poly1305', this.#key, NONCE, { authTagLength: 16 })
-    cipher.setAAD(bytes, { plaintextLength: 0 }).final()
-    return cipher.getAuthTag().toString('base64')
   }
 }
 
+/** Most files take no turn of the event loop, so this returns a promise only if it has to. */
+function readSmallFile(
+  { file, old, content }: { file: FileInfo; old: FileScan | undefined; content: Buffer },
+  pass: Pass,
+): FileScan | Promise<FileScan> {
+  pass.onRead?.(content.length)
+  const toScan = (...segments: ScannedSegment[]): FileScan => pass.settling.toScan(file, segments)
+  if (content.length === 0 || isZero(content)) return toScan()
+  const before = old?.segments[0]?.index === 0 ? old.segments[0] : undefined
+  if (content.length > CHUNK_BYTES.min || pass.onChange !== undefined)
+    return scanSegment({ file, index: 0, bytes: content, before }, pass).then(toScan)
+  const keys = keyOf(content)
+  return toScan(before?.keys === keys ? before : { index: 0, keys })
+}
+
+async function readLargeFile(
+  { file, old, batch }: { file: FileInfo; old: FileScan | undefined; batch: FileBatch },
+  pass: Pass,
+): Promise<FileScan | undefined> {
+  await pass.settling.beforeRead([file])
+  const { directory } = batch
+  await using handle = await openFile({ directory, name: file.name })
+  if (handle === undefined || (await handle.stat({ bigint: true })).ino !== file.ino)
+    return undefined
+  const earlier = byIndex(old?.segments)
+  const segments: ScannedSegment[] = []
+  for (const index of segmentsWithData(handle, file)) {
+    pass.signal.throwIfAborted()
+    const bytes = pass.buffer.subarray(0, segmentLength(index, file.sizeBytes))
+    await readAt(handle, bytes, index * SEGMENT_BYTES)
+    pass.onRead?.(bytes.length)
+    if (isZero(bytes)) continue
+    segments.push(await scanSegment({ file, index, bytes, before: earlier.get(index) }, pass))
+  }
+  return pass.settling.toScan(file, segments)
+}
+
+async function scanSegment(
+  read: { file: FileInfo; index: number; bytes: Buffer; before: ScannedSegment | undefined },
+  pass: Pass,
+): Promise<ScannedSegment> {
+  const { file, index, bytes, before } = read
+  // For a single chunk, the checksum would cost as much as the digest.
+  const checksum =
+    bytes.length > CHUNK_BYTES.min
+      ? new KeyedChecksum(pass.before.key).add(bytes).finish()
+      : undefined
+  if (checksum !== undefined && before?.checksum === checksum) return before
+  const keys = await splitIntoChunks(bytes)
+  if (checksum === undefined && before?.keys === keys) return before
+  const segment = { index, keys, ...(checksum !== undefined && { checksum }) }
+  await pass.onChange?.(bytes, segment, before, inodeKey(file))
+  return segment
+}
+
 /** @yields the index of each segment that is not a hole */
-function* segmentsWithData(file: FileHandle, { size, blocks }: BigIntStats): Generator<number> {
+function* segmentsWithData(
+  file: FileHandle,
+  { sizeBytes: size, blocks }: FileInfo,
+): Generator<number> {
   const isSparse = blocks * BLOCK_BYTES < size
   for (let offset = 0; offset < size;) {
     if (isSparse) offset = nextDataOffset(file.fd, offset) ?? Infinity

@@ -3,11 +3,10 @@ import { isDeepStrictEqual } from 'node:util'
 import { preconditionError } from '../../../base/errors.ts'
 import { includes } from '../../../store/specs/volume-version.ts'
 import { startedVolumesOf, type Task } from '../../../store/tables/tasks.ts'
-import { encodeManifest } from '../../../volumes/scanning/manifest.ts'
 import { treeFingerprint } from '../../../volumes/scanning/tree-listing.ts'
 import { VolumeScanner } from '../../../volumes/scanning/volume-scanner.ts'
-import { layerOfBytes } from '../memory-layer.ts'
 import type { PairVolume } from '../methods.ts'
+import { currentSummary, scanAndSummarise } from '../volume-summary.ts'
 import type { PairComponents, PairData } from './pair-data.ts'
 
 export class PairSource {
@@ -79,16 +78,18 @@ export class PairSource {
     const { clock, volumes } = this.#components
     const volume = await volumes.find(name)
     if (volume === undefined) return false
-    const { mountpoint: root, labels } = volume
-    // A busy volume is recognised without reading its files.
-    const [before, fingerprint] = [this.#fingerprints.get(name), await treeFingerprint(root)]
-    this.#fingerprints.set(name, fingerprint)
-    if (before !== undefined && before !== fingerprint) return false
+    const { mountpoint: root } = volume
     const scanFile = volumes.copies.path(name, 'scan')
     const scanner = await VolumeScanner.open(clock, { root, scanFile })
-    const { entries } = await scanner.scan({ signal })
+    let summary = await currentSummary(scanner, volume, { signal })
+    // A busy volume is recognised without reading its large files.
+    const before = this.#fingerprints.get(name)
+    const fingerprint = summary?.fingerprint ?? (await treeFingerprint(root))
+    this.#fingerprints.set(name, fingerprint)
+    if (before !== undefined && before !== fingerprint) return false
+    summary ??= (await scanAndSummarise(scanner, volume, signal)).summary
     await scanner.save()
-    return (await layerOfBytes(await encodeManifest({ labels, entries }))).indexDigest === manifest
+    return summary.manifest === manifest
   }
 }
 

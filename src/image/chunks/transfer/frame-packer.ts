@@ -41,7 +41,7 @@ export class FramePacker {
     { isThin, bases }: Receiver,
   ): Promise<Frame> {
     const bytes = await source.read(run.first, run.count)
-    if (!matchesIndex(source.index, run, bytes)) {
+    if (source.isVerified !== true && !matchesIndex(source.index, run, bytes)) {
       throw new SwarmError('STORAGE_CORRUPT', 'layer: the copy on the sending node is damaged')
     }
     const found = await this.#findDictionary(source, bases, run)

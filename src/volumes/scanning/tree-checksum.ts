@@ -1,0 +1,103 @@
+/**
+ * Condenses a walk of a volume into one checksum, so that a later walk can prove that nothing has
+ * changed without comparing the files one by one. It covers the name and metadata of every file.
+ * For a file that changed after a cutoff, the ctime proves nothing (`settling.ts`), so the
+ * checksum also covers its attributes and content.
+ */
+import { createCipheriv, randomBytes, type CipherChaCha20Poly1305 } from 'node:crypto'
+import type { FileInfo } from '../../host/files/file-inspection.ts'
+import type { FileBatch } from './tree-walk.ts'
+
+export const CHECKSUM_KEY_BYTES = 32
+const NONCE = Buffer.alloc(12)
+const RECORD_BYTES = 64
+
+export interface TreeProof {
+  readonly key: string
+  readonly cutoffNs: string
+  readonly checksum: string
+}
+
+/** Computes Poly1305, which is a universal hash as long as its results stay secret. */
+export class KeyedChecksum {
+  readonly #cipher: CipherChaCha20Poly1305
+
+  constructor(key: Buffer) {
+    this.#cipher = createCipheriv('chacha20-poly1305', key, NONCE, { authTagLength: 16 })
+  }
+
+  add(bytes: Buffer): this {
+    this.#cipher.setAAD(bytes, { plaintextLength: 0 })
+    return this
+  }
+
+  finish(): string {
+    this.#cipher.final()
+    return this.#cipher.getAuthTag().toString('base64')
+  }
+}
+
+export class TreeChecksum {
+  readonly cutoffNs: bigint
+  readonly #key: Buffer
+  // Each kind of data has its own stream, so that the result does not depend on the batches.
+  readonly #records: KeyedChecksum
+  readonly #texts: KeyedChecksum
+  readonly #contents: KeyedChecksum
+  #isComplete = true
+
+  constructor(cutoffNs: bigint, key: Buffer = randomBytes(CHECKSUM_KEY_BYTES)) {
+    this.cutoffNs = cutoffNs
+    this.#key = key
+    this.#records = new KeyedChecksum(key)
+    this.#texts = new KeyedChecksum(key)
+    this.#contents = new KeyedChecksum(key)
+  }
+
+  /** Starts a checksum that can be compared with `proof`. */
+  static like({ cutoffNs, key }: TreeProof): TreeChecksum {
+    return new TreeChecksum(BigInt(cutoffNs), Buffer.from(key, 'base64'))
+  }
+
+  /** Whether the file's attributes and content must have been read before it is added. */
+  isRecent({ ctimeNs }: FileInfo): boolean {
+    return ctimeNs > this.cutoffNs
+  }
+
+  add({ prefix, files }: FileBatch): void {
+    const records = new DataView(new ArrayBuffer(files.length * RECORD_BYTES))
+    let [text, offset] = ['', 0]
+    for (const file of files) {
+      writeRecord(records, offset, file)
+      offset += RECORD_BYTES
+      text += `${prefix}${file.name}\0${file.type}${file.linkPath}\0`
+      if (!this.isRecent(file)) continue
+      if (file.xattrs.size > 0) text += JSON.stringify([...file.xattrs])
+      if (file.content !== undefined) this.#contents.add(file.content)
+      else if (file.type === 'file') this.#isComplete = false
+    }
+    this.#records.add(Buffer.from(records.buffer))
+    this.#texts.add(Buffer.from(text, 'latin1'))
+  }
+
+  /** Returns undefined if the content of a recent file was missing, because it is not small. */
+  finish(): TreeProof | undefined {
+    if (!this.#isComplete) return undefined
+    const checksum = [this.#records, this.#texts, this.#contents]
+      .map((sum) => sum.finish())
+      .join('')
+    return { key: this.#key.toString('base64'), cutoffNs: String(this.cutoffNs), checksum }
+  }
+}
+
+function writeRecord(records: DataView, offset: number, file: FileInfo): void {
+  records.setBigUint64(offset, file.dev)
+  records.setBigUint64(offset + 8, file.ino)
+  records.setBigInt64(offset + 16, file.ctimeNs)
+  records.setBigInt64(offset + 24, file.mtimeNs)
+  records.setFloat64(offset + 32, file.sizeBytes)
+  records.setFloat64(offset + 40, file.rdev)
+  records.setUint32(offset + 48, file.mode)
+  records.setUint32(offset + 52, file.uid)
+  records.setUint32(offset + 56, file.gid)
+}

@@ -1,0 +1,114 @@
+import { hash } from 'node:crypto'
+import * as fs from 'node:fs'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
+import test, { type ExecutionContext } from 'ava'
+import { systemClock } from '../../base/clock.ts'
+import { loadNative } from '../../host/addon.ts'
+import { SMALL_FILE_BYTES, type FileInfo } from '../../host/files/file-inspection.ts'
+import { setXattr } from '../../host/system-calls.ts'
+import { encodeManifest, fingerprintOf } from './manifest.ts'
+import { TreeChecksum } from './tree-checksum.ts'
+import { VolumeScanner } from './volume-scanner.ts'
+import { walkTree, type FileBatch } from './tree-walk.ts'
+
+const URGENT = { signal: new AbortController().signal, isUrgent: true }
+
+function makeTree(t: ExecutionContext): string {
+  const root = fs.mkdtempSync(join(tmpdir(), 'skein-scan-'))
+  t.teardown(() => fs.rmSync(root, { recursive: true }))
+  fs.mkdirSync(join(root, 'a/empty'), { recursive: true })
+  for (const name of ['a/file', 'a.txt', 'b']) fs.writeFileSync(join(root, name), 'rows')
+  fs.linkSync(join(root, 'a/file'), join(root, 'c'))
+  fs.symlinkSync('b', join(root, 'link'))
+  return root
+}
+
+function openScanner(root: string): Promise<VolumeScanner> {
+  return VolumeScanner.open(systemClock, { root, scanFile: `${root}.none` })
+}
+
+test('manifests and fingerprints have the order and the fields of release 0.3.0', async (t) => {
+  const { entries } = await (await openScanner(makeTree(t))).scan(URGENT)
+  t.deepEqual(
+    entries.map(({ path, type, linkPath }) => `${path} ${type} ${linkPath}`.trim()),
+    [
+      ...['. directory', './a directory', './a/empty directory', './a/file file', './a.txt file'],
+      ...['./b file', './c hardlink ./a/file', './link symlink b'],
+    ],
+  )
+  const file = entries
+    .slice(3, 4)
+    .map((entry) => ({ ...entry, mode: 1, uid: 2, gid: 3, modifiedNs: '4' }))
+  const metadata =
+    '"path":"./a/file","type":"file","mode":1,"uid":2,"gid":3,"modifiedNs":"4","sizeBytes":4,"linkPath":""'
+  t.is(
+    String(await encodeManifest({ entries: file })),
+    `{}\n{${metadata},"xattrs":[],"segments":[{"index":0,"keys":"vFHp5l154ckLpUSrLq4QRAAD"}]}\n`,
+  )
+  t.is(await fingerprintOf(file), hash('sha256', `{${metadata}}`, 'base64'))
+})
+
+test('a volume counts as unchanged only if a scan would find the same', async (t) => {
+  const changes: Record<string, (path: (name: string) => string) => void> = {
+    content: (path) => fs.writeFileSync(path('a/file'), 'ROWS'),
+    name: (path) => fs.renameSync(path('b'), path('b2')),
+    parent: (path) => fs.renameSync(path('a.txt'), path('a/z.txt')),
+    removal: (path) => fs.rmdirSync(path('a/empty')),
+    mode: (path) => fs.chmodSync(path('b'), 0o400),
+    attribute: (path) => setXattr(Buffer.from(path('a')), 'user.note', Buffer.from('x')),
+  }
+  for (const [name, change] of Object.entries(changes)) {
+    const root = makeTree(t)
+    const scanner = await openScanner(root)
+    await scanner.scan(URGENT)
+    t.is(await scanner.isUnchanged(URGENT), loadNative().type === 'loaded', name)
+    change((file) => join(root, file))
+    t.false(await scanner.isUnchanged(URGENT), name)
+  }
+})
+
+test('a recent file that is too large to read in a batch has to be scanned', async (t) => {
+  const root = makeTree(t)
+  fs.writeFileSync(join(root, 'large'), Buffer.alloc(SMALL_FILE_BYTES + 1, 1))
+  const scanner = await openScanner(root)
+  await scanner.scan(URGENT)
+  t.false(await scanner.isUnchanged(URGENT))
+})
+
+test('the checksum of a tree notices a write that leaves a recent ctime as it was', async (t) => {
+  const batches: FileBatch[] = []
+  await walkTree(makeTree(t), { visit: (batch) => void batches.push(batch) })
+  const checksumWith = (change: Partial<FileInfo>): string | undefined => {
+    const checksum = new TreeChecksum(0n, Buffer.alloc(32))
+    for (const batch of batches) {
+      const files = batch.files.map((file) => ({
+        ...file,
+        content: Buffer.from('rows'),
+        ...change,
+      }))
+      checksum.add({ ...batch, files })
+    }
+    return checksum.finish()?.checksum
+  }
+  t.is(checksumWith({}), checksumWith({}))
+  t.not(checksumWith({ content: Buffer.from('ROWS') }), checksumWith({}))
+  t.not(checksumWith({ xattrs: new Map([['user.note', Buffer.from('x')]]) }), checksumWith({}))
+})
+
+test.serial('a walk stops at the first failure, and leaves no directory open', async (t) => {
+  const root = makeTree(t)
+  let visits = 0
+  const walk = walkTree(root, {
+    select: (files) => Promise.resolve(files),
+    visit() {
+      if (++visits === 2) throw new Error('failed')
+    },
+  })
+  await t.throwsAsync(walk, { message: 'failed' })
+  t.is(visits, 2)
+  const open = fs
+    .globSync('/proc/self/fd/*')
+    .filter((path) => fs.existsSync(path) && fs.readlinkSync(path).startsWith(root))
+  t.deepEqual(open, [])
+})
