@@ -43,6 +43,15 @@ export class GrowingSwarm implements AsyncDisposable {
     this.#size = MANAGERS
   }
 
+  /** Adds workers one by one. Each daemon starts while the one before it joins. */
+  async growTo(size: number): Promise<void> {
+    if (this.#size < size) await this.startNext()
+    while (this.#size < size) {
+      const following = this.swarm.daemons.slice(0, size)[this.#size + 1]
+      await Promise.all([this.joinNext(), following?.start()])
+    }
+  }
+
   /** Starts the next daemon, without joining it. */
   startNext(): Promise<void> {
     return this.swarm.node(this.#size).start()

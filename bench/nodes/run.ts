@@ -11,18 +11,16 @@ import { join, resolve } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { parseArgs } from 'node:util'
 import { IMAGE } from '../../cluster-tests/harness/swarm.ts'
-import { SKEIN, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
+import { SKEIN, skeinOk } from '../../scripts/daemon-process.ts'
 import { plot } from '../plot.ts'
 import { markdownTable, summarise } from '../statistics.ts'
 import { GrowingSwarm, MANAGERS, type Usage } from './growing-swarm.ts'
+import { CREATE_GLOBAL, ELECTED, formatRollout, rollOut, untilRunning } from './rollout.ts'
 
 /** A join is measured for this long, to include its aftermath. Idle use is then subtracted. */
 const JOIN_SECONDS = 5
 /** Number of joins measured at each size. */
 const JOINS_MEASURED = 3
-const SERVICE_TIMEOUT_MS = 300_000
-const ELECTED = /"this node is the leader"/
-const LOST_LINK = /"reachable":false.*"peer reachability changed"/
 
 const { values } = parseArgs({
   options: {
@@ -72,10 +70,7 @@ async function measureJoins(growing: GrowingSwarm): Promise<Usage[]> {
 }
 
 async function measureSize(growing: GrowingSwarm, size: number): Promise<Result> {
-  while (growing.members.length < size) {
-    await growing.startNext()
-    await growing.joinNext()
-  }
+  await growing.growTo(size)
   await sleep(1_000 * Number(values.rest))
   const idle = await growing.measure(seconds)
   const joins = await measureJoins(growing)
@@ -96,44 +91,27 @@ async function measureSize(growing: GrowingSwarm, size: number): Promise<Result>
   }
 }
 
-/** Polls once a second, because each poll takes CPU time from an overloaded manager. */
-async function untilRunning({ swarm }: GrowingSwarm, manager: Daemon, count: number) {
-  const isRunning = async (): Promise<boolean> => {
-    await sleep(1_000)
-    return (await swarm.running(manager)).length === count
-  }
-  await until(`${count} running tasks`, isRunning, SERVICE_TIMEOUT_MS)
-}
-
 /** Runs a global service, kills the leader, and has the new leader start another service. */
 async function surviveLeaderDeath(growing: GrowingSwarm): Promise<string> {
   const { swarm, members } = growing
   const managers = members.slice(0, MANAGERS)
-  const first = await swarm.leader(managers)
-  await swarm.loadImage(first)
-  const create = ['service', 'create', '--detach', '--mode', 'global', '--name']
-  const startMs = performance.now()
-  await skeinOk(first, ...create, 'before', '--publish', '8080:80', IMAGE)
-  await untilRunning(growing, first, members.length)
-  const runningMs = performance.now()
-  const lostLinks = growing.countLogLines(LOST_LINK)
+  const rollout = await rollOut(growing)
   progress('the service is running')
   const leader = await swarm.leader(managers)
   const killedMs = performance.now()
   await swarm.cutPower(leader)
   const successor = await swarm.leader(managers.filter((daemon) => daemon !== leader))
-  await skeinOk(successor, ...create, 'after', IMAGE)
+  await skeinOk(successor, ...CREATE_GLOBAL, 'after', IMAGE)
   const recoveredMs = performance.now()
   // The dead node keeps its task of the first service, because it might only be cut off.
   await untilRunning(growing, successor, 2 * members.length - 1)
   const changes = growing.countLogLines(ELECTED) - 1
   if (changes !== 1) process.exitCode = 1
   return [
-    `A global service ran on all ${members.length} nodes after`,
-    `${((runningMs - startMs) / 1_000).toFixed(1)} s. Links lost until then: ${lostLinks}.`,
+    `${formatRollout(rollout)}\n`,
     `A new leader accepted a write after ${((recoveredMs - killedMs) / 1_000).toFixed(1)} s.`,
     `Leader changes, including the one for the killed leader: ${changes}.`,
-  ].join(' ')
+  ].join('\n')
 }
 
 function formatTable(results: readonly Result[]): string {

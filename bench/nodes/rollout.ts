@@ -1,0 +1,92 @@
+/** Starts a global service on a swarm in which only the leader has the image, and measures it. */
+import { readFileSync } from 'node:fs'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { IMAGE } from '../../cluster-tests/harness/swarm.ts'
+import { skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
+import { markdownTable } from '../statistics.ts'
+import { MANAGERS, type GrowingSwarm } from './growing-swarm.ts'
+
+export const CREATE_GLOBAL = ['service', 'create', '--detach', '--mode', 'global', '--name']
+export const ELECTED = /"this node is the leader"/
+const LOST_LINK = /"reachable":false.*"peer reachability changed"/
+const SERVICE_TIMEOUT_MS = 300_000
+/** The unit of the times in `/proc/stat` and `/proc/PID/stat`. */
+const TICKS_PER_SECOND = 100
+
+export interface Rollout {
+  readonly nodes: number
+  readonly seconds: number
+  /** These two count from the start of the swarm. The first leader is not an election. */
+  readonly failedLinks: number
+  readonly elections: number
+  /** By kind of process. */
+  readonly cpuSeconds: ReadonlyMap<string, number>
+}
+
+export async function rollOut(growing: GrowingSwarm): Promise<Rollout> {
+  const { swarm, members } = growing
+  const leader = await swarm.leader(members.slice(0, MANAGERS))
+  await swarm.loadImage(leader)
+  const before = readCpuSeconds(members, leader)
+  const startMs = performance.now()
+  await skeinOk(leader, ...CREATE_GLOBAL, 'before', '--publish', '8080:80', IMAGE)
+  await untilRunning(growing, leader, members.length)
+  const seconds = (performance.now() - startMs) / 1_000
+  const after = [...readCpuSeconds(members, leader)]
+  return {
+    nodes: members.length,
+    seconds,
+    failedLinks: growing.countLogLines(LOST_LINK),
+    elections: growing.countLogLines(ELECTED) - 1,
+    cpuSeconds: new Map(after.map(([kind, used]) => [kind, used - (before.get(kind) ?? 0)])),
+  }
+}
+
+export function formatRollout(rollout: Rollout): string {
+  const { nodes, seconds, failedLinks, elections, cpuSeconds } = rollout
+  const table = markdownTable([
+    ['Processes', 'CPU time (s)'],
+    ...[...cpuSeconds].map(([kind, used]) => [kind, used.toFixed(1)]),
+  ])
+  const time = `A global service ran on all ${nodes} nodes after ${seconds.toFixed(1)} s.`
+  return `${time} Failed links: ${failedLinks}. Elections: ${elections}.\n\n${table}`
+}
+
+/** Polls once a second, because each poll takes CPU time from an overloaded manager. */
+export async function untilRunning(
+  { swarm }: GrowingSwarm,
+  manager: Daemon,
+  count: number,
+): Promise<void> {
+  const isRunning = async (): Promise<boolean> => {
+    await sleep(1_000)
+    return (await swarm.running(manager)).length === count
+  }
+  await until(`${count} running tasks`, isRunning, SERVICE_TIMEOUT_MS)
+}
+
+function readCpuSeconds(members: readonly Daemon[], leader: Daemon): Map<string, number> {
+  const followers = members.slice(0, MANAGERS).filter((daemon) => daemon !== leader)
+  const [user = 0, nice = 0, system = 0, , , irq = 0, softirq = 0] = readTicks('/proc/stat', /^cpu/)
+  const ticks = {
+    Leader: sumTicks([leader], 'own'),
+    'Other managers': sumTicks(followers, 'own'),
+    Workers: sumTicks(members.slice(MANAGERS), 'own'),
+    'Child processes that have exited': sumTicks(members, 'children'),
+    'Whole machine': user + nice + system + irq + softirq,
+  }
+  return new Map(Object.entries(ticks).map(([kind, count]) => [kind, count / TICKS_PER_SECOND]))
+}
+
+/** Adds up user and system time. See proc_pid_stat(5) for the fields. */
+function sumTicks(daemons: readonly Daemon[], whose: 'own' | 'children'): number {
+  const first = whose === 'own' ? 11 : 13
+  return daemons
+    .flatMap(({ pid }) => readTicks(`/proc/${pid}/stat`, /^.*\)/).slice(first, first + 2))
+    .reduce((sum, ticks) => sum + ticks, 0)
+}
+
+/** Returns the fields that follow `prefix`. */
+function readTicks(path: string, prefix: RegExp): number[] {
+  return readFileSync(path, 'utf8').replace(prefix, '').trim().split(/\s+/).map(Number)
+}
