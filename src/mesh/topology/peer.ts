@@ -27,7 +27,10 @@ export const RELEASE_METHOD = meshMethod({
   response: () => z.boolean(),
 })
 
-/** A member counts as unreachable if a new link to it has not come up within this time. */
+/**
+ * A member counts as unreachable if a new link to it has not come up within this time, or within
+ * twice this time if it is busy.
+ */
 const CONNECT_TIMEOUT_MS = REQUEST_TIMEOUT_MS
 
 export interface PeerComponents extends ClockAndLog {
@@ -150,7 +153,7 @@ export class Peer {
     this.#hasFailed = !this.isReachable
     this.markUsed()
     this.#link = this.#components.createLink(this)
-    if (!this.#hasFailed) this.#startTimer(() => this.#onFailed('timeout'))
+    if (!this.#hasFailed) this.#startTimer(() => this.#onConnectTimeout())
     return this.#link
   }
 
@@ -244,6 +247,12 @@ export class Peer {
     }
     this.#onFailed(reason)
     return true
+  }
+
+  /** A member whose machine has accepted the connection is busy rather than dead or cut off. */
+  #onConnectTimeout(): void {
+    if (this.isAnswering) this.#startTimer(() => this.#onFailed('timeout'))
+    else this.#onFailed('timeout')
   }
 
   #onFailed(reason: LossReason): void {

@@ -271,6 +271,32 @@ test('a join opens links only to the managers and the new neighbours', async (t)
   )
 })
 
+test('a new worker stays reachable if the only manager that it has reached becomes slow', async (t) => {
+  const swarm = await Swarm.formed(10)
+  await swarm.simulation.runFor(30_000)
+  await swarm.add()
+  swarm.stallNewConnections(1, 10)
+  swarm.stallNewConnections(2, 10)
+  swarm.publish()
+  await swarm.simulation.runUntil('announced', () => swarm.peer(6, 10)?.reachable === true, 5_000)
+  const { describe } = swarm
+  swarm.describe = (index) => ({ ...describe(index), isMetered: index === 0 })
+  swarm.publish()
+  await swarm.simulation.runFor(5_000)
+  t.deepEqual(
+    swarm.changes.filter((change) => change.startsWith('6 10')),
+    ['6 10 true'],
+  )
+})
+
+test('a worker that is slow to finish a handshake does not count as unreachable', async (t) => {
+  const swarm = await Swarm.formed(10)
+  swarm.stallNewConnections(4, 8)
+  await t.throwsAsync(swarm.echo(4, 8), { code: 'TIMED_OUT' })
+  await swarm.simulation.runUntil('a link', () => swarm.linksOf(4).includes(8), 10_000)
+  t.false(swarm.changes.includes('4 8 false'))
+})
+
 for (const size of [5, 12]) {
   test(`each link of a node that joins ${size} others takes one handshake`, async (t) => {
     const swarm = await Swarm.formed(size)

@@ -51,6 +51,8 @@ export class Topology {
   #ring: Ring | undefined
   /** The linked members whose announcements count, best connected first. */
   #hubs: readonly Peer[] = []
+  /** The members that have just joined, until every hub has announced them. */
+  readonly #newcomers = new Set<Peer>()
   readonly #substitutes: Substitutes
   /** Node IDs of the workers that make up for missing managers. May include this node. */
   #chosen: readonly string[] = []
@@ -145,6 +147,7 @@ export class Topology {
     const existing = this.#peers.get(member.nodeId)
     if (existing !== undefined) return existing.update(member)
     const peer = new Peer(member, this.#components, this.#hasMembers)
+    if (this.#hasMembers) this.#newcomers.add(peer)
     this.#peers.set(member.nodeId, peer)
     this.#peersByPeerId.set(member.peerId, peer)
   }
@@ -152,6 +155,7 @@ export class Topology {
   #remove(peer: Peer, cause: string): void {
     this.#peers.delete(peer.member.nodeId)
     this.#peersByPeerId.delete(peer.member.peerId)
+    this.#newcomers.delete(peer)
     peer.close(cause)
   }
 
@@ -172,7 +176,7 @@ export class Topology {
       role !== 'worker' || neighbours === undefined || neighbours.includes(nodeId)
     // These links come first, so that a new member counts as reachable only once its link is up.
     for (const peer of peers) if (isFixed(peer)) peer.setPermanent(true)
-    for (const peer of peers) peer.setHub(this.#hubOf(peer.member.nodeId))
+    this.#assignHubs(managers)
     const before = this.#chosen.join()
     this.#chosen = this.#substitutes.choose(surroundings)
     // The new substitutes may have links already, and then count as hubs.
@@ -210,11 +214,20 @@ export class Topology {
     return hubs.toSorted((a, b) => countOf(b) - countOf(a)).slice(0, HUBS_MAX)
   }
 
-  #hubOf(nodeId: string): string | undefined {
+  /**
+   * A newcomer connects to one manager first, which its join may keep too busy to count as a hub.
+   * The other hubs have not lost the newcomer, so that manager's announcement still counts.
+   */
+  #assignHubs(managers: readonly Peer[]): void {
     const { announcements } = this.#components
-    const reaches = ({ member: hub }: Peer): boolean =>
-      announcements.claims(hub.nodeId, nodeId) || announcements.relayedBy(hub.nodeId).has(nodeId)
-    return this.#hubs.find(reaches)?.member.nodeId
+    for (const [nodeId, peer] of this.#peers) {
+      const reaches = ({ member: hub }: Peer): boolean =>
+        announcements.claims(hub.nodeId, nodeId) || announcements.relayedBy(hub.nodeId).has(nodeId)
+      if (this.#newcomers.has(peer) && (peer.ageMs >= HUB_WARM_UP_MS || this.#hubs.every(reaches)))
+        this.#newcomers.delete(peer)
+      const others = peer.isAnnounced && this.#newcomers.has(peer) ? managers : []
+      peer.setHub((this.#hubs.find(reaches) ?? others.find(reaches))?.member.nodeId)
+    }
   }
 
   /** Whether one of `hubs` has a direct link to the member. */
