@@ -12,6 +12,12 @@ const STALL_TIMEOUT_MS = 15_000
  */
 export const RESUME_TIMEOUT_MS = 15_000
 
+/**
+ * How long a query waits while no other peer has what it asks for. Giving up on a busy peer only
+ * adds searches and handshakes to its load. A dead one fails sooner, when its link times out.
+ */
+export const BUSY_PEER_TIMEOUT_MS = 10_000
+
 export interface StallWatchdog extends Deadline {
   /** Whether the signal was aborted for lack of progress, and not by the parent. */
   readonly hasExpired: boolean

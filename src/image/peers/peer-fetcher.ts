@@ -31,7 +31,7 @@ import type { ImageAccess } from '../swarm-interfaces.ts'
 import { abortError } from '../single-flight.ts'
 import { bestSourcesFirst, siteNodesToSearch } from '../sites/source-ranks.ts'
 import type { UplinkTurn } from '../sites/uplink-turn.ts'
-import { RESUME_TIMEOUT_MS, stallWatchdog } from '../stall-watchdog.ts'
+import { BUSY_PEER_TIMEOUT_MS, RESUME_TIMEOUT_MS, stallWatchdog } from '../stall-watchdog.ts'
 import type { BaseComponents } from '../../base/components.ts'
 import type { MeshMethod, Sent } from '../../base/mesh-method.ts'
 
@@ -181,7 +181,7 @@ export class PeerFetcher implements ImageSource {
     let bytes: Uint8Array | undefined
     const signedOn: string[] = []
     const query = async (peer: string, querySignal: AbortSignal): Promise<boolean> => {
-      const options = { signal: querySignal, timeoutMs: REQUEST_TIMEOUT_MS }
+      const options = { signal: querySignal, timeoutMs: BUSY_PEER_TIMEOUT_MS }
       const request = { digest, index: this.#components.access.index }
       const found = await this.#request(peer, METHODS.manifest, request, options)
       if (found === null) return false

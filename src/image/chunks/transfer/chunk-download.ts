@@ -2,6 +2,7 @@
 import { at } from '../../../base/assert.ts'
 import { backoffMs } from '../../../base/backoff.ts'
 import { delay } from '../../../base/clock.ts'
+import { deadline } from '../../../base/deadline.ts'
 import { SwarmError, errorText, isSwarmError } from '../../../base/errors.ts'
 import type { Digest } from '../../oci/digest.ts'
 import { LINK_COST_MAX } from '../../peers/links.ts'
@@ -102,7 +103,7 @@ export class ChunkDownload {
         if (requests.size > 0) await this.#untilNextStep(requests, combined)
         else if (this.#shouldWait()) await delay(this.#components.clock, BACKOFF_MS, combined)
         else break
-        await this.#peers.pollDue(combined)
+        if (partial.missingBytes > 0) await this.#peers.pollDue(combined)
       }
     } catch (error) {
       if (signal.aborted) throw abortError(`layer ${diffId}`, signal)
@@ -133,12 +134,21 @@ export class ChunkDownload {
   }
 
   /**
+   * Whether to ask for all missing chunks together. Every node then gets the same frames, which
+   * the sender compresses only once. Small requests help only if the chunks are to be passed on.
+   */
+  get #isInOnePiece(): boolean {
+    return this.#uplink === undefined && !this.#peers.isShared
+  }
+
+  /**
    * Starts requests in idle slots, as long as enough data is missing to justify another request.
    */
   #startRequests(requests: Map<number, Promise<void>>, signal: AbortSignal): void {
-    for (let slot = 0; slot < REQUEST_SLOTS; slot++) {
+    const slots = this.#isInOnePiece ? 1 : REQUEST_SLOTS
+    for (let slot = 0; slot < slots; slot++) {
       if (requests.has(slot)) continue
-      const { inSlot, all, sizeBytes } = this.#missingChunks(slot)
+      const { inSlot, all, sizeBytes } = this.#missingChunks(slot, slots)
       const isWorthwhile = requests.size === 0 || sizeBytes > requests.size * REQUEST_BYTES
       const order = all.size > 0 && isWorthwhile ? this.#nextOrder(inSlot, all) : undefined
       if (order === undefined) return
@@ -176,7 +186,10 @@ export class ChunkDownload {
   }
 
   /** Returns the missing chunks that are not in flight, and those of them in a slot's stripes. */
-  #missingChunks(slot: number): { inSlot: ChunkSet; all: ChunkSet; sizeBytes: number } {
+  #missingChunks(
+    slot: number,
+    slots: number,
+  ): { inSlot: ChunkSet; all: ChunkSet; sizeBytes: number } {
     const { index, held } = this.#task.partial
     const inSlot = new ChunkSet(index.sizes.length)
     const all = new ChunkSet(index.sizes.length)
@@ -184,13 +197,13 @@ export class ChunkDownload {
     for (const { first, count } of [...this.#active].flatMap(({ runs }) => runs)) {
       for (let chunk = first; chunk < first + count; chunk++) inFlight.add(chunk)
     }
-    const stripe = Math.min(STRIPE_CHUNKS, Math.ceil(index.sizes.length / REQUEST_SLOTS))
+    const stripe = Math.min(STRIPE_CHUNKS, Math.ceil(index.sizes.length / slots))
     let sizeBytes = 0
     for (const [chunk, size] of index.sizes.entries()) {
       if (held.has(chunk) || inFlight.has(chunk)) continue
       all.add(chunk)
       sizeBytes += size
-      if (Math.floor(chunk / stripe) % REQUEST_SLOTS === slot) inSlot.add(chunk)
+      if (Math.floor(chunk / stripe) % slots === slot) inSlot.add(chunk)
     }
     return { inSlot, all, sizeBytes }
   }
@@ -243,17 +256,25 @@ export class ChunkDownload {
    * @throws ABORTED, or a local storage error
    */
   async #download(order: ChunkOrder, signal: AbortSignal): Promise<void> {
-    for await (const { run, bytes, packed } of this.#receive(order, signal)) {
+    const { clock } = this.#components
+    // A request for everything must not keep a slow download from being shared.
+    using limit = this.#isInOnePiece ? deadline(clock, this.#peers.unsharedMs, 'chunks') : undefined
+    for await (const { run, bytes, packed } of this.#receive(order, signal, limit?.signal)) {
       await this.#task.partial.add(run, packed ?? (await compressChunks(bytes, 'fast')))
     }
   }
 
   /**
-   * Makes one request. A failure counts against the peer and ends the request without throwing.
+   * Makes one request. A failure, including a `timeout`, counts against the peer and ends the
+   * request without throwing. Only requests in one piece have a `timeout`.
    * @yields the verified chunks
    * @throws ABORTED
    */
-  async *#receive(order: ChunkOrder, signal: AbortSignal): AsyncGenerator<VerifiedRun> {
+  async *#receive(
+    order: ChunkOrder,
+    signal: AbortSignal,
+    timeout?: AbortSignal,
+  ): AsyncGenerator<VerifiedRun> {
     const { clock, peers, log } = this.#components
     const { diffId, partial, turn } = this.#task
     const { peer } = order
@@ -262,7 +283,7 @@ export class ChunkDownload {
     let bytes = 0
     const request: ActiveRequest = { ...order, runs: [] }
     this.#active.add(request)
-    using watchdog = stallWatchdog(clock, signal)
+    using watchdog = stallWatchdog(clock, timeout ? AbortSignal.any([signal, timeout]) : signal)
     try {
       const options = { signal: watchdog.signal }
       const source = peers.download(peer.nodeId, CHUNK_METHODS.chunks, query, options)
@@ -296,6 +317,7 @@ export class ChunkDownload {
     } catch (error) {
       if (signal.aborted) throw abortError(`layer ${diffId}`, signal)
       log.debug({ peer: peer.nodeId, layer: diffId, err: error }, 'chunk request failed')
+      if (timeout !== undefined) await this.#peers.searchLinks(signal)
       this.#onFailure(peer, error, bytes === 0 ? startMs : clock.monotonicMs())
     } finally {
       this.#active.delete(request)
@@ -306,12 +328,13 @@ export class ChunkDownload {
     const { diffId, partial } = this.#task
     // Within a site, bandwidth is cheaper than the CPU time that better compression takes.
     const isWithinSite = this.#uplink !== undefined && !isForSite
+    const isHealthy = peer.requestBytes >= REQUEST_BYTES
     return {
       diffId,
       index: this.#components.access.index,
       indexDigest: partial.indexDigest,
       wanted: wanted.bytes,
-      sizeBytes: peer.requestBytes,
+      sizeBytes: this.#isInOnePiece && isHealthy ? FRAME_BYTES_MAX : peer.requestBytes,
       isThin: peer.isThin && !isWithinSite,
       bases: isWithinSite ? [] : [...partial.bases],
       urgency: isForSite ? URGENCY.high : this.#urgencyFor(peer),

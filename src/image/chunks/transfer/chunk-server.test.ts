@@ -15,7 +15,7 @@ import { FramePacker } from './frame-packer.ts'
 
 test('an overloaded node turns requests away before their senders give up on them', async (t) => {
   const [clock, network, layers] = [new ManualClock(), new PeerNetwork(), new MemoryLayers()]
-  const diffId = layers.add(seededRandom(1).bytes(200_000))
+  const diffId = layers.add(seededRandom(1).bytes(600_000))
   const source = await layers.open(diffId)
   const disk = Promise.withResolvers<void>()
   const read = source.read.bind(source)
@@ -34,21 +34,24 @@ test('an overloaded node turns requests away before their senders give up on the
     find: () => Promise.resolve(source),
     assertMayFetch: () => Promise.resolve(),
   })
-  const wanted = new ChunkSet(source.index.sizes.length)
-  wanted.add(0)
   const request = {
     diffId,
     index: 0,
     indexDigest: source.indexDigest,
-    wanted: wanted.bytes,
     sizeBytes: 1,
     isThin: false,
     bases: [],
     urgency: URGENCY.high,
   }
   const { signal } = new AbortController()
-  const download = (index: number) =>
-    toArray(network.node(`n${index}`).download('origin', CHUNK_METHODS.chunks, request, { signal }))
+  const download = (chunk: number) => {
+    const wanted = new ChunkSet(source.index.sizes.length)
+    wanted.add(chunk)
+    const header = { ...request, wanted: wanted.bytes }
+    return toArray(
+      network.node(`n${chunk}`).download('origin', CHUNK_METHODS.chunks, header, { signal }),
+    )
+  }
   const responses = Promise.allSettled(Array.from({ length: 20 }, (_, index) => download(index)))
   await clock.advance(RESUME_TIMEOUT_MS / 2)
   disk.resolve()

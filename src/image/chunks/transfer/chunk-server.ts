@@ -13,11 +13,13 @@ import type { ImagePeers } from '../../interfaces.ts'
 import { bestReferralsLast, isAtOwnSite } from '../../sites/source-ranks.ts'
 import type { ChunkSource } from '../local-chunks.ts'
 import { runBytes } from '../chunk-file.ts'
-import { CHUNK_METHODS, OTHER_PEERS_MAX } from './chunk-protocol.ts'
+import { CHUNK_METHODS, OTHER_PEERS_MAX, URGENCY } from './chunk-protocol.ts'
 import type { ChunksRequest, LayerResponse, LayerRequest } from './chunk-protocol.ts'
 import { ChunkSet } from '../chunk-set.ts'
-import { encodeHeader, compressChunks, type ChunkRun, type Frame } from './frame.ts'
+import { FRAME_BYTES_MAX, encodeHeader, compressChunks } from './frame.ts'
+import type { ChunkRun, Frame } from './frame.ts'
 import type { FramePacker } from './frame-packer.ts'
+import { SharedFrames } from './shared-frames.ts'
 import type { LayerIndex } from '../layer-index.ts'
 import { SentChunks } from './sent-chunks.ts'
 import type { BaseComponents } from '../../../base/components.ts'
@@ -35,10 +37,11 @@ const QUEUE_TIMEOUT_MS = 5_000
 /** How long after its last query a node is still considered to be fetching the layer. */
 const REQUESTER_TTL_MS = 60_000
 /**
- * Frames are sent in pieces of this size. If a link breaks, the sender knows to the nearest piece
- * how much was sent.
+ * Frames are sent in this many pieces, unless that would make them too small. If a link breaks, the
+ * sender knows to the nearest piece how much was sent.
  */
-const PIECE_BYTES = 16 << 10
+const PIECES_PER_FRAME = 8
+const PIECE_BYTES_MIN = 16 << 10
 /** Maximum number of layers whose upload state is tracked. */
 const TRACKED_UPLOADS_MAX = 16
 
@@ -76,6 +79,7 @@ export function serveChunks(components: ServerComponents): void {
 class ChunkServer {
   readonly #components: ServerComponents
   readonly #uploads = new BoundedMap<Digest, LayerUpload>(TRACKED_UPLOADS_MAX)
+  readonly #frames = new SharedFrames()
   readonly #compressionSlots = new Semaphore(MAX_CONCURRENT_FRAMES)
 
   constructor(components: ServerComponents) {
@@ -111,6 +115,8 @@ class ChunkServer {
     const { sizeBytes, urgency } = request
     const wanted = new ChunkSet(source.index.sizes.length, request.wanted)
     const sent = this.#historyFor(request, nodeId, source.index)
+    // The frames are kept to the end, for the nodes that ask for them in another order.
+    using held = new DisposableStack()
     for (let remaining = sizeBytes; remaining > 0;) {
       const nowMs = this.#components.clock.monotonicMs()
       const run = sent.next(source, wanted, { sizeBytes: remaining, urgency, nowMs })
@@ -118,12 +124,15 @@ class ChunkServer {
       remaining -= runBytes(source.index, run)
       let sentFraction = 0
       try {
-        const frame = await this.#buildFrame(source, run, request)
+        const key = JSON.stringify([source.indexDigest, run, request.isThin, request.bases])
+        const build = (): Promise<Frame> => this.#buildFrame(source, run, request)
+        const frame = await held.use(this.#frames.use(key, build)).frame
         yield encodeHeader(frame)
         const { packed } = frame
-        for (let from = 0; from < packed.length; from += PIECE_BYTES) {
-          yield packed.subarray(from, from + PIECE_BYTES)
-          sentFraction = Math.min(1, (from + PIECE_BYTES) / packed.length)
+        const pieceBytes = Math.max(PIECE_BYTES_MIN, Math.ceil(packed.length / PIECES_PER_FRAME))
+        for (let from = 0; from < packed.length; from += pieceBytes) {
+          yield packed.subarray(from, from + pieceBytes)
+          sentFraction = Math.min(1, (from + pieceBytes) / packed.length)
         }
       } finally {
         const end = { sentFraction, startMs: nowMs, nowMs: this.#components.clock.monotonicMs() }
@@ -163,6 +172,8 @@ class ChunkServer {
   #historyFor(request: ChunksRequest, nodeId: string, index: LayerIndex): SentChunks {
     const { peers, random } = this.#components
     if (request.isForSite === true) return new SentChunks(index.sizes.length, random)
+    // The history would only cut the layer into different frames for each requester.
+    if (isForEverything(request, index)) return new SentChunks(index.sizes.length)
     const upload = this.#uploadFor(request.diffId, index)
     if (!isAtOwnSite(peers, nodeId)) return upload.sent
     return (upload.sentWithinSite ??= new SentChunks(index.sizes.length, random))
@@ -183,4 +194,12 @@ class ChunkServer {
     for (const [requester, atMs] of requesters) if (atMs < since) requesters.delete(requester)
     return [...requesters.keys()]
   }
+}
+
+/** Whether the requester takes all the chunks that it wants in one piece. */
+function isForEverything(request: ChunksRequest, { sizes }: LayerIndex): boolean {
+  if (request.urgency !== URGENCY.high || request.sizeBytes < FRAME_BYTES_MAX) return false
+  const wanted = new ChunkSet(sizes.length, request.wanted)
+  const bytes = sizes.reduce((sum, size, chunk) => sum + (wanted.has(chunk) ? size : 0), 0)
+  return bytes <= request.sizeBytes
 }

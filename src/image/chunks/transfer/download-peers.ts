@@ -1,5 +1,6 @@
 /** Tracks the peers of one layer's download: which chunks they have, and which others they know. */
 import type { Digest } from '../../oci/digest.ts'
+import { linkedPeers } from '../../peers/holder-search.ts'
 import { linkCost } from '../../peers/links.ts'
 import type { ImagePeers } from '../../interfaces.ts'
 import { abortError } from '../../single-flight.ts'
@@ -84,7 +85,7 @@ export class DownloadPeers {
   readonly #onProgress: () => void
   readonly #peers = new Map<string, Peer>()
   /** Until this time, the layer comes from the peers that have all of it. */
-  readonly #unsharedUntilMs: number
+  #unsharedUntilMs: number
 
   /** `onProgress` is called when a peer turns out to have received more chunks. */
   constructor(components: ExchangeComponents, task: DownloadTask, onProgress: () => void) {
@@ -101,7 +102,12 @@ export class DownloadPeers {
 
   /** Whether this node looks for the chunks on other nodes that are fetching the layer. */
   get isShared(): boolean {
-    return this.#components.clock.monotonicMs() >= this.#unsharedUntilMs
+    return this.unsharedMs === 0
+  }
+
+  /** The time left until the download is shared. */
+  get unsharedMs(): number {
+    return Math.max(0, this.#unsharedUntilMs - this.#components.clock.monotonicMs())
   }
 
   reachable(): Peer[] {
@@ -146,7 +152,30 @@ export class DownloadPeers {
   /** Asks the nodes at this site for their chunks, until one has all of them. @throws ABORTED */
   async searchSite(signal: AbortSignal): Promise<void> {
     const nodeIds = siteNodesToSearch(this.#components.peers)
-    while (nodeIds.length > 0 && this.#bestCompleteRank() !== NEAR) {
+    await this.#search(nodeIds, () => this.#bestCompleteRank() === NEAR, signal)
+  }
+
+  /**
+   * Asks the linked peers whether they have received the whole layer by now. If a nearby one has,
+   * the download stays unshared for longer, because that peer costs no new link.
+   * @throws ABORTED
+   */
+  async searchLinks(signal: AbortSignal): Promise<void> {
+    const isComplete = (nodeId: string): boolean =>
+      this.#peers.has(nodeId) && this.#peers.get(nodeId)?.held === undefined
+    const nodeIds = linkedPeers(this.#components)
+      .filter((nodeId) => !isComplete(nodeId) && this.costOf(nodeId) === 0)
+      .slice(0, ENOUGH_LINKS)
+    const untilMs = this.#unsharedUntilMs
+    // The responses contain referrals, which must not be followed yet.
+    this.#unsharedUntilMs = this.#components.clock.monotonicMs() + UNSHARED_MS
+    await this.#search([...nodeIds], () => nodeIds.some(isComplete), signal)
+    if (!nodeIds.some(isComplete)) this.#unsharedUntilMs = untilMs
+  }
+
+  /** Polls nodes in batches, and keeps those that have part of the layer. Consumes `nodeIds`. */
+  async #search(nodeIds: string[], isEnough: () => boolean, signal: AbortSignal): Promise<void> {
+    while (nodeIds.length > 0 && !isEnough()) {
       const polls = nodeIds.splice(0, MAX_CONCURRENT_POLLS).map(async (nodeId) => {
         if (this.#task.bannedPeers.has(nodeId)) return
         const known = this.#peers.get(nodeId)

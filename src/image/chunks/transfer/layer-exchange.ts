@@ -25,7 +25,7 @@ import { SingleFlight, abortError } from '../../single-flight.ts'
 import { NEAR, bestSourcesFirst, isAtOwnSite } from '../../sites/source-ranks.ts'
 import { isLastResort, sourceRank } from '../../sites/source-ranks.ts'
 import { UplinkTurns, type UplinkTurn } from '../../sites/uplink-turn.ts'
-import { stallWatchdog } from '../../stall-watchdog.ts'
+import { BUSY_PEER_TIMEOUT_MS, stallWatchdog } from '../../stall-watchdog.ts'
 import type { LayerSource } from '../../unpack/layer-unpacker.ts'
 import { PartialLayer } from './partial-layer.ts'
 import type { ChunkSource, LocalLayers } from '../local-chunks.ts'
@@ -55,6 +55,7 @@ export interface LayerTarget extends LocalLayers {
  */
 const MAX_CONCURRENT_QUERIES = 16
 const ENOUGH_HOLDERS = 8
+/** Once a peer is known to have the layer, the others get this long to answer. */
 const QUERY_TIMEOUT_MS = 3_000
 /** A neighbour asks the managers before it refuses a query, so retries use the uplink. */
 const NEIGHBOUR_RETRY_MS = 5_000
@@ -295,12 +296,19 @@ export class LayerExchange {
   ): Promise<void> {
     const { peers, access, clock, log } = this.#components
     const request = { diffId, index: access.index }
+    using patient = stallWatchdog(clock, signal, { timeoutMs: BUSY_PEER_TIMEOUT_MS })
+    using brief = stallWatchdog(clock, signal, { timeoutMs: QUERY_TIMEOUT_MS })
+    const enough = new AbortController()
+    const stopIfEnough = (): void => {
+      if (brief.hasExpired && responses.size > 0) enough.abort(brief.signal.reason)
+    }
+    brief.signal.addEventListener('abort', stopIfEnough)
     const queries = nodeIds.map(async (nodeId) => {
-      using watchdog = stallWatchdog(clock, signal, { timeoutMs: QUERY_TIMEOUT_MS })
       try {
-        const options = { signal: watchdog.signal }
+        const options = { signal: AbortSignal.any([patient.signal, enough.signal]) }
         const found = await peers.request(nodeId, CHUNK_METHODS.layer, request, options)
         if (found !== null) responses.set(nodeId, found)
+        stopIfEnough()
       } catch (error) {
         // Older releases do not implement this method.
         log.debug({ peer: nodeId, err: error }, 'layer query failed')

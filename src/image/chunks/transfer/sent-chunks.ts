@@ -45,13 +45,13 @@ export class SentChunks {
   #next: number
 
   /**
-   * The first search starts at a random chunk, so that nodes with the same layer begin by sending
-   * different chunks.
+   * With `random`, the first search starts at a random chunk, so that nodes with the same layer
+   * begin by sending different chunks.
    */
-  constructor(count: number, random: Random) {
+  constructor(count: number, random?: Random) {
     this.#counts = new Uint8Array(count)
     this.#resendAtMs = new Float64Array(count)
-    this.#next = random.integer(count)
+    this.#next = random?.integer(count) ?? 0
   }
 
   /**
