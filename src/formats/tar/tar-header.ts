@@ -108,13 +108,19 @@ export function hasMagic(block: Uint8Array): boolean {
   return latin1(block, 257, 262) === 'ustar'
 }
 
-/** Whether a header block's checksum is correct. */
+/** Whether a header block's checksum is correct. The block must be aligned to four bytes. */
 export function hasValidChecksum(block: Uint8Array): boolean {
-  const [start, end] = FIELDS.checksum
-  let sum = (end - start) * 0x20
-  for (let index = 0; index < BLOCK_BYTES; index++) {
-    if (index < start || index >= end) sum += block[index] ?? 0
+  // Adds four bytes at a time, into two sums of 16 bits that cannot overflow.
+  const words = new Int32Array(block.buffer, block.byteOffset, BLOCK_BYTES / 4)
+  let sums = 0
+  for (let index = 0; index < words.length; index++) {
+    const word = words[index] ?? 0
+    sums = (sums + (word & 0xff_00ff) + ((word >>> 8) & 0xff_00ff)) | 0
   }
+  let sum = (sums & 0xffff) + (sums >>> 16)
+  // The checksum's own field counts as spaces.
+  const [start, end]: readonly [number, number] = FIELDS.checksum
+  for (let index = start; index < end; index++) sum += 0x20 - (block[index] ?? 0)
   const stored = cString(block, FIELDS.checksum).trim()
   return /^[0-7]+$/.test(stored) && Number.parseInt(stored, 8) === sum
 }

@@ -100,6 +100,17 @@ test('a batch creates the same files as single steps, and replaces links', async
   t.is(fs.readFileSync(`${host}/secret`, 'utf8'), secret)
 })
 
+test('the last file of a name wins when an earlier batch has failed', async (t) => {
+  await using fixture = new RaceFixture()
+  fs.writeFileSync(`${fixture.root}/same`, 'old')
+  const files = Array.from({ length: 150 }, (_, index) =>
+    smallFile(index % 70 === 0 ? 'same' : `file${index}`, String(index)),
+  )
+  t.deepEqual(await write(fixture.root, files), ['same', 'same', 'same'])
+  t.is(fs.readFileSync(`${fixture.root}/same`, 'utf8'), '140')
+  t.is(fs.readdirSync(fixture.root).length, 148)
+})
+
 test('a file that a batch cannot complete fails with the error of the system', async (t) => {
   await using fixture = new RaceFixture()
   const bad = smallFile('bad', 'x', { xattrs: new Map([['unknown.a', Buffer.of(1)]]) })

@@ -27,7 +27,7 @@ const PERMISSIONS = 0o777
 const PAGE_BYTES = 4_096
 const ZERO_PAGE = Buffer.alloc(PAGE_BYTES)
 /** Queued files are created once there are this many files or bytes. */
-const BATCH_FILES = 256
+const BATCH_FILES = 64
 const BATCH_BYTES = 512 * 1024
 
 /** One file of a tree, as in a tar header. Paths are byte strings. */
@@ -92,8 +92,10 @@ export class TreeWriter implements AsyncDisposable {
   #parentPath: string | undefined
   #file: OpenFile | undefined
   /** Small files that have yet to be created in `#parent`. */
-  #queue: QueuedFile[] = []
+  readonly #queue: QueuedFile[] = []
   #queuedBytes = 0
+  /** The batch that is being created while the queue fills. It returns the files that failed. */
+  #batch: Promise<readonly QueuedFile[]> | undefined
 
   /** The caller remains responsible for closing `root`. */
   constructor(root: Directory, rules: WriteRules) {
@@ -125,19 +127,13 @@ export class TreeWriter implements AsyncDisposable {
     const queued = { name, file, fallback }
     this.#queuedBytes += encodedBytes(queued)
     if (this.#queue.push(queued) >= BATCH_FILES || this.#queuedBytes >= BATCH_BYTES)
-      await this.flush()
+      await this.#startBatch()
   }
 
   /** Creates the queued files. */
   async flush(): Promise<void> {
-    const files = this.#queue
-    if (files.length === 0) return
-    this.#queue = []
-    this.#queuedBytes = 0
-    assert(this.#parent !== undefined, 'the parent of queued files must be open')
-    const { setsOwners, setXattr } = this.#rules
-    const options = { setsOwners, setsXattrs: setXattr !== undefined }
-    for (const { fallback } of await createFiles(this.#parent, files, options)) await fallback()
+    await this.#startBatch()
+    await this.#endBatch()
   }
 
   /** Creates the entry, replacing any existing file. @throws INVALID_ARGUMENT, system errors */
@@ -244,6 +240,8 @@ export class TreeWriter implements AsyncDisposable {
   async [Symbol.asyncDispose](): Promise<void> {
     const file = this.#file
     this.#file = undefined
+    // The batch uses the parent's descriptor.
+    await Promise.allSettled([this.#batch])
     await this.#closeParent()
     if (file !== undefined) await this.#root.calls.close(file.descriptor)
   }
@@ -253,6 +251,28 @@ export class TreeWriter implements AsyncDisposable {
     const names = splitEntryPath(path)
     const name = names.pop() ?? '.'
     return { parentPath: [this.#rules.target ?? '', ...names].join('/'), name }
+  }
+
+  async #startBatch(): Promise<void> {
+    // The queue is emptied first, or a fallback would create later files before its own.
+    const files = this.#queue.splice(0)
+    this.#queuedBytes = 0
+    await this.#endBatch()
+    if (files.length === 0) return
+    assert(this.#parent !== undefined, 'the parent of queued files must be open')
+    const { setsOwners, setXattr } = this.#rules
+    this.#batch = createFiles(this.#parent, files, {
+      setsOwners,
+      setsXattrs: setXattr !== undefined,
+    })
+    // `#endBatch` reports the error. This only prevents an unhandled rejection.
+    this.#batch.catch(() => undefined)
+  }
+
+  async #endBatch(): Promise<void> {
+    const batch = this.#batch
+    this.#batch = undefined
+    for (const { fallback } of (await batch) ?? []) await fallback()
   }
 
   /** Creates the queued files, and then opens the parent of the next entry. */
@@ -290,15 +310,13 @@ export class TreeWriter implements AsyncDisposable {
     )
   }
 
-  /**
-   * Sets the metadata of an entry that is not a regular file. Regular files are handled by `end`.
-   */
   async #onParentCreated({ directory, name, path }: FileLocation): Promise<void> {
     const { parentOwner: owner, onParentCreated } = this.#rules
     if (owner !== undefined) await directory.calls.lchown(directory.at(name), owner.uid, owner.gid)
     onParentCreated?.(path)
   }
 
+  /** Sets the metadata of an entry that is not a regular file. `end` handles regular files. */
   async #setMetadata(entry: TreeEntry, location: FileLocation): Promise<void> {
     const { directory, name } = location
     const path = directory.at(name)
