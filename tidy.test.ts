@@ -229,6 +229,11 @@ const BANNED: readonly Ban[] = [
   },
   {
     where: /^src\//,
+    what: /import \{ z \} from 'zod'/,
+    instead: 'write `import * as z`, so that the bundler can drop the unused parts of zod',
+  },
+  {
+    where: /^src\//,
     what: /\b(?:FIXME|XXX)\b/,
     instead: 'resolve the FIXME or XXX before committing',
   },

@@ -13,7 +13,7 @@ extern napi_status node_api_create_external_string_latin1(napi_env env, char *te
                                                           napi_value *result, bool *copied)
     __attribute__((weak));
 
-/* externalString(asset): a Latin-1 string that shares the bytes of an ArrayBuffer that is never freed */
+/* externalString(asset): a Latin-1 string that shares the bytes of a Buffer that is never freed */
 napi_value js_external_string(napi_env env, napi_callback_info info) {
   size_t count = 1, bytes;
   napi_value asset, result;
@@ -21,7 +21,7 @@ napi_value js_external_string(napi_env env, napi_callback_info info) {
   bool copied;
   if (node_api_create_external_string_latin1 == NULL) return throw_errno(env, ENOSYS, "externalString");
   if (napi_get_cb_info(env, info, &count, &asset, NULL, NULL) != napi_ok ||
-      napi_get_arraybuffer_info(env, asset, &text, &bytes) != napi_ok ||
+      napi_get_buffer_info(env, asset, &text, &bytes) != napi_ok ||
       node_api_create_external_string_latin1(env, text, bytes, NULL, NULL, &result, &copied) != napi_ok)
     return throw_errno(env, EINVAL, "externalString");
   return result;

@@ -82,7 +82,7 @@ function sourceEdit({ path, find, replacement }: SourceEdit): Plugin {
 interface Bundle {
   /** The executable's entry point. */
   readonly main: string
-  /** All of Skein's code, which `main` reads from assets with these names. */
+  /** All of Skein's code, by import path. */
   readonly chunks: Readonly<Record<string, string>>
 }
 
@@ -100,7 +100,7 @@ export async function bundle(
     // CommonJS packages expect `__filename` and `__dirname`.
     define: { __filename: '"/skein"', __dirname: '"/"' },
     // `import.meta` is only read when running outside the executable.
-    supported: { ...BUNDLE_OPTIONS.supported, 'import-meta': false },
+    supported: { 'import-meta': false },
     logOverride: { 'empty-import-meta': 'silent' },
   } satisfies BuildOptions
   const main = join(directory, 'main.cjs')

@@ -3,71 +3,12 @@
  * from memory only for scripts. esbuild cannot split CommonJS output, and its own conversion would
  * put a getter in front of every call between chunks.
  *
- * The script evaluates to a function that takes `require` and returns the exports. Imports become
- * constants, so a chunk must not change a variable that it exports.
+ * The script evaluates to a `Chunk` (`src/executable-chunks.ts`). Imports are copied once, so a
+ * chunk must not change a variable that it exports.
  */
-import { parse, type AnyNode, type ImportDeclaration } from 'acorn'
-import type { ExportSpecifier, Identifier, Literal } from 'acorn'
+import { parse, type AnyNode, type Identifier, type ImportDeclaration, type Literal } from 'acorn'
 
-/** @throws if the chunk assigns to an export, or exports in a form that esbuild does not use */
-export function chunkScript(source: string): string {
-  const program = parse(source, { ecmaVersion: 'latest', sourceType: 'module' })
-  const imports: string[] = []
-  const exports: ExportSpecifier[] = []
-  let commonJs: string | undefined
-  let body = ''
-  let end = 0
-  for (const node of program.body) {
-    if (node.type === 'ImportDeclaration') imports.push(importStatement(node))
-    else if (node.type === 'ExportNamedDeclaration' && !node.declaration && !node.source) {
-      exports.push(...node.specifiers)
-    } else if (node.type === 'ExportDefaultDeclaration') {
-      // esbuild writes this for a CommonJS package, whose importers expect `module.exports`.
-      commonJs = source.slice(node.declaration.start, node.declaration.end)
-    } else if (node.type.startsWith('Export')) {
-      throw new Error(`unsupported export: ${source.slice(node.start, node.start + 80)}`)
-    } else continue
-    body += `${source.slice(end, node.start)};`
-    end = node.end
-  }
-  refuseAssignments(program, new Set(exports.map(({ local }) => nameOf(local))))
-  const fields = exports.map(({ local, exported }) => `${nameOf(exported)}:${nameOf(local)}`)
-  body += `${source.slice(end)}\nreturn ${commonJs ?? `{${fields.join(',\n')}}`}`
-  return `(function(require){"use strict";${imports.join('\n')}\n${body}})`
-}
-
-/** Only Node's built-in modules are imported as a whole. Their default export is the module. */
-function importStatement({ source, specifiers }: ImportDeclaration): string {
-  const call = `require(${JSON.stringify(source.value)})`
-  const named = specifiers.filter((specifier) => specifier.type === 'ImportSpecifier')
-  const fields = named.map(({ imported, local }) => `${nameOf(imported)}:${local.name}`)
-  const targets = specifiers
-    .filter(({ type }) => type !== 'ImportSpecifier')
-    .map(({ local }) => local.name)
-  if (fields.length > 0) targets.push(`{${fields.join(',')}}`)
-  // A `const` would be checked for initialisation at every use.
-  return targets.map((target) => `var ${target}=${call};`).join('') || `${call};`
-}
-
-function nameOf(node: Identifier | Literal): string {
-  return node.type === 'Identifier' ? node.name : JSON.stringify(node.value)
-}
-
-/** esbuild renames local variables that would shadow a top-level one, so names are unambiguous. */
-function refuseAssignments(node: AnyNode, exported: ReadonlySet<string>, isTarget = false): void {
-  if (isTarget && node.type === 'Identifier' && exported.has(node.name)) {
-    throw new Error(`"${node.name}" is exported and reassigned; export a function that returns it`)
-  }
-  for (const [field, value] of Object.entries(node)) {
-    const place = `${node.type}.${field}`
-    for (const child of Array.isArray(value) ? value : [value]) {
-      if (typeof (child as Partial<AnyNode> | null)?.type !== 'string') continue
-      const isAssigned = TARGETS.has(place) || (isTarget && PATTERN_PARTS.has(place))
-      refuseAssignments(child as AnyNode, exported, isAssigned)
-    }
-  }
-}
-
+/** The places that are assigned to, as `type.field`. */
 const TARGETS: ReadonlySet<string> = new Set([
   'AssignmentExpression.left',
   'ForInStatement.left',
@@ -75,7 +16,7 @@ const TARGETS: ReadonlySet<string> = new Set([
   'UpdateExpression.argument',
 ])
 
-/** The places that a destructuring assignment writes to. */
+/** The parts of a destructuring target that are targets too. */
 const PATTERN_PARTS: ReadonlySet<string> = new Set([
   'ArrayPattern.elements',
   'AssignmentPattern.left',
@@ -83,3 +24,92 @@ const PATTERN_PARTS: ReadonlySet<string> = new Set([
   'Property.value',
   'RestElement.argument',
 ])
+
+interface Edit {
+  readonly start: number
+  readonly end: number
+  readonly text: string
+}
+
+/** @throws if the chunk assigns to an export, or exports in a form that esbuild does not use */
+export function chunkScript(source: string): string {
+  const imports: ImportDeclaration[] = []
+  const edits: Edit[] = []
+  const assigned = new Set<string>()
+  const exported = new Set<string>()
+  // Without a prototype, V8 stores the exports in a hash table instead of a map for each of them.
+  const fields = ['__proto__:null']
+  visit(parse(source, { ecmaVersion: 'latest', sourceType: 'module' }), (node, isTarget) => {
+    const { start, end } = node
+    if (node.type === 'Identifier' && isTarget) assigned.add(node.name)
+    else if (node.type === 'ImportExpression') {
+      edits.push({ start, end: start + 'import'.length, text: '$import' })
+    } else if (node.type === 'ImportDeclaration') {
+      imports.push(node)
+      edits.push({ start, end, text: ';' })
+    } else if (node.type === 'ExportSpecifier') {
+      exported.add(nameOf(node.local))
+      fields.push(`${nameOf(node.exported)}:${nameOf(node.local)}`)
+    } else if (node.type === 'ExportNamedDeclaration' && !node.declaration && !node.source) {
+      edits.push({ start, end, text: ';' })
+    } else if (node.type === 'ExportDefaultDeclaration') {
+      // esbuild writes this only for a CommonJS package, whose fields are named exports too.
+      edits.push({ start, end: node.declaration.start, text: 'var $default=' })
+      fields.push('...$default', 'default:$default')
+    } else if (node.type.startsWith('Export')) {
+      throw new Error(`unsupported export: ${source.slice(start, start + 80)}`)
+    }
+  })
+  // esbuild renames local variables that would shadow a top-level one, so names are unambiguous.
+  for (const name of exported.intersection(assigned)) {
+    throw new Error(`"${name}" is exported and reassigned; export a function that returns it`)
+  }
+  const names = JSON.stringify(imports.map((node) => node.source.value))
+  // The parentheses make V8 compile the function at once, so that it is in the code cache.
+  return `({imports:${names},evaluate:(function(require,$import){"use strict";
+${imports.map(importStatements).join('')}${applyEdits(source, edits)}
+return{${fields.join(',\n')}}})})`
+}
+
+/** Only Node's built-in modules are imported as a whole. Their default export is the module. */
+function importStatements({ source, specifiers }: ImportDeclaration): string {
+  const named = specifiers.filter((specifier) => specifier.type === 'ImportSpecifier')
+  const fields = named.map(({ imported, local }) => `${nameOf(imported)}:${local.name}`)
+  const targets = specifiers
+    .filter(({ type }) => type !== 'ImportSpecifier')
+    .map(({ local }) => local.name)
+  if (fields.length > 0) targets.push(`{${fields.join(',')}}`)
+  // A `const` would be checked for initialisation at every use.
+  return targets.map((target) => `var ${target}=require(${source.raw});\n`).join('')
+}
+
+function nameOf(node: Identifier | Literal): string {
+  return node.type === 'Identifier' ? node.name : JSON.stringify(node.value)
+}
+
+function applyEdits(source: string, edits: readonly Edit[]): string {
+  let result = ''
+  let position = 0
+  for (const { start, end, text } of edits.toSorted((a, b) => a.start - b.start)) {
+    result += source.slice(position, start) + text
+    position = end
+  }
+  return result + source.slice(position)
+}
+
+/** Calls `onNode` for every node of a syntax tree, and tells it whether the node is assigned to. */
+function visit(
+  node: AnyNode,
+  onNode: (node: AnyNode, isTarget: boolean) => void,
+  isTarget = false,
+): void {
+  onNode(node, isTarget)
+  for (const [field, value] of Object.entries(node)) {
+    if (typeof value !== 'object') continue
+    const place = `${node.type}.${field}`
+    const isAssigned = TARGETS.has(place) || (isTarget && PATTERN_PARTS.has(place))
+    for (const child of (Array.isArray(value) ? value : [value]) as (Partial<AnyNode> | null)[]) {
+      if (typeof child?.type === 'string') visit(child as AnyNode, onNode, isAssigned)
+    }
+  }
+}

@@ -1,19 +1,25 @@
 /**
- * Writes V8's code cache for each chunk of the single executable, which saves parsing the chunks at
- * every start. V8 caches only the functions that it has compiled, so this script first loads the
- * daemon's modules. Other functions are compiled on first use, and take little heap until then.
+ * Packs the chunks of the single executable together with V8's code cache for each, which saves
+ * parsing them at every start. V8 caches only the functions that it has compiled, so this script
+ * first loads the daemon's modules. Other functions are compiled on first use, and take little heap
+ * until then.
  *
  * V8 accepts a cache only from the same binary with the same flags, so `executable.ts` runs this
- * script in a separate process: `node FLAGS code-cache.ts ASSETS`, where ASSETS is a JSON file that
- * maps the names of the executable's assets to files.
+ * script in a separate process: `node FLAGS code-cache.ts FILE`. FILE has a `CacheJob` in JSON.
  */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { Script } from 'node:vm'
-import { CACHE_SUFFIX, chunkLoader } from '../src/executable-chunks.ts'
+import { CODE_ASSET, INDEX_ASSET, chunkLoader, type ChunkIndex } from '../src/executable-chunks.ts'
 
-const [assetsFile = ''] = process.argv.slice(2)
-const assets = JSON.parse(readFileSync(assetsFile, 'utf8')) as Readonly<Record<string, string>>
+/** Both fields map names to files. This script writes the assets with the code and its index. */
+export interface CacheJob {
+  readonly chunks: Readonly<Record<string, string>>
+  readonly assets: Readonly<Record<string, string>>
+}
+
+const { chunks, assets } = JSON.parse(readFileSync(process.argv[2] ?? '', 'utf8')) as CacheJob
 const readAsset = (name: string): Buffer => readFileSync(assets[name] ?? name)
+const readChunk = (name: string): Buffer => readFileSync(chunks[name] ?? name)
 
 // The chunks expect to run inside the executable, and load their addons from the assets.
 Object.assign(process.getBuiltinModule('node:sea'), {
@@ -24,13 +30,21 @@ Object.assign(process.getBuiltinModule('node:sea'), {
 
 const scripts = new Map<string, Script>()
 function compile(name: string): Script {
-  const script = scripts.get(name) ?? new Script(readAsset(name).toString('latin1'))
+  const script = scripts.get(name) ?? new Script(readChunk(name).toString('latin1'))
   scripts.set(name, script)
   return script
 }
 
 await chunkLoader(compile)('./executable-program.js').preload()
-for (const [name, path] of Object.entries(assets)) {
-  if (!name.endsWith(CACHE_SUFFIX)) continue
-  writeFileSync(path, compile(name.slice(0, -CACHE_SUFFIX.length)).createCachedData())
+
+const parts: Buffer[] = []
+const index: ChunkIndex = {}
+let end = 0
+// The daemon's chunks come first, so that a cold start reads them from the disk in one run.
+for (const name of new Set([...scripts.keys(), ...Object.keys(chunks)])) {
+  const [source, cache] = [readChunk(name), compile(name).createCachedData()]
+  parts.push(source, cache)
+  index[name] = [end, (end += source.length), (end += cache.length)]
 }
+writeFileSync(assets[CODE_ASSET] ?? '', Buffer.concat(parts))
+writeFileSync(assets[INDEX_ASSET] ?? '', JSON.stringify(index))

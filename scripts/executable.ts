@@ -8,11 +8,12 @@ import { copyFileSync, existsSync, mkdirSync, mkdtempSync } from 'node:fs'
 import { readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { errorText } from '../src/base/errors.ts'
-import { CACHE_SUFFIX } from '../src/executable-chunks.ts'
+import { CODE_ASSET, INDEX_ASSET } from '../src/executable-chunks.ts'
 import { ARCHIVE_PATH } from '../src/features/dashboard/server/assets.ts'
 import { findTool } from '../src/host/find-tool.ts'
 import { packageVersion } from '../src/host/program-files.ts'
 import { bundle, type SourceEdit } from './bundle.ts'
+import type { CacheJob } from './code-cache.ts'
 import { makeDebianPackage } from './debian.ts'
 import { pageProblems, separateProgramHeaders } from './elf-segments.ts'
 import { PROCESSORS, isProcessor, modulesFor, type Processor } from './processors.ts'
@@ -30,9 +31,6 @@ const LEVEL_ADDONS: Readonly<Record<Processor, string>> = {
   x64: 'classic-level.node',
   arm64: 'classic-level.armv8.node',
 }
-
-/** Maps the names of the executable's assets to files. */
-type Assets = Readonly<Record<string, string>>
 
 /** The target architecture and the output directory. */
 interface BuildTarget {
@@ -69,8 +67,8 @@ export async function buildExecutable(
     const level = `classic-level/prebuilds/${platform}/${LEVEL_ADDONS[processor]}`
     const koffi = `@koromix/koffi-${platform}/linux_${processor}/koffi.node`
     const assets = {
-      ...chunks,
-      ...cachesOf(chunks),
+      [CODE_ASSET]: join(scratch, CODE_ASSET),
+      [INDEX_ASSET]: join(scratch, INDEX_ASSET),
       'package.json': writeManifest(version, scratch),
       [basename(addon)]: addon,
       [basename(keeper)]: keeper,
@@ -78,7 +76,7 @@ export async function buildExecutable(
       'koffi.node': join(modules, koffi),
       'classic-level.node': join(ROOT, 'node_modules', level),
     }
-    writeCodeCaches(processor, assets, scratch)
+    packChunks(processor, { chunks, assets }, scratch)
     const settings = join(scratch, 'settings.json')
     writeFileSync(
       settings,
@@ -104,6 +102,7 @@ export async function buildExecutable(
       assets['koffi.node'],
       assets['classic-level.node'],
     ])
+    checkCodeCache(processor, target)
     return target
   } finally {
     rmSync(scratch, { recursive: true })
@@ -128,21 +127,24 @@ function writeManifest(version: string, directory: string): string {
   return path
 }
 
-function cachesOf(chunks: Assets): Assets {
-  const entries = Object.entries(chunks)
-  return Object.fromEntries(
-    entries.map(([name, path]) => [name + CACHE_SUFFIX, path + CACHE_SUFFIX]),
-  )
-}
-
 /** Only the target's own Node binary can produce V8's code cache, so it may have to be emulated. */
-function writeCodeCaches(processor: Processor, assets: Assets, directory: string): void {
-  const list = join(directory, 'assets.json')
-  writeFileSync(list, JSON.stringify(assets))
+function packChunks(processor: Processor, job: CacheJob, directory: string): void {
+  const jobFile = join(directory, 'cache-job.json')
+  writeFileSync(jobFile, JSON.stringify(job))
   const node = join(modulesFor(processor), `node-linux-${processor}/bin/node`)
   const script = join(ROOT, 'scripts/code-cache.ts')
-  const [file, ...args] = [...emulatorFor(processor), node, ...NODE_FLAGS, script, list]
+  const [file, ...args] = [...emulatorFor(processor), node, ...NODE_FLAGS, script, jobFile]
   execFileSync(file, args, { stdio: ['ignore', 'ignore', 'inherit'] })
+}
+
+/** Throws unless the executable starts and V8 accepts its code cache. */
+function checkCodeCache(processor: Processor, executable: string): void {
+  const hook = join(ROOT, 'scripts/require-code-cache.cjs')
+  const [file, ...args] = [...emulatorFor(processor), executable, '--version']
+  execFileSync(file, args, {
+    env: { NODE_OPTIONS: `--require ${JSON.stringify(hook)}` },
+    stdio: ['ignore', 'ignore', 'inherit'],
+  })
 }
 
 /** Returns the command prefix that runs a program for `processor`. Exits if QEMU is missing. */

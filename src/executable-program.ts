@@ -8,6 +8,7 @@ import { LOADER_COMMAND } from './stack/posted/protocol.ts'
 /** Runs the command line of this process. */
 export async function main(): Promise<void> {
   const args = process.argv.slice(2)
+  if (args[0] === 'daemon') (await import('./host/v8-flags.ts')).shrinkHeapSooner()
   if (args[0] === UNPACK_COMMAND) await import('./image/unpack/child.ts')
   else if (args[0] === LOADER_COMMAND) await import('./stack/posted/loader-child.ts')
   else process.exitCode = await (await import('./cli/run.ts')).run(args)
@@ -18,4 +19,6 @@ export async function preload(): Promise<void> {
   await import('./cli/run.ts')
   await import('./cli/daemon.ts')
   await import('./daemon/daemon.ts')
+  await import('./daemon/wiring/engine.ts')
+  await import('./daemon/wiring/later-steps.ts')
 }

@@ -3,9 +3,9 @@
  * host of a WebAssembly module. This file has no code cache, so it imports as little as possible.
  */
 import { readFileSync } from 'node:fs'
-import { getRawAsset } from 'node:sea'
+import { getAsset, getRawAsset } from 'node:sea'
 import { Script } from 'node:vm'
-import { CACHE_SUFFIX, chunkLoader } from './executable-chunks.ts'
+import { CODE_ASSET, INDEX_ASSET, chunkLoader, type ChunkIndex } from './executable-chunks.ts'
 import type { Native } from './host/addon.ts'
 import { WASM_HOST_COMMAND } from './runtime/wasm/host-command.ts'
 
@@ -13,22 +13,22 @@ import { WASM_HOST_COMMAND } from './runtime/wasm/host-command.ts'
 const MALLOC_ARENAS_MAX = 2
 
 function runProgram(isDaemon: boolean): Promise<void> {
+  const code = Buffer.from(getRawAsset(CODE_ASSET))
+  const index = JSON.parse(getAsset(INDEX_ASSET, 'utf8')) as ChunkIndex
   let native: Native | undefined
-  const load = chunkLoader((name) => compile(name, native))
+  const load = chunkLoader((filename) => {
+    const [start, cacheStart, end] = index[filename] ?? [0, 0, 0]
+    // V8 keeps the source to compile functions on first use. The addon avoids a copy of it.
+    const bytes = code.subarray(start, cacheStart)
+    const source = native?.externalString(bytes) ?? bytes.toString('latin1')
+    // V8 compiles the source if it rejects the cache.
+    return new Script(source, { filename, cachedData: code.subarray(cacheStart, end) })
+  })
   // Other commands are short-lived, so loading the addon would cost them more than it saves.
   const addon = isDaemon ? load('./addon.js').loadNative() : undefined
   if (addon?.type === 'loaded') native = addon.native
   if (process.env['MALLOC_ARENA_MAX'] === undefined) native?.limitArenas(MALLOC_ARENAS_MAX)
   return load('./executable-program.js').main()
-}
-
-/** V8 compiles the chunk from its source if it rejects the cache. */
-function compile(name: string, native: Native | undefined): Script {
-  // V8 keeps the source to compile functions on first use. The addon avoids a copy of it.
-  const asset = getRawAsset(name)
-  const source = native?.externalString(asset) ?? Buffer.from(asset).toString('latin1')
-  const cachedData = new Uint8Array(getRawAsset(name + CACHE_SUFFIX))
-  return new Script(source, { filename: name, cachedData })
 }
 
 const [, , command, path = ''] = process.argv

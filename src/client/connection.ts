@@ -4,7 +4,6 @@
  */
 import type { Agent, ClientRequest, IncomingMessage, RequestOptions } from 'node:http'
 import type { Duplex, Readable } from 'node:stream'
-import { IDENTIFIER_BYTES, IDENTIFIER_DIGITS, base36 } from '../base/identifiers.ts'
 import { ApiError, ConnectionError, apiError } from './connection-errors.ts'
 import { connectionErrorText, isRead, type RequestLine } from './connection-errors.ts'
 import { parseJson } from '../http/go-json.ts'
@@ -320,7 +319,7 @@ export class ApiClient {
     { method, path }: RequestLine,
     options: CallOptions,
     headers: Readonly<Record<string, string>>,
-  ): RequestOptions {
+  ): RequestOptions & { readonly servername: '' } {
     const agent = options.hasOwnConnection === true ? false : this.#agent
     return {
       ...(typeof socket === 'string'
@@ -329,6 +328,8 @@ export class ApiClient {
       method,
       path: `/v${API_VERSION}${path}${queryText(options.query ?? {})}`,
       headers,
+      // Otherwise Node derives a name for TLS, and compiles its slow pattern for IPv6 addresses.
+      servername: '',
       signal: options.signal,
     }
   }
@@ -377,6 +378,7 @@ async function requestHeaders(
  */
 async function newRequestId(): Promise<string> {
   const { randomBytes } = await import('node:crypto')
+  const { IDENTIFIER_BYTES, IDENTIFIER_DIGITS, base36 } = await import('../base/identifiers.ts')
   return base36(randomBytes(IDENTIFIER_BYTES), IDENTIFIER_DIGITS)
 }
 

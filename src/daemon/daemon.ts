@@ -6,6 +6,7 @@
  * Containers keep running in either case. Components receive the system clock and random number
  * generator from here and never import them.
  */
+import { allFinished } from '../base/all-finished.ts'
 import { systemClock } from '../base/clock.ts'
 import type { Logger } from '../base/log.ts'
 import { systemRandom } from '../base/random.ts'
@@ -14,22 +15,15 @@ import { keepReleasingMemory } from '../host/release-memory.ts'
 import { tuneV8 } from '../host/v8-flags.ts'
 import { readCgroupInfo } from '../runtime/oci/cgroup-info.ts'
 import type { AnyFeature, OpenFeature } from './feature.ts'
-import * as featureList from './features.ts'
 import type { DaemonOptions } from '../setup/daemon-options.ts'
 import { surviveDiskErrors } from '../setup/system/disk-errors.ts'
 import { NodeLimitations } from '../setup/system/limitations.ts'
 import { openLog } from '../setup/system/open-log.ts'
 import { reportReady } from '../setup/system/report-ready.ts'
-import { buildApiComponents, openApi } from './wiring/api.ts'
-import { openEngine } from './wiring/engine.ts'
 import { ForwardRefs } from './wiring/forward-refs.ts'
 import { openHost } from './wiring/host.ts'
-import { openSwarm, resumeSwarm } from './wiring/swarm.ts'
-import { handOverAtShutdown } from './wiring/standbys.ts'
 
 type OpenFeatures = (AnyFeature & Partial<OpenFeature>)[]
-
-const FEATURES: readonly AnyFeature[] = Object.values(featureList)
 
 /** How long a leaked handle or timer may keep the process alive after shutdown. */
 const EXIT_TIMEOUT_MS = 2_000
@@ -38,7 +32,6 @@ const FAILURE_EXIT_TIMEOUT_MS = 10_000
 
 /** Runs the daemon until it receives a signal. @throws the error that prevented it from starting */
 export async function runDaemon(options: DaemonOptions): Promise<void> {
-  tuneV8()
   const log = openLog(options)
   surviveDiskErrors(log)
   for (const reason of options.warnings ?? []) log.warn({ reason }, 'a setting has no effect')
@@ -101,21 +94,32 @@ async function startNode(
   const base = { clock: systemClock, random: systemRandom, log, events, limitations }
   const startup = { options, base, started, refs: new ForwardRefs() }
 
+  // The first two steps mostly wait for the kernel, so the code of the next ones loads meanwhile.
   // The data directory lock, the kernel's network features and the keeper.
-  const host = await openHost(startup)
+  const [host, { openEngine }] = await allFinished([
+    openHost(startup),
+    import('./wiring/engine.ts'),
+  ])
   // Volumes, node-local networks, the executor, images and standalone containers.
-  const engine = await openEngine(startup, host)
-  const node = await openSwarm(startup, host, engine, features)
-  const api = buildApiComponents(startup, node, features)
+  const [engine, steps] = await allFinished([
+    openEngine(startup, host),
+    import('./wiring/later-steps.ts'),
+  ])
+  // From here on, V8 rejects code caches.
+  tuneV8()
+  const node = await steps.openSwarm(startup, host, engine, features)
+  const api = steps.buildApiComponents(startup, node, features)
   // The optional features, which register their mesh methods and loops.
   const { whileMember, addTaskHook } = node.hooks
   const core = { ...startup, ...node, api, whileMember, addTaskHook }
-  for (const feature of FEATURES) features.push({ ...feature, ...(await feature.open?.(core)) })
+  for (const feature of steps.FEATURES) {
+    features.push({ ...feature, ...(await feature.open?.(core)) })
+  }
   // The mesh, Raft and the store, then the agent, overlay networks and service logs.
-  await resumeSwarm(startup, node)
+  await steps.resumeSwarm(startup, node)
   // The registry endpoint and the Docker-compatible API.
-  await openApi(startup, node, api, features)
-  started.defer(() => handOverAtShutdown(node.swarm.attachment?.agent))
+  await steps.openApi(startup, node, api, features)
+  started.defer(() => steps.handOverAtShutdown(node.swarm.attachment?.agent))
 
   if (host.native.type === 'loaded') started.use(keepReleasingMemory(host.native.native))
   return started.move()

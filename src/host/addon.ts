@@ -96,7 +96,7 @@ export interface Native {
   /** Reads CLOCK_BOOTTIME, which keeps counting while the machine is suspended. */
   bootTimeMs(): number
   /** Returns a Latin-1 string that shares the memory of one of the executable's assets. */
-  externalString(asset: ArrayBuffer): string
+  externalString(asset: Buffer): string
   /** Limits the number of malloc arenas, like `MALLOC_ARENA_MAX`. Existing arenas remain. */
   limitArenas(count: number): void
   /** Returns free malloc memory to the kernel, and unmaps the program's read-only data. */

@@ -16,9 +16,29 @@ export const V8_FLAGS = [
   // The daemon works in short bursts, for which V8's most expensive compiler costs more CPU time
   // than it saves. It therefore waits until a function has run ten times as often as by default.
   '--invocation-count-for-turbofan=30000',
+  // V8 discards a function's bytecode after this many full collections without a call. An idle
+  // daemon never reaches the default of six, and would keep the code of its start-up for good.
+  '--bytecode-old-age=2',
 ] as const
 
 /** Call this after the process has loaded its modules. */
 export function tuneV8(): void {
   for (const flag of V8_FLAGS) setFlagsFromString(flag)
+}
+
+const SHRINK_DELAY_FLAG = '--gc-memory-reducer-start-delay-ms'
+const SHRINK_DELAY_MS = 8_000
+const V8_SHRINK_DELAY_MS = 30_000
+/** V8 starts the timer when the old generation has grown by this much. */
+const SHRINK_TRIGGER_BYTES = 1024 ** 2
+
+/**
+ * Makes V8 free the garbage of the start-up as soon as it does after other work. Call this before
+ * loading any modules. It starts V8's timer, and then restores the flag to keep code caches valid.
+ */
+export function shrinkHeapSooner(): void {
+  setFlagsFromString(`${SHRINK_DELAY_FLAG}=${SHRINK_DELAY_MS}`)
+  // Property names are allocated in the old generation.
+  Reflect.set({}, ' '.repeat(SHRINK_TRIGGER_BYTES), true)
+  setFlagsFromString(`${SHRINK_DELAY_FLAG}=${V8_SHRINK_DELAY_MS}`)
 }

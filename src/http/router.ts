@@ -3,7 +3,7 @@
  * everything up to the next literal (image names contain slashes). The first match wins, so tables
  * list specific routes before general ones.
  */
-import assert from 'node:assert/strict'
+import { assert } from '../base/assert.ts'
 import type { Access } from './callers.ts'
 import type { JsonReply, Reply, EmptyReply } from './reply.ts'
 import type { ApiRequest } from './request.ts'

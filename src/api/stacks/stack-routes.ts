@@ -1,5 +1,5 @@
 /** Describes a stack, and plans and deploys a posted stack file as `skein stack deploy` would. */
-import { z } from 'zod'
+import * as z from 'zod'
 import { SwarmError } from '../../base/errors.ts'
 import { readOnly } from '../../http/callers.ts'
 import { requireManager } from '../access/manager.ts'

@@ -6,7 +6,7 @@
  * A hub's response is only a hint. The worker still requests the content from those nodes, which
  * check its access as usual.
  */
-import { z } from 'zod'
+import * as z from 'zod'
 import { deadline } from '../../base/deadline.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import type { Digest } from '../oci/digest.ts'

@@ -13,7 +13,7 @@
  * A node at a site draws a high ticket, so that the image is not uploaded from there if another
  * node can pull it. It also needs the site's turn, so a site pulls once after the timeout.
  */
-import assert from 'node:assert/strict'
+import { assert } from '../../base/assert.ts'
 import { backoffMs } from '../../base/backoff.ts'
 import { deadline } from '../../base/deadline.ts'
 import { delay } from '../../base/clock.ts'

@@ -18,7 +18,7 @@ export function documentTooLarge(subject: string): SwarmError {
   return new SwarmError('INVALID_ARGUMENT', `${subject}: ${reason}`)
 }
 
-const ZEROS = new Uint8Array(1 << 20)
+const ZEROS = new Uint8Array(64 * 1024)
 
 export const READ_BYTES = 1 << 18
 

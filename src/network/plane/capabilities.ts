@@ -6,6 +6,7 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { allFinished } from '../../base/all-finished.ts'
 import { errorText, isSwarmError } from '../../base/errors.ts'
 import { installCommandFor } from '../../host/requirements/installed.ts'
 import { PROGRAMS } from '../../host/requirements/programs.ts'
@@ -13,7 +14,7 @@ import { runNft } from '../../host/run-nft.ts'
 import { markRules } from '../ipvs/mark-rules.ts'
 import { balancerRules } from '../nftables/base-ruleset.ts'
 import { missingSchedulers, schedulerFor } from '../ipvs/schedulers.ts'
-import { deleteLink, newLink, type LinkKind } from '../netlink/rtnetlink/link.ts'
+import { newLink, type LinkKind } from '../netlink/rtnetlink/link.ts'
 import { BUILD_ADDON, type Native, type NativeLoad } from '../../host/addon.ts'
 import { fromNative } from '../netlink/netlink-error.ts'
 import { NetlinkSocket, type Protocol } from '../netlink/socket.ts'
@@ -84,7 +85,14 @@ export async function probeCapabilities(load: NativeLoad): Promise<NetworkCapabi
   }
   const addon = available('loaded')
   try {
-    return { root, addon, ...(await inTemporaryNetns(load.native, probeKernel)) }
+    // The probes mostly wait for the kernel, so they run side by side. Each group has its own
+    // namespace, because `nft` may fail if another one changes the rules at the same time.
+    const [balancers, rules, devices] = await allFinished([
+      inTemporaryNetns(load.native, probeBalancers),
+      inTemporaryNetns(load.native, probePlaneRules),
+      inTemporaryNetns(load.native, probeDevices),
+    ])
+    return { root, addon, ...balancers, ...rules, ...devices }
   } catch (error) {
     const unavailable = missing(errorText(error), NEEDS_PRIVILEGES)
     return { root, addon, ...sameForAll(unavailable) }
@@ -130,28 +138,48 @@ function sameForAll(capability: Capability): KernelCapabilities {
   }
 }
 
-async function probeKernel(native: Native, netns: string): Promise<KernelCapabilities> {
-  const { ipvs, missingSchedulers: absent } = await probeIpvs(native, netns)
+async function probeBalancers(
+  native: Native,
+  netns: string,
+): Promise<Pick<KernelCapabilities, 'ipvs' | 'missingSchedulers' | 'balancer'>> {
   return {
-    nftables: await probeRules('nftables with nat', () => probeNft(netns)),
+    ...(await probeIpvs(native, netns)),
     balancer: await probeRules('the nftables balancer', () =>
       runNft(balancerRules(kernelNames(PROBE_ID).balancerTable, 'ipv4').script, netns),
     ),
+  }
+}
+
+async function probePlaneRules(
+  _native: Native,
+  netns: string,
+): Promise<Pick<KernelCapabilities, 'nftables' | 'portGuard'>> {
+  return {
+    nftables: await probeRules('nftables with nat', () => probeNft(netns)),
+    portGuard: await runProbe('nftables for bridges', () => probeGuard(netns)),
+  }
+}
+
+async function probeDevices(
+  native: Native,
+  netns: string,
+): Promise<Pick<KernelCapabilities, 'vxlan' | 'encryption' | 'macvlan' | 'ipvlan'>> {
+  const route = { protocol: 'route', netns } as const
+  const probeChild = (name: string, kind: (parent: number) => LinkKind): Promise<void> =>
+    withSocket(native, route, (socket) => createChildDevice(socket, name, kind))
+  return {
     vxlan: await runProbe('VXLAN devices', () =>
-      withSocket(native, { protocol: 'route', netns }, (socket) =>
+      withSocket(native, route, (socket) =>
         socket.request(newLink({ name: 'probe0' }, { kind: 'vxlan', id: 1, port: 4789 })),
       ),
     ),
-    ipvs,
-    missingSchedulers: absent,
-    portGuard: await runProbe('nftables for bridges', () => probeGuard(netns)),
-    encryption: await runProbe('TUN devices', () => probeTap(native, netns)),
     macvlan: await runProbe('macvlan devices', () =>
-      probeChildDevice(native, netns, (parent) => ({ kind: 'macvlan', parent, mode: 'bridge' })),
+      probeChild('probe1', (parent) => ({ kind: 'macvlan', parent, mode: 'bridge' })),
     ),
     ipvlan: await runProbe('ipvlan devices', () =>
-      probeChildDevice(native, netns, (parent) => ({ kind: 'ipvlan', parent, mode: 'l2' })),
+      probeChild('probe2', (parent) => ({ kind: 'ipvlan', parent, mode: 'l2' })),
     ),
+    encryption: await runProbe('TUN devices', () => probeTap(native, netns)),
   }
 }
 
@@ -163,23 +191,15 @@ async function probeTap(native: Native, netns: string): Promise<void> {
   }
 }
 
-/** Tries to create a device on top of a parent device. */
-async function probeChildDevice(
-  native: Native,
-  netns: string,
+/** Creates a device on top of a new parent. Both go away with the namespace. */
+async function createChildDevice(
+  socket: NetlinkSocket,
+  name: string,
   childKind: (parent: number) => LinkKind,
 ): Promise<void> {
-  await withSocket(native, { protocol: 'route', netns }, async (socket) => {
-    await socket.request(newLink({ name: 'probe1' }, { kind: 'bridge' }))
-    try {
-      const parent = await findLink(socket, 'probe1')
-      if (parent !== undefined) {
-        await socket.request(newLink({ name: 'probe2' }, childKind(parent.index)))
-      }
-    } finally {
-      await socket.request(deleteLink('probe1'))
-    }
-  })
+  await socket.request(newLink({ name: `${name}-parent` }, { kind: 'bridge' }))
+  const parent = await findLink(socket, `${name}-parent`)
+  if (parent !== undefined) await socket.request(newLink({ name }, childKind(parent.index)))
 }
 
 /** Checks whether IPVS is available and which schedulers are missing. */
