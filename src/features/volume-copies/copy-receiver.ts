@@ -1,4 +1,5 @@
 /** The destination's session of a copy. */
+import { at } from '../../base/assert.ts'
 import { wallTimeText } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { syncFileSystems } from '../../host/files/durable-directory.ts'
@@ -184,7 +185,9 @@ export class CopyReceiver implements AsyncDisposable {
       const installations: Installation[] = []
       for (const incoming of this.#incoming)
         if (!incoming.isUpToDate) installations.push(await incoming.installation(copy))
-      if (installations.length > 0) await install(volumes.copies, installations)
+      const scan = (name: string): Promise<string> =>
+        at(this.#incoming, this.#request.volumes.indexOf(name)).scanInstalled()
+      if (installations.length > 0) await install(volumes.copies, installations, scan)
       for (const incoming of this.#incoming) await incoming.finish(copy)
       const keptAs = installations.flatMap(({ kept }) => kept?.name ?? [])
       for (const name of keptAs) await volumes.identities.read(name)

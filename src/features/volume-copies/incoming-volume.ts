@@ -19,7 +19,12 @@ import type { VolumeStore } from '../../volumes/volume-store.ts'
 import { ChunkPlan, type PlannedPack } from './chunk-plan.ts'
 import type { FilePatch } from '../../volumes/scanning/file-patches.ts'
 import { stagingPaths, type Installation } from '../../volumes/scanning/install-journal.ts'
-import { areEqual, decodeManifest, totalBytes } from '../../volumes/scanning/manifest.ts'
+import {
+  areEqual,
+  decodeManifest,
+  fingerprintOf,
+  totalBytes,
+} from '../../volumes/scanning/manifest.ts'
 import type { Entry, Manifest } from '../../volumes/scanning/manifest.ts'
 import { layerOfBytes } from './memory-layer.ts'
 import type { ReceiveStep, StepContext } from './messages.ts'
@@ -84,6 +89,7 @@ export class IncomingVolume implements AsyncDisposable {
   /** Whether the existing volume is set aside, unless it equals the snapshot. */
   #keeps = false
   #identity: Identity | undefined
+  #installed: VolumeScanner | undefined
 
   constructor(components: IncomingComponents, name: string, options: IncomingOptions) {
     const { copies } = components.volumes
@@ -236,6 +242,23 @@ export class IncomingVolume implements AsyncDisposable {
     }
   }
 
+  /** Lists the new files once they are in place, and returns their fingerprint. */
+  async scanInstalled(): Promise<string> {
+    const { manifest, layer } = required(this.#new)
+    // The listing is about to need their memory.
+    this.#plan = this.#old = undefined
+    const scanner = await this.#openScanner()
+    const listing = await scanner.assume(manifest.entries)
+    this.#installed = scanner
+    // The file system may have rounded a time, or added an attribute.
+    if (!(await areEqual(listing.entries, manifest.entries)))
+      return await fingerprintOf(listing.entries)
+    const { labels } = manifest
+    const summary = await summaryOf(listing, { labels, manifest: layer.indexDigest })
+    scanner.summarise(summary)
+    return summary.fingerprint
+  }
+
   /** Call while still holding the volume, after it was installed or found to be up to date. */
   async finish(copy: VolumeCopy): Promise<void> {
     const { copies, identities } = this.#components.volumes
@@ -247,16 +270,7 @@ export class IncomingVolume implements AsyncDisposable {
       await rm(copies.path(name, 'incoming'), { recursive: true, force: true })
     }
     await (this.#identifies ? identities.ensure(name) : identities.read(name))
-    if (this.isUpToDate) return
-    const scanner = await this.#openScanner()
-    const { manifest, layer } = required(this.#new)
-    const listing = await scanner.assume(manifest.entries)
-    // The file system may have rounded a time, or added an attribute.
-    if (await areEqual(listing.entries, manifest.entries)) {
-      const { labels } = manifest
-      scanner.summarise(await summaryOf(listing, { labels, manifest: layer.indexDigest }))
-    }
-    await scanner.save()
+    await this.#installed?.save()
   }
 
   async [Symbol.asyncDispose](): Promise<void> {

@@ -81,8 +81,8 @@ export class OutgoingVolume implements AsyncDisposable {
   }
 
   /**
-   * With `setsAside`, keeps the chunks that the destination cannot have from an earlier scan. `held`
-   * is the manifest that the destination's volume matches.
+   * With `setsAside`, keeps the chunks that the destination cannot have from an earlier scan.
+   * `held` is the manifest that the destination's volume matches.
    */
   async scan(
     options: ScanOptions,

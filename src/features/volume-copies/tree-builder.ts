@@ -6,7 +6,6 @@
 import { link, mkdir, open, type FileHandle } from 'node:fs/promises'
 import { isDeepStrictEqual } from 'node:util'
 import { SwarmError, errorText, hasErrno } from '../../base/errors.ts'
-import { linkFiles } from '../../host/files/file-creation.ts'
 import { SMALL_FILE_BYTES } from '../../host/files/file-inspection.ts'
 import {
   Directory,
@@ -18,9 +17,10 @@ import { TreeWriter, type TreeEntry } from '../../host/files/tree-writer.ts'
 import { makeNode, setModifiedTime, setXattr } from '../../host/system-calls.ts'
 import type { ChunkPlan } from './chunk-plan.ts'
 import { encodeDifferences, type FilePatch } from '../../volumes/scanning/file-patches.ts'
-import { isSameEntry, splitPath, type Entry } from '../../volumes/scanning/manifest.ts'
+import { isSameEntry, type Entry } from '../../volumes/scanning/manifest.ts'
 import type { StepContext } from './messages.ts'
 import { SEGMENT_BYTES, byIndex, chunksOf, segmentLength } from '../../volumes/scanning/segments.ts'
+import { FileBatches } from './file-batches.ts'
 import { VolumeReader } from './volume-reader.ts'
 
 /** The space that is assumed for a file's inode and name. */
@@ -53,9 +53,10 @@ export async function buildTree(
   })
   await using reader = new VolumeReader(paths.volume)
   await using patchFile = await open(paths.patches, 'w', 0o600)
-  const builder = new TreeBuilder({ writer, reader, patchFile }, options)
+  await using batches = new FileBatches(root, paths.volume)
+  const builder = new TreeBuilder({ writer, batches, reader, patchFile }, options)
   for (const entry of entries) await explainingFailure(entry, builder.add(entry))
-  await builder.flush()
+  await batches.flush()
   // Attributes of directories come last, because new files would inherit a default ACL.
   const directories = entries.filter(({ type }) => type === 'directory')
   for (const entry of directories) await explainingFailure(entry, builder.setXattrs(entry))
@@ -66,6 +67,7 @@ export async function buildTree(
 
 interface OpenFiles {
   readonly writer: TreeWriter
+  readonly batches: FileBatches
   readonly reader: VolumeReader
   readonly patchFile: FileHandle
 }
@@ -76,8 +78,6 @@ class TreeBuilder {
   readonly #options: BuildOptions
   readonly #buffer = Buffer.allocUnsafeSlow(SEGMENT_BYTES)
   readonly #oldBuffer = Buffer.allocUnsafeSlow(SEGMENT_BYTES)
-  /** Unchanged files of one directory that have yet to be linked into the new tree. */
-  readonly #links = { parent: '', names: new Array<string>() }
 
   constructor(files: OpenFiles, options: BuildOptions) {
     this.#files = files
@@ -86,24 +86,20 @@ class TreeBuilder {
 
   async add(entry: Entry): Promise<void> {
     const { plan, signal, progress, reusesFiles, claimSpace } = this.#options
+    const { batches } = this.#files
     signal.throwIfAborted()
     await claimSpace(ENTRY_BYTES)
     const doneBytes = progress.doneBytes + entry.sizeBytes
     const old = reusesFiles && entry.type === 'file' ? plan.oldFiles.get(entry.path) : undefined
-    if (old !== undefined && isSameEntry(entry, old)) await this.#queueLink(entry)
+    if (old !== undefined && isSameEntry(entry, old)) await batches.link(entry.path)
     else {
       // A hard link may refer to a file that is still queued.
-      if (entry.type === 'hardlink') await this.#linkQueued()
+      if (entry.type === 'hardlink') await batches.flush()
       const isReused =
         old !== undefined && this.#canReuse(entry, old) && (await this.#maybePatch(entry, old))
       if (!isReused) await (isSmallFile(entry) ? this.#queueFile(entry) : this.#create(entry))
     }
     progress.doneBytes = Math.min(doneBytes, progress.totalBytes)
-  }
-
-  async flush(): Promise<void> {
-    await this.#linkQueued()
-    await this.#files.writer.flush()
   }
 
   async setXattrs(entry: Entry): Promise<void> {
@@ -113,32 +109,15 @@ class TreeBuilder {
     }
   }
 
-  async #queueLink({ path }: Entry): Promise<void> {
-    const { parent, name } = splitPath(path)
-    if (parent !== this.#links.parent) await this.#linkQueued()
-    this.#links.parent = parent
-    this.#links.names.push(name)
-  }
-
-  async #linkQueued(): Promise<void> {
-    const { parent, names } = this.#links
-    const [first] = names
-    if (first === undefined) return
-    await using root = await Directory.openRoot(this.#options.paths.volume)
-    await using source = await root.findDirectory(parent)
-    const { directory } = await this.#files.writer.locate(`${parent}/${first}`)
-    await linkFiles(source, directory, names.splice(0))
-  }
-
   async #queueFile(entry: Entry): Promise<void> {
     const { plan, claimSpace } = this.#options
-    const { writer, reader } = this.#files
+    const { batches, reader } = this.#files
     const content = Buffer.allocUnsafe(entry.sizeBytes)
     const [segment] = entry.segments
     if (segment !== undefined) await plan.read(entry, segment, { reader, buffer: content })
     await claimSpace(content.length)
     const file = { entry: toTreeEntry(entry), content, modifiedNs: BigInt(entry.modifiedNs) }
-    await writer.addFile(file, () => explainingFailure(entry, this.#create(entry, content)))
+    await batches.create(file, () => explainingFailure(entry, this.#create(entry, content)))
   }
 
   async #create(entry: Entry, content?: Buffer): Promise<void> {

@@ -27,7 +27,7 @@ export class VolumeReader implements AsyncDisposable {
     this.#root = root
   }
 
-  /** Announces files in the order in which they will be read, so that small ones are read together. */
+  /** Announces the files that will be read, in order, so that small ones can be read together. */
   expect(entries: readonly Entry[]): void {
     let group: FileGroup | undefined
     for (const { path, sizeBytes } of entries) {

@@ -36,6 +36,9 @@ export interface Installation {
   readonly identities?: readonly IdentityEntry[]
 }
 
+/** Lists a volume that has just been installed, and returns its fingerprint. */
+type ScanInstalled = (name: string) => Promise<string>
+
 /** Returns the paths of a volume and of the parts of its new copy. */
 export function stagingPaths(
   state: CopyState,
@@ -54,6 +57,7 @@ export function stagingPaths(
 export async function install(
   state: CopyState,
   installations: readonly Installation[],
+  scan: ScanInstalled,
 ): Promise<void> {
   await makeDirectoryDurably(state.journals, 0o700)
   const path = join(state.journals, `${at(installations, 0).name}.json`)
@@ -64,7 +68,7 @@ export async function install(
     await rm(path, { force: true })
     throw error
   }
-  await finishAll(state, path, installations)
+  await finishAll(state, path, installations, scan)
 }
 
 export async function replayJournal(state: CopyState, path: string): Promise<void> {
@@ -86,22 +90,23 @@ async function finishAll(
   state: CopyState,
   journal: string,
   installations: readonly Installation[],
+  firstScan?: ScanInstalled,
 ): Promise<void> {
   const names = installations.map(({ name }) => name)
+  let attempts = 0
   await state.install(names, async () => {
+    // By a later attempt, the files may have been edited on the host.
+    const scan = ++attempts === 1 ? firstScan : undefined
     for (const { name, patches } of installations) {
       const path = stagingPaths(state, name).patches
       if (!(await isTruncated(path, patches))) continue
       if (existsSync(journal)) throw damagedFileError(path, remedy(journal, names))
       return
     }
-    for (const installation of installations) await finish(state, installation)
+    for (const installation of installations) await finish(state, installation, scan)
     await removeDurably(journal)
   })
-  for (const name of names) {
-    await removeTree(stagingPaths(state, name).discarded)
-    await rm(state.path(name, 'incoming'), { recursive: true, force: true })
-  }
+  for (const name of names) await rm(state.path(name, 'incoming'), { recursive: true, force: true })
 }
 
 /** The missing part of a patch file would be written to the volume as zeros. */
@@ -111,7 +116,11 @@ async function isTruncated(path: string, patches: readonly FilePatch[]): Promise
   return stats !== undefined && stats.size < expectedBytes
 }
 
-async function finish(state: CopyState, installation: Installation): Promise<void> {
+async function finish(
+  state: CopyState,
+  installation: Installation,
+  scan: ScanInstalled | undefined,
+): Promise<void> {
   const { name, copy, patches, record, kept, identities = [] } = installation
   const paths = stagingPaths(state, name)
   if (kept !== undefined) await state.saveKept(kept)
@@ -128,6 +137,9 @@ async function finish(state: CopyState, installation: Installation): Promise<voi
   }
   // Otherwise the next container would copy its image's files over the volume.
   await removeDurably(join(state.root, '.unfinished', name))
-  await state.mark(name, { ...copy, fingerprint: await treeFingerprint(paths.volume) })
+  // This comes before the scan, because it changes the ctime of each file that was reused.
+  await removeTree(paths.discarded)
+  const fingerprint = await (scan?.(name) ?? treeFingerprint(paths.volume))
+  await state.mark(name, { ...copy, fingerprint })
   await saveIdentities(state.path(name, 'identity'), identities)
 }

@@ -1,7 +1,7 @@
 /**
  * Stores the result of a volume's last scan, and a summary that is enough to recognise an unchanged
- * volume. Both are valid only until the next boot, because a power cut can keep a write and lose its
- * timestamp. For the same reason, they are not synced.
+ * volume. Both are valid only until the next boot, because a power cut can keep a write and lose
+ * its timestamp. For the same reason, they are not synced.
  */
 import { randomBytes } from 'node:crypto'
 import { mkdir, readFile, rename, rm, writeFile } from 'node:fs/promises'

@@ -1,9 +1,9 @@
 /**
- * Decides whether an unchanged stamp will prove that a file has not been written. A stamp alone would
- * miss two kinds of write: one in the same clock tick as the stamp, and one through a memory mapping
- * to a page that is already dirty. A stamp is therefore kept only if the file had last changed well
- * before the scan, and its pages were written back before it was read. The next write to such a
- * file faults and changes its ctime.
+ * Decides whether an unchanged stamp will prove that a file has not been written. A stamp alone
+ * would miss two kinds of write: one in the same clock tick as the stamp, and one through a memory
+ * mapping to a page that is already dirty. A stamp is therefore kept only if the file had last
+ * changed well before the scan, and its pages were written back before it was read. The next write
+ * to such a file faults and changes its ctime.
  */
 import { statfs } from 'node:fs/promises'
 import type { Clock } from '../../base/clock.ts'

@@ -7,8 +7,8 @@
  * Other files are read again. A keyed checksum, which is much faster than chunking and SHA-256,
  * then picks the segments that changed. The key and the checksums never leave the node.
  *
- * A scan also yields one checksum of the whole tree, by the same rules (`tree-checksum.ts`). Checking
- * it is much faster than another scan.
+ * A scan also yields one checksum of the whole tree, by the same rules (`tree-checksum.ts`).
+ * Checking it is much faster than another scan.
  */
 import type { FileHandle } from 'node:fs/promises'
 import type { Clock } from '../../base/clock.ts'
