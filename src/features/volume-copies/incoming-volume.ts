@@ -146,7 +146,6 @@ export class IncomingVolume implements AsyncDisposable {
   async index({ signal }: StepContext): Promise<void> {
     const directory = join(this.#components.volumes.copies.path(this.name, 'incoming'), 'received')
     this.#received = await ReceivedChunks.open(directory, this.#reserve)
-    await this.#link.salvage(this.#received)
     if (this.#existing === undefined) return
     if (this.heldManifest === undefined) await this.#scanExisting(this.#existing.volume, signal)
     this.#keeps &&= this.#problemWith(this.#options.announced) !== undefined

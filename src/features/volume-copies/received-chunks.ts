@@ -1,13 +1,13 @@
 /**
  * Stores the chunks that have arrived for a volume until the copy is installed, so that a later
- * attempt does not need them again, even if it takes a new snapshot. Each file holds one pack: a
- * sequence of keys, each followed by its chunk. The files are verified instead of synced.
+ * attempt does not need them again, even if it takes a new snapshot. Each file holds part of a
+ * pack: a sequence of keys, each followed by its chunk. The files are verified instead of synced.
  */
 import { mkdir, open, readFile, readdir, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { StepSlices } from '../../base/time-slices.ts'
-import { CHUNK_DIGEST_BYTES, tarSizeBytes } from '../../image/chunks/layer-index.ts'
-import type { ChunkSource } from '../../image/chunks/local-chunks.ts'
+import { CHUNK_DIGEST_BYTES, type LayerIndex } from '../../image/chunks/layer-index.ts'
+import type { ChunkRun } from '../../image/chunks/transfer/frame.ts'
 import type { DiskReserve } from '../../image/storage/disk-reserve.ts'
 import { BufferedFile } from './buffered-file.ts'
 import {
@@ -47,23 +47,22 @@ export class ReceivedChunks implements AsyncDisposable {
     return this.#chunks.has(key)
   }
 
-  /** Stores the chunks that a verified layer has. @throws STORAGE_FULL */
-  async add(layer: ChunkSource): Promise<void> {
-    const { sizes, digests } = layer.index
-    const bytes = Buffer.allocUnsafeSlow(tarSizeBytes(layer.index) + sizes.length * KEY_BYTES)
+  /** Stores a verified run of a pack's chunks. @throws STORAGE_FULL */
+  async add({ sizes, digests }: LayerIndex, run: ChunkRun, content: Uint8Array): Promise<void> {
+    const bytes = Buffer.allocUnsafeSlow(content.length + run.count * KEY_BYTES)
     const offsets = new Map<string, number>()
-    let end = 0
-    for (const [number, size] of sizes.entries()) {
-      if (layer.held?.has(number) === false) continue
-      digests.copy(bytes, end, number * CHUNK_DIGEST_BYTES, (number + 1) * CHUNK_DIGEST_BYTES)
+    for (let [chunk, start, end] = [run.first, 0, 0]; end < bytes.length; chunk++) {
+      const size = sizes[chunk] ?? 0
+      digests.copy(bytes, end, chunk * CHUNK_DIGEST_BYTES, (chunk + 1) * CHUNK_DIGEST_BYTES)
       bytes.writeUInt16BE(size - 1, end + CHUNK_DIGEST_BYTES)
-      bytes.set(await layer.read(number, 1), end + KEY_BYTES)
+      bytes.set(content.subarray(start, start + size), end + KEY_BYTES)
       offsets.set(bytes.toString('base64', end, end + KEY_BYTES), end + KEY_BYTES)
+      start += size
       end += KEY_BYTES + size
     }
-    await this.#reserve.consume(end)
+    await this.#reserve.consume(bytes.length)
     const pack = this.#addPack(this.#nextNumber)
-    await writeFile(pack.path, bytes.subarray(0, end), { mode: 0o600 })
+    await writeFile(pack.path, bytes, { mode: 0o600 })
     for (const [key, offset] of offsets) this.#chunks.set(key, { pack, offset })
   }
 
