@@ -52,18 +52,33 @@ export class Heap<T extends HeapItem> {
     return position
   }
 
-  /** Moves up the descendants that come before `item`, and returns the position that this frees. */
+  /**
+   * Moves up the descendants that come before `item`, and returns the position that this frees. An
+   * item usually sinks far, so this descends to a leaf and then backs up, in half the comparisons.
+   */
   #sink(item: T, start: number): number {
+    const items = this.#items
+    let end = this.#leafBelow(start)
+    while (end > start && !this.#isBefore(items[end] as T, item)) end = (end - 1) >> 1
+    let moved = items[end] as T
+    for (let position = end; position > start;) {
+      position = (position - 1) >> 1
+      const displaced = items[position] as T
+      items[position] = moved
+      moved.position = position
+      moved = displaced
+    }
+    return end
+  }
+
+  /** Follows the child that comes first at each level. */
+  #leafBelow(start: number): number {
     const items = this.#items
     let position = start
     for (let left = 2 * position + 1; left < items.length; left = 2 * position + 1) {
       const isRight =
-        left + 1 < items.length && this.#isBefore(at(items, left + 1), at(items, left))
-      const child = at(items, isRight ? left + 1 : left)
-      if (!this.#isBefore(child, item)) break
-      const freed = child.position
-      this.#moveTo(child, position)
-      position = freed
+        left + 1 < items.length && this.#isBefore(items[left + 1] as T, items[left] as T)
+      position = isRight ? left + 1 : left
     }
     return position
   }

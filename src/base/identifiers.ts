@@ -41,15 +41,21 @@ const DIGIT_CODES = Buffer.alloc(256, '0123456789abcdefghijklmnopqrstuvwxyz')
  */
 export function newIdentifiers(random: Random, count: number): string[] {
   const digits = Buffer.from(random.bytes(count * IDENTIFIER_DIGITS))
-  for (let position = 0; position < digits.length; position += 1) {
-    digits[position] = DIGIT_CODES[digits[position] ?? 0] ?? 0
-  }
+  replaceWithDigits(digits)
   const text = digits.toString('latin1')
   const identifiers: string[] = []
   for (let start = 0; start < text.length; start += IDENTIFIER_DIGITS) {
     identifiers.push(text.slice(start, start + IDENTIFIER_DIGITS))
   }
   return identifiers
+}
+
+/** V8 optimises this loop while it runs, and would have to do so again if any code followed it. */
+function replaceWithDigits(bytes: Uint8Array): void {
+  const { length } = bytes
+  for (let position = 0; position < length; position += 1) {
+    bytes[position] = DIGIT_CODES[bytes[position] ?? 0] ?? 0
+  }
 }
 
 /**

@@ -154,16 +154,12 @@ export class Observations {
   /** Counts the failures of this service version on the node in the last five minutes. */
   recentFailures(nodeId: string, task: Task, nowMs: number): number {
     if (this.#failures.size === 0) return 0
-    const times = this.#failures.get(failureKey(nodeId, task)) ?? []
-    return times.filter((time) => nowMs - time < FAILURE_WINDOW_MS).length
+    return recentTimes(this.#failures.get(failureKey(nodeId, task)), nowMs).length
   }
 
   failureCounts(nowMs: number): FailureCounts {
     this.#forgetOldFailures(nowMs)
-    return [...this.#failures].map(([key, times]) => [
-      key,
-      times.filter((time) => nowMs - time < FAILURE_WINDOW_MS).length,
-    ])
+    return [...this.#failures].map(([key, times]) => [key, recentTimes(times, nowMs).length])
   }
 
   /** Copies the leader's failure counts, in order to predict its decisions at `nowMs`. */
@@ -203,8 +199,7 @@ export class Observations {
   #recordFailure(task: Task, nowMs: number): void {
     if (task.status.state !== 'failed' && task.status.state !== 'rejected') return
     const key = failureKey(task.nodeId, task)
-    const times = this.#failures.get(key) ?? []
-    const recent = times.filter((time) => nowMs - time < FAILURE_WINDOW_MS)
+    const recent = recentTimes(this.#failures.get(key), nowMs)
     this.#failures.delete(key)
     this.#failures.set(key, [...recent, nowMs].slice(-FAILURES_KEPT_MAX))
     this.#forgetOldFailures(nowMs)
@@ -223,6 +218,10 @@ export class Observations {
     this.#firstSeenAtMs.delete(taskId)
     this.#excused.delete(taskId)
   }
+}
+
+function recentTimes(times: readonly number[] | undefined, nowMs: number): number[] {
+  return (times ?? []).filter((time) => nowMs - time < FAILURE_WINDOW_MS)
 }
 
 function isWaiting(task: Task): boolean {

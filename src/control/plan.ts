@@ -8,7 +8,7 @@ import { newIdentifier } from '../base/identifiers.ts'
 import type { Random } from '../base/random.ts'
 import { withoutUndefined } from '../base/without-undefined.ts'
 import { Overlay } from '../store/transactions/overlay.ts'
-import { TABLES, tableNames, type TableName, type Tables } from '../store/tables.ts'
+import { TABLES, tableNames, type AnyObject, type TableName, type Tables } from '../store/tables.ts'
 import type { Meta } from '../store/table-definition.ts'
 import { compareTaskStates, slotKey } from '../store/tables/tasks.ts'
 import type { Task, TaskState, TaskStatus } from '../store/tables/tasks.ts'
@@ -343,23 +343,12 @@ export class Plan {
    * object's version. Other updates require the version that was read.
    */
   actions(): Action[] {
-    return tableNames(TABLES).flatMap((table) => this.#tableActions(table))
-  }
-
-  #tableActions<T extends TableName>(table: T): Action[] {
     const actions: Action[] = []
-    for (const { stored, object } of this.#overlay.of(table).values()) {
-      if (object === undefined) {
-        if (stored !== undefined) actions.push({ type: 'remove', table, id: stored.id })
-        continue
-      }
-      // A table's draft always matches one member of the union.
-      const draft = toDraft(object)
-      if (stored === undefined) actions.push(createAction(table, draft))
-      else
-        actions.push(
-          toUnversionedAction(object, stored) ?? updateAction(table, draft, stored.meta.version),
-        )
+    for (const table of this.#overlay.written(tableNames(TABLES))) {
+      this.#overlay.of(table).forEach(({ stored, object }) => {
+        if (object !== undefined) actions.push(writeAction(table, object, stored))
+        else if (stored !== undefined) actions.push({ type: 'remove', table, id: stored.id })
+      })
     }
     return actions
   }
@@ -407,20 +396,22 @@ export class Plan {
       const current = write === undefined ? object : write.object
       if (current !== undefined && belongs(current)) merged.push(current)
     }
-    for (const { stored: before, object } of overlay.values()) {
-      if (object === undefined || !belongs(object)) continue
+    overlay.forEach(({ stored: before, object }) => {
+      if (object === undefined || !belongs(object)) return
       if (before === undefined || !belongs(before)) merged.push(object)
-    }
+    })
     return merged
   }
 }
 
-function createAction(table: TableName, object: object): Action {
-  return { type: 'create', table, object } as Action
-}
-
-function updateAction(table: TableName, object: object, version: number): Action {
-  return { type: 'update', table, object, version } as Action
+function writeAction(table: TableName, object: AnyObject, stored: AnyObject | undefined): Action {
+  // A table's draft always matches one member of the union.
+  if (stored === undefined) return { type: 'create', table, object: toDraft(object) } as Action
+  const { version } = stored.meta
+  return (
+    toUnversionedAction(object, stored) ??
+    ({ type: 'update', table, object: toDraft(object), version } as Action)
+  )
 }
 
 /** The fields that `reloadTask` writes. */

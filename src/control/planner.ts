@@ -29,7 +29,7 @@ import { Scheduler } from './scheduler/scheduler.ts'
 import { planRemovedService, planService, type ServiceResult } from './service-planner.ts'
 import { StandbyPlanner } from './standbys/standby-planner.ts'
 import { isPlaced, isReleased } from './task-state.ts'
-import { MovePlanner } from './volumes/move-planner.ts'
+import { MovePlanner, mayAffectVolumes } from './volumes/move-planner.ts'
 import { hasOneSlot, plainVolumeNames } from './volumes/partners.ts'
 import { ReportPlanner } from './volumes/report-planner.ts'
 import { Worklist } from './worklist.ts'
@@ -283,8 +283,8 @@ export class Planner {
       return
     }
     this.#indexes.apply(commit.changes)
-    this.#reports.onChanges(commit.changes)
-    this.#moves.onChanges(commit.changes)
+    const volumeChanges = commit.changes.filter(mayAffectVolumes)
+    for (const planner of [this.#reports, this.#moves]) planner.onChanges(volumeChanges)
     const nowMs = this.#components.clock.monotonicMs()
     for (const change of commit.changes) {
       this.#onChange(change, nowMs)
@@ -296,7 +296,7 @@ export class Planner {
     switch (table) {
       case 'tasks':
         this.#onTask(before, after, nowMs)
-        if (after !== undefined) this.#recheckIfDown(after.nodeId)
+        this.#recheckIfDown(after?.nodeId)
         return
       case 'services':
         this.#onService(id, before, after)
@@ -357,7 +357,8 @@ export class Planner {
     if (after !== undefined) this.#worklist.markSlot(after.serviceId, slotKeyOf(after))
     const { site, serviceId = '' } = after ?? before ?? {}
     const service = site ? this.#components.store.get('services', serviceId) : undefined
-    for (const id of this.#indexes.siteDependents(service)) this.#markSiteSlots(id, site)
+    if (service)
+      for (const id of this.#indexes.siteDependents(service)) this.#markSiteSlots(id, site)
     if (this.#loadWatchers.size > 0 && (isPlaced(before, after) || isReleased(before, after)))
       this.#notify(this.#loadWatchers)
     if (after !== undefined || before === undefined) return
@@ -367,9 +368,8 @@ export class Planner {
   }
 
   /** A returning node may report before the next sweep, and its tasks must not count as lost. */
-  #recheckIfDown(nodeId: string): void {
-    const node = this.#components.store.get('nodes', nodeId)
-    if (node?.status.state === 'down') this.#worklist.nodes.add(nodeId)
+  #recheckIfDown(nodeId: string | undefined): void {
+    if (nodeId !== undefined && this.#indexes.isDown(nodeId)) this.#worklist.nodes.add(nodeId)
   }
 
   /** The slot's tasks may be waiting for a move, a copy or the data's previous node. */

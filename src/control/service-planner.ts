@@ -62,26 +62,26 @@ function skipHealthySlots(work: ServiceWork): ReadonlySet<SlotKey> {
     return slotKeys
   }
   const { slots } = plan
+  const activeNodes = plan.hasChanged('nodes') ? undefined : plan.indexes.activeNodes
   const others = new Set<SlotKey>()
   for (const key of slotKeys) {
-    const tasks = slots.get(service.id, key)?.all
-    const task = tasks?.length === 1 ? tasks[0] : undefined
+    const task = slots.onlyTask(service.id, key)
     const isHealthy =
       task?.desiredState === 'running' &&
       task.specVersion === service.specVersion &&
       isPlain(task) &&
-      !isTerminal(task.status.state) &&
-      !isLost(plan, task)
+      (activeNodes?.has(task.nodeId) === true || !isLost(plan, task))
     if (isHealthy) summary.occupied.set(key, true)
     else others.add(key)
   }
   return others
 }
 
-/** Whether the task has nothing that needs attention while it runs. */
+/** Whether the task has not ended, and has nothing that needs attention while it runs. */
 function isPlain(task: Task): boolean {
   const { ContainerSpec, RunOptions } = task.spec
   return (
+    !isTerminal(task.status.state) &&
     ContainerSpec.Mounts === undefined &&
     RunOptions?.devices === undefined &&
     task.site === undefined &&

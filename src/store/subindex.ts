@@ -31,6 +31,7 @@ export class Subindex<T extends StoredObject> {
 
   /** Records that the object `id` was created, replaced or removed. */
   update(id: string, before: T | undefined, after: T | undefined): void {
+    if (this.#parts.size === 0) return
     const oldParent = before && this.#subdivision.parentOfObject(before)
     const newParent = after && this.#subdivision.parentOfObject(after)
     if (oldParent !== undefined && oldParent !== newParent) {

@@ -17,6 +17,8 @@ const PATCHED_FRACTION_MAX = 1 / 4
 export class Table<T extends StoredObject> {
   readonly #objects = new Map<string, T>()
   readonly #indexes = new Map<string, SecondaryIndex<T> | Subindex<T>>()
+  /** The values of `#indexes`, which every write goes through. */
+  readonly #indexList: readonly (SecondaryIndex<T> | Subindex<T>)[]
   /** `#objects` sorted by ID, apart from those in `#stale`. Undefined if it must be rebuilt. */
   #sorted: readonly T[] | undefined
   /**
@@ -33,6 +35,7 @@ export class Table<T extends StoredObject> {
           : new Subindex(keyOf, subdivision, (key) => this.find(subdivision.parent, key))
       this.#indexes.set(name, index)
     }
+    this.#indexList = [...this.#indexes.values()]
   }
 
   get(id: string): T | undefined {
@@ -56,26 +59,32 @@ export class Table<T extends StoredObject> {
   /** Returns the objects that have `key` in `index`, sorted by ID. */
   find(index: string, key: string): T[] {
     const ids = this.#indexes.get(index)?.find(key) ?? []
-    return ids.map((id) => defined(this.#objects.get(id), 'indexed object'))
+    return ids.length === 0 ? [] : this.#objectsOf(ids)
   }
 
   put(object: T): void {
     const { id } = object
     const before = this.#objects.get(id)
     this.#objects.set(id, object)
-    for (const index of this.#indexes.values()) index.update(id, before, object)
-    this.#markStale(id)
+    this.#onWrite(id, before, object)
   }
 
   remove(id: string): void {
     const before = this.#objects.get(id)
     if (before === undefined) return
     this.#objects.delete(id)
-    for (const index of this.#indexes.values()) index.update(id, before, undefined)
-    this.#markStale(id)
+    this.#onWrite(id, before, undefined)
   }
 
-  #markStale(id: string): void {
+  #objectsOf(ids: readonly string[]): T[] {
+    return ids.map((id) => defined(this.#objects.get(id), 'indexed object'))
+  }
+
+  #onWrite(id: string, before: T | undefined, after: T | undefined): void {
+    const indexes = this.#indexList
+    for (let position = 0; position < indexes.length; position += 1) {
+      indexes[position]?.update(id, before, after)
+    }
     if (this.#sorted === undefined) return
     this.#stale.add(id)
     if (this.#stale.size <= this.#sorted.length * PATCHED_FRACTION_MAX) return

@@ -65,11 +65,11 @@ export class Allocations {
   updateTask(before: Task | undefined, after: Task | undefined, stored?: Task): void {
     if (before !== undefined) {
       if (!isUnassigned(before)) this.#writableUsage(before.nodeId)?.remove(before, stored)
-      this.#countTaskAddresses(before, stored, -1)
+      if (before.networks !== undefined) this.#countTaskAddresses(before, stored, -1)
     }
     if (after !== undefined) {
       if (!isUnassigned(after)) this.#writableUsage(after.nodeId)?.add(after, stored)
-      this.#countTaskAddresses(after, stored, 1)
+      if (after.networks !== undefined) this.#countTaskAddresses(after, stored, 1)
     }
   }
 
@@ -93,9 +93,8 @@ export class Allocations {
   }
 
   #countTaskAddresses(task: Task, stored: Task | undefined, amount: number): void {
-    if (task.networks === undefined) return
     const isHolding = holdsResources(task) || holdsResources(stored ?? task)
-    if (isHolding) this.#countAddresses(task.networks, amount)
+    if (isHolding) this.#countAddresses(task.networks ?? [], amount)
   }
 
   #countAddresses(holders: readonly { readonly address?: string }[], amount: number): void {

@@ -8,6 +8,7 @@ import { setMember } from '../../base/set-member.ts'
 import { wantsStandby } from '../../store/specs/standby.ts'
 import { TABLES, tableNames, type TableName } from '../../store/tables.ts'
 import type { Network } from '../../store/tables/networks.ts'
+import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import { isTerminal, type Task } from '../../store/tables/tasks.ts'
 import type { Change, StoreView } from '../../store/view.ts'
@@ -39,6 +40,8 @@ export class Indexes {
   readonly networksWithoutRange = new Set<string>()
   /** IDs of the networks that are deleted once their last task has stopped. */
   readonly removedNetworks = new Set<string>()
+  /** IDs of the nodes that are ready and active. It saves reading a node for each task. */
+  readonly activeNodes = new Set<string>()
   readonly #store: StoreView
 
   constructor(store: StoreView) {
@@ -55,6 +58,12 @@ export class Indexes {
     for (const change of changes) this.#onChange(change, nodeIds)
     // This comes last because it reads the store, which already has all of the changes.
     for (const nodeId of nodeIds) this.#measure(nodeId)
+  }
+
+  isDown(nodeId: string): boolean {
+    return (
+      !this.activeNodes.has(nodeId) && this.#store.get('nodes', nodeId)?.status.state === 'down'
+    )
   }
 
   /** Returns the IDs of the services whose wait at a site may end with a change of `service`. */
@@ -81,6 +90,7 @@ export class Indexes {
         this.#onNetwork(id, after)
         return
       case 'nodes':
+        setMember(this.activeNodes, id, isActive(after))
         nodeIds.add(id)
         return
       case 'attachments':
@@ -94,13 +104,17 @@ export class Indexes {
   #onTask(before: Task | undefined, after: Task | undefined): void {
     this.slots.update(before, after)
     this.allocations.updateTask(before, after)
-    this.#onStandby(before, after)
-    if (before !== undefined) {
-      if (isPending(before)) this.pendingTasks.remove(before.serviceId, before)
+    if ((before?.standby ?? after?.standby) !== undefined) this.#onStandby(before, after)
+    if (before !== undefined && isPending(before))
+      this.pendingTasks.remove(before.serviceId, before)
+    if (after !== undefined && isPending(after)) this.pendingTasks.add(after.serviceId, after)
+    if ((before?.networks ?? after?.networks) !== undefined) this.#onNetworkTask(before, after)
+  }
+
+  #onNetworkTask(before: Task | undefined, after: Task | undefined): void {
+    if (before !== undefined)
       for (const { networkId } of before.networks ?? []) this.networkTasks.remove(networkId, before)
-    }
     if (after === undefined || isTerminal(after.status.state)) return
-    if (isPending(after)) this.pendingTasks.add(after.serviceId, after)
     for (const { networkId } of after.networks ?? []) this.networkTasks.add(networkId, after)
   }
 
@@ -142,6 +156,10 @@ export class Indexes {
     }
     this.allocations.setUsage(usage)
   }
+}
+
+function isActive(node: Node | undefined): boolean {
+  return node?.status.state === 'ready' && node.spec.Availability === 'active'
 }
 
 /** Objects by group and ID. A group exists only while it has members. */

@@ -53,10 +53,16 @@ function isKept(task: Task): boolean {
   return task.desiredState !== 'remove'
 }
 
+/**
+ * A slot with one task is held as that task until it is first read as a slot, which for most never
+ * happens. Undefined hides a slot of the base.
+ */
+type Entry = Slot | Task | undefined
+
 export class SlotIndex {
   readonly #base: SlotIndex | undefined
-  /** Service ID → slot key → slot. Undefined hides a slot of `#base`. */
-  readonly #services = new Map<string, Map<SlotKey, Slot | undefined>>()
+  /** Service ID → slot key → slot. */
+  readonly #services = new Map<string, Map<SlotKey, Entry>>()
 
   /** Starts with the slots of `base`, which must not change while this object is in use. */
   constructor(base?: SlotIndex) {
@@ -65,15 +71,34 @@ export class SlotIndex {
 
   get(serviceId: string, key: SlotKey): Slot | undefined {
     const slots = this.#services.get(serviceId)
-    const slot = slots?.get(key)
-    return slot !== undefined || slots?.has(key) === true ? slot : this.#base?.get(serviceId, key)
+    const entry = slots?.get(key)
+    if (entry === undefined) return slots?.has(key) ? undefined : this.#base?.get(serviceId, key)
+    if (!('id' in entry)) return entry
+    const slot = buildSlot(key, [entry])
+    slots?.set(key, slot)
+    return slot
+  }
+
+  /** Returns the slot's task if it has exactly one. */
+  onlyTask(serviceId: string, key: SlotKey): Task | undefined {
+    const entry = this.#entry(serviceId, key)
+    if (entry === undefined || 'id' in entry) return entry
+    return entry.all.length === 1 ? entry.all[0] : undefined
+  }
+
+  #entry(serviceId: string, key: SlotKey): Entry {
+    const slots = this.#services.get(serviceId)
+    const entry = slots?.get(key)
+    if (entry !== undefined || this.#base === undefined || slots?.has(key) === true) return entry
+    return this.#base.#entry(serviceId, key)
   }
 
   /** Returns a service's slots in no particular order. */
   list(serviceId: string): Slot[] {
     const own = this.#services.get(serviceId) ?? new Map<SlotKey, undefined>()
     const unchanged = (this.#base?.list(serviceId) ?? []).filter(({ key }) => !own.has(key))
-    return [...unchanged, ...own.values()].filter((slot) => slot !== undefined)
+    const changed = [...own.keys()].map((key) => this.get(serviceId, key))
+    return [...unchanged, ...changed].filter((slot) => slot !== undefined)
   }
 
   /** Returns the services whose slots differ from the base, or all of them if there is no base. */
@@ -98,18 +123,20 @@ export class SlotIndex {
   #replace(task: Task, replacement: Task | undefined): void {
     const { serviceId } = task
     const key = slotKeyOf(task)
-    const current = this.get(serviceId, key)?.all
-    const added = replacement === undefined ? [] : [replacement]
-    const isAlone = current === undefined || (current.length === 1 && current[0]?.id === task.id)
-    const slot = buildSlot(key, isAlone ? added : mergeTasks(current, task.id, added))
-    const slots = this.#services.get(serviceId) ?? new Map<SlotKey, Slot | undefined>()
-    if (slots.size === 0) this.#services.set(serviceId, slots)
-    if (slot !== undefined || this.#base !== undefined) slots.set(key, slot)
+    const current = this.#entry(serviceId, key)
+    const entry = current === undefined ? replacement : withTask(current, task, replacement)
+    let slots = this.#services.get(serviceId)
+    if (slots === undefined) this.#services.set(serviceId, (slots = new Map<SlotKey, Entry>()))
+    if (entry !== undefined || this.#base !== undefined) slots.set(key, entry)
     else slots.delete(key)
     if (slots.size === 0) this.#services.delete(serviceId)
   }
 }
 
-function mergeTasks(tasks: readonly Task[], removedId: string, added: readonly Task[]): Task[] {
-  return [...tasks.filter(({ id }) => id !== removedId), ...added].toSorted(byAge)
+/** Returns the slot with `replacement` in place of any version of `task`. */
+function withTask(current: Slot | Task, task: Task, replacement: Task | undefined): Entry {
+  const others = ('id' in current ? [current] : current.all).filter(({ id }) => id !== task.id)
+  if (others.length === 0) return replacement
+  const all = replacement === undefined ? others : [...others, replacement]
+  return buildSlot(slotKeyOf(task), all.toSorted(byAge))
 }

@@ -48,31 +48,38 @@ export class ServiceSummary {
   update: UpdateProgress | undefined
 }
 
-/** A set of numbered slots that finds the gaps quickly. */
+/** A set of slots that finds the gaps between the numbered ones quickly. */
 class SlotNumbers {
-  readonly #keys = new Set<SlotKey>()
+  /** By slot number. This takes a fraction of the time and memory of a set. */
+  readonly #isMember: boolean[] = []
+  #numbered = 0
+  readonly #nodeIds = new Set<string>()
   /** All lower numbers are in the set. */
   #firstGap = 1
 
   get size(): number {
-    return this.#keys.size
+    return this.#numbered + this.#nodeIds.size
   }
 
   has(key: SlotKey): boolean {
-    return this.#keys.has(key)
+    return typeof key === 'string' ? this.#nodeIds.has(key) : this.#isMember[key] === true
   }
 
   set(key: SlotKey, isMember: boolean): void {
-    setMember(this.#keys, key, isMember)
-    if (!isMember && typeof key === 'number' && key < this.#firstGap) this.#firstGap = key
+    if (typeof key === 'string') setMember(this.#nodeIds, key, isMember)
+    else if (this.has(key) !== isMember) {
+      this.#isMember[key] = isMember
+      this.#numbered += isMember ? 1 : -1
+      if (!isMember && key < this.#firstGap) this.#firstGap = key
+    }
   }
 
   /** Returns the lowest `count` numbers that are not in the set, in ascending order. */
   gaps(count: number): number[] {
-    while (this.#keys.has(this.#firstGap)) this.#firstGap += 1
+    while (this.has(this.#firstGap)) this.#firstGap += 1
     const gaps: number[] = []
     for (let number = this.#firstGap; gaps.length < count; number += 1) {
-      if (!this.#keys.has(number)) gaps.push(number)
+      if (!this.has(number)) gaps.push(number)
     }
     return gaps
   }

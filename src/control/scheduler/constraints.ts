@@ -65,14 +65,28 @@ export function constraintMatcher(constraints: readonly Constraint[]): NodeMatch
   return (node) => matchers.every((matches) => matches(node))
 }
 
+/** The matcher for each list of expressions, which all replicas of a service share. */
+const MATCHERS = new WeakMap<readonly string[], NodeMatcher>()
+
 /** Whether `node` meets the constraints in `expressions`. No node meets an invalid constraint. */
 export function meetsConstraintExpressions(
   expressions: readonly string[] | undefined,
   node: NodeFacts,
 ): boolean {
-  if (expressions === undefined || expressions.length === 0) return true
-  const constraints = maybeParseConstraints(expressions)
-  return constraints !== undefined && meetsConstraints(constraints, node)
+  return expressionMatcher(expressions)(node)
+}
+
+/** Like {@link meetsConstraintExpressions}, for many nodes. The list must never change. */
+export function expressionMatcher(expressions: readonly string[] | undefined): NodeMatcher {
+  // Go clients send null for an empty list.
+  if (!expressions?.length) return () => true
+  let matcher = MATCHERS.get(expressions)
+  if (matcher === undefined) {
+    const constraints = maybeParseConstraints(expressions)
+    matcher = constraints === undefined ? () => false : constraintMatcher(constraints)
+    MATCHERS.set(expressions, matcher)
+  }
+  return matcher
 }
 
 /** Parses the constraints, or returns undefined if any is invalid. */

@@ -20,7 +20,7 @@ import type { Service } from '../../store/tables/services.ts'
 import { isOnHostNetwork, type Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
 import { canary, trialOf, type CanaryRequirement } from './canary-filter.ts'
-import { constraintMatcher, maybeParseConstraints, type NodeMatcher } from './constraints.ts'
+import { expressionMatcher, type NodeMatcher } from './constraints.ts'
 import { devices, hostAccess } from './device-filters.ts'
 import { meetsPlatforms } from './platforms.ts'
 import { networkPolicy } from './network-policy-filter.ts'
@@ -58,13 +58,12 @@ export function buildRequirements(
 ): TaskRequirements {
   const { ports = [], networks = [] } = service.endpoint ?? {}
   const raisedVersion = store.cluster()?.raisedVersion ?? Number.MAX_SAFE_INTEGER
-  const parsed = maybeParseConstraints(task.spec.Placement?.Constraints ?? [])
   return {
     task,
     store,
     features: features(store),
     predatesUpgrade: service.meta.createdVersion < raisedVersion,
-    meetsConstraints: parsed === undefined ? () => false : constraintMatcher(parsed),
+    meetsConstraints: expressionMatcher(task.spec.Placement?.Constraints),
     trial: trialOf(store, task),
     hostPorts: hostPortKeys({ ports }),
     resources: reservedResources(task, store),
@@ -334,7 +333,10 @@ export function passes(
   requirements: TaskRequirements,
   usage: NodeUsage,
 ): boolean {
-  return filters.every((filter) => filter.accepts(requirements, usage))
+  for (let position = 0; position < filters.length; position += 1) {
+    if (filters[position]?.accepts(requirements, usage) === false) return false
+  }
+  return true
 }
 
 /** Whether the node can take one more task. */

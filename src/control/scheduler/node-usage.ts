@@ -11,39 +11,44 @@ import { hostCount, nextAddress } from '../allocator/subnets.ts'
 import { Counts } from '../indexes/counts.ts'
 import { shouldRun } from '../task-state.ts'
 
+/** It has no owner, so it is never written to. */
+const NO_COUNTS = new Counts<never>()
+
+/** The counts are shared with the base until they change, because a plan copies many of these. */
 export class NodeUsage {
   readonly node: Node
   /** Number of tasks that should be running. */
-  tasks: number
-  nanoCpus: number
-  memoryBytes: number
+  tasks = 0
+  nanoCpus = 0
+  memoryBytes = 0
   /** Service ID → number of its tasks that should be running. */
-  readonly services: Counts<string>
+  services: Counts<string> = NO_COUNTS
   /** The host-mode ports in use on this node, as `<protocol>/<port>`. */
-  readonly hostPorts: Counts<string>
+  hostPorts: Counts<string> = NO_COUNTS
   /** Addresses of tasks that are running or may be restarted, and of attached containers. */
-  readonly heldAddresses: Counts<number>
+  heldAddresses: Counts<number> = NO_COUNTS
   /** Addresses of finished tasks that are still in the store. */
-  readonly recentAddresses: Counts<number>
+  recentAddresses: Counts<number> = NO_COUNTS
   /** Service ID → number of its tasks that this plan stops but the node may still restart. */
-  readonly #stopping: Counts<string>
+  #stopping: Counts<string> = NO_COUNTS
   /** The generic resources of each task that holds any. */
-  readonly #grants: Counts<readonly GenericResource[]>
+  #grants: Counts<readonly GenericResource[]> = NO_COUNTS
   readonly #subnet: Ipv4Range | undefined
 
   /** Starts with the load of `base`, which must not change while this object is in use. */
   constructor(node: Node, base?: NodeUsage) {
     this.node = node
-    this.tasks = base === undefined ? 0 : base.tasks
-    this.nanoCpus = base === undefined ? 0 : base.nanoCpus
-    this.memoryBytes = base === undefined ? 0 : base.memoryBytes
-    this.services = new Counts(base?.services)
-    this.hostPorts = new Counts(base?.hostPorts)
-    this.heldAddresses = new Counts(base?.heldAddresses)
-    this.recentAddresses = new Counts(base?.recentAddresses)
-    this.#stopping = new Counts(base && base.#stopping)
-    this.#grants = new Counts(base && base.#grants)
     this.#subnet = base?.node === node ? base.#subnet : parseIpv4Range(node.subnet ?? '')
+    if (base === undefined) return
+    this.tasks = base.tasks
+    this.nanoCpus = base.nanoCpus
+    this.memoryBytes = base.memoryBytes
+    this.services = base.services
+    this.hostPorts = base.hostPorts
+    this.heldAddresses = base.heldAddresses
+    this.recentAddresses = base.recentAddresses
+    this.#stopping = base.#stopping
+    this.#grants = base.#grants
   }
 
   /**
@@ -61,30 +66,42 @@ export class NodeUsage {
   }
 
   #count(task: Task, stored: Task, amount: number): void {
-    const isHolding = holdsResources(task) || holdsResources(stored)
-    const addresses = isHolding ? this.heldAddresses : this.recentAddresses
     const address = parseIpv4(task.address ?? '')
-    if (address !== undefined) addresses.add(address, amount)
-    if (!isHolding) return
+    const isWanted = shouldRun(task)
+    if (!isWanted && !holdsResources(task) && !holdsResources(stored)) {
+      if (address !== undefined)
+        this.recentAddresses = this.#added(this.recentAddresses, address, amount)
+      return
+    }
+    if (address !== undefined) this.heldAddresses = this.#added(this.heldAddresses, address, amount)
     this.#countReservations(task, amount)
     if (sharesResources(task)) return
-    if (shouldRun(task)) {
+    if (isWanted) {
       this.tasks += amount
-      this.services.add(task.serviceId, amount)
-    } else if (shouldRun(stored)) this.#stopping.add(task.serviceId, amount)
+      this.services = this.#added(this.services, task.serviceId, amount)
+    } else if (shouldRun(stored))
+      this.#stopping = this.#added(this.#stopping, task.serviceId, amount)
   }
 
   #countReservations(task: Task, amount: number): void {
     const { nanoCpus, memoryBytes, genericResources } = reservationOf(task)
     this.nanoCpus += amount * nanoCpus
     this.memoryBytes += amount * memoryBytes
-    if (genericResources !== undefined) this.#grants.add(genericResources, amount)
-    if (task.ports.length > 0) for (const key of hostPortKeys(task)) this.hostPorts.add(key, amount)
+    if (genericResources !== undefined)
+      this.#grants = this.#added(this.#grants, genericResources, amount)
+    if (task.ports.length === 0) return
+    for (const key of hostPortKeys(task)) this.hostPorts = this.#added(this.hostPorts, key, amount)
+  }
+
+  #added<K>(counts: Counts<K>, key: K, amount: number): Counts<K> {
+    const own = counts.ownedBy(this)
+    own.add(key, amount)
+    return own
   }
 
   /** Marks an address as unavailable to tasks. */
   holdAddress(address: number): void {
-    this.heldAddresses.add(address, 1)
+    this.heldAddresses = this.#added(this.heldAddresses, address, 1)
   }
 
   /** The generic resources that no task holds. */

@@ -1,5 +1,5 @@
 /** Writes the scheduler's decisions into a plan: an assignment, or the reason for waiting. */
-import { formatIpv4, parseIpv4 } from '../../base/ipv4.ts'
+import { formatIpv4 } from '../../base/ipv4.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import { ROLLOUT_ID } from '../../store/tables/release-rollout.ts'
 import type { Service } from '../../store/tables/services.ts'
@@ -63,6 +63,7 @@ export class Placement {
   /** Assigns the tasks that have a home, or leaves them pending, and returns the other tasks. */
   placeAtHome(service: Service, tasks: readonly Task[], wait: Wait): readonly Task[] {
     const { plan } = this
+    if (tasks.every((task) => isIndependent(plan, task))) return tasks
     const others: Task[] = []
     for (const task of tasks) {
       // The orchestrator is about to delete it.
@@ -107,44 +108,49 @@ export class Placement {
 
   /** Assigns each task to the best node that has capacity for it. */
   placeOnBest(group: Group, ranking: Ranking): void {
-    const { allocations } = this.plan
-    const { service, requirements, wait } = group
+    const { plan } = this
     // A partner that was placed earlier in this pass may have given the task a home.
-    const tasks = hasOneSlot(service.spec)
-      ? this.placeAtHome(service, group.tasks, wait)
+    const tasks = hasOneSlot(group.service.spec)
+      ? this.placeAtHome(group.service, group.tasks, group.wait)
       : group.tasks
+    const isRollingOut = plan.store.get('releaseRollouts', ROLLOUT_ID)?.turn !== undefined
     for (const task of tasks) {
-      const taken = this.#takenNodes(task)
-      const usage = this.#choose(group, task, ranking, [
-        ...taken.keys(),
-        ...this.#nodesWaitingFor(task),
-      ])
-      const passedOver = usage === undefined ? ranking.best()?.node.id : undefined
-      if (passedOver !== undefined) {
-        const obstacle = `node ${hostnameOf(this.plan, passedOver)} ${taken.get(passedOver)}`
-        group.wait.release = true
-        const reason = returnWait(this.plan, task, passedOver) ?? `no suitable node (${obstacle})`
-        if (this.#markPending(task, reason)) continue
-        return
-      }
+      const usage =
+        !isRollingOut && isIndependent(plan, task)
+          ? ranking.best()
+          : this.#choose(group, task, ranking)
       if (usage === undefined) {
-        const usages = usagesFor(this.plan, task).map((each) => usageFor(this.plan, task, each))
-        const reason = explainNoSuitableNode(requirements, usages)
-        if (awaitsHandover(task)) {
-          // The next task may still fit in place of its own predecessor.
-          group.wait.release = true
-          if (this.#markPending(task, reason)) continue
-          return
-        }
-        this.markAllPending(tasks.slice(tasks.indexOf(task)), reason)
-        group.wait.capacity.push(requirements)
-        // A home accepts its task even while it is paused, so a release there could help too.
-        group.wait.release ||= hasLocalData(this.plan, task)
+        if (this.#leavePending({ ...group, tasks }, task, ranking)) continue
         return
       }
       if (!this.#assign(group, task, usage)) return
-      ranking.update(allocations.usageOf(usage.node.id) ?? usage)
+      ranking.update(plan.allocations.usageOf(usage.node.id) ?? usage)
     }
+  }
+
+  /** Records why no node was chosen for the task. Returns whether the next task may still fit. */
+  #leavePending({ requirements, tasks, wait }: Group, task: Task, ranking: Ranking): boolean {
+    const { plan } = this
+    const passedOver = ranking.best()?.node.id
+    if (passedOver !== undefined) {
+      const taken = this.#takenNodes(task)
+      const obstacle = `node ${hostnameOf(plan, passedOver)} ${taken.get(passedOver)}`
+      wait.release = true
+      const reason = returnWait(plan, task, passedOver) ?? `no suitable node (${obstacle})`
+      return this.#markPending(task, reason)
+    }
+    const usages = usagesFor(plan, task).map((each) => usageFor(plan, task, each))
+    const reason = explainNoSuitableNode(requirements, usages)
+    if (awaitsHandover(task)) {
+      // The next task may still fit in place of its own predecessor.
+      wait.release = true
+      return this.#markPending(task, reason)
+    }
+    this.markAllPending(tasks.slice(tasks.indexOf(task)), reason)
+    wait.capacity.push(requirements)
+    // A home accepts its task even while it is paused, so a release there could help too.
+    wait.release ||= hasLocalData(plan, task)
+    return false
   }
 
   /** Assigns each task to the node that it names, if that node has capacity for it. */
@@ -178,12 +184,8 @@ export class Placement {
     for (const task of tasks) if (!this.#markPending(task, reason)) return
   }
 
-  #choose(
-    { service, requirements }: Group,
-    task: Task,
-    ranking: Ranking,
-    takenIds: readonly string[],
-  ): NodeUsage | undefined {
+  #choose({ service, requirements }: Group, task: Task, ranking: Ranking): NodeUsage | undefined {
+    const takenIds = [...this.#takenNodes(task).keys(), ...this.#nodesWaitingFor(task)]
     const best = this.#best(service, task, ranking, takenIds)
     // The rules for placing new volumes come before the predecessor's node.
     if (!awaitsHandover(task) || (best !== undefined && hasLocalData(this.plan, task))) return best
@@ -236,29 +238,32 @@ export class Placement {
   /** Assigns the task to the node. Returns false if the plan is full. */
   #assign(group: Omit<Group, 'tasks'>, task: Task, usage: NodeUsage): boolean {
     const { plan } = this
-    const assigned = this.assigned(group, task, usage)
+    const address = this.#addressOn(group.service, usage)
+    const assigned = this.assigned(group, task, usage, address)
     if (typeof assigned === 'string') {
       group.wait.release = true
       return this.#markPending(task, assigned)
     }
-    if (!maybeRecordFound(plan, task)) return false
-    if (!plan.maybePut('tasks', withSharedResources(plan, assigned))) return false
-    const address = parseIpv4(assigned.address ?? '')
+    if (hasLocalData(plan, task) && !maybeRecordFound(plan, task)) return false
+    const written = awaitsHandover(task) ? withSharedResources(plan, assigned) : assigned
+    if (!plan.maybePut('tasks', written)) return false
     if (address !== undefined) this.#observations.recordAddress(assigned.nodeId, address)
     return true
   }
 
   /** Returns the task as it would be on the node, or the reason why it gets no address. */
-  assigned(group: Omit<Group, 'tasks' | 'wait'>, task: Task, usage: NodeUsage): Task | string {
+  assigned(
+    group: Omit<Group, 'tasks' | 'wait'>,
+    task: Task,
+    usage: NodeUsage,
+    address = this.#addressOn(group.service, usage),
+  ): Task | string {
     const { plan } = this
     const { ports = NONE, networks: attachments = NONE } = group.service.endpoint ?? {}
     const { resources } = group.requirements
     const nodeId = usage.node.id
     const networks = attachments.length === 0 ? NONE : withTaskAddresses(plan, attachments)
     if (typeof networks === 'string') return networks
-    const address = usesHostOrNone(attachments)
-      ? undefined
-      : usage.freeAddress(this.#observations.lastAddress(nodeId))
     const status = plan.status('assigned', 'scheduler assigned task to node')
     const assigned: Writable<Task> = { ...task, nodeId, ports, status }
     if (networks.length > 0) assigned.networks = networks
@@ -267,4 +272,23 @@ export class Placement {
     if (address !== undefined) assigned.address = formatIpv4(address)
     return assigned
   }
+
+  #addressOn({ endpoint }: Service, usage: NodeUsage): number | undefined {
+    if (endpoint?.networks !== undefined && usesHostOrNone(endpoint.networks)) return undefined
+    return usage.freeAddress(this.#observations.lastAddress(usage.node.id))
+  }
+}
+
+/**
+ * Whether the task has no data, predecessor or standby, as is usual for a new replica. It then has
+ * no home and no node to avoid, so none of the rules about its slot have to be consulted. A new
+ * rule that affects such a task must be added here and to `testing/planner-oracle.ts`.
+ */
+export function isIndependent(plan: Plan, task: Task): boolean {
+  return (
+    task.predecessor === undefined &&
+    task.handover === undefined &&
+    !hasLocalData(plan, task) &&
+    !plan.indexes.standbys.has(task.serviceId)
+  )
 }

@@ -3,6 +3,7 @@
  * it is needed. In a swarm with more nodes than the budget, one ranking takes several passes.
  */
 import type { Service } from '../../store/tables/services.ts'
+import type { Allocations } from '../indexes/allocations.ts'
 import type { Observations } from '../observations.ts'
 import type { Plan } from '../plan.ts'
 import type { TaskRequirements } from './filters.ts'
@@ -17,6 +18,14 @@ interface Cached {
   readonly unranked: string[]
   /** IDs of the nodes that may have changed since the ranking saw them. */
   readonly stale: Set<string>
+}
+
+function refresh(ranking: Ranking, nodeIds: readonly string[], allocations: Allocations): void {
+  for (const nodeId of nodeIds) {
+    const usage = allocations.usageOf(nodeId)
+    if (usage === undefined) ranking.remove(nodeId)
+    else ranking.update(usage)
+  }
 }
 
 export class RankingCache {
@@ -62,11 +71,7 @@ export class RankingCache {
     const { ranking, unranked, stale } = this.#cached
     const added = unranked.splice(0, budget)
     this.#nodesRanked += added.length
-    for (const nodeId of [...added, ...stale, ...plan.allocations.nodeIds()]) {
-      const usage = plan.allocations.usageOf(nodeId)
-      if (usage === undefined) ranking.remove(nodeId)
-      else ranking.update(usage)
-    }
+    refresh(ranking, [...added, ...stale, ...plan.allocations.nodeIds()], plan.allocations)
     stale.clear()
     if (unranked.length > 0) return undefined
     this.#servedId = service.id

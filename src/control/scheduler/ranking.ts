@@ -8,6 +8,7 @@
  * deterministic. The behaviour follows SwarmKit's `manager/scheduler/{nodeset,decision_tree}.go`.
  */
 import { Heap, NOT_IN_HEAP } from '../../base/heap.ts'
+import type { Node } from '../../store/tables/nodes.ts'
 import { propertyReader, type PropertyReader } from './constraints.ts'
 import { LOAD_FILTERS, STATIC_FILTERS, passes, relevantFilters } from './filters.ts'
 import type { Filter, TaskRequirements } from './filters.ts'
@@ -37,31 +38,45 @@ export interface RankedNode {
 /** Returns the number of recent failures of the tasks' service version on a node. */
 export type FailuresOn = (nodeId: string) => number
 
-/** A node or a branch. A branch is scored by its replicas alone. */
+/** The rank of a node or a branch. A branch is scored by its replicas alone. */
 class Entry implements Score {
   /** The node ID, or the branch's label value. */
   readonly name: string
+  /** Sorts like the start of `name`. Most comparisons are ties, and numbers compare faster. */
+  readonly prefix: number
   readonly parent: Branch | undefined
+  /** Undefined in a leaf. */
+  readonly branch: Branch | undefined
+  readonly node: Node | undefined
   usage: NodeUsage | undefined
   failures = 0
   replicas = 0
   tasks = 0
   position = NOT_IN_HEAP
 
-  constructor(name: string, parent: Branch | undefined) {
+  constructor(name: string, parent: Branch | undefined, subject: Branch | Node) {
     this.name = name
+    this.prefix = (name.charCodeAt(0) || 0) * 0x1_00_00 + (name.charCodeAt(1) || 0)
     this.parent = parent
+    this.branch = subject instanceof Branch ? subject : undefined
+    this.node = subject instanceof Branch ? undefined : subject
   }
 }
 
-class Branch extends Entry {
+class Branch {
+  readonly entry: Entry
   /** The children that may have capacity. A full one is removed until its load changes. */
   readonly candidates = new Heap<Entry>(isBetter)
   readonly branches = new Map<string, Branch>()
+
+  constructor(value: string, parent: Branch | undefined) {
+    this.entry = new Entry(value, parent, this)
+  }
 }
 
 function isBetter(a: Entry, b: Entry): boolean {
-  const difference = a.failures - b.failures || a.replicas - b.replicas || a.tasks - b.tasks
+  const difference =
+    a.failures - b.failures || a.replicas - b.replicas || a.tasks - b.tasks || a.prefix - b.prefix
   return difference === 0 ? a.name < b.name : difference < 0
 }
 
@@ -90,8 +105,9 @@ export class Ranking {
   /** Returns the node that the next task should go to, or undefined if none has capacity. */
   best(): NodeUsage | undefined {
     for (;;) {
-      let entry: Entry = this.#root
-      while (entry instanceof Branch && entry.candidates.first) entry = entry.candidates.first
+      let { entry } = this.#root
+      for (let next = entry.branch?.candidates.first; next; next = next.branch?.candidates.first)
+        entry = next
       const { usage, parent } = entry
       if (parent === undefined) return undefined
       if (usage !== undefined && passes(this.#loadFilters, this.#requirements, usage)) return usage
@@ -113,7 +129,7 @@ export class Ranking {
     let [a, b] = [this.#leaves.get(nodeId), this.#leaves.get(otherId)]
     // The highest level at which they differ decides. Between equal branches, nothing is gained.
     while (a !== undefined && b !== undefined && a.parent !== b.parent)
-      [a, b] = [a.parent, b.parent]
+      [a, b] = [a.parent?.entry, b.parent?.entry]
     if (a === undefined || b === undefined) return false
     return (a.failures - b.failures || a.replicas - b.replicas) < 0
   }
@@ -122,13 +138,13 @@ export class Ranking {
   update(usage: NodeUsage): void {
     const { node } = usage
     const existing = this.#leaves.get(node.id)
-    if (existing?.usage?.node === node) {
+    if (existing?.node === node) {
       this.#score(existing, usage)
       return
     }
     if (existing !== undefined) this.remove(node.id)
     if (!passes(this.#staticFilters, this.#requirements, usage)) return
-    const leaf = new Entry(node.id, this.#branchOf(usage))
+    const leaf = new Entry(node.id, this.#branchOf(usage), node)
     this.#leaves.set(node.id, leaf)
     this.#score(leaf, usage)
   }
@@ -148,7 +164,7 @@ export class Ranking {
     if (usage === undefined || leaf === undefined) return undefined
     leaf.parent?.candidates.remove(leaf)
     const branches: RankedNode['branches'][number][] = []
-    for (let branch = leaf.parent; branch?.parent !== undefined; branch = branch.parent) {
+    for (let branch = leaf.parent?.entry; branch?.parent; branch = branch.parent.entry) {
       branches.unshift({ value: branch.name, replicas: branch.replicas })
     }
     const { failures, replicas, tasks } = leaf
@@ -181,7 +197,7 @@ export class Ranking {
 
 /** Changes the count of a leaf and of its branches, and makes each of them a candidate. */
 function addReplicas(leaf: Entry, added: number): void {
-  for (let entry = leaf; entry.parent !== undefined; entry = entry.parent) {
+  for (let entry = leaf; entry.parent !== undefined; entry = entry.parent.entry) {
     entry.replicas += added
     entry.parent.candidates.put(entry)
   }

@@ -14,8 +14,9 @@ const READS_LABELS = new WeakMap<TaskSpec, boolean>()
 
 /** May return true for a task whose templates read no node label, which only costs a few bytes. */
 export function mayReadNodeLabels(plan: Plan, task: Task): boolean {
-  if (!features(plan.store).nodeLabelTemplates) return false
-  const reads = READS_LABELS.get(task.spec) ?? examine(plan, task)
+  const known = READS_LABELS.get(task.spec)
+  if (known === false || !features(plan.store).nodeLabelTemplates) return false
+  const reads = known ?? examine(plan, task)
   READS_LABELS.set(task.spec, reads)
   return reads
 }

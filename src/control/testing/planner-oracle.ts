@@ -3,6 +3,7 @@
  * - The indexes equal what a scan of the store yields.
  * - No node is overcommitted, and no address on a network is assigned twice.
  * - When the planner is idle, a planner that examines everything finds nothing to do either.
+ * - The placement rules that the scheduler skips for a task would have had no effect.
  */
 import { deepStrictEqual, ok } from 'node:assert'
 import { parseIpv4 } from '../../base/ipv4.ts'
@@ -15,8 +16,12 @@ import type { Counts } from '../indexes/counts.ts'
 import type { Indexes } from '../indexes/indexes.ts'
 import { slotKeyOf } from '../indexes/slot-index.ts'
 import { isGlobal } from '../orchestrator/service-mode.ts'
+import type { Plan } from '../plan.ts'
 import { Planner } from '../planner.ts'
+import { findAbsence, isUnneededSuccessor } from '../returning-nodes.ts'
 import { hostPortKeys, sharesResources } from '../scheduler/node-usage.ts'
+import { isIndependent } from '../scheduler/placement.ts'
+import { pairedSlot } from '../standbys/pair-state.ts'
 import {
   byAge,
   isPending,
@@ -26,6 +31,8 @@ import {
   shouldRun,
   withoutStandbys,
 } from '../task-state.ts'
+import { nodesOfOtherReplicas } from '../volumes/other-replicas.ts'
+import { findHome } from '../volumes/volume-placement.ts'
 import type { FakeSwarm } from './fake-swarm.ts'
 
 /** While the store does not change, the idle planner is checked this often, for missed timers. */
@@ -46,6 +53,7 @@ export function watchPlanner(swarm: FakeSwarm): void {
     if (idle.index === store.index && nowMs < idle.atMs + IDLE_CHECK_MS) return
     idle = { index: store.index, atMs: nowMs }
     deepStrictEqual(missedActions(swarm, planner), [], 'the idle planner has missed work')
+    checkIndependentTasks(planner.emptyPlan())
   })
   // A violation may last for only one entry. It is thrown later, outside the store's listener.
   store.onCommit((commit) => {
@@ -57,6 +65,19 @@ export function watchPlanner(swarm: FakeSwarm): void {
     const problem = isAssigning ? findOvercommitment(store) : undefined
     if (problem !== undefined) swarm.afterEachStep.push(() => ok(false, problem))
   })
+}
+
+function checkIndependentTasks(plan: Plan): void {
+  for (const task of plan.store.list('tasks')) {
+    const service = plan.get('services', task.serviceId)
+    if (service === undefined || !isIndependent(plan, task)) continue
+    const hasRule =
+      isUnneededSuccessor(plan, task) ||
+      nodesOfOtherReplicas(plan, task).size > 0 ||
+      (findHome(plan, service, task) ?? findAbsence(plan, task) ?? pairedSlot(plan, task)) !==
+        undefined
+    ok(!hasRule, `a placement rule is skipped for ${task.id}`)
+  }
 }
 
 function findOvercommitment(store: StoreView): string | undefined {
@@ -109,6 +130,7 @@ function checkIndexes(store: StoreView, indexes: Indexes): void {
       [...networkTasks.groups()].flatMap((id) => [...networkTasks.members(id)]),
     ).toSorted(),
     global: [...indexes.globalServices].toSorted(),
+    active: [...indexes.activeNodes].toSorted(),
     networks: [
       [...indexes.networksWithoutRange].toSorted(),
       [...indexes.removedNetworks].toSorted(),
@@ -126,6 +148,11 @@ function checkIndexes(store: StoreView, indexes: Indexes): void {
     pending: versions(tasks.filter(isPending)).toSorted(),
     attached: versions(attached).toSorted(),
     global: ids(store.list('services').filter(({ spec }) => isGlobal(spec))),
+    active: ids(
+      store
+        .list('nodes')
+        .filter(({ status, spec }) => status.state === 'ready' && spec.Availability === 'active'),
+    ),
     networks: [
       ids(networks.filter(({ subnet }) => !subnet)),
       ids(networks.filter(({ isRemoved }) => isRemoved)),

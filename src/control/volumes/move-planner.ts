@@ -104,9 +104,14 @@ export class MovePlanner {
 
   #recordOfTask({ table, before, after }: Change): readonly SlotVolumes[] {
     const task = table === 'tasks' ? (after ?? before) : undefined
-    if (task?.spec.ContainerSpec.Mounts === undefined) return []
+    if (task === undefined) return []
     return [this.#store.get('slotVolumes', slotVolumesId(task.serviceName, task.slot)) ?? []].flat()
   }
+}
+
+/** Rules out the most common changes, which are those of tasks without mounts. */
+export function mayAffectVolumes({ table, before, after }: Change): boolean {
+  return table !== 'tasks' || (after ?? before)?.spec.ContainerSpec.Mounts !== undefined
 }
 
 /** The moves of one pass. Earlier moves keep the capacity and the names that they have claimed. */

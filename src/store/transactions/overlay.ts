@@ -34,6 +34,11 @@ export class Overlay {
     return (this.#tables.get(table) ?? NO_WRITES) as ReadonlyMap<string, Write<Tables[T]>>
   }
 
+  /** Returns those of `tables` that have been written to, in the given order. */
+  written(tables: readonly TableName[]): TableName[] {
+    return tables.filter((table) => this.#tables.has(table))
+  }
+
   /** Returns the object's write for the caller to modify. A new one holds the stored object. */
   open<T extends TableName>(table: T, id: string): Write<Tables[T]> {
     let writes = this.#tables.get(table)

@@ -41,8 +41,11 @@ export function oneOf(values: readonly string[]): Rule {
 export function listOf(rule: Rule): Rule {
   return (value) => {
     if (!Array.isArray(value)) return 'is not a list'
-    const position = value.findIndex((item) => rule(item) !== undefined)
-    return position < 0 ? undefined : `has an item that ${rule(value[position])}`
+    for (let position = 0; position < value.length; position += 1) {
+      const problem = rule(value[position])
+      if (problem !== undefined) return `has an item that ${problem}`
+    }
+    return undefined
   }
 }
 

@@ -121,9 +121,11 @@ export class Staging {
    * @throws ALREADY_EXISTS for a duplicate key; FAILED_PRECONDITION if no manager would remain
    */
   finish(): Change[] {
-    const names = tableNames(this.#source.tables)
+    const names = this.#staged.written(tableNames(this.#source.tables))
     for (const table of names) this.#check(table)
-    return names.flatMap((table) => this.#changesOf(table))
+    const changes: Change[] = []
+    for (const table of names) this.#addChanges(table, changes)
+    return changes
   }
 
   #put<T extends TableName>(
@@ -139,21 +141,18 @@ export class Staging {
     write.object = Object.freeze(completed) as unknown as Tables[T]
   }
 
-  #changesOf<T extends TableName>(table: T): Change[] {
-    const changes: Change[] = []
-    for (const { stored: before, object: after } of this.#staged.of(table).values()) {
-      const id = (after ?? before)?.id
-      if (id === undefined) continue
+  #addChanges(table: TableName, changes: Change[]): void {
+    this.#staged.of(table).forEach(({ stored: before, object: after }, id) => {
+      if (before === undefined && after === undefined) return
       changes.push(Object.freeze(buildChange(table, id, before, after)) as Change)
-    }
-    return changes
+    })
   }
 
   #check<T extends TableName>(table: T): void {
     const source = this.#source
     const writes = this.#staged.of(table)
     const { check, unique } = definitionOf(source.tables, table)
-    if (writes.size === 0 || (check === undefined && unique === undefined)) return
+    if (check === undefined && unique === undefined) return
     const written = new Map([...writes].map(([id, { object }]) => [id, object]))
     check?.({
       written,

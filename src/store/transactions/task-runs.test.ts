@@ -69,7 +69,11 @@ test('a transaction decodes, or is refused, exactly as it would be without runs'
   // Encoding the result again also compares the order of fields, which snapshots preserve.
   const outcome = (actions: readonly Action[], format: number): unknown => {
     try {
-      const decoded = decodeTransaction(encode(actions, format))
+      const bytes = encode(actions, format)
+      const decoded = decodeTransaction(bytes)
+      // A proposer reuses the strings of its last entry, so this decodes as other nodes do.
+      encode(replicas(2))
+      t.deepEqual(decodeTransaction(bytes), decoded)
       const drafts = decoded.actions.flatMap((action) => ('object' in action ? action.object : []))
       t.true(drafts.flatMap((draft): unknown[] => Object.values(draft)).every(isDeeplyFrozen))
       return Buffer.from(pack(decoded)).toString('hex')

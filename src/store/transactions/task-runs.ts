@@ -142,7 +142,8 @@ class RunBuilder {
       common[name] = null
       columns[name] = writes.map(({ object }) => (object as PlainRecord)[name])
     }
-    const updates = writes.filter((write) => write.type === 'update')
+    const updates =
+      this.#first.type === 'update' ? writes.filter((write) => write.type === 'update') : []
     const versions = updates.length === 0 ? undefined : updates.map(({ version }) => version)
     return { type: 'taskRun', common, columns: columns as TaskRun['columns'], versions }
   }
@@ -154,11 +155,13 @@ function isTaskWrite(action: Action): action is TaskWrite {
 }
 
 function expand({ common, columns, versions }: TaskRun): readonly Action[] {
-  const drafts = columns.id.map((): Record<string, unknown> => ({ ...common }))
-  for (const [name, column] of Object.entries(columns)) {
-    drafts.forEach((draft, position) => (draft[name] = column[position]))
-  }
-  return drafts.map((draft, position) => {
+  const names = Object.keys(columns)
+  const values = Object.values(columns)
+  return columns.id.map((_, position) => {
+    const draft: Record<string, unknown> = { ...common }
+    for (let column = 0; column < names.length; column += 1) {
+      draft[names[column] as string] = values[column]?.[position]
+    }
     const object = draft as TaskWrite['object']
     const version = versions?.[position]
     return version === undefined

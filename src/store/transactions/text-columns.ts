@@ -7,20 +7,31 @@ import { isRecord, type PlainRecord } from '../plain-value.ts'
 
 const SEPARATOR = ' '
 
+/**
+ * The columns that this process joined last. A proposer decodes its own entry a moment later, and
+ * reusing their strings saves splitting the text and interning every ID in it a second time.
+ */
+let lastJoined: readonly { readonly text: string; readonly words: readonly unknown[] }[] = []
+
 /** Converts a valid transaction to the form in which it is stored. */
 export function joinTextColumns(transaction: unknown): unknown {
-  return mapColumns(transaction, (column) =>
-    Array.isArray(column) && column.length > 0 && column.every(isWord)
-      ? column.join(SEPARATOR)
-      : column,
-  )
+  const joined: (typeof lastJoined)[number][] = []
+  const converted = mapColumns(transaction, (words) => {
+    if (!Array.isArray(words) || words.length === 0 || !words.every(isWord)) return words
+    const text = words.join(SEPARATOR)
+    joined.push({ text, words: [...words] })
+    return text
+  })
+  if (joined.length > 0) lastJoined = joined
+  return converted
 }
 
 /** Reverses {@link joinTextColumns}, for a transaction that has not been validated yet. */
 export function splitTextColumns(transaction: unknown): unknown {
-  return mapColumns(transaction, (column) =>
-    typeof column === 'string' ? column.split(SEPARATOR) : column,
-  )
+  return mapColumns(transaction, (column) => {
+    if (typeof column !== 'string') return column
+    return lastJoined.find(({ text }) => text === column)?.words ?? column.split(SEPARATOR)
+  })
 }
 
 function isWord(value: unknown): boolean {
