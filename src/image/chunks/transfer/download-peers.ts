@@ -267,15 +267,19 @@ export class DownloadPeers {
     return ranks.length === 0 ? undefined : Math.min(...ranks)
   }
 
-  /** Whether the download is small, a nearby peer has all of it, and sharing would need links. */
+  /**
+   * Whether the download is small, a nearby peer has all of it, and sharing would need links or,
+   * on a hub, polls of a crowd.
+   */
   #isCheaperUnshared(): boolean {
     const { partial, responses } = this.#task
+    const reachable = this.#components.peers.peers()
     return (
       partial.missingBytes <= SMALL_DOWNLOAD_BYTES &&
       [...responses].some(
         ([nodeId, { held }]) => held === undefined && this.costOf(nodeId) === 0,
       ) &&
-      this.#components.peers.peers().some((nodeId) => !this.isLinked(nodeId))
+      (reachable.length >= ENOUGH_LINKS || reachable.some((nodeId) => !this.isLinked(nodeId)))
     )
   }
 

@@ -21,9 +21,9 @@ const { signal } = new AbortController()
 
 /**
  * The hub takes `answerMs` to answer a query, and `pieceMs` to send each 16 KiB. A second hub gets
- * the layer after `copyMs`.
+ * the layer after `copyMs`. The nodes in `names` fetch it, and five more do nothing.
  */
-async function fetchFromHub({ answerMs = 0, pieceMs = 0, copyMs = Infinity }) {
+async function fetchFromHub({ answerMs = 0, pieceMs = 0, copyMs = Infinity, names = WORKERS }) {
   await using directory = await temporaryDirectory()
   const [clock, network, links] = [
     new ManualClock(),
@@ -64,9 +64,12 @@ async function fetchFromHub({ answerMs = 0, pieceMs = 0, copyMs = Infinity }) {
   }
   join('hub', origin)
   const copies = new MemoryLayers()
-  join('second', copies)
+  const second = join('second', copies)
+  for (let index = 0; index < 5; index++) join(`idle${index}`)
   if (copyMs < Infinity) clock.after(copyMs, () => copies.add(LAYER))
-  const fetches = WORKERS.map((name) => join(name)).map((node) => node.fetch(diffId, signal))
+  const fetches = names
+    .map((name) => (name === 'second' ? second : join(name)))
+    .map((node) => node.fetch(diffId, signal))
   const results = Promise.all(fetches)
   await runUntil(clock, results, Math.max(STEP_MS, pieceMs))
   return {
@@ -80,6 +83,12 @@ async function fetchFromHub({ answerMs = 0, pieceMs = 0, copyMs = Infinity }) {
 test.serial('each worker makes one request for chunks, and they share the frames', async (t) => {
   const { isFetched, readCopies, downloads, dials } = await fetchFromHub({ pieceMs: STEP_MS })
   t.deepEqual([isFetched, readCopies, downloads, dials], [true, 1, 2 * WORKERS.length, 0])
+})
+
+test.serial('a hub makes one request too, instead of polling the workers', async (t) => {
+  const names = ['second', ...WORKERS]
+  const result = await fetchFromHub({ pieceMs: STEP_MS, names })
+  t.like(result, { isFetched: true, readCopies: 1, downloads: 2 * names.length })
 })
 
 test.serial('workers wait for a hub that is slow to answer, and open no links', async (t) => {
