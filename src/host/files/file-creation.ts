@@ -1,7 +1,7 @@
 /** Creates many files of one directory with one job of the addon. */
+import type { TarEntry } from '../../formats/tar/tar-header.ts'
 import { encodeNames, fileJobs } from './file-jobs.ts'
 import type { Directory } from './rooted-files.ts'
-import type { TreeEntry } from './tree-writer.ts'
 
 const SETS_OWNERS = 1
 const SECOND_NS = 1_000_000_000n
@@ -13,7 +13,7 @@ const JOB_LINKS = 1_024
 
 /** A regular file whose content is in memory. The names of its attributes are byte strings. */
 export interface SmallFile {
-  readonly entry: TreeEntry
+  readonly entry: Omit<TarEntry, 'sparse' | 'xattrs'> & Partial<Pick<TarEntry, 'xattrs'>>
   readonly content: Uint8Array
   /** Takes precedence over the entry's less exact time. */
   readonly modifiedNs?: bigint | undefined

@@ -9,7 +9,7 @@ export type FileJobs = Readonly<
   Record<'listNames' | 'inspectFiles' | 'createFiles' | 'linkFiles', FileJob>
 >
 
-/** Returns undefined without the addon, or if the directory does not use the thread pool's calls. */
+/** Returns undefined without the addon, or if the directory does not use `pooledCalls`. */
 export function fileJobs(directory: Directory): FileJobs | undefined {
   return directory.calls === pooledCalls ? optionalAddon<FileJobs>() : undefined
 }

@@ -10,8 +10,6 @@ import type { FileInfo, InspectOptions } from './file-inspection.ts'
 import { openFile, type Directory, type FileLocation } from './rooted-files.ts'
 import type { TreeEntry } from './tree-writer.ts'
 
-export { ignoreVanished } from './file-inspection.ts'
-
 const READ_BYTES = 256 * 1024
 const MODE_BITS = 0o7777
 
