@@ -80,7 +80,7 @@ async function measure(swarm: TestSwarm, volume: string): Promise<Measurement[]>
   }
   mkdirSync(join(work, 'out'), { recursive: true })
   await timeMs('"$SKEIN" volume create "$VOLUME"')
-  writeSmallFiles(files, Number(values.files))
+  await writeSmallFiles(files, Number(values.files))
   const measurements: Measurement[] = []
   for (const { what, skein, peer } of comparisons) {
     const measurement = { what, skeinMs: await timeMs(skein), peerMs: await timeMs(peer) }

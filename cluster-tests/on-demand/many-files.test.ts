@@ -48,7 +48,7 @@ testRequiring('root', 'mounts')(
     await swarm.createService('db', 'n2')
     const { daemons, directory } = swarm
     const [source = '', copy = ''] = daemons.map((node) => join(node.dataDirectory, 'volumes/db'))
-    writeSmallFiles(source, FILES)
+    await writeSmallFiles(source, FILES)
     const before = await Promise.all(daemons.map((daemon) => disruptions(daemon)))
     const tasks = await swarm.runningIds()
 
