@@ -210,7 +210,7 @@ export class LinkManager {
     const isFailure = peer.onLinkDown(reason)
     this.#components.raft.onLost(nodeId, reason)
     if (!isFailure || role !== 'worker') return
-    for (const hub of this.#topology.hubs) void this.#reportLoss(hub, nodeId)
+    for (const hub of this.#topology.announcersOf(peer)) void this.#reportLoss(hub, nodeId)
   }
 
   /** Never rejects. If the report is lost, the hub notices the failure by itself, only later. */

@@ -271,7 +271,7 @@ test('a join opens links only to the managers and the new neighbours', async (t)
   )
 })
 
-test('a new worker stays reachable if the only manager that it has reached becomes slow', async (t) => {
+test('a new worker that has reached only a slow manager is reachable until it dies', async (t) => {
   const swarm = await Swarm.formed(10)
   await swarm.simulation.runFor(30_000)
   await swarm.add()
@@ -287,6 +287,7 @@ test('a new worker stays reachable if the only manager that it has reached becom
     swarm.changes.filter((change) => change.startsWith('6 10')),
     ['6 10 true'],
   )
+  await swarm.kill(10, [3, 6, 9])
 })
 
 test('a worker that is slow to finish a handshake does not count as unreachable', async (t) => {
