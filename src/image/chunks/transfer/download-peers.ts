@@ -163,8 +163,10 @@ export class DownloadPeers {
   async searchLinks(signal: AbortSignal): Promise<void> {
     const isComplete = (nodeId: string): boolean =>
       this.#peers.has(nodeId) && this.#peers.get(nodeId)?.held === undefined
+    const bestRank = this.#bestCompleteRank()
     const nodeIds = linkedPeers(this.#components)
       .filter((nodeId) => !isComplete(nodeId) && this.costOf(nodeId) === 0)
+      .filter((nodeId) => sourceRank(this.#components.peers, nodeId) <= bestRank)
       .slice(0, ENOUGH_LINKS)
     const untilMs = this.#unsharedUntilMs
     // The responses contain referrals, which must not be followed yet.
@@ -269,17 +271,21 @@ export class DownloadPeers {
 
   /**
    * Whether the download is small, a nearby peer has all of it, and sharing would need links or,
-   * on a hub, polls of a crowd.
+   * on a hub, polls of a crowd. Polls cost less than further copies over a site's uplink.
    */
   #isCheaperUnshared(): boolean {
     const { partial, responses } = this.#task
-    const reachable = this.#components.peers.peers()
+    const { peers } = this.#components
+    const reachable = peers.peers()
+    const needsLinks = reachable.some((nodeId) => !this.isLinked(nodeId))
+    const isCheaper = (nodeId: string): boolean =>
+      needsLinks || (reachable.length >= ENOUGH_LINKS && sourceRank(peers, nodeId) === NEAR)
     return (
       partial.missingBytes <= SMALL_DOWNLOAD_BYTES &&
       [...responses].some(
-        ([nodeId, { held }]) => held === undefined && this.costOf(nodeId) === 0,
-      ) &&
-      (reachable.length >= ENOUGH_LINKS || reachable.some((nodeId) => !this.isLinked(nodeId)))
+        ([nodeId, { held }]) =>
+          held === undefined && this.costOf(nodeId) === 0 && isCheaper(nodeId),
+      )
     )
   }
 

@@ -238,3 +238,11 @@ test.serial(
     t.true(dialled.length < ENOUGH_LINKS * nodes.length)
   },
 )
+
+test.serial('the hubs of a large swarm share what they take from a site', async (t) => {
+  const { add, run, copies } = await createSwarm(t, LARGE)
+  add('east1').layers.add(LARGE)
+  for (let index = 0; index < ENOUGH_LINKS; index++) add(`south${index}`)
+  await run(...['hub1', 'hub2', 'hub3'].map((name) => add(name)).map(({ fetch }) => fetch()))
+  t.true(copies('east').up < 1.5, `${copies('east').up} copies`)
+})
