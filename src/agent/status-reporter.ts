@@ -1,5 +1,5 @@
 /**
- * Reports this node's task statuses to the cluster. Reports are collected for `COALESCE_MS`, so
+ * Reports this node's task statuses to the cluster. Reports are collected for a short time, so
  * that the changes of many tasks become one proposal, and a task's newest status replaces any that
  * is still pending. A failed proposal (no leader, partition) is retried indefinitely. It keeps its
  * request ID while its content is unchanged, because the first attempt may still take effect.
