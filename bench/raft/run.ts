@@ -9,7 +9,7 @@ import { parseArgs } from 'node:util'
 import { markdownTable, summarise } from '../statistics.ts'
 import { Generator } from './generator.ts'
 import type { LoopResult, TransferResult } from './load.ts'
-import { SIDES, Side, type SideName } from './sides.ts'
+import { etcdVersion, SIDES, Side, type SideName } from './sides.ts'
 
 const { values: options } = parseArgs({
   options: {
@@ -212,6 +212,7 @@ function loopTable(windows: Windows): string {
   return markdownTable([heading, ...rows])
 }
 
+if (names.includes('etcd')) record({ measure: 'version', side: 'etcd', version: etcdVersion() })
 const started: Side[] = []
 try {
   for (const name of names) {

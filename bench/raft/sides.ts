@@ -1,5 +1,5 @@
 /** The clusters being compared, called sides. Each has three durable servers on loopback. */
-import { spawn, spawnSync, type ChildProcess } from 'node:child_process'
+import { execFileSync, spawn, spawnSync, type ChildProcess } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdirSync, mkdtempSync, openSync, readFileSync, rmSync } from 'node:fs'
 import { createServer } from 'node:net'
@@ -9,6 +9,7 @@ import type { ServerSettings } from './kv-server.ts'
 import type { Target } from './load.ts'
 
 const SERVERS = 3
+const ETCD = process.env['ETCD'] ?? 'etcd'
 const serverProgram = new URL('kv-server.ts', import.meta.url).pathname
 
 /**
@@ -28,6 +29,12 @@ const NODE_ENVIRONMENT = { MALLOC_ARENA_MAX: '1' }
 /** The first side is the baseline for the others. */
 export const SIDES = ['etcd', 'mesh', 'tcp'] as const
 export type SideName = (typeof SIDES)[number]
+
+/** Returns the version of the etcd that is measured: `$ETCD`, or the one on the `PATH`. */
+export function etcdVersion(): string {
+  const [line = ''] = execFileSync(ETCD, ['--version'], { encoding: 'utf8' }).split('\n')
+  return line.replace('etcd Version: ', '')
+}
 
 /** Options for the raft-ts servers. */
 interface SideOptions {
@@ -158,7 +165,7 @@ export class Side implements AsyncDisposable {
     const cluster = this.#peerPorts.map((_, index) => `server${index}=${peer(index)}`).join()
     return [
       ...this.#syncDelayPrefix(),
-      'etcd',
+      ETCD,
       ...['--name', `server${n}`, '--data-dir', join(directory, 'data')],
       ...['--listen-client-urls', client, '--advertise-client-urls', client],
       ...['--listen-peer-urls', peer(n), '--initial-advertise-peer-urls', peer(n)],
