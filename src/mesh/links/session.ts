@@ -233,7 +233,9 @@ export class Session {
       stream.abort(new SwarmError('FAILED_PRECONDITION', 'this session already has a raft stream'))
       return
     }
-    const options = { frameBytesMax: RAFT_FRAME_BYTES_MAX, queueBytesMax: RAFT_QUEUE_BYTES_MAX }
+    const limits = { frameBytesMax: RAFT_FRAME_BYTES_MAX, queueBytesMax: RAFT_QUEUE_BYTES_MAX }
+    // Entries should be on their way before the leader starts its own disk write.
+    const options = { ...limits, sendsAtOnce: true }
     this.#raft = new FrameChannel(stream, options, {
       onBytes: () => this.recordFrame(),
       onFrame: (body) => this.#events.onRaftFrame(body),

@@ -60,7 +60,7 @@ function heartbeat(commit: number): HeartbeatRequest {
 }
 
 test.serial(
-  'messages arrive in order and unchanged, including large and compressed appends',
+  'entries arrive in order and unchanged, including large and compressed appends',
   async (t) => {
     const [a, b] = await connectedPair(2)
     await using _a = a
@@ -75,16 +75,39 @@ test.serial(
       return append(index, [{ index: index + 1, term: 3, type: 'normal', data }])
     })
     local.send(b.self.nodeId, messages)
-    await until(() => remote.messages.length === messages.length)
-    for (const [index, { from, message }] of remote.messages.entries()) {
-      t.is(from, a.self.nodeId)
-      const sent = messages[index]
-      const got = message.type === 'app' ? message : undefined
-      t.is(got?.index, sent?.index)
-      t.deepEqual(toBase64(got?.entries[0]?.data), toBase64(sent?.entries[0]?.data))
-    }
+    const appends = () =>
+      remote.messages.flatMap(({ message }) => (message.type === 'app' ? [message] : []))
+    const entriesOf = (list: readonly AppendRequest[]) =>
+      list.flatMap(({ entries }) => entries.map(({ index, data }) => [index, toBase64(data)]))
+    await until(() => appends().at(-1)?.entries.at(-1)?.index === messages.length)
+    t.deepEqual(entriesOf(appends()), entriesOf(messages))
+    t.true(remote.messages.every(({ from }) => from === a.self.nodeId))
   },
 )
+
+test.serial('an append is joined only to one that it continues in the same term', async (t) => {
+  const [a, b] = await connectedPair()
+  await using _a = a
+  await using _b = b
+  const remote = receiver()
+  transport(b).start(remote.handler)
+  const local = transport(a)
+  local.start(receiver().handler)
+  const entry = (index: number): Entry => ({
+    index,
+    term: 3,
+    type: 'normal',
+    data: Uint8Array.of(1),
+  })
+  const separate = [append(1, [entry(2)]), { ...append(2, [entry(3)]), term: 4 }]
+  const run = [append(0, [entry(1)]), append(1, [entry(2)]), { ...append(2, []), commit: 2 }]
+  local.send(b.self.nodeId, [...run, ...separate])
+  await until(() => remote.messages.length > 0)
+  t.deepEqual(
+    remote.messages.map(({ message }) => message),
+    [{ ...append(0, [entry(1), entry(2)]), commit: 2 }, ...separate],
+  )
+})
 
 test.serial('queued heartbeats are replaced by the newest', async (t) => {
   const [a, b] = await connectedPair()

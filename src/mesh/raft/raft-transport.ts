@@ -10,7 +10,7 @@ import { zstdCompressSync, zstdDecompressSync } from 'node:zlib'
 import { assert } from '../../base/assert.ts'
 import { errorText, SwarmError } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
-import type { Message } from '../../raft/core/message.ts'
+import type { AppendRequest, Message } from '../../raft/core/message.ts'
 import {
   decodeMessages,
   decodeTransferHeader,
@@ -108,7 +108,7 @@ export class RaftTransport implements Transport {
         this.#mesh.raft.send(to, compress(relayFrame))
         continue
       }
-      batch.push(message)
+      addToBatch(batch, message)
       batchBytes += bytes
     }
     if (batch.length > 0) this.#sendBatch(to, batch)
@@ -247,6 +247,19 @@ function decompress(body: Uint8Array): Uint8Array {
   } catch (cause) {
     throw new SwarmError('INVALID_ARGUMENT', 'raft frame: corrupt compressed data', { cause })
   }
+}
+
+/** Joins an append to the one that it continues, so that the follower responds only once. */
+function addToBatch(batch: Message[], next: Message): void {
+  const last = batch.at(-1)
+  if (last?.type === 'app' && next.type === 'app' && continues(next, last)) {
+    const entries = last.entries.concat(next.entries)
+    batch[batch.length - 1] = { ...last, entries, commit: Math.max(last.commit, next.commit) }
+  } else batch.push(next)
+}
+
+function continues(next: AppendRequest, last: AppendRequest): boolean {
+  return next.term === last.term && next.index === last.index + last.entries.length
 }
 
 function isHeartbeat(message: Message): boolean {

@@ -4,12 +4,11 @@
  */
 import { errorText, isSwarmError, SwarmError } from '../../base/errors.ts'
 import { FrameReader } from './frames.ts'
-import { FrameWriter } from './frame-writer.ts'
+import { FrameWriter, type FrameWriterOptions } from './frame-writer.ts'
 import type { MuxedStream, StreamBytes } from '../transport/muxed-stream.ts'
 
-interface FrameChannelOptions {
+interface FrameChannelOptions extends FrameWriterOptions {
   readonly frameBytesMax: number
-  readonly queueBytesMax: number
 }
 
 /**

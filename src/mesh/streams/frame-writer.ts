@@ -13,15 +13,18 @@
 import { encodeFrame, encodeParts, SEND_BYTES_MAX } from './frames.ts'
 import { isCongested, type MuxedStream } from '../transport/muxed-stream.ts'
 
-interface FrameWriterOptions {
+export interface FrameWriterOptions {
   /** Maximum size of the queue. A frame that would exceed it is rejected. */
   readonly queueBytesMax: number
+  /** Sends frames without a key at once, for a caller that batches its own messages. */
+  readonly sendsAtOnce?: boolean
 }
 
 /** A bounded, coalescing writer of frames. */
 export class FrameWriter {
   readonly #stream: MuxedStream
   readonly #queueBytesMax: number
+  readonly #sendsAtOnce: boolean
   /** Queued frames in order, including their headers. */
   #queue: Uint8Array[] = []
   #queuedBytes = 0
@@ -34,6 +37,7 @@ export class FrameWriter {
   constructor(stream: MuxedStream, options: FrameWriterOptions) {
     this.#stream = stream
     this.#queueBytesMax = options.queueBytesMax
+    this.#sendsAtOnce = options.sendsAtOnce ?? false
     stream.addEventListener('drain', this.#onDrain)
     stream.addEventListener('idle', this.#onDrain)
     stream.addEventListener('close', this.#onClose)
@@ -59,7 +63,8 @@ export class FrameWriter {
       this.#queue.push(frame)
       this.#queuedBytes += frame.length
     }
-    this.#schedule()
+    if (this.#sendsAtOnce) this.#flush()
+    else this.#schedule()
     return true
   }
 

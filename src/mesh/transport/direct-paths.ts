@@ -7,6 +7,7 @@
  *
  * Source: `abstract-message-stream.ts` in `@libp2p/utils`, whose version is pinned.
  */
+import type { Socket } from 'node:net'
 import type { MessageStream, Stream } from '@libp2p/interface'
 import type { StreamBytes } from './muxed-stream.ts'
 
@@ -64,5 +65,21 @@ export function receiveDirectly(target: MessageStream, read: (bytes: Uint8Array)
     }
     const bytes = joined(data)
     if (bytes.length > 0) read(bytes)
+  }
+}
+
+/**
+ * Takes the shortcuts between a socket and the stream on top of it. libp2p would write each piece
+ * of a message separately, at the cost of a packet each. Node would schedule a tick after each read
+ * in order to ask for more, although a socket keeps reading until it is told to stop.
+ */
+export function useSocketDirectly(wire: MessageStream, socket: Socket): void {
+  sendDirectly(wire, (bytes) => socket.write(bytes))
+  const pushBuffered = socket.push.bind(socket)
+  socket.push = (chunk: unknown) => {
+    if (chunk === null || socket.readableFlowing !== true || socket.readableLength > 0)
+      return pushBuffered(chunk)
+    socket.emit('data', chunk)
+    return true
   }
 }

@@ -11,7 +11,7 @@ import type { Connection, MessageStream } from '@libp2p/interface'
 import { noise } from '@libp2p/noise'
 import { descriptorOf, setReading } from '../../host/socket-descriptor.ts'
 import { withHandshakeHooks } from './handshake-hooks.ts'
-import { sendDirectly } from './direct-paths.ts'
+import { useSocketDirectly } from './direct-paths.ts'
 import { takeOverMessages, type ConnectionLayers } from './noise-messages.ts'
 import { CapturingCrypto } from './transport-cipher.ts'
 import { requireAddon } from '../../host/addon.ts'
@@ -115,9 +115,8 @@ export function keepaliveNoise(keepalives: IdleKeepalives): ReturnType<typeof no
   const capturing = new CapturingCrypto()
   return withHandshakeHooks(noise({ crypto: capturing.crypto }), {
     before: (wire) => {
-      // libp2p would also write each piece of a message separately, at the cost of a packet each.
       const socket = socketUnder(wire)
-      if (socket !== undefined) sendDirectly(wire, (bytes) => socket.write(bytes))
+      if (socket !== undefined) useSocketDirectly(wire, socket)
     },
     after: (secured, wire) => {
       const layers = { secured, wire, ciphers: capturing.takeOver(secured) }

@@ -10,12 +10,14 @@
 import { assert } from '../base/assert.ts'
 import type { Entry, HardState } from './log/entry.ts'
 import { APPEND_THREAD, APPLY_THREAD } from './message.ts'
-import type { Message, StorageAppend, StorageApply, StorageApplyResponse } from './message.ts'
+import type { Message, MessageOf, StorageAppend, StorageApply } from './message.ts'
+import type { StorageApplyResponse } from './message.ts'
 import type { Raft } from './raft.ts'
 import { totalBytes } from './log/raft-log.ts'
 import type { Ready, SoftState } from './ready.ts'
 
-type MutableReady = { -readonly [Field in keyof Ready]: Ready[Field] }
+/** Optional fields are assigned instead of spread, because this runs several times per write. */
+type Mutable<T> = { -readonly [Field in keyof T]: T[Field] }
 
 /** The pending output of one member. */
 export class Outbox {
@@ -85,8 +87,7 @@ export class Outbox {
       entries.length > 0 ||
       (hard !== undefined && (hard.term !== before.term || hard.vote !== before.vote))
     const committed = log.nextCommitted()
-    // Assign instead of spreading, because this runs several times per write.
-    const ready: MutableReady = { readStates, entries, committed, messages, mustSync }
+    const ready: Mutable<Ready> = { readStates, entries, committed, messages, mustSync }
     if (soft !== undefined) ready.soft = soft
     if (hard !== undefined) ready.hard = hard
     if (snapshot !== undefined) ready.snapshot = snapshot
@@ -114,8 +115,7 @@ export class Outbox {
 
   #storageAppend({ entries, hard, snapshot }: Omit<Ready, 'messages'>): StorageAppend {
     const { id, afterAppend } = this.#raft
-    const done = this.#appendResponses({ snapshot })
-    return {
+    const message: Mutable<StorageAppend> = {
       type: 'storageAppend',
       from: id,
       to: APPEND_THREAD,
@@ -123,10 +123,11 @@ export class Outbox {
       logTerm: 0,
       index: 0,
       entries,
-      ...(hard === undefined ? {} : { hardState: hard }),
-      ...(snapshot === undefined ? {} : { snapshot }),
-      responses: [...afterAppend, ...done],
+      responses: [...afterAppend, ...this.#appendResponses({ snapshot })],
     }
+    if (hard !== undefined) message.hardState = hard
+    if (snapshot !== undefined) message.snapshot = snapshot
+    return message
   }
 
   /**
@@ -144,17 +145,16 @@ export class Outbox {
     const unstable = log.unstable.length > 0
     if (!unstable && snapshot === undefined) return []
     const last = unstable ? log.last : { index: 0, term: 0 }
-    return [
-      {
-        type: 'storageAppendResp',
-        from: APPEND_THREAD,
-        to: id,
-        term,
-        index: last.index,
-        logTerm: last.term,
-        ...(snapshot === undefined ? {} : { snapshot }),
-      },
-    ]
+    const response: Mutable<MessageOf<'storageAppendResp'>> = {
+      type: 'storageAppendResp',
+      from: APPEND_THREAD,
+      to: id,
+      term,
+      index: last.index,
+      logTerm: last.term,
+    }
+    if (snapshot !== undefined) response.snapshot = snapshot
+    return [response]
   }
 
   #storageApply(entries: readonly Entry[]): StorageApply {

@@ -1,10 +1,12 @@
 /** Property tests of the core's building blocks against naive oracles. */
 import test from 'ava'
 import * as fc from 'fast-check'
+import { pack } from 'msgpackr'
 import { isRaftError } from '../base/errors.ts'
 import { decodeConfChange, encodeConfChange } from './membership/conf-change-codec.ts'
 import { ConfChanger, restoreTracker } from './membership/conf-changer.ts'
-import type { ConfChange, ConfChangeSingle, ConfState, PeerId } from './log/entry.ts'
+import type { ConfChange, ConfChangeSingle, ConfState, Entry, PeerId } from './log/entry.ts'
+import { ENTRY_TYPES, withEntryRows } from './log/entry-rows.ts'
 import { Inflights } from './membership/inflights.ts'
 import { JointConfig, MajorityConfig } from './membership/quorum.ts'
 import { Tracker } from './membership/tracker.ts'
@@ -46,6 +48,24 @@ test('the committed index is the highest that a majority of both configurations 
         joint(incoming, outgoing).committedIndex((id) => acked[id]),
         expected,
       )
+    }),
+  )
+})
+
+test('the fastest quorum is a majority with the leader, and no other voter is ahead of it', (t) => {
+  const indexes = fc.array(fc.integer({ min: 0, max: 3 }), { minLength: 8, maxLength: 8 })
+  const voterLists = fc.uniqueArray(peer, { minLength: 1, maxLength: 7 })
+  fc.assert(
+    fc.property(voterLists, peer, indexes, (voters, leader, matches) => {
+      const tracker = withVoters(voters)
+      const match = (id: PeerId): number => matches[id] ?? 0
+      for (const [id, progress] of tracker.entries()) progress.match = match(id)
+      const followers = voters.filter((id) => id !== leader)
+      const fastest = followers.filter((id) => tracker.isInFastestQuorum(id, leader))
+      const others = followers.filter((id) => !fastest.includes(id))
+      t.is(fastest.length + Number(voters.includes(leader)), Math.floor(voters.length / 2) + 1)
+      t.true(others.every((other) => fastest.every((id) => match(id) >= match(other))))
+      t.false(tracker.isInFastestQuorum(8, leader))
     }),
   )
 })
@@ -211,4 +231,22 @@ test('the in-flight window fills by message count or bytes, and is freed in orde
       }
     }),
   )
+})
+
+test('entry rows have the bytes that msgpackr writes', (t) => {
+  const edges = [0, 1, 15, 16, 127, 128, 255, 256, 0xffff, 0x1_0000]
+  const entry = fc.record({
+    index: fc.constant(1),
+    term: fc.constantFrom(...edges, 2 ** 32 - 1, 2 ** 32, Number.MAX_SAFE_INTEGER),
+    type: fc.constantFrom(...ENTRY_TYPES),
+    data: fc.constantFrom(...edges).map((length) => new Uint8Array(length).fill(length + 1)),
+  })
+  const check = (entries: readonly Entry[]): void => {
+    const rows = entries.map(({ term, type, data }) => [term, ENTRY_TYPES.indexOf(type), data])
+    const bytes = withEntryRows(pack([7, []]), entries, 3).subarray(3)
+    t.true(bytes.equals(pack([7, rows])))
+  }
+  fc.assert(fc.property(fc.array(entry), check))
+  const empty: Entry = { index: 1, term: 1, type: 'normal', data: new Uint8Array() }
+  for (const length of edges) check(Array.from({ length }, () => empty))
 })

@@ -219,6 +219,12 @@ export class RaftCore {
     return this.#raft.tracker.progress(peer)?.status()
   }
 
+  /** Whether `peer` is being probed, or is in the fastest quorum so that commits wait for it. */
+  needsEntriesAtOnce(peer: PeerId): boolean {
+    const { tracker, id } = this.#raft
+    return tracker.progress(peer)?.mode !== 'replicate' || tracker.isInFastestQuorum(peer, id)
+  }
+
   /**
    * The heartbeat rounds from which the runtime measures a lease in real time. `undefined` if this
    * member is not the leader, has committed nothing in this term, or has started a transfer.

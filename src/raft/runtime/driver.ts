@@ -29,7 +29,7 @@ import { Failover } from './leadership/failover.ts'
 import { SyncTracker } from './leadership/sync-tracker.ts'
 import { removalNotices } from './membership/removal-notice.ts'
 import { collectStats, type DriverStats } from './observability/stats.ts'
-import { DeferredCommits } from './log/deferred-commits.ts'
+import { DeferredAppends } from './log/deferred-appends.ts'
 import { LogCache } from './log/log-cache.ts'
 import { install } from './snapshots/install.ts'
 import { LeaderLease } from './reads/lease.ts'
@@ -71,7 +71,7 @@ export class Driver<R> implements TransportHandler {
   readonly #transfers: SnapshotTransfers
   readonly #failover: Failover
   readonly ticker: Ticker
-  readonly #deferredCommits: DeferredCommits
+  readonly #deferredAppends: DeferredAppends
   readonly #lease: LeaderLease
   readonly links: LinkTimings
   readonly emitter: ObservationEmitter
@@ -94,7 +94,7 @@ export class Driver<R> implements TransportHandler {
     this.#hooks = hooks
     this.#options = options
     this.#members = new Members(options.id, recovered.membership)
-    this.#deferredCommits = new DeferredCommits(components.clock, (peer, messages) => {
+    this.#deferredAppends = new DeferredAppends(components.clock, (peer, messages) => {
       const name = this.#members.nameOf(peer)
       if (name !== undefined) components.transport.send(name, messages)
     })
@@ -270,7 +270,7 @@ export class Driver<R> implements TransportHandler {
   #halt(error: RaftError): void {
     this.ticker.stop()
     this.#failover.stop()
-    this.#deferredCommits.stop()
+    this.#deferredAppends.stop()
     this.#applier.stop()
     this.calls.close(error)
   }
@@ -407,7 +407,8 @@ export class Driver<R> implements TransportHandler {
   #deliver(messages: readonly Message[]): void {
     const sorted = sortMessages(messages, this.#members.self)
     // Send to peers first, because entries cannot be committed until the peers have written them.
-    for (const [peer, group] of sorted.toOthers) this.#deferredCommits.send(peer, group)
+    for (const [peer, group] of sorted.toOthers)
+      this.#deferredAppends.send(peer, group, this.core.needsEntriesAtOnce(peer))
     for (const message of sorted.toWrite) this.writer.enqueue(message)
     for (const message of sorted.toSelf) this.core.step(message)
     for (const message of sorted.snapshots) this.#sendSnapshot(message)

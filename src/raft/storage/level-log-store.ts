@@ -128,19 +128,21 @@ export class LevelLogStore implements LogStore {
   }
 
   async append(batch: AppendBatch): Promise<void> {
-    const operations: Operation[] = []
-    let spans = this.#spans
-    let lastIndex = this.#lastIndex
+    const hardState = batch.hardState ?? this.#hardState
     const first = batch.entries[0]?.index
-    if (first !== undefined) {
-      assert(first > this.#base.index && first <= lastIndex + 1, `entry ${first} leaves a gap`)
-      assertContiguous(batch.entries)
-      const retained = await this.#truncateFrom(first, operations)
-      lastIndex = first + batch.entries.length - 1
-      spans = [...retained, { first, last: lastIndex }]
-      operations.push(put(records.batchKey(first), records.encodeBatch(batch.entries)))
+    if (first === undefined) {
+      await this.#commit([], { hardState, lastIndex: this.#lastIndex })
+      return
     }
-    await this.#commit(operations, { hardState: batch.hardState ?? this.#hardState, lastIndex })
+    assert(first > this.#base.index && first <= this.#lastIndex + 1, `entry ${first} leaves a gap`)
+    assertContiguous(batch.entries)
+    const operations: Operation[] = []
+    const spans =
+      first > this.#lastIndex ? this.#spans : await this.#truncateFrom(first, operations)
+    const lastIndex = first + batch.entries.length - 1
+    operations.push(put(records.batchKey(first), records.encodeBatch(batch.entries)))
+    await this.#commit(operations, { hardState, lastIndex })
+    spans.push({ first, last: lastIndex })
     this.#spans = spans
   }
 
@@ -148,9 +150,7 @@ export class LevelLogStore implements LogStore {
    * Adds the operations that remove the entries at index `first` or later to `operations`, and
    * returns the remaining spans.
    */
-  async #truncateFrom(first: Index, operations: Operation[]): Promise<readonly BatchSpan[]> {
-    const last = this.#spans.at(-1)
-    if (last === undefined || last.last < first) return this.#spans
+  async #truncateFrom(first: Index, operations: Operation[]): Promise<BatchSpan[]> {
     const retained = this.#spans.filter((span) => span.last < first)
     for (const span of this.#spans.slice(retained.length)) {
       if (span.first < first) {
@@ -228,24 +228,24 @@ export class LevelLogStore implements LogStore {
   /** Writes `operations` and a new state record, then updates the in-memory state. */
   async #commit(
     operations: readonly Operation[],
-    state: { readonly hardState: HardState; readonly lastIndex: Index },
+    { hardState, lastIndex }: { readonly hardState: HardState; readonly lastIndex: Index },
   ): Promise<void> {
     const sequence = this.#sequence + 1
     await this.#write([
       ...operations,
-      put(records.STATE_KEY, records.encodeState({ ...state, sequence })),
+      put(records.STATE_KEY, records.encodeState({ hardState, lastIndex, sequence })),
     ])
     this.#sequence = sequence
-    this.#hardState = state.hardState
-    this.#lastIndex = state.lastIndex
+    this.#hardState = hardState
+    this.#lastIndex = lastIndex
     this.#writeMark.record(sequence)
   }
 
-  async #write(operations: readonly Operation[]): Promise<void> {
+  async #write(operations: Operation[]): Promise<void> {
     const database = this.#requireOpen()
     try {
       if (this.#writeMark.failure !== undefined) throw this.#writeMark.failure
-      await database.batch([...operations], { sync: true })
+      await database.batch(operations, { sync: true })
     } catch (error) {
       this.#failure = asStorageError('raft log', error)
       this.#log.error({ err: errorText(error) }, 'write to the raft log failed')

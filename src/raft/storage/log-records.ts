@@ -14,6 +14,7 @@ import { crc32 } from 'node:zlib'
 import { Packr } from 'msgpackr'
 import { RaftError } from '../base/errors.ts'
 import type { Entry, EntryType, HardState, Index } from '../core/log/entry.ts'
+import { ENTRY_TYPES, withEntryRows } from '../core/log/entry-rows.ts'
 import type { LogContents } from './interfaces.ts'
 
 /** Version of the record layout. Any other version is rejected. */
@@ -21,7 +22,6 @@ const LAYOUT_VERSION = 1
 
 const CRC_BYTES = 4
 const KEY_BYTES = 9
-const ENTRY_TYPES: readonly EntryType[] = ['normal', 'confChange', 'confChangeV2', 'restore']
 
 export const STATE_KEY: Uint8Array = Uint8Array.of(0, 's'.charCodeAt(0))
 export const BASE_KEY: Uint8Array = Uint8Array.of(0, 'b'.charCodeAt(0))
@@ -47,9 +47,9 @@ const packr = new Packr({ useRecords: false })
 
 /** Key of the batch that begins with entry `first`. */
 export function batchKey(first: Index): Uint8Array {
-  const key = new Uint8Array(KEY_BYTES)
+  const key = Buffer.allocUnsafe(KEY_BYTES)
   key[0] = 1
-  new DataView(key.buffer).setBigUint64(1, BigInt(first))
+  key.writeBigUInt64BE(BigInt(first), 1)
   return key
 }
 
@@ -61,8 +61,8 @@ export function parseBatchKey(key: Uint8Array): Index | undefined {
 
 /** Prefixes `payload` with its CRC-32. */
 export function addChecksum(payload: Uint8Array): Uint8Array {
-  const record = new Uint8Array(CRC_BYTES + payload.length)
-  new DataView(record.buffer).setUint32(0, crc32(payload))
+  const record = Buffer.allocUnsafe(CRC_BYTES + payload.length)
+  record.writeUInt32BE(crc32(payload))
   record.set(payload, CRC_BYTES)
   return record
 }
@@ -81,8 +81,9 @@ export function verifyChecksum(record: Uint8Array): Uint8Array | undefined {
 
 /** Encodes a non-empty batch of contiguous entries. */
 export function encodeBatch(entries: readonly Entry[]): Uint8Array {
-  const rows = entries.map(({ term, type, data }) => [term, ENTRY_TYPES.indexOf(type), data])
-  return addChecksum(packr.pack([entries[0]?.index ?? 0, rows]))
+  const record = withEntryRows(packr.pack([entries[0]?.index ?? 0, []]), entries, CRC_BYTES)
+  record.writeUInt32BE(crc32(record.subarray(CRC_BYTES)))
+  return record
 }
 
 /** Decodes a batch record. Returns `undefined` if it is damaged. */

@@ -302,8 +302,8 @@ export const familyMutants: readonly Mutant[] = [
     patches: [
       {
         file: 'storage/level-log-store.ts',
-        find: 'await database.batch([...operations], { sync: true })',
-        replace: 'await database.batch([...operations], { sync: false })',
+        find: 'await database.batch(operations, { sync: true })',
+        replace: 'await database.batch(operations, { sync: false })',
       },
     ],
   },

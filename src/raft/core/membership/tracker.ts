@@ -77,6 +77,23 @@ export class Tracker {
     return this.membership.voters.committedIndex((id) => this.#progress.get(id)?.match)
   }
 
+  /**
+   * Whether `peer` is one of the voters with the most entries that form a quorum with `leader`.
+   * Ties go to the lower ID. In a joint configuration, every voter is.
+   */
+  isInFastestQuorum(peer: PeerId, leader: PeerId): boolean {
+    const { incoming, outgoing } = this.membership.voters
+    if (outgoing.size > 0) return incoming.has(peer) || outgoing.has(peer)
+    if (!incoming.has(peer)) return false
+    const match = this.#progress.get(peer)?.match ?? 0
+    let ahead = 0
+    for (const id of incoming.ids) {
+      const other = this.#progress.get(id)?.match ?? 0
+      if (id === leader || other > match || (other === match && id < peer)) ahead += 1
+    }
+    return ahead <= Math.floor(incoming.size / 2)
+  }
+
   /** Whether a quorum was heard from since the last check. */
   quorumActive(): boolean {
     const votes = new Map<PeerId, boolean>()

@@ -70,6 +70,11 @@ export class AppendWriter {
   }
 
   enqueue(message: StorageAppend): void {
+    if (!this.busy && !this.#stopped && this.#changesOnlyCommit(message)) {
+      this.#latest = message.hardState ?? this.#latest
+      this.#armCommitTimer()
+      return
+    }
     if (message.snapshot !== undefined) this.#pendingInstalls += 1
     this.#push({ type: 'append', message })
   }
@@ -103,6 +108,11 @@ export class AppendWriter {
     this.#stopped = true
     this.#jobs = []
     this.#commitTimer?.cancel()
+  }
+
+  #changesOnlyCommit({ entries, snapshot, responses, hardState }: StorageAppend): boolean {
+    if (entries.length > 0 || snapshot !== undefined || responses.length > 0) return false
+    return hardState?.term === this.#written.term && hardState.vote === this.#written.vote
   }
 
   #push(job: Job): void {

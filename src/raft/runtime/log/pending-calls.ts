@@ -23,7 +23,51 @@ export interface PendingCall<T> {
 interface TrackedCall {
   readonly deadlineMs: number
   readonly timeoutMessage: string
-  readonly reject: (error: Error) => void
+  reject(error: Error): void
+}
+
+/** A call that is in `tracked` until it settles. */
+class Call<T> implements PendingCall<T>, TrackedCall {
+  readonly deadlineMs: number
+  readonly timeoutMessage: string
+  readonly #tracked: Set<TrackedCall>
+  readonly #result = Promise.withResolvers<T>()
+  #stopListening: (() => void) | undefined
+  settled = false
+
+  constructor(tracked: Set<TrackedCall>, deadlineMs: number, timeoutMessage: string) {
+    this.#tracked = tracked
+    this.deadlineMs = deadlineMs
+    this.timeoutMessage = timeoutMessage
+    tracked.add(this)
+  }
+
+  get promise(): Promise<T> {
+    return this.#result.promise
+  }
+
+  rejectOnAbort(signal: AbortSignal): void {
+    const onAbort = (): void => this.reject(abortError(signal))
+    signal.addEventListener('abort', onAbort, { once: true })
+    this.#stopListening = () => signal.removeEventListener('abort', onAbort)
+    if (signal.aborted) onAbort()
+  }
+
+  resolve(value: T): void {
+    this.#settle()
+    this.#result.resolve(value)
+  }
+
+  reject(error: Error): void {
+    this.#settle()
+    this.#result.reject(error)
+  }
+
+  #settle(): void {
+    this.settled = true
+    this.#tracked.delete(this)
+    this.#stopListening?.()
+  }
 }
 
 /** All pending calls of one `Raft`. */
@@ -51,39 +95,12 @@ export class PendingCalls {
 
   /** Starts a call. `timeoutMessage` is the message for its TIMED_OUT error. */
   start<T>(options: CallOptions, timeoutMessage: string): PendingCall<T> {
-    const { promise, resolve, reject } = Promise.withResolvers<T>()
     const { signal, timeoutMs = this.#defaultTimeoutMs } = options
-    let settled = false
-    const settle = (): boolean => {
-      if (settled) return false
-      settled = true
-      this.#tracked.delete(tracked)
-      signal?.removeEventListener('abort', onAbort)
-      return true
-    }
-    const tracked: TrackedCall = {
-      deadlineMs: this.#clock.monotonicMs() + timeoutMs,
-      timeoutMessage,
-      reject: (error) => {
-        if (settle()) reject(error)
-      },
-    }
-    const onAbort = (): void => tracked.reject(abortError(signal))
-    this.#tracked.add(tracked)
+    const call = new Call<T>(this.#tracked, this.#clock.monotonicMs() + timeoutMs, timeoutMessage)
     this.#onStart()
-    signal?.addEventListener('abort', onAbort, { once: true })
-    if (this.#closeError !== undefined) tracked.reject(this.#closeError)
-    else if (signal?.aborted === true) onAbort()
-    return {
-      promise,
-      get settled() {
-        return settled
-      },
-      resolve: (value) => {
-        if (settle()) resolve(value)
-      },
-      reject: (error) => tracked.reject(error),
-    }
+    if (this.#closeError !== undefined) call.reject(this.#closeError)
+    else if (signal !== undefined) call.rejectOnAbort(signal)
+    return call
   }
 
   /** Tracks `work` as a call, with no timeout by default. The work continues if the call fails. */

@@ -6,6 +6,7 @@
 import { Packr } from 'msgpackr'
 import { RaftError } from '../../base/errors.ts'
 import type { SnapshotMetadata } from '../../core/log/entry.ts'
+import { withEntryRows } from '../../core/log/entry-rows.ts'
 import type { Message } from '../../core/message.ts'
 import { decodeConf, encodeConf, fromRow, toRow, type WireMessage } from './message-rows.ts'
 import type { SnapshotOffer } from '../interfaces.ts'
@@ -23,7 +24,12 @@ const packr = new Packr({ useRecords: false })
 
 /** Encodes `messages` as one frame. Local messages cannot be encoded. */
 export function encodeMessages(messages: readonly Message[]): Uint8Array {
-  return frame(messages.map(toRow))
+  const last = messages.at(-1)
+  if (last?.type !== 'app') return frame(messages.map(toRow))
+  const rows = [...messages.slice(0, -1), { ...last, entries: [] }].map(toRow)
+  const bytes = withEntryRows(packr.pack(rows), last.entries, 1)
+  bytes[0] = CODEC_VERSION
+  return bytes
 }
 
 /** Decodes a frame. The entries' data are views into `bytes`. @throws INVALID_ARGUMENT */
@@ -57,7 +63,7 @@ export function decodeTransferHeader(bytes: Uint8Array): SnapshotOffer {
 
 function frame(value: unknown, version = CODEC_VERSION): Uint8Array {
   const body = packr.pack(value)
-  const bytes = new Uint8Array(1 + body.length)
+  const bytes = Buffer.allocUnsafe(1 + body.length)
   bytes[0] = version
   bytes.set(body, 1)
   return bytes

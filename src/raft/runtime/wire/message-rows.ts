@@ -4,7 +4,8 @@
  * reuse an index.
  */
 import { assert } from '../../base/assert.ts'
-import type { ConfState, Entry, EntryId, EntryType, Snapshot } from '../../core/log/entry.ts'
+import type { ConfState, Entry, EntryId, Snapshot } from '../../core/log/entry.ts'
+import { ENTRY_TYPES } from '../../core/log/entry-rows.ts'
 import type { Message, MessageType, ProposedEntry } from '../../core/message.ts'
 import { RowReader } from './row-reader.ts'
 
@@ -31,8 +32,6 @@ export type WireMessage = Extract<Message, { readonly type: (typeof TYPES)[numbe
 const TYPE_NUMBERS: ReadonlyMap<MessageType, number> = new Map(
   TYPES.map((type, position) => [type, position]),
 )
-
-const ENTRY_TYPES: readonly EntryType[] = ['normal', 'confChange', 'confChangeV2', 'restore']
 
 /** Reports whether `message` can be sent to another member, as opposed to being local. */
 export function isWireMessage(message: Message): message is WireMessage {

@@ -63,7 +63,7 @@ export class RowReader {
 
   list<T>(read: (item: RowReader) => T): T[] {
     const row = this.nested()
-    return Array.from({ length: row.#fields.length }, () => read(row.nested()))
+    return row.#fields.map(() => read(row.nested()))
   }
 
   #take(): unknown {
