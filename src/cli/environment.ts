@@ -1,5 +1,5 @@
 /** Connects the CLI to its process: the terminal, environment variables, the clock and Ctrl-C. */
-import { once } from 'node:events'
+import type { Writable } from 'node:stream'
 import type { CommandContext, Console } from './parser/command.ts'
 
 /** Everything a command needs except the API client. */
@@ -38,12 +38,21 @@ function processConsole(): Console {
     write: (text) => {
       process.stdout.write(text)
     },
-    drained: async () => {
-      if (process.stdout.writableNeedDrain) await once(process.stdout, 'drain')
-    },
+    drained: () => flush(process.stdout, process.stderr),
     writeError: (text) => {
       process.stderr.write(text)
     },
+  }
+}
+
+/**
+ * Waits until nothing is queued. `drain` is not enough, because it ignores a short queue, which the
+ * other stream would overtake if both write to the same pipe.
+ */
+export async function flush(...streams: readonly Writable[]): Promise<void> {
+  for (const stream of streams) {
+    // A failure is reported by the stream's `error` event.
+    if (stream.writableLength > 0) await new Promise((resolve) => stream.write('', resolve))
   }
 }
 

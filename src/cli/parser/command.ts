@@ -37,7 +37,7 @@ export interface Console {
   readonly hasColours?: boolean
   /** Writes to standard output. */
   write(text: string, mode?: 'verbatim'): void
-  /** Resolves when standard output can take more. Until then, writes are queued in memory. */
+  /** Resolves when both streams have written their output. Until then, it is queued in memory. */
   readonly drained?: () => Promise<void>
   /** Writes to standard error. */
   writeError(text: string, mode?: 'verbatim'): void
