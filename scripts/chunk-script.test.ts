@@ -41,5 +41,5 @@ test('a chunk that changes an exported variable is refused', (t) => {
   for (const change of ['n=1', 'n++', 'n??=1', '[n]=[1]', '({a:n=1}={})', 'for(n of []);']) {
     t.throws(() => chunkScript(`var n;function f(){${change}}export{n}`), { message: /"n" is exp/ })
   }
-  t.notThrows(() => chunkScript('var n={},m;n.n=1;m=n;[m=n]=[];export{n}'))
+  t.notThrows(() => chunkScript('var n,m;n={};function f(){n.n=1;m=n;[m=n]=[]}export{n}'))
 })

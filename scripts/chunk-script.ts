@@ -4,7 +4,7 @@
  * put a getter in front of every call between chunks.
  *
  * The script evaluates to a `Chunk` (`src/executable-chunks.ts`). Imports are copied once, so a
- * chunk must not change a variable that it exports.
+ * chunk must not change a variable that it exports after it has been evaluated.
  */
 import { parse, type AnyNode, type Identifier, type ImportDeclaration, type Literal } from 'acorn'
 
@@ -25,6 +25,14 @@ const PATTERN_PARTS: ReadonlySet<string> = new Set([
   'RestElement.argument',
 ])
 
+/** The code in these nodes may run after the chunk has been evaluated. */
+const DEFERRED = /Function|PropertyDefinition/
+
+interface Position {
+  readonly isTarget: boolean
+  readonly isDeferred: boolean
+}
+
 interface Edit {
   readonly start: number
   readonly end: number
@@ -39,9 +47,10 @@ export function chunkScript(source: string): string {
   const exported = new Set<string>()
   // Without a prototype, V8 stores the exports in a hash table instead of a map for each of them.
   const fields = ['__proto__:null']
-  visit(parse(source, { ecmaVersion: 'latest', sourceType: 'module' }), (node, isTarget) => {
+  visit(parse(source, { ecmaVersion: 'latest', sourceType: 'module' }), (node, position) => {
     const { start, end } = node
-    if (node.type === 'Identifier' && isTarget) assigned.add(node.name)
+    if (node.type === 'Identifier' && position.isTarget && position.isDeferred)
+      assigned.add(node.name)
     else if (node.type === 'ImportExpression') {
       edits.push({ start, end: start + 'import'.length, text: '$import' })
     } else if (node.type === 'ImportDeclaration') {
@@ -97,19 +106,20 @@ function applyEdits(source: string, edits: readonly Edit[]): string {
   return result + source.slice(position)
 }
 
-/** Calls `onNode` for every node of a syntax tree, and tells it whether the node is assigned to. */
+/** Calls `onNode` for every node of a syntax tree. */
 function visit(
   node: AnyNode,
-  onNode: (node: AnyNode, isTarget: boolean) => void,
-  isTarget = false,
+  onNode: (node: AnyNode, position: Position) => void,
+  position: Position = { isTarget: false, isDeferred: false },
 ): void {
-  onNode(node, isTarget)
+  onNode(node, position)
+  const isDeferred = position.isDeferred || DEFERRED.test(node.type)
   for (const [field, value] of Object.entries(node)) {
     if (typeof value !== 'object') continue
     const place = `${node.type}.${field}`
-    const isAssigned = TARGETS.has(place) || (isTarget && PATTERN_PARTS.has(place))
+    const isTarget = TARGETS.has(place) || (position.isTarget && PATTERN_PARTS.has(place))
     for (const child of (Array.isArray(value) ? value : [value]) as (Partial<AnyNode> | null)[]) {
-      if (typeof child?.type === 'string') visit(child as AnyNode, onNode, isAssigned)
+      if (typeof child?.type === 'string') visit(child as AnyNode, onNode, { isTarget, isDeferred })
     }
   }
 }
