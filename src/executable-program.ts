@@ -21,4 +21,5 @@ export async function preload(): Promise<void> {
   await import('./daemon/daemon.ts')
   await import('./daemon/wiring/engine.ts')
   await import('./daemon/wiring/later-steps.ts')
+  await (await import('./daemon/member-code.ts')).preloadMemberCode()
 }

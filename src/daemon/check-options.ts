@@ -2,16 +2,15 @@
  * Checks the daemon's addresses and paths before anything starts. Each error names its flag. The
  * optional ports and their files are not checked here, because a node must start without them.
  */
-import { existsSync } from 'node:fs'
 import { mkdir, stat } from 'node:fs/promises'
 import { dirname, join, resolve } from 'node:path'
 import { errorText, ignoreErrno, invalidArgument } from '../base/errors.ts'
-import { MEMBERSHIP_FILE } from '../cluster/membership-file.ts'
 import { assertSocketPathFits } from '../http/socket.ts'
 import { isWildcard, parseHostPort } from '../mesh/addresses.ts'
 import { checkRuntimeOptions } from '../runtime/classes/runtime-definition.ts'
 import { SOCKET_NAME, type DaemonOptions } from '../setup/daemon-options.ts'
 import { DATA_DIRECTORY_MODE } from '../setup/data-directory/data-lock.ts'
+import { hasMembership } from './member-code.ts'
 
 /** Changes nothing on the host, and returns warnings. @throws INVALID_ARGUMENT */
 export async function checkOptions(options: DaemonOptions): Promise<readonly string[]> {
@@ -35,7 +34,7 @@ export async function checkOptions(options: DaemonOptions): Promise<readonly str
     return []
   } catch (error) {
     // A member can run with such a value, and an upgrade must not keep it from starting.
-    if (!existsSync(join(dataDirectory, 'swarm', MEMBERSHIP_FILE))) throw error
+    if (!hasMembership(dataDirectory)) throw error
     return [errorText(error)]
   }
 }

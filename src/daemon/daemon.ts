@@ -15,6 +15,7 @@ import { keepReleasingMemory } from '../host/release-memory.ts'
 import { tuneV8 } from '../host/v8-flags.ts'
 import { readCgroupInfo } from '../runtime/oci/cgroup-info.ts'
 import type { AnyFeature, OpenFeature } from './feature.ts'
+import { hasMembership, preloadMemberCode } from './member-code.ts'
 import type { DaemonOptions } from '../setup/daemon-options.ts'
 import { surviveDiskErrors } from '../setup/system/disk-errors.ts'
 import { NodeLimitations } from '../setup/system/limitations.ts'
@@ -47,6 +48,9 @@ export async function runDaemon(options: DaemonOptions): Promise<void> {
   })
   log.info({ dataDirectory: options.dataDirectory }, 'ready')
   await reportReady(log)
+  // A new node is about to create or join a swarm. V8 rejects code caches once it is tuned.
+  await preloadMemberCode()
+  tuneV8()
 
   const signal = await stopSignal.promise
   log.info({ signal }, 'stopping')
@@ -101,12 +105,14 @@ async function startNode(
     import('./wiring/engine.ts'),
   ])
   // Volumes, node-local networks, the executor, images and standalone containers.
+  const isMember = hasMembership(options.dataDirectory)
   const [engine, steps] = await allFinished([
     openEngine(startup, host),
     import('./wiring/later-steps.ts'),
+    isMember && preloadMemberCode(),
   ])
-  // From here on, V8 rejects code caches.
-  tuneV8()
+  // Limit the heap's growth before the store is read.
+  if (isMember) tuneV8()
   const node = await steps.openSwarm(startup, host, engine, features)
   const api = steps.buildApiComponents(startup, node, features)
   // The optional features, which register their mesh methods and loops.

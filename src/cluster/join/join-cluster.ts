@@ -9,7 +9,6 @@ import type { Clock, Timer } from '../../base/clock.ts'
 import { deadline, rejectOnAbort } from '../../base/deadline.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { withoutUndefined } from '../../base/without-undefined.ts'
-import { join } from '../../mesh/join/join-client.ts'
 import { findManagers } from '../discovery/find-managers.ts'
 import type { MeshHost } from '../../mesh/mesh.ts'
 import type { TcpStats } from '../../mesh/transport/tcp-options.ts'
@@ -42,6 +41,7 @@ export async function joinCluster(
   request: JoinRequest,
   unattended?: UnattendedJoin,
 ): Promise<SwarmMember> {
+  const { join } = await import('../../mesh/join/join-client.ts')
   const { remoteAddresses, token } = request
   const usesDiscovery = remoteAddresses.length === 0
   const joined = await join(start.components, {

@@ -13,14 +13,14 @@ import {
   buildMultiaddr,
   parseHostPort,
 } from '../../mesh/addresses.ts'
-import { createMesh, type MeshHost } from '../../mesh/mesh.ts'
+import type { MeshHost } from '../../mesh/mesh.ts'
 import type { startHost as startLibp2p } from '../../mesh/transport/host.ts'
 import { interfaceOf, nodeAddresses, publishedAddresses } from '../discovery/advertise.ts'
 import type { NodeAddresses } from '../discovery/advertise.ts'
 import { FIRST_FORMAT, LATEST_FORMAT } from '../../store/format.ts'
 import { ClusterKeys } from '../keys/cluster-keys.ts'
 import type { Admission, JoinDetails } from './join-authority.ts'
-import { SwarmMember, type MemberComponents } from '../member.ts'
+import type { MemberComponents, SwarmMember } from '../member.ts'
 import type { AddressOptions, MembershipRecord } from '../membership-file.ts'
 import { NODE_KEY_FILE } from '../swarm-directory.ts'
 
@@ -63,6 +63,7 @@ export async function openStartContext(
   const location = { path: join(directory, NODE_KEY_FILE), unlockKey }
   const key = await loadOrCreateNodeKey(location, random)
   const keys = await ClusterKeys.open(directory, { random, self: key })
+  const { createMesh } = await import('../../mesh/mesh.ts')
   const mesh = await createMesh(
     { clock, random, log, ...withoutUndefined({ startHost }) },
     {
@@ -95,6 +96,7 @@ export async function openMember(
     const message = `${NODE_KEY_FILE} belongs to node ${nodeId}, but this is node ${record.nodeId}`
     throw new SwarmError('STORAGE_CORRUPT', message)
   }
+  const { SwarmMember } = await import('../member.ts')
   return SwarmMember.open(start.components, {
     record,
     directory: start.directory,

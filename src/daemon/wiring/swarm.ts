@@ -17,7 +17,7 @@ import type { NodeDescription } from '../../store/tables/nodes.ts'
 import { assertFreeSpace } from '../../setup/data-directory/free-space.ts'
 import { DATA_DIRECTORY_DEFAULT, JOIN_TOKEN_FILE_DEFAULT } from '../../setup/daemon-options.ts'
 import { MemberHooks } from '../member-hooks.ts'
-import { MemberServices } from '../member-services.ts'
+import type { MemberServices } from '../member-services.ts'
 import { removeTasks } from '../../setup/purge.ts'
 import { describeNode, hostAddresses } from '../../setup/system/describe.ts'
 import { isHostStopping } from '../../setup/system/host-stopping.ts'
@@ -71,7 +71,8 @@ export async function openSwarm(
         Object.assign(describe(stored), describeFeatures(features)),
       onHostChange: (listener) => onHostChange({ ...base, ...host, ...engine, tpm }, listener),
       search: { isOnLink: options.discovery ?? true, seeds: options.seeds ?? [] },
-      attach: (member, addresses) => {
+      attach: async (member, addresses) => {
+        const { MemberServices } = await import('../member-services.ts')
         membership.onAttach(member)
         return MemberServices.start(memberComponents, member, { dataDirectory, addresses })
       },

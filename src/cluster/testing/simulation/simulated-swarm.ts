@@ -11,6 +11,11 @@ import type { CpuCosts } from '../../../mesh/testing/simulation/simulated-proces
 import { Simulation } from '../../../mesh/testing/simulation/simulation.ts'
 import { Rng } from '../../../raft/testing/sim/rng.ts'
 
+// A node imports these on first use, and virtual time would not wait for the disk.
+await import('../../../mesh/join/join-client.ts')
+await import('../../../mesh/mesh.ts')
+await import('../../member.ts')
+
 export const MANAGERS = 3
 
 export interface SwarmOptions {
