@@ -6,9 +6,10 @@ import type { FileHandle } from 'node:fs/promises'
 import { encodeMetadata } from '../formats/tar/file-metadata.ts'
 import { BLOCK_BYTES } from '../formats/tar/tar-header.ts'
 import type { Extent } from '../formats/tar/tar-sparse.ts'
-import { Directory, openFile } from '../host/files/rooted-files.ts'
+import { Directory } from '../host/files/rooted-files.ts'
 import { archiveTree, type ArchiveItem } from '../host/files/tree-archive.ts'
 import { TreeReader, readContent, type TreeItem } from '../host/files/tree-reader.ts'
+import { nonZeroRanges } from '../host/files/tree-writer.ts'
 import { nextDataOffset, nextHoleOffset } from '../host/system-calls.ts'
 
 /** Maximum number of extents in a file's map. Any further holes are stored as zeros. */
@@ -16,8 +17,6 @@ const EXTENTS_MAX = 100_000
 
 /** The unit of `stat.blocks`. */
 const STAT_BLOCK_BYTES = 512
-
-const ZERO_BLOCK = Buffer.alloc(BLOCK_BYTES)
 
 /** Returns the archive. Its last chunk is the end marker. */
 export function packVolumeFiles(root: string): AsyncGenerator<Uint8Array> {
@@ -31,26 +30,27 @@ async function* readVolume(root: string): AsyncGenerator<ArchiveItem> {
     const { entry, content, info } = item
     const metadata = { xattrs: info.xattrs, modifiedNs: info.mtimeNs }
     const records = entry.type === 'hardlink' ? undefined : encodeMetadata(metadata)
-    if (mayHaveHoles(item)) yield* readSparseFile(item, { entry, content, records })
-    else yield { entry, content, records }
+    const whole = { entry, content, records }
+    yield mayHaveHoles(item) ? withoutHoles(item, whole) : whole
   }
 }
 
-async function* readSparseFile(item: TreeItem, whole: ArchiveItem): AsyncGenerator<ArchiveItem> {
-  const { entry, directory, info } = item
-  await using opened = item.file ? undefined : await openFile({ directory, name: info.name })
-  const file = item.file ?? opened
-  if (file === undefined) {
-    // The file has vanished since its content was read.
-    yield whole
-    return
-  }
+function withoutHoles({ entry, file, info }: TreeItem, whole: ArchiveItem): ArchiveItem {
+  if (file === undefined) return withoutZeroPages(info.content ?? Buffer.alloc(0), whole)
   const extents = findExtents(file, entry.sizeBytes)
   const dataBytes = extents.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0)
   // A file system that compresses also uses fewer blocks than the size suggests.
-  yield dataBytes === entry.sizeBytes
+  return dataBytes === entry.sizeBytes
     ? whole
     : { ...whole, extents, content: readExtents(file, extents) }
+}
+
+/** A small file is not opened again to find its holes, because it may have been replaced. */
+function withoutZeroPages(bytes: Buffer, whole: ArchiveItem): ArchiveItem {
+  const ranges = [...nonZeroRanges(bytes, 0)]
+  const content = Buffer.concat(ranges.map(([start, end]) => bytes.subarray(start, end)))
+  const extents = ranges.map(([offset, end]) => ({ offset, sizeBytes: end - offset }))
+  return content.length === bytes.length ? whole : { ...whole, extents, content }
 }
 
 async function* readExtents(
@@ -60,8 +60,8 @@ async function* readExtents(
   for (const { offset, sizeBytes } of extents) yield* readContent(file, offset + sizeBytes, offset)
 }
 
-function mayHaveHoles({ entry, info: { blocks, content } }: TreeItem): boolean {
-  return blocks * STAT_BLOCK_BYTES < entry.sizeBytes && (content?.includes(ZERO_BLOCK) ?? true)
+function mayHaveHoles({ entry, info: { blocks } }: TreeItem): boolean {
+  return blocks * STAT_BLOCK_BYTES < entry.sizeBytes
 }
 
 /** Extents consist of whole blocks, up to the end of the file, as GNU tar requires. */

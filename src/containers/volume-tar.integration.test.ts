@@ -20,6 +20,7 @@ const TREE_SCRIPT = `
   mkdir shared; echo x >file; chmod 600 file; ln file link; echo y >shared/older
   ln -s file symlink; mkfifo pipe; echo z >program; chown 5:6 program; chmod 4755 program
   truncate -s 50M empty tail; printf end >>tail
+  echo start >small; truncate -s 20001 small; printf end >>small
   for block in 0 300 900; do
     echo data | dd of=shared/${LONG_NAME} bs=4096 seek=$block conv=notrunc status=none
   done

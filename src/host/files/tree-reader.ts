@@ -48,7 +48,7 @@ export class TreeReader {
    * @yields each file, starting with the one at `location`, whose entry is named `path`
    */
   async *read({ directory, name }: FileLocation, path: string): AsyncGenerator<TreeItem> {
-    const info = await inspectFile(directory, name, this.#options)
+    const info = await this.#inspect(directory, name)
     if (info !== undefined) yield* this.#readFiles(directory, [info], () => path)
   }
 
@@ -61,12 +61,18 @@ export class TreeReader {
       yield* this.#readFiles(directory, files, (name) => prefix + name)
   }
 
+  #inspect(directory: Directory, name: string): Promise<FileInfo | undefined> {
+    return inspectFile(directory, name, this.#options)
+  }
+
   async *#readFiles(
     directory: Directory,
     files: readonly FileInfo[],
     pathOf: (name: string) => string,
   ): AsyncGenerator<TreeItem> {
-    for (const info of files) {
+    for (const listed of files) {
+      const info = isStale(listed, files) ? await this.#inspect(directory, listed.name) : listed
+      if (info === undefined) continue
       const entry = describe(pathOf(info.name), info, secondsOf(info.mtimeNs))
       if (entry === undefined) continue
       const item = { entry, info, directory, content: info.content }
@@ -93,6 +99,14 @@ export class TreeReader {
     await using children = await directory.open(info.name)
     if (children !== undefined) yield* this.readAll(children, prefix)
   }
+}
+
+/**
+ * Whether a file has to be inspected again before it is opened. It may have been replaced while the
+ * earlier files of its batch were sent, and must not get the old file's mode, owner or links.
+ */
+function isStale(file: FileInfo, batch: readonly FileInfo[]): boolean {
+  return file.type === 'file' && file.content === undefined && file !== batch[0]
 }
 
 /** @yields the item with its open file. Returns false instead if the file has vanished. */
