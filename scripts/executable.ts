@@ -46,7 +46,7 @@ interface Variant {
 
 /**
  * Builds `skein-VERSION-linux-ARCH` in the output directory and returns its path. If there is no
- * compiler for the architecture, prints which packages to install and exits.
+ * compiler or emulator for the architecture, prints which packages to install and exits.
  */
 export async function buildExecutable(
   { processor, directory }: BuildTarget,
@@ -134,7 +134,11 @@ function packChunks(processor: Processor, job: CacheJob, directory: string): voi
   const node = join(modulesFor(processor), `node-linux-${processor}/bin/node`)
   const script = join(ROOT, 'scripts/code-cache.ts')
   const [file, ...args] = [...emulatorFor(processor), node, ...NODE_FLAGS, script, jobFile]
-  execFileSync(file, args, { stdio: ['ignore', 'ignore', 'inherit'] })
+  execFileSync(file, args, {
+    // With a V8 flag from the builder's environment, the executable would reject the cache.
+    env: { ...process.env, NODE_OPTIONS: '' },
+    stdio: ['ignore', 'ignore', 'inherit'],
+  })
 }
 
 /** Throws unless the executable starts and V8 accepts its code cache. */
@@ -142,7 +146,7 @@ function checkCodeCache(processor: Processor, executable: string): void {
   const hook = join(ROOT, 'scripts/require-code-cache.cjs')
   const [file, ...args] = [...emulatorFor(processor), executable, '--version']
   execFileSync(file, args, {
-    env: { NODE_OPTIONS: `--require ${JSON.stringify(hook)}` },
+    env: { ...process.env, NODE_OPTIONS: `--require ${JSON.stringify(hook)}` },
     stdio: ['ignore', 'ignore', 'inherit'],
   })
 }
