@@ -5,6 +5,7 @@ import { mkdirSync, mkdtempSync, openSync, readFileSync, rmSync } from 'node:fs'
 import { createServer } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { DAEMON_OPTIONS } from '../network/daemon-options.ts'
 import type { ServerSettings } from './kv-server.ts'
 import type { Target } from './load.ts'
 
@@ -12,19 +13,8 @@ const SERVERS = 3
 const ETCD = process.env['ETCD'] ?? 'etcd'
 const serverProgram = new URL('kv-server.ts', import.meta.url).pathname
 
-/**
- * The flags of the `skein` script, adapted to sustained load: V8 optimises code as early as by
- * default, and the young generation may grow to 3 × 8 MiB, which performs as well as having no
- * limit. The old generation at most doubles between collections, and buffers count towards its
- * limit (otherwise 64 MiB of unreachable buffers could accumulate). `NODE_ENVIRONMENT` makes all
- * threads share one malloc arena.
- */
-const NODE_FLAGS = [
-  '--max-semi-space-size=8',
-  '--heap-growing-percent=100',
-  '--external-memory-accounted-in-global-limit',
-]
-const NODE_ENVIRONMENT = { MALLOC_ARENA_MAX: '1' }
+/** The daemon's limit, which `./skein` sets. */
+const NODE_ENVIRONMENT = { MALLOC_ARENA_MAX: '2' }
 
 /** The first side is the baseline for the others. */
 export const SIDES = ['etcd', 'mesh', 'tcp'] as const
@@ -142,7 +132,7 @@ export class Side implements AsyncDisposable {
             `--cpu-prof-dir=${profile}`,
             `--cpu-prof-name=${this.name}-${number}.cpuprofile`,
           ]
-    return [process.execPath, ...NODE_FLAGS, ...flags, serverProgram, JSON.stringify(settings)]
+    return [process.execPath, ...DAEMON_OPTIONS, ...flags, serverProgram, JSON.stringify(settings)]
   }
 
   /**
@@ -184,7 +174,7 @@ function environment(cacheDirectory: string): NodeJS.ProcessEnv {
 }
 
 function warmCompileCache(directory: string): void {
-  const args = [...NODE_FLAGS, serverProgram]
+  const args = [...DAEMON_OPTIONS, serverProgram]
   const { status } = spawnSync(process.execPath, args, { env: environment(directory) })
   if (status !== 0)
     throw new Error(`${serverProgram}: warming the compile cache failed with exit code ${status}`)
