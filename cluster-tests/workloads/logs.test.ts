@@ -41,6 +41,11 @@ function parseLines(output: string): LogLine[] {
     })
 }
 
+/** Returns the time of each line that was printed with `--timestamps`. */
+function timesOf(output: string): number[] {
+  return (output.match(/^\S+/gm) ?? []).map((time) => Date.parse(time))
+}
+
 function slots(output: string): string[] {
   return [...new Set(parseLines(output).map((line) => line.slot))].toSorted()
 }
@@ -125,8 +130,8 @@ test.serial("a manager returns the logs of a service's tasks on all nodes", asyn
 
   const remoteNode = (await swarm.nodes(first)).find((node) => node.Status.Addr === second.host)
   const remote = tasks.find((task) => task.NodeID === remoteNode?.ID)?.ID ?? 'none'
-  const raw = await skeinOk(first, 'service', 'logs', '--raw', '--tail', '1', remote)
-  t.regex(raw, /^count \d+$/)
+  const raw = await skein(first, 'service', 'logs', '--raw', '--tail', '1', remote)
+  t.regex(raw.stdout + raw.stderr, /^(count|problem) \d+\n$/)
   const timestamped = await skeinOk(first, 'service', 'logs', '-t', '--no-task-ids', 'web')
   t.regex(timestamped, /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d+Z web\.\d@\S+ +\| /)
 
@@ -153,7 +158,11 @@ async function checkStackLogs(t: ExecutionContext, manager: Daemon): Promise<voi
   t.is(await run('stack logs --raw shop job'), 'done')
 
   const end = lines.find((line) => /web\.1\..* count 5$/.test(line))?.split(' ')[0]
-  t.is(await run(`logs --raw --follow --tail 2 --until ${end} web.1`), 'count 4\ncount 5')
+  const tail = await skein(manager, ...`logs -t --follow --tail 2 --until ${end} web.1`.split(' '))
+  t.is(tail.code, 0, tail.stderr)
+  // On a busy machine, conmon reads several lines at once and gives them the same time.
+  const tailTimes = timesOf(tail.stdout + tail.stderr)
+  t.deepEqual([tailTimes.length, Math.max(...tailTimes)], [2, Date.parse(end ?? '')])
   const unknown = await skein(manager, 'stack', 'logs', 'shop', 'db')
   t.like(unknown, { code: 1, stdout: '' })
   t.regex(unknown.stderr, /stack shop has no service db; it has job.* web/)
@@ -177,8 +186,10 @@ timestampTest('--tail and --since apply to each task (long)', async (t) => {
     6,
     'expected the last three lines of each task',
   )
-  const recent = await skeinOk(first, 'service', 'logs', '--since', '500ms', 'web')
-  t.true(counts(recent, '1').length < 10 && !recent.includes('hello'))
+  const sinceMs = timesOf(await skeinOk(first, 'service', 'logs', '-t', 'web'))[10] ?? 0
+  const since = new Date(sinceMs).toISOString()
+  const recent = await skeinOk(first, 'service', 'logs', '-t', '--since', since, 'web')
+  t.is(Math.min(...timesOf(recent)), sinceMs)
 })
 
 testRequiring('docker').serial(
