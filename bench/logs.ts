@@ -2,6 +2,7 @@
  * Times reading logs through the API: all lines of a container and of its service, and the last ten
  * lines of a small and a large log. The same client reads from each peer in interleaved rounds, and
  * checks every line after the clock has stopped. `--tasks` spreads the lines over several tasks.
+ * Use it with `--peers skein`, because dockerd 26.1 can stall on the log of such a service.
  */
 import { get, type IncomingMessage } from 'node:http'
 import { join } from 'node:path'
