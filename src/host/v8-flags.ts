@@ -13,6 +13,8 @@ export const V8_FLAGS = [
   // times). Buffers count towards it, because otherwise 64 MiB of dead ones could accumulate.
   '--heap-growing-percent=100',
   '--external-memory-accounted-in-global-limit',
+  // The young generation is so small that helper threads cost more to wake up than they save.
+  '--no-parallel-scavenge',
   // The daemon works in short bursts, for which V8's most expensive compiler costs more CPU time
   // than it saves. It therefore waits until a function has run ten times as often as by default.
   '--invocation-count-for-turbofan=30000',
