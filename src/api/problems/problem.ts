@@ -133,7 +133,10 @@ export function since(
   nowMs: number,
   times: readonly (string | undefined)[],
 ): Pick<Problem, 'Since'> {
-  const valid = times.map((time) => Date.parse(time ?? '')).filter((timeMs) => timeMs > 0)
+  // The tasks of a large service share a few times.
+  const valid = [...new Set(times)]
+    .map((time) => Date.parse(time ?? ''))
+    .filter((timeMs) => timeMs > 0)
   if (valid.length === 0) return {}
   return { Since: new Date(valid.reduce((a, b) => Math.min(a, b), nowMs)).toISOString() }
 }

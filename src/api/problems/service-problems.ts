@@ -102,6 +102,12 @@ function pausedUpdate(service: ServiceFacts, { tasks, nowMs }: ServiceState): Fi
 }
 
 function taskFinding(service: ServiceFacts, state: ServiceState): Finding | undefined {
+  // A large service that is merely starting has thousands of slots, and no history to search.
+  const isUneventful = state.tasks.every((task) => !hasEnded(task) && taskError(task) === '')
+  if (isUneventful) {
+    const slots = { current: state.tasks, final: new Set<TaskFacts>(), historyOf: () => [] }
+    return taskProblem(service, { ...state, ...slots })
+  }
   const bySlot = Map.groupBy(state.tasks, slotKey)
   const slots = {
     ...state,

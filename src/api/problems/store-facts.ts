@@ -115,7 +115,7 @@ export function suspectTaskFacts(
   return tasks
     .filter((task) => suspects.has(slotOf(task)))
     .toSorted((a, b) => a.meta.createdVersion - b.meta.createdVersion || a.attempt - b.attempt)
-    .map((task, position) => ({ ...taskFacts(store, task), position, uptimeMs: uptimeMs(task) }))
+    .map((task, position) => taskFacts(store, task, position, uptimeMs(task)))
 }
 
 export function slotOf({ slot, nodeId }: Task): number | string {
@@ -129,7 +129,7 @@ function isSuspect(store: StoreView, task: Task): boolean {
   return !isFine || err !== undefined || moveNotice(store, task) !== undefined
 }
 
-function taskFacts(store: StoreView, task: Task): TaskFacts {
+function taskFacts(store: StoreView, task: Task, position: number, uptimeMs?: number): TaskFacts {
   const { status, jobIteration } = task
   const move = moveNotice(store, task)
   const errors = [status.err, move?.message].filter((text) => text !== undefined)
@@ -151,6 +151,8 @@ function taskFacts(store: StoreView, task: Task): TaskFacts {
       Err: errors.length === 0 ? undefined : errors.join('; '),
       ContainerStatus: status.container,
     },
+    position,
+    uptimeMs,
     specVersion: task.specVersion,
     site: task.site,
     restarts: task.attempt - (task.interruptions ?? 0),

@@ -130,7 +130,7 @@ export function taskNotice({ Status, SkeinVolumeMove: move }: TaskFacts): string
  */
 export function taskReason(task: TaskFacts, tasks: readonly TaskFacts[], nowMs: number): string {
   const error = taskError(task)
-  if (error !== '' || hasEnded(task)) return error
+  if (error !== '' || hasEnded(task) || tasks.length === 0) return error
   const previous = previousTask(task, tasks)
   if (previous === undefined || taskError(previous) === '') return ''
   if (task.Status.State !== 'running') return `restarting; ${restartCause(previous)}`
