@@ -12,6 +12,7 @@ import { CHUNK_METHODS } from '../../image/chunks/transfer/chunk-protocol.ts'
 import { CopyNodes } from './testing/copy-nodes.ts'
 import { decodeManifest, encodeManifest, type Entry } from '../../volumes/scanning/manifest.ts'
 import { SEGMENT_BYTES, keyOf } from '../../volumes/scanning/segments.ts'
+import { tracksWrites } from '../../volumes/scanning/settling.ts'
 import { VolumeScanner } from '../../volumes/scanning/volume-scanner.ts'
 import type { Step } from './messages.ts'
 import { COPY_METHOD } from './methods.ts'
@@ -24,6 +25,18 @@ function overwrite(path: string, position: number, bytes: Uint8Array): void {
   const file = fs.openSync(path, 'r+')
   fs.writeSync(file, bytes, 0, bytes.length, position)
   fs.closeSync(file)
+}
+
+/** Maps the first page of a file, and reads it. */
+function mapPage(path: string): { fill: (byte: number) => unknown } {
+  const libc = koffi.load(null)
+  const mmap = libc.func('void *mmap(void *, size_t, int, int, int, int64_t)')
+  const memset = libc.func('void *memset(void *, int, size_t)')
+  const file = fs.openSync(path, 'r+')
+  const page: unknown = mmap(null, 4_096, 3, 1, file, 0)
+  fs.closeSync(file)
+  koffi.decode(page, 'uint8_t')
+  return { fill: (byte): unknown => memset(page, byte, 4_096) }
 }
 
 /** Describes a tree with find(1), which shares no code with the copier. */
@@ -101,13 +114,16 @@ test('only changes are sent, and a large file is patched in place', async (t) =>
   t.is(inodeOf('b/db/table'), table)
   t.true(hasSameContent(nodes, 'db/table') && hasSameContent(nodes, 'db/renamed'))
   t.deepEqual(describeTree(nodes.path('b/db')), describeTree(nodes.path('a/db')))
-  t.deepEqual(fs.readdirSync(nodes.path('b/.copies/db')), ['marker', 'scan', 'scan-summary'])
+  const summary = (await tracksWrites(nodes.directory)) ? ['scan-summary'] : []
+  t.deepEqual(fs.readdirSync(nodes.path('b/.copies/db')), ['marker', 'scan', ...summary])
 })
 
 test('an unchanged volume is recognised, and a later edit on either node is not missed', async (t) => {
   await using nodes = await CopyNodes.start()
   for (const name of ['one', 'two', 'sub/three']) nodes.write(`a/db/${name}`, 'rows')
   await nodes.copy()
+  // On other file systems, the destination has no summary until it has read its files.
+  if (!(await tracksWrites(nodes.directory))) await nodes.copy()
   const scans: Step[] = []
   nodes.beforeStep = (step) => step.type === 'scan' && scans.push(step)
   t.like(await nodes.copy(), { sentBytes: 0, sizeBytes: 12 })
@@ -162,13 +178,8 @@ test('the copy is the volume at the final pass, whatever happens before and afte
 test('a write through a memory mapping is noticed, even to a page that is already dirty', async (t) => {
   await using nodes = await CopyNodes.start()
   nodes.write('a/db/file', 'x'.repeat(4_096))
-  const libc = koffi.load(null)
-  const mmap = libc.func('void *mmap(void *, size_t, int, int, int, int64_t)')
-  const memset = libc.func('void *memset(void *, int, size_t)')
-  const file = fs.openSync(nodes.path('a/db/file'), 'r+')
-  const page: unknown = mmap(null, 4_096, 3, 1, file, 0)
-  fs.closeSync(file)
-  memset(page, 1, 4_096)
+  const page = mapPage(nodes.path('a/db/file'))
+  page.fill(1)
   // With this clock, the file seems to have been unchanged for a long time.
   const clock = { ...systemClock, wallMs: () => Date.now() + 60_000 }
   const paths = { root: nodes.path('a/db'), scanFile: nodes.path('a/.scan') }
@@ -177,8 +188,19 @@ test('a write through a memory mapping is noticed, even to a page that is alread
     (await scanner.scan({ signal })).entries[1]?.segments[0]?.keys
   t.is(await keys(), keyOf(Buffer.alloc(4_096, 1)))
   while (Date.now() < fs.statSync(nodes.path('a/db/file')).ctimeMs + 20) await setTimeout(1)
-  memset(page, 2, 4_096)
+  page.fill(2)
   t.is(await keys(), keyOf(Buffer.alloc(4_096, 2)))
+})
+
+test('a write to a received file is noticed on tmpfs, where it leaves the ctime unchanged', async (t) => {
+  const tmpfs = fs.mkdtempSync('/dev/shm/skein-copies-')
+  t.teardown(() => fs.rmSync(tmpfs, { recursive: true }))
+  await using nodes = await CopyNodes.start({ b: tmpfs })
+  nodes.write('a/db/file', 'x'.repeat(4_096))
+  await nodes.copy()
+  mapPage(nodes.path('b/db/file')).fill(1)
+  await nodes.copy({ fromNodeId: 'b', toNodeId: 'a', existing: 'replace' })
+  t.true(fs.readFileSync(nodes.path('a/db/file')).equals(Buffer.alloc(4_096, 1)))
 })
 
 test('an interrupted copy resumes after a restart, even if the volume has changed', async (t) => {

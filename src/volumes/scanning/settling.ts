@@ -45,8 +45,7 @@ export class Settling {
     root: string,
     { isUrgent = false }: { readonly isUrgent?: boolean },
   ): Promise<Settling> {
-    const { type } = await statfs(root)
-    return new Settling(clock, root, !isUrgent && TRACKING_FILE_SYSTEMS.has(type >>> 0))
+    return new Settling(clock, root, !isUrgent && (await tracksWrites(root)))
   }
 
   /** Whether the files up to the cutoff that were passed to `beforeRead` have settled. */
@@ -71,6 +70,12 @@ export class Settling {
     const isSettled = this.hasSettled && file.ctimeNs <= this.cutoffNs
     return isSettled ? { stamp: stampOf(file), segments } : { segments }
   }
+}
+
+/** Whether the file system sets the ctime at the first write to a clean page of a mapping. */
+export async function tracksWrites(root: string): Promise<boolean> {
+  const { type } = await statfs(root)
+  return TRACKING_FILE_SYSTEMS.has(type >>> 0)
 }
 
 export function toNanoseconds(ms: number): bigint {

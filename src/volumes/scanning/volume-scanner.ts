@@ -22,7 +22,7 @@ import { emptyScan, loadScan, loadSummary, saveScan, saveSummary } from './scan-
 import type { FileScan, ScannedSegment, StoredScan, VolumeSummary } from './scan-file.ts'
 import { SEGMENT_BYTES, byIndex, chunksOf, keyOf, readAt, segmentLength } from './segments.ts'
 import { splitIntoChunks, type Segment } from './segments.ts'
-import { NO_CUTOFF_NS, Settling, toNanoseconds } from './settling.ts'
+import { NO_CUTOFF_NS, Settling, toNanoseconds, tracksWrites } from './settling.ts'
 import { KeyedChecksum, TreeChecksum, type TreeProof } from './tree-checksum.ts'
 import { inodeKey, listTree, stampOf, type Listing, type Segments } from './tree-listing.ts'
 import { walkTree, type FileBatch, type WalkOptions } from './tree-walk.ts'
@@ -161,12 +161,14 @@ export class VolumeScanner {
     }
     this.#stored = emptyScan()
     this.#isScanSaved = false
+    const isTracked = await tracksWrites(this.#paths.root)
+    const cutoffNs = isTracked ? toNanoseconds(this.#clock.wallMs()) : NO_CUTOFF_NS
     return await this.#update(
       (file, _, { prefix }) => {
         const segments = byPath.get(prefix + file.name)
-        return segments && { stamp: stampOf(file), segments }
+        return segments && (isTracked ? { stamp: stampOf(file), segments } : { segments })
       },
-      { checksum: new TreeChecksum(toNanoseconds(this.#clock.wallMs())) },
+      { checksum: new TreeChecksum(cutoffNs) },
     )
   }
 
