@@ -64,8 +64,9 @@ suite.test('a standby takes over, keeps its turn through a restart, and yields',
   cluster.partitioned = false
   partner.says = PRIMARY
   await fixture.restart()
-  await cluster.until(() => hasTakenOver(cluster.task(id)), 'the report')
-  t.like(cluster.task(id).status, { state: 'running', container })
+  await cluster.untilState(id, 'running')
+  t.true(hasTakenOver(cluster.task(id)))
+  t.like(cluster.task(id).status, { container })
 
   partner.says = { ...PRIMARY, turn: 2 }
   const successor = await cluster.untilState(successorTaskId(id), 'ready')
