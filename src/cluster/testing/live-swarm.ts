@@ -48,7 +48,9 @@ export class LiveNode {
   }
 
   get member(): SwarmMember {
-    return defined(this.swarm.member, `member ${this.name}`)
+    const { member } = this.swarm
+    if (member !== undefined) return member
+    throw new Error(`node ${this.name} is not a member: ${JSON.stringify(this.swarm.status())}`)
   }
 
   /** The names of the swarm's labels in this node's replica. */
