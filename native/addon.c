@@ -75,7 +75,7 @@ static struct nl_socket *read_socket(napi_env env, napi_value value, const char 
   return NULL;
 }
 
-static napi_value undefined_value(napi_env env, struct job *job) {
+napi_value undefined_value(napi_env env, struct job *job) {
   (void)job;
   napi_value value = NULL;
   return napi_get_undefined(env, &value) == napi_ok ? value : NULL;
@@ -491,6 +491,7 @@ NAPI_MODULE_INIT() {
       {"writeFile", NULL, js_write_file, NULL, NULL, NULL, napi_enumerable, NULL},
       {"createNetns", NULL, js_create_netns, NULL, NULL, NULL, napi_enumerable, NULL},
       {"removeNetns", NULL, js_remove_netns, NULL, NULL, NULL, napi_enumerable, NULL},
+      {"requestModule", NULL, js_request_module, NULL, NULL, NULL, napi_enumerable, NULL},
       {"borrow", NULL, js_borrow, NULL, NULL, NULL, napi_enumerable, NULL},
       {"run", NULL, js_run, NULL, NULL, NULL, napi_enumerable, NULL},
       {"replaceMount", NULL, js_replace_mount, NULL, NULL, NULL, napi_enumerable, NULL},

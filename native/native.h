@@ -165,6 +165,12 @@ bool read_arguments(napi_env env, napi_callback_info info, size_t count, napi_va
 char *read_text(napi_env env, napi_value value, int *error);
 uint8_t *read_bytes(napi_env env, napi_value value, size_t *bytes, int *error);
 
+/* addon.c: the `value` of a job that has no result */
+napi_value undefined_value(napi_env env, struct job *job);
+
+/* module.c */
+napi_value js_request_module(napi_env env, napi_callback_info info);
+
 /* run.c */
 napi_value js_run(napi_env env, napi_callback_info info);
 void hide_descriptors(void);

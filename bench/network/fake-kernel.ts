@@ -32,6 +32,7 @@ export function fakeKernel(): Native {
     writeFile: () => Promise.resolve(),
     createNetns: () => Promise.resolve(),
     removeNetns: () => Promise.resolve(),
+    requestModule: () => Promise.resolve(),
     borrow: () => Promise.reject(new Error('not supported by the fake kernel')),
     peer: () => [],
     watchExit: () => ({}),

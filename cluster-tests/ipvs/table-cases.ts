@@ -17,7 +17,7 @@ import { nativeSettings } from '../../src/network/setting-access.ts'
 import { tableDifference, buildTable } from '../../src/network/testing/ipvs-tables.ts'
 import type { IpvsTable } from '../../src/network/testing/ipvs-tables.ts'
 import type { TableService } from '../../src/network/ipvs/table.ts'
-import { freshNamespace, openBalancer, openTable, shInNamespace } from './case.ts'
+import { freshNamespace, openBalancer, openTable, sh, shInNamespace } from './case.ts'
 import type { Case, CaseContext } from './case.ts'
 import { ipvsadmLines, ipvsadmThresholds, tableLines, thresholdLines } from './ipvsadm-text.ts'
 import {
@@ -284,7 +284,7 @@ async function settingsRestored({ native }: CaseContext): Promise<void> {
 async function schedulerFallback({ native, note }: CaseContext): Promise<void> {
   const netns = freshNamespace()
   await using socket = await NetlinkSocket.open(native, { protocol: 'generic', netns })
-  const unavailable = await missingSchedulers(socket, [...SCHEDULERS, 'pigeon'])
+  const unavailable = await missingSchedulers(native, socket, [...SCHEDULERS, 'pigeon'])
   note(`missing: ${unavailable.join(', ')}`)
   assert.equal(unavailable.at(-1), 'pigeon')
   const missing = SCHEDULERS.filter((name) => name === 'mh' || unavailable.includes(name))
@@ -294,6 +294,22 @@ async function schedulerFallback({ native, note }: CaseContext): Promise<void> {
   assert.deepEqual(await balancer.apply([{ ...server, scheduler: 'mh' }]), [])
   assert.match(shInNamespace(netns, 'ipvsadm -Ln'), /^FWM +-?\d+ (?:sh|dh|wrr) /m)
   await balancer.close()
+}
+
+async function preloadedSchedulers({ native }: CaseContext): Promise<void> {
+  await using socket = await NetlinkSocket.open(native, {
+    protocol: 'generic',
+    netns: freshNamespace(),
+  })
+  const names = ['lblc', 'lblcr']
+  const loaded = (): string[] => sh('cat /proc/modules').match(/^ip_vs_lblcr?(?= )/gm) ?? []
+  assert.deepEqual(loaded(), [], 'this case must run before any that uses these schedulers')
+  // This is what a process without CAP_SYS_MODULE sees.
+  const ignored: Native = { ...native, requestModule: () => Promise.resolve() }
+  assert.deepEqual(await missingSchedulers(ignored, socket, names), names)
+  assert.deepEqual(loaded(), [])
+  assert.deepEqual(await missingSchedulers(native, socket, names), [])
+  assert.deepEqual(await missingSchedulers(ignored, socket, names), [])
 }
 
 function countingNative(native: Native, sent: number[]): Native {
@@ -307,6 +323,7 @@ function countingNative(native: Native, sent: number[]): Native {
 }
 
 export const TABLE_CASES: readonly Case[] = [
+  { title: 'IPVS is never left to load lblc and lblcr itself', run: preloadedSchedulers },
   { title: 'the result of every operation matches ipvsadm', run: everyOperation },
   { title: "the namespace's settings and idle timeouts are set at startup", run: settingsApplied },
   { title: 'settings and idle timeouts are restored', run: settingsRestored },

@@ -81,6 +81,11 @@ export interface Native {
   /** Unmounts and deletes the namespace's file. */
   removeNetns(path: string): Promise<void>
   /**
+   * Asks the kernel to load a module whose name has at most 15 bytes, and waits for the attempt.
+   * The kernel does not report the outcome, and ignores a process without `CAP_SYS_MODULE`.
+   */
+  requestModule(name: string): Promise<void>
+  /**
    * Sends a line to the Unix socket at `path` and returns the descriptor attached to the reply. The
    * caller must close it.
    */

@@ -210,7 +210,7 @@ async function probeIpvs(
   let absent: readonly Scheduler[] = []
   const ipvs = await runProbe('IPVS', async () => {
     await withSocket(native, { protocol: 'generic', netns }, async (socket) => {
-      absent = await missingSchedulers(socket)
+      absent = await missingSchedulers(native, socket)
     })
     const marks = markRules(kernelNames(PROBE_ID).balancerTable, false)
     await runNft(
