@@ -3,7 +3,4 @@
 # during a load or fetch, and many nodes fetching a layer from one node over unreliable links.
 # Failures print their seed.
 export SKEIN_TREES=60 SKEIN_ROUNDS=50 SKEIN_NODES=100
-# The crowd test pauses its clock while compression is running, and it can only detect compression
-# if the thread pool has a single thread.
-export UV_THREADPOOL_SIZE=1
 exec npx ava --timeout=10m src/image/unpack/gnu-tar.integration.test.ts src/image/storage/crash.integration.test.ts src/image/chunks/transfer/crowd.integration.test.ts

@@ -1,12 +1,25 @@
 /** Runs chunk transfers, which do real compression and disk I/O, on a manual clock. */
-import { randomBytes } from 'node:crypto'
+import type { Transform } from 'node:stream'
 import { setImmediate as turn } from 'node:timers/promises'
-import { promisify } from 'node:util'
+import { createZstdCompress, createZstdDecompress } from 'node:zlib'
 
-const runPoolJob = promisify(randomBytes)
+/** The zstd streams that are working. Node does not list them among its active resources. */
+const busyStreams = new Set<Transform>()
 
-/** Number of compression jobs that may run back to back with no other observable activity. */
-const COMPRESSIONS = 3
+for (const sample of [createZstdCompress(), createZstdDecompress()]) {
+  const prototype = Object.getPrototypeOf(sample.destroy()) as Transform
+  const end = Reflect.get(prototype, 'end') as (...args: unknown[]) => Transform
+  // `zstdCompress` and `zstdDecompress` pass their whole input to `end` of a new stream.
+  prototype.end = function (this: Transform, ...args: unknown[]): Transform {
+    busyStreams.add(this.once('close', () => busyStreams.delete(this)))
+    return end.apply(this, args)
+  }
+}
+
+function isBusy(): boolean {
+  if (busyStreams.size > 0) return true
+  return process.getActiveResourcesInfo().some((name) => /^(?:FSReq|CloseReq)/.test(name))
+}
 
 /**
  * Runs a simulation until `work` settles. The clock advances only when all nodes are idle, so
@@ -22,11 +35,7 @@ export async function runUntil(
   work.then(end, end)
   while (!done.signal.aborted) {
     await turn()
-    if (process.getActiveResourcesInfo().includes('FSReqPromise')) continue
-    // Pending compression jobs cannot be observed directly. A single-threaded pool runs its jobs in
-    // order, so wait for them by queueing jobs behind them.
-    for (let remaining = COMPRESSIONS; remaining > 0; remaining--) await runPoolJob(1)
-    await clock.advance(stepMs)
+    if (!isBusy()) await clock.advance(stepMs)
   }
   await work
 }
