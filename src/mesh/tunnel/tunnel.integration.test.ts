@@ -171,8 +171,11 @@ test.serial(
     // forwarder passes the close on, whereas a cut cable would not.
     await using net = await FaultyLinks.create(3, [], (index) => (index === A ? {} : slowDetection))
     net.join()
-    await until(() => net.path(A, C) === 'direct' && net.path(B, C) === 'direct')
-    await until(() => net.path(A, B) === 'direct')
+    // Wait for both ends of each link. An end that misses the other's hello closes the connection.
+    const nodes = [A, B, C]
+    await until(() =>
+      nodes.every((from) => nodes.every((to) => to === from || net.path(from, to) === 'direct')),
+    )
     // Otherwise the ends of a link may disagree about which of two sessions to keep.
     await until(() => net.meshes.every((mesh) => mesh.connectionCount() === 2))
     const paths: unknown[] = []
