@@ -34,10 +34,7 @@ const { signal } = new AbortController()
 async function describe(root: string): Promise<unknown> {
   const scanner = await VolumeScanner.open(systemClock, { root, scanFile: `${root}.none` })
   const { entries } = await scanner.scan({ signal, isUrgent: true })
-  return entries.map((entry) => ({
-    ...entry,
-    segments: entry.segments.map((s) => [s.index, s.keys]),
-  }))
+  return [...entries]
 }
 
 /** Stages a volume that changes just before and just after the pause. */

@@ -6,19 +6,16 @@
 import { constants } from 'node:fs'
 import { chmod, lchown, mkdir, open, rename } from 'node:fs/promises'
 import { join } from 'node:path'
-import { assert } from '../../base/assert.ts'
 import type { Clock } from '../../base/clock.ts'
+import { PackedMap } from '../../base/packed-map.ts'
 import { Directory, type FileLocation } from '../../host/files/rooted-files.ts'
 import { TreeWriter, nonZeroRanges } from '../../host/files/tree-writer.ts'
 import { makeNode, setModifiedTime, setXattr } from '../../host/system-calls.ts'
 import { writeAt } from '../../image/storage/write-at.ts'
+import { NO_ENTRIES } from '../../volumes/scanning/entry-list.ts'
 import type { Entry } from '../../volumes/scanning/manifest.ts'
-import {
-  SEGMENT_BYTES,
-  byIndex,
-  segmentLength,
-  type Segment,
-} from '../../volumes/scanning/segments.ts'
+import { SEGMENT_BYTES, byIndex, segmentLength } from '../../volumes/scanning/segments.ts'
+import { inodeKey } from '../../volumes/scanning/tree-listing.ts'
 import { VolumeScanner, type ScanOptions } from '../../volumes/scanning/volume-scanner.ts'
 
 /** The space that is assumed for a file's inode and name. */
@@ -33,19 +30,34 @@ interface StagingOptions {
   readonly claimSpace: (bytes: number) => Promise<void>
 }
 
-interface PoolFile {
-  readonly path: string
-  /** The indexes of the segments that have been written. The rest of the file is a hole. */
-  readonly written: Set<number>
+/** The segments of the pool's files that have been written. The rest of each file is a hole. */
+class WrittenSegments {
+  /** Most files have no other segment, and this takes less memory for them. */
+  readonly #first = new PackedMap<true>()
+  readonly #others = new Map<string, Set<number>>()
+
+  has(inode: string, index: number): boolean {
+    return index === 0 ? this.#first.has(inode) : this.#others.get(inode)?.has(index) === true
+  }
+
+  add(inode: string, index: number): void {
+    if (index === 0) this.#first.set(inode, true)
+    else this.#others.set(inode, (this.#others.get(inode) ?? new Set<number>()).add(index))
+  }
+
+  of(inode: string): number[] {
+    return [...(this.#first.has(inode) ? [0] : []), ...(this.#others.get(inode) ?? [])]
+  }
 }
 
 export class StagedVolume {
   /** The files as of the last pass. */
-  entries: readonly Entry[] = []
+  entries = NO_ENTRIES
   readonly #options: StagingOptions
   readonly #scanner: VolumeScanner
-  readonly #byInode = new Map<string, PoolFile>()
-  readonly #bySegment = new WeakMap<Segment, PoolFile>()
+  readonly #written = new WrittenSegments()
+  /** The inode of each file of the last pass that has data, by path. */
+  #inodes = new PackedMap<string>()
 
   private constructor(options: StagingOptions, scanner: VolumeScanner) {
     this.#options = options
@@ -62,18 +74,19 @@ export class StagedVolume {
   /** Brings the pool up to date, and returns the number of bytes that had changed. */
   async pass(options: Pick<ScanOptions, 'signal' | 'isUrgent'>): Promise<number> {
     let changedBytes = 0
+    const inodes = new PackedMap<string>()
     const listing = await this.#scanner.scan({
       ...options,
       onChange: async (bytes, segment, _before, inode) => {
-        const path = join(this.#options.pool, inode)
-        const file = this.#byInode.get(inode) ?? { path, written: new Set() }
-        this.#byInode.set(inode, file)
-        this.#bySegment.set(segment, file)
         changedBytes += bytes.length
-        await this.#write(file, segment.index, bytes)
+        await this.#write(inode, segment.index, bytes)
+      },
+      onEntry({ path, segments }, file) {
+        if (segments.length > 0) inodes.set(path, inodeKey(file))
       },
     })
     this.entries = listing.entries
+    this.#inodes = inodes
     return changedBytes
   }
 
@@ -100,12 +113,13 @@ export class StagedVolume {
       if (entry.type === 'directory') setAttributes(entry, await writer.locate(entry.path))
   }
 
-  async #write({ path, written }: PoolFile, index: number, bytes: Buffer): Promise<void> {
+  async #write(inode: string, index: number, bytes: Buffer): Promise<void> {
+    const path = join(this.#options.pool, inode)
     const position = index * SEGMENT_BYTES
-    const ranges = written.has(index)
+    const ranges = this.#written.has(inode, index)
       ? [[0, bytes.length] as const]
       : nonZeroRanges(bytes, position)
-    written.add(index)
+    this.#written.add(inode, index)
     await using file = await open(path, constants.O_WRONLY | constants.O_CREAT, 0o600)
     for (const [start, end] of ranges) {
       await this.#options.claimSpace(end - start)
@@ -115,18 +129,16 @@ export class StagedVolume {
 
   async #moveFile(entry: Entry, { directory, name }: FileLocation): Promise<void> {
     const target = Buffer.from(directory.at(name))
-    const [first] = entry.segments
-    if (first !== undefined) {
-      const pooled = this.#bySegment.get(first)
-      assert(pooled !== undefined, 'the scanner has reported every segment that it lists')
+    const inode = this.#inodes.get(entry.path)
+    if (inode !== undefined) {
       const segments = byIndex(entry.segments)
       // The scanner leaves out a segment that has become zeros.
-      for (const index of pooled.written) {
+      for (const index of this.#written.of(inode)) {
         const length = segmentLength(index, entry.sizeBytes)
         if (length > 0 && !segments.has(index))
-          await this.#write(pooled, index, Buffer.alloc(length))
+          await this.#write(inode, index, Buffer.alloc(length))
       }
-      await rename(pooled.path, target)
+      await rename(join(this.#options.pool, inode), target)
     }
     await using file = await open(target, constants.O_WRONLY | constants.O_CREAT, 0o600)
     await file.truncate(entry.sizeBytes)

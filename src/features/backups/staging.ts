@@ -6,7 +6,6 @@ import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { sizeText } from '../../formats/size-text.ts'
 import { bytesAboveReserve } from '../../host/disk-space.ts'
 import { DiskReserve } from '../../image/storage/disk-reserve.ts'
-import { totalBytes } from '../../volumes/scanning/manifest.ts'
 import type { LiveVolume } from './live-volume.ts'
 import type { SavedVolume } from './snapshots.ts'
 import { StagedVolume } from './staged-volume.ts'
@@ -82,7 +81,7 @@ export async function stageVolumes(
   await mkdir(trees)
   for (const { name, staged } of copies) await staged.buildTree(join(trees, name), signal)
   const saved = copies.map(({ name, id, branches, staged }) => {
-    return { name, id, branches, sizeBytes: totalBytes(staged.entries) }
+    return { name, id, branches, sizeBytes: staged.entries.dataBytes }
   })
   return { directory: trees, volumes: saved, pausedMs }
 }

@@ -1,8 +1,10 @@
 /** Decides where each chunk of a new copy comes from, and reads its segments from there. */
 import { SwarmError } from '../../base/errors.ts'
+import { PackedMap } from '../../base/packed-map.ts'
 import { StepSlices } from '../../base/time-slices.ts'
+import type { EntryList } from '../../volumes/scanning/entry-list.ts'
 import type { Entry } from '../../volumes/scanning/manifest.ts'
-import type { PackPart } from './messages.ts'
+import { PlannedPack } from './planned-pack.ts'
 import type { ReceivedChunks } from './received-chunks.ts'
 import {
   HASHED_BYTES_PER_TURN,
@@ -14,20 +16,21 @@ import {
   type Segment,
 } from '../../volumes/scanning/segments.ts'
 import type { VolumeReader } from './volume-reader.ts'
-import { PACK_BYTES_MAX, PACK_CHUNKS_MAX } from './methods.ts'
 
 const STEPS_PER_TURN = 2_000
 
-/** Chunks to ask the source for in one request. */
-export interface PlannedPack {
-  readonly parts: PackPart[]
-  chunkCount: number
-  sizeBytes: number
-}
+/** The states of a chunk that is not in the existing volume. */
+const MISSING = 0
+const REQUESTED = 1
 
-interface ChunkLocation {
-  readonly path: string
-  readonly offset: number
+type ChunkLocation = readonly [path: string, offset: number]
+
+/** A file of the new copy, compared with the file that has its path in the existing volume. */
+export interface ComparedFile {
+  readonly entry: Entry
+  readonly old: Entry | undefined
+  /** The segments that the old file does not have at the same offset. */
+  readonly changed: readonly Segment[]
 }
 
 export class ChunkPlan {
@@ -35,39 +38,38 @@ export class ChunkPlan {
   readonly packs: PlannedPack[] = []
   /** The size of the new copy's data, less the chunks that have already been received. */
   unreceivedBytes = 0
-  /** The files of the existing volume, by path. */
-  readonly oldFiles = new Map<string, Entry>()
   readonly #received: ReceivedChunks
-  /** The segments that the existing volume does not have at the same offset. */
-  readonly #changed = new Set<Segment>()
-  /** Where the existing volume has the chunks of those segments, if it does. */
-  readonly #locations = new Map<string, ChunkLocation | undefined>()
+  readonly #findOldFile: (path: string) => Entry | undefined
+  /** The changed chunks that have not arrived: their state, or where the volume has them. */
+  readonly #locations = new PackedMap<ChunkLocation | typeof MISSING | typeof REQUESTED>()
   readonly #slices = new StepSlices(STEPS_PER_TURN)
   readonly #hashing = new StepSlices(HASHED_BYTES_PER_TURN)
 
-  private constructor(received: ReceivedChunks) {
+  private constructor(received: ReceivedChunks, findOldFile: (path: string) => Entry | undefined) {
     this.#received = received
+    this.#findOldFile = findOldFile
   }
 
   static async create(
-    { entries, oldEntries }: Readonly<Record<'entries' | 'oldEntries', readonly Entry[]>>,
+    { entries, oldEntries }: Readonly<Record<'entries' | 'oldEntries', EntryList>>,
     received: ReceivedChunks,
   ): Promise<ChunkPlan> {
-    const plan = new ChunkPlan(received)
-    for (const entry of oldEntries) {
-      if (entry.type === 'file') plan.oldFiles.set(entry.path, entry)
-      await plan.#slices.maybeYield()
-    }
+    const plan = new ChunkPlan(received, await oldEntries.indexFiles())
     received.resetReads()
     for (const entry of entries) await plan.#findChanges(entry)
     if (plan.#locations.size === 0) return plan
     for (const entry of oldEntries) await plan.#findLocations(entry)
-    for (const [number, entry] of entries.entries()) await plan.#requestMissing(number, entry)
+    let number = 0
+    for (const entry of entries) await plan.#requestMissing(number++, entry)
     return plan
   }
 
-  isChanged(segment: Segment): boolean {
-    return this.#changed.has(segment)
+  compare(entry: Entry): ComparedFile {
+    const old = entry.type === 'file' ? this.#findOldFile(entry.path) : undefined
+    if (old === undefined) return { entry, old, changed: entry.segments }
+    const before = byIndex(old.segments)
+    const changed = entry.segments.filter(({ index, keys }) => before.get(index)?.keys !== keys)
+    return { entry, old, changed }
   }
 
   /**
@@ -75,18 +77,18 @@ export class ChunkPlan {
    * @throws STORAGE_CORRUPT
    */
   async read(
-    { path, sizeBytes }: Entry,
+    { entry: { path, sizeBytes }, changed }: ComparedFile,
     segment: Segment,
     { reader, buffer }: { readonly reader: VolumeReader; readonly buffer: Buffer },
   ): Promise<Buffer> {
     const bytes = buffer.subarray(0, segmentLength(segment.index, sizeBytes))
-    const isChanged = this.isChanged(segment)
+    const isChanged = changed.includes(segment)
     if (!isChanged) await reader.read(path, bytes, segment.index * SEGMENT_BYTES)
     for (const { key, offset, sizeBytes: length } of chunksOf(segment)) {
       const chunk = bytes.subarray(offset, offset + length)
       if (isChanged && !(await this.#received.read(key, chunk))) {
         const location = this.#locations.get(key)
-        if (location !== undefined) await reader.read(location.path, chunk, location.offset)
+        if (typeof location === 'object') await reader.read(location[0], chunk, location[1])
       }
       if (keyOf(chunk) !== key) {
         const message = 'the previous copy or the received data is damaged; try again'
@@ -97,17 +99,14 @@ export class ChunkPlan {
     return bytes
   }
 
-  async #findChanges({ path, segments, sizeBytes }: Entry): Promise<void> {
-    const oldFile = this.oldFiles.get(path)
-    const old = oldFile && byIndex(oldFile.segments)
-    for (const segment of segments) {
-      this.unreceivedBytes += segmentLength(segment.index, sizeBytes)
-      if (old?.get(segment.index)?.keys === segment.keys) continue
-      this.#changed.add(segment)
+  async #findChanges(entry: Entry): Promise<void> {
+    for (const { index } of entry.segments)
+      this.unreceivedBytes += segmentLength(index, entry.sizeBytes)
+    for (const segment of this.compare(entry).changed) {
       const chunks = chunksOf(segment)
-      for (const chunk of chunks) {
-        if (this.#received.expectRead(chunk.key)) this.unreceivedBytes -= chunk.sizeBytes
-        else this.#locations.set(chunk.key, undefined)
+      for (const { key, sizeBytes } of chunks) {
+        if (this.#received.expectRead(key)) this.unreceivedBytes -= sizeBytes
+        else this.#locations.set(key, MISSING)
       }
       await this.#slices.maybeYield(chunks.length)
     }
@@ -118,43 +117,33 @@ export class ChunkPlan {
     for (const segment of segments) {
       const chunks = chunksOf(segment)
       for (const { key, offset } of chunks) {
-        if (this.#locations.has(key))
-          this.#locations.set(key, { path, offset: segment.index * SEGMENT_BYTES + offset })
+        if (this.#locations.get(key) === MISSING)
+          this.#locations.set(key, [path, segment.index * SEGMENT_BYTES + offset])
       }
       await this.#slices.maybeYield(chunks.length)
     }
+    await this.#slices.maybeYield()
   }
 
+  /** A missing chunk is in changed segments only, because the old file has all the others. */
   async #requestMissing(entry: number, { segments }: Entry): Promise<void> {
-    for (const [position, segment] of segments.entries()) {
-      if (!this.isChanged(segment)) continue
-      const chunks = chunksOf(segment)
-      const part: PackPart = { entry, segment: position, chunks: [] }
-      let partBytes = 0
-      for (const [number, { key, sizeBytes }] of chunks.entries()) {
-        // Deleting the key keeps a repeated chunk from being requested twice.
-        if (this.#locations.get(key) !== undefined || !this.#locations.delete(key)) continue
-        part.chunks.push(number)
-        partBytes += sizeBytes
+    for (const [segment, content] of segments.entries()) {
+      const chunks = chunksOf(content)
+      for (const [chunk, { key, sizeBytes }] of chunks.entries()) {
+        if (this.#locations.get(key) !== MISSING) continue
+        this.#locations.set(key, REQUESTED)
+        this.#packWithRoom(sizeBytes).add({ entry, segment, chunk }, sizeBytes)
       }
-      if (partBytes > 0) this.#addPart(part, partBytes)
       await this.#slices.maybeYield(chunks.length)
     }
+    await this.#slices.maybeYield()
   }
 
-  #addPart(part: PackPart, sizeBytes: number): void {
+  #packWithRoom(sizeBytes: number): PlannedPack {
     const last = this.packs.at(-1)
-    const chunkCount = part.chunks.length
-    if (
-      last === undefined ||
-      last.sizeBytes + sizeBytes > PACK_BYTES_MAX ||
-      last.chunkCount + chunkCount > PACK_CHUNKS_MAX
-    ) {
-      this.packs.push({ parts: [part], chunkCount, sizeBytes })
-      return
-    }
-    last.parts.push(part)
-    last.chunkCount += chunkCount
-    last.sizeBytes += sizeBytes
+    if (last?.hasRoom(sizeBytes) === true) return last
+    const pack = new PlannedPack()
+    this.packs.push(pack)
+    return pack
   }
 }

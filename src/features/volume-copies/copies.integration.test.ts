@@ -10,7 +10,7 @@ import { truncateFiles } from '../../base/testing/truncate-files.ts'
 import { makeNode, readXattrs, setXattr } from '../../host/system-calls.ts'
 import { CHUNK_METHODS } from '../../image/chunks/transfer/chunk-protocol.ts'
 import { CopyNodes } from './testing/copy-nodes.ts'
-import { decodeManifest, encodeManifest, type Entry } from '../../volumes/scanning/manifest.ts'
+import { decodeManifest, type Entry } from '../../volumes/scanning/manifest.ts'
 import { SEGMENT_BYTES, keyOf } from '../../volumes/scanning/segments.ts'
 import { tracksWrites } from '../../volumes/scanning/settling.ts'
 import { VolumeScanner } from '../../volumes/scanning/volume-scanner.ts'
@@ -185,7 +185,7 @@ test('a write through a memory mapping is noticed, even to a page that is alread
   const paths = { root: nodes.path('a/db'), scanFile: nodes.path('a/.scan') }
   const scanner = await VolumeScanner.open(clock, paths)
   const keys = async (): Promise<unknown> =>
-    (await scanner.scan({ signal })).entries[1]?.segments[0]?.keys
+    (await scanner.scan({ signal })).entries.at(1)?.segments[0]?.keys
   t.is(await keys(), keyOf(Buffer.alloc(4_096, 1)))
   while (Date.now() < fs.statSync(nodes.path('a/db/file')).ctimeMs + 20) await setTimeout(1)
   page.fill(2)
@@ -389,8 +389,10 @@ test('a manifest must describe a proper tree', async (t) => {
     { ...file, path: '.', type: 'directory' },
     { ...file, path: './link', type: 'symlink', linkPath: '/etc' },
   ]
-  const decode = async (entry: Partial<Entry>): Promise<unknown> =>
-    await decodeManifest(await encodeManifest({ entries: [...valid, { ...file, ...entry }] }))
+  const decode = (entry: Partial<Entry>): Promise<unknown> =>
+    decodeManifest(
+      [{}, ...valid, { ...file, ...entry }].map((line) => Buffer.from(`${JSON.stringify(line)}\n`)),
+    )
   await t.notThrowsAsync(decode({}))
   const segments = [{ index: 0, keys: keyOf(Buffer.from('four')) }]
   const invalid: readonly Partial<Entry>[] = [

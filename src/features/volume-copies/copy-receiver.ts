@@ -6,7 +6,6 @@ import { syncFileSystems } from '../../host/files/durable-directory.ts'
 import type { Digest } from '../../image/oci/digest.ts'
 import type { Mesh } from '../../mesh/interfaces.ts'
 import { PACK_METHOD, type Snapshot } from './methods.ts'
-import type { PlannedPack } from './chunk-plan.ts'
 import type { IncomingLocks } from './incoming-locks.ts'
 import {
   IncomingVolume,
@@ -16,6 +15,7 @@ import {
 } from './incoming-volume.ts'
 import { install, type Installation } from '../../volumes/scanning/install-journal.ts'
 import type { Message, ReceiveStep, Step, StepContext } from './messages.ts'
+import type { PlannedPack } from './planned-pack.ts'
 
 /** Allows the source to read a pack of small files from a slow memory card. */
 const PACK_TIMEOUT_MS = 120_000
@@ -134,8 +134,8 @@ export class CopyReceiver implements AsyncDisposable {
     }
   }
 
-  #requestPack([{ name }, { parts }]: WantedPack, signal: AbortSignal): Promise<Digest | null> {
-    const request = { id: this.#id, volume: name, parts }
+  #requestPack([{ name }, pack]: WantedPack, signal: AbortSignal): Promise<Digest | null> {
+    const request = { id: this.#id, volume: name, parts: pack.parts() }
     const options = { signal, timeoutMs: PACK_TIMEOUT_MS }
     return this.#components.mesh.request(this.#request.fromNodeId, PACK_METHOD, request, options)
   }

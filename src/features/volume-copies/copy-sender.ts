@@ -137,6 +137,8 @@ export class CopySender implements AsyncDisposable {
       // Nothing had to be sent since the last pass, so that pass is as good as a new one.
       if (isFinal && this.#isHeld && this.#hasStayedIdle()) return
       for (const [index, outgoing] of this.#outgoing.entries()) {
+        // Further rounds only shorten the pause, and an unused volume has none.
+        if (!isFinal && outgoing.seemsUnchanged && this.#hasStayedIdle()) continue
         const held = step.held?.[index] ?? undefined
         await outgoing.scan({ signal, onRead, isUrgent: isFinal }, { setsAside, held })
       }
@@ -201,8 +203,7 @@ export class CopySender implements AsyncDisposable {
   /** `open` lists the volumes that containers had open when the final pass began. */
   async #seal(takenMs: number, open: ReadonlySet<string>): Promise<void> {
     for (const outgoing of this.#outgoing) {
-      const { volume, version } = outgoing
-      const fingerprint = await outgoing.fingerprint()
+      const { volume, version, fingerprint } = outgoing
       await version.seal({ fingerprint, takenMs, isOpen: open.has(volume.name) })
     }
   }
@@ -219,8 +220,7 @@ export class CopySender implements AsyncDisposable {
       await syncFileSystems(this.#outgoing.map(({ volume }) => volume.mountpoint))
       const copy = { nodeId: this.toNodeId, copiedAt: wallTimeText(clock.wallMs()) }
       for (const outgoing of this.#outgoing) {
-        const { volume, version } = outgoing
-        const fingerprint = await outgoing.fingerprint()
+        const { volume, version, fingerprint } = outgoing
         await volumes.copies.mark(volume.name, { ...copy, fingerprint })
         await version.leaveBehind(this.toNodeId)
       }

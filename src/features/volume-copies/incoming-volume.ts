@@ -16,16 +16,12 @@ import type { KeptVolume } from '../../volumes/copy-state.ts'
 import { saveIdentities, type Identity } from '../../volumes/identity-file.ts'
 import { mountsIn } from '../../volumes/volume-mount.ts'
 import type { VolumeStore } from '../../volumes/volume-store.ts'
-import { ChunkPlan, type PlannedPack } from './chunk-plan.ts'
+import { ChunkPlan } from './chunk-plan.ts'
+import type { PlannedPack } from './planned-pack.ts'
 import type { FilePatch } from '../../volumes/scanning/file-patches.ts'
 import { stagingPaths, type Installation } from '../../volumes/scanning/install-journal.ts'
-import {
-  areEqual,
-  decodeManifest,
-  fingerprintOf,
-  totalBytes,
-} from '../../volumes/scanning/manifest.ts'
-import type { Entry, Manifest } from '../../volumes/scanning/manifest.ts'
+import { NO_ENTRIES, type EntryList } from '../../volumes/scanning/entry-list.ts'
+import { encodeManifest, type Manifest } from '../../volumes/scanning/manifest.ts'
 import { layerOfBytes } from './memory-layer.ts'
 import type { ReceiveStep, StepContext } from './messages.ts'
 import { ReceivedChunks } from './received-chunks.ts'
@@ -81,7 +77,7 @@ export class IncomingVolume implements AsyncDisposable {
   #wasUsed = (): boolean => false
   #existing: ExistingVolume | undefined
   /** An unchanged volume is not scanned, unless the source's differs from it. */
-  #old: { readonly entries: readonly Entry[]; readonly layer: ChunkSource } | undefined
+  #old: { readonly entries: EntryList; readonly layer: ChunkSource } | undefined
   #new: { readonly manifest: Manifest; readonly layer: ChunkSource } | undefined
   #received: ReceivedChunks | undefined
   #plan: ChunkPlan | undefined
@@ -116,7 +112,7 @@ export class IncomingVolume implements AsyncDisposable {
   }
 
   get sizeBytes(): number {
-    return totalBytes(this.#new?.manifest.entries ?? [])
+    return this.#new?.manifest.entries.dataBytes ?? 0
   }
 
   /** The free space that the last manifest needs. A kept volume shares no files with the copy. */
@@ -158,8 +154,8 @@ export class IncomingVolume implements AsyncDisposable {
       await this.#scanExisting(this.#existing.volume, signal)
     const similar = [this.#new?.layer, this.#old?.layer].filter((layer) => layer !== undefined)
     this.#plan = undefined
-    const bytes = await this.#link.manifest(digest, similar, signal)
-    this.#new = { manifest: await decodeManifest(bytes), layer: await layerOfBytes(bytes) }
+    const manifest = await this.#link.manifest(digest, similar, signal)
+    this.#new = { manifest, layer: await layerOfBytes(encodeManifest(manifest)) }
   }
 
   /** @throws ALREADY_EXISTS */
@@ -174,7 +170,9 @@ export class IncomingVolume implements AsyncDisposable {
     if (this.#plan?.packs.length === 0) return []
     const { entries } = required(this.#new).manifest
     const received = required(this.#received)
-    this.#plan = await ChunkPlan.create({ entries, oldEntries: this.#old?.entries ?? [] }, received)
+    const oldEntries = this.#old?.entries ?? NO_ENTRIES
+    this.#plan = undefined
+    this.#plan = await ChunkPlan.create({ entries, oldEntries }, received)
     return this.#plan.packs
   }
 
@@ -250,12 +248,9 @@ export class IncomingVolume implements AsyncDisposable {
     const listing = await scanner.assume(manifest.entries)
     this.#installed = scanner
     // The file system may have rounded a time, or added an attribute.
-    if (!(await areEqual(listing.entries, manifest.entries)))
-      return await fingerprintOf(listing.entries)
-    const { labels } = manifest
-    const summary = await summaryOf(listing, { labels, manifest: layer.indexDigest })
-    scanner.summarise(summary)
-    return summary.fingerprint
+    if (listing.entries.equals(manifest.entries))
+      scanner.summarise(summaryOf(listing, { ...manifest, manifest: layer.indexDigest }))
+    return listing.entries.fingerprint
   }
 
   /** Call while still holding the volume, after it was installed or found to be up to date. */

@@ -5,10 +5,10 @@ import { CHUNK_DIGEST_BYTES, encodeIndex, type LayerIndex } from '../../image/ch
 import type { ChunkSource, LocalLayers } from '../../image/chunks/local-chunks.ts'
 import { prefixSums } from '../../image/chunks/offsets.ts'
 import { sha256, type Digest } from '../../image/oci/digest.ts'
-import { KEY_BYTES, splitIntoChunks } from '../../volumes/scanning/segments.ts'
+import { KEY_BYTES, splitIntoChunks, type ByteSource } from '../../volumes/scanning/segments.ts'
 
 /** Builds a layer from the concatenated keys of chunks and their concatenated content. */
-export function memoryLayer(keys: string, bytes: Uint8Array): ChunkSource {
+export function memoryLayer(keys: string, bytes: ByteSource): ChunkSource {
   const decoded = Buffer.from(keys, 'base64')
   const sizes = new Uint32Array(decoded.length / KEY_BYTES)
   const digests = Buffer.alloc(sizes.length * CHUNK_DIGEST_BYTES)
@@ -35,7 +35,7 @@ export function memoryLayer(keys: string, bytes: Uint8Array): ChunkSource {
   }
 }
 
-export async function layerOfBytes(bytes: Uint8Array): Promise<ChunkSource> {
+export async function layerOfBytes(bytes: ByteSource): Promise<ChunkSource> {
   return memoryLayer(await splitIntoChunks(bytes), bytes)
 }
 

@@ -5,18 +5,15 @@
  */
 import type { FileHandle } from 'node:fs/promises'
 import { SwarmError } from '../../base/errors.ts'
+import { PackedMap } from '../../base/packed-map.ts'
 import { StepSlices } from '../../base/time-slices.ts'
 import { openUnlinkedFile } from '../../host/files/unlinked-file.ts'
 import type { ChunkSource } from '../../image/chunks/local-chunks.ts'
 import { DiskReserve } from '../../image/storage/disk-reserve.ts'
 import { writeAt } from '../../image/storage/write-at.ts'
 import type { Volume } from '../../store/specs/local-volume.ts'
-import {
-  MANIFEST_BYTES_MAX,
-  encodeManifest,
-  fingerprintOf,
-  type Entry,
-} from '../../volumes/scanning/manifest.ts'
+import { NO_ENTRIES } from '../../volumes/scanning/entry-list.ts'
+import { MANIFEST_BYTES_MAX, encodeManifest, type Entry } from '../../volumes/scanning/manifest.ts'
 import type { Digest } from '../../image/oci/digest.ts'
 import type { VolumeSummary } from '../../volumes/scanning/scan-file.ts'
 import { currentSummary, summaryOf } from './volume-summary.ts'
@@ -31,12 +28,11 @@ import {
 } from '../../volumes/scanning/segments.ts'
 import type { Chunk, Segment } from '../../volumes/scanning/segments.ts'
 import type { SourceVersion } from './source-version.ts'
-import type { Listing } from '../../volumes/scanning/tree-listing.ts'
 import { VolumeReader } from './volume-reader.ts'
-import type { ScanOptions, VolumeScanner } from '../../volumes/scanning/volume-scanner.ts'
+import type { Listing, ScanOptions, VolumeScanner } from '../../volumes/scanning/volume-scanner.ts'
 import { PACK_BYTES_MAX, PACK_CHUNKS_MAX } from './methods.ts'
 
-const NO_FILES: Listing = { entries: [], skippedFiles: 0 }
+const NO_FILES: Listing = { entries: NO_ENTRIES, skippedFiles: 0 }
 
 export class OutgoingVolume implements AsyncDisposable {
   readonly volume: Volume
@@ -44,15 +40,14 @@ export class OutgoingVolume implements AsyncDisposable {
   /** Undefined until it is published, and if the destination already has it. */
   manifest: ChunkSource | undefined
   #listing: Listing = NO_FILES
-  #fingerprint: string | undefined
   /** The first check of the stored summary, which runs while the destination opens its session. */
   #earlyCheck: { readonly result: Promise<unknown>; cancel(): Promise<unknown> } | undefined
   readonly #scanner: VolumeScanner
   readonly #spoolDirectory: string
   readonly #reserve: DiskReserve
   /** The keys of the chunks that the destination asked for and did not get. */
-  readonly #omitted = new Set<string>()
-  readonly #spoolOffsets = new Map<string, number>()
+  #omitted = new PackedMap<true>()
+  readonly #spoolOffsets = new PackedMap<number>()
   #spool: FileHandle | undefined
   #spoolBytes = 0
 
@@ -89,8 +84,8 @@ export class OutgoingVolume implements AsyncDisposable {
     { setsAside, held }: { readonly setsAside: boolean; readonly held: Digest | undefined },
   ): Promise<void> {
     const scanner = this.#scanner
-    scanner.invalidate(this.#omitted)
-    this.#omitted.clear()
+    await scanner.invalidate(this.#omitted)
+    this.#omitted = new PackedMap()
     const mayReuse = this.manifest !== undefined || scanner.summary?.manifest === held
     // A final pass cannot rely on a check from before the pause.
     if (options.isUrgent === true) await this.#earlyCheck?.cancel()
@@ -100,16 +95,19 @@ export class OutgoingVolume implements AsyncDisposable {
     else if (await (early?.result ?? currentSummary(scanner, this.volume, options))) return
     // The previous listing need not stay in memory during the scan.
     this.#listing = NO_FILES
-    this.manifest = this.#fingerprint = undefined
+    this.manifest = undefined
     const onChange = this.#setAside.bind(this)
     this.#listing = await scanner.scan(setsAside ? { ...options, onChange } : options)
   }
 
-  /** Returns the fingerprint of the last scan. */
-  async fingerprint(): Promise<string> {
-    this.#fingerprint ??=
-      this.#scanner.summary?.fingerprint ?? (await fingerprintOf(this.#listing.entries))
-    return this.#fingerprint
+  /** Whether the volume has been scanned, and no file has been found to differ since. */
+  get seemsUnchanged(): boolean {
+    return this.manifest !== undefined && this.#omitted.size === 0
+  }
+
+  /** The fingerprint of the last scan. */
+  get fingerprint(): string {
+    return this.#scanner.summary?.fingerprint ?? this.#listing.entries.fingerprint
   }
 
   /** Saves the last scan, and offers its manifest. @throws RESOURCE_EXHAUSTED */
@@ -139,7 +137,7 @@ export class OutgoingVolume implements AsyncDisposable {
       if (keyOf(chunk) === key) {
         keys.push(key)
         end += length
-      } else this.#omitted.add(key)
+      } else this.#omitted.set(key, true)
       await slices.maybeYield(length)
     }
     return end === 0 ? undefined : memoryLayer(keys.join(''), bytes.subarray(0, end))
@@ -150,18 +148,17 @@ export class OutgoingVolume implements AsyncDisposable {
     await this.#spool?.close()
     if (this.#omitted.size === 0) return
     // If the disk has damaged a file, its stamp is unchanged, and every later copy would fail too.
-    this.#scanner.invalidate(this.#omitted)
+    await this.#scanner.invalidate(this.#omitted)
     await this.#scanner.save()
   }
 
   async #summarise(): Promise<VolumeSummary> {
     const { name, labels } = this.volume
-    const bytes = await encodeManifest({ labels, entries: this.#listing.entries })
+    const bytes = encodeManifest({ labels, entries: this.#listing.entries })
     if (bytes.length > MANIFEST_BYTES_MAX)
       throw new SwarmError('RESOURCE_EXHAUSTED', `volume ${name} is too large to be copied`)
     this.manifest = await layerOfBytes(bytes)
-    const known = { manifest: this.manifest.indexDigest, fingerprint: await this.fingerprint() }
-    const summary = await summaryOf(this.#listing, { ...this.volume, ...known })
+    const summary = summaryOf(this.#listing, { labels, manifest: this.manifest.indexDigest })
     this.#scanner.summarise(summary)
     return summary
   }
@@ -171,7 +168,7 @@ export class OutgoingVolume implements AsyncDisposable {
     if (parts.reduce((sum, { chunks }) => sum + chunks.length, 0) > PACK_CHUNKS_MAX)
       throw invalidPack()
     return parts.flatMap((part) => {
-      const entry = this.#listing.entries[part.entry]
+      const entry = this.#listing.entries.at(part.entry)
       const segment = entry?.segments[part.segment]
       if (entry === undefined || segment === undefined) throw invalidPack()
       const chunks = chunksOf(segment)

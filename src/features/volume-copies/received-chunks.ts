@@ -5,6 +5,7 @@
  */
 import { mkdir, open, readFile, readdir, rm, writeFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { PackedMap } from '../../base/packed-map.ts'
 import { StepSlices } from '../../base/time-slices.ts'
 import { CHUNK_DIGEST_BYTES, type LayerIndex } from '../../image/chunks/layer-index.ts'
 import type { ChunkRun } from '../../image/chunks/transfer/frame.ts'
@@ -18,6 +19,7 @@ import {
 } from '../../volumes/scanning/segments.ts'
 
 interface Pack {
+  readonly number: number
   readonly path: string
   /** Number of reads that the new volume still needs from this pack. */
   pendingReads: number
@@ -26,8 +28,9 @@ interface Pack {
 export class ReceivedChunks implements AsyncDisposable {
   readonly #directory: string
   readonly #reserve: DiskReserve
-  readonly #packs = new Set<Pack>()
-  readonly #chunks = new Map<string, { readonly pack: Pack; readonly offset: number }>()
+  readonly #packs = new Map<number, Pack>()
+  /** The pack number and offset of each key. The pack may have been deleted. */
+  readonly #chunks = new PackedMap<readonly [number, number]>()
   #open: { readonly pack: Pack; readonly file: BufferedFile } | undefined
   #nextNumber = 0
 
@@ -41,10 +44,6 @@ export class ReceivedChunks implements AsyncDisposable {
     await mkdir(directory, { recursive: true, mode: 0o700 })
     for (const name of await readdir(directory)) await chunks.#load(name)
     return chunks
-  }
-
-  has(key: string): boolean {
-    return this.#chunks.has(key)
   }
 
   /** Stores a verified run of a pack's chunks. @throws STORAGE_FULL */
@@ -63,24 +62,24 @@ export class ReceivedChunks implements AsyncDisposable {
     await this.#reserve.consume(bytes.length)
     const pack = this.#addPack(this.#nextNumber)
     await writeFile(pack.path, bytes, { mode: 0o600 })
-    for (const [key, offset] of offsets) this.#chunks.set(key, { pack, offset })
+    for (const [key, offset] of offsets) this.#chunks.set(key, [pack.number, offset])
   }
 
   /** Forgets which reads are expected. */
   resetReads(): void {
-    for (const pack of this.#packs) pack.pendingReads = 0
+    for (const pack of this.#packs.values()) pack.pendingReads = 0
   }
 
   /** Announces one read of a chunk, and returns false if the chunk has not arrived. */
   expectRead(key: string): boolean {
-    const found = this.#chunks.get(key)
+    const found = this.#find(key)
     if (found !== undefined) found.pack.pendingReads += 1
     return found !== undefined
   }
 
   /** Fills `buffer`, and returns false if the chunk has not arrived. */
   async read(key: string, buffer: Buffer): Promise<boolean> {
-    const found = this.#chunks.get(key)
+    const found = this.#find(key)
     if (found === undefined) return false
     const { pack, offset } = found
     if (this.#open?.pack !== pack) {
@@ -95,11 +94,9 @@ export class ReceivedChunks implements AsyncDisposable {
   /** Deletes the packs from which no more reads are expected. */
   async dropUnneeded(): Promise<void> {
     await this[Symbol.asyncDispose]()
-    const unneeded = new Set([...this.#packs].filter(({ pendingReads }) => pendingReads === 0))
-    if (unneeded.size === 0) return
-    for (const [key, { pack }] of this.#chunks) if (unneeded.has(pack)) this.#chunks.delete(key)
-    for (const pack of unneeded) {
-      this.#packs.delete(pack)
+    for (const pack of this.#packs.values()) {
+      if (pack.pendingReads !== 0) continue
+      this.#packs.delete(pack.number)
       await rm(pack.path, { force: true })
     }
   }
@@ -110,9 +107,16 @@ export class ReceivedChunks implements AsyncDisposable {
     await file?.[Symbol.asyncDispose]()
   }
 
+  #find(key: string): { readonly pack: Pack; readonly offset: number } | undefined {
+    const place = this.#chunks.get(key)
+    if (place === undefined) return undefined
+    const pack = this.#packs.get(place[0])
+    return pack && { pack, offset: place[1] }
+  }
+
   #addPack(number: number): Pack {
-    const pack = { path: join(this.#directory, String(number)), pendingReads: 0 }
-    this.#packs.add(pack)
+    const pack = { number, path: join(this.#directory, String(number)), pendingReads: 0 }
+    this.#packs.set(number, pack)
     this.#nextNumber = Math.max(this.#nextNumber, number + 1)
     return pack
   }
@@ -126,7 +130,7 @@ export class ReceivedChunks implements AsyncDisposable {
       const key = bytes.toString('base64', offset - KEY_BYTES, offset)
       const chunk = bytes.subarray(offset, offset + sizeOfKey(key))
       if (keyOf(chunk) !== key) return
-      this.#chunks.set(key, { pack, offset })
+      this.#chunks.set(key, [pack.number, offset])
       offset += chunk.length + KEY_BYTES
       await slices.maybeYield(chunk.length)
     }

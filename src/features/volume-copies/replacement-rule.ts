@@ -1,6 +1,6 @@
 /** Decides whether a copy may replace a volume without being told to: only if no write is lost. */
 import { includes, type VolumeVersion } from '../../store/specs/volume-version.ts'
-import type { Entry } from '../../volumes/scanning/manifest.ts'
+import type { EntryList } from '../../volumes/scanning/entry-list.ts'
 
 /** The volume on the destination. */
 export interface ReplacedVolume {
@@ -20,8 +20,8 @@ export function replacementProblem(
 
 /** Without versions, an empty source is more likely to have lost its disk than to be up to date. */
 export function emptySourceProblem(
-  oldEntries: readonly Entry[],
-  newEntries: readonly Entry[],
+  oldEntries: EntryList,
+  newEntries: EntryList,
 ): string | undefined {
   if (hasFiles(newEntries) || !hasFiles(oldEntries)) return undefined
   return 'has files, while the source is empty'
@@ -37,6 +37,6 @@ function relationProblem(own: VolumeVersion, source?: VolumeVersion): string | u
   return includes(own, source) ? 'it is newer than the source' : 'it has diverged from the source'
 }
 
-function hasFiles(entries: readonly Entry[]): boolean {
-  return entries.some(({ path }) => path !== '.' && path !== './lost+found')
+function hasFiles(entries: EntryList): boolean {
+  return Iterator.from(entries).some(({ path }) => path !== '.' && path !== './lost+found')
 }

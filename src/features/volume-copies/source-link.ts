@@ -1,7 +1,7 @@
 /** Downloads a volume's manifests and packs from the source of a copy, and from no other node. */
 import { join } from 'node:path'
 import { assert, at } from '../../base/assert.ts'
-import { SwarmError } from '../../base/errors.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { tarSizeBytes } from '../../image/chunks/layer-index.ts'
 import type { ChunkSource } from '../../image/chunks/local-chunks.ts'
 import type { ExchangeComponents } from '../../image/chunks/transfer/download-peers.ts'
@@ -9,10 +9,17 @@ import { LayerExchange } from '../../image/chunks/transfer/layer-exchange.ts'
 import type { Digest } from '../../image/oci/digest.ts'
 import type { ImagePeers } from '../../image/interfaces.ts'
 import type { DiskReserve } from '../../image/storage/disk-reserve.ts'
-import { MANIFEST_BYTES_MAX } from '../../volumes/scanning/manifest.ts'
+import {
+  MANIFEST_BYTES_MAX,
+  decodeManifest,
+  type Manifest,
+} from '../../volumes/scanning/manifest.ts'
 import { localLayers } from './memory-layer.ts'
 import type { ReceivedChunks } from './received-chunks.ts'
 import { PackDownloads } from './pack-downloads.ts'
+
+/** About 256 KiB. */
+const CHUNKS_PER_READ = 16
 
 interface LinkOptions {
   readonly nodeId: string
@@ -38,17 +45,21 @@ export class SourceLink {
    * Chunks that one of the `similar` manifests has are not downloaded.
    * @throws UNAVAILABLE, STORAGE_FULL, INVALID_ARGUMENT, ABORTED
    */
-  async manifest(digest: Digest, similar: ChunkSource[], signal: AbortSignal): Promise<Buffer> {
+  async manifest(digest: Digest, similar: ChunkSource[], signal: AbortSignal): Promise<Manifest> {
     const known = similar.find(({ indexDigest }) => indexDigest === digest)
-    if (known !== undefined) return await contentOf(known)
+    if (known !== undefined) return await decodeManifest(contentOf(known))
     const { directory, reserve } = this.#options
-    const contents: Buffer[] = []
+    const decoded: Promise<Manifest>[] = []
     const ensure = async (): Promise<void> => {
       const layer = await exchange.find(digest)
       assert(layer !== undefined, 'the exchange has the layer that it is completing')
       if (layer.indexDigest !== digest || tarSizeBytes(layer.index) > MANIFEST_BYTES_MAX)
         throw new SwarmError('RESOURCE_EXHAUSTED', 'the source sent more than was asked for')
-      contents.push(await contentOf(layer))
+      decoded.push(decodeManifest(contentOf(layer)))
+      // The exchange would take an invalid manifest for a damaged download, and fetch it again.
+      await decoded.at(-1)?.catch((error: unknown) => {
+        if (!isSwarmError(error, 'INVALID_ARGUMENT')) throw error
+      })
     }
     const exchange = new LayerExchange(this.#components, {
       layers: { ...localLayers(() => similar), has: () => false, ensure },
@@ -56,7 +67,7 @@ export class SourceLink {
       directory: join(directory, 'manifests'),
     })
     await exchange.collect((other) => other === digest)
-    if (await exchange.fetch(digest, signal)) return at(contents, 0)
+    if (await exchange.fetch(digest, signal)) return await at(decoded, decoded.length - 1)
     throw new SwarmError('UNAVAILABLE', 'the source did not send the data')
   }
 
@@ -66,9 +77,10 @@ export class SourceLink {
   }
 }
 
-async function contentOf(layer: ChunkSource): Promise<Buffer> {
-  const bytes = await layer.read(0, layer.index.sizes.length)
-  return Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length)
+async function* contentOf(layer: ChunkSource): AsyncGenerator<Uint8Array> {
+  const { length } = layer.index.sizes
+  for (let first = 0; first < length; first += CHUNKS_PER_READ)
+    yield await layer.read(first, Math.min(CHUNKS_PER_READ, length - first))
 }
 
 function onlyPeer(peers: ImagePeers, { nodeId, onBytes }: LinkOptions): ImagePeers {

@@ -15,7 +15,8 @@ import {
 } from '../../host/files/rooted-files.ts'
 import { TreeWriter, type TreeEntry } from '../../host/files/tree-writer.ts'
 import { makeNode, setModifiedTime, setXattr } from '../../host/system-calls.ts'
-import type { ChunkPlan } from './chunk-plan.ts'
+import type { ChunkPlan, ComparedFile } from './chunk-plan.ts'
+import { EntryListBuilder, type EntryList } from '../../volumes/scanning/entry-list.ts'
 import { encodeDifferences, type FilePatch } from '../../volumes/scanning/file-patches.ts'
 import { isSameEntry, type Entry } from '../../volumes/scanning/manifest.ts'
 import type { StepContext } from './messages.ts'
@@ -39,7 +40,7 @@ interface BuildOptions extends StepContext {
 
 /** Returns the patches that complete the tree. The caller must sync the result. */
 export async function buildTree(
-  entries: readonly Entry[],
+  entries: EntryList,
   options: BuildOptions,
 ): Promise<readonly FilePatch[]> {
   const { paths } = options
@@ -55,10 +56,14 @@ export async function buildTree(
   await using patchFile = await open(paths.patches, 'w', 0o600)
   await using batches = new FileBatches(root, paths.volume)
   const builder = new TreeBuilder({ writer, batches, reader, patchFile }, options)
-  for (const entry of entries) await explainingFailure(entry, builder.add(entry))
+  const listed = new EntryListBuilder()
+  for (const entry of entries) {
+    await explainingFailure(entry, builder.add(entry))
+    if (entry.type === 'directory') listed.add(entry)
+  }
   await batches.flush()
   // Attributes of directories come last, because new files would inherit a default ACL.
-  const directories = entries.filter(({ type }) => type === 'directory')
+  const directories = listed.finish()
   for (const entry of directories) await explainingFailure(entry, builder.setXattrs(entry))
   await writer.finish()
   for (const entry of directories) setTime(await writer.locate(entry.path), entry)
@@ -90,14 +95,15 @@ class TreeBuilder {
     signal.throwIfAborted()
     await claimSpace(ENTRY_BYTES)
     const doneBytes = progress.doneBytes + entry.sizeBytes
-    const old = reusesFiles && entry.type === 'file' ? plan.oldFiles.get(entry.path) : undefined
+    const file = plan.compare(entry)
+    const old = reusesFiles ? file.old : undefined
     if (old !== undefined && isSameEntry(entry, old)) await batches.link(entry.path)
     else {
       // A hard link may refer to a file that is still queued.
       if (entry.type === 'hardlink') await batches.flush()
       const isReused =
-        old !== undefined && this.#canReuse(entry, old) && (await this.#maybePatch(entry, old))
-      if (!isReused) await (isSmallFile(entry) ? this.#queueFile(entry) : this.#create(entry))
+        old !== undefined && canReuse(file, old) && (await this.#maybePatch(file, old))
+      if (!isReused) await (isSmallFile(entry) ? this.#queueFile(file) : this.#create(file))
     }
     progress.doneBytes = Math.min(doneBytes, progress.totalBytes)
   }
@@ -109,63 +115,36 @@ class TreeBuilder {
     }
   }
 
-  async #queueFile(entry: Entry): Promise<void> {
+  async #queueFile(compared: ComparedFile): Promise<void> {
+    const { entry } = compared
     const { plan, claimSpace } = this.#options
     const { batches, reader } = this.#files
     const content = Buffer.allocUnsafe(entry.sizeBytes)
     const [segment] = entry.segments
-    if (segment !== undefined) await plan.read(entry, segment, { reader, buffer: content })
+    if (segment !== undefined) await plan.read(compared, segment, { reader, buffer: content })
     await claimSpace(content.length)
     const file = { entry: toTreeEntry(entry), content, modifiedNs: BigInt(entry.modifiedNs) }
-    await batches.create(file, () => explainingFailure(entry, this.#create(entry, content)))
+    await batches.create(file, () => explainingFailure(entry, this.#create(compared, content)))
   }
 
-  async #create(entry: Entry, content?: Buffer): Promise<void> {
+  async #create(file: ComparedFile, content?: Buffer): Promise<void> {
+    const { entry } = file
     const { writer } = this.#files
     const location = await writer.locate(entry.path)
     await writer.create(toTreeEntry(entry), location)
-    await (content === undefined ? this.#writeContent(entry) : writer.write(content))
+    await (content === undefined ? this.#writeContent(file) : writer.write(content))
     await writer.end()
     if (entry.type !== 'directory' && entry.type !== 'hardlink') setTime(location, entry)
   }
 
-  /** A patch is written twice, so it pays off only if less than half of the file changed. */
-  #canReuse(entry: Entry, old: Entry): boolean {
-    const { mode, uid, gid, xattrs } = entry
-    if (!isDeepStrictEqual([mode, uid, gid, xattrs], [old.mode, old.uid, old.gid, old.xattrs]))
-      return false
-    const before = byIndex(old.segments)
-    let [dataBytes, changedBytes] = [0, 0]
-    for (const segment of entry.segments) {
-      dataBytes += segmentLength(segment.index, entry.sizeBytes)
-      if (!this.#options.plan.isChanged(segment)) continue
-      const oldChunks = chunksOf(before.get(segment.index) ?? { keys: '' })
-      const oldKeys = new Map(oldChunks.map(({ offset, key }) => [offset, key]))
-      for (const { key, offset, sizeBytes } of chunksOf(segment))
-        if (oldKeys.get(offset) !== key) changedBytes += sizeBytes
-    }
-    // A patch cannot make holes.
-    const after = byIndex(entry.segments)
-    if (
-      old.segments.some(({ index }) => !after.has(index) && index * SEGMENT_BYTES < entry.sizeBytes)
-    )
-      return false
-    if (changedBytes === 0 && hasSameStamp(entry, old)) return true
-    // Writing to a file would clear its privileges.
-    const isPlain =
-      (mode & (SET_ID_BITS | OWNER_WRITE)) === OWNER_WRITE &&
-      xattrs.every(([key]) => key !== 'security.capability')
-    return isPlain && changedBytes < dataBytes / 2
-  }
-
   /** Returns false if a patch would also change the file under another name, perhaps a backup. */
-  async #maybePatch(entry: Entry, old: Entry): Promise<boolean> {
+  async #maybePatch(file: ComparedFile, old: Entry): Promise<boolean> {
+    const { entry, changed } = file
     const { plan, paths, signal, claimSpace } = this.#options
     const { writer, reader, patchFile } = this.#files
     const { path, sizeBytes, modifiedNs } = entry
     await using root = await Directory.openRoot(paths.volume)
     await using source = await root.find(path, { followsLast: false })
-    const changed = entry.segments.filter((segment) => plan.isChanged(segment))
     if ((changed.length > 0 || !hasSameStamp(entry, old)) && source.stats?.nlink !== 1) return false
     if (sizeBytes > old.sizeBytes) await this.#assertSizeAllowed(sizeBytes)
     const location = await writer.locate(path)
@@ -174,7 +153,7 @@ class TreeBuilder {
     for (const segment of changed) {
       signal.throwIfAborted()
       const position = segment.index * SEGMENT_BYTES
-      const bytes = await plan.read(entry, segment, { reader, buffer: this.#buffer })
+      const bytes = await plan.read(file, segment, { reader, buffer: this.#buffer })
       const before = await reader.read(path, this.#oldBuffer.subarray(0, bytes.length), position)
       const differences = encodeDifferences(bytes, before, position)
       await claimSpace(differences.length)
@@ -194,13 +173,14 @@ class TreeBuilder {
     await patchFile.truncate(size)
   }
 
-  async #writeContent(entry: Entry): Promise<void> {
+  async #writeContent(file: ComparedFile): Promise<void> {
+    const { entry } = file
     const { plan, signal, progress, claimSpace } = this.#options
     const { writer, reader } = this.#files
     let position = 0
     for (const segment of entry.segments) {
       signal.throwIfAborted()
-      const bytes = await plan.read(entry, segment, { reader, buffer: this.#buffer })
+      const bytes = await plan.read(file, segment, { reader, buffer: this.#buffer })
       await claimSpace(bytes.length)
       writer.skip(segment.index * SEGMENT_BYTES - position)
       await writer.write(bytes)
@@ -209,6 +189,35 @@ class TreeBuilder {
     }
     writer.skip(entry.sizeBytes - position)
   }
+}
+
+/** A patch is written twice, so it pays off only if less than half of the file changed. */
+function canReuse({ entry, changed }: ComparedFile, old: Entry): boolean {
+  const { mode, uid, gid, xattrs } = entry
+  if (!isDeepStrictEqual([mode, uid, gid, xattrs], [old.mode, old.uid, old.gid, old.xattrs]))
+    return false
+  const before = byIndex(old.segments)
+  let [dataBytes, changedBytes] = [0, 0]
+  for (const segment of entry.segments) {
+    dataBytes += segmentLength(segment.index, entry.sizeBytes)
+    if (!changed.includes(segment)) continue
+    const oldChunks = chunksOf(before.get(segment.index) ?? { keys: '' })
+    const oldKeys = new Map(oldChunks.map(({ offset, key }) => [offset, key]))
+    for (const { key, offset, sizeBytes } of chunksOf(segment))
+      if (oldKeys.get(offset) !== key) changedBytes += sizeBytes
+  }
+  // A patch cannot make holes.
+  const after = byIndex(entry.segments)
+  if (
+    old.segments.some(({ index }) => !after.has(index) && index * SEGMENT_BYTES < entry.sizeBytes)
+  )
+    return false
+  if (changedBytes === 0 && hasSameStamp(entry, old)) return true
+  // Writing to a file would clear its privileges.
+  const isPlain =
+    (mode & (SET_ID_BITS | OWNER_WRITE)) === OWNER_WRITE &&
+    xattrs.every(([key]) => key !== 'security.capability')
+  return isPlain && changedBytes < dataBytes / 2
 }
 
 /** Holes and attributes with non-ASCII names are rare, and are left to the ordinary calls. */

@@ -2,33 +2,27 @@
 import type { ChunkSource } from '../../image/chunks/local-chunks.ts'
 import type { Digest } from '../../image/oci/digest.ts'
 import type { Volume } from '../../store/specs/local-volume.ts'
-import {
-  encodeManifest,
-  fingerprintOf,
-  totalBytes,
-  type Entry,
-} from '../../volumes/scanning/manifest.ts'
+import { encodeManifest } from '../../volumes/scanning/manifest.ts'
+import type { EntryList } from '../../volumes/scanning/entry-list.ts'
 import type { VolumeSummary } from '../../volumes/scanning/scan-file.ts'
-import type { Listing } from '../../volumes/scanning/tree-listing.ts'
-import type { ScanOptions, VolumeScanner } from '../../volumes/scanning/volume-scanner.ts'
+import type { Listing, ScanOptions, VolumeScanner } from '../../volumes/scanning/volume-scanner.ts'
 import { layerOfBytes } from './memory-layer.ts'
 
 interface Known {
   readonly labels?: Volume['labels'] | undefined
   /** The digest of the listing's manifest. */
   readonly manifest: Digest
-  readonly fingerprint?: string
 }
 
-export async function summaryOf(
+export function summaryOf(
   { entries, skippedFiles }: Listing,
-  { labels, manifest, fingerprint }: Known,
-): Promise<VolumeSummary> {
+  { labels, manifest }: Known,
+): VolumeSummary {
   return {
     manifest,
     labels: JSON.stringify({ labels }),
-    fingerprint: fingerprint ?? (await fingerprintOf(entries)),
-    sizeBytes: totalBytes(entries),
+    fingerprint: entries.fingerprint,
+    sizeBytes: entries.dataBytes,
     skippedFiles,
   }
 }
@@ -38,11 +32,11 @@ export async function scanAndSummarise(
   scanner: VolumeScanner,
   { labels }: Volume,
   signal: AbortSignal,
-): Promise<{ entries: readonly Entry[]; layer: ChunkSource; summary: VolumeSummary }> {
+): Promise<{ entries: EntryList; layer: ChunkSource; summary: VolumeSummary }> {
   const listing = await scanner.scan({ signal })
   const { entries } = listing
-  const layer = await layerOfBytes(await encodeManifest({ labels, entries }))
-  const summary = await summaryOf(listing, { labels, manifest: layer.indexDigest })
+  const layer = await layerOfBytes(encodeManifest({ labels, entries }))
+  const summary = summaryOf(listing, { labels, manifest: layer.indexDigest })
   scanner.summarise(summary)
   return { entries, layer, summary }
 }

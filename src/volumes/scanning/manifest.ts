@@ -6,14 +6,16 @@
  * The sender is not trusted. A manifest that {@link decodeManifest} accepts is a proper tree: paths
  * are unique and below directories of the same manifest, and hard links refer to its own files.
  */
-import { createHash } from 'node:crypto'
-import { setImmediate } from 'node:timers/promises'
 import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
 import { SwarmError } from '../../base/errors.ts'
+import { PackedMap } from '../../base/packed-map.ts'
 import { StepSlices } from '../../base/time-slices.ts'
 import { fromByteString } from '../../host/files/rooted-files.ts'
-import { KEY_LENGTH, SEGMENT_BYTES, chunksOf, segmentLength, type Segment } from './segments.ts'
+import { EntryListBuilder, type EntryList } from './entry-list.ts'
+import { linesOf } from './lines.ts'
+import { KEY_LENGTH, SEGMENT_BYTES, chunksOf, segmentLength } from './segments.ts'
+import type { ByteSource, Segment } from './segments.ts'
 
 /** Both nodes hold the manifest in memory, so larger volumes are refused. */
 export const ENTRIES_MAX = 600_000
@@ -23,11 +25,7 @@ export const DEPTH_MAX = 250
 
 export const ROOT_PATH = '.'
 
-/** Shared by all entries that have no attributes or no segments, to save memory. */
-export const NONE: never[] = []
-
 const ENTRIES_PER_TURN = 500
-const NEWLINE = 0x0a
 /** The smallest chunks are 4 KiB long. */
 const SEGMENT_KEYS_LENGTH_MAX = (SEGMENT_BYTES / 4096) * KEY_LENGTH
 
@@ -62,55 +60,43 @@ export interface Entry extends Readonly<Omit<z.infer<typeof entrySchema>, 'segme
 
 export interface Manifest {
   readonly labels?: Readonly<Record<string, string>> | undefined
-  readonly entries: readonly Entry[]
+  readonly entries: EntryList
 }
 
-export async function encodeManifest({ labels, entries }: Manifest): Promise<Buffer> {
-  const pieces = await joinLines(`${JSON.stringify({ labels })}\n`, entries, (entry) => {
-    const segments = entry.segments.map(({ index, keys }) => ({ index, keys }))
-    return JSON.stringify({ ...entry, segments })
-  })
-  return Buffer.concat(pieces)
+export function encodeManifest({ labels, entries }: Manifest): ByteSource {
+  const head = Buffer.from(`${JSON.stringify({ labels })}\n`)
+  return {
+    length: head.length + entries.textBytes,
+    subarray(start, end) {
+      const rest = entries.text(start - head.length, end - head.length)
+      return start < head.length ? Buffer.concat([head.subarray(start, end), rest]) : rest
+    },
+  }
 }
 
 /** @throws INVALID_ARGUMENT */
-export async function decodeManifest(bytes: Buffer): Promise<Manifest> {
+export async function decodeManifest(pieces: Parameters<typeof linesOf>[0]): Promise<Manifest> {
   const slices = new StepSlices(ENTRIES_PER_TURN)
-  const lines = linesOf(bytes)
-  const { labels } = parseLine(headerSchema, lines.next().value ?? '')
-  const entries = new Map<string, Entry>()
-  for (const line of lines) {
-    const entry = parseLine(entrySchema, line)
-    const problem = placeProblem(entry, entries) ?? (await contentProblem(entry, slices))
+  const entries = new EntryListBuilder()
+  /** The type of each path so far. */
+  const types = new PackedMap<Entry['type']>()
+  let header: z.infer<typeof headerSchema> | undefined
+  const add = async (entry: Entry): Promise<void> => {
+    const problem = placeProblem(entry, types) ?? (await contentProblem(entry, slices))
     if (problem !== undefined) throw invalidManifest(`${fromByteString(entry.path)} ${problem}`)
-    if (entry.xattrs.length === 0) entry.xattrs = NONE
-    if (entries.set(entry.path, entry).size > ENTRIES_MAX) throw invalidManifest('too many files')
+    if (entries.length === ENTRIES_MAX) throw invalidManifest('too many files')
+    types.set(entry.path, entry.type)
+    entries.add(entry)
     await slices.maybeYield()
   }
-  if (entries.size === 0) throw invalidManifest('it has no root directory')
-  return { labels, entries: [...entries.values()] }
-}
-
-/** Returns a digest of the files' names, owners, modes, sizes and times. */
-export async function fingerprintOf(entries: readonly Entry[]): Promise<string> {
-  const hash = createHash('sha256')
-  for (let start = 0; start < entries.length; start += ENTRIES_PER_TURN) {
-    const slice = entries.slice(start, start + ENTRIES_PER_TURN)
-    hash.update(slice.map((entry) => JSON.stringify(metadataOf(entry))).join(''))
-    await setImmediate()
+  for await (const lines of linesOf(pieces)) {
+    for (const line of lines) {
+      if (header === undefined) header = parseLine(headerSchema, line)
+      else await add(parseLine(entrySchema, line))
+    }
   }
-  return hash.digest('base64')
-}
-
-/** Whether two lists describe the same files, with the same content. */
-export async function areEqual(a: readonly Entry[], b: readonly Entry[]): Promise<boolean> {
-  const slices = new StepSlices(ENTRIES_PER_TURN)
-  for (const [index, entry] of a.entries()) {
-    const other = b[index]
-    if (other === undefined || !isSameEntry(entry, other)) return false
-    await slices.maybeYield()
-  }
-  return a.length === b.length
+  if (entries.length === 0) throw invalidManifest('it has no root directory')
+  return { labels: header?.labels, entries: entries.finish() }
 }
 
 export function isSameEntry(a: Entry, b: Entry): boolean {
@@ -136,38 +122,7 @@ export function splitPath(path: string): { readonly parent: string; readonly nam
   return { parent: path.slice(0, Math.max(0, slash)), name: path.slice(slash + 1) }
 }
 
-/** @yields each complete line */
-export function* linesOf(bytes: Buffer): Generator<string, undefined> {
-  for (let start = 0, end = 0; (end = bytes.indexOf(NEWLINE, start)) !== -1; start = end + 1) {
-    yield bytes.toString('utf8', start, end)
-  }
-}
-
-/** Returns `head` and a line for each item, in pieces. */
-export async function joinLines<T>(
-  head: string,
-  items: Iterable<T>,
-  lineOf: (item: T) => string,
-): Promise<Buffer[]> {
-  const pieces = [Buffer.from(head)]
-  let [text, count] = ['', 0]
-  for (const item of items) {
-    text += `${lineOf(item)}\n`
-    if (++count % ENTRIES_PER_TURN !== 0) continue
-    pieces.push(Buffer.from(text))
-    text = ''
-    await setImmediate()
-  }
-  return [...pieces, Buffer.from(text)]
-}
-
-/** Stored fingerprints depend on the order of these fields. */
-function metadataOf(entry: Entry): Omit<Entry, 'xattrs' | 'segments'> {
-  const { path, type, mode, uid, gid, modifiedNs, sizeBytes, linkPath } = entry
-  return { path, type, mode, uid, gid, modifiedNs, sizeBytes, linkPath }
-}
-
-function placeProblem(entry: Entry, earlier: ReadonlyMap<string, Entry>): string | undefined {
+function placeProblem(entry: Entry, earlier: PackedMap<Entry['type']>): string | undefined {
   const { path, type, linkPath } = entry
   if (earlier.size === 0) {
     return path === ROOT_PATH && type === 'directory' ? undefined : 'is not the root directory'
@@ -176,9 +131,9 @@ function placeProblem(entry: Entry, earlier: ReadonlyMap<string, Entry>): string
   const { parent, name } = splitPath(path)
   const isDeep = path.length > 2 * DEPTH_MAX && parent.split('/').length > DEPTH_MAX
   if (['', '.', '..'].includes(name) || isDeep) return 'is not a valid path'
-  if (earlier.get(parent)?.type !== 'directory') return 'is not in a directory'
-  const target = earlier.get(linkPath)?.type ?? 'directory'
-  return type === 'hardlink' && target === 'directory' ? 'is not a link to a file' : undefined
+  if (earlier.get(parent) !== 'directory') return 'is not in a directory'
+  const isBadLink = type === 'hardlink' && (earlier.get(linkPath) ?? 'directory') === 'directory'
+  return isBadLink ? 'is not a link to a file' : undefined
 }
 
 async function contentProblem(entry: Entry, slices: StepSlices): Promise<string | undefined> {

@@ -4,29 +4,19 @@
  * its timestamp. For the same reason, they are not synced.
  */
 import { randomBytes } from 'node:crypto'
-import { mkdir, readFile, rename, rm, writeFile } from 'node:fs/promises'
+import { mkdir, open, rename, rm, writeFile } from 'node:fs/promises'
 import { dirname } from 'node:path'
-import { hasErrno } from '../../base/errors.ts'
+import { ignoreErrno } from '../../base/errors.ts'
 import { readJsonFile } from '../../base/json-file.ts'
-import { StepSlices } from '../../base/time-slices.ts'
+import { PackedMap } from '../../base/packed-map.ts'
 import { bytesAboveReserve } from '../../host/disk-space.ts'
 import { bootId } from '../../host/process-identity.ts'
 import type { Digest } from '../../image/oci/digest.ts'
-import { joinLines, linesOf } from './manifest.ts'
-import type { Segment } from './segments.ts'
+import { linesOf } from './lines.ts'
+import { ScannedFiles, type FileScan } from './scanned-files.ts'
 import { CHECKSUM_KEY_BYTES, type TreeProof } from './tree-checksum.ts'
 
-const FILES_PER_TURN = 500
-
-export interface ScannedSegment extends Segment {
-  readonly checksum?: string
-}
-
-export interface FileScan {
-  /** Undefined if the file could change without getting a new stamp. */
-  readonly stamp?: string
-  readonly segments: readonly ScannedSegment[]
-}
+const PIECE_LENGTH = 64 << 10
 
 /** What a copy needs to know about a volume that it does not have to send or receive. */
 export interface VolumeSummary {
@@ -47,56 +37,53 @@ export interface StoredSummary {
 export interface StoredScan {
   /** The key of the checksums. */
   readonly key: Buffer
-  /** By device and inode. */
-  readonly files: Map<string, FileScan>
+  readonly files: ScannedFiles
 }
 
 export function emptyScan(): StoredScan {
-  return { key: randomBytes(CHECKSUM_KEY_BYTES), files: new Map() }
+  return { key: randomBytes(CHECKSUM_KEY_BYTES), files: new ScannedFiles() }
 }
 
 /** Returns an empty scan if there is no valid one. */
 export async function loadScan(path: string): Promise<StoredScan> {
-  const lines = await readLines(path)
-  if (lines.next().value !== bootId()) return emptyScan()
-  return await parseScan(lines)
+  const files = new ScannedFiles()
+  const key = await readScan(path, bootId(), (inode, scan) => files.set(inode, scan))
+  return key === undefined ? emptyScan() : { key, files }
 }
 
-/** Returns the stamp of each scanned file by its inode number, even after a reboot. */
-export async function loadScannedStamps(
-  path: string,
-): Promise<ReadonlyMap<string, string | undefined>> {
-  const lines = await readLines(path)
-  lines.next()
+/** Returns the stamp of each scanned file, or '', by its inode number, even after a reboot. */
+export async function loadScannedStamps(path: string): Promise<PackedMap<string>> {
+  const stamps = new PackedMap<string>()
   try {
-    const { files } = await parseScan(lines)
     // A device may get another number at each boot.
-    return new Map([...files].map(([key, { stamp }]) => [key.replace(/^\d+:/, ''), stamp]))
+    await readScan(path, undefined, (key, { stamp = '' }) =>
+      stamps.set(key.replace(/^\d+:/, ''), stamp),
+    )
+    return stamps
   } catch (error) {
     // A power cut has damaged the file.
-    if (error instanceof SyntaxError) return new Map()
+    if (error instanceof SyntaxError) return new PackedMap()
     throw error
   }
 }
 
-async function readLines(path: string): Promise<ReturnType<typeof linesOf>> {
-  const bytes = await readFile(path).catch((error: unknown) => {
-    if (hasErrno(error, 'ENOENT')) return Buffer.alloc(0)
-    throw error
-  })
-  return linesOf(bytes)
-}
-
-async function parseScan(lines: ReturnType<typeof linesOf>): Promise<StoredScan> {
-  const key = Buffer.from(lines.next().value ?? '', 'base64')
-  const files = new Map<string, FileScan>()
-  const slices = new StepSlices(FILES_PER_TURN)
-  for (const line of lines) {
+/** Returns the scan's key, or undefined if there is no scan or it is from another boot. */
+async function readScan(
+  path: string,
+  requiredBootId: string | undefined,
+  onFile: (inode: string, scan: FileScan) => void,
+): Promise<Buffer | undefined> {
+  await using file = await open(path).catch(ignoreErrno('ENOENT'))
+  if (file === undefined) return undefined
+  const head: string[] = []
+  for await (const lines of linesOf(file.createReadStream())) {
+    const start = Math.max(0, 2 - head.length)
+    head.push(...lines.slice(0, start))
+    if (requiredBootId !== undefined && head[0] !== requiredBootId) return undefined
     // The cast is safe because only this module writes the file.
-    files.set(...(JSON.parse(line) as [string, FileScan]))
-    await slices.maybeYield()
+    for (const line of lines.slice(start)) onFile(...(JSON.parse(line) as [string, FileScan]))
   }
-  return { key, files }
+  return head[1] === undefined ? undefined : Buffer.from(head[1], 'base64')
 }
 
 export async function loadSummary(path: string): Promise<StoredSummary | undefined> {
@@ -105,14 +92,26 @@ export async function loadSummary(path: string): Promise<StoredSummary | undefin
   return stored?.[0] === bootId() ? stored[1] : undefined
 }
 
-export async function saveScan(path: string, { key, files }: StoredScan): Promise<void> {
-  const head = `${bootId()}\n${key.toString('base64')}\n`
+export async function saveScan(path: string, scan: StoredScan): Promise<void> {
   await removeSummary(path)
-  await replace(path, await joinLines(head, files, (file) => JSON.stringify(file)))
+  await replace(path, encodeScan(scan), scan.files.jsonBytesMax)
+}
+
+/** @yields the boot ID, the key and a line for each file, in pieces */
+function* encodeScan({ key, files }: StoredScan): Generator<string> {
+  let text = `${bootId()}\n${key.toString('base64')}\n`
+  for (const file of files) {
+    text += `${JSON.stringify(file)}\n`
+    if (text.length < PIECE_LENGTH) continue
+    yield text
+    text = ''
+  }
+  yield text
 }
 
 export function saveSummary(path: string, stored: StoredSummary): Promise<void> {
-  return replace(summaryPath(path), [Buffer.from(JSON.stringify([bootId(), stored]))])
+  const text = JSON.stringify([bootId(), stored])
+  return replace(summaryPath(path), [text], text.length)
 }
 
 function removeSummary(path: string): Promise<void> {
@@ -130,8 +129,7 @@ function summaryPath(path: string): string {
 }
 
 /** On a full disk, removes the file instead. That only makes the next scan slower. */
-async function replace(path: string, pieces: readonly Buffer[]): Promise<void> {
-  const sizeBytes = pieces.reduce((sum, { length }) => sum + length, 0)
+async function replace(path: string, pieces: Iterable<string>, sizeBytes: number): Promise<void> {
   await mkdir(dirname(path), { recursive: true, mode: 0o700 })
   if (sizeBytes > (await bytesAboveReserve(dirname(path)))) return rm(path, { force: true })
   // Copies to several nodes may save the same volume's scan at the same time.

@@ -28,6 +28,12 @@ export interface Segment {
   readonly keys: string
 }
 
+/** A buffer, or bytes that are produced on demand. */
+export interface ByteSource {
+  readonly length: number
+  subarray(start: number, end: number): Uint8Array
+}
+
 export interface Chunk {
   readonly key: string
   /** Relative to the start of the segment. */
@@ -62,15 +68,21 @@ export function chunksOf({ keys }: Pick<Segment, 'keys'>): Chunk[] {
 }
 
 /** Splits bytes into chunks, and returns their concatenated keys. */
-export async function splitIntoChunks(bytes: Uint8Array): Promise<string> {
-  const chunker = new Chunker()
+export async function splitIntoChunks(source: ByteSource): Promise<string> {
   const slices = new StepSlices(HASHED_BYTES_PER_TURN)
   const keys: string[] = []
-  for (let start = 0; start < bytes.length;) {
-    const end = chunker.next(bytes, start) || bytes.length
-    keys.push(keyOf(bytes.subarray(start, end)))
-    await slices.maybeYield(end - start)
-    start = end
+  for (let offset = 0; offset < source.length;) {
+    const bytes = source.subarray(offset, offset + HASHED_BYTES_PER_TURN)
+    const lastEnd = offset + bytes.length === source.length ? bytes.length : 0
+    const chunker = new Chunker()
+    // A chunk that continues beyond these bytes is the first one of the next round.
+    for (let start = 0, end = 0; start < bytes.length; start = end) {
+      end = chunker.next(bytes, start) || lastEnd
+      if (end === 0) break
+      keys.push(keyOf(bytes.subarray(start, end)))
+      offset += end - start
+    }
+    await slices.maybeYield(bytes.length)
   }
   return keys.join('')
 }

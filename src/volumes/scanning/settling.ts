@@ -10,7 +10,7 @@ import type { Clock } from '../../base/clock.ts'
 import { Lazy } from '../../base/lazy.ts'
 import { syncFileSystems } from '../../host/files/durable-directory.ts'
 import type { FileInfo } from '../../host/files/file-inspection.ts'
-import type { FileScan } from './scan-file.ts'
+import type { FileScan } from './scanned-files.ts'
 import { stampOf } from './tree-listing.ts'
 
 /** Longer than the coarsest timestamps, and than a write(2) takes after it has set the ctime. */

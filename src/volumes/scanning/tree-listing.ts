@@ -1,13 +1,14 @@
 /** Lists the files of a volume as the entries of a manifest. */
+import { PackedMap } from '../../base/packed-map.ts'
 import { SELINUX_LABEL } from '../../formats/tar/file-metadata.ts'
 import type { FileInfo } from '../../host/files/file-inspection.ts'
 import { fromByteString } from '../../host/files/rooted-files.ts'
-import { NONE, fingerprintOf, type Entry } from './manifest.ts'
+import { Fingerprint } from './entry-list.ts'
+import type { Entry } from './manifest.ts'
 import type { Segment } from './segments.ts'
 import { walkTree, type FileBatch, type WalkOptions } from './tree-walk.ts'
 
-export interface Listing {
-  readonly entries: Entry[]
+export interface TreeCounts {
   /** Number of device files. They would give the destination's containers access to its devices. */
   skippedFiles: number
 }
@@ -18,54 +19,55 @@ export type Segments = readonly Segment[] | undefined
 export interface ListOptions extends Partial<WalkOptions> {
   /** Without this option, files have no segments. */
   readonly segmentsOf?: (file: FileInfo, batch: FileBatch) => Segments | Promise<Segments>
+  readonly onEntry?: ((entry: Entry, file: FileInfo) => void) | undefined
 }
 
 /**
  * Lists a tree in a fixed order, parents first. Sockets and files that vanish are left out.
  * @throws RESOURCE_EXHAUSTED
  */
-export async function listTree(root: string, options: ListOptions = {}): Promise<Listing> {
-  const listing: Listing = { entries: [], skippedFiles: 0 }
+export async function listTree(root: string, options: ListOptions = {}): Promise<TreeCounts> {
+  const counts: TreeCounts = { skippedFiles: 0 }
   /** The first path of each file that has several. */
-  const firstPaths = new Map<string, string>()
-  const { segmentsOf = () => NONE } = options
+  const firstPaths = new PackedMap<string>()
+  const { segmentsOf = () => [], onEntry = () => {} } = options
   const visit = async (batch: FileBatch): Promise<void> => {
     await options.visit?.(batch)
     for (const file of batch.files) {
       const type = typeOf(file)
       if (type === undefined) {
-        if (file.type !== 'socket') listing.skippedFiles += 1
+        if (file.type !== 'socket') counts.skippedFiles += 1
         continue
       }
       const inode = type !== 'directory' && file.nlink > 1 ? inodeKey(file) : undefined
       const linkPath = inode && firstPaths.get(inode)
-      const found = type === 'file' && linkPath === undefined ? segmentsOf(file, batch) : NONE
+      const found = type === 'file' && linkPath === undefined ? segmentsOf(file, batch) : []
       const segments = found instanceof Promise ? await found : found
       if (segments === undefined) continue
       const entry = toEntry(file, { prefix: batch.prefix, type, segments })
       if (inode !== undefined && linkPath === undefined) firstPaths.set(inode, entry.path)
-      listing.entries.push(linkPath === undefined ? entry : asHardLink(entry, linkPath))
+      onEntry(linkPath === undefined ? entry : asHardLink(entry, linkPath), file)
     }
   }
   await walkTree(root, { ...options, visit })
-  return listing
+  return counts
 }
 
 /** Returns the fingerprint of a tree, without reading its files. */
 export async function treeFingerprint(root: string): Promise<string> {
-  return await fingerprintOf((await listTree(root)).entries)
+  const fingerprint = new Fingerprint()
+  await listTree(root, { onEntry: (entry) => void fingerprint.add(entry) })
+  return fingerprint.finish()
 }
 
 export function inodeKey({ dev, ino }: FileInfo): string {
-  return [dev, ino].join(':')
+  return `${dev}:${ino}`
 }
 
 export function stampOf({ ctimeNs, mtimeNs, sizeBytes }: FileInfo): string {
-  // Unlike a template, `join` returns one flat string, which takes less memory.
-  return [ctimeNs, mtimeNs, sizeBytes].join(' ')
+  return `${ctimeNs} ${mtimeNs} ${sizeBytes}`
 }
 
-/** Manifests and fingerprints depend on the order of the fields. */
 function toEntry(
   file: FileInfo,
   { prefix, type, segments }: Pick<FileBatch, 'prefix'> & Pick<Entry, 'type' | 'segments'>,
@@ -79,13 +81,13 @@ function toEntry(
     modifiedNs: String(file.mtimeNs),
     sizeBytes: type === 'file' ? file.sizeBytes : 0,
     linkPath: file.linkPath,
-    xattrs: file.xattrs.size === 0 ? NONE : xattrsOf(file),
+    xattrs: file.xattrs.size === 0 ? [] : xattrsOf(file),
     segments,
   }
 }
 
 function asHardLink(entry: Entry, linkPath: string): Entry {
-  return { ...entry, type: 'hardlink', sizeBytes: 0, linkPath, xattrs: NONE }
+  return { ...entry, type: 'hardlink', sizeBytes: 0, linkPath, xattrs: [] }
 }
 
 function typeOf({ type, rdev }: FileInfo): Entry['type'] | undefined {

@@ -7,7 +7,10 @@ import { systemClock } from '../../base/clock.ts'
 import { loadNative } from '../../host/addon.ts'
 import { SMALL_FILE_BYTES, type FileInfo } from '../../host/files/file-inspection.ts'
 import { setXattr } from '../../host/system-calls.ts'
-import { encodeManifest, fingerprintOf } from './manifest.ts'
+import { Chunker } from '../../image/chunks/chunker.ts'
+import { EntryListBuilder } from './entry-list.ts'
+import { decodeManifest, encodeManifest, type Entry } from './manifest.ts'
+import { KEY_LENGTH, keyOf, splitIntoChunks } from './segments.ts'
 import { TreeChecksum } from './tree-checksum.ts'
 import { VolumeScanner } from './volume-scanner.ts'
 import { walkTree, type FileBatch } from './tree-walk.ts'
@@ -31,22 +34,55 @@ function openScanner(root: string): Promise<VolumeScanner> {
 test('manifests and fingerprints have the order and the fields of release 0.3.0', async (t) => {
   const { entries } = await (await openScanner(makeTree(t))).scan(URGENT)
   t.deepEqual(
-    entries.map(({ path, type, linkPath }) => `${path} ${type} ${linkPath}`.trim()),
+    [...entries].map(({ path, type, linkPath }) => `${path} ${type} ${linkPath}`.trim()),
     [
       ...['. directory', './a directory', './a/empty directory', './a/file file', './a.txt file'],
       ...['./b file', './c hardlink ./a/file', './link symlink b'],
     ],
   )
-  const file = entries
-    .slice(3, 4)
-    .map((entry) => ({ ...entry, mode: 1, uid: 2, gid: 3, modifiedNs: '4' }))
+  const builder = new EntryListBuilder()
+  for (const entry of [...entries].slice(3, 4))
+    builder.add({ ...entry, mode: 1, uid: 2, gid: 3, modifiedNs: '4' })
+  const file = builder.finish()
   const metadata =
     '"path":"./a/file","type":"file","mode":1,"uid":2,"gid":3,"modifiedNs":"4","sizeBytes":4,"linkPath":""'
   t.is(
-    String(await encodeManifest({ entries: file })),
+    String(encodeManifest({ entries: file }).subarray(0, 1_000)),
     `{}\n{${metadata},"xattrs":[],"segments":[{"index":0,"keys":"vFHp5l154ckLpUSrLq4QRAAD"}]}\n`,
   )
-  t.is(await fingerprintOf(file), hash('sha256', `{${metadata}}`, 'base64'))
+  t.is(file.fingerprint, hash('sha256', `{${metadata}}`, 'base64'))
+})
+
+test('a manifest of many blocks has the text, chunks and entries that it would have in one', async (t) => {
+  const metadata = { mode: 1, uid: 2, gid: 3, modifiedNs: '4', sizeBytes: 0, linkPath: '' }
+  const entries = Array.from({ length: 4_000 }, (_, number): Entry => {
+    const [path, type] =
+      number === 0 ? ['.', 'directory' as const] : [`./\u00E9${number}`, 'file' as const]
+    const xattrs: Entry['xattrs'] = number === 1_000 ? [['user.large', 'A'.repeat(5 << 20)]] : []
+    return { path, type, ...metadata, xattrs, segments: [] }
+  })
+  const labels = { owner: '\u20AC' }
+  const text = Buffer.from(
+    [{ labels }, ...entries].map((line) => `${JSON.stringify(line)}\n`).join(''),
+  )
+  const pieces = Array.from({ length: 700 }, (_, n) => text.subarray(n * 9_999, (n + 1) * 9_999))
+  const manifest = await decodeManifest(pieces)
+  const encoded = encodeManifest(manifest)
+  t.true(text.equals(encoded.subarray(0, encoded.length)))
+  let keys = ''
+  for (let start = 0, end = 0; start < text.length; start = end) {
+    end = new Chunker().next(text, start) || text.length
+    keys += keyOf(text.subarray(start, end))
+  }
+  t.true(keys.length > 20 * KEY_LENGTH)
+  t.is(await splitIntoChunks(encoded), keys)
+  const findFile = await manifest.entries.indexFiles()
+  for (const number of [3_999, 1, 1_001, 1_000, 999]) {
+    t.deepEqual(manifest.entries.at(number), entries[number])
+    t.is(findFile(`./\u00E9${number}`)?.path, entries[number]?.path)
+  }
+  t.is(manifest.entries.at(4_000), undefined)
+  t.is(findFile('.'), undefined)
 })
 
 test('a volume counts as unchanged only if a scan would find the same', async (t) => {

@@ -17,20 +17,27 @@ import { CHUNK_BYTES } from '../../image/chunks/chunker.ts'
 import { SMALL_FILE_BYTES, type FileInfo } from '../../host/files/file-inspection.ts'
 import { openFile } from '../../host/files/rooted-files.ts'
 import { nextDataOffset } from '../../host/system-calls.ts'
+import { EntryListBuilder, type EntryList } from './entry-list.ts'
 import type { Entry } from './manifest.ts'
 import { emptyScan, loadScan, loadSummary, saveScan, saveSummary } from './scan-file.ts'
-import type { FileScan, ScannedSegment, StoredScan, VolumeSummary } from './scan-file.ts'
+import type { StoredScan, VolumeSummary } from './scan-file.ts'
+import { ScannedFiles, type FileScan, type ScannedSegment } from './scanned-files.ts'
 import { SEGMENT_BYTES, byIndex, chunksOf, keyOf, readAt, segmentLength } from './segments.ts'
 import { splitIntoChunks, type Segment } from './segments.ts'
 import { NO_CUTOFF_NS, Settling, toNanoseconds, tracksWrites } from './settling.ts'
 import { KeyedChecksum, TreeChecksum, type TreeProof } from './tree-checksum.ts'
-import { inodeKey, listTree, stampOf, type Listing, type Segments } from './tree-listing.ts'
-import { walkTree, type FileBatch, type WalkOptions } from './tree-walk.ts'
+import { inodeKey, listTree, stampOf } from './tree-listing.ts'
+import type { ListOptions, Segments, TreeCounts } from './tree-listing.ts'
+import { walkTree, type FileBatch } from './tree-walk.ts'
 
 const FILES_PER_TURN = 2_000
 const BLOCK_BYTES = 512
 
-export interface ScanOptions {
+export interface Listing extends Readonly<TreeCounts> {
+  readonly entries: EntryList
+}
+
+export interface ScanOptions extends Pick<ListOptions, 'onEntry'> {
   readonly signal: AbortSignal
   /** Set while containers are paused. The scan then does not wait for the disk to be flushed. */
   readonly isUrgent?: boolean
@@ -146,26 +153,22 @@ export class VolumeScanner {
       {
         checksum,
         signal: options.signal,
+        onEntry: options.onEntry,
         select: (files) => settling.beforeRead(files.filter((file) => needsReading(file))),
       },
     )
   }
 
   /** Remembers the content of files that were just written, and that nothing else has open. */
-  async assume(entries: readonly Entry[]): Promise<Listing> {
-    const byPath = new Map<string, readonly Segment[]>()
-    const slices = new StepSlices(FILES_PER_TURN)
-    for (const { path, segments } of entries) {
-      byPath.set(path, segments)
-      await slices.maybeYield()
-    }
+  async assume(entries: EntryList): Promise<Listing> {
+    const findFile = await entries.indexFiles()
     this.#stored = emptyScan()
     this.#isScanSaved = false
     const isTracked = await tracksWrites(this.#paths.root)
     const cutoffNs = isTracked ? toNanoseconds(this.#clock.wallMs()) : NO_CUTOFF_NS
     return await this.#update(
       (file, _, { prefix }) => {
-        const segments = byPath.get(prefix + file.name)
+        const segments = findFile(prefix + file.name)?.segments
         return segments && (isTracked ? { stamp: stampOf(file), segments } : { segments })
       },
       { checksum: new TreeChecksum(cutoffNs) },
@@ -173,10 +176,12 @@ export class VolumeScanner {
   }
 
   /** Makes the next scan report the segments that contain these chunks as changed. */
-  invalidate(keys: ReadonlySet<string>): void {
+  async invalidate(keys: Pick<ReadonlySet<string>, 'size' | 'has'>): Promise<void> {
     if (keys.size === 0 || this.#stored === undefined) return
     const { files } = this.#stored
+    const slices = new StepSlices(FILES_PER_TURN)
     for (const [inode, { segments }] of files) {
+      await slices.maybeYield()
       const kept = segments.filter((segment) => !chunksOf(segment).some(({ key }) => keys.has(key)))
       if (kept.length === segments.length) continue
       files.set(inode, { segments: kept })
@@ -197,10 +202,11 @@ export class VolumeScanner {
 
   async #update(
     scanFile: ScanFile,
-    { checksum, ...options }: Partial<WalkOptions> & { readonly checksum: TreeChecksum },
+    { checksum, ...options }: ListOptions & { readonly checksum: TreeChecksum },
   ): Promise<Listing> {
     const before = this.#stored ?? emptyScan()
-    const files = new Map<string, FileScan>()
+    const files = new ScannedFiles()
+    const entries = new EntryListBuilder()
     let unprovenFiles = 0
     const segmentsOf = (file: FileInfo, batch: FileBatch): Segments | Promise<Segments> => {
       const inode = inodeKey(file)
@@ -218,12 +224,16 @@ export class VolumeScanner {
     }
     this.#proof = this.#summary = undefined
     const visit = (batch: FileBatch): void => checksum.add(batch)
-    const { root } = this.#paths
-    const listing = await listTree(root, { ...options, readsXattrs: true, segmentsOf, visit })
+    const onEntry = (entry: Entry, file: FileInfo): void => {
+      entries.add(entry)
+      options.onEntry?.(entry, file)
+    }
+    const listOptions = { ...options, readsXattrs: true, segmentsOf, visit, onEntry }
+    const counts = await listTree(this.#paths.root, listOptions)
     this.#stored = { key: before.key, files }
     this.#cutoffNs = checksum.cutoffNs
     if (unprovenFiles === 0) this.#proof = checksum.finish()
-    return listing
+    return { ...counts, entries: entries.finish() }
   }
 }
 

@@ -1,0 +1,50 @@
+/** What a scan remembers about each file, by device and inode, in little memory. */
+import { PackedMap, type Codec } from '../../base/packed-map.ts'
+import type { Segment } from './segments.ts'
+
+/** The most that a file takes as JSON apart from its segments, and a segment apart from its keys. */
+const JSON_OVERHEAD_BYTES = 128
+
+export interface ScannedSegment extends Segment {
+  readonly checksum?: string
+}
+
+export interface FileScan {
+  /** Undefined if the file could change without getting a new stamp. */
+  readonly stamp?: string
+  readonly segments: readonly ScannedSegment[]
+}
+
+/** Encodes a file as `stamp|index keys checksum|index keys checksum…`. */
+const CODEC: Codec<FileScan> = {
+  encode({ stamp = '', segments }) {
+    const parts = segments.map(({ index, keys, checksum = '' }) => `|${index} ${keys} ${checksum}`)
+    return stamp + parts.join('')
+  },
+  decode(text) {
+    const [stamp = '', ...parts] = text.split('|')
+    const segments = parts.map((part) => decodeSegment(part))
+    return stamp === '' ? { segments } : { stamp, segments }
+  },
+}
+
+export class ScannedFiles extends PackedMap<FileScan> {
+  /** An upper limit for the size of all entries as JSON. */
+  jsonBytesMax = 0
+
+  constructor() {
+    super(CODEC)
+  }
+
+  override set(inode: string, scan: FileScan): void {
+    super.set(inode, scan)
+    this.jsonBytesMax += JSON_OVERHEAD_BYTES
+    for (const { keys } of scan.segments) this.jsonBytesMax += keys.length + JSON_OVERHEAD_BYTES
+  }
+}
+
+function decodeSegment(text: string): ScannedSegment {
+  const [number, keys = '', checksum = ''] = text.split(' ')
+  const index = Number(number)
+  return checksum === '' ? { index, keys } : { index, keys, checksum }
+}
