@@ -4,7 +4,7 @@
  * times larger than the value. A separate buffer would use three times the value's size.
  */
 import type { CommittedEntry, StateMachine } from '../../src/raft/index.ts'
-import { encodeFrame, createFrameParser, parsePut, encodePut } from './kv-protocol.ts'
+import { createFrameParser, parsePut, putFrameBytes, writePutFrame } from './kv-protocol.ts'
 
 /** Size of a snapshot chunk. */
 const CHUNK_BYTES = 256 * 1024
@@ -24,20 +24,21 @@ export class KvMachine implements StateMachine<undefined> {
   }
 
   async *snapshot(): AsyncGenerator<Uint8Array> {
-    const view = [...this.#values]
-    let parts: Buffer[] = []
-    let size = 0
-    for (const [key, value] of view) {
-      const command = encodePut(Buffer.from(key, 'latin1'), Buffer.from(value, 'latin1'))
-      const part = encodeFrame(0, 0, command)
-      parts.push(part)
-      size += part.length
-      if (size < CHUNK_BYTES) continue
-      yield Buffer.concat(parts)
-      parts = []
-      size = 0
+    const [keys, values] = [[...this.#values.keys()], [...this.#values.values()]]
+    let chunk = Buffer.alloc(0)
+    let end = 0
+    for (const [index, key] of keys.entries()) {
+      const value = values[index] ?? ''
+      const sizeBytes = putFrameBytes(key, value)
+      if (end + sizeBytes > chunk.length) {
+        if (end > 0) yield chunk.subarray(0, end)
+        chunk = Buffer.allocUnsafe(Math.max(CHUNK_BYTES, sizeBytes))
+        end = 0
+      }
+      writePutFrame(chunk, end, key, value)
+      end += sizeBytes
     }
-    yield await Promise.resolve(Buffer.concat(parts))
+    yield await Promise.resolve(chunk.subarray(0, end))
   }
 
   async restore(source: AsyncIterable<Uint8Array>): Promise<void> {

@@ -33,6 +33,21 @@ export function encodePut(key: Uint8Array, value: Uint8Array): Buffer {
   return bytes
 }
 
+export function putFrameBytes(key: string, value: string): number {
+  return HEADER_BYTES + KEY_LENGTH_BYTES + key.length + value.length
+}
+
+/** Writes a put of Latin-1 strings as a frame with the ID 0, without allocating any buffers. */
+export function writePutFrame(target: Buffer, offset: number, key: string, value: string): void {
+  const keyStart = offset + HEADER_BYTES + KEY_LENGTH_BYTES
+  target.writeUInt32BE(putFrameBytes(key, value) - 4, offset)
+  target.writeUInt32BE(0, offset + 4)
+  target[offset + 8] = OPERATION.put
+  target.writeUInt16BE(key.length, offset + HEADER_BYTES)
+  target.write(key, keyStart, 'latin1')
+  target.write(value, keyStart + key.length, 'latin1')
+}
+
 /** Decodes a command into its key and value, as Latin-1 strings. */
 export function parsePut(command: Uint8Array): readonly [string, string] {
   const bytes = Buffer.from(command.buffer, command.byteOffset, command.length)
