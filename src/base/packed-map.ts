@@ -12,7 +12,7 @@ export interface Codec<Value> {
   decode(text: string): Value
 }
 
-export class PackedMap<Value extends NonNullable<unknown>> {
+export class PackedMap<Value extends object | string | number | boolean> {
   readonly #objects = new Map<string, Value>()
   readonly #texts = new StringTable()
   readonly #codec: Codec<Value>

@@ -3,7 +3,7 @@ import { SwarmError } from '../../base/errors.ts'
 import { PackedMap } from '../../base/packed-map.ts'
 import { StepSlices } from '../../base/time-slices.ts'
 import type { EntryList } from '../../volumes/scanning/entry-list.ts'
-import type { Entry } from '../../volumes/scanning/manifest.ts'
+import type { Entry } from '../../volumes/scanning/entry.ts'
 import { PlannedPack } from './planned-pack.ts'
 import type { ReceivedChunks } from './received-chunks.ts'
 import {

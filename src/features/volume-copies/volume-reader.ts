@@ -1,7 +1,8 @@
 /** Reads ranges of a volume's files, without following links out of the volume. */
 import { SMALL_FILE_BYTES, inspectFiles } from '../../host/files/file-inspection.ts'
 import { Directory, ignoreUnresolved, openFile } from '../../host/files/rooted-files.ts'
-import { splitPath, type Entry } from '../../volumes/scanning/manifest.ts'
+import type { Entry } from '../../volumes/scanning/entry.ts'
+import { splitPath } from '../../volumes/scanning/manifest.ts'
 import { BufferedFile } from './buffered-file.ts'
 
 /** Limits the memory for files that are read together. */

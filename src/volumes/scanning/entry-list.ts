@@ -9,7 +9,7 @@ import { constants, zstdCompressSync, zstdDecompressSync } from 'node:zlib'
 import { at } from '../../base/assert.ts'
 import { PackedMap } from '../../base/packed-map.ts'
 import { StepSlices } from '../../base/time-slices.ts'
-import type { Entry } from './manifest.ts'
+import type { Entry } from './entry.ts'
 
 /** A block ends with the line that reaches this length. */
 const BLOCK_LENGTH = 64 << 10

@@ -8,7 +8,7 @@ import { open } from 'node:fs/promises'
 import { Directory } from '../../host/files/rooted-files.ts'
 import { setModifiedTime } from '../../host/system-calls.ts'
 import { writeAt } from '../../image/storage/write-at.ts'
-import type { Entry } from './manifest.ts'
+import type { Entry } from './entry.ts'
 import { readAt } from './segments.ts'
 
 const PAGE_BYTES = 4_096

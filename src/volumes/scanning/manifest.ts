@@ -6,16 +6,15 @@
  * The sender is not trusted. A manifest that {@link decodeManifest} accepts is a proper tree: paths
  * are unique and below directories of the same manifest, and hard links refer to its own files.
  */
-import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
 import { SwarmError } from '../../base/errors.ts'
 import { PackedMap } from '../../base/packed-map.ts'
 import { StepSlices } from '../../base/time-slices.ts'
 import { fromByteString } from '../../host/files/rooted-files.ts'
 import { EntryListBuilder, type EntryList } from './entry-list.ts'
+import { entrySchema, type Entry } from './entry.ts'
 import { linesOf } from './lines.ts'
-import { KEY_LENGTH, SEGMENT_BYTES, chunksOf, segmentLength } from './segments.ts'
-import type { ByteSource, Segment } from './segments.ts'
+import { KEY_LENGTH, chunksOf, segmentLength, type ByteSource } from './segments.ts'
 
 /** Both nodes hold the manifest in memory, so larger volumes are refused. */
 export const ENTRIES_MAX = 600_000
@@ -26,37 +25,8 @@ export const DEPTH_MAX = 250
 export const ROOT_PATH = '.'
 
 const ENTRIES_PER_TURN = 500
-/** The smallest chunks are 4 KiB long. */
-const SEGMENT_KEYS_LENGTH_MAX = (SEGMENT_BYTES / 4096) * KEY_LENGTH
-
-const byteString = z.string().regex(/^[^\0\u0100-\uFFFF]*$/)
-const id = z.int().min(0).max(0xff_ff_ff_fe)
-
-const entrySchema = z.object({
-  /** `.` for the root, and `./a/b` for a file below it. */
-  path: byteString,
-  /** A whiteout is the character device 0:0, which a nested container engine creates. */
-  type: z.enum(['file', 'directory', 'symlink', 'hardlink', 'fifo', 'whiteout']),
-  mode: z.int().min(0).max(0o7777),
-  uid: id,
-  gid: id,
-  modifiedNs: z.string().regex(/^-?\d{1,21}$/),
-  sizeBytes: z.int().min(0),
-  linkPath: byteString.max(65_536),
-  /** Names and base64 values, sorted by name. */
-  xattrs: z.array(z.tuple([z.string().regex(/^[^\0]{1,255}$/), z.base64()])),
-  segments: z.array(
-    z.object({ index: z.int().min(0), keys: z.base64().max(SEGMENT_KEYS_LENGTH_MAX) }),
-  ),
-})
-
-const METADATA_FIELDS = entrySchema.omit({ xattrs: true, segments: true }).keyof().options
 
 const headerSchema = z.object({ labels: z.record(z.string(), z.string()).optional() })
-
-export interface Entry extends Readonly<Omit<z.infer<typeof entrySchema>, 'segments'>> {
-  readonly segments: readonly Segment[]
-}
 
 export interface Manifest {
   readonly labels?: Readonly<Record<string, string>> | undefined
@@ -97,18 +67,6 @@ export async function decodeManifest(pieces: Parameters<typeof linesOf>[0]): Pro
   }
   if (entries.length === 0) throw invalidManifest('it has no root directory')
   return { labels: header?.labels, entries: entries.finish() }
-}
-
-export function isSameEntry(a: Entry, b: Entry): boolean {
-  return (
-    METADATA_FIELDS.every((field) => a[field] === b[field]) &&
-    ((a.xattrs.length === 0 && b.xattrs.length === 0) || isDeepStrictEqual(a.xattrs, b.xattrs)) &&
-    a.segments.length === b.segments.length &&
-    a.segments.every(({ index, keys }, position) => {
-      const other = b.segments[position]
-      return index === other?.index && keys === other.keys
-    })
-  )
 }
 
 export function totalBytes(entries: readonly Pick<Entry, 'sizeBytes'>[]): number {

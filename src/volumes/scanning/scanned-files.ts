@@ -2,7 +2,7 @@
 import { PackedMap, type Codec } from '../../base/packed-map.ts'
 import type { Segment } from './segments.ts'
 
-/** The most that a file takes as JSON apart from its segments, and a segment apart from its keys. */
+/** The most that JSON needs for a file without its segments, or a segment without its keys. */
 const JSON_OVERHEAD_BYTES = 128
 
 export interface ScannedSegment extends Segment {

@@ -4,7 +4,7 @@ import { SELINUX_LABEL } from '../../formats/tar/file-metadata.ts'
 import type { FileInfo } from '../../host/files/file-inspection.ts'
 import { fromByteString } from '../../host/files/rooted-files.ts'
 import { Fingerprint } from './entry-list.ts'
-import type { Entry } from './manifest.ts'
+import type { Entry } from './entry.ts'
 import type { Segment } from './segments.ts'
 import { walkTree, type FileBatch, type WalkOptions } from './tree-walk.ts'
 

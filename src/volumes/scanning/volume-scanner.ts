@@ -18,7 +18,7 @@ import { SMALL_FILE_BYTES, type FileInfo } from '../../host/files/file-inspectio
 import { openFile } from '../../host/files/rooted-files.ts'
 import { nextDataOffset } from '../../host/system-calls.ts'
 import { EntryListBuilder, type EntryList } from './entry-list.ts'
-import type { Entry } from './manifest.ts'
+import type { Entry } from './entry.ts'
 import { emptyScan, loadScan, loadSummary, saveScan, saveSummary } from './scan-file.ts'
 import type { StoredScan, VolumeSummary } from './scan-file.ts'
 import { ScannedFiles, type FileScan, type ScannedSegment } from './scanned-files.ts'
