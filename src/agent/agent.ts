@@ -41,8 +41,8 @@ import { NodeGate } from './node-gate.ts'
 import type { LocalControls, PartnerSupport } from './standby/interfaces.ts'
 
 /**
- * Number of tasks that are prepared or started concurrently. More of them share each commit
- * and each update of the network, but a limit above this is no faster on two cores.
+ * Number of containers that are created concurrently, and of those that are started. A higher limit
+ * is no faster on two cores.
  */
 export const START_CONCURRENCY_DEFAULT = 8
 
@@ -84,6 +84,7 @@ export class Agent {
   readonly #components: AgentComponents
   readonly #options: AgentOptions
   readonly #directories: TaskDirectories
+  readonly #slots: Semaphore
   readonly #reporter: StatusReporter
   readonly #planner: TaskPlanner
   readonly #successors: Successors
@@ -104,7 +105,9 @@ export class Agent {
     this.#components = components
     this.#options = options
     this.#directories = new TaskDirectories(dataDirectory)
-    this.#reporter = new StatusReporter(components, { nodeId })
+    this.#slots = new Semaphore(options.startConcurrency ?? START_CONCURRENCY_DEFAULT)
+    const hasBacklog = (): boolean => this.#slots.hasQueue
+    this.#reporter = new StatusReporter({ ...components, hasBacklog }, { nodeId })
     this.#planner = new TaskPlanner(components, options)
     this.#successors = new Successors(
       {
@@ -142,7 +145,8 @@ export class Agent {
       volumes,
       volumeLocks: new VolumeLocks(store),
       directories: this.#directories,
-      slots: new Semaphore(options.startConcurrency ?? START_CONCURRENCY_DEFAULT),
+      slots: this.#slots,
+      startSlots: new Semaphore(options.startConcurrency ?? START_CONCURRENCY_DEFAULT),
       checkSlots: new Semaphore(CONCURRENT_CHECKS_MAX),
       openPorts,
       checkHostPorts: components.checkHostPorts,

@@ -155,3 +155,23 @@ suite.test('tasks that wait for the disk do not keep another task from starting'
   await until('the tasks to wait', () => stuck.size === START_CONCURRENCY_DEFAULT)
   await t.notThrowsAsync(fixture.cluster.untilState(await fixture.run(SLEEPER), 'running'))
 })
+
+suite.test('a container that exists starts while others take long to be created', async (t) => {
+  const prepare = Reflect.get(Runtimes.prototype, 'prepare')
+  const [allQueued, unblocked] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+  let calls = 0
+  let firstId = ''
+  Runtimes.prototype.prepare = async function (plan, options) {
+    calls += 1
+    firstId ||= plan.task.id
+    await (plan.task.id === firstId ? allQueued : unblocked).promise
+    return prepare.call(this, plan, options)
+  }
+  t.teardown(() => void (Runtimes.prototype.prepare = prepare))
+  const fixture = await suite.createFixture(t)
+  t.teardown(() => unblocked.resolve())
+  for (let count = 0; count <= START_CONCURRENCY_DEFAULT; count++) await fixture.run(SLEEPER)
+  await until('all slots to be taken', () => calls === START_CONCURRENCY_DEFAULT)
+  allQueued.resolve()
+  await t.notThrowsAsync(fixture.cluster.untilState(firstId, 'running'))
+})

@@ -95,6 +95,28 @@ test('a report waits for further tasks while they keep changing, but not forever
   t.deepEqual(sizes(), [1, 12, 8])
 })
 
+test('reports are spaced further apart while containers queue to be created', async (t) => {
+  const proposer = new FakeProposer()
+  const clock = new ManualClock()
+  let isQueuing = true
+  const parts = { ...components(proposer), clock, hasBacklog: () => isQueuing }
+  const reporter = new StatusReporter(parts, { nodeId: 'node' })
+  const stop = new AbortController()
+  const loop = reporter.run(stop.signal)
+  const countAfter = async (ms: number): Promise<number> => {
+    await clock.advance(ms)
+    return proposer.proposals.length
+  }
+  reporter.observe('a', status('running'))
+  t.deepEqual([await countAfter(240), await countAfter(10)], [0, 1])
+  reporter.observe('b', status('running'))
+  t.is(await countAfter(100), 1)
+  isQueuing = false
+  t.is(await countAfter(10), 2)
+  stop.abort()
+  await loop
+})
+
 test('a failed report is retried with the same request ID', async (t) => {
   const proposer = new FakeProposer()
   proposer.failures = [new SwarmError('NO_LEADER', 'none'), new SwarmError('TIMED_OUT', 'late')]

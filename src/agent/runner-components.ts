@@ -13,7 +13,10 @@ import type { DiskWatch } from '../host/disk-watch.ts'
 /** The agent's dependencies and callbacks for a runner. */
 export interface RunnerComponents extends WatchComponents {
   readonly directories: Pick<TaskDirectories, 'path' | 'write' | 'delete'>
+  /** For creating containers. */
   readonly slots: Semaphore
+  /** Separate, so that a container that exists does not wait for all the others to be created. */
+  readonly startSlots: Semaphore
   /** Omit this if no task has a partition contract. */
   readonly contracts?: Pick<PartitionContracts, 'guard'>
   /** Omit this for standalone containers, which have no standbys and cannot be held. */

@@ -23,12 +23,15 @@ const COALESCE_MS = 10
  * CPU time on every node, and competes with the containers that are starting.
  */
 const COALESCE_ROUNDS_MAX = 6
+/** The limit while containers are queuing to be created, since more reports will follow. */
+const BACKLOG_ROUNDS_MAX = 25
 
 /** Delay after a failed proposal. */
 const RETRY_BACKOFF = { minMs: 100, maxMs: 5_000 }
 
 interface ReporterComponents extends BaseComponents {
   readonly proposer: Proposer
+  readonly hasBacklog?: () => boolean
 }
 
 export class StatusReporter {
@@ -79,10 +82,11 @@ export class StatusReporter {
 
   /** Waits for further reports. Returns false if `signal` aborts. */
   async #coalesce(signal: AbortSignal): Promise<boolean> {
-    for (let round = 0; round < COALESCE_ROUNDS_MAX; round += 1) {
+    for (let round = 1; round <= BACKLOG_ROUNDS_MAX; round += 1) {
       const before = this.#pending.size
       if (!(await pause(this.#components.clock, COALESCE_MS, signal))) return false
-      if (this.#pending.size <= before) break
+      const isGrowing = this.#pending.size > before && round < COALESCE_ROUNDS_MAX
+      if (!isGrowing && this.#components.hasBacklog?.() !== true) break
     }
     return true
   }

@@ -324,7 +324,7 @@ export class TaskAttempt {
   /** Returns a start slot. A failure releases it, so that waiting for the disk holds none. */
   async #enterStarting(signal: AbortSignal): Promise<Disposable> {
     using held = new DisposableStack()
-    held.use(await this.#components.slots.take(signal))
+    held.use(await this.#components.startSlots.take(signal))
     await this.#components.checkHostPorts?.(this.#task)
     await this.#devices?.assertUnchanged()
     this.#components.volumeLocks?.onStarted(this.#task)

@@ -2,7 +2,7 @@
  * Identifiers in Docker's format, 25 base-36 digits, so that ID prefixes and columns work in every
  * client. See SwarmKit's `identity/randomid.go`.
  */
-import { createHash } from 'node:crypto'
+import { hash } from 'node:crypto'
 import type { Random } from './random.ts'
 
 /** Length of an object's identifier in base-36 digits. */
@@ -63,10 +63,10 @@ function replaceWithDigits(bytes: Uint8Array): void {
  * different types of object that are derived from the same text.
  */
 export function identifierFrom(kind: string, text: string): string {
-  const hash = createHash('sha256').update(`skein ${kind}\0`).update(text).digest()
-  return base36(hash.subarray(0, IDENTIFIER_BYTES), IDENTIFIER_DIGITS)
+  const digest = hash('sha256', `skein ${kind}\0${text}`, 'buffer')
+  return base36(digest.subarray(0, IDENTIFIER_BYTES), IDENTIFIER_DIGITS)
 }
 
 export function sha256Hex(text: string): string {
-  return createHash('sha256').update(text).digest('hex')
+  return hash('sha256', text)
 }

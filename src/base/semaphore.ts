@@ -23,6 +23,10 @@ export class Semaphore {
     return this.#available > 0
   }
 
+  get hasQueue(): boolean {
+    return this.#waiting.size > 0
+  }
+
   /** Runs `work` in a slot. @throws the signal's reason while waiting, or what `work` throws */
   async run<T>(signal: AbortSignal, work: () => Promise<T>): Promise<T> {
     using slot = await this.take(signal)

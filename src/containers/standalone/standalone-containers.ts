@@ -134,6 +134,7 @@ export class StandaloneContainers implements ContainerLifecycle, AsyncDisposable
         // No service routes connections to these containers, and they have no predecessor task.
         store: { index: 0, get: () => undefined },
         slots: new Semaphore(START_CONCURRENCY_DEFAULT),
+        startSlots: new Semaphore(START_CONCURRENCY_DEFAULT),
         checkSlots: new Semaphore(CONCURRENT_CHECKS_MAX),
         files: () => [],
         predecessorReleased: () => Promise.resolve(),
