@@ -2,7 +2,7 @@
 import type { NodeRevocation } from './roles/node-revocation.ts'
 import type { SwarmManagement, SwarmUpgrade } from './interfaces.ts'
 import { decryptBackup } from '../identity/backup-encryption.ts'
-import { updateCluster } from '../control/commands/commands.ts'
+import type * as commands from '../control/commands/commands.ts'
 import { formatJoinToken, labelledSecret } from '../identity/join-token.ts'
 import type { Requester } from '../identity/requester.ts'
 import { onBehalfOf, type Action } from '../store/transactions/transaction.ts'
@@ -51,7 +51,11 @@ export class Management implements SwarmManagement {
     return token
   }
 
-  async update(request: Parameters<typeof updateCluster>[1], requester?: Requester): Promise<void> {
+  async update(
+    request: Parameters<typeof commands.updateCluster>[1],
+    requester?: Requester,
+  ): Promise<void> {
+    const { updateCluster } = await import('../control/commands/commands.ts')
     await this.#change(requester, (_keys, store) => updateCluster(store, request))
   }
 

@@ -17,33 +17,19 @@
  */
 import { existsSync } from 'node:fs'
 import { mkdir, rm } from 'node:fs/promises'
-import { dirname, join } from 'node:path'
+import { join } from 'node:path'
 import { removeDurably } from '../host/files/durable-directory.ts'
 import { writeFileDurably } from '../base/durable-file.ts'
 import { SwarmError, isSwarmError } from '../base/errors.ts'
 import type { Logger } from '../base/log.ts'
 import { erasingOldContent, readPrivateFile } from '../identity/key-file.ts'
-import { FileSnapshotStore, type Stores } from '../raft/index.ts'
 import { MEMBERSHIP_FILE } from './membership-file.ts'
 import { listDirectory } from '../base/json-file.ts'
-import { ReservedLogStore } from './reserved-log-store.ts'
 
 export const NODE_KEY_FILE = 'node.key'
 export const SEALED_KEY_FILE = 'unlock-key.tpm'
-const RAFT_DIRECTORY = 'raft'
-const SNAPSHOTS_DIRECTORY = 'snapshots'
-
-/** Returns the Raft stores of the replica in `directory`. */
-export function raftStores(directory: string, log: Logger): Stores {
-  return {
-    logStore: new ReservedLogStore({
-      location: join(directory, RAFT_DIRECTORY),
-      dataDirectory: dirname(directory),
-      log,
-    }),
-    snapshotStore: new FileSnapshotStore({ directory: join(directory, SNAPSHOTS_DIRECTORY), log }),
-  }
-}
+export const RAFT_DIRECTORY = 'raft'
+export const SNAPSHOTS_DIRECTORY = 'snapshots'
 
 /** Adds the location of the damage to an error from opening the Raft stores. */
 export function locateDamage(directory: string, cause: unknown): unknown {

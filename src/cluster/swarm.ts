@@ -38,7 +38,6 @@ import type { Requester } from '../identity/requester.ts'
 import type { Commit } from '../store/view.ts'
 import type { NodeAddresses } from './discovery/advertise.ts'
 import { Management } from './management.ts'
-import { assertCanForceNewCluster, forceNewCluster } from './join/force-new-cluster.ts'
 import { initCluster } from './join/init-cluster.ts'
 import { Unlocker } from './keys/unlocker.ts'
 import { linkStateOf, reachabilityOf, reportLinks } from './links/link-report.ts'
@@ -67,7 +66,6 @@ import {
 import type { StartContext, StartOptions } from './join/start.ts'
 import {
   clearFailedAttempt,
-  raftStores,
   readRemovalReason,
   removeSwarmDirectory,
   writeRemovalReason,
@@ -261,15 +259,17 @@ export class Swarm<A extends AttachedServices> implements SwarmControl {
 
   /** Restarts the membership with this node as the only manager. Containers keep running. */
   async #forceNewCluster(requester: Requester | undefined): Promise<string> {
+    const forcing = await import('./join/force-new-cluster.ts')
+    const { raftStores } = await import('./raft-stores.ts')
     const member = this.#manager()
     const { nodeId } = member
-    assertCanForceNewCluster(member)
+    forcing.assertCanForceNewCluster(member)
     const failure = new SwarmError('UNAVAILABLE', 'swarm: this manager is forcing a new cluster')
     this.#state = { type: 'error', nodeId, failure, stalled: this.#active }
     await member.close({ transfer: false })
     const { clock, random, log } = this.#components
     const stores = raftStores(this.#directory, log)
-    await forceNewCluster({ stores, clock, random }, nodeId, requester)
+    await forcing.forceNewCluster({ stores, clock, random }, nodeId, requester)
     await this.#resume(log)
     await this.#manager().raft.readIndex({ timeoutMs: INIT_TIMEOUT_MS })
     return nodeId

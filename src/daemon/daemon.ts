@@ -21,8 +21,11 @@ import { surviveDiskErrors } from '../setup/system/disk-errors.ts'
 import { NodeLimitations } from '../setup/system/limitations.ts'
 import { openLog } from '../setup/system/open-log.ts'
 import { reportReady } from '../setup/system/report-ready.ts'
+import { LatestMembership } from '../node/latest-membership.ts'
+import { claimDataDirectory } from './wiring/data-directory.ts'
 import { ForwardRefs } from './wiring/forward-refs.ts'
-import { openHost } from './wiring/host.ts'
+import { openHost, probeKernel } from './wiring/host.ts'
+import { probeRuntimes } from './wiring/runtimes.ts'
 
 type OpenFeatures = (AnyFeature & Partial<OpenFeature>)[]
 
@@ -98,18 +101,23 @@ async function startNode(
   const base = { clock: systemClock, random: systemRandom, log, events, limitations }
   const startup = { options, base, started, refs: new ForwardRefs() }
 
-  // The first two steps mostly wait for the kernel, so the code of the next ones loads meanwhile.
-  // The data directory lock, the kernel's network features and the keeper.
-  const [host, { openEngine }] = await allFinished([
-    openHost(startup),
-    import('./wiring/engine.ts'),
-  ])
-  // Volumes, node-local networks, the executor, images and standalone containers.
+  const link = await claimDataDirectory(startup)
+  // The probes mostly wait for the kernel, so they run together, while the remaining code loads.
+  const membership = new LatestMembership()
+  const kernel = probeKernel(startup, membership)
+  const opening = {
+    runtimes: probeRuntimes(startup, membership, kernel),
+    host: openHost(startup, { membership, kernel, link }),
+  }
   const isMember = hasMembership(options.dataDirectory)
-  const [engine, steps] = await allFinished([
-    openEngine(startup, host),
-    import('./wiring/later-steps.ts'),
-    isMember && preloadMemberCode(),
+  const engineCode = import('./wiring/engine.ts')
+  const [host, , engine, steps] = await allFinished([
+    opening.host,
+    opening.runtimes,
+    // Volumes, images, node-local networks and standalone containers.
+    engineCode.then(({ openEngine }) => openEngine(startup, opening)),
+    engineCode.then(() => import('./wiring/later-steps.ts')),
+    isMember && engineCode.then(preloadMemberCode),
   ])
   // Limit the heap's growth before the store is read.
   if (isMember) tuneV8()
@@ -127,6 +135,7 @@ async function startNode(
   await steps.openApi(startup, node, api, features)
   started.defer(() => steps.handOverAtShutdown(node.swarm.attachment?.agent))
 
-  if (host.native.type === 'loaded') started.use(keepReleasingMemory(host.native.native))
+  if (host.native.type === 'loaded')
+    started.use(keepReleasingMemory(host.native.native, systemClock))
   return started.move()
 }

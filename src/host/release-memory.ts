@@ -1,16 +1,31 @@
+import type { Clock, Timer } from '../base/clock.ts'
 import type { Native } from './addon.ts'
 
+/** A busy daemon collects several times a second, and would soon need the pages again. */
+const DELAY_MS = 2_000
+
 /**
- * Releases unused memory now and after every full garbage collection, until the result is disposed
- * of. A collection frees the buffers of finished transfers, but malloc would keep their pages.
+ * Releases unused memory shortly after this call and after a full garbage collection, until the
+ * result is disposed of. A collection frees the buffers of finished transfers, but malloc would
+ * keep their pages.
  */
-export function keepReleasingMemory(native: Pick<Native, 'releaseMemory'>): Disposable {
-  // Only a full collection finalises a registered object, so this needs no timer.
-  const collections = new FinalizationRegistry<undefined>(release)
+export function keepReleasingMemory(
+  native: Pick<Native, 'releaseMemory'>,
+  clock: Clock,
+): Disposable {
+  let timer: Timer = clock.after(DELAY_MS, release)
+  // Only a full collection finalises a registered object, so an idle daemon is not woken.
+  const collections = new FinalizationRegistry<undefined>(() => {
+    timer = clock.after(DELAY_MS, release)
+  })
   function release(): void {
     native.releaseMemory()
     collections.register({}, undefined, collections)
   }
-  release()
-  return { [Symbol.dispose]: () => void collections.unregister(collections) }
+  return {
+    [Symbol.dispose]() {
+      timer.cancel()
+      collections.unregister(collections)
+    },
+  }
 }

@@ -1,17 +1,16 @@
-/** The second start-up step: everything that runs containers, with or without a swarm. */
+/** The start-up step for everything that runs containers, with or without a swarm. */
 import { join } from 'node:path'
 import { DeviceReports } from '../../agent/device-reports.ts'
 import type { OpenPortReader } from '../../agent/health/listening.ts'
+import { allFinished } from '../../base/all-finished.ts'
 import type { Logger } from '../../base/log.ts'
 import { ContainerPauses } from '../../containers/pauses.ts'
 import { StandaloneContainers } from '../../containers/standalone/standalone-containers.ts'
 import { lazyTransport, type RegistryTraffic } from '../../image/registry/transport/fetcher.ts'
 import { ImageStore } from '../../image/image-store.ts'
-import { copyLayers } from '../../image/storage/layer-copy.ts'
 import type { NodeLocalNetworks } from '../../network/local/local-networks.ts'
 import type { Runtimes } from '../../runtime/classes/runtimes.ts'
 import type { Executor } from '../../runtime/executor.ts'
-import { openRuntimes } from '../../runtime/open-runtimes.ts'
 import { createOptionsCipher } from '../../volumes/option-encryption.ts'
 import { VolumeStore } from '../../volumes/volume-store.ts'
 import { SwarmImageNames } from '../../node/images/image-names.ts'
@@ -22,8 +21,9 @@ import { RequiredImages } from '../../node/images/required-images.ts'
 import { NodeAttachableNetworks } from '../../node/network/attachable-networks.ts'
 import { openLocalNetworks } from '../../node/network/local-networks.ts'
 import { openPortReader } from '../../node/network/open-ports.ts'
-import { ApiSocket } from './api-socket.ts'
+import type { ApiSocket } from './api-socket.ts'
 import type { Host } from './host.ts'
+import type { ProbedRuntimes } from './runtimes.ts'
 import type { Startup } from './startup.ts'
 import { DiskWatch } from '../../host/disk-watch.ts'
 
@@ -48,41 +48,26 @@ export interface Engine extends ImageComponents {
   readonly standaloneContainers: StandaloneContainers
 }
 
-/** Opens volumes, node-local networks, the runtimes, images and standalone containers. */
-export async function openEngine(startup: Startup, host: Host): Promise<Engine> {
+/** Opens volumes, images, node-local networks and standalone containers. */
+export async function openEngine(
+  startup: Startup,
+  opening: { readonly host: Promise<Host>; readonly runtimes: Promise<ProbedRuntimes> },
+): Promise<Engine> {
   const { options, base, started, refs } = startup
-  const { dataDirectory, addressPools } = options
-  const { membership, kernel, native, keeper } = host
-
-  const disk = started.use(await DiskWatch.open(base, dataDirectory))
-  const seal = createOptionsCipher(base, dataDirectory)
-  const volumes = await VolumeStore.open({ ...base, seal }, dataDirectory)
-
+  const { dataDirectory } = options
   const overlays = new NodeAttachableNetworks()
-  const localNetworks = started.use(
-    await openLocalNetworks(
-      { ...base, native, kernel, keeper, membership, overlays },
-      { dataDirectory, addressPools },
-    ),
-  )
-  refs.localNetworks.set(localNetworks)
-
-  const apiSocket = new ApiSocket(options.socketPath)
-  const opening = [
-    openRuntimes(
-      { ...base, networks: kernel.taskNetworks, copyLayers },
-      { ...options, swarm: membership, apiSocket: apiSocket.whenListening },
-      started,
-    ),
-    openImages(startup),
-  ] as const
-  // If one fails, the other must still finish, or nothing would stop what it has started.
-  const [, opened] = await Promise.allSettled(opening)
-  if (opened.status === 'fulfilled') started.use(opened.value.images)
-  const [runtimes, { images, ...imageAdapters }] = await Promise.all(opening)
+  const [storage, localNetworks, host, { runtimes, apiSocket, probes }] = await allFinished([
+    openStorage(startup),
+    opening.host.then((opened) => openNetworks(startup, opened, overlays)),
+    opening.host,
+    opening.runtimes,
+  ])
+  // The probes use the kernel's networks, so they must stop before those are closed.
+  started.use(probes)
+  const { disk, volumes, images, ...imageAdapters } = storage
   logChoices(base.log, host, runtimes.builtin)
 
-  const { openPorts } = openPortReader(native)
+  const { openPorts } = openPortReader(host.native)
   const pauses = await ContainerPauses.open({ runtimes, log: base.log }, dataDirectory)
   const shared = { runtimes, images, volumes, overlays, openPorts, disk }
   const standaloneContainers = started.use(
@@ -102,6 +87,35 @@ export async function openEngine(startup: Startup, host: Host): Promise<Engine> 
     pauses,
     standaloneContainers,
   }
+}
+
+async function openStorage(
+  startup: Startup,
+): Promise<ImageComponents & Pick<Engine, 'disk' | 'volumes'>> {
+  const { options, base, started } = startup
+  const { dataDirectory } = options
+  const disk = started.use(await DiskWatch.open(base, dataDirectory))
+  const seal = createOptionsCipher(base, dataDirectory)
+  const volumes = await VolumeStore.open({ ...base, seal }, dataDirectory)
+  const imageComponents = await openImages(startup)
+  started.use(imageComponents.images)
+  return { disk, volumes, ...imageComponents }
+}
+
+async function openNetworks(
+  { options, base, started, refs }: Startup,
+  { membership, kernel, native, keeper }: Host,
+  overlays: NodeAttachableNetworks,
+): Promise<NodeLocalNetworks> {
+  const { dataDirectory, addressPools } = options
+  const localNetworks = started.use(
+    await openLocalNetworks(
+      { ...base, native, kernel, keeper, membership, overlays },
+      { dataDirectory, addressPools },
+    ),
+  )
+  refs.localNetworks.set(localNetworks)
+  return localNetworks
 }
 
 async function openImages({ options, base, refs }: Startup): Promise<ImageComponents> {

@@ -1,17 +1,14 @@
-/** The first start-up step: the data directory and the daemon's handles on the host. */
+/** The start-up step that probes the kernel, and opens the daemon's handles on the host. */
+import { allFinished } from '../../base/all-finished.ts'
 import { loadNative, type NativeLoad } from '../../host/addon.ts'
 import { bootClock } from '../../host/boot-clock.ts'
-import { Keeper, connectToKeeper, describeKeeper } from '../../host/keeper/keeper.ts'
-import { wasStartedOnTrial } from '../../host/launch-variables.ts'
-import { declareUnmanagedDevices } from '../../network/unmanaged-devices.ts'
+import type { KeeperConnection } from '../../host/keeper/keeper-connection.ts'
+import { Keeper, describeKeeper } from '../../host/keeper/keeper.ts'
 import { AddressWatch } from '../../network/address-watch.ts'
 import { TaskDeadlines } from '../../runtime/task-deadlines.ts'
-import { LatestMembership } from '../../node/latest-membership.ts'
+import type { LatestMembership } from '../../node/latest-membership.ts'
 import { HostKernel } from '../../node/network/host-kernel.ts'
-import { lockDataDirectory } from '../../setup/data-directory/data-lock.ts'
-import { adoptDataDirectory } from '../../setup/data-directory/data-version.ts'
 import { hostAddresses } from '../../setup/system/describe.ts'
-import { isServiceUnit } from '../../setup/system/service-unit.ts'
 import type { Startup } from './startup.ts'
 
 export interface Host {
@@ -26,25 +23,31 @@ export interface Host {
   readonly deadlines: TaskDeadlines
 }
 
-/** Locks and checks the data directory, probes the kernel and connects to the keeper. */
-export async function openHost({ options, base, started, refs }: Startup): Promise<Host> {
-  const { dataDirectory } = options
-  const link = await connectToKeeper(dataDirectory)
-  started.defer(() => link?.destroy())
-  const lock = await lockDataDirectory(dataDirectory)
-  started.defer(() => lock.release())
-  await adoptDataDirectory(dataDirectory, { isOnTrial: wasStartedOnTrial() })
-  if (await isServiceUnit()) {
-    const { startShutdownUnit } = await import('../../setup/system/shutdown-unit.ts')
-    await startShutdownUnit(base.log, dataDirectory)
-  }
+interface HostParts {
+  readonly membership: LatestMembership
+  readonly kernel: Promise<HostKernel>
+  readonly link: KeeperConnection | undefined
+}
 
-  if (process.geteuid?.() === 0) await declareUnmanagedDevices(base.log)
-  const membership = new LatestMembership()
+export async function probeKernel(
+  { options, base, started, refs }: Startup,
+  membership: LatestMembership,
+): Promise<HostKernel> {
   const onRestored = async (): Promise<void> => void (await refs.localNetworks.get()?.repair())
-  const kernel = started.use(
-    await HostKernel.probe({ ...base, swarm: membership, onRestored }, options),
-  )
+  return started.use(await HostKernel.probe({ ...base, swarm: membership, onRestored }, options))
+}
+
+/** Connects to the keeper, and waits for the kernel's probes. */
+export async function openHost(startup: Startup, parts: HostParts): Promise<Host> {
+  const [kernel, handles] = await allFinished([parts.kernel, openHandles(startup, parts.link)])
+  return { membership: parts.membership, kernel, ...handles }
+}
+
+async function openHandles(
+  { options, base, started }: Startup,
+  link: KeeperConnection | undefined,
+): Promise<Omit<Host, 'membership' | 'kernel'>> {
+  const { dataDirectory } = options
   const native = loadNative()
   if (native.type === 'absent') base.log.warn({ err: native.reason }, 'running without the addon')
   const addressWatch = started.use(
@@ -56,6 +59,5 @@ export async function openHost({ options, base, started, refs }: Startup): Promi
   if (keeper !== undefined) started.defer(() => keeper.close())
   const clock = bootClock(base.clock, native)
   const deadlines = started.use(await TaskDeadlines.open({ ...base, clock, keeper }, dataDirectory))
-  const keeperStatus = describeKeeper(found)
-  return { membership, kernel, native, addressWatch, keeper, keeperStatus, deadlines }
+  return { native, addressWatch, keeper, keeperStatus: describeKeeper(found), deadlines }
 }

@@ -1,7 +1,7 @@
 /**
  * Probes the kernel's networking features to find out which balancer the host supports and why a
  * better one is unavailable. Devices and tables are created in a temporary namespace, so the host's
- * own namespace is untouched. `info` and `doctor` report the results.
+ * own namespace is untouched. The daemon and `doctor` use the results.
  */
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -71,9 +71,13 @@ export interface DriverChoice {
 }
 
 /**
- * Runs all probes. Missing host features are reported in the result and never cause a rejection.
+ * Runs the probes. Missing host features are reported in the result and never cause a rejection.
+ * With `skipsDevices`, VXLAN, macvlan and ipvlan are not tested, nor their modules loaded.
  */
-export async function probeCapabilities(load: NativeLoad): Promise<NetworkCapabilities> {
+export async function probeCapabilities(
+  load: NativeLoad,
+  { skipsDevices = false }: { readonly skipsDevices?: boolean } = {},
+): Promise<NetworkCapabilities> {
   const isRoot = process.geteuid?.() === 0
   const root = isRoot
     ? available('this process is root')
@@ -90,9 +94,9 @@ export async function probeCapabilities(load: NativeLoad): Promise<NetworkCapabi
     const [balancers, rules, devices] = await allFinished([
       inTemporaryNetns(load.native, probeBalancers),
       inTemporaryNetns(load.native, probePlaneRules),
-      inTemporaryNetns(load.native, probeDevices),
+      skipsDevices ? undefined : inTemporaryNetns(load.native, probeDevices),
     ])
-    return { root, addon, ...balancers, ...rules, ...devices }
+    return { root, addon, ...sameForAll(missing('not tested')), ...balancers, ...rules, ...devices }
   } catch (error) {
     const unavailable = missing(errorText(error), NEEDS_PRIVILEGES)
     return { root, addon, ...sameForAll(unavailable) }
@@ -151,19 +155,20 @@ async function probeBalancers(
 }
 
 async function probePlaneRules(
-  _native: Native,
+  native: Native,
   netns: string,
-): Promise<Pick<KernelCapabilities, 'nftables' | 'portGuard'>> {
+): Promise<Pick<KernelCapabilities, 'nftables' | 'portGuard' | 'encryption'>> {
   return {
     nftables: await probeRules('nftables with nat', () => probeNft(netns)),
     portGuard: await runProbe('nftables for bridges', () => probeGuard(netns)),
+    encryption: await runProbe('TUN devices', () => probeTap(native, netns)),
   }
 }
 
 async function probeDevices(
   native: Native,
   netns: string,
-): Promise<Pick<KernelCapabilities, 'vxlan' | 'encryption' | 'macvlan' | 'ipvlan'>> {
+): Promise<Pick<KernelCapabilities, 'vxlan' | 'macvlan' | 'ipvlan'>> {
   const route = { protocol: 'route', netns } as const
   const probeChild = (name: string, kind: (parent: number) => LinkKind): Promise<void> =>
     withSocket(native, route, (socket) => createChildDevice(socket, name, kind))
@@ -179,7 +184,6 @@ async function probeDevices(
     ipvlan: await runProbe('ipvlan devices', () =>
       probeChild('probe2', (parent) => ({ kind: 'ipvlan', parent, mode: 'l2' })),
     ),
-    encryption: await runProbe('TUN devices', () => probeTap(native, netns)),
   }
 }
 

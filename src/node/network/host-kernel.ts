@@ -416,7 +416,7 @@ async function selectDriver(
       planeAccess: undefined,
     }
   }
-  const probed = await probeCapabilities(load)
+  const probed = await probeCapabilities(load, { skipsDevices: true })
   const { balancer = 'auto' } = options
   const choice = chooseDriver(probed, balancer === 'auto' ? 'ipvs' : balancer)
   const guardsPorts = probed.portGuard.isAvailable
