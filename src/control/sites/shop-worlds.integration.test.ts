@@ -114,5 +114,16 @@ test('no slot and no data ever serves another site, and each site gets its repli
       await shops.disks.stop()
     },
   )
-  await t.notThrowsAsync(fc.assert(worlds, { numRuns: WORLDS, unbiased: true }))
+  // The second label is committed while the plan for the first is in flight.
+  const overtakenPlan: typeof worlds extends fc.IAsyncProperty<infer World> ? World : never = [
+    [
+      ['relabel', 'b1', 0, 6],
+      ['cut', 'a1', 0, 0],
+      ['relabel', 'b1', 0, 0],
+    ],
+    {},
+    [1, 35],
+  ]
+  const options = { numRuns: WORLDS + 1, unbiased: true, examples: [overtakenPlan] }
+  await t.notThrowsAsync(fc.assert(worlds, options))
 })

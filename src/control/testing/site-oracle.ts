@@ -14,6 +14,10 @@ export function watchSites(swarm: FakeSwarm, disks: FakeDisks): void {
   const { store } = swarm
   const violations: string[] = []
   const [slotSites, taskSites] = [new Map<string, string>(), new Map<string, string>()]
+  /** A plan in flight is valid if it was made just before a node's site changed. */
+  const overtaken = new Set<string>()
+  const planKey = (nodeId: string, site: string | undefined): string =>
+    `${swarm.controlTransactions} ${nodeId} ${site}`
   const onTask = (before: Task | undefined, task: Task): void => {
     const { site, nodeId } = task
     if (site === undefined) return
@@ -23,12 +27,16 @@ export function watchSites(swarm: FakeSwarm, disks: FakeDisks): void {
     taskSites.set(task.id, site)
     // A node restarts its task in place, even if it has been relabelled a moment ago.
     const isChosen = isPlaced(before, task) && task.restartDelay === undefined
-    if (isChosen && siteOf(store.get('nodes', nodeId)) !== site)
+    const isAtSite = siteOf(store.get('nodes', nodeId)) === site
+    if (isChosen && !isAtSite && !overtaken.has(planKey(nodeId, site)))
       violations.push(`slot ${slot} of site ${site} was assigned to ${nodeId}`)
   }
   store.onCommit((commit) => {
-    for (const { table, before, after } of commit.type === 'changes' ? commit.changes : [])
+    for (const { table, before, after } of commit.type === 'changes' ? commit.changes : []) {
       if (table === 'tasks' && after !== undefined) onTask(before, after)
+      if (table === 'nodes' && before !== undefined && swarm.isProposing)
+        overtaken.add(planKey(before.id, siteOf(before)))
+    }
   })
   swarm.afterEachStep.push(() => {
     ok(violations.length === 0, violations.join('; '))
