@@ -14,7 +14,7 @@ export interface Codec<Value> {
 
 export class PackedMap<Value extends object | string | number | boolean> {
   readonly #objects = new Map<string, Value>()
-  readonly #texts = new StringTable()
+  readonly #encoded = new StringTable()
   readonly #codec: Codec<Value>
   readonly #objectsMax: number
 
@@ -27,30 +27,30 @@ export class PackedMap<Value extends object | string | number | boolean> {
   }
 
   get size(): number {
-    return this.#objects.size + this.#texts.size
+    return this.#objects.size + this.#encoded.size
   }
 
   has(key: string): boolean {
-    return this.#objects.has(key) || this.#texts.get(key) !== undefined
+    return this.#objects.has(key) || this.#encoded.get(key) !== undefined
   }
 
   /** The result may be a copy of the value that was set. */
   get(key: string): Value | undefined {
     const value = this.#objects.get(key)
     if (value !== undefined) return value
-    const text = this.#texts.get(key)
+    const text = this.#encoded.get(key)
     return text === undefined ? undefined : this.#codec.decode(text)
   }
 
   set(key: string, value: Value): void {
     if (this.#objects.size < this.#objectsMax || this.#objects.has(key))
       this.#objects.set(key, value)
-    else this.#texts.set(key, this.#codec.encode(value))
+    else this.#encoded.set(key, this.#codec.encode(value))
   }
 
-  /** @yields the entries in no particular order. Their values may be replaced meanwhile. */
+  /** @yields the entries in no particular order. The caller may replace their values. */
   *[Symbol.iterator](): Generator<readonly [string, Value]> {
     yield* this.#objects
-    for (const [key, text] of this.#texts) yield [key, this.#codec.decode(text)]
+    for (const [key, text] of this.#encoded) yield [key, this.#codec.decode(text)]
   }
 }

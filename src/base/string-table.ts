@@ -12,10 +12,13 @@ const PAGE_BYTES = 1 << PAGE_BITS
 const HEADER_BYTES = 8
 const SLOTS_MIN = 64
 const LOAD_MAX = 0.75
-/** Keeps a peer from choosing keys that collide. */
-const SEED = randomInt(2 ** 32)
 
 export class StringTable implements Iterable<readonly [string, string]> {
+  /**
+   * Keeps a peer from choosing keys that collide. Tables must not share it, because keys that are
+   * added in the order of their hashes form long runs.
+   */
+  readonly #seed = randomInt(2 ** 30)
   readonly #pages: Buffer[] = []
   /** The bytes that are used in the last page. */
   #pageEnd = PAGE_BYTES
@@ -30,12 +33,12 @@ export class StringTable implements Iterable<readonly [string, string]> {
 
   get(key: string): string | undefined {
     if (this.#size === 0) return undefined
-    const slot = this.#find(key, hashOf(key))
+    const slot = this.#find(key, hashOf(key, this.#seed))
     return this.#hashes[slot] === 0 ? undefined : this.#valueIn(slot)
   }
 
   set(key: string, value: string): void {
-    const hash = hashOf(key)
+    const hash = hashOf(key, this.#seed)
     const slot = this.#find(key, hash)
     const isNew = this.#hashes[slot] === 0
     if (!isNew && this.#maybeOverwrite(slot, value)) return
@@ -44,7 +47,7 @@ export class StringTable implements Iterable<readonly [string, string]> {
     if (isNew && ++this.#size > this.#hashes.length * LOAD_MAX) this.#grow()
   }
 
-  /** @yields the entries in no particular order. Their values may be replaced meanwhile. */
+  /** @yields the entries in no particular order. The caller may replace their values. */
   *[Symbol.iterator](): Generator<readonly [string, string]> {
     for (let slot = 0; slot < this.#hashes.length; slot++)
       if (this.#hashes[slot] !== 0) yield [this.#keyIn(slot), this.#valueIn(slot)]
@@ -125,8 +128,8 @@ export class StringTable implements Iterable<readonly [string, string]> {
 }
 
 /** Returns a number from 1 to 2^30 − 1, which V8 does not have to allocate. */
-function hashOf(key: string): number {
-  let hash = SEED | 0
+function hashOf(key: string, seed: number): number {
+  let hash = seed
   for (let index = 0; index < key.length; index++) {
     hash = Math.imul(hash ^ (key.codePointAt(index) ?? 0), 0x9e_37_79_b1)
     hash ^= hash >>> 15

@@ -1,6 +1,6 @@
 /**
- * The daemon's composition root. `startNode` lists the components in the order in which they start,
- * and `wiring/` has one file for each step.
+ * The daemon's composition root. `startNode` lists the start-up steps, of which the first few run
+ * concurrently, and `wiring/` has one file for each.
  *
  * SIGTERM or SIGINT stops the components in reverse order, and a second signal exits immediately.
  * Containers keep running in either case. Components receive the system clock and random number

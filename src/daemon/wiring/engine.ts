@@ -56,14 +56,15 @@ export async function openEngine(
   const { options, base, started, refs } = startup
   const { dataDirectory } = options
   const overlays = new NodeAttachableNetworks()
-  const [storage, localNetworks, host, { runtimes, apiSocket, probes }] = await allFinished([
+  const [storage, localNetworks, [host, { runtimes, apiSocket }]] = await allFinished([
     openStorage(startup),
     opening.host.then((opened) => openNetworks(startup, opened, overlays)),
-    opening.host,
-    opening.runtimes,
+    allFinished([opening.host, opening.runtimes]).then((opened) => {
+      // The probes use the kernel's networks, so they must stop before those are closed.
+      started.use(opened[1].probes)
+      return opened
+    }),
   ])
-  // The probes use the kernel's networks, so they must stop before those are closed.
-  started.use(probes)
   const { disk, volumes, images, ...imageAdapters } = storage
   logChoices(base.log, host, runtimes.builtin)
 

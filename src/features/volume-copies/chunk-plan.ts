@@ -132,16 +132,16 @@ export class ChunkPlan {
       for (const [chunk, { key, sizeBytes }] of chunks.entries()) {
         if (this.#locations.get(key) !== MISSING) continue
         this.#locations.set(key, REQUESTED)
-        this.#packWithRoom(sizeBytes).add({ entry, segment, chunk }, sizeBytes)
+        this.#packFor(sizeBytes).add({ entry, segment, chunk }, sizeBytes)
       }
       await this.#slices.maybeYield(chunks.length)
     }
     await this.#slices.maybeYield()
   }
 
-  #packWithRoom(sizeBytes: number): PlannedPack {
+  #packFor(sizeBytes: number): PlannedPack {
     const last = this.packs.at(-1)
-    if (last?.hasRoom(sizeBytes) === true) return last
+    if (last?.canAdd(sizeBytes) === true) return last
     const pack = new PlannedPack()
     this.packs.push(pack)
     return pack

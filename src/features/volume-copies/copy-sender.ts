@@ -104,7 +104,7 @@ export class CopySender implements AsyncDisposable {
     }
     if (this.#request.containers === 'stopped') await this.#untilStopped(signal)
     this.#hasStayedIdle = await this.#watchIdle()
-    // Several checks at once would fill the thread pool.
+    // Concurrent checks would fill the thread pool.
     this.#outgoing[0]?.beginCheck(signal)
     const versions = this.#outgoing.map(({ version }) => version.announced ?? null)
     return { versions, keepsLastPack: true }

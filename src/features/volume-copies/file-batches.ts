@@ -68,11 +68,11 @@ export class FileBatches implements AsyncDisposable {
 
   async #batchFor(parent: string): Promise<Batch> {
     const next = this.#next
-    const hasRoom =
+    const canAdd =
       next?.parent === parent &&
       next.files.length + next.links.length < BATCH_FILES &&
       next.sizeBytes < BATCH_BYTES
-    if (hasRoom) return next
+    if (canAdd) return next
     await this.#start()
     this.#next = { parent, files: [], links: [], sizeBytes: 0 }
     return this.#next

@@ -35,6 +35,11 @@ import { PACK_BYTES_MAX, PACK_CHUNKS_MAX } from './methods.ts'
 
 const NO_FILES: Listing = { entries: NO_ENTRIES, skippedFiles: 0 }
 
+/** Each part may need a block of the manifest to be decompressed. */
+const PARTS_PER_TURN = 100
+
+type WantedChunk = Chunk & { readonly entry: Entry }
+
 export class OutgoingVolume implements AsyncDisposable {
   readonly volume: Volume
   readonly version: SourceVersion
@@ -120,7 +125,7 @@ export class OutgoingVolume implements AsyncDisposable {
 
   /** Returns undefined if none of the chunks is available. @throws INVALID_ARGUMENT */
   async pack(parts: readonly PackPart[]): Promise<ChunkSource | undefined> {
-    const wanted = this.#resolve(parts)
+    const wanted = await this.#resolve(parts)
     const sizeBytes = wanted.reduce((sum, chunk) => sum + chunk.sizeBytes, 0)
     if (sizeBytes > PACK_BYTES_MAX) throw invalidPack()
     await using reader = new VolumeReader(this.volume.mountpoint)
@@ -165,21 +170,25 @@ export class OutgoingVolume implements AsyncDisposable {
   }
 
   /** Looks up the requested chunks. Their offsets are relative to their files. */
-  #resolve(parts: readonly PackPart[]): (Chunk & { readonly entry: Entry })[] {
+  async #resolve(parts: readonly PackPart[]): Promise<WantedChunk[]> {
     if (parts.reduce((sum, { chunks }) => sum + chunks.length, 0) > PACK_CHUNKS_MAX)
       throw invalidPack()
-    return parts.flatMap((part) => {
+    const wanted: WantedChunk[] = []
+    const slices = new StepSlices(PARTS_PER_TURN)
+    for (const part of parts) {
       const entry = this.#listing.entries.at(part.entry)
       const segment = entry?.segments[part.segment]
       if (entry === undefined || segment === undefined) throw invalidPack()
       const chunks = chunksOf(segment)
-      return part.chunks.map((number) => {
+      for (const number of part.chunks) {
         const chunk = chunks[number]
         if (chunk === undefined) throw invalidPack()
         const { key, offset, sizeBytes } = chunk
-        return { key, sizeBytes, entry, offset: segment.index * SEGMENT_BYTES + offset }
-      })
-    })
+        wanted.push({ key, sizeBytes, entry, offset: segment.index * SEGMENT_BYTES + offset })
+      }
+      await slices.maybeYield()
+    }
+    return wanted
   }
 
   async #setAside(bytes: Buffer, segment: Segment, before?: Segment): Promise<void> {

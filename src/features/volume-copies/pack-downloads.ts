@@ -22,7 +22,7 @@ import type { ReceivedChunks } from './received-chunks.ts'
 
 /** A second request keeps the link busy while the first one's frame is compressed or stored. */
 const CONCURRENT_REQUESTS = 2
-/** A crash loses the frames that are on their way, so requests are small on a slow link. */
+/** A crash loses the frames that are in transit, so requests are small on a slow link. */
 const REQUEST_BYTES = { min: 64 << 10, first: 256 << 10, max: 2 << 20 }
 const REQUEST_TARGET_MS = 2_000
 /** Below this many bytes per millisecond, higher compression pays off. */

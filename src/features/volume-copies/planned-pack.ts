@@ -15,7 +15,7 @@ export class PlannedPack {
     return this.#sizeBytes
   }
 
-  hasRoom(sizeBytes: number): boolean {
+  canAdd(sizeBytes: number): boolean {
     return this.#count < PACK_CHUNKS_MAX && this.#sizeBytes + sizeBytes <= PACK_BYTES_MAX
   }
 

@@ -108,10 +108,10 @@ export class ReceivedChunks implements AsyncDisposable {
   }
 
   #find(key: string): { readonly pack: Pack; readonly offset: number } | undefined {
-    const place = this.#chunks.get(key)
-    if (place === undefined) return undefined
-    const pack = this.#packs.get(place[0])
-    return pack && { pack, offset: place[1] }
+    const location = this.#chunks.get(key)
+    if (location === undefined) return undefined
+    const pack = this.#packs.get(location[0])
+    return pack && { pack, offset: location[1] }
   }
 
   #addPack(number: number): Pack {

@@ -13,7 +13,7 @@ import type { Entry } from './entry.ts'
 
 /** A block ends with the line that reaches this length. */
 const BLOCK_LENGTH = 64 << 10
-/** A larger block is mostly the digests of one file, which do not compress. */
+/** A larger block is mostly one file's digests, which do not compress and are slow to parse. */
 const COMPRESSED_BYTES_MAX = 1 << 20
 const KEPT_BYTES_MAX = 5 << 20
 const FAST = { params: { [constants.ZSTD_c_compressionLevel]: 1 } }
@@ -24,7 +24,7 @@ type Item = Entry | string
 
 interface Block {
   readonly firstEntry: number
-  /** Its position in the text, and its length there. */
+  /** The position and length of the uncompressed lines. */
   readonly offset: number
   readonly sizeBytes: number
   /** The text, which is compressed if this is shorter than `sizeBytes`. */
@@ -88,12 +88,12 @@ export class EntryListBuilder {
   #endBlock(): void {
     const bytes = Buffer.from(this.#text)
     const offset = endOf(this.#blocks)
-    const isKept = offset + bytes.length <= KEPT_BYTES_MAX
+    const isKept = offset + bytes.length <= KEPT_BYTES_MAX || bytes.length > COMPRESSED_BYTES_MAX
     this.#blocks.push({
       firstEntry: this.#length - this.#entries.length,
       offset,
       sizeBytes: bytes.length,
-      stored: isKept || bytes.length > COMPRESSED_BYTES_MAX ? bytes : compress(bytes),
+      stored: isKept ? bytes : compress(bytes),
       entries: isKept ? this.#entries : undefined,
     })
     this.#entries = []
@@ -108,7 +108,7 @@ export class EntryList implements Iterable<Entry> {
   readonly fingerprint: string
   readonly #blocks: readonly Block[]
   #lastBlock: { readonly block: Block; readonly items: readonly Item[] } | undefined
-  /** The entry of a large file is slow to parse, and is asked for once for each segment. */
+  /** The entry of a large file is asked for once for each segment. */
   #lastEntry: { readonly index: number; readonly entry: Entry } | undefined
 
   constructor(
@@ -121,12 +121,12 @@ export class EntryList implements Iterable<Entry> {
     this.fingerprint = totals.fingerprint
   }
 
-  /** The length of the text. */
+  /** The size of all lines. */
   get textBytes(): number {
     return endOf(this.#blocks)
   }
 
-  /** Returns a part of the text. */
+  /** Returns a byte range of the lines. */
   text(start: number, end: number): Buffer {
     const overlapping = this.#blocks.filter(
       ({ offset, sizeBytes }) => offset < end && offset + sizeBytes > start,

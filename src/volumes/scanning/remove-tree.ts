@@ -7,7 +7,7 @@ import { runTool } from '../../host/run-command.ts'
 const TIMEOUT_MS = 60 * 60_000
 
 /**
- * Deletes `path` if it exists. Node's `rm` would queue a call for every file at once, and the Raft
+ * Deletes `path` if it exists. Node's `rm` would queue a call for all files together, and the Raft
  * log would wait behind them in the thread pool. @throws RUNTIME_FAILED
  */
 export async function removeTree(path: string): Promise<void> {

@@ -42,7 +42,7 @@ export class TreeChecksum {
   readonly #key: Buffer
   // Each kind of data has its own stream, so that the result does not depend on the batches.
   readonly #records: KeyedChecksum
-  readonly #texts: KeyedChecksum
+  readonly #names: KeyedChecksum
   readonly #contents: KeyedChecksum
   #isComplete = true
 
@@ -50,7 +50,7 @@ export class TreeChecksum {
     this.cutoffNs = cutoffNs
     this.#key = key
     this.#records = new KeyedChecksum(key)
-    this.#texts = new KeyedChecksum(key)
+    this.#names = new KeyedChecksum(key)
     this.#contents = new KeyedChecksum(key)
   }
 
@@ -77,13 +77,13 @@ export class TreeChecksum {
       else if (file.type === 'file') this.#isComplete = false
     }
     this.#records.add(Buffer.from(records.buffer))
-    this.#texts.add(Buffer.from(text, 'latin1'))
+    this.#names.add(Buffer.from(text, 'latin1'))
   }
 
   /** Returns undefined if the content of a recent file was missing, because it is not small. */
   finish(): TreeProof | undefined {
     if (!this.#isComplete) return undefined
-    const checksum = [this.#records, this.#texts, this.#contents]
+    const checksum = [this.#records, this.#names, this.#contents]
       .map((sum) => sum.finish())
       .join('')
     return { key: this.#key.toString('base64'), cutoffNs: String(this.cutoffNs), checksum }
