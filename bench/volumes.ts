@@ -1,5 +1,5 @@
 /**
- * Times copies, backups and restores of a volume of small files, beside rsync and tar on the same
+ * Times copies, backups and restores of a volume of small files, against rsync and tar on the same
  * files. The times include the start of each command. Requires root, rsync and GNU tar.
  *
  *   node bench/volumes.ts [--program FILE] [--files 20000] [--rounds 3] [--parts copy,backup]

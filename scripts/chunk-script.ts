@@ -8,7 +8,7 @@
  */
 import { parse, type AnyNode, type Identifier, type ImportDeclaration, type Literal } from 'acorn'
 
-/** The places that are assigned to, as `type.field`. */
+/** The nodes that are assigned to, as `type.field`. */
 const TARGETS: ReadonlySet<string> = new Set([
   'AssignmentExpression.left',
   'ForInStatement.left',
@@ -74,7 +74,7 @@ export function chunkScript(source: string): string {
     throw new Error(`"${name}" is exported and reassigned; export a function that returns it`)
   }
   const names = JSON.stringify(imports.map((node) => node.source.value))
-  // The parentheses make V8 compile the function at once, so that it is in the code cache.
+  // The parentheses make V8 compile the function eagerly, so that it is in the code cache.
   return `({imports:${names},evaluate:(function(require,$import){"use strict";
 ${imports.map(importStatements).join('')}${applyEdits(source, edits)}
 return{${fields.join(',\n')}}})})`
@@ -116,8 +116,8 @@ function visit(
   const isDeferred = position.isDeferred || DEFERRED.test(node.type)
   for (const [field, value] of Object.entries(node)) {
     if (typeof value !== 'object') continue
-    const place = `${node.type}.${field}`
-    const isTarget = TARGETS.has(place) || (position.isTarget && PATTERN_PARTS.has(place))
+    const location = `${node.type}.${field}`
+    const isTarget = TARGETS.has(location) || (position.isTarget && PATTERN_PARTS.has(location))
     for (const child of (Array.isArray(value) ? value : [value]) as (Partial<AnyNode> | null)[]) {
       if (typeof child?.type === 'string') visit(child as AnyNode, onNode, { isTarget, isDeferred })
     }

@@ -16,7 +16,7 @@ const TICKS_PER_SECOND = 100
 export interface Rollout {
   readonly nodes: number
   readonly seconds: number
-  /** These two count from the start of the swarm. The first leader is not an election. */
+  /** Failed links and elections count from the start of the swarm. The first leader does not. */
   readonly failedLinks: number
   readonly elections: number
   /** By kind of process. */

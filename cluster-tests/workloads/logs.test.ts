@@ -160,7 +160,7 @@ async function checkStackLogs(t: ExecutionContext, manager: Daemon): Promise<voi
   const end = lines.find((line) => /web\.1\..* count 5$/.test(line))?.split(' ')[0]
   const tail = await skein(manager, ...`logs -t --follow --tail 2 --until ${end} web.1`.split(' '))
   t.is(tail.code, 0, tail.stderr)
-  // On a busy machine, conmon reads several lines at once and gives them the same time.
+  // On a busy machine, conmon reads several lines together and gives them the same time.
   const tailTimes = timesOf(tail.stdout + tail.stderr)
   t.deepEqual([tailTimes.length, Math.max(...tailTimes)], [2, Date.parse(end ?? '')])
   const unknown = await skein(manager, 'stack', 'logs', 'shop', 'db')

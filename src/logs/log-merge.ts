@@ -7,7 +7,7 @@
  * no source has one, records pass in order of arrival, and a node's wrong clock delays nothing.
  */
 
-/** The reader gets at most this many records at once, which bounds the work of one step. */
+/** The reader gets at most this many records per batch, which bounds the work of one step. */
 const BATCH_RECORDS_MAX = 1024
 
 interface Source {
@@ -196,7 +196,7 @@ function isOlder<T>(a: Head<T>, b: Head<T>): boolean {
   return a.time === b.time ? a.source.number < b.source.number : a.time < b.time
 }
 
-/** Moves the first of `heads` to its place among the others, which are sorted. */
+/** Moves the first of `heads` to its position among the others, which are sorted. */
 function moveIntoOrder<T>(heads: Head<T>[], first: Head<T>): void {
   let low = 1
   for (let high = heads.length; low < high;) {

@@ -6,7 +6,7 @@ import type { SmallFile } from './file-creation.ts'
 import { SMALL_FILE_BYTES } from './file-inspection.ts'
 import type { TreeWriter } from './tree-writer.ts'
 
-/** How one entry is written. */
+/** The operations that write one entry. */
 export interface EntryPlan {
   /** Locates and creates the entry. Returns the writer that receives its content. */
   readonly begin: () => Promise<TreeWriter>

@@ -234,7 +234,7 @@ export class Session {
       return
     }
     const limits = { frameBytesMax: RAFT_FRAME_BYTES_MAX, queueBytesMax: RAFT_QUEUE_BYTES_MAX }
-    // Entries should be on their way before the leader starts its own disk write.
+    // Entries should be in transit before the leader starts its own disk write.
     const options = { ...limits, sendsAtOnce: true }
     this.#raft = new FrameChannel(stream, options, {
       onBytes: () => this.recordFrame(),

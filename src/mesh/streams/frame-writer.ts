@@ -16,7 +16,7 @@ import { isCongested, type MuxedStream } from '../transport/muxed-stream.ts'
 export interface FrameWriterOptions {
   /** Maximum size of the queue. A frame that would exceed it is rejected. */
   readonly queueBytesMax: number
-  /** Sends frames without a key at once, for a caller that batches its own messages. */
+  /** Sends frames without a key immediately, for a caller that batches its own messages. */
   readonly sendsAtOnce?: boolean
 }
 

@@ -90,7 +90,7 @@ export class Topology {
     return this.#ring === undefined ? [] : this.#hubs
   }
 
-  /** The members to tell that the link to `peer` was lost, because their announcements count. */
+  /** The members to notify that the link to `peer` was lost, because their announcements count. */
   announcersOf(peer: Peer): readonly Peer[] {
     if (this.#ring === undefined || peer.ageMs >= HUB_WARM_UP_MS) return this.hubs
     const managers = this.#peers.values().filter(({ member }) => member.role === 'manager')

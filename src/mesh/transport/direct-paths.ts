@@ -71,7 +71,7 @@ export function receiveDirectly(target: MessageStream, read: (bytes: Uint8Array)
 /**
  * Takes the shortcuts between a socket and the stream on top of it. libp2p would write each piece
  * of a message separately, at the cost of a packet each. Node would schedule a tick after each read
- * in order to ask for more, although a socket keeps reading until it is told to stop.
+ * in order to ask for more, although a socket keeps reading until it is paused.
  */
 export function useSocketDirectly(wire: MessageStream, socket: Socket): void {
   sendDirectly(wire, (bytes) => socket.write(bytes))

@@ -296,7 +296,7 @@ export class LayerExchange {
   ): Promise<void> {
     const { peers, access, clock, log } = this.#components
     const request = { diffId, index: access.index }
-    using patient = stallWatchdog(clock, signal, { timeoutMs: BUSY_PEER_TIMEOUT_MS })
+    using watchdog = stallWatchdog(clock, signal, { timeoutMs: BUSY_PEER_TIMEOUT_MS })
     using brief = stallWatchdog(clock, signal, { timeoutMs: QUERY_TIMEOUT_MS })
     const enough = new AbortController()
     const stopIfEnough = (): void => {
@@ -305,7 +305,7 @@ export class LayerExchange {
     brief.signal.addEventListener('abort', stopIfEnough)
     const queries = nodeIds.map(async (nodeId) => {
       try {
-        const options = { signal: AbortSignal.any([patient.signal, enough.signal]) }
+        const options = { signal: AbortSignal.any([watchdog.signal, enough.signal]) }
         const found = await peers.request(nodeId, CHUNK_METHODS.layer, request, options)
         if (found !== null) responses.set(nodeId, found)
         stopIfEnough()

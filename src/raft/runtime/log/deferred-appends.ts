@@ -4,7 +4,7 @@
  *   new entries usually follows immediately and carries the same information, so the empty append
  *   and its response can be skipped. Each is held for its own `COMMIT_DELAY_MS`. Flushing it on an
  *   earlier message's timer would still send one every few writes under closed-loop load.
- * - Only the fastest quorum needs each entry at once. During a burst, every other member gets one
+ * - Only the fastest quorum needs each entry immediately. In a burst, every other member gets one
  *   batch per `BATCH_INTERVAL_MS`, which saves it most of its disk writes. A batch is sent earlier
  *   once it is committed and nothing has followed for `COMMIT_DELAY_MS`, since a client of that
  *   member may be waiting for it. If a member of the quorum stalls, another overtakes it with the
@@ -23,14 +23,14 @@ import { dataBytes } from '../../core/roles/replication.ts'
 const COMMIT_DELAY_MS = 2
 /** The longest time for which entries are held, and so the cost of a stall in the quorum. */
 const BATCH_INTERVAL_MS = 10
-/** A batch of this size is sent at once, because a larger one would save nothing more. */
+/** A batch of this size is sent immediately, because a larger one would save nothing more. */
 const BATCH_BYTES_MAX = 256 * 1024
 /** Timer resolution. A message that is due within this time is sent now. */
 const TIMER_STEP_MS = 0.5
 
 type Send = (to: PeerId, messages: readonly Message[]) => void
 
-/** What is held for one member. */
+/** The messages that are held for one member. */
 interface Backlog {
   messages: Message[]
   entryCount: number

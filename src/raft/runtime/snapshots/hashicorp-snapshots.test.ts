@@ -72,7 +72,7 @@ for (const withLogs of [false, true]) {
     await cluster.settled(leader.snapshot())
     await cluster.until(() => leader.stats().firstIndex > 100, 'compaction')
     if (withLogs) await cluster.apply(leader, numberedCommands(100, 100))
-    // Appends that are still on their way must not reach the follower.
+    // Appends that are still in transit must not reach the follower.
     await cluster.clock.advance(100)
     await cluster.up(behind)
     t.true(await isConsistent(cluster, numberedCommands(0, withLogs ? 200 : 100)))
