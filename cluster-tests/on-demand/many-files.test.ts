@@ -10,9 +10,9 @@ import { VolumeSwarm } from '../harness/volume-swarm.ts'
 
 const FILES = Number(process.env['SKEIN_TEST_FILES'] ?? 500_000)
 const MIB = 2 ** 20
-/** A copy holds the list of files in memory, but not their content. */
-const MEMORY_BYTES_MAX = 400 * MIB + FILES * 3_000
-const TIMEOUT_MS = 14 * 60_000
+/** A copy holds a packed list of the files in memory, but not their content. */
+const MEMORY_BYTES_MAX = 300 * MIB + FILES * 400
+const TIMEOUT_MS = 25 * 60_000
 const PING_INTERVAL_MS = 20
 
 function peakBytes({ pid }: Daemon): number {
