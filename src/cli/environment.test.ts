@@ -1,3 +1,5 @@
+import { spawnSync } from 'node:child_process'
+import { existsSync } from 'node:fs'
 import { Writable } from 'node:stream'
 import test from 'ava'
 import { flush } from './environment.ts'
@@ -19,4 +21,15 @@ test('flushing keeps the order of two streams that share a slow pipe', async (t)
     await flush(stdout, stderr)
   }
   t.is(pipe, 'ab\nab\nab\n')
+})
+
+const testWithFullDevice = existsSync('/dev/full') ? test : test.skip
+
+testWithFullDevice('output to a full disk ends with a message instead of a stack trace', (t) => {
+  const module = JSON.stringify(import.meta.resolve('./environment.ts'))
+  const script = `(await import(${module})).processEnvironment().console.write('x')`
+  const command = ['-c', '"$0" -e "$1" >/dev/full', process.execPath, script]
+  const { status, stderr } = spawnSync('sh', command, { encoding: 'utf8' })
+  t.is(status, 1)
+  t.regex(stderr, /^skein: cannot write the output: .*no space left on device.*\n$/)
 })

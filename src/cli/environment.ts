@@ -25,7 +25,8 @@ function processConsole(): Console {
   // The reader of a pipe (`| head -1`) may close it early. That is not an error, so exit quietly.
   process.stdout.on('error', (error: NodeJS.ErrnoException) => {
     if (error.code === 'EPIPE') process.exit(0)
-    throw error
+    process.stderr.write(`skein: cannot write the output: ${error.message}\n`)
+    process.exit(1)
   })
   return {
     isTerminal: process.stdout.isTTY,

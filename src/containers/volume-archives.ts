@@ -59,6 +59,10 @@ export class NodeVolumeFiles implements VolumeFiles {
   ): Promise<readonly string[]> {
     const { unpackVolumeFiles } = await import('./volume-tar-in.ts')
     const maxOutputBytes = Math.max(0, await bytesAboveReserve(this.#dataDirectory))
+    if (maxOutputBytes === 0) {
+      const message = `volume ${name}: the node's disk is full; free some space there`
+      throw new SwarmError('RESOURCE_EXHAUSTED', message)
+    }
     const advice = ", which is all that the node's disk has free; free some space there"
     const tar = decompress(archive, { subject: `volume ${name}`, maxOutputBytes, advice })
     let warnings: readonly string[] = []
