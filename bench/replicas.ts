@@ -6,6 +6,7 @@
  */
 import { killIfRunning } from '../cluster-tests/harness/peers/daemon.ts'
 import { Results, parseComparisonOptions } from './comparison.ts'
+import { untilMachineIsIdle } from './cpu-time.ts'
 import { poll, type EngineTask } from '../cluster-tests/harness/peers/engine-client.ts'
 import { BENCH_IMAGE } from './image.ts'
 import type { Peer, PeerName } from './peer.ts'
@@ -15,8 +16,6 @@ import { progress, record, recordEnvironment, withPeers } from './session.ts'
 const POLL_MS = 20
 const TIMEOUT_MS = 180_000
 const TIMING = { intervalMs: POLL_MS, timeoutMs: TIMEOUT_MS }
-/** Idle time before each measurement, so that the previous one does not affect it. */
-const SETTLE_MS = 1_000
 
 interface Options {
   readonly peers: readonly PeerName[]
@@ -80,7 +79,7 @@ async function measureReplicas(peer: Peer, replicas: number, results: Results): 
 async function measureReplacements(peer: Peer, deaths: number, results: Results): Promise<void> {
   await withService(peer, 1, async (_createdMs, _runningMs, serviceId) => {
     for (let i = 0; i < deaths; i += 1) {
-      await settle()
+      await untilMachineIsIdle()
       const [victim] = runningTasks(await peer.client.tasks(serviceId))
       if (victim === undefined) throw new Error('no running task to kill')
       const startMs = performance.now()
@@ -104,7 +103,7 @@ async function withService(
   replicas: number,
   work: (createdMs: number, runningMs: number, serviceId: string) => Promise<void>,
 ): Promise<void> {
-  await settle()
+  await untilMachineIsIdle()
   const name = `bench-${replicas}-${Math.round(performance.now())}`
   const startMs = performance.now()
   const id = await peer.client.createService({ name, image: BENCH_IMAGE, replicas })
@@ -145,12 +144,6 @@ function mainPid(task: EngineTask): number {
   const pid = task.Status.ContainerStatus?.PID ?? 0
   if (pid <= 1) throw new Error(`task ${task.ID}: PID is unknown`)
   return pid
-}
-
-function settle(): Promise<void> {
-  return new Promise((resolve) => {
-    setTimeout(resolve, SETTLE_MS)
-  })
 }
 
 function addResult(

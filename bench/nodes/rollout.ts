@@ -3,6 +3,7 @@ import { readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { IMAGE } from '../../cluster-tests/harness/swarm.ts'
 import { skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
+import { TICKS_PER_SECOND, machineCpuSeconds } from '../cpu-time.ts'
 import { markdownTable } from '../statistics.ts'
 import { MANAGERS, type GrowingSwarm } from './growing-swarm.ts'
 
@@ -10,8 +11,6 @@ export const CREATE_GLOBAL = ['service', 'create', '--detach', '--mode', 'global
 export const ELECTED = /"this node is the leader"/
 const LOST_LINK = /"reachable":false.*"peer reachability changed"/
 const SERVICE_TIMEOUT_MS = 300_000
-/** The unit of the times in `/proc/stat` and `/proc/PID/stat`. */
-const TICKS_PER_SECOND = 100
 
 export interface Rollout {
   readonly nodes: number
@@ -67,26 +66,24 @@ export async function untilRunning(
 
 function readCpuSeconds(members: readonly Daemon[], leader: Daemon): Map<string, number> {
   const followers = members.slice(0, MANAGERS).filter((daemon) => daemon !== leader)
-  const [user = 0, nice = 0, system = 0, , , irq = 0, softirq = 0] = readTicks('/proc/stat', /^cpu/)
-  const ticks = {
-    Leader: sumTicks([leader], 'own'),
-    'Other managers': sumTicks(followers, 'own'),
-    Workers: sumTicks(members.slice(MANAGERS), 'own'),
-    'Child processes that have exited': sumTicks(members, 'children'),
-    'Whole machine': user + nice + system + irq + softirq,
-  }
-  return new Map(Object.entries(ticks).map(([kind, count]) => [kind, count / TICKS_PER_SECOND]))
+  return new Map([
+    ['Leader', sumCpuSeconds([leader], 'own')],
+    ['Other managers', sumCpuSeconds(followers, 'own')],
+    ['Workers', sumCpuSeconds(members.slice(MANAGERS), 'own')],
+    ['Child processes that have exited', sumCpuSeconds(members, 'children')],
+    ['Whole machine', machineCpuSeconds()],
+  ])
 }
 
 /** Adds up user and system time. See proc_pid_stat(5) for the fields. */
-function sumTicks(daemons: readonly Daemon[], whose: 'own' | 'children'): number {
+function sumCpuSeconds(daemons: readonly Daemon[], whose: 'own' | 'children'): number {
   const first = whose === 'own' ? 11 : 13
-  return daemons
-    .flatMap(({ pid }) => readTicks(`/proc/${pid}/stat`, /^.*\)/).slice(first, first + 2))
-    .reduce((sum, ticks) => sum + ticks, 0)
+  const ticks = daemons.flatMap(({ pid }) => readStatFields(pid).slice(first, first + 2))
+  return ticks.reduce((sum, count) => sum + count, 0) / TICKS_PER_SECOND
 }
 
-/** Returns the fields that follow `prefix`. */
-function readTicks(path: string, prefix: RegExp): number[] {
-  return readFileSync(path, 'utf8').replace(prefix, '').trim().split(/\s+/).map(Number)
+/** Returns the fields that follow the process's name. */
+function readStatFields(pid: number): number[] {
+  const stat = readFileSync(`/proc/${pid}/stat`, 'utf8')
+  return stat.replace(/^.*\)/, '').trim().split(/\s+/).map(Number)
 }

@@ -4,6 +4,7 @@
  */
 import { readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { TICKS_PER_SECOND, machineCpuSeconds } from '../cpu-time.ts'
 import type { Reply, Client } from './client.ts'
 import { EtcdClient, type EtcdStatus } from './etcd-client.ts'
 import { KvClient } from './kv-client.ts'
@@ -83,7 +84,6 @@ const TRANSFER_IN_FLIGHT = 16
  * the transfer.
  */
 const SETTLE_MS = 250
-const TICKS_PER_SECOND = 100
 
 const value = Buffer.alloc(VALUE_BYTES, 'x')
 const keys = Array.from({ length: KEYS }, (_, n) => Buffer.from(`key${String(n).padStart(6, '0')}`))
@@ -145,16 +145,6 @@ function cpuSeconds(pids: readonly number[]): number {
     ticks += Number(fields[11]) + Number(fields[12])
   }
   return ticks / TICKS_PER_SECOND
-}
-
-/** Returns the total CPU time that the whole machine has used. */
-function machineCpuSeconds(): number {
-  const [line = ''] = readFileSync('/proc/stat', 'utf8').split('\n')
-  const [user = 0, nice = 0, system = 0, , , irq = 0, softIrq = 0] = line
-    .split(/ +/)
-    .slice(1)
-    .map(Number)
-  return (user + nice + system + irq + softIrq) / TICKS_PER_SECOND
 }
 
 function percentile(sorted: Float64Array, fraction: number): number {

@@ -1,11 +1,6 @@
 /** Measures what an operation costs this process. */
-import { setTimeout as sleep } from 'node:timers/promises'
 import { z } from 'zod'
-import { poll } from '../../cluster-tests/harness/peers/engine-client.ts'
 import { LoopMonitor } from '../network/loop-monitor.ts'
-
-const IDLE_WINDOW_MS = 500
-const IDLE_CPU_MS_MAX = 50
 
 export const costSchema = z.object({
   /** User and system time of all threads, including the garbage collector and the compiler. */
@@ -33,13 +28,4 @@ export async function measure(work: () => Promise<unknown>): Promise<Cost> {
     return performance.now() - start.wallMs
   })
   return { cpuMs, wallMs: loop.ms, pauseMs: loop.lagMs, pauseCpuMs: loop.cpuMs }
-}
-
-/** Waits until a process has finished its background work, so that it is not measured. */
-export async function untilIdle(cpuMs: () => number): Promise<void> {
-  await poll('idle process', { intervalMs: 0, timeoutMs: 120_000 }, async () => {
-    const startMs = cpuMs()
-    await sleep(IDLE_WINDOW_MS)
-    return cpuMs() - startMs <= IDLE_CPU_MS_MAX || undefined
-  })
 }

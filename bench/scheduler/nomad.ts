@@ -15,7 +15,8 @@ import { z } from 'zod'
 import { poll } from '../../cluster-tests/harness/peers/engine-client.ts'
 import { readCpuSeconds } from '../../cluster-tests/harness/peers/process-table.ts'
 import { formatIpv4 } from '../../src/base/ipv4.ts'
-import { untilIdle, type Cost } from './cost.ts'
+import { untilIdle } from '../cpu-time.ts'
+import type { Cost } from './cost.ts'
 import { ENVIRONMENT, MIB, RESERVATIONS, type Size } from './workloads.ts'
 
 const NOMAD = process.env['NOMAD'] ?? 'nomad'
@@ -44,7 +45,7 @@ export async function placeWithNomad(
   await using server = await startServer(directory)
   await registerNodes(size.nodes)
   const cpuMs = (): number => (readCpuSeconds(server.pid) ?? NaN) * 1_000
-  await untilIdle(cpuMs)
+  await untilIdle('Nomad', cpuMs)
 
   const start = { cpuMs: cpuMs(), wallMs: performance.now() }
   const { EvalID } = await call('/jobs', z.object({ EvalID: z.string() }), { Job: job(size.tasks) })

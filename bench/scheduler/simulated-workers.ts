@@ -21,7 +21,8 @@ import { LATEST_FORMAT } from '../../src/store/format.ts'
 import { versionOfSpec } from '../../src/store/specs/spec-version.ts'
 import { serviceSpec } from '../../src/store/testing/fixtures.ts'
 import { BENCH_IMAGE } from '../image.ts'
-import { measure, processCpuMs, untilIdle, type Cost } from './cost.ts'
+import { untilIdle } from '../cpu-time.ts'
+import { measure, processCpuMs, type Cost } from './cost.ts'
 import { ENVIRONMENT, RESERVATIONS, isAssigned, simulatedNode } from './workloads.ts'
 import { untilTasks, verifyPlacement, type Size } from './workloads.ts'
 
@@ -73,9 +74,9 @@ async function addWorkers({ mesh, nodeId, proposer, store }: SwarmMember, count:
 
 async function place(size: Size): Promise<Cost> {
   const member = await connected.promise
-  await untilIdle(processCpuMs)
+  await untilIdle('the daemon', processCpuMs)
   await addWorkers(member, size.nodes)
-  await untilIdle(processCpuMs)
+  await untilIdle('the daemon', processCpuMs)
   const Env = Object.entries(ENVIRONMENT).map(([name, value]) => `${name}=${value}`)
   const spec = serviceSpec('web', size.tasks, {
     TaskTemplate: {
