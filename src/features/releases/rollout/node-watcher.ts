@@ -1,7 +1,8 @@
 /**
  * Sends the leader's requests to the nodes, and remembers the answers. Each node has at most one
  * request in flight, and the rollout never waits for one, so a slow node delays only itself. A node
- * that keeps failing is given up on, so that it cannot hold the rollout forever.
+ * that keeps failing is given up on, so that it cannot hold the rollout forever. If only its fetch
+ * failed, it is still asked from time to time, because a full disk may have space again later.
  */
 import { SwarmError, errorText, isSwarmError, type ErrorCode } from '../../../base/errors.ts'
 import { printableLine } from '../../../base/printable.ts'
@@ -51,6 +52,8 @@ interface Entry {
   fraction: number
   progressMs: number
   prepares: number
+  /** When to ask again, if the node was given up on because its fetch failed. */
+  refetchAtMs?: number | undefined
   turns: number
 }
 
@@ -83,6 +86,7 @@ export class NodeWatcher {
       if (isActive(rollout)) this.#prepare(rollout, node)
       return isActive(rollout)
     }
+    if (phase === 'blocked' && isActive(rollout) && this.#refetch(rollout, id)) return true
     const isNeeded = needsStatus(rollout, node)
     if (isNeeded && this.#isDue(id)) this.#ask(id, (signal) => releases.status(id, signal))
     return isNeeded
@@ -113,6 +117,7 @@ export class NodeWatcher {
     entry.problem = undefined
     entry.silentSinceMs = undefined
     entry.prepares = 0
+    entry.refetchAtMs = undefined
   }
 
   /** Gives the node a fresh start. */
@@ -134,11 +139,24 @@ export class NodeWatcher {
     const entry = this.#entry(id)
     if (entry.prepares >= ATTEMPTS_MAX) {
       entry.problem = `it could not fetch the release: ${detail || 'the transfer did not start'}`
+      entry.refetchAtMs = this.#components.clock.monotonicMs() + POLL_MAX_MS
       this.#onAnswer()
       return
     }
     entry.prepares += 1
     this.#ask(id, (signal) => this.#components.releases.prepare(id, rollout, signal))
+  }
+
+  /** Repeats a failed fetch when it is due. Returns whether the node has one. */
+  #refetch(rollout: Rollout, nodeId: string): boolean {
+    const { releases, clock } = this.#components
+    const entry = this.#entry(nodeId)
+    if (entry.refetchAtMs === undefined) return false
+    if (entry.refetchAtMs <= clock.monotonicMs() && this.#isDue(nodeId)) {
+      entry.refetchAtMs = clock.monotonicMs() + POLL_MAX_MS
+      this.#ask(nodeId, (signal) => releases.prepare(nodeId, rollout, signal))
+    }
+    return true
   }
 
   #isDue(nodeId: string): boolean {
@@ -179,7 +197,7 @@ export class NodeWatcher {
     entry.activity = activity
     entry.status = status
     entry.silentSinceMs = undefined
-    if (entry.turns >= ATTEMPTS_MAX) entry.problem = `${ATTEMPTS_MAX} turns have not upgraded it`
+    reviseProblem(entry, status)
   }
 
   #onError(entry: Entry, error: unknown): void {
@@ -210,6 +228,16 @@ export class NodeWatcher {
     this.#entries.set(nodeId, entry)
     return entry
   }
+}
+
+/** Takes a node back once its failed fetch has succeeded, unless it has used up its turns. */
+function reviseProblem(entry: Entry, { fetch }: NodeStatus): void {
+  if (entry.refetchAtMs !== undefined && fetch?.state === 'ready') {
+    entry.refetchAtMs = undefined
+    entry.problem = undefined
+    entry.prepares = 0
+  }
+  if (entry.turns >= ATTEMPTS_MAX) entry.problem = `${ATTEMPTS_MAX} turns have not upgraded it`
 }
 
 function needsStatus(rollout: Rollout, { id, status, phase, problem }: NodeProgress): boolean {

@@ -234,6 +234,21 @@ test('a worker that misbehaves is named, and cannot hold the rollout', async (t)
   }
 })
 
+test('a node whose disk was full is upgraded once it has space again', async (t) => {
+  for (const full of ['w1', 'm2']) {
+    await using swarm = new SimulatedSwarm(['m1', 'm2', 'm3', 'w1'])
+    swarm.faults.set(full, 'is full')
+    await swarm.clock.advance(400_000)
+    t.is(swarm.rollout.state, 'succeeded')
+    t.false(swarm.trials.includes(full))
+    swarm.faults.clear()
+    await swarm.clock.advance(60_000)
+    t.is(swarm.trials.at(-1), full)
+    t.is(swarm.detailOf(full), '')
+    t.is(swarm.clock.pending, 0)
+  }
+})
+
 test('a daemon that is stopping is waited for, and not given up on', async (t) => {
   await using swarm = new SimulatedSwarm(['m1', 'm2', 'w1'])
   swarm.faults.set('w1', 'is stopping')
