@@ -5,6 +5,7 @@ import { dirname, join } from 'node:path'
 import test from 'ava'
 import { decodeRegistryAuth } from '../api/images/registry-auth.ts'
 import { startFixture } from '../api/testing/fixture.ts'
+import { packageVersion } from '../host/program-files.ts'
 import { CREDENTIALS } from '../store/specs/spec.ts'
 import { SKEIN, runSkein, skein, manager } from './testing/skein.ts'
 
@@ -395,10 +396,8 @@ test('info and version describe the client and the daemon', async (t) => {
   const json = await skein(fixture, 'info', '--format', 'json')
   t.is((JSON.parse(json.out) as { Name: string }).Name, 'goose')
   const version = await skein(fixture, 'version')
-  t.regex(
-    version.out,
-    /^Client:\n Version: +0\.4\.0\n[\s\S]*\nServer: Skein\n Engine:\n {2}Version: +0\.1\.0\n/,
-  )
+  t.is(/^Client:\n Version: +(.*)\n/.exec(version.out)?.[1], packageVersion())
+  t.regex(version.out, /\nServer: Skein\n Engine:\n {2}Version: +0\.1\.0\n/)
   t.regex(
     version.out,
     /\n executor:\n {2}Version: +process\n[\s\S]* {2}Reason: +test\n balancer:\n/,
