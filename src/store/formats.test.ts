@@ -82,8 +82,9 @@ test('each feature is available in its own format and all later ones, even unkno
   t.deepEqual(missingFeatures(LATEST_FORMAT + 1), [])
 })
 
-// `record-sample.ts` recorded the samples at 3e7b31b (0.1.0), 4849041 (0.2.0) and b59345c3 (0.3.0).
-for (const format of [1, 2, 3]) {
+// `record-sample.ts` recorded the samples at 3e7b31b (0.1.0), 4849041 (0.2.0), b59345c3 (0.3.0) and
+// bc0b3d19 (0.4.0).
+for (const format of [1, 2, 3, 4]) {
   const sample = JSON.parse(
     readFileSync(new URL(`testing/format-${format}.json`, import.meta.url), 'utf8'),
   ) as Sample
@@ -97,6 +98,7 @@ for (const format of [1, 2, 3]) {
       const [result] = machine.apply([{ index: position + 1, term: 1, data }])
       t.deepEqual(withoutMessage(result), withoutMessage(recorded), `entry ${position + 1}`)
     }
+    t.is(formatOf(machine.store), format, 'the sample must raise the swarm to its format')
     // The snapshot also holds the error messages, which are returned again for repeated requests.
     t.true(snapshot.equals(await snapshotBytes(machine)))
   })

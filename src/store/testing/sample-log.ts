@@ -4,9 +4,11 @@
  * those recorded from the corresponding release.
  */
 import type { encodeTransaction as Encode } from '../codec.ts'
+import { releaseOf } from '../format.ts'
 import type { TaskStatus } from '../tables/tasks.ts'
 import type { Action, Draft } from '../transactions/transaction.ts'
 import {
+  FIXTURE_TIME,
   clusterDraft,
   nodeDraft,
   serviceDraft,
@@ -14,10 +16,15 @@ import {
   taskDraft,
   taskSpec,
   transactionOf,
+  violationAction,
 } from './fixtures.ts'
+import type { OverrideReport } from '../audit/override-report.ts'
+import type { Backup } from '../tables/backups.ts'
+import type { Channel } from '../tables/channels.ts'
 import type { Network } from '../tables/networks.ts'
 import type { Node } from '../tables/nodes.ts'
 import type { Service } from '../tables/services.ts'
+import type { StoredVolume } from '../tables/volumes.ts'
 
 const MANAGER = { Role: 'manager', Availability: 'active' } as const
 const WORKER = { Role: 'worker', Availability: 'drain', Labels: { rack: 'é' } } as const
@@ -246,11 +253,112 @@ function attachTo(networkId: string): Action {
   return { type: 'attachContainer', nodeId: 'n2', ...container, networks }
 }
 
+/** The actions that format 3 added, and tasks that it encodes as a run. */
+const SINCE_FORMAT_3: readonly (readonly Action[])[] = [
+  [1, 2, 3].map((slot) => ({
+    type: 'create',
+    table: 'tasks',
+    object: taskDraft(`run${slot}`, { serviceId: 's1', slot }),
+  })),
+  [{ type: 'recordRepositories', ids: ['r1', 'r2', 'r1'] }],
+  [violationAction('n2')],
+]
+
+const BACKUP: Draft<Backup> = {
+  id: 'b1',
+  serviceId: 's1',
+  nodeId: 'n2',
+  slot: 1,
+  volumes: ['data'],
+  schedule: '0 3 * * *',
+  secretId: 'x1',
+  secretKey: 'key',
+  assignedIndex: 1,
+  status: { dueMs: 1_000, overdueMs: 2_000 },
+}
+
+const VOLUME: Draft<StoredVolume> = {
+  id: 'v1',
+  nodeId: 'n2',
+  name: 'data',
+  version: {
+    volumeId: 'v',
+    branch: 'b',
+    generation: 4,
+    ancestors: [{ branch: 'a', generation: 3 }],
+  },
+  state: 'copy',
+  otherNodeId: 'n1',
+  takenMs: 1_000,
+}
+
+const CHANNEL: Draft<Channel> = {
+  id: 'h1',
+  keyId: 'k1',
+  box: CIPHERTEXT,
+  spec: {
+    Name: 'shop',
+    Source: '/mnt/shop',
+    Schedule: '0 3 * * *',
+    Timezone: 'UTC',
+    MaxSizeBytes: 1_000,
+    AlertAfterMs: 0,
+    TimeoutMs: 0,
+    Prune: false,
+    SkipRelease: false,
+    Paused: false,
+  },
+  revision: 1,
+  request: { serial: 1, isDownloadOnly: false },
+  status: { answered: 0, revision: 0, failed: [] },
+}
+
+const OVERRIDE: OverrideReport = {
+  at: FIXTURE_TIME,
+  user: 'ann',
+  command: 'task take-over',
+  override: 'take-over',
+  taskId: 'run1',
+  name: 'web.1',
+  acceptsStale: true,
+}
+
+/** The actions, tables and rules that format 4 added. */
+const SINCE_FORMAT_4: readonly (readonly Action[])[] = [
+  [
+    { type: 'create', table: 'channels', object: CHANNEL },
+    { type: 'create', table: 'rollbackPoints', object: { id: 'h1', keyId: 'k1', box: CIPHERTEXT } },
+  ],
+  [newToken('j1')],
+  // The name is taken.
+  [newToken('j2')],
+  [{ type: 'create', table: 'backups', object: BACKUP }],
+  [{ type: 'observeBackup', id: 'b1', nodeId: 'n2', status: { dueMs: 3_000, overdueMs: 4_000 } }],
+  // A report from another node is ignored.
+  [{ type: 'observeBackup', id: 'b1', nodeId: 'n1', status: { dueMs: 5_000, overdueMs: 6_000 } }],
+  [{ type: 'create', table: 'volumes', object: VOLUME }],
+  [{ type: 'useVolume', nodeId: 'n2', name: 'data', action: 'remove' }],
+  [{ type: 'reportOverride', nodeId: 'n2', report: OVERRIDE }],
+  // An amendment keeps the previous spec, and gives it the new number of replicas.
+  [put.service({ ...serviceDraft('s1', serviceSpec('web', 5)), amendsUpdate: 'replicas' }, 11)],
+]
+
+function newToken(id: string): Action {
+  const spec = { Name: 'north', Labels: { 'skein.site': 'north' }, MaxUses: 2 }
+  return { type: 'create', table: 'labelledTokens', object: { id, spec, uses: 0 } }
+}
+
 function transactionsForFormat(format: number): readonly (readonly Action[])[] {
   if (format === 1) return TRANSACTIONS
   const [initial = [], ...rest] = TRANSACTIONS
-  const raise: Action = { type: 'raiseFormat', cluster: 'cluster', format: 2, release: '0.2.0' }
-  return [[...initial, raise], ...rest, ...SINCE_FORMAT_2]
+  const raise: Action = {
+    type: 'raiseFormat',
+    cluster: 'cluster',
+    format,
+    release: releaseOf(format),
+  }
+  const additions = [SINCE_FORMAT_2, SINCE_FORMAT_3, SINCE_FORMAT_4].slice(0, format - 1)
+  return [[...initial, raise], ...rest, ...additions.flat()]
 }
 
 /** Returns the sample log of `format`, encoded with a release's own `encodeTransaction`. */
