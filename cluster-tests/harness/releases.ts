@@ -14,6 +14,7 @@ export const RELEASE_COMMITS = {
   '0.1.0': '3e7b31b',
   '0.2.0': '4849041',
   '0.3.0': 'b59345c3',
+  '0.4.0': 'bc0b3d19',
 } as const
 
 export type Release = keyof typeof RELEASE_COMMITS

@@ -26,6 +26,7 @@ const EXCEPTIONS: Readonly<Record<string, readonly RegExp[]>> = {
   ],
   '0.2.0': [METRIC_DESCRIPTIONS],
   '0.3.0': [METRIC_DESCRIPTIONS],
+  '0.4.0': [METRIC_DESCRIPTIONS],
 }
 
 const records = readdirSync(RECORDS_DIRECTORY).map((file) => ({

@@ -4,7 +4,7 @@ import type { Answers } from './scenario.ts'
 /** Fields that depend on the host or on timing. Only their types are kept. */
 const VARIABLE_FIELDS = [
   /\.(?:Index|PID|Pid|AgeMs|Health\.Log|Autoscaling\.Reason)$/,
-  /\.(?:TrustRoot|CertIssuerPublicKey|Fingerprint|Token)$/,
+  /\.(?:TrustRoot|CertIssuerPublicKey|Fingerprint|Token|Status\.Branch)$/,
   /\.(?:Size|SizeBytes|DiskUsedBytes|DiskSizeBytes|NCPU|MemTotal|Description\.Resources\.\w+)$/,
   /\.(?:Arch|[Aa]rchitecture|GoVersion|KernelVersion|OperatingSystem|OSVersion)$/,
   /\.(?:MountLabel|ProcessLabel|AppArmorProfile|CgroupnsMode|HostConfig\.Runtime)$/,
@@ -82,6 +82,8 @@ function normaliseValue(path: string, value: unknown): unknown {
     return `<${Array.isArray(value) ? 'array' : typeof value}>`
   }
   if (typeof value === 'string') {
+    // This is the first release of the newest format, which can be older than the running release.
+    if (path.endsWith('/upgrade body.Release')) return value.replace(/^\d+\.\d+\.\d+$/, '<version>')
     return VARIABLE_TEXT.reduce((text, [pattern, name]) => text.replace(pattern, name), value)
   }
   if (typeof value === 'number' && path.endsWith('.Created') && String(value).length === 10) {
