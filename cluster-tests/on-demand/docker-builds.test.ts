@@ -240,6 +240,7 @@ dockerTest('a layer that only another node has is not sent', async (t) => {
 for (const [release, expected] of [
   ['0.2.0', /too old to receive a build from Docker/],
   ['0.3.0', /^Successfully built app/m],
+  ['0.4.0', /^Successfully built app/m],
 ] as const) {
   const program = earlierRelease(release)
   testUnless(missing ?? ('need' in program ? program : undefined)).serial(

@@ -1,13 +1,13 @@
 /**
- * Tests forced recovery and revocation in swarms that remain on an old format because some nodes
- * run an older release.
+ * Tests forced recovery and revocation in swarms that cannot switch to a newer format because some
+ * nodes run an older release.
  */
 import { testUnless } from '../../src/base/testing/needs.ts'
 import { skein, skeinOk, until } from '../../scripts/daemon-process.ts'
 import { earlierRelease } from '../harness/releases.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
-for (const release of ['0.1.0', '0.2.0'] as const) {
+for (const release of ['0.1.0', '0.2.0', '0.4.0'] as const) {
   const program = earlierRelease(release)
   const oldTest = testUnless('need' in program ? program : undefined).serial
 

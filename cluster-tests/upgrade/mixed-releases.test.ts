@@ -1,6 +1,7 @@
 /**
  * Uses the features that call other nodes, in swarms whose leader runs one release while a second
- * manager and a worker run another. A change to a mesh method that 0.3.0 cannot follow fails here.
+ * manager and a worker run another. A change to a mesh method that an earlier release cannot
+ * follow fails here.
  */
 import { once } from 'node:events'
 import { readFileSync, writeFileSync } from 'node:fs'
@@ -12,14 +13,9 @@ import { ROOT, api, until, type Daemon } from '../../scripts/daemon-process.ts'
 import { CliSession } from '../../scripts/docs/cli-session.ts'
 import { firstMissing, testUnless } from '../../src/base/testing/needs.ts'
 import { fetchMetrics } from '../harness/metrics.ts'
-import { earlierRelease } from '../harness/releases.ts'
+import { earlierRelease, type Release } from '../harness/releases.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 import { fetchIdentity } from '../harness/workload-api.ts'
-
-const oldRelease = earlierRelease('0.3.0')
-const mixedTest = testUnless(
-  'need' in oldRelease ? oldRelease : firstMissing('root', 'mounts', 'busybox'),
-)
 
 const NAMES = ['n1', 'n2', 'n3']
 const CREATE = 'service create --detach --stop-grace-period=0s'
@@ -34,14 +30,19 @@ interface Fixture {
   readonly skein: (daemon: Daemon, command: string, ...args: string[]) => Promise<string>
 }
 
-for (const isLeaderOld of [true, false]) {
-  const title = isLeaderOld
-    ? 'current nodes work under a 0.3.0 leader'
-    : '0.3.0 nodes work under a current leader'
-  mixedTest(title, async (t) => {
+testMixedSwarm('current nodes work under a 0.4.0 leader', '0.4.0', true)
+testMixedSwarm('0.4.0 nodes work under a current leader', '0.4.0', false)
+// CI keeps this one, because no other test covers `logs --until` on nodes that ignore it.
+testMixedSwarm('current nodes work under a 0.3.0 leader', '0.3.0', true)
+testMixedSwarm('0.3.0 nodes work under a current leader (long)', '0.3.0', false)
+
+function testMixedSwarm(title: string, release: Release, isLeaderOld: boolean): void {
+  const oldRelease = earlierRelease(release)
+  const missing = 'need' in oldRelease ? oldRelease : firstMissing('root', 'mounts', 'busybox')
+  testUnless(missing)(title, async (t) => {
     if ('need' in oldRelease) return
     const others = isLeaderOld ? {} : { program: oldRelease }
-    // Only 0.3.0 can create a swarm in a format that 0.3.0 can join.
+    // The old release creates the swarm, so that the swarm has a format that it can read.
     await using swarm = new TestSwarm(3, 175, [{ program: oldRelease }, others, others])
     using cli = new CliSession(ROOT, { env: { HOME: swarm.directory } })
     const skein: Fixture['skein'] = ({ socket }, command, ...args) =>
@@ -61,7 +62,13 @@ for (const isLeaderOld of [true, false]) {
 
     await runTasks(fixture)
     for (const manager of [leader, follower]) await queryNodes(fixture, manager)
-    await readLogsUntil(fixture, isLeaderOld ? [follower, leader] : [leader, follower])
+    const [current, old] = isLeaderOld ? [follower, leader] : [leader, follower]
+    await readLogsUntil(fixture, current)
+    if (release === '0.3.0') {
+      await t.throwsAsync(skein(old, 'logs --until=1h web'), { message: /would ignore --until/ })
+    } else {
+      await readLogsUntil(fixture, old)
+    }
     await queryLeader(fixture)
     await relayAlerts(fixture)
     await copyVolume(fixture)
@@ -86,20 +93,16 @@ async function runTasks({ t, swarm, leader, follower, skein }: Fixture): Promise
   }
 }
 
-/** 0.3.0 ignores the end time, both as the task's node and as the client's daemon. */
-async function readLogsUntil(
-  { t, skein }: Fixture,
-  [current, old]: [Daemon, Daemon],
-): Promise<void> {
+/** A task's node that runs 0.3.0 ignores the end time, so the manager has to apply it. */
+async function readLogsUntil({ t, skein }: Fixture, manager: Daemon): Promise<void> {
   for (const slot of ['web.1', 'web.2', 'web.3']) {
     const log = await until('a second line', async () => {
-      const output = await skein(current, 'logs --raw --timestamps', slot)
+      const output = await skein(manager, 'logs --raw --timestamps', slot)
       return output.includes('later') && output
     })
     const [time, name] = log.split(/\s/)
-    t.is(await skein(current, `logs --raw --follow --tail=1 --until=${time}`, slot), `${name}\n`)
+    t.is(await skein(manager, `logs --raw --follow --tail=1 --until=${time}`, slot), `${name}\n`)
   }
-  await t.throwsAsync(skein(old, 'logs --until=1h web'), { message: /would ignore --until/ })
 }
 
 async function queryNodes({ t, skein }: Fixture, manager: Daemon): Promise<void> {

@@ -32,6 +32,8 @@ const HUGE = {
 
 const PASSWORD = 'correct-horse-battery-staple'
 
+const NOT_UPGRADED = `not every node runs Skein ${releaseOf(LATEST_FORMAT)} or later`
+
 /**
  * A slow machine takes more than 10 s to start a daemon, and no node may be marked down in that
  * time.
@@ -66,10 +68,7 @@ upgradeTest('a 0.1.0 swarm is upgraded node by node (long)', async (t) => {
   const before = await swarm.untilRunning(first, 3)
   t.is(new Set(before.map((task) => task.NodeID)).size, 3)
   const premature = await skein(third, 'swarm', 'upgrade')
-  t.regex(
-    premature.stderr,
-    /not every node runs Skein 0\.4\.0 or later: n1 \(runs Skein 0\.1\.0\), n2/,
-  )
+  t.regex(premature.stderr, new RegExp(`${NOT_UPGRADED}: n1 \\(runs Skein 0\\.1\\.0\\), n2`))
   const forced = await skein(third, 'swarm', 'upgrade', '--force')
   t.regex(forced.stderr, /runs an older release; upgrade that node first|a majority is required/)
 
@@ -165,7 +164,7 @@ upgradeTest(
     await second.kill()
     await first.upgrade()
     const rejected = await skein(first, 'swarm', 'upgrade')
-    t.regex(rejected.stderr, /not every node runs Skein 0\.4\.0 or later: n2 \(is offline\)/)
+    t.regex(rejected.stderr, new RegExp(`${NOT_UPGRADED}: n2 \\(is offline\\)`))
     const forced = await skeinOk(first, 'swarm', 'upgrade', '--force')
     t.regex(forced, /These nodes are excluded until they are upgraded: n2 \(is offline\)/)
 
@@ -181,45 +180,55 @@ upgradeTest(
   },
 )
 
-const previous = earlierRelease('0.2.0')
+for (const { release, format, tag } of [
+  { release: '0.2.0', format: 2, tag: '' },
+  { release: '0.3.0', format: 3, tag: ' (long)' },
+  { release: '0.4.0', format: 4, tag: '' },
+] as const) {
+  const previous = earlierRelease(release)
 
-testUnless('need' in previous ? previous : undefined).serial(
-  'a swarm of release 0.2.0 is upgraded with its tasks, secrets and volumes',
-  async (t) => {
-    if ('need' in previous) return
-    const old = { program: { ...previous, flags: ['--isolation', 'copy'] } }
-    await using swarm = new TestSwarm(2, 90, [old, old])
-    const [leader, follower] = [swarm.node(0), swarm.node(1)]
-    await swarm.start()
-    await swarm.form(2)
-    await swarm.tolerateSlowStarts()
-    await swarm.loadImage()
-    await api(leader.socket, 'POST', '/secrets/create', { Name: 'key', Data: btoa('opened') })
-    const options = ['--mode', 'global', '--env', `A=${PASSWORD}`, '--secret', 'key']
-    await skeinOk(leader, 'service', 'create', '--detach', '--name', 'web', ...options, IMAGE)
-    await skeinOk(leader, 'volume', 'create', '--label', 'made-by=0.2.0', 'data')
-    await swarm.untilRunning(leader, 2)
-    const pids = swarm.containerPids()
+  testUnless('need' in previous ? previous : undefined).serial(
+    `a swarm of release ${release} is upgraded with its tasks, secrets and volumes${tag}`,
+    async (t) => {
+      if ('need' in previous) return
+      const old = { program: { ...previous, flags: ['--isolation', 'copy'] } }
+      await using swarm = new TestSwarm(2, 90, [old, old])
+      const [leader, follower] = [swarm.node(0), swarm.node(1)]
+      await swarm.start()
+      await swarm.form(2)
+      await swarm.tolerateSlowStarts()
+      await swarm.loadImage()
+      await api(leader.socket, 'POST', '/secrets/create', { Name: 'key', Data: btoa('opened') })
+      const options = ['--mode', 'global', '--env', `A=${PASSWORD}`, '--secret', 'key']
+      await skeinOk(leader, 'service', 'create', '--detach', '--name', 'web', ...options, IMAGE)
+      await skeinOk(leader, 'volume', 'create', '--label', 'made-by=old', 'data')
+      await swarm.untilRunning(leader, 2)
+      const pids = swarm.containerPids()
 
-    await follower.upgrade()
-    await swarm.leader()
-    t.regex((await skein(follower, 'swarm', 'upgrade')).stderr, /n1 \(runs Skein 0\.2\.0\)/)
-    // This succeeds, because the swarm already has the newest format that the old manager knows.
-    await skeinOk(leader, 'swarm', 'upgrade')
-    await skeinOk(leader, 'service', 'update', '--detach', '--label-add', 'mixed=yes', 'web')
-    t.deepEqual([readFormat(leader), readFormat(follower)], [2, 2])
+      await follower.upgrade()
+      await swarm.leader()
+      const early = await skein(follower, 'swarm', 'upgrade')
+      // Between releases that share a format, there is nothing to wait for.
+      if (format === LATEST_FORMAT) t.is(early.code, 0, early.stderr)
+      else t.regex(early.stderr, new RegExp(`n1 \\(runs Skein ${release}\\)`))
+      // This succeeds, because the swarm already has the newest format that the old manager knows.
+      await skeinOk(leader, 'swarm', 'upgrade')
+      await skeinOk(leader, 'service', 'update', '--detach', '--label-add', 'mixed=yes', 'web')
+      t.deepEqual([readFormat(leader), readFormat(follower)], [format, format])
 
-    await leader.upgrade()
-    await until('both nodes to have the new format', () =>
-      Promise.resolve(swarm.daemons.every((daemon) => readFormat(daemon) === LATEST_FORMAT)),
-    )
-    t.deepEqual(swarm.containerPids(), pids)
-    t.regex(await skeinOk(follower, 'service', 'inspect', 'web'), /"mixed": "yes"[^]*A=correct/)
-    t.regex(await skeinOk(leader, 'volume', 'inspect', 'data'), /"made-by": "0\.2\.0"/)
-    const [task] = await swarm.untilRunning(leader, 2)
-    t.is(await skeinOk(leader, 'exec', task?.ID ?? '', 'cat', '/run/secrets/key'), 'opened')
-  },
-)
+      await leader.upgrade()
+      await until('both nodes to have the newest format', () =>
+        Promise.resolve(swarm.daemons.every((daemon) => readFormat(daemon) === LATEST_FORMAT)),
+      )
+      await swarm.leader()
+      t.deepEqual(swarm.containerPids(), pids)
+      t.regex(await skeinOk(follower, 'service', 'inspect', 'web'), /"mixed": "yes"[^]*A=correct/)
+      t.regex(await skeinOk(leader, 'volume', 'inspect', 'data'), /"made-by": "old"/)
+      const [task] = await swarm.untilRunning(leader, 2)
+      t.is(await skeinOk(leader, 'exec', task?.ID ?? '', 'cat', '/run/secrets/key'), 'opened')
+    },
+  )
+}
 
 /**
  * The data directory of a single manager with the network `back` and the service `web`, created by
