@@ -4,16 +4,19 @@
  * `src/executable.ts`.
  */
 import { execFileSync } from 'node:child_process'
-import { copyFileSync, existsSync, mkdirSync, mkdtempSync } from 'node:fs'
+import { copyFileSync, existsSync, mkdirSync, mkdtempDisposableSync, mkdtempSync } from 'node:fs'
 import { readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { basename, join } from 'node:path'
 import { errorText } from '../src/base/errors.ts'
 import { CODE_ASSET, INDEX_ASSET } from '../src/executable-chunks.ts'
 import { ARCHIVE_PATH } from '../src/features/dashboard/server/assets.ts'
+import { CARRIES_FIELD } from '../src/host/carried/manifest.ts'
 import { findTool } from '../src/host/find-tool.ts'
 import { packageVersion } from '../src/host/program-files.ts'
 import { bundle, type SourceEdit } from './bundle.ts'
+import { carriedSet, type CarriedSet } from './carried-programs.ts'
 import type { CacheJob } from './code-cache.ts'
+import { downloadObstacle } from './debian-packages.ts'
 import { makeDebianPackage } from './debian.ts'
 import { pageProblems, separateProgramHeaders } from './elf-segments.ts'
 import { PROCESSORS, isProcessor, modulesFor, type Processor } from './processors.ts'
@@ -38,8 +41,10 @@ interface BuildTarget {
   readonly directory: string
 }
 
-/** The changes to the checkout in a build for upgrade tests. */
 interface Variant {
+  /** The programs to carry. Without them, the executable is plain. */
+  readonly carried?: CarriedSet | undefined
+  /** Builds for upgrade tests change the version and the sources. */
   readonly version?: string
   readonly edits?: readonly SourceEdit[]
 }
@@ -50,7 +55,7 @@ interface Variant {
  */
 export async function buildExecutable(
   { processor, directory }: BuildTarget,
-  { version = packageVersion(), edits }: Variant = {},
+  { version = packageVersion(), edits, carried }: Variant = {},
 ): Promise<string> {
   const platform = `linux-${processor}`
   const target = join(directory, `skein-${version}-${platform}`)
@@ -67,9 +72,10 @@ export async function buildExecutable(
     const level = `classic-level/prebuilds/${platform}/${LEVEL_ADDONS[processor]}`
     const koffi = `@koromix/koffi-${platform}/linux_${processor}/koffi.node`
     const assets = {
+      ...carried?.assets,
       [CODE_ASSET]: join(scratch, CODE_ASSET),
       [INDEX_ASSET]: join(scratch, INDEX_ASSET),
-      'package.json': writeManifest(version, scratch),
+      'package.json': writeManifest({ version, carried }, scratch),
       [basename(addon)]: addon,
       [basename(keeper)]: keeper,
       [basename(ARCHIVE_PATH)]: join(ROOT, ARCHIVE_PATH),
@@ -119,11 +125,13 @@ function checkSegments(processor: Processor, paths: readonly string[]): void {
   }
 }
 
-/** Writes a copy of the package manifest with this version, and returns its path. */
-function writeManifest(version: string, directory: string): string {
+/** Writes the executable's copy of the package manifest, and returns its path. */
+function writeManifest({ version, carried }: Variant, directory: string): string {
   const path = join(directory, 'package.json')
   const text = readFileSync(join(ROOT, 'package.json'), 'utf8')
-  writeFileSync(path, text.replace(/(?<="version": ")[^"]*/, version))
+  const mark = carried === undefined ? {} : { [CARRIES_FIELD]: true }
+  const manifest = { ...(JSON.parse(text) as object), version, ...mark }
+  writeFileSync(path, JSON.stringify(manifest, null, 2))
   return path
 }
 
@@ -166,11 +174,19 @@ function emulatorFor(processor: Processor): readonly string[] {
   )
 }
 
-/** Packages the executable `program` as `skein_VERSION_ARCH.deb` and returns the path. */
-export async function buildDebianPackage(
-  program: string,
-  buildTarget: BuildTarget,
-): Promise<string> {
+/**
+ * Builds `skein_VERSION_ARCH.deb` and returns the path. It holds the plain executable, because it
+ * depends on the packages of the programs.
+ */
+export async function buildDebianPackage(buildTarget: BuildTarget): Promise<string> {
+  using scratch = mkdtempDisposableSync(join(ROOT, 'build/plain-'))
+  return await packageForDebian(
+    await buildExecutable({ ...buildTarget, directory: scratch.path }),
+    buildTarget,
+  )
+}
+
+async function packageForDebian(program: string, buildTarget: BuildTarget): Promise<string> {
   const version = packageVersion()
   const architecture = PROCESSORS[buildTarget.processor].debian
   const target = join(buildTarget.directory, `skein_${version}_${architecture}.deb`)
@@ -198,32 +214,64 @@ function buildNetlinkAddon(processor: Processor): string {
   )
 }
 
-const USAGE = `Usage: npm run executable [-- --arch x64|arm64] [--debian] [--on docker|USER@HOST]
+const USAGE = `Usage: npm run executable [-- --arch x64|arm64] [--plain] [--debian] [--on docker|USER@HOST]
 
-Build Skein as a single executable for Linux, build/skein-VERSION-linux-ARCH.
+Build Skein as a single executable for Linux, build/skein-VERSION-linux-ARCH. It carries the
+programs that a node needs, which the build downloads from Debian with apt.
 
   --arch      Target architecture (default: that of the machine that builds)
+  --plain     Carry no programs, so that a node needs those of its host
   --debian    Also build a Debian package, build/skein_VERSION_ARCH.deb
   --on        Build the last commit in a Docker container, or on a Linux machine over SSH
               (default: this machine if it runs Linux, otherwise docker)
   -h, --help  Show this help
 `
 
-async function buildLocally(target: BuildTarget, includesDebian: boolean): Promise<string[]> {
-  const program = await buildExecutable(target)
-  return includesDebian ? [program, await buildDebianPackage(program, target)] : [program]
+/** Returns undefined, with a warning, on a machine that has no means to download them. */
+function programsToCarry(processor: Processor): CarriedSet | undefined {
+  const obstacle = downloadObstacle()
+  if (obstacle !== undefined) {
+    process.stderr.write(
+      `skein: warning: building a plain executable, which carries no programs, because ${obstacle}; ` +
+        'for one that installs a bare machine, correct that or add --on docker\n',
+    )
+    return undefined
+  }
+  try {
+    return carriedSet(processor)
+  } catch (error) {
+    const [reason] = errorText(error)
+      .replace(/apt-get .*/, 'apt-get')
+      .split('\n')
+    return exitWithError(
+      `cannot get the programs to carry (${reason}); to build without them, add --plain`,
+    )
+  }
+}
+
+async function buildLocally(
+  target: BuildTarget,
+  { isPlain, includesDebian }: { readonly isPlain: boolean; readonly includesDebian: boolean },
+): Promise<string[]> {
+  const carried = isPlain ? undefined : programsToCarry(target.processor)
+  const program = await buildExecutable(target, { carried })
+  if (!includesDebian) return [program]
+  const packaged =
+    carried === undefined ? packageForDebian(program, target) : buildDebianPackage(target)
+  return [program, await packaged]
 }
 
 async function main(): Promise<void> {
   const { values } = parseCommandLine(USAGE, {
     options: {
       arch: { type: 'string' },
+      plain: { type: 'boolean', default: false },
       debian: { type: 'boolean', default: false },
       on: { type: 'string' },
       help: HELP,
     },
   })
-  const { arch = process.arch, debian: includesDebian } = values
+  const { arch = process.arch, plain: isPlain, debian: includesDebian } = values
   if (!isProcessor(arch)) return exitWithUsage(USAGE, `--arch must be x64 or arm64, got "${arch}"`)
   const directory = join(ROOT, 'build')
   mkdirSync(directory, { recursive: true })
@@ -231,8 +279,8 @@ async function main(): Promise<void> {
   const processor = values.arch === undefined ? undefined : arch
   const paths =
     builder === undefined
-      ? await buildLocally({ processor: arch, directory }, includesDebian)
-      : await buildRemotely({ builder, processor, includesDebian, directory }).catch(
+      ? await buildLocally({ processor: arch, directory }, { isPlain, includesDebian })
+      : await buildRemotely({ builder, processor, isPlain, includesDebian, directory }).catch(
           (error: unknown) => exitWithError(errorText(error)),
         )
   for (const path of paths) process.stdout.write(`${path}\n`)

@@ -2,6 +2,7 @@
 import { execFileSync } from 'node:child_process'
 import { existsSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { downloadObstacle } from './debian-packages.ts'
 
 const ROOT = join(import.meta.dirname, '..')
 
@@ -40,6 +41,9 @@ export function releaseProblems(version: string, key: string): readonly string[]
 }
 
 function* checkPrograms(): Generator<string> {
+  const obstacle = downloadObstacle()
+  if (obstacle !== undefined)
+    yield `the programs to carry cannot be downloaded, because ${obstacle}`
   const directories = (process.env['PATH'] ?? '').split(':')
   for (const [program, debianPackage] of Object.entries(PROGRAMS)) {
     if (directories.some((directory) => existsSync(join(directory, program)))) continue

@@ -4,11 +4,13 @@
  */
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
-import { mkdirSync, readFileSync, readdirSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { copyFileSync, mkdirSync, readFileSync, readdirSync } from 'node:fs'
+import { renameSync, rmSync, writeFileSync } from 'node:fs'
 import { homedir } from 'node:os'
 import { join, relative } from 'node:path'
 import { packageVersion } from '../src/host/program-files.ts'
 import { buildPackage } from './build-package.ts'
+import { CARRIED_CACHE, carriedSet } from './carried-programs.ts'
 import { buildDebianPackage, buildExecutable } from './executable.ts'
 import { PROCESSORS, isProcessor } from './processors.ts'
 import { CHANGELOGS, changelogSection, git, releaseProblems } from './release-checks.ts'
@@ -20,7 +22,7 @@ const ROOT = join(import.meta.dirname, '..')
 const USAGE = `Usage: npm run release [-- --key FILE]
 
 Build a release from the current commit in build/release-VERSION: packages and executables for
-every architecture, an SBOM, release notes and signed checksums. This takes about two minutes. It
+every architecture, an SBOM, release notes and signed checksums. This takes about three minutes. It
 does not publish anything, but prints the steps to do so.
 
   --key FILE  Signing key, created with ssh-keygen (default: ~/.ssh/skein-release)
@@ -45,10 +47,15 @@ interface Release {
 async function buildArtifacts(directory: string, { version, commit, key }: Release): Promise<void> {
   // Build the executables first, because the npm package includes the addons for every
   // architecture.
-  rmSync(join(ROOT, 'build/native'), { recursive: true, force: true })
+  for (const stale of [join(ROOT, 'build/native'), CARRIED_CACHE]) {
+    rmSync(stale, { recursive: true, force: true })
+  }
   for (const processor of Object.keys(PROCESSORS).filter(isProcessor)) {
     const buildTarget = { processor, directory }
-    await buildDebianPackage(await buildExecutable(buildTarget), buildTarget)
+    const carried = carriedSet(processor)
+    const executable = await buildExecutable(buildTarget, { carried })
+    copyFileSync(carried.licencesPath, `${executable}.licenses.txt`)
+    await buildDebianPackage(buildTarget)
   }
   const raft = join(ROOT, 'build/raft-ts')
   await buildPackage(join(ROOT, 'src/raft'), raft)
@@ -60,6 +67,10 @@ async function buildArtifacts(directory: string, { version, commit, key }: Relea
     `# Skein ${version}\n\nCommit ${commit}.
 
 ${changelogSection(version)?.trim()}
+
+## Licences and source code
+Each executable carries programs from Debian. The \`.licenses.txt\` file next to it has their licences,
+and says how to get their source code.
 
 ## Verify your download
 Use a \`${SIGNERS}\` file that you already trust, from an earlier release or from the maintainers.

@@ -19,6 +19,7 @@ interface RemoteBuild {
   readonly builder: string
   /** Defaults to the builder's own architecture. */
   readonly processor: Processor | undefined
+  readonly isPlain: boolean
   readonly includesDebian: boolean
   readonly directory: string
 }
@@ -64,7 +65,7 @@ function builderCommand(build: RemoteBuild): [string, ...string[]] {
 }
 
 /** Returns a script that reads the source from standard input, and writes an archive of the results. */
-function buildScript({ processor, includesDebian }: RemoteBuild): string {
+function buildScript({ processor, isPlain, includesDebian }: RemoteBuild): string {
   const arch = processor === undefined ? '' : `--arch ${processor}`
   const missing =
     'skein: $tool is missing there; on Debian or Ubuntu, run: apt install npm gcc libc6-dev libatomic1'
@@ -77,7 +78,7 @@ function buildScript({ processor, includesDebian }: RemoteBuild): string {
     'trap "exit 1" HUP INT PIPE TERM',
     'cd $work',
     'tar -xzf -',
-    `npm run -s executable -- ${arch} ${includesDebian ? '--debian' : ''} >/dev/null`,
+    `npm run -s executable -- ${arch} ${isPlain ? '--plain' : ''} ${includesDebian ? '--debian' : ''} >/dev/null`,
     'cd build',
     'tar -czf - skein*',
   ].join('; ')

@@ -1,11 +1,14 @@
 /**
  * Writes a software bill of materials in the CycloneDX format. `npm sbom --omit=dev` would leave out
  * Node and the dashboard's libraries, which are development dependencies but are shipped. This
- * script therefore takes npm's full list, and keeps what the shipped packages depend on.
+ * script therefore takes npm's full list, and keeps what the shipped packages depend on. It adds
+ * the Debian packages whose programs the executables carry.
  */
 import { execFileSync } from 'node:child_process'
 import { globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { carriedSet } from './carried-programs.ts'
+import { PROCESSORS, isProcessor, type Processor } from './processors.ts'
 import { HELP, parseCommandLine } from './usage.ts'
 
 const ROOT = join(import.meta.dirname, '..')
@@ -13,7 +16,8 @@ const ROOT = join(import.meta.dirname, '..')
 const USAGE = `Usage: npm run -s sbom >skein.cdx.json
 
 Print a CycloneDX list of the packages that Skein ships, with their versions, checksums and
-licences. It is built from the lock file, and covers all platforms.
+licences. It is built from the lock file and from the Debian packages that the executables carry,
+which it downloads. It covers all platforms.
 
   -h, --help  Show this help
 `
@@ -27,8 +31,10 @@ interface Component {
   readonly name: string
   readonly version: string
   readonly scope: string
+  readonly type?: string
+  readonly purl?: string
   readonly cpe?: string
-  readonly properties?: readonly { readonly name: string }[]
+  readonly properties?: readonly { readonly name: string; readonly value?: string }[]
 }
 
 interface Sbom {
@@ -65,7 +71,17 @@ function shippedComponent({ properties = [], ...component }: Component): Compone
   }
 }
 
-export function buildSbom(): Sbom {
+function carriedComponents(processor: Processor): Component[] {
+  return carriedSet(processor).packages.map(({ name, version, suite, sources }) => {
+    const qualifiers = `arch=${PROCESSORS[processor].debian}&distro=${suite}`
+    const purl = `pkg:deb/debian/${name}@${encodeURIComponent(version)}?${qualifiers}`
+    const properties = sources.map((value) => ({ name: 'skein:debian:source', value }))
+    const type = name.startsWith('lib') ? 'library' : 'application'
+    return { 'bom-ref': purl, type, name, version, scope: 'required', purl, properties }
+  })
+}
+
+export function buildSbom(processors = Object.keys(PROCESSORS).filter(isProcessor)): Sbom {
   const args = ['sbom', '--sbom-format=cyclonedx', '--sbom-type=application', '--package-lock-only']
   const output = execFileSync('npm', [...args, '--include=dev'], { cwd: ROOT, maxBuffer: Infinity })
   const all = JSON.parse(output.toString()) as Sbom
@@ -77,12 +93,19 @@ export function buildSbom(): Sbom {
   graph.set(root, graph.get(root)?.filter(isDirect) ?? [])
   const shipped = new Set([root])
   for (const ref of shipped) for (const next of graph.get(ref) ?? []) shipped.add(next)
+  const carried = processors.flatMap(carriedComponents)
+  const carriedRefs = carried.map((one) => one['bom-ref'])
+  graph.set(root, [...(graph.get(root) ?? []), ...carriedRefs])
+  const fromNpm = all.components.filter((one) => shipped.has(one['bom-ref']))
   return {
     ...all,
     // npm names the project after the checkout's directory.
     metadata: { ...all.metadata, component: { ...all.metadata.component, name } },
-    components: all.components.filter((one) => shipped.has(one['bom-ref'])).map(shippedComponent),
-    dependencies: [...shipped].map((ref) => ({ ref, dependsOn: graph.get(ref) ?? [] })),
+    components: [...fromNpm.map(shippedComponent), ...carried],
+    dependencies: [...shipped, ...carriedRefs].map((ref) => ({
+      ref,
+      dependsOn: graph.get(ref) ?? [],
+    })),
   }
 }
 

@@ -24,12 +24,13 @@ export function withRequirementTables(page: string): string {
 function programTable(): string {
   const managers = PACKAGE_MANAGERS.map(([manager]) => manager)
   return table(
-    ['Program', 'Need', 'Used for', 'Minimum', ...managers],
-    ALL_PROGRAMS.map(({ name, need, purpose, minimum = '', packages }) => [
+    ['Program', 'Need', 'Used for', 'Minimum', 'Carried', ...managers],
+    ALL_PROGRAMS.map(({ name, need, purpose, minimum = '', carried, packages }) => [
       name,
       NEEDS[need],
       purpose,
       minimum,
+      carried === undefined ? '' : 'Yes',
       ...managers.map((manager) => code(packages[manager])),
     ]),
   )

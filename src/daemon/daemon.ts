@@ -25,6 +25,7 @@ import { LatestMembership } from '../node/latest-membership.ts'
 import { claimDataDirectory } from './wiring/data-directory.ts'
 import { ForwardRefs } from './wiring/forward-refs.ts'
 import { openHost, probeKernel } from './wiring/host.ts'
+import { providePrograms } from './wiring/programs.ts'
 import { probeRuntimes } from './wiring/runtimes.ts'
 
 type OpenFeatures = (AnyFeature & Partial<OpenFeature>)[]
@@ -102,6 +103,7 @@ async function startNode(
   const startup = { options, base, started, refs: new ForwardRefs() }
 
   const link = await claimDataDirectory(startup)
+  await providePrograms(startup)
   // The probes mostly wait for the kernel, so they run together, while the remaining code loads.
   const membership = new LatestMembership()
   const kernel = probeKernel(startup, membership)

@@ -5,15 +5,13 @@
 import { spawn, type SpawnOptions } from 'node:child_process'
 import { SwarmError } from '../base/errors.ts'
 import { maybeRunProgram } from './run-program.ts'
+import { toolPath } from './search-path.ts'
 
 /** A tool is killed after this long. Every tool that we call normally takes well under 1 s. */
 const COMMAND_TIMEOUT_MS = 20_000
 
 /** Maximum number of bytes kept per output stream. `native/run.c` has the same limit. */
 export const COMMAND_OUTPUT_BYTES_MAX = 16 * 1024 * 1024
-
-/** The search path for host tools. */
-export const TOOL_PATH = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
 
 export interface CommandResult {
   /** The exit code, or undefined if a signal killed the tool. */
@@ -38,7 +36,7 @@ interface CommandOptions {
  * images.
  */
 export function toolEnvironment(): Record<string, string> {
-  return { PATH: TOOL_PATH, LC_ALL: 'C', LIBMOUNT_FORCE_MOUNT2: 'always' }
+  return { PATH: toolPath(), LC_ALL: 'C', LIBMOUNT_FORCE_MOUNT2: 'always' }
 }
 
 /**

@@ -6,6 +6,7 @@ import { open, readdir, stat, type FileHandle } from 'node:fs/promises'
 import { join } from 'node:path'
 import { SwarmError, errorText, hasErrno } from '../base/errors.ts'
 import { isVersion } from '../formats/semver.ts'
+import { CARRIES_FIELD } from '../host/carried/manifest.ts'
 import { PlainFile } from '../image/chunks/plain-file.ts'
 import type { Digest } from '../image/oci/digest.ts'
 import type { Architecture, Release } from '../trust/tuf/releases.ts'
@@ -42,9 +43,13 @@ const OTHER_FORMATS: readonly (readonly [magic: string, problem: string])[] = [
   ['#!', 'is a script, as in a checkout or an npm install; use'],
 ]
 
+type Manifest = Readonly<Record<string, unknown>>
+
 interface ExecutableDescription {
   readonly version: string
   readonly architecture: Architecture
+  /** Whether it carries the programs that a node needs. */
+  readonly carriesPrograms: boolean
 }
 
 export interface ReleaseFile extends ExecutableDescription {
@@ -125,10 +130,14 @@ async function inspect(path: string): Promise<ExecutableDescription | string> {
   }
   const architecture = ELF_MACHINES[header.readUInt16LE(ELF_MACHINE_OFFSET)]
   if (architecture === undefined) return 'is for an architecture other than x64 and arm64'
-  const version = await findVersion(file, stats.size)
+  const manifest = await findManifest(file, stats.size)
+  const version = manifest?.['version']
+  const carriesPrograms = manifest?.[CARRIES_FIELD] === true
   if (version === undefined) return 'is not an executable of Skein, or it is incomplete'
   if (isTruncated(header, stats.size)) return 'is incomplete; copy or download it again'
-  return isVersion(version) ? { version, architecture } : 'has an invalid version number'
+  return isVersion(version)
+    ? { version, architecture, carriesPrograms }
+    : 'has an invalid version number'
 }
 
 /** The table of sections is the last part of an ELF file. */
@@ -138,26 +147,26 @@ function isTruncated(header: Buffer, sizeBytes: number): boolean {
 }
 
 /** Searches backwards for the embedded package.json, because the assets follow Node's own code. */
-async function findVersion(file: FileHandle, sizeBytes: number): Promise<unknown> {
+async function findManifest(file: FileHandle, sizeBytes: number): Promise<Manifest | undefined> {
   for (let end = sizeBytes; end > 0; end -= SEARCH_BYTES) {
     const start = Math.max(0, end - SEARCH_BYTES)
     const bytes = await readAt(file, start, end - start + MANIFEST_BYTES_MAX)
     for (let at = bytes.indexOf(MANIFEST_MARKER); at >= 0;) {
-      const version = manifestVersion(bytes.subarray(at + MANIFEST_MARKER.length))
-      if (version !== undefined) return version
+      const manifest = parseManifest(bytes.subarray(at + MANIFEST_MARKER.length))
+      if (manifest !== undefined) return manifest
       at = bytes.indexOf(MANIFEST_MARKER, at + 1)
     }
   }
   return undefined
 }
 
-function manifestVersion(asset: Buffer): unknown {
+function parseManifest(asset: Buffer): Manifest | undefined {
   if (asset.length < LENGTH_BYTES) return undefined
   const length = Math.min(Number(asset.readBigUInt64LE()), MANIFEST_BYTES_MAX)
   try {
     const text = asset.toString('utf8', LENGTH_BYTES, LENGTH_BYTES + length)
-    const { name, version } = Object(JSON.parse(text)) as Readonly<Record<string, unknown>>
-    return name === 'skein' ? version : undefined
+    const manifest = Object(JSON.parse(text)) as Manifest
+    return manifest['name'] === 'skein' ? manifest : undefined
   } catch (error) {
     // The same bytes can occur elsewhere, for example in V8's code cache.
     if (error instanceof SyntaxError) return undefined

@@ -8,11 +8,12 @@ import { text } from 'node:stream/consumers'
 import { SwarmError } from '../../base/errors.ts'
 import { truncate } from '../../base/wording.ts'
 import type { RepositoryLocation, ResticSettings } from '../../formats/restic-settings.ts'
+import { provideProgram } from '../../host/carried/provide.ts'
 import { openUnlinkedFile } from '../../host/files/unlinked-file.ts'
 import { findTool } from '../../host/find-tool.ts'
-import { installCommandFor, isOlder } from '../../host/requirements/installed.ts'
+import { installAdviceFor, isOlder, readVersion } from '../../host/requirements/installed.ts'
 import { PROGRAMS, type HostProgram } from '../../host/requirements/programs.ts'
-import { runTool, toolEnvironment } from '../../host/run-command.ts'
+import { toolEnvironment } from '../../host/run-command.ts'
 import type { Clock } from '../../base/clock.ts'
 
 const MEMORY_DIRECTORY = '/dev/shm'
@@ -41,8 +42,7 @@ export interface ResticOptions {
 
 /** @throws FAILED_PRECONDITION if restic is missing or too old */
 export async function resticVersion(): Promise<string> {
-  const output = await runTool([requireProgram(PROGRAMS.restic), 'version'])
-  const [version = '0'] = /\d+(?:\.\d+)+/.exec(output) ?? []
+  const version = (await readVersion(PROGRAMS.restic, await requireProgram(PROGRAMS.restic))) ?? '0'
   if (!isOlder(version, PROGRAMS.restic.minimum)) return version
   const message = `restic ${version} is too old; install ${PROGRAMS.restic.minimum} or later`
   throw new SwarmError('FAILED_PRECONDITION', message)
@@ -65,7 +65,8 @@ export async function runRestic(
   const options = await connectionOptions(settings.location, store, sshLog)
   // A restic that outlived the daemon would read a staging copy that the next daemon deletes.
   const guard = findTool('setpriv') === undefined ? [] : ['setpriv', '--pdeathsig', 'INT']
-  const [file = '', ...rest] = [...guard, requireProgram(PROGRAMS.restic), ...options, ...args]
+  const restic = await requireProgram(PROGRAMS.restic)
+  const [file = '', ...rest] = [...guard, restic, ...options, ...args]
   const directories = { RESTIC_CACHE_DIR: cacheDirectory, TMPDIR: cacheDirectory }
   const env = { ...toolEnvironment(), ...settings.variables, ...directories }
   signal.throwIfAborted()
@@ -182,14 +183,15 @@ async function connectionOptions(
     'ServerAliveCountMax 10',
   ]
   const file = await store(`${configuration.join('\n')}\n`)
-  const command = `${requireProgram(PROGRAMS.ssh)} -F ${file} -E ${sshLog} repository -s sftp`
+  const command = `${await requireProgram(PROGRAMS.ssh)} -F ${file} -E ${sshLog} repository -s sftp`
   return ['-o', `sftp.command=${command}`]
 }
 
-function requireProgram(program: HostProgram): string {
+async function requireProgram(program: HostProgram): Promise<string> {
+  await provideProgram(program)
   const [name = ''] = program.files
   const path = findTool(name)
   if (path !== undefined) return path
-  const message = `${name} is not installed on this node; run ${installCommandFor(program)}`
+  const message = `${name} is not installed on this node; ${installAdviceFor(program)}`
   throw new SwarmError('FAILED_PRECONDITION', message)
 }

@@ -1,11 +1,14 @@
-/** Reports whether keepalived is installed. The check of programs has the version. */
+/** Reports whether keepalived is available. The check of programs has the version. */
+import { carriedVersionFor } from '../../host/carried/provide.ts'
 import { findTool } from '../../host/find-tool.ts'
-import { installCommandFor } from '../../host/requirements/installed.ts'
+import { installAdviceFor } from '../../host/requirements/installed.ts'
 import { PROGRAMS } from '../../host/requirements/programs.ts'
 import { pass, type Finding } from '../../setup/doctor/finding.ts'
 
-export function checkKeepalived(check: string): Finding {
+export async function checkKeepalived(check: string): Promise<Finding> {
+  const isCarried = (await carriedVersionFor(PROGRAMS.keepalived)) !== undefined
+  if (isCarried) return pass(check, 'keepalived is carried by Skein')
   if (findTool('keepalived') !== undefined) return pass(check, 'keepalived is installed')
-  const advice = `for floating addresses, run ${installCommandFor(PROGRAMS.keepalived)}`
+  const advice = `for floating addresses, ${installAdviceFor(PROGRAMS.keepalived)}`
   return pass(check, `keepalived (optional) is not installed; ${advice}`)
 }

@@ -4,6 +4,8 @@ import type { ClockAndLog } from '../../base/components.ts'
 import { deadline, rejectOnAbort } from '../../base/deadline.ts'
 import { blockContains, formatIpBlock, ipBlock } from '../../base/ip-block.ts'
 import type { FeatureNode } from '../../daemon/feature.ts'
+import { isSwarmError } from '../../base/errors.ts'
+import { provideProgram } from '../../host/carried/provide.ts'
 import { findTool } from '../../host/find-tool.ts'
 import { readConfiguredAddresses, startedAddresses } from '../../host/floating-addresses.ts'
 import {
@@ -14,7 +16,7 @@ import {
 } from '../../host/host-addresses.ts'
 import { maybeWatchExit } from '../../host/process-exit.ts'
 import { isAlive } from '../../host/process-identity.ts'
-import { installCommandFor } from '../../host/requirements/installed.ts'
+import { installAdviceFor } from '../../host/requirements/installed.ts'
 import { PROGRAMS } from '../../host/requirements/programs.ts'
 import { isHostStopping } from '../../setup/system/host-stopping.ts'
 import type { LoopContext } from '../../store/loops/loop.ts'
@@ -214,8 +216,14 @@ function noDevice({ subnet }: FloatingAddress): Failure {
 async function findObstacle(address: string, keepalived: Keepalived): Promise<Failure | undefined> {
   if (process.geteuid?.() !== 0)
     return { message: 'the daemon is not running as root', advice: 'run the daemon as root' }
+  try {
+    await provideProgram(PROGRAMS.keepalived)
+  } catch (error) {
+    if (!isSwarmError(error, 'FAILED_PRECONDITION')) throw error
+    return { message: error.message, advice: 'correct that on the node, which keeps trying' }
+  }
   if (findTool('keepalived') === undefined) {
-    const advice = `on the node, run: ${installCommandFor(PROGRAMS.keepalived)}`
+    const advice = `on the node, ${installAdviceFor(PROGRAMS.keepalived)}`
     return { message: 'keepalived is not installed', advice }
   }
   const advice = 'remove the address there, or choose another one'

@@ -16,7 +16,7 @@ const SELINUX = '/sys/fs/selinux/enforce'
 async function install(
   programs: readonly string[],
   unavailable: string,
-  installsBuilder = false,
+  overrides = {},
 ): Promise<string[]> {
   await using directory = await temporaryDirectory()
   const log = join(directory.path, 'log')
@@ -42,7 +42,12 @@ case $* in *${unavailable}*) echo 'no such package' >&2; exit 1 ;; esac`
     fail() {},
     warn: (text: string) => void warnings.push(text),
   }
-  await installPackages({ run, attempt }, reporter, { installsBuilder })
+  await installPackages({ run, attempt }, reporter, {
+    installsBuilder: false,
+    carriesPrograms: false,
+    dataDirectory: directory.path,
+    ...overrides,
+  })
   return [...readFileSync(log, 'utf8').trim().split('\n'), ...warnings]
 }
 
@@ -57,8 +62,25 @@ test("zypper gets SUSE's names, and a recommended package may be unavailable", a
 })
 
 test('Buildah is installed on request, unless the machine has it', async (t) => {
-  t.regex((await install(['dnf'], 'nothing', true))[0] ?? '', / install .* buildah$/)
-  t.notRegex((await install(['dnf', 'buildah'], 'nothing', true)).join('\n'), /buildah/)
+  t.regex(
+    (await install(['dnf'], 'nothing', { installsBuilder: true }))[0] ?? '',
+    / install .* buildah$/,
+  )
+  t.notRegex(
+    (await install(['dnf', 'buildah'], 'nothing', { installsBuilder: true })).join('\n'),
+    /buildah/,
+  )
+})
+
+test('no required package is installed for an executable that carries programs', async (t) => {
+  t.deepEqual(await install(['dnf'], 'nothing', { carriesPrograms: true }), [
+    'dnf --quiet --assumeyes install container-selinux',
+  ])
+})
+
+test('a machine that cannot get its packages is given the offline answer', async (t) => {
+  const message = /no such package\n.*repositories\.\nOr, without a network, .* --release\.$/
+  await t.throwsAsync(install(['dnf'], 'crun'), { message })
 })
 
 test('container-selinux is installed only on a host with SELinux that has such a package', (t) => {

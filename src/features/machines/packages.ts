@@ -1,7 +1,11 @@
-/** Installs the system packages that the daemon needs. */
-import { nameList } from '../../base/wording.ts'
+/** Installs the packages of the programs that the daemon needs and does not carry. */
+import { posix } from 'node:path'
+import { nameList, shellWord } from '../../base/wording.ts'
+import { linksPath, programsPath } from '../../host/carried/program-directory.ts'
+import { CARRIED_ADVICE } from '../../host/requirements/installed.ts'
 import {
   ALL_PROGRAMS,
+  NODE_PROGRAMS,
   PACKAGE_MANAGERS,
   PROGRAMS,
   missingPrograms,
@@ -54,22 +58,34 @@ unlocked apt-get -qq install --no-install-recommends --no-remove`,
 
 type Shell = Pick<RemoteShell, 'run' | 'attempt'>
 
+interface PackageOptions {
+  readonly installsBuilder: boolean
+  readonly dataDirectory: string
+  /** Describes the executable to install. Undefined if the machine keeps the one that it has. */
+  readonly carriesPrograms: boolean | undefined
+}
+
 /** @throws CommandError if a required package cannot be installed */
 export async function installPackages(
   shell: Shell,
   reporter: Reporter,
-  { installsBuilder }: { readonly installsBuilder: boolean },
+  { installsBuilder, dataDirectory, carriesPrograms }: PackageOptions,
 ): Promise<void> {
-  const has = await findFiles(shell)
+  const has = await findFiles(shell, dataDirectory)
   const manager = packageManagerOf(has)
-  const missing = missingPrograms(has, 'containers', 'required')
+  const missing = missingPrograms(has, 'containers', 'required').filter((program) =>
+    // An installed daemon already has its groups.
+    carriesPrograms === undefined ? NODE_PROGRAMS.includes(program) : !carriesPrograms,
+  )
+  const advice =
+    missing.length === 0 ? '' : `\nOr, ${CARRIED_ADVICE} the required programs, with --release.`
   if (installsBuilder && !PROGRAMS.buildah.files.some(has)) missing.push(PROGRAMS.buildah)
   const required = packageNames(missing, manager)
   if (manager === undefined) {
     if (required.length === 0) return
     throw new CommandError(
       `found neither apt, dnf nor zypper; install ${nameList(required, Infinity)} on the machine, ` +
-        'and run the command again',
+        `and run the command again.${advice}`,
     )
   }
   const begin = (names: readonly string[]): string => {
@@ -78,7 +94,14 @@ export async function installPackages(
     return `${INSTALL_COMMANDS[manager]} ${names.join(' ')}`
   }
   if (required.length > 0) {
-    await shell.run(`install ${nameList(required, Infinity)}`, begin(required))
+    const { exitCode, errors } = await shell.attempt(begin(required))
+    if (exitCode !== 0) {
+      throw new CommandError(
+        `cannot install ${nameList(required, Infinity)} with ${manager}:\n${errors}\n` +
+          `Check that the machine can reach its package repositories.${advice}` +
+          (installsBuilder ? '\nTo do without Buildah, leave out --install-builder.' : ''),
+      )
+    }
   }
   // A machine without access to its repositories can do without these.
   for (const program of missingPrograms(has, 'recommended')) {
@@ -90,12 +113,14 @@ export async function installPackages(
 }
 
 /** Looks for every file that the table of programs mentions, in one round trip. */
-async function findFiles(shell: Shell): Promise<HasFile> {
+async function findFiles(shell: Shell, dataDirectory: string): Promise<HasFile> {
   const files = [
     ...ALL_PROGRAMS.flatMap((program) => program.files.concat(program.onlyIf ?? [])),
     ...PACKAGE_MANAGERS.map(([, command]) => command),
   ]
-  const script = `for file in ${files.join(' ')}; do
+  const unpacked = linksPath(programsPath(posix.resolve('/', dataDirectory)))
+  const script = `PATH=$PATH:${shellWord(unpacked)}
+for file in ${files.join(' ')}; do
   case $file in /*) [ -e $file ] ;; *) command -v $file >/dev/null ;; esac && echo $file || :
 done`
   const found = new Set((await shell.run('look for programs', script)).split('\n'))

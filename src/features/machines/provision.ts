@@ -46,7 +46,12 @@ export async function provision(machine: Machine, plan: Provisioning): Promise<R
   const isOlder = version === undefined || compareVersions(version, executables.version) < 0
   const file = isOlder && !isMember ? await executables.find(before.architecture) : undefined
   if (file === undefined) assertCanSave(before, daemonFlags)
-  await installPackages(shell, reporter, plan)
+  const { dataDirectory } = before
+  await installPackages(shell, reporter, {
+    ...plan,
+    dataDirectory,
+    carriesPrograms: file?.carriesPrograms,
+  })
   if (file === undefined) {
     reporter.step(`Skein ${version} is already installed`)
     if (isOlder) reporter.warn(`to install ${executables.version}, run "skein machine upgrade"`)

@@ -33,9 +33,12 @@ export async function uploadExecutable(
 matches() { [ -f "$1" ] && [ "$(sha256sum <"$1")" = '${hash}  -' ]; }`
   const state = await shell.run('prepare the upload', `${prologue}\n${FIND_COPY}`)
   if (state.trim() !== 'complete') {
+    const hasGzip = (await shell.attempt('command -v gzip')).exitCode === 0
     const send = async (firstBlock: number): Promise<boolean> => {
-      const input = compress(file, firstBlock * BLOCK_BYTES, reporter)
-      const script = `${prologue}\n${receiveScript(firstBlock, file.sizeBytes)}`
+      const source = readWithProgress(file, firstBlock * BLOCK_BYTES, reporter)
+      const input = hasGzip ? compress(source) : source
+      const filter = hasGzip ? 'gzip -d | ' : ''
+      const script = `${prologue}\n${filter}${receiveScript(firstBlock, file.sizeBytes)}`
       return (await shell.run('upload the executable', script, input)).trim() === 'complete'
     }
     const heldBlocks = Math.floor(Math.min(Number(state), file.sizeBytes) / BLOCK_BYTES)
@@ -71,22 +74,25 @@ fi`
 
 /** If the input ends early, the partial file is kept. */
 function receiveScript(firstBlock: number, sizeBytes: number): string {
-  return `gzip -d | dd of=$partial bs=${BLOCK_BYTES} seek=${firstBlock} conv=notrunc,fsync status=none
+  return `dd of=$partial bs=${BLOCK_BYTES} seek=${firstBlock} conv=notrunc,fsync status=none
 [ "$(wc -c <$partial)" -ge ${sizeBytes} ]
 if matches $partial; then chmod 755 $partial; mv $partial $target; echo complete
 else rm $partial
 fi`
 }
 
-function compress(file: Executable, start: number, reporter: Reporter): Readable {
-  const source = createReadStream(file.path, { start })
-  const gzip = createGzip({ level: GZIP_LEVEL, chunkSize: BLOCK_BYTES / 16 })
-  source.once('error', (error) => gzip.destroy(error))
-  gzip.once('close', () => source.destroy())
-  source.pipe(gzip)
-  source.on('data', () => {
+function readWithProgress(file: Executable, start: number, reporter: Reporter): Readable {
+  // A listener would start the flow before the stream has a destination.
+  const source = createReadStream(file.path, { start }).pause()
+  return source.on('data', () => {
     const percent = Math.floor((100 * (start + source.bytesRead)) / file.sizeBytes)
     reporter.status(`Uploaded ${percent}%`)
   })
-  return gzip
+}
+
+function compress(source: Readable): Readable {
+  const gzip = createGzip({ level: GZIP_LEVEL, chunkSize: BLOCK_BYTES / 16 })
+  source.once('error', (error) => gzip.destroy(error))
+  gzip.once('close', () => source.destroy())
+  return source.pipe(gzip)
 }

@@ -21,12 +21,23 @@ export function installCommandFor(...programs: readonly HostProgram[]): string {
   return `${manager} install ${packageNames(programs, manager).join(' ')}`
 }
 
+/** The alternative to a package manager, for programs that the executable can carry. */
+export const CARRIED_ADVICE =
+  "without a network, install Skein from a release's single executable, which carries"
+
+/** Says how to get `programs` onto this host, with or without a network. */
+export function installAdviceFor(...programs: readonly HostProgram[]): string {
+  const command = `run: ${installCommandFor(...programs)}`
+  if (programs.some(({ carried }) => carried === undefined)) return command
+  return `${command} (${CARRIED_ADVICE} ${programs.length === 1 ? 'it' : 'them'})`
+}
+
 /**
  * Returns a version such as `1.28.2`, or undefined if the program does not print one.
  * @throws RUNTIME_FAILED, UNAVAILABLE
  */
-export async function readVersion(path: string): Promise<string | undefined> {
-  const argv = [path, '--version']
+export async function readVersion(program: HostProgram, path: string): Promise<string | undefined> {
+  const argv = [path, program.versionArgument ?? '--version']
   // keepalived prints its version on standard error.
   const text = (await runTool(argv)) || (await runCommand(argv)).stderr
   return /\d+(?:\.\d+)+/.exec(text)?.[0]

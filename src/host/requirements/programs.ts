@@ -1,6 +1,7 @@
 /**
  * The programs that Skein uses on a node. This table drives `skein doctor`, `daemon --install`,
- * `machine add`, the Debian package and `docs/reference/host-requirements.md`.
+ * `machine add`, the Debian package, the programs that the executable carries, and
+ * `docs/reference/host-requirements.md`.
  */
 import { NFT_PROGRAM } from '../run-nft.ts'
 
@@ -36,6 +37,10 @@ export interface HostProgram {
   /** The oldest release that is known to work. */
   readonly minimum?: string
   readonly bug?: KnownBug
+  /** The argument that prints its version, if that is not `--version`. */
+  readonly versionArgument?: string
+  /** The commands of its Debian package that the single executable carries. */
+  readonly carried?: readonly string[]
 }
 
 function everywhere(name: string): HostProgram['packages'] {
@@ -60,6 +65,7 @@ export const PROGRAMS = {
     substitute: runc,
     packages: everywhere('crun'),
     minimum: '0.17',
+    carried: ['crun'],
   },
   conmon: {
     name: 'conmon',
@@ -68,6 +74,7 @@ export const PROGRAMS = {
     files: ['conmon'],
     packages: everywhere('conmon'),
     minimum: '2.0.25',
+    carried: ['conmon'],
     bug: {
       fixedIn: '2.0.26',
       effect: 'it drops slow clients, so attaching to a container needs Linux 5.6 or later',
@@ -80,6 +87,7 @@ export const PROGRAMS = {
     need: 'required',
     files: ['ip'],
     packages: { ...everywhere('iproute2'), dnf: 'iproute' },
+    carried: ['ip'],
   },
   nftables: {
     name: 'nftables',
@@ -87,6 +95,7 @@ export const PROGRAMS = {
     need: 'required',
     files: [NFT_PROGRAM],
     packages: everywhere('nftables'),
+    carried: [NFT_PROGRAM],
     bug: {
       fixedIn: '1.0.3',
       effect: 'it rejects the rules of the nftables balancer, so the kernel must have IPVS',
@@ -98,6 +107,15 @@ export const PROGRAMS = {
     need: 'required',
     files: ['mount'],
     packages: { ...everywhere('util-linux'), apt: 'mount' },
+    carried: ['mount', 'umount'],
+  },
+  utilLinux: {
+    name: 'util-linux',
+    purpose: 'entering and creating namespaces',
+    need: 'required',
+    files: ['nsenter'],
+    packages: everywhere('util-linux'),
+    carried: ['nsenter', 'unshare', 'setsid', 'setpriv'],
   },
   groupadd: {
     name: 'groupadd',
@@ -105,11 +123,12 @@ export const PROGRAMS = {
     need: 'required',
     files: ['groupadd'],
     packages: { apt: 'passwd', dnf: 'shadow-utils', zypper: 'shadow' },
+    carried: ['groupadd', 'groupdel'],
   },
   gzip: {
     name: 'gzip',
-    purpose: 'the uploads of skein machine',
-    need: 'required',
+    purpose: 'compressing the uploads of skein machine',
+    need: 'optional',
     files: ['gzip'],
     packages: everywhere('gzip'),
   },
@@ -169,6 +188,8 @@ export const PROGRAMS = {
     files: ['restic'],
     packages: everywhere('restic'),
     minimum: '0.14',
+    versionArgument: 'version',
+    carried: ['restic'],
   },
   ssh: {
     name: 'ssh',
@@ -184,6 +205,7 @@ export const PROGRAMS = {
     files: ['keepalived'],
     packages: everywhere('keepalived'),
     minimum: '2.2',
+    carried: ['keepalived'],
   },
   qemu: {
     name: 'QEMU',
@@ -211,6 +233,11 @@ export const PROGRAMS = {
 } as const satisfies Readonly<Record<string, HostProgram>>
 
 export const ALL_PROGRAMS: readonly HostProgram[] = Object.values(PROGRAMS)
+
+/** The programs that a daemon needs in order to run containers. Only `--install` adds groups. */
+export const NODE_PROGRAMS: readonly HostProgram[] = ALL_PROGRAMS.filter(
+  (program) => ['containers', 'required'].includes(program.need) && program !== PROGRAMS.groupadd,
+)
 
 /** The command by which each package manager is recognised, in order of preference. */
 export const PACKAGE_MANAGERS: readonly (readonly [PackageManager, string])[] = [
@@ -243,5 +270,5 @@ export function packageNames(
   programs: readonly HostProgram[],
   manager: PackageManager = 'apt',
 ): string[] {
-  return programs.flatMap(({ packages }) => packages[manager] ?? [])
+  return [...new Set(programs.flatMap(({ packages }) => packages[manager] ?? []))]
 }

@@ -8,7 +8,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { allFinished } from '../../base/all-finished.ts'
 import { errorText, isSwarmError } from '../../base/errors.ts'
-import { installCommandFor } from '../../host/requirements/installed.ts'
+import { installAdviceFor } from '../../host/requirements/installed.ts'
 import { PROGRAMS } from '../../host/requirements/programs.ts'
 import { runNft } from '../../host/run-nft.ts'
 import { markRules } from '../ipvs/mark-rules.ts'
@@ -264,7 +264,7 @@ function probeRules(subject: string, load: () => Promise<void>): Promise<Capabil
 
 /** Tells apart a missing `nft`, a kernel that refuses the rules, and an `nft` that does. */
 export function nftAdvice(error: unknown): string {
-  if (isSwarmError(error, 'UNAVAILABLE')) return `run: ${installCommandFor(PROGRAMS.nftables)}`
+  if (isSwarmError(error, 'UNAVAILABLE')) return installAdviceFor(PROGRAMS.nftables)
   const text = errorText(error)
   if (text.includes('not permitted')) return NEEDS_PRIVILEGES
   if (/Could not process rule|not supported/i.test(text))

@@ -9,7 +9,8 @@ import { isAbsolute, join } from 'node:path'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { writeJsonFile } from '../../base/json-file.ts'
 import { findTool } from '../../host/find-tool.ts'
-import { TOOL_PATH, runCommand } from '../../host/run-command.ts'
+import { runCommand } from '../../host/run-command.ts'
+import { HOST_PATH } from '../../host/search-path.ts'
 import { PROBES_DIRECTORY } from '../classes/added-runtime.ts'
 import type { RuntimeClass, RuntimeContext } from '../classes/runtime-class.ts'
 import type { OciDefinition } from '../classes/runtime-definition.ts'
@@ -62,7 +63,7 @@ function assertUsable({ program, args }: OciDefinition, { path }: OciRuntime): v
     throw new SwarmError('INVALID_ARGUMENT', `option ${reserved}: ${reason}`)
   }
   if (existsSync(path)) return
-  const problem = isAbsolute(program) ? 'does not exist' : `is not installed in ${TOOL_PATH}`
+  const problem = isAbsolute(program) ? 'does not exist' : `is not installed in ${HOST_PATH}`
   throw new SwarmError('UNAVAILABLE', `${program} ${problem}`)
 }
 

@@ -11,7 +11,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { promisify } from 'node:util'
 import { until } from '../../base/testing/until.ts'
-import { TOOL_PATH } from '../../host/run-command.ts'
+import { HOST_PATH } from '../../host/search-path.ts'
 
 /** Plugins that Skein does not use and that would touch the host, in any release. */
 const DISABLED_PLUGINS = [
@@ -118,6 +118,6 @@ export class PrivateContainerd implements AsyncDisposable {
 
   get #environment(): Record<string, string> {
     const release = process.env['SKEIN_TEST_CONTAINERD']
-    return { PATH: [this.programs, release, TOOL_PATH, CI_PROGRAMS].filter(Boolean).join(':') }
+    return { PATH: [this.programs, release, HOST_PATH, CI_PROGRAMS].filter(Boolean).join(':') }
   }
 }

@@ -88,7 +88,9 @@ test('missing features are reported on a bare host', async (t) => {
   const bare = hostChecks({ clock: systemClock }, { proc: root, sys: root, etc: root })
   await writeFiles(root, { 'self/mounts': '', cmdline: 'cgroup_disable=memory\n' })
   t.regex((await run(bare, 'control groups')).message, /limits are not enforced, .* no cgroups/)
-  t.regex((await run(bare, 'name servers')).message, /not external names/)
+  t.is((await run(bare, 'name servers')).level, 'pass', 'an isolated machine needs none')
+  await writeFiles(root, { 'net/route': 'eth0\t00000000\t0100000A\t3\t0\t0\t0\t00000000\n' })
+  t.regex((await report(bare, 'name servers')).join(), /^warn: .*not external names/)
   await writeFiles(root, {
     'self/mounts': `cgroup2 ${root}/fs/cgroup cgroup2 rw 0 0\n`,
     'fs/cgroup/cgroup.controllers': 'cpuset cpu pids\n',
@@ -99,18 +101,49 @@ test('missing features are reported on a bare host', async (t) => {
 })
 
 /** Returns the checks of a host whose only programs are scripts that print the given output. */
-async function checksWith(t: ExecutionContext, outputs: Readonly<Record<string, string>>) {
+async function checksWith(
+  t: ExecutionContext,
+  outputs: Readonly<Record<string, string>>,
+  options = {},
+) {
   const root = await createTempDirectory(t)
   for (const [name, text] of Object.entries(outputs)) {
     await writeFile(join(root, name), `#!/bin/sh\necho '${text}'\n`, { mode: 0o755 })
   }
-  return programChecks((file) => (file in outputs ? join(root, file) : undefined))
+  return programChecks({ dataDirectory: root, ...options }, (file) =>
+    file in outputs ? join(root, file) : undefined,
+  )
 }
 
-test('a missing runtime or monitor is reported', async (t) => {
-  t.regex((await run(await checksWith(t, {}), 'container runtime')).message, /neither crun nor/)
-  const checks = await checksWith(t, { runc: '' })
-  t.regex((await run(checks, 'container runtime')).message, /runc without conmon/)
+test('the doctor fails if the node cannot run tasks', async (t) => {
+  const runtime = async (outputs: Record<string, string>, options = {}): Promise<string> =>
+    (await report(await checksWith(t, outputs, options), 'container runtime')).join()
+  const missing = 'neither crun nor runc found, so'
+  t.is(await runtime({}), `fail: ${missing} this node cannot run tasks`)
+  t.regex(await runtime({}, { daemonRuntime: 'crun+conmon' }), /^fail/)
+  t.regex(await runtime({ crun: '', conmon: '' }, { daemonRuntime: 'none' }), /^fail/)
+  t.is(await runtime({}, { isolation: 'chroot' }), `warn: ${missing} tasks run as plain processes`)
+  t.is(
+    await runtime({}, { daemonRuntime: 'containerd' }),
+    `warn: ${missing} tasks run with containerd`,
+  )
+  t.regex(await runtime({ runc: '' }), /^warn: runc without conmon/)
+
+  const findings = await findingsOf(
+    await checksWith(t, { ip: '', mount: '', nsenter: '' }),
+    'programs',
+  )
+  t.like(findings.slice(1), [
+    {
+      level: 'fail',
+      message: 'not installed: nftables, needed for container networks and published ports',
+    },
+    {
+      level: 'warn',
+      message: 'not installed: groupadd, needed for creating the groups that may use the daemon',
+    },
+  ])
+  t.regex(findings[1].advice, /install nftables \(without a network, /)
 })
 
 test("old programs are reported, unless their distribution's package has the fix", async (t) => {
@@ -118,15 +151,15 @@ test("old programs are reported, unless their distribution's package has the fix
     ip: '',
     mount: '',
     groupadd: '',
-    gzip: '',
+    nsenter: '',
     crun: 'crun version 0.17',
     conmon: 'conmon version 2.0.25',
     nft: 'nftables v1.0.2 (Lester Gooch)',
     tpm2_unseal: 'tool="tpm2_unseal" version="5.2"',
     'dpkg-query': '2.0.25+ds1-1.1',
   }
-  t.deepEqual(await report(await checksWith(t, ubuntu), 'programs', /: it.*/), [
-    'pass: crun 0.17',
+  t.deepEqual(await report(await checksWith(t, ubuntu), 'programs', /: it.*| \(\S+\)/g), [
+    'pass: from this host: crun 0.17, iproute2, mount, util-linux, groupadd',
     'warn: conmon 2.0.25 has a known bug',
     'warn: nftables 1.0.2 has a known bug',
     'warn: tpm2-tools 5.2 is too old for unlocking a manager with a TPM',
@@ -137,8 +170,9 @@ test("old programs are reported, unless their distribution's package has the fix
     ...newer,
     'dpkg-query': '2.0.25+ds1-1.1+deb11u1',
   })
-  t.deepEqual(await report(patched, 'programs'), [
-    'pass: crun 0.17, conmon 2.0.25, nftables 1.0.10, tpm2-tools 5.4',
+  t.deepEqual(await report(patched, 'programs', / \(\S+\)/g), [
+    'pass: from this host: crun 0.17, conmon 2.0.25, iproute2, nftables 1.0.10, ' +
+      'mount, util-linux, groupadd, tpm2-tools 5.4',
   ])
 })
 

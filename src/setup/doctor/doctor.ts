@@ -5,19 +5,19 @@
  */
 import { errorText } from '../../base/errors.ts'
 import { systemClock, type Clock } from '../../base/clock.ts'
+import { withRequiredPrograms } from '../../host/carried/provide.ts'
 import { fail, warn, worstLevel, type Check, type FeatureCheck, type Finding } from './finding.ts'
 import { hostChecks } from './host-checks.ts'
 import { keeperCheck } from './keeper-check.ts'
 import { kernelOptionsCheck } from './kernel-options-check.ts'
 import { networkChecks, type NetworkOptions } from './network-checks.ts'
-import { programChecks } from './program-checks.ts'
+import { programChecks, type ProgramOptions } from './program-checks.ts'
 import { selinuxCheck } from './selinux-check.ts'
 import { storageChecks } from './storage-checks.ts'
 import { tpmCheck, type TpmCheckOptions } from './tpm-check.ts'
 import { upgradeCheck } from './upgrade-check.ts'
 
-interface DoctorOptions extends NetworkOptions, TpmCheckOptions {
-  readonly dataDirectory: string
+interface DoctorOptions extends NetworkOptions, ProgramOptions, TpmCheckOptions {
   readonly featureChecks: readonly FeatureCheck[]
 }
 
@@ -32,7 +32,7 @@ export async function runDoctorChecks(
   const checks = [
     ...hostChecks({ clock }),
     kernelOptionsCheck(),
-    ...programChecks(),
+    ...programChecks(options),
     selinuxCheck,
     ...storageChecks({ clock }, options),
     ...networkChecks(options),
@@ -44,8 +44,10 @@ export async function runDoctorChecks(
     tpmCheck(clock, options),
   ]
   const findings: Finding[] = []
-  // Run the checks one at a time, so that none of them skews the disk latency measurement.
-  for (const check of checks) findings.push(...(await runCheck(check, clock)))
+  await withRequiredPrograms(options.dataDirectory, async () => {
+    // Run the checks one at a time, so that none of them skews the disk latency measurement.
+    for (const check of checks) findings.push(...(await runCheck(check, clock)))
+  })
   return findings
 }
 

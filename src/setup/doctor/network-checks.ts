@@ -9,7 +9,7 @@ import { loadNative } from '../../host/addon.ts'
 import { chooseDriver, probeCapabilities } from '../../network/plane/capabilities.ts'
 import { join } from 'node:path'
 import { fail, pass, warn, type Check, type Finding } from './finding.ts'
-import { HOST_PATHS, type HostPaths } from './host-checks.ts'
+import { HOST_PATHS, findUplink, type HostPaths } from './host-checks.ts'
 import { HostRules } from '../../network/host-firewall/host-rules.ts'
 import { legacyPrograms } from '../../network/host-firewall/legacy-filter.ts'
 import { NetlinkSocket } from '../../network/netlink/socket.ts'
@@ -94,10 +94,19 @@ async function checkKernel(): Promise<readonly Finding[]> {
     ...(['addon', 'nftables', 'balancer', 'vxlan', 'ipvs', 'portGuard', 'encryption'] as const),
     ...(['macvlan', 'ipvlan'] as const),
   ]
+  // Few services need these networks, and one balancer is enough.
+  const optional = [
+    'macvlan',
+    'ipvlan',
+    ...(fallbackAdvice === undefined ? ['balancer', 'ipvs'] : []),
+  ]
   const findings = names.map((name) => {
     const { isAvailable, text, advice: remedy = advice[name] ?? '' } = capabilities[name]
     const check = CHECK_NAMES.get(name) ?? name
-    return isAvailable ? pass(check, text) : warn(check, text, remedy)
+    if (isAvailable) return pass(check, text)
+    return optional.includes(name)
+      ? pass(check, `${text} (optional); ${remedy}`)
+      : warn(check, text, remedy)
   })
   const summary = `${driver} (${reason})`
   const overall =
@@ -171,16 +180,9 @@ function checkOverlayPort(port: number, daemon: RunningDaemon | undefined): Prom
 }
 
 async function checkMtu(): Promise<Finding> {
-  const routes = await readFile('/proc/net/route', 'utf8')
-  const uplinks = routes
-    .split('\n')
-    .map((row) => row.split('\t'))
-    .filter(([, destination, , , , , , mask]) => destination === '00000000' && mask === '00000000')
-    .map(([device = '']) => device)
-  const [uplink] = uplinks
+  const uplink = await findUplink(HOST_PATHS.proc)
   if (uplink === undefined) {
-    const message = 'no default route: the node can only reach its own networks'
-    return warn('MTU', message, 'ignore this on an isolated site')
+    return pass('MTU', 'not checked, because the node has no default route')
   }
   const mtu = Number(await readFile(`/sys/class/net/${uplink}/mtu`, 'utf8'))
   if (mtu >= UPLINK_MTU_MIN) return pass('MTU', `${mtu} on ${uplink}`)

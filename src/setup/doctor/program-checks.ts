@@ -1,64 +1,100 @@
-/** Compares the host's programs with the table of those that Skein uses. */
+/** Compares the programs that a node would use with the table of those that Skein needs. */
 import { errorText, isSwarmError } from '../../base/errors.ts'
+import { carriedVersionFor } from '../../host/carried/provide.ts'
 import {
   findFile,
-  installCommandFor,
+  installAdviceFor,
   isOlder,
   readVersion,
 } from '../../host/requirements/installed.ts'
-import { ALL_PROGRAMS, PROGRAMS, missingPrograms } from '../../host/requirements/programs.ts'
-import type { HostProgram } from '../../host/requirements/programs.ts'
+import { ALL_PROGRAMS, NODE_PROGRAMS, PROGRAMS } from '../../host/requirements/programs.ts'
+import { missingPrograms, type HostProgram } from '../../host/requirements/programs.ts'
 import { runCommand } from '../../host/run-command.ts'
-import { pass, warn, type Check, type Finding } from './finding.ts'
+import { isCarriedTool } from '../../host/search-path.ts'
+import type { DaemonOptions } from '../daemon-options.ts'
+import { unpackObstacle } from '../unpack-obstacle.ts'
+import { fail, pass, warn, type Check, type Finding } from './finding.ts'
 import { NO_LEASES } from './keeper-check.ts'
 
 const RUNTIME_CHECK = 'container runtime'
 const PROGRAMS_CHECK = 'programs'
 
+export interface ProgramOptions extends Pick<DaemonOptions, 'dataDirectory' | 'isolation'> {
+  /** The default runtime of the running daemon, such as `crun+conmon`, `process` or `none`. */
+  readonly daemonRuntime?: string | undefined
+}
+
 /** Returns the path of a command or a file. Tests use programs of their own. */
 type Find = typeof findFile
 
-export function programChecks(find: Find = findFile): readonly Check[] {
+export function programChecks(options: ProgramOptions, find: Find = findFile): readonly Check[] {
   return [
-    { name: RUNTIME_CHECK, run: () => Promise.resolve(checkRuntime(find)) },
-    { name: PROGRAMS_CHECK, run: () => checkPrograms(find) },
+    { name: RUNTIME_CHECK, run: () => checkRuntime(options, find) },
+    { name: PROGRAMS_CHECK, run: () => checkPrograms(options, find) },
   ]
 }
 
-function checkRuntime(find: Find): Finding {
+/** Says how the node runs its tasks, if it does so without crun and runc. */
+function otherRuntime({
+  isolation = 'container',
+  daemonRuntime,
+}: ProgramOptions): string | undefined {
+  const runtime = daemonRuntime ?? (isolation === 'container' ? 'none' : 'process')
+  if (runtime === 'none' || /^(?:crun|runc)\+/.test(runtime)) return undefined
+  return runtime === 'process' ? 'as plain processes' : `with ${runtime}`
+}
+
+async function checkRuntime(options: ProgramOptions, find: Find): Promise<Finding> {
   const { crun, runc, conmon } = PROGRAMS
+  const other = otherRuntime(options)
+  const report = other === undefined ? fail : warn
+  const obstacle = await unpackObstacle(options.dataDirectory)
+  if (obstacle !== undefined) return report(RUNTIME_CHECK, obstacle.problem, obstacle.advice)
   const found = [crun, runc].filter((program) => locate(program, find) !== undefined)
-  const names = found.map(({ name }) => name).join(', ')
-  const advice = `install crun and conmon (${installCommandFor(crun, conmon)})`
   if (found.length === 0) {
-    const message = 'neither crun nor runc found: tasks run as plain processes'
-    return warn(RUNTIME_CHECK, `${message}; ${NO_LEASES}`, advice)
+    const effect = other === undefined ? 'this node cannot run tasks' : `tasks run ${other}`
+    const message = `neither crun nor runc found, so ${effect}`
+    return report(RUNTIME_CHECK, message, installAdviceFor(crun, conmon))
+  }
+  const names = found.map(({ name }) => name).join(', ')
+  if (options.daemonRuntime === 'none') {
+    const message = `found ${names}, but the daemon cannot run tasks`
+    return fail(RUNTIME_CHECK, message, 'run skein info for the reason')
   }
   if (locate(conmon, find) !== undefined) return pass(RUNTIME_CHECK, `${names} with conmon`)
   const message = `${names} without conmon: a shell script monitors the tasks`
-  return warn(RUNTIME_CHECK, `${message}; ${NO_LEASES}`, advice)
+  return warn(RUNTIME_CHECK, `${message}; ${NO_LEASES}`, installAdviceFor(conmon))
 }
 
-async function checkPrograms(find: Find): Promise<readonly Finding[]> {
+async function checkPrograms(options: ProgramOptions, find: Find): Promise<readonly Finding[]> {
   const missing = missingPrograms((file) => find(file) !== undefined, 'required', 'recommended')
-  const warnings = missing.map((program) => {
+  const findings = missing.map((program) => {
+    const isFatal = NODE_PROGRAMS.includes(program) && otherRuntime(options) === undefined
     const message = `not installed: ${program.name}, needed for ${program.purpose}`
-    return warn(PROGRAMS_CHECK, message, `run ${installCommandFor(program)}`)
+    return (isFatal ? fail : warn)(PROGRAMS_CHECK, message, installAdviceFor(program))
   })
-  const versions: string[] = []
+  const copies: Record<'host' | 'carried', string[]> = { host: [], carried: [] }
   for (const program of ALL_PROGRAMS) {
     const path = locate(program, find)
-    if (path === undefined || (program.minimum ?? program.bug) === undefined) continue
+    // An optional program is unpacked or renewed only when a feature first uses it.
+    const carried = program.need === 'optional' ? await carriedVersionFor(program) : undefined
+    if (carried !== undefined) copies.carried.push(`${program.name} ${carried}`)
     // The check of builds reports on Buildah.
-    if (program === PROGRAMS.buildah) continue
+    if (carried !== undefined || path === undefined || program === PROGRAMS.buildah) continue
     const finding = await checkVersion(program, path, find)
-    if (finding.level === 'pass') versions.push(finding.message)
-    else warnings.push(finding)
+    if (finding.level !== 'pass') findings.push(finding)
+    else if (isCarriedTool(path)) copies.carried.push(finding.message)
+    else copies.host.push(`${finding.message} (${path})`)
   }
   return [
-    ...(versions.length === 0 ? [] : [pass(PROGRAMS_CHECK, versions.join(', '))]),
-    ...warnings,
+    ...list('from this host', copies.host),
+    ...list('carried by Skein', copies.carried),
+    ...findings,
   ]
+}
+
+function list(heading: string, entries: readonly string[]): Finding[] {
+  return entries.length === 0 ? [] : [pass(PROGRAMS_CHECK, `${heading}: ${entries.join(', ')}`)]
 }
 
 function locate({ files }: HostProgram, find: Find): string | undefined {
@@ -67,24 +103,27 @@ function locate({ files }: HostProgram, find: Find): string | undefined {
 
 async function checkVersion(program: HostProgram, path: string, find: Find): Promise<Finding> {
   const { name, purpose, minimum, bug } = program
+  if ((minimum ?? bug) === undefined) return pass(PROGRAMS_CHECK, name)
+  const problem = (text: string, advice: string): Finding =>
+    warn(PROGRAMS_CHECK, `${name} ${text}`, `${advice}; it is ${path}`)
   let version: string | undefined
   try {
-    version = await readVersion(path)
+    version = await readVersion(program, path)
   } catch (error) {
     if (!isSwarmError(error)) throw error
-    return warn(PROGRAMS_CHECK, `${name} does not run: ${errorText(error)}`, `reinstall ${name}`)
+    return problem(`does not run: ${errorText(error)}`, `reinstall ${name}`)
   }
   if (version === undefined) return pass(PROGRAMS_CHECK, `${name} of unknown version`)
   if (minimum !== undefined && isOlder(version, minimum)) {
     const advice = `install ${name} ${bug?.fixedIn ?? minimum} or later`
-    return warn(PROGRAMS_CHECK, `${name} ${version} is too old for ${purpose}`, advice)
+    return problem(`${version} is too old for ${purpose}`, advice)
   }
   const isAffected = bug !== undefined && isOlder(version, bug.fixedIn)
   if (!isAffected || (await hasBackport(program, version, find))) {
     return pass(PROGRAMS_CHECK, `${name} ${version}`)
   }
   const advice = `install ${name} ${bug.fixedIn} or later`
-  return warn(PROGRAMS_CHECK, `${name} ${version} has a known bug: ${bug.effect}`, advice)
+  return problem(`${version} has a known bug: ${bug.effect}`, advice)
 }
 
 /** A patched program prints the same version as before, so only its package can tell. */

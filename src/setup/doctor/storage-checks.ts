@@ -4,13 +4,13 @@
  */
 import { constants, existsSync } from 'node:fs'
 import { open, rm, statfs } from 'node:fs/promises'
-import { dirname, join } from 'node:path'
+import { join } from 'node:path'
 import type { Clock } from '../../base/clock.ts'
 import { CLEAR_TEXT_FILE } from '../../cluster/upgrade/clear-text.ts'
 import { MEMBERSHIP_FILE } from '../../cluster/membership-file.ts'
 import { FREE_BYTES_MIN } from '../../host/disk-space.ts'
+import { nearestExisting } from '../../host/files/nearest-existing.ts'
 import { fail, pass, warn, type Check, type Finding } from './finding.ts'
-import { hasErrno } from '../../base/errors.ts'
 
 /** Number and size of the timed writes. The size is one page of the log. */
 const SYNCS = 32
@@ -49,7 +49,7 @@ export function storageChecks(
 
 async function checkSpace(directory: string): Promise<Finding> {
   const check = 'data directory'
-  const path = await nearestExisting(directory)
+  const path = nearestExisting(directory)
   const { bavail, bsize, type } = await statfs(path)
   const memory = MEMORY_FILE_SYSTEMS.get(type)
   if (memory !== undefined) {
@@ -81,7 +81,7 @@ function clearTextFindings(directory: string): readonly Finding[] {
 
 async function checkLatency(clock: Clock, directory: string): Promise<Finding> {
   const check = 'disk latency'
-  const path = await nearestExisting(directory)
+  const path = nearestExisting(directory)
   const times = await measureSyncTimes(clock, path)
   const median = times[Math.floor(times.length / 2)] ?? 0
   const worst = times.at(-1) ?? 0
@@ -118,18 +118,6 @@ async function measureSyncTimes(clock: Clock, directory: string): Promise<number
   } finally {
     await file.close()
     await rm(path, { force: true })
-  }
-}
-
-/** Returns the directory if it exists, or else its nearest existing ancestor. */
-async function nearestExisting(directory: string): Promise<string> {
-  for (let path = directory; ; path = dirname(path)) {
-    try {
-      await statfs(path)
-      return path
-    } catch (error) {
-      if (!hasErrno(error, 'ENOENT') || path === dirname(path)) throw error
-    }
   }
 }
 

@@ -8,6 +8,7 @@ import { isSea } from 'node:sea'
 import { writeFileDurably } from '../../base/durable-file.ts'
 import { hasErrno, preconditionError } from '../../base/errors.ts'
 import { readTextFile } from '../../base/json-file.ts'
+import { withRequiredPrograms } from '../../host/carried/provide.ts'
 import { makeDirectoryDurably } from '../../host/files/durable-directory.ts'
 import { packageVersion } from '../../host/program-files.ts'
 import { runCommand, runTool } from '../../host/run-command.ts'
@@ -21,7 +22,7 @@ import { LOCAL_PATHS, PACKAGE_PATHS, SETTINGS_PATH } from './paths.ts'
 import {
   assertNoDaemonByHand,
   assertNoOptionsInUnit,
-  assertPackages,
+  assertPrograms,
   assertOwnDirectory,
   isDebianPackageInstalled,
 } from './prerequisites.ts'
@@ -58,11 +59,13 @@ export async function install(request: InstallRequest, report: Report): Promise<
   const isPackaged = await isDebianPackageInstalled()
   const program = isPackaged ? packagedProgram(request) : await chooseProgram()
   const { executable } = program
-  await assertInstallable(options)
   const needsCopy = isSea() && !(await holdsThisExecutable(executable))
-  if (!needsCopy) await assertNotOnTrial(executable)
+  await withRequiredPrograms(options.dataDirectory, async () => {
+    await assertInstallable(options)
+    if (!needsCopy) await assertNotOnTrial(executable)
+    await addGroups(report)
+  })
 
-  await addGroups(report)
   await writeSettings(settingsText, report)
   // A package that has the launcher also has the right unit.
   const keepsUnit = isPackaged && (await exists(PACKAGE_PATHS.launcher))
@@ -95,7 +98,7 @@ function packagedProgram({ isForced }: InstallRequest): UnitProgram {
 }
 
 async function assertInstallable(options: DaemonOptions): Promise<void> {
-  assertPackages(options)
+  await assertPrograms(options)
   if ((await unitProperty('LoadState')) === 'masked') {
     throw preconditionError(`${UNIT_NAME} is masked; run "systemctl unmask skein" and try again`)
   }

@@ -4,11 +4,12 @@ import { join } from 'node:path'
 import { preconditionError } from '../../base/errors.ts'
 import { readTextFile } from '../../base/json-file.ts'
 import { findTool } from '../../host/find-tool.ts'
-import { hasFile, installCommandFor } from '../../host/requirements/installed.ts'
-import { PROGRAMS, missingPrograms } from '../../host/requirements/programs.ts'
+import { hasFile, installAdviceFor } from '../../host/requirements/installed.ts'
+import { missingPrograms } from '../../host/requirements/programs.ts'
 import { runCommand } from '../../host/run-command.ts'
 import { lockHolder } from '../data-directory/data-lock.ts'
 import { DATA_DIRECTORY_DEFAULT, type DaemonOptions } from '../daemon-options.ts'
+import { unpackObstacle } from '../unpack-obstacle.ts'
 import { LOCAL_PATHS, SETTINGS_PATH } from './paths.ts'
 import { UNIT_NAME, findOptionsLine } from './unit.ts'
 
@@ -23,17 +24,20 @@ export function assertRootWithSystemd(flag: string): void {
   )
 }
 
-export function assertPackages({ isolation = 'container' }: DaemonOptions): void {
+export async function assertPrograms(options: DaemonOptions): Promise<void> {
+  const { isolation = 'container', dataDirectory } = options
   const missing = [
     ...(isolation === 'container' ? missingPrograms(hasFile, 'containers') : []),
-    // Only uploads need gzip, and this executable is already here.
-    ...missingPrograms(hasFile, 'required').filter((program) => program !== PROGRAMS.gzip),
+    ...missingPrograms(hasFile, 'required'),
   ]
-  if (missing.length === 0) return
-  const names = missing.map(({ name }) => name).join(', ')
-  throw preconditionError(
-    `required programs are missing: ${names}; run: ${installCommandFor(...missing)}`,
-  )
+  if (missing.length > 0) {
+    const names = missing.map(({ name }) => name).join(', ')
+    throw preconditionError(
+      `required programs are missing: ${names}; ${installAdviceFor(...missing)}`,
+    )
+  }
+  const obstacle = await unpackObstacle(dataDirectory)
+  if (obstacle !== undefined) throw preconditionError(`${obstacle.problem}; ${obstacle.advice}`)
 }
 
 export async function isDebianPackageInstalled(): Promise<boolean> {

@@ -1,15 +1,13 @@
 /** Decides which program the unit runs, and installs the single executable. */
-import { createHash } from 'node:crypto'
-import { createReadStream } from 'node:fs'
 import { chmod, chown, copyFile, lstat, realpath, rm } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { isSea } from 'node:sea'
-import { pipeline } from 'node:stream/promises'
 import { syncPath } from '../../base/durable-file.ts'
 import { makeDirectoryDurably, renameDurably } from '../../host/files/durable-directory.ts'
+import { hashFile } from '../../host/files/file-hash.ts'
 import { findTool } from '../../host/find-tool.ts'
 import { packagePath } from '../../host/program-files.ts'
-import { TOOL_PATH } from '../../host/run-command.ts'
+import { HOST_PATH } from '../../host/search-path.ts'
 import { exists } from '../trials/trial-files.ts'
 import { LOCAL_PATHS } from './paths.ts'
 
@@ -27,26 +25,20 @@ export async function chooseProgram(): Promise<UnitProgram> {
   const isFound = node !== undefined && (await realpath(node)) === process.execPath
   return {
     executable: packagePath('skein'),
-    searchPath: isFound ? undefined : `${dirname(process.execPath)}:${TOOL_PATH}`,
+    searchPath: isFound ? undefined : `${dirname(process.execPath)}:${HOST_PATH}`,
   }
 }
 
 /** An executable in a system directory stays there. One in a home directory, say, is copied. */
 export function installedPath(path: string): string {
-  const isSystemPath = TOOL_PATH.split(':').includes(dirname(path)) || path.startsWith('/opt/')
+  const isSystemPath = HOST_PATH.split(':').includes(dirname(path)) || path.startsWith('/opt/')
   return isSystemPath && basename(path) === 'skein' ? path : LOCAL_PATHS.executable
 }
 
 /** Whether `path` is a regular file with the content of the running executable. */
 export async function holdsThisExecutable(path: string): Promise<boolean> {
   if (!(await exists(path)) || !(await lstat(path)).isFile()) return false
-  return path === process.execPath || (await digest(path)) === (await digest(RUNNING_FILE))
-}
-
-async function digest(path: string): Promise<string> {
-  const hash = createHash('sha256')
-  await pipeline(createReadStream(path), hash)
-  return hash.digest('hex')
+  return path === process.execPath || (await hashFile(path)) === (await hashFile(RUNNING_FILE))
 }
 
 /** Atomically replaces `path`, which a daemon may be running, with the running executable. */

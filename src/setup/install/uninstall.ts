@@ -5,6 +5,7 @@
  */
 import { open, rm } from 'node:fs/promises'
 import { readTextFile } from '../../base/json-file.ts'
+import { withRequiredPrograms } from '../../host/carried/provide.ts'
 import { runCommand } from '../../host/run-command.ts'
 import { exists, trialFiles } from '../trials/trial-files.ts'
 import { backUpHandWrittenUnit, changeModule, type Report } from './install.ts'
@@ -51,7 +52,7 @@ export async function uninstall(request: UninstallRequest, report: Report): Prom
   // The purge probes how tasks can run on this machine, so stop the slice again.
   await systemctl('stop', 'skein.slice')
   report(`Removed the containers and ${dataDirectory}`)
-  await removeGroups(report)
+  await withRequiredPrograms(dataDirectory, () => removeGroups(report))
   await changeModule(REMOVE_MODULE, report)
   await remove(SETTINGS_PATH, report)
   if (await isSingleExecutable(executable)) await remove(executable, report)

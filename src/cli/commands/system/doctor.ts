@@ -24,6 +24,7 @@ const DAEMON_TIMEOUT_MS = 5000
 
 interface LocalDaemon extends RunningDaemon {
   readonly dataDirectory: string
+  readonly runtime: string
   readonly tpm: InfoJson['SkeinTpm']
 }
 
@@ -67,6 +68,7 @@ export const doctor: Command = {
       ...options,
       featureChecks,
       daemon,
+      daemonRuntime: daemon?.runtime,
       daemonTpm: daemon?.tpm,
     })
     const ignored = await settingFindings(OPTION_FLAGS, environment)
@@ -102,6 +104,7 @@ async function findDaemon({
     return {
       nodeId: info.Swarm.NodeID,
       dataDirectory: info.DockerRootDir,
+      runtime: info.DefaultRuntime,
       tpm: info.SkeinTpm,
       meshPorts: ports.MeshPorts,
       dataPathPort: ports.DataPathPort,

@@ -34,7 +34,7 @@ export async function findBuildah(known?: Installation): Promise<Installation> {
   }
   const { ctimeMs: changedMs } = await stat(path)
   if (known?.path === path && known.changedMs === changedMs) return known
-  const version = await readVersion(path)
+  const version = await readVersion(PROGRAMS.buildah, path)
   const { minimum } = PROGRAMS.buildah
   if (version !== undefined && !isOlder(version, minimum)) return { path, version, changedMs }
   const reason = `Buildah ${version ?? 'of unknown version'} is too old`

@@ -147,7 +147,11 @@ async function prepare(plan: Upgrade, machine: Machine, target: Target): Promise
     return { state, node, program: undefined }
   }
   await assertQuorum(manager, node)
-  await installPackages(machine.shell, machine.reporter, { installsBuilder: false })
+  await installPackages(machine.shell, machine.reporter, {
+    installsBuilder: false,
+    dataDirectory: state.dataDirectory,
+    carriesPrograms: file.carriesPrograms,
+  })
   const program = await uploadExecutable(machine, file)
   // The upload may have taken long.
   await assertQuorum(manager, node)

@@ -1,0 +1,124 @@
+/**
+ * The directory into which carried programs are unpacked:
+ *
+ *   bin/crun           a link to ID/bin/crun, which exists only while the carried crun is in use
+ *   ID/bin/crun        a script that starts libexec/crun with the carried linker and libraries
+ *   ID/linker/crun     a link to lib/ld.so, which gives the process its usual name
+ *   ID/libexec/crun    Debian's file, unchanged
+ *   ID/lib/
+ *
+ * Each set of files has its own ID, so an upgrade leaves those of the previous release intact, and
+ * a rollback only has to rename links. Only `bin` is on the search path. Its paths never change,
+ * which matters to processes that outlive the daemon, such as conmon.
+ */
+import { existsSync } from 'node:fs'
+import { readdir, readlink, rm, symlink } from 'node:fs/promises'
+import { dirname, join, resolve } from 'node:path'
+import { writeFileDurably } from '../../base/durable-file.ts'
+import { ignoreErrno } from '../../base/errors.ts'
+import { readTextFile } from '../../base/json-file.ts'
+import { shellWord } from '../../base/wording.ts'
+import { makeDirectoryDurably, renameDurably } from '../files/durable-directory.ts'
+import { hashFile } from '../files/file-hash.ts'
+import { LINKER_FILE, commandFile, type CarriedFiles, type CarriedProgram } from './manifest.ts'
+
+const LINKS = 'bin'
+const MODE = 0o755
+
+/** Returns the directory in which a node keeps its carried programs. */
+export function programsPath(dataDirectory: string): string {
+  return resolve(dataDirectory, 'programs')
+}
+
+/** Returns the part of a program directory that belongs on the search path. */
+export function linksPath(path: string): string {
+  return join(path, LINKS)
+}
+
+export class ProgramDirectory {
+  readonly path: string
+  readonly #files: CarriedFiles
+
+  constructor(files: CarriedFiles, path: string) {
+    this.#files = files
+    this.path = path
+  }
+
+  /** Whether the program is in use, in the version of any release. */
+  has({ commands }: CarriedProgram): boolean {
+    return commands.some((command) => existsSync(join(this.path, LINKS, command)))
+  }
+
+  /** Puts this release's version into use. It writes only what is missing or damaged. */
+  async add({ commands, files }: CarriedProgram): Promise<void> {
+    const { id } = this.#files
+    const set = join(this.path, id)
+    for (const [file, hash] of Object.entries(files)) {
+      const path = join(set, file)
+      if ((await hashFile(path).catch(ignoreErrno('ENOENT', 'EIO'))) === hash) continue
+      await write(path, this.#files.read(file))
+    }
+    for (const command of commands) {
+      await link(join(set, 'linker', command), `../${LINKER_FILE}`)
+      const [path, script] = [join(set, LINKS, command), startScript(set, command)]
+      if ((await readTextFile(path)) !== script) await write(path, Buffer.from(script))
+      await link(join(this.path, LINKS, command), `../${id}/${LINKS}/${command}`)
+    }
+  }
+
+  /** Takes the program off the search path. Its running processes are not affected. */
+  async remove({ commands }: CarriedProgram): Promise<void> {
+    for (const command of commands) await rm(join(this.path, LINKS, command), { force: true })
+  }
+
+  /**
+   * Deletes the sets of other releases that no link leads to. Call it before `add`, so that the set
+   * of the previous release remains for a rollback.
+   */
+  async prune(): Promise<void> {
+    const kept = new Set([LINKS, this.#files.id])
+    for (const command of await list(join(this.path, LINKS))) {
+      const [, id = ''] = (await linkTarget(join(this.path, LINKS, command))).split('/')
+      kept.add(id)
+    }
+    for (const name of await list(this.path)) {
+      if (!kept.has(name)) await rm(join(this.path, name), { recursive: true })
+    }
+  }
+}
+
+/** Unlike LD_LIBRARY_PATH, the option does not affect the programs that this one starts. */
+function startScript(set: string, command: string): string {
+  const words = [
+    join(set, 'linker', command),
+    '--library-path',
+    join(set, dirname(LINKER_FILE)),
+    '--argv0',
+    command,
+    join(set, commandFile(command)),
+  ]
+  return `#!/bin/sh\nexec ${words.map(shellWord).join(' ')} "$@"\n`
+}
+
+async function write(path: string, content: Uint8Array): Promise<void> {
+  await makeDirectoryDurably(dirname(path), MODE)
+  await writeFileDurably(path, content, MODE)
+}
+
+/** Creates or atomically replaces a symbolic link. A target this short needs no disk block. */
+async function link(path: string, target: string): Promise<void> {
+  if ((await linkTarget(path)) === target) return
+  const temporary = `${path}.new`
+  await makeDirectoryDurably(dirname(path), MODE)
+  await rm(temporary, { force: true })
+  await symlink(target, temporary)
+  await renameDurably(temporary, path)
+}
+
+async function linkTarget(path: string): Promise<string> {
+  return (await readlink(path).catch(ignoreErrno('ENOENT', 'EINVAL'))) ?? ''
+}
+
+async function list(directory: string): Promise<string[]> {
+  return (await readdir(directory).catch(ignoreErrno('ENOENT'))) ?? []
+}

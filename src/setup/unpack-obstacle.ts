@@ -1,0 +1,42 @@
+/** Finds out beforehand whether a daemon will be able to unpack the programs that it needs. */
+import { existsSync } from 'node:fs'
+import { nameList } from '../base/wording.ts'
+import { executionObstacle } from '../host/carried/choice.ts'
+import { linksPath, programsPath } from '../host/carried/program-directory.ts'
+import { carriedVersionFor } from '../host/carried/provide.ts'
+import { FREE_BYTES_MIN, freeBytes } from '../host/disk-space.ts'
+import { nearestExisting } from '../host/files/nearest-existing.ts'
+import { installCommandFor } from '../host/requirements/installed.ts'
+import { NODE_PROGRAMS, type HostProgram } from '../host/requirements/programs.ts'
+
+interface Obstacle {
+  readonly problem: string
+  readonly advice: string
+}
+
+export async function unpackObstacle(dataDirectory: string): Promise<Obstacle | undefined> {
+  const needed: HostProgram[] = []
+  for (const program of NODE_PROGRAMS) {
+    if ((await carriedVersionFor(program)) !== undefined) needed.push(program)
+  }
+  if (needed.length === 0) return undefined
+  const path = programsPath(dataDirectory)
+  const names = nameList(
+    needed.map(({ name }) => name),
+    Infinity,
+  )
+  const obstacle = executionObstacle(path)
+  if (obstacle !== undefined) {
+    return {
+      problem: `the carried ${names} cannot run from ${path}, because ${obstacle}`,
+      advice: `change that, choose another --data-dir, or run: ${installCommandFor(...needed)}`,
+    }
+  }
+  // A node that has the programs of an earlier release can go on using them.
+  if (existsSync(linksPath(path))) return undefined
+  if ((await freeBytes(nearestExisting(path))) >= FREE_BYTES_MIN) return undefined
+  return {
+    problem: `there is no room for the carried ${names} in ${path}`,
+    advice: 'free up space, or choose another --data-dir',
+  }
+}
