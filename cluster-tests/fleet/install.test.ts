@@ -51,7 +51,7 @@ async function assertContainerKept(t: ExecutionContext): Promise<void> {
 serial('an installation that cannot work is refused before anything is written', async (t) => {
   const install = '/srv/current daemon --install'
   await assertRefused(t, `runuser -u admin -- ${install}`, /requires root/)
-  await assertRefused(t, install, /apt install crun conmon iproute2 nftables$/m)
+  await assertRefused(t, install, /apt install crun conmon iproute2 nftables \(without a network, /)
   await machine.run(
     'apt-get update -qq && apt-get install -qq crun conmon iproute2 nftables libatomic1',
   )

@@ -9,6 +9,9 @@ export const LAPTOP = 'laptop'
 /** A machine without a network, which is not one of the nodes. */
 export const SITE = 'site'
 
+/** The README's commands are written like those of a guide. */
+export const README = 'README.md'
+
 /** One step that the reader performs. */
 export type Step =
   | { readonly type: 'command'; readonly machine: string; readonly line: string }
@@ -32,7 +35,7 @@ export function saveFile(folder: string, { name, content }: GuideFile): void {
  * names the machines. Any other block is an error, so that no command goes untested.
  */
 export function readGuide(name: string, heading?: string): Step[] {
-  const guide = readFileSync(join(ROOT, 'docs/guides', name), 'utf8')
+  const guide = readFileSync(join(ROOT, name === README ? '' : 'docs/guides', name), 'utf8')
   const sections = guide.split(/^## /m)
   const markdown = heading === undefined ? guide : sections.find((text) => text.startsWith(heading))
   if (markdown === undefined) throw new Error(`${name}: no section "${heading}"`)
@@ -52,8 +55,11 @@ export function readGuide(name: string, heading?: string): Step[] {
 function parseMachines(comment: string): readonly string[] {
   if (/^# On your laptop\b/.test(comment)) return [LAPTOP]
   if (comment === '# At the site') return [SITE]
-  if (comment === '# On every node') return NODES
-  const machines = comment.replace(/^# On /, '').split(/, | and /)
+  if (/^# On every node\b/.test(comment)) return NODES
+  const machines = comment
+    .replace(/^# On /, '')
+    .replace(/, with .*/, '')
+    .split(/, | and /)
   if (machines.every((machine) => NODES.includes(machine))) return machines
   throw new Error(`a command block must start with the machines that run it, not "${comment}"`)
 }

@@ -18,13 +18,17 @@ import {
   writeFileSync,
 } from 'node:fs'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { basename, dirname, join } from 'node:path'
 import { ROOT } from '../../scripts/daemon-process.ts'
 import type { SourceEdit } from '../../scripts/bundle.ts'
+import { carriedSet, type CarriedSet } from '../../scripts/carried-programs.ts'
 import { hasErrno } from '../../src/base/errors.ts'
+import { ASSET_PREFIX, MANIFEST_ASSET, commandFile } from '../../src/host/carried/manifest.ts'
 import { packageVersion } from '../../src/host/program-files.ts'
 
 const CACHE = join(tmpdir(), `skein-test-builds-${process.getuid?.()}`)
+
+const PROCESSOR = process.arch === 'arm64' ? 'arm64' : 'x64'
 
 /** A build takes 100 MB, so one that no test has asked for in this long is deleted. */
 const UNUSED_MS_MAX = 30 * 60_000
@@ -95,17 +99,64 @@ export async function testBuild(kind: keyof typeof RECIPES): Promise<TestBuild> 
   return { path: join(directory, name), version }
 }
 
+/** Like `testBuild`, but the executable carries programs. */
+export function carryingBuild(kind: 'current' | 'newer'): Promise<TestBuild> {
+  const { edits, version } = RECIPES[kind]
+  return editedBuild(edits, version, carriedSet(PROCESSOR))
+}
+
+/**
+ * Returns a carrying build that is `steps` releases ahead, and whose crun has been changed in
+ * place, as if Debian had updated it.
+ */
+export async function buildWithChangedCrun(
+  steps: number,
+  change: (crun: Buffer) => void,
+): Promise<TestBuild> {
+  const [current, version] = [await carryingBuild('current'), later(steps)]
+  const name = executableName(version)
+  const directory = await cached(
+    `${sha256(`${current.path} ${String(change)}`)}-${version}`,
+    (staging) => {
+      const { assets } = carriedSet(PROCESSOR)
+      const bytes = readFileSync(current.path)
+      const original = readFileSync(assets[ASSET_PREFIX + commandFile('crun')])
+      const crun = bytes.subarray(indexOf(bytes, original)).subarray(0, original.length)
+      change(crun)
+      const manifest = readFileSync(assets[MANIFEST_ASSET], 'utf8')
+      const { id } = JSON.parse(manifest)
+      const hash = sha256(crun)
+      const changed = manifest.replace(sha256(original), hash).replace(id, hash.slice(0, id.length))
+      bytes.write(changed, indexOf(bytes, manifest))
+      setVersion(bytes, version)
+      writeFileSync(join(staging, name), bytes, { mode: 0o755 })
+    },
+  )
+  return { path: join(directory, name), version }
+}
+
+function sha256(content: string | Buffer): string {
+  return createHash('sha256').update(content).digest('hex')
+}
+
 /** Builds this checkout with changes to its sources. */
 export async function editedBuild(
   edits: readonly SourceEdit[],
   version = packageVersion(),
+  carried?: CarriedSet,
 ): Promise<TestBuild> {
-  const directory = await cached(`${sourceDigest(edits)}-${version}`, async (staging) => {
-    const { buildExecutable } = await import('../../scripts/executable.ts')
-    execFileSync('sh', ['scripts/build.sh'], { cwd: ROOT, stdio: 'pipe' })
-    const processor = process.arch === 'arm64' ? 'arm64' : 'x64'
-    await buildExecutable({ processor, directory: staging }, { version, edits })
-  })
+  const programs = carried === undefined ? 'plain' : basename(dirname(carried.licencesPath))
+  const directory = await cached(
+    `${sourceDigest(edits)}-${version}-${programs}`,
+    async (staging) => {
+      const { buildExecutable } = await import('../../scripts/executable.ts')
+      execFileSync('sh', ['scripts/build.sh'], { cwd: ROOT, stdio: 'pipe' })
+      await buildExecutable(
+        { processor: PROCESSOR, directory: staging },
+        { version, edits, carried },
+      )
+    },
+  )
   return { path: join(directory, executableName(version)), version }
 }
 
@@ -171,8 +222,8 @@ function setEntryPoint(bytes: Buffer, code: string): void {
   bytes.write(code.padEnd(indexOf(bytes, tail, start) + tail.length - start), start)
 }
 
-function indexOf(bytes: Buffer, text: string, from = 0): number {
+function indexOf(bytes: Buffer, text: string | Buffer, from = 0): number {
   const index = bytes.indexOf(text, from)
-  if (index < 0) throw new Error(`the executable does not contain ${text}`)
+  if (index < 0) throw new Error(`the executable does not contain ${String(text).slice(0, 80)}`)
   return index
 }

@@ -4,7 +4,7 @@ import { readdirSync, statSync } from 'node:fs'
 import { connect, createServer, type Socket } from 'node:net'
 import { join } from 'node:path'
 import { pipeline } from 'node:stream/promises'
-import test from 'ava'
+import test, { type ExecutionContext } from 'ava'
 import { api, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
 import { at } from '../../src/base/assert.ts'
 import { testRequiring } from '../../src/base/testing/needs.ts'
@@ -14,7 +14,7 @@ import { HostSwarm, TestHosts } from '../harness/hosts.ts'
 import { launchedProgram } from '../harness/launched-program.ts'
 import { Operator } from '../harness/rollouts.ts'
 import { TestSwarm } from '../harness/swarm.ts'
-import { testBuild } from '../harness/test-builds.ts'
+import { carryingBuild, testBuild, type TestBuild } from '../harness/test-builds.ts'
 
 const current = await testBuild('current')
 const installed = (path = current.path) => ({ program: launchedProgram(path) })
@@ -48,10 +48,11 @@ async function countingProxy(path: string, target: string) {
   }
 }
 
-testRequiring('namespaces').serial('a rebuild costs a fraction of its size', async (t) => {
-  const release = await testBuild('newer')
+/** Upgrades two nodes to a newer build with programs. Returns each transfer's share of its size. */
+async function upgradeCosts(t: ExecutionContext, { path }: TestBuild): Promise<number[]> {
+  const release = await carryingBuild('newer')
   using hosts = new TestHosts('skt-N', '172.31.188', 2)
-  await using swarm = new HostSwarm(hosts, 2, [installed(), installed()])
+  await using swarm = new HostSwarm(hosts, 2, [installed(path), installed(path)])
   const [manager, worker] = [swarm.node(0), swarm.node(1)]
   await swarm.start()
   await swarm.form(1)
@@ -71,11 +72,22 @@ testRequiring('namespaces').serial('a rebuild costs a fraction of its size', asy
   const costs = { 'CLI to manager': uploaded, 'manager to worker': wireBytes() - before }
   for (const [name, bytes] of Object.entries(costs)) {
     t.log(`${name}: ${bytes} of ${size} bytes (${((100 * bytes) / size).toFixed(2)} %)`)
-    t.true(bytes < size / 20)
   }
   const files = join(worker.dataDirectory, 'executables/files')
   await until('the staged copy to be deleted', async () => readdirSync(files).length === 0)
+  return Object.values(costs).map((bytes) => bytes / size)
+}
+
+testRequiring('namespaces').serial('a rebuild costs a fraction of its size', async (t) => {
+  for (const share of await upgradeCosts(t, await carryingBuild('current'))) t.true(share < 1 / 20)
 })
+
+testRequiring('namespaces').serial(
+  'a rebuild that adds the programs costs only those',
+  async (t) => {
+    for (const share of await upgradeCosts(t, current)) t.true(share < 1 / 3)
+  },
+)
 
 testRequiring('namespaces').serial('a node that is cut off on trial rolls back', async (t) => {
   const release = await testBuild('relabelled')

@@ -40,11 +40,7 @@ export async function untilServed(network: GuestNetwork, guest: DebianGuest): Pr
 
 export async function measure(network: GuestNetwork, guest: DebianGuest): Promise<typeof BALANCED> {
   const countConnections = async (): Promise<number> =>
-    Number(
-      await guest.run(
-        `ipvsadm -Ln --stats --exact | awk '/^FWM/ { n += $(NF - 4) } END { print n + 0 }'`,
-      ),
-    )
+    Number.parseInt(await guest.run('sed -n 3p /proc/net/ip_vs_stats'), 16)
   const before = await countConnections()
   const requestsPerReplica = await request(network, guest)
   const isCounted = async (): Promise<boolean> => (await countConnections()) - before >= REQUESTS

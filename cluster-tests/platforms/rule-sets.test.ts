@@ -101,7 +101,7 @@ const SCRIPTS: Readonly<Record<string, readonly string[]>> = {
 
 for (const [source, scripts] of Object.entries(SCRIPTS)) {
   debianTest(`the rules of ${source} load with the nft of ${SUITE}`, async (t) => {
-    const root = join(await prepare('disk', SUITE), 'root')
+    const root = join(await prepare('disk', 'full', SUITE), 'root')
     const libraries = join(root, 'usr/lib/x86_64-linux-gnu')
     const nft = [
       ...[join(libraries, 'ld-linux-x86-64.so.2'), '--library-path', libraries],

@@ -24,7 +24,9 @@ const withDaemons = (config: string): string =>
 
 /** The single executable starts a daemon with half the CPU time of a checkout. */
 const USE_EXECUTABLE =
-  'SKEIN_TEST_PROGRAM=${SKEIN_TEST_PROGRAM:-$(npm run -s executable)} && export SKEIN_TEST_PROGRAM'
+  'SKEIN_TEST_PROGRAM=${SKEIN_TEST_PROGRAM:-$(npm run -s executable -- --plain)} && export SKEIN_TEST_PROGRAM'
+
+const PREPARE_FLEET = `sh scripts/prepare.sh --extended && ${USE_EXECUTABLE}`
 
 /** The extended tests that CI runs. */
 export const CI_TESTS: readonly ExtendedTest[] = [
@@ -137,14 +139,14 @@ export const ON_DEMAND_TESTS: readonly ExtendedTest[] = [
     name: 'fleet',
     minutes: 30,
     summary: 'machines with systemd are installed over SSH and upgraded, and follow the tutorial',
-    command: `${USE_EXECUTABLE} && ava --config cluster-tests/fleet.config.js`,
+    command: `${PREPARE_FLEET} && ava --config cluster-tests/fleet.config.js`,
   },
   {
     name: 'fleet-guests',
     minutes: 25,
     summary: 'the same in QEMU guests with disks, which lose power during an upgrade (amd64 only)',
     command:
-      `${USE_EXECUTABLE} && SKEIN_FLEET=guest ` +
+      `${PREPARE_FLEET} && SKEIN_FLEET=guest ` +
       'ava --config cluster-tests/fleet.config.js cluster-tests/fleet/lifecycle.test.ts',
   },
   {

@@ -13,7 +13,7 @@ cd "$here/../../.."
 
 install_missing qemu-system-arm busybox-static gcc-aarch64-linux-gnu libc6-dev-arm64-cross \
   libstdc++6-arm64-cross qemu-user >&2
-[ -n "$package" ] || package=$(npm run -s executable -- --arch arm64 --debian | tail -n 1)
+[ -n "$package" ] || package=$(npm run -s executable -- --arch arm64 --plain --debian | tail -n 1)
 
 unpack_system() {
   use_suite trixie arm64

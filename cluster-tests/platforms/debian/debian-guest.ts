@@ -26,6 +26,8 @@ export interface GuestOptions {
   readonly kernel: Kernel
   /** Defaults to {@link SUITE}. */
   readonly suite?: string
+  /** A bare machine has only systemd and sshd, no package repository and no default route. */
+  readonly isBare?: boolean
   /** More packages for the disk, which is cached for each list. */
   readonly packages?: readonly string[]
   /** More kernel parameters. */
@@ -54,18 +56,18 @@ export class DebianGuest implements AsyncDisposable {
 
   /** Boots a guest. The first call on a machine downloads Debian, which takes about a minute. */
   static async start(network: GuestNetwork, options: GuestOptions): Promise<DebianGuest> {
-    const { kernel, suite = SUITE, packages = [], parameters = [] } = options
+    const { kernel, suite = SUITE, isBare = false, packages = [], parameters = [] } = options
     const port = network.addPort()
     await using cleanup = new AsyncDisposableStack()
     const guest = cleanup.use(new DebianGuest(port))
     const directory = guest.#directory
     const [system, command] = await Promise.all([
-      prepare('disk', suite, ...packages.toSorted()),
+      prepare('disk', isBare ? 'bare' : 'full', suite, ...packages.toSorted()),
       machineCommand({ kernel, parameters, memoryMib: MEMORY_MIB, port, directory }),
       buildPackage(),
     ])
     execFileSync('cp', ['--sparse=always', join(system, 'disk'), directory])
-    guest.#writeSettings()
+    guest.#writeSettings(isBare)
     // User Mode Linux needs a pipe for its console.
     const logged = ['sh', '-c', '"$@" 2>&1 | cat >>"$0"', join(directory, 'console')]
     guest.#command = [...network.inside, ...logged, ...command]
@@ -145,7 +147,8 @@ export class DebianGuest implements AsyncDisposable {
     rmSync(this.#directory, { recursive: true })
   }
 
-  #writeSettings(): void {
+  #writeSettings(isBare: boolean): void {
+    const gateway = isBare ? '' : `Gateway=${GATEWAY}\n`
     const agent = readFileSync(join(import.meta.dirname, 'agent.sh'), 'utf8')
     const files = {
       hostname: `${this.name}\n`,
@@ -153,7 +156,7 @@ export class DebianGuest implements AsyncDisposable {
       'test-agent.sh': agent,
       'systemd/network/10-uplink.network':
         '[Match]\nName=eth0 vec0\n' +
-        `[Network]\nAddress=${this.address}/24\nGateway=${GATEWAY}\nIPv6AcceptRA=no\n`,
+        `[Network]\nAddress=${this.address}/24\n${gateway}IPv6AcceptRA=no\n`,
       'systemd/system/test-agent.service':
         '[Service]\nUser=root\nOOMPolicy=continue\nExecStart=bash /etc/test-agent.sh\n',
       'systemd/system/multi-user.target.d/test-agent.conf': '[Unit]\nWants=test-agent.service\n',

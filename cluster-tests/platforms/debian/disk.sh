@@ -1,14 +1,20 @@
 #!/bin/bash
 # Prints the path of a folder with a Debian root, `root`, and a disk image of it, `disk`. The system has systemd and
-# what the Skein package depends on or recommends. Usage: disk.sh SUITE [EXTRA-PACKAGE...]
+# what the Skein package depends on or recommends. A bare one has only systemd and sshd, and no package repository.
+# Usage: disk.sh full|bare SUITE [EXTRA-PACKAGE...]
 set -euo pipefail
 . "$(dirname "$0")/cache.sh"
-suite=$1
-shift
+kind=$1 suite=$2
+shift 2
+
+packages=systemd,systemd-sysv,udev,dbus,kmod
+case $kind in
+  full) packages+=,apparmor,procps,curl,jq,busybox-static,ipvsadm,crun,conmon,iproute2,nftables,catatonit,buildah,mount,passwd,libstdc++6 ;;
+  bare) packages+=,openssh-server ;;
+  *) echo "unknown kind of disk: $kind" >&2; exit 2 ;;
+esac
 
 build_base() {
-  local packages=systemd,systemd-sysv,udev,dbus,apparmor,kmod,procps,curl,jq,busybox-static,ipvsadm
-  packages+=,crun,conmon,iproute2,nftables,catatonit,buildah,mount,passwd,libstdc++6
   install_missing mmdebstrap debian-archive-keyring e2fsprogs
   # mmdebstrap does not read this machine's settings for its mirror and proxy.
   apt-config dump | grep -E '^Acquire::(Check-|https?::)' >apt.conf || true
@@ -20,7 +26,7 @@ build_base() {
   chroot root systemctl mask getty.target apt-daily.timer apt-daily-upgrade.timer dpkg-db-backup.timer fstrim.timer \
     systemd-firstboot.service
   # Each boot compiles every AppArmor profile, so keep only those of the container tools.
-  find root/etc/apparmor.d -maxdepth 1 -type f ! -name crun ! -name runc ! -name buildah -delete
+  [ $kind = bare ] || find root/etc/apparmor.d -maxdepth 1 -type f ! -name crun ! -name runc ! -name buildah -delete
   make_disk
 }
 
@@ -38,12 +44,13 @@ add_packages() {
 }
 
 make_disk() {
+  [ $kind != bare ] || rm -rf root/etc/apt/sources.list* root/var/lib/apt/lists/*
   : >root/etc/resolv.conf
   : >root/etc/machine-id
   mke2fs -q -t ext4 -d root disk 8G
 }
 
-base=$(cached "$suite" "$(declare -f build_base make_disk)" build_base)
+base=$(cached "$suite" "$packages $(declare -f build_base make_disk)" build_base)
 if [ $# = 0 ]; then
   echo "$base"
 else

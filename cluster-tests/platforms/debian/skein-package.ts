@@ -1,11 +1,14 @@
-/** Builds this checkout's Debian package and the demo image for guests. */
+/** Builds this checkout's Debian package, its executable and the demo image for guests. */
 import { execFile } from 'node:child_process'
 import { mkdir } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { promisify } from 'node:util'
 import { ROOT } from '../../../scripts/daemon-process.ts'
 
-/** Contains `skein.deb`, its contents in `package/`, and `hello.tar` with the image `hello:1`. */
+/**
+ * Contains the executable `skein`, which carries programs, `skein.deb`, the contents of that in
+ * `package/`, and `hello.tar` with the image `hello:1`.
+ */
 export const BUILD_FOLDER = join(ROOT, 'build/platforms')
 
 /** The package is not compressed, because a guest is slow to decompress it. */
@@ -14,6 +17,7 @@ const BUILD = `
     -type f ! -name '*.test.ts' -print -quit)" ]; then exit; fi
   rm -rf "$0" && mkdir "$0" && touch "$0/started"
   built=$(npm run -s executable -- --debian)
+  cp "$(echo "$built" | head -n 1)" "$0/skein"
   dpkg-deb --raw-extract "$(echo "$built" | tail -n 1)" "$0/package"
   dpkg-deb -Znone --build "$0/package" "$0/skein.deb"
   node_modules/.bin/node scripts/make-image.ts "$0/hello.tar" hello:1
