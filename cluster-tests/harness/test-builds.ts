@@ -208,11 +208,15 @@ function sourceDigest(edits: readonly SourceEdit[]): string {
   return hash.digest('hex').slice(0, 16)
 }
 
-/** Changes the package manifest in the executable. */
+/**
+ * Changes the package manifest in the executable. Its length is fixed, so whitespace is removed to
+ * make room for a longer version, such as 0.10.0.
+ */
 function setVersion(bytes: Buffer, version: string): void {
   const old = `"name": "skein",\n  "version": "${packageVersion()}"`
-  const start = indexOf(bytes, old)
-  bytes.write(`"name": "skein",\n  "version": "${version}"`.padEnd(old.length), start, old.length)
+  const text = `"name":"skein","version":"${version}"`.padEnd(old.length)
+  if (text.length > old.length) throw new Error(`version ${version} does not fit in the manifest`)
+  bytes.write(text, indexOf(bytes, old))
 }
 
 /** Replaces the body of `runProgram` in `src/executable.ts`, which has no code cache. */
