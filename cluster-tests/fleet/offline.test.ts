@@ -104,18 +104,16 @@ test('"skein machine", a token file, backups and a floating address need no pack
   t.is(await second.run('getent group skein; ls -d /var/lib/skein 2>/dev/null || :'), '')
 })
 
-function crunVersion(machine: Machine): Promise<string> {
-  return machine.run(`${PROGRAMS}/bin/crun --version | head -n 1`)
+/** Returns the last bytes of the crun that is in use, provided that it runs. */
+function crunEnding(machine: Machine): Promise<string> {
+  return machine.run(`script=$(readlink -f ${PROGRAMS}/bin/crun) && $script --version >/dev/null &&
+    tail -c 7 $(dirname $script)/../libexec/crun`)
 }
 
 test('an upgrade renews the programs, and a rollback restores them', async (t) => {
   const broken = await buildWithChangedCrun(1, (crun) => crun.fill(0, 0, 64))
-  const renewed = await buildWithChangedCrun(2, (crun) => {
-    for (let at = 0; (at = crun.indexOf('crun', at + 1)) > 0;) {
-      if (/^crun[ \0](?:version|\d)/.test(crun.toString('latin1', at, at + 12)))
-        crun.write('CRUN', at)
-    }
-  })
+  // The end of the file is not loaded.
+  const renewed = await buildWithChangedCrun(2, (crun) => crun.write('renewed', crun.length - 7))
   await using fleet = await startOffline(2)
   const { laptop, machines, skein } = fleet
   await skein('machine init --offline root@node1')
@@ -124,7 +122,7 @@ test('an upgrade renews the programs, and a rollback restores them', async (t) =
   await skein('service create --name web --mode global -p 8080:80 nginx')
   const state = async () => ({
     pids: await Promise.all(machines.map(containerPids)),
-    cruns: await Promise.all(machines.map(crunVersion)),
+    cruns: await Promise.all(machines.map(crunEnding)),
   })
   const before = await state()
   await skein('trust init')
@@ -137,8 +135,7 @@ test('an upgrade renews the programs, and a rollback restores them', async (t) =
   t.deepEqual(await state(), before)
 
   await laptop.run('skein', ...upgrade, renewed.path)
-  const cruns = before.cruns.map((text) => text.replace('crun', 'CRUN'))
-  t.deepEqual(await state(), { pids: before.pids, cruns })
+  t.deepEqual(await state(), { pids: before.pids, cruns: ['renewed', 'renewed'] })
 
   // The host's programs take over the containers and the rules of the carried ones.
   const [, worker] = machines

@@ -49,8 +49,8 @@ export function hostChecks(
 function checkPrivileges(): Finding {
   if (process.getuid?.() === 0) return pass('rights', 'root')
   const message =
-    'not root: a daemon of this user runs tasks only with --isolation, as plain processes, and balances ' +
-    `in userspace; ${NO_LEASES}`
+    'not root: a daemon of this user runs tasks only with --isolation, as plain processes, and ' +
+    `balances in userspace; ${NO_LEASES}`
   return warn(
     'rights',
     message,
@@ -157,23 +157,12 @@ async function checkLayers({ proc }: HostPaths): Promise<Finding> {
   return warn(check, 'overlayfs is not loaded', advice)
 }
 
-/** Returns the device of the IPv4 default route, if there is one. */
-export async function findUplink(proc: string): Promise<string | undefined> {
-  const routes = (await readTextFile(join(proc, 'net/route'))) ?? ''
-  return routes
-    .split('\n')
-    .map((row) => row.split('\t'))
-    .find(
-      ([, destination, , , , , , mask]) => destination === '00000000' && mask === '00000000',
-    )?.[0]
-}
-
-async function checkNameServers({ etc, proc }: HostPaths): Promise<Finding> {
+async function checkNameServers({ etc }: HostPaths): Promise<Finding> {
   const text = (await readTextFile(join(etc, 'resolv.conf'))) ?? ''
   const servers = [...text.matchAll(/^\s*nameserver\s+(\S+)/gm)].map((match) => match[1])
   if (servers.length > 0) return pass('name servers', servers.join(', '))
-  const message = 'none configured: containers can resolve services, but not external names'
-  // That is normal on an isolated network.
-  if ((await findUplink(proc)) === undefined) return pass('name servers', message)
-  return warn('name servers', message, 'add one to /etc/resolv.conf if the site has a DNS server')
+  // That is normal at an offline site.
+  const message =
+    'none in /etc/resolv.conf: containers can resolve services, but not external names'
+  return pass('name servers', message)
 }

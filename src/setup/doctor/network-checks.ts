@@ -9,7 +9,7 @@ import { loadNative } from '../../host/addon.ts'
 import { chooseDriver, probeCapabilities } from '../../network/plane/capabilities.ts'
 import { join } from 'node:path'
 import { fail, pass, warn, type Check, type Finding } from './finding.ts'
-import { HOST_PATHS, findUplink, type HostPaths } from './host-checks.ts'
+import { HOST_PATHS, type HostPaths } from './host-checks.ts'
 import { HostRules } from '../../network/host-firewall/host-rules.ts'
 import { legacyPrograms } from '../../network/host-firewall/legacy-filter.ts'
 import { NetlinkSocket } from '../../network/netlink/socket.ts'
@@ -180,7 +180,13 @@ function checkOverlayPort(port: number, daemon: RunningDaemon | undefined): Prom
 }
 
 async function checkMtu(): Promise<Finding> {
-  const uplink = await findUplink(HOST_PATHS.proc)
+  const routes = await readFile('/proc/net/route', 'utf8')
+  const uplinks = routes
+    .split('\n')
+    .map((row) => row.split('\t'))
+    .filter(([, destination, , , , , , mask]) => destination === '00000000' && mask === '00000000')
+    .map(([device = '']) => device)
+  const [uplink] = uplinks
   if (uplink === undefined) {
     return pass('MTU', 'not checked, because the node has no default route')
   }
