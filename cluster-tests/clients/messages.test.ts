@@ -45,7 +45,7 @@ test.serial(
     t.regex(failed.stderr, /Timed out: no task has started[^]*\napi: 0 out of 1 tasks/)
     await until('status to show the cause and the remedy', async () => {
       const status = await skeinOk(manager, 'status')
-      return /\napi 0\/1: .*"api:7": not found[^]*\n {2}→ load an archive that contains api:7: skein image load --input FILE/.test(
+      return /\napi 0\/1: .*"api:7": not found[^]*\n {2}→ .*skein image load --input FILE/.test(
         status,
       )
     })

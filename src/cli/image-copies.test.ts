@@ -124,7 +124,7 @@ test('image prefetch reports a missing image or an invalid constraint', async (t
   }
   t.regex(
     await errorOutput('none:1'),
-    /image none:1: not found on any reachable node; load or pull it on a manager/,
+    /image none:1: not found on any reachable node; .*skein image load.*skein bundle apply/,
   )
   t.regex(
     await errorOutput('--constraint', 'node.role=worker', 'web:1'),

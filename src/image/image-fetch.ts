@@ -4,6 +4,7 @@
  * fetched afterwards.
  */
 import { SwarmError, isSwarmError } from '../base/errors.ts'
+import { imageNotFound } from '../formats/missing-image.ts'
 import type { ContentStore } from './storage/content-store.ts'
 import { MAX_DOCUMENT_BYTES, documentTooLarge } from './storage/staged-blob.ts'
 import type { Digest } from './oci/digest.ts'
@@ -132,7 +133,7 @@ async function fetchDocument(context: FetchContext, request: DocumentRequest): P
     await context.content.delete(digest)
   }
   if (await context.source.fetchDocument(request, context)) return
-  throw notFound(context.subject)
+  throw imageNotFound(context.subject)
 }
 
 async function isIntact(content: ContentStore, digest: Digest): Promise<boolean> {
@@ -143,10 +144,4 @@ async function isIntact(content: ContentStore, digest: Digest): Promise<boolean>
     if (isSwarmError(error, 'STORAGE_CORRUPT', 'NOT_FOUND')) return false
     throw error
   }
-}
-
-/** The error for an image that no reachable node has. */
-export function notFound(subject: string): SwarmError {
-  const advice = 'load or pull it on a manager'
-  return new SwarmError('NOT_FOUND', `${subject}: not found on any reachable node; ${advice}`)
 }

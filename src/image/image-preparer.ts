@@ -4,7 +4,7 @@ import { unpackImage } from './archives/image-loader.ts'
 import type { ReadWriteLock } from '../base/read-write-lock.ts'
 import type { ImageCollector } from './gc/image-collector.ts'
 import type { Retention } from './gc/retention.ts'
-import { notFound } from './image-fetch.ts'
+import { imageNotFound } from '../formats/missing-image.ts'
 import type { Resolution } from './name-lookup.ts'
 import type { Digest } from './oci/digest.ts'
 import { imageForHost, noMatchingPlatform, type PlatformImage } from './oci/image-tree.ts'
@@ -170,7 +170,7 @@ export class ImagePreparer {
     const isKnown = (await this.#components.local.lookup(digest)) !== undefined
     if (isPresent) return !isKnown
     if (this.#components.fetcher === undefined) {
-      throw tree === undefined ? notFound(subject) : noMatchingPlatform(subject, host)
+      throw tree === undefined ? imageNotFound(subject) : noMatchingPlatform(subject, host)
     }
     await this.#components.collector.unfinished.begin(digest)
     await this.#fetch(reference, digest, { content, subject, ...options })

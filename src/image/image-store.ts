@@ -55,6 +55,7 @@ import { PullPolicy } from './pull-policy.ts'
 import { publishNames } from './publish-names.ts'
 import type { RegistrySettings } from './registry/endpoints.ts'
 import { pullImage } from './registry/pull.ts'
+import { PullCheck } from './registry/pull-check.ts'
 import { pushImage } from './registry/push.ts'
 import { Registries } from './registry/registries.ts'
 import { lazyTransport, type Fetcher } from './registry/transport/fetcher.ts'
@@ -123,6 +124,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
   readonly #lookup: NameLookup
   readonly #registries: Registries | undefined
   readonly #preparer: ImagePreparer
+  readonly #pullCheck: PullCheck
   readonly #signatures: Lazy<SignatureFinder>
   /** Newly added blobs are not referenced yet, so garbage collection must wait for them. */
   readonly #lock = new ReadWriteLock()
@@ -175,6 +177,7 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
       policy: this.pullPolicy,
     }
     this.#preparer = new ImagePreparer({ ...sources, collector })
+    this.#pullCheck = new PullCheck(sources, this.#closing.signal)
     this.#signatures = lazySignatureFinder(sources)
     const shared = this.#commandComponents(common, transfer)
     this.commands = new LocalImageCommands(shared)
@@ -261,6 +264,11 @@ export class ImageStore implements Images, RegistryImages, AsyncDisposable {
     const platforms =
       resolution.platforms ?? availablePlatforms(await this.#local.tree(resolution.digest))
     return { digest, platforms, ...withoutUndefined({ origin, manifest, source }) }
+  }
+
+  whyUnobtainable(reference: string, options: LookupOptions = {}): Promise<string | undefined> {
+    const query = { reference, lookup: options.lookup }
+    return this.#pullCheck.whyUnobtainable(query, this.#withCloseSignal(options.signal))
   }
 
   async volumes(

@@ -105,6 +105,8 @@ export interface LookupOptions extends RegistryOptions {
   readonly lookup?: ShortNameLookup | undefined
   /** Whether the caller retries on its own. If so, a registry that refuses is asked less often. */
   readonly isRepeated?: boolean
+  /** Whether `resolve` gives up, instead of asking a registry, if no node has the image. */
+  readonly needsHolder?: boolean
   /** Whether `ensure` selects an index's WebAssembly variant instead of this node's platform. */
   readonly wantsWasm?: boolean
 }
@@ -314,6 +316,8 @@ export interface Images {
   find(reference: string): Promise<ImageSummary | undefined>
   /** Like `find`, but also queries peers and then a registry. The content need not be local. */
   resolve(reference: string, options?: LookupOptions): Promise<ResolvedImage | undefined>
+  /** Returns the reason if no reachable node has the image, and none of them can pull it. */
+  whyUnobtainable(reference: string, options?: LookupOptions): Promise<string | undefined>
   /** Returns an image's `VOLUME` paths without fetching layers, or undefined if it is unknown. */
   volumes(reference: string, options?: LookupOptions): Promise<readonly string[] | undefined>
   /** Searches this node, its peers and then the image's registry for a trusted signature. */

@@ -6,7 +6,7 @@
  */
 import { isSwarmError } from '../base/errors.ts'
 import type { Digest } from './oci/digest.ts'
-import { notFound } from './image-fetch.ts'
+import { imageNotFound } from '../formats/missing-image.ts'
 import type { LocalImage, LocalImages } from './storage/local-images.ts'
 import type { PeerFetcher } from './peers/peer-fetcher.ts'
 import type { PeerResolution } from './peers/peer-protocol.ts'
@@ -86,7 +86,7 @@ export class NameLookup {
       return { digest: localImage.digest, generation: localImage.tag?.generation ?? 0 }
     // Parse the reference so that a malformed one fails with INVALID_ARGUMENT, not NOT_FOUND.
     parseReference(reference)
-    throw notFound(`image "${reference}"`)
+    throw imageNotFound(`image "${reference}"`)
   }
 
   /**

@@ -27,7 +27,9 @@ export interface SiteMap {
  * The interface through which `image/` reaches other nodes. `daemon/` implements it on top of the
  * mesh.
  */
-export interface ImagePeers extends MeshRequests<[options: { readonly signal: AbortSignal }]> {
+export interface ImagePeers extends MeshRequests<
+  [options: { readonly signal: AbortSignal; readonly timeoutMs?: number }]
+> {
   /** Returns the IDs of the nodes that are currently reachable. */
   peers(): readonly string[]
   /** Returns the number of unreachable nodes. Without this method, there are none. */

@@ -2,6 +2,8 @@
 import { gzipSync } from 'node:zlib'
 import test from 'ava'
 import { defined } from '../base/assert.ts'
+import { SwarmError } from '../base/errors.ts'
+import { OFFLINE_ADVICE } from '../formats/missing-image.ts'
 import { SimulatedClock } from '../raft/runtime/in-memory/simulated-clock.ts'
 import type { ImageStore } from './image-store.ts'
 import { MEDIA_TYPES } from './oci/oci-document.ts'
@@ -61,7 +63,10 @@ test('an offline node pulls only on request, and fetches what other nodes pulled
   const [offline, online] = [await node('a', true), await node('b', false)]
   for (const name of ['web:1', `${mirror.host}/library/web:1`]) {
     t.is(await offline.resolve(name, { lookup: 'hub' }), undefined)
-    t.regex((await rejectionOf(offline.obtain(name))).message, /this node runs with --offline$/)
+    t.regex(
+      (await rejectionOf(offline.obtain(name))).message,
+      /this node runs with --offline; .*image load/,
+    )
   }
   t.deepEqual(mirror.requests, [])
   const { digest } = await online.ensure('web:1')
@@ -134,4 +139,70 @@ test('a task whose image does not exist asks the registry less and less often', 
   t.is(lookups, 10)
   await rejectionOf(store.obtain('ngnix', {}))
   t.is(lookups, 11, 'a build asks immediately')
+})
+
+const HUB = { lookup: 'hub' } as const
+const noRoute = (): Promise<never> => Promise.reject(new Error('no route to host'))
+
+test('every way to get an image names the alternatives to an unreachable registry', async (t) => {
+  await using fixture = await registryFixture()
+  const store = await fixture.store({ fetch: noRoute, peers: new PeerNetwork().node('a') })
+  const problem =
+    'registry-1.docker.io cannot be reached: no route to host; ' +
+    `check the name and the network; ${OFFLINE_ADVICE}`
+  for (const name of ['web:1', `web:1@sha256:${'a'.repeat(64)}`]) {
+    const message = `image "${name}": not found on any reachable node, and ${problem}`
+    t.is((await rejectionOf(store.ensure(name, HUB))).message, message)
+    t.is((await rejectionOf(store.obtain(name))).message, message)
+    t.is(await store.whyUnobtainable(name, HUB), message)
+    t.is((await rejectionOf(pull(store, name))).message, `image "${name}": ${problem}`)
+  }
+  t.notRegex((await rejectionOf(store.login('', {}))).message, /image load/)
+  t.is(await store.resolve('web:1', { ...HUB, needsHolder: true }), undefined)
+})
+
+test('an image is unobtainable only if every node says that it cannot get it', async (t) => {
+  await using fixture = await registryFixture()
+  const network = new PeerNetwork()
+  const manager = await fixture.store({ fetch: noRoute, peers: network.node('a') })
+  const offline = await fixture.store({ isOffline: true, peers: network.node('b') })
+  t.regex((await manager.whyUnobtainable('web:1', HUB)) ?? '', /cannot be reached/)
+  t.regex((await offline.whyUnobtainable('web:1', HUB)) ?? '', /runs with --offline/)
+  await load(offline, dockerArchive(['own:1'], [appLayer]))
+  t.is(await manager.whyUnobtainable('own:1', HUB), undefined)
+
+  const fetch = () => Promise.resolve(new Response(undefined, { status: 401 }))
+  await fixture.store({ fetch, peers: network.node('c') })
+  t.is(await manager.whyUnobtainable('web:1', HUB), undefined, 'a worker reaches the registry')
+  t.truthy(await manager.whyUnobtainable('own:2', { lookup: 'swarm' }))
+  network.fail('c', new SwarmError('TIMED_OUT', 'no answer'))
+  t.is(await manager.whyUnobtainable('own:2', { lookup: 'swarm' }), undefined)
+})
+
+test('a mirror makes an image obtainable only if it has the image', async (t) => {
+  await using mirror = await startMirror()
+  await using fixture = await registryFixture()
+  const store = await fixture.store({
+    registries: settingsFor(mirror),
+    fetch: (url, { method }) => (url.includes(mirror.host) ? fetch(url, { method }) : noRoute()),
+  })
+  t.is(await store.whyUnobtainable('web:1', HUB), undefined)
+  t.regex((await store.whyUnobtainable('web:3', HUB)) ?? '', /docker\.io cannot be reached/)
+})
+
+test('a slow registry is waited for, and only its first connection has a time limit', async (t) => {
+  await using fixture = await registryFixture()
+  const clock = new SimulatedClock()
+  const limits: unknown[] = []
+  const store = await fixture.store({
+    clock,
+    async fetch(_, { connectTimeoutMs }) {
+      limits.push(connectTimeoutMs)
+      await clock.advance(15_000)
+      return new Response(undefined, { status: 404 })
+    },
+  })
+  t.is((await rejectionOf(pull(store, 'web:1'))).code, 'NOT_FOUND')
+  t.deepEqual(limits, [10_000, undefined])
+  t.is(await store.whyUnobtainable('web:1', HUB), undefined)
 })

@@ -8,6 +8,7 @@ import { historyJson, imageInspectJson, imageJson, repositoryOf } from './image-
 import { measureImages } from './image-usage.ts'
 import { Filters } from '../../http/filters.ts'
 import { lookupForNewImage } from '../services/image-lookup.ts'
+import { imageNotFound } from '../../formats/missing-image.ts'
 import { resolveReference, isUnresolvedError } from '../services/image-pin.ts'
 import { localImageLocator } from './image-locations.ts'
 import type { ApiComponents } from '../components.ts'
@@ -316,9 +317,7 @@ async function distribution(components: ApiComponents, request: ApiRequest): Pro
     if (signal.aborted || !isUnresolvedError(error)) throw error
     throw new SwarmError('NOT_FOUND', errorText(error), { cause: error })
   })
-  if (resolved === undefined) {
-    throw new SwarmError('NOT_FOUND', `image ${name}: not found on any reachable node`)
-  }
+  if (resolved === undefined) throw imageNotFound(`image ${name}`)
   const { mediaType = MANIFEST_MEDIA_TYPE, size = 0 } = resolved.manifest ?? {}
   return json({
     Descriptor: { mediaType, digest: resolved.digest, size },

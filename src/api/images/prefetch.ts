@@ -11,6 +11,7 @@ import {
   prefetchNodes,
   prefetchedCopies,
 } from '../../control/commands/prefetch.ts'
+import { imageNotFound } from '../../formats/missing-image.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
 import { locationJson } from './image-json.ts'
@@ -73,11 +74,7 @@ async function prefetch(
   const lookup = lookupForNewImage(components)
   const found = await resolveReference(components, Image, { signal: request.signal, lookup })
   if (found === undefined) {
-    const { reason: advice = 'load or pull it on a manager' } = components.pullPolicy.decide(
-      Image,
-      lookup,
-    )
-    throw new SwarmError('NOT_FOUND', `image ${Image}: not found on any reachable node; ${advice}`)
+    throw imageNotFound(`image ${Image}`, components.pullPolicy.decide(Image, lookup).reason)
   }
   const template = { ContainerSpec: { Image }, Placement: { Constraints } }
   const pinned = pinTemplate(template, found)

@@ -1,5 +1,6 @@
 /** Finds a service's problems, and suggests fixes. */
 import { byName, nameList } from '../../base/wording.ts'
+import { OFFLINE_ADVICE, withoutOfflineAdvice } from '../../formats/missing-image.ts'
 import { rebalancesAutomatically } from '../../store/specs/service-labels.ts'
 import type { ServiceFacts, TaskFacts } from './facts.ts'
 import { since, type Problem } from './problem.ts'
@@ -81,7 +82,12 @@ function findObstacles(service: ServiceFacts, state: ServiceState): Finding[] {
             (isRunInProgress(schedule) ? taskFinding(service, state) : undefined),
           blockedSchedule(Spec.Name, schedule, state.nowMs),
         ]
-  return findings.filter((finding) => finding !== undefined)
+  return findings.filter((finding) => finding !== undefined).map(withAdviceOnce)
+}
+
+function withAdviceOnce(finding: Finding): Finding {
+  if (finding.Advice !== OFFLINE_ADVICE) return finding
+  return { ...finding, Reason: withoutOfflineAdvice(finding.Reason) }
 }
 
 function isPaused({ UpdateStatus }: ServiceFacts): boolean {
@@ -279,7 +285,7 @@ function listTasks({ Spec }: ServiceFacts): string {
 
 /** Chooses the advice by the state that the task or its predecessor reached. */
 function adviceFor(service: ServiceFacts, current: TaskFacts, tasks: readonly TaskFacts[]): string {
-  const { Name: name, TaskTemplate: template } = service.Spec
+  const { Name: name } = service.Spec
   const task = taskError(current) === '' ? (previousTask(current, tasks) ?? current) : current
   const { State: taskState, ContainerStatus: container, Err: error = '' } = task.Status
   if (taskState === 'pending') return `to see what would help: skein explain ${name}`
@@ -295,10 +301,8 @@ function adviceFor(service: ServiceFacts, current: TaskFacts, tasks: readonly Ta
   const wasEvicted = taskState === 'rejected' || taskState === 'orphaned'
   if (container !== undefined && !wasEvicted) return `skein logs ${name}`
   // Nodes report only the message of the error that prevented them from preparing a task.
-  if (/image .*not found|No such image/.test(error)) {
-    const [image] = template.ContainerSpec.Image.split('@', 1)
-    return `load an archive that contains ${image}: skein image load --input FILE`
-  }
+  const lacksImage = /image .*not found|No such image/.test(error) || error.includes(OFFLINE_ADVICE)
+  if (lacksImage) return OFFLINE_ADVICE
   return listTasks(service)
 }
 

@@ -5,9 +5,10 @@
  * node yet is accepted, and its tasks wait for the image. Source: moby
  * `daemon/cluster/services.go`.
  */
-import { deadline } from '../../base/deadline.ts'
-import { isSwarmError, type SwarmError } from '../../base/errors.ts'
+import { abortAfter, cancellationError } from '../../base/deadline.ts'
+import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { registryHost } from '../../formats/image-registry.ts'
+import { OFFLINE_ADVICE } from '../../formats/missing-image.ts'
 import type { LookupOptions, ResolvedImage, ShortNameLookup } from '../../image/interfaces.ts'
 import { features, requiredRelease } from '../../store/features.ts'
 import { CREDENTIALS, type ServiceSpec, type TaskSpec } from '../../store/specs/spec.ts'
@@ -118,7 +119,13 @@ export async function resolveReference(
   reference: string,
   options: ResolveOptions,
 ): Promise<ResolvedImage | undefined> {
-  using limit = deadline(clock, RESOLVE_TIMEOUT_MS, `image ${reference}`, options.signal)
+  const subject = `image "${reference}"`
+  const problem = `the registry did not answer within ${RESOLVE_TIMEOUT_MS / 1000} s`
+  using limit = abortAfter(clock, RESOLVE_TIMEOUT_MS, options.signal, (hasExpired) =>
+    hasExpired
+      ? new SwarmError('TIMED_OUT', `${subject}: ${problem}; ${OFFLINE_ADVICE}`)
+      : cancellationError(subject, options.signal),
+  )
   return await images.resolve(reference, { ...options, signal: limit.signal })
 }
 
@@ -159,21 +166,15 @@ function unknownImageWarning(
   if (error?.code === 'PERMISSION_DENIED') return error.message
   const { sources, reason } = pullPolicy.decide(image, lookup)
   const explanations = [
-    sources === 'none' ? undefined : pullFailure(error),
     reason ?? (lookup === 'legacy' ? legacyAdvice(image) : undefined),
+    sources === 'none' ? OFFLINE_ADVICE : error?.message,
   ]
   return [
     `image ${image} was not found on any reachable node, so its digest is not recorded. ` +
-      'Tasks are retried until a node has the image, unless that pauses an update, ' +
-      'and different nodes may run different versions of it.',
+      'Tasks are retried until a node has the image or can pull it, unless that pauses an ' +
+      'update, and different nodes may run different versions of it.',
     ...explanations.flatMap((text) => text ?? []),
   ].join('\n')
-}
-
-function pullFailure(error: SwarmError | undefined): string | undefined {
-  if (error?.code !== 'TIMED_OUT') return error?.message
-  const seconds = RESOLVE_TIMEOUT_MS / 1000
-  return `the registry did not answer within ${seconds} s; the nodes keep trying to pull the image`
 }
 
 function legacyAdvice(image: string): string | undefined {

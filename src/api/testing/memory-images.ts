@@ -35,6 +35,10 @@ export class MemoryImages implements Images {
     return { digest: image.digest, platforms: [image.platform] }
   }
 
+  whyUnobtainable(_reference: string): ReturnType<Images['whyUnobtainable']> {
+    return Promise.resolve(undefined)
+  }
+
   volumes(): ReturnType<Images['volumes']> {
     return Promise.resolve([])
   }

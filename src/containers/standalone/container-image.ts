@@ -46,7 +46,9 @@ async function findImage(
 ): Promise<ImageSummary> {
   const present = await images.find(reference)
   if (present !== undefined) return present
-  const resolved = await images.resolve(reference, { signal }).catch(() => undefined)
+  const resolved = await images
+    .resolve(reference, { signal, needsHolder: true })
+    .catch(() => undefined)
   if (resolved !== undefined && resolved.manifest === undefined) {
     await images.ensure(reference, { signal })
     const fetched = await images.find(reference)

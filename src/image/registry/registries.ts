@@ -11,6 +11,7 @@ import { parseServerAddress, endpointsFor, maySendCredentials, splitName } from 
 import type { Endpoint, RegistrySettings } from './endpoints.ts'
 import { findDocument, findManifest, type LookupComponents } from './manifest-lookup.ts'
 import { Repository, type RemoteManifest } from './registry-client.ts'
+import { UnreachableError } from './registry-errors.ts'
 import type { ClientComponents } from './registry-session.ts'
 
 /** An image that a registry has. */
@@ -54,9 +55,13 @@ export class Registries {
    * Finds an image that a user requested.
    * @throws NOT_FOUND, PERMISSION_DENIED, UNAVAILABLE, INVALID_ARGUMENT
    */
-  find(reference: string, options: LookupOptions): Promise<RemoteImage> {
+  async find(reference: string, options: LookupOptions): Promise<RemoteImage> {
     const { host } = splitName(parseReference(reference).name)
-    return this.#findFirst(endpointsFor(host, this.#options), reference, options)
+    try {
+      return await this.#findFirst(endpointsFor(host, this.#options), reference, options)
+    } catch (error) {
+      throw error instanceof UnreachableError ? error.forImage({ isOnNoNode: false }) : error
+    }
   }
 
   /** Like {@link find}, for a pull that the node starts on behalf of a service. */

@@ -4,6 +4,7 @@
  */
 import * as z from 'zod'
 import { SwarmError, errorText, systemErrorCode } from '../../base/errors.ts'
+import { NOT_ON_ANY_NODE, OFFLINE_ADVICE } from '../../formats/missing-image.ts'
 import { HUB_HOST } from './endpoints.ts'
 import { TransientError } from './retry.ts'
 import { CERTS_DIRECTORY } from './transport/fetcher.ts'
@@ -15,6 +16,7 @@ const DETAIL_LENGTH_MAX = 300
 const PERMANENT_SERVER_ERRORS = new Set([501, 505])
 /** Errors of a connection that had been established. */
 const BROKEN_CONNECTION = /^(ECONNRESET|EPIPE)$/
+const NO_TLS = /WRONG_VERSION_NUMBER|PACKET_LENGTH_TOO_LONG|EPROTO/
 
 const errorsSchema = z.object({
   errors: z.array(z.object({ code: z.string().optional(), message: z.string().nullish() })).min(1),
@@ -32,6 +34,24 @@ interface FailedResponse {
   readonly body: string
   /** The delay that `Retry-After` asks for, or 0. */
   readonly retryAfterMs: number
+}
+
+/** There is no network path to a registry, as opposed to a registry that refuses or is broken. */
+export class UnreachableError extends SwarmError {
+  readonly #subject: string
+  readonly #problem: string
+
+  constructor(subject: string, problem: string) {
+    super('UNAVAILABLE', `${subject}: ${problem}`)
+    this.#subject = subject
+    this.#problem = problem
+  }
+
+  /** Returns the error for a user who needs an image, unlike one who pushes or logs in. */
+  forImage({ isOnNoNode }: { readonly isOnNoNode: boolean }): SwarmError {
+    const problem = isOnNoNode ? `${NOT_ON_ANY_NODE}, and ${this.#problem}` : this.#problem
+    return new SwarmError(this.code, `${this.#subject}: ${problem}; ${OFFLINE_ADVICE}`)
+  }
 }
 
 /** Returns the error for a non-2xx response. */
@@ -96,13 +116,16 @@ export function connectionError(
   error: unknown,
   wasReachable: boolean,
 ): SwarmError {
-  const message = `${subject}: ${host} cannot be reached: ${explain(host, error)}`
+  const problem = `${host} cannot be reached: ${explain(host, error)}`
+  const message = `${subject}: ${problem}`
   const cause = error instanceof ProxyError ? error.cause : error
   const isRefusedByProxy = error instanceof ProxyError && (error.status ?? 500) < 500
   const isTransient = wasReachable || BROKEN_CONNECTION.test(codeOf(cause))
-  return isTransient && !isRefusedByProxy && !isCertificateError(cause)
-    ? new TransientError(message)
-    : new SwarmError('UNAVAILABLE', message)
+  if (isRefusedByProxy || isCertificateError(cause)) return new SwarmError('UNAVAILABLE', message)
+  if (isTransient) return new TransientError(message)
+  return NO_TLS.test(codeOf(cause))
+    ? new SwarmError('UNAVAILABLE', message)
+    : new UnreachableError(subject, problem)
 }
 
 /** Whether either side of a TLS connection rejected the other's certificate. */
@@ -123,7 +146,7 @@ function explain(host: string, error: unknown): string {
     const advice = `if it requires a client certificate, put ${files}`
     return `it rejected the TLS handshake (${code}); ${advice}`
   }
-  if (/WRONG_VERSION_NUMBER|PACKET_LENGTH_TOO_LONG|EPROTO/.test(code)) {
+  if (NO_TLS.test(code)) {
     return `it does not speak TLS; if you trust the network, use --insecure-registry ${host}`
   }
   const text = describeCause(error)
@@ -146,6 +169,7 @@ function explainProxyError({ proxy, status, cause }: ProxyError): string {
 function describeCause(cause: unknown): string {
   if (cause instanceof AggregateError) return cause.errors.slice(0, 2).map(describeCause).join(', ')
   if (codeOf(cause) === 'ECONNRESET') return 'the connection was closed'
+  if (codeOf(cause) === 'EAI_AGAIN') return 'no DNS server answered (EAI_AGAIN)'
   // Node appends advice about its own command-line options to certificate errors.
   return errorText(cause).replace(/; if the root CA.*/s, '') || codeOf(cause)
 }

@@ -70,6 +70,11 @@ interface Origin {
 const REDIRECTS_MAX = 10
 /** Timeout for checking whether an insecure registry speaks TLS. */
 const PROBE_TIMEOUT_MS = 10_000
+/**
+ * Until a registry has responded, a name lookup or a TCP handshake fails after this time. Each
+ * takes one round trip, and a request needs at least two, so this is half of a request's timeout.
+ */
+const CONNECT_TIMEOUT_MS = 10_000
 /** Maximum size of an error response or token response. */
 const TEXT_BYTES_MAX = 64 << 10
 
@@ -226,6 +231,7 @@ export class RegistrySession {
       },
       ...(body && { body: watched(body, watch) }),
       registry: { host, isInsecure: insecure },
+      connectTimeoutMs: this.#responders.size === 0 ? CONNECT_TIMEOUT_MS : undefined,
       signal: watch.signal,
     }
     try {

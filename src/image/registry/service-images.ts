@@ -19,8 +19,9 @@ import { deadline } from '../../base/deadline.ts'
 import { delay } from '../../base/clock.ts'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { registryHost } from '../../formats/image-registry.ts'
+import { imageNotFound } from '../../formats/missing-image.ts'
 import type { Digest } from '../oci/digest.ts'
-import { fetchImage, notFound, type FetchContext, type ImageSource } from '../image-fetch.ts'
+import { fetchImage, type FetchContext, type ImageSource } from '../image-fetch.ts'
 import type { Resolution, NameLookup } from '../name-lookup.ts'
 import { PeerDeniedError } from '../peers/peer-denied-error.ts'
 import type { PeerFetcher } from '../peers/peer-fetcher.ts'
@@ -36,6 +37,7 @@ import { PullArbiter } from './pull-arbiter.ts'
 import { RejectedLookups } from './rejected-lookups.ts'
 import { declaredVolumes } from '../oci/image-tree.ts'
 import { remoteConfig, remotePlatforms, type Registries, type RemoteImage } from './registries.ts'
+import { UnreachableError } from './registry-errors.ts'
 import { RegistrySource } from './registry-source.ts'
 import type { BaseComponents } from '../../base/components.ts'
 
@@ -69,6 +71,9 @@ export interface ServiceFetch extends Omit<FetchContext, 'source'>, Omit<LookupO
   /** Disposed of once the image is unpacked. A pull counts as running until then. */
   readonly untilUnpacked?: DisposableStack
 }
+
+/** `isOnNoNode` is false if a node that may have the image has failed to answer or to send it. */
+type FindOptions = LookupOptions & { readonly isOnNoNode?: boolean }
 
 interface Ticket {
   readonly number: number
@@ -107,8 +112,9 @@ export class ServiceImages {
     } catch (error) {
       if (!isMissing(error)) throw error
       const decision = policy.decide(reference, options.lookup)
-      if (!this.#mayPull(decision)) throw withReason(error, decision)
-      const { manifest } = await this.#find(reference, decision, options)
+      if (!this.#mayPull(decision)) throw withReason(reference, error, decision)
+      const isOnNoNode = error.code === 'NOT_FOUND'
+      const { manifest } = await this.#find(reference, decision, { ...options, isOnNoNode })
       return { digest: manifest.digest, generation: 0 }
     }
   }
@@ -128,8 +134,10 @@ export class ServiceImages {
       throw error
     })
     if (!mayPull || swarmResult?.isLearned === false) return swarmResult
-    if (swarmResult === undefined)
+    if (swarmResult === undefined) {
+      if (options.needsHolder === true) return undefined
       return await this.#resolveInRegistry(reference, decision, options)
+    }
     using timeout = deadline(clock, REFRESH_TIMEOUT_MS, `image "${reference}"`, signal)
     try {
       return await this.#resolveInRegistry(reference, decision, {
@@ -172,13 +180,15 @@ export class ServiceImages {
       const decision = policy.decide(reference, fetch.lookup)
       const mayWait = clock.monotonicMs() < deadlineMs
       // After a broken transfer, advice about registries would mislead.
-      const missing = failure.code === 'NOT_FOUND' ? withReason(failure, decision) : failure
+      const isOnNoNode = failure.code === 'NOT_FOUND'
+      const missing = isOnNoNode ? withReason(reference, failure, decision) : failure
+      const request = { ...fetch, isOnNoNode }
       const obstacle = this.#mayPull(decision)
-        ? await this.#probe(pinned, decision, fetch)
+        ? await this.#probe(pinned, decision, request)
         : missing
       if (obstacle === undefined) {
         const hasWon = await this.#drawTicket(digest, { signal, mayWait })
-        if (hasWon) return await this.#pull(pinned, decision, { digest, fetch })
+        if (hasWon) return await this.#pull(pinned, decision, { digest, fetch: request })
       } else if (!mayWait || (decision.sources === 'none' && decision.peersMayPull !== true)) {
         throw obstacle
       } else if (!(await this.#isPulledByPeer(digest, signal))) {
@@ -198,7 +208,7 @@ export class ServiceImages {
     { mayBePulled = false } = {},
   ): Promise<SwarmError | undefined> {
     const { fetcher, peers } = this.#components
-    if (fetcher === undefined) return notFound(fetch.subject)
+    if (fetcher === undefined) return imageNotFound(fetch.subject)
     const isAtSite = peers !== undefined && ownSite(peers) !== undefined
     const source = mayBePulled && isAtSite ? this.#withoutFreshBlobs(fetcher, digest) : fetcher
     try {
@@ -234,7 +244,7 @@ export class ServiceImages {
   async #probe(
     reference: string,
     decision: PullDecision,
-    options: LookupOptions,
+    options: FindOptions,
   ): Promise<SwarmError | undefined> {
     if (!this.#unreachable.has(registryHost(reference))) return undefined
     try {
@@ -249,7 +259,7 @@ export class ServiceImages {
   async #find(
     reference: string,
     decision: PullDecision,
-    { signal = NEVER_ABORTED, credentials, isRepeated }: LookupOptions,
+    { signal = NEVER_ABORTED, credentials, isRepeated, isOnNoNode = false }: FindOptions,
   ): Promise<RemoteImage> {
     const { registries } = this.#components
     assert(registries !== undefined, 'the caller has checked that this node may pull')
@@ -264,6 +274,7 @@ export class ServiceImages {
       return found
     } catch (error) {
       if (isSwarmError(error, 'UNAVAILABLE')) this.#unreachable.add(host)
+      if (error instanceof UnreachableError) throw error.forImage({ isOnNoNode })
       const isHub = !isMirrorOnly && host === undefined
       if (!isHub || !isSwarmError(error, 'PERMISSION_DENIED')) throw error
       // Docker Hub also denies access to repositories that do not exist. The image may yet be
@@ -281,7 +292,7 @@ export class ServiceImages {
   async #pull(
     reference: string,
     decision: PullDecision,
-    { digest, fetch }: { readonly digest: Digest; readonly fetch: ServiceFetch },
+    { digest, fetch }: { readonly digest: Digest; readonly fetch: ServiceFetch & FindOptions },
   ): Promise<void> {
     using held = new DisposableStack()
     held.defer(() => this.#tickets.delete(digest))
@@ -375,8 +386,9 @@ export function isMissing(error: unknown): error is SwarmError {
 }
 
 /** Adds the reason why no registry was asked to the error for a missing image. */
-function withReason(error: SwarmError, { reason }: PullDecision): SwarmError {
+function withReason(reference: string, error: SwarmError, { reason }: PullDecision): SwarmError {
   // If a peer has refused the image, advice about registries would mislead.
   if (reason === undefined || error instanceof PeerDeniedError) return error
+  if (error.code === 'NOT_FOUND') return imageNotFound(`image "${reference}"`, reason)
   return new SwarmError(error.code, `${error.message}; ${reason}`)
 }

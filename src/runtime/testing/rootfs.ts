@@ -68,6 +68,7 @@ export function singleImageStore(image: ReadyImage): Images {
     resolve: throwUnexpectedCall,
     signatures: throwUnexpectedCall,
     volumes: throwUnexpectedCall,
+    whyUnobtainable: throwUnexpectedCall,
     list: throwUnexpectedCall,
     load: throwUnexpectedCall,
     remove: throwUnexpectedCall,

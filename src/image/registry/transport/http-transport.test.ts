@@ -10,7 +10,7 @@ import { join } from 'node:path'
 import { promisify } from 'node:util'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
-import { systemClock } from '../../../base/clock.ts'
+import { systemClock, type Clock } from '../../../base/clock.ts'
 import { errorText, isSwarmError } from '../../../base/errors.ts'
 import { testUnless } from '../../../base/testing/needs.ts'
 import { timeoutSignal } from '../../../base/testing/until.ts'
@@ -252,4 +252,29 @@ test('a slow address keeps connecting while the other addresses are tried', asyn
     const open = [...sockets].filter(([, socket]) => !socket.destroyed).map(([address]) => address)
     t.deepEqual(open, [winner])
   }
+})
+
+test('the connect timeout ends a pending connection, but not a slow response', async (t) => {
+  const clock = new SimulatedClock()
+  const server = createServer()
+  const host = await listen(t, server)
+  const fetch = httpTransport(clock, { environment: {}, certsDirectory: directory })
+  const registry = { host, isInsecure: false }
+  const request = { method: 'GET', headers: {}, registry, connectTimeoutMs: 10_000 }
+  const get = () => fetch(`http://${host}`, { ...request, signal: timeoutSignal() })
+  const slow = get()
+  const [, response] = (await once(server, 'request')) as [unknown, { end(text: string): void }]
+  await clock.advance(15_000)
+
+  const instantly: Clock = {
+    monotonicMs: () => 0,
+    wallMs: () => 0,
+    after: (_, callback) => (queueMicrotask(callback), { cancel: () => undefined }),
+  }
+  const hasty = httpTransport(instantly, { environment: {}, certsDirectory: directory })
+  await t.throwsAsync(hasty(`http://${host}`, { ...request, signal: timeoutSignal() }), {
+    message: /^no .* within 10 s$/,
+  })
+  response.end('hello')
+  t.is(await (await slow).text(), 'hello')
 })

@@ -1,7 +1,8 @@
 /**
  * HTTP/1.1 for registries, on `node:http`. Unlike `fetch`, it supports proxies, TLS settings for
- * each host, and every port. It has no timeouts of its own; callers abort the signal.
+ * each host, and every port. It has no timeouts of its own; callers set them for each request.
  */
+import type { LookupAddress } from 'node:dns'
 import { lookup } from 'node:dns/promises'
 import { once } from 'node:events'
 import { Agent, request as httpRequest } from 'node:http'
@@ -11,7 +12,7 @@ import { Readable } from 'node:stream'
 import { connect as connectTls, type ConnectionOptions } from 'node:tls'
 import { callbackify } from 'node:util'
 import type { Clock } from '../../../base/clock.ts'
-import { rejectOnAbort } from '../../../base/deadline.ts'
+import { abortAfter, rejectOnAbort } from '../../../base/deadline.ts'
 import { isSwarmError } from '../../../base/errors.ts'
 import { Certificates } from './certificates.ts'
 import { dial } from './dial.ts'
@@ -37,6 +38,8 @@ interface Route {
   /** Undefined for plain HTTP. */
   readonly tls: ConnectionOptions | undefined
 }
+
+type Limits = Pick<HttpRequest, 'signal' | 'connectTimeoutMs'>
 
 interface PoolOptions extends ClientRequestArgs {
   /** Requests with the same key may share a connection. */
@@ -69,6 +72,8 @@ class HttpTransport {
   readonly #certificates: Certificates
   readonly #traffic: RegistryTraffic
   readonly #pool = new ConnectionPool({ keepAlive: true, timeout: IDLE_TIMEOUT_MS })
+  /** The pending name lookups. They cannot be cancelled, and Node runs only two at a time. */
+  readonly #lookups = new Map<string, Promise<LookupAddress[]>>()
 
   constructor(clock: Clock, { environment, certsDirectory, traffic }: TransportOptions) {
     this.#traffic = traffic ?? { receivedBytes: 0 }
@@ -78,7 +83,7 @@ class HttpTransport {
   }
 
   async fetch(url: URL, request: HttpRequest): Promise<Response> {
-    const { method, headers, registry, signal } = request
+    const { method, headers, registry } = request
     const proxy = proxyFor(url, this.#environment)
     const settings =
       url.protocol === 'https:'
@@ -93,7 +98,7 @@ class HttpTransport {
     const options: PoolOptions = {
       agent: this.#pool,
       poolKey: [url.origin, settings?.id, registry.isInsecure].join(' '),
-      open: () => this.#open({ url, proxy, tls }, signal),
+      open: () => this.#open({ url, proxy, tls }, request),
       method,
       path: `${forwarder ? url.origin : ''}${url.pathname}${url.search}`,
       headers: { Host: url.host, ...DEFAULT_HEADERS, ...headers, ...forwarder?.headers },
@@ -106,26 +111,54 @@ class HttpTransport {
     return toResponse(message, method, this.#traffic)
   }
 
-  async #open({ url, proxy, tls }: Route, signal: AbortSignal): Promise<Socket> {
+  async #open({ url, proxy, tls }: Route, limits: Limits): Promise<Socket> {
     const socket = await (proxy === undefined
-      ? this.#dial(url, signal)
-      : this.#openProxied(url, proxy, signal))
-    return tls === undefined ? socket : await startTls(socket, url, tls, signal)
+      ? this.#dial(url, limits)
+      : this.#openProxied(url, proxy, limits))
+    return tls === undefined ? socket : await startTls(socket, url, tls, limits.signal)
   }
 
-  async #dial(url: URL, signal: AbortSignal): Promise<Socket> {
-    const addresses = await rejectOnAbort(signal, lookup(bareHostname(url), { all: true }))
-    const socket = await dial(this.#clock, { addresses, port: portOf(url) }, signal)
+  async #dial(url: URL, limits: Limits): Promise<Socket> {
+    const addresses = await this.#within(limits, 'no DNS server answered', (signal) =>
+      rejectOnAbort(signal, this.#lookUp(bareHostname(url))),
+    )
+    const socket = await this.#within(limits, 'no connection', (signal) =>
+      dial(this.#clock, { addresses, port: portOf(url) }, signal),
+    )
     return socket.setNoDelay()
   }
 
-  async #openProxied(target: URL, proxy: Proxy, signal: AbortSignal): Promise<Socket> {
+  #lookUp(hostname: string): Promise<LookupAddress[]> {
+    const pending =
+      this.#lookups.get(hostname) ??
+      lookup(hostname, { all: true }).finally(() => this.#lookups.delete(hostname))
+    this.#lookups.set(hostname, pending)
+    return pending
+  }
+
+  /** Runs one step of connecting. `problem` describes a timeout. */
+  async #within<T>(
+    { signal, connectTimeoutMs }: Limits,
+    problem: string,
+    step: (signal: AbortSignal) => Promise<T>,
+  ): Promise<T> {
+    if (connectTimeoutMs === undefined) return await step(signal)
+    using limit = abortAfter(this.#clock, connectTimeoutMs, signal, (hasExpired) =>
+      hasExpired ? new Error(`${problem} within ${connectTimeoutMs / 1_000} s`) : signal.reason,
+    )
+    return await step(limit.signal).catch((error: unknown) => {
+      throw limit.signal.aborted ? limit.signal.reason : error
+    })
+  }
+
+  async #openProxied(target: URL, proxy: Proxy, limits: Limits): Promise<Socket> {
     const { url } = proxy
+    const { signal } = limits
     try {
       const settings =
         url.protocol === 'https:' ? await this.#certificates.settingsFor([url.host]) : undefined
       const tls = settings && { secureContext: settings.context }
-      const socket = await this.#open({ url, proxy: undefined, tls }, signal)
+      const socket = await this.#open({ url, proxy: undefined, tls }, limits)
       return target.protocol === 'https:' ? await tunnel(socket, target, proxy, signal) : socket
     } catch (error) {
       throw error instanceof ProxyError || isSwarmError(error)
