@@ -185,7 +185,7 @@ declare module '../http/skein-routes.ts' {
     'POST /skein/validate': {
       access: 'change'
       request: Steps
-      response: { Problems: readonly DryRunProblem[] }
+      response: { Problems: readonly DryRunProblem[]; MissingImages?: readonly DryRunProblem[] }
     }
     /** Predict the effect of a series of requests. */
     'POST /skein/dry-run': { access: 'change'; request: Steps; response: DryRunJson }

@@ -6,6 +6,7 @@ import type { ExecutionContext } from 'ava'
 import { send } from '../api/testing/client.ts'
 import { at } from '../base/assert.ts'
 import { contentOf } from '../control/commands/secret-commands.ts'
+import { imageNotFound } from '../formats/missing-image.ts'
 import { fileReferences } from '../store/specs/file-references.ts'
 import { manager, runInProcess } from './testing/skein.ts'
 import { LazyStacks } from '../stack/lazy-stacks.ts'
@@ -148,4 +149,25 @@ test('the first replica keeps its anonymous volume when the service is scaled', 
   const single = await source()
   write('compose.yaml', JSON.stringify({ name: 's', services: { web: { ...web, scale: 2 } } }))
   t.is(await source(), single.replace(/1$/, '{{.Task.Slot}}'))
+})
+
+test('it lists every image that the swarm cannot get, and changes nothing', async (t) => {
+  const idle = { image: 'idle:1', deploy: { replicas: 0 } }
+  const { fixture, store, file, run, versions } = await setUp(t, {
+    services: { web: WEB, db: { image: 'db:1' }, cache: { image: 'cache:1' }, idle },
+  })
+  fixture.images.whyUnobtainable = (image) =>
+    Promise.resolve(image === WEB.image ? undefined : imageNotFound(image).message)
+  const before = versions()
+  for (const line of ['deploy -d', 'deploy --dry-run']) {
+    const output = await run(line, 1)
+    t.deepEqual(output.match(/\w+(?=:1: not found)/g)?.toSorted(), ['cache', 'db'])
+    t.is(output.match(/skein image load.*skein bundle apply/g)?.length, 1)
+    t.regex(output, /Nothing was deployed\.\n$/)
+  }
+  t.deepEqual(versions(), before)
+
+  t.regex(await run(`stack deploy -d -c ${file} other`), /skein image load.*skein bundle apply/)
+  await run('deploy -d --resolve-image never')
+  t.is(store.list('services').length, 8)
 })

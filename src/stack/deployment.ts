@@ -36,6 +36,8 @@ export interface DeployOptions extends PlanOptions {
    * a different image.
    */
   readonly resolveImage: 'always' | 'changed' | 'never'
+  /** Whether to refuse a stack with an image that no node has or can pull. */
+  readonly needsImages?: boolean
   /** Returns the header with the registry credentials for an image. By default, none are sent. */
   readonly registryAuth?: ((image: string) => Readonly<Record<string, string>>) | undefined
   /** Whether to skip waiting for dependencies. */
@@ -135,13 +137,14 @@ export class Deployment {
     const plan = await StackPlan.create(this.#api, this.#loaded, this.#options)
     await validatePlan(this.#context.client, this.#loaded, plan, ({ spec, current }) => {
       const { Image: image } = spec.TaskTemplate.ContainerSpec
+      const { builds, sign, needsImages } = this.#options
+      const isToBuild = builds?.includes(image) === true
       return {
         spec: current === undefined ? this.#pinned(spec) : this.#updatedSpec(spec, current.Spec),
         Query: { ...this.#pinQuery(spec), skipUnchangedJob: '1' },
         RegistryAuth: this.#authHeader(spec)['X-Registry-Auth'],
-        awaitsBuild:
-          !isBuilt &&
-          (this.#options.sign !== undefined || this.#options.builds?.includes(image) === true),
+        NeedsImage: needsImages === true && !isBuilt && !isToBuild,
+        awaitsBuild: !isBuilt && (sign !== undefined || isToBuild),
       }
     })
     return plan

@@ -52,9 +52,12 @@ export class RecordingClient extends ApiClient {
   async #validate({ body }: CallOptions): Promise<unknown> {
     const Steps = [...this.steps, ...(body as { readonly Steps: readonly Step[] }).Steps]
     const response = this.#daemon.request('POST /skein/validate', { body: { Steps } })
-    const { Problems } = await this.#ask(response)
-    const shifted = Problems.map((item) => ({ ...item, Step: item.Step - this.steps.length }))
-    return { Problems: shifted.filter(({ Step: index }) => index >= 0) }
+    const { Problems, MissingImages = [] } = await this.#ask(response)
+    const shift = (items: typeof Problems): typeof Problems =>
+      items
+        .map((item) => ({ ...item, Step: item.Step - this.steps.length }))
+        .filter(({ Step: index }) => index >= 0)
+    return { Problems: shift(Problems), MissingImages: shift(MissingImages) }
   }
 
   async #ask<T>(response: Promise<T>): Promise<T> {

@@ -2,6 +2,7 @@
 import type { Step as ApiStep } from '../api/dry-run/steps.ts'
 import { SwarmError } from '../base/errors.ts'
 import type { LoadedStack } from '../compose/load.ts'
+import { OFFLINE_ADVICE, withoutOfflineAdvice } from '../formats/missing-image.ts'
 import type { ServiceSpec } from '../store/specs/spec.ts'
 import { ApiError, type ApiClient } from '../client/connection.ts'
 import type { StackPlan } from './plan.ts'
@@ -17,17 +18,23 @@ const NO_VALIDATION =
 /** The last line of a validation error. */
 export const NOTHING_DEPLOYED = 'Nothing was deployed.'
 
+const MISSING_IMAGES_ADVICE =
+  `${OFFLINE_ADVICE.replace(/^t/, 'T')}\n` +
+  'To deploy now and let the tasks wait for their images, use --resolve-image never.'
+
 /** A step that the daemon rejects. */
 export interface Rejection {
   readonly step: Step
   readonly status: number
   readonly message: string
+  /** Set if the daemon would accept the step, but no node can get the service's image. */
+  readonly lacksImage?: boolean
 }
 
 /** How a service will be deployed, which decides whether the swarm's policy admits it. */
 export type ServiceRequest = (step: Extract<Step, { type: 'service' }>) => Pick<
   ApiStep,
-  'Query' | 'RegistryAuth'
+  'Query' | 'RegistryAuth' | 'NeedsImage'
 > & {
   readonly spec: ServiceSpec
   /** Whether its image has yet to be built or signed, so that the policy cannot judge it. */
@@ -60,11 +67,15 @@ export async function validatePlan(
   const errors = [...plan.problems, ...rejections.map((item) => rejectionError(loaded, item))]
   if (errors.length === 0) return
   const lines = new Set(errors.map(({ message }) => message))
+  if (rejections.some(({ lacksImage }) => lacksImage)) lines.add(MISSING_IMAGES_ADVICE)
   throw new SwarmError('INVALID_ARGUMENT', [...lines, NOTHING_DEPLOYED].join('\n'))
 }
 
 /** Builds an error that names the step's file and line, with advice where the daemon has none. */
 export function rejectionError({ errorAt }: LoadedStack, rejection: Rejection): Error {
+  if (rejection.lacksImage === true) {
+    return errorAt([...rejection.step.path, 'image'], withoutOfflineAdvice(rejection.message))
+  }
   const message = `rejected by the daemon: ${rejection.message}${adviceFor(rejection)}`
   return errorAt(rejection.step.path, message)
 }
@@ -117,10 +128,14 @@ async function askDaemon(
     IsAudited: isReal && step.type === 'service' && !requestOf(step).awaitsBuild,
   }))
   try {
-    const { Problems } = await client.request('POST /skein/validate', { body: { Steps } })
-    return Problems.flatMap(({ Step: index, Status: status, Message: message }) => {
+    const { Problems, MissingImages = [] } = await client.request('POST /skein/validate', {
+      body: { Steps },
+    })
+    return [...Problems, ...MissingImages].flatMap((problem) => {
+      const { Step: index, Status: status, Message: message } = problem
       const step = plan.steps[index]
-      return step === undefined ? [] : [{ step, status, message }]
+      const lacksImage = MissingImages.includes(problem)
+      return step === undefined ? [] : [{ step, status, message, lacksImage }]
     })
   } catch (error) {
     if (!(error instanceof ApiError) || error.status !== 404) throw error
@@ -135,9 +150,9 @@ function stepJson(step: Step, plan: StackPlan, requestOf: ServiceRequest): ApiSt
   const isService = step.type === 'release'
   const action = step.current === undefined ? 'create' : `${step.current.ID}/update`
   if (step.type === 'service') {
-    const { spec, Query, RegistryAuth } = requestOf(step)
+    const { spec, Query, RegistryAuth, NeedsImage } = requestOf(step)
     const Body = withoutUnusable(spec, plan)
-    return { Method: 'POST', Path: `/services/${action}`, Query, RegistryAuth, Body }
+    return { Method: 'POST', Path: `/services/${action}`, Query, RegistryAuth, NeedsImage, Body }
   }
   return {
     Method: 'POST',

@@ -57,6 +57,8 @@ const stepSchema = z.object({
    * validation, the request is never sent, so validation records the refusal in the audit log.
    */
   IsAudited: z.boolean().optional(),
+  /** Set if validation should report the service's image when the swarm cannot get it. */
+  NeedsImage: z.boolean().optional(),
 })
 const bodySchema = z.object({ Steps: z.array(stepSchema).max(STEPS_MAX) })
 

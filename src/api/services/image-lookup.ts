@@ -39,7 +39,7 @@ function chooseLookup(components: ApiComponents, image: string): TaskSpec['Image
 }
 
 /** Removes the differences that clients introduce when they pin or normalise an image name. */
-function imageName(image: string): string {
+export function imageName(image: string): string {
   const [name = '', digest] = image.replace(/^library\//, '').split('@')
   if (/:[^/]+$/.test(name)) return name
   return digest === undefined ? `${name}:latest` : `${name}@${digest}`

@@ -59,7 +59,8 @@ export const deploy: Command = withDryRun({
       envFiles: args.list('env-file'),
       profiles: args.list('profile'),
     })
-    const options = parseDeployOptions(context, args, name)
+    const parsed = parseDeployOptions(context, args, name)
+    const options = { ...parsed, needsImages: parsed.resolveImage !== 'never' }
     context.console.write(`Deploying ${name} from ${files.join(', ')}\n`)
     for (const notice of loaded.notices) context.console.writeError(`${notice}\n`)
     const hasBuilds = Object.values(loaded.stack.services).some(({ build }) => build !== undefined)

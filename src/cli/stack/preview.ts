@@ -20,6 +20,7 @@ export async function printChanges(
       detach: true,
       isDryRun: true,
       isBuilt: true,
+      needsImages: false,
     }).run()
     const prediction = await client.predict()
     const lines = changeLines(prediction)
