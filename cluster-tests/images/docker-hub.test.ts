@@ -69,6 +69,48 @@ hubTest('three nodes run nginx from Docker Hub with a single pull', async (t) =>
   t.is(hub.registry.count(/shop/), 0)
 })
 
+hubTest('without a registry, commands say what to do, and deploy stops (long)', async (t) => {
+  using hosts = new TestHosts('hub', '10.141.0', 4)
+  await using hub = await StandInHub.start(hosts)
+  const withEnv = (index: number, env: Record<string, string>) => {
+    const settings = hub.settings(index)
+    return { ...settings, env: { ...settings.env, ...env } }
+  }
+  await using swarm = new HostSwarm(hosts, 3, [
+    withEnv(0, { HTTPS_PROXY: 'http://127.0.0.1:1', NO_PROXY: 'none.test' }),
+    withEnv(1, { SKEIN_OFFLINE: 'true' }),
+    hub.settings(2),
+  ])
+  await Promise.all([hub.publish('library/nginx', '1'), swarm.start()])
+  await swarm.form(1)
+  const [manager, offline, online] = [swarm.node(0), swarm.node(1), swarm.node(2)]
+  const failure = async (node: Daemon, line: string): Promise<string> => {
+    const { code, stderr } = await skein(node, ...line.split(' '))
+    t.not(code, 0, line)
+    t.regex(stderr, /skein image load.*skein bundle apply/)
+    return stderr
+  }
+
+  t.regex(await failure(manager, 'run nginx:1'), /cannot be reached: the proxy/)
+  t.regex(await failure(offline, 'run nginx:1'), /runs with --offline/)
+  t.deepEqual(hub.registry.requests, [])
+
+  // One worker reaches the registry, which is enough.
+  const file = writeStack(swarm, 'nginx:1\n    deploy: { mode: global }')
+  await stderrOf(manager, `skein deploy -d -f ${file} one`)
+  await swarm.untilRunning(manager, 3)
+
+  await hub.publish('library/nginx', '2')
+  await stderrOf(online, 'skein swarm leave')
+  await until('the worker to be down', async () =>
+    /Down/.test((await skein(manager, 'node', 'ls')).stdout),
+  )
+  writeStack(swarm, 'nginx:2')
+  t.regex(await failure(manager, `deploy -f ${file} two`), /"nginx:2": not found on any.*proxy/)
+  t.notRegex((await skein(manager, 'service', 'ls')).stdout, /two_app/)
+  await stderrOf(offline, 'skein run --rm --pull always nginx:2 true')
+})
+
 hubTest('updates, stacks, failed pulls and offline nodes with Docker Hub (long)', async (t) => {
   using hosts = new TestHosts('hub', '10.141.0', 3)
   await using hub = await StandInHub.start(hosts)

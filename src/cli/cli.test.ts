@@ -5,6 +5,8 @@ import { dirname, join } from 'node:path'
 import test from 'ava'
 import { decodeRegistryAuth } from '../api/images/registry-auth.ts'
 import { startFixture } from '../api/testing/fixture.ts'
+import { STAND_INS } from '../api/testing/stand-ins.ts'
+import { SwarmError } from '../base/errors.ts'
 import { packageVersion } from '../host/program-files.ts'
 import { CREDENTIALS } from '../store/specs/spec.ts'
 import { SKEIN, runSkein, skein, manager } from './testing/skein.ts'
@@ -363,6 +365,27 @@ test('image pull and push show progress and use the credentials from docker logi
     ['a.test:5000/web:1', 'ann', 'secret'],
     ['web:latest', undefined, undefined],
   ])
+})
+
+test('with an offline daemon, run pulls only with --pull always', async (t) => {
+  const pulls: string[] = []
+  const pull = (reference: string): Promise<string[]> => {
+    pulls.push(reference)
+    return Promise.resolve([])
+  }
+  const create = () => Promise.reject(new SwarmError('NOT_FOUND', 'No such image: a'))
+  const fixture = await manager({
+    registries: { ...STAND_INS.registries, pull },
+    lifecycle: { ...STAND_INS.lifecycle, create },
+    settings: { ...STAND_INS.settings, isOffline: true },
+  })
+  t.teardown(() => fixture.close())
+  const { exitCode, err } = await skein(fixture, 'run', 'a')
+  t.is(exitCode, 125)
+  t.regex(err, /runs with --offline.*--pull always.*skein image load.*skein bundle apply/)
+  await skein(fixture, 'run', '--pull', 'always', 'b')
+  await skein(fixture, 'pull', 'c')
+  t.deepEqual(pulls, ['b:latest', 'c:latest'])
 })
 
 test('--with-registry-auth sends the credentials for the image’s registry', async (t) => {

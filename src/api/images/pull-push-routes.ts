@@ -1,9 +1,10 @@
 /** Implements `login`, `pull` and `push`, which connect this node to registries. */
 import { SwarmError, errorText, isSwarmError } from '../../base/errors.ts'
+import { imageNotFound } from '../../formats/missing-image.ts'
 import type { ApiComponents } from '../components.ts'
 import { decodeCredentials, decodeRegistryAuth, decodeServerAddress } from './registry-auth.ts'
 import { json, type Reply } from '../../http/reply.ts'
-import { jsonBody, parameter, type ApiRequest } from '../../http/request.ts'
+import { flag, jsonBody, parameter, type ApiRequest } from '../../http/request.ts'
 import { route, type Route } from '../../http/router.ts'
 import { progressStream } from '../../http/progress-stream.ts'
 import { importImage } from './image-routes.ts'
@@ -18,12 +19,17 @@ export function registryRoutes(components: ApiComponents): readonly Route[] {
   ]
 }
 
-async function pull({ registries }: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function pull({ registries, settings }: ApiComponents, request: ApiRequest): Promise<Reply> {
   const { query, signal, requester } = request
   const from = query.get('fromImage') ?? ''
   if (from === '')
     throw new SwarmError('INVALID_ARGUMENT', 'images: specify an image to pull or import')
   const reference = withTag(from, query.get('tag') ?? '')
+  // A Skein extension for `skein run`, whose user has not asked for a pull.
+  if (flag(request, 'unlessOffline') && settings.isOffline) {
+    const reason = 'this node runs with --offline, so it pulls only with --pull always'
+    throw imageNotFound(`image "${reference}"`, reason)
+  }
   const credentials = decodeRegistryAuth(request.registryAuth)
   const platform = query.get('platform') || undefined
   return await progressStream(async (onStep) => {

@@ -153,7 +153,8 @@ function pull(context: CommandContext, args: Arguments, reference: string): Prom
     columns: columns || Infinity,
     write: (text: string, mode?: 'verbatim') => context.console.writeError(text, mode),
   }
-  const query = { fromImage: reference, platform: args.text('platform') }
+  const unlessOffline = args.text('pull') === 'always' ? undefined : '1'
+  const query = { fromImage: reference, platform: args.text('platform'), unlessOffline }
   const options = { path: '/images/create', query, reference, quiet: args.flag('quiet') }
   return transfer({ ...context, console }, options)
 }
