@@ -2,6 +2,7 @@
 import { errorText } from '../../base/errors.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { FindProblems, Problem, ProblemCheck } from './problem.ts'
+import { copyProgress } from './copy-progress.ts'
 import type { ProblemSources } from './store-facts.ts'
 import { standbyView } from '../standbys/standby-view.ts'
 
@@ -9,8 +10,8 @@ import { standbyView } from '../standbys/standby-view.ts'
 const loaded = new WeakMap<StoreView, readonly (ProblemCheck & { find: FindProblems })[]>()
 
 /**
- * Prepares for a report, which includes measuring the nodes' clocks. A check that cannot be loaded
- * becomes a problem itself.
+ * Prepares for a report, which includes measuring the nodes' clocks and slow image copies. A check
+ * that cannot be loaded becomes a problem itself.
  */
 export async function loadProblemChecks(sources: ProblemSources): Promise<void> {
   const store = sources.context()?.store
@@ -22,7 +23,12 @@ export async function loadProblemChecks(sources: ProblemSources): Promise<void> 
   })
   loaded.set(store, await Promise.all(loading))
   await standbyView(sources).refresh()
-  if (sources.swarm.status().controlAvailable) await sources.context()?.clocks?.refresh()
+  const { controlAvailable, nodeId } = sources.swarm.status()
+  if (!controlAvailable) return
+  await Promise.all([
+    sources.context()?.clocks?.refresh(),
+    copyProgress(store, sources.clock).refresh({ nodeId, fetches: sources.images?.fetches }),
+  ])
 }
 
 export interface CheckResult extends Pick<ProblemCheck, 'isCause'> {

@@ -2,6 +2,7 @@
 import { nameList, shellWord } from '../../base/wording.ts'
 import { meetsPlatforms } from '../../control/scheduler/platforms.ts'
 import { registryHost } from '../../formats/image-registry.ts'
+import { OFFLINE_ADVICE } from '../../formats/missing-image.ts'
 import type { ImagePullPolicy } from '../../image/interfaces.ts'
 import { features } from '../../store/features.ts'
 import type { TaskSpec } from '../../store/specs/spec.ts'
@@ -10,11 +11,9 @@ import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { StoreView } from '../../store/view.ts'
 import { describeRisk, type ImageLocation } from '../images/image-locations.ts'
+import type { CopyProgress } from './copy-progress.ts'
 import type { Problem } from './problem.ts'
 import type { TracedProblem } from './traced-problems.ts'
-
-/** A transfer that reports no error is expected to finish within this time. */
-const TRANSFER_MS_MAX = 10 * 60_000
 
 /** A service, and what its tasks show about its image. */
 export interface ImageUse {
@@ -28,7 +27,7 @@ export interface ImageUse {
 interface Components {
   readonly store: StoreView
   readonly pullPolicy: ImagePullPolicy
-  readonly nowMs: number
+  readonly progress: Pick<CopyProgress, 'isInTransit'>
 }
 
 export function imageProblems(components: Components, uses: readonly ImageUse[]): TracedProblem[] {
@@ -94,13 +93,8 @@ function isInRegistry({ pullPolicy }: Components, template: TaskSpec): boolean {
  * Whether an image without a known holder is missing. The store does not list the images that were
  * loaded on a worker until a task uses them, so a requested copy must also have failed to arrive.
  */
-function isMissing({ nowMs }: Components, copies: readonly ImageCopy[]): boolean {
-  return copies.length > 0 && !copies.some((copy) => isInTransit(copy, nowMs))
-}
-
-function isInTransit({ state, message, meta }: ImageCopy, nowMs: number): boolean {
-  const isRecent = nowMs - Date.parse(meta.createdAt) < TRANSFER_MS_MAX
-  return state === 'wanted' && message === '' && isRecent
+function isMissing({ progress }: Components, copies: readonly ImageCopy[]): boolean {
+  return copies.length > 0 && !copies.some((copy) => progress.isInTransit(copy))
 }
 
 interface Candidates {
@@ -115,12 +109,12 @@ interface Candidates {
  * leader requests copies a few seconds after a change, so having no request yet is normal.
  */
 function expectsCopy(
-  { store, nowMs }: Components,
+  { store, progress }: Components,
   { others, copies, templates }: Candidates,
 ): boolean {
   const live = others.filter(isLive)
   const requests = copies.filter(({ nodeId }) => live.some(({ id }) => id === nodeId))
-  if (requests.length > 0) return requests.some((copy) => isInTransit(copy, nowMs))
+  if (requests.length > 0) return requests.some((copy) => progress.isInTransit(copy))
   return live.some((node) =>
     templates.some((spec) => meetsPlatforms({ spec }, node, features(store))),
   )
@@ -145,9 +139,7 @@ function missingProblem(users: readonly ImageUse[]): Problem {
     ...problemIdentity(users),
     State: 'missing',
     Reason: `the image of ${serviceNames(users)} is in no registry and no node is known to have it`,
-    Advice:
-      'load an archive that contains it on a manager: skein image load --input FILE; ' +
-      'or switch to another image: skein service update --image IMAGE SERVICE',
+    Advice: `${OFFLINE_ADVICE}; to use another image: skein service update --image IMAGE SERVICE`,
   }
 }
 

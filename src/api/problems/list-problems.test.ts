@@ -507,6 +507,47 @@ test('a copy that has not arrived after ten minutes no longer counts', async (t)
   t.is(kinds(), 'last-image-copy')
 })
 
+test('a failed copy is not reported just after its request, or after a load', async (t) => {
+  const { swarm, kinds, reportCopy } = await startWithImage()
+  await swarm.settle(5_000)
+  reportCopy('wanted', 'no peer can be reached')
+  t.is(kinds(), '')
+  await swarm.clock.advance(60_000)
+  t.is(kinds(), 'last-image-copy')
+  const object = { id: 'w', name: 'w', nodeId: 'n0', digest: DIGEST, platforms: [], generation: 1 }
+  swarm.write([{ type: 'create', table: 'imageNames', object }], wallTimeText(swarm.clock.wallMs()))
+  t.is(kinds(), '')
+  await swarm.clock.advance(60_000)
+  t.is(kinds(), 'last-image-copy')
+})
+
+for (const message of ['', 'the link broke']) {
+  test(`a slow copy ${message ? 'that failed once ' : ''}is reported only if it stalls`, async (t) => {
+    const { swarm, sources, kinds, reportCopy } = await startWithImage()
+    const fetch = { doneBytes: 0, totalBytes: 100, nodeIds: [], registry: undefined }
+    let queries = 0
+    const remote = (_: string, images: readonly string[]) => {
+      queries += 1
+      return Promise.resolve(new Map(images.map((image) => [image, fetch])))
+    }
+    const kindsAfter = async (minutes: number, bytes: number): Promise<string> => {
+      await swarm.clock.advance(minutes * 60_000)
+      fetch.doneBytes += bytes
+      await listProblems({ ...sources, images: { fetches: { remote } as never } })
+      return kinds()
+    }
+    await swarm.settle(5_000)
+    reportCopy('wanted', message)
+    t.is(await kindsAfter(0, 1), '')
+    t.is(queries, 0)
+    t.is(await kindsAfter(10, 1), '')
+    t.is(await kindsAfter(10, 1), '')
+    t.is(await kindsAfter(1, 0), '')
+    t.is(await kindsAfter(2, 0), 'last-image-copy')
+    t.is(await kindsAfter(1, 1), '')
+  })
+}
+
 const ON_WORKER = { Placement: { Constraints: ['node.id==n1'] } }
 
 for (const nodeCount of [2, 3]) {

@@ -1,5 +1,6 @@
 /** Derives the problems from this node's replica and its own state, without the data key. */
 import type { StoreView } from '../../store/view.ts'
+import { copyProgress } from './copy-progress.ts'
 import { imageProblems } from './image-problems.ts'
 import { limitationProblems } from './limitation-problems.ts'
 import { portProblems } from './port-problems.ts'
@@ -122,7 +123,10 @@ function swarmFacts(
     .flatMap(({ held }) => held)
     .filter((task) => task.nodeId !== nodeId)
   const holds = heldProblems(store, [...ownHeldTasks(components), ...heldElsewhere])
-  const images = imageProblems({ store, pullPolicy, nowMs: clock.wallMs() }, services)
+  const images = imageProblems(
+    { store, pullPolicy, progress: copyProgress(store, clock) },
+    services,
+  )
   return {
     nodes,
     services,

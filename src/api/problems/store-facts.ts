@@ -25,6 +25,7 @@ export interface ProblemSources extends Pick<
   'features' | 'describe' | 'clock' | 'pullPolicy'
 > {
   readonly swarm: Swarm
+  readonly images?: Pick<ApiComponents['images'], 'fetches'>
   context(): Pick<SwarmContext, 'store' | 'failingLoops' | 'clocks'> | undefined
 }
 

@@ -195,8 +195,8 @@ export class FakeSwarm implements Proposer {
    * Applies actions as a user's transaction.
    * @throws Error if the transaction is rejected
    */
-  write(actions: readonly Action[]): void {
-    const result = this.#apply(actions, newIdentifier(this.random))
+  write(actions: readonly Action[], at?: string): void {
+    const result = this.#apply(actions, newIdentifier(this.random), at)
     if (!result.ok) throw new Error(`${result.code}: ${result.message}`)
   }
 
@@ -292,9 +292,8 @@ export class FakeSwarm implements Proposer {
     return { index: result.index }
   }
 
-  #apply(actions: readonly Action[], requestId: string) {
+  #apply(actions: readonly Action[], requestId: string, at = '2026-01-01T00:00:00.000Z') {
     this.#index += 1
-    const at = '2026-01-01T00:00:00.000Z'
     const raise = actions.find((action) => action.type === 'raiseFormat')
     const format = raise?.format ?? formatOf(this.store)
     const data = encodeTransaction({ requestId, at, actions }, { format })

@@ -128,6 +128,18 @@ test('a missing image is retried with backoff, and the error is reported once', 
   t.true(node.requested.length < 30)
 })
 
+test('a failed fetch is retried immediately when a manager loads an image', async (t) => {
+  await using node = new FakeNode()
+  node.error = new SwarmError('NOT_FOUND', 'no node has the image')
+  node.assign('a')
+  await node.clock.advance(60 * MINUTE_MS)
+  node.error = undefined
+  const object = { id: 'a', name: 'a', nodeId: 'n2', digest: DIGEST, platforms: [], generation: 1 }
+  writeTo(node.store, { type: 'create', table: 'imageNames', object })
+  await node.clock.advance(0)
+  t.is(node.getCopy('a')?.state, 'present')
+})
+
 test('a failed report is retried without fetching the image again', async (t) => {
   await using node = new FakeNode()
   node.hasLeader = false

@@ -56,6 +56,8 @@ interface CheckResult {
   readonly outcome: Outcome
   /** Number of consecutive failures. */
   readonly failures: number
+  /** The store's index when the check began. */
+  readonly index: number
   /** Free disk space when this outcome first occurred. */
   readonly freeBytes: number
 }
@@ -65,7 +67,7 @@ export function imageReplicationLoop(components: Components, nodeId: string): Lo
     name: 'image replication',
     runsOn: 'all',
     isCore: true,
-    wakesOn: ['imageCopies'],
+    wakesOn: ['imageCopies', 'imageNames'],
     backoff: { minMs: RETRY_MIN_MS, maxMs: RETRY_MAX_MS },
     load: (context) => new ImageReplicator({ ...components, ...context }, nodeId),
   }
@@ -87,6 +89,7 @@ class ImageReplicator {
   async pass(): Promise<number> {
     for (;;) {
       this.#components.signal.throwIfAborted()
+      this.#forgetFailuresBeforeLoad()
       const [next] = this.#assignedCopies().toSorted(
         (a, b) => this.#nextCheckMs(a) - this.#nextCheckMs(b),
       )
@@ -105,12 +108,21 @@ class ImageReplicator {
     return copies
   }
 
+  /** An image that a manager has just loaded may be the one that a failed fetch was missing. */
+  #forgetFailuresBeforeLoad(): void {
+    for (const [id, { failures, index }] of this.#results) {
+      const names = failures === 0 ? [] : this.#components.store.list('imageNames')
+      if (names.some(({ meta }) => meta.version > index)) this.#results.delete(id)
+    }
+  }
+
   #nextCheckMs({ id }: ImageCopy): number {
     return this.#results.get(id)?.nextCheckMs ?? 0
   }
 
   async #check(copy: ImageCopy): Promise<void> {
     const { clock, store, freeBytes } = this.#components
+    const { index } = store
     const previous = this.#results.get(copy.id)
     const outcome = (await this.#outcomeIfStillFull(previous)) ?? (await this.#fetch(copy))
     if (store.get('imageCopies', copy.id) === undefined) return
@@ -121,7 +133,7 @@ class ImageReplicator {
       full: isReported ? DISK_CHECK_INTERVAL_MS : REPORT_RETRY_MS,
       wanted: backoffMs(failures - 1, { minMs: RETRY_MIN_MS, maxMs: RETRY_MAX_MS }),
     }[outcome.state]
-    const result = { outcome, failures, nextCheckMs: clock.monotonicMs() + pauseMs }
+    const result = { outcome, failures, index, nextCheckMs: clock.monotonicMs() + pauseMs }
     const isSame = outcome === previous?.outcome
     this.#results.set(copy.id, {
       ...result,
