@@ -144,7 +144,6 @@ function collect(files: PackageFiles, target: string): void {
     const owner = packages.find(({ name }) => name === program.packages.apt)
     return {
       version: upstreamVersion(defined(owner, `the package of ${program.name}`)),
-      commands: program.carried ?? [],
       files: Object.fromEntries(
         paths.map((path) => [path, hash(readFileSync(join(target, path)))]),
       ),

@@ -12,8 +12,9 @@ const PREVIOUS_SUITE = 'bookworm'
 /**
  * These come from the previous release. Its nft crashes on the rules that version 1.1.3 writes,
  * whereas newer versions read older rules, so a node keeps working if its host gets an nft later.
+ * keepalived 2.3 does not start without a file that its package puts into /etc.
  */
-const OLDER_PACKAGES = ['nftables', 'libnftables1']
+const OLDER_PACKAGES = ['nftables', 'libnftables1', 'keepalived']
 
 const PREFERENCES = `Package: ${OLDER_PACKAGES.join(' ')}
 Pin: release n=${PREVIOUS_SUITE}*

@@ -244,7 +244,8 @@ function programsToCarry(processor: Processor): CarriedSet | undefined {
       .replace(/apt-get .*/, 'apt-get')
       .split('\n')
     return exitWithError(
-      `cannot get the programs to carry (${reason}); to build without them, add --plain`,
+      `cannot get the programs to carry (${reason}); that needs a Debian mirror and a recent ` +
+        'debian-archive-keyring. Otherwise add --on docker, or --plain to build without them',
     )
   }
 }

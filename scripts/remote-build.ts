@@ -68,7 +68,8 @@ function builderCommand(build: RemoteBuild): [string, ...string[]] {
 function buildScript({ processor, isPlain, includesDebian }: RemoteBuild): string {
   const arch = processor === undefined ? '' : `--arch ${processor}`
   const missing =
-    'skein: $tool is missing there; on Debian or Ubuntu, run: apt install npm gcc libc6-dev libatomic1'
+    'skein: $tool is missing there; on Debian or Ubuntu, run: ' +
+    'apt install npm gcc libc6-dev libatomic1 debian-archive-keyring'
   return [
     'set -e',
     `for tool in npm cc; do command -v $tool >/dev/null || { echo "${missing}" >&2; exit 1; }; done`,

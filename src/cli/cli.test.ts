@@ -367,26 +367,29 @@ test('image pull and push show progress and use the credentials from docker logi
   ])
 })
 
-test('with an offline daemon, run pulls only with --pull always', async (t) => {
-  const pulls: string[] = []
-  const pull = (reference: string): Promise<string[]> => {
-    pulls.push(reference)
-    return Promise.resolve([])
-  }
-  const create = () => Promise.reject(new SwarmError('NOT_FOUND', 'No such image: a'))
-  const fixture = await manager({
-    registries: { ...STAND_INS.registries, pull },
-    lifecycle: { ...STAND_INS.lifecycle, create },
-    settings: { ...STAND_INS.settings, isOffline: true },
+for (const scope of ['daemon', 'swarm']) {
+  test(`with an offline ${scope}, run pulls only with --pull always`, async (t) => {
+    const pulls: string[] = []
+    const pull = (reference: string): Promise<string[]> => {
+      pulls.push(reference)
+      return Promise.resolve([])
+    }
+    const create = () => Promise.reject(new SwarmError('NOT_FOUND', 'No such image: a'))
+    const fixture = await manager({
+      registries: { ...STAND_INS.registries, pull },
+      lifecycle: { ...STAND_INS.lifecycle, create },
+      settings: { ...STAND_INS.settings, isOffline: scope === 'daemon' },
+    })
+    t.teardown(() => fixture.close())
+    if (scope === 'swarm') await skein(fixture, 'swarm', 'update', '--offline')
+    const { exitCode, err } = await skein(fixture, 'run', 'a')
+    t.is(exitCode, 125)
+    t.regex(err, /runs with --offline.*--pull always.*skein image load.*skein bundle apply/)
+    await skein(fixture, 'run', '--pull', 'always', 'b')
+    await skein(fixture, 'pull', 'c')
+    t.deepEqual(pulls, ['b:latest', 'c:latest'])
   })
-  t.teardown(() => fixture.close())
-  const { exitCode, err } = await skein(fixture, 'run', 'a')
-  t.is(exitCode, 125)
-  t.regex(err, /runs with --offline.*--pull always.*skein image load.*skein bundle apply/)
-  await skein(fixture, 'run', '--pull', 'always', 'b')
-  await skein(fixture, 'pull', 'c')
-  t.deepEqual(pulls, ['b:latest', 'c:latest'])
-})
+}
 
 test('--with-registry-auth sends the credentials for the image’s registry', async (t) => {
   const fixture = await manager()

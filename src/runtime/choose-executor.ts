@@ -13,7 +13,8 @@ import type { LayerCopier } from '../image/interfaces.ts'
 import { BridgeTaskNetworks } from './bridge-task-networks.ts'
 import type { MountContext } from './shared/mounts.ts'
 import { probeRuntimes } from './oci/probe.ts'
-import { findTool } from '../host/find-tool.ts'
+import { findInPath } from '../host/find-tool.ts'
+import { HOST_PATH } from '../host/search-path.ts'
 import { formatProbeError, runProbe } from './shared/probe-run.ts'
 import type { Executor, TaskNetworks } from './executor.ts'
 import type { ProcessMode } from './process/launch-script.ts'
@@ -182,7 +183,10 @@ async function hasRunProcessTasks(dataDirectory: string): Promise<boolean> {
 }
 
 function findTools(): ProcessTools {
-  const [nsenter = '', proot = '', busybox = ''] = ['nsenter', 'proot', 'busybox'].map(findTool)
+  // A carried program starts through the host's shell, which must not see a task's environment.
+  const [nsenter = '', proot = '', busybox = ''] = ['nsenter', 'proot', 'busybox'].map((name) =>
+    findInPath(name, HOST_PATH),
+  )
   return { nsenter, proot, busybox }
 }
 

@@ -2,23 +2,27 @@
 import { existsSync } from 'node:fs'
 import { nameList } from '../base/wording.ts'
 import { executionObstacle } from '../host/carried/choice.ts'
+import { carriedFiles } from '../host/carried/manifest.ts'
 import { linksPath, programsPath } from '../host/carried/program-directory.ts'
-import { carriedVersionFor } from '../host/carried/provide.ts'
 import { FREE_BYTES_MIN, freeBytes } from '../host/disk-space.ts'
 import { nearestExisting } from '../host/files/nearest-existing.ts'
+import { findInPath } from '../host/find-tool.ts'
 import { installCommandFor } from '../host/requirements/installed.ts'
-import { NODE_PROGRAMS, type HostProgram } from '../host/requirements/programs.ts'
+import { missingPrograms, type HostProgram } from '../host/requirements/programs.ts'
+import { HOST_PATH } from '../host/search-path.ts'
 
 interface Obstacle {
   readonly problem: string
   readonly advice: string
 }
 
-export async function unpackObstacle(dataDirectory: string): Promise<Obstacle | undefined> {
-  const needed: HostProgram[] = []
-  for (const program of NODE_PROGRAMS) {
-    if ((await carriedVersionFor(program)) !== undefined) needed.push(program)
-  }
+/** A program of which the host has any copy is no obstacle, because the daemon falls back to it. */
+export async function unpackObstacle(
+  dataDirectory: string,
+  needs: readonly HostProgram['need'][],
+): Promise<Obstacle | undefined> {
+  if (carriedFiles() === undefined) return undefined
+  const needed = missingPrograms((file) => findInPath(file, HOST_PATH) !== undefined, ...needs)
   if (needed.length === 0) return undefined
   const path = programsPath(dataDirectory)
   const names = nameList(

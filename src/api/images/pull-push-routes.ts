@@ -19,15 +19,18 @@ export function registryRoutes(components: ApiComponents): readonly Route[] {
   ]
 }
 
-async function pull({ registries, settings }: ApiComponents, request: ApiRequest): Promise<Reply> {
+async function pull(components: ApiComponents, request: ApiRequest): Promise<Reply> {
+  const { registries, settings } = components
   const { query, signal, requester } = request
   const from = query.get('fromImage') ?? ''
   if (from === '')
     throw new SwarmError('INVALID_ARGUMENT', 'images: specify an image to pull or import')
   const reference = withTag(from, query.get('tag') ?? '')
   // A Skein extension for `skein run`, whose user has not asked for a pull.
-  if (flag(request, 'unlessOffline') && settings.isOffline) {
-    const reason = 'this node runs with --offline, so it pulls only with --pull always'
+  const isOffline = settings.isOffline || components.context()?.store.cluster()?.spec.Offline
+  if (flag(request, 'unlessOffline') && isOffline === true) {
+    const subject = settings.isOffline ? 'this node' : 'the swarm'
+    const reason = `${subject} runs with --offline, so it pulls only with --pull always`
     throw imageNotFound(`image "${reference}"`, reason)
   }
   const credentials = decodeRegistryAuth(request.registryAuth)

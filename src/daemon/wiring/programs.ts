@@ -16,7 +16,12 @@ export async function providePrograms({ options, base }: Startup): Promise<void>
       if (!isSwarmError(error, 'FAILED_PRECONDITION')) throw error
       base.log.error({ err: error }, 'a required program is missing')
       const advice = 'correct that or install the program, and then restart the daemon'
-      base.limitations.set(program.name, { affects: ['tasks'], message: error.message, advice })
+      const isFatal = (options.isolation ?? 'container') === 'container'
+      base.limitations.set(program.name, {
+        affects: isFatal ? ['tasks'] : [],
+        message: error.message,
+        advice,
+      })
     }
   }
 }

@@ -33,7 +33,8 @@ export const backups: CliFeature = {
     {
       name: 'backups',
       order: 2,
-      run: async (name) => (await import('./doctor-check.ts')).checkBackups(name),
+      run: async (name, _clock, dataDirectory) =>
+        (await import('./doctor-check.ts')).checkBackups(name, dataDirectory),
     },
   ],
 }

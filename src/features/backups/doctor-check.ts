@@ -7,8 +7,8 @@ import { PROGRAMS } from '../../host/requirements/programs.ts'
 import { pass, warn, type Finding } from '../../setup/doctor/finding.ts'
 import { resticVersion } from './restic.ts'
 
-export async function checkBackups(check: string): Promise<Finding> {
-  const carried = await carriedVersionFor(PROGRAMS.restic)
+export async function checkBackups(check: string, dataDirectory: string): Promise<Finding> {
+  const carried = await carriedVersionFor(PROGRAMS.restic, dataDirectory)
   if (carried === undefined && findTool('restic') === undefined) {
     const advice = `for scheduled backups, ${installAdviceFor(PROGRAMS.restic)}`
     return pass(check, `restic (optional) is not installed; ${advice}`)

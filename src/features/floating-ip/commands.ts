@@ -13,7 +13,8 @@ export const floatingIp: CliFeature = {
     {
       name: 'floating IPs',
       order: 4,
-      run: async (name) => (await import('./doctor-check.ts')).checkKeepalived(name),
+      run: async (name, _clock, dataDirectory) =>
+        (await import('./doctor-check.ts')).checkKeepalived(name, dataDirectory),
     },
   ],
   async purge(dataDirectory, clock) {

@@ -5,8 +5,8 @@ import { installAdviceFor } from '../../host/requirements/installed.ts'
 import { PROGRAMS } from '../../host/requirements/programs.ts'
 import { pass, type Finding } from '../../setup/doctor/finding.ts'
 
-export async function checkKeepalived(check: string): Promise<Finding> {
-  const isCarried = (await carriedVersionFor(PROGRAMS.keepalived)) !== undefined
+export async function checkKeepalived(check: string, dataDirectory: string): Promise<Finding> {
+  const isCarried = (await carriedVersionFor(PROGRAMS.keepalived, dataDirectory)) !== undefined
   if (isCarried) return pass(check, 'keepalived is carried by Skein')
   if (findTool('keepalived') !== undefined) return pass(check, 'keepalived is installed')
   const advice = `for floating addresses, ${installAdviceFor(PROGRAMS.keepalived)}`

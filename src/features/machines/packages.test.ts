@@ -1,6 +1,6 @@
 /** Runs the scripts that install packages, with package managers that only record their calls. */
 import { spawnSync } from 'node:child_process'
-import { readFileSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import test from 'ava'
 import { missingPrograms, packageNames } from '../../host/requirements/programs.ts'
@@ -44,7 +44,7 @@ case $* in *${unavailable}*) echo 'no such package' >&2; exit 1 ;; esac`
   }
   await installPackages({ run, attempt }, reporter, {
     installsBuilder: false,
-    carriesPrograms: false,
+    file: { version: '0.5.0', carriesPrograms: false },
     dataDirectory: directory.path,
     ...overrides,
   })
@@ -73,9 +73,22 @@ test('Buildah is installed on request, unless the machine has it', async (t) => 
 })
 
 test('no required package is installed for an executable that carries programs', async (t) => {
-  t.deepEqual(await install(['dnf'], 'nothing', { carriesPrograms: true }), [
-    'dnf --quiet --assumeyes install container-selinux',
-  ])
+  t.deepEqual(
+    await install(['dnf'], 'nothing', { file: { version: '0.5.0', carriesPrograms: true } }),
+    ['dnf --quiet --assumeyes install container-selinux'],
+  )
+})
+
+test('unpacked programs count, except for a release that cannot use them', async (t) => {
+  await using data = await temporaryDirectory()
+  mkdirSync(join(data.path, 'programs/bin'), { recursive: true })
+  writeFileSync(join(data.path, 'programs/bin/crun'), '', { mode: 0o755 })
+  const installFor = async (version: string): Promise<string> => {
+    const file = { version, carriesPrograms: false }
+    return (await install(['dnf'], 'nothing', { dataDirectory: data.path, file })).join()
+  }
+  t.notRegex(await installFor('0.5.0'), /crun/)
+  t.regex(await installFor('0.4.0'), /crun/)
 })
 
 test('a machine that cannot get its packages is given the offline answer', async (t) => {

@@ -1,6 +1,7 @@
 /** Installs the packages of the programs that the daemon needs and does not carry. */
 import { posix } from 'node:path'
 import { nameList, shellWord } from '../../base/wording.ts'
+import { compareVersions } from '../../formats/semver.ts'
 import { linksPath, programsPath } from '../../host/carried/program-directory.ts'
 import { CARRIED_ADVICE } from '../../host/requirements/installed.ts'
 import {
@@ -13,6 +14,7 @@ import {
   packageNames,
 } from '../../host/requirements/programs.ts'
 import type { HasFile, PackageManager } from '../../host/requirements/programs.ts'
+import type { ReleaseFile } from '../../setup/release-files.ts'
 import { CommandError, type Flag } from '../../cli/parser/command.ts'
 import type { Reporter } from './progress.ts'
 import type { RemoteShell } from './remote-shell.ts'
@@ -58,24 +60,29 @@ unlocked apt-get -qq install --no-install-recommends --no-remove`,
 
 type Shell = Pick<RemoteShell, 'run' | 'attempt'>
 
+/** The first release that finds the programs in the data directory. */
+const CARRYING_SINCE = '0.5.0'
+
 interface PackageOptions {
   readonly installsBuilder: boolean
   readonly dataDirectory: string
-  /** Describes the executable to install. Undefined if the machine keeps the one that it has. */
-  readonly carriesPrograms: boolean | undefined
+  /** The executable to install. Undefined if the machine keeps the one that it has. */
+  readonly file: Pick<ReleaseFile, 'version' | 'carriesPrograms'> | undefined
 }
 
 /** @throws CommandError if a required package cannot be installed */
 export async function installPackages(
   shell: Shell,
   reporter: Reporter,
-  { installsBuilder, dataDirectory, carriesPrograms }: PackageOptions,
+  { installsBuilder, dataDirectory, file }: PackageOptions,
 ): Promise<void> {
-  const has = await findFiles(shell, dataDirectory)
+  const usesUnpacked = compareVersions(file?.version ?? CARRYING_SINCE, CARRYING_SINCE) >= 0
+  const unpacked = linksPath(programsPath(posix.resolve('/', dataDirectory)))
+  const has = await findFiles(shell, usesUnpacked ? [unpacked] : [])
   const manager = packageManagerOf(has)
   const missing = missingPrograms(has, 'containers', 'required').filter((program) =>
     // An installed daemon already has its groups.
-    carriesPrograms === undefined ? NODE_PROGRAMS.includes(program) : !carriesPrograms,
+    file === undefined ? NODE_PROGRAMS.includes(program) : !file.carriesPrograms,
   )
   const advice =
     missing.length === 0 ? '' : `\nOr, ${CARRIED_ADVICE} the required programs, with --release.`
@@ -113,13 +120,12 @@ export async function installPackages(
 }
 
 /** Looks for every file that the table of programs mentions, in one round trip. */
-async function findFiles(shell: Shell, dataDirectory: string): Promise<HasFile> {
+async function findFiles(shell: Shell, directories: readonly string[]): Promise<HasFile> {
   const files = [
     ...ALL_PROGRAMS.flatMap((program) => program.files.concat(program.onlyIf ?? [])),
     ...PACKAGE_MANAGERS.map(([, command]) => command),
   ]
-  const unpacked = linksPath(programsPath(posix.resolve('/', dataDirectory)))
-  const script = `PATH=$PATH:${shellWord(unpacked)}
+  const script = `PATH=${['$PATH', ...directories.map(shellWord)].join(':')}
 for file in ${files.join(' ')}; do
   case $file in /*) [ -e $file ] ;; *) command -v $file >/dev/null ;; esac && echo $file || :
 done`

@@ -50,7 +50,7 @@ export async function provision(machine: Machine, plan: Provisioning): Promise<R
   await installPackages(shell, reporter, {
     ...plan,
     dataDirectory,
-    carriesPrograms: file?.carriesPrograms,
+    file,
   })
   if (file === undefined) {
     reporter.step(`Skein ${version} is already installed`)

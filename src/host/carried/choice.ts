@@ -8,29 +8,34 @@ import { isOlder, readVersion } from '../requirements/installed.ts'
 import type { HostProgram } from '../requirements/programs.ts'
 import { HOST_PATH } from '../search-path.ts'
 
-export interface Situation {
+interface Situation {
   /** Whether the node already uses the carried copy. */
   readonly isInUse: boolean
   readonly hostPath?: string | undefined
 }
 
 /**
- * Whether the host lacks a copy that is good enough. A substitute counts only as long as the
- * carried copy is not in use, because runc cannot take over the containers of crun or vice versa.
+ * Whether the host lacks a copy that is good enough. A substitute of any version counts, but
+ * only as long as the carried copy is not in use, because runc and crun cannot take over each
+ * other's containers.
  */
 export async function needsCarriedCopy(
   program: HostProgram,
   { isInUse, hostPath = HOST_PATH }: Situation,
 ): Promise<boolean> {
-  if (await hasGoodCopy(program, hostPath)) return false
   const { substitute } = program
-  return isInUse || substitute === undefined || !(await hasGoodCopy(substitute, hostPath))
+  if (!isInUse && substitute !== undefined && findHostCopy(substitute, hostPath)) return false
+  const path = findHostCopy(program, hostPath)
+  return path === undefined || !(await isGoodEnough(program, path))
 }
 
-async function hasGoodCopy(program: HostProgram, hostPath: string): Promise<boolean> {
-  const { files, minimum, bug } = program
-  const path = files.map((file) => findInPath(file, hostPath)).find((found) => found !== undefined)
-  if (path === undefined) return false
+/** Returns the path of the host's own copy, however old it is. */
+export function findHostCopy({ files }: HostProgram, hostPath = HOST_PATH): string | undefined {
+  return files.map((file) => findInPath(file, hostPath)).find((path) => path !== undefined)
+}
+
+async function isGoodEnough(program: HostProgram, path: string): Promise<boolean> {
+  const { minimum, bug } = program
   // This includes an nft with a known bug. The host's firewall shares the kernel's rule set with
   // Skein, and an old nft can crash on the rules that a newer one has written.
   if (minimum === undefined) return true

@@ -22,8 +22,7 @@ export function commandFile(command: string): string {
 
 export interface CarriedProgram {
   readonly version: string
-  readonly commands: readonly string[]
-  /** The SHA-256 hash of every file that the commands need, by its relative path. */
+  /** The SHA-256 hash of every file that its commands need, by its relative path. */
   readonly files: Readonly<Record<string, string>>
 }
 

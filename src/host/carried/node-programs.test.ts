@@ -20,7 +20,7 @@ function release(id: string): CarriedFiles {
   const hash = (path: string): string => createHash('sha256').update(read(path)).digest('hex')
   const programs = CARRIED.map(({ name, carried: commands = [] }) => {
     const files = [LINKER_FILE, ...commands.map(commandFile)].map((path) => [path, hash(path)])
-    return [name, { version: '9', commands, files: Object.fromEntries(files) }]
+    return [name, { version: '9', files: Object.fromEntries(files) }]
   })
   return { id, programs: Object.fromEntries(programs), read }
 }
@@ -41,7 +41,7 @@ async function createNode(t: ExecutionContext, name = "it's data") {
   mkdirSync(hostPath)
   return {
     path,
-    async start(files: CarriedFiles): Promise<void> {
+    async start(files: CarriedFiles | undefined): Promise<void> {
       const programs = new NodePrograms({ files, log: silentLogger }, { path, hostPath })
       for (const program of CARRIED) await programs.provide(program)
     },
@@ -76,7 +76,7 @@ test('a node stays with runc or with the carried crun, whichever it had first', 
   const [withRunc, bare] = [await createNode(t), await createNode(t)]
   await bare.start(release('one'))
   for (const node of [withRunc, bare]) {
-    node.install('runc', 'echo runc version 1.1.5')
+    node.install('runc', 'echo runc version 1.0.0')
     await node.start(release('one'))
   }
   t.deepEqual(withRunc.inUse(), ['conmon', 'nft'])
@@ -103,6 +103,28 @@ test('a node that cannot unpack keeps its earlier programs, or else says why', a
   t.is(node.crun(), 'one a  b\n')
   const odd = await createNode(t, 'a:b')
   await t.throwsAsync(odd.start(release('one')), { message: /its path contains ":"/ })
+})
+
+test("a renewal spares the disk's reserve, and an old copy on the host is better than none", async (t) => {
+  const huge = { ...release('two'), read: () => ({ length: 2 ** 60 }) }
+  const node = await createNode(t)
+  await node.start(release('one'))
+  await node.start(huge)
+  t.deepEqual(readdirSync(node.path).toSorted(), ['bin', 'one'])
+
+  const old = await createNode(t)
+  for (const command of ['crun', 'conmon', 'nft']) old.install(command, 'echo version 0.1')
+  await old.start(huge)
+  t.false(existsSync(old.path))
+})
+
+test('a plain executable keeps the programs only until the host has its own', async (t) => {
+  const node = await createNode(t)
+  await node.start(release('one'))
+  node.install('nft', '')
+  await node.start(undefined)
+  t.deepEqual(node.inUse(), ['conmon', 'crun'])
+  t.is(node.crun(), 'one a  b\n')
 })
 
 test('damaged programs are replaced, and intact ones are not written again', async (t) => {

@@ -2,21 +2,16 @@
  * Gives a node the carried programs that its host lacks. The daemon unpacks the required ones when
  * it starts, and a feature unpacks its own on first use.
  *
- * An executable that carries nothing still finds the programs that an earlier one has unpacked, so
- * installing it does not take them away from a node that depends on them.
+ * An executable that carries nothing keeps using the programs that an earlier one has unpacked,
+ * until the host has its own. Installing it therefore takes nothing away from a node.
  */
-import {
-  SwarmError,
-  errorText,
-  isDiskFullError,
-  isSwarmError,
-  systemErrorCode,
-} from '../../base/errors.ts'
+import { errorText, isDiskFullError, isSwarmError } from '../../base/errors.ts'
+import { preconditionError, systemErrorCode } from '../../base/errors.ts'
 import type { Logger } from '../../base/log.ts'
 import { SerialQueue } from '../../base/serial-queue.ts'
 import type { HostProgram } from '../requirements/programs.ts'
-import { executionObstacle, needsCarriedCopy } from './choice.ts'
-import type { CarriedFiles, CarriedProgram } from './manifest.ts'
+import { executionObstacle, findHostCopy, needsCarriedCopy } from './choice.ts'
+import type { CarriedFiles } from './manifest.ts'
 import { ProgramDirectory } from './program-directory.ts'
 
 interface NodeProgramOptions {
@@ -26,7 +21,7 @@ interface NodeProgramOptions {
 }
 
 export class NodePrograms {
-  readonly #files: CarriedFiles
+  readonly #files: CarriedFiles | undefined
   readonly #log: Logger
   readonly #directory: ProgramDirectory
   readonly #hostPath: string | undefined
@@ -36,49 +31,53 @@ export class NodePrograms {
   #isPruned = false
 
   constructor(
-    { files, log }: { readonly files: CarriedFiles; readonly log: Logger },
+    { files, log }: { readonly files: CarriedFiles | undefined; readonly log: Logger },
     { path, hostPath }: NodeProgramOptions,
   ) {
     this.#files = files
     this.#log = log
-    this.#directory = new ProgramDirectory(files, path)
+    this.#directory = new ProgramDirectory(path)
     this.#hostPath = hostPath
   }
 
   /**
    * Chooses a copy of the program, once for each daemon. If this release's copy cannot be unpacked,
-   * that of an earlier release stays in use.
-   * @throws FAILED_PRECONDITION if the program is needed, but cannot be unpacked
+   * that of an earlier release or of the host stays in use.
+   * @throws FAILED_PRECONDITION if it cannot be unpacked, and there is no other copy
    */
   provide(program: HostProgram): Promise<void> {
     return this.#queue.run(async () => {
-      const carried = this.#files.programs[program.name]
-      if (carried === undefined || this.#settled.has(program)) return
-      const problem = await this.#choose(program, carried).catch(storageProblem)
+      if (program.carried === undefined || this.#settled.has(program)) return
+      const problem = await this.#choose(program).catch(storageProblem)
       if (problem === undefined) {
         this.#settled.add(program)
-      } else if (this.#directory.has(carried)) {
-        this.#log.warn({ program: program.name, problem }, 'could not renew a carried program')
+      } else if (this.#directory.setInUse(program) ?? findHostCopy(program, this.#hostPath)) {
+        this.#log.warn({ program: program.name, problem }, 'could not unpack a carried program')
       } else {
-        const message = `cannot unpack ${program.name} into ${this.#directory.path}: ${problem}`
-        throw new SwarmError('FAILED_PRECONDITION', message)
+        const { path } = this.#directory
+        throw preconditionError(`cannot unpack ${program.name} into ${path}: ${problem}`)
       }
     })
   }
 
   /** Returns what keeps the carried copy from running, if it is needed. */
-  async #choose(program: HostProgram, carried: CarriedProgram): Promise<string | undefined> {
-    const directory = this.#directory
-    if (!this.#isPruned) await directory.prune()
+  async #choose(program: HostProgram): Promise<string | undefined> {
+    const [directory, files, hostPath] = [this.#directory, this.#files, this.#hostPath]
+    if (!this.#isPruned) await directory.prune(files?.id)
     this.#isPruned = true
-    const situation = { isInUse: directory.has(carried), hostPath: this.#hostPath }
-    if (!(await needsCarriedCopy(program, situation))) {
-      await directory.remove(carried)
+    const set = directory.setInUse(program)
+    if (!(await needsCarriedCopy(program, { isInUse: set !== undefined, hostPath }))) {
+      await directory.remove(program)
       return undefined
     }
+    if (files === undefined) return undefined
     const obstacle = executionObstacle(directory.path)
-    if (obstacle === undefined) await directory.add(carried)
-    return obstacle
+    if (obstacle !== undefined) return obstacle
+    const isOnlyCopy = set === undefined ? !findHostCopy(program, hostPath) : set === files.id
+    await directory.add(files, program, {
+      mayUseReserve: isOnlyCopy && program.need !== 'optional',
+    })
+    return undefined
   }
 }
 

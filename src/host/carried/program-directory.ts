@@ -11,16 +11,20 @@
  * a rollback only has to rename links. Only `bin` is on the search path. Its paths never change,
  * which matters to processes that outlive the daemon, such as conmon.
  */
-import { existsSync } from 'node:fs'
+import { existsSync, realpathSync } from 'node:fs'
 import { readdir, readlink, rm, symlink } from 'node:fs/promises'
-import { dirname, join, resolve } from 'node:path'
+import { basename, dirname, join, resolve } from 'node:path'
+import { defined } from '../../base/assert.ts'
 import { writeFileDurably } from '../../base/durable-file.ts'
-import { ignoreErrno } from '../../base/errors.ts'
+import { SwarmError, ignoreErrno } from '../../base/errors.ts'
 import { readTextFile } from '../../base/json-file.ts'
 import { shellWord } from '../../base/wording.ts'
+import { bytesAboveReserve } from '../disk-space.ts'
 import { makeDirectoryDurably, renameDurably } from '../files/durable-directory.ts'
 import { hashFile } from '../files/file-hash.ts'
-import { LINKER_FILE, commandFile, type CarriedFiles, type CarriedProgram } from './manifest.ts'
+import { nearestExisting } from '../files/nearest-existing.ts'
+import type { HostProgram } from '../requirements/programs.ts'
+import { LINKER_FILE, commandFile, type CarriedFiles } from './manifest.ts'
 
 const LINKS = 'bin'
 const MODE = 0o755
@@ -35,50 +39,66 @@ export function linksPath(path: string): string {
   return join(path, LINKS)
 }
 
+/** Returns Debian's own file for a tool that was found in a program directory. */
+export function unwrappedPath(tool: string): string {
+  return join(realpathSync(tool), '../..', commandFile(basename(tool)))
+}
+
 export class ProgramDirectory {
   readonly path: string
-  readonly #files: CarriedFiles
 
-  constructor(files: CarriedFiles, path: string) {
-    this.#files = files
+  constructor(path: string) {
     this.path = path
   }
 
-  /** Whether the program is in use, in the version of any release. */
-  has({ commands }: CarriedProgram): boolean {
-    return commands.some((command) => existsSync(join(this.path, LINKS, command)))
+  /** Returns the ID of the set from which the program is used, if it is. */
+  setInUse({ carried = [] }: HostProgram): string | undefined {
+    const found = carried.map((command) => join(this.path, LINKS, command)).find(existsSync)
+    return found && basename(join(realpathSync(found), '../..'))
   }
 
-  /** Puts this release's version into use. It writes only what is missing or damaged. */
-  async add({ commands, files }: CarriedProgram): Promise<void> {
-    const { id } = this.#files
-    const set = join(this.path, id)
-    for (const [file, hash] of Object.entries(files)) {
+  /**
+   * Puts the program from `files` into use, and writes only what is missing or damaged.
+   * @throws STORAGE_FULL
+   */
+  async add(
+    files: CarriedFiles,
+    { name, carried = [] }: HostProgram,
+    { mayUseReserve }: { readonly mayUseReserve: boolean },
+  ): Promise<void> {
+    const set = join(this.path, files.id)
+    const missing = new Map<string, Uint8Array>()
+    for (const [file, hash] of Object.entries(defined(files.programs[name], name).files)) {
       const path = join(set, file)
-      if ((await hashFile(path).catch(ignoreErrno('ENOENT', 'EIO'))) === hash) continue
-      await write(path, this.#files.read(file))
+      const found = await hashFile(path).catch(ignoreErrno('ENOENT', 'EIO'))
+      if (found !== hash) missing.set(path, files.read(file))
     }
-    for (const command of commands) {
+    const sizeBytes = missing.values().reduce((sum, { length }) => sum + length, 0)
+    if (!mayUseReserve && sizeBytes > Math.max(0, await bytesAboveReserve(nearestExisting(set)))) {
+      throw new SwarmError('STORAGE_FULL', `${name}: there is no room above the disk's reserve`)
+    }
+    for (const [path, content] of missing) await write(path, content)
+    for (const command of carried) {
       await link(join(set, 'linker', command), `../${LINKER_FILE}`)
       const [path, script] = [join(set, LINKS, command), startScript(set, command)]
       if ((await readTextFile(path)) !== script) await write(path, Buffer.from(script))
-      await link(join(this.path, LINKS, command), `../${id}/${LINKS}/${command}`)
+      await link(join(this.path, LINKS, command), `../${files.id}/${LINKS}/${command}`)
     }
   }
 
   /** Takes the program off the search path. Its running processes are not affected. */
-  async remove({ commands }: CarriedProgram): Promise<void> {
-    for (const command of commands) await rm(join(this.path, LINKS, command), { force: true })
+  async remove({ carried = [] }: HostProgram): Promise<void> {
+    for (const command of carried) await rm(join(this.path, LINKS, command), { force: true })
   }
 
   /**
-   * Deletes the sets of other releases that no link leads to. Call it before `add`, so that the set
-   * of the previous release remains for a rollback.
+   * Deletes the sets that no link leads to, except for this release's own. Call it before `add`, so
+   * that the set of the previous release remains for a rollback.
    */
-  async prune(): Promise<void> {
-    const kept = new Set([LINKS, this.#files.id])
+  async prune(ownId: string | undefined): Promise<void> {
+    const kept = new Set([LINKS, ownId])
     for (const command of await list(join(this.path, LINKS))) {
-      const [, id = ''] = (await linkTarget(join(this.path, LINKS, command))).split('/')
+      const [, id] = (await linkTarget(join(this.path, LINKS, command))).split('/')
       kept.add(id)
     }
     for (const name of await list(this.path)) {

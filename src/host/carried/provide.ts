@@ -4,6 +4,7 @@ import { mkdtempDisposable } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import type { Logger } from '../../base/log.ts'
+import { freeBytes } from '../disk-space.ts'
 import { findTool } from '../find-tool.ts'
 import { NODE_PROGRAMS, PROGRAMS, type HostProgram } from '../requirements/programs.ts'
 import { addToToolPath, isCarriedTool } from '../search-path.ts'
@@ -12,15 +13,20 @@ import { carriedFiles } from './manifest.ts'
 import { NodePrograms } from './node-programs.ts'
 import { ProgramDirectory, linksPath, programsPath } from './program-directory.ts'
 
-/** Set only in a daemon whose executable carries programs. */
+const MEMORY_DIRECTORY = '/dev/shm'
+/** About twice the size of the required programs. */
+const TEMPORARY_BYTES = 32 * 1024 ** 2
+
+/** Set only in a daemon that carries programs, or whose predecessor has unpacked some. */
 let nodePrograms: NodePrograms | undefined
 
 /** Lets the daemon unpack programs into its data directory, which it must have locked. */
 export function openNodePrograms(log: Logger, dataDirectory: string): void {
   const files = carriedFiles()
   const path = programsPath(dataDirectory)
-  if (files !== undefined) nodePrograms = new NodePrograms({ files, log }, { path })
-  if (files !== undefined || existsSync(path)) addToToolPath(linksPath(path))
+  if (files === undefined && !existsSync(path)) return
+  nodePrograms = new NodePrograms({ files, log }, { path })
+  addToToolPath(linksPath(path))
 }
 
 /**
@@ -38,16 +44,19 @@ export function useNodePrograms(dataDirectory: string): void {
   if ([0, process.geteuid?.()].includes(statSync(dataDirectory).uid)) addToToolPath(links)
 }
 
-/** Returns the version of the carried copy if it would be used in place of the host's. */
-export async function carriedVersionFor(program: HostProgram): Promise<string | undefined> {
-  const carried = carriedFiles()?.programs[program.name]
-  const isNeeded = carried !== undefined && (await needsCarriedCopy(program, { isInUse: false }))
-  return isNeeded ? carried.version : undefined
+/** Returns the version of the carried copy if a daemon would use it in place of the host's. */
+export async function carriedVersionFor(
+  program: HostProgram,
+  dataDirectory: string,
+): Promise<string | undefined> {
+  const version = carriedFiles()?.programs[program.name]?.version
+  if (version === undefined || executionObstacle(programsPath(dataDirectory))) return undefined
+  return (await needsCarriedCopy(program, { isInUse: false })) ? version : undefined
 }
 
 /**
- * Runs a command's work with all the required programs. Those that neither the host nor the node
- * has are unpacked into a temporary directory, so that the command leaves nothing behind.
+ * Runs a command's work with the required programs that a daemon would have. Those that the node
+ * has not unpacked yet go into a temporary directory, so that the command leaves nothing behind.
  */
 export async function withRequiredPrograms<T>(
   dataDirectory: string,
@@ -57,15 +66,22 @@ export async function withRequiredPrograms<T>(
   const files = carriedFiles()
   if (files === undefined) return await work()
   await using resources = new AsyncDisposableStack()
-  // The executable loads its addons from one of these two, so one of them allows it.
-  const parent = executionObstacle('/dev/shm') === undefined ? '/dev/shm' : tmpdir()
-  const { path } = resources.use(await mkdtempDisposable(join(parent, 'skein-')))
-  const directory = new ProgramDirectory(files, programsPath(path))
+  const { path } = resources.use(await mkdtempDisposable(join(await temporaryParent(), 'skein-')))
+  const directory = new ProgramDirectory(path)
   for (const program of [...NODE_PROGRAMS, PROGRAMS.groupadd]) {
-    const carried = files.programs[program.name]
-    if (carried === undefined || isCarriedTool(findTool(carried.commands[0] ?? '') ?? '')) continue
-    if (await needsCarriedCopy(program, { isInUse: false })) await directory.add(carried)
+    if (program.files.some((file) => isCarriedTool(findTool(file) ?? ''))) continue
+    if ((await carriedVersionFor(program, dataDirectory)) === undefined) continue
+    await directory.add(files, program, { mayUseReserve: true })
   }
-  resources.use(addToToolPath(linksPath(directory.path)))
+  resources.use(addToToolPath(linksPath(path)))
   return await work()
+}
+
+/** The executable loads its addons from one of the same two directories. */
+async function temporaryParent(): Promise<string> {
+  const isUsable =
+    existsSync(MEMORY_DIRECTORY) &&
+    executionObstacle(MEMORY_DIRECTORY) === undefined &&
+    (await freeBytes(MEMORY_DIRECTORY)) > TEMPORARY_BYTES
+  return isUsable ? MEMORY_DIRECTORY : tmpdir()
 }

@@ -6,7 +6,9 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { dirname } from 'node:path'
+import { unwrappedPath } from '../../host/carried/program-directory.ts'
 import { findTool } from '../../host/find-tool.ts'
+import { isCarriedTool } from '../../host/search-path.ts'
 import { JOURNALD } from '../../store/specs/log-driver.ts'
 import { logTag } from '../../store/specs/log-tag.ts'
 import type { Limitation } from '../../store/tables/node-limitations.ts'
@@ -44,7 +46,7 @@ export function journalFields({ task, image, containerName }: TaskPlan): Journal
  * option that neither `--version` nor `--help` shows, and conmon exits if it is used but missing.
  */
 function conmonSupport(path: string): { hasJournal: boolean; hasLabels: boolean } {
-  const program = readFileSync(path)
+  const program = readFileSync(isCarriedTool(path) ? unwrappedPath(path) : path)
   return {
     hasJournal: !program.includes('Include journald in compilation path'),
     hasLabels: program.includes('log-label'),

@@ -40,7 +40,10 @@ export async function runDoctorChecks(
     upgradeCheck(options.dataDirectory),
     ...options.featureChecks
       .toSorted((a, b) => a.order - b.order)
-      .map((check) => ({ name: check.name, run: () => check.run(check.name, clock) })),
+      .map((check) => ({
+        name: check.name,
+        run: () => check.run(check.name, clock, options.dataDirectory),
+      })),
     tpmCheck(clock, options),
   ]
   const findings: Finding[] = []

@@ -29,7 +29,7 @@ export interface FeatureCheck {
   readonly name: string
   /** Among the features' checks, the report lists lower numbers first. */
   readonly order: number
-  run(name: string, clock: Clock): Promise<Finding>
+  run(name: string, clock: Clock, dataDirectory: string): Promise<Finding>
 }
 
 export function pass(check: string, message: string): Finding {

@@ -48,7 +48,7 @@ async function checkRuntime(options: ProgramOptions, find: Find): Promise<Findin
   const { crun, runc, conmon } = PROGRAMS
   const other = otherRuntime(options)
   const report = other === undefined ? fail : warn
-  const obstacle = await unpackObstacle(options.dataDirectory)
+  const obstacle = await unpackObstacle(options.dataDirectory, ['containers', 'required'])
   if (obstacle !== undefined) return report(RUNTIME_CHECK, obstacle.problem, obstacle.advice)
   const found = [crun, runc].filter((program) => locate(program, find) !== undefined)
   if (found.length === 0) {
@@ -77,7 +77,10 @@ async function checkPrograms(options: ProgramOptions, find: Find): Promise<reado
   for (const program of ALL_PROGRAMS) {
     const path = locate(program, find)
     // An optional program is unpacked or renewed only when a feature first uses it.
-    const carried = program.need === 'optional' ? await carriedVersionFor(program) : undefined
+    const carried =
+      program.need === 'optional'
+        ? await carriedVersionFor(program, options.dataDirectory)
+        : undefined
     if (carried !== undefined) copies.carried.push(`${program.name} ${carried}`)
     // The check of builds reports on Buildah.
     if (carried !== undefined || path === undefined || program === PROGRAMS.buildah) continue
@@ -105,13 +108,14 @@ async function checkVersion(program: HostProgram, path: string, find: Find): Pro
   const { name, purpose, minimum, bug } = program
   if ((minimum ?? bug) === undefined) return pass(PROGRAMS_CHECK, name)
   const problem = (text: string, advice: string): Finding =>
-    warn(PROGRAMS_CHECK, `${name} ${text}`, `${advice}; it is ${path}`)
+    warn(PROGRAMS_CHECK, `${name} ${text}`, `${advice} (${path})`)
   let version: string | undefined
   try {
     version = await readVersion(program, path)
   } catch (error) {
     if (!isSwarmError(error)) throw error
-    return problem(`does not run: ${errorText(error)}`, `reinstall ${name}`)
+    const advice = isCarriedTool(path) ? 'restart the daemon to repair it' : `reinstall ${name}`
+    return problem(`does not run: ${errorText(error)}`, advice)
   }
   if (version === undefined) return pass(PROGRAMS_CHECK, `${name} of unknown version`)
   if (minimum !== undefined && isOlder(version, minimum)) {

@@ -5,7 +5,7 @@ import { preconditionError } from '../../base/errors.ts'
 import { readTextFile } from '../../base/json-file.ts'
 import { findTool } from '../../host/find-tool.ts'
 import { hasFile, installAdviceFor } from '../../host/requirements/installed.ts'
-import { missingPrograms } from '../../host/requirements/programs.ts'
+import { missingPrograms, type HostProgram } from '../../host/requirements/programs.ts'
 import { runCommand } from '../../host/run-command.ts'
 import { lockHolder } from '../data-directory/data-lock.ts'
 import { DATA_DIRECTORY_DEFAULT, type DaemonOptions } from '../daemon-options.ts'
@@ -26,18 +26,16 @@ export function assertRootWithSystemd(flag: string): void {
 
 export async function assertPrograms(options: DaemonOptions): Promise<void> {
   const { isolation = 'container', dataDirectory } = options
-  const missing = [
-    ...(isolation === 'container' ? missingPrograms(hasFile, 'containers') : []),
-    ...missingPrograms(hasFile, 'required'),
-  ]
-  if (missing.length > 0) {
-    const names = missing.map(({ name }) => name).join(', ')
-    throw preconditionError(
-      `required programs are missing: ${names}; ${installAdviceFor(...missing)}`,
-    )
-  }
-  const obstacle = await unpackObstacle(dataDirectory)
+  const needs: HostProgram['need'][] =
+    isolation === 'container' ? ['containers', 'required'] : ['required']
+  const obstacle = await unpackObstacle(dataDirectory, needs)
   if (obstacle !== undefined) throw preconditionError(`${obstacle.problem}; ${obstacle.advice}`)
+  const missing = missingPrograms(hasFile, ...needs)
+  if (missing.length === 0) return
+  const names = missing.map(({ name }) => name).join(', ')
+  throw preconditionError(
+    `required programs are missing: ${names}; ${installAdviceFor(...missing)}`,
+  )
 }
 
 export async function isDebianPackageInstalled(): Promise<boolean> {

@@ -150,7 +150,7 @@ async function prepare(plan: Upgrade, machine: Machine, target: Target): Promise
   await installPackages(machine.shell, machine.reporter, {
     installsBuilder: false,
     dataDirectory: state.dataDirectory,
-    carriesPrograms: file.carriesPrograms,
+    file,
   })
   const program = await uploadExecutable(machine, file)
   // The upload may have taken long.
