@@ -3,6 +3,7 @@ import test from 'ava'
 import { DebianGuest } from '../debian/debian-guest.ts'
 import { debianTest } from '../debian/debian-test.ts'
 import { GuestNetwork } from '../debian/network.ts'
+import { SELINUX_OPTIONS, enforceSelinux } from '../debian/selinux.ts'
 
 const PRELUDE = `
   is "$(getenforce)" Enforcing
@@ -20,16 +21,10 @@ let installed: Promise<DebianGuest> | undefined
 
 async function install(): Promise<DebianGuest> {
   const network = cleanup.use(await GuestNetwork.create())
-  const options = { packages: ['selinux-policy-default'], parameters: ['lsm=selinux'] }
-  const guest = cleanup.use(await DebianGuest.start(network, { kernel: 'built-uml', ...options }))
-  // The policy does not know hostfs, to which the guest writes the results of scripts.
-  await guest.run(`echo '(allow unlabeled_t self (filesystem (associate)))' >hostfs.cil
-    # The package must replace an older module.
-    echo '(type skein_t) (roletype system_r skein_t)' >skein.cil
-    semodule --install hostfs.cil --install skein.cil
-    restorecon -RFx /
-    sed -i s/^SELINUX=.*/SELINUX=enforcing/ /etc/selinux/config`)
-  await guest.reboot()
+  const guest = cleanup.use(
+    await DebianGuest.start(network, { kernel: 'built-uml', ...SELINUX_OPTIONS }),
+  )
+  await enforceSelinux(guest)
   await guest.installSkein()
   await guest.run('skein swarm init --offline')
   return guest
