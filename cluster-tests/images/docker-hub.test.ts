@@ -146,7 +146,7 @@ hubTest('updates, stacks, failed pulls and offline nodes with Docker Hub (long)'
   hub.registry.intercept = () => true
   t.regex(
     await run(`skein service create ${onManager} --name slow nginx:5`),
-    /did not answer within 5 s/,
+    /or in its registry within 5 s/,
   )
   hub.registry.intercept = (line, response) => {
     if (line.includes('/shop/')) send(response, 401, errorBody('UNAUTHORIZED', 'access denied'))

@@ -295,8 +295,12 @@ export interface ImageFetches {
   /** Reports every fetch on this node. Its sizes are zero until the manifest has arrived. */
   all(): ReadonlyMap<string, ImageFetch>
   local(references: readonly string[]): ReadonlyMap<string, ImageFetch>
-  /** Asks another node. The result is empty if that node does not answer promptly. */
-  remote(nodeId: string, references: readonly string[]): Promise<ReadonlyMap<string, ImageFetch>>
+  /** Asks another node. The result is empty if it does not answer in time, by default 1.5 s. */
+  remote(
+    nodeId: string,
+    references: readonly string[],
+    timeoutMs?: number,
+  ): Promise<ReadonlyMap<string, ImageFetch>>
 }
 
 /** The image operations that the agent and the API use. Implemented by `image/image-store.ts`. */

@@ -3,6 +3,7 @@
  * so the nodes whose copies look overdue are asked how much they have received.
  */
 import type { Clock } from '../../base/clock.ts'
+import { pause } from '../../base/deadline.ts'
 import type { ImageFetches } from '../../image/interfaces.ts'
 import { imageKey, type ImageCopy } from '../../store/tables/image-copies.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -15,6 +16,10 @@ const START_MS = 60_000
 const STALL_MS = 2 * 60_000
 /** A node is asked at most this often. */
 const QUERY_INTERVAL_MS = 10_000
+/** The copy itself may fill the link, which delays the answer. */
+const QUERY_TIMEOUT_MS = 30_000
+/** A report waits only this long. A later answer counts for the next one. */
+const REPORT_WAIT_MS = 1_500
 /** The most nodes that are asked about one image. */
 const QUERIES_MAX = 3
 
@@ -68,7 +73,12 @@ export class CopyProgress {
       if (this.#queries.has(nodeId)) continue
       this.#queries.set(nodeId, { atMs: nowMs, done: this.#ask(nodeId, sources) })
     }
-    await Promise.all(this.#queries.values().map(({ done }) => done))
+    if (this.#queries.size === 0) return
+    const finished = new AbortController()
+    const answers = Promise.all(this.#queries.values().map(({ done }) => done))
+    await Promise.race([answers, pause(this.#clock, REPORT_WAIT_MS, finished.signal)]).finally(() =>
+      finished.abort(),
+    )
   }
 
   #overdue(): readonly ImageCopy[] {
@@ -87,7 +97,10 @@ export class CopyProgress {
   async #ask(nodeId: string, { nodeId: ownId, fetches }: Sources): Promise<void> {
     const copies = this.#wantedOn(nodeId)
     const images = copies.map(({ image }) => image)
-    const answer = nodeId === ownId ? fetches?.local(images) : await fetches?.remote(nodeId, images)
+    const answer =
+      nodeId === ownId
+        ? fetches?.local(images)
+        : await fetches?.remote(nodeId, images, QUERY_TIMEOUT_MS)
     for (const { id, image } of copies) {
       const bytes = answer?.get(image)?.doneBytes ?? 0
       if (bytes <= (this.#received.get(id)?.bytes ?? 0)) continue

@@ -23,12 +23,16 @@ export async function loadProblemChecks(sources: ProblemSources): Promise<void> 
   })
   loaded.set(store, await Promise.all(loading))
   await standbyView(sources).refresh()
+  if (!sources.swarm.status().controlAvailable) return
+  await Promise.all([sources.context()?.clocks?.refresh(), refreshCopyProgress(sources)])
+}
+
+/** Sends nothing unless this is a manager, and an image copy is overdue. */
+export async function refreshCopyProgress(sources: ProblemSources): Promise<void> {
+  const store = sources.context()?.store
   const { controlAvailable, nodeId } = sources.swarm.status()
-  if (!controlAvailable) return
-  await Promise.all([
-    sources.context()?.clocks?.refresh(),
-    copyProgress(store, sources.clock).refresh({ nodeId, fetches: sources.images?.fetches }),
-  ])
+  if (store === undefined || !controlAvailable) return
+  await copyProgress(store, sources.clock).refresh({ nodeId, fetches: sources.images?.fetches })
 }
 
 export interface CheckResult extends Pick<ProblemCheck, 'isCause'> {

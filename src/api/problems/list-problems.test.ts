@@ -548,6 +548,25 @@ for (const message of ['', 'the link broke']) {
   })
 }
 
+test('progress that arrives after a report counts for the next one', async (t) => {
+  const { swarm, sources, kinds, reportCopy } = await startWithImage()
+  const answer = Promise.withResolvers<void>()
+  const remote = async (_: string, images: readonly string[]) => {
+    await answer.promise
+    return new Map(images.map((image) => [image, { doneBytes: 1 }]))
+  }
+  await swarm.settle(5_000)
+  reportCopy('wanted', '')
+  await swarm.clock.advance(10 * 60_000)
+  const report = listProblems({ ...sources, images: { fetches: { remote } as never } })
+  await swarm.clock.advance(2_000)
+  await report
+  t.is(kinds(), 'last-image-copy')
+  answer.resolve()
+  await swarm.clock.advance(0)
+  t.is(kinds(), '')
+})
+
 const ON_WORKER = { Placement: { Constraints: ['node.id==n1'] } }
 
 for (const nodeCount of [2, 3]) {

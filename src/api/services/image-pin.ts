@@ -120,7 +120,7 @@ export async function resolveReference(
   options: ResolveOptions,
 ): Promise<ResolvedImage | undefined> {
   const subject = `image "${reference}"`
-  const problem = `the registry did not answer within ${RESOLVE_TIMEOUT_MS / 1000} s`
+  const problem = `not found on a node or in its registry within ${RESOLVE_TIMEOUT_MS / 1000} s`
   using limit = abortAfter(clock, RESOLVE_TIMEOUT_MS, options.signal, (hasExpired) =>
     hasExpired
       ? new SwarmError('TIMED_OUT', `${subject}: ${problem}; ${OFFLINE_ADVICE}`)

@@ -5,6 +5,7 @@
  */
 import type { ApiComponents } from '../../api/components.ts'
 import { Damper, observedProblems, problemKey, type Decision } from '../../api/problems/damper.ts'
+import { refreshCopyProgress } from '../../api/problems/feature-problems.ts'
 import { listProblems, statusReport } from '../../api/problems/list-problems.ts'
 import { UNCLEAN_RESTART, type Problem } from '../../api/problems/problem.ts'
 import { isLeaderless, problemSeverity } from '../../api/problems/severity.ts'
@@ -89,7 +90,9 @@ export class ProblemWatch implements LoopBody {
       !this.#isPoll ||
       journal.openProblems().some(({ problem = '' }) => SURVEYED_KINDS.has(problem))
     this.#isPoll = true
-    return isThorough ? await listProblems(api) : statusReport(api).Problems
+    if (isThorough) return await listProblems(api)
+    await refreshCopyProgress(api)
+    return statusReport(api).Problems
   }
 
   #record(decision: Decision, open: readonly StoredEntry[]): void {

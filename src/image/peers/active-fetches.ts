@@ -98,20 +98,24 @@ export class ActiveFetches implements ImageFetches {
     return toAnswer(references, (reference) => this.#find(reference))
   }
 
-  remote(nodeId: string, references: readonly string[]): Promise<Answer> {
+  remote(
+    nodeId: string,
+    references: readonly string[],
+    timeoutMs = PROGRESS_TIMEOUT_MS,
+  ): Promise<Answer> {
     const nowMs = this.#components.clock.monotonicMs()
-    const key = [nodeId, ...references].join(' ')
+    const key = [nodeId, timeoutMs, ...references].join(' ')
     const recent = this.#answers.get(key)
     if (recent !== undefined && nowMs - recent.askedMs < REUSE_MS) return recent.answer
-    const answer = this.#ask(nodeId, references.slice(0, REFERENCES_MAX))
+    const answer = this.#ask(nodeId, references.slice(0, REFERENCES_MAX), timeoutMs)
     this.#answers.set(key, { askedMs: nowMs, answer })
     return answer
   }
 
-  async #ask(nodeId: string, references: readonly string[]): Promise<Answer> {
+  async #ask(nodeId: string, references: readonly string[], timeoutMs: number): Promise<Answer> {
     const { clock, log, peers } = this.#components
     if (!peers.peers().includes(nodeId)) return new Map()
-    using timeout = deadline(clock, PROGRESS_TIMEOUT_MS, `node ${nodeId}`)
+    using timeout = deadline(clock, timeoutMs, `node ${nodeId}`)
     try {
       const fetches = await peers.request(
         nodeId,

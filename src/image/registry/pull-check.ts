@@ -20,6 +20,8 @@ import { UnreachableError } from './registry-errors.ts'
 
 /** The other nodes are not asked if a registry answers this node within this time. */
 const HEAD_START_MS = 2_000
+/** After that, only this many are asked, until this node's own check has failed. */
+const EARLY_PEERS_MAX = 3
 /** Longer than a node needs to find that it cannot connect, even to an insecure registry. */
 const CHECK_TIMEOUT_MS = 30_000
 
@@ -73,7 +75,10 @@ export class PullCheck {
       const isSlow = pause(this.#components.clock, HEAD_START_MS, signal)
       if ((await Promise.race([own, isSlow])) === undefined) return undefined
       const peers = this.#components.peers?.peers() ?? []
-      const others = peers.map((nodeId) => this.#canPull(nodeId, query, signal))
+      const others = peers.map(async (nodeId, index) => {
+        if (index >= EARLY_PEERS_MAX && (await own) === undefined) return true
+        return await this.#canPull(nodeId, query, signal)
+      })
       const canPull = await anyIsTrue([own.then((error) => error === undefined), ...others])
       return canPull ? undefined : await own
     } finally {

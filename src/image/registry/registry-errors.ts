@@ -121,6 +121,9 @@ export function connectionError(
   const cause = error instanceof ProxyError ? error.cause : error
   const isRefusedByProxy = error instanceof ProxyError && (error.status ?? 500) < 500
   const isTransient = wasReachable || BROKEN_CONNECTION.test(codeOf(cause))
+  // A closed network's proxy forbids the registry, whereas other refusals ask for a correction.
+  if (error instanceof ProxyError && error.status === 403)
+    return new UnreachableError(subject, problem)
   if (isRefusedByProxy || isCertificateError(cause)) return new SwarmError('UNAVAILABLE', message)
   if (isTransient) return new TransientError(message)
   return NO_TLS.test(codeOf(cause))

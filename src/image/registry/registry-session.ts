@@ -71,8 +71,9 @@ const REDIRECTS_MAX = 10
 /** Timeout for checking whether an insecure registry speaks TLS. */
 const PROBE_TIMEOUT_MS = 10_000
 /**
- * Until a registry has responded, a name lookup or a TCP handshake fails after this time. Each
- * takes one round trip, and a request needs at least two, so this is half of a request's timeout.
+ * Until a registry has responded, a TCP handshake fails after this time. It takes one round trip,
+ * and a request needs at least two, so this is half of a request's timeout. A name lookup has no
+ * such limit, because the resolver may wait for dead servers before it gets an answer.
  */
 const CONNECT_TIMEOUT_MS = 10_000
 /** Maximum size of an error response or token response. */

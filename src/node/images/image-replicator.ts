@@ -89,7 +89,7 @@ class ImageReplicator {
   async pass(): Promise<number> {
     for (;;) {
       this.#components.signal.throwIfAborted()
-      this.#forgetFailuresBeforeLoad()
+      this.#retryFailuresAfterLoad()
       const [next] = this.#assignedCopies().toSorted(
         (a, b) => this.#nextCheckMs(a) - this.#nextCheckMs(b),
       )
@@ -109,10 +109,12 @@ class ImageReplicator {
   }
 
   /** An image that a manager has just loaded may be the one that a failed fetch was missing. */
-  #forgetFailuresBeforeLoad(): void {
-    for (const [id, { failures, index }] of this.#results) {
-      const names = failures === 0 ? [] : this.#components.store.list('imageNames')
-      if (names.some(({ meta }) => meta.version > index)) this.#results.delete(id)
+  #retryFailuresAfterLoad(): void {
+    for (const [id, result] of this.#results) {
+      const names = result.failures === 0 ? [] : this.#components.store.list('imageNames')
+      if (!names.some(({ meta }) => meta.version > result.index)) continue
+      // The backoff resumes if this attempt fails too.
+      this.#results.set(id, { ...result, nextCheckMs: 0 })
     }
   }
 

@@ -14,7 +14,7 @@ export interface HttpRequest {
   readonly registry: { readonly host: string; readonly isInsecure: boolean }
   /** Further CA certificates to trust for this request, in PEM format. */
   readonly authorities?: string | undefined
-  /** Time limit for resolving the host's name, and again for its answer to the TCP handshake. */
+  /** Time limit for the TCP handshake. */
   readonly connectTimeoutMs?: number | undefined
   readonly signal: AbortSignal
 }

@@ -15,9 +15,10 @@ import { errorText, isSwarmError } from '../../../base/errors.ts'
 import { testUnless } from '../../../base/testing/needs.ts'
 import { timeoutSignal } from '../../../base/testing/until.ts'
 import { SimulatedClock } from '../../../raft/runtime/in-memory/simulated-clock.ts'
-import { connectionError } from '../registry-errors.ts'
+import { UnreachableError, connectionError } from '../registry-errors.ts'
 import { dial } from './dial.ts'
 import { httpTransport } from './http-transport.ts'
+import { ProxyError } from './proxy-error.ts'
 import { describeProxies, proxyFor, type Environment } from './proxy.ts'
 
 const hasOpenssl = spawnSync('openssl', ['version']).status === 0
@@ -273,8 +274,20 @@ test('the connect timeout ends a pending connection, but not a slow response', a
   }
   const hasty = httpTransport(instantly, { environment: {}, certsDirectory: directory })
   await t.throwsAsync(hasty(`http://${host}`, { ...request, signal: timeoutSignal() }), {
-    message: /^no .* within 10 s$/,
+    message: /^no connection within 10 s$/,
   })
   response.end('hello')
   t.is(await (await slow).text(), 'hello')
+})
+
+test('a registry that the proxy forbids is unreachable, but a wrong password is not', (t) => {
+  const proxy = proxyFor(new URL('https://example.org'), { HTTPS_PROXY: 'http://proxy:3128' })
+  const errorFor = (status: number) =>
+    connectionError(
+      { subject: 'image', host: 'example.org' },
+      new ProxyError(proxy, { status }),
+      false,
+    )
+  t.true(errorFor(403) instanceof UnreachableError)
+  t.false(errorFor(407) instanceof UnreachableError)
 })

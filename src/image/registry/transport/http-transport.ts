@@ -118,14 +118,22 @@ class HttpTransport {
     return tls === undefined ? socket : await startTls(socket, url, tls, limits.signal)
   }
 
-  async #dial(url: URL, limits: Limits): Promise<Socket> {
-    const addresses = await this.#within(limits, 'no DNS server answered', (signal) =>
-      rejectOnAbort(signal, this.#lookUp(bareHostname(url))),
-    )
-    const socket = await this.#within(limits, 'no connection', (signal) =>
-      dial(this.#clock, { addresses, port: portOf(url) }, signal),
-    )
-    return socket.setNoDelay()
+  async #dial(url: URL, { signal, connectTimeoutMs }: Limits): Promise<Socket> {
+    const addresses = await rejectOnAbort(signal, this.#lookUp(bareHostname(url)))
+    using limit =
+      connectTimeoutMs === undefined
+        ? undefined
+        : abortAfter(this.#clock, connectTimeoutMs, signal, (hasExpired) =>
+            hasExpired
+              ? new Error(`no connection within ${connectTimeoutMs / 1_000} s`)
+              : signal.reason,
+          )
+    const limited = limit?.signal ?? signal
+    try {
+      return (await dial(this.#clock, { addresses, port: portOf(url) }, limited)).setNoDelay()
+    } catch (error) {
+      throw limit?.signal.aborted === true ? limit.signal.reason : error
+    }
   }
 
   #lookUp(hostname: string): Promise<LookupAddress[]> {
@@ -134,21 +142,6 @@ class HttpTransport {
       lookup(hostname, { all: true }).finally(() => this.#lookups.delete(hostname))
     this.#lookups.set(hostname, pending)
     return pending
-  }
-
-  /** Runs one step of connecting. `problem` describes a timeout. */
-  async #within<T>(
-    { signal, connectTimeoutMs }: Limits,
-    problem: string,
-    step: (signal: AbortSignal) => Promise<T>,
-  ): Promise<T> {
-    if (connectTimeoutMs === undefined) return await step(signal)
-    using limit = abortAfter(this.#clock, connectTimeoutMs, signal, (hasExpired) =>
-      hasExpired ? new Error(`${problem} within ${connectTimeoutMs / 1_000} s`) : signal.reason,
-    )
-    return await step(limit.signal).catch((error: unknown) => {
-      throw limit.signal.aborted ? limit.signal.reason : error
-    })
   }
 
   async #openProxied(target: URL, proxy: Proxy, limits: Limits): Promise<Socket> {
