@@ -5,7 +5,7 @@ set -euo pipefail
 . "$(dirname "$0")/../debian/cache.sh"
 if [ $# -gt 1 ] || [ "${1:-}" = --help ]; then
   echo 'Usage: cluster-tests/platforms/arm64/run.sh [PACKAGE]'
-  echo 'Test an arm64 Debian package (default: one built from this checkout) in QEMU. Requires root.'
+  echo 'Test an arm64 Debian package in QEMU, or by default the executable of this checkout with its programs. Requires root.'
   [ "$1" = --help ] && exit 0 || exit 2
 fi
 package=${1:+$(realpath "$1")}
@@ -13,7 +13,7 @@ cd "$here/../../.."
 
 install_missing qemu-system-arm busybox-static gcc-aarch64-linux-gnu libc6-dev-arm64-cross \
   libstdc++6-arm64-cross qemu-user >&2
-[ -n "$package" ] || package=$(npm run -s executable -- --arch arm64 --plain --debian | tail -n 1)
+[ -n "$package" ] || executable=$(npm run -s executable -- --arch arm64)
 
 unpack_system() {
   use_suite trixie arm64
@@ -32,7 +32,12 @@ trap 'rm -rf --one-file-system "$work"' EXIT
 board=$work/board
 cp -a "$system" "$board"
 cp -a "$kernel/root/usr/lib/modules" "$board/usr/lib/"
-dpkg-deb --fsys-tarfile "$package" | tar -x -C "$board" --keep-directory-symlink
+if [ -n "$package" ]; then
+  dpkg-deb --fsys-tarfile "$package" | tar -x -C "$board" --keep-directory-symlink
+else
+  install "$executable" "$board/usr/bin/skein"
+  rm "$board"/usr/{bin/crun,bin/conmon,sbin/nft}
+fi
 install "$here/board.sh" "$board/init"
 cp "$here/../debian/assertions.sh" "$here"/../checks/{exec,out-of-memory,pause}.sh "$board/root/"
 node_modules/.bin/node scripts/make-image.ts "$board/root/hello.tar" hello:1 "$system/usr/bin/busybox" arm64 >/dev/null
