@@ -106,8 +106,8 @@ class PackageFiles {
     throw new Error(`none of Debian's packages has ${files.join(' or ')}`)
   }
 
-  /** Returns the commands and everything that they load, by their paths among the carried files. */
-  closure(commands: readonly string[]): Map<string, Origin> {
+  /** Returns the program's files and everything that they load, by their paths among the carried files. */
+  closure({ carried: commands = [], carriedData = [] }: HostProgram): Map<string, Origin> {
     const origins = new Map(
       commands.map((name) => [commandFile(name), this.find(`usr/bin/${name}`, `usr/sbin/${name}`)]),
     )
@@ -122,13 +122,14 @@ class PackageFiles {
         if (!origins.has(target)) origins.set(target, this.find(join(this.#libraries, name)))
       }
     }
+    for (const file of carriedData) origins.set(file, this.find(file))
     return origins
   }
 }
 
 /** Writes the files, their manifest and the list of their packages to `target`. */
 function collect(files: PackageFiles, target: string): void {
-  const closures = new Map(CARRIED.map((one) => [one, files.closure(one.carried ?? [])]))
+  const closures = new Map(CARRIED.map((one) => [one, files.closure(one)]))
   const origins = new Map([...closures.values()].flatMap((closure) => [...closure]))
   for (const [file, { path }] of origins) {
     mkdirSync(dirname(join(target, file)), { recursive: true })

@@ -100,7 +100,11 @@ test('"skein machine", a token file, backups and a floating address need no pack
     /Last Snapshot:\s+\w{8}/.test(await skein('service inspect --pretty db')),
   )
 
-  await skein('machine rm --purge --yes node2')
+  await third.run(`rm -r ${PROGRAMS}`)
+  await until('the repair', async () => (await third.try('skein run --rm nginx true')).status === 0)
+
+  await second.run(`rm -r ${PROGRAMS}`)
+  await skein('machine rm --purge --yes --force node2')
   t.is(await second.run('getent group skein; ls -d /var/lib/skein 2>/dev/null || :'), '')
 })
 

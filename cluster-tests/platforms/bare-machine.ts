@@ -27,6 +27,8 @@ export async function installBareMachine(t: ExecutionContext, guest: DebianGuest
     skein service create --name web --replicas 2 -p 8080:80 hello:1
     is "$(skein exec web.1 echo text)" text`)
   await untilAnswering(guest)
+  const label = await guest.run('skein exec web.1 cat /proc/self/attr/current')
+  t.regex(label, /^docker-default \(enforce\)|:container_t:/)
   const report = await guest.run('skein doctor')
   t.regex(report, /^ok +programs: carried by Skein: crun .*conmon .*iproute2, nftables .*restic/m)
   t.regex(report, /^ok +programs: from this host: mount \(\/usr\/bin\/mount\)/m)

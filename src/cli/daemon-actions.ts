@@ -3,7 +3,7 @@ import { resolve } from 'node:path'
 import { systemClock } from '../base/clock.ts'
 import { readTextFile } from '../base/json-file.ts'
 import { systemRandom } from '../base/random.ts'
-import { useNodePrograms } from '../host/carried/provide.ts'
+import { useNodePrograms, withRequiredPrograms } from '../host/carried/provide.ts'
 import { requireDaemonBuild, requireDaemonPlatform } from '../host/requirements/linux.ts'
 import { activatedSettings, ignoredSettings } from '../setup/ignored-settings.ts'
 import { SETTINGS_PATH } from '../setup/install/paths.ts'
@@ -138,11 +138,8 @@ async function purge(options: DaemonOptions): Promise<void> {
   const { openLog } = await import('../setup/system/open-log.ts')
   const { purgeNode } = await import('../setup/purge.ts')
   const log = openLog(options)
-  useNodePrograms(options.dataDirectory)
-  await purgeNode(
-    { clock: systemClock, random: systemRandom, log, hooks: featureHooks('purge') },
-    options,
-  )
+  const components = { clock: systemClock, random: systemRandom, log, hooks: featureHooks('purge') }
+  await withRequiredPrograms(options.dataDirectory, () => purgeNode(components, options))
 }
 
 async function runStopTasks(invocation: Invocation): Promise<void> {

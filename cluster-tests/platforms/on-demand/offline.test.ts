@@ -47,6 +47,7 @@ debianTest('the offline guide takes three bare Debian 13 machines to a service',
     token = /SWMTKN-\S+/.exec(output)?.[0] ?? token
   }
   t.log(`the executable has ${statSync(join(stick, 'skein')).size} bytes`)
+  await guests[0].run('skein status --check')
   for (const guest of guests) {
     await untilServed(network, guest)
     t.deepEqual(await measure(network, guest), BALANCED, guest.name)

@@ -41,9 +41,10 @@ async function createNode(t: ExecutionContext, name = "it's data") {
   mkdirSync(hostPath)
   return {
     path,
-    async start(files: CarriedFiles | undefined): Promise<void> {
+    async start(files: CarriedFiles | undefined): Promise<NodePrograms> {
       const programs = new NodePrograms({ files, log: silentLogger }, { path, hostPath })
       for (const program of CARRIED) await programs.provide(program)
+      return programs
     },
     install(command: string, script: string): void {
       writeFileSync(join(hostPath, command), `#!/bin/sh\n${script}\n`, { mode: 0o755 })
@@ -124,6 +125,15 @@ test('a plain executable keeps the programs only until the host has its own', as
   node.install('nft', '')
   await node.start(undefined)
   t.deepEqual(node.inUse(), ['conmon', 'crun'])
+  t.is(node.crun(), 'one a  b\n')
+})
+
+test('a running daemon restores deleted programs, and keeps its choice', async (t) => {
+  const node = await createNode(t)
+  const programs = await node.start(release('one'))
+  rmSync(node.path, { recursive: true })
+  node.install('crun', 'echo crun version 1.8')
+  await programs.provide(PROGRAMS.crun)
   t.is(node.crun(), 'one a  b\n')
 })
 

@@ -27,8 +27,12 @@ export class NodePrograms {
   readonly #hostPath: string | undefined
   /** Programs share their libraries, so only one is unpacked at a time. */
   readonly #queue = new SerialQueue()
-  readonly #settled = new Set<HostProgram>()
-  #isPruned = false
+  /** The choices. They do not change, because the daemon keeps the paths that it has found. */
+  readonly #isCarried = new Map<HostProgram, boolean>()
+  /** The fingerprint of each program's files when their content was last verified. */
+  readonly #verified = new Map<HostProgram, string>()
+  /** The latest problem with each program, so that it is logged only once. */
+  readonly #problems = new Map<HostProgram, string | undefined>()
 
   constructor(
     { files, log }: { readonly files: CarriedFiles | undefined; readonly log: Logger },
@@ -40,44 +44,53 @@ export class NodePrograms {
     this.#hostPath = hostPath
   }
 
+  /** Whether this daemon has chosen the carried copy of the program. */
+  isCarried(program: HostProgram): boolean {
+    return this.#isCarried.get(program) === true
+  }
+
   /**
-   * Chooses a copy of the program, once for each daemon. If this release's copy cannot be unpacked,
-   * that of an earlier release or of the host stays in use.
-   * @throws FAILED_PRECONDITION if it cannot be unpacked, and there is no other copy
+   * Chooses a copy of the program, once for each daemon, and unpacks or repairs the carried one. If
+   * that fails, the copy of an earlier release or of the host stays in use.
+   * @throws FAILED_PRECONDITION if it fails, and there is no other copy
    */
   provide(program: HostProgram): Promise<void> {
     return this.#queue.run(async () => {
-      if (program.carried === undefined || this.#settled.has(program)) return
-      const problem = await this.#choose(program).catch(storageProblem)
-      if (problem === undefined) {
-        this.#settled.add(program)
-      } else if (this.#directory.setInUse(program) ?? findHostCopy(program, this.#hostPath)) {
-        this.#log.warn({ program: program.name, problem }, 'could not unpack a carried program')
-      } else {
-        const { path } = this.#directory
-        throw preconditionError(`cannot unpack ${program.name} into ${path}: ${problem}`)
-      }
+      if (program.carried === undefined) return
+      const problem = await this.#unpack(program).catch(storageProblem)
+      const isNew = problem !== this.#problems.get(program)
+      this.#problems.set(program, problem)
+      if (problem === undefined) return
+      if (isNew) this.#log.warn({ program: program.name, problem }, 'could not unpack a program')
+      if (this.#directory.setInUse(program) ?? findHostCopy(program, this.#hostPath)) return
+      throw preconditionError(
+        `cannot unpack ${program.name} into ${this.#directory.path}: ${problem}`,
+      )
     })
   }
 
   /** Returns what keeps the carried copy from running, if it is needed. */
-  async #choose(program: HostProgram): Promise<string | undefined> {
-    const [directory, files, hostPath] = [this.#directory, this.#files, this.#hostPath]
-    if (!this.#isPruned) await directory.prune(files?.id)
-    this.#isPruned = true
-    const set = directory.setInUse(program)
-    if (!(await needsCarriedCopy(program, { isInUse: set !== undefined, hostPath }))) {
-      await directory.remove(program)
-      return undefined
-    }
-    if (files === undefined) return undefined
+  async #unpack(program: HostProgram): Promise<string | undefined> {
+    const [directory, files] = [this.#directory, this.#files]
+    if (!this.#isCarried.has(program)) await this.#choose(program)
+    if (!this.isCarried(program) || files === undefined) return undefined
+    if (this.#verified.get(program) === directory.fingerprint(files, program)) return undefined
     const obstacle = executionObstacle(directory.path)
     if (obstacle !== undefined) return obstacle
-    const isOnlyCopy = set === undefined ? !findHostCopy(program, hostPath) : set === files.id
-    await directory.add(files, program, {
-      mayUseReserve: isOnlyCopy && program.need !== 'optional',
-    })
+    const set = directory.setInUse(program)
+    const isOnlyCopy = set === undefined ? !findHostCopy(program, this.#hostPath) : set === files.id
+    const mayUseReserve = isOnlyCopy && program.need !== 'optional'
+    await directory.add(files, program, { mayUseReserve })
+    this.#verified.set(program, directory.fingerprint(files, program))
     return undefined
+  }
+
+  async #choose(program: HostProgram): Promise<void> {
+    if (this.#isCarried.size === 0) await this.#directory.prune(this.#files?.id)
+    const isInUse = this.#directory.setInUse(program) !== undefined
+    const isCarried = await needsCarriedCopy(program, { isInUse, hostPath: this.#hostPath })
+    if (!isCarried) await this.#directory.remove(program)
+    this.#isCarried.set(program, isCarried)
   }
 }
 

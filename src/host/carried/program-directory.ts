@@ -11,7 +11,7 @@
  * a rollback only has to rename links. Only `bin` is on the search path. Its paths never change,
  * which matters to processes that outlive the daemon, such as conmon.
  */
-import { existsSync, realpathSync } from 'node:fs'
+import { existsSync, realpathSync, statSync } from 'node:fs'
 import { readdir, readlink, rm, symlink } from 'node:fs/promises'
 import { basename, dirname, join, resolve } from 'node:path'
 import { defined } from '../../base/assert.ts'
@@ -39,9 +39,9 @@ export function linksPath(path: string): string {
   return join(path, LINKS)
 }
 
-/** Returns Debian's own file for a tool that was found in a program directory. */
-export function unwrappedPath(tool: string): string {
-  return join(realpathSync(tool), '../..', commandFile(basename(tool)))
+/** Returns a file of the set to which an unpacked tool belongs, by default the tool's own. */
+export function unwrappedPath(tool: string, file = commandFile(basename(tool))): string {
+  return join(realpathSync(tool), '../..', file)
 }
 
 export class ProgramDirectory {
@@ -55,6 +55,19 @@ export class ProgramDirectory {
   setInUse({ carried = [] }: HostProgram): string | undefined {
     const found = carried.map((command) => join(this.path, LINKS, command)).find(existsSync)
     return found && basename(join(realpathSync(found), '../..'))
+  }
+
+  /** Returns a text that changes when any of the program's files does, without reading them. */
+  fingerprint(files: CarriedFiles, { name, carried = [] }: HostProgram): string {
+    const set = join(this.path, files.id)
+    const paths = [
+      ...Object.keys(defined(files.programs[name], name).files).map((file) => join(set, file)),
+      ...carried.flatMap((command) => [
+        join(this.path, LINKS, command),
+        join(set, 'linker', command),
+      ]),
+    ]
+    return paths.map((path) => statSync(path, { throwIfNoEntry: false })?.ctimeMs).join()
   }
 
   /**

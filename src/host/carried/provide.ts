@@ -21,16 +21,17 @@ const TEMPORARY_BYTES = 32 * 1024 ** 2
 let nodePrograms: NodePrograms | undefined
 
 /** Lets the daemon unpack programs into its data directory, which it must have locked. */
-export function openNodePrograms(log: Logger, dataDirectory: string): void {
+export function openNodePrograms(log: Logger, dataDirectory: string): NodePrograms | undefined {
   const files = carriedFiles()
   const path = programsPath(dataDirectory)
-  if (files === undefined && !existsSync(path)) return
+  if (files === undefined && !existsSync(path)) return undefined
   nodePrograms = new NodePrograms({ files, log }, { path })
   addToToolPath(linksPath(path))
+  return nodePrograms
 }
 
 /**
- * Unpacks a program if the daemon carries it and the host has no good copy.
+ * Unpacks or repairs a program if the daemon carries it and the host has no good copy.
  * @throws FAILED_PRECONDITION
  */
 export async function provideProgram(program: HostProgram): Promise<void> {

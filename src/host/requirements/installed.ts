@@ -1,6 +1,7 @@
 /** Looks up the programs of `programs.ts` on this host. */
 import { existsSync } from 'node:fs'
 import { isAbsolute } from 'node:path'
+import { carriedFiles } from '../carried/manifest.ts'
 import { findTool } from '../find-tool.ts'
 import { runCommand, runTool } from '../run-command.ts'
 import { packageManagerOf, packageNames, type HostProgram } from './programs.ts'
@@ -29,6 +30,8 @@ export const CARRIED_ADVICE =
 export function installAdviceFor(...programs: readonly HostProgram[]): string {
   const command = `run: ${installCommandFor(...programs)}`
   if (programs.some(({ carried }) => carried === undefined)) return command
+  if (carriedFiles() !== undefined)
+    return `make sure that the data directory has free space and allows programs, or ${command}`
   return `${command} (${CARRIED_ADVICE} ${programs.length === 1 ? 'it' : 'them'})`
 }
 

@@ -41,7 +41,12 @@ export interface HostProgram {
   readonly versionArgument?: string
   /** The commands of its Debian package that the single executable carries. */
   readonly carried?: readonly string[]
+  /** Other files of that package that are carried, under the same relative paths. */
+  readonly carriedData?: readonly string[]
 }
+
+/** The set of features for which the containers' AppArmor profile is written. */
+export const APPARMOR_ABI_FILE = 'etc/apparmor.d/abi/3.0'
 
 function everywhere(name: string): HostProgram['packages'] {
   return { apt: name, dnf: name, zypper: name }
@@ -163,6 +168,8 @@ export const PROGRAMS = {
     files: ['apparmor_parser'],
     packages: { apt: 'apparmor', zypper: 'apparmor-parser' },
     debianField: 'Recommends',
+    carried: ['apparmor_parser'],
+    carriedData: [APPARMOR_ABI_FILE],
   },
   runc,
   containerd: {

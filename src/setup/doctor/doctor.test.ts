@@ -144,6 +144,11 @@ test('the doctor fails if the node cannot run tasks', async (t) => {
   t.regex(findings[1].advice, /install nftables \(without a network, /)
 })
 
+test('the doctor fails if a required program does not run', async (t) => {
+  const checks = await checksWith(t, { crun: "'; exit 1; '" })
+  t.regex((await report(checks, 'programs')).join('\n'), /^fail: crun does not run/m)
+})
+
 test("old programs are reported, unless their distribution's package has the fix", async (t) => {
   const ubuntu = {
     ip: '',

@@ -114,8 +114,7 @@ async function checkVersion(program: HostProgram, path: string, find: Find): Pro
     version = await readVersion(program, path)
   } catch (error) {
     if (!isSwarmError(error)) throw error
-    const advice = isCarriedTool(path) ? 'restart the daemon to repair it' : `reinstall ${name}`
-    return problem(`does not run: ${errorText(error)}`, advice)
+    return brokenProgram(program, { path, error }, find)
   }
   if (version === undefined) return pass(PROGRAMS_CHECK, `${name} of unknown version`)
   if (minimum !== undefined && isOlder(version, minimum)) {
@@ -128,6 +127,20 @@ async function checkVersion(program: HostProgram, path: string, find: Find): Pro
   }
   const advice = `install ${name} ${bug.fixedIn} or later`
   return problem(`${version} has a known bug: ${bug.effect}`, advice)
+}
+
+function brokenProgram(
+  program: HostProgram,
+  { path, error }: { readonly path: string; readonly error: unknown },
+  find: Find,
+): Finding {
+  const { name, substitute } = program
+  const hasSubstitute = substitute !== undefined && locate(substitute, find) !== undefined
+  const report = NODE_PROGRAMS.includes(program) && !hasSubstitute ? fail : warn
+  const advice = isCarriedTool(path)
+    ? 'a running daemon repairs it within a minute'
+    : `reinstall ${name}`
+  return report(PROGRAMS_CHECK, `${name} does not run: ${errorText(error)}`, advice)
 }
 
 /** A patched program prints the same version as before, so only its package can tell. */

@@ -9,6 +9,10 @@
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { SwarmError } from '../../../base/errors.ts'
+import { unwrappedPath } from '../../../host/carried/program-directory.ts'
+import { provideProgram } from '../../../host/carried/provide.ts'
+import { APPARMOR_ABI_FILE, PROGRAMS } from '../../../host/requirements/programs.ts'
+import { isCarriedTool } from '../../../host/search-path.ts'
 import { runTool } from '../../../host/run-command.ts'
 import { findTool } from '../../../host/find-tool.ts'
 import { readTextFile } from '../../../base/json-file.ts'
@@ -22,11 +26,6 @@ const ENABLED_FILE = '/sys/module/apparmor/parameters/enabled'
 /** This file is missing inside a container, where profiles belong to the host. */
 const PROFILES_FILE = '/sys/kernel/security/apparmor/profiles'
 const ADMIN_PROFILE_FILE = `/etc/apparmor.d/${DOCKER_PROFILE}`
-/**
- * Unless a profile declares this ABI, `apparmor_parser` 3.0 and later may leave the profile's
- * network rules unenforced.
- */
-const ABI = 'abi/3.0'
 
 /**
  * Peers that may signal and trace a container. Some systems give the runtimes their own profiles.
@@ -73,7 +72,7 @@ interface AppArmorHost {
 /**
  * Loads the current profile.
  * @returns its name, or undefined on hosts without AppArmor
- * @throws UNAVAILABLE, RUNTIME_FAILED
+ * @throws UNAVAILABLE, RUNTIME_FAILED, FAILED_PRECONDITION
  */
 export async function loadAppArmorProfile(
   host: AppArmorHost = { root: '/', findTool },
@@ -82,6 +81,7 @@ export async function loadAppArmorProfile(
   const isEnabled = (await readTextFile(join(host.root, ENABLED_FILE)))?.startsWith('Y') === true
   const loaded = isEnabled ? await readTextFile(join(host.root, PROFILES_FILE)) : undefined
   if (loaded === undefined) return undefined
+  await provideProgram(PROGRAMS.apparmor)
   const parser = host.findTool('apparmor_parser')
   const isLoaded = loaded.split('\n').some((line) => line.startsWith(`${DOCKER_PROFILE} `))
   if (isLoaded && (parser === undefined || has(ADMIN_PROFILE_FILE))) return DOCKER_PROFILE
@@ -91,11 +91,17 @@ export async function loadAppArmorProfile(
   const hasDocker = host.findTool('dockerd') !== undefined || has('/snap/docker')
   const name = hasDocker ? SKEIN_PROFILE : DOCKER_PROFILE
   const lines = [
-    ...(has(`/etc/apparmor.d/${ABI}`) ? [`abi <${ABI}>,`] : []),
+    ...abiRule(parser, has),
     `profile ${name} flags=(attach_disconnected,mediate_deleted) {`,
     ...profileRules(name).map((rule) => `  ${rule},`),
     '}',
   ]
   await runTool([parser, '--replace', '--skip-cache'], { input: `${lines.join('\n')}\n` })
   return name
+}
+
+/** Without an ABI, `apparmor_parser` 3.0 and later may leave the network rules unenforced. */
+function abiRule(parser: string, has: (path: string) => boolean): string[] {
+  if (isCarriedTool(parser)) return [`abi "${unwrappedPath(parser, APPARMOR_ABI_FILE)}",`]
+  return has(APPARMOR_ABI_FILE) ? ['abi <abi/3.0>,'] : []
 }
