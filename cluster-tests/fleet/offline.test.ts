@@ -89,13 +89,15 @@ test('"skein machine", a token file, backups and a floating address need no pack
   await skein(`node update --label-add skein.floating-ip=${FLOATING}/24 node1`)
   await untilBalanced(fleet, FLOATING, 3)
 
-  await first.run(`mkdir /srv/disk && mount -t tmpfs disk /srv/disk
-    printf 'RESTIC_REPOSITORY=/srv/disk/backups\\nRESTIC_PASSWORD=correct-horse\\n' |
+  await first.run(`printf 'RESTIC_REPOSITORY=/srv/backups\\nRESTIC_PASSWORD=correct-horse\\n' |
       skein secret create repository -`)
   await skein(
     'service create --name db --constraint node.hostname==node1 --mount src=data,dst=/data ' +
       '--label skein.backup=@yearly --label skein.backup.repository=repository nginx',
   )
+  // Skein creates a repository only on a disk of its own.
+  const init = `RESTIC_PASSWORD=correct-horse ${PROGRAMS}/bin/restic --repo /srv/backups init`
+  await until('restic to be unpacked', async () => (await first.try(init)).status === 0)
   await until('a snapshot', async () =>
     /Last Snapshot:\s+\w{8}/.test(await skein('service inspect --pretty db')),
   )
