@@ -1,6 +1,6 @@
 /**
  * Downloads and unpacks packages of Debian's stable release. apt resolves their dependencies and
- * verifies their signatures, with a private state, so this needs no root and changes no package.
+ * verifies their signatures, with a private state, so this works for any user and installs nothing.
  */
 import { execFileSync } from 'node:child_process'
 import { existsSync, globSync, mkdirSync, writeFileSync } from 'node:fs'

@@ -134,8 +134,8 @@ serial('a second run restarts the daemon after a change, and keeps the container
 })
 
 serial('a daemon that does not start is reported with its log', async (t) => {
-  const broken = 'skein daemon --install --socket /etc/passwd/api'
-  await assertRefused(t, broken, /did not start[^]*\/etc\/passwd/)
+  const broken = 'skein daemon --install --socket /proc/skein/api'
+  await assertRefused(t, broken, /did not start[^]*\/proc\/skein/)
   await machine.run("skein daemon --install --socket ''")
 })
 

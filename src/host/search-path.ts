@@ -1,7 +1,7 @@
 /** The directories in which this process looks for the programs that it runs. */
 import { dirname } from 'node:path'
 
-/** Where a host has its own programs. */
+/** The directories of the host's own programs. */
 export const HOST_PATH = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
 
 /** Like the variable PATH, this belongs to the process and not to one of its components. */

@@ -16,7 +16,7 @@ interface Obstacle {
   readonly advice: string
 }
 
-/** A program of which the host has any copy is no obstacle, because the daemon falls back to it. */
+/** Ignores a program if the host has any copy of it, because the daemon falls back to that. */
 export async function unpackObstacle(
   dataDirectory: string,
   needs: readonly HostProgram['need'][],
@@ -36,11 +36,11 @@ export async function unpackObstacle(
       advice: `change that, choose another --data-dir, or run: ${installCommandFor(...needed)}`,
     }
   }
-  // A node that has the programs of an earlier release can go on using them.
+  // A node that has the programs of an earlier release can keep using them.
   if (existsSync(linksPath(path))) return undefined
   if ((await freeBytes(nearestExisting(path))) >= FREE_BYTES_MIN) return undefined
   return {
-    problem: `there is no room for the carried ${names} in ${path}`,
+    problem: `there is not enough space for the carried ${names} in ${path}`,
     advice: 'free up space, or choose another --data-dir',
   }
 }

@@ -29,7 +29,7 @@ export interface CarriedProgram {
 export interface Manifest {
   /** Changes whenever one of the files does. */
   readonly id: string
-  /** By their names in `requirements/programs.ts`. */
+  /** The programs, by their names in `requirements/programs.ts`. */
   readonly programs: Readonly<Record<string, CarriedProgram>>
 }
 

@@ -57,7 +57,7 @@ export class ProgramDirectory {
     return found && basename(join(realpathSync(found), '../..'))
   }
 
-  /** Returns a text that changes when any of the program's files does, without reading them. */
+  /** Returns a string that changes when any of the program's files does, without reading them. */
   fingerprint(files: CarriedFiles, { name, carried = [] }: HostProgram): string {
     const set = join(this.path, files.id)
     const paths = [
@@ -88,7 +88,7 @@ export class ProgramDirectory {
     }
     const sizeBytes = missing.values().reduce((sum, { length }) => sum + length, 0)
     if (!mayUseReserve && sizeBytes > Math.max(0, await bytesAboveReserve(nearestExisting(set)))) {
-      throw new SwarmError('STORAGE_FULL', `${name}: there is no room above the disk's reserve`)
+      throw new SwarmError('STORAGE_FULL', `${name}: only the disk's reserve is free`)
     }
     for (const [path, content] of missing) await write(path, content)
     for (const command of carried) {
@@ -138,7 +138,7 @@ async function write(path: string, content: Uint8Array): Promise<void> {
   await writeFileDurably(path, content, MODE)
 }
 
-/** Creates or atomically replaces a symbolic link. A target this short needs no disk block. */
+/** Creates or atomically replaces a symbolic link. A short target fits into the inode. */
 async function link(path: string, target: string): Promise<void> {
   if ((await linkTarget(path)) === target) return
   const temporary = `${path}.new`

@@ -121,7 +121,7 @@ export function connectionError(
   const cause = error instanceof ProxyError ? error.cause : error
   const isRefusedByProxy = error instanceof ProxyError && (error.status ?? 500) < 500
   const isTransient = wasReachable || BROKEN_CONNECTION.test(codeOf(cause))
-  // A closed network's proxy forbids the registry, whereas other refusals ask for a correction.
+  // On a closed network, the proxy forbids the registry. Other statuses point to a wrong setting.
   if (error instanceof ProxyError && error.status === 403)
     return new UnreachableError(subject, problem)
   if (isRefusedByProxy || isCertificateError(cause)) return new SwarmError('UNAVAILABLE', message)
