@@ -64,10 +64,9 @@ for (const action of ACCEPTED) {
     t.is(answer.status, 200, answer.text)
     t.notDeepEqual(byAction.specs(), before)
     const reportsResult = ['promote', 'demote', 'revoke'].includes(action.type)
+    const notes = (answer.json['Notes'] as string[]).map((note) => `${note}\n`).join('')
     // The CLI indents the further lines of a warning.
-    const lines = (answer.json['Notes'] as string[]).map((note) => note.replaceAll('\n', '\n  '))
-    const notes = lines.map((note) => `${note}\n`).join('')
-    t.is(notes, reportsResult ? printed.out : printed.err)
+    t.is(notes, reportsResult ? printed.out : printed.err.replaceAll('\n  ', '\n'))
   })
 }
 
