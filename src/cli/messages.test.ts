@@ -78,10 +78,14 @@ test('a mistyped command, flag, field or name gets a suggestion', async (t) => {
     t.true(exitCode > 0, line)
     t.true(err.includes(`\nDid you mean '${text}'?\n`), `${line}\n${err}`)
   }
-  await type('service create -d --name shop_db web:1')
-  t.regex((await type('service ps db')).err, /\nDid you mean 'shop_db'\?\n/)
-  await type('service create -d --name blog_db web:1')
-  t.regex((await type('service ps db')).err, /\nDid you mean 'blog_db' or 'shop_db'\?\n/)
+  // A shorter word could be the start of a random ID.
+  await type('service create -d --name shop_database web:1')
+  t.regex((await type('service ps database')).err, /\nDid you mean 'shop_database'\?\n/)
+  await type('service create -d --name blog_database web:1')
+  t.regex(
+    (await type('service ps database')).err,
+    /\nDid you mean 'blog_database' or 'shop_database'\?\n/,
+  )
   t.false((await type('service inspect elephant')).err.includes('Did you mean'))
 })
 
