@@ -181,7 +181,7 @@ upgradeTest(
 )
 
 for (const { release, format, tag } of [
-  { release: '0.2.0', format: 2, tag: '' },
+  { release: '0.2.0', format: 2, tag: ' (long)' },
   { release: '0.3.0', format: 3, tag: ' (long)' },
   { release: '0.4.0', format: 4, tag: '' },
 ] as const) {
@@ -208,9 +208,7 @@ for (const { release, format, tag } of [
       await follower.upgrade()
       await swarm.leader()
       const early = await skein(follower, 'swarm', 'upgrade')
-      // Between releases that share a format, there is nothing to wait for.
-      if (format === LATEST_FORMAT) t.is(early.code, 0, early.stderr)
-      else t.regex(early.stderr, new RegExp(`n1 \\(runs Skein ${release}\\)`))
+      t.regex(early.stderr, new RegExp(`n1 \\(runs Skein ${release}\\)`))
       // This succeeds, because the swarm already has the newest format that the old manager knows.
       await skeinOk(leader, 'swarm', 'upgrade')
       await skeinOk(leader, 'service', 'update', '--detach', '--label-add', 'mixed=yes', 'web')

@@ -13,7 +13,7 @@
 import { SwarmError } from '../base/errors.ts'
 
 /** The oldest release that reads each format, starting at format 1. */
-const RELEASES = ['0.1.0', '0.2.0', '0.3.0', '0.4.0'] as const
+const RELEASES = ['0.1.0', '0.2.0', '0.3.0', '0.4.0', '0.5.0'] as const
 
 /** The initial format version, which applies if the store does not record one. */
 export const FIRST_FORMAT = 1

@@ -26,9 +26,15 @@ function missingFeatures(format: number): readonly string[] {
   return Object.entries(featuresAt(format)).flatMap(([name, isOn]) => (isOn ? [] : name))
 }
 
+/** Leaves out the features of the unreleased format, which may still change. */
+function missingReleasedFeatures(format: number): readonly string[] {
+  const unreleased = missingFeatures(4)
+  return missingFeatures(format).filter((name) => !unreleased.includes(name))
+}
+
 test('each feature is available in its own format and all later ones, even unknown ones', (t) => {
   t.deepEqual(missingFeatures(1), Object.keys(featuresAt(1)))
-  t.deepEqual(missingFeatures(2), [
+  t.deepEqual(missingReleasedFeatures(2), [
     'alerts',
     'auditLinks',
     'autoscaling',
