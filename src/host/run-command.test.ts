@@ -5,7 +5,7 @@ import { join } from 'node:path'
 import { Level } from 'level'
 import { errorText } from '../base/errors.ts'
 import { ADDON_PATH, loadAddon } from './program-files.ts'
-import { COMMAND_OUTPUT_BYTES_MAX, runCommand, toolEnvironment } from './run-command.ts'
+import { COMMAND_OUTPUT_BYTES_MAX, runCommand, runToExit, toolEnvironment } from './run-command.ts'
 import { maybeRunProgram } from './run-program.ts'
 import { testUnless } from '../base/testing/needs.ts'
 
@@ -28,6 +28,13 @@ for (const [method, signal] of Object.entries(METHODS)) {
     const argv = ['sh', '-c', 'printf "%s|" "$@"', 'sh', ...args]
     const result = await runCommand(argv, { input: 'x'.repeat(1_000_000), signal })
     t.deepEqual(result, { code: 0, stdout: '|a b|$HOME|"|', stderr: '' })
+  })
+
+  test(`${method} tells a tool that timed out from one that printed nothing`, async (t) => {
+    t.deepEqual(await runToExit(['false'], { signal }), { code: 1, stdout: '', stderr: '' })
+    await t.throwsAsync(runToExit(['sleep', '60'], { signal, timeoutMs: 50 }), {
+      message: 'sleep: was killed',
+    })
   })
 
   test(`${method} returns large output whole, and fails if it has to cut it off`, async (t) => {

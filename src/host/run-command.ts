@@ -62,6 +62,19 @@ export async function runCommand(
 }
 
 /**
+ * Like {@link runCommand}, for callers that would mistake a killed tool's silence for an answer.
+ * @throws RUNTIME_FAILED also if the tool was killed, for example by the timeout
+ */
+export async function runToExit(
+  argv: readonly string[],
+  options: CommandOptions = {},
+): Promise<CommandResult> {
+  const result = await runCommand(argv, options)
+  if (result.code !== undefined) return result
+  throw new SwarmError('RUNTIME_FAILED', `${argv[0]}: was killed`)
+}
+
+/**
  * Runs `argv` with `child_process`, which supports abort signals and descriptors and works without
  * the addon.
  */

@@ -25,7 +25,7 @@ import {
 } from '../host/kernel-names.ts'
 import { hasDevice } from '../host/network-devices.ts'
 import type { Logger } from '../base/log.ts'
-import { runCommand, runTool } from '../host/run-command.ts'
+import { runCommand, runToExit, runTool } from '../host/run-command.ts'
 import { readNft, runNft } from '../host/run-nft.ts'
 import { cannotEncryptError } from './encryption-error.ts'
 import type { TaskNetworking, TaskNetworks } from './executor.ts'
@@ -243,7 +243,7 @@ async function ip(lines: readonly string[], namespace?: string): Promise<void> {
 
 /** Runs delete commands, ignoring errors about objects that do not exist. */
 async function runDeletions(lines: readonly string[], subject: string): Promise<void> {
-  const result = await runCommand(['ip', '-force', '-batch', '-'], { input: lines.join('\n') })
+  const result = await runToExit(['ip', '-force', '-batch', '-'], { input: lines.join('\n') })
   const errors = result.stderr
     .split('\n')
     .filter((line) => line !== '' && !/Cannot find device|No such file|^Command failed/.test(line))

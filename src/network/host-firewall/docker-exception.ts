@@ -6,10 +6,10 @@
  * The rules stay at the end of the chain, where they override only the policy. Docker's own rules
  * and the administrator's still apply. With ufw, the policy is ufw's, and the rules are removed.
  */
-import { SwarmError, isSwarmError } from '../../base/errors.ts'
+import { isSwarmError } from '../../base/errors.ts'
 import { firewallDevices } from '../../host/kernel-names.ts'
 import { hasDevice } from '../../host/network-devices.ts'
-import { runCommand, runTool } from '../../host/run-command.ts'
+import { runToExit, runTool } from '../../host/run-command.ts'
 import { legacyPrograms } from './legacy-filter.ts'
 
 /** Tells our rules from the same ones that an administrator has added. */
@@ -79,8 +79,7 @@ async function deleteRules(program: string, rules: readonly string[]): Promise<v
 /** Returns nothing if the program is missing or the kernel lacks its address family. */
 async function listChain(program: string): Promise<readonly string[]> {
   try {
-    const { code, stdout } = await runCommand([program, '-w', '-S', 'FORWARD'])
-    if (code === undefined) throw new SwarmError('RUNTIME_FAILED', `${program}: was killed`)
+    const { code, stdout } = await runToExit([program, '-w', '-S', 'FORWARD'])
     return code === 0 ? stdout.trimEnd().split('\n') : []
   } catch (error) {
     if (isSwarmError(error, 'UNAVAILABLE')) return []

@@ -7,7 +7,7 @@ import { delay, type Clock } from '../../base/clock.ts'
 import { SwarmError, errorText } from '../../base/errors.ts'
 import { readTextFile } from '../../base/json-file.ts'
 import { findTool } from '../../host/find-tool.ts'
-import { runCommand } from '../../host/run-command.ts'
+import { runToExit } from '../../host/run-command.ts'
 import { requireAddon } from '../../host/addon.ts'
 
 const AFFECTED_VERSIONS = /^conmon version 2\.0\.2[3-5]\b/
@@ -24,7 +24,7 @@ interface Addon {
 export async function dropsSlowClients(): Promise<boolean> {
   const conmon = findTool('conmon')
   if (conmon === undefined) return false
-  return AFFECTED_VERSIONS.test((await runCommand([conmon, '--version'])).stdout)
+  return AFFECTED_VERSIONS.test((await runToExit([conmon, '--version'])).stdout)
 }
 
 /**

@@ -7,7 +7,7 @@ import { access, realpath } from 'node:fs/promises'
 import { join, relative } from 'node:path'
 import { isKernelAtLeast } from '../../host/kernel-version.ts'
 import { isAtOrBelow, readMountTable } from '../../host/mount-table.ts'
-import { runCommand } from '../../host/run-command.ts'
+import { runToExit } from '../../host/run-command.ts'
 import type { TaskMount } from '../shared/mounts.ts'
 import type { OciSpec } from './spec.ts'
 
@@ -27,7 +27,7 @@ export async function withReadOnlySubmounts(spec: OciSpec, runtimePath?: string)
 async function supportsRro(runtimePath: string | undefined): Promise<boolean> {
   if (!isKernelAtLeast(5, 12)) return false
   if (runtimePath === undefined) return true
-  return !LACKS_RRO.test((await runCommand([runtimePath, '--version'])).stdout)
+  return !LACKS_RRO.test((await runToExit([runtimePath, '--version'])).stdout)
 }
 
 /** Returns mounts that have the effect of `mount` without using `rro`, parents first. */

@@ -9,7 +9,7 @@ import { isAbsolute, join } from 'node:path'
 import { SwarmError, isSwarmError } from '../../base/errors.ts'
 import { writeJsonFile } from '../../base/json-file.ts'
 import { findTool } from '../../host/find-tool.ts'
-import { runCommand } from '../../host/run-command.ts'
+import { runToExit } from '../../host/run-command.ts'
 import { HOST_PATH } from '../../host/search-path.ts'
 import { PROBES_DIRECTORY } from '../classes/added-runtime.ts'
 import type { RuntimeClass, RuntimeContext } from '../classes/runtime-class.ts'
@@ -80,7 +80,7 @@ async function identify(
       { runtime, sandbox, monitor: new ConmonMonitor(conmon) },
       context,
     )
-  const { stdout } = await runCommand([found.path, '--version'])
+  const { stdout } = await runToExit([found.path, '--version'])
   const [, name] = /^(crun|runc|runsc) version /.exec(stdout) ?? []
   if (name === 'runsc') {
     const { gvisorRuntime, gvisorSandbox } = await import('../sandbox/gvisor.ts')

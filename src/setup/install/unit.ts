@@ -27,7 +27,8 @@ interface UnitOptions {
  * outlive it. The unit does not wait for the network to be online, because a disconnected machine
  * must still run its tasks. `After=` has no effect if containerd is not being started. There is no
  * limit on restarts, because a rollback takes one more start. systemd ignores `SELinuxContext=`
- * unless the module in `selinux-module.ts` is installed.
+ * unless the module in `selinux-module.ts` is installed. Some distributions' default stop timeout
+ * is shorter than the hand-over to a standby.
  */
 export function systemdUnit(options: UnitOptions): string {
   const { launcher, dataDirectory = DATA_DIRECTORY_DEFAULT, searchPath } = options
@@ -52,6 +53,7 @@ KillMode=process
 Restart=always
 RestartSec=2
 TimeoutStartSec=5min
+TimeoutStopSec=2min
 LimitNOFILE=1048576
 OOMScoreAdjust=-500
 SELinuxContext=-${DAEMON_LABEL}

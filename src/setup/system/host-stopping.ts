@@ -1,23 +1,29 @@
 /** Detects a shutdown of the whole machine, in which case the containers stop with the daemon. */
 import { existsSync } from 'node:fs'
+import { isSwarmError } from '../../base/errors.ts'
+import { findTool } from '../../host/find-tool.ts'
 import { runCommand } from '../../host/run-command.ts'
 
 /** This directory exists if the machine was booted with systemd; see sd_booted(3). */
 const SYSTEMD_DIRECTORY = '/run/systemd/system'
 
-/** Timeout for `systemctl`. */
-const TIMEOUT_MS = 500
+/** A stopping daemon asks before and after the hand-over, all within systemd's stop timeout. */
+const TIMEOUT_MS = 10_000
 
-/** Returns false if the state cannot be determined. */
-export async function isHostStopping(): Promise<boolean> {
-  if (!existsSync(SYSTEMD_DIRECTORY)) return false
+/** The states in which the machine stays up; see "is-system-running" in systemctl(1). */
+const STAYS_UP = /^(?:initializing|starting|running|degraded|maintenance|offline)$/m
+
+/**
+ * Returns true unless systemd denies it, or the machine has no systemd. A needless hand-over only
+ * moves a task, whereas a missed one loses the writes since the last copy.
+ */
+export async function isHostStopping(systemdDirectory = SYSTEMD_DIRECTORY): Promise<boolean> {
+  if (!existsSync(systemdDirectory) || findTool('systemctl') === undefined) return false
   try {
-    const { stdout } = await runCommand(['systemctl', 'is-system-running'], {
-      timeoutMs: TIMEOUT_MS,
-    })
-    return stdout.trim() === 'stopping'
-  } catch {
-    // `systemctl` could not be run.
-    return false
+    const argv = ['systemctl', 'is-system-running']
+    return !STAYS_UP.test((await runCommand(argv, { timeoutMs: TIMEOUT_MS })).stdout)
+  } catch (error) {
+    if (isSwarmError(error, 'UNAVAILABLE')) return true
+    throw error
   }
 }
