@@ -1,4 +1,4 @@
-/** Finds the secrets that the labels for backups name. A name always means the current version. */
+/** Finds the secrets that the labels for backups name. A shared name means the current version. */
 import { BACKUP_KEY_LABEL, BACKUP_REPOSITORY_LABEL } from './specs/backup-labels.ts'
 import { unquoted } from './specs/job-schedule.ts'
 import { STACK_LABEL, type Labels } from './specs/spec.ts'
@@ -12,20 +12,30 @@ export function backupLabelsOf(store: StoreView, serviceId: string): Labels | un
   return owner?.spec.Labels
 }
 
-/** A stack's service can name a secret as its stack file does, without the stack's prefix. */
+/**
+ * Returns the names that a label can mean, best first. A stack's service can name a secret as its
+ * stack file does, without the stack's prefix.
+ */
+export function backupSecretNames(labels: Labels = {}, label = BACKUP_REPOSITORY_LABEL): string[] {
+  const { [label]: value, [STACK_LABEL]: stack } = labels
+  if (value === undefined) return []
+  return [...(stack === undefined ? [] : [`${stack}_${unquoted(value)}`]), unquoted(value)]
+}
+
 export function findBackupSecret(
   store: StoreView,
-  labels: Labels = {},
-  label = BACKUP_REPOSITORY_LABEL,
+  labels?: Labels,
+  label?: string,
 ): Secret | undefined {
-  const { [label]: value, [STACK_LABEL]: stack } = labels
-  if (value === undefined) return undefined
-  const names = [...(stack === undefined ? [] : [`${stack}_${unquoted(value)}`]), unquoted(value)]
-  return names.flatMap((name) => store.find('secrets', 'name', name))[0]
+  return backupSecretNames(labels, label).flatMap((name) => store.find('secrets', 'name', name))[0]
+}
+
+export function backupSecrets(store: StoreView, labels?: Labels): Secret[] {
+  return [BACKUP_REPOSITORY_LABEL, BACKUP_KEY_LABEL].flatMap((label) => {
+    return findBackupSecret(store, labels, label) ?? []
+  })
 }
 
 export function isUsedForBackups(store: StoreView, id: string, labels?: Labels): boolean {
-  return [BACKUP_REPOSITORY_LABEL, BACKUP_KEY_LABEL].some((label) => {
-    return findBackupSecret(store, labels, label)?.id === id
-  })
+  return backupSecrets(store, labels).some((secret) => secret.id === id)
 }

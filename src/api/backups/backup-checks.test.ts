@@ -54,6 +54,26 @@ test("mistakes in a service's labels or secret are refused with their cause", as
   await ok('secret rm repo')
 })
 
+test('a rotation counts backups as users, and keeps the versions that they name', async (t) => {
+  const { ok, refused, file } = await startSwarm(t)
+  const repository = (name: string): Promise<string> =>
+    file(name, `RESTIC_REPOSITORY=/mnt/${name}\nRESTIC_PASSWORD=${PASSWORD}`)
+  await ok(`secret rotate repo ${await file('unusable', 'text')}`)
+  t.regex(await ok(`secret rotate repo ${await repository('third')}`), /No service uses it/)
+  await ok(`secret create key ${await file('key', 'k'.repeat(32))}`)
+  await ok('swarm update --backup-schedule @daily --backup-repository repo --backup-key key')
+  await ok(`${CREATE} ${LABELS} web:1`)
+  await refused('secret rotate --to-version 2 repo', /secret repo: /)
+  t.regex(
+    await ok(`secret rotate repo ${await repository('fourth')}`),
+    /\nThe backups of service db use it from now on\nThe backups of the swarm's state use it/,
+  )
+  t.regex(await ok(`secret rotate key ${await file('key', 'n'.repeat(32))}`), /Keep the old backup/)
+  await ok('service update -d db --label-add skein.backup.repository=repo.v3')
+  t.notRegex(await ok(`secret rotate repo ${await repository('fifth')}`), /service db/)
+  await ok('secret inspect repo.v3')
+})
+
 test("a stack's service can name the stack's secret, in the first deployment", async (t) => {
   const { ok, refused, file } = await startSwarm(t)
   const labels = { 'skein.backup': '0 3 * * *', 'skein.backup.repository': 'repo' }

@@ -11,9 +11,11 @@ import {
   type FileChange,
 } from '../../control/commands/file-rotation.ts'
 import { assertRotationKeepsTarget } from '../../control/commands/rollback-target.ts'
-import { contentOf } from '../../control/commands/secret-commands.ts'
+import { contentOf, hasContent } from '../../control/commands/secret-commands.ts'
 import { assertValidTemplates } from '../../control/commands/service-templates.ts'
 import type { ApiRequest } from '../../http/request.ts'
+import { findBackupSecret } from '../../store/backup-secrets.ts'
+import { BACKUP_KEY_LABEL } from '../../store/specs/backup-labels.ts'
 import { fileReferences, type FileReference } from '../../store/specs/file-references.ts'
 import { CONTENT } from '../../store/tables/secrets.ts'
 import type { Service } from '../../store/tables/services.ts'
@@ -35,18 +37,23 @@ export async function checkRotation(
   const { store } = requireManager(components)
   // Mistakes in the request are reported before their effects on services.
   switchVersions(store, changes)
-  for (const change of changes) {
-    const current = currentVersion(store, change)
-    if ('content' in change.target && !('data' in current))
-      checkRotatedSecret(store, { ...current, [CONTENT]: change.target.content })
-  }
+  const warnings = changes.flatMap((change) => checkBackups(store, change))
   const admission = await serviceAdmission(components, request)
-  const warnings: string[] = []
   for (const service of servicesToUpdate(store, changes)) {
     warnings.push(...checkService(store, service, changes))
     if (admission) warnings.push(...(await admission.admitStored(service.spec)).warnings)
   }
   return warnings
+}
+
+function checkBackups(store: StoreView, change: FileChange): string[] {
+  const current = currentVersion(store, change)
+  const content = targetContent(store, change)
+  if (content === undefined || 'data' in current) return []
+  checkRotatedSecret(store, { ...current, [CONTENT]: content })
+  const key = findBackupSecret(store, store.cluster()?.spec.Labels, BACKUP_KEY_LABEL)
+  if (key?.id !== current.id || hasContent(current, content)) return []
+  return ["Keep the old backup key, because the earlier snapshots of the swarm's state need it"]
 }
 
 function servicesToUpdate(store: StoreView, changes: readonly FileChange[]): Service[] {

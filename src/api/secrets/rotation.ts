@@ -15,7 +15,10 @@ import {
 import type { FileChange } from '../../control/commands/file-rotation.ts'
 import { hasContent, nounOf, updateFile } from '../../control/commands/secret-commands.ts'
 import type { FileSpec, FileTable, StoredFile } from '../../control/commands/secret-commands.ts'
+import { isUsedForBackups } from '../../store/backup-secrets.ts'
 import { requiredFormat } from '../../store/features.ts'
+import { backupSchedule } from '../../store/specs/backup-labels.ts'
+import type { Labels } from '../../store/specs/spec.ts'
 import type { StoreView } from '../../store/view.ts'
 import { requireWriter } from '../access/manager.ts'
 import type { ApiRequest } from '../../http/request.ts'
@@ -37,7 +40,9 @@ interface VersionJson {
 interface OutcomeJson {
   /** Every service that uses a rotated object, and whether this request updated it. */
   readonly Services: readonly { readonly ID: string; readonly Updated: boolean }[]
-  /** Violations of policy rules that only warn, and other objects that a service catches up on. */
+  /** The scheduled backups that use a rotated secret. Absent if there are none. */
+  readonly Backups?: { readonly Services: readonly string[]; readonly SwarmState: boolean }
+  /** Violations of policy rules that only warn, and side effects of the rotation. */
   readonly Warnings?: readonly string[]
 }
 
@@ -75,8 +80,23 @@ export async function rotate(
   return {
     Versions,
     Services: usersOf(store, changes).map(({ id }) => ({ ID: id, Updated: updated.has(id) })),
+    ...backupsUsing(store, Versions),
     ...(Warnings.length > 0 && { Warnings }),
   }
+}
+
+/** Backups name their secrets in labels, so they get the current version without an update. */
+function backupsUsing(
+  store: StoreView,
+  versions: readonly VersionJson[],
+): Pick<OutcomeJson, 'Backups'> {
+  const isUser = ({ Labels: labels }: { readonly Labels?: Labels } = {}): boolean =>
+    backupSchedule(labels) !== undefined &&
+    versions.some(({ ID }) => isUsedForBackups(store, ID, labels))
+  const users = store.list('services').filter(({ spec }) => isUser(spec))
+  const Services = users.map(({ spec }) => spec.Name).toSorted()
+  const SwarmState = isUser(store.cluster()?.spec)
+  return SwarmState || Services.length > 0 ? { Backups: { Services, SwarmState } } : {}
 }
 
 /**

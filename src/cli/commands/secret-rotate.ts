@@ -172,11 +172,15 @@ function undoCommand(results: readonly Result[]): string | undefined {
 /** Includes the services that an interrupted run of the command has already updated. */
 async function servicesToAwait(
   api: SwarmApi,
-  { Services: users }: JointRotationJson,
+  { Services: users, Backups: backups }: JointRotationJson,
 ): Promise<{ readonly lines: readonly string[]; readonly ids: readonly string[] }> {
-  if (users.length === 0) return { lines: ['No service uses it'], ids: [] }
+  if (users.length === 0 && !backups) return { lines: ['No service uses it'], ids: [] }
   const services = await api.services()
-  const [lines, ids]: [string[], string[]] = [[], []]
+  const lines = [
+    ...(backups?.Services ?? []).map((name) => `service ${name}`),
+    ...(backups?.SwarmState === true ? ["the swarm's state"] : []),
+  ].map((owner) => `The backups of ${owner} use it from now on`)
+  const ids: string[] = []
   for (const { ID, Updated } of users) {
     const service = services.find((other) => other.ID === ID)
     if (service === undefined) continue

@@ -5,6 +5,7 @@
  * restarts and rollbacks still get the old content.
  */
 import { SwarmError } from '../../base/errors.ts'
+import { backupSecrets } from '../../store/backup-secrets.ts'
 import { withFileIds } from '../../store/specs/file-references.ts'
 import { STACK_LABEL, type ContainerSpec, type ServiceSpec } from '../../store/specs/spec.ts'
 import { versionName, type FileRotation } from '../../store/tables/file-rotation.ts'
@@ -143,6 +144,14 @@ function obsoleteVersions(store: StoreView, earlier: readonly StoredFile[]): Sto
   const specs = store
     .list('services')
     .flatMap(({ spec, previousSpec = spec }) => [spec, previousSpec])
+  const used = usedFileIds(store, specs)
+  return earlier
+    .filter((file) => !used.has(file.id) && !(versionOf(file) === 1 && isInStack(file.spec)))
+    .slice(0, REMOVALS_MAX)
+}
+
+/** Returns the secrets and configs that `specs`, unfinished tasks or backups use. */
+export function usedFileIds(store: StoreView, specs: readonly ServiceSpec[]): Set<string> {
   const tasks = store
     .list('tasks')
     .filter((task) => shouldRun(task) || isFallback(task) || !isTerminal(task.status.state))
@@ -150,15 +159,14 @@ function obsoleteVersions(store: StoreView, earlier: readonly StoredFile[]): Sto
     ...specs.map(({ TaskTemplate }) => TaskTemplate),
     ...tasks.map(({ spec }) => spec),
   ]
-  const used = new Set(
-    templates.flatMap(({ ContainerSpec: { Secrets, Configs } }) => [
+  const owners = [store.cluster()?.spec, ...specs]
+  return new Set([
+    ...templates.flatMap(({ ContainerSpec: { Secrets, Configs } }) => [
       ...(Secrets ?? []).map(({ SecretID }) => SecretID),
       ...(Configs ?? []).map(({ ConfigID }) => ConfigID),
     ]),
-  )
-  return earlier
-    .filter((file) => !used.has(file.id) && !(versionOf(file) === 1 && isInStack(file.spec)))
-    .slice(0, REMOVALS_MAX)
+    ...owners.flatMap((owner) => backupSecrets(store, owner?.Labels)).map(({ id }) => id),
+  ])
 }
 
 export function isInStack({ Labels }: FileSpec): boolean {

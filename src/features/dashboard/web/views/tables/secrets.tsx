@@ -3,6 +3,7 @@ import type { JSX } from 'preact'
 import { Empty } from '../../components/notices.tsx'
 import { Table, type Column } from '../../components/table.tsx'
 import { byName } from '../../../../../base/wording.ts'
+import { backupSecretNames } from '../../../../../store/backup-secrets.ts'
 import {
   TablePage,
   both,
@@ -58,7 +59,7 @@ function FileTable({ kind, title, subtitle }: FileTableProps): JSX.Element {
         <Table
           isMain
           label={title}
-          columns={columns(services)}
+          columns={columns(services, kind === 'secret' ? rows : [])}
           rows={rows.toSorted((a, b) => byName(a.Spec.Name, b.Spec.Name))}
           keyOf={({ ID }) => ID}
           empty={
@@ -70,11 +71,19 @@ function FileTable({ kind, title, subtitle }: FileTableProps): JSX.Element {
   )
 }
 
-function columns(services: readonly ServiceJson[]): Column<SecretOrConfigJson>[] {
+function columns(
+  services: readonly ServiceJson[],
+  secrets: readonly SecretOrConfigJson[],
+): Column<SecretOrConfigJson>[] {
+  const secretIds = new Map(secrets.map(({ ID, Spec }) => [Spec.Name, ID]))
+  const repositoryId = ({ Spec }: ServiceJson): string | undefined =>
+    backupSecretNames(Spec.Labels).flatMap((name) => secretIds.get(name) ?? [])[0]
   return [
     { title: 'Name', value: ({ Spec }) => Spec.Name },
     usersColumn('Services', ({ ID }) =>
-      servicesWhere(services, (service) => fileIds(service).includes(ID)),
+      servicesWhere(services, (service) =>
+        [...fileIds(service), repositoryId(service)].includes(ID),
+      ),
     ),
     ...labelColumns<SecretOrConfigJson>(({ Spec }) => Spec.Labels),
     timeColumn('Created', ({ CreatedAt }) => CreatedAt),
