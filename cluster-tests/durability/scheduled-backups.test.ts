@@ -55,7 +55,12 @@ testRequiring('root', 'mounts', 'restic').serial(
     t.is(readFileSync(fileIn(worker, 'data'), 'utf8'), 'first')
     t.is(readFileSync(fileIn(worker, kept), 'utf8'), 'second')
     await until('the state', async () => (await listSnapshots(worker, '(swarm state)')).length > 0)
-    t.regex(await ok('node', 'revoke', '--force', 'n2'), /\brepository\b/)
+    await ok('service', 'update', '--detach', '--label-add', 'skein.backup=off', 'db')
+    await until(
+      'the backup to end',
+      async () => !(await ok('service', 'inspect', 'db')).includes('SkeinBackups'),
+    )
+    t.regex(await ok('node', 'revoke', '--force', 'n2'), /should replace: repository\n/)
 
     await skeinOk(fresh, 'swarm', 'init')
     const source = ['--snapshot', 'latest', '--repository-file', repository.file]

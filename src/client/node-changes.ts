@@ -51,7 +51,9 @@ export async function revokeNode(
   { isForced }: { readonly isForced: boolean },
 ): Promise<string> {
   const options = { parameters: { id: reference }, query: isForced ? { force: '1' } : {} }
-  return revocationText(await client.request('POST /skein/nodes/{id}/revoke', options))
+  const revocation = await client.request('POST /skein/nodes/{id}/revoke', options)
+  const warnings = (revocation.Warnings ?? []).map((warning) => `WARNING: ${warning}`)
+  return [revocationText(revocation), ...warnings].join('\n')
 }
 
 const IDENTITY_TEXTS = {

@@ -171,6 +171,8 @@ const FIRST_FORMATS = {
   channels: 4,
   /** The store has join tokens that give a node labels. Older managers do not accept them. */
   labelledTokens: 4,
+  /** The store records which secrets each node has been able to read. */
+  exposures: 5,
 } as const
 
 export type Feature = keyof typeof FIRST_FORMATS

@@ -19,6 +19,7 @@ import { bundles } from './tables/bundles.ts'
 import { channels, rollbackPoints } from './tables/channels.ts'
 import { cluster } from './tables/cluster.ts'
 import { configs } from './tables/configs.ts'
+import { exposures } from './tables/exposures.ts'
 import { identityAuthority } from './tables/identity-authority.ts'
 import { imageCopies } from './tables/image-copies.ts'
 import { imageNames } from './tables/image-names.ts'
@@ -65,6 +66,7 @@ export const TABLES = {
   labelledTokens,
   channels,
   rollbackPoints,
+  exposures,
 }
 
 export type TableName = keyof typeof TABLES

@@ -74,6 +74,17 @@ export function auditVolumeRequest(
   }
 }
 
+/** Records that a request sends a secret to a node, so that `node revoke` lists it. */
+export function recordSentSecret(
+  components: ApiComponents,
+  sent: { readonly nodeId: string; readonly secretId: string },
+  requester: Requester,
+): void {
+  const store = components.context()?.store
+  if (store === undefined || !components.swarm.status().controlAvailable) return
+  if (features(store).exposures) record(components, { type: 'exposeSecret', ...sent }, requester)
+}
+
 function record(
   components: ApiComponents,
   action: Action,

@@ -33,6 +33,8 @@ export interface RevocationJson {
   readonly Channels?: readonly string[] | undefined
   /** Absent if the swarm has no SPIFFE authority. */
   readonly Identities?: 'rotated' | 'pending' | undefined
+  /** What else the node may have had access to, where the swarm cannot be sure. */
+  readonly Warnings?: readonly string[] | undefined
   readonly Services: readonly {
     readonly Name: string
     readonly Variables: readonly string[]
@@ -163,6 +165,7 @@ async function revoke(
     Webhooks: webhooks,
     Channels: revocation.channels,
     Identities: revocation.identities,
+    Warnings: revocation.warnings,
     Services: services.map((service) => ({
       Name: service.name,
       Variables: service.variables,

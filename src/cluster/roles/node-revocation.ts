@@ -15,6 +15,8 @@ export interface NodeRevocation {
   readonly channels?: readonly string[]
   /** Whether the SPIFFE authority has been rotated yet. Absent if the swarm has none. */
   readonly identities?: 'rotated' | 'pending'
+  /** What else the node may have read, where the swarm cannot be sure. */
+  readonly warnings?: readonly string[]
   /** The services whose sensitive settings the node could read. */
   readonly services: readonly {
     readonly name: string

@@ -2,6 +2,8 @@
 import test from 'ava'
 import { toHttpError } from '../../http/status.ts'
 import { until } from '../../base/testing/until.ts'
+import { withRole } from '../../store/demotion.ts'
+import { proposeContended } from '../../store/transactions/contended-proposal.ts'
 import { liveSwarm, type LiveNode } from '../testing/live-swarm.ts'
 import { votersOf } from './votes.ts'
 
@@ -56,6 +58,17 @@ test('two managers that each forced a new cluster report the other as down, with
     await until(() => self.swarm.status().error.includes(`${other.name} leads a separately forced`))
     t.deepEqual(self.labels, [`of ${self.name}`])
   }
+})
+
+test('the root key is replaced when a former manager is revoked', async (t) => {
+  await using swarm = await liveSwarm(2)
+  const { a, b } = swarm
+  const { store, proposer } = a.member
+  await proposeContended(proposer, () => [withRole(a.nodeRecord(b) ?? t.fail(), 'worker')])
+  await until(() => !store.get('managerKeys', b.id) && !a.nodeRecord(b)?.certificate)
+  const root = store.cluster()?.rootPublicKey
+  t.like(await revoke(a, b), { wasManager: true, warnings: undefined })
+  t.notDeepEqual(store.cluster()?.rootPublicKey, root)
 })
 
 for (const target of ['leader', 'follower']) {

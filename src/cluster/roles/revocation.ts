@@ -9,16 +9,13 @@ import { SwarmError } from '../../base/errors.ts'
 import { distrustVolumes } from '../../control/volumes/volume-choices.ts'
 import { features } from '../../store/features.ts'
 import { readAuthority, retireRoots, waitForUrgentRotation } from '../../store/spiffe-authority.ts'
-import { withoutPasswords } from '../../store/specs/local-volume.ts'
-import { registryHost } from '../../formats/image-registry.ts'
 import type { Requester } from '../../identity/requester.ts'
-import { CREDENTIALS, type MountSpec } from '../../store/specs/spec.ts'
-import type { Service } from '../../store/tables/services.ts'
 import { TRANSACTION_ACTIONS_MAX, onBehalfOf } from '../../store/transactions/transaction.ts'
 import type { Action } from '../../store/transactions/transaction.ts'
 import type { ClusterKeys } from '../keys/cluster-keys.ts'
 import { proposeContended } from '../../store/transactions/contended-proposal.ts'
 import type { StoreView } from '../../store/view.ts'
+import { assessExposure } from './exposure.ts'
 import { isKeyContention, removeVote } from './vote-removal.ts'
 import type { ManagerAccess, RevokeRequest, VoteRemover } from './vote-removal.ts'
 import { votersOf } from './votes.ts'
@@ -44,38 +41,14 @@ export async function revokeNode(
     const message = `node ${id} cannot revoke itself; revoke it from another manager`
     throw new SwarmError('FAILED_PRECONDITION', message)
   }
-  const revocation = assessExposure(member, id)
+  const isVoter = votersOf(member).includes(id)
+  const revocation = assessExposure(member.context.store, { id, isVoter })
   if (revocation.wasManager) await removeVote(swarm, request)
   await expel(swarm.manager(), { id, wasManager: revocation.wasManager }, requester)
   const { store } = swarm.manager()
   if (readAuthority(store) === undefined) return revocation
   const isRotated = await waitForUrgentRotation({ store, clock: swarm.clock })
   return { ...revocation, identities: isRotated ? 'rotated' : 'pending' }
-}
-
-/** Lists the secret data that the node could read. @throws NOT_FOUND */
-function assessExposure(member: Revoker, id: string): NodeRevocation {
-  const { store, context } = member
-  const node = store.get('nodes', id)
-  if (node === undefined) throw new SwarmError('NOT_FOUND', `node ${id} not found`)
-  const wasManager =
-    node.spec.Role === 'manager' ||
-    node.wasManager === true ||
-    node.certificate !== undefined ||
-    store.get('managerKeys', id) !== undefined ||
-    votersOf(member).includes(id)
-  // Until the log holds the managers' keys, every node stores every environment in clear text.
-  const keepsKeys = !features(store).managerKeys
-  const services = context.store.list('services').filter(({ id: serviceId }) => {
-    if (wasManager || keepsKeys) return true
-    return store.find('tasks', 'serviceId', serviceId).some((each) => each.nodeId === id)
-  })
-  const secrets = exposedSecrets(store, id, wasManager)
-  const { hostname: name } = node.description
-  const webhooks = wasManager ? store.list('webhooks').map(({ spec }) => spec.Name) : []
-  const exposed = { secrets, webhooks, services: services.flatMap(exposedParts) }
-  const channels = wasManager ? store.list('channels').map(({ spec }) => spec.Name) : []
-  return { name, wasManager, keepsKeys, ...exposed, ...(channels.length > 0 && { channels }) }
 }
 
 /** Removes a node that the quorum does not need, and replaces the data key and the join tokens. */
@@ -117,33 +90,4 @@ export async function expel(
 function imageNameRemovals(store: StoreView, node: string): readonly Action[] {
   const found = store.find('imageNames', 'nodeId', node).slice(0, TRANSACTION_ACTIONS_MAX)
   return found.map(({ id }) => ({ type: 'remove', table: 'imageNames', id }))
-}
-
-/** Returns the names of the secrets that a node has keys for. */
-function exposedSecrets(store: StoreView, nodeId: string, isManager: boolean): readonly string[] {
-  const tasks = store.find('tasks', 'nodeId', nodeId)
-  const granted = new Set(tasks.flatMap(({ secretKeys = {} }) => Object.keys(secretKeys)))
-  for (const { secretId } of store.find('backups', 'nodeId', nodeId)) granted.add(secretId)
-  const exposed = store.list('secrets').filter(({ id }) => isManager || granted.has(id))
-  return exposed.map(({ spec }) => spec.Name).toSorted()
-}
-
-/** Lists the secret parts of a service's current and previous specs. */
-function exposedParts({ spec, previousSpec }: Service): NodeRevocation['services'] {
-  const containers = [spec, previousSpec].flatMap((each) => each?.TaskTemplate.ContainerSpec ?? [])
-  const entries = containers.flatMap(({ Env }) => Env ?? [])
-  const variables = [...new Set(entries.map((text) => text.split('=')[0] ?? ''))]
-  const withCredentials = containers.filter((container) => container[CREDENTIALS] !== undefined)
-  const registries = [
-    ...new Set(withCredentials.map((each) => registryHost(each.Image) ?? 'docker.io')),
-  ]
-  const mounts = containers.flatMap(({ Mounts }) => Mounts ?? []).filter(hasPassword)
-  const volumes = [...new Set(mounts.map(({ Source, Target }) => Source || Target))]
-  if (variables.length + registries.length + volumes.length === 0) return []
-  return [{ name: spec.Name, variables, registries, volumes }]
-}
-
-function hasPassword({ VolumeOptions }: MountSpec): boolean {
-  const { o = '' } = VolumeOptions?.DriverConfig?.Options ?? {}
-  return withoutPasswords(o) !== o
 }

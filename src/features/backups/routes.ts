@@ -12,7 +12,7 @@ import { siteOf } from '../../store/specs/node-labels.ts'
 import { SWARM_STATE } from '../../store/tables/backups.ts'
 import { CONTENT, type Secret } from '../../store/tables/secrets.ts'
 import type { StoreView } from '../../store/view.ts'
-import { auditVolumeRequest } from '../../api/access/audit-event.ts'
+import { auditVolumeRequest, recordSentSecret } from '../../api/access/audit-event.ts'
 import { decode } from '../../http/decode.ts'
 import { json, type JsonReply } from '../../http/reply.ts'
 import { jsonBody, parameter, type ApiRequest } from '../../http/request.ts'
@@ -71,7 +71,7 @@ async function serve<T>(
 ): Promise<JsonReply<T>> {
   const snapshots = new SnapshotReader(components.snapshots)
   const { Node: reference, ...body } = decode(snapshotBody, await jsonBody(request))
-  const { content, subject } = findSettings(components, {
+  const { content, subject, secretId } = findSettings(components, {
     ...body,
     Volume: volume ?? body.Volume,
   })
@@ -82,10 +82,12 @@ async function serve<T>(
   const bytes = Buffer.from(JSON.stringify(relayed))
   const headers = { 'content-type': 'application/json', 'content-length': String(bytes.length) }
   const remote = { method, path, headers, caller, signal, body: Readable.from([bytes]) }
-  const reply =
-    node === undefined || node.id === components.context()?.nodeId
-      ? json(await operation(snapshots, { settings, signal }, body))
-      : await relayToNode(components, node, remote)
+  const isLocal = node === undefined || node.id === components.context()?.nodeId
+  if (!isLocal && secretId !== undefined)
+    recordSentSecret(components, { nodeId: node.id, secretId }, request.requester)
+  const reply = isLocal
+    ? json(await operation(snapshots, { settings, signal }, body))
+    : await relayToNode(components, node, remote)
   const hasFailed = 'status' in reply && reply.status >= 400
   if (node !== undefined && !hasFailed) auditVolumeRequest(components, node.id, request)
   // A relayed reply is the other node's response to the same route.
@@ -96,7 +98,7 @@ async function serve<T>(
 function findSettings(
   components: ApiComponents & SnapshotComponents,
   { Settings, Secret: name, Volume }: Body,
-): { readonly content: Uint8Array; readonly subject: string } {
+): { readonly content: Uint8Array; readonly subject: string; readonly secretId?: string } {
   if (Settings !== undefined)
     return { content: Buffer.from(Settings, 'base64'), subject: 'the repository file' }
   const store = components.context()?.store
@@ -107,7 +109,7 @@ function findSettings(
   const subject = `secret ${secret.spec.Name}`
   const member = components.member()
   const content = secret[CONTENT] ?? (member && grantedContent(member, secret))
-  if (content !== undefined) return { content, subject }
+  if (content !== undefined) return { content, subject, secretId: secret.id }
   const advice = 'run the command on a manager with --node, or pass --repository-file FILE'
   throw new SwarmError('NOT_MANAGER', `${subject}: this node cannot read it; ${advice}`)
 }

@@ -70,10 +70,11 @@ function buildChangeEvent(
   entry: AppliedEntry,
   store: Pick<StoreView, 'get'>,
 ): AuditEvent | undefined {
-  // Network attachments are not listed, because they are removed together with their node.
+  // Attachments and exposures are not listed, because they are removed together with their node.
   // Repositories are not listed either, because the image names that they come from are.
   const relevant = entry.changes.filter(
-    ({ table }) => table !== 'attachments' && table !== 'localRepositories',
+    ({ table }) =>
+      table !== 'attachments' && table !== 'exposures' && table !== 'localRepositories',
   )
   const described = relevant.flatMap((change) => describeAnyChange(change) ?? [])
   const changes = [

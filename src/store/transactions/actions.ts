@@ -10,6 +10,7 @@ import { compareTaskStates, isTerminal, type Task, type TaskStatus } from '../ta
 import { assertNotAttached, attachContainer, detachNode } from './attach-container.ts'
 import { featuresAt } from '../features.ts'
 import { FIRST_FORMAT } from '../format.ts'
+import { exposeSecret, recordExposure, startExposures } from './record-exposure.ts'
 import { sealClearText } from './seal-clear-text.ts'
 import { withReplicas } from '../specs/replicas.ts'
 import { buildSuccessor, successorTaskId } from '../specs/restart-policy.ts'
@@ -28,13 +29,13 @@ import type {
   ScaleServiceAction,
 } from './transaction.ts'
 
-/** Whether the action only becomes an audit event. */
-function isOnlyAudited(
-  action: Action,
-): action is Extract<
+type AuditAction = Extract<
   Action,
   { type: 'useTask' | 'useVolume' | 'reportViolation' | 'reportOverride' }
-> {
+>
+
+/** Whether the action only becomes an audit event. */
+function isOnlyAudited(action: Action): action is AuditAction {
   const { type } = action
   return (
     type === 'useTask' ||
@@ -47,10 +48,11 @@ function isOnlyAudited(
 /** Performs `action`. @throws SwarmError if a rule forbids it */
 export function performAction(staging: Staging, action: Action): void {
   if (isOnlyAudited(action)) return
-  if (isWrite(action)) {
-    writeObject(staging, action)
-    return
-  }
+  if (isWrite(action)) writeObject(staging, action)
+  else performRule(staging, action)
+}
+
+function performRule(staging: Staging, action: Exclude<Action, AuditAction | WriteAction>): void {
   switch (action.type) {
     case 'attachContainer':
       attachContainer(staging, action)
@@ -72,6 +74,9 @@ export function performAction(staging: Staging, action: Action): void {
       return
     case 'observeBackup':
       observeBackup(staging, action)
+      return
+    case 'exposeSecret':
+      exposeSecret(staging, action)
       return
     case 'recordRepositories':
       recordRepositories(staging, action)
@@ -100,6 +105,7 @@ function isWrite(action: Action): action is WriteAction {
 }
 
 function writeObject(staging: Staging, action: WriteAction): void {
+  recordExposure(staging, action)
   if (action.type === 'remove') {
     staging.remove(action.table, action.id, action.version)
     if (action.table === 'nodes') detachNode(staging, action.id)
@@ -214,6 +220,8 @@ function raiseFormat(staging: Staging, { cluster: id, format }: RaiseFormatActio
   if (format <= (cluster.format ?? FIRST_FORMAT)) return
   const { raisedVersion = staging.stamp.index } = cluster
   staging.write('cluster', { ...cluster, format, raisedVersion }, cluster.meta)
+  const before = featuresAt(cluster.format ?? FIRST_FORMAT)
+  if (featuresAt(format).exposures && !before.exposures) startExposures(staging)
 }
 
 /** Whether `next` is a later state than `stored`, or the same state with different details. */

@@ -91,6 +91,11 @@ export class Staging {
     return this.#source.find(table, by, key)
   }
 
+  /** Returns all committed objects, ignoring staged writes. */
+  allStored<T extends TableName>(table: T): readonly Tables[T][] {
+    return this.#source.list(table)
+  }
+
   /** Returns the number of objects in `table`, including staged writes. */
   count(table: TableName): number {
     let count = this.#source.list(table).length

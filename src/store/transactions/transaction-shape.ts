@@ -61,6 +61,7 @@ const ACTIONS: { readonly [T in Action['type']]: Rule } = {
   scaleService: fields({ id: identifier, specVersion: natural, decision: scalingDecision }),
   useTask: fields({ id: identifier }),
   useVolume: fields({ nodeId: identifier, name: text, action: oneOf(['use', 'update', 'remove']) }),
+  exposeSecret: fields({ nodeId: identifier, secretId: identifier }),
   reportViolation: fields({ nodeId: identifier, report: violationReport }),
   reportOverride: fields({ nodeId: identifier, report: overrideReport }),
   raiseFormat: fields({ cluster: identifier, format: natural, release: text }),
@@ -80,6 +81,7 @@ const ACTION_SINCE: { readonly [T in Action['type']]?: number } = {
   observeBackup: 4,
   useVolume: 4,
   reportOverride: 4,
+  exposeSecret: 5,
 }
 
 const RULES: ReadonlyMap<unknown, Rule> = new Map(Object.entries(ACTIONS))

@@ -167,6 +167,13 @@ interface UseTaskAction {
   readonly id: string
 }
 
+/** Records that a manager has sent a secret to a node outside the log. */
+interface ExposeSecretAction {
+  readonly type: 'exposeSecret'
+  readonly nodeId: string
+  readonly secretId: string
+}
+
 /** Records an audit event for access to a node's volume. It changes no object. */
 interface UseVolumeAction {
   readonly type: 'useVolume'
@@ -257,6 +264,7 @@ export type Action =
   | ScaleServiceAction
   | UseTaskAction
   | UseVolumeAction
+  | ExposeSecretAction
   | ReportViolationAction
   | ReportOverrideAction
   | AttachContainerAction
