@@ -49,8 +49,13 @@ export class TestHosts implements Disposable {
 
   #create(index: number, ...settings: readonly string[]): void {
     const name = this.names[index] ?? ''
-    const veth = `${name}-0`
     ip('netns', 'add', name)
+    this.#plug(index, ...settings)
+  }
+
+  #plug(index: number, ...settings: readonly string[]): void {
+    const name = this.names[index] ?? ''
+    const veth = `${name}-0`
     ip('link', 'add', veth, 'type', 'veth', 'peer', 'name', 'eth0', ...settings, 'netns', name)
     ip('link', 'set', veth, 'master', this.#bridge, 'up')
     ip('-n', name, 'addr', 'add', `${this.addresses[index]}/24`, 'dev', 'eth0')
@@ -63,10 +68,21 @@ export class TestHosts implements Disposable {
   /** Gives a host a new network stack with the same addresses, as a reboot would. */
   reset(index: number): void {
     const name = this.names[index] ?? ''
-    const mac = /ether (\S+)/.exec(this.run(index, 'ip', 'link', 'show', 'eth0'))?.[1] ?? ''
-    ip('link', 'del', `${name}-0`)
+    const mac = this.#unplug(index)
     ip('netns', 'del', name)
     this.#create(index, 'address', mac)
+  }
+
+  /** Deletes a host's device and creates it again, as a network manager does with a VLAN. */
+  recreateDevice(index: number): void {
+    this.#plug(index, 'address', this.#unplug(index))
+  }
+
+  /** Returns the MAC address that the device had. */
+  #unplug(index: number): string {
+    const mac = /ether (\S+)/.exec(this.run(index, 'ip', 'link', 'show', 'eth0'))?.[1] ?? ''
+    ip('link', 'del', `${this.names[index]}-0`)
+    return mac
   }
 
   /** Puts this process on the hosts' network. Use it only inside a sandbox (`sandbox.ts`). */

@@ -145,6 +145,22 @@ step('the address stays through a restart of the daemon', async (t) => {
   t.deepEqual(await supervisorsOf(site.manager), before)
 })
 
+step('keepalived is restarted when its device is created again', async (t) => {
+  const worker = site.swarm.node(1)
+  const before = await supervisorsOf(worker)
+  // A running daemon might look while the device is gone, and restart keepalived for that reason.
+  await worker.kill('SIGTERM')
+  site.hosts.recreateDevice(1)
+  await worker.start()
+  await until('the old keepalived to stop', () => Promise.resolve(!before.some(isAlive)))
+  await site.update(0, '--availability=drain')
+  await site.untilListed(0, 'backup', 'holder')
+  await site.update(0, '--availability=active')
+  await site.update(1, '--availability=drain')
+  await t.notThrowsAsync(site.untilListed(0, 'holder', 'backup'))
+  await site.update(1, '--availability=active')
+})
+
 step('a node whose daemon stays down holds the address until another can', async (t) => {
   const { manager, swarm } = site
   const worker = swarm.node(1)

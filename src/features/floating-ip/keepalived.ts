@@ -46,10 +46,19 @@ export class Keepalived {
     return decodeProcessIdentity(await readJsonFile(this.#path('process.json')))
   }
 
-  /** Returns the device that it was started on, or an empty string. */
-  async device(): Promise<string> {
+  /**
+   * Whether it was started on one of these devices. A device that was created again under the same
+   * name does not count, because keepalived can no longer send IPv6 advertisements on it.
+   */
+  async usesOneOf(devices: readonly string[]): Promise<boolean> {
     const text = await readTextFile(this.#path('keepalived.conf'))
-    return / interface (\S+)/.exec(text ?? '')?.[1] ?? ''
+    const device = / interface (\S+)/.exec(text ?? '')?.[1] ?? ''
+    if (!devices.includes(device)) return false
+    const recorded = await readTextFile(this.#path('device-index'))
+    if (recorded !== undefined) return recorded === (await deviceIndex(device))
+    // Release 0.4.0 did not record the index.
+    await this.#recordIndex(device)
+    return true
   }
 
   async start(device: string, preference: { readonly isLastResort: boolean }): Promise<void> {
@@ -59,6 +68,7 @@ export class Keepalived {
     await mkdir(directory, { mode: 0o700 })
     const text = configuration({ address, device, preferenceFile: this.#path('preferred') })
     await writeFile(this.#path('keepalived.conf'), text)
+    await this.#recordIndex(device)
     await this.renew(preference)
     const record = (identity: ProcessIdentity): Promise<void> =>
       writeJsonFile(this.#path('process.json'), identity)
@@ -95,9 +105,22 @@ export class Keepalived {
     return lines.map(([, device = '', prefix = '']) => ({ device, prefix }))
   }
 
+  async #recordIndex(device: string): Promise<void> {
+    await writeFile(this.#path('device-index'), await deviceIndex(device))
+  }
+
   #path(name: string): string {
     return join(this.#directory, name)
   }
+}
+
+/**
+ * Returns the kernel's index of an Ethernet device, or an empty string. Unlike /sys, this file
+ * always describes the reader's network namespace.
+ */
+async function deviceIndex(device: string): Promise<string> {
+  const lines = (await readTextFile('/proc/net/dev_mcast'))?.split('\n') ?? []
+  return lines.map((line) => line.split(/\s+/)).find(([, name]) => name === device)?.[0] ?? ''
 }
 
 export async function stopAll(clock: Clock, dataDirectory: string): Promise<void> {

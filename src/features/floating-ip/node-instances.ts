@@ -124,7 +124,7 @@ export class NodeInstances {
     const hasExited = supervisor !== undefined && !isAlive(supervisor)
     // The failure stays until a keepalived has lasted, so that its report does not flap.
     const earlierExit = instance.failure === EXITED ? EXITED : undefined
-    if (supervisor !== undefined && !hasExited && devices.includes(await keepalived.device())) {
+    if (supervisor !== undefined && !hasExited && (await keepalived.usesOneOf(devices))) {
       instance.exitWatch ??= await this.#watch(keepalived)
       return isRecent ? earlierExit : undefined
     }
