@@ -281,6 +281,42 @@ step('leaving and purging remove the address and stop keepalived', async (t) => 
   t.deepEqual(supervisors.filter(isAlive), [])
 })
 
+step('the address follows a port in host mode, unless that would close another', async (t) => {
+  await using own = new FloatingSite('sktfe', NETWORK)
+  const { manager, swarm, hosts } = own
+  await own.start()
+  await swarm.loadImage()
+  const create = async (name: string, node: string, port: number): Promise<void> => {
+    const publish = `-p=mode=host,published=${port},target=80`
+    const flags = [`--constraint=node.hostname==${node}`, '--stop-grace-period=0s', publish]
+    const server = [IMAGE, 'busybox', 'nc', '-ll', '-p', '80', '-e', 'busybox', 'echo', name]
+    await skeinOk(
+      manager,
+      'service',
+      'create',
+      '-d',
+      `--name=${name}`,
+      '--no-healthcheck',
+      ...flags,
+      ...server,
+    )
+  }
+  const client = netnsHost(`/run/netns/${hosts.names[CLIENT]}`, at(hosts.addresses, CLIENT))
+  const answer = (port: number): Promise<string> =>
+    until('an answer', () => querySpeaker(client, { host: own.addresses[0], port }))
+
+  await create('first', 'n2', 8080)
+  await own.untilHeldBy(1)
+  t.regex(await answer(8080), /first/)
+  await create('second', 'n1', 8081)
+  t.log(await own.untilStatus(/no reachable replica on 8081\/tcp \(second\), and no node/))
+  t.true(own.isHeldBy(1))
+  await skeinOk(manager, 'service', 'rm', 'first')
+  await own.untilHeldBy(0)
+  t.regex(await answer(8081), /second/)
+  await own.untilStatus(/^(?!.*floating)/)
+})
+
 step('a missing or failing keepalived is reported until it works', async (t) => {
   using hosts = new TestHosts('sktfc', NETWORK, 1)
   const wrapper = [...TestHosts.inside(at(hosts.names, 0)), 'unshare', '--mount']

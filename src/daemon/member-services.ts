@@ -275,6 +275,11 @@ export class MemberServices implements AttachedServices {
     return this.#network?.problems() ?? []
   }
 
+  /** Returns the published ports that work on `address`, or would if this host had it. */
+  servedPorts(address: string): readonly string[] {
+    return this.#network?.servedPorts(address) ?? []
+  }
+
   async balancerReport(): Promise<BalancerReport | undefined> {
     return await this.#network?.balancerReport()
   }

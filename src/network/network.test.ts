@@ -101,6 +101,48 @@ test('rapid commits are applied together, and irrelevant commits are skipped', a
   t.is(balancer.applied.length, 2)
 })
 
+test('a port is served on an address if it is open and has a reachable replica', async (t) => {
+  const fixture = new ServiceFixture()
+  const balancer = new RecordingBalancer()
+  balancer.failures = [{ id: 'web/tcp/8086', message: 'port 8086: already in use' }]
+  const links = {
+    linkTo: (id: string) => (id === 'far' ? 'none' : 'direct'),
+    onChange: () => () => {},
+  } as const
+  const components = {
+    store: fixture.store,
+    balancer,
+    log: silentLogger,
+    clock: systemClock,
+    links,
+  }
+  const reconciler = new NetworkReconciler(components, { nodeId: 'here', listenAddress: '0.0.0.0' })
+  t.teardown(() => reconciler.stop())
+  for (const id of ['here', 'near', 'far']) fixture.node(id)
+  const host = { publishMode: 'host' } as const
+  fixture.service([
+    port(8080),
+    port(8081, host),
+    port(8082, { addresses: ['192.0.2.50'] }),
+    port(8083, { addresses: ['192.0.2.51'] }),
+    port(8084, { protocol: 'sctp' }),
+    port(8086),
+  ])
+  fixture.task('web', { nodeId: 'near' })
+  const others = [
+    ['local', port(9000, host), {}],
+    ['unreachable', port(9001), { nodeId: 'far' }],
+    ['stopping', port(9002), { desiredState: 'shutdown' }],
+  ] as const
+  for (const [serviceId, published, fields] of others) {
+    fixture.service([published], serviceId)
+    fixture.task(serviceId, { serviceId, ...fields })
+  }
+  reconciler.start()
+  await until('the first apply', () => reconciler.status().failures.length > 0)
+  t.deepEqual(reconciler.servedPorts('192.0.2.50'), ['8080/tcp', '8082/tcp', '9000/tcp'])
+})
+
 test('a failure is reported and retried until it clears', async (t) => {
   const balancer = new RecordingBalancer()
   const timers: { delayMs: number; callback: () => void }[] = []

@@ -11,6 +11,7 @@ import type { AppliedProgress } from './drain/progress.ts'
 import type { BalancerFailure, LoadBalancer, ServerChange, VirtualServer } from './interfaces.ts'
 import type { OwnTasks } from './own-tasks.ts'
 import { FallbackDrains } from './servers/fallback-drains.ts'
+import { servedPorts } from './servers/served-ports.ts'
 import { ServerDerivation } from './servers/server-derivation.ts'
 import { StoreFollower } from './store-follower.ts'
 import { TimeSlices } from '../base/time-slices.ts'
@@ -127,6 +128,13 @@ export class NetworkReconciler {
   /** Returns the desired servers. */
   servers(): readonly VirtualServer[] {
     return [...this.#derivation.servers.values()]
+  }
+
+  /** Returns the published ports that work on `address`, or would if this host had it. */
+  servedPorts(address: string): readonly string[] {
+    const linkTo = (id: string): LinkState => this.#components.links?.linkTo(id) ?? 'direct'
+    const servers = this.#derivation.serversWith(address)
+    return servedPorts({ servers, failures: this.#failures, linkTo }, address)
   }
 
   /** Returns the active driver, the number of servers and any failures. */

@@ -26,10 +26,15 @@ export function hostPrefix(address: string): string {
   return formatIpBlock(ipBlock(address))
 }
 
+/** These give the priorities 200, 100 and 1. Even priority 1 wins an address that is free. */
+export const PREFERENCES = { normal: 1, reluctant: 0, yielding: -1 } as const
+
+export type Preference = keyof typeof PREFERENCES
+
 interface Settings {
   readonly address: string
   readonly device: string
-  /** Holds 1, 0 while the node is drained or its member has failed, or -1 without a daemon. */
+  /** Holds one of the {@link PREFERENCES}. The supervisor writes the lowest without a daemon. */
   readonly preferenceFile: string
 }
 

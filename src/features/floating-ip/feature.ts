@@ -2,8 +2,10 @@
 import type { Feature } from '../../daemon/feature.ts'
 import { startedAddresses } from '../../host/floating-addresses.ts'
 import { hasFloatingLabel } from '../../store/specs/floating-label.ts'
-import { STATES_METHOD, type AddressState } from './methods.ts'
+import { PORTS_METHOD, STATES_METHOD, type AddressState } from './methods.ts'
 import type { FloatingComponents } from './routes.ts'
+
+const NO_PORTS = { index: 0, serviceVersion: 0, hasLeader: false, addresses: [] }
 
 export const floatingIp: Feature<FloatingComponents> = {
   routes: [
@@ -18,12 +20,15 @@ export const floatingIp: Feature<FloatingComponents> = {
   },
   open({ base, options: { dataDirectory }, host, swarm, hooks, whileMember }) {
     const hasInstances = (): boolean => startedAddresses(dataDirectory).length > 0
+    const servedPorts = (address: string): readonly string[] =>
+      swarm.attachment?.servedPorts(address) ?? []
     hooks.onLeave(async () => {
       if (hasInstances()) await (await import('./keepalived.ts')).stopAll(base.clock, dataDirectory)
     })
-    const floatingSources = whileMember(({ nodeId, store, mesh, loops }, running) => {
+    const floatingSources = whileMember(({ nodeId, store, mesh, raft, loops }, running) => {
       const isLabelled = (): boolean => hasFloatingLabel(store.get('nodes', nodeId))
       const shared = { runsOn: 'all', subscribe: host.addressWatch.immediate.onChange } as const
+      const isYielding = (address: string): boolean => ports.body?.isYielding(address) === true
       const instances = loops.add({
         ...shared,
         name: 'floating addresses',
@@ -31,7 +36,8 @@ export const floatingIp: Feature<FloatingComponents> = {
         isNeeded: () => isLabelled() || hasInstances(),
         async load(context) {
           const { NodeInstances } = await import('./node-instances.ts')
-          return new NodeInstances({ ...base, ...context, store, swarm }, { nodeId, dataDirectory })
+          const components = { ...base, ...context, store, swarm, isYielding }
+          return new NodeInstances(components, { nodeId, dataDirectory })
         },
       })
       const ownStates = (): AddressState[] => instances.body?.states() ?? []
@@ -47,8 +53,20 @@ export const floatingIp: Feature<FloatingComponents> = {
           return new HolderCheck({ ...base, ...sources, signal })
         },
       })
-      running.use(instances)
-      running.use(check)
+      const onDecision = (): void => instances.wake()
+      const ports = loops.add({
+        ...shared,
+        name: 'floating address ports',
+        wakesOn: ({ id }) => id === nodeId,
+        isNeeded: isLabelled,
+        async load({ signal }) {
+          const { PortCheck } = await import('./port-check.ts')
+          return new PortCheck({ ...base, ...sources, raft, signal, servedPorts, onDecision })
+        },
+      })
+      mesh.handle(PORTS_METHOD, (request) => ports.body?.answer(request) ?? NO_PORTS)
+      // The instances stop first, so that a node keeps yielding while its daemon restarts.
+      for (const loop of [ports, check, instances]) running.use(loop)
       return sources
     })
     return { components: { floatingSources } }

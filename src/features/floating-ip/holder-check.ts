@@ -2,8 +2,9 @@
 import type { Clock } from '../../base/clock.ts'
 import { nameList } from '../../base/wording.ts'
 import { SITE_LABEL, isMetered } from '../../store/specs/node-labels.ts'
-import { failureOf, type LimitationReporter } from '../../store/tables/node-limitations.ts'
+import type { LimitationReporter } from '../../store/tables/node-limitations.ts'
 import type { FloatingIpJson } from './api-types.ts'
+import { LastingFailures, reportFailures, type Failure } from './failures.ts'
 import { sharingNodes, survey, type SurveySources } from './survey.ts'
 
 const TOPIC = 'floating address holders'
@@ -19,25 +20,9 @@ interface Components extends SurveySources {
   readonly signal: AbortSignal
 }
 
-export interface Failure {
-  readonly message: string
-  readonly advice: string
-}
-
-export function reportFailures(
-  to: LimitationReporter,
-  topic: string,
-  failures: readonly Failure[],
-): void {
-  const advice = [...new Set(failures.map((failure) => failure.advice))].join('; ')
-  const messages = failures.map(({ message }) => message)
-  to.set(topic, failureOf(messages, { advice }))
-}
-
 export class HolderCheck {
   readonly #components: Components
-  /** The monotonic time at which each current failure was first seen, by its message. */
-  #seenAtMs = new Map<string, number>()
+  readonly #failures = new LastingFailures(CONFIRM_MS)
 
   constructor(components: Components) {
     this.#components = components
@@ -49,10 +34,7 @@ export class HolderCheck {
     const all = await survey(this.#components, nodes, signal)
     const own = all.filter(({ NodeID }) => NodeID === nodeId)
     const failures = own.flatMap((entry) => findFailure(entry, all) ?? [])
-    const nowMs = clock.monotonicMs()
-    const seenAtMs = ({ message }: Failure): number => this.#seenAtMs.get(message) ?? nowMs
-    const confirmed = failures.filter((failure) => nowMs - seenAtMs(failure) >= CONFIRM_MS)
-    this.#seenAtMs = new Map(failures.map((failure) => [failure.message, seenAtMs(failure)]))
+    const confirmed = this.#failures.confirm(failures, clock.monotonicMs())
     reportFailures(limitations, TOPIC, confirmed)
     const isStarting = own.some(({ State }) => State === 'starting')
     if (isStarting || confirmed.length < failures.length) return CONFIRM_MS

@@ -18,7 +18,7 @@ import {
 } from '../../host/process-identity.ts'
 import type { ProcessIdentity } from '../../host/process-identity.ts'
 import { runTool } from '../../host/run-command.ts'
-import { configuration, hostPrefix } from './configuration.ts'
+import { PREFERENCES, configuration, hostPrefix, type Preference } from './configuration.ts'
 import { startSupervisor } from './supervisor.ts'
 
 /** keepalived yields this long after the last renewal. It must cover an upgrade on a slow board. */
@@ -61,7 +61,7 @@ export class Keepalived {
     return true
   }
 
-  async start(device: string, preference: { readonly isLastResort: boolean }): Promise<void> {
+  async start(device: string, preference: Preference): Promise<void> {
     const [address, directory] = [this.#address, this.#directory]
     // Other users need access to /run/skein, which can hold the API socket.
     await mkdir(dirname(directory), { recursive: true, mode: 0o755 })
@@ -75,8 +75,8 @@ export class Keepalived {
     await startSupervisor({ directory, device, prefix: hostPrefix(address), record })
   }
 
-  async renew({ isLastResort }: { readonly isLastResort: boolean }): Promise<void> {
-    await writeFile(this.#path('preferred'), isLastResort ? '0\n' : '1\n', IN_PLACE)
+  async renew(preference: Preference): Promise<void> {
+    await writeFile(this.#path('preferred'), `${PREFERENCES[preference]}\n`, IN_PLACE)
     await writeFile(this.#path('lease'), `${Math.ceil(uptime()) + LEASE_SECONDS}\n`, IN_PLACE)
   }
 

@@ -23,7 +23,8 @@ import type { LoopContext } from '../../store/loops/loop.ts'
 import { floatingAddressesOf, type FloatingAddress } from '../../store/specs/floating-label.ts'
 import type { LimitationReporter } from '../../store/tables/node-limitations.ts'
 import type { StoreView } from '../../store/view.ts'
-import { reportFailures, type Failure } from './holder-check.ts'
+import type { Preference } from './configuration.ts'
+import { reportFailures, type Failure } from './failures.ts'
 import { Keepalived, stopAll } from './keepalived.ts'
 import type { AddressState } from './methods.ts'
 
@@ -42,6 +43,7 @@ interface Components extends ClockAndLog, LoopContext {
   readonly store: StoreView
   readonly limitations: LimitationReporter
   readonly swarm: Pick<FeatureNode['swarm'], 'attachment' | 'status'>
+  readonly isYielding: (address: string) => boolean
 }
 
 interface Options {
@@ -136,14 +138,15 @@ export class NodeInstances {
     if (isRecent && (hasExited || earlierExit !== undefined)) return EXITED
     const obstacle = await findObstacle(address, keepalived)
     if (obstacle !== undefined) return obstacle
-    await this.#start(keepalived, device, instance)
+    await this.#start(address, device, instance)
     return earlierExit
   }
 
-  async #start(keepalived: Keepalived, device: string, instance: Instance): Promise<void> {
+  async #start(address: string, device: string, instance: Instance): Promise<void> {
     const { clock, log } = this.#components
+    const keepalived = this.#keepalived(address)
     await this.#untilServing()
-    await keepalived.start(device, this.#preference())
+    await keepalived.start(device, this.#preference(address))
     instance.startedMs = clock.monotonicMs()
     instance.exitWatch = await this.#watch(keepalived)
     // This notices an early exit that could not be watched.
@@ -168,14 +171,15 @@ export class NodeInstances {
 
   async #renewAll(): Promise<void> {
     for (const address of startedAddresses(this.#options.dataDirectory))
-      await this.#keepalived(address).renew(this.#preference())
+      await this.#keepalived(address).renew(this.#preference(address))
   }
 
-  #preference(): { readonly isLastResort: boolean } {
+  #preference(address: string): Preference {
+    if (this.#components.isYielding(address)) return 'yielding'
     const node = this.#components.store.get('nodes', this.#options.nodeId)
     // A failed member, such as one with a full disk, no longer learns where the replicas are.
     const hasFailed = this.#components.swarm.status().failure !== undefined
-    return { isLastResort: hasFailed || node?.spec.Availability === 'drain' }
+    return hasFailed || node?.spec.Availability === 'drain' ? 'reluctant' : 'normal'
   }
 
   #keepalived(address: string): Keepalived {

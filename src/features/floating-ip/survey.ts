@@ -9,7 +9,7 @@ import type { StoreView } from '../../store/view.ts'
 import type { FloatingIpJson } from './api-types.ts'
 import { STATES_METHOD, type AddressState } from './methods.ts'
 
-const TIMEOUT_MS = 3_000
+export const TIMEOUT_MS = 3_000
 
 export interface SurveySources {
   readonly nodeId: string
@@ -18,11 +18,17 @@ export interface SurveySources {
   readonly ownStates: () => readonly AddressState[]
 }
 
-/** Returns the nodes of this node's site that have one of its addresses, including this node. */
-export function sharingNodes({ store, nodeId }: SurveySources): Node[] {
+/**
+ * Returns the nodes of this node's site that have one of its addresses, or the address `only`. This
+ * node is among them.
+ */
+export function sharingNodes(
+  { store, nodeId }: Pick<SurveySources, 'store' | 'nodeId'>,
+  only?: string,
+): Node[] {
   const self = store.get('nodes', nodeId)
   if (self === undefined) return []
-  const own = new Set(floatingAddressesOf(self).map(({ address }) => address))
+  const own = new Set(only ? [only] : floatingAddressesOf(self).map(({ address }) => address))
   return store
     .list('nodes')
     .filter((node) => siteOf(node) === siteOf(self))

@@ -95,6 +95,16 @@ export class ServerDerivation {
     return this.#servers.size + this.#serverIds.size + this.#links.size + this.#stale.size
   }
 
+  /** Returns the servers, plus those that this host would get if `address` were assigned to it. */
+  serversWith(address: string): VirtualServer[] {
+    const bound = [...this.#addressUsers].flatMap((id) => {
+      const service = this.#sources.store.get('services', id)
+      const inputs = { ...this.#inputsFor(id), hostAddresses: () => [address] }
+      return service ? serviceServers(inputs, service, this.#options) : []
+    })
+    return [...this.#servers.values(), ...bound.filter(({ id }) => !this.#servers.has(id))]
+  }
+
   /** Returns whether the commit affects the desired servers. */
   onStoreCommit(commit: Commit): boolean {
     if (commit.type === 'restored') {
@@ -231,15 +241,10 @@ export class ServerDerivation {
    * unless it is already recorded.
    */
   #derive(serviceId: string, before: Map<string, VirtualServer | undefined>): void {
-    const { store, ownTasks } = this.#sources
-    const service = store.get('services', serviceId)
+    const service = this.#sources.store.get('services', serviceId)
     this.#addressUsers.delete(serviceId)
     const inputs = {
-      ...this.#options,
-      store,
-      linkTo: (nodeId: string) => this.#cachedLink(nodeId).state,
-      reachabilityOf: (nodeId: string) => this.#cachedLink(nodeId).reachability,
-      own: ownTasks && this.#ownTasks.forService(serviceId),
+      ...this.#inputsFor(serviceId),
       hostAddresses: () => {
         this.#addressUsers.add(serviceId)
         return (this.#hostAddresses ??= this.#sources.hostAddresses?.() ?? [])
@@ -261,6 +266,17 @@ export class ServerDerivation {
     for (const server of servers) {
       if (isDeepStrictEqual(this.#servers.get(server.id), server)) continue
       this.#replace(server.id, server, before)
+    }
+  }
+
+  #inputsFor(serviceId: string): NetworkInputs {
+    const { store, ownTasks } = this.#sources
+    return {
+      ...this.#options,
+      store,
+      linkTo: (nodeId) => this.#cachedLink(nodeId).state,
+      reachabilityOf: (nodeId) => this.#cachedLink(nodeId).reachability,
+      own: ownTasks && this.#ownTasks.forService(serviceId),
     }
   }
 

@@ -228,6 +228,10 @@ export class MembershipNetwork {
     if (!this.#isStopped) this.#report(this.#faults())
   }
 
+  servedPorts(address: string): readonly string[] {
+    return this.#network.servedPorts(address)
+  }
+
   async balancerReport(): Promise<BalancerReport> {
     const kernelCounters = (await this.#kernel?.balancer.statistics?.()) ?? []
     const { driver, failures } = this.#network.status()

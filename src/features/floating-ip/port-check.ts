@@ -1,0 +1,186 @@
+/**
+ * Compares the ports that this node serves with those of the nodes that share its addresses, and
+ * decides which addresses it yields. It works without a leader.
+ *
+ * Nothing is sent while nothing changes. A node whose own state has changed says so when it asks
+ * its peers, which then ask in turn.
+ */
+import type { ClockAndLog } from '../../base/components.ts'
+import { isSwarmError } from '../../base/errors.ts'
+import { nameList } from '../../base/wording.ts'
+import type { PeerState } from '../../mesh/interfaces.ts'
+import type { LimitationReporter } from '../../store/tables/node-limitations.ts'
+import type { Node } from '../../store/tables/nodes.ts'
+import { LastingFailures, reportFailures, type Failure } from './failures.ts'
+import { HAND_OVER_WAIT, HandOver } from './hand-over.ts'
+import { PORTS_METHOD, type NodePorts } from './methods.ts'
+import { closedPortsFailure, publishedOn } from './published-ports.ts'
+import { isBehind, isOutranked, type Candidate } from './ranking.ts'
+import { TIMEOUT_MS, sharingNodes, type SurveySources } from './survey.ts'
+
+const TOPIC = 'floating address ports'
+
+/** The interval at which a node looks at its own state. It also limits the rate of requests. */
+export const SAMPLE_MS = 2_000
+
+interface Components extends ClockAndLog, SurveySources {
+  readonly mesh: SurveySources['mesh'] & {
+    peer(id: string): Pick<PeerState, 'reachable'> | undefined
+  }
+  readonly raft: { readonly leader: string | undefined }
+  readonly limitations: LimitationReporter
+  readonly signal: AbortSignal
+  readonly servedPorts: (address: string) => readonly string[]
+  /** Called when the result of `isYielding` has changed. */
+  readonly onDecision: () => void
+}
+
+interface Answer {
+  readonly node: Node
+  /** `older` stands for a release that does not compare ports. */
+  readonly ports: NodePorts | 'older' | 'silent'
+}
+
+export class PortCheck {
+  readonly #components: Components
+  readonly #failures = new LastingFailures(HAND_OVER_WAIT.minMs)
+  /** By address. */
+  readonly #handOvers = new Map<string, HandOver>()
+  #answers: readonly Answer[] = []
+  /** The state that every reachable peer knows, or an empty string if one may know another. */
+  #announced = ''
+  /** The peers that were reachable when they were last asked. */
+  #reachableIds = ''
+  #mustAsk = false
+
+  constructor(components: Components) {
+    this.#components = components
+  }
+
+  isYielding(address: string): boolean {
+    return this.#handOvers.get(address)?.state === 'yielding'
+  }
+
+  answer({ hasChanged }: { readonly hasChanged: boolean }): NodePorts {
+    const own = this.#ownPorts()
+    this.#mustAsk ||= hasChanged
+    // The state may change back before the next pass sees it.
+    if (summarise(own) !== this.#announced) this.#announced = ''
+    return own
+  }
+
+  async pass(): Promise<number> {
+    const own = this.#ownPorts()
+    await this.#maybeAsk(summarise(own))
+    const { clock, limitations } = this.#components
+    const candidates = candidatesIn(own, '')
+    const failures = candidates.flatMap((candidate) => this.#compare(candidate))
+    reportFailures(limitations, TOPIC, this.#failures.confirm(failures, clock.monotonicMs()))
+    for (const address of this.#handOvers.keys())
+      if (!candidates.some((entry) => entry.address === address)) this.#handOvers.delete(address)
+    // A hand-over must not rest on an old answer.
+    this.#mustAsk ||= this.#handOvers.values().some(({ state }) => state === 'waiting')
+    return SAMPLE_MS
+  }
+
+  stop(): void {
+    this.#components.limitations.set(TOPIC, undefined)
+  }
+
+  #ownPorts(): NodePorts {
+    const { store, raft, ownStates, servedPorts } = this.#components
+    const services = store.list('services')
+    const addresses = ownStates()
+      .filter(({ error }) => error === undefined)
+      .map(({ address, isHeld }) => ({
+        address,
+        isHeld,
+        published: publishedOn(services, address).map(({ key }) => key),
+        served: servedPorts(address),
+      }))
+    return {
+      index: store.index,
+      serviceVersion: services.reduce((last, { meta }) => Math.max(last, meta.version), 0),
+      hasLeader: raft.leader !== undefined,
+      addresses,
+    }
+  }
+
+  async #maybeAsk(state: string): Promise<void> {
+    const { nodeId, mesh } = this.#components
+    const peers = sharingNodes(this.#components).filter(({ id }) => id !== nodeId)
+    const reachableIds = peers.flatMap(({ id }) => (mesh.peer(id)?.reachable === true ? id : []))
+    const hasChanged = state !== this.#announced || reachableIds.join() !== this.#reachableIds
+    if (!hasChanged && !this.#mustAsk) return
+    this.#announced = state
+    this.#reachableIds = reachableIds.join()
+    this.#mustAsk = false
+    this.#answers = await Promise.all(peers.map((node) => this.#ask(node, hasChanged)))
+    const silent = this.#answers.filter(({ ports }) => ports === 'silent')
+    if (silent.some(({ node }) => reachableIds.includes(node.id))) this.#announced = ''
+  }
+
+  async #ask(node: Node, hasChanged: boolean): Promise<Answer> {
+    const { mesh, signal, log } = this.#components
+    try {
+      const options = { signal, timeoutMs: TIMEOUT_MS }
+      return { node, ports: await mesh.request(node.id, PORTS_METHOD, { hasChanged }, options) }
+    } catch (error) {
+      if (!isSwarmError(error)) throw error
+      log.debug({ peer: node.id, err: error }, 'cannot compare published ports')
+      return { node, ports: error.code === 'UNIMPLEMENTED' ? 'older' : 'silent' }
+    }
+  }
+
+  #compare(own: Candidate): Failure[] {
+    const sharingIds = new Set(sharingNodes(this.#components, own.address).map(({ id }) => id))
+    const group = this.#answers.filter(({ node }) => sharingIds.has(node.id))
+    const peers = group
+      .flatMap(({ node, ports }) =>
+        typeof ports === 'string' ? [] : candidatesIn(ports, node.description.hostname),
+      )
+      .filter(({ address }) => address === own.address)
+    const olderHostnames = group
+      .filter(({ ports }) => ports === 'older')
+      .map(({ node }) => node.description.hostname)
+    // An older node could win the election without serving any port, and would never yield.
+    const shouldYield = olderHostnames.length === 0 && isOutranked(own, peers)
+    this.#step(own, shouldYield)
+    const closedPorts =
+      own.isHeld && !shouldYield
+        ? closedPortsFailure(this.#components, own, { peers, olderHostnames })
+        : undefined
+    return [closedPorts, behindFailure(own, peers)].filter((failure) => failure !== undefined)
+  }
+
+  #step({ address, isHeld }: Candidate, shouldYield: boolean): void {
+    const { clock, log, onDecision } = this.#components
+    const wasYielding = this.isYielding(address)
+    const handOver = this.#handOvers.get(address) ?? new HandOver()
+    this.#handOvers.set(address, handOver)
+    handOver.step({ isOutranked: shouldYield, isHeld }, clock.monotonicMs())
+    if (this.isYielding(address) === wasYielding) return
+    if (isHeld && !wasYielding)
+      log.info({ address }, 'giving the floating address to a node that serves its ports')
+    onDecision()
+  }
+}
+
+/** The index changes with every commit, and matters only without a leader. */
+function summarise(ports: NodePorts): string {
+  return JSON.stringify({ ...ports, index: ports.hasLeader ? 0 : ports.index })
+}
+
+function candidatesIn({ addresses, ...node }: NodePorts, hostname: string): Candidate[] {
+  return addresses.map((entry) => ({ ...node, ...entry, hostname }))
+}
+
+function behindFailure(own: Candidate, peers: readonly Candidate[]): Failure | undefined {
+  const ahead = peers.filter((peer) => isBehind(own, peer)).map(({ hostname }) => hostname)
+  if (ahead.length === 0) return undefined
+  const effect = 'so it leaves its floating addresses to any node that serves the same ports'
+  return {
+    message: `the node is behind ${nameList(ahead)} and has missed changes to services, ${effect}`,
+    advice: 'restore the connection to the managers, and the node catches up by itself',
+  }
+}
