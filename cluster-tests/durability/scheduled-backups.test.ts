@@ -6,6 +6,8 @@ import { testRequiring } from '../../src/base/testing/needs.ts'
 import { SKEIN, skein, skeinOk, until, type Daemon } from '../../scripts/daemon-process.ts'
 import { DirectoryRepository, PASSWORD, backupLabels, backupProblems } from '../harness/backups.ts'
 import { listSnapshots, untilBackupProblem, untilSnapshot } from '../harness/backups.ts'
+import { createJournal, readJournal, untilAdopted, untilTakenOver } from '../harness/pairs.ts'
+import { SITE_NEEDS, Site } from '../harness/site.ts'
 import { IMAGE, TestSwarm } from '../harness/swarm.ts'
 
 const KEY = 'a-key-that-only-managers-know'
@@ -71,5 +73,38 @@ testRequiring('root', 'mounts', 'restic').serial(
     await skeinOk(fresh, 'volume', 'restore', '--snapshot', 'latest', 'data')
     t.is(readFileSync(fileIn(fresh, 'data'), 'utf8'), 'first')
     t.false([PASSWORD, KEY, repository.path].some((value) => swarm.logs().includes(value)))
+  },
+)
+
+testRequiring(...SITE_NEEDS, 'restic').serial(
+  'the new primary makes the backups after a takeover without a quorum (long)',
+  async (t) => {
+    await using site = await Site.formed({ size: 2, role: 'manager' })
+    const repository = new DirectoryRepository(site.directory)
+    await repository.restic('init')
+    await site.ok('secret', 'create', 'repository', repository.file)
+    const { primary, standby } = await createJournal(site)
+    const labels = backupLabels('@yearly').map((word) => word.replace('--label', '--label-add'))
+    await site.ok('service', 'update', '--detach', ...labels, 'journal')
+    const first = await untilSnapshot(standby.daemon, 'journal')
+    const snapshots = () => listSnapshots(standby.daemon, 'journal')
+
+    await primary.cutPower()
+    await readJournal(site, standby)
+    await untilTakenOver(site, 'journal', standby)
+    await until('a backup by the new primary', async () => (await snapshots()).length === 2)
+    const journal = await repository.restic('dump', 'latest', '/journal/index.html')
+    t.is(journal, `${primary.name}\n${standby.name}\n`)
+    t.deepEqual(await backupProblems(standby.daemon), [])
+
+    await primary.start()
+    await untilAdopted(site, 'journal')
+    await until(
+      'the report',
+      async () => (await untilSnapshot(primary.daemon, 'journal')) !== first,
+    )
+    const nodes = (await snapshots()).map(({ Node }) => Node)
+    t.deepEqual(nodes.toSorted(), [primary.name, standby.name].toSorted())
+    t.deepEqual(await backupProblems(primary.daemon), [])
   },
 )

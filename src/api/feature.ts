@@ -39,6 +39,8 @@ export interface ApiDeclarations<Components> {
 export interface ApiParts<Own> extends StandbyParts {
   /** The feature's routes receive these along with the API's own components. */
   readonly components: Own
+  /** Replaces the declared check with one that also uses what only this node knows. */
+  readonly problems?: ProblemCheck
   /** Rows for `DriverStatus` in `GET /info`. */
   readonly info?: () => readonly string[][]
   /** Entries for `Warnings` in `GET /info`. */

@@ -173,6 +173,8 @@ const FIRST_FORMATS = {
   labelledTokens: 4,
   /** The store records which secrets each node has been able to read. */
   exposures: 5,
+  /** A standby's node has its slot's backup too. An older node would try to run it. */
+  standbyBackups: 5,
 } as const
 
 export type Feature = keyof typeof FIRST_FORMATS

@@ -12,7 +12,10 @@ export interface BackupJson {
 }
 
 export function backupsJson(store: StoreView, serviceId: string): BackupJson[] | undefined {
-  const backups = store.find('backups', 'serviceId', serviceId).toSorted((a, b) => a.slot - b.slot)
+  const backups = store
+    .find('backups', 'serviceId', serviceId)
+    .filter(({ isStandby }) => isStandby !== true)
+    .toSorted((a, b) => a.slot - b.slot)
   if (backups.length === 0) return undefined
   return backups.map(({ nodeId, volumes, status: { last, dueMs, error } }) => ({
     Node: store.get('nodes', nodeId)?.description.hostname ?? nodeId,

@@ -74,14 +74,16 @@ function affectedServices(store: StoreView, change: Change): string[] {
   if (table === 'services') return [id]
   if (table === 'slotVolumes') return [(after ?? before)?.serviceId ?? '']
   if (table === 'nodes') return servicesBackedUpBy(store, id)
-  return globalServices(change)
+  return servicesOfTask(change)
 }
 
 function servicesBackedUpBy(store: StoreView, nodeId: string): string[] {
   return store.find('backups', 'nodeId', nodeId).map(({ serviceId }) => serviceId)
 }
 
-/** A global service has no slot records, so its tasks show where its volumes are. */
-function globalServices({ table, after }: Change): string[] {
-  return table === 'tasks' && after?.slot === 0 ? [after.serviceId] : []
+/** Tasks define pairs. They also show where the volumes of a global service are. */
+function servicesOfTask({ table, before, after }: Change): string[] {
+  if (table !== 'tasks') return []
+  if (after?.slot === 0 || after?.standby !== undefined) return [after.serviceId]
+  return before?.standby === undefined ? [] : [before.serviceId]
 }

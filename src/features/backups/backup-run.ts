@@ -23,6 +23,7 @@ import { SWARM_STATE, type Backup } from '../../store/tables/backups.ts'
 import type { Secret } from '../../store/tables/secrets.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { RunResult } from './backup-schedule.ts'
+import { primaryBackupOf } from './duty.ts'
 import { findLiveVolume } from './live-volume.ts'
 import { Repository } from './repository.ts'
 import { STATE_FILE, expiredSnapshots, tagsOf } from './snapshots.ts'
@@ -122,7 +123,7 @@ export class BackupRunner {
    */
   async #create(
     repository: Repository,
-    { secretId }: Backup,
+    backup: Backup,
     storage: ReturnType<typeof storageAt>,
   ): Promise<Snapshot[]> {
     const { store, nodeId } = this.#member
@@ -132,9 +133,11 @@ export class BackupRunner {
           'mount the disk, or create the repository with `restic init`',
       )
     }
+    const replacedId = primaryBackupOf(store, backup)?.id
     const creator = store
       .list('backups')
-      .filter((other) => other.secretId === secretId)
+      .filter(({ id, isStandby }) => (isStandby === true ? id === backup.id : id !== replacedId))
+      .filter((other) => other.secretId === backup.secretId)
       .toSorted((a, b) => a.assignedIndex - b.assignedIndex || (a.id < b.id ? -1 : 1))
       .map((other) => store.get('nodes', other.nodeId))
       .find((node) => node?.status.state === 'ready')

@@ -5,15 +5,19 @@ import { join } from 'node:path'
 import test from 'ava'
 import type { ExecutionContext } from 'ava'
 import { backupProblems } from './problems.ts'
+import { backupsJson } from '../../api/services/backup-json.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { silentLogger } from '../../base/log.ts'
 import { seededRandom } from '../../base/random.ts'
 import { truncateFiles } from '../../base/testing/truncate-files.ts'
 import { ManualClock } from '../../control/testing/manual-clock.ts'
+import { requiredFormat } from '../../store/features.ts'
 import { LATEST_FORMAT } from '../../store/format.ts'
+import { BACKUP_KEY_LABEL } from '../../store/specs/backup-labels.ts'
+import { findPair, primaryIn } from '../../store/specs/standby.ts'
 import { firstVersion } from '../../store/specs/volume-version.ts'
 import { Store } from '../../store/store.ts'
-import { SWARM_STATE } from '../../store/tables/backups.ts'
+import { SWARM_STATE, type Backup } from '../../store/tables/backups.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { SlotVolumes } from '../../store/tables/slot-volumes.ts'
 import type { Task } from '../../store/tables/tasks.ts'
@@ -32,14 +36,14 @@ const HOUR_MS = 60 * MINUTE_MS
 const Labels = { 'skein.backup': '@hourly', 'skein.backup.repository': 'repo' }
 
 /** The service `db` is scaled to 0, and its volume is on `n1`. */
-async function startWorld(t: ExecutionContext) {
+async function startWorld(t: ExecutionContext, format: number = LATEST_FORMAT) {
   const directory = await mkdtemp(join(tmpdir(), 'skein-backups-'))
   t.teardown(() => rm(directory, { recursive: true }))
   const [store, clock] = [new Store(), new ManualClock()]
   const write = (...actions: readonly Action[]): void => fixtures.writeTo(store, ...actions)
   const cluster = fixtures.clusterDraft({
-    format: LATEST_FORMAT,
-    spec: { Name: 'default', Labels },
+    format,
+    spec: { Name: 'default', Labels: { ...Labels, [BACKUP_KEY_LABEL]: 'key' } },
   })
   const secret = { id: 'v1', spec: { Name: 'repo' }, keyId: 'k', box: new Uint8Array(1) }
   write({ type: 'create', table: 'cluster', object: cluster })
@@ -59,6 +63,20 @@ async function startWorld(t: ExecutionContext) {
   const world = {
     ...{ store, clock, write, record, secret, directory },
     runs: 0,
+    /** What each node's agent knows about the pair. */
+    turns: new Map<string, number>(),
+    pairListeners: new Set<() => void>(),
+    /** Runs during each backup. */
+    onRun: (): void => undefined,
+    /** The problems that the node reported when `runNode` last ended. */
+    ownProblems: [] as string[],
+    /** Gives the slot a standby on `n2`. */
+    addStandby(): void {
+      const standby = { pairId: 'p', partnerNodeId: 'n1', turn: 0, delayMs: 5_000 }
+      const object = fixtures.taskDraft('s', { serviceId: 'db', nodeId: 'n2', standby })
+      write({ type: 'create', table: 'tasks', object })
+      world.assign()
+    },
     hasLeader: true,
     failure: undefined as SwarmError | undefined,
     assign(id = 'db', leaderId = 'n2'): void {
@@ -72,31 +90,44 @@ async function startWorld(t: ExecutionContext) {
       const object = { ...node, status: { ...node.status, state } }
       write({ type: 'update', table: 'nodes', object, version: meta.version })
     },
-    problems: () => backupProblems(store, clock.wallMs()).map((p) => `${p.Kind}: ${p.Reason}`),
+    problems: (backups?: Backup[]) =>
+      backupProblems(store, clock.wallMs(), backups).map((p) => `${p.Kind}: ${p.Reason}`),
     /** Runs the node for a while. Each call stands for a new daemon. */
-    async runNode(durationMs: number): Promise<void> {
+    async runNode(durationMs: number, nodeId = 'n1'): Promise<void> {
       const propose = (actions: readonly Action[]) => {
         if (!world.hasLeader) return Promise.reject(new SwarmError('NO_LEADER', 'no leader'))
         write(...actions)
         return Promise.resolve({ index: store.index })
       }
-      const run = () => {
+      const pairs = () => {
+        const [pair, turn] = [findPair(store, record), world.turns.get(nodeId)]
+        if (pair === undefined || turn === undefined) return []
+        return [{ pair, turn, isPrimary: primaryIn(pair, turn) === nodeId }]
+      }
+      const onPairsChange = (listener: () => void) => {
+        world.pairListeners.add(listener)
+        return () => void world.pairListeners.delete(listener)
+      }
+      const run = (_backup: Backup, signal: AbortSignal) => {
+        world.onRun()
+        signal.throwIfAborted()
         const result = { snapshotId: `s${++world.runs}`, takenMs: clock.wallMs() }
         return world.failure ? Promise.reject(world.failure) : Promise.resolve(result)
       }
-      const base = { store, clock, random: seededRandom(1), log: silentLogger, nodeId: 'n1' }
-      const components = { ...base, run, proposer: { propose } }
-      await using loops = testLoops(base, 'n1')
+      const base = { store, clock, random: seededRandom(1), log: silentLogger, nodeId }
+      const components = { ...base, run, pairs, onPairsChange, proposer: { propose } }
+      await using loops = testLoops(base, nodeId)
       const schedule = loops.add({
         name: 'backups',
         runsOn: 'all',
         load: ({ signal }) =>
-          BackupSchedule.open({ ...components, loops, signal }, join(directory, 'outcomes')),
+          BackupSchedule.open({ ...components, loops, signal }, join(directory, nodeId)),
       })
       for (let elapsedMs = 0; elapsedMs < durationMs; elapsedMs += MINUTE_MS / 2) {
         await schedule.settled()
         await clock.advance(MINUTE_MS / 2)
       }
+      world.ownProblems = world.problems(schedule.body?.current())
     },
   }
   world.assign()
@@ -108,7 +139,7 @@ test('a node keeps the schedule without a leader, and makes up missed times once
   const { store, clock } = world
   world.hasLeader = false
   await world.runNode(65 * MINUTE_MS)
-  t.is(world.runs, 2)
+  t.deepEqual([world.runs, world.ownProblems], [2, []])
   await world.runNode(MINUTE_MS)
   t.is(world.runs, 2, 'a restart does not repeat a backup')
   await clock.advance(5 * HOUR_MS)
@@ -119,6 +150,87 @@ test('a node keeps the schedule without a leader, and makes up missed times once
   const { index } = store
   await world.runNode(30 * MINUTE_MS)
   t.deepEqual([store.index, clock.pending, world.problems()], [index, 0, []])
+})
+
+test('a standby continues the schedule after a takeover without a leader', async (t) => {
+  const world = await startWorld(t)
+  const { store, write, record, turns } = world
+  world.addStandby()
+  turns.set('n1', 0).set('n2', 0)
+  await world.runNode(MINUTE_MS)
+  await world.runNode(30 * MINUTE_MS, 'n2')
+  t.deepEqual([world.runs, world.problems(), world.ownProblems], [1, [], []])
+
+  world.hasLeader = false
+  turns.set('n2', 1)
+  await world.runNode(150 * MINUTE_MS, 'n2')
+  t.deepEqual([world.runs, world.ownProblems], [5, []])
+  turns.set('n1', 1)
+  await world.runNode(MINUTE_MS)
+  t.deepEqual([world.runs, world.ownProblems], [5, []], 'the old primary must not back up')
+
+  world.hasLeader = true
+  const object = { ...record, current: { ...record.current, nodeId: 'n2' } }
+  const version = store.get('slotVolumes', 'r')?.meta.version ?? 0
+  write({ type: 'update', table: 'slotVolumes', object, version })
+  world.assign()
+  t.deepEqual(world.problems(), [])
+  await world.runNode(MINUTE_MS, 'n2')
+  t.is(world.runs, 5, 'the adoption must not repeat a backup')
+  t.like(backupsJson(store, 'db'), [{ Node: 'host-n2', LastSnapshot: 's5' }])
+})
+
+test("a new primary reports its own failure, and not its partner's", async (t) => {
+  const world = await startWorld(t)
+  world.addStandby()
+  world.turns.set('n1', 0).set('n2', 1)
+  world.failure = new SwarmError('FAILED_PRECONDITION', 'the disk is missing')
+  await world.runNode(MINUTE_MS)
+  world.hasLeader = false
+  await world.runNode(MINUTE_MS, 'n2')
+  t.regex(world.ownProblems.join('\n'), /^backup-failing: .*n2 failed: the disk is missing.*$/)
+  world.failure = undefined
+  await world.runNode(MINUTE_MS, 'n2')
+  t.deepEqual(world.ownProblems, [])
+})
+
+test('a backup waits for its pair, ends with its turn, and is repeated in the next', async (t) => {
+  const world = await startWorld(t)
+  world.addStandby()
+  await world.runNode(MINUTE_MS)
+  t.is(world.runs, 0)
+  world.turns.set('n1', 0)
+  await world.runNode(MINUTE_MS)
+  world.turns.set('n1', 2)
+  await world.runNode(MINUTE_MS)
+  t.is(world.runs, 2)
+  world.onRun = () => {
+    world.turns.set('n1', 3)
+    for (const listener of world.pairListeners) listener()
+  }
+  await world.runNode(HOUR_MS)
+  t.deepEqual([world.runs, world.ownProblems], [2, []])
+})
+
+test('a standby has no assignment until every node knows that it must wait', async (t) => {
+  const world = await startWorld(t, requiredFormat('standbyBackups') - 1)
+  world.addStandby()
+  t.like(world.store.list('backups'), [{ nodeId: 'n1' }])
+})
+
+test('the state is backed up again when its key has been rotated', async (t) => {
+  const world = await startWorld(t)
+  const { store, write, secret } = world
+  const addKey = (id: string): Action => {
+    return { type: 'create', table: 'secrets', object: { ...secret, id, spec: { Name: 'key' } } }
+  }
+  write(addKey('k1'))
+  world.assign(SWARM_STATE)
+  await world.runNode(MINUTE_MS, 'n2')
+  write({ type: 'remove', table: 'secrets', id: 'k1' }, addKey('k2'))
+  world.assign(SWARM_STATE)
+  await world.runNode(MINUTE_MS, 'n2')
+  t.like(store.find('backups', 'nodeId', 'n2'), [{ status: { last: { snapshotId: 's2' } } }])
 })
 
 test('a volume that a canary replaces is backed up until the promotion', async (t) => {
@@ -150,7 +262,7 @@ test('a failure is written once, and is a problem until a backup succeeds', asyn
 test('a backup is repeated if the file of outcomes is truncated', async (t) => {
   const world = await startWorld(t)
   await world.runNode(MINUTE_MS)
-  truncateFiles(join(world.directory, 'outcomes'))
+  truncateFiles(join(world.directory, 'n1'))
   await world.runNode(MINUTE_MS)
   t.deepEqual([world.runs, world.problems()], [2, []])
 })

@@ -10,8 +10,8 @@ import { withoutUndefined } from '../../base/without-undefined.ts'
 import { truncateReportText, withoutFileNames } from '../../store/report-limits.ts'
 import type { Backup, BackupStatus } from '../../store/tables/backups.ts'
 import type { Action, Proposer } from '../../store/transactions/transaction.ts'
-import type { StoreView } from '../../store/view.ts'
 import { deadlines } from './deadlines.ts'
+import { dutyOf, primaryBackupOf, type DutySources } from './duty.ts'
 import type { LoopBody, LoopHandle, Loops } from '../../store/loops/loop.ts'
 import type { ClockAndLog } from '../../base/components.ts'
 
@@ -24,9 +24,10 @@ const SILENT_FAILURES = 3
 /** A snapshot has been stored. `error` is set if the old ones could not be removed. */
 export type RunResult = NonNullable<BackupStatus['last']> & { readonly error?: string }
 
-export interface ScheduleComponents extends ClockAndLog {
+export interface ScheduleComponents extends ClockAndLog, DutySources {
   readonly nodeId: string
-  readonly store: StoreView
+  /** Calls `listener` when `pairs` may have changed. Returns a function that unsubscribes. */
+  readonly onPairsChange: (listener: () => void) => () => void
   readonly proposer: Proposer
   readonly loops: Loops
   readonly signal: AbortSignal
@@ -71,22 +72,44 @@ export class BackupSchedule implements LoopBody {
     await this.#reports[Symbol.asyncDispose]()
   }
 
+  /** Returns the backups in effect, given the takeovers and outcomes that this node knows. */
+  current(): Backup[] {
+    const { store, nodeId } = this.#components
+    const own = this.#assigned()
+    const replaced = new Set(own.map((backup) => (primaryBackupOf(store, backup) ?? backup).id))
+    const others = store.list('backups').filter((backup) => {
+      if (backup.isStandby === true || replaced.has(backup.id)) return false
+      return backup.nodeId !== nodeId || dutyOf(this.#components, backup).type === 'unknown'
+    })
+    return [...others, ...own.map((backup) => ({ ...backup, status: this.#statusOf(backup) }))]
+  }
+
   #assigned(): Backup[] {
-    return this.#components.store.find('backups', 'nodeId', this.#components.nodeId)
+    const { store, nodeId } = this.#components
+    return store
+      .find('backups', 'nodeId', nodeId)
+      .filter((backup) => dutyOf(this.#components, backup).type === 'active')
+  }
+
+  /** Each turn of a pair counts as a new assignment, because the data may have changed hands. */
+  #assignmentOf(backup: Backup): string {
+    const duty = dutyOf(this.#components, backup)
+    const turn = duty.type === 'active' && duty.turn > 0 ? ` ${duty.turn}` : ''
+    return `${backup.id} ${backup.assignedIndex}${turn}`
   }
 
   #isAssigned(key: string): boolean {
-    return this.#assigned().some((backup) => assignmentOf(backup) === key)
+    return this.#assigned().some((backup) => this.#assignmentOf(backup) === key)
   }
 
   #outcomeOf(backup: Backup): Outcome | undefined {
     const outcome = this.#outcomes.get(backup.id)
-    return outcome?.assignment === assignmentOf(backup) ? outcome : undefined
+    return outcome?.assignment === this.#assignmentOf(backup) ? outcome : undefined
   }
 
   #waitMs(backup: Backup): number {
     const { clock } = this.#components
-    const retry = this.#retries.get(assignmentOf(backup))
+    const retry = this.#retries.get(this.#assignmentOf(backup))
     if (retry !== undefined) return retry.atMs - clock.monotonicMs()
     // A new assignment has no outcome and runs immediately, which tests a new secret.
     const outcome = this.#outcomeOf(backup)
@@ -97,7 +120,8 @@ export class BackupSchedule implements LoopBody {
   async pass(): Promise<number> {
     for (const key of this.#retries.keys()) if (!this.#isAssigned(key)) this.#retries.delete(key)
     const backups = this.#assigned().toSorted((a, b) => (a.id < b.id ? -1 : 1))
-    if (backups.length === 0) return Number.POSITIVE_INFINITY
+    if (this.#components.store.find('backups', 'nodeId', this.#components.nodeId).length === 0)
+      return Number.POSITIVE_INFINITY
     // Backups take turns, so that one that is always due cannot keep the others from running.
     const due = backups.filter((backup) => this.#waitMs(backup) <= 0)
     const next = due.find(({ id }) => id > this.#lastRunId) ?? due[0]
@@ -109,14 +133,15 @@ export class BackupSchedule implements LoopBody {
   }
 
   async #run(backup: Backup): Promise<void> {
-    const { store, clock, log, run } = this.#components
+    const { store, clock, log, run, onPairsChange } = this.#components
     const stop = new AbortController()
     const signal = AbortSignal.any([stop.signal, this.#components.signal])
-    const key = assignmentOf(backup)
-    const unsubscribe = store.onCommit(() => {
+    const key = this.#assignmentOf(backup)
+    const check = (): void => {
       if (this.#isAssigned(key)) return
       stop.abort(new SwarmError('ABORTED', 'the backup is no longer assigned to this node'))
-    })
+    }
+    const subscriptions = [store.onCommit(check), onPairsChange(check)]
     let outcome: Pick<Outcome, 'last' | 'error'>
     try {
       const { error, ...last } = await run(backup, signal)
@@ -133,31 +158,40 @@ export class BackupSchedule implements LoopBody {
       const reason = truncateReportText(withoutFileNames(errorText(error)))
       outcome = withoutUndefined({ last, error: reason })
     } finally {
-      unsubscribe()
+      for (const unsubscribe of subscriptions) unsubscribe()
     }
-    await this.#record(backup, outcome)
+    await this.#record(backup, { ...outcome, assignment: key })
   }
 
-  async #record(backup: Backup, outcome: Pick<Outcome, 'last' | 'error'>): Promise<void> {
+  async #record(backup: Backup, outcome: Outcome): Promise<void> {
     const { store } = this.#components
-    this.#outcomes.set(backup.id, { ...outcome, assignment: assignmentOf(backup) })
+    this.#outcomes.set(backup.id, outcome)
     for (const id of this.#outcomes.keys()) if (!store.get('backups', id)) this.#outcomes.delete(id)
     this.#reports.wake()
     await writeJsonFile(this.#path, [...this.#outcomes])
   }
 
+  /** Until a standby that has taken over has an outcome, it continues from its primary's status. */
+  #statusOf(backup: Backup): BackupStatus {
+    const { store, clock } = this.#components
+    const outcome = this.#outcomeOf(backup)
+    const inherited = primaryBackupOf(store, backup)?.status
+    const stored = inherited ?? backup.status
+    const { last = stored.last } = outcome ?? {}
+    const { error } = outcome ?? (inherited === undefined ? stored : {})
+    const { dueMs, overdueMs } = isDeepStrictEqual(last, stored.last)
+      ? stored
+      : deadlines(backup.schedule, { lastMs: last?.takenMs, nowMs: clock.wallMs() })
+    return { dueMs, overdueMs, ...withoutUndefined({ last, error }) }
+  }
+
   #unreported(): Action[] {
-    const { nodeId, clock } = this.#components
+    const { nodeId } = this.#components
     return this.#assigned().flatMap((backup): Action[] => {
-      const { id, schedule, status: stored } = backup
-      const { last = stored.last, error } = this.#outcomeOf(backup) ?? stored
-      const isNewSnapshot = !isDeepStrictEqual(last, stored.last)
-      if (!isNewSnapshot && error === stored.error) return []
-      const { dueMs, overdueMs } = isNewSnapshot
-        ? deadlines(schedule, { lastMs: last?.takenMs, nowMs: clock.wallMs() })
-        : stored
-      const status = { dueMs, overdueMs, ...withoutUndefined({ last, error }) }
-      return [{ type: 'observeBackup', id, nodeId, status }]
+      const status = this.#statusOf(backup)
+      const { last, error } = backup.status
+      if (isDeepStrictEqual(status.last, last) && status.error === error) return []
+      return [{ type: 'observeBackup', id: backup.id, nodeId, status }]
     })
   }
 
@@ -165,8 +199,4 @@ export class BackupSchedule implements LoopBody {
     for (const action of this.#unreported())
       await this.#components.proposer.propose([action], { signal })
   }
-}
-
-function assignmentOf({ id, assignedIndex }: Backup): string {
-  return `${id} ${assignedIndex}`
 }

@@ -4,13 +4,16 @@ import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { SnapshotComponents } from './routes.ts'
 import type { RunComponents } from './backup-run.ts'
+import type { BackupSchedule } from './backup-schedule.ts'
+import type { Agent } from '../../agent/agent.ts'
+import type { ProblemCheck } from '../../api/problems/problem.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
 import { VolumePauses } from '../../containers/volume-pauses.ts'
 import { backupSchedule } from '../../store/specs/backup-labels.ts'
 import type { Labels } from '../../store/specs/spec.ts'
 import type { Change } from '../../store/view.ts'
 import type { Feature } from '../../daemon/feature.ts'
-import type { Loop } from '../../store/loops/loop.ts'
+import type { Loop, LoopHandle } from '../../store/loops/loop.ts'
 
 export const backups: Feature<SnapshotComponents> = {
   routes: [
@@ -20,11 +23,7 @@ export const backups: Feature<SnapshotComponents> = {
       load: async () => (await import('./routes.ts')).snapshotRoutes,
     },
   ],
-  problems: {
-    kinds: ['backup-failing', 'backup-overdue'],
-    load: async (store) =>
-      store.list('backups').length > 0 ? (await import('./problems.ts')).backupProblems : () => [],
-  },
+  problems: problemCheck(() => undefined),
   open({ base, options: { dataDirectory }, engine: { volumes }, swarm, api, whileMember }) {
     const directory = join(volumes.copies.root, '.backups')
     const [staging, cacheDirectory] = [join(directory, 'staging'), join(directory, 'cache')]
@@ -35,22 +34,44 @@ export const backups: Feature<SnapshotComponents> = {
       localTasks: () => api.containers.list().map(({ task }) => task),
       paths: { dataDirectory, staging, cacheDirectory },
     }
-    whileMember((member, running) => {
-      running.use(member.loops.add(scheduleLoop(components, member)))
+    let schedule: LoopHandle<BackupSchedule> | undefined
+    whileMember((member, running, agent) => {
+      schedule = running.use(member.loops.add(scheduleLoop(components, member, agent())))
       running.use(member.loops.add(assignmentLoop(components, member)))
     })
     const snapshots = { ...base, volumes, cacheDirectory }
-    return { components: { snapshots, member: () => swarm.member } }
+    const problems = problemCheck(() => schedule?.body)
+    return { components: { snapshots, member: () => swarm.member }, problems }
   },
 }
 
-function scheduleLoop(components: RunComponents, member: SwarmMember): Loop {
+function problemCheck(schedule: () => BackupSchedule | undefined): ProblemCheck {
+  return {
+    kinds: ['backup-failing', 'backup-overdue'],
+    async load(replica) {
+      if (replica.list('backups').length === 0) return () => []
+      const { backupProblems } = await import('./problems.ts')
+      return (store, nowMs) => backupProblems(store, nowMs, schedule()?.current())
+    },
+  }
+}
+
+function scheduleLoop(
+  components: RunComponents,
+  member: SwarmMember,
+  agent: Agent,
+): Loop<BackupSchedule> {
   const { store, nodeId, proposer, loops } = member
   const { staging, dataDirectory } = components.paths
+  const duties = {
+    pairs: () => agent.controls.pairs(),
+    onPairsChange: (listener: () => void) => agent.onChange(listener),
+  }
   return {
     name: 'scheduled backups',
     runsOn: 'all',
     wakesOn: ['backups'],
+    subscribe: (wake) => agent.onChange(() => (duties.pairs().length > 0 ? wake() : undefined)),
     // A staging copy that a crash has left must be deleted even if no backup follows.
     isNeeded: (isRunning) =>
       isRunning || store.find('backups', 'nodeId', nodeId).length > 0 || existsSync(staging),
@@ -59,8 +80,9 @@ function scheduleLoop(components: RunComponents, member: SwarmMember): Loop {
       const { BackupSchedule } = await import('./backup-schedule.ts')
       await rm(staging, { recursive: true, force: true })
       const runner = new BackupRunner(components, member)
+      const run = runner.run.bind(runner)
       return await BackupSchedule.open(
-        { ...components, nodeId, store, proposer, loops, signal, run: runner.run.bind(runner) },
+        { ...components, ...duties, nodeId, store, proposer, loops, signal, run },
         join(dataDirectory, 'swarm', 'backups.json'),
       )
     },

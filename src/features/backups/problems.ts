@@ -13,8 +13,13 @@ const CLOCK_SKEW_MS_MAX = 3_600_000
 
 type Finding = Pick<TracedProblem, 'Kind' | 'Reason' | 'Advice' | 'dependsOn'>
 
-export function backupProblems(store: StoreView, nowMs: number): TracedProblem[] {
-  const byService = Map.groupBy(store.list('backups'), ({ serviceId }) => serviceId)
+/** A node that makes backups passes `current`, because it may know more than its replica. */
+export function backupProblems(
+  store: StoreView,
+  nowMs: number,
+  current = store.list('backups').filter(({ isStandby }) => isStandby !== true),
+): TracedProblem[] {
+  const byService = Map.groupBy(current, ({ serviceId }) => serviceId)
   return [...byService].flatMap(([id, backups]) => {
     const name = id === SWARM_STATE ? 'swarm state' : store.get('services', id)?.spec.Name
     if (name === undefined) return []

@@ -45,6 +45,8 @@ export interface Backup extends StoredObject {
   readonly secretKey: string
   /** The store's index when the backup got its node and its secret. */
   readonly assignedIndex: number
+  /** Set if the node makes the backup only after a takeover. Requires `standbyBackups`. */
+  readonly isStandby?: true
   readonly status: BackupStatus
 }
 
