@@ -34,7 +34,7 @@
 #define CLIENT_WATCHES 32
 #define STREAM_WATCHES 64
 #define FORWARD_WATCHES 192
-#define WATCHES_MAX (DAEMON_WATCHES + HELD_MAX + CLIENT_WATCHES + STREAM_WATCHES + FORWARD_WATCHES)
+#define WATCHES_MAX (DAEMON_WATCHES + HELD_MAX + CLIENT_WATCHES + STREAM_WATCHES + FORWARD_WATCHES + WITNESS_WATCHES)
 #define FIRST_INHERITED_FD 3
 /* How long API clients wait for a restarting daemon before they get an error. */
 #define RESTART_GRACE_MS 15000
@@ -67,7 +67,7 @@ int64_t now_ms(void) {
 }
 
 struct watch *watch_begin(enum pool pool, int fd, void (*wake)(struct watch *, bool), void *data) {
-  static const int sizes[] = {DAEMON_WATCHES, HELD_MAX, CLIENT_WATCHES, STREAM_WATCHES, FORWARD_WATCHES};
+  static const int sizes[] = {DAEMON_WATCHES, HELD_MAX, CLIENT_WATCHES, STREAM_WATCHES, FORWARD_WATCHES, WITNESS_WATCHES};
   struct watch *first = watches;
   for (enum pool before = 0; before < pool; before++) first += sizes[before];
   for (struct watch *watch = first; watch < first + sizes[pool]; watch++) {

@@ -1,6 +1,6 @@
 /*
  * The keeper is a small companion process that keeps DNS and the API socket working while the
- * daemon is down, and kills tasks that outlive their partition contract.
+ * daemon is down, kills tasks that outlive their partition contract, and answers standbys.
  *
  *   keeper.c     the event loop, the held sockets, and exiting
  *   link.c       the protocol between the daemon and the keeper
@@ -10,6 +10,7 @@
  *   forward.c    forwards queries for names outside the swarm
  *   reject.c     the error for API clients while the daemon is down
  *   deadlines.c  kills tasks whose deadline has passed
+ *   witness.c    confirms to a standby that a task is still running
  *   init.c       a second use of the same file: the init process of a container
  */
 #ifndef SKEIN_KEEPER_H
@@ -24,7 +25,7 @@
  * A daemon replaces a keeper with a lower version. Raise it with every fix that running keepers need, here and
  * in src/host/keeper/keeper-connection.ts. The keeper of release 0.2.0 reports none and counts as 1.
  */
-#define KEEPER_VERSION "4"
+#define KEEPER_VERSION "5"
 
 /* Size limits of a DNS message over UDP: RFC 1035's, and the customary one with RFC 6891. */
 #define DATAGRAM_BYTES 512
@@ -51,7 +52,7 @@ struct watch {
 };
 
 /* Each use has its own slots, so that neither DNS queries nor API clients can lock the daemon out. */
-enum pool { POOL_DAEMON, POOL_HELD, POOL_CLIENTS, POOL_STREAMS, POOL_FORWARDS };
+enum pool { POOL_DAEMON, POOL_HELD, POOL_CLIENTS, POOL_STREAMS, POOL_FORWARDS, POOL_WITNESS };
 
 /* Returns NULL if the pool is full, in which case the caller still owns the descriptor. */
 struct watch *watch_begin(enum pool pool, int fd, void (*wake)(struct watch *, bool), void *data);
@@ -156,6 +157,14 @@ void deadline_clear(const char *id);
 bool deadlines_pending(void);
 /* Kills every task that has a deadline. The keeper must call this before it exits. */
 void deadlines_expire(void);
+
+/* ---- witness.c ---- */
+
+/* The number of addresses on which standbys get answers. */
+#define WITNESS_WATCHES 32
+
+/* Takes the arguments of the `witness` command (link.c). */
+void witness_set(char *arguments);
 
 /* ---- init.c ---- */
 

@@ -13,6 +13,8 @@
  *   deadline ID PID START MS      kills a task's process at MS on CLOCK_BOOTTIME, replacing the
  *                                 task's previous deadline; replies `ok` or `error ERRNO`
  *   forget ID                     removes the deadline of a task that has ended
+ *   witness PORT ADDRESS… TASK…   answers standbys on these addresses, for these tasks only. Each
+ *                                 task follows a tab, as `PAIR PID START [FREEZER-FILE]`
  *   end                           kills the tasks that have a deadline, and stops the keeper
  *
  * The commands from `renew` to `names` apply to the swarm's names. Since version 3, they apply to
@@ -21,6 +23,7 @@
  * list, which a previous daemon has left behind.
  *
  * Deadlines exist since version 4. START is the start time of the process, in clock ticks.
+ * `witness` exists since version 5.
  *
  * A keeper may be older than its daemon, so commands never change their meaning, and unknown ones
  * are ignored.
@@ -113,6 +116,7 @@ static void run_command(struct watch *watch, char *line) {
     answer(watch->fd, held, held);
   } else if (strncmp(line, "deadline ", 9) == 0) answer(watch->fd, deadline_set(line + 9), -1);
   else if (strncmp(line, "forget ", 7) == 0) deadline_clear(line + 7);
+  else if (strncmp(line, "witness ", 8) == 0) witness_set(line + 8);
   else if (strncmp(line, "drop ", 5) == 0) drop(line + 5);
   else if (strcmp(line, "version") == 0) answer_version(watch->fd);
   else if (strcmp(line, "daemon") == 0) {

@@ -12,7 +12,8 @@
  * clean exit would remove the socket file. After a rollback, a newer keeper is replaced likewise.
  *
  * The keeper also kills tasks at their deadlines. A new keeper receives them all before the old one
- * is killed. If the keeper dies, another is started as soon as there is a deadline to enforce.
+ * is killed. If the keeper dies, another is started as soon as there is a deadline to enforce
+ * or a task to vouch for.
  */
 import { closeSync } from 'node:fs'
 import { resolve } from 'node:path'
@@ -23,6 +24,7 @@ import type { Native, NativeLoad } from '../addon.ts'
 import { isAlive, type ProcessIdentity } from '../process-identity.ts'
 import { launchKeeper } from './keeper-launch.ts'
 import { KeeperConnection } from './keeper-connection.ts'
+import { witnessCommand, type WitnessedTask } from './witness.ts'
 
 const SOCKET_FILE = 'keeper.sock'
 
@@ -93,6 +95,8 @@ export class Keeper {
   #onReplaced: (() => void) | undefined
   /** The latest deadline of each task, to replay to a new keeper. */
   readonly #deadlines = new Map<string, ProcessDeadline>()
+  /** The last `witness` command, to replay to a new keeper. */
+  #witness: { readonly command: string; readonly hasTasks: boolean } | undefined
   readonly #problemListeners = new Set<() => void>()
   #state: 'connected' | 'lost' | 'closed' = 'connected'
   /** Why the keeper is not working, if it is unresponsive or could not be restarted. */
@@ -229,6 +233,15 @@ export class Keeper {
     if (this.#deadlines.delete(taskId)) this.#connection.send(`forget ${taskId}`)
   }
 
+  /** Makes the keeper confirm to their standbys that these tasks, and no others, are running. */
+  setWitness(hosts: readonly string[], tasks: readonly WitnessedTask[]): void {
+    const command = witnessCommand(hosts, tasks)
+    if (command === this.#witness?.command) return
+    this.#witness = { command, hasTasks: tasks.length > 0 }
+    if (this.#state !== 'lost') this.#connection.send(command)
+    else if (tasks.length > 0) void this.#restart()
+  }
+
   /** Disconnects. From then on, the keeper answers in the daemon's place. */
   close(): Promise<void> {
     return this.#queue.run(() => {
@@ -252,7 +265,7 @@ export class Keeper {
       )
       this.#state = 'lost'
       this.#setFailure(undefined)
-      if (this.#deadlines.size > 0) void this.#restart()
+      if (this.#deadlines.size > 0 || this.#witness?.hasTasks === true) void this.#restart()
     })
   }
 
@@ -281,6 +294,7 @@ export class Keeper {
     this.#state = 'connected'
     this.#failure = undefined
     this.#register()
+    if (this.#witness !== undefined) this.#connection.send(this.#witness.command)
     const replayed = [...this.#deadlines].map(async ([task, deadline]) => {
       try {
         await this.#connection.request(deadlineCommand(task, deadline))

@@ -35,6 +35,11 @@ async function findFreezer(pid: number, id: string): Promise<Freezer | undefined
   }
 }
 
+/** Returns the file that says whether the container is frozen, if it has a freezer. */
+export async function freezerStatusPath(pid: number, id: string): Promise<string | undefined> {
+  return (await findFreezer(pid, id))?.status.file
+}
+
 /** Whether container `id`, whose init process is `pid`, is frozen. */
 export async function isFrozen(pid: number, id: string): Promise<boolean> {
   const freezer = await findFreezer(pid, id)
