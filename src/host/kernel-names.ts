@@ -71,6 +71,8 @@ export interface KernelNames {
   readonly balancerTable: string
   /** The nftables table of the policy's network rules, in the families `ip` and `ip6`. */
   readonly policyTable: string
+  /** The nftables table that counts the requests to tasks with a standby, in the same families. */
+  readonly requestTable: string
 }
 
 /** @param nodeId the node's ID, or its bridge's name, which ends with the same digits */
@@ -85,6 +87,7 @@ export function kernelNames(nodeId: string): KernelNames {
     table: `skein_${digits}`,
     balancerTable: `skein_${digits}_lb`,
     policyTable: `skein_${digits}_policy`,
+    requestTable: `skein_${digits}_requests`,
   }
 }
 

@@ -45,7 +45,7 @@ import { Firewall } from './firewall/firewall.ts'
 import { kernelNames } from '../../host/kernel-names.ts'
 import type { ChangedAddresses } from './plane-derivation.ts'
 import type { IpFamily } from './plane-elements.ts'
-import { PolicyTables } from './firewall/policy-tables.ts'
+import { OptionalTables } from './firewall/optional-tables.ts'
 import { PortGuard } from './firewall/port-guard.ts'
 import { PeerRouting } from './peer-routing.ts'
 import { ensureTaskNeighbours, ensureVirtualRanges, removeRoutes } from './routes.ts'
@@ -100,7 +100,8 @@ interface AppliedBase {
 
 /** Applies the desired state to the kernel. Dispose of it explicitly or with `await using`. */
 export class DataPlane implements AsyncDisposable {
-  readonly policyTables: PolicyTables
+  readonly policyTables: OptionalTables
+  readonly requestTables: OptionalTables
   /** The last desired state, without the ranges that this host already uses. */
   effective: DesiredDataPlane | undefined
   readonly #events: DataPlaneEvents
@@ -145,7 +146,8 @@ export class DataPlane implements AsyncDisposable {
       new Firewall(nftTarget, { names, family })
     this.#firewalls = { ipv4: createFirewall('ipv4'), ipv6: createFirewall('ipv6') }
     this.#guard = new PortGuard(nftTarget, names)
-    this.policyTables = new PolicyTables(nftTarget, names)
+    this.policyTables = new OptionalTables(nftTarget, names.policyTable)
+    this.requestTables = new OptionalTables(nftTarget, names.requestTable)
     this.#tunnels = new KernelTunnels({ native, route: sockets.route, nft: nftTarget })
     this.#encryptedTasks = new EncryptedTasks(sockets.route)
     this.#peerRouting = new PeerRouting(sockets.route)
@@ -481,6 +483,7 @@ export class DataPlane implements AsyncDisposable {
     }
     await steps.run('task port guard', () => this.#guard.remove())
     await steps.run('network rules', () => this.policyTables.remove())
+    await steps.run('request counters', () => this.requestTables.remove())
     return steps.problems
   }
 }

@@ -14,6 +14,7 @@ export const NFT_MSG = {
   newGeneration: 15,
   getGeneration: 16,
   getObject: 19,
+  resetObject: 21,
 } as const
 
 export const GENERATION_ATTR = { id: 1 } as const

@@ -1,15 +1,11 @@
-/**
- * Finds and removes the tables of the policy's network rules, without loading the code that fills
- * them (`network/policy/`).
- */
-import type { KernelNames } from '../../../host/kernel-names.ts'
+/** Finds and removes an optional feature's tables, without loading the code that fills them. */
 import { KernelRules, type NftTarget } from '../../nft/kernel-rules.ts'
 
-export class PolicyTables {
+export class OptionalTables {
   readonly target: NftTarget
   readonly #tables: readonly KernelRules[]
 
-  constructor(target: NftTarget, { policyTable: name }: KernelNames) {
+  constructor(target: NftTarget, name: string) {
     this.target = target
     this.#tables = (['ipv4', 'ipv6'] as const).map(
       (family) =>

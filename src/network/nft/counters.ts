@@ -13,16 +13,18 @@ import type { NftTable } from '../netlink/netfilter/nftables.ts'
 import type { NetlinkSocket } from '../netlink/socket.ts'
 
 /**
- * Returns the packet count of each counter, or nothing if the table does not exist.
+ * Returns the packet count of each counter, or nothing if the table does not exist. With
+ * `resets`, the kernel also sets them to zero, without missing a packet.
  * @throws NetlinkError
  */
 export async function readCounters(
   socket: Pick<NetlinkSocket, 'dump'>,
   table: NftTable,
+  { resets = false } = {},
 ): Promise<ReadonlyMap<string, number>> {
   const messages = await socket.dump({
     operation: `list counters of ${table.family} ${table.name}`,
-    type: nfnetlinkType(NFNL_SUBSYS_NFTABLES, NFT_MSG.getObject),
+    type: nfnetlinkType(NFNL_SUBSYS_NFTABLES, resets ? NFT_MSG.resetObject : NFT_MSG.getObject),
     flags: NLM_F_DUMP,
     body: (writer) => {
       nfnetlinkHeader(writer, NFPROTO[table.family])
