@@ -28,9 +28,13 @@ async function startStandby(t: ExecutionContext, command = 'sleep') {
   }
   suite.partners = {
     mesh: { handle() {}, request } as PartnerSupport['mesh'],
-    loadProbes: async () => ({
-      isConnected: async () => partner.isConnected,
-      isUp: async () => false,
+    load: async () => ({
+      probes: {
+        isConnected: async () => partner.isConnected,
+        machineOf: async () => 'silent',
+        servedPairs: async () => new Set(),
+      },
+      host: { takeRequests: async () => new Map(), async follow() {} },
     }),
   }
   const copies = { copyOf: () => ({ state: partner.data }), async [Symbol.asyncDispose]() {} }

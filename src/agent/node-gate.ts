@@ -151,7 +151,7 @@ export class NodeGate implements TaskGate, LocalControls {
     const { partners } = this.#components
     if (partners === undefined) return
     const { NodePairs } = await import('./standby/node-pairs.ts')
-    const links = { mesh: partners.mesh, probes: await partners.loadProbes() }
+    const links = { mesh: partners.mesh, ...(await partners.load()) }
     const options = { nodeId: this.#nodeId, path: this.#path }
     this.#pairs = await NodePairs.open({ ...this.#components, ...links }, options)
     await this.#pairs.start()

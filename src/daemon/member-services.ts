@@ -51,6 +51,7 @@ import { LazyRefusals } from '../policy/lazy-refusals.ts'
 import { createStartGate, reportVolumes } from './wiring/volumes.ts'
 import type { MemberHooks, MemberTaskHook } from './member-hooks.ts'
 import type { BaseComponents } from '../base/components.ts'
+import { defined } from '../base/assert.ts'
 import { Confirmations } from '../node/confirmations.ts'
 import { isCutOff } from '../node/cut-off.ts'
 import type { DiskWatch } from '../host/disk-watch.ts'
@@ -127,7 +128,7 @@ export class MemberServices implements AttachedServices {
     this.admission = new AdmissionHook(checks, dataDirectory)
     this.#taskHooks = components.hooks.prepare(member, () => this.agent)
     this.#volumeReporter = reportVolumes({ ...shared, volumes: components.volumes }, nodeId)
-    this.agent = this.#createAgent(member, dataDirectory)
+    this.agent = this.#createAgent(member, dataDirectory, options.addresses.listen.host)
     this.confirmations = new Confirmations({
       member,
       clock,
@@ -165,9 +166,10 @@ export class MemberServices implements AttachedServices {
       MembershipNetwork.start(networkComponents, { nodeId, listenAddress, hasIpv6 })
   }
 
-  #createAgent(member: SwarmMember, dataDirectory: string): Agent {
+  #createAgent(member: SwarmMember, dataDirectory: string, listenHost: string): Agent {
     const components = this.#components
     const { clock, random, log, runtimes, volumes, images, openPorts } = components
+    const { keeper, addressWatch } = components
     const { nodeId, store, proposer } = member
     return new Agent(
       {
@@ -182,7 +184,10 @@ export class MemberServices implements AttachedServices {
         disk: components.disk,
         balancers: this.#drainBarrier,
         contracts: { leases: member.leases, deadlines: components.deadlines },
-        partners: partnerSupport(clock, member),
+        partners: partnerSupport(clock, member, () => [
+          { keeper, addressWatch, network: defined(this.#network, 'the network') },
+          { nodeId, dataDirectory, listenHost },
+        ]),
         openPorts,
         taskHooks: [
           this.admission,

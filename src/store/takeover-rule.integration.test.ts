@@ -34,6 +34,8 @@ const LOCAL_FAULTS = {
   on: (machine, world) => machine.startDaemon(world.nowMs),
   unplug: (machine) => (machine.isPlugged = false),
   plug: (machine) => (machine.isPlugged = true),
+  cut: (machine) => (machine.isCutOff = true),
+  mend: (machine) => (machine.isCutOff = false),
   stop: (machine, world) => world.stopDaemon(machine),
   crash: (machine) => machine.stopDaemon(),
   freeze: (machine, world) => machine.rule && (machine.frozenSinceMs ??= world.nowMs),
@@ -45,6 +47,8 @@ const FAULTS = {
   ...LOCAL_FAULTS,
   split: (_, world) => (world.isSplit = !world.isSplit),
   break: (machine) => (machine.isBroken = !machine.isBroken),
+  pause: (machine) => (machine.isPaused = machine.activity === 'running' && !machine.awake),
+  idle: (_, world) => (world.hasClient = !world.hasClient),
   request: (machine, { nowMs }) => (machine.request = { id: `${nowMs}`, acceptsStale: false }),
   cancel: (machine) => (machine.request = undefined),
   repair: (machine, world) => repair(machine, world),
@@ -64,7 +68,8 @@ function play(world: PairWorld, events: (readonly [keyof typeof FAULTS, 0 | 1, n
 }
 
 function repair(machine: PairMachine, world: PairWorld) {
-  Object.assign(machine, { isPlugged: true, isBroken: false, request: undefined })
+  Object.assign(machine, { isPlugged: true, isCutOff: false, isBroken: false, isPaused: false })
+  machine.request = undefined
   machine.thaw(world.nowMs)
   machine.startDaemon(world.nowMs)
 }
@@ -102,7 +107,7 @@ test('after any faults, one task runs, and its standby can take over in time', (
   t.true(mostTurns >= 2)
 })
 
-test('healing does not restart the only task, if it has the latest turn', (t) => {
+test('healing does not restart the only task, if it has the latest turn and far more rows', (t) => {
   let checked = 0
   fc.assert(
     fc.property(anyOptions, anyEvents(LOCAL_FAULTS, 0, 1), (options, events) => {
@@ -113,6 +118,7 @@ test('healing does not restart the only task, if it has the latest turn', (t) =>
       const { primary } = world
       const { starts, activity } = primary
       if (activity !== 'running' || world.other(primary).activity !== 'idle') return
+      if (options.hasData && primary.ownRows <= 2 * world.other(primary).ownRows) return
       heal(world)
       assert.deepEqual([primary.activity, primary.starts], ['running', starts])
       checked += 1
@@ -122,12 +128,23 @@ test('healing does not restart the only task, if it has the latest turn', (t) =>
   t.true(checked > 100)
 })
 
-test('nothing that happens only to the standby makes it start', (t) => {
-  const property = fc.property(anyOptions, anyEvents(LOCAL_FAULTS, 1), (options, events) => {
+test('nothing that happens only to the standby makes it start, unless it has neighbours', (t) => {
+  const { cut: _cut, ...faults } = LOCAL_FAULTS
+  const property = fc.property(anyOptions, anyEvents(faults, 1), (options, events) => {
     const world = settled(options)
     play(world, events)
     heal(world)
     return world.machines[1].starts === 0
+  })
+  t.notThrows(() => fc.assert(property, RUNS))
+})
+
+test('nothing that happens only to the standby costs a row or restarts the primary', (t) => {
+  const property = fc.property(anyOptions, anyEvents(LOCAL_FAULTS, 1), (options, events) => {
+    const world = settled({ ...options, hasData: true })
+    play(world, events)
+    heal(world)
+    return world.lostRows === 0 && world.machines[0].starts === 1
   })
   t.notThrows(() => fc.assert(property, RUNS))
 })
@@ -158,12 +175,169 @@ for (const [title, [fail, recover, lagMaxMs]] of Object.entries(SHARED_OUTAGES))
 
 const OPTIONS = { seed: 1, delayMs: 5_000, startMs: 4_000, hasData: true }
 
-test('a stopped daemon delays a takeover, but does not prevent it', (t) => {
+type Events = Parameters<typeof play>[1]
+
+/** In each case, the first machine ends up with the data that the client has used. */
+const TAKEOVERS_WITHOUT_CLIENTS: Record<string, Events> = {
+  'two machines lose their power in turn': [
+    ['off', 0, 0],
+    ['idle', 0, 20_000],
+    ['off', 1, 0],
+    ['idle', 0, 0],
+    ['on', 0, 90_000],
+  ],
+  "the primary's daemon is killed": [['crash', 0, 20_000]],
+  "the standby's switch is cut off": [['cut', 1, 40_000]],
+}
+
+for (const [title, events] of Object.entries(TAKEOVERS_WITHOUT_CLIENTS)) {
+  test(`no row is lost when ${title}`, (t) => {
+    const world = settled(OPTIONS)
+    play(world, events)
+    heal(world)
+    t.deepEqual([world.lostRows, world.running], [0, [world.machines[0]]])
+  })
+
+  test(`a pair with release 0.4.0 follows the later turn when ${title}`, (t) => {
+    const world = settled({ ...OPTIONS, hasOldRelease: true })
+    play(world, events)
+    heal(world)
+    t.deepEqual([world.turn, world.running], [1, [world.machines[1]]])
+  })
+}
+
+for (const fault of ['unplug', 'cut'] as const) {
+  for (const hasClient of [true, false]) {
+    const users = hasClient ? 'with' : 'without'
+    test(`a primary loses to the standby that ran in its place (${fault}, ${users} clients)`, (t) => {
+      const world = settled(OPTIONS)
+      world.hasClient = hasClient
+      world.run(COPY_INTERVAL_MS)
+      play(world, [[fault, 0, 90_000]])
+      heal(world)
+      t.deepEqual([world.turn, world.running], [1, [world.machines[1]]])
+    })
+  }
+}
+
+test('without clients, the branch that was in service for longer wins', (t) => {
   const world = settled(OPTIONS)
-  play(world, [['stop', 0, 100_000]])
-  t.is(world.turn, 0)
-  world.run(40_000)
+  play(world, [
+    ['idle', 0, COPY_INTERVAL_MS],
+    ['off', 0, 20_000],
+    ['off', 1, 0],
+    ['on', 0, 90_000],
+  ])
+  heal(world)
+  t.deepEqual([world.turn, world.running], [2, [world.machines[0]]])
+})
+
+test('a primary that reboots gets its uncopied rows back from an unused standby', (t) => {
+  const world = settled(OPTIONS)
+  play(world, [
+    ['off', 0, 0],
+    ['idle', 0, 60_000],
+    ['leader', 1, 0],
+    ['on', 0, 0],
+    ['leader', 0, SETTLE_MS],
+  ])
+  t.deepEqual([world.lostRows, world.turn, world.running], [0, 2, [world.machines[0]]])
+})
+
+test('a primary that hears of a takeover from the leader first is not restarted', (t) => {
+  for (const fate of ['mend', 'off'] as const) {
+    const world = settled(OPTIONS)
+    play(world, [
+      ['cut', 1, 40_000],
+      ['leader', 1, 0],
+      ['leader', 0, 2_000],
+      [fate, 1, SETTLE_MS],
+    ])
+    t.like(world, { lostRows: 0, turn: 2, primary: { id: 'a', starts: 1, activity: 'running' } })
+  }
+})
+
+test('a branch whose task does not start gives way after a while', (t) => {
+  const world = settled(OPTIONS)
+  play(world, [
+    ['off', 0, 0],
+    ['idle', 0, 60_000],
+    ['break', 0, 0],
+    ['on', 0, 900_000],
+  ])
+  t.like(world.machines, [
+    { activity: 'idle', ownRows: 0 },
+    { activity: 'running', starts: 1 },
+  ])
+})
+
+test('while a fault lasts, a connected node with the newest data runs the task', (t) => {
+  let checked = 0
+  fc.assert(
+    fc.property(anyOptions, anyEvents(LOCAL_FAULTS, 0, 1), (options, events) => {
+      const world = settled(options)
+      play(world, events)
+      world.run(1_100_000)
+      for (const machine of world.machines) {
+        const rule = machine.awake
+        if (rule === undefined || !machine.isReachable) continue
+        if (!rule.isPrimary && machine.dataState(rule) !== 'current') continue
+        assert(world.machines.some(({ isReachable, isServing }) => isReachable && isServing))
+        checked += 1
+      }
+    }),
+    { numRuns: 300 },
+  )
+  t.true(checked > 100)
+})
+
+for (const fault of ['stop', 'crash', 'freeze'] as const) {
+  test(`a container that outlives its daemon (${fault}) is not replaced until it hangs`, (t) => {
+    const world = settled(OPTIONS)
+    play(world, [
+      [fault, 0, 3_000_000],
+      ['pause', 0, 110_000],
+    ])
+    t.is(world.machines[1].starts, 0)
+    world.run(30_000)
+    t.is(world.turn, 1)
+  })
+}
+
+test('the rows from a time without a daemon count, even after a power cut', (t) => {
+  const world = settled(OPTIONS)
+  play(world, [
+    ['crash', 0, 600_000],
+    ['off', 0, 120_000],
+  ])
+  heal(world)
+  t.deepEqual([world.turn, world.running], [2, [world.machines[0]]])
+})
+
+test('an idle time without a daemon does not count as use', (t) => {
+  const world = settled(OPTIONS)
+  play(world, [
+    ['idle', 0, COPY_INTERVAL_MS],
+    ['crash', 0, 600_000],
+    ['cut', 0, 0],
+    ['idle', 0, 60_000],
+  ])
+  heal(world)
+  t.deepEqual([world.turn, world.lostRows], [1, 0])
+})
+
+test('a standby that was off for long waits for 15 minutes', (t) => {
+  const world = settled(OPTIONS)
+  play(world, [
+    ['off', 1, 7_200_000],
+    ['off', 0, 0],
+    ['on', 1, 890_000],
+  ])
+  t.is(world.machines[1].starts, 0)
+  world.run(30_000)
   t.is(world.turn, 1)
+  heal(world)
+  t.deepEqual([world.turn, world.running], [2, [world.machines[0]]])
 })
 
 test('a broken standby does not displace a primary that returns', (t) => {

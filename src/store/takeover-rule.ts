@@ -3,12 +3,15 @@
  * and does no I/O, so the agent and the random worlds run the same code.
  *
  * ```
- *              primary absent for the delay          task is healthy: next turn
+ *              primary absent for the delay,
+ *              or own branch was used more           task is healthy: next turn
  *   standby ───────────────────────────────► trying ───────────────────────────► primary
  *      ▲                                        │                                   │
  *      └──── primary is back, or cable pulled ──┴────── hears of a later turn ──────┘
  * ```
  */
+import { BranchLedger, type BranchFigures } from './branch-ledger.ts'
+import { UNUSED, outweighs, type BranchUse } from './branch-use.ts'
 import { primaryIn, type Pair } from './specs/standby.ts'
 
 export const HEARTBEAT_MS = 500
@@ -18,22 +21,27 @@ export const SILENCE_MS = 2_500
 export const PRIMARY_BOOT_WAIT_MS = 10_000
 /** After a boot, a standby with data waits this long, so that the boot order loses no writes. */
 export const STANDBY_BOOT_WAIT_MS = 300_000
-/** How long to wait for a silent partner whose containers are probably running. */
+/** How long to wait for a machine that answers, but does not confirm that its task is running. */
 export const DAEMON_GRACE_MS = 120_000
 /** Switch ports return one by one, so a node that was isolated waits at least this long. */
 export const RECONNECT_WAIT_MS = 30_000
 /** After the delay, a standby waits at most this long for a stuck primary's final copy. */
 export const FINAL_COPY_WAIT_MS = 300_000
+/** After the delay, a standby with an old copy gives the primary this long to return. */
+export const OLD_COPY_WAIT_MS = 900_000
 /** An upper bound on what the waits above add to the delay. */
-export const EXTRA_WAIT_MAX_MS =
-  Math.max(STANDBY_BOOT_WAIT_MS, FINAL_COPY_WAIT_MS) + DAEMON_GRACE_MS
+export const EXTRA_WAIT_MAX_MS = OLD_COPY_WAIT_MS + DAEMON_GRACE_MS
+/** A branch that was used more gives way if its task is not healthy after this long. */
+const CONTEST_MAX_MS = 600_000
+/** How often a primary without a partner checks that it is still on the LAN. */
+const LAN_CHECK_MS = 4_000
 /** A takeover needs a probe that began at most this long ago. */
 const PROBE_AGE_MAX_MS = 6_000
 
 /** A `stuck` task may run, but lacks something on its node. A task that is stopping is `idle`. */
 export type Activity = 'idle' | 'stuck' | 'starting' | 'running'
 
-export interface PairMessage {
+export interface PairMessage extends BranchFigures {
   readonly id: string
   readonly turn: number
   readonly activity: Activity
@@ -54,6 +62,10 @@ export interface Probe {
   readonly isConnected: boolean
   /** Whether the partner's machine answers, and its daemon is listening or is being restarted. */
   readonly isPartnerUp: boolean
+  /** Whether the partner's machine has refused the connection. */
+  readonly isPartnerRefusing?: boolean
+  /** Whether the partner's keeper has confirmed that the task is running and not frozen. */
+  readonly isPartnerServing?: boolean
 }
 
 /** A copy is `current` if it is complete and from the highest turn that the node has heard of. */
@@ -67,7 +79,17 @@ export interface TakeoverRequest {
 export interface Situation {
   readonly activity: Activity
   readonly data: DataState
+  readonly isCopyOld?: boolean | undefined
+  /** Set while the node does not know its task yet, and so cannot judge its data. */
+  readonly isLoading?: boolean | undefined
   readonly request?: TakeoverRequest | undefined
+}
+
+/** The state to keep across a restart. */
+export interface RuleMemory extends BranchFigures {
+  readonly turn: number
+  /** Set if the partner runs release 0.4.0, with which only the turns count. */
+  readonly hasOldPartner?: boolean | undefined
 }
 
 /** `await-partner` starts nothing, but leaves a running task alone. */
@@ -89,19 +111,45 @@ export class TakeoverRule {
   #isTrying = false
   /** The last request during which the partner was heard, and so can make a final copy. */
   #answeredRequest: string | undefined
+  readonly #ledger: BranchLedger
+  #hasOldPartner: boolean
+  /** When the partner last gave a sign of life, or this node started. */
+  #silentSinceMs: number
+  /** Since when, in this turn, this node's branch has outweighed the primary's. */
+  #contestSinceMs: number | undefined
+  #isContesting = false
+  #runsOwnBranch = false
+  #isHandingOver = false
 
-  constructor(pair: Pair, own: { readonly nodeId: string; readonly turn: number }, nowMs: number) {
+  constructor(pair: Pair, own: RuleMemory & { readonly nodeId: string }, nowMs: number) {
     this.#nodeId = own.nodeId
     this.#pair = pair
     this.#turn = own.turn
-    this.#startedMs = nowMs
-    this.#absentSinceMs = nowMs
+    this.#startedMs = this.#absentSinceMs = this.#silentSinceMs = nowMs
+    this.#hasOldPartner = own.hasOldPartner === true
+    const use = own.use ?? (this.isPrimary ? UNUSED : undefined)
+    this.#ledger = new BranchLedger({ use, displaced: own.displaced }, nowMs)
     this.#learn(pair.turn, nowMs)
   }
 
-  /** The caller must store it, and pass it to the constructor after a restart. */
   get turn(): number {
     return this.#turn
+  }
+
+  /** The caller must store it, and pass it to the constructor after a restart. */
+  get memory(): RuleMemory {
+    const hasOldPartner = this.#hasOldPartner || undefined
+    return { turn: this.#turn, hasOldPartner, ...this.#ledger.stored }
+  }
+
+  /** The figures for this node's heartbeats. */
+  get figures(): BranchFigures {
+    return { use: this.#ledger.use ?? UNUSED, displaced: this.displaced }
+  }
+
+  /** Set while the partner may hold writes that the running task lacks. */
+  get displaced(): BranchUse | undefined {
+    return this.#ledger.displaced
   }
 
   get isPrimary(): boolean {
@@ -112,6 +160,21 @@ export class TakeoverRule {
     return this.#probe?.isConnected === false
   }
 
+  /** Whether the partner is silent, and its keeper confirms that it is running the task. */
+  get isPartnerServing(): boolean {
+    return this.#probe?.isPartnerServing === true
+  }
+
+  /** Whether this standby tries to replace the primary, because its own branch was used more. */
+  get isContesting(): boolean {
+    return this.#isContesting
+  }
+
+  /** Whether this standby may start on its own data from an earlier turn. */
+  get runsOwnBranch(): boolean {
+    return this.#runsOwnBranch && !this.isPrimary
+  }
+
   /** Returns the partner's latest message, unless it is silent. */
   partner(nowMs: number): PairMessage | undefined {
     const heard = this.#heard
@@ -120,8 +183,9 @@ export class TakeoverRule {
 
   /** Whether the caller should probe the network now. It starts after two missed heartbeats. */
   needsProbe(nowMs: number): boolean {
-    if (!this.isPrimary) return nowMs - (this.#heard?.atMs ?? -Infinity) > 2 * HEARTBEAT_MS
-    return this.#heard === undefined && nowMs - this.#startedMs < DAEMON_GRACE_MS
+    if (nowMs - (this.#heard?.atMs ?? -Infinity) <= 2 * HEARTBEAT_MS) return false
+    if (!this.isPrimary || this.#isAwaitingPartner(nowMs)) return true
+    return nowMs - (this.#probe?.startedMs ?? -Infinity) >= LAN_CHECK_MS
   }
 
   onRecorded(pair: Pair, nowMs: number): void {
@@ -132,18 +196,39 @@ export class TakeoverRule {
   onMessage(message: PairMessage, nowMs: number): void {
     this.#learn(message.turn, nowMs)
     this.#heard = { message, atMs: nowMs }
+    this.#silentSinceMs = nowMs
+    this.#hasOldPartner = message.use === undefined
     this.#probe = undefined
     this.#isolatedMs = -Infinity
+    if (this.isPrimary) this.#ledger.onStandbyHeard(message)
+    else if (message.turn === this.#turn) this.#ledger.onPrimaryHeard(message)
     if (message.activity !== 'stuck') this.#restartWait(nowMs)
   }
 
   onProbe(probe: Probe, nowMs: number): void {
     if (probe.startedMs < (this.#heard?.atMs ?? -Infinity)) return
-    this.#probe = probe
-    if (probe.isPartnerUp) this.#upSinceMs ??= nowMs
-    if (probe.isConnected) return
-    this.#isolatedMs = nowMs
-    this.#restartWait(nowMs)
+    const isRefusing = probe.isPartnerRefusing === true && !this.#hasOldPartner
+    const isPartnerUp = probe.isPartnerUp || isRefusing || probe.isPartnerServing === true
+    this.#probe = { ...probe, isPartnerUp }
+    if (isPartnerUp) this.#upSinceMs ??= nowMs
+    if (!probe.isConnected) this.#isolatedMs = nowMs
+    if (!probe.isConnected || probe.isPartnerServing === true) this.#restartWait(nowMs)
+  }
+
+  /** Adds the requests since the last call. `count` is undefined if they cannot be counted. */
+  onRequests(count: number | undefined): void {
+    // The final copy covers what the task did before it stopped.
+    if (!this.#isHandingOver) this.#ledger.addRequests(count)
+  }
+
+  /** Call it if the kernel has kept counting requests since the previous daemon. */
+  onCountersFound(): void {
+    this.#ledger.onCountersFound()
+  }
+
+  /** Call it on both nodes when a copy has given them the same data. */
+  onCopied(nowMs: number): void {
+    this.#ledger.onCopied(this.isPrimary, nowMs)
   }
 
   /** Call it when this node was frozen, because the silence was then its own. */
@@ -153,34 +238,92 @@ export class TakeoverRule {
 
   /** Starts the next turn if this node has taken over. */
   decide(situation: Situation, nowMs: number): Verdict {
-    if (this.isPrimary) return this.#decideAsPrimary(nowMs)
-    const { activity, data } = situation
-    const isUsable = data === 'unneeded' || data === 'current'
-    if (isUsable && this.#isPrimaryGone(data, nowMs)) this.#isTrying = true
-    const mayRun =
-      this.#isTrying || this.#isRequested(situation, nowMs) || this.#runsAlone(situation, nowMs)
-    if (!mayRun) return 'stand-by'
-    if (activity === 'running') this.#learn(this.#turn + 1, nowMs)
-    return 'run'
-  }
-
-  #decideAsPrimary(nowMs: number): Verdict {
+    const hasData = situation.data !== 'unneeded'
+    const isHeard = this.partner(nowMs) !== undefined
+    const isOnLan = isHeard || this.#probe?.isConnected === true
+    const isServing = hasData && situation.activity === 'running' && isOnLan
+    const isAlone = nowMs - this.#silentSinceMs > this.#pair.delayMs
+    const { isPartnerServing } = this
+    this.#ledger.advance({ isServing, isHeard, isAlone, isPartnerServing }, nowMs)
+    if (!this.isPrimary) return this.#decideAsStandby(situation, nowMs)
     const partner = this.partner(nowMs)
-    if (partner?.turn === this.#turn && partner.request !== undefined) return 'hand-over'
-    const waitMs = this.#probe?.isPartnerUp === true ? DAEMON_GRACE_MS : PRIMARY_BOOT_WAIT_MS
-    return this.#heard === undefined && nowMs - this.#startedMs < waitMs ? 'await-partner' : 'run'
+    this.#isHandingOver = partner?.turn === this.#turn && partner.request !== undefined
+    if (this.#isHandingOver) return 'hand-over'
+    return this.#isAwaitingPartner(nowMs) ? 'await-partner' : 'run'
   }
 
-  #isPrimaryGone(data: DataState, nowMs: number): boolean {
+  /** After a boot, the partner may have taken over. */
+  #isAwaitingPartner(nowMs: number): boolean {
+    if (this.#heard !== undefined) return false
+    const waitMs = this.#probe?.isPartnerUp === true ? DAEMON_GRACE_MS : PRIMARY_BOOT_WAIT_MS
+    return this.isPartnerServing || nowMs - this.#startedMs < waitMs
+  }
+
+  #decideAsStandby(situation: Situation, nowMs: number): Verdict {
+    const { activity, data } = situation
+    const standing = this.#standing(situation, nowMs)
+    const isOwnUsable = standing === 'even' || standing === 'ahead'
+    // A task that has kept running is not stopped for a branch that may never come back.
+    const isStillRunning = standing === 'unknown' && activity === 'running'
+    const isUsable = data === 'unneeded' || data === 'current' || isOwnUsable || isStillRunning
+    if (isUsable && this.#isPrimaryGone(situation, nowMs)) this.#isTrying = true
+    this.#isContesting = standing === 'ahead' && this.#mayContest(nowMs)
+    this.#runsOwnBranch = isOwnUsable && (this.#isContesting || this.#isTrying)
+    if (this.#maybeRun(situation, nowMs)) return 'run'
+    return standing === 'unknown' ? 'await-partner' : 'stand-by'
+  }
+
+  #mayContest(nowMs: number): boolean {
+    this.#contestSinceMs ??= nowMs
+    return nowMs - this.#contestSinceMs < CONTEST_MAX_MS
+  }
+
+  /** Returns whether the standby may run its task, and starts the next turn once it does. */
+  #maybeRun(situation: Situation, nowMs: number): boolean {
+    const { activity, data, request } = situation
+    const isRequested = this.#isRequested(situation, nowMs)
+    const mayRun =
+      isRequested || this.#isTrying || this.#isContesting || this.#runsAlone(situation, nowMs)
+    if (!mayRun || activity !== 'running') return mayRun
+    const isGranted = request !== undefined && this.#heard?.message.granted === request.id
+    const isChosen = request?.acceptsStale === true
+    this.#ledger.onTakeover({ hasFinalCopy: isGranted || data === 'unneeded', isChosen })
+    this.#learn(this.#turn + 1, nowMs)
+    return true
+  }
+
+  /** Compares a deposed primary's branch with the one that has replaced it. */
+  #standing(
+    { data, isLoading }: Situation,
+    nowMs: number,
+  ): 'none' | 'unknown' | 'behind' | 'even' | 'ahead' {
+    const ledger = this.#ledger
+    if (ledger.use === undefined || this.#hasOldPartner) return 'none'
+    if (isLoading === true) return 'unknown'
+    if (data !== 'stale') return 'none'
+    const partner = this.partner(nowMs)
+    if (partner?.turn === this.#turn) ledger.recall(partner)
+    const { use, rival } = ledger
+    if (rival === undefined) return 'unknown'
+    if (rival.isChosen === true || outweighs(rival, use)) return 'behind'
+    return outweighs(use, rival) ? 'ahead' : 'even'
+  }
+
+  #isPrimaryGone({ activity, data, isCopyOld }: Situation, nowMs: number): boolean {
     const overdueMs = nowMs - this.#absentSinceMs - this.#pair.delayMs
-    if (overdueMs < 0) return false
+    const rollsBack = data !== 'unneeded' && activity !== 'running'
+    const waitsLonger = rollsBack && isCopyOld === true && !this.#hasOldPartner
+    if (overdueMs < (waitsLonger ? OLD_COPY_WAIT_MS : 0)) return false
     const partner = this.partner(nowMs)
     if (partner !== undefined) return partner.isCopying !== true || overdueMs >= FINAL_COPY_WAIT_MS
+    const isBooting = this.#heard === undefined && nowMs - this.#startedMs < STANDBY_BOOT_WAIT_MS
+    return !(isBooting && rollsBack) && this.#isMachineGone(nowMs)
+  }
+
+  #isMachineGone(nowMs: number): boolean {
     const probe = this.#probe
     if (probe === undefined || nowMs - probe.startedMs > PROBE_AGE_MAX_MS) return false
     if (nowMs - this.#isolatedMs < RECONNECT_WAIT_MS) return false
-    const isBooting = this.#heard === undefined && nowMs - this.#startedMs < STANDBY_BOOT_WAIT_MS
-    if (isBooting && data !== 'unneeded') return false
     return !probe.isPartnerUp || nowMs - (this.#upSinceMs ?? nowMs) >= DAEMON_GRACE_MS
   }
 
@@ -202,6 +345,10 @@ export class TakeoverRule {
   #learn(turn: number, nowMs: number): void {
     if (turn <= this.#turn) return
     this.#turn = turn
+    this.#contestSinceMs = undefined
+    this.#isContesting = this.#isHandingOver = false
+    if (!this.isPrimary) this.#ledger.onDeposed()
+    else if (this.#ledger.use === undefined) this.#ledger.onCopied(true, nowMs)
     this.#restartWait(nowMs)
   }
 

@@ -147,7 +147,12 @@ export class VolumeDirectories {
    * @throws FAILED_PRECONDITION if something is mounted inside it
    */
   delete(volume: Volume): Promise<void> {
-    return this.discardFiles(volume, () => rm(this.#recordPath(volume.name), { force: true }))
+    return this.discardFiles(volume, () => this.removeRecord(volume.name))
+  }
+
+  /** Removes the record of a volume whose directory has been renamed. */
+  removeRecord(name: string): Promise<void> {
+    return rm(this.#recordPath(name), { force: true })
   }
 
   /** Moves a volume's files aside, runs `afterMove`, and then deletes the files. */

@@ -113,6 +113,37 @@ export class VolumeReplacements {
     return kept.name
   }
 
+  /**
+   * Gives a kept volume its former name back. The volume that has that name is deleted or, if there
+   * is a `keptLabel` to mark it with, set aside. A crash leaves each volume whole under some name.
+   */
+  async bringBack(
+    kept: Volume,
+    { name, labels }: Pick<Volume, 'name' | 'labels'>,
+    keptLabel: string | undefined,
+  ): Promise<void> {
+    const { directories, copies, identities, assertReplaceable } = this.#components
+    await copies.beforeRead(name)
+    const current = await directories.find(name)
+    if (current !== undefined) {
+      await assertReplaceable(current)
+      // On its own branch, it cannot be mistaken for the volume of which it is a copy.
+      await identities.branch(name, 'changed')
+      await copies.beforeWrite(name)
+      const labelled = keptLabel && { ...current, labels: { ...current.labels, [keptLabel]: name } }
+      if (labelled) await this.#moveAside(current, await this.planKept(labelled))
+      else await directories.delete(current)
+    }
+    await copies.forget(name)
+    await identities.beforeWrite(kept.name, 'live')
+    const identity = await identities.read(kept.name)
+    const { replaced } = await identities.planSwap(kept.name, kept.mountpoint, undefined)
+    await this.#moveAside(kept, { name, labels, identities: replaced })
+    await directories.removeRecord(kept.name)
+    await copies.forget(kept.name)
+    identities.onRemoved(kept.name, identity)
+  }
+
   /** Chooses the name under which a volume will be set aside. It keeps its identity. */
   async planKept({ name, labels, mountpoint }: Volume): Promise<KeptVolume> {
     const { clock, directories, copies, identities } = this.#components

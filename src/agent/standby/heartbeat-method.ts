@@ -1,12 +1,21 @@
 /** The heartbeat of two partners. Each side describes all the pairs that they share. */
 import * as z from 'zod'
 import { absentOr, meshMethod, unboundedList } from '../../base/mesh-method.ts'
+import type { BranchUse } from '../../store/branch-use.ts'
 import type { PairMessage } from '../../store/takeover-rule.ts'
 
 /** Leaves room to count on from any turn that a partner may claim. */
 const TURN_MAX = 2 ** 40
 
 const id = (): z.ZodString => z.string().max(64)
+
+export const branchUse = (): z.ZodType<BranchUse> =>
+  z.object({
+    requests: z.int().min(0),
+    serviceMs: z.int().min(0),
+    uncountedMs: z.int().min(0),
+    isChosen: absentOr(z.boolean()),
+  })
 
 const messages = (): z.ZodType<PairMessage[]> =>
   unboundedList(
@@ -18,6 +27,8 @@ const messages = (): z.ZodType<PairMessage[]> =>
       granted: absentOr(id()),
       isCopying: absentOr(z.boolean()),
       isLeaving: absentOr(z.boolean()),
+      use: absentOr(branchUse()),
+      displaced: absentOr(branchUse()),
     }),
   )
 

@@ -1,4 +1,5 @@
 /** This node's pairs, as the volume copies and the API see them. */
+import type { TaskRecord } from '../../runtime/task-directory.ts'
 import type { Pair } from '../../store/specs/standby.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { Activity, DataState, PairMessage, Verdict } from '../../store/takeover-rule.ts'
@@ -20,10 +21,14 @@ export interface LocalPair {
   readonly isStuck?: boolean
   /** Whether none of the slot's containers on this node is starting, running or stopping. */
   readonly isStopped: boolean
-  /** Whether an operator is asking this node to take over, whatever the age of its data. */
+  /** Whether this node may start on data from an earlier turn: its own, or on request. */
   readonly acceptsStale: boolean
+  /** The kept volume on which an operator is asking this node to take over. */
+  readonly keptVolume?: string | undefined
   /** Undefined while the partner is silent. */
   readonly partner: PairMessage | undefined
+  /** Whether the silent partner's keeper confirms that it is running the task. */
+  readonly isPartnerServing?: boolean
 }
 
 export interface LocalPairs {
@@ -37,10 +42,16 @@ export interface PairCopy {
   readonly state: DataState
   /** When its snapshot was taken, by this node's wall clock. For display only. */
   readonly takenMs?: number | undefined
+  /** The number of copies since the daemon started. Each one ends the two nodes' branches. */
+  readonly count?: number | undefined
+  /** On a standby: whether the copy was long overdue when the primary was lost. */
+  readonly isOld?: boolean | undefined
   /** Why copies are failing or overdue, or why this one cannot be used. */
   readonly error?: string | undefined
   /** The volumes under which the standby has kept diverged data, for as long as they exist. */
   readonly keptAs?: readonly string[] | undefined
+  /** On a primary: those of {@link keptAs} that the copies of this turn have set aside. */
+  readonly newlyKept?: readonly string[] | undefined
   /** On a primary that hands over: the partner's request, once a final copy has been made. */
   readonly granted?: string | undefined
   /** On a standby: its request, if the final copy has failed with {@link error}. */
@@ -55,10 +66,30 @@ export interface PairCopies extends AsyncDisposable {
   copyOf(local: LocalPair): PairCopy
 }
 
+/** The writes that a takeover has left behind. Times are by the wall clock, for display only. */
+export interface Rollback {
+  /** When the two nodes last had the same data. */
+  readonly fromMs?: number | undefined
+  /** When the other node stopped writing, at the latest. It may be running if it is cut off. */
+  readonly untilMs: number
+  readonly isCopyOld?: boolean | undefined
+  /** The volumes in which the other node has kept the writes, once it has returned. */
+  readonly keptAs?: readonly string[] | undefined
+}
+
 export interface PairState extends LocalPair {
   readonly copy: PairCopy
   /** Why this node could not take over by itself now. Undefined on the primary. */
   readonly obstacle: string | undefined
+  /** Only on the primary. */
+  readonly rollback?: Rollback | undefined
+}
+
+export interface TakeoverOptions {
+  readonly acceptsStale: boolean
+  /** Starts on this kept volume, and on those that were kept with it. Needs `acceptsStale`. */
+  readonly keptVolume?: string | undefined
+  readonly signal: AbortSignal
 }
 
 /** What an operator can see and do on one node, with or without a leader. */
@@ -78,21 +109,43 @@ export interface LocalControls {
    * makes a final copy, unless `acceptsStale` is set. If `signal` aborts, that primary resumes.
    * @throws NOT_FOUND, FAILED_PRECONDITION; the signal's reason
    */
-  takeOver(
-    taskId: string,
-    options: { readonly acceptsStale: boolean; readonly signal: AbortSignal },
-  ): Promise<void>
+  takeOver(taskId: string, options: TakeoverOptions): Promise<void>
 }
+
+/** `up` means that the daemon is listening or is being restarted. */
+export type MachineState = 'up' | 'refusing' | 'silent'
 
 /** Examines the network between this node and a partner. */
 export interface PartnerProbes {
   /** Whether anything other than the partner answers. */
   isConnected(partnerNodeId: string, signal: AbortSignal): Promise<boolean>
-  /** Whether the partner's machine answers, and its daemon is listening or is being restarted. */
-  isUp(partnerNodeId: string, signal: AbortSignal): Promise<boolean>
+  machineOf(partnerNodeId: string, signal: AbortSignal): Promise<MachineState>
+  /** Returns the pairs whose task is running on the partner, according to its keeper. */
+  servedPairs(
+    partnerNodeId: string,
+    pairIds: readonly string[],
+    signal: AbortSignal,
+  ): Promise<ReadonlySet<string>>
+}
+
+/** The task of a pair that has a container on this node, and may keep it. */
+export interface PairedTask {
+  readonly pairId: string
+  readonly record: TaskRecord
+  readonly hasData: boolean
+  /** Undefined while the partner is silent. */
+  readonly heardPartnerId: string | undefined
+}
+
+/** The keeper and the kernel, which keep working for a pair while the daemon is down. */
+export interface PairHost {
+  /** Returns the requests from other machines since the last call, if they can be counted. */
+  takeRequests(pairIds: readonly string[]): Promise<ReadonlyMap<string, number>>
+  /** Vouches and counts for the `paired` tasks only. `all` has this node's unfinished tasks. */
+  follow(paired: readonly PairedTask[], all: readonly TaskRecord[]): Promise<void>
 }
 
 export interface PartnerSupport {
   readonly mesh: MeshRequests<[{ readonly signal: AbortSignal; readonly timeoutMs: number }]>
-  readonly loadProbes: () => Promise<PartnerProbes>
+  readonly load: () => Promise<{ readonly probes: PartnerProbes; readonly host: PairHost }>
 }

@@ -3,14 +3,15 @@ import { delay, type Timer } from '../../base/clock.ts'
 import type { BaseComponents } from '../../base/components.ts'
 import { errorText } from '../../base/errors.ts'
 import { Lazy } from '../../base/lazy.ts'
-import { pairsOf, partnerOf, type Pair } from '../../store/specs/standby.ts'
+import { pairsOf, partnerOf } from '../../store/specs/standby.ts'
 import { slotKey, type Task } from '../../store/tables/tasks.ts'
 import { HEARTBEAT_MS, SILENCE_MS, type PairMessage } from '../../store/takeover-rule.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { TaskHook } from '../task-hooks.ts'
 import type { TaskRunner } from '../task-runner.ts'
-import type { LocalPairs, PairCopies, PairState } from './interfaces.ts'
-import { PairFile } from './pair-file.ts'
+import { HostLink } from './host-link.ts'
+import type { LocalPairs, PairCopies, PairHost, PairState } from './interfaces.ts'
+import { PairFile, type SavedSide } from './pair-file.ts'
 import { PairSide, type SideComponents } from './pair-side.ts'
 import { PartnerLink, type LinkComponents } from './partner-link.ts'
 
@@ -23,7 +24,7 @@ export interface PairComponents extends BaseComponents {
 /** Leaves the daemon time to stop before systemd's default timeout of 90 s. */
 const HAND_OVER_TIMEOUT_MS = 60_000
 
-type Components = PairComponents & LinkComponents
+type Components = PairComponents & LinkComponents & { readonly host: PairHost }
 
 interface Options {
   readonly nodeId: string
@@ -34,6 +35,7 @@ export class NodePairs implements LocalPairs {
   readonly #components: Components
   readonly #nodeId: string
   readonly #file: PairFile
+  readonly #host: HostLink
   /** By slot key. */
   readonly #sides = new Map<string, PairSide>()
   readonly #links = new Map<string, PartnerLink>()
@@ -52,6 +54,7 @@ export class NodePairs implements LocalPairs {
     this.#components = components
     this.#nodeId = nodeId
     this.#file = new PairFile(path, components.log)
+    this.#host = new HostLink(components)
     this.#updatedMs = components.clock.monotonicMs()
     const hook = components.taskHooks?.find((each) => each.openPairCopies !== undefined)
     this.#opening = new Lazy(async () => await hook?.openPairCopies?.(this))
@@ -60,11 +63,12 @@ export class NodePairs implements LocalPairs {
   static async open(components: Components, options: Options): Promise<NodePairs> {
     const pairs = new NodePairs(components, options)
     const { seenIndex, sides } = await pairs.#file.read()
-    for (const { pair, turn } of sides) {
-      if (partnerOf(pair, options.nodeId) === undefined) continue
+    for (const side of sides) {
+      if (partnerOf(side.pair, options.nodeId) === undefined) continue
       pairs.#savedIndex = seenIndex
-      pairs.#add(pair, turn)
+      pairs.#add(side)
     }
+    await pairs.#host.open([...pairs.#sides.values()])
     return pairs
   }
 
@@ -79,6 +83,7 @@ export class NodePairs implements LocalPairs {
     this.#tickTimer?.cancel()
     for (const side of this.#sides.values()) side.close('the daemon is stopping')
     await Promise.all([...this.#links.values()].map((link) => link.settled()))
+    await this.#host.settled()
     await (await this.#opening.peek())?.[Symbol.asyncDispose]()
     await this.#file.settled()
   }
@@ -134,6 +139,7 @@ export class NodePairs implements LocalPairs {
     if (this.#copiesError !== undefined) void this.#openCopies()
     this.#update()
     for (const link of this.#links.values()) link.tick()
+    this.#host.update([...this.#sides.values()])
   }
 
   /** A failure is shown as the standby's obstacle, and must not keep the primary from running. */
@@ -154,9 +160,11 @@ export class NodePairs implements LocalPairs {
     const runners = this.#components.runners()
     const slots = Map.groupBy(runners, ({ task }) => slotKey(task))
     const changed = [...this.#sides].filter(([key, side]) => side.update(slots.get(key) ?? []))
-    const sides = this.list().map(({ pair, turn }) => ({ pair, turn }))
+    const sides = [...this.#sides.values()].map(({ saved }) => saved)
     this.#file.save({ seenIndex: Math.max(store.index, this.#savedIndex), sides })
-    if (sides.length > 0) this.#tickTimer ??= clock.after(HEARTBEAT_MS, () => this.#tick())
+    // One more tick tells the host that the last pair is gone.
+    if (sides.length > 0 || hasSynced)
+      this.#tickTimer ??= clock.after(HEARTBEAT_MS, () => this.#tick())
     if (changed.length === 0 && !hasSynced) return
     for (const listener of this.#listeners) listener()
     // The tasks learn of a commit in a timer. One that it shuts down must not start before that.
@@ -190,13 +198,14 @@ export class NodePairs implements LocalPairs {
       if (pair !== undefined) side.onRecorded(pair)
       else if (this.#sides.delete(key)) side.close('the leader has removed it')
     }
-    for (const pair of recorded) if (!this.#sides.has(slotKey(pair))) this.#add(pair, pair.turn)
+    for (const pair of recorded)
+      if (!this.#sides.has(slotKey(pair))) this.#add({ pair, turn: pair.turn })
     for (const nodeId of this.#links.keys())
       if (this.#sidesWith(nodeId).length === 0) this.#links.delete(nodeId)
     return true
   }
 
-  #add(pair: Pair, turn: number): void {
+  #add(saved: SavedSide): void {
     const components: SideComponents = {
       ...this.#components,
       copyOf: (local) =>
@@ -204,9 +213,9 @@ export class NodePairs implements LocalPairs {
       isAlone: (nodeId) => this.#links.get(nodeId)?.isAlone === true,
       wake: () => this.wake(),
     }
-    const side = new PairSide(components, { pair, turn, nodeId: this.#nodeId })
+    const side = new PairSide(components, { ...saved, nodeId: this.#nodeId })
     const { partnerNodeId: nodeId } = side
-    this.#sides.set(slotKey(pair), side)
+    this.#sides.set(slotKey(saved.pair), side)
     if (this.#links.has(nodeId)) return
     const partner = {
       nodeId,

@@ -1,7 +1,9 @@
 /**
- * Stores this node's pairs and their turns. It holds the pairs themselves because the replica may
- * be behind after a power cut. If the file is lost, the partner or the leader supplies the turn.
+ * Stores this node's pairs, their turns and the use of their branches. It holds the pairs
+ * themselves because the replica may be behind after a power cut. If the file is lost, the partner
+ * or the leader supplies the turn.
  */
+import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
 import { writeFileDurably } from '../../base/durable-file.ts'
 import { readJsonFile } from '../../base/json-file.ts'
@@ -9,11 +11,19 @@ import { LatestTask } from '../../base/latest-task.ts'
 import type { Logger } from '../../base/log.ts'
 import { removeDurably } from '../../host/files/durable-directory.ts'
 import type { Pair } from '../../store/specs/standby.ts'
+import type { RuleMemory } from '../../store/takeover-rule.ts'
+import { branchUse } from './heartbeat-method.ts'
+import type { Rollback } from './interfaces.ts'
+
+export interface SavedSide extends RuleMemory {
+  readonly pair: Pair
+  readonly rollback?: Rollback | undefined
+}
 
 export interface SavedPairs {
   /** The store's index when the file was written. An older replica says nothing about the pairs. */
   readonly seenIndex: number
-  readonly sides: readonly { readonly pair: Pair; readonly turn: number }[]
+  readonly sides: readonly SavedSide[]
 }
 
 const pair = z.object({
@@ -25,13 +35,27 @@ const pair = z.object({
   standbyNodeId: z.string(),
   delayMs: z.int(),
 })
-const content = z.object({ seenIndex: z.int(), sides: z.array(z.object({ pair, turn: z.int() })) })
+const rollback = z.object({
+  fromMs: z.number().optional(),
+  untilMs: z.number(),
+  isCopyOld: z.boolean().optional(),
+  keptAs: z.array(z.string()).optional(),
+})
+const side = z.object({
+  pair,
+  turn: z.int(),
+  hasOldPartner: z.boolean().optional(),
+  use: branchUse().optional(),
+  displaced: branchUse().optional(),
+  rollback: rollback.optional(),
+})
+const content = z.object({ seenIndex: z.int(), sides: z.array(side) })
 
 export class PairFile {
   readonly #path: string
   readonly #writer: LatestTask<SavedPairs>
-  /** The sides that are on disk or being written, as JSON. */
-  #requested: string | undefined
+  /** The sides that are on disk or being written, as they would be read. */
+  #requested: unknown
   #isFailing = false
 
   constructor(path: string, log: Logger) {
@@ -48,14 +72,14 @@ export class PairFile {
 
   async read(): Promise<SavedPairs> {
     const { data } = content.safeParse(await readJsonFile(this.#path))
-    this.#requested = data && JSON.stringify(data.sides)
+    this.#requested = data?.sides
     return data ?? { seenIndex: 0, sides: [] }
   }
 
   /** Writes in the background, if the sides have changed or the last write has failed. */
   save(saved: SavedPairs): void {
-    const sides = JSON.stringify(saved.sides)
-    if (sides === this.#requested) return
+    const sides: unknown = JSON.parse(JSON.stringify(saved.sides))
+    if (isDeepStrictEqual(sides, this.#requested)) return
     this.#requested = sides
     this.#writer.request(saved)
   }

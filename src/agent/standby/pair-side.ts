@@ -4,12 +4,23 @@ import type { BaseComponents } from '../../base/components.ts'
 import { deadline, rejectOnAbort } from '../../base/deadline.ts'
 import { SwarmError } from '../../base/errors.ts'
 import { newIdentifier } from '../../base/identifiers.ts'
+import { nameList } from '../../base/wording.ts'
+import type { BranchUse } from '../../store/branch-use.ts'
 import { partnerOf, type Pair } from '../../store/specs/standby.ts'
 import type { PairReport } from '../../store/tables/tasks.ts'
 import { TakeoverRule, type PairMessage, type TakeoverRequest } from '../../store/takeover-rule.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { Restraint } from '../runner-components.ts'
-import type { LocalPair, PairCopy, PairState } from './interfaces.ts'
+import type {
+  LocalPair,
+  PairCopy,
+  PairState,
+  PairedTask,
+  Rollback,
+  TakeoverOptions,
+} from './interfaces.ts'
+import type { SavedSide } from './pair-file.ts'
+import { followRollback } from './rollback.ts'
 import { failsToStart, slotActivity, type SlotRunner } from './slot-activity.ts'
 import { CHECK_ADDRESSES_LABEL } from '../../store/specs/node-labels.ts'
 
@@ -24,7 +35,7 @@ export interface SideComponents extends BaseComponents {
   wake(): void
 }
 
-interface PendingRequest extends TakeoverRequest {
+interface PendingRequest extends TakeoverRequest, Pick<TakeoverOptions, 'keptVolume'> {
   readonly outcome: PromiseWithResolvers<void>
   /** The failed tasks from before the request. */
   readonly failures: ReadonlySet<SlotRunner>
@@ -41,16 +52,22 @@ export class PairSide {
   #runners: readonly SlotRunner[] = []
   #request: PendingRequest | undefined
   #isRelieving = false
+  #rollback: Rollback | undefined
+  #copyCount = 0
+  /** Whether the primary's keeper has answered since the primary was last heard. */
+  #hasHadConfirmation = false
+  /** The stored figures of the displaced branch, when they were last looked at. */
+  #displaced: BranchUse | undefined
 
-  constructor(
-    components: SideComponents,
-    saved: { readonly pair: Pair; readonly turn: number; readonly nodeId: string },
-  ) {
+  constructor(components: SideComponents, saved: SavedSide & { readonly nodeId: string }) {
     this.#components = components
     this.#pair = saved.pair
     this.partnerNodeId = partnerOf(saved.pair, saved.nodeId) ?? ''
     this.rule = new TakeoverRule(saved.pair, saved, components.clock.monotonicMs())
-    const local = this.#observe(this.rule.isPrimary ? 'await-partner' : 'stand-by')
+    this.#rollback = saved.rollback
+    this.#displaced = saved.displaced
+    const mayBeRunning = this.rule.isPrimary || saved.use !== undefined
+    const local = this.#observe(mayBeRunning ? 'await-partner' : 'stand-by')
     this.#state = { ...local, copy: { state: 'missing' }, obstacle: 'its node has just started' }
   }
 
@@ -60,6 +77,20 @@ export class PairSide {
 
   get state(): PairState {
     return this.#state
+  }
+
+  get saved(): SavedSide {
+    return { pair: this.#pair, ...this.rule.memory, rollback: this.#rollback }
+  }
+
+  get pairedTask(): PairedTask | undefined {
+    const { pair, verdict, copy, partner } = this.#state
+    const runner = slotActivity(this.#runners).runner
+    const isStarted = runner?.status.state === 'starting' || runner?.status.state === 'running'
+    if (!isStarted || verdict === 'stand-by' || verdict === 'hand-over') return undefined
+    const heardPartnerId = partner && this.partnerNodeId
+    const hasData = copy.state !== 'unneeded'
+    return { pairId: pair.id, record: runner.record, hasData, heardPartnerId }
   }
 
   get message(): PairMessage {
@@ -72,12 +103,19 @@ export class PairSide {
       granted: copy.granted,
       isCopying: copy.isCopying,
       isLeaving: this.isLeaving,
+      ...this.rule.figures,
     }
   }
 
   get report(): PairReport {
-    const { pair, turn, isPrimary, obstacle } = this.#state
-    return { id: pair.id, turn, isReady: !isPrimary && obstacle === undefined }
+    const { pair, turn, isPrimary, obstacle, isPartnerServing, copy } = this.#state
+    const report = { id: pair.id, turn, isReady: !isPrimary && obstacle === undefined }
+    if (isPrimary) return report
+    return {
+      ...report,
+      ...(isPartnerServing === true && { isPrimaryServing: true }),
+      ...((this.#hasHadConfirmation || copy.isOld === true) && { waitsLonger: true }),
+    }
   }
 
   get restraint(): Restraint | undefined {
@@ -100,15 +138,25 @@ export class PairSide {
     const before = this.#state
     this.#runners = runners
     const seen = this.#observe(this.rule.turn === before.turn ? before.verdict : 'stand-by')
-    const { state: data } = this.#components.copyOf(seen)
-    const situation = { activity: seen.activity, data, request: this.#request }
+    const found = this.#components.copyOf(seen)
+    this.#followCopies(found)
+    const situation = {
+      activity: seen.activity,
+      data: found.state,
+      isCopyOld: found.isOld,
+      isLoading: seen.task === undefined,
+      request: this.#request,
+    }
     const local = this.#observe(this.rule.decide(situation, clock.monotonicMs()))
     const copy = this.#components.copyOf(local)
     const { turn, isPrimary, verdict, task } = local
     const obstacle = isPrimary
       ? undefined
       : (this.#taskObstacle() ?? this.#dataObstacle(copy) ?? this.#networkObstacle())
-    this.#state = { ...local, copy, obstacle }
+    this.#followDisplaced(found)
+    this.#hasHadConfirmation =
+      local.partner === undefined && (this.#hasHadConfirmation || this.rule.isPartnerServing)
+    this.#state = { ...local, copy, obstacle, rollback: this.#rollback }
     if (turn !== before.turn || verdict !== before.verdict) {
       const slot = { service: task?.serviceName ?? this.#pair.serviceId, slot: this.#pair.slot }
       log.info({ ...slot, turn, isPrimary, verdict }, 'this node’s role in a pair has changed')
@@ -119,16 +167,12 @@ export class PairSide {
   }
 
   /** @throws FAILED_PRECONDITION; the signal's reason */
-  async takeOver(options: {
-    readonly acceptsStale: boolean
-    readonly signal: AbortSignal
-  }): Promise<void> {
-    const { acceptsStale, signal } = options
-    const rejection = this.#rejection(acceptsStale)
+  async takeOver({ signal, ...choice }: TakeoverOptions): Promise<void> {
+    const rejection = this.#rejection(choice.acceptsStale) ?? this.#keptProblem(choice.keptVolume)
     if (rejection !== undefined) throw cannotTakeOver(rejection)
     const outcome = Promise.withResolvers<void>()
     const failures = new Set(this.#runners.filter(hasFailed))
-    this.#request = { id: newIdentifier(this.#components.random), acceptsStale, outcome, failures }
+    this.#request = { id: newIdentifier(this.#components.random), ...choice, outcome, failures }
     this.#components.wake()
     try {
       await rejectOnAbort(signal, outcome.promise)
@@ -140,6 +184,25 @@ export class PairSide {
 
   close(reason: string): void {
     this.#request?.outcome.reject(cannotTakeOver(reason))
+  }
+
+  #followCopies(copy: PairCopy): void {
+    const { count = this.#copyCount } = copy
+    const isNewCopy = count !== this.#copyCount
+    this.#copyCount = count
+    if (isNewCopy) this.rule.onCopied(this.#components.clock.monotonicMs())
+    this.#rollback &&= followRollback(this.#rollback, copy, isNewCopy)
+  }
+
+  /** Begins a rollback at a takeover, and extends it if the other branch has grown since. */
+  #followDisplaced({ takenMs: fromMs, isOld: isCopyOld }: PairCopy): void {
+    const [before, { displaced }] = [this.#displaced, this.rule.memory]
+    const untilMs = Math.ceil(this.#components.clock.wallMs())
+    this.#displaced = displaced
+    if (!this.rule.isPrimary) this.#rollback = undefined
+    if (displaced === undefined || displaced === before) return
+    const isNew = before === undefined || this.#rollback === undefined
+    this.#rollback = { ...(isNew ? { fromMs, isCopyOld } : this.#rollback), untilMs }
   }
 
   /** A new spec that cannot start is left to the update's failure action, which loses no data. */
@@ -178,6 +241,13 @@ export class PairSide {
     return `${this.#dataObstacle(copy)}; add --accept-stale to start on it, without any newer writes`
   }
 
+  #keptProblem(name: string | undefined): string | undefined {
+    const { keptAs = [] } = this.#state.copy
+    if (name === undefined || keptAs.includes(name)) return undefined
+    const others = keptAs.length === 0 ? 'it has none' : `it has ${nameList(keptAs)}`
+    return `this node has no kept volume ${JSON.stringify(name)} for the task; ${others}`
+  }
+
   #settleRequest(): void {
     const request = this.#request
     if (request === undefined) return
@@ -194,10 +264,14 @@ export class PairSide {
     const { pair, partnerNodeId, rule } = this
     const { turn, isPrimary } = rule
     const task = runner && { ...runner.task, status: runner.status }
-    const partner = rule.partner(this.#components.clock.monotonicMs())
-    const role = { turn, isPrimary, verdict, acceptsStale: this.#request?.acceptsStale === true }
+    // The figures change all the time, and would make every heartbeat a change of state.
+    const heard = rule.partner(this.#components.clock.monotonicMs())
+    const partner = heard && { ...heard, use: undefined, displaced: undefined }
+    const acceptsStale = this.#request?.acceptsStale === true || rule.runsOwnBranch
+    const role = { turn, isPrimary, verdict, acceptsStale, isPartnerServing: rule.isPartnerServing }
     const isStuck = activity === 'stuck' || this.#isFailing(verdict)
-    return { ...role, pair, partnerNodeId, task, activity, isStuck, isStopped, partner }
+    const { keptVolume } = this.#request ?? {}
+    return { ...role, keptVolume, pair, partnerNodeId, task, activity, isStuck, isStopped, partner }
   }
 
   #taskObstacle(): string | undefined {

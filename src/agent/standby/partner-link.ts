@@ -1,6 +1,7 @@
 /** Exchanges heartbeats with one partner, and probes the network when they stop. */
 import type { BaseComponents } from '../../base/components.ts'
 import { isSwarmError } from '../../base/errors.ts'
+import { UNUSED } from '../../store/branch-use.ts'
 import { HEARTBEAT_MS, SILENCE_MS, type PairMessage } from '../../store/takeover-rule.ts'
 import { HEARTBEAT_METHOD } from './heartbeat-method.ts'
 import type { PartnerProbes, PartnerSupport } from './interfaces.ts'
@@ -78,7 +79,7 @@ export class PartnerLink {
     for (const { pair, rule } of this.#partner.sides()) {
       const message = messages.find(({ id }) => id === pair.id)
       if (message === undefined && rule.isPrimary) continue
-      rule.onMessage(message ?? { id: pair.id, turn: 0, activity: 'idle' }, nowMs)
+      rule.onMessage(message ?? { id: pair.id, turn: 0, activity: 'idle', use: UNUSED }, nowMs)
     }
     this.#partner.onChange()
   }
@@ -101,9 +102,19 @@ export class PartnerLink {
     const startedMs = clock.monotonicMs()
     // The partner's silence counts only if the network works both before and after it.
     const wasConnected = await this.#check()
-    const isPartnerUp = await probes.isUp(nodeId, signal)
-    const probe = { startedMs, isPartnerUp, isConnected: wasConnected && (await this.#check()) }
-    for (const { rule } of this.#partner.sides()) rule.onProbe(probe, clock.monotonicMs())
+    const pairIds = this.#partner.sides().map(({ pair }) => pair.id)
+    const [machine, served] = await Promise.all([
+      probes.machineOf(nodeId, signal),
+      probes.servedPairs(nodeId, pairIds, signal),
+    ])
+    const probe = {
+      startedMs,
+      isPartnerUp: machine === 'up',
+      isPartnerRefusing: machine === 'refusing',
+      isConnected: wasConnected && (await this.#check()),
+    }
+    for (const { pair, rule } of this.#partner.sides())
+      rule.onProbe({ ...probe, isPartnerServing: served.has(pair.id) }, clock.monotonicMs())
     this.#partner.onChange()
   }
 

@@ -11,6 +11,7 @@
  * - A problem that the problem of a site includes begins no alert, but is not gone either.
  * - An unclean restart has already happened, so its alert begins immediately. A restart with
  *   another state is a new one, whose alert begins as soon as the previous alert has ended.
+ * - The alert about a takeover that has left writes behind also begins immediately.
  *
  * The damper has no timers and does no I/O. Its state is not replicated: a new leader starts
  * counting from zero, which can delay a decision but never causes one.
@@ -18,7 +19,7 @@
 import { backoffMs } from '../../base/backoff.ts'
 import type { Alert as StoredAlert } from '../../store/tables/alerts.ts'
 import { redactError, redactFailedCommand } from '../access/reader-view.ts'
-import { UNCLEAN_RESTART, withIncluded, type Problem } from './problem.ts'
+import { STANDBY_ROLLBACK, UNCLEAN_RESTART, withIncluded, type Problem } from './problem.ts'
 import { isOutage } from './severity.ts'
 
 /** Upper limit for the doubled delay before an alert ends. */
@@ -190,8 +191,8 @@ export class Damper {
         awaitedTask: problem.awaitedTask,
       }
       candidates.set(key, candidate)
-      const remainingMs =
-        problem.kind === UNCLEAN_RESTART ? 0 : this.#waitMs(problem) - candidate.balanceMs
+      const hasHappened = problem.kind === UNCLEAN_RESTART || problem.kind === STANDBY_ROLLBACK
+      const remainingMs = hasHappened ? 0 : this.#waitMs(problem) - candidate.balanceMs
       if (remainingMs > 0) {
         nextInMs = Math.min(nextInMs, remainingMs)
         continue

@@ -34,6 +34,8 @@ export const PROBLEM_KINDS = [
   'standby-unready',
   'standby-copy-failing',
   'standby-data-kept',
+  'standby-rollback',
+  'standby-copy-old',
   'task-held',
   'service-held',
   'rollout-failed',
@@ -53,6 +55,9 @@ export type ProblemKind = (typeof PROBLEM_KINDS)[number]
 
 /** The kind of problem that reports a past event. It lasts only until its alert has begun. */
 export const UNCLEAN_RESTART = 'unclean-restart'
+
+/** The kind of problem whose alert begins immediately, because writes have left a service. */
+export const STANDBY_ROLLBACK = 'standby-rollback'
 
 export interface Problem {
   /** The kind of problem, such as `policy-violation`. */

@@ -9,6 +9,7 @@ const CRITICAL_KINDS: ReadonlySet<string> = new Set([
   'node-down',
   'crash-loop',
   'replicas-missing',
+  'standby-copy-old',
 ])
 
 export function problemSeverity(kind: string): 'critical' | 'warning' {

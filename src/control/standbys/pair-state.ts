@@ -80,9 +80,12 @@ export function takeoverDueMs(plan: Plan, paired: PairedSlot): number | undefine
   if (isUp(plan, pair.primaryNodeId) || !isUp(plan, pair.standbyNodeId)) return undefined
   const bootWaitMs = paired.standby.spec.ContainerSpec.Mounts ? STANDBY_BOOT_WAIT_MS : 0
   const waitMs = pair.delayMs + DAEMON_GRACE_MS + bootWaitMs + REPORT_WAIT_MS
-  const dueMs = canTakeOver(plan, paired)
-    ? lastNodeChangeMs(plan, pair) + waitMs
-    : reportsDueMs(plan, paired)
+  const report = pairReportOf(paired.standby, pair.id)
+  const isReady = canTakeOver(plan, paired)
+  // The standby's next report ends this wait. A successor would roll the data back.
+  if (report?.isPrimaryServing === true || (isReady && report?.waitsLonger === true))
+    return plan.context.nowMs + waitMs
+  const dueMs = isReady ? lastNodeChangeMs(plan, pair) + waitMs : reportsDueMs(plan, paired)
   return dueMs > plan.context.nowMs ? dueMs : undefined
 }
 

@@ -2,10 +2,18 @@
 import type { PartnerSupport } from '../../agent/standby/interfaces.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
+import type { NodePairHost } from '../../node/network/pair-host.ts'
 import type { Agent } from '../../agent/agent.ts'
 import { isHostStopping } from '../../setup/system/host-stopping.ts'
 
-export function partnerSupport(clock: Clock, member: SwarmMember): PartnerSupport {
+type HostParts = ConstructorParameters<typeof NodePairHost>
+
+/** `hostParts` is called once the network has started. */
+export function partnerSupport(
+  clock: Clock,
+  member: SwarmMember,
+  hostParts: () => HostParts,
+): PartnerSupport {
   const { nodeId, store, mesh, notices } = member
   let hasFailed = false
   member.onFailure(() => (hasFailed = true))
@@ -13,9 +21,11 @@ export function partnerSupport(clock: Clock, member: SwarmMember): PartnerSuppor
   const isOffline = (): boolean => hasFailed
   return {
     mesh,
-    async loadProbes() {
+    async load() {
       const { HostPartnerProbes } = await import('../../node/network/partner-probes.ts')
-      return new HostPartnerProbes({ clock, nodeId, store, mesh, hasStopped, isOffline })
+      const { NodePairHost } = await import('../../node/network/pair-host.ts')
+      const probes = new HostPartnerProbes({ clock, nodeId, store, mesh, hasStopped, isOffline })
+      return { probes, host: new NodePairHost(...hostParts()) }
     },
   }
 }

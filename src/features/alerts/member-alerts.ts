@@ -2,11 +2,12 @@
  * Alerts on one manager, for as long as the swarm has a webhook. There are two alerters:
  *
  * - One runs on the leader. It reports the swarm's problems, and keeps its outboxes in the store.
- * - The other runs on every manager, and reports that the manager has no leader. It reports nothing
- *   else, because the replica may be stale by then.
+ * - The other runs on every manager, and reports that the manager has no leader. The replica may be
+ *   stale by then, so it adds only the writes that takeovers have left behind, which the nodes
+ *   describe themselves.
  */
 import { observedProblems, type ObservedProblem } from '../../api/problems/damper.ts'
-import type { Problem } from '../../api/problems/problem.ts'
+import { STANDBY_ROLLBACK, type Problem } from '../../api/problems/problem.ts'
 import { isLeaderless } from '../../api/problems/severity.ts'
 import { wallTimeText } from '../../base/clock.ts'
 import { isSwarmError } from '../../base/errors.ts'
@@ -14,6 +15,7 @@ import { newIdentifier } from '../../base/identifiers.ts'
 import { printableLine } from '../../base/printable.ts'
 import type { SwarmRaft } from '../../cluster/swarm-raft.ts'
 import type { Mesh } from '../../mesh/interfaces.ts'
+import { wantsStandby } from '../../store/specs/standby.ts'
 import type { LimitationReporter } from '../../store/tables/node-limitations.ts'
 import type { Proposer } from '../../store/transactions/transaction.ts'
 import type { StoreView } from '../../store/view.ts'
@@ -30,6 +32,9 @@ import type { BaseComponents } from '../../base/components.ts'
 
 /** Some problems begin or end without any change to the store, as failures age. */
 const POLL_MS = 60_000
+/** A takeover without a leader changes nothing in the store. */
+const TAKEOVER_POLL_MS = 5_000
+const TAKEOVER_KINDS: ReadonlySet<string> = new Set([STANDBY_ROLLBACK, 'standby-copy-old'])
 
 type FiringAlert = Pick<Alert, 'id' | 'kind' | 'subject' | 'state' | 'reason' | 'advice' | 'began'>
 
@@ -85,6 +90,10 @@ export class MemberAlerts implements LoopBody {
   }
 
   pass(): Promise<NextPass> {
+    const { raft, store, requestPass } = this.#components
+    const hasPairs = (): boolean =>
+      store.list('services').some(({ spec }) => wantsStandby(spec.Labels))
+    if (raft.leader === undefined && hasPairs()) requestPass(TAKEOVER_POLL_MS)
     return this.#own.pass()
   }
 
@@ -169,8 +178,10 @@ export class MemberAlerts implements LoopBody {
   async #ownProblems(): Promise<readonly ObservedProblem[] | undefined> {
     const { raft, listProblems } = this.#components
     if (raft.leader !== undefined) return []
-    const problem = observedProblems((await listProblems()) ?? []).find(isLeaderless)
-    return problem && [problem]
+    const problems = observedProblems((await listProblems()) ?? [])
+    const problem = problems.find(isLeaderless)
+    const takeovers = problems.filter(({ kind }) => TAKEOVER_KINDS.has(kind))
+    return problem && [problem, ...takeovers]
   }
 
   #hostname(): string {

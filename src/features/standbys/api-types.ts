@@ -17,6 +17,8 @@ declare module '../../http/skein-routes.ts' {
       query: {
         /** Set to `1` to start on this node's copy, even if the primary has newer data. */
         acceptStale?: string
+        /** Starts on this kept volume instead of the copy. The primary's data is then kept. */
+        from?: string
         /** Calls the takeover off after this many seconds. By default, there is no limit. */
         timeout?: string
       }

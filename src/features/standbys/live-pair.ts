@@ -33,3 +33,14 @@ export function livePair(store: StoreView, survey: SideSurvey, pair: Pair): Live
     ? { turn, primary: first, standby: second }
     : { turn, primary: second, standby: first }
 }
+
+/** The standby knows best. An answer from an earlier turn may describe the other node's copy. */
+export function bestSide({ turn, primary, standby }: LivePair): PairNode['side'] {
+  const sides = [standby.side, primary.side].filter((each) => each?.turn === turn)
+  return sides.find((each) => each?.isCurrent) ?? sides[0]
+}
+
+/** Whether the standby has learned from the primary's keeper that the task is running. */
+export function isPrimaryConfirmed({ standby: { side } }: LivePair): boolean {
+  return side?.isCurrent === true && side.isPartnerServing === true
+}

@@ -12,6 +12,8 @@ export const TEXT_MAX = 1_000
 export const KEPT_MAX = 20
 /** A century. Clocks can be that wrong, and the result must still be a valid date. */
 export const AGE_MS_MAX = 100 * 365 * 86_400_000
+/** The last time that a date can hold. */
+const TIME_MS_MAX = 8.64e15
 
 /** Lists the pairs of a node. Only managers and the nodes of its site get an answer. */
 export const SIDES_METHOD = meshMethod({
@@ -28,6 +30,15 @@ export const SIDES_METHOD = meshMethod({
       err: absentOr(text),
       pid: absentOr(z.int()),
     })
+    const age = z.number().min(0).max(AGE_MS_MAX)
+    const time = z.number().min(0).max(TIME_MS_MAX)
+    const keptAs = z.array(text).max(KEPT_MAX)
+    const rollback = z.object({
+      fromMs: absentOr(time),
+      untilMs: time,
+      isCopyOld: absentOr(z.boolean()),
+      keptAs: absentOr(keptAs),
+    })
     return unboundedList(
       z.object({
         pairId: text,
@@ -36,9 +47,12 @@ export const SIDES_METHOD = meshMethod({
         task: absentOr(task),
         obstacle: absentOr(text),
         // An age does not depend on the two nodes' clocks agreeing.
-        copyAgeMs: absentOr(z.number().min(0).max(AGE_MS_MAX)),
+        copyAgeMs: absentOr(age),
         copyError: absentOr(text),
-        keptAs: z.array(text).max(KEPT_MAX),
+        keptAs,
+        isCopyOld: absentOr(z.boolean()),
+        isPartnerServing: absentOr(z.boolean()),
+        rollback: absentOr(rollback),
       }),
     )
   },

@@ -1,5 +1,6 @@
 /** The routes that control this node's own tasks. They work on any node, and need no leader. */
 import type { Agent } from '../../agent/agent.ts'
+import type { TakeoverOptions } from '../../agent/standby/interfaces.ts'
 import type { ApiComponents } from '../../api/components.ts'
 import { wallTimeText } from '../../base/clock.ts'
 import { deadline } from '../../base/deadline.ts'
@@ -66,9 +67,14 @@ async function perform(
       if (!request.signal.aborted) throw error
     })
   }
-  const acceptsStale = override === 'take-over' && flag(request, 'acceptStale')
+  const acceptsStale = override === 'take-over' && dataChoice(request).acceptsStale
   outbox.add({ ...request.requester, at, override, taskId: own.ID, name: own.Name, acceptsStale })
   return own
+}
+
+function dataChoice(request: ApiRequest): Omit<TakeoverOptions, 'signal'> {
+  const keptVolume = request.query.get('from') ?? undefined
+  return { keptVolume, acceptsStale: keptVolume !== undefined || flag(request, 'acceptStale') }
 }
 
 async function takeOver(
@@ -84,7 +90,7 @@ async function takeOver(
     )
   using limit =
     seconds > 0 ? deadline(clock, seconds * 1000, 'takeover', request.signal) : undefined
-  const options = { acceptsStale: flag(request, 'acceptStale'), signal: (limit ?? request).signal }
+  const options = { ...dataChoice(request), signal: (limit ?? request).signal }
   try {
     await ownNode().agent.controls.takeOver(task.ID, options)
   } catch (error) {

@@ -46,7 +46,7 @@ export class SideSurvey {
 
   ownSides(): Side[] {
     const { controls, clock } = this.#components
-    return controls.pairs().map(({ pair, turn, verdict, task, obstacle, copy }) => ({
+    return controls.pairs().map(({ pair, turn, verdict, task, obstacle, copy, ...state }) => ({
       pairId: pair.id,
       turn,
       mayRun: verdict === 'run',
@@ -65,6 +65,12 @@ export class SideSurvey {
           : Math.min(AGE_MS_MAX, Math.max(0, clock.wallMs() - copy.takenMs)),
       copyError: copy.error && shorten(copy.error),
       keptAs: (copy.keptAs ?? []).slice(0, KEPT_MAX),
+      isCopyOld: copy.isOld,
+      isPartnerServing: state.isPartnerServing,
+      rollback: state.rollback && {
+        ...state.rollback,
+        keptAs: state.rollback.keptAs?.slice(-KEPT_MAX),
+      },
     }))
   }
 

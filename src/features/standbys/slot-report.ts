@@ -6,32 +6,21 @@ import { shellWord } from '../../base/wording.ts'
 import { countsAsRunning } from '../../control/commands/commands.ts'
 import { standbyProblem } from '../../control/commands/standby-rules.ts'
 import { hostnameOf } from '../../control/volumes/move-text.ts'
-import { formatVolumes } from '../../control/volumes/task-volumes.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import type { Service } from '../../store/tables/services.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { StoreView } from '../../store/view.ts'
-import type { LivePair, PairNode } from './live-pair.ts'
+import { dataFindings } from './data-findings.ts'
+import type { Finding, SlotContext } from './finding.ts'
+import { bestSide, isPrimaryConfirmed, type LivePair } from './live-pair.ts'
 import { SITE_LABEL, siteOf } from '../../store/specs/node-labels.ts'
 import { allowsNode } from '../../control/volumes/partners.ts'
 import { isAvailable } from '../../control/rebalancing/node-stability.ts'
-import { slotVolumesId } from '../../store/tables/slot-volumes.ts'
-import { reportOf } from '../../control/volumes/claims.ts'
 
 export interface SlotReport {
   readonly standby: StandbyJson
   readonly problems: readonly TracedProblem[]
 }
-
-export interface SlotContext {
-  readonly store: StoreView
-  readonly service: Service
-  readonly slot: number
-  readonly nowMs: number
-  readonly isManager: boolean
-}
-
-type Finding = Pick<TracedProblem, 'Kind' | 'Reason' | 'Advice' | 'dependsOn'>
 
 /** @param isKnown whether the stored state of `task` can be trusted */
 export function unpairedReport(context: SlotContext, task: Task, isKnown: boolean): SlotReport {
@@ -98,7 +87,7 @@ export function pairReport(context: SlotContext, live: LivePair): SlotReport {
   const dependsOn = [live.standby.nodeId]
   const findings = [
     ...readinessFindings(standby, live).map((finding) => ({ ...finding, dependsOn })),
-    ...keptFindings(context, live),
+    ...dataFindings(context, standby, live),
   ]
   return { standby, problems: findings.map((finding) => problemOf(service, finding)) }
 }
@@ -118,8 +107,10 @@ function problemOf({ id, spec }: Service, finding: Finding): TracedProblem {
   return { ...finding, SubjectID: id, Subject: spec.Name, State: 'at risk' }
 }
 
-function primaryState({ turn, primary: { side } }: LivePair): StandbyJson['PrimaryState'] {
-  if (side?.isCurrent !== true || side.turn < turn) return 'unknown'
+function primaryState(live: LivePair): StandbyJson['PrimaryState'] {
+  const { side } = live.primary
+  if (side?.isCurrent !== true || side.turn < live.turn)
+    return isPrimaryConfirmed(live) ? 'running' : 'unknown'
   const { state } = side.task ?? {}
   return state === 'running' || state === 'starting' ? state : 'stopped'
 }
@@ -138,12 +129,6 @@ function standbyState({
     }
   if (side.obstacle !== undefined) return { State: 'not ready', Reason: side.obstacle }
   return { State: side.mayRun ? 'taking over' : 'ready', Reason: '' }
-}
-
-/** The standby knows best. An answer from an earlier turn may describe the other node's copy. */
-function bestSide({ turn, primary, standby }: LivePair): PairNode['side'] {
-  const sides = [standby.side, primary.side].filter((each) => each?.turn === turn)
-  return sides.find((each) => each?.isCurrent) ?? sides[0]
 }
 
 function dataAgeMs(live: LivePair): number | undefined {
@@ -180,28 +165,4 @@ function readinessFindings(
       }
     })
   return [...(State === 'not ready' ? [unready] : []), ...failing]
-}
-
-/** Once the leader has recorded a kept volume, managers report it as `volume-moved` instead. */
-function keptFindings(context: SlotContext, live: LivePair): Finding[] {
-  const { nodeId } = live.standby
-  // Both nodes list the volumes on the standby's node.
-  const side = bestSide(live)
-  const { store, service, slot, isManager } = context
-  const { renamed = [], dismissedBranches = [] } =
-    store.get('slotVolumes', slotVolumesId(service.spec.Name, slot)) ?? {}
-  const kept = (side?.keptAs ?? []).filter((name) => {
-    if (renamed.some(({ volumes }) => volumes.includes(name))) return !isManager
-    return !dismissedBranches.includes(reportOf(store, nodeId, name)?.version.branch ?? '')
-  })
-  if (kept.length === 0) return []
-  const node = hostnameOf(store, nodeId)
-  const names = kept.map((name) => shellWord(name)).join(' ')
-  return [
-    {
-      Kind: 'standby-data-kept',
-      Reason: `${node} has kept writes that the running task lacks in ${formatVolumes(kept)}`,
-      Advice: `recover what you need, then run on ${node}: skein volume rm ${names}`,
-    },
-  ]
 }

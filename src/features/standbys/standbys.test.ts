@@ -215,3 +215,37 @@ test("a worker reports only its own commands, and they displace no other node's"
     changes: [{ name: 'web.1', action: 'hold' }],
   })
 })
+
+test('a takeover names the period that it has left behind, and where the writes are', async (t) => {
+  const { status, watch } = site()
+  const reasons = () => watch.report().problems.map(({ Reason, Advice }) => `${Reason} → ${Advice}`)
+  const rollback = { fromMs: Date.parse('2026-01-01T10:00:00Z'), untilMs: 1_767_261_640_200 }
+  const b = { ...PRIMARY, turn: 1, rollback }
+  t.deepEqual((await status({ b })).slice(1), ['standby-unready', 'standby-rollback'])
+  t.regex(
+    at(reasons(), 1),
+    /web.1 on host-b lacks .* since 2026-01-01 10:00:00 UTC; .* only on host-a/,
+  )
+  const keptAs = ['db-kept-20260101-100100']
+  await status({
+    a: { ...WAITING, turn: 1, keptAs },
+    b: { ...b, rollback: { ...rollback, keptAs } },
+  })
+  t.regex(
+    at(reasons(), 0),
+    /10:00:00 UTC to 2026-01-01 10:00:41 UTC; they are on host-a in volume db-kept/,
+  )
+  t.regex(at(reasons(), 0), /on host-a: skein task take-over --from db-kept-20260101-100100 web.1/)
+})
+
+test('an old copy is a problem once the primary is lost, and after the takeover', async (t) => {
+  const { status } = site()
+  const b = { ...WAITING, isCopyOld: true }
+  t.deepEqual((await status({ a: PRIMARY, b })).slice(1), [])
+  t.deepEqual(await status({ b: { ...b, isPartnerServing: true } }), [
+    'web.1 is running on host-a; standby on host-b: ready, data 12s old',
+  ])
+  t.deepEqual((await status({ b })).slice(1), ['standby-copy-old'])
+  const rollback = { untilMs: 0, isCopyOld: true }
+  t.true((await status({ b: { ...PRIMARY, turn: 1, rollback } })).includes('standby-copy-old'))
+})

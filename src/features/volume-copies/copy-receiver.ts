@@ -89,6 +89,9 @@ export class CopyReceiver implements AsyncDisposable {
 
   async #index(context: StepContext): Promise<null> {
     for (const incoming of this.#incoming) await incoming.index(context)
+    // A pair's volumes belong together, like a database and its log.
+    if (this.#request.history !== undefined && this.#incoming.some(({ isKept }) => isKept))
+      for (const incoming of this.#incoming) incoming.keep()
     return null
   }
 

@@ -107,6 +107,16 @@ export class IncomingVolume implements AsyncDisposable {
     return this.heldManifest !== undefined && this.heldManifest === this.#lastManifest
   }
 
+  /** Whether the existing volume will be set aside, unless it equals the snapshot. */
+  get isKept(): boolean {
+    return this.#keeps
+  }
+
+  /** Sets the existing volume aside even if it has no writes of its own. */
+  keep(): void {
+    this.#keeps ||= this.#existing?.isVacant === false
+  }
+
   get wasCopy(): boolean {
     return this.#existing?.isCopy === true
   }

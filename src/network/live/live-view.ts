@@ -12,7 +12,7 @@ import { slotKey, tasks as taskTable, type Task } from '../../store/tables/tasks
 import type { Change, Commit, StoreView } from '../../store/view.ts'
 import { isSameTask } from '../own-tasks.ts'
 import { asWaitingStandby, correctedTasks, type TaskReport } from './task-report.ts'
-import type { Pair } from '../../store/specs/standby.ts'
+import { confirmsPrimary, type Pair } from '../../store/specs/standby.ts'
 import { hasStarted } from '../dns/service-names.ts'
 
 const TASK_INDEXES: Readonly<Record<string, (task: Task) => unknown>> = taskTable.indexes
@@ -23,7 +23,7 @@ export class LiveView implements StoreView, Disposable {
   readonly #reports = new Map<string, TaskReport>()
   /** The tasks that differ from the replica, by ID. */
   readonly #tasks = new Map<string, Task>()
-  /** Nodes that are down according to the replica, but are reachable and have reported tasks. */
+  /** Nodes that are down according to the replica, but whose tasks are known to be running. */
   readonly #nodes = new Map<string, Node>()
   readonly #corrections: { readonly [T in TableName]?: ReadonlyMap<string, Tables[T]> } = {
     tasks: this.#tasks,
@@ -132,10 +132,33 @@ export class LiveView implements StoreView, Disposable {
     for (const change of commit.changes) {
       const id = affectedNode(change)
       if (id !== undefined && (this.hasReport(id) || affectsStandby(change))) affected.add(id)
+      for (const each of this.#confirmableNodes(change)) affected.add(each)
     }
     for (const [id, report] of this.#reports) if (this.#isRedundant(id, report)) affected.add(id)
     const corrections = [...affected].flatMap((id) => this.#correct(id))
     this.#emit({ ...commit, changes: [...commit.changes, ...corrections] })
+  }
+
+  /** Returns the nodes for which {@link #isConfirmed} may have changed. */
+  #confirmableNodes({ table, id, before, after }: Change): string[] {
+    if (table === 'tasks')
+      return [before, after].flatMap((task) => task?.standby?.partnerNodeId ?? [])
+    if (table !== 'nodes' || ![before, after].some((node) => node?.status.state === 'down'))
+      return []
+    const standbys = this.#store.find('tasks', 'nodeId', id)
+    return [id, ...standbys.flatMap(({ standby }) => standby?.partnerNodeId ?? [])]
+  }
+
+  /** Whether a standby has found that the node has lost only its daemon. */
+  #isConfirmed(nodeId: string): boolean {
+    const store = this.#store
+    return store
+      .find('tasks', 'nodeId', nodeId)
+      .flatMap((task) => (task.status.pair ? store.find('tasks', 'slot', slotKey(task)) : []))
+      .some((task) => {
+        const isPartner = task.standby?.partnerNodeId === nodeId
+        return isPartner && confirmsPrimary(task) && !this.#isStoredAsDown(task.nodeId)
+      })
   }
 
   #correctAll(): void {
@@ -186,7 +209,8 @@ export class LiveView implements StoreView, Disposable {
   #correctNode(id: string): Change[] {
     const before = this.get('nodes', id)
     const stored = this.#store.get('nodes', id)
-    if (stored?.status.state === 'down' && this.hasReport(id) && this.#isReachable(id))
+    const isReporting = (): boolean => this.hasReport(id) && this.#isReachable(id)
+    if (stored?.status.state === 'down' && (isReporting() || this.#isConfirmed(id)))
       this.#nodes.set(id, { ...stored, status: { ...stored.status, state: 'ready' } })
     else this.#nodes.delete(id)
     const after = this.get('nodes', id)

@@ -156,6 +156,17 @@ export class MembershipNetwork {
     return this.#kernel?.policy
   }
 
+  /** Undefined if this node has no data plane, or has stopped managing it. */
+  get plane(): KernelNetworking['plane'] | undefined {
+    return this.#isStopped ? undefined : this.#kernel?.plane
+  }
+
+  /** Whether the packets between tasks here and on another node pass through this daemon. */
+  carriesPacketsTo(nodeId: string, isEncrypted: boolean): boolean {
+    if (this.#kernel?.wireguard.isOpen(nodeId) === true) return false
+    return isEncrypted || this.pathTo(nodeId)?.kind === 'mesh'
+  }
+
   /** @throws RUNTIME_FAILED if a port that the task publishes in host mode is in use */
   async checkHostPorts({ ports }: Pick<Task, 'ports'>): Promise<void> {
     for (const hostPort of ports) {

@@ -18,7 +18,7 @@ testRequiring('root')(
     const store = new Store()
     const object = { ...nodeDraft('n2'), addresses: [`/ip4/127.254.61.2/tcp/${port}`] }
     writeTo(store, { type: 'create', table: 'nodes', object })
-    const isUp = (): Promise<boolean> =>
+    const machine = () =>
       new HostPartnerProbes({
         clock: systemClock,
         nodeId: 'n1',
@@ -35,12 +35,12 @@ testRequiring('root')(
         },
         hasStopped: () => false,
         isOffline: () => false,
-      }).isUp('n2', new AbortController().signal)
-    t.true(await isUp())
+      }).machineOf('n2', new AbortController().signal)
+    t.is(await machine(), 'up')
 
     const directory = floatingDirectory(import.meta.dirname, address)
     mkdirSync(directory, { recursive: true })
     t.teardown(() => rmSync(directory, { recursive: true }))
-    t.false(await isUp())
+    t.is(await machine(), 'refusing')
   },
 )

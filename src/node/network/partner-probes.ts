@@ -3,13 +3,14 @@ import { once } from 'node:events'
 import { readFile } from 'node:fs/promises'
 import { connect } from 'node:net'
 import { networkInterfaces } from 'node:os'
-import type { PartnerProbes } from '../../agent/standby/interfaces.ts'
+import type { MachineState, PartnerProbes } from '../../agent/standby/interfaces.ts'
 import type { Clock } from '../../base/clock.ts'
 import { deadline, discountingStalls, pause } from '../../base/deadline.ts'
 import { hasErrno } from '../../base/errors.ts'
 import { blockContains, formatIp, ipBlock, parseIp } from '../../base/ip-block.ts'
 import { loadNative } from '../../host/addon.ts'
 import { readFloatingAddresses } from '../../host/floating-addresses.ts'
+import { askWitness } from '../../host/keeper/witness.ts'
 import { parseMultiaddr, type HostPort } from '../../mesh/addresses.ts'
 import type { Mesh } from '../../mesh/interfaces.ts'
 import { anyHostAnswers, findLan, knownHosts } from '../../network/lan-probe.ts'
@@ -50,12 +51,22 @@ export class HostPartnerProbes implements PartnerProbes {
     this.#components = components
   }
 
-  async isUp(partnerNodeId: string, signal: AbortSignal): Promise<boolean> {
+  async machineOf(partnerNodeId: string, signal: AbortSignal): Promise<MachineState> {
     const endpoint = this.#endpointOf(partnerNodeId)
     const answer = endpoint && (await this.#connect(endpoint, signal))
-    if (answer === 'accepted') return true
-    // A firewall may drop connections to a closed port, so silence proves nothing here.
-    return this.#components.hasStopped(partnerNodeId)
+    // A firewall may drop connections to a closed port, so silence does not refute a stop notice.
+    if (answer === 'accepted' || this.#components.hasStopped(partnerNodeId)) return 'up'
+    return answer === 'refused' ? 'refusing' : 'silent'
+  }
+
+  async servedPairs(
+    partnerNodeId: string,
+    pairIds: readonly string[],
+    signal: AbortSignal,
+  ): Promise<ReadonlySet<string>> {
+    const host = this.#endpointOf(partnerNodeId)?.host
+    if (host === undefined) return new Set()
+    return await askWitness(discountingStalls(this.#components.clock), { host, pairIds }, signal)
   }
 
   async isConnected(partnerNodeId: string, signal: AbortSignal): Promise<boolean> {

@@ -89,6 +89,12 @@ export function hasTakenOver(task: Task): boolean {
   return turn > pair.turn && primaryIn(pair, turn) === task.nodeId
 }
 
+/** Whether the task is a standby whose silent primary is confirmed to be running. */
+export function confirmsPrimary(task: Task): boolean {
+  const pair = pairDefinedBy(task)
+  return pair !== undefined && pairReportOf(task, pair.id)?.isPrimaryServing === true
+}
+
 /** Whether a stored task is only a standby. It may be `running` from an earlier turn. */
 export function isWaitingStandby(task: Task): boolean {
   return task.standby !== undefined && !hasTakenOver(task)

@@ -100,6 +100,10 @@ export interface PairReport {
   readonly turn: number
   /** Whether the node waits as the standby, and has the image and the data to take over. */
   readonly isReady: boolean
+  /** Set if the primary's daemon is silent, and its keeper confirms that the task is running. */
+  readonly isPrimaryServing?: boolean
+  /** Set if the standby has a reason to wait for longer than usual before it takes over. */
+  readonly waitsLonger?: boolean
 }
 
 /** Marks a task as its slot's standby, and thereby defines a pair (`specs/standby.ts`). */

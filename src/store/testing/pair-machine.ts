@@ -1,19 +1,25 @@
-/** A simulated machine of a pair: its power, cable, daemon, container and volume. */
+/** A simulated machine of a pair: its power, cable, daemon, keeper, container and volume. */
 import type { Pair } from '../specs/standby.ts'
 import { TakeoverRule, type DataState, type PairMessage } from '../takeover-rule.ts'
-import type { Activity, Probe, TakeoverRequest, Verdict } from '../takeover-rule.ts'
+import type { Activity, Probe, RuleMemory, TakeoverRequest, Verdict } from '../takeover-rule.ts'
 
 export class PairMachine {
   readonly id: string
   isOn = true
   isPlugged = true
+  /** Its switch is cut off, so that it has neighbours, but neither clients nor its partner. */
+  isCutOff = false
   isBroken = false
+  /** Whether its container is frozen. */
+  isPaused = false
+  /** Whether it behaves like release 0.4.0, which has no figures and no answering keeper. */
+  isOldRelease = false
   frozenSinceMs: number | undefined
   /** Undefined while the daemon is down. */
   rule: TakeoverRule | undefined
   /** The pair as this machine's replica has it. */
   recorded: Pair
-  savedTurn = 0
+  saved: RuleMemory = { turn: 0 }
   verdict: Verdict = 'stand-by'
   activity: Activity = 'idle'
   healthyAtMs = 0
@@ -24,6 +30,13 @@ export class PairMachine {
   pendingProbe: (Probe & { readonly doneMs: number }) | undefined
   /** The turn in which the volume was last written or copied, and the time of its last write. */
   volume: { readonly turn: number; readonly writtenMs: number } | undefined
+  /** The rows that only this machine has. Each one is a client's request. */
+  ownRows = 0
+  /** The requests that the kernel has counted, and the daemon has not read yet. */
+  unreadRequests = 0
+  /** Those that a power cut has erased since the last copy. */
+  erasedRequests = 0
+  daemonStarts = 0
 
   constructor(id: string, pair: Pair) {
     this.id = id
@@ -36,9 +49,20 @@ export class PairMachine {
     return this.frozenSinceMs === undefined ? this.rule : undefined
   }
 
+  get isReachable(): boolean {
+    return this.isOn && this.isPlugged && !this.isCutOff
+  }
+
+  get isServing(): boolean {
+    return this.activity === 'running' && !this.isPaused
+  }
+
   startDaemon(nowMs: number): void {
     this.isOn = true
-    this.rule ??= new TakeoverRule(this.recorded, { nodeId: this.id, turn: this.savedTurn }, nowMs)
+    if (this.rule !== undefined) return
+    this.rule = new TakeoverRule(this.recorded, { ...this.saved, nodeId: this.id }, nowMs)
+    if (this.activity !== 'idle') this.rule.onCountersFound()
+    this.daemonStarts += 1
   }
 
   stopDaemon(): void {
@@ -48,8 +72,10 @@ export class PairMachine {
 
   cutPower(): void {
     this.stopDaemon()
-    this.isOn = false
+    this.isOn = this.isPaused = false
     this.activity = 'idle'
+    this.erasedRequests += this.unreadRequests
+    this.unreadRequests = 0
   }
 
   thaw(nowMs: number): void {
@@ -62,8 +88,9 @@ export class PairMachine {
     return this.volume.turn >= turn ? 'current' : 'stale'
   }
 
-  message({ turn }: TakeoverRule): PairMessage {
+  message({ turn, figures }: TakeoverRule): PairMessage {
     const { recorded, activity, request, granted } = this
-    return { id: recorded.id, turn, activity, request: request?.id, granted }
+    const message = { id: recorded.id, turn, activity, request: request?.id, granted }
+    return this.isOldRelease ? message : { ...message, ...figures }
   }
 }

@@ -1,14 +1,16 @@
 /**
- * Two machines that run the takeover rule over a network with delays and slow reconnections. Each
- * step checks the invariants that hold whatever happens.
+ * Two machines that run the takeover rule over a network with delays and slow reconnections, and a
+ * client that adds a row in each step. Each step checks the invariants.
  */
 import assert from 'node:assert/strict'
 import { seededRandom, type Random } from '../../base/random.ts'
 import { primaryIn, type Pair } from '../specs/standby.ts'
 import { HEARTBEAT_MS, type PairMessage, type TakeoverRule } from '../takeover-rule.ts'
+import { PairInvariants } from './pair-invariants.ts'
 import { PairMachine } from './pair-machine.ts'
 
 export const COPY_INTERVAL_MS = 60_000
+const OLD_COPY_MS = COPY_INTERVAL_MS + 3_600_000
 const RECONNECT_MAX_MS = 40_000
 const LATENCY_MAX_MS = 900
 /** The timeouts of a probe. */
@@ -20,6 +22,8 @@ export interface WorldOptions {
   readonly delayMs: number
   readonly startMs: number
   readonly hasData: boolean
+  /** Makes both nodes see a partner of release 0.4.0. */
+  readonly hasOldRelease?: boolean
 }
 
 interface Delivery {
@@ -35,6 +39,13 @@ export class PairWorld {
   nowMs = 0
   /** Both machines have neighbours, but cannot reach each other. */
   isSplit = false
+  hasClient = true
+  /** The rows that copies have replaced. */
+  lostRows = 0
+  readonly #invariants = new PairInvariants()
+  /** The client stays with one machine for as long as it gets answers. */
+  #server: PairMachine | undefined
+  #linkedMs = 0
   #recorded: Pair
   #linkedAtMs: number | undefined = 0
   #copiedMs = 0
@@ -47,6 +58,7 @@ export class PairWorld {
     this.#recorded = { ...slot, turn: 0, primaryNodeId: 'a', standbyNodeId: 'b' }
     this.machines = [new PairMachine('a', this.#recorded), new PairMachine('b', this.#recorded)]
     this.machines[0].volume = { turn: 0, writtenMs: 0 }
+    for (const machine of this.machines) machine.isOldRelease = options.hasOldRelease === true
   }
 
   get running(): readonly PairMachine[] {
@@ -54,7 +66,7 @@ export class PairWorld {
   }
 
   get turn(): number {
-    return Math.max(...this.machines.map(({ rule, savedTurn }) => rule?.turn ?? savedTurn))
+    return Math.max(...this.machines.map(({ rule, saved }) => (rule ?? saved).turn))
   }
 
   get primary(): PairMachine {
@@ -85,12 +97,24 @@ export class PairWorld {
   run(durationMs: number): void {
     for (const endMs = this.nowMs + durationMs; this.nowMs < endMs; this.nowMs += HEARTBEAT_MS) {
       this.#deliver()
+      this.#addRow()
       for (const machine of this.machines) if (machine.awake) this.#step(machine, machine.awake)
+      const path = { exists: this.#hasPath(), isLinked: this.#isLinked() }
+      if (path.isLinked) this.#linkedMs = this.nowMs
+      for (const machine of this.machines) this.#invariants.onStep(machine, path, this.nowMs)
     }
   }
 
+  #addRow(): void {
+    const servers = this.machines.filter(({ isReachable, isServing }) => isReachable && isServing)
+    this.#server = servers.find((machine) => machine === this.#server) ?? servers[0]
+    if (this.#server === undefined || !this.hasClient || !this.#options.hasData) return
+    this.#server.ownRows += 1
+    this.#server.unreadRequests += 1
+  }
+
   #hasPath(): boolean {
-    return !this.isSplit && this.machines.every(({ isOn, isPlugged }) => isOn && isPlugged)
+    return !this.isSplit && this.machines.every(({ isReachable }) => isReachable)
   }
 
   #isLinked(): boolean {
@@ -111,14 +135,26 @@ export class PairWorld {
   #step(machine: PairMachine, rule: TakeoverRule): void {
     const { nowMs } = this
     // The write takes a step, so a power cut can lose a turn that has been announced.
-    machine.savedTurn = rule.turn
+    machine.saved = rule.memory
+    rule.onRequests(machine.unreadRequests)
+    machine.unreadRequests = 0
     this.#probe(machine, rule)
     if (machine.activity === 'starting' && nowMs >= machine.healthyAtMs && !machine.isBroken)
       machine.activity = 'running'
     const data = this.#options.hasData ? machine.dataState(rule) : 'unneeded'
     const { activity, request } = machine
-    machine.verdict = rule.decide({ activity, request, data }, nowMs)
-    assert(rule.turn === machine.savedTurn || activity === 'running', 'a turn without a task')
+    const isCopyOld = data !== 'unneeded' && nowMs - this.#copiedMs > OLD_COPY_MS
+    machine.verdict = rule.decide({ activity, request, data, isCopyOld }, nowMs)
+    if (rule.turn !== machine.saved.turn) {
+      assert(activity === 'running', 'a turn without a task')
+      this.#invariants.onTurn(rule.displaced !== undefined, this.other(machine))
+    }
+    const isStarting = machine.verdict === 'run' && activity === 'idle' && !rule.isPrimary
+    const isUnasked = request === undefined && !rule.isContesting && !machine.isOldRelease
+    if (isStarting && isUnasked) {
+      const copy = { isOld: isCopyOld, waitedMs: nowMs - this.#linkedMs }
+      this.#invariants.onTakeover(this.other(machine), copy, nowMs)
+    }
     this.#obey(machine, rule)
     if (!this.#isLinked()) return
     this.#copy(machine, rule)
@@ -131,10 +167,15 @@ export class PairWorld {
     if (rule.isPrimary) machine.request = undefined
     if (verdict !== 'hand-over') machine.granted = undefined
     if (verdict === 'stand-by' || verdict === 'hand-over') machine.activity = 'idle'
-    else if (activity === 'running') machine.volume = { turn: rule.turn, writtenMs: this.nowMs }
+    else if (activity === 'running' && rule.isPrimary)
+      machine.volume = { turn: rule.turn, writtenMs: this.nowMs }
     else if (verdict === 'run' && activity === 'idle') {
-      const isCurrent = volume !== undefined && volume.turn >= machine.savedTurn
-      assert(isCurrent || !this.#options.hasData, `${machine.id} starts on missing or stale data`)
+      const isCurrent = volume !== undefined && volume.turn >= machine.saved.turn
+      const isOwn = volume !== undefined && rule.runsOwnBranch
+      assert(
+        isCurrent || isOwn || !this.#options.hasData,
+        `${machine.id} starts on missing or stale data`,
+      )
       machine.activity = 'starting'
       machine.healthyAtMs = this.nowMs + this.#options.startMs
       machine.starts += 1
@@ -147,6 +188,10 @@ export class PairWorld {
     if (from.verdict === 'hand-over') from.granted = rule.partner(this.nowMs)?.request
     const isDue = this.nowMs - this.#copiedMs >= COPY_INTERVAL_MS || from.granted !== undefined
     if (!isDue && to.volume?.turn === rule.turn) return
+    if (!from.isOldRelease) this.#invariants.onCopy(from, to, this.nowMs)
+    this.lostRows += to.ownRows
+    from.ownRows = to.ownRows = 0
+    for (const each of [rule, to.rule]) each.onCopied(this.nowMs)
     to.volume = from.volume
     this.#copiedMs = this.nowMs
   }
@@ -159,13 +204,16 @@ export class PairWorld {
       machine.pendingProbe = undefined
     }
     if (pendingProbe !== undefined || !rule.needsProbe(nowMs)) return
-    const isListening = this.#hasPath() && this.other(machine).rule !== undefined
+    const partner = this.other(machine)
+    const isListening = this.#hasPath() && partner.rule !== undefined
     const timeoutMs = isPlugged ? PARTNER_TIMEOUT_MS : LAN_TIMEOUT_MS
     machine.pendingProbe = {
       startedMs: nowMs,
       doneMs: nowMs + (this.#hasPath() ? 0 : timeoutMs),
       isConnected: isPlugged,
       isPartnerUp: isListening || hasStopNotice,
+      isPartnerRefusing: this.#hasPath() && !isListening,
+      isPartnerServing: this.#hasPath() && partner.isServing && !partner.isOldRelease,
     }
   }
 }

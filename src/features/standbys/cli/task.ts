@@ -37,6 +37,11 @@ export const takeOver: Command = {
       help: "Start on this node's copy, even if the primary has newer data",
     },
     {
+      name: 'from',
+      kind: 'string',
+      help: "Start on this kept volume, and keep the primary's data instead",
+    },
+    {
       ...TIMEOUT_FLAG,
       help: 'Call the takeover off after this long (0 to wait forever) (default 5m)',
     },
@@ -44,7 +49,12 @@ export const takeOver: Command = {
   async run(context, args) {
     const parameters = { name: args.positionals[0] ?? '' }
     const timeout = String(progressTimeoutMs(args) / 1000)
-    const query = { timeout, ...(args.flag('accept-stale') && { acceptStale: '1' }) }
+    const from = args.text('from')
+    const query = {
+      timeout,
+      ...(args.flag('accept-stale') && { acceptStale: '1' }),
+      ...(from !== undefined && { from }),
+    }
     const signal = context.interruption()
     try {
       const { Name } = await context.client.request('POST /skein/tasks/{name}/take-over', {

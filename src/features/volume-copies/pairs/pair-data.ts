@@ -35,6 +35,8 @@ export const KEPT_LABEL = 'skein.standby.kept-from'
 const STORED_AGE_SHARE = 0.25
 /** A copy is overdue this long after its interval has ended. */
 const OVERDUE_MS = 10 * 60_000
+/** A copy is old this long after its interval has ended. */
+const OLD_MS = 60 * 60_000
 
 export interface PairComponents extends BaseComponents {
   readonly nodeId: string
@@ -52,11 +54,14 @@ export class PairData {
   names: readonly string[]
   /** Why those volumes can never be copied. */
   mountError: string | undefined
+  /** The number of copies since the daemon started. */
+  copyCount = 0
   readonly #components: PairComponents
   #local: LocalPair
   /** The task from which {@link names} was read. */
   #taskId: string | undefined
   readonly #empty = new Set<string>()
+  #isReplacing = false
   #kept: readonly string[] = []
   /** When the two nodes last had the same data. */
   #taken: { readonly wallMs: number; readonly monotonicMs: number } | undefined
@@ -166,6 +171,7 @@ export class PairData {
   /** Returns the state if it follows from the task alone. */
   fixedState(): PairCopy | undefined {
     if (this.#local.task === undefined) return { state: 'missing' }
+    if (this.#isReplacing) return { state: 'stale' }
     if (this.mountError !== undefined) return { state: 'missing', error: this.mountError }
     return this.names.length === 0 ? { state: 'unneeded' } : undefined
   }
@@ -186,7 +192,7 @@ export class PairData {
   /** `graceMs` does not count towards the age. */
   withAgeLimit(copy: PairCopy, graceMs = 0): PairCopy {
     const limitMs = maxCopyAgeMs(this.labels)
-    const ageMs = this.#components.clock.monotonicMs() - (this.#taken?.monotonicMs ?? -Infinity)
+    const ageMs = this.#ageMs()
     if (copy.state !== 'current') return copy
     if (ageMs <= limitMs + graceMs) {
       if (ageMs <= copyIntervalMs(this.labels) + OVERDUE_MS) return copy
@@ -198,15 +204,41 @@ export class PairData {
     return { ...copy, state: 'stale', error }
   }
 
+  /** `graceMs` does not count towards the age. */
+  isOld(graceMs: number): boolean {
+    return this.#ageMs() - graceMs > copyIntervalMs(this.labels) + OLD_MS
+  }
+
   /** Notes that both nodes had these volumes `ageMs` ago. */
   async onCopied(turn: number, volumes: readonly PairVolume[], ageMs: number): Promise<void> {
     const { clock } = this.#components
     const wallMs = Math.floor(clock.wallMs() - ageMs)
     this.#taken = { wallMs, monotonicMs: clock.monotonicMs() - ageMs }
+    this.copyCount += 1
     const { takenMs = Infinity, ...stored } = this.record ?? {}
     const isRecent = Math.abs(wallMs - takenMs) < maxCopyAgeMs(this.labels) * STORED_AGE_SHARE
     if (isRecent && isDeepStrictEqual(stored, { turn, volumes })) return
     await this.save({ turn, volumes, takenMs: wallMs })
+  }
+
+  /**
+   * Lets `replace` put other data in the standby's volumes, which the caller holds exclusively, and
+   * records it for the turn that this node is about to start.
+   */
+  async replaceData(replace: () => Promise<void>): Promise<void> {
+    this.#isReplacing = true
+    try {
+      await replace()
+      await this.examine(this.names, 'ensure')
+      const volumes = this.names.flatMap((name) => {
+        const version = this.versionOf(name)
+        return version === undefined ? [] : { name, version, hasFiles: this.hasFiles(name) }
+      })
+      this.#taken = undefined
+      await this.save({ turn: this.#local.turn + 1, volumes })
+    } finally {
+      this.#isReplacing = false
+    }
   }
 
   /** An outdated file is safe, and a primary with a full disk needs its copies most. */
@@ -219,6 +251,10 @@ export class PairData {
       if (!isSwarmError(error, 'STORAGE_FULL')) throw error
       log.warn({ pair: id, err: error }, "could not store the state of a standby's copy")
     }
+  }
+
+  #ageMs(): number {
+    return this.#components.clock.monotonicMs() - (this.#taken?.monotonicMs ?? -Infinity)
   }
 
   #readMounts(task: Task): void {

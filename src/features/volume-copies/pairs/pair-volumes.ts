@@ -5,6 +5,7 @@ import { hostnameOf } from '../../../control/volumes/move-text.ts'
 import type { LoopHandle, Loops } from '../../../store/loops/loop.ts'
 import type { PairGuard, PairVerdict } from '../../../volumes/pair-guard.ts'
 import type { PairRequest } from '../messages.ts'
+import { restoreKeptBranch } from './kept-branch.ts'
 import { PairData, type PairComponents } from './pair-data.ts'
 import { PrimarySide } from './primary-side.ts'
 import { StandbySide } from './standby-side.ts'
@@ -30,7 +31,7 @@ export class PairVolumes implements AsyncDisposable {
   }
 
   get copy(): PairCopy {
-    return this.#side.copy
+    return { ...this.#side.copy, count: this.data.copyCount }
   }
 
   update(local: LocalPair): void {
@@ -91,6 +92,9 @@ export class PairVolumes implements AsyncDisposable {
   async #beforeTrial(names: readonly string[]): Promise<PairVerdict> {
     const { data } = this
     if (data.mountError !== undefined) return waitFor(data.mountError, names)
+    const { keptVolume = '', verdict } = data.local
+    if (verdict === 'run' && data.keptAs.includes(keptVolume))
+      await restoreKeptBranch(this.#components.volumes, data, keptVolume)
     // Listing the files is slow, so it is done only if the task could start.
     for (const depth of ['ensure', 'verify'] as const) {
       await data.examine(names, depth)

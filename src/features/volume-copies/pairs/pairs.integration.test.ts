@@ -390,3 +390,65 @@ test("only the partner may open a session, to update the pair's volumes in this 
   b.set({ verdict: 'run' })
   await t.throwsAsync(start(receive), { message: /not standing by/ })
 })
+
+/** `b` has taken over, and `a` has kept its last write. Only `b` has changed the second volume. */
+async function setUpKept(t: ExecutionContext) {
+  const made = await setUp(t)
+  const { pair, a, b, disks } = made
+  await a.stop()
+  for (const node of [a, b])
+    node.replaceTask({ spec: specOf([DB, { ...DB, Source: 'log', Target: '/log' }]) })
+  await a.run()
+  disks.write('a/log/rows', '1')
+  await pair.connect()
+  pair.disconnect()
+  disks.write('a/db/rows', '1a')
+  await b.run()
+  for (const name of ['db', 'log']) disks.write(`b/${name}/rows`, '1b')
+  await pair.connect()
+  const keptOn = ({ id, copy }: typeof a) =>
+    (copy.keptAs ?? []).toSorted().map((name) => made.rows(`${id}/${name}`))
+  return { ...made, keptOn }
+}
+
+test('a takeover on kept data brings back all its volumes, and keeps the other branch', async (t) => {
+  const { pair, a, b, rows, keptOn } = await setUpKept(t)
+  t.deepEqual([keptOn(a), b.copy.newlyKept], [['1a', '1'], a.copy.keptAs?.toSorted()])
+  a.set({ acceptsStale: true, keptVolume: a.copy.keptAs?.[0] })
+  await a.run()
+  a.set({ acceptsStale: false, keptVolume: undefined })
+  await pair.connect()
+  t.deepEqual(['a/db', 'a/log', 'b/db', 'b/log'].map(rows), ['1a', '1', '1a', '1'])
+  t.deepEqual([keptOn(b), b.copy.state], [['1b', '1b'], 'current'])
+  t.deepEqual(await a.volumes.list().then((all) => all.map(({ name }) => name)), ['db', 'log'])
+})
+
+test('a takeover on kept data also keeps the copy of a primary that is lost', async (t) => {
+  const { pair, a, rows, keptOn } = await setUpKept(t)
+  pair.disconnect()
+  a.set({ acceptsStale: true, keptVolume: a.copy.keptAs?.[0], verdict: 'run' })
+  t.is(await a.open(), undefined)
+  await a.reboot()
+  t.deepEqual([rows('a/db'), keptOn(a)], ['1a', ['1b', '1b']])
+})
+
+test('a takeover on kept data that is called off loses neither branch', async (t) => {
+  const { pair, a, rows, keptOn } = await setUpKept(t)
+  a.set({ acceptsStale: true, keptVolume: a.copy.keptAs?.[0], verdict: 'run' })
+  t.is(await a.open(), undefined)
+  a.set({ acceptsStale: false, keptVolume: undefined })
+  await pair.connect()
+  t.deepEqual([a.copy.state, rows('a/db'), keptOn(a)], ['current', '1b', ['1a', '1']])
+})
+
+test('a copy counts as old by its age when the primary was lost', async (t) => {
+  const { pair, b } = await setUp(t)
+  pair.disconnect()
+  b.set({ isPartnerServing: true })
+  pair.skippedMs += 3_600_000
+  b.set({ isPartnerServing: false })
+  pair.skippedMs += 600_000
+  t.like(b.copy, { state: 'current', isOld: false })
+  b.set({ isPartnerServing: true })
+  t.like(b.copy, { state: 'current', isOld: true })
+})

@@ -10,7 +10,7 @@ import { copyIntervalMs } from '../../../store/specs/volume-failover.ts'
 import type { Task } from '../../../store/tables/tasks.ts'
 import { MeshCopier } from '../mesh-copier.ts'
 import { decodeMessage, type Message, type PairRequest } from '../messages.ts'
-import { ERROR_LENGTH_MAX, PAIR_METHOD, type PairVolume } from '../methods.ts'
+import { ERROR_LENGTH_MAX, PAIR_METHOD, VOLUMES_MAX, type PairVolume } from '../methods.ts'
 import type { PairComponents, PairData } from './pair-data.ts'
 import { PairSource } from './pair-source.ts'
 
@@ -39,6 +39,7 @@ export class PrimarySide {
   #request: string | undefined
   #granted: string | undefined
   #standby: Message<'standbyState'> | undefined
+  #newlyKept: readonly string[] = []
   #error: string | undefined
   #failures = 0
   #fullDiskFailures = 0
@@ -65,7 +66,8 @@ export class PrimarySide {
     const { state, error } = data.withAgeLimit({ state: confirmed })
     const takenMs = state === 'missing' ? undefined : data.takenMs
     const [keptAs, isCopying] = [this.#standby?.keptAs, this.#finalCopy?.isPending]
-    return { state, takenMs, error: this.#error ?? error, keptAs, granted, isCopying }
+    const newlyKept = this.#newlyKept
+    return { state, takenMs, error: this.#error ?? error, keptAs, newlyKept, granted, isCopying }
   }
 
   /** Returns whether a pass is needed. */
@@ -207,6 +209,7 @@ export class PrimarySide {
       { signal, afterSnapshot: () => this.#source.assertIntact() },
     )
     if (keptAs.length > 0) log.warn({ pair: pair.id, keptAs }, 'the standby has kept diverged data')
+    this.#newlyKept = [...this.#newlyKept, ...keptAs].slice(-VOLUMES_MAX)
     const volumes = names.map((name, index) => ({
       name,
       version: defined(versions?.[name], 'the version of a snapshot'),

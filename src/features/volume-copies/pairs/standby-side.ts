@@ -46,14 +46,16 @@ export class StandbySide {
     const { state, error } = isTrying ? found : data.withAgeLimit(found, graceMs)
     const takenMs = state === 'missing' ? undefined : data.takenMs
     const { error: failure, refused } = this.#failure ?? {}
-    return { state, takenMs, error: failure ?? error, refused, keptAs: data.keptAs }
+    const isOld = takenMs !== undefined && data.isOld(graceMs)
+    return { state, takenMs, isOld, error: failure ?? error, refused, keptAs: data.keptAs }
   }
 
   /** Returns whether a pass is needed. */
   onChange(): boolean {
-    const { verdict, task, partner } = this.#data.local
+    const { verdict, task, partner, isPartnerServing } = this.#data.local
     if (verdict !== 'stand-by') this.interrupt()
-    if (partner !== undefined && partner.activity !== 'stuck') this.#absentSinceMs = undefined
+    const isPresent = partner ? partner.activity !== 'stuck' : isPartnerServing === true
+    if (isPresent) this.#absentSinceMs = undefined
     else this.#absentSinceMs ??= this.#components.clock.monotonicMs()
     const before = this.#situation
     // Removing a kept volume may make room for a copy.

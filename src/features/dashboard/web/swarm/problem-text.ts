@@ -50,6 +50,8 @@ const HEADLINES: Readonly<Record<ProblemKind, Headline> & Record<string, Headlin
   'standby-unready': (service) => `A standby of ${service} is not ready`,
   'standby-copy-failing': (service) => `A standby of ${service} is not getting new data`,
   'standby-data-kept': (service) => `Some writes of ${service} were set aside after a takeover`,
+  'standby-rollback': (service) => `A takeover has left writes of ${service} behind`,
+  'standby-copy-old': (service) => `${service} has only an old copy of its data`,
   'task-held': (service) => `An operator has stopped a task of ${service}`,
   'service-held': (service) => `Service ${service} is waiting for its data`,
   'rollout-failed': (service) => `The update of ${service} has failed`,

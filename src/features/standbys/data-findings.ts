@@ -1,0 +1,118 @@
+/** The problems that tell users about writes which a takeover has left behind, or is about to. */
+import { shellWord } from '../../base/wording.ts'
+import type { StandbyJson } from '../../api/standbys/standby-json.ts'
+import { reportOf } from '../../control/volumes/claims.ts'
+import { ageText, timeText } from '../../control/volumes/move-text.ts'
+import { formatVolumes } from '../../control/volumes/task-volumes.ts'
+import { slotVolumesId } from '../../store/tables/slot-volumes.ts'
+import { OLD_COPY_WAIT_MS } from '../../store/takeover-rule.ts'
+import { bestSide, isPrimaryConfirmed, type LivePair } from './live-pair.ts'
+import type { Side } from './methods.ts'
+import type { Finding, SlotContext } from './finding.ts'
+
+type Rollback = NonNullable<Side['rollback']>
+
+export function dataFindings(context: SlotContext, json: StandbyJson, live: LivePair): Finding[] {
+  const { side } = live.primary
+  const rollback = side?.turn === live.turn ? side.rollback : undefined
+  return [
+    ...(rollback === undefined ? [] : rollbackFindings(context, json, rollback)),
+    ...oldCopyFindings(json, live, rollback),
+    ...keptFindings(context, json, live),
+  ]
+}
+
+function rollbackFindings(context: SlotContext, json: StandbyJson, rollback: Rollback): Finding[] {
+  const { Name, Node, NodeID } = json
+  const { fromMs, untilMs, keptAs } = rollback
+  const from = fromMs === undefined ? 'the time when their data parted' : timeText(fromMs)
+  // Times are shown in whole seconds, and the period must not end too early.
+  const until = timeText(untilMs + 999)
+  const lacks = `${Name} on ${json.Primary} lacks`
+  if (keptAs === undefined) {
+    return [
+      {
+        Kind: 'standby-rollback',
+        Reason:
+          `${lacks} any writes that ${Node} has accepted since ${from}; it took over by ${until}, ` +
+          `and those writes are only on ${Node}`,
+        Advice:
+          `bring ${Node} back with its disk; the data that clients have used more then continues, ` +
+          'and the other is kept',
+      },
+    ]
+  }
+  const kept = keptAs.filter((name) => !isAccepted(context, NodeID, name))
+  if (kept[0] === undefined) return []
+  return [
+    {
+      Kind: 'standby-rollback',
+      Reason:
+        `${lacks} the writes that ${Node} accepted from ${from} to ${until}; ` +
+        `they are on ${Node} in ${formatVolumes(kept)}`,
+      Advice:
+        `to continue with that data instead, and keep both, run on ${Node}: ` +
+        `skein task take-over --from ${shellWord(kept[0])} ${shellWord(Name)}; ` +
+        `or recover what you need, then run there: ${removal(kept)}`,
+    },
+  ]
+}
+
+function oldCopyFindings(json: StandbyJson, live: LivePair, rollback?: Rollback): Finding[] {
+  const { Name, Node, Primary, DataAgeSeconds = 0 } = json
+  const Kind = 'standby-copy-old'
+  if (rollback?.isCopyOld === true && rollback.keptAs === undefined) {
+    const from = rollback.fromMs === undefined ? '' : ` from ${timeText(rollback.fromMs)}`
+    const Reason =
+      `${Name} is running on ${Primary} on an old copy${from}, ` +
+      `and ${Node} may have much newer data`
+    return [{ Kind, Reason, Advice: `bring ${Node} back with its disk as soon as you can` }]
+  }
+  const { side } = live.standby
+  const isLost = live.primary.isSilent ? !isPrimaryConfirmed(live) : json.PrimaryState === 'stopped'
+  if (!isLost || side?.isCopyOld !== true || json.State === 'not ready') return []
+  return [
+    {
+      Kind,
+      Reason:
+        `${Name} may not be running, and the copy on ${Node} is ${ageText(DataAgeSeconds * 1000)} ` +
+        `old, so it waits ${ageText(OLD_COPY_WAIT_MS)} longer for ${Primary} before it starts`,
+      Advice:
+        `bring ${Primary} back, or run on ${Node}: skein task take-over ${shellWord(Name)} to ` +
+        `start now, or skein task hold ${shellWord(Name)} to keep waiting`,
+    },
+  ]
+}
+
+/** Once the leader has recorded a kept volume, managers report it as `volume-moved` instead. */
+function keptFindings(context: SlotContext, json: StandbyJson, live: LivePair): Finding[] {
+  // Both nodes list the volumes on the standby's node.
+  const kept = (bestSide(live)?.keptAs ?? []).filter((name) => {
+    return isRecorded(context, name) ? !context.isManager : !isAccepted(context, json.NodeID, name)
+  })
+  if (kept.length === 0) return []
+  return [
+    {
+      Kind: 'standby-data-kept',
+      Reason: `${json.Node} has kept writes that the running task lacks in ${formatVolumes(kept)}`,
+      Advice: `recover what you need, then run on ${json.Node}: ${removal(kept)}`,
+    },
+  ]
+}
+
+function isRecorded({ store, service, slot }: SlotContext, name: string): boolean {
+  const { renamed = [] } = store.get('slotVolumes', slotVolumesId(service.spec.Name, slot)) ?? {}
+  return renamed.some(({ volumes }) => volumes.includes(name))
+}
+
+/** Whether the user has dismissed the notice about a kept volume. */
+function isAccepted(context: SlotContext, nodeId: string, name: string): boolean {
+  const { store, service, slot } = context
+  const record = store.get('slotVolumes', slotVolumesId(service.spec.Name, slot))
+  const branch = reportOf(store, nodeId, name)?.version.branch ?? ''
+  return !isRecorded(context, name) && record?.dismissedBranches?.includes(branch) === true
+}
+
+function removal(names: readonly string[]): string {
+  return `skein volume rm ${names.map((name) => shellWord(name)).join(' ')}`
+}

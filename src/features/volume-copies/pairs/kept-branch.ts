@@ -1,0 +1,53 @@
+/** Puts the data that a standby has kept back in place of its copy (`task take-over --from`). */
+import { defined } from '../../../base/assert.ts'
+import type { Volume } from '../../../store/specs/local-volume.ts'
+import type { VolumeStore } from '../../../volumes/volume-store.ts'
+import { KEPT_LABEL, type PairData } from './pair-data.ts'
+
+/** One copy sets all volumes aside in one step, so their times differ by less than this. */
+const SAME_COPY_MS = 60_000
+
+/**
+ * The caller holds the pair's volumes exclusively. The copy is kept too, unless the primary is
+ * there to keep its original.
+ * @throws FAILED_PRECONDITION if a container uses one of the volumes
+ */
+export async function restoreKeptBranch(
+  volumes: VolumeStore,
+  data: PairData,
+  keptName: string,
+): Promise<void> {
+  const branch = await volumesKeptWith(volumes, data, keptName)
+  const keptLabel = data.local.partner === undefined ? KEPT_LABEL : undefined
+  await volumes.exclusively(
+    branch.map(({ name }) => name),
+    async () => {
+      for (const kept of branch) await volumes.assertReplaceable(kept)
+      await data.replaceData(async () => {
+        for (const kept of branch) {
+          const { [KEPT_LABEL]: name = '', ...labels } = kept.labels ?? {}
+          await volumes.replacements.bringBack(kept, { name, labels }, keptLabel)
+        }
+      })
+    },
+  )
+}
+
+/** A volume that was the same on both branches has not been kept, and stays as it is. */
+async function volumesKeptWith(
+  volumes: VolumeStore,
+  { names, keptAs }: PairData,
+  keptName: string,
+): Promise<Volume[]> {
+  const all = (await Promise.all(keptAs.map((name) => volumes.find(name)))).flatMap((v) => v ?? [])
+  const chosen = defined(
+    all.find(({ name }) => name === keptName),
+    'the kept volume',
+  )
+  const distanceMs = (volume: Volume): number =>
+    volume === chosen ? -1 : Math.abs(Date.parse(volume.createdAt) - Date.parse(chosen.createdAt))
+  const near = all
+    .filter((volume) => distanceMs(volume) < SAME_COPY_MS)
+    .toSorted((a, b) => distanceMs(a) - distanceMs(b))
+  return names.flatMap((name) => near.find(({ labels }) => labels?.[KEPT_LABEL] === name) ?? [])
+}

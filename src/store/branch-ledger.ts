@@ -1,0 +1,136 @@
+/**
+ * One node's figures for the two branches of a pair (`branch-use.ts`).
+ *
+ * A primary whose copies succeed stores nothing. Its standby has the figures from the last
+ * heartbeat, stores them if it takes over, and gives them back when the two meet.
+ */
+import { UNUSED, isWorthStoring, laterUse, withService, type BranchUse } from './branch-use.ts'
+
+/** Until a copy is this old, the standby is only a step behind a primary that it hears. */
+const RECENT_COPY_MS = 120_000
+/** Limits the writes while small figures grow quickly. */
+const STORE_INTERVAL_MS = 2_000
+
+/** The figures in a heartbeat. Release 0.4.0 sends none. */
+export interface BranchFigures {
+  readonly use?: BranchUse | undefined
+  /** The other branch, from a takeover without a final copy until the next copy. */
+  readonly displaced?: BranchUse | undefined
+}
+
+interface Moment {
+  /** Whether the task is running, and the node is on the LAN. */
+  readonly isServing: boolean
+  readonly isHeard: boolean
+  /** Whether the partner has been silent for so long that a standby could take over. */
+  readonly isAlone: boolean
+  /** Whether the partner's keeper confirms that the task is running there. */
+  readonly isPartnerServing: boolean
+}
+
+export class BranchLedger {
+  /** Undefined while this node has only a copy. */
+  #use: BranchUse | undefined
+  #stored: BranchUse | undefined
+  #storedMs = -Infinity
+  #displaced: BranchUse | undefined
+  #storedDisplaced: BranchUse | undefined
+  /** The partner's figures, as it last sent them while it was the primary. */
+  #rival: BranchUse | undefined
+  /** Whether the last reading had a number of requests. */
+  #isCounting = true
+  /** Whether a reboot may have erased the requests from a time without a daemon. */
+  #mayHaveGap = true
+  #copiedMs: number
+  #countedMs: number
+
+  constructor({ use, displaced }: BranchFigures, nowMs: number) {
+    this.#use = this.#stored = use
+    this.#displaced = this.#storedDisplaced = displaced
+    this.#copiedMs = this.#countedMs = nowMs
+  }
+
+  get use(): BranchUse | undefined {
+    return this.#use
+  }
+
+  get rival(): BranchUse | undefined {
+    return this.#rival
+  }
+
+  get displaced(): BranchUse | undefined {
+    return this.#displaced
+  }
+
+  /** The figures to keep across a restart. They change rarely. */
+  get stored(): BranchFigures {
+    return { use: this.#stored, displaced: this.#storedDisplaced }
+  }
+
+  addRequests(count: number | undefined): void {
+    this.#isCounting = count !== undefined
+    this.#use &&= { ...this.#use, requests: this.#use.requests + (count ?? 0) }
+  }
+
+  /** Call it if the kernel has kept counting since the previous daemon. */
+  onCountersFound(): void {
+    this.#mayHaveGap = false
+  }
+
+  /** Counts the time since the last call. */
+  advance(now: Moment, nowMs: number): void {
+    const elapsedMs = Math.round(nowMs - this.#countedMs)
+    this.#countedMs = nowMs
+    const [use, stored] = [this.#use, this.#stored ?? UNUSED]
+    const rival = this.#rival ?? (use === undefined ? UNUSED : undefined)
+    if (now.isPartnerServing) this.#rival = rival && withService(rival, elapsedMs, false)
+    if (use === undefined) return
+    const isAhead = this.#displaced !== undefined || nowMs - this.#copiedMs > RECENT_COPY_MS
+    if (now.isServing && (isAhead || now.isAlone))
+      this.#use = withService(use, elapsedMs, this.#isCounting)
+    if ((now.isHeard && !isAhead) || nowMs - this.#storedMs < STORE_INTERVAL_MS) return
+    if (!isWorthStoring(use, stored)) return
+    this.#stored = use
+    this.#storedMs = nowMs
+  }
+
+  /** Call it with the figures of a partner that is the primary. */
+  onPrimaryHeard({ use }: BranchFigures): void {
+    this.#rival = use
+  }
+
+  /** Call it with the figures of a partner that is not. */
+  onStandbyHeard({ use }: BranchFigures): void {
+    if (this.#displaced === undefined || use === undefined) return
+    this.#displaced = laterUse(this.#displaced, use)
+    if (isWorthStoring(this.#displaced, this.#storedDisplaced ?? UNUSED))
+      this.#storedDisplaced = this.#displaced
+  }
+
+  /** Takes back what the partner remembers of this node's branch. */
+  recall({ displaced }: BranchFigures): void {
+    if (displaced === undefined) return
+    const uncountedMs = this.#mayHaveGap ? displaced.uncountedMs : 0
+    this.#use &&= laterUse(this.#use, { ...displaced, uncountedMs })
+  }
+
+  onTakeover(how: { readonly hasFinalCopy: boolean; readonly isChosen: boolean }): void {
+    const use = { ...(this.#use ?? UNUSED), isChosen: how.isChosen || undefined }
+    this.#use = this.#stored = use
+    this.#displaced = this.#storedDisplaced = how.hasFinalCopy ? undefined : (this.#rival ?? UNUSED)
+    this.#rival = undefined
+  }
+
+  onDeposed(): void {
+    this.#stored = this.#use
+    this.#rival = this.#displaced = this.#storedDisplaced = undefined
+  }
+
+  /** Call it when both nodes have the same data again. */
+  onCopied(isPrimary: boolean, nowMs: number): void {
+    this.#use = this.#stored = isPrimary ? UNUSED : undefined
+    this.#rival = this.#displaced = this.#storedDisplaced = undefined
+    this.#mayHaveGap = false
+    this.#copiedMs = nowMs
+  }
+}

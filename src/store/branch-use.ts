@@ -1,0 +1,67 @@
+/**
+ * When both nodes of a pair have run its task since their last common copy, each has a *branch* of
+ * the data. These figures decide which branch continues (docs/internals/standbys.md).
+ */
+
+/** What one node has done with its data since the last copy. */
+export interface BranchUse {
+  /** The requests that began on other machines. */
+  readonly requests: number
+  /** The time in service on the LAN, apart from the usual wait for the next copy. */
+  readonly serviceMs: number
+  /** The part of that time for which the number of requests is unknown. */
+  readonly uncountedMs: number
+  /** Set if an operator has chosen this branch, whatever the other one holds. */
+  readonly isChosen?: boolean | undefined
+}
+
+export const UNUSED: BranchUse = { requests: 0, serviceMs: 0, uncountedMs: 0 }
+
+/** Figures are stored when they have grown by this share, so a smaller lead decides nothing. */
+const PRECISION = 0.1
+/** A stray request must not outweigh a week in which a task has collected data by itself. */
+const MS_PER_STRAY_REQUEST = 3_600_000
+/** A rate is not estimated from a shorter time. */
+const RATE_PERIOD_MIN_MS = 30_000
+/** A primary that is cut off also runs while its standby starts, which must not decide. */
+const TIME_LEAD_FACTOR = 1.5
+const TIME_LEAD_MS = 10_000
+
+/** Whether `use` was clearly used more. It is never true in both directions. */
+export function outweighs(use: BranchUse, other: BranchUse): boolean {
+  if (hasMoreRequests(use, other)) return true
+  if (hasMoreRequests(other, use)) return false
+  return use.serviceMs > other.serviceMs * TIME_LEAD_FACTOR + TIME_LEAD_MS
+}
+
+function hasMoreRequests(use: BranchUse, other: BranchUse): boolean {
+  const strays = Math.floor(Math.max(0, other.serviceMs - use.serviceMs) / MS_PER_STRAY_REQUEST)
+  return likelyRequests(use, other) > likelyRequests(other, use) * (1 + PRECISION) + strays
+}
+
+/** Assumes that a branch was as busy as the other one while its requests were not counted. */
+function likelyRequests(use: BranchUse, other: BranchUse): number {
+  const countedMs = Math.max(RATE_PERIOD_MIN_MS, other.serviceMs - other.uncountedMs)
+  return use.requests + (use.uncountedMs * other.requests) / countedMs
+}
+
+/** Combines two accounts of the same branch, either of which may be behind. */
+export function laterUse(use: BranchUse, other: BranchUse): BranchUse {
+  return {
+    ...use,
+    requests: Math.max(use.requests, other.requests),
+    serviceMs: Math.max(use.serviceMs, other.serviceMs),
+    uncountedMs: Math.max(use.uncountedMs, other.uncountedMs),
+  }
+}
+
+export function withService(use: BranchUse, elapsedMs: number, isCounted: boolean): BranchUse {
+  const uncountedMs = use.uncountedMs + (isCounted ? 0 : elapsedMs)
+  return { ...use, serviceMs: use.serviceMs + elapsedMs, uncountedMs }
+}
+
+/** Whether the figures have grown enough to be worth a write. A year needs a few hundred. */
+export function isWorthStoring(use: BranchUse, stored: BranchUse): boolean {
+  const factor = 1 + PRECISION
+  return use.requests > stored.requests * factor || use.serviceMs > stored.serviceMs * factor
+}
