@@ -218,6 +218,35 @@ kernelTest('the daemon warns about host conditions that break networking (long)'
   t.true(await untilWarning(/chain FORWARD of the host's table ip filter blocks/))
 })
 
+kernelTest('a task gets its interface back when the parent is created again (long)', async (t) => {
+  using hosts = new TestHosts(PREFIX, '172.31.84', 1)
+  await using swarm = await startSwarm(hosts)
+  const first = swarm.node(0)
+  const addParent = (): string => hosts.run(0, 'ip', 'link', 'add', 'lan0', 'up', 'type', 'bridge')
+  const deleteParent = (): string => hosts.run(0, 'ip', 'link', 'del', 'lan0')
+  addParent()
+  const range = ['--subnet', '192.168.73.0/24', '-o', 'parent=lan0']
+  await skeinOk(first, 'network', 'create', '-d', 'macvlan', ...range, 'lan')
+  await skeinOk(first, ...CREATE, '--name', 'web', '--network', 'lan', IMAGE)
+  const [task] = await untilTasks(first, 'web', 1)
+  const address = addressOn(task, 'eth1')
+  const restored = (): Promise<string> =>
+    until('the interface', () => Promise.resolve(addressOn(task, 'eth1')))
+
+  deleteParent()
+  await until('the problem', async () =>
+    /"lan0" does not/.test((await skein(first, 'status')).stdout),
+  )
+  addParent()
+  t.is(await restored(), address)
+
+  await first.kill('SIGTERM')
+  deleteParent()
+  addParent()
+  await first.start()
+  t.is(await restored(), address)
+})
+
 kernelTest("a missing parent device is reported in the task's status (long)", async (t) => {
   using hosts = new TestHosts(PREFIX, '172.31.84', 1)
   await using swarm = await startSwarm(hosts)

@@ -11,10 +11,13 @@
  * up after itself.
  */
 import { closeSync, existsSync, openSync } from 'node:fs'
+import { open } from 'node:fs/promises'
 import { join } from 'node:path'
 import { SwarmError } from '../../base/errors.ts'
 import { createNamespace, removeNamespace } from '../namespaces.ts'
-import { newLink, setBridgePort, setLink, type LinkKind } from '../netlink/rtnetlink/link.ts'
+import { decodeLink } from '../netlink/rtnetlink/link-reply.ts'
+import { dumpLinks, newLink, setBridgePort, setLink } from '../netlink/rtnetlink/link.ts'
+import type { LinkKind } from '../netlink/rtnetlink/link.ts'
 import type { Native } from '../../host/addon.ts'
 import { setBridgeEntry } from '../netlink/rtnetlink/neighbour.ts'
 import { setAddress, setRoute } from '../netlink/rtnetlink/route.ts'
@@ -143,6 +146,33 @@ export class TaskLinks implements AsyncDisposable {
     }
   }
 
+  /**
+   * Creates the additional devices that a connected task has lost, and returns whether it had.
+   * @throws NetlinkError; FAILED_PRECONDITION if a parent is missing
+   */
+  async restoreExtras(taskId: string, extras: readonly ExtraLink[]): Promise<boolean> {
+    const netns = this.namespacePath(taskId)
+    if (!existsSync(netns)) return false
+    await using inside = await NetlinkSocket.open(this.#native, { protocol: 'route', netns })
+    const links = (await inside.dump(dumpLinks())).map(decodeLink)
+    // A privileged task may have renamed its devices.
+    const present = links.filter(({ kind }) => extras.some((extra) => extra.kind === kind))
+    if (present.length >= extras.length) return false
+    await using namespace = await open(netns)
+    for (const [position, extra] of extras.entries()) {
+      const name = `eth${position + 1}`
+      if (links.some((link) => link.name === name)) continue
+      await this.#createExtra(name, extra, namespace.fd)
+      try {
+        await configureExtra(inside, name, extra)
+      } catch (error) {
+        await deleteDevice(inside, name)
+        throw error
+      }
+    }
+    return true
+  }
+
   /** Disconnects a task. Does nothing when it is not connected. @throws NetlinkError */
   async detach(taskId: string): Promise<void> {
     await deleteDevice(this.#socket, vethName(taskId))
@@ -265,12 +295,18 @@ async function configureNamespace(
     await inside.request(setRoute({ destination: `${link.ipv6.gateway}/128`, link: index }))
     await inside.request(setRoute({ destination: '::/0', gateway: link.ipv6.gateway, link: index }))
   }
-  for (const [position, extra] of (link.extras ?? []).entries()) {
-    const name = `eth${position + 1}`
-    await inside.request(setLink(name, { up: true }))
-    const { index: extraIndex } = await requireLink(inside, name)
-    await inside.request(setAddress({ link: extraIndex, prefix: extra.cidr }))
-  }
+  for (const [position, extra] of (link.extras ?? []).entries())
+    await configureExtra(inside, `eth${position + 1}`, extra)
+}
+
+async function configureExtra(
+  inside: NetlinkSocket,
+  name: string,
+  extra: ExtraLink,
+): Promise<void> {
+  await inside.request(setLink(name, { up: true }))
+  const { index } = await requireLink(inside, name)
+  await inside.request(setAddress({ link: index, prefix: extra.cidr }))
 }
 
 /** Sends the requests in one exchange. @throws NetlinkError for the first one that fails */

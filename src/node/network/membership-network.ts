@@ -32,6 +32,7 @@ import type { BaseComponents } from '../../base/components.ts'
 import type { Timer } from '../../base/clock.ts'
 import type { LimitationReporter } from '../../store/tables/node-limitations.ts'
 import { missingPaths, networkFailures, type NetworkFaults } from './network-failures.ts'
+import { watchParents } from './parent-watch.ts'
 import { openKernel, watchKernel } from './kernel-networking.ts'
 import type { KernelComponents, KernelNetworking } from './kernel-networking.ts'
 
@@ -82,6 +83,7 @@ export class MembershipNetwork {
   }
   #unsubscribe: (() => void) | undefined
   #watches: readonly RepairWatch[] = []
+  #parentWatch: RepairWatch | undefined
   #reportTimer: Timer | undefined
   #isStopped = false
 
@@ -127,8 +129,10 @@ export class MembershipNetwork {
     const all = { ...components, onPass: (): void => network.#scheduleReport() }
     const kernel = await openKernel(all, options.nodeId)
     const network = new MembershipNetwork(all, options, kernel)
-    if (kernel !== undefined)
+    if (kernel !== undefined) {
       network.#watches = await watchKernel(components.kernel, kernel, options.nodeId)
+      network.#parentWatch = await watchParents(components, options.nodeId)
+    }
     const subnet = components.store.get('nodes', options.nodeId)?.subnet
     if (kernel === undefined && subnet !== undefined)
       await components.kernel.adoptSimpleBridge(options.nodeId, subnet)
@@ -147,6 +151,8 @@ export class MembershipNetwork {
     this.#kernel?.reconciler.start()
     this.policy?.start()
     this.#network.start()
+    // A parent may have been created again while the daemon was down.
+    this.#parentWatch?.request()
     this.#unsubscribe = this.#components.store.onCommit(() => this.#updateResolver())
     this.#updateResolver()
   }
@@ -287,7 +293,7 @@ export class MembershipNetwork {
     this.#isStopped = true
     this.#report({})
     this.#unsubscribe?.()
-    for (const watch of this.#watches) watch.stop()
+    for (const watch of [...this.#watches, this.#parentWatch]) watch?.stop()
     this.#components.kernel.firewall?.delete(this.#firewallNeeds)
     await this.#resolverMove.done
     await Promise.all([this.#network.stop(), this.#dns?.close({ permanently: options.remove })])

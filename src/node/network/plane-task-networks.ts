@@ -85,6 +85,11 @@ export class PlaneTaskNetworks implements TaskNetworks, AsyncDisposable {
     await this.#links.plug(id, await prepareLink(id, networking, plane), end)
   }
 
+  /** Returns whether the task had lost any of its macvlan and ipvlan devices. */
+  restoreExtras(taskId: string, extras: NonNullable<TaskLink['extras']>): Promise<boolean> {
+    return this.#links.restoreExtras(taskId, extras)
+  }
+
   detach(taskId: string): Promise<void> {
     return this.#links.detach(taskId)
   }
