@@ -231,10 +231,15 @@ export class SwarmApi {
     return this.#get(`/${table}/${encodeURIComponent(reference)}`)
   }
 
+  /** The response is empty unless there are warnings. */
+  updateSwarm(body: object, query: Query): Promise<{ readonly Warnings: string[] } | undefined> {
+    return castResponse(this.client.call('POST', '/swarm/update', { query, body }))
+  }
+
   createSecretOrConfig(
     table: 'secrets' | 'configs',
     body: SecretOrConfigBody,
-  ): Promise<{ readonly ID: string }> {
+  ): Promise<{ readonly ID: string; readonly Warnings?: readonly string[] }> {
     return castResponse(this.client.call('POST', `/${table}/create`, { body }))
   }
 

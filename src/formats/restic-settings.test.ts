@@ -16,13 +16,55 @@ test('a file is read as shells and editors save it', (t) => {
   const text = [...lines, " RESTIC_PASSWORD='a#b $c='"].join('\r\n')
   const variables = { RESTIC_REPOSITORY: '/mnt/my disk', RESTIC_PASSWORD: 'a#b $c=' }
   for (const file of [text, `\uFEFF${text}\n`, Buffer.from(`\uFEFF${text}`, 'utf16le')])
-    t.deepEqual(parse(file), { location: { type: 'directory', path: '/mnt/my disk' }, variables })
+    t.deepEqual(parse(file), {
+      location: { type: 'directory', path: '/mnt/my disk' },
+      variables,
+      subject: 'secret s',
+      warnings: [],
+    })
   const passwords = { 'a#b=  # note': 'a#b=', '"a\\"b\\n"': 'a"b\\n', 'two words ': 'two words' }
   for (const [written, value] of Object.entries(passwords))
     t.is(
       parse(`RESTIC_REPOSITORY=/r\nRESTIC_PASSWORD=${written}`).variables['RESTIC_PASSWORD'],
       value,
     )
+})
+
+test('an ambiguous value keeps its meaning, and gets a warning that does not quote it', (t) => {
+  const cases: readonly (readonly [written: string, value: string, warning?: RegExp])[] = [
+    [' # hunter2', '# hunter2', /looks like a comment/],
+    ['hunter2 #1', 'hunter2', /cut off at a #/],
+    ['"$(cat hunter2)"', '$(cat hunter2)', /nothing is expanded/],
+    ['${hunter2}', '${hunter2}', /nothing is expanded/],
+    ['`hunter2`', '`hunter2`', /nothing is expanded/],
+    ['hunter2$$', 'hunter2$$', /nothing is expanded/],
+    ['<hunter2>', '<hunter2>', /placeholder/],
+    ['“hunter2”', '“hunter2”', /typographic quote/],
+    ['hunter2\\ x', 'hunter2\\ x', /backslash/],
+    ['"hunter2\\n"', 'hunter2\\n', /escape sequence/],
+    ['hu\u0308nter2', 'hu\u0308nter2', /combining accent/],
+    ['hunter2;', 'hunter2;', /separator/],
+    ['hunter2 A=b', 'hunter2 A=b', /another assignment/],
+    ["'hunter2\u200B'", 'hunter2\u200B', /invisible/],
+    ['hunter2\u00A0', 'hunter2', /invisible/],
+    ['"hunter2\nA=b"', 'hunter2\nA=b', /next line/],
+    ['x\nRESTIC_PASSWORD=hunter2', 'hunter2', /line 3 replaces an earlier value/],
+    ["'# $(hunter2) \\n;' #note", '# $(hunter2) \\n;'],
+    ['"\\$hunter2"', '$hunter2'],
+    ['Grüße, a+b/c#d== # a note, $5', 'Grüße, a+b/c#d=='],
+  ]
+  for (const [written, value, expected] of cases) {
+    const { variables, warnings } = parse(`RESTIC_REPOSITORY=/r\nRESTIC_PASSWORD=${written}`)
+    t.is(variables['RESTIC_PASSWORD'], value)
+    t.regex(warnings.join(), expected ?? /^$/, written)
+    t.notRegex(warnings.join(), /hunter2/)
+  }
+  const latin = (text: string) => parse(Buffer.from(`RESTIC_REPOSITORY=/r\n${text}`, 'latin1'))
+  const { variables, warnings } = latin('RESTIC_PASSWORD=Müller')
+  t.is(variables['RESTIC_PASSWORD'], 'M\uFFFDller')
+  t.regex(warnings.join(), /^secret s: RESTIC_PASSWORD on line 2 .* not valid UTF-8/)
+  t.deepEqual(latin('RESTIC_PASSWORD=x # Müller').warnings, [])
+  t.regex(parse(SFTP.replace('nas:', 'nas:2222') + KEY + HOST).warnings.join(), /a port needs/)
 })
 
 test('an SSH key and known hosts can be appended or assigned', (t) => {

@@ -2,8 +2,12 @@
  * Parses the description of a restic repository: the file of environment variables that restic's
  * users keep, to which an SSH key, lines of `known_hosts` and CA certificates may be appended.
  * Everything in it is secret, so errors name lines and known variables, but never a value.
+ *
+ * The meaning of an accepted file must never change, because a repository has been created with
+ * its password as it was read. A doubtful value therefore gets only a warning.
  */
 import { SwarmError } from '../base/errors.ts'
+import { doubtAbout } from './ambiguous-values.ts'
 
 export type RepositoryLocation =
   | { readonly type: 'directory'; readonly path: string }
@@ -21,7 +25,13 @@ export interface ResticSettings {
   readonly location: RepositoryLocation
   /** The environment for restic. */
   readonly variables: Readonly<Record<string, string>>
+  /** Where the settings come from, such as `secret NAME`. */
+  readonly subject: string
+  /** About values that may have been meant differently. Each begins with the subject. */
+  readonly warnings: readonly string[]
 }
+
+type Fail = (problem: string) => never
 
 const RESTIC_VARIABLES = [
   'RESTIC_REPOSITORY',
@@ -54,27 +64,37 @@ const ASSIGNMENT = /^[ \t]*(?:export[ \t]+)?(\w+)[ \t]*=[ \t]*/
 const QUOTED_VALUE = /^(?:'([^']*)'|"((?:[^"\\]|\\[^])*)")[ \t]*(?:#.*)?\n/
 const SFTP_URL = /^sftp:\/\/(?:([^/]+)@)?(\[[\da-f:]+\]|[^/:]+)(?::(\d+))?\/./i
 const SFTP_PATH = /^sftp:(?!\/\/)(?:([^:]+)@)?([^:]+):./
+const PORT_IN_PATH = /^sftp:(?!\/\/)[^:]+:\d+[:/]/
 
 /** @throws INVALID_ARGUMENT, with a message that begins with `subject` */
 export function parseResticSettings(bytes: Uint8Array, subject: string): ResticSettings {
   const fail = (problem: string): never => {
     throw new SwarmError('INVALID_ARGUMENT', `${subject}: ${problem}`)
   }
-  const values = readValues(decodeText(bytes), fail)
+  const { values, doubts } = readValues(decodeText(bytes), fail)
+  const location = readLocation(values, fail)
+  const variables = Object.fromEntries(
+    [...values].filter(([name]) => RESTIC_VARIABLES.includes(name)),
+  )
+  if (PORT_IN_PATH.test(variables['RESTIC_REPOSITORY'] ?? '')) {
+    const form = 'sftp://USER@HOST:PORT//PATH'
+    doubts.push(`RESTIC_REPOSITORY has a number that is read as a directory; a port needs ${form}`)
+  }
+  return { location, variables, subject, warnings: doubts.map((doubt) => `${subject}: ${doubt}`) }
+}
+
+function readLocation(values: ReadonlyMap<string, string>, fail: Fail): RepositoryLocation {
   const required = (name: string, advice = ''): string =>
     values.get(name) || fail(`${name} is not set${advice}`)
   const repository = required('RESTIC_REPOSITORY')
   required('RESTIC_PASSWORD')
-  const variables = Object.fromEntries(
-    [...values].filter(([name]) => RESTIC_VARIABLES.includes(name)),
-  )
   const path = repository.replace(/^local:/, '')
-  if (path.startsWith('/')) return { location: { type: 'directory', path }, variables }
+  if (path.startsWith('/')) return { type: 'directory', path }
   if (repository.startsWith('s3:')) {
     // Without these, restic would look for the credentials of the machine.
     for (const name of ['AWS_ACCESS_KEY_ID', 'AWS_SECRET_ACCESS_KEY']) required(name)
     const certificates = values.get('CA_CERTIFICATES') ?? ''
-    return { location: { type: 's3', certificates }, variables }
+    return { type: 's3', certificates }
   }
   const [, user = '', host = '', port = '22'] =
     SFTP_URL.exec(repository) ??
@@ -88,7 +108,7 @@ export function parseResticSettings(bytes: Uint8Array, subject: string): ResticS
   const problem = keyProblem(privateKey)
   if (problem !== undefined) fail(problem)
   const server = { user, host: host.replaceAll(/[[\]]/g, ''), port }
-  return { location: { type: 'sftp', ...server, privateKey, knownHosts }, variables }
+  return { type: 'sftp', ...server, privateKey, knownHosts }
 }
 
 /** Accepts the byte order marks, encodings and line endings of editors on Windows. */
@@ -97,26 +117,42 @@ export function decodeText(bytes: Uint8Array): string {
   return new TextDecoder(encoding).decode(bytes).replaceAll(/\r\n?/g, '\n')
 }
 
-function readValues(content: string, fail: (problem: string) => never): Map<string, string> {
+function readValues(
+  content: string,
+  fail: Fail,
+): { values: Map<string, string>; doubts: string[] } {
   if (content.includes('\0')) fail('it is not a text file')
   const text = `${content}\n`
   const values = new Map<string, string>()
-  for (let rest = text; rest !== '';) {
+  const doubts: string[] = []
+  for (let rest = text, line = 1; rest !== '';) {
     const entry = readEntry(rest)
-    if (typeof entry === 'string') {
-      return fail(`line ${text.slice(0, -rest.length).split('\n').length} ${entry}`)
-    }
+    if (typeof entry === 'string') return fail(`line ${line} ${entry}`)
     const { name, value = '', length } = entry
+    const doubt = doubtAboutEntry(entry, values)
+    if (doubt !== undefined) doubts.push(`${name} on line ${line} ${doubt}`)
     const earlier = FILE_VARIABLES.includes(name ?? '') ? values.get(name ?? '') : undefined
     if (name !== undefined) values.set(name, earlier ? `${earlier}\n${value}` : value)
+    line += rest.slice(0, length).split('\n').length - 1
     rest = rest.slice(length)
   }
-  return values
+  return { values, doubts }
+}
+
+function doubtAboutEntry(
+  { name = '', value, written = '' }: Entry,
+  earlier: ReadonlyMap<string, string>,
+): string | undefined {
+  if (!RESTIC_VARIABLES.includes(name)) return undefined
+  const isChanged = earlier.has(name) && earlier.get(name) !== value
+  return isChanged ? 'replaces an earlier value; remove one of them' : doubtAbout(written)
 }
 
 interface Entry {
   readonly name?: string
   readonly value?: string | undefined
+  /** The text after the `=` of an assignment. */
+  readonly written?: string
   /** The number of characters that it takes up. */
   readonly length: number
 }
@@ -134,7 +170,8 @@ function readEntry(text: string): Entry | string {
   if ([...RESTIC_VARIABLES, ...FILE_VARIABLES].includes(name)) {
     const entry = readValue(text.slice(prefix.length))
     if (entry === undefined) return `has a quote that does not enclose the whole value of ${name}`
-    return { name, value: entry.value, length: prefix.length + entry.length }
+    const length = prefix.length + entry.length
+    return { name, value: entry.value, length, written: text.slice(prefix.length, length) }
   }
   const host = KNOWN_HOST.exec(text)
   if (host !== null) return { name: 'SSH_KNOWN_HOSTS', value: host[1], length: host[0].length }

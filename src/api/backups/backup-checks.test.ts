@@ -74,6 +74,20 @@ test('a rotation counts backups as users, and keeps the versions that they name'
   await ok('secret inspect repo.v3')
 })
 
+test('an ambiguous setting gets a warning wherever the secret is created or put to use', async (t) => {
+  const { ok, file } = await startSwarm(t)
+  const vague = await file('vague', 'RESTIC_REPOSITORY=/mnt/usb\nRESTIC_PASSWORD=$PASSWORD')
+  await ok(`secret create key ${await file('key', 'k'.repeat(32))}`)
+  t.notRegex(await ok(`${CREATE} ${LABELS} web:1`), /RESTIC_PASSWORD/)
+  for (const line of [
+    `secret create vague ${vague}`,
+    'service update -d db --label-add skein.backup.repository=vague',
+    'swarm update --backup-schedule @daily --backup-repository vague --backup-key key',
+    `secret rotate --detach repo ${vague}`,
+  ])
+    t.regex(await ok(line), /secret \w+: RESTIC_PASSWORD on line 2 .* nothing is expanded/, line)
+})
+
 test("a stack's service can name the stack's secret, in the first deployment", async (t) => {
   const { ok, refused, file } = await startSwarm(t)
   const labels = { 'skein.backup': '0 3 * * *', 'skein.backup.repository': 'repo' }

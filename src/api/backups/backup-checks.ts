@@ -1,7 +1,8 @@
 /** Checks the settings of scheduled backups, so that a mistake is refused before the first run. */
-import { SwarmError, invalidArgument } from '../../base/errors.ts'
+import { SwarmError, invalidArgument, isSwarmError } from '../../base/errors.ts'
 import { shellWord } from '../../base/wording.ts'
 import { driverOptions, localMounts } from '../../control/volumes/task-volumes.ts'
+import { NOT_UTF8 } from '../../formats/ambiguous-values.ts'
 import { decodeText, parseResticSettings } from '../../formats/restic-settings.ts'
 import type { ResticSettings } from '../../formats/restic-settings.ts'
 import { admissionRules } from '../../policy/admission/admitted-file.ts'
@@ -39,7 +40,10 @@ export async function checkServiceBackups(
   if (backupSchedule(labels) === undefined) {
     const isIdle = settings !== undefined && labels[BACKUP_LABEL] === undefined
     return isIdle
-      ? [`no backups are made until you add a schedule with the label ${BACKUP_LABEL}`]
+      ? [
+          `no backups are made until you add a schedule with the label ${BACKUP_LABEL}`,
+          ...settings.warnings,
+        ]
       : []
   }
   const mounts = localMounts(spec.TaskTemplate).filter((mount) => !anchoredPathOf(mount))
@@ -51,8 +55,9 @@ export async function checkServiceBackups(
   const rule = 'only named volumes without driver options are backed up'
   if (copied.length === 0 && isChanged)
     throw invalidArgument(`${subject}: label ${BACKUP_LABEL} needs a volume to back up; ${rule}`)
-  const { location } = settings ?? {}
+  const { location, warnings = [] } = settings ?? {}
   return [
+    ...warnings,
     ...(copied.length === 0 ? [`label ${BACKUP_LABEL} has no effect; ${rule}`] : []),
     ...skipped.map(({ Target }) => `the mount at ${Target} is not backed up; ${rule}`),
     ...(location?.type === 'directory' ? admitDirectory(store, spec, location.path) : []),
@@ -70,11 +75,11 @@ export function admitDirectory(store: StoreView, spec: ServiceSpec, path: string
   return enforce(workload, traitViolations(admissionRules(store) ?? {}, workload, [trait]))
 }
 
-/** Checks the swarm's labels for the backups of its state. @throws INVALID_ARGUMENT */
-export async function checkStateBackups(store: StoreView, labels: Labels = {}): Promise<void> {
+/** Checks the labels for the state's backups, and returns warnings. @throws INVALID_ARGUMENT */
+export async function checkStateBackups(store: StoreView, labels: Labels = {}): Promise<string[]> {
   const settings = await checkLabels(store, labels, 'swarm')
   const key = requireSecret(store, labels, { label: BACKUP_KEY_LABEL, subject: 'swarm' })
-  if (key !== undefined) stateKey(key, settings)
+  return [...(settings?.warnings ?? []), ...(key ? checkStateKey(key, settings) : [])]
 }
 
 /**
@@ -89,12 +94,30 @@ export function scheduleNotes(store: StoreView, saved: Labels): string[] {
   return [`swarm: to resume the backups of its state, run: skein swarm update ${flags.join(' ')}`]
 }
 
-/** Checks the new content of a secret that backups use. @throws INVALID_ARGUMENT */
-export function checkRotatedSecret(store: StoreView, secret: Secret): void {
+/** Returns the warnings about a secret that describes a repository, and none for any other. */
+export function repositoryWarnings(name: string, content: Uint8Array): readonly string[] {
+  if (!decodeText(content).includes('RESTIC_REPOSITORY')) return []
+  try {
+    return parseResticSettings(content, `secret ${name}`).warnings
+  } catch (error) {
+    // It may be meant for a container's own restic. A backup that names it is refused.
+    if (isSwarmError(error, 'INVALID_ARGUMENT')) return []
+    throw error
+  }
+}
+
+/** Checks the new content of a secret, and returns warnings. @throws INVALID_ARGUMENT */
+export function checkRotatedSecret(store: StoreView, secret: Secret): readonly string[] {
   const swarmLabels = store.cluster()?.spec.Labels
   const all = [swarmLabels, ...store.list('services').map(({ spec }) => spec.Labels)]
   if (all.some((labels) => findBackupSecret(store, labels)?.id === secret.id)) settingsIn(secret)
-  if (findBackupSecret(store, swarmLabels, BACKUP_KEY_LABEL)?.id === secret.id) stateKey(secret)
+  const isKey = findBackupSecret(store, swarmLabels, BACKUP_KEY_LABEL)?.id === secret.id
+  return isKey ? checkStateKey(secret) : repositoryWarnings(secret.spec.Name, contentOf(secret))
+}
+
+function checkStateKey(secret: Secret, settings?: ResticSettings): string[] {
+  const isGarbled = stateKey(secret, settings).includes('\uFFFD')
+  return isGarbled ? [`secret ${secret.spec.Name}: the backup key ${NOT_UTF8}`] : []
 }
 
 /**

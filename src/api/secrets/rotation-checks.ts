@@ -50,10 +50,13 @@ function checkBackups(store: StoreView, change: FileChange): string[] {
   const current = currentVersion(store, change)
   const content = targetContent(store, change)
   if (content === undefined || 'data' in current) return []
-  checkRotatedSecret(store, { ...current, [CONTENT]: content })
+  const warnings = checkRotatedSecret(store, { ...current, [CONTENT]: content })
   const key = findBackupSecret(store, store.cluster()?.spec.Labels, BACKUP_KEY_LABEL)
-  if (key?.id !== current.id || hasContent(current, content)) return []
-  return ["Keep the old backup key, because the earlier snapshots of the swarm's state need it"]
+  if (key?.id !== current.id || hasContent(current, content)) return [...warnings]
+  return [
+    ...warnings,
+    "Keep the old backup key, because the earlier snapshots of the swarm's state need it",
+  ]
 }
 
 function servicesToUpdate(store: StoreView, changes: readonly FileChange[]): Service[] {

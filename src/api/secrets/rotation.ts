@@ -22,6 +22,7 @@ import type { Labels } from '../../store/specs/spec.ts'
 import type { StoreView } from '../../store/view.ts'
 import { requireWriter } from '../access/manager.ts'
 import type { ApiRequest } from '../../http/request.ts'
+import { repositoryWarnings } from '../backups/backup-checks.ts'
 import type { ApiComponents } from '../components.ts'
 import { checkRotation } from './rotation-checks.ts'
 import { isReplacedSinceDeployment, markDeployed } from '../../control/commands/deployed-version.ts'
@@ -138,7 +139,8 @@ export async function deployContent(
   const warning =
     `The ${nounOf(table)} ${name.name} has been rotated since it had the given value, so that value is not ` +
     `used. To use it: skein ${nounOf(table)} rotate ${name.name} FILE`
-  return { ID: currentVersion(store, name).id, Warnings: isSuperseded ? [warning] : [] }
+  const doubts = table === 'secrets' ? repositoryWarnings(name.name, content) : []
+  return { ID: currentVersion(store, name).id, Warnings: isSuperseded ? [warning] : doubts }
 }
 
 /**

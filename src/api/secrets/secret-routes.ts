@@ -15,6 +15,7 @@ import { decode } from '../../http/decode.ts'
 import { Filters } from '../../http/filters.ts'
 import { findSecretOrConfig } from '../lookup.ts'
 import { requireManager, requireWriter } from '../access/manager.ts'
+import { repositoryWarnings } from '../backups/backup-checks.ts'
 import type { ApiComponents } from '../components.ts'
 import { empty, json, type Reply, type JsonReply } from '../../http/reply.ts'
 import { flag, jsonBody, parameter, versionParameter, type ApiRequest } from '../../http/request.ts'
@@ -108,7 +109,8 @@ class SecretOrConfigHandlers {
     const [existing] = mayRotate ? store.find(table, 'name', spec.Name) : []
     if (existing === undefined) {
       await propose(createFile(store, table, { id, spec, content }))
-      return json({ ID: id }, 201)
+      const Warnings = table === 'secrets' ? repositoryWarnings(spec.Name, content) : []
+      return json({ ID: id, ...(Warnings.length > 0 && { Warnings }) }, 201)
     }
     if (spec.Templating !== undefined && spec.Templating.Name !== existing.spec.Templating?.Name) {
       const message = `${nounOf(table)} ${spec.Name}: a rotation cannot change the template driver`

@@ -192,11 +192,13 @@ async function update(components: ManagerComponents, request: ApiRequest): Promi
     const minimumFormat = requiredFormat(feature)
     await requireWriter(components, request, { minimumFormat }).propose([])
   }
+  let Warnings: readonly string[] = []
   if (changesBackups(spec.Labels, cluster.spec.Labels)) {
     const minimumFormat = requiredFormat('scheduledBackups')
     if (!features(store).scheduledBackups)
       await requireWriter(components, request, { minimumFormat }).propose([])
-    await (await import('../backups/backup-checks.ts')).checkStateBackups(store, spec.Labels)
+    const { checkStateBackups } = await import('../backups/backup-checks.ts')
+    Warnings = await checkStateBackups(store, spec.Labels)
   }
   await components.swarm.management.update({ spec, version }, request.requester)
   if (forceRotateCounter(spec) > forceRotateCounter(cluster.spec)) {
@@ -214,7 +216,7 @@ async function update(components: ManagerComponents, request: ApiRequest): Promi
   }
   if (rotate.worker || rotate.manager)
     await components.swarm.management.rotateJoinTokens(rotate, request.requester)
-  return empty()
+  return Warnings.length > 0 ? json({ Warnings }) : empty()
 }
 
 /**

@@ -7,6 +7,7 @@ import { field, labelLines } from '../output/node-text.ts'
 import { parsePairs } from '../flags/service-parts.ts'
 import { SwarmApi, filterQuery } from '../../client/swarm-api.ts'
 import { printRows } from '../output/table.ts'
+import { printWarnings } from './print-warnings.ts'
 import { runForEach } from './run-for-each.ts'
 import { openInput } from '../client/input.ts'
 import { INSPECT_FLAGS, PRETTY_FLAG, inspectAll } from './inspect.ts'
@@ -59,19 +60,21 @@ function createCommand(kind: Kind): Command {
         help: 'Template driver that expands the content for each task ("golang")',
       },
     ],
-    async run({ client, console }, args) {
+    async run(context, args) {
+      const { client, console } = context
       const [Name = '', path] = args.positionals
       if (path === undefined) {
         throw new CommandError(`specify a file that contains the ${kind}, or - for STDIN`)
       }
       const driver = args.text('template-driver')
-      const { ID: id } = await new SwarmApi(client).createSecretOrConfig(`${kind}s`, {
+      const created = await new SwarmApi(client).createSecretOrConfig(`${kind}s`, {
         Name,
         Labels: parsePairs(args.list('label')),
         Data: (await readContent(path)).toString('base64'),
         ...(driver === undefined ? {} : { Templating: { Name: driver } }),
       })
-      console.write(`${id}\n`)
+      printWarnings(context, created)
+      console.write(`${created.ID}\n`)
       return 0
     },
   }

@@ -6,6 +6,7 @@ import { SwarmApi } from '../../../client/swarm-api.ts'
 import { SETTING_FLAGS, applySettingFlags } from './swarm-settings.ts'
 import { STATE_BACKUP_FLAGS } from '../../../store/specs/backup-labels.ts'
 import type { Arguments } from '../../parser/arguments.ts'
+import { printWarnings } from '../print-warnings.ts'
 import { printQuorumWarning } from '../node/quorum-warning.ts'
 
 const BACKUP_FLAGS: readonly Flag[] = [
@@ -57,10 +58,8 @@ export const update: Command = {
       throw new CommandError('nothing to update: specify at least one option')
     // The setting and the key are separate changes, so a power cut can leave only the setting.
     const needsKey = autolock === true && (await fetchUnlockKey(context)) === ''
-    await context.client.call('POST', '/swarm/update', {
-      query: { version: String(version.Index), rotateManagerUnlockKey: String(needsKey) },
-      body: { ...spec, ...changes },
-    })
+    const query = { version: String(version.Index), rotateManagerUnlockKey: String(needsKey) }
+    printWarnings(context, (await api.updateSwarm({ ...spec, ...changes }, query)) ?? {})
     context.console.write('Swarm updated.\n')
     if (autolock === true) context.console.write(unlockKeyText(await fetchUnlockKey(context)))
     if (args.has('managers') || autolock === true)
