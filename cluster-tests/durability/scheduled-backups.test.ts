@@ -57,6 +57,9 @@ testRequiring('root', 'mounts', 'restic').serial(
     t.is(readFileSync(fileIn(worker, 'data'), 'utf8'), 'first')
     t.is(readFileSync(fileIn(worker, kept), 'utf8'), 'second')
     await until('the state', async () => (await listSnapshots(worker, '(swarm state)')).length > 0)
+    await until('a check', async () =>
+      /CHECKED\n.* ago$/m.test(await ok('volume', 'snapshots', 'data')),
+    )
     await ok('service', 'update', '--detach', '--label-add', 'skein.backup=off', 'db')
     await until(
       'the backup to end',

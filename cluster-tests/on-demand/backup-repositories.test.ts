@@ -1,6 +1,6 @@
 /** Tests scheduled backups against real SFTP and S3 servers, and after an upload has been killed. */
 import { randomBytes } from 'node:crypto'
-import { existsSync, readFileSync, readdirSync, writeFileSync } from 'node:fs'
+import { existsSync, globSync, readFileSync, readdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { ExecutionContext } from 'ava'
 import { firstMissing, testUnless } from '../../src/base/testing/needs.ts'
@@ -93,6 +93,41 @@ function uploader({ pid }: Daemon): number | undefined {
 }
 
 testUnless(missing).serial(
+  "damage to the state's snapshots is a problem until it is repaired",
+  async (t) => {
+    await using swarm = new TestSwarm(1, SUBNET)
+    const node = swarm.node(0)
+    const repository = new backups.DirectoryRepository(swarm.directory)
+    await Promise.all([swarm.start(), repository.restic('init')])
+    await swarm.form(1)
+    await repository.restic('backup', repository.file)
+    const [pack = ''] = globSync(join(repository.path, 'data/*/*'))
+    const intact = readFileSync(pack)
+    writeFileSync(
+      pack,
+      intact.map((byte, position) => (position === 20 ? ~byte : byte)),
+    )
+    writeFileSync(join(swarm.directory, 'key'), randomBytes(16).toString('hex'))
+    await skeinOk(node, 'secret', 'create', 'key', join(swarm.directory, 'key'))
+    await skeinOk(node, 'secret', 'create', 'repository', repository.file)
+    const flags = ['--backup-repository', 'repository', '--backup-key', 'key']
+    await skeinOk(node, 'swarm', 'update', '--backup-schedule', '@yearly', ...flags)
+    t.like(await backups.untilBackupProblem(node, /is corrupt/), { Kind: 'backup-damaged' })
+    const { stdout, stderr } = await skein(node, 'volume', 'snapshots')
+    t.regex(stdout, /\(swarm state\).* ago \(repository damaged\)$/m)
+    t.regex(stderr, /the repository is damaged/)
+
+    writeFileSync(pack, intact)
+    await node.kill('SIGKILL')
+    await node.start()
+    await until('a good check', async () =>
+      / ago$/m.test(await skeinOk(node, 'volume', 'snapshots')),
+    )
+    t.deepEqual(await backups.backupProblems(node), [])
+  },
+)
+
+testUnless(missing).serial(
   'neither a killed upload nor its lock stops later backups',
   async (t) => {
     await using swarm = new TestSwarm(1, SUBNET)
@@ -132,3 +167,32 @@ testUnless(missing).serial(
     t.false(existsSync(join(node.dataDirectory, 'volumes/.backups/staging')))
   },
 )
+
+testUnless(missing).serial('an upload that another restic has pruned is repeated', async (t) => {
+  await using swarm = new TestSwarm(1, SUBNET)
+  const node = swarm.node(0)
+  const repository = new backups.DirectoryRepository(swarm.directory)
+  const content = randomBytes(150 << 20)
+  await Promise.all([startService(swarm, content), repository.restic('init')])
+  await skeinOk(node, 'secret', 'create', 'repository', repository.file)
+  await schedule(node, '@yearly')
+  const hasPack = (): boolean =>
+    globSync(join(repository.path, 'data/*/*')).some((path) => !path.includes('-tmp-'))
+  const pid = await until('a pack', () => Promise.resolve(hasPack() && uploader(node)), 60_000)
+  process.kill(pid, 'SIGSTOP')
+  await repository.restic('unlock', '--remove-all')
+  await repository.restic('prune')
+  process.kill(pid, 'SIGCONT')
+
+  const isNoticed = () => Promise.resolve(swarm.logs().includes('new snapshot was missing'))
+  await until('the loss to be noticed', isNoticed, 2 * backups.BACKUP_TIMEOUT_MS)
+  const id = await backups.untilSnapshot(node, 'db')
+  const listed = await backups.listSnapshots(node, 'db')
+  t.deepEqual(
+    listed.map(({ ID }) => ID.slice(0, id.length)),
+    [id],
+  )
+  await repository.restic('restore', id, '--target', join(swarm.directory, 'out'))
+  t.true(readFileSync(join(swarm.directory, 'out/db/file')).equals(content))
+  t.deepEqual(await backups.backupProblems(node), [])
+})

@@ -6,7 +6,14 @@ import { realpath, mkdir, rm, writeFile } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
 import { admitDirectory, stateKey } from '../../api/backups/backup-checks.ts'
 import { STATE_NAME } from './api-types.ts'
-import { SwarmError, errorText, preconditionError, hasErrno } from '../../base/errors.ts'
+import {
+  SwarmError,
+  errorText,
+  preconditionError,
+  hasErrno,
+  isSwarmError,
+} from '../../base/errors.ts'
+import type { Lazy } from '../../base/lazy.ts'
 import type { Logger } from '../../base/log.ts'
 import type { Random } from '../../base/random.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
@@ -25,7 +32,9 @@ import type { Task } from '../../store/tables/tasks.ts'
 import type { RunResult } from './backup-schedule.ts'
 import { primaryBackupOf } from './duty.ts'
 import { findLiveVolume } from './live-volume.ts'
+import type { LockRecords } from './lock-records.ts'
 import { Repository } from './repository.ts'
+import type { NetworkSettings } from './restic-network.ts'
 import { STATE_FILE, expiredSnapshots, tagsOf } from './snapshots.ts'
 import type { Snapshot, SnapshotContent } from './snapshots.ts'
 import { stageVolumes, type StagedCopy, type StagingComponents } from './staging.ts'
@@ -43,7 +52,19 @@ export interface RunComponents extends StagingComponents {
   readonly localTasks: () => readonly Task[]
   readonly random: Random
   readonly log: Logger
-  readonly paths: Readonly<Record<'dataDirectory' | 'staging' | 'cacheDirectory', string>>
+  readonly network: NetworkSettings
+  readonly lockRecords: Lazy<LockRecords>
+  /** The IDs of the secrets whose repositories have lost files, and need a check. */
+  readonly losses: Set<string>
+  readonly paths: Readonly<
+    Record<'dataDirectory' | 'staging' | 'cacheDirectory' | 'checkCache', string>
+  >
+}
+
+interface OpenRepository {
+  readonly repository: Repository
+  readonly settings: ResticSettings
+  readonly storage: ReturnType<typeof storageAt>
 }
 
 export class BackupRunner {
@@ -51,6 +72,13 @@ export class BackupRunner {
   readonly #member: SwarmMember
   /** Secret ID → the monotonic time at which this node last pruned the repository. */
   readonly #prunedMs = new Map<string, number>()
+  /**
+   * Secret ID → a snapshot that may be incomplete, while a lock prevents the repair. Nothing is
+   * uploaded until then, because more such snapshots would displace the good ones.
+   */
+  readonly #blocked = new Map<string, string>()
+  /** The secrets whose `losses` are announced after the next backup, which may make up for them. */
+  readonly #lost = new Set<string>()
 
   constructor(components: RunComponents, member: SwarmMember) {
     this.#components = components
@@ -60,11 +88,9 @@ export class BackupRunner {
   async run(backup: Backup, signal: AbortSignal): Promise<RunResult> {
     const { paths, clock, log } = this.#components
     const { store, nodeId } = this.#member
-    const settings = this.#settings(backup)
-    const storage = await this.#checkLocation(backup, settings)
-    const repository = await Repository.open({ ...this.#components, ...paths, settings, signal })
-    const earlier =
-      (await repository.snapshots()) ?? (await this.#create(repository, backup, storage))
+    const opened = await this.open(backup, signal)
+    const { repository, settings } = opened
+    const earlier = await this.#prepare(opened, backup)
     const hostname = store.get('nodes', nodeId)?.description.hostname ?? nodeId
     const owner = store.get('services', backup.serviceId)
     const [service, site] = [owner?.spec.Name ?? '', owner && siteOfSlot(store, owner, backup.slot)]
@@ -81,6 +107,7 @@ export class BackupRunner {
     const names = isState ? [STATE_FILE] : backup.volumes
     const snapshotId = await repository.upload({ directory, names, tags, hostname })
     await cleanUp.disposeAsync()
+    await this.#requireComplete(repository, backup, snapshotId)
     log.info({ service, volumes: names, snapshot: snapshotId, pausedMs }, 'made a scheduled backup')
     try {
       await this.#applyRetention(repository, backup, { earlier, content })
@@ -90,7 +117,50 @@ export class BackupRunner {
     }
   }
 
-  #settings(backup: Backup): ResticSettings {
+  /** Opens the backup's repository, if the policy allows its location. */
+  async open(backup: Backup, signal: AbortSignal): Promise<OpenRepository> {
+    const { paths, lockRecords } = this.#components
+    const settings = this.settings(backup)
+    const storage = await this.#checkLocation(backup, settings)
+    const access = { settings, signal, locks: await lockRecords.get() }
+    const repository = await Repository.open({ ...this.#components, ...paths, ...access })
+    return { repository, settings, storage }
+  }
+
+  /** Gets the repository ready for an upload, and returns its snapshots. */
+  async #prepare(opened: OpenRepository, backup: Backup): Promise<Snapshot[]> {
+    const { repository, settings, storage } = opened
+    // An earlier release may have accepted the secret without a warning.
+    for (const warning of settings.warnings)
+      this.#components.log.warn({ warning }, 'a backup setting is ambiguous')
+    const blocked = this.#blocked.get(backup.secretId)
+    if (blocked !== undefined) await this.#confirm(repository, backup, blocked)
+    return (await repository.snapshots()) ?? (await this.#create(repository, backup, storage))
+  }
+
+  async #requireComplete(repository: Repository, backup: Backup, id: string): Promise<void> {
+    if (!(await this.#confirm(repository, backup, id))) {
+      const cause = 'another restic may have removed its lock and pruned the repository'
+      throw new SwarmError('RUNTIME_FAILED', `data of the new snapshot was missing; ${cause}`)
+    }
+    if (this.#lost.delete(backup.secretId)) this.#components.losses.add(backup.secretId)
+  }
+
+  /** Returns false after removing the snapshot. @throws FAILED_PRECONDITION if it is locked */
+  async #confirm(repository: Repository, { secretId }: Backup, id: string): Promise<boolean> {
+    this.#blocked.delete(secretId)
+    try {
+      if (await repository.isComplete(id, () => this.#lost.add(secretId))) return true
+      this.#lost.add(secretId)
+      if (await repository.maybeForget([id], { prunes: false })) return false
+      throw preconditionError(`snapshot ${id} is incomplete, and the repository is locked`)
+    } catch (error) {
+      if (isSwarmError(error, 'FAILED_PRECONDITION')) this.#blocked.set(secretId, id)
+      throw error
+    }
+  }
+
+  settings(backup: Backup): ResticSettings {
     const parsed = parseCron({ expression: backup.schedule, timezone: 'UTC' })
     if (typeof parsed === 'string')
       throw preconditionError(`label ${BACKUP_LABEL} is invalid: ${parsed}`)

@@ -182,7 +182,7 @@ export class BackupSchedule implements LoopBody {
     const { dueMs, overdueMs } = isDeepStrictEqual(last, stored.last)
       ? stored
       : deadlines(backup.schedule, { lastMs: last?.takenMs, nowMs: clock.wallMs() })
-    return { dueMs, overdueMs, ...withoutUndefined({ last, error }) }
+    return { dueMs, overdueMs, ...withoutUndefined({ last, error, check: backup.status.check }) }
   }
 
   #unreported(): Action[] {

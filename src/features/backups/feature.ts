@@ -7,8 +7,10 @@ import type { RunComponents } from './backup-run.ts'
 import type { BackupSchedule } from './backup-schedule.ts'
 import type { Agent } from '../../agent/agent.ts'
 import type { ProblemCheck } from '../../api/problems/problem.ts'
+import { Lazy } from '../../base/lazy.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
 import { VolumePauses } from '../../containers/volume-pauses.ts'
+import { CERTS_DIRECTORY } from '../../image/registry/transport/fetcher.ts'
 import { backupSchedule } from '../../store/specs/backup-labels.ts'
 import type { Labels } from '../../store/specs/spec.ts'
 import type { Change } from '../../store/view.ts'
@@ -27,19 +29,27 @@ export const backups: Feature<SnapshotComponents> = {
   open({ base, options: { dataDirectory }, engine: { volumes }, swarm, api, whileMember }) {
     const directory = join(volumes.copies.root, '.backups')
     const [staging, cacheDirectory] = [join(directory, 'staging'), join(directory, 'cache')]
+    const network = { environment: process.env, certsDirectory: CERTS_DIRECTORY }
     const components: RunComponents = {
       ...base,
       volumes,
       pauses: new VolumePauses({ ...api, volumes }, 'backup'),
       localTasks: () => api.containers.list().map(({ task }) => task),
-      paths: { dataDirectory, staging, cacheDirectory },
+      paths: { dataDirectory, staging, cacheDirectory, checkCache: join(directory, 'check') },
+      network,
+      lockRecords: new Lazy(async () => {
+        const { LockRecords } = await import('./lock-records.ts')
+        return await LockRecords.open(base, join(directory, 'locks.json'))
+      }),
+      losses: new Set(),
     }
     let schedule: LoopHandle<BackupSchedule> | undefined
     whileMember((member, running, agent) => {
       schedule = running.use(member.loops.add(scheduleLoop(components, member, agent())))
+      running.use(member.loops.add(checkLoop(components, member)))
       running.use(member.loops.add(assignmentLoop(components, member)))
     })
-    const snapshots = { ...base, volumes, cacheDirectory }
+    const snapshots = { ...base, volumes, cacheDirectory, network }
     const problems = problemCheck(() => schedule?.body)
     return { components: { snapshots, member: () => swarm.member }, problems }
   },
@@ -47,7 +57,7 @@ export const backups: Feature<SnapshotComponents> = {
 
 function problemCheck(schedule: () => BackupSchedule | undefined): ProblemCheck {
   return {
-    kinds: ['backup-failing', 'backup-overdue'],
+    kinds: ['backup-failing', 'backup-overdue', 'backup-damaged', 'backup-unchecked'],
     async load(replica) {
       if (replica.list('backups').length === 0) return () => []
       const { backupProblems } = await import('./problems.ts')
@@ -86,6 +96,17 @@ function scheduleLoop(
         join(dataDirectory, 'swarm', 'backups.json'),
       )
     },
+  }
+}
+
+function checkLoop(components: RunComponents, member: SwarmMember): Loop {
+  return {
+    name: 'backup checks',
+    runsOn: 'all',
+    wakesOn: ['backups'],
+    isNeeded: () => member.store.find('backups', 'nodeId', member.nodeId).length > 0,
+    load: async ({ signal }) =>
+      await (await import('./check-loop.ts')).openChecks(components, member, signal),
   }
 }
 

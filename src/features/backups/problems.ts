@@ -7,6 +7,7 @@ import { formatVolumes } from '../../control/volumes/task-volumes.ts'
 import { SWARM_STATE, type Backup } from '../../store/tables/backups.ts'
 import type { StoreView } from '../../store/view.ts'
 import type { TracedProblem } from '../../api/problems/traced-problems.ts'
+import { checkProblems } from './check-problems.ts'
 
 /** A snapshot from further in the future than this shows that a clock is wrong. */
 const CLOCK_SKEW_MS_MAX = 3_600_000
@@ -20,7 +21,7 @@ export function backupProblems(
   current = store.list('backups').filter(({ isStandby }) => isStandby !== true),
 ): TracedProblem[] {
   const byService = Map.groupBy(current, ({ serviceId }) => serviceId)
-  return [...byService].flatMap(([id, backups]) => {
+  const ofBackups = [...byService].flatMap(([id, backups]) => {
     const name = id === SWARM_STATE ? 'swarm state' : store.get('services', id)?.spec.Name
     if (name === undefined) return []
     return backups
@@ -28,6 +29,7 @@ export function backupProblems(
       .flatMap((backup) => examine(store, backup, nowMs) ?? [])
       .map((finding) => ({ ...finding, SubjectID: id, Subject: name, State: 'at risk' }))
   })
+  return [...ofBackups, ...checkProblems(store)]
 }
 
 function examine(store: StoreView, backup: Backup, nowMs: number): Finding | undefined {

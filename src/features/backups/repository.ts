@@ -1,21 +1,16 @@
 /** The operations on one restic repository, which other nodes may be using at the same time. */
-import { glob, mkdir, rm } from 'node:fs/promises'
-import { uptime } from 'node:os'
-import { join } from 'node:path'
-import { delay, type Clock } from '../../base/clock.ts'
-import { deadline } from '../../base/deadline.ts'
+import * as z from 'zod'
+import { delay } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
 import type { Random } from '../../base/random.ts'
-import { parseDuration } from '../../formats/quantity.ts'
-import type { ResticSettings } from '../../formats/restic-settings.ts'
 import { isOlder } from '../../host/requirements/installed.ts'
-import { failureText, resticVersion, runRestic } from './restic.ts'
-import type { ResticOptions, ResticResult } from './restic.ts'
+import { maybeRemoveLocks } from './abandoned-locks.ts'
+import type { LockRecords } from './lock-records.ts'
+import { Restic, type ResticComponents } from './restic-commands.ts'
+import { LOCKED, type ResticResult } from './restic.ts'
 import { SHORT_ID_LENGTH, parseSnapshots, type Snapshot } from './snapshots.ts'
-import { NS_PER_SECOND } from '../../base/numbers.ts'
 
-/** Limits for a restic that hangs. The next attempt reuses most of an interrupted upload. */
-const QUERY_TIMEOUT_MS = 10 * 60_000
+/** The limit for a transfer that hangs. The next attempt reuses most of an interrupted upload. */
 const TRANSFER_TIMEOUT_MS = 48 * 3_600_000
 /** The list of snapshots is the first request, so it should reveal a wrong setting quickly. */
 const LIST_RETRIES_MAX = 3
@@ -24,20 +19,15 @@ const LIST_RETRIES_MAX = 3
 const LOCK_RETRY_MS_MAX = 20_000
 const UPLOAD_LOCK_ATTEMPTS = 30
 const FORGET_LOCK_ATTEMPTS = 3
-/** restic regards any lock as stale once it has not been refreshed for this long. */
-const LOCK_EXPIRY_SECONDS = 30 * 60
 
-const LOCKED = /repository is already locked/
-/** Older releases of restic never replace such a file if they read it from their cache. */
-const DAMAGED = /load <(snapshot|index)\/\w+>: invalid data returned/
 const ABSENT = /config.*(?:no such file|(?:file|specified (?:key|bucket)) does not exist)/
+const LOST_PACK = /^pack \w+: (?:does not exist|unexpected file size)/m
+const LOST_BLOB = /\b(?:blob|id|tree) \S+ not found/
 
-export interface RepositoryComponents {
-  readonly clock: Clock
+export interface RepositoryComponents extends ResticComponents {
   readonly random: Random
-  readonly settings: ResticSettings
-  readonly cacheDirectory: string
-  readonly signal: AbortSignal
+  /** Without them, no lock is ever removed. */
+  readonly locks?: LockRecords
 }
 
 interface Upload {
@@ -52,41 +42,67 @@ interface Upload {
 export class Repository {
   /** Whether a restore creates holes for runs of zeros. */
   readonly restoresHoles: boolean
+  readonly restic: Restic
   readonly #components: RepositoryComponents
 
-  private constructor(components: RepositoryComponents, version: string) {
+  private constructor(components: RepositoryComponents, restic: Restic) {
     this.#components = components
-    this.restoresHoles = !isOlder(version, '0.15')
+    this.restic = restic
+    this.restoresHoles = !isOlder(restic.version, '0.15')
   }
 
   /** @throws FAILED_PRECONDITION if restic is missing */
   static async open(components: RepositoryComponents): Promise<Repository> {
-    const version = await resticVersion()
-    await mkdir(components.cacheDirectory, { recursive: true, mode: 0o700 })
-    return new Repository(components, version)
+    return new Repository(components, await Restic.open(components))
   }
 
   /** Returns undefined if the repository does not exist. Read access is enough. */
   async snapshots(): Promise<Snapshot[] | undefined> {
     const args = ['snapshots', '--json', '--no-lock']
-    const result = await this.#run(args, QUERY_TIMEOUT_MS, { retriesMax: LIST_RETRIES_MAX })
+    const result = await this.restic.run(args, { retriesMax: LIST_RETRIES_MAX })
     if (!result.isOk && ABSENT.test(result.errors)) return undefined
-    return parseSnapshots(this.#output(result))
+    return parseSnapshots(this.restic.output(result))
+  }
+
+  async id(): Promise<string> {
+    const output = this.restic.output(await this.restic.run(['cat', 'config', '--no-lock']))
+    return z.object({ id: z.hex() }).parse(JSON.parse(output)).id
   }
 
   async create(): Promise<void> {
-    this.#output(await this.#run(['init'], QUERY_TIMEOUT_MS))
+    this.restic.output(await this.restic.run(['init']))
   }
 
-  /** Returns the short ID of the new snapshot. */
+  /** Returns the short ID of the new snapshot, which {@link isComplete} has yet to confirm. */
   async upload({ directory, names, tags, hostname }: Upload): Promise<string> {
     // The staging copy is new each time, so its inodes and times say nothing about its content.
     const flags = ['--json', '--quiet', '--force', '--cleanup-cache', `--host=${hostname}`]
     const args = ['backup', ...flags, ...tags.map((tag) => `--tag=${tag}`), '--', ...names]
     const result = await this.#runWithLock(args, UPLOAD_LOCK_ATTEMPTS, directory)
-    const [, id] = /"snapshot_id":"([\da-f]+)"/.exec(this.#output(result)) ?? []
+    const [, id] = /"snapshot_id":"([\da-f]+)"/.exec(this.restic.output(result)) ?? []
     if (id !== undefined) return id.slice(0, SHORT_ID_LENGTH)
     throw new SwarmError('RUNTIME_FAILED', 'restic did not report a snapshot')
+  }
+
+  /**
+   * Whether the repository has all data of a snapshot. restic reports success even if its lock was
+   * removed and a prune has deleted the upload. No file's content is downloaded.
+   *
+   * If the index lists lost files, it is rebuilt, because no backup would store their data again.
+   * @throws FAILED_PRECONDITION if a lock prevents that
+   */
+  async isComplete(id: string, onLoss: () => void): Promise<boolean> {
+    // This waits for a prune that is running. Any later one knows the snapshot.
+    const isIndexed = await this.#isIndexed(id)
+    // A prune that replaces files during the first look can make them seem lost.
+    if (!(await this.#hasLostPacks()) || !(await this.#hasLostPacks())) return isIndexed
+    onLoss()
+    const repair = isOlder(this.restic.version, '0.16') ? ['rebuild-index'] : ['repair', 'index']
+    const result = await this.#runWithLock([...repair, '--quiet'], FORGET_LOCK_ATTEMPTS)
+    if (result.isOk) return await this.#isIndexed(id)
+    const problem = 'the repository has lost files, and its index cannot be rebuilt'
+    const code = LOCKED.test(result.errors) ? 'FAILED_PRECONDITION' : 'RUNTIME_FAILED'
+    throw new SwarmError(code, `${problem}: ${this.restic.failure(result).message}`)
   }
 
   /** Returns false if the repository is in use. With `prunes`, it also frees the space. */
@@ -94,7 +110,7 @@ export class Repository {
     const args = ['forget', '--quiet', ...(prunes ? ['--prune'] : []), ...ids]
     const result = await this.#runWithLock(args, FORGET_LOCK_ATTEMPTS)
     if (!result.isOk && LOCKED.test(result.errors)) return false
-    this.#output(result)
+    this.restic.output(result)
     return true
   }
 
@@ -102,8 +118,23 @@ export class Repository {
   async extract(id: string, name: string, directory: string): Promise<void> {
     const flags = ['--quiet', '--no-lock', ...(this.restoresHoles ? ['--sparse'] : [])]
     const args = ['restore', ...flags, `--target=${directory}`, `--include=/${name}`, id]
-    const result = await this.#run(args, TRANSFER_TIMEOUT_MS)
-    this.#output({ ...result, isOk: result.isOk && !result.errors.includes('ignoring error') })
+    const result = await this.restic.run(args, { timeoutMs: TRANSFER_TIMEOUT_MS })
+    if (!result.isOk || result.errors.includes('ignoring error')) throw this.restic.failure(result)
+  }
+
+  async #isIndexed(id: string): Promise<boolean> {
+    const result = await this.#runWithLock(['stats', '--mode=raw-data', id], UPLOAD_LOCK_ATTEMPTS)
+    if (result.isOk || LOST_BLOB.test(result.errors)) return result.isOk
+    throw this.restic.failure(result)
+  }
+
+  /** The rest of `restic check` is skipped, because it downloads the trees of all other nodes. */
+  async #hasLostPacks(): Promise<boolean> {
+    const until = 'check snapshots, trees and blobs'
+    const options = { until, timeoutMs: TRANSFER_TIMEOUT_MS }
+    const result = await this.restic.run(['check', '--no-lock', '--with-cache'], options)
+    if (result.isOk || result.output.includes(until)) return LOST_PACK.test(result.errors)
+    throw this.restic.failure(result)
   }
 
   async #runWithLock(
@@ -111,50 +142,13 @@ export class Repository {
     attempts: number,
     directory = '/',
   ): Promise<ResticResult> {
-    const { clock, random, signal } = this.#components
+    const { clock, random, signal, locks } = this.#components
+    const options = { directory, timeoutMs: TRANSFER_TIMEOUT_MS, hostname: locks?.name }
     for (let attempt = 1; ; attempt++) {
-      const result = await this.#run(args, TRANSFER_TIMEOUT_MS, { directory })
+      const result = await this.restic.run(args, options)
       if (result.isOk || !LOCKED.test(result.errors) || attempt === attempts) return result
-      if (attempt > 1) await delay(clock, random.integer(LOCK_RETRY_MS_MAX), signal)
-      // This removes only locks that have expired, or whose process on this host has ended.
-      if (!isFromLastBoot(result.errors))
-        this.#output(await this.#run(['unlock'], QUERY_TIMEOUT_MS))
+      const isFree = locks !== undefined && (await maybeRemoveLocks(this.restic, locks))
+      if (!isFree) await delay(clock, random.integer(LOCK_RETRY_MS_MAX), signal)
     }
   }
-
-  async #run(
-    args: readonly string[],
-    timeoutMs: number,
-    more: Partial<ResticOptions> = {},
-  ): Promise<ResticResult> {
-    const { clock, cacheDirectory, signal } = this.#components
-    using limit = deadline(clock, timeoutMs, `restic ${args[0]}`, signal)
-    const options = { signal: limit.signal, directory: '/', cacheDirectory, ...more }
-    const result = await runRestic(this.#components, args, options)
-    const [, kind] = DAMAGED.exec(result.errors) ?? []
-    if (kind === undefined) return result
-    for await (const file of glob(`*/${kind}*/*/*`, { cwd: cacheDirectory }))
-      await rm(join(cacheDirectory, file), { force: true })
-    // A listing succeeds, but leaves out the snapshots that it cannot read.
-    const isComplete = result.isOk && args[0] !== 'snapshots'
-    return isComplete ? result : await runRestic(this.#components, args, options)
-  }
-
-  #output({ isOk, output, errors }: ResticResult): string {
-    if (isOk) return output
-    const message = LOCKED.test(errors)
-      ? 'another restic has locked the repository; an abandoned lock expires in 30 minutes'
-      : failureText(errors, this.#components.settings)
-    throw new SwarmError('RUNTIME_FAILED', message)
-  }
-}
-
-/**
- * Whether a lock is older than this boot, and has not expired. restic would test its process with
- * SIGHUP, and the PID may now belong to another program.
- */
-function isFromLastBoot(errors: string): boolean {
-  const [, age = '0s'] = /\((\S+) ago\)/.exec(errors) ?? []
-  const seconds = parseDuration(age) / NS_PER_SECOND
-  return seconds > uptime() && seconds < LOCK_EXPIRY_SECONDS
 }

@@ -4,7 +4,6 @@
  */
 import { spawn } from 'node:child_process'
 import { readFile } from 'node:fs/promises'
-import { text } from 'node:stream/consumers'
 import { SwarmError } from '../../base/errors.ts'
 import { truncate } from '../../base/wording.ts'
 import type { RepositoryLocation, ResticSettings } from '../../formats/restic-settings.ts'
@@ -13,17 +12,26 @@ import { openUnlinkedFile } from '../../host/files/unlinked-file.ts'
 import { findTool } from '../../host/find-tool.ts'
 import { installAdviceFor, isOlder, readVersion } from '../../host/requirements/installed.ts'
 import { PROGRAMS, type HostProgram } from '../../host/requirements/programs.ts'
-import { toolEnvironment } from '../../host/run-command.ts'
+import { runCommand, toolEnvironment } from '../../host/run-command.ts'
 import type { Clock } from '../../base/clock.ts'
+import { s3Connection, type NetworkSettings } from './restic-network.ts'
 
 const MEMORY_DIRECTORY = '/dev/shm'
 /** After SIGINT, restic has this long to remove its lock. */
 const STOP_GRACE_MS = 3_000
-/** Only the end of the error output is kept, because restic may complain about every file. */
-const ERRORS_LENGTH_MAX = 16_384
+/** Only this much of each end of the errors is kept, as restic may complain about every file. */
+const ERRORS_END_LENGTH = 8_192
 const MESSAGE_LENGTH_MAX = 400
 /** Hiding a shorter value would garble the message, and thereby reveal the value. */
 const HIDDEN_LENGTH_MIN = 5
+
+export const LOCKED = /repository is already locked|invalid lock file/
+
+export interface ResticContext {
+  readonly clock: Clock
+  readonly settings: ResticSettings
+  readonly network: NetworkSettings
+}
 
 export interface ResticResult {
   readonly isOk: boolean
@@ -38,6 +46,13 @@ export interface ResticOptions {
   readonly cacheDirectory: string
   /** Stops restic after this many of its own retries. From 0.17 on, they last for 15 minutes. */
   readonly retriesMax?: number
+  /** Stops restic once it has printed this text. */
+  readonly until?: string
+  readonly discardsOutput?: boolean
+  /** The host name that restic sees, and writes into its locks. See {@link canRenameHost}. */
+  readonly hostname?: string | undefined
+  /** With `hostname`, restic sees no other process. It tests a lock's PID by sending SIGHUP. */
+  readonly hidesProcesses?: boolean
 }
 
 /** @throws FAILED_PRECONDITION if restic is missing or too old */
@@ -48,11 +63,25 @@ export async function resticVersion(): Promise<string> {
   throw new SwarmError('FAILED_PRECONDITION', message)
 }
 
+/** Whether this daemon has the privileges to run a program under another host name. */
+export async function canRenameHost(): Promise<boolean> {
+  if (findTool('unshare') === undefined) return false
+  const prefix = namespacePrefix({ hostname: 'skein', hidesProcesses: true })
+  return (await runCommand([...prefix, 'true'])).code === 0
+}
+
+function namespacePrefix(options: Pick<ResticOptions, 'hostname' | 'hidesProcesses'>): string[] {
+  if (options.hostname === undefined) return []
+  const flags = options.hidesProcesses === true ? ['--pid', '--fork', '--kill-child'] : []
+  const script = 'printf %s "$0" >/proc/sys/kernel/hostname && exec "$@"'
+  return ['unshare', '--uts', ...flags, '/bin/sh', '-c', script, options.hostname]
+}
+
 /** Resolves once restic has exited, whatever its exit code. @throws the reason of the signal */
 export async function runRestic(
-  { clock, settings }: { readonly clock: Clock; readonly settings: ResticSettings },
+  { clock, settings, network }: ResticContext,
   args: readonly string[],
-  { signal, directory, cacheDirectory, retriesMax = Infinity }: ResticOptions,
+  { signal, directory, cacheDirectory, retriesMax = Infinity, until, ...more }: ResticOptions,
 ): Promise<ResticResult> {
   await using files = new AsyncDisposableStack()
   const store = async (content: string): Promise<string> => {
@@ -62,13 +91,16 @@ export async function runRestic(
   }
   // restic can exit before it has passed on the messages of ssh.
   const sshLog = settings.location.type === 'sftp' ? await store('') : ''
-  const options = await connectionOptions(settings.location, store, sshLog)
+  const { options, variables } =
+    settings.location.type === 's3'
+      ? await s3Connection(network, settings, store)
+      : { options: await sshOptions(settings.location, store, sshLog), variables: {} }
   // A restic that outlived the daemon would read a staging copy that the next daemon deletes.
   const guard = findTool('setpriv') === undefined ? [] : ['setpriv', '--pdeathsig', 'INT']
   const restic = await requireProgram(PROGRAMS.restic)
-  const [file = '', ...rest] = [...guard, restic, ...options, ...args]
+  const [file = '', ...rest] = [...guard, ...namespacePrefix(more), restic, ...options, ...args]
   const directories = { RESTIC_CACHE_DIR: cacheDirectory, TMPDIR: cacheDirectory }
-  const env = { ...toolEnvironment(), ...settings.variables, ...directories }
+  const env = { ...toolEnvironment(), ...settings.variables, ...variables, ...directories }
   signal.throwIfAborted()
   const child = spawn(file, rest, { cwd: directory, env, stdio: ['ignore', 'pipe', 'pipe'] })
   const stop = (): void => {
@@ -78,20 +110,28 @@ export async function runRestic(
   }
   signal.addEventListener('abort', stop, { once: true })
   files.defer(() => signal.removeEventListener('abort', stop))
-  let errors = ''
+  let [output, errors] = ['', '']
+  child.stdout.setEncoding('utf8').on('data', (chunk: string) => {
+    if (more.discardsOutput !== true) output += chunk
+    if (!child.killed && until !== undefined && output.includes(until)) stop()
+  })
   child.stderr.setEncoding('utf8').on('data', (chunk: string) => {
-    errors += chunk
-    // The rest of a line that was cut could be part of a file name or of a setting.
-    if (errors.length > ERRORS_LENGTH_MAX)
-      errors = errors.slice(-ERRORS_LENGTH_MAX).replace(/^.*\n/, '')
+    errors = withoutMiddle(errors + chunk)
     if (!child.killed && errors.split(', retrying after ').length > retriesMax) stop()
   })
   const exit = new Promise((resolve, reject) => child.once('close', resolve).once('error', reject))
-  const [output, code] = await Promise.all([text(child.stdout), exit])
+  const code = await exit
   signal.throwIfAborted()
   if (child.signalCode !== null && !child.killed) errors = `it was killed by ${child.signalCode}`
   const sshErrors = sshLog === '' ? '' : await readFile(sshLog, 'utf8')
   return { isOk: code === 0, output, errors: `${sshErrors}${plainErrors(errors)}` }
+}
+
+/** Drops whole lines, because the rest of one could be part of a file name or of a setting. */
+function withoutMiddle(errors: string): string {
+  if (errors.length <= 2 * ERRORS_END_LENGTH) return errors
+  const start = errors.slice(0, errors.lastIndexOf('\n', ERRORS_END_LENGTH) + 1)
+  return start + errors.slice(-ERRORS_END_LENGTH).replace(/^.*\n/, '')
 }
 
 /**
@@ -112,6 +152,10 @@ export function plainErrors(errors: string): string {
 
 /** Failures that restic or ssh word obscurely, with their causes. */
 const KNOWN_FAILURES: readonly (readonly [RegExp, string])[] = [
+  [
+    LOCKED,
+    'another restic has locked the repository; an abandoned lock is removed after 1 to 6 hours',
+  ],
   [/wrong password or no key found/, 'RESTIC_PASSWORD does not open the repository'],
   [
     /Host key verification failed/,
@@ -123,6 +167,7 @@ const KNOWN_FAILURES: readonly (readonly [RegExp, string])[] = [
     'the SFTP server does not accept the user or the private key',
   ],
   [/Access Key Id you provided does not exist/i, 'the S3 server does not know AWS_ACCESS_KEY_ID'],
+  [/Proxy Authentication Required/i, "the daemon's proxy does not accept its user or password"],
   [/signature we calculated does not match/, 'the S3 server rejects AWS_SECRET_ACCESS_KEY'],
   [
     /x509: certificate signed by unknown authority/,
@@ -131,7 +176,10 @@ const KNOWN_FAILURES: readonly (readonly [RegExp, string])[] = [
 ]
 
 /** Explains a failure in one line that has none of the settings' values. */
-export function failureText(errors: string, { variables, location }: ResticSettings): string {
+export function failureText(
+  errors: string,
+  { variables, location }: Pick<ResticSettings, 'variables' | 'location'>,
+): string {
   const known = KNOWN_FAILURES.find(([pattern]) => pattern.test(errors))
   if (known !== undefined) return known[1]
   const { RESTIC_REPOSITORY: repository = '' } = variables
@@ -158,14 +206,12 @@ export function failureText(errors: string, { variables, location }: ResticSetti
 }
 
 /** `store` puts text in a file, and returns the file's path. */
-async function connectionOptions(
+async function sshOptions(
   location: RepositoryLocation,
   store: (content: string) => Promise<string>,
   sshLog: string,
 ): Promise<string[]> {
-  if (location.type === 'directory') return []
-  if (location.type === 's3')
-    return location.certificates === '' ? [] : ['--cacert', await store(location.certificates)]
+  if (location.type !== 'sftp') return []
   const configuration = [
     `HostName ${location.host}`,
     `Port ${location.port}`,

@@ -84,12 +84,15 @@ testRequiring('root', 'restic')('a snapshot comes back with all its metadata', a
     return { settings: parseResticSettings(Buffer.from(text), 'file'), signal }
   }
   const request = settingsWith('right')
-  const shared = { ...components, cacheDirectory: join(directory, 'cache') }
+  const network = { environment: {}, certsDirectory: directory }
+  const shared = { ...components, network, cacheDirectory: join(directory, 'cache') }
   const [repository, reader] = [
     await Repository.open({ ...shared, ...request }),
     new SnapshotReader(shared),
   ]
-  await t.throwsAsync(reader.list(request), { message: /there is no repository/ })
+  await t.throwsAsync(reader.list(request), {
+    message: /^file: there is no repository in the directory/,
+  })
   await repository.create()
   const tags = tagsOf({ service: 'db', replica: '1', volumes: staged.volumes }, 1)
   const id = await repository.upload({ ...staged, names: ['db'], tags, hostname: 'n1' })

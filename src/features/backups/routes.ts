@@ -21,6 +21,7 @@ import { findRequestedNode, relayToNode } from '../../api/nodes/node-requests.ts
 import type { ApiComponents } from '../../api/components.ts'
 import { snapshotBody, STATE_NAME } from './api-types.ts'
 import { grantedContent } from './backup-run.ts'
+import { checkResults } from './check-reports.ts'
 import { SnapshotReader, type ReaderComponents, type SnapshotRequest } from './snapshot-reader.ts'
 import type { SwarmMember } from '../../cluster/member.ts'
 
@@ -37,7 +38,8 @@ export function snapshotRoutes(components: ApiComponents & SnapshotComponents): 
     skeinRoute('POST /skein/snapshots/list', 'change', (request) =>
       serve(components, request, {
         operation: async (snapshots, repository, { Volume }) => {
-          const all = await snapshots.list(repository)
+          const store = components.context()?.store
+          const all = await snapshots.list(repository, store && checkResults(store))
           return all.filter((snapshot) => Volume === undefined || snapshot.Volume === Volume)
         },
       }),
@@ -78,7 +80,9 @@ async function serve<T>(
   const settings = parseResticSettings(content, subject)
   const node = reference === undefined ? undefined : findRequestedNode(components, reference)
   const { signal, method, path, caller = { user: '', access: 'change' } } = request
-  const relayed = { ...body, Settings: Buffer.from(content).toString('base64') }
+  // The other node uses the name only in its messages.
+  const Secret = components.context()?.store.get('secrets', secretId ?? '')?.spec.Name
+  const relayed = { ...body, Secret, Settings: Buffer.from(content).toString('base64') }
   const bytes = Buffer.from(JSON.stringify(relayed))
   const headers = { 'content-type': 'application/json', 'content-length': String(bytes.length) }
   const remote = { method, path, headers, caller, signal, body: Readable.from([bytes]) }
@@ -99,8 +103,10 @@ function findSettings(
   components: ApiComponents & SnapshotComponents,
   { Settings, Secret: name, Volume }: Body,
 ): { readonly content: Uint8Array; readonly subject: string; readonly secretId?: string } {
-  if (Settings !== undefined)
-    return { content: Buffer.from(Settings, 'base64'), subject: 'the repository file' }
+  if (Settings !== undefined) {
+    const subject = name === undefined ? 'the repository file' : `secret ${name}`
+    return { content: Buffer.from(Settings, 'base64'), subject }
+  }
   const store = components.context()?.store
   if (store === undefined) throw unknownRepository('this node is not part of a swarm')
   const secret =

@@ -9,12 +9,23 @@ import { sizeText } from '../../formats/size-text.ts'
 import { bytesAboveReserve } from '../../host/disk-space.ts'
 import { listTree } from '../../volumes/scanning/tree-listing.ts'
 import type { VolumeStore } from '../../volumes/volume-store.ts'
+import { checkFields, type CheckResult } from './check-reports.ts'
 import { Repository } from './repository.ts'
+import type { NetworkSettings } from './restic-network.ts'
 import { STATE_FILE, chooseSnapshot, snapshotRows, type Snapshot } from './snapshots.ts'
 import type { ResticSettings } from '../../formats/restic-settings.ts'
 
 /** restic knows nothing of the disk reserve, so the free space is checked while it writes. */
 const SPACE_CHECK_MS = 200
+
+/** The location is not quoted, because it is part of a secret and can include credentials. */
+const ABSENCE = {
+  directory:
+    'in the directory that it names; check the path, mount its disk, or use --node for the node ' +
+    'that has it',
+  sftp: 'at its path on the SFTP server; check the path, or wait for the first backup',
+  s3: 'in its bucket on the S3 server; check the bucket and the path, or wait for the first backup',
+}
 
 export interface SnapshotRequest {
   readonly settings: ResticSettings
@@ -25,6 +36,7 @@ export interface ReaderComponents {
   readonly clock: Clock
   readonly random: Random
   readonly volumes: VolumeStore
+  readonly network: NetworkSettings
   readonly cacheDirectory: string
 }
 
@@ -35,8 +47,18 @@ export class SnapshotReader {
     this.#components = components
   }
 
-  async list(request: SnapshotRequest): Promise<SnapshotJson[]> {
-    return snapshotRows((await this.#open(request)).snapshots)
+  /** `checks` may include those of other repositories. */
+  async list(
+    request: SnapshotRequest,
+    checks: readonly CheckResult[] = [],
+  ): Promise<SnapshotJson[]> {
+    const { repository, snapshots } = await this.#open(request)
+    const id = checks.length > 0 ? await repository.id() : undefined
+    const own = checks.filter(({ repositoryId }) => repositoryId === id)
+    return snapshots.flatMap((snapshot) => {
+      const fields = checkFields(own, snapshot.sequence)
+      return snapshotRows([snapshot]).map((row) => ({ ...row, ...fields }))
+    })
   }
 
   /** The volume's previous files are kept under another name. On failure, nothing changes. */
@@ -90,11 +112,11 @@ export class SnapshotReader {
     const repository = await Repository.open({ ...this.#components, ...request })
     const snapshots = await repository.snapshots()
     if (snapshots !== undefined) return { repository, snapshots }
-    const advice =
-      request.settings.location.type === 'directory'
-        ? 'mount its disk, or use --node for the node that has it'
-        : 'check its path, or wait for the first backup'
-    throw new SwarmError('NOT_FOUND', `there is no repository at RESTIC_REPOSITORY; ${advice}`)
+    const { subject, location } = request.settings
+    throw new SwarmError(
+      'NOT_FOUND',
+      `${subject}: there is no repository ${ABSENCE[location.type]}`,
+    )
   }
 
   async #extract(

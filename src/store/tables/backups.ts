@@ -28,6 +28,8 @@ export interface BackupStatus {
   readonly last?: { readonly snapshotId: string; readonly takenMs: number }
   /** Why the last attempt failed. */
   readonly error?: string
+  /** The node's last check of the repository. It is not validated, as 0.4.0 does not know it. */
+  readonly check?: unknown
 }
 
 export interface Backup extends StoredObject {

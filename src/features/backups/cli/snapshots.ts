@@ -1,5 +1,6 @@
 /** `skein volume snapshots`, and the `--snapshot` flag of `volume restore` and `swarm restore`. */
 import { CREDENTIAL_BYTES_MAX } from '../../../base/bounded-read.ts'
+import { parseResticSettings } from '../../../formats/restic-settings.ts'
 import type { RestoreJson, SnapshotBody, SnapshotJson } from '../api-types.ts'
 import { agoText, sizeText } from '../../../cli/output/human.ts'
 import { printRows } from '../../../cli/output/table.ts'
@@ -56,7 +57,7 @@ export const snapshots: Command = {
     ...REPOSITORY_FLAGS,
   ],
   async run(context, args) {
-    const body = { ...(await requestBody(args)), Volume: args.positionals[0] }
+    const body = { ...(await requestBody(context, args)), Volume: args.positionals[0] }
     const found = await context.client.request('POST /skein/snapshots/list', { body })
     const rows = found.map((snapshot) => ({
       ID: snapshot.ID.slice(0, SHORT_ID_LENGTH),
@@ -68,6 +69,7 @@ export const snapshots: Command = {
       Replica: snapshot.Service && `${snapshot.Service}.${snapshot.Replica}`,
       Node: snapshot.Node,
       Site: snapshot.Site ?? '',
+      Checked: checkText(snapshot, context.now()),
     }))
     await printRows(context, rows, {
       args,
@@ -81,8 +83,12 @@ export const snapshots: Command = {
         ['REPLICA', 'Replica'],
         ['NODE', 'Node'],
         ...(rows.some(({ Site }) => Site !== '') ? [['SITE', 'Site'] as const] : []),
+        ['CHECKED', 'Checked'],
       ],
     })
+    const { Damage: damage } = found[0] ?? {}
+    if (damage !== undefined)
+      context.console.writeError(`warning: the repository is damaged: ${damage}\n`)
     return 0
   },
 }
@@ -104,11 +110,12 @@ export function snapshotOptions(args: Arguments): string[] {
 
 /** Restores a volume or, without one, fetches the swarm's state. Says which snapshot it used. */
 export async function fetchSnapshot(
-  { client, console }: CommandContext,
+  context: CommandContext,
   args: Arguments,
   volume?: { readonly name: string; readonly node: string | undefined },
 ): Promise<RestoreJson> {
-  const body = { ...(await requestBody(args)), Snapshot: args.text('snapshot') }
+  const { client, console } = context
+  const body = { ...(await requestBody(context, args)), Snapshot: args.text('snapshot') }
   const result =
     volume === undefined
       ? await client.request('POST /skein/snapshots/state', { body })
@@ -124,14 +131,21 @@ export async function fetchSnapshot(
   return result
 }
 
-async function requestBody(args: Arguments): Promise<SnapshotBody> {
+async function requestBody({ console }: CommandContext, args: Arguments): Promise<SnapshotBody> {
   const [Secret, path, Node] = ['repository', 'repository-file', 'node'].map((name) => {
     return args.text(name)
   })
   if (path === undefined) return { Secret, Node }
   if (Secret !== undefined) throw new CommandError('use either --repository or --repository-file')
-  const Settings = (await readInput('settings', path, CREDENTIAL_BYTES_MAX)).toString('base64')
-  return { Settings, Node }
+  const content = await readInput('settings', path, CREDENTIAL_BYTES_MAX)
+  for (const warning of parseResticSettings(content, 'the repository file').warnings)
+    console.writeError(`warning: ${warning}\n`)
+  return { Settings: content.toString('base64'), Node }
+}
+
+function checkText({ Checked: time, Damage: damage }: SnapshotJson, nowMs: number): string {
+  if (time === undefined) return 'not yet'
+  return `${agoText(time, nowMs)}${damage === undefined ? '' : ' (repository damaged)'}`
 }
 
 function timeText({ Time: time }: SnapshotJson): string {

@@ -35,18 +35,38 @@ export class Certificates {
    * @throws UNAVAILABLE if a file is unreadable, malformed or unpaired
    */
   async settingsFor(hosts: readonly string[], authorities?: string): Promise<TlsSettings> {
-    const files = new Map<string, string>()
+    const files = await readFiles(this.#directory, hosts)
     if (authorities !== undefined) files.set('ca.crt', authorities)
-    for (const host of new Set(hosts)) {
-      for (const path of await listFiles(join(this.#directory, host))) {
-        files.set(path, decodePem(await readFile(path).catch(unreadable(path))))
-      }
-    }
     const id = sha256(Buffer.from(JSON.stringify([...files])))
-    const context = this.#contexts.get(id) ?? createContext(files)
+    const context = this.#contexts.get(id) ?? createSecureContext(parseFiles(files))
     this.#contexts.set(id, context)
     return { id, context }
   }
+}
+
+/** All trusted authorities, and the client certificate if there is one, in PEM format. */
+interface PemSettings {
+  readonly ca: string[]
+  readonly cert?: string
+  readonly key?: string
+}
+
+/** Returns a host's settings for another program. @throws UNAVAILABLE */
+export async function readCertificates(directory: string, host: string): Promise<PemSettings> {
+  return parseFiles(await readFiles(directory, [host]))
+}
+
+async function readFiles(
+  directory: string,
+  hosts: readonly string[],
+): Promise<Map<string, string>> {
+  const files = new Map<string, string>()
+  for (const host of new Set(hosts)) {
+    for (const path of await listFiles(join(directory, host))) {
+      files.set(path, decodePem(await readFile(path).catch(unreadable(path))))
+    }
+  }
+  return files
 }
 
 async function listFiles(directory: string): Promise<readonly string[]> {
@@ -66,7 +86,7 @@ function decodePem(bytes: Buffer): string {
   return Buffer.from(bytes.filter((byte) => byte > 0 && byte < 0x80)).toString()
 }
 
-function createContext(files: ReadonlyMap<string, string>): SecureContext {
+function parseFiles(files: ReadonlyMap<string, string>): PemSettings {
   const withSuffix = (suffix: string): [string, string][] =>
     [...files].filter(([path]) => path.endsWith(suffix))
   for (const [path] of withSuffix('.key')) {
@@ -78,7 +98,7 @@ function createContext(files: ReadonlyMap<string, string>): SecureContext {
   const own = withSuffix('.crt').flatMap(([path, text]) => parseCertificates(path, text))
   // The defaults are Node's bundled authorities and NODE_EXTRA_CA_CERTS.
   const ca = new Set([...getCACertificates('default'), ...getCACertificates('system'), ...own])
-  return createSecureContext({ ca: [...ca], ...client })
+  return { ca: [...ca], ...client }
 }
 
 function readKeyPair(

@@ -43,6 +43,8 @@ const HEADLINES: Readonly<Record<ProblemKind, Headline> & Record<string, Headlin
   'volume-move-stuck': (service) => `The volumes of ${service} cannot be moved`,
   'volume-copy-failing': (service) => `The volumes of ${service} are not being copied`,
   'backup-failing': (subject) => `The backup of ${subject} is failing`,
+  'backup-damaged': (subject) => `The ${subject} is damaged`,
+  'backup-unchecked': (subject) => `The ${subject} cannot be checked`,
   'backup-overdue': (subject) => `The backup of ${subject} is overdue`,
   'channel-behind': (stack) => `Stack ${stack} lacks the newest version of its channel`,
   'channel-unreachable': (stack) => `The channel of stack ${stack} cannot be read`,

@@ -1,0 +1,57 @@
+/** Damages a real repository in several ways, and checks it. */
+import { chmodSync, existsSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { basename, join } from 'node:path'
+import type { ExecutionContext } from 'ava'
+import { at } from '../../base/assert.ts'
+import { testRequiring } from '../../base/testing/needs.ts'
+import { checkRepository, type CheckRequest } from './repository-check.ts'
+import { TestRepository } from './testing/test-repository.ts'
+
+const test = testRequiring('restic').serial
+
+async function start(t: ExecutionContext) {
+  const world = new TestRepository(t)
+  const { repository } = await world.openOn('a')
+  await repository.create()
+  await world.upload(repository, 7)
+  const scratch = join(world.directory, 'scratch')
+  const request = { sampleMebibytes: 8, usesCache: false, packs: [], scratch }
+  const check = (more: Partial<CheckRequest> = {}) =>
+    checkRepository(repository, { ...request, ...more })
+  return { world, scratch, check }
+}
+
+/** Flips one bit, so a second call repairs the file. */
+function flipBit(path: string): void {
+  const bytes = readFileSync(path)
+  bytes.writeUInt8(bytes.readUInt8(40) ^ 1, 40)
+  chmodSync(path, 0o600)
+  writeFileSync(path, bytes)
+}
+
+test('a check reads data back, and reports a corrupt file until it is repaired', async (t) => {
+  const { world, scratch, check } = await start(t)
+  const pack = at(world.files('data'), 0)
+  flipBit(pack)
+  const packs = [basename(pack)]
+  const damaged = { sequence: 7, damage: `the data file ${basename(pack)} is corrupt`, packs }
+  t.like(await check({ usesCache: true }), damaged)
+  t.like(await check({ packs }), damaged)
+  flipBit(pack)
+  t.like(await check({ packs }), { sequence: 7, damage: undefined })
+  t.false(existsSync(scratch))
+})
+
+test("a check finds damage that the node's cache would hide", async (t) => {
+  const { world, check } = await start(t)
+  for (const kind of ['index', 'snapshots'] as const) {
+    const file = at(world.files(kind), 0)
+    flipBit(file)
+    t.regex((await check()).damage ?? '', /^an? (index|snapshot) file is corrupt/, kind)
+    flipBit(file)
+  }
+  rmSync(at(world.files('data'), 0))
+  t.like(await check(), { damage: 'some of its data is missing' })
+  rmSync(world.path, { recursive: true })
+  await t.throwsAsync(check(), { code: 'NOT_FOUND' })
+})

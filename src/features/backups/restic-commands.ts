@@ -1,0 +1,73 @@
+/** Runs restic's commands on one repository, with time limits and a cache that may be damaged. */
+import { glob, mkdir, rm } from 'node:fs/promises'
+import { join } from 'node:path'
+import { deadline } from '../../base/deadline.ts'
+import { SwarmError } from '../../base/errors.ts'
+import { canRenameHost, failureText, resticVersion, runRestic } from './restic.ts'
+import type { ResticContext, ResticOptions, ResticResult } from './restic.ts'
+
+/** The default limit for a restic that hangs. */
+const QUERY_TIMEOUT_MS = 10 * 60_000
+/** Older releases of restic never replace such a file if they read it from their cache. */
+const DAMAGED = /load <(snapshot|index)\/\w+>: invalid data returned/
+
+export interface ResticComponents extends ResticContext {
+  readonly cacheDirectory: string
+  readonly signal: AbortSignal
+}
+
+export type CommandOptions = Partial<Omit<ResticOptions, 'signal'>> & {
+  readonly timeoutMs?: number
+}
+
+export class Restic {
+  readonly version: string
+  /** Whether the options `hostname` and `hidesProcesses` have an effect. */
+  readonly canRename: boolean
+  readonly #components: ResticComponents
+
+  private constructor(components: ResticComponents, version: string, canRename: boolean) {
+    this.#components = components
+    this.version = version
+    this.canRename = canRename
+  }
+
+  /** @throws FAILED_PRECONDITION if restic is missing */
+  static async open(components: ResticComponents): Promise<Restic> {
+    const version = await resticVersion()
+    return new Restic(components, version, await canRenameHost())
+  }
+
+  /** Resolves whatever the exit code. @throws TIMED_OUT, ABORTED */
+  async run(args: readonly string[], more: CommandOptions = {}): Promise<ResticResult> {
+    const { clock, signal } = this.#components
+    const { timeoutMs = QUERY_TIMEOUT_MS, cacheDirectory = this.#components.cacheDirectory } = more
+    await mkdir(cacheDirectory, { recursive: true, mode: 0o700 })
+    using limit = deadline(clock, timeoutMs, `restic ${args[0]}`, signal)
+    const hostname = this.canRename ? more.hostname : undefined
+    const options = { directory: '/', ...more, signal: limit.signal, cacheDirectory, hostname }
+    const result = await runRestic(this.#components, args, options)
+    const [, kind] = DAMAGED.exec(result.errors) ?? []
+    if (kind === undefined) return result
+    for await (const file of glob(`*/${kind}*/*/*`, { cwd: cacheDirectory }))
+      await rm(join(cacheDirectory, file), { force: true })
+    // A listing succeeds, but leaves out the snapshots that it cannot read.
+    const isComplete = result.isOk && args[0] !== 'snapshots'
+    return isComplete ? result : await runRestic(this.#components, args, options)
+  }
+
+  /** @throws RUNTIME_FAILED if the command has failed */
+  output(result: ResticResult): string {
+    if (result.isOk) return result.output
+    throw this.failure(result)
+  }
+
+  failure({ errors }: ResticResult): SwarmError {
+    return new SwarmError('RUNTIME_FAILED', failureText(errors, this.#components.settings))
+  }
+
+  /** Returns the IDs of the repository's files of one kind. @throws RUNTIME_FAILED */
+  async list(kind: 'locks' | 'index' | 'packs'): Promise<string[]> {
+    return this.output(await this.run(['list', kind, '--no-lock'])).match(/^[\da-f]{64}$/gm) ?? []
+  }
+}
