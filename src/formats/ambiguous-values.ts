@@ -23,7 +23,11 @@ const DOUBTS: readonly Doubt[] = [
   ],
   [/[\u0300-\u036F]/u, ANY, 'has a combining accent, so it differs from the same text when typed'],
   [/^#/, ['none'], `looks like a comment, but is used as the value; ${QUOTE}`],
-  [/^[“”„‘’‚«»]/, ['none'], 'begins with a typographic quote, which is kept; use straight quotes'],
+  [
+    /^[\u2018-\u201a\u201c-\u201e\u00ab\u00bb]/,
+    ['none'],
+    'begins with a typographic quote, which is kept; use straight quotes',
+  ],
   [
     /(?<!\\)(?:\\\\)*(?:\$[\w{('"$@*#?!-]|`)|^%\w+%$/,
     ['none', 'double'],
