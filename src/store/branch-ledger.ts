@@ -1,15 +1,25 @@
 /**
  * One node's figures for the two branches of a pair (`branch-use.ts`).
  *
- * A primary whose copies succeed stores nothing. Its standby has the figures from the last
- * heartbeat, stores them if it takes over, and gives them back when the two meet.
+ * A primary that hears its standby rarely stores anything. The standby has the figures from the
+ * last heartbeat, stores them if it takes over, and gives them back when the two meet.
  */
-import { UNUSED, isWorthStoring, laterUse, withService, type BranchUse } from './branch-use.ts'
+import {
+  UNUSED,
+  isWorthStoring,
+  laterUse,
+  useSince,
+  withRequests,
+  withService,
+  type BranchUse,
+} from './branch-use.ts'
 
 /** Until a copy is this old, the standby is only a step behind a primary that it hears. */
 const RECENT_COPY_MS = 120_000
 /** Limits the writes while small figures grow quickly. */
 const STORE_INTERVAL_MS = 2_000
+/** While the standby has the figures, they matter only if both nodes lose their power. */
+const HEARD_STORE_INTERVAL_MS = 600_000
 
 /** The figures in a heartbeat. Release 0.4.0 sends none. */
 export interface BranchFigures {
@@ -32,13 +42,21 @@ export class BranchLedger {
   /** Undefined while this node has only a copy. */
   #use: BranchUse | undefined
   #stored: BranchUse | undefined
-  #storedMs = -Infinity
+  #storedMs: number
+  /** The figures when the copy in progress took its snapshot. */
+  #atSnapshot: BranchUse | undefined
   #displaced: BranchUse | undefined
   #storedDisplaced: BranchUse | undefined
   /** The partner's figures, as it last sent them while it was the primary. */
   #rival: BranchUse | undefined
   /** Whether the last reading had a number of requests. */
   #isCounting = true
+  /** Whether the daemon has been running since the last reading. */
+  #isTiming = false
+  #lacksTurn = false
+  #isHeard = false
+  #isAlone = false
+  #wasUsedAlone = false
   /** Whether a reboot may have erased the requests from a time without a daemon. */
   #mayHaveGap = true
   #copiedMs: number
@@ -48,6 +66,7 @@ export class BranchLedger {
     this.#use = this.#stored = use
     this.#displaced = this.#storedDisplaced = displaced
     this.#copiedMs = this.#countedMs = nowMs
+    this.#storedMs = nowMs - STORE_INTERVAL_MS
   }
 
   get use(): BranchUse | undefined {
@@ -62,14 +81,35 @@ export class BranchLedger {
     return this.#displaced
   }
 
+  /** Whether a standby's task has served clients, but its daemon died before it took the turn. */
+  get lacksTurn(): boolean {
+    return this.#lacksTurn
+  }
+
   /** The figures to keep across a restart. They change rarely. */
   get stored(): BranchFigures {
     return { use: this.#stored, displaced: this.#storedDisplaced }
   }
 
+  /** Undefined unless this node is without its partner, and counts its requests. */
+  get isUnusedAlone(): boolean | undefined {
+    return this.#isAlone && this.#isCounting ? !this.#wasUsedAlone : undefined
+  }
+
   addRequests(count: number | undefined): void {
+    this.#wasUsedAlone = this.#isAlone && (this.#wasUsedAlone || (count ?? 0) > 0)
     this.#isCounting = count !== undefined
-    this.#use &&= { ...this.#use, requests: this.#use.requests + (count ?? 0) }
+    if (this.#use === undefined && !this.#isTiming && (count ?? 0) > 0) {
+      this.#use = UNUSED
+      this.#lacksTurn = true
+    }
+    const when = { isHeard: this.#isHeard, isTimed: this.#isTiming }
+    this.#use &&= withRequests(this.#use, count ?? 0, when)
+    this.#isTiming = true
+  }
+
+  onStall(): void {
+    this.#isTiming = false
   }
 
   /** Call it if the kernel has kept counting since the previous daemon. */
@@ -81,6 +121,8 @@ export class BranchLedger {
   advance(now: Moment, nowMs: number): void {
     const elapsedMs = Math.round(nowMs - this.#countedMs)
     this.#countedMs = nowMs
+    this.#isHeard = now.isHeard
+    this.#isAlone = now.isAlone
     const [use, stored] = [this.#use, this.#stored ?? UNUSED]
     const rival = this.#rival ?? (use === undefined ? UNUSED : undefined)
     if (now.isPartnerServing) this.#rival = rival && withService(rival, elapsedMs, false)
@@ -88,20 +130,25 @@ export class BranchLedger {
     const isAhead = this.#displaced !== undefined || nowMs - this.#copiedMs > RECENT_COPY_MS
     if (now.isServing && (isAhead || now.isAlone))
       this.#use = withService(use, elapsedMs, this.#isCounting)
-    if ((now.isHeard && !isAhead) || nowMs - this.#storedMs < STORE_INTERVAL_MS) return
-    if (!isWorthStoring(use, stored)) return
+    const isShared = now.isHeard && this.#displaced === undefined
+    const intervalMs = isShared ? HEARD_STORE_INTERVAL_MS : STORE_INTERVAL_MS
+    if (nowMs - this.#storedMs < intervalMs || !isWorthStoring(use, stored)) return
     this.#stored = use
     this.#storedMs = nowMs
   }
 
   /** Call it with the figures of a partner that is the primary. */
   onPrimaryHeard({ use }: BranchFigures): void {
-    this.#rival = use
+    // The partner may have forgotten what it did before this node took over.
+    const known = this.#displaced && { ...this.#displaced, uncountedMs: 0 }
+    this.#rival = use && laterUse(use, known ?? use)
   }
 
   /** Call it with the figures of a partner that is not. */
-  onStandbyHeard({ use }: BranchFigures): void {
+  onStandbyHeard(figures: BranchFigures): void {
+    const { use } = figures
     if (this.#displaced === undefined || use === undefined) return
+    this.recall(figures)
     this.#displaced = laterUse(this.#displaced, use)
     if (isWorthStoring(this.#displaced, this.#storedDisplaced ?? UNUSED))
       this.#storedDisplaced = this.#displaced
@@ -110,7 +157,8 @@ export class BranchLedger {
   /** Takes back what the partner remembers of this node's branch. */
   recall({ displaced }: BranchFigures): void {
     if (displaced === undefined) return
-    const uncountedMs = this.#mayHaveGap ? displaced.uncountedMs : 0
+    const hasGap = this.#mayHaveGap && this.#use?.untimedRequests === 0
+    const uncountedMs = hasGap ? displaced.uncountedMs : 0
     this.#use &&= laterUse(this.#use, { ...displaced, uncountedMs })
   }
 
@@ -119,18 +167,25 @@ export class BranchLedger {
     this.#use = this.#stored = use
     this.#displaced = this.#storedDisplaced = how.hasFinalCopy ? undefined : (this.#rival ?? UNUSED)
     this.#rival = undefined
+    this.#lacksTurn = false
   }
 
   onDeposed(): void {
     this.#stored = this.#use
-    this.#rival = this.#displaced = this.#storedDisplaced = undefined
+    this.#rival = this.#atSnapshot = undefined
+  }
+
+  onSnapshot(): void {
+    this.#atSnapshot = this.#use
   }
 
   /** Call it when both nodes have the same data again. */
   onCopied(isPrimary: boolean, nowMs: number): void {
-    this.#use = this.#stored = isPrimary ? UNUSED : undefined
-    this.#rival = this.#displaced = this.#storedDisplaced = undefined
-    this.#mayHaveGap = false
-    this.#copiedMs = nowMs
+    const use = this.#use ?? UNUSED
+    this.#use = isPrimary ? useSince(use, this.#atSnapshot ?? use) : undefined
+    this.#stored = isPrimary ? UNUSED : undefined
+    this.#rival = this.#displaced = this.#storedDisplaced = this.#atSnapshot = undefined
+    this.#mayHaveGap = this.#lacksTurn = false
+    this.#copiedMs = this.#storedMs = nowMs
   }
 }

@@ -1,9 +1,10 @@
 import test from 'ava'
 import * as fc from 'fast-check'
+import { BranchLedger } from './branch-ledger.ts'
 import { UNUSED, isWorthStoring, outweighs, type BranchUse } from './branch-use.ts'
 
 const use = (requests: number, seconds: number, uncounted = 0): BranchUse => {
-  return { requests, serviceMs: seconds * 1000, uncountedMs: uncounted * 1000 }
+  return { ...UNUSED, requests, serviceMs: seconds * 1000, uncountedMs: uncounted * 1000 }
 }
 
 test('two branches never outweigh each other', (t) => {
@@ -31,4 +32,31 @@ test('a year of use costs a few hundred writes', (t) => {
     writes += 1
   }
   t.true(writes > 10 && writes < 300)
+})
+
+test('the requests during a copy still count after it', (t) => {
+  const ledger = new BranchLedger({ use: UNUSED }, 0)
+  ledger.addRequests(5)
+  ledger.onSnapshot()
+  ledger.addRequests(700)
+  ledger.onCopied(true, 1_000)
+  t.is(ledger.use?.requests, 700)
+})
+
+test('a busy primary that hears its standby stores its figures rarely, if at all', (t) => {
+  const writesPerDay = (intervalMs: number): number => {
+    const ledger = new BranchLedger({ use: UNUSED }, 0)
+    const now = { isServing: true, isHeard: true, isAlone: false, isPartnerServing: false }
+    let writes = 0
+    for (let nowMs = 0; nowMs < 86_400_000; nowMs += 5_000) {
+      const before = ledger.stored.use
+      ledger.addRequests(10)
+      ledger.advance(now, nowMs)
+      if (nowMs % intervalMs === 0) ledger.onCopied(true, nowMs)
+      if (ledger.stored.use !== before) writes += 1
+    }
+    return writes
+  }
+  t.deepEqual([60_000, 300_000].map(writesPerDay), [0, 0])
+  t.true([900_000, 3_600_000].map(writesPerDay).every((writes) => writes < 200))
 })

@@ -3,10 +3,14 @@
  * the data. These figures decide which branch continues (docs/internals/standbys.md).
  */
 
-/** What one node has done with its data since the last copy. */
+/** The use of one node's data since the last copy. */
 export interface BranchUse {
   /** The requests that began on other machines. */
   readonly requests: number
+  /** The part of them that the partner did not hear of at the time. */
+  readonly unheardRequests: number
+  /** The part of those that arrived without a daemon, and so in a time that was not measured. */
+  readonly untimedRequests: number
   /** The time in service on the LAN, apart from the usual wait for the next copy. */
   readonly serviceMs: number
   /** The part of that time for which the number of requests is unknown. */
@@ -15,7 +19,13 @@ export interface BranchUse {
   readonly isChosen?: boolean | undefined
 }
 
-export const UNUSED: BranchUse = { requests: 0, serviceMs: 0, uncountedMs: 0 }
+export const UNUSED: BranchUse = {
+  requests: 0,
+  unheardRequests: 0,
+  untimedRequests: 0,
+  serviceMs: 0,
+  uncountedMs: 0,
+}
 
 /** Figures are stored when they have grown by this share, so a smaller lead decides nothing. */
 const PRECISION = 0.1
@@ -42,16 +52,50 @@ function hasMoreRequests(use: BranchUse, other: BranchUse): boolean {
 /** Assumes that a branch was as busy as the other one while its requests were not counted. */
 function likelyRequests(use: BranchUse, other: BranchUse): number {
   const countedMs = Math.max(RATE_PERIOD_MIN_MS, other.serviceMs - other.uncountedMs)
-  return use.requests + (use.uncountedMs * other.requests) / countedMs
+  return (
+    use.requests +
+    (use.uncountedMs * Math.max(0, other.requests - other.untimedRequests)) / countedMs
+  )
 }
 
-/** Combines two accounts of the same branch, either of which may be behind. */
+/**
+ * Combines two accounts of the same branch, either of which may be behind. After a reboot, a node
+ * has forgotten the requests that its partner heard of, and knows only the others.
+ */
 export function laterUse(use: BranchUse, other: BranchUse): BranchUse {
+  const unheardRequests = Math.max(use.unheardRequests, other.unheardRequests)
+  const heard = [use, other].map((each) => each.requests - each.unheardRequests)
   return {
     ...use,
-    requests: Math.max(use.requests, other.requests),
+    requests: Math.max(...heard) + unheardRequests,
+    unheardRequests,
+    untimedRequests: Math.max(use.untimedRequests, other.untimedRequests),
     serviceMs: Math.max(use.serviceMs, other.serviceMs),
     uncountedMs: Math.max(use.uncountedMs, other.uncountedMs),
+  }
+}
+
+/** Returns the use after `before`, which is an earlier account of the same branch. */
+export function useSince(use: BranchUse, before: BranchUse): BranchUse {
+  return {
+    requests: use.requests - before.requests,
+    unheardRequests: use.unheardRequests - before.unheardRequests,
+    untimedRequests: use.untimedRequests - before.untimedRequests,
+    serviceMs: use.serviceMs - before.serviceMs,
+    uncountedMs: use.uncountedMs - before.uncountedMs,
+  }
+}
+
+export function withRequests(
+  use: BranchUse,
+  count: number,
+  { isHeard, isTimed }: { readonly isHeard: boolean; readonly isTimed: boolean },
+): BranchUse {
+  return {
+    ...use,
+    requests: use.requests + count,
+    unheardRequests: use.unheardRequests + (isHeard && isTimed ? 0 : count),
+    untimedRequests: use.untimedRequests + (isTimed ? 0 : count),
   }
 }
 

@@ -2,10 +2,11 @@
 import assert from 'node:assert/strict'
 import test from 'ava'
 import * as fc from 'fast-check'
+import { TEST_SEED } from '../base/testing/seed.ts'
 import type { PairMachine } from './testing/pair-machine.ts'
 import { COPY_INTERVAL_MS, PairWorld } from './testing/pair-world.ts'
 
-const RUNS = { numRuns: 800 }
+const RUNS = { numRuns: 800, seed: TEST_SEED }
 const SETTLE_MS = 150_000
 
 const anyOptions = fc.record({
@@ -35,7 +36,7 @@ const LOCAL_FAULTS = {
   unplug: (machine) => (machine.isPlugged = false),
   plug: (machine) => (machine.isPlugged = true),
   cut: (machine) => (machine.isCutOff = true),
-  mend: (machine) => (machine.isCutOff = false),
+  reconnect: (machine) => (machine.isCutOff = false),
   stop: (machine, world) => world.stopDaemon(machine),
   crash: (machine) => machine.stopDaemon(),
   freeze: (machine, world) => machine.rule && (machine.frozenSinceMs ??= world.nowMs),
@@ -169,7 +170,7 @@ for (const [title, [fail, recover, lagMaxMs]] of Object.entries(SHARED_OUTAGES))
       ])
       return world.turn === 0 && world.running.length === 1
     })
-    t.notThrows(() => fc.assert(property, { numRuns: 200 }))
+    t.notThrows(() => fc.assert(property, { ...RUNS, numRuns: 200 }))
   })
 }
 
@@ -245,7 +246,7 @@ test('a primary that reboots gets its uncopied rows back from an unused standby'
 })
 
 test('a primary that hears of a takeover from the leader first is not restarted', (t) => {
-  for (const fate of ['mend', 'off'] as const) {
+  for (const fate of ['reconnect', 'off'] as const) {
     const world = settled(OPTIONS)
     play(world, [
       ['cut', 1, 40_000],
@@ -286,7 +287,7 @@ test('while a fault lasts, a connected node with the newest data runs the task',
         checked += 1
       }
     }),
-    { numRuns: 300 },
+    { ...RUNS, numRuns: 300 },
   )
   t.true(checked > 100)
 })
@@ -312,6 +313,17 @@ test('the rows from a time without a daemon count, even after a power cut', (t) 
   ])
   heal(world)
   t.deepEqual([world.turn, world.running], [2, [world.machines[0]]])
+})
+
+test('a standby whose daemon dies before it has stored its turn keeps its rows', (t) => {
+  const world = settled({ ...OPTIONS, delayMs: 3_000, startMs: 500, seed: 0 })
+  play(world, [
+    ['off', 0, 3_500],
+    ['crash', 1, 90_000],
+  ])
+  t.like(world.machines[1], { activity: 'running', saved: { turn: 0 } })
+  heal(world)
+  t.deepEqual([world.turn, world.running], [1, [world.machines[1]]])
 })
 
 test('an idle time without a daemon does not count as use', (t) => {

@@ -165,6 +165,14 @@ export class TakeoverRule {
     return this.#probe?.isPartnerServing === true
   }
 
+  /**
+   * Whether no client has used this node's branch since the partner was lost. Undefined if there is
+   * no such branch, or its requests are not counted.
+   */
+  get isUnused(): boolean | undefined {
+    return this.isPrimary && !this.#hasOldPartner ? this.#ledger.isUnusedAlone : undefined
+  }
+
   /** Whether this standby tries to replace the primary, because its own branch was used more. */
   get isContesting(): boolean {
     return this.#isContesting
@@ -179,6 +187,11 @@ export class TakeoverRule {
   partner(nowMs: number): PairMessage | undefined {
     const heard = this.#heard
     return heard !== undefined && nowMs - heard.atMs < SILENCE_MS ? heard.message : undefined
+  }
+
+  /** Returns the time since the partner's latest message, or since this node started. */
+  silentMs(nowMs: number): number {
+    return nowMs - this.#silentSinceMs
   }
 
   /** Whether the caller should probe the network now. It starts after two missed heartbeats. */
@@ -226,6 +239,11 @@ export class TakeoverRule {
     this.#ledger.onCountersFound()
   }
 
+  /** Call it on the primary when a copy fixes its data. Later use is not in that copy. */
+  onSnapshot(): void {
+    this.#ledger.onSnapshot()
+  }
+
   /** Call it on both nodes when a copy has given them the same data. */
   onCopied(nowMs: number): void {
     this.#ledger.onCopied(this.isPrimary, nowMs)
@@ -233,6 +251,8 @@ export class TakeoverRule {
 
   /** Call it when this node was frozen, because the silence was then its own. */
   onStall(durationMs: number, nowMs: number): void {
+    this.#ledger.onStall()
+    this.#probe = undefined
     if (!this.#isTrying || durationMs >= PRIMARY_BOOT_WAIT_MS) this.#restartWait(nowMs)
   }
 
@@ -242,7 +262,7 @@ export class TakeoverRule {
     const isHeard = this.partner(nowMs) !== undefined
     const isOnLan = isHeard || this.#probe?.isConnected === true
     const isServing = hasData && situation.activity === 'running' && isOnLan
-    const isAlone = nowMs - this.#silentSinceMs > this.#pair.delayMs
+    const isAlone = this.silentMs(nowMs) > this.#pair.delayMs
     const { isPartnerServing } = this
     this.#ledger.advance({ isServing, isHeard, isAlone, isPartnerServing }, nowMs)
     if (!this.isPrimary) return this.#decideAsStandby(situation, nowMs)
@@ -285,11 +305,20 @@ export class TakeoverRule {
     const mayRun =
       isRequested || this.#isTrying || this.#isContesting || this.#runsAlone(situation, nowMs)
     if (!mayRun || activity !== 'running') return mayRun
-    const isGranted = request !== undefined && this.#heard?.message.granted === request.id
     const isChosen = request?.acceptsStale === true
-    this.#ledger.onTakeover({ hasFinalCopy: isGranted || data === 'unneeded', isChosen })
+    this.#ledger.onTakeover({
+      hasFinalCopy: data === 'unneeded' || this.#hasFinalCopy(request, nowMs),
+      isChosen,
+    })
     this.#learn(this.#turn + 1, nowMs)
     return true
+  }
+
+  /** A primary that no longer hears the request resumes, unless it is shutting down. */
+  #hasFinalCopy(request: TakeoverRequest | undefined, nowMs: number): boolean {
+    const last = this.#heard?.message
+    if (request === undefined || last?.granted !== request.id) return false
+    return last.isLeaving === true || this.partner(nowMs) !== undefined
   }
 
   /** Compares a deposed primary's branch with the one that has replaced it. */
@@ -300,6 +329,8 @@ export class TakeoverRule {
     const ledger = this.#ledger
     if (ledger.use === undefined || this.#hasOldPartner) return 'none'
     if (isLoading === true) return 'unknown'
+    // It takes the turn now, and the partner contests that if its own branch was used more.
+    if (ledger.lacksTurn && data !== 'missing') return 'ahead'
     if (data !== 'stale') return 'none'
     const partner = this.partner(nowMs)
     if (partner?.turn === this.#turn) ledger.recall(partner)

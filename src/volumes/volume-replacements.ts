@@ -114,13 +114,13 @@ export class VolumeReplacements {
   }
 
   /**
-   * Gives a kept volume its former name back. The volume that has that name is deleted or, if there
-   * is a `keptLabel` to mark it with, set aside. A crash leaves each volume whole under some name.
+   * Gives a kept volume its former name back, and sets the volume of that name aside with
+   * `keptLabel`. A crash leaves each of them whole under some name.
    */
   async bringBack(
     kept: Volume,
     { name, labels }: Pick<Volume, 'name' | 'labels'>,
-    keptLabel: string | undefined,
+    keptLabel: string,
   ): Promise<void> {
     const { directories, copies, identities, assertReplaceable } = this.#components
     await copies.beforeRead(name)
@@ -130,12 +130,13 @@ export class VolumeReplacements {
       // On its own branch, it cannot be mistaken for the volume of which it is a copy.
       await identities.branch(name, 'changed')
       await copies.beforeWrite(name)
-      const labelled = keptLabel && { ...current, labels: { ...current.labels, [keptLabel]: name } }
-      if (labelled) await this.#moveAside(current, await this.planKept(labelled))
-      else await directories.delete(current)
+      const labelled = { ...current, labels: { ...current.labels, [keptLabel]: name } }
+      await this.#moveAside(current, await this.planKept(labelled))
     }
     await copies.forget(name)
-    await identities.beforeWrite(kept.name, 'live')
+    // A notice about the old branch may have been dismissed, which must not hide a later one.
+    await identities.branch(kept.name, 'live')
+    await copies.beforeWrite(kept.name)
     const identity = await identities.read(kept.name)
     const { replaced } = await identities.planSwap(kept.name, kept.mountpoint, undefined)
     await this.#moveAside(kept, { name, labels, identities: replaced })

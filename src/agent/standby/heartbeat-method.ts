@@ -12,6 +12,8 @@ const id = (): z.ZodString => z.string().max(64)
 export const branchUse = (): z.ZodType<BranchUse> =>
   z.object({
     requests: z.int().min(0),
+    unheardRequests: z.int().min(0),
+    untimedRequests: z.int().min(0),
     serviceMs: z.int().min(0),
     uncountedMs: z.int().min(0),
     isChosen: absentOr(z.boolean()),

@@ -29,6 +29,8 @@ export interface LocalPair {
   readonly partner: PairMessage | undefined
   /** Whether the silent partner's keeper confirms that it is running the task. */
   readonly isPartnerServing?: boolean
+  /** On a primary with data whose partner is lost: whether no client has used it since. */
+  readonly isUnused?: boolean | undefined
 }
 
 export interface LocalPairs {
@@ -44,6 +46,8 @@ export interface PairCopy {
   readonly takenMs?: number | undefined
   /** The number of copies since the daemon started. Each one ends the two nodes' branches. */
   readonly count?: number | undefined
+  /** On a primary: changes whenever a copy fixes the data that it will hold. */
+  readonly snapshots?: number | undefined
   /** On a standby: whether the copy was long overdue when the primary was lost. */
   readonly isOld?: boolean | undefined
   /** Why copies are failing or overdue, or why this one cannot be used. */

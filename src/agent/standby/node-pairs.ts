@@ -21,8 +21,10 @@ export interface PairComponents extends BaseComponents {
   runners(): readonly TaskRunner[]
 }
 
-/** Leaves the daemon time to stop before systemd's default timeout of 90 s. */
+/** Leaves the daemon time to stop before systemd's timeout, which is 90 s in older units. */
 const HAND_OVER_TIMEOUT_MS = 60_000
+/** At a shutdown, a standby that is busy or silent gets this long to ask for the task. */
+const ANSWER_WAIT_MS = 15_000
 
 type Components = PairComponents & LinkComponents & { readonly host: PairHost }
 
@@ -93,11 +95,12 @@ export class NodePairs implements LocalPairs {
     const { clock } = this.#components
     for (const side of this.#sides.values()) side.isLeaving = true
     for (let waitedMs = 0; waitedMs < HAND_OVER_TIMEOUT_MS; waitedMs += HEARTBEAT_MS) {
-      const isPending = ({ isPrimary, partner, verdict }: PairState): boolean =>
-        isPrimary &&
-        partner?.activity === 'idle' &&
-        (verdict === 'hand-over' || waitedMs < SILENCE_MS)
-      if (!this.list().some(isPending)) return
+      const isPending = ({ rule, state: { isPrimary, partner, verdict } }: PairSide): boolean => {
+        if (!isPrimary || partner?.isLeaving === true) return false
+        if (partner === undefined) return rule.silentMs(clock.monotonicMs()) < ANSWER_WAIT_MS
+        return partner.activity === 'idle' && (verdict === 'hand-over' || waitedMs < ANSWER_WAIT_MS)
+      }
+      if (!this.#sides.values().some(isPending)) return
       await delay(clock, HEARTBEAT_MS)
     }
   }

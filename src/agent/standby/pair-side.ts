@@ -20,12 +20,14 @@ import type {
   TakeoverOptions,
 } from './interfaces.ts'
 import type { SavedSide } from './pair-file.ts'
-import { followRollback } from './rollback.ts'
+import { followRollback, rollbackReport } from './rollback.ts'
 import { failsToStart, slotActivity, type SlotRunner } from './slot-activity.ts'
 import { CHECK_ADDRESSES_LABEL } from '../../store/specs/node-labels.ts'
 
 /** How long a standby tries to take over from a partner that is shutting down. */
 const RELIEF_TIMEOUT_MS = 300_000
+/** Late heartbeats must not cause log entries. No node is marked as down this soon. */
+const REPORTED_SILENCE_MS = 6_000
 
 export interface SideComponents extends BaseComponents {
   readonly store: Pick<StoreView, 'get'>
@@ -54,7 +56,9 @@ export class PairSide {
   #isRelieving = false
   #rollback: Rollback | undefined
   #copyCount = 0
-  /** Whether the primary's keeper has answered since the primary was last heard. */
+  #snapshots: number | undefined
+  /** Whether the keeper of a long silent primary answers, and whether it has in this silence. */
+  #isConfirmed = false
   #hasHadConfirmation = false
   /** The stored figures of the displaced branch, when they were last looked at. */
   #displaced: BranchUse | undefined
@@ -108,12 +112,13 @@ export class PairSide {
   }
 
   get report(): PairReport {
-    const { pair, turn, isPrimary, obstacle, isPartnerServing, copy } = this.#state
+    const { pair, turn, isPrimary, obstacle, copy } = this.#state
     const report = { id: pair.id, turn, isReady: !isPrimary && obstacle === undefined }
-    if (isPrimary) return report
+    const rollback = this.#rollback && rollbackReport(this.#rollback)
+    if (isPrimary) return { ...report, ...(rollback && { rollback }) }
     return {
       ...report,
-      ...(isPartnerServing === true && { isPrimaryServing: true }),
+      ...(this.#isConfirmed && { isPrimaryServing: true }),
       ...((this.#hasHadConfirmation || copy.isOld === true) && { waitsLonger: true }),
     }
   }
@@ -154,8 +159,10 @@ export class PairSide {
       ? undefined
       : (this.#taskObstacle() ?? this.#dataObstacle(copy) ?? this.#networkObstacle())
     this.#followDisplaced(found)
-    this.#hasHadConfirmation =
-      local.partner === undefined && (this.#hasHadConfirmation || this.rule.isPartnerServing)
+    const wasConfirmed = this.#isConfirmed
+    const isLong = this.rule.silentMs(clock.monotonicMs()) >= REPORTED_SILENCE_MS
+    this.#isConfirmed = isLong && this.rule.isPartnerServing
+    this.#hasHadConfirmation = isLong && (this.#hasHadConfirmation || this.#isConfirmed)
     this.#state = { ...local, copy, obstacle, rollback: this.#rollback }
     if (turn !== before.turn || verdict !== before.verdict) {
       const slot = { service: task?.serviceName ?? this.#pair.serviceId, slot: this.#pair.slot }
@@ -163,7 +170,7 @@ export class PairSide {
     }
     this.#settleRequest()
     this.#maybeRelieve()
-    return !isDeepStrictEqual(before, this.#state)
+    return wasConfirmed !== this.#isConfirmed || !isDeepStrictEqual(before, this.#state)
   }
 
   /** @throws FAILED_PRECONDITION; the signal's reason */
@@ -190,6 +197,8 @@ export class PairSide {
     const { count = this.#copyCount } = copy
     const isNewCopy = count !== this.#copyCount
     this.#copyCount = count
+    if (copy.snapshots !== this.#snapshots) this.rule.onSnapshot()
+    this.#snapshots = copy.snapshots
     if (isNewCopy) this.rule.onCopied(this.#components.clock.monotonicMs())
     this.#rollback &&= followRollback(this.#rollback, copy, isNewCopy)
   }
@@ -200,7 +209,7 @@ export class PairSide {
     const untilMs = Math.ceil(this.#components.clock.wallMs())
     this.#displaced = displaced
     if (!this.rule.isPrimary) this.#rollback = undefined
-    if (displaced === undefined || displaced === before) return
+    if (!this.rule.isPrimary || displaced === undefined || displaced === before) return
     const isNew = before === undefined || this.#rollback === undefined
     this.#rollback = { ...(isNew ? { fromMs, isCopyOld } : this.#rollback), untilMs }
   }
@@ -262,13 +271,13 @@ export class PairSide {
   #observe(verdict: LocalPair['verdict']): LocalPair {
     const { runner, activity, isStopped } = slotActivity(this.#runners)
     const { pair, partnerNodeId, rule } = this
-    const { turn, isPrimary } = rule
+    const { turn, isPrimary, isPartnerServing, isUnused } = rule
     const task = runner && { ...runner.task, status: runner.status }
     // The figures change all the time, and would make every heartbeat a change of state.
     const heard = rule.partner(this.#components.clock.monotonicMs())
     const partner = heard && { ...heard, use: undefined, displaced: undefined }
     const acceptsStale = this.#request?.acceptsStale === true || rule.runsOwnBranch
-    const role = { turn, isPrimary, verdict, acceptsStale, isPartnerServing: rule.isPartnerServing }
+    const role = { turn, isPrimary, verdict, acceptsStale, isPartnerServing, isUnused }
     const isStuck = activity === 'stuck' || this.#isFailing(verdict)
     const { keptVolume } = this.#request ?? {}
     return { ...role, keptVolume, pair, partnerNodeId, task, activity, isStuck, isStopped, partner }

@@ -12,7 +12,7 @@ import type { Plan } from '../plan.ts'
 import { isUnassigned } from '../task-state.ts'
 import { strayTasks } from '../volumes/record-starts.ts'
 import { hasStarted } from '../volumes/task-volumes.ts'
-import { takeoverDueMs, type PairedSlot } from './pair-state.ts'
+import { pairedSlot, rollbackOf, takeoverDueMs, type PairedSlot } from './pair-state.ts'
 import { hasOtherData, ownRecord, recordsAfterTakeover, withStandbyCopy } from './pair-volumes.ts'
 import { StandbyPlacement } from './standby-placement.ts'
 
@@ -95,7 +95,11 @@ export function markOf({ id: pairId, primaryNodeId, turn, delayMs }: Pair): Task
 /** Ends a pair, and shuts down `others` in the same transaction. */
 export function dissolve(plan: Plan, standby: Task, others: readonly Task[] = []): void {
   const record = ownRecord(plan, standby)
-  const records = record === undefined ? [] : [withStandbyCopy(plan, record, standby.nodeId)]
+  const paired = pairedSlot(plan, standby)
+  // The nodes stop reporting the period when the pair ends.
+  const rollback = paired && rollbackOf(paired)
+  const used = rollback && { usedCopy: { takenMs: rollback.takenMs, ageMs: rollback.ageMs } }
+  const records = record ? [{ ...withStandbyCopy(plan, record, standby.nodeId), ...used }] : []
   plan.maybePutAll(stopped([standby, ...others]), records)
 }
 

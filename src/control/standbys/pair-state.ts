@@ -4,7 +4,7 @@
  */
 import { pairDefinedBy, pairReportOf, type Pair } from '../../store/specs/standby.ts'
 import { slotVolumesId, type VolumeLocation } from '../../store/tables/slot-volumes.ts'
-import { isTerminal, type Task } from '../../store/tables/tasks.ts'
+import { isTerminal, type PairReport, type Task } from '../../store/tables/tasks.ts'
 import { DAEMON_GRACE_MS, STANDBY_BOOT_WAIT_MS } from '../../store/takeover-rule.ts'
 import type { Slot } from '../indexes/slot-index.ts'
 import type { Plan } from '../plan.ts'
@@ -55,6 +55,16 @@ export function isTrying({ status: { state } }: Task): boolean {
 export function canTakeOver(plan: Plan, { pair, standby }: PairedSlot): boolean {
   if (!isUp(plan, standby.nodeId) || isTerminal(standby.status.state)) return false
   return isTrying(standby) || pairReportOf(standby, pair.id)?.isReady === true
+}
+
+/** Returns the primary's report about writes that only the standby's node may have. */
+export function rollbackOf({ pair, slot }: PairedSlot): PairReport['rollback'] {
+  return slot.live
+    .filter(({ nodeId }) => nodeId === pair.primaryNodeId)
+    .map((task) => pairReportOf(task, pair.id)?.rollback)
+    .find((each) =>
+      [each?.takenMs, each?.ageMs].every((ms = -1) => Number.isSafeInteger(ms) && ms >= 0),
+    )
 }
 
 /** Returns when either node last went down or came up, as far as this leader knows. */

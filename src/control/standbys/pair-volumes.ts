@@ -106,11 +106,15 @@ export function withStandbyCopy({ store }: Plan, record: SlotVolumes, nodeId: st
 export function noteKeptVolume(plan: Plan, report: StoredVolume): void {
   const { nodeId, name, version, state, meta } = report
   const original = nameBeforeKept(name)
-  if (original === undefined || state === 'removed' || isGone(plan.store, nodeId)) return
+  if (original === undefined || isGone(plan.store, nodeId)) return
   for (const { id } of plan.store.find('slotVolumes', 'name', original)) {
     const record = plan.get('slotVolumes', id)
     if (record === undefined || meta.createdVersion < pairedSince(plan, record)) continue
     const { renamed = [], dismissedBranches = [] } = record
+    if (state === 'removed') {
+      forgetKeptVolume(plan, record, report)
+      continue
+    }
     const isOwn = claimsOf(record).some((claim) => claim.version?.volumeId === version.volumeId)
     if (!isOwn || dismissedBranches.includes(version.branch)) continue
     const isListed = renamed.some((old) => old.nodeId === nodeId && old.volumes.includes(name))
@@ -122,6 +126,14 @@ export function noteKeptVolume(plan: Plan, report: StoredVolume): void {
       dismissedBranches: [...dismissedBranches, version.branch].slice(-DISMISSED_MAX),
     })
   }
+}
+
+function forgetKeptVolume(plan: Plan, record: SlotVolumes, { nodeId, name }: StoredVolume): void {
+  const renamed = record.renamed?.filter(
+    (old) => old.nodeId !== nodeId || old.volumes.join() !== name,
+  )
+  if (renamed?.length !== record.renamed?.length)
+    plan.maybePut('slotVolumes', withFields(record, { renamed }))
 }
 
 /** Returns an index. The label or the tasks may have been removed while the pair was cut off. */

@@ -32,6 +32,7 @@ import {
   lastNodeChangeMs,
   pairedSlot,
   reportsDueMs,
+  rollbackOf,
   takeoverDueMs,
   type PairedSlot,
 } from './pair-state.ts'
@@ -41,6 +42,8 @@ import { isAtSite } from '../sites/site-slots.ts'
 
 /** How long a standby's node may be down before another node takes its place. */
 export const RETIRE_AFTER_MS = 5 * 60_000
+/** After a takeover on an old copy, the other node has this long to return with its newer data. */
+const NEWER_DATA_WAIT_MS = 86_400_000
 
 /** The delay before a standby that has ended is replaced, on top of its restart delay. */
 export const REPLACE_AFTER_MS = 30_000
@@ -176,7 +179,8 @@ function onDown(context: UpkeepContext, paired: PairedSlot): void {
   const [home, node] = [pair.primaryNodeId, standby.nodeId].map((id) => plan.get('nodes', id))
   if (primary === undefined || home === undefined || node === undefined) return
   if (waitsFor(home, { node, hasData: hasLocalData(plan, standby) })) return
-  if (!isDue(plan, standby, lastNodeChangeMs(plan, pair) + RETIRE_AFTER_MS)) return
+  const waitMs = rollbackOf(paired)?.isCopyOld === true ? NEWER_DATA_WAIT_MS : RETIRE_AFTER_MS
+  if (!isDue(plan, standby, lastNodeChangeMs(plan, pair) + waitMs)) return
   if (mayRetire(context, paired) && context.findNode(primary) !== undefined) dissolve(plan, standby)
 }
 

@@ -226,6 +226,20 @@ test('a standby that is down is retired late, and only for another node', async 
   t.is(roles(site), 'n1 runs, n3 stands by')
 })
 
+test('the period of a rollback outlasts its pair, which an old copy prolongs', async (t) => {
+  const site = await FakeSite.start(DB, 3)
+  const rollback = { takenMs: 0, ageMs: 7_200_000, isCopyOld: true }
+  site.node('n2').reportFields = { rollback }
+  site.powerOff('n1')
+  await site.wait(2 * RETIRE_AFTER_MS)
+  t.is(roles(site), 'n2 runs, n1 stands by')
+  site.node('n2').reportFields = { rollback: { ...rollback, isCopyOld: false } }
+  await site.wait(5_000)
+  t.is(roles(site), 'n2 runs, n3 stands by')
+  t.regex(site.notices.join(), /started on a copy from 1970-01-01 00:00:00 UTC, which was 2h/)
+  t.regex(site.notices.join(), /lacks writes that were made on node host-n1/)
+})
+
 test('a rejected standby fails no update, and is retried before it moves', async (t) => {
   const site = await FakeSite.start(DB, 3)
   site.node('n2').defect = 'rejected'
@@ -291,6 +305,19 @@ test('the leader waits only so long for a standby that does not take over', asyn
   await site.wait(60_000)
   t.deepEqual(perNode(site.swarm.running(site.id)), { n3: 1 })
 })
+
+for (const field of ['isPrimaryServing', 'waitsLonger']) {
+  test(`the leader creates no successor while the standby reports ${field}`, async (t) => {
+    const site = await FakeSite.start(WEB, 3)
+    site.node('n2').reportFields = { [field]: true }
+    site.offline.add('n1')
+    await site.wait(5 * DAEMON_GRACE_MS)
+    t.is(roles(site), 'n1 runs, n2 stands by')
+    site.node('n2').reportFields = {}
+    await site.wait(10_000)
+    t.deepEqual(perNode(site.swarm.running(site.id)), { n3: 1 })
+  })
+}
 
 test('the claim follows a primary that has lost its turn and regained it', async (t) => {
   const site = await FakeSite.start(DB)

@@ -14,6 +14,7 @@ import {
   type Task,
   type TaskState,
   type TaskStatus,
+  type PairReport,
 } from '../../store/tables/tasks.ts'
 import {
   TakeoverRule,
@@ -40,6 +41,8 @@ export class SiteNode {
   copy: Pick<Pair, 'id' | 'turn'> | undefined
   /** While set, it rejects every new task, or fails every start. */
   defect: 'rejected' | 'failed' | undefined
+  /** Added to its reports about its pair. */
+  reportFields: Partial<PairReport> = {}
   readonly #swarm: FakeSwarm
   readonly #volumes: FakeVolumes
   /** The tasks that have not ended. */
@@ -182,7 +185,7 @@ export class SiteNode {
     const { container, volumes } = task.status
     const side = this.#isPaired(task) ? this.side : undefined
     const isReady = side?.rule.isPrimary === false && ['unneeded', 'current'].includes(this.#data)
-    const pair = side && { id: side.pair.id, turn: side.rule.turn, isReady }
+    const pair = side && { id: side.pair.id, turn: side.rule.turn, isReady, ...this.reportFields }
     return { state, timestamp: '', message: '', ...withoutUndefined({ container, volumes, pair }) }
   }
 

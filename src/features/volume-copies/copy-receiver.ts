@@ -2,6 +2,7 @@
 import { at } from '../../base/assert.ts'
 import { wallTimeText } from '../../base/clock.ts'
 import { SwarmError } from '../../base/errors.ts'
+import { bytesAboveReserve } from '../../host/disk-space.ts'
 import { syncFileSystems } from '../../host/files/durable-directory.ts'
 import type { Digest } from '../../image/oci/digest.ts'
 import type { Mesh } from '../../mesh/interfaces.ts'
@@ -19,6 +20,8 @@ import type { PlannedPack } from './planned-pack.ts'
 
 /** Allows the source to read a pack of small files from a slow memory card. */
 const PACK_TIMEOUT_MS = 120_000
+/** Leaves room for the source's volumes to be larger, and for the chunks that are received. */
+const GROWTH_FACTOR = 1.5
 
 export interface ReceiverComponents extends IncomingComponents {
   readonly mesh: Pick<Mesh, 'request'>
@@ -84,15 +87,34 @@ export class CopyReceiver implements AsyncDisposable {
       this.#incoming.push(this.#resources.use(incoming))
       await incoming.open(signal)
     }
-    return { held: this.#incoming.map(({ heldManifest }) => heldManifest ?? null) }
+    // A volume that is set aside needs its manifest, even if it is unchanged.
+    const mayKeepAll = this.#keepsPartOfBranch()
+    return {
+      held: this.#incoming.map(({ heldManifest }) => (mayKeepAll ? null : (heldManifest ?? null))),
+    }
   }
 
   async #index(context: StepContext): Promise<null> {
     for (const incoming of this.#incoming) await incoming.index(context)
-    // A pair's volumes belong together, like a database and its log.
-    if (this.#request.history !== undefined && this.#incoming.some(({ isKept }) => isKept))
-      for (const incoming of this.#incoming) incoming.keep()
+    if (this.#keepsPartOfBranch()) await this.#keepAllIfTheyFit(context.signal)
     return null
+  }
+
+  #keepsPartOfBranch(): boolean {
+    const kept = this.#incoming.filter(({ isKept }) => isKept).length
+    return this.#request.history !== undefined && kept > 0 && this.#incoming.length > 1
+  }
+
+  /**
+   * A pair's volumes belong together, like a database and its log. But a standby that gets no copy
+   * at all would be worse than one that keeps only the volumes with writes of their own.
+   */
+  async #keepAllIfTheyFit(signal: AbortSignal): Promise<void> {
+    let bytes = 0
+    for (const incoming of this.#incoming) bytes += await incoming.existingBytes(signal)
+    if (bytes * GROWTH_FACTOR > (await bytesAboveReserve(this.#components.volumes.copies.root)))
+      return
+    for (const incoming of this.#incoming) incoming.keep()
   }
 
   async #fetch(

@@ -84,6 +84,7 @@ export class IncomingVolume implements AsyncDisposable {
   #patches: readonly FilePatch[] = []
   /** Whether the existing volume is set aside, unless it equals the snapshot. */
   #keeps = false
+  #isForced = false
   #identity: Identity | undefined
   #installed: VolumeScanner | undefined
 
@@ -104,7 +105,8 @@ export class IncomingVolume implements AsyncDisposable {
 
   /** Whether the existing volume already equals the snapshot. */
   get isUpToDate(): boolean {
-    return this.heldManifest !== undefined && this.heldManifest === this.#lastManifest
+    const { heldManifest } = this
+    return !this.#isForced && heldManifest !== undefined && heldManifest === this.#lastManifest
   }
 
   /** Whether the existing volume will be set aside, unless it equals the snapshot. */
@@ -112,9 +114,14 @@ export class IncomingVolume implements AsyncDisposable {
     return this.#keeps
   }
 
-  /** Sets the existing volume aside even if it has no writes of its own. */
+  /** Sets the existing volume aside even if it has no writes of its own, or equals the snapshot. */
   keep(): void {
-    this.#keeps ||= this.#existing?.isVacant === false
+    if (this.#keeps || this.#existing?.isVacant !== false) return
+    this.#keeps = this.#isForced = true
+  }
+
+  async existingBytes(signal: AbortSignal): Promise<number> {
+    return this.#existing ? await this.#components.volumes.sizeOf(this.#existing.volume, signal) : 0
   }
 
   get wasCopy(): boolean {

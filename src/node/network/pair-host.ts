@@ -29,7 +29,7 @@ export class NodePairHost implements PairHost {
   readonly #listenHost: string
   readonly #directories: TaskDirectories
   readonly #counters: RequestCounters | undefined
-  /** By the ID and PID of each task that the keeper vouches for. */
+  /** The tasks that the keeper vouches for, by their pair, ID and PID. */
   #witnessed = new Map<string, WitnessedTask>()
 
   constructor(components: Components, { nodeId, dataDirectory, listenHost }: Options) {

@@ -274,6 +274,33 @@ test('a standby’s stored state counts only after a takeover, but its report al
   t.true(a.hasReport(b.id))
 })
 
+test('a node that was marked down gets traffic while a standby confirms its task', async (t) => {
+  const [a, b] = new Site(3).pair
+  const markDown = (id: string): void => {
+    const { meta, ...node } = b.replica.store.get('nodes', id) ?? fail(id)
+    const object = { ...node, status: { state: 'down', message: '' } } as const
+    b.replica.write({ type: 'update', table: 'nodes', object, version: meta.version })
+  }
+  const pair = { id: STANDBY.pairId, turn: 0, isReady: true }
+  const report = (isPrimaryServing: boolean) =>
+    b.replica.update('spare', {
+      status: { ...running(), state: 'ready', pair: { ...pair, isPrimaryServing } },
+    })
+  b.replica.update('t0', { status: { ...running(), pair } })
+  const { slot } = b.replica.store.get('tasks', 't0') ?? fail('t0')
+  const status = { ...running(), state: 'ready' } as const
+  b.replica.task('spare', { nodeId: 'n2', slot, standby: STANDBY, status })
+  report(true)
+  markDown(a.id)
+  t.deepEqual(await b.servingAfter(0), ['t0', 't1'])
+  report(false)
+  t.deepEqual(await b.servingAfter(0), ['t1'])
+  report(true)
+  t.deepEqual(await b.servingAfter(0), ['t0', 't1'])
+  markDown('n2')
+  t.deepEqual(await b.servingAfter(0), ['t1'])
+})
+
 test('a node that was marked down gets traffic while it is reachable and reports', async (t) => {
   const site = new Site()
   const [a, b] = site.pair

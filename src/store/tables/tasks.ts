@@ -104,6 +104,12 @@ export interface PairReport {
   readonly isPrimaryServing?: boolean
   /** Set if the standby has a reason to wait for longer than usual before it takes over. */
   readonly waitsLonger?: boolean
+  /** The copy on which the primary has taken over, while its partner may hold later writes. */
+  readonly rollback?: {
+    readonly takenMs: number
+    readonly ageMs: number
+    readonly isCopyOld: boolean
+  }
 }
 
 /** Marks a task as its slot's standby, and thereby defines a pair (`specs/standby.ts`). */

@@ -12,13 +12,13 @@ const NOTICE_MS = 8_000
 const SLACK_ROWS = 12
 const SLACK_FACTOR = 1.25
 
-/** What the invariants remember about one machine. */
+/** The recent past of one machine. */
 interface History {
   /** The last time at which its partner could not have seen it serving. */
   unseenMs: number
   /** The last time at which it did not answer its partner at all, or did through its daemon. */
   notMerelyUpMs: number
-  /** Its rows from just after a copy, whose number neither node stores. */
+  /** The machine's rows from just after a copy, whose number neither node stores. */
   unstoredRows: number
   /** The number of its daemon's starts at the last copy. */
   daemonStarts: number

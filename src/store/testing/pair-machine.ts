@@ -7,7 +7,7 @@ export class PairMachine {
   readonly id: string
   isOn = true
   isPlugged = true
-  /** Its switch is cut off, so that it has neighbours, but neither clients nor its partner. */
+  /** Whether its switch is cut off, so that it reaches only its neighbours. */
   isCutOff = false
   isBroken = false
   /** Whether its container is frozen. */
@@ -34,7 +34,9 @@ export class PairMachine {
   ownRows = 0
   /** The requests that the kernel has counted, and the daemon has not read yet. */
   unreadRequests = 0
-  /** Those that a power cut has erased since the last copy. */
+  /** The requests that the daemon has read in its last step, and has yet to store. */
+  unsavedRequests = 0
+  /** The unread and unsaved requests that faults have erased since the last copy. */
   erasedRequests = 0
   daemonStarts = 0
 
@@ -68,6 +70,8 @@ export class PairMachine {
   stopDaemon(): void {
     this.rule = this.frozenSinceMs = this.request = this.granted = this.pendingProbe = undefined
     this.hasStopNotice = false
+    this.erasedRequests += this.unsavedRequests
+    this.unsavedRequests = 0
   }
 
   cutPower(): void {

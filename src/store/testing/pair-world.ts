@@ -137,6 +137,7 @@ export class PairWorld {
     // The write takes a step, so a power cut can lose a turn that has been announced.
     machine.saved = rule.memory
     rule.onRequests(machine.unreadRequests)
+    machine.unsavedRequests = machine.unreadRequests
     machine.unreadRequests = 0
     this.#probe(machine, rule)
     if (machine.activity === 'starting' && nowMs >= machine.healthyAtMs && !machine.isBroken)

@@ -8,8 +8,8 @@ import { KEPT_LABEL, type PairData } from './pair-data.ts'
 const SAME_COPY_MS = 60_000
 
 /**
- * The caller holds the pair's volumes exclusively. The copy is kept too, unless the primary is
- * there to keep its original.
+ * The caller holds the pair's volumes exclusively. They are kept in turn, because nothing proves
+ * that the primary still has their data.
  * @throws FAILED_PRECONDITION if a container uses one of the volumes
  */
 export async function restoreKeptBranch(
@@ -18,7 +18,6 @@ export async function restoreKeptBranch(
   keptName: string,
 ): Promise<void> {
   const branch = await volumesKeptWith(volumes, data, keptName)
-  const keptLabel = data.local.partner === undefined ? KEPT_LABEL : undefined
   await volumes.exclusively(
     branch.map(({ name }) => name),
     async () => {
@@ -26,14 +25,14 @@ export async function restoreKeptBranch(
       await data.replaceData(async () => {
         for (const kept of branch) {
           const { [KEPT_LABEL]: name = '', ...labels } = kept.labels ?? {}
-          await volumes.replacements.bringBack(kept, { name, labels }, keptLabel)
+          await volumes.replacements.bringBack(kept, { name, labels }, KEPT_LABEL)
         }
       })
     },
   )
 }
 
-/** A volume that was the same on both branches has not been kept, and stays as it is. */
+/** A volume without writes of its own may not have been kept, and then stays as it is. */
 async function volumesKeptWith(
   volumes: VolumeStore,
   { names, keptAs }: PairData,

@@ -216,7 +216,10 @@ export class PairData {
     this.#taken = { wallMs, monotonicMs: clock.monotonicMs() - ageMs }
     this.copyCount += 1
     const { takenMs = Infinity, ...stored } = this.record ?? {}
-    const isRecent = Math.abs(wallMs - takenMs) < maxCopyAgeMs(this.labels) * STORED_AGE_SHARE
+    // After a reboot, the standby must not mistake an unchanged copy for an old one.
+    const lagMaxMs = this.#local.isPrimary ? Infinity : OLD_MS / 2
+    const isRecent =
+      Math.abs(wallMs - takenMs) < Math.min(lagMaxMs, maxCopyAgeMs(this.labels) * STORED_AGE_SHARE)
     if (isRecent && isDeepStrictEqual(stored, { turn, volumes })) return
     await this.save({ turn, volumes, takenMs: wallMs })
   }

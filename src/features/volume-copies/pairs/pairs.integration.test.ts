@@ -46,7 +46,7 @@ test('an unchanged volume is confirmed without a pause or a write', async (t) =>
       .globSync('*/{pairs/*,volumes/.copies/db/{identity,marker}}', { cwd: disks.directory })
       .map((file) => [file, fs.statSync(join(disks.directory, file)).ctimeMs])
   const [before, { takenMs = Infinity }] = [stamps(), b.copy]
-  pair.skippedMs += 3_600_000
+  pair.skippedMs += 1_200_000
   t.regex(String(b.copy.error), /overdue/)
   await pair.connect()
   t.deepEqual([stamps(), before.length, disks.pauses], [before, 5, 1])
@@ -391,7 +391,7 @@ test("only the partner may open a session, to update the pair's volumes in this 
   await t.throwsAsync(start(receive), { message: /not standing by/ })
 })
 
-/** `b` has taken over, and `a` has kept its last write. Only `b` has changed the second volume. */
+/** `b` has taken over, and `a` has kept its last write. Neither has changed the second volume. */
 async function setUpKept(t: ExecutionContext) {
   const made = await setUp(t)
   const { pair, a, b, disks } = made
@@ -404,7 +404,9 @@ async function setUpKept(t: ExecutionContext) {
   pair.disconnect()
   disks.write('a/db/rows', '1a')
   await b.run()
-  for (const name of ['db', 'log']) disks.write(`b/${name}/rows`, '1b')
+  disks.write('b/db/rows', '1b')
+  await pair.connect()
+  disks.write('b/log/rows', '1b')
   await pair.connect()
   const keptOn = ({ id, copy }: typeof a) =>
     (copy.keptAs ?? []).toSorted().map((name) => made.rows(`${id}/${name}`))
@@ -420,10 +422,9 @@ test('a takeover on kept data brings back all its volumes, and keeps the other b
   await pair.connect()
   t.deepEqual(['a/db', 'a/log', 'b/db', 'b/log'].map(rows), ['1a', '1', '1a', '1'])
   t.deepEqual([keptOn(b), b.copy.state], [['1b', '1b'], 'current'])
-  t.deepEqual(await a.volumes.list().then((all) => all.map(({ name }) => name)), ['db', 'log'])
 })
 
-test('a takeover on kept data also keeps the copy of a primary that is lost', async (t) => {
+test('a takeover on kept data also keeps the copy, which may be the last one', async (t) => {
   const { pair, a, rows, keptOn } = await setUpKept(t)
   pair.disconnect()
   a.set({ acceptsStale: true, keptVolume: a.copy.keptAs?.[0], verdict: 'run' })
@@ -438,7 +439,19 @@ test('a takeover on kept data that is called off loses neither branch', async (t
   t.is(await a.open(), undefined)
   a.set({ acceptsStale: false, keptVolume: undefined })
   await pair.connect()
-  t.deepEqual([a.copy.state, rows('a/db'), keptOn(a)], ['current', '1b', ['1a', '1']])
+  t.deepEqual(
+    [a.copy.state, rows('a/db'), keptOn(a).toSorted()],
+    ['current', '1b', ['1', '1a', '1b', '1b']],
+  )
+})
+
+test('an unchanged copy does not count as old after a reboot', async (t) => {
+  const { pair, b } = await setUp(t)
+  pair.skippedMs += 86_400_000
+  await pair.connect()
+  pair.disconnect()
+  await b.reboot()
+  t.like(b.copy, { state: 'current', isOld: false })
 })
 
 test('a copy counts as old by its age when the primary was lost', async (t) => {

@@ -39,6 +39,7 @@ export class PrimarySide {
   #request: string | undefined
   #granted: string | undefined
   #standby: Message<'standbyState'> | undefined
+  #snapshots = 0
   #newlyKept: readonly string[] = []
   #error: string | undefined
   #failures = 0
@@ -66,8 +67,8 @@ export class PrimarySide {
     const { state, error } = data.withAgeLimit({ state: confirmed })
     const takenMs = state === 'missing' ? undefined : data.takenMs
     const [keptAs, isCopying] = [this.#standby?.keptAs, this.#finalCopy?.isPending]
-    const newlyKept = this.#newlyKept
-    return { state, takenMs, error: this.#error ?? error, keptAs, newlyKept, granted, isCopying }
+    const progress = { newlyKept: this.#newlyKept, snapshots: this.#snapshots, granted, isCopying }
+    return { state, takenMs, error: this.#error ?? error, keptAs, ...progress }
   }
 
   /** Returns whether a pass is needed. */
@@ -183,6 +184,7 @@ export class PrimarySide {
   async #ifUnchanged(held: PairVolume[], signal: AbortSignal): Promise<Copied | undefined> {
     const { clock } = this.#components
     const startMs = clock.monotonicMs()
+    this.#snapshots += 1
     for (const volume of held) if (!(await this.#source.equals(volume, signal))) return undefined
     return { volumes: held, ageMs: Math.ceil(clock.monotonicMs() - startMs) }
   }
@@ -206,7 +208,7 @@ export class PrimarySide {
     const containers = isUnused ? 'stopped' : 'pause'
     const { versions, manifests, ageMs, keptAs } = await copier.copy(
       { volumes: names, fromNodeId: nodeId, toNodeId: partnerNodeId, existing: 'keep', containers },
-      { signal, afterSnapshot: () => this.#source.assertIntact() },
+      { signal, afterSnapshot: () => this.#afterSnapshot() },
     )
     if (keptAs.length > 0) log.warn({ pair: pair.id, keptAs }, 'the standby has kept diverged data')
     this.#newlyKept = [...this.#newlyKept, ...keptAs].slice(-VOLUMES_MAX)
@@ -217,6 +219,11 @@ export class PrimarySide {
       hasFiles: this.#data.hasFiles(name),
     }))
     return { volumes, ageMs }
+  }
+
+  async #afterSnapshot(): Promise<void> {
+    this.#snapshots += 1
+    await this.#source.assertIntact()
   }
 
   async #exchange(body: Body, signal: AbortSignal): Promise<Message<'standbyState'>> {
