@@ -20,12 +20,11 @@ export const floatingIp: Feature<FloatingComponents> = {
   },
   open({ base, options: { dataDirectory }, host, swarm, hooks, whileMember }) {
     const hasInstances = (): boolean => startedAddresses(dataDirectory).length > 0
-    const servedPorts = (address: string): readonly string[] =>
-      swarm.attachment?.servedPorts(address) ?? []
+    const servedPorts = (address: string) => swarm.attachment?.servedPorts(address) ?? []
     hooks.onLeave(async () => {
       if (hasInstances()) await (await import('./keepalived.ts')).stopAll(base.clock, dataDirectory)
     })
-    const floatingSources = whileMember(({ nodeId, store, mesh, raft, loops }, running) => {
+    const floatingSources = whileMember(({ nodeId, store, mesh, raft, loops }, running, agent) => {
       const isLabelled = (): boolean => hasFloatingLabel(store.get('nodes', nodeId))
       const shared = { runsOn: 'all', subscribe: host.addressWatch.immediate.onChange } as const
       const isYielding = (address: string): boolean => ports.body?.isYielding(address) === true
@@ -61,7 +60,8 @@ export const floatingIp: Feature<FloatingComponents> = {
         isNeeded: isLabelled,
         async load({ signal }) {
           const { PortCheck } = await import('./port-check.ts')
-          return new PortCheck({ ...base, ...sources, raft, signal, servedPorts, onDecision })
+          const own = { raft, servedPorts, pairs: () => agent().controls.pairs() }
+          return new PortCheck({ ...base, ...sources, ...own, signal, onDecision })
         },
       })
       mesh.handle(PORTS_METHOD, (request) => ports.body?.answer(request) ?? NO_PORTS)

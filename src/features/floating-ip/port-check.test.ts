@@ -25,6 +25,7 @@ interface Member {
   /** How requests to the node fail. */
   error?: 'UNAVAILABLE' | 'UNIMPLEMENTED'
   report?: Limitation | undefined
+  pairs?: ReturnType<ConstructorParameters<typeof PortCheck>[0]['pairs']>
 }
 
 /** Nodes without a leader, each with its own replica. The first one holds the address. */
@@ -77,6 +78,7 @@ class Site {
       limitations: { set: (_topic, report) => void (this.node(index).report = report) },
       ownStates: () => [{ address: ADDRESS, isHeld: this.holders.at(-1) === index }],
       servedPorts: () => this.node(index).served,
+      pairs: () => this.node(index).pairs ?? [],
       onDecision: () => {},
       mesh: {
         peer: (id) => ({ reachable: this.node(Number(id)).error !== 'UNAVAILABLE' }),
@@ -218,4 +220,32 @@ test('missed entries that changed no service do not move the address', async (t)
   await site.run(SETTLE_MS)
   t.deepEqual(site.holders, [0])
   t.is(site.node(0).report, undefined)
+})
+
+test('a backup leaves the address to a primary that serves a host port without its daemon', async (t) => {
+  const site = new Site([WEB, DB], [WEB])
+  const nodes = { primaryNodeId: '0', standbyNodeId: '1' }
+  const pair = { ...nodes, id: 'pair', serviceId: 'db', slot: 1, turn: 0, delayMs: 5_000 }
+  site.node(0).error = 'UNAVAILABLE'
+  for (const isPartnerServing of [true, false]) {
+    site.node(1).pairs = [{ pair, partnerNodeId: '0', isPartnerServing }]
+    await site.run(SETTLE_MS)
+    t.is(site.node(1).check.isYielding(ADDRESS), isPartnerServing)
+  }
+})
+
+test('a node that is alone with an unused branch would lose the address to its partner', async (t) => {
+  const site = new Site([WEB, DB], [WEB, DB])
+  const nodes = { primaryNodeId: '0', standbyNodeId: '1' }
+  const pair = { ...nodes, id: 'pair', serviceId: 'db', slot: 1, turn: 0, delayMs: 5_000 }
+  const yields = async (...unused: readonly (boolean | undefined)[]): Promise<boolean> => {
+    site.node(1).pairs = unused.map((isUnused) => ({ pair, partnerNodeId: '0', isUnused }))
+    await site.run(SAMPLE_MS)
+    return site.node(1).check.isYielding(ADDRESS)
+  }
+  t.false(await yields(true))
+  site.node(0).error = 'UNAVAILABLE'
+  t.true(await yields(true, undefined))
+  t.false(await yields(true, false))
+  t.false(await yields(undefined))
 })

@@ -5,10 +5,12 @@
  * Nothing is sent while nothing changes. A node whose own state has changed says so when it asks
  * its peers, which then ask in turn.
  */
+import type { LocalPair } from '../../agent/standby/interfaces.ts'
 import type { ClockAndLog } from '../../base/components.ts'
 import { isSwarmError } from '../../base/errors.ts'
 import { nameList } from '../../base/wording.ts'
 import type { PeerState } from '../../mesh/interfaces.ts'
+import { confirmsPrimary } from '../../store/specs/standby.ts'
 import type { LimitationReporter } from '../../store/tables/node-limitations.ts'
 import type { Node } from '../../store/tables/nodes.ts'
 import { LastingFailures, reportFailures, type Failure } from './failures.ts'
@@ -31,6 +33,11 @@ interface Components extends ClockAndLog, SurveySources {
   readonly limitations: LimitationReporter
   readonly signal: AbortSignal
   readonly servedPorts: (address: string) => readonly string[]
+  /** This node's own pairs, which the store may not describe without a leader. */
+  readonly pairs: () => readonly Pick<
+    LocalPair,
+    'pair' | 'partnerNodeId' | 'isPartnerServing' | 'isUnused'
+  >[]
   /** Called when the result of `isYielding` has changed. */
   readonly onDecision: () => void
 }
@@ -46,6 +53,8 @@ export class PortCheck {
   readonly #failures = new LastingFailures(HAND_OVER_WAIT.minMs)
   /** By address. */
   readonly #handOvers = new Map<string, HandOver>()
+  /** The addresses that this node would lose to a partner from which it is cut off. */
+  readonly #deferred = new Set<string>()
   #answers: readonly Answer[] = []
   /** The state that every reachable peer knows, or an empty string if one may know another. */
   #announced = ''
@@ -58,7 +67,7 @@ export class PortCheck {
   }
 
   isYielding(address: string): boolean {
-    return this.#handOvers.get(address)?.state === 'yielding'
+    return this.#deferred.has(address) || this.#handOvers.get(address)?.state === 'yielding'
   }
 
   answer({ hasChanged }: { readonly hasChanged: boolean }): NodePorts {
@@ -144,8 +153,11 @@ export class PortCheck {
       .filter(({ ports }) => ports === 'older')
       .map(({ node }) => node.description.hostname)
     // An older node could win the election without serving any port, and would never yield.
-    const shouldYield = olderHostnames.length === 0 && isOutranked(own, peers)
-    this.#step(own, shouldYield)
+    const shouldYield =
+      olderHostnames.length === 0 &&
+      (isOutranked(own, peers) || this.#isServedWithoutDaemon(own, sharingIds))
+    const isAlone = peers.length + olderHostnames.length === 0
+    this.#step(own, shouldYield, isAlone && this.#hasOnlyUnusedBranches(sharingIds))
     const closedPorts =
       own.isHeld && !shouldYield
         ? closedPortsFailure(this.#components, own, { peers, olderHostnames })
@@ -153,14 +165,46 @@ export class PortCheck {
     return [closedPorts, behindFailure(own, peers)].filter((failure) => failure !== undefined)
   }
 
-  #step({ address, isHeld }: Candidate, shouldYield: boolean): void {
+  /** A primary that has lost only its daemon is not replaced, so its ports need the address. */
+  #isServedWithoutDaemon(own: Candidate, sharingIds: ReadonlySet<string>): boolean {
+    const { store, pairs } = this.#components
+    const primariesOf = (serviceId: string): string[] => [
+      ...pairs()
+        .filter(({ pair, isPartnerServing }) => pair.serviceId === serviceId && isPartnerServing)
+        .map(({ partnerNodeId }) => partnerNodeId),
+      ...store
+        .find('tasks', 'serviceId', serviceId)
+        .flatMap((task) => (confirmsPrimary(task) ? (task.standby?.partnerNodeId ?? []) : [])),
+    ]
+    if (own.isHeld) return false
+    return publishedOn(store.list('services'), own.address)
+      .filter(({ key, isHostMode }) => isHostMode && !own.served.includes(key))
+      .some(({ service }) => primariesOf(service.id).some((id) => sharingIds.has(id)))
+  }
+
+  /**
+   * When a split LAN heals, VRRP settles before the pair does. The address must not go to the
+   * branch that is about to lose, which would take the clients' next writes with it.
+   */
+  #hasOnlyUnusedBranches(sharingIds: ReadonlySet<string>): boolean {
+    const branches = this.#components
+      .pairs()
+      .filter(
+        ({ partnerNodeId, isUnused }) => isUnused !== undefined && sharingIds.has(partnerNodeId),
+      )
+    return branches.length > 0 && branches.every(({ isUnused }) => isUnused)
+  }
+
+  #step({ address, isHeld }: Candidate, shouldYield: boolean, defers: boolean): void {
     const { clock, log, onDecision } = this.#components
     const wasYielding = this.isYielding(address)
     const handOver = this.#handOvers.get(address) ?? new HandOver()
     this.#handOvers.set(address, handOver)
     handOver.step({ isOutranked: shouldYield, isHeld }, clock.monotonicMs())
+    if (defers) this.#deferred.add(address)
+    else this.#deferred.delete(address)
     if (this.isYielding(address) === wasYielding) return
-    if (isHeld && !wasYielding)
+    if (isHeld && !wasYielding && !defers)
       log.info({ address }, 'giving the floating address to a node that serves its ports')
     onDecision()
   }
