@@ -117,6 +117,20 @@ test('a Compose project sends the secret that only its backups use', async (t) =
   await refused('secret rm offsite', /in use by the following service: shop_files/)
 })
 
+test("a deployment checks a repository's new settings, as a rotation does", async (t) => {
+  const { ok, refused, file } = await startSwarm(t)
+  const labels = { 'skein.backup': '@daily', 'skein.backup.repository': 'repo' }
+  const db = { image: 'web:1', volumes: ['db:/data'], deploy: { labels } }
+  const project = { services: { db }, volumes: { db: {} }, secrets: { repo: { file: 'env' } } }
+  const deploy = `deploy --detach -c ${await file('compose.yaml', JSON.stringify(project))} shop`
+  await ok(deploy)
+  await file('env', 'RESTIC_REPOSITORY=/mnt/usb')
+  await refused(deploy, /secret shop_repo: RESTIC_PASSWORD is not set/)
+  await refused('secret inspect shop_repo.v1', /shop_repo.v1/)
+  await file('env', 'RESTIC_REPOSITORY=/mnt/usb\nRESTIC_PASSWORD=$PASSWORD')
+  t.regex(await ok(deploy), /RESTIC_PASSWORD on line 2 .* nothing is expanded/)
+})
+
 test('the rule for bind mounts applies to a directory repository', async (t) => {
   const { ok, refused, fixture } = await startSwarm(t)
   const allow = async (path: string): Promise<void> => {

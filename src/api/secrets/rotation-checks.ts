@@ -46,7 +46,8 @@ export async function checkRotation(
   return warnings
 }
 
-function checkBackups(store: StoreView, change: FileChange): string[] {
+/** Checks the new content for the backups that use it, and returns warnings. */
+export function checkBackups(store: StoreView, change: FileChange): string[] {
   const current = currentVersion(store, change)
   const content = targetContent(store, change)
   if (content === undefined || 'data' in current) return []

@@ -22,9 +22,8 @@ import type { Labels } from '../../store/specs/spec.ts'
 import type { StoreView } from '../../store/view.ts'
 import { requireWriter } from '../access/manager.ts'
 import type { ApiRequest } from '../../http/request.ts'
-import { repositoryWarnings } from '../backups/backup-checks.ts'
 import type { ApiComponents } from '../components.ts'
-import { checkRotation } from './rotation-checks.ts'
+import { checkBackups, checkRotation } from './rotation-checks.ts'
 import { isReplacedSinceDeployment, markDeployed } from '../../control/commands/deployed-version.ts'
 
 /** Makes `secret create` and `config create` rotate an object that exists. It is not stored. */
@@ -125,6 +124,8 @@ export async function deployContent(
     content,
     isDeployment: true,
   }
+  const isNew = !isSuperseded && !hasContent(currentVersion(store, name), content)
+  const doubts = isNew ? checkBackups(store, { ...name, target }) : []
   if (!isSuperseded) {
     await change(() => {
       const actions = switchVersion(store, name, target)
@@ -139,7 +140,6 @@ export async function deployContent(
   const warning =
     `The ${nounOf(table)} ${name.name} has been rotated since it had the given value, so that value is not ` +
     `used. To use it: skein ${nounOf(table)} rotate ${name.name} FILE`
-  const doubts = table === 'secrets' ? repositoryWarnings(name.name, content) : []
   return { ID: currentVersion(store, name).id, Warnings: isSuperseded ? [warning] : doubts }
 }
 
