@@ -4,6 +4,7 @@
  */
 import { realpath, mkdir, rm, writeFile } from 'node:fs/promises'
 import { basename, dirname, join } from 'node:path'
+import type { PairState } from '../../agent/standby/interfaces.ts'
 import { admitDirectory, stateKey } from '../../api/backups/backup-checks.ts'
 import { STATE_NAME } from './api-types.ts'
 import {
@@ -30,12 +31,12 @@ import { SWARM_STATE, type Backup } from '../../store/tables/backups.ts'
 import type { Secret } from '../../store/tables/secrets.ts'
 import type { Task } from '../../store/tables/tasks.ts'
 import type { RunResult } from './backup-schedule.ts'
-import { primaryBackupOf } from './duty.ts'
+import { primaryBackupOf, standingOf } from './duty.ts'
 import { findLiveVolume } from './live-volume.ts'
 import type { LockRecords } from './lock-records.ts'
 import { Repository } from './repository.ts'
 import type { NetworkSettings } from './restic-network.ts'
-import { STATE_FILE, expiredSnapshots, tagsOf } from './snapshots.ts'
+import { STATE_FILE, expiredSnapshots, tagsOf, withLostBranches } from './snapshots.ts'
 import type { Snapshot, SnapshotContent } from './snapshots.ts'
 import { stageVolumes, type StagedCopy, type StagingComponents } from './staging.ts'
 
@@ -50,6 +51,7 @@ const EXPIRED_SNAPSHOTS_MAX = 10
 export interface RunComponents extends StagingComponents {
   /** This node's tasks, with states that may not have reached the store. */
   readonly localTasks: () => readonly Task[]
+  readonly pairs: () => readonly PairState[]
   readonly random: Random
   readonly log: Logger
   readonly network: NetworkSettings
@@ -86,7 +88,7 @@ export class BackupRunner {
   }
 
   async run(backup: Backup, signal: AbortSignal): Promise<RunResult> {
-    const { paths, clock, log } = this.#components
+    const { paths, clock, log, pairs } = this.#components
     const { store, nodeId } = this.#member
     const opened = await this.open(backup, signal)
     const { repository, settings } = opened
@@ -100,7 +102,9 @@ export class BackupRunner {
     await mkdir(paths.staging, { recursive: true, mode: 0o700 })
     const isState = backup.serviceId === SWARM_STATE
     const staged = isState ? await this.#stageState(settings) : await this.#stage(backup, signal)
-    const { directory, volumes, pausedMs } = staged
+    const { directory, pausedMs } = staged
+    const standing = standingOf(pairs(), backup)
+    const volumes = staged.volumes.map((volume) => withLostBranches(volume, earlier, standing))
     const replica = backup.slot > 0 ? String(backup.slot) : hostname
     const content = { service, replica, site, volumes }
     const tags = tagsOf(content, (earlier.at(-1)?.sequence ?? 0) + 1)
@@ -243,11 +247,13 @@ export class BackupRunner {
 
   async #applyRetention(
     repository: Repository,
-    { serviceId, secretId }: Backup,
+    backup: Backup,
     { earlier, content }: { earlier: readonly Snapshot[]; content: SnapshotContent },
   ): Promise<void> {
+    const { serviceId, secretId } = backup
+    const standing = standingOf(this.#components.pairs(), backup)
     const keep = snapshotsToKeep(backupLabelsOf(this.#member.store, serviceId))
-    const ids = expiredSnapshots(earlier, content, keep).map(({ id }) => id)
+    const ids = expiredSnapshots(earlier, content, keep, standing).map(({ id }) => id)
     if (ids.length === 0) return
     const nowMs = this.#components.clock.monotonicMs()
     const prunes = nowMs - (this.#prunedMs.get(secretId) ?? -Infinity) >= PRUNE_INTERVAL_MS

@@ -2,7 +2,7 @@
  * Decides whether a backup is this node's job at the moment. Both nodes of a pair have an
  * assignment, and the pair decides which one runs it, because the store may not show a takeover.
  */
-import type { LocalPair } from '../../agent/standby/interfaces.ts'
+import type { LocalPair, PairState } from '../../agent/standby/interfaces.ts'
 import { findPair, partnerOf } from '../../store/specs/standby.ts'
 import type { Backup } from '../../store/tables/backups.ts'
 import { slotKey } from '../../store/tables/tasks.ts'
@@ -28,6 +28,23 @@ export function dutyOf({ store, pairs }: DutySources, backup: Backup): Duty {
   const pair = findPair(store, backup)
   const isPaired = pair !== undefined && partnerOf(pair, backup.nodeId) !== undefined
   return isPaired ? { type: 'unknown' } : { type: 'active', turn: 0 }
+}
+
+/** What a primary knows about the other node's branch. Both are false without a pair. */
+export interface Standing {
+  /** The other node is in contact, and has no later turn. */
+  readonly isUndisputed: boolean
+  /** This node has taken over, and has not seen the other node's data since. */
+  readonly isProvisional: boolean
+}
+
+export function standingOf(pairs: readonly PairState[], backup: Backup): Standing {
+  const local = pairs.find(({ pair }) => slotKey(pair) === slotKey(backup))
+  const { isPrimary = false, turn = 0, partner, rollback } = local ?? {}
+  return {
+    isUndisputed: isPrimary && partner !== undefined && partner.turn <= turn,
+    isProvisional: rollback !== undefined && rollback.keptAs === undefined,
+  }
 }
 
 /** Returns the assignment that a standby's one replaces in a takeover. */

@@ -30,21 +30,24 @@ export const backups: Feature<SnapshotComponents> = {
     const directory = join(volumes.copies.root, '.backups')
     const [staging, cacheDirectory] = [join(directory, 'staging'), join(directory, 'cache')]
     const network = { environment: process.env, certsDirectory: CERTS_DIRECTORY }
-    const components: RunComponents = {
+    const pauses = new VolumePauses({ ...api, volumes }, 'backup')
+    const componentsOf = ({ nodeId }: SwarmMember, agent: Agent): RunComponents => ({
       ...base,
       volumes,
-      pauses: new VolumePauses({ ...api, volumes }, 'backup'),
+      pauses,
+      pairs: () => agent.controls.pairs(),
       localTasks: () => api.containers.list().map(({ task }) => task),
       paths: { dataDirectory, staging, cacheDirectory, checkCache: join(directory, 'check') },
       network,
       lockRecords: new Lazy(async () => {
         const { LockRecords } = await import('./lock-records.ts')
-        return await LockRecords.open(base, join(directory, 'locks.json'))
+        return await LockRecords.open({ ...base, nodeId }, join(directory, 'locks.json'))
       }),
       losses: new Set(),
-    }
+    })
     let schedule: LoopHandle<BackupSchedule> | undefined
     whileMember((member, running, agent) => {
+      const components = componentsOf(member, agent())
       schedule = running.use(member.loops.add(scheduleLoop(components, member, agent())))
       running.use(member.loops.add(checkLoop(components, member)))
       running.use(member.loops.add(assignmentLoop(components, member)))
@@ -73,15 +76,12 @@ function scheduleLoop(
 ): Loop<BackupSchedule> {
   const { store, nodeId, proposer, loops } = member
   const { staging, dataDirectory } = components.paths
-  const duties = {
-    pairs: () => agent.controls.pairs(),
-    onPairsChange: (listener: () => void) => agent.onChange(listener),
-  }
+  const onPairsChange = (listener: () => void) => agent.onChange(listener)
   return {
     name: 'scheduled backups',
     runsOn: 'all',
     wakesOn: ['backups'],
-    subscribe: (wake) => agent.onChange(() => (duties.pairs().length > 0 ? wake() : undefined)),
+    subscribe: (wake) => agent.onChange(() => (components.pairs().length > 0 ? wake() : undefined)),
     // A staging copy that a crash has left must be deleted even if no backup follows.
     isNeeded: (isRunning) =>
       isRunning || store.find('backups', 'nodeId', nodeId).length > 0 || existsSync(staging),
@@ -92,7 +92,7 @@ function scheduleLoop(
       const runner = new BackupRunner(components, member)
       const run = runner.run.bind(runner)
       return await BackupSchedule.open(
-        { ...components, ...duties, nodeId, store, proposer, loops, signal, run },
+        { ...components, onPairsChange, nodeId, store, proposer, loops, signal, run },
         join(dataDirectory, 'swarm', 'backups.json'),
       )
     },

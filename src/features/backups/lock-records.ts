@@ -22,33 +22,46 @@ const LOCKS_MAX = 256
 const NAMES_MAX = 16
 
 const fileSchema = z
-  .object({ names: z.array(z.string()), agesMs: z.array(z.tuple([z.string(), z.number()])) })
-  .catch({ names: [], agesMs: [] })
+  .object({
+    nodeId: z.string(),
+    names: z.array(z.string()),
+    agesMs: z.array(z.tuple([z.string(), z.number()])),
+  })
+  .catch({ nodeId: '', names: [], agesMs: [] })
+
+interface Components {
+  readonly clock: Clock
+  readonly random: Random
+  readonly nodeId: string
+}
 
 export class LockRecords {
   /** The host name in this daemon's locks. It is random, so even a clone has another. */
   readonly name: string
   readonly #clock: Clock
   readonly #path: string
+  readonly #nodeId: string
   readonly #names: readonly string[]
   /** Lock ID → the monotonic time at which it was first seen. */
   readonly #seenMs = new BoundedMap<string, number>(LOCKS_MAX)
   #savedMs = -Infinity
 
-  private constructor(clock: Clock, path: string, name: string, saved: z.infer<typeof fileSchema>) {
-    this.name = name
+  private constructor(
+    { clock, random, nodeId }: Components,
+    path: string,
+    saved: z.infer<typeof fileSchema>,
+  ) {
+    this.name = `skein-${Buffer.from(random.bytes(8)).toString('hex')}`
+    this.#nodeId = nodeId
     this.#clock = clock
     this.#path = path
-    this.#names = [...saved.names, name].slice(-NAMES_MAX)
+    // A clone of a running machine has the file of a node that still uses the last of these names.
+    this.#names = [...(saved.nodeId === nodeId ? saved.names : []), this.name].slice(-NAMES_MAX)
     for (const [id, ageMs] of saved.agesMs) this.#seenMs.set(id, clock.monotonicMs() - ageMs)
   }
 
-  static async open(
-    { clock, random }: { readonly clock: Clock; readonly random: Random },
-    path: string,
-  ): Promise<LockRecords> {
-    const name = `skein-${Buffer.from(random.bytes(8)).toString('hex')}`
-    const records = new LockRecords(clock, path, name, fileSchema.parse(await readJsonFile(path)))
+  static async open(components: Components, path: string): Promise<LockRecords> {
+    const records = new LockRecords(components, path, fileSchema.parse(await readJsonFile(path)))
     await records.#save()
     return records
   }
@@ -78,6 +91,6 @@ export class LockRecords {
     this.#savedMs = this.#clock.monotonicMs()
     const agesMs = [...this.#seenMs].map(([id, seenMs]) => [id, this.#savedMs - seenMs])
     await mkdir(dirname(this.#path), { recursive: true, mode: 0o700 })
-    await writeJsonFile(this.#path, { names: this.#names, agesMs })
+    await writeJsonFile(this.#path, { nodeId: this.#nodeId, names: this.#names, agesMs })
   }
 }

@@ -2,7 +2,8 @@ import test from 'ava'
 import { parseMountTable } from '../../host/mount-table.ts'
 import { storageAt } from './backup-run.ts'
 import { failureText, plainErrors } from './restic.ts'
-import { chooseSnapshot, expiredSnapshots, parseSnapshots, tagsOf } from './snapshots.ts'
+import { chooseSnapshot, expiredSnapshots, parseSnapshots } from './snapshots.ts'
+import { tagsOf, withLostBranches } from './snapshots.ts'
 import type { Snapshot, SnapshotContent } from './snapshots.ts'
 
 /** `volumes` maps names to IDs. */
@@ -10,6 +11,11 @@ function content(volumes: Record<string, string>, owner = 'db.1'): SnapshotConte
   const [service = '', replica = ''] = owner.split('.')
   const saved = Object.entries(volumes).map(([name, id]) => ({ name, id, sizeBytes: 1_000 }))
   return { service, replica, volumes: saved }
+}
+
+function on(...branches: string[]): SnapshotContent {
+  const { volumes, ...owner } = content({ db: 'same' })
+  return { ...owner, volumes: volumes.map((volume) => ({ ...volume, branches })) }
 }
 
 /** The snapshots get the IDs `a0`, `a1` and so on, changing hosts, and times that run backwards. */
@@ -121,10 +127,6 @@ test("restic's errors lose the names of a volume's files", (t) => {
 })
 
 test('a node that is cut off neither pushes out nor hides the snapshots after a failover', (t) => {
-  const on = (...branches: string[]): SnapshotContent => {
-    const { volumes, ...owner } = content({ db: 'same' })
-    return { ...owner, volumes: volumes.map((volume) => ({ ...volume, branches })) }
-  }
   const [old, next] = [on('a'), on('a', 'b')]
   const snapshots = repository(old, next, old, next, old)
   const expired = (saved: SnapshotContent) =>
@@ -135,4 +137,35 @@ test('a node that is cut off neither pushes out nor hides the snapshots after a 
     message: /a3 from n3 or a4 from n4$/,
   })
   t.is(chooseSnapshot(snapshots.slice(0, -1), 'db', 'latest').Snapshot.ID, 'a3')
+})
+
+test("a takeover that may still be undone pushes out none of the primary's snapshots", (t) => {
+  const next = on('a', 'b')
+  const snapshots = repository(on('a'), on('a'), next)
+  const expired = (isProvisional: boolean) =>
+    expiredSnapshots(snapshots, next, 1, { isProvisional }).map(({ id }) => id)
+  t.deepEqual(expired(true), ['a2'])
+  t.deepEqual(expired(false), ['a2', 'a1', 'a0'])
+})
+
+test('a primary that has won against a takeover has the latest snapshot again', (t) => {
+  const history = [on('a'), on('a', 'b')]
+  const backUp = (isUndisputed: boolean): void => {
+    const { volumes, ...owner } = on('a')
+    const earlier = repository(...history)
+    const saved = volumes.map((volume) => withLostBranches(volume, earlier, { isUndisputed }))
+    history.push({ ...owner, volumes: saved })
+  }
+  const latest = () => chooseSnapshot(repository(...history), 'db', 'latest').Snapshot.ID
+  backUp(false)
+  t.throws(latest, { message: /failed over/ })
+  backUp(true)
+  t.is(latest(), 'a3')
+  backUp(false)
+  t.is(latest(), 'a4', 'the standby need not stay in contact')
+  const expired = expiredSnapshots(repository(...history.slice(0, 4)), on('b', 'a'), 2)
+  t.is(expired.map(({ id }) => id).join(), 'a2,a1,a0')
+  history.push(on('a', 'c'))
+  backUp(false)
+  t.throws(latest, { message: /a5 from n5 or a6 from n6$/ }, 'the next takeover is open again')
 })

@@ -19,7 +19,10 @@ export interface SavedVolume {
   readonly name: string
   readonly id: string
   readonly sizeBytes: number
-  /** The volume's branch, after those that led to it (`store/specs/volume-version.ts`). */
+  /**
+   * The volume's branch (`store/specs/volume-version.ts`), after those that led to it, and those
+   * that lost to it.
+   */
   readonly branches?: readonly string[] | undefined
 }
 
@@ -85,13 +88,20 @@ export function parseSnapshots(output: string): Snapshot[] {
 /**
  * Returns the earlier snapshots that a service no longer needs after a backup of `content`. The
  * count applies to each volume ID, so a new volume never pushes out the snapshots of a lost one.
+ *
+ * While `isProvisional`, the branch may still lose to the one that it was started from, whose
+ * snapshots may also be newer than the copy on which it began. It then expires only its own.
  */
 export function expiredSnapshots(
   earlier: readonly Snapshot[],
   content: SnapshotContent,
   keep: number,
+  { isProvisional = false } = {},
 ): Snapshot[] {
+  const isOnBranch = (saved: SavedVolume): boolean =>
+    content.volumes.some((volume) => isSameBranch(volume, saved))
   const own = earlier.filter((snapshot, position) => {
+    if (isProvisional && !snapshot.volumes.some(isOnBranch)) return false
     return (
       snapshot.service === content.service && leadsTo(content, snapshot, earlier.slice(0, position))
     )
@@ -125,6 +135,31 @@ function leadsTo(
   })
 }
 
+/**
+ * A primary that wins against a takeover stays on its branch, and would look like a node
+ * that is still cut off. It therefore adds the standby's branch to its history, which later
+ * snapshots repeat. `isUndisputed` says that no other node is still running such a branch.
+ */
+export function withLostBranches(
+  volume: SavedVolume,
+  earlier: readonly Snapshot[],
+  { isUndisputed }: { readonly isUndisputed: boolean },
+): SavedVolume {
+  const { id, branches = [] } = volume
+  const others = earlier.flatMap(({ volumes }) => volumes).filter((other) => other.id === id)
+  const hasLost = (branch: string): boolean =>
+    isUndisputed || others.some((other) => isSameBranch(other, volume) && continues(other, branch))
+  const lost = others
+    .filter((other) => continues(other, branches.at(-1)))
+    .flatMap((other) => other.branches?.slice(-1) ?? [])
+    .filter((branch) => !branches.includes(branch) && hasLost(branch))
+  return { ...volume, branches: [...new Set([...lost, ...branches])] }
+}
+
+function isSameBranch(a: SavedVolume, b: SavedVolume): boolean {
+  return a.id === b.id && a.branches?.at(-1) === b.branches?.at(-1)
+}
+
 /** Whether the volume's branch has been started from `branch`, directly or not. */
 function continues({ branches = [] }: SavedVolume, branch: string | undefined): boolean {
   return branch !== undefined && branches.slice(0, -1).includes(branch)
@@ -133,9 +168,10 @@ function continues({ branches = [] }: SavedVolume, branch: string | undefined): 
 /** Returns the last of the snapshots whose volume has branched off from that of `saved`. */
 function successorOf(saved: SavedVolume, snapshots: readonly Snapshot[]): Snapshot | undefined {
   return snapshots.findLast(({ volumes }) => {
-    return volumes.some(
-      (other) => other.id === saved.id && continues(other, saved.branches?.at(-1)),
-    )
+    return volumes.some((other) => {
+      const hasLost = continues(saved, other.branches?.at(-1))
+      return other.id === saved.id && continues(other, saved.branches?.at(-1)) && !hasLost
+    })
   })
 }
 

@@ -32,7 +32,7 @@ export class TestRepository {
 
   /** Each call stands for a new daemon on the node `name`. */
   async openOn(name: string): Promise<{ repository: Repository; locks: LockRecords }> {
-    const base = { clock: this.#clock, random: systemRandom }
+    const base = { clock: this.#clock, random: systemRandom, nodeId: name }
     const locks = await LockRecords.open(base, join(this.directory, name, 'locks.json'))
     const text = `RESTIC_REPOSITORY=${this.path}\nRESTIC_PASSWORD=secret`
     const repository = await Repository.open({
