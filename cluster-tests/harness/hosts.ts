@@ -85,11 +85,11 @@ export class TestHosts implements Disposable {
     return mac
   }
 
-  /** Puts this process on the hosts' network. Use it only inside a sandbox (`sandbox.ts`). */
+  /** Makes this process the hosts' gateway. Use it only inside a sandbox (`sandbox.ts`). */
   attachSandbox(): void {
     // A bridge without an address of its own takes one from its ports, which `reset` replaces.
     ip('link', 'set', this.#bridge, 'address', '02:00:00:00:00:fd')
-    ip('addr', 'add', `${this.#network}.253/24`, 'dev', this.#bridge)
+    ip('addr', 'add', `${this.#network}.254/24`, 'dev', this.#bridge)
   }
 
   /**
@@ -134,6 +134,23 @@ export class TestHosts implements Disposable {
     const hook = 'type nat hook postrouting priority srcnat'
     const chain = `chain out { ${hook}; oifname eth0 masquerade; }; `
     runInside(router, 'nft', `table ip translation { ${chain}}`)
+  }
+
+  /** Moves a host and the router to a switch of their own, which has no link to the others. */
+  split(index: number): void {
+    ip('link', 'add', `${this.#bridge}2`, 'up', 'type', 'bridge')
+    this.#plugInto(`${this.#bridge}2`, index)
+  }
+
+  /** Undoes {@link split}. */
+  merge(index: number): void {
+    this.#plugInto(this.#bridge, index)
+    ip('link', 'del', `${this.#bridge}2`)
+  }
+
+  #plugInto(bridge: string, index: number): void {
+    for (const port of [`${this.names[index]}-0`, `${this.#bridge}r`])
+      ip('link', 'set', port, 'master', bridge)
   }
 
   /** Disconnects or reconnects a host's link. */
@@ -256,7 +273,7 @@ function removeHosts(names: readonly string[], bridge: string): void {
     tryIp('netns', 'del', name)
     tryIp('link', 'del', `${name}-0`)
   }
-  tryIp('link', 'del', bridge)
+  for (const name of [bridge, `${bridge}2`]) tryIp('link', 'del', name)
 }
 
 function ip(...args: readonly string[]): void {

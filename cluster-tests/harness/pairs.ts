@@ -12,6 +12,8 @@ export const DELAY_MS = 5_000
 export const WITH_STANDBY = [...AT_SITE, '--label', `skein.standby=${DELAY_MS}ms`]
 export const JOURNAL_PORT = 8081
 const WATCH_INTERVAL_MS = 200
+/** `DataTakenAt` is rounded to this. */
+const ROUNDING_MS = 1_000
 
 /** Appends its node's name to a file in its volume at each start, and serves that file. */
 const JOURNAL = `trap exit TERM; echo $NODE >>/data/index.html; sync /data/index.html /data
@@ -58,10 +60,20 @@ export async function untilTakenOver(
   service: string,
   by: Machine,
 ): Promise<SiteContainer> {
-  await until(`${by.name} to take over ${service}`, async () => {
-    return (await standbyOf(by, service))?.Primary === by.name
+  return until(`${by.name} to take over ${service}`, async () => {
+    if ((await standbyOf(by, service))?.Primary !== by.name) return undefined
+    return site.containers(service).find(({ node }) => node === by.name)
   })
-  return site.onlyContainer(service, by)
+}
+
+/** Waits until the standby is ready with a copy that was taken after this call. */
+export async function untilNewCopy(standby: Machine, service: string): Promise<void> {
+  const sinceMs = Date.now() + ROUNDING_MS
+  await until(`a new copy of ${service}`, async () => {
+    const view = await standbyOf(standby, service)
+    if (view?.State === 'ready' && Date.parse(view.DataTakenAt ?? '') > sinceMs) return true
+    throw new Error(JSON.stringify(view))
+  })
 }
 
 /** Waits until the manager lists only the running container's task, and a ready standby for it. */
