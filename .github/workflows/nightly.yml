@@ -21,6 +21,7 @@ jobs:
           - dockerd
           - software
           - chaos
+          - chaos-pair
           - chaos-bugs
           - leaks
           - raft

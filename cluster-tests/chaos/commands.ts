@@ -53,6 +53,7 @@ export const COMMANDS: Readonly<Record<CommandKind, Command>> = {
         machine.containers().some(({ env }) => env.get('SERVICE') === service),
       ) ?? anyMachine
     await activateNodes(world, manager)
+    world.disturbances.hasOperatorActed ||= world.pair.members().includes(drained)
     await world.attempt(manager, 'node', 'update', '--availability', 'drain', drained.name)
   },
   rotate: rotateSecrets,
@@ -66,6 +67,7 @@ export const COMMANDS: Readonly<Record<CommandKind, Command>> = {
   },
   async recreate(world, manager, random, name = pick(random, unpairedServices(world))) {
     world.removed.add(name)
+    world.disturbances.hasOperatorActed ||= name === PAIRED
     world.expectations.forget(name)
     if (await world.attempt(manager, 'service', 'rm', name)) await create(world, manager, name)
   },
@@ -73,6 +75,7 @@ export const COMMANDS: Readonly<Record<CommandKind, Command>> = {
     const worker = world.machine(pick(random, WORKERS))
     if (!worker.isUp) return
     world.hasLostNode = true
+    world.disturbances.hasOperatorActed ||= world.pair.members().includes(worker)
     if (await world.attempt(worker, 'swarm', 'leave')) await admit(world, manager, worker)
   },
   'run-job': (world, manager) => world.attempt(manager, 'service', 'run', '-d', JOB),
@@ -105,7 +108,9 @@ export const COMMANDS: Readonly<Record<CommandKind, Command>> = {
     const standby = world.pair.standbys().find(({ isUp }) => isUp)
     // The short timeout calls the takeover off halfway.
     const timeout = ['--timeout', pick(random, ['1s', '10s', '10s'])]
-    if (standby !== undefined) await world.attempt(standby, 'task', 'take-over', ...timeout, PAIRED)
+    if (standby === undefined) return
+    world.disturbances.hasOperatorActed = true
+    await world.attempt(standby, 'task', 'take-over', ...timeout, PAIRED)
   },
 }
 

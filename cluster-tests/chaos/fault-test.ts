@@ -1,21 +1,29 @@
-/** Runs one seed's plan against five real daemons. */
+/** Runs one seed's plan against real daemons. */
 import { writeFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { makeDemoImage } from '../../scripts/make-image.ts'
 import { errorText } from '../../src/base/errors.ts'
 import { seededRandom } from '../../src/base/random.ts'
+import type { Machine } from '../harness/machine.ts'
 import type { TestBuild } from '../harness/test-builds.ts'
+import { whileRepeating, whileWriting } from './clients.ts'
 import { COMMANDS, admit, create, createMarker } from './commands.ts'
 import { runDrill } from './drills.ts'
-import { FAULTS, recover } from './faults.ts'
+import { inject, recover } from './faults.ts'
 import { heal } from './healing.ts'
 import { StatusMonitor, checkPair, checkSafety, requireNone } from './monitor.ts'
-import { pick, planDrills, planRun, type Step } from './plan.ts'
+import {
+  DRILL_KINDS,
+  PAIR_DRILL_KINDS,
+  planDrills,
+  planPairRun,
+  planRun,
+  type Step,
+} from './plan.ts'
 import { removeEverything } from './removal.ts'
 import { IMAGES, NETWORK, SECRETS } from './workloads.ts'
 import { World } from './world.ts'
 
-const WRITE_INTERVAL_MS = 400
 const MONITOR_INTERVAL_MS = 4_000
 const PAIR_INTERVAL_MS = 1_000
 /** The part of each image that no other image has. */
@@ -24,6 +32,8 @@ const IMAGE_CONTENT_BYTES = 2 ** 20
 export interface FaultTestOptions {
   readonly seed: number
   readonly faults: number
+  /** Whether the swarm consists of two machines and the service with a standby. */
+  readonly isPairOnly: boolean
   readonly release: TestBuild
 }
 
@@ -32,7 +42,7 @@ export async function runFaultTest(
   options: FaultTestOptions,
   interrupted: Promise<never>,
 ): Promise<boolean> {
-  const world = new World(options.release)
+  const world = new World(options.release, options)
   const monitors = world.machines.map((machine) => new StatusMonitor(world, machine))
   const checks = [() => checkSafety(world), ...monitors.map((monitor) => () => monitor.check())]
   try {
@@ -51,18 +61,20 @@ export async function runFaultTest(
   }
 }
 
-async function runPlan(world: World, { seed, faults }: FaultTestOptions): Promise<void> {
+async function runPlan(
+  world: World,
+  { seed, faults, isPairOnly }: FaultTestOptions,
+): Promise<void> {
   const random = seededRandom(seed)
-  const writers = world.databases.map((rows) => () => rows.startWrite(pick(random, world.machines)))
   await setUp(world)
-  const rounds = planRun(seed, faults)
+  const rounds = (isPairOnly ? planPairRun : planRun)(seed, faults)
+  const drills = isPairOnly ? PAIR_DRILL_KINDS : DRILL_KINDS
   for (const [index, steps] of rounds.entries()) {
     world.note(`== round ${index + 1} of ${rounds.length}`)
-    await whileRepeating(writers, WRITE_INTERVAL_MS, runSteps(world, steps))
-    for (const rows of world.databases) await rows.finishWrites()
+    await whileWriting(world, { databases: world.databases, random }, runSteps(world, steps))
     world.note('== healing')
     await heal(world)
-    for (const kind of planDrills(seed, index)) await runDrill(world, kind)
+    for (const kind of planDrills(drills, seed, index)) await runDrill(world, kind, random)
   }
   const empty = world.databases.filter(({ acknowledged }) => acknowledged.size === 0)
   requireNone(
@@ -93,7 +105,7 @@ async function setUp(world: World): Promise<void> {
 }
 
 async function runSteps(world: World, steps: readonly Step[]): Promise<void> {
-  let manager = world.machine(0)
+  let manager: Machine | undefined
   for (const step of steps) {
     if (step.type === 'wait') {
       await sleep(step.durationMs)
@@ -104,9 +116,8 @@ async function runSteps(world: World, steps: readonly Step[]): Promise<void> {
       manager = machine
       await COMMANDS[step.kind](world, manager, seededRandom(step.seed), step.service)
     } else if (step.type === 'fault') {
-      await createMarker(world, manager)
-      world.note(`FAULT ${step.kind} ${machine.name}`)
-      await FAULTS[step.kind](machine, world, seededRandom(step.seed))
+      if (manager !== undefined) await createMarker(world, manager)
+      await inject(world, step.kind, machine, step.seed)
       world.counts.faults += 1
     } else {
       world.note(`recover ${machine.name}`)
@@ -115,25 +126,14 @@ async function runSteps(world: World, steps: readonly Step[]): Promise<void> {
   }
 }
 
-/** Repeats each action until `work` has ended. Fails as soon as any of them does. */
-async function whileRepeating(
-  actions: readonly (() => Promise<void> | void)[],
-  intervalMs: number,
-  work: Promise<void>,
-): Promise<void> {
-  const ended = new AbortController()
-  const loops = actions.map(async (action) => {
-    for (; !ended.signal.aborted; await sleep(intervalMs)) await action()
-  })
-  await Promise.all([work.finally(() => ended.abort()), ...loops])
-}
-
 function summarise({ counts, databases, expectations, copies, pair }: World): string {
   const rows = databases.reduce((sum, { acknowledged }) => sum + acknowledged.size, 0)
   return [
     `${counts.faults} faults`,
     `${counts.drills} drills`,
-    `${pair.takeovers} takeovers`,
+    `${pair.turns} turns`,
+    `${pair.rows.acknowledged.size - pair.rows.expected().size} of ${pair.rows.acknowledged.size} rows of the pair lost`,
+    `${pair.branches.count} branches set aside`,
     `${counts.acknowledged} of ${counts.commands} commands acknowledged`,
     `${expectations.markers.size} markers`,
     `${rows} rows`,

@@ -1,27 +1,34 @@
 /** The faults. Each belongs to one machine, and lasts until that machine recovers. */
 import { rmSync } from 'node:fs'
-import type { Random } from '../../src/base/random.ts'
+import { seededRandom, type Random } from '../../src/base/random.ts'
 import type { Machine } from '../harness/machine.ts'
-import { NODES, pick, type FaultKind } from './plan.ts'
+import { pick, type FaultKind } from './plan.ts'
 import { listDirectory, signalAll } from '../harness/processes.ts'
 import type { World } from './world.ts'
 
 type Fault = (machine: Machine, world: World, random: Random) => Promise<void> | void
 
-export const FAULTS: Readonly<Record<FaultKind, Fault>> = {
+const FAULTS: Readonly<Record<FaultKind, Fault>> = {
   'kill-daemon': (machine) => machine.killDaemon(),
   'kill-containers': killContainers,
   'pause-daemon': (machine) => machine.pauseDaemon(),
   'cut-power': (machine) => machine.cutPower(),
   isolate,
-  'drop-incoming': ({ name, index }, { hosts }) => hosts.drop(name, except(index), [index]),
-  'drop-outgoing': ({ name, index }, { hosts }) => hosts.drop(name, [index], except(index)),
+  unplug: (machine) => machine.setCable('down'),
+  'cut-off-switch'(machine, world) {
+    world.cutOff.add(machine)
+    isolate(machine, world)
+  },
+  'drop-incoming': ({ name, index }, world) =>
+    world.hosts.drop(name, except(world, index), [index]),
+  'drop-outgoing': ({ name, index }, world) =>
+    world.hosts.drop(name, [index], except(world, index)),
   'cut-one-link'(machine, world, random) {
-    separate(machine, world, [machine.index], [pick(random, except(machine.index))])
+    separate(machine, world, [machine.index], [pick(random, except(world, machine.index))])
   },
   'cut-off-two'(machine, world, random) {
-    const site = [machine.index, pick(random, except(machine.index))]
-    separate(machine, world, site, except(...site))
+    const site = [machine.index, pick(random, except(world, machine.index))]
+    separate(machine, world, site, except(world, ...site))
   },
   'fill-disk': ({ disk }) => disk.fill(),
   'fill-disk-and-kill-containers'(machine) {
@@ -35,14 +42,28 @@ export const FAULTS: Readonly<Record<FaultKind, Fault>> = {
   'replace-volume-disk': (machine, world) => erase(machine, world, machine.path('volumes')),
 }
 
+export async function inject(
+  world: World,
+  kind: FaultKind,
+  machine: Machine,
+  seed = 0,
+): Promise<void> {
+  world.note(`FAULT ${kind} ${machine.name}`)
+  world.disturbances.onFault(machine, kind)
+  await FAULTS[kind](machine, world, seededRandom(seed))
+}
+
 export async function recover(machine: Machine, world: World): Promise<void> {
   world.hosts.stopDropping(machine.name)
   machine.disk.free()
   await machine.start()
+  machine.setCable('up')
+  world.cutOff.delete(machine)
+  world.disturbances.onRecovery(machine)
 }
 
-export function isolate(machine: Machine, world: World): void {
-  separate(machine, world, [machine.index], except(machine.index))
+function isolate(machine: Machine, world: World): void {
+  separate(machine, world, [machine.index], except(world, machine.index))
 }
 
 function killContainers(machine: Machine): void {
@@ -72,6 +93,6 @@ async function erase(machine: Machine, world: World, directory: string): Promise
   machine.disk.sync()
 }
 
-function except(...nodes: readonly number[]): number[] {
-  return NODES.filter((node) => !nodes.includes(node))
+function except({ machines }: World, ...nodes: readonly number[]): number[] {
+  return [...machines.keys()].filter((node) => !nodes.includes(node))
 }

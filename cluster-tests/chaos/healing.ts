@@ -17,7 +17,7 @@ import {
   unfinishedWork,
 } from './invariants.ts'
 import type { Machine } from '../harness/machine.ts'
-import { isUnintended, requireNone } from './monitor.ts'
+import { checkPair, isUnintended, requireNone } from './monitor.ts'
 import { describeRows, type Rows } from './rows.ts'
 import { IMAGES, JOB, PAIRED } from './workloads.ts'
 import { FLOATING_ADDRESS, Violation, type World } from './world.ts'
@@ -72,6 +72,7 @@ export async function heal(world: World): Promise<void> {
   const timeoutMs = TIMEOUT_MS + (world.hasLostNode ? STANDBY_BOOT_WAIT_MS : 0)
   await eventually(world, 'the swarm converges on every acknowledged change', probe, timeoutMs)
   requireNone('no write is overwritten or deleted', erasedRows(world))
+  world.disturbances.onHealed()
   world.removed.clear()
   world.hasLostNode = false
   for (const rows of world.databases) rows.hasLostDisk = false
@@ -180,6 +181,7 @@ async function choosePairData(
     return holder ? ['--node', holder.name] : ['--start-empty']
   }
   if (!REPORTS_LOSS.has(Kind) || (await pair.unsettled(manager)).length > 0) return undefined
+  checkPair(world)
   const missing = await rows.missing(manager)
   const reported = rows.reportedIn(problems.map(({ Reason }) => Reason).join(' '), machines)
   if (!missing.isSubsetOf(reported)) {

@@ -20,9 +20,20 @@ export function checkSafety(world: World): void {
   requireNone('"single" never overlaps', overlaps(world))
 }
 
-export function checkPair({ pair }: World): void {
+export function checkPair({ pair, disturbances }: World): void {
   requireNone('a standby never starts empty', pair.emptyContainers())
+  const before = pair.turns
   pair.observe()
+  if (pair.turns > before && disturbances.isCalm) {
+    const displaced = pair.members().filter((machine) => !machine.isUp && pair.isServing(machine))
+    requireNone(
+      'a missing daemon alone causes no takeover',
+      displaced.map(({ name }) => `the container on ${name} still serves`),
+    )
+  }
+  const choices = pair.branches.judge()
+  if (!disturbances.hasOperatorActed && !pair.rows.hasLostDisk)
+    requireNone('the branch that clients used more stays in service', choices)
 }
 
 /** Holds one node's `status --check` to its promise. */

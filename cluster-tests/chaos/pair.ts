@@ -2,12 +2,14 @@
 import type { SavedPairs } from '../../src/agent/standby/pair-file.ts'
 import { defined } from '../../src/base/assert.ts'
 import type { Machine } from '../harness/machine.ts'
-import { listContainers, readText, type Container } from '../harness/processes.ts'
+import { isFrozen, listContainers, readText, type Container } from '../harness/processes.ts'
+import { Branches } from './branches.ts'
 import { describeRows, parseRows, type Rows } from './rows.ts'
 import { PAIRED } from './workloads.ts'
 
 export class Pair {
   readonly rows: Rows
+  readonly branches: Branches
   readonly #machines: readonly Machine[]
   /** The highest turn of each pair that the service has had. */
   readonly #turns = new Map<string, number>()
@@ -18,16 +20,27 @@ export class Pair {
       databases.find(({ workload }) => workload.name === PAIRED),
       'a database',
     )
+    this.branches = new Branches(machines, this.rows)
   }
 
-  get takeovers(): number {
+  /** Includes the turn that the winner takes when two branches meet. */
+  get turns(): number {
     return this.#turns.values().reduce((sum, turn) => sum + turn, 0)
   }
 
   observe(): void {
     this.rows.observeCopies(this.#machines)
-    for (const { pair, turn } of this.#machines.flatMap(storedPairs))
-      this.#turns.set(pair.id, Math.max(turn, this.#turns.get(pair.id) ?? 0))
+    for (const machine of this.#machines) {
+      for (const { pair, turn } of storedPairs(machine)) {
+        this.#turns.set(pair.id, Math.max(turn, this.#turns.get(pair.id) ?? 0))
+        this.branches.onTurn(machine, `${pair.id} ${turn}`)
+      }
+    }
+  }
+
+  /** Whether the machine has a container that can answer clients. */
+  isServing(machine: Machine): boolean {
+    return this.containers(machine).some((container) => !isFrozen(container))
   }
 
   /** During faults, more than two machines may believe that they are in the pair. */

@@ -5,7 +5,10 @@ import {
   DRILL_KINDS,
   FAULT_WEIGHTS,
   PAIR_COMMAND_WEIGHTS,
+  PAIR_DRILL_KINDS,
+  PAIR_FAULT_WEIGHTS,
   planDrills,
+  planPairRun,
   planRun,
 } from './plan.ts'
 
@@ -33,12 +36,21 @@ test('the first ten seeds use every command and every fault', (t) => {
 })
 
 test('a run of 30 faults has every drill', (t) => {
-  const drills = planRun(7, 30).flatMap((_, round) => planDrills(7, round))
+  const drills = planRun(7, 30).flatMap((_, round) => planDrills(DRILL_KINDS, 7, round))
   t.deepEqual([...new Set(drills)].toSorted(), DRILL_KINDS.flat().toSorted())
 })
 
+test('a run of 100 faults on two machines has every fault and every drill', (t) => {
+  const rounds = planPairRun(1, 100)
+  const faults = rounds.flat().flatMap((step) => (step.type === 'fault' ? step.kind : []))
+  t.is(faults.length, 100)
+  t.deepEqual([...new Set<string>(faults)].toSorted(), Object.keys(PAIR_FAULT_WEIGHTS).toSorted())
+  const drills = rounds.flatMap((_, round) => planDrills(PAIR_DRILL_KINDS, 1, round))
+  t.deepEqual([...new Set(drills)].toSorted(), PAIR_DRILL_KINDS.flat().toSorted())
+})
+
 test('a round ends all its faults, and replaces at most one whole disk', (t) => {
-  for (const steps of plans(200).flat()) {
+  for (const steps of [...plans(200).flat(), ...planPairRun(1, 1_000)]) {
     const faulty = new Set<number>()
     for (const step of steps) {
       if (step.type === 'fault') faulty.add(step.node)

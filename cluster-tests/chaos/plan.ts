@@ -9,6 +9,7 @@ import { PAIRED } from './workloads.ts'
 export const MANAGERS = [0, 1, 2]
 export const WORKERS = [3, 4]
 export const NODES = [...MANAGERS, ...WORKERS]
+export const PAIR_NODES = MANAGERS.slice(0, 2)
 
 export const FAULT_WEIGHTS = {
   'kill-daemon': 3,
@@ -24,6 +25,16 @@ export const FAULT_WEIGHTS = {
   'fill-disk-and-kill-containers': 2,
   'replace-disk': 1,
   'replace-volume-disk': 1,
+} as const
+
+/** The faults of a swarm that consists of the pair. */
+export const PAIR_FAULT_WEIGHTS = {
+  'kill-daemon': 3,
+  'pause-daemon': 1,
+  'cut-power': 4,
+  isolate: 1,
+  unplug: 1,
+  'cut-off-switch': 3,
 } as const
 
 export const COMMAND_WEIGHTS = {
@@ -54,14 +65,29 @@ export const PAIR_COMMAND_WEIGHTS = {
   'take-over': 5,
 } as const
 
+/** The drills in which a takeover could cost more data than the fault. */
+const DATA_DRILLS = [
+  'kill-primary-daemon',
+  'cut-in-turn',
+  'cut-off-standby',
+  'cut-off-primary',
+  'reboot-alone',
+] as const
+
 /** A round ends with one drill from each list. */
 export const DRILL_KINDS = [
   ['cut-primary', 'cut-primary-without-quorum'],
   ['unplug-primary', 'unplug-standby', 'cut-both', 'empty-copy', 'hand-over'],
+  DATA_DRILLS,
+] as const
+
+export const PAIR_DRILL_KINDS = [
+  ['cut-primary', 'unplug-primary', 'unplug-standby', 'cut-both', 'hand-over'],
+  DATA_DRILLS,
 ] as const
 
 export type DrillKind = (typeof DRILL_KINDS)[number][number]
-export type FaultKind = keyof typeof FAULT_WEIGHTS
+export type FaultKind = keyof typeof FAULT_WEIGHTS | keyof typeof PAIR_FAULT_WEIGHTS
 export type CommandKind = keyof typeof COMMAND_WEIGHTS | keyof typeof PAIR_COMMAND_WEIGHTS
 
 /** A step makes its further choices from its own `seed`. A command's node is a manager. */
@@ -84,10 +110,13 @@ export type Step =
   | { readonly type: 'wait'; readonly durationMs: number }
 
 const FAULTS_PER_ROUND = 6
+const PAIR_FAULTS_PER_ROUND = 10
 /** Two faulty managers lose the quorum. */
 const FAULTY_NODES_MAX = 2
 /** Some faults end before anyone notices, and some outlast failure detection and a lease. */
 const FAULT_WAITS_MS = [0, 500, 2_000, 4_000, 8_000, 16_000]
+/** A takeover takes about 7 s. */
+const PAIR_FAULT_WAITS_MS = [0, 500, 2_000, 4_000, 9_000, 14_000]
 /** Short, so that the next fault hits the command's effects halfway. */
 const COMMAND_WAITS_MS = [0, 0, 300, 1_000, 2_500]
 /** The node cannot have another fault until it has recovered from one of these. */
@@ -108,9 +137,21 @@ export function planRun(seed: number, faults: number): Step[][] {
   })
 }
 
+/** Plans a run on two machines. It has no commands, because most faults cost the quorum. */
+export function planPairRun(seed: number, faults: number): Step[][] {
+  const random = seededRandom(seed)
+  return Array.from({ length: Math.ceil(faults / PAIR_FAULTS_PER_ROUND) }, (_, round) =>
+    planPairRound(random, Math.min(PAIR_FAULTS_PER_ROUND, faults - round * PAIR_FAULTS_PER_ROUND)),
+  )
+}
+
 /** The drills rotate, so that five rounds include them all. */
-export function planDrills(seed: number, round: number): DrillKind[] {
-  return DRILL_KINDS.flatMap((kinds) => kinds[(seed + round) % kinds.length] ?? [])
+export function planDrills(
+  lists: readonly (readonly DrillKind[])[],
+  seed: number,
+  round: number,
+): DrillKind[] {
+  return lists.flatMap((kinds) => kinds[(seed + round) % kinds.length] ?? [])
 }
 
 function planPairCommand(random: Random, next: Step): Step[] {
@@ -150,6 +191,25 @@ function planRound(random: Random, faults: number): Step[] {
     steps.push({ type: 'wait', durationMs: pick(random, FAULT_WAITS_MS) })
   }
   return [...steps, ...[...faulty.keys()].map((node): Step => ({ type: 'recover', node }))]
+}
+
+/** A machine has one fault at a time, which often outlasts the start of its partner's. */
+function planPairRound(random: Random, faults: number): Step[] {
+  const steps: Step[] = []
+  const faulty = new Set<number>()
+  const recover = (node: number): void => {
+    if (faulty.delete(node)) steps.push({ type: 'recover', node })
+  }
+  for (let count = 0; count < faults; count += 1) {
+    const node = pick(random, PAIR_NODES)
+    for (const other of faulty) if (other === node || random.integer(2) === 0) recover(other)
+    if (faulty.size === 0) steps.push({ type: 'wait', durationMs: pick(random, COMMAND_WAITS_MS) })
+    faulty.add(node)
+    steps.push({ type: 'fault', kind: pickWeighted(random, PAIR_FAULT_WEIGHTS), node, seed: 0 })
+    steps.push({ type: 'wait', durationMs: pick(random, PAIR_FAULT_WAITS_MS) })
+  }
+  for (const node of faulty) recover(node)
+  return steps
 }
 
 export function pick<T>(random: Random, choices: readonly T[]): T {

@@ -6,7 +6,8 @@ import type { Workload } from './workloads.ts'
 
 export class Rows {
   readonly workload: Workload
-  readonly acknowledged = new Set<number>()
+  /** When a client received the acknowledgement of each row. */
+  readonly acknowledged = new Map<number, number>()
   /** Whether a disk with one of the service's volumes was replaced in this round. */
   hasLostDisk = false
   /** Rows that were on a replaced disk, and those of them that no other disk had. */
@@ -17,7 +18,7 @@ export class Rows {
   /** Rows that two disks had at the last observation, and those that they had twice in a row. */
   #shared = new Set<number>()
   #copied = new Set<number>()
-  readonly #writes: Promise<void>[] = []
+  readonly #writes: Promise<unknown>[] = []
   #next = 1
 
   constructor(workload: Workload) {
@@ -26,22 +27,33 @@ export class Rows {
 
   /** Does not wait, or one unreachable node would stop all writes just when they matter most. */
   startWrite(through: Machine): void {
-    this.#writes.push(this.#write(through))
+    this.#writes.push(this.write(through))
   }
 
   async finishWrites(): Promise<void> {
     await Promise.all(this.#writes.splice(0))
   }
 
-  /** Tries to write one row through a node's published port. Faults make many writes fail. */
-  async #write(through: Machine): Promise<void> {
+  /** Tries to write one row through a node's published port. Returns whether it was stored. */
+  async write(through: Machine): Promise<boolean> {
     const row = this.#next++
     const [answer] = await Promise.allSettled([this.#get(through, `/cgi-bin/put?${row}`)])
-    if (answer.status === 'fulfilled' && answer.value === 'stored') this.acknowledged.add(row)
+    if (answer.status === 'rejected' || answer.value !== 'stored') return false
+    this.acknowledged.set(row, performance.now())
+    return true
   }
 
   expected(): Set<number> {
-    return this.acknowledged.difference(this.#accepted)
+    return new Set(this.acknowledged.keys()).difference(this.#accepted)
+  }
+
+  /** Returns when these rows were acknowledged, leaving out those that never were. */
+  timesOf(rows: ReadonlySet<number>): number[] {
+    return [...rows].flatMap((row) => this.acknowledged.get(row) ?? [])
+  }
+
+  keptVolumes(machine: Machine): string[] {
+    return this.#volumesOn(machine).filter((name) => name.includes('-kept-'))
   }
 
   /** Returns the expected rows that a copy has brought to a second disk. */

@@ -22,12 +22,13 @@ const FAULTS = 30
 const ROUNDS = 12
 /** The exit code that shells use for Ctrl-C. */
 const EXIT_INTERRUPTED = 130
-const USAGE = `usage: npm run chaos -- [--seed N] [--seeds N] [--faults N | --leaks [--rounds N]]
+const USAGE = `usage: npm run chaos -- [--seed N] [--seeds N] [[--pair] [--faults N] | --leaks [--rounds N]]
 
 Run random commands and faults against real daemons, and fail if Skein breaks a promise.
   --seed N     First seed (default: SKEIN_TEST_SEED, or 1)
   --seeds N    Number of consecutive seeds to run (default: 1)
   --faults N   Number of faults for each seed (default: ${FAULTS})
+  --pair       Use only two machines and the service with a standby
   --leaks      Keep the daemons running instead, and fail if any resource keeps growing
   --rounds N   Number of rounds with --leaks, at least ${ROUNDS_MIN} (default: ${ROUNDS})
 `
@@ -36,6 +37,7 @@ const { values } = parseCommandLine(USAGE, {
     seed: { type: 'string' },
     seeds: { type: 'string' },
     faults: { type: 'string' },
+    pair: { type: 'boolean', default: false },
     leaks: { type: 'boolean', default: false },
     rounds: { type: 'string' },
     help: HELP,
@@ -45,7 +47,8 @@ const firstSeed = numberOption('seed', 0) ?? TEST_SEED
 const seeds = numberOption('seeds', 1) ?? 1
 const faults = numberOption('faults', 1) ?? FAULTS
 const rounds = numberOption('rounds', ROUNDS_MIN) ?? ROUNDS
-if (values.leaks && values.faults !== undefined) exitWithUsage(USAGE, '--leaks injects no faults')
+if (values.leaks && (values.faults !== undefined || values.pair))
+  exitWithUsage(USAGE, '--leaks injects no faults')
 if (!values.leaks && values.rounds !== undefined) exitWithUsage(USAGE, '--rounds requires --leaks')
 
 const [unshare, ...sandboxArguments] = SANDBOX
@@ -62,7 +65,7 @@ for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => i
 const failures: string[] = []
 for (let seed = firstSeed; seed < firstSeed + seeds; seed += 1) {
   const size = values.leaks ? `--leaks --rounds ${rounds}` : `--faults ${faults}`
-  const command = `npm run chaos -- --seed ${seed} ${size}`
+  const command = `npm run chaos -- --seed ${seed} ${values.pair ? '--pair ' : ''}${size}`
   process.stdout.write(`${command}\n`)
   const directory = mkdtempSync(join(tmpdir(), 'skein-chaos-'))
   mkdirSync(join(directory, 'logs'))
@@ -95,7 +98,7 @@ async function runSeed(seed: number, directory: string): Promise<boolean> {
   }
   const [current, release] = [copy(await testBuild('current')), copy(await testBuild('relabelled'))]
   return runSandboxed(
-    { seed, faults, release },
+    { seed, faults, release, isPairOnly: values.pair },
     { TMPDIR: directory, SKEIN_TEST_PROGRAM: current.path },
   )
 }

@@ -92,8 +92,6 @@ export const WORKLOADS: readonly Workload[] = [
   },
 ]
 
-export const DATABASES = WORKLOADS.filter(({ loss }) => loss !== undefined)
-
 /** Returns the arguments of the command that creates the service. */
 export function createCommand({ name, port, flags, script = SERVER }: Workload): string[] {
   return [

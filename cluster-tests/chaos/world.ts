@@ -7,12 +7,13 @@ import { Copies } from '../harness/copies.ts'
 import { TestHosts } from '../harness/hosts.ts'
 import { launchedProgram } from '../harness/launched-program.ts'
 import type { TestBuild } from '../harness/test-builds.ts'
+import { Disturbances } from './disturbances.ts'
 import { Expectations } from './expectations.ts'
 import { Machine } from '../harness/machine.ts'
 import { Pair } from './pair.ts'
-import { NODES } from './plan.ts'
+import { NODES, PAIR_NODES } from './plan.ts'
 import { Rows } from './rows.ts'
-import { DATABASES, WORKLOADS, type Workload } from './workloads.ts'
+import { PAIRED, WORKLOADS, type Workload } from './workloads.ts'
 
 const LAN = '172.31.90'
 export const FLOATING_ADDRESS = `${LAN}.50`
@@ -31,24 +32,17 @@ export class Violation extends Error {
 }
 
 export class World {
-  readonly hosts = new TestHosts('skt-c', LAN, NODES.length)
-  readonly machines = NODES.map((index) => {
-    const options = { directory: this.path('logs'), program: launchedProgram(SKEIN, []) }
-    return new Machine(this.hosts, index, { name: `n${index + 1}`, ...options })
-  })
-  readonly databases = DATABASES.map((workload) => new Rows(workload))
-  readonly pair = new Pair(this.machines, this.databases)
+  readonly hosts: TestHosts
+  readonly machines: readonly Machine[]
+  /** The machines that clients cannot reach, because their switch is cut off. */
+  readonly cutOff = new Set<Machine>()
+  readonly databases: readonly Rows[]
+  readonly pair: Pair
+  readonly disturbances = new Disturbances()
   readonly expectations = new Expectations()
   /** The runs of the service with the contract `single`. */
   readonly copies = new Copies(this.path('copies'))
-  readonly workloads: readonly Workload[] = [
-    ...WORKLOADS,
-    {
-      name: 'single',
-      flags: ['--replicas', '3', '--label', 'skein.partition=single:15s', ...this.copies.flags],
-      script: Copies.script,
-    },
-  ]
+  readonly workloads: readonly Workload[]
   readonly release: TestBuild
   /** The IDs of all tasks that were seen running. */
   readonly tasks = new Set<string>()
@@ -62,8 +56,24 @@ export class World {
   hasEnded = false
   #lastValue = 0
 
-  constructor(release: TestBuild) {
+  constructor(release: TestBuild, { isPairOnly }: { readonly isPairOnly: boolean }) {
     this.release = release
+    const nodes = isPairOnly ? PAIR_NODES : NODES
+    this.hosts = new TestHosts('skt-c', LAN, nodes.length)
+    this.machines = nodes.map((index) => {
+      const options = { directory: this.path('logs'), program: launchedProgram(SKEIN, []) }
+      return new Machine(this.hosts, index, { name: `n${index + 1}`, ...options })
+    })
+    const single: Workload = {
+      name: 'single',
+      flags: ['--replicas', '3', '--label', 'skein.partition=single:15s', ...this.copies.flags],
+      script: Copies.script,
+    }
+    this.workloads = [...WORKLOADS, single].filter(({ name }) => !isPairOnly || name === PAIRED)
+    this.databases = this.workloads.flatMap((workload) =>
+      workload.loss === undefined ? [] : new Rows(workload),
+    )
+    this.pair = new Pair(this.machines, this.databases)
   }
 
   machine(index: number): Machine {

@@ -53,6 +53,14 @@ export function cgroupsOf(tasks: Iterable<string>): string[] {
   return [...tasks].flatMap((task) => parents.map((path) => join(path, task))).filter(existsSync)
 }
 
+export function isFrozen({ env }: Container): boolean {
+  return cgroupsOf([env.get('TASK') ?? '']).some(
+    (group) =>
+      readText(join(group, 'cgroup.freeze')).startsWith('1') ||
+      /^FR(?:OZEN|EEZING)/.test(readText(join(group, 'freezer.state'))),
+  )
+}
+
 /** Returns an empty list if the directory no longer exists. */
 export function listDirectory(directory: string): string[] {
   return ignoreMissing(() => readdirSync(directory)) ?? []

@@ -88,6 +88,12 @@ export const ON_DEMAND_TESTS: readonly ExtendedTest[] = [
     command: 'npm run chaos -- --seeds 10',
   },
   {
+    name: 'chaos-pair',
+    minutes: 20,
+    summary: 'two machines with a standby keep the data that clients use under 100 random faults',
+    command: 'npm run chaos -- --pair --faults 100',
+  },
+  {
     name: 'chaos-bugs',
     minutes: 15,
     summary: 'the chaos test detects three bugs that are built into Skein on purpose',
