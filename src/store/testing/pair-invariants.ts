@@ -65,8 +65,9 @@ export class PairInvariants {
       return each.daemonStarts > this.#historyOf(each).daemonStarts
     })
     const rows = to.ownRows - to.erasedRequests - (haveForgotten ? history.unstoredRows : 0)
-    // Erased requests are only estimated.
-    const isKnown = !history.wasBroken && from.erasedRequests <= SLACK_ROWS
+    // The requests from a time without a daemon are only estimated after a power cut.
+    const isEstimated = (from.rule?.figures.use?.uncountedMs ?? 0) > 0
+    const isKnown = !history.wasBroken && !isEstimated
     assert(
       !isKnown || rows <= from.ownRows * SLACK_FACTOR + SLACK_ROWS,
       `a branch with ${from.ownRows} rows replaced one with ${to.ownRows}`,
