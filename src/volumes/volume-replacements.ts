@@ -134,12 +134,12 @@ export class VolumeReplacements {
       await this.#moveAside(current, await this.planKept(labelled))
     }
     await copies.forget(name)
-    // A notice about the old branch may have been dismissed, which must not hide a later one.
-    await identities.branch(kept.name, 'live')
     await copies.beforeWrite(kept.name)
     const identity = await identities.read(kept.name)
     const { replaced } = await identities.planSwap(kept.name, kept.mountpoint, undefined)
     await this.#moveAside(kept, { name, labels, identities: replaced })
+    // The notice about the old branch has been given, which must not hide a later one.
+    await identities.branch(name, 'live')
     await directories.removeRecord(kept.name)
     await copies.forget(kept.name)
     identities.onRemoved(kept.name, identity)
