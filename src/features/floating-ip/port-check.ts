@@ -86,7 +86,8 @@ export class PortCheck {
     const failures = candidates.flatMap((candidate) => this.#compare(candidate))
     reportFailures(limitations, TOPIC, this.#failures.confirm(failures, clock.monotonicMs()))
     for (const address of this.#handOvers.keys())
-      if (!candidates.some((entry) => entry.address === address)) this.#handOvers.delete(address)
+      if (!candidates.some((entry) => entry.address === address))
+        for (const each of [this.#handOvers, this.#deferred]) each.delete(address)
     // A hand-over must not rest on an old answer.
     this.#mustAsk ||= this.#handOvers.values().some(({ state }) => state === 'waiting')
     return SAMPLE_MS

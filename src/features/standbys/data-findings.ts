@@ -16,13 +16,18 @@ export function dataFindings(context: SlotContext, json: StandbyJson, live: Live
   const { side } = live.primary
   const rollback = side?.turn === live.turn ? side.rollback : undefined
   return [
-    ...(rollback === undefined ? [] : rollbackFindings(context, json, rollback)),
+    ...(rollback === undefined ? [] : rollbackFindings(context, json, live, rollback)),
     ...oldCopyFindings(json, live, rollback),
     ...keptFindings(context, json, live),
   ]
 }
 
-function rollbackFindings(context: SlotContext, json: StandbyJson, rollback: Rollback): Finding[] {
+function rollbackFindings(
+  context: SlotContext,
+  json: StandbyJson,
+  live: LivePair,
+  rollback: Rollback,
+): Finding[] {
   const { Name, Node, NodeID } = json
   const { fromMs, untilMs, keptAs } = rollback
   const from = fromMs === undefined ? 'the time when their data parted' : timeText(fromMs)
@@ -42,7 +47,11 @@ function rollbackFindings(context: SlotContext, json: StandbyJson, rollback: Rol
       },
     ]
   }
-  const kept = keptAs.filter((name) => !isAccepted(context, NodeID, name))
+  // The primary learns that a volume was removed only with its next copy.
+  const existing = bestSide(live)?.keptAs ?? keptAs
+  const kept = keptAs.filter(
+    (name) => existing.includes(name) && !isAccepted(context, NodeID, name),
+  )
   if (kept[0] === undefined) return []
   return [
     {
