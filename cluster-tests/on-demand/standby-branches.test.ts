@@ -64,18 +64,21 @@ siteTest('requests through an app decide, and one command switches the branch', 
     /skein (task take-over --from \S+ store.1)/,
     'status',
   )
+  t.regex(await site.ok('status'), /no client is known to have used that data/)
   const refused = await skein(standby.daemon, 'task', 'take-over', '--from', 'other', 'store')
   t.regex(refused.stderr, /no kept volume "other" for the task; it has store-kept-/)
   await skeinOk(standby.daemon, ...command.split(' '))
   t.is((await untilAdopted(site, 'store')).primary, standby)
   t.deepEqual(await read(), [primary.name, standby.name, standby.name])
 
-  const back = new RegExp(`on ${primary.name}: skein (task take-over --from \\S+ store.1)`)
+  const back = new RegExp(
+    `on ${primary.name}: skein volume rm .* run there: skein (task take-over --from \\S+ store.1)`,
+  )
   await skeinOk(primary.daemon, ...at(await site.untilOutput(back, 'status'), 1).split(' '))
   t.is((await untilAdopted(site, 'store')).primary, primary)
   t.deepEqual(await read(), [primary.name, primary.name])
 
-  await site.untilOutput(/lacks the writes that \S+ accepted from/, 'status')
+  await site.untilOutput(/lacks the writes that \S+ accepted from \d{4}-/, 'status')
   for (const { daemon } of site.machines) {
     const names = (await skeinOk(daemon, 'volume', 'ls', '--quiet')).split('\n')
     await skeinOk(daemon, 'volume', 'rm', ...names.filter((name) => name.includes('-kept-')))

@@ -77,6 +77,8 @@ export interface Rollback {
   /** When the other node stopped writing, at the latest. It may be running if it is cut off. */
   readonly untilMs: number
   readonly isCopyOld?: boolean | undefined
+  /** Set if the other node has had no request from a client in that period, as far as is known. */
+  readonly isUnused?: boolean | undefined
   /** The volumes in which the other node has kept the writes, once it has returned. */
   readonly keptAs?: readonly string[] | undefined
 }

@@ -39,6 +39,7 @@ const rollback = z.object({
   fromMs: z.number().optional(),
   untilMs: z.number(),
   isCopyOld: z.boolean().optional(),
+  isUnused: z.boolean().optional(),
   keptAs: z.array(z.string()).optional(),
 })
 const side = z.object({

@@ -211,7 +211,11 @@ export class PairSide {
     if (!this.rule.isPrimary) this.#rollback = undefined
     if (!this.rule.isPrimary || displaced === undefined || displaced === before) return
     const isNew = before === undefined || this.#rollback === undefined
-    this.#rollback = { ...(isNew ? { fromMs, isCopyOld } : this.#rollback), untilMs }
+    // The figures of a node that an operator has replaced cover only the time since its last copy.
+    const { use, hasOldPartner } = this.rule.memory
+    const isKnown = use?.isChosen !== true && hasOldPartner !== true && displaced.uncountedMs === 0
+    const isUnused = isKnown && displaced.requests === 0
+    this.#rollback = { ...(isNew ? { fromMs, isCopyOld } : this.#rollback), untilMs, isUnused }
   }
 
   /** A new spec that cannot start is left to the update's failure action, which loses no data. */

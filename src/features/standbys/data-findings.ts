@@ -53,16 +53,17 @@ function rollbackFindings(
     (name) => existing.includes(name) && !isAccepted(context, NodeID, name),
   )
   if (kept[0] === undefined) return []
+  const remark = rollback.isUnused === true ? ', and no client is known to have used that data' : ''
   return [
     {
       Kind: 'standby-rollback',
       Reason:
         `${lacks} the writes that ${Node} accepted from ${from} to ${until}; ` +
-        `they are on ${Node} in ${formatVolumes(kept)}`,
+        `they are on ${Node} in ${formatVolumes(kept)}${remark}`,
       Advice:
-        `to continue with that data instead, and keep both, run on ${Node}: ` +
-        `skein task take-over --from ${shellWord(kept[0])} ${shellWord(Name)}; ` +
-        `or recover what you need, then run there: ${removal(kept)}`,
+        `recover what you need, then run on ${Node}: ${removal(kept)}; or, to take the current ` +
+        `data out of service and keep it instead, run there: ` +
+        `skein task take-over --from ${shellWord(kept[0])} ${shellWord(Name)}`,
     },
   ]
 }

@@ -37,6 +37,7 @@ export const SIDES_METHOD = meshMethod({
       fromMs: absentOr(time),
       untilMs: time,
       isCopyOld: absentOr(z.boolean()),
+      isUnused: absentOr(z.boolean()),
       keptAs: absentOr(keptAs),
     })
     return unboundedList(

@@ -45,6 +45,8 @@ export interface CopyHistory {
   readonly snapshots: readonly PairVolume[]
   /** A volume that is kept gets this label, with its former name as the value. */
   readonly keptLabel: string
+  /** It also gets these. */
+  readonly otherLabels: Volume['labels']
 }
 
 interface IncomingOptions extends Pick<ReceiveStep, 'fromNodeId' | 'existing' | 'identifies'> {
@@ -343,8 +345,8 @@ export class IncomingVolume implements AsyncDisposable {
   }
 
   #planKept(volume: Volume): Promise<KeptVolume> {
-    const label = this.#options.history?.keptLabel
-    const labelled = label && { labels: { ...volume.labels, [label]: this.name } }
+    const { keptLabel: label, otherLabels } = this.#options.history ?? {}
+    const labelled = label && { labels: { ...volume.labels, ...otherLabels, [label]: this.name } }
     return this.#components.volumes.replacements.planKept({ ...volume, ...labelled })
   }
 

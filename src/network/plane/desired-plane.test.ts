@@ -88,6 +88,7 @@ test('kernel object names and marks have the documented format', (t) => {
     table: 'skein_hijklmno',
     balancerTable: 'skein_hijklmno_lb',
     policyTable: 'skein_hijklmno_policy',
+    requestTable: 'skein_hijklmno_requests',
   })
   t.is(ipv4Number('10.96.0.2'), 0x0a60_0002)
 })

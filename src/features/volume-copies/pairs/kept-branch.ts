@@ -2,7 +2,7 @@
 import { defined } from '../../../base/assert.ts'
 import type { Volume } from '../../../store/specs/local-volume.ts'
 import type { VolumeStore } from '../../../volumes/volume-store.ts'
-import { KEPT_LABEL, type PairData } from './pair-data.ts'
+import { COMMON_COPY_LABEL, KEPT_LABEL, type PairData } from './pair-data.ts'
 
 /** One copy sets all volumes aside in one step, so their times differ by less than this. */
 const SAME_COPY_MS = 60_000
@@ -18,13 +18,15 @@ export async function restoreKeptBranch(
   keptName: string,
 ): Promise<void> {
   const branch = await volumesKeptWith(volumes, data, keptName)
+  const commonMs = Date.parse(branch[0]?.labels?.[COMMON_COPY_LABEL] ?? '')
   await volumes.exclusively(
     branch.map(({ name }) => name),
     async () => {
       for (const kept of branch) await volumes.assertReplaceable(kept)
-      await data.replaceData(async () => {
+      await data.replaceData(commonMs, async () => {
         for (const kept of branch) {
           const { [KEPT_LABEL]: name = '', ...labels } = kept.labels ?? {}
+          Reflect.deleteProperty(labels, COMMON_COPY_LABEL)
           await volumes.replacements.bringBack(kept, { name, labels }, KEPT_LABEL)
         }
       })

@@ -30,6 +30,8 @@ import type { PairRecord, PairRecords } from './pair-records.ts'
 
 /** Marks a volume in which a standby has kept diverged data. The value is the original name. */
 export const KEPT_LABEL = 'skein.standby.kept-from'
+/** The time of the last copy that such a volume shares with the other branch (RFC 3339). */
+export const COMMON_COPY_LABEL = 'skein.standby.common-copy'
 
 /** The stored time of an unchanged copy may lag by this share of the maximum age. */
 const STORED_AGE_SHARE = 0.25
@@ -226,9 +228,9 @@ export class PairData {
 
   /**
    * Lets `replace` put other data in the standby's volumes, which the caller holds exclusively, and
-   * records it for the turn that this node is about to start.
+   * records it for the turn that this node is about to start. `commonMs` may be NaN.
    */
-  async replaceData(replace: () => Promise<void>): Promise<void> {
+  async replaceData(commonMs: number, replace: () => Promise<void>): Promise<void> {
     this.#isReplacing = true
     try {
       await replace()
@@ -237,7 +239,9 @@ export class PairData {
         const version = this.versionOf(name)
         return version === undefined ? [] : { name, version, hasFiles: this.hasFiles(name) }
       })
-      this.#taken = undefined
+      // The time only describes the rollback, and must not make the chosen data count as old.
+      const monotonicMs = this.#components.clock.monotonicMs()
+      this.#taken = commonMs >= 0 ? { wallMs: commonMs, monotonicMs } : undefined
       await this.save({ turn: this.#local.turn + 1, volumes })
     } finally {
       this.#isReplacing = false

@@ -402,6 +402,7 @@ async function setUpKept(t: ExecutionContext) {
   disks.write('a/log/rows', '1')
   await pair.connect()
   pair.disconnect()
+  const commonMs = a.copy.takenMs
   disks.write('a/db/rows', '1a')
   await b.run()
   disks.write('b/db/rows', '1b')
@@ -410,7 +411,7 @@ async function setUpKept(t: ExecutionContext) {
   await pair.connect()
   const keptOn = ({ id, copy }: typeof a) =>
     (copy.keptAs ?? []).toSorted().map((name) => made.rows(`${id}/${name}`))
-  return { ...made, keptOn }
+  return { ...made, keptOn, commonMs }
 }
 
 test('a takeover on kept data brings back all its volumes, and keeps the other branch', async (t) => {
@@ -425,10 +426,11 @@ test('a takeover on kept data brings back all its volumes, and keeps the other b
 })
 
 test('a takeover on kept data also keeps the copy, which may be the last one', async (t) => {
-  const { pair, a, rows, keptOn } = await setUpKept(t)
+  const { pair, a, rows, keptOn, commonMs } = await setUpKept(t)
   pair.disconnect()
   a.set({ acceptsStale: true, keptVolume: a.copy.keptAs?.[0], verdict: 'run' })
   t.is(await a.open(), undefined)
+  t.is(a.copy.takenMs, commonMs)
   await a.reboot()
   t.deepEqual([rows('a/db'), keptOn(a)], ['1a', ['1b', '1b']])
 })

@@ -1,12 +1,13 @@
 /** The standby's side of a pair's copies, for one turn. It decides what its partner may do here. */
 import type { PairCopy } from '../../../agent/standby/interfaces.ts'
+import { wallTimeText } from '../../../base/clock.ts'
 import { SwarmError, isSwarmError, preconditionError } from '../../../base/errors.ts'
 import { includes } from '../../../store/specs/volume-version.ts'
 import { EXTRA_WAIT_MAX_MS } from '../../../store/takeover-rule.ts'
 import type { Message, PairRequest, SessionRequest } from '../messages.ts'
 import { PAIR_METHOD, VOLUMES_MAX } from '../methods.ts'
 import type { NodeCopies } from '../node-copies.ts'
-import { KEPT_LABEL, type PairComponents, type PairData } from './pair-data.ts'
+import { COMMON_COPY_LABEL, KEPT_LABEL, type PairComponents, type PairData } from './pair-data.ts'
 
 /** Keeps the command in an error from being cut off. */
 const KEPT_NAMES_MAX = 5
@@ -114,7 +115,9 @@ export class StandbySide {
     }
     // A primary that has restarted leaves a session behind, which holds the volumes' locks.
     if (request.type === 'start' && request.step.type === 'receive') this.interrupt()
-    const history = { snapshots: data.record?.volumes ?? [], keptLabel: KEPT_LABEL }
+    const { takenMs } = data
+    const otherLabels = takenMs === undefined ? {} : { [COMMON_COPY_LABEL]: wallTimeText(takenMs) }
+    const history = { snapshots: data.record?.volumes ?? [], keptLabel: KEPT_LABEL, otherLabels }
     try {
       return await copies.onRequest(request, this.#owner, history)
     } catch (cause) {
