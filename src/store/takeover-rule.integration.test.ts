@@ -178,7 +178,7 @@ const OPTIONS = { seed: 1, delayMs: 5_000, startMs: 4_000, hasData: true }
 
 type Events = Parameters<typeof play>[1]
 
-/** In each case, the first machine ends up with the data that the client has used. */
+/** Faults after which the first machine has the data that the client has used. */
 const TAKEOVERS_WITHOUT_CLIENTS: Record<string, Events> = {
   'two machines lose their power in turn': [
     ['off', 0, 0],

@@ -172,8 +172,13 @@ export function divergedTrouble(
   const sharers = isJob(service.spec) ? sharersOf(volumeView(store), service.spec, record) : []
   if (sharers.some((sharer) => wantsStandby(sharer.service.spec.Labels))) return undefined
   const [here, there] = [record.current.hostname, hostnameOf(store, other.nodeId)]
+  const reason = `volume ${other.name} on node ${here} lacks writes that were made on node ${there}`
+  if (findPair(store, record)?.standbyNodeId === other.nodeId) {
+    const advice = `once ${here} and ${there} are connected, they decide by themselves and keep both`
+    return { reason, advice }
+  }
   return {
-    reason: `volume ${other.name} on node ${here} lacks writes that were made on node ${there}`,
+    reason,
     advice:
       `to keep the data on ${here}: skein service accept-volumes ${service.spec.Name}; to switch, ` +
       `scale to 0 and run: ${acceptCommand(service, record)(`--node ${nodeReference(store, other.nodeId)}`)}`,

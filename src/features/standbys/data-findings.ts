@@ -35,15 +35,18 @@ function rollbackFindings(
   const until = timeText(untilMs + 999)
   const lacks = `${Name} on ${json.Primary} lacks`
   if (keptAs === undefined) {
+    const { side } = live.standby
+    const isBack = side?.isCurrent === true && side.turn === live.turn
     return [
       {
         Kind: 'standby-rollback',
         Reason:
           `${lacks} any writes that ${Node} has accepted since ${from}; it took over by ${until}, ` +
           `and those writes are only on ${Node}`,
-        Advice:
-          `bring ${Node} back with its disk; the data that clients have used more then continues, ` +
-          'and the other is kept',
+        Advice: isBack
+          ? `${Node} sets them aside with its next copy; if that copy fails, fix the cause`
+          : `bring ${Node} back with its disk; the data that clients have used more then ` +
+            'continues, and the other is kept',
       },
     ]
   }

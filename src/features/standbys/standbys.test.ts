@@ -226,6 +226,9 @@ test('a takeover names the period that it has left behind, and where the writes 
     at(reasons(), 1),
     /web.1 on host-b lacks .* since 2026-01-01 10:00:00 UTC; .* only on host-a/,
   )
+  t.regex(at(reasons(), 1), /bring host-a back/)
+  await status({ a: { ...WAITING, turn: 1 }, b })
+  t.regex(at(reasons(), 0), /host-a sets them aside with its next copy/)
   const keptAs = ['db-kept-20260101-100100']
   await status({
     a: { ...WAITING, turn: 1, keptAs },

@@ -106,8 +106,8 @@ export class CopyReceiver implements AsyncDisposable {
   }
 
   /**
-   * A pair's volumes belong together, like a database and its log. But a standby that gets no copy
-   * at all would be worse than one that keeps only the volumes with writes of their own.
+   * A pair's volumes belong together, like a database and its log. But a standby without any copy
+   * would be worse than one that keeps only the volumes with writes of their own.
    */
   async #keepAllIfTheyFit(signal: AbortSignal): Promise<void> {
     let bytes = 0
