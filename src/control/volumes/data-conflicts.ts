@@ -172,7 +172,8 @@ export function divergedTrouble(
   const sharers = isJob(service.spec) ? sharersOf(volumeView(store), service.spec, record) : []
   if (sharers.some((sharer) => wantsStandby(sharer.service.spec.Labels))) return undefined
   const [here, there] = [record.current.hostname, hostnameOf(store, other.nodeId)]
-  const reason = `volume ${other.name} on node ${here} lacks writes that were made on node ${there}`
+  const subject = `volume ${other.name} on node ${here}`
+  const reason = `${subject} lacks writes that were made on node ${there}`
   if (findPair(store, record)?.standbyNodeId === other.nodeId) {
     const advice = `once ${here} and ${there} are connected, they decide by themselves and keep both`
     return { reason, advice }
