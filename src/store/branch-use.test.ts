@@ -2,6 +2,7 @@ import test from 'ava'
 import * as fc from 'fast-check'
 import { BranchLedger } from './branch-ledger.ts'
 import { UNUSED, isWorthStoring, outweighs, type BranchUse } from './branch-use.ts'
+import { TakeoverRule } from './takeover-rule.ts'
 
 const use = (requests: number, seconds: number, uncounted = 0): BranchUse => {
   return { ...UNUSED, requests, serviceMs: seconds * 1000, uncountedMs: uncounted * 1000 }
@@ -59,4 +60,15 @@ test('a busy primary that hears its standby stores its figures rarely, if at all
   }
   t.deepEqual([60_000, 300_000].map(writesPerDay), [0, 0])
   t.true([900_000, 3_600_000].map(writesPerDay).every((writes) => writes < 200))
+})
+
+test('a stopped primary that was used more contests only if it has writes', (t) => {
+  const nodes = { primaryNodeId: 'a', standbyNodeId: 'b' }
+  const pair = { ...nodes, id: 'pair', serviceId: 'db', slot: 1, turn: 0, delayMs: 5_000 }
+  const verdicts = (['unchecked', 'none', undefined] as const).map((ownWrites) => {
+    const rule = new TakeoverRule(pair, { nodeId: 'a', turn: 0, use: use(100, 0) }, 0)
+    rule.onMessage({ id: pair.id, turn: 1, activity: 'running', use: use(1, 10) }, 0)
+    return rule.decide({ activity: 'idle', data: 'stale', ownWrites }, 0)
+  })
+  t.deepEqual(verdicts, ['await-partner', 'stand-by', 'run'])
 })

@@ -80,6 +80,8 @@ export interface Situation {
   readonly activity: Activity
   readonly data: DataState
   readonly isCopyOld?: boolean | undefined
+  /** Undefined if a deposed primary's volumes differ from the last copy, or may do. */
+  readonly ownWrites?: 'unchecked' | 'none' | undefined
   /** Set while the node does not know its task yet, and so cannot judge its data. */
   readonly isLoading?: boolean | undefined
   readonly request?: TakeoverRequest | undefined
@@ -322,11 +324,8 @@ export class TakeoverRule {
   }
 
   /** Compares a deposed primary's branch with the one that has replaced it. */
-  #standing(
-    { data, isLoading }: Situation,
-    nowMs: number,
-  ): 'none' | 'unknown' | 'behind' | 'even' | 'ahead' {
-    const ledger = this.#ledger
+  #standing(situation: Situation, nowMs: number): 'none' | 'unknown' | 'behind' | 'even' | 'ahead' {
+    const [ledger, { data, isLoading }] = [this.#ledger, situation]
     if (ledger.use === undefined || this.#hasOldPartner) return 'none'
     if (isLoading === true) return 'unknown'
     // It takes the turn now, and the partner contests that if its own branch was used more.
@@ -337,7 +336,7 @@ export class TakeoverRule {
     const { use, rival } = ledger
     if (rival === undefined) return 'unknown'
     if (rival.isChosen === true || outweighs(rival, use)) return 'behind'
-    return outweighs(use, rival) ? 'ahead' : 'even'
+    return outweighs(use, rival) ? standingWithMoreUse(situation) : 'even'
   }
 
   #isPrimaryGone({ activity, data, isCopyOld }: Situation, nowMs: number): boolean {
@@ -388,4 +387,10 @@ export class TakeoverRule {
     this.#upSinceMs = undefined
     this.#isTrying = false
   }
+}
+
+/** Data that was only read is not worth a restart, nor the other node's writes. */
+function standingWithMoreUse({ activity, ownWrites }: Situation): 'unknown' | 'even' | 'ahead' {
+  if (activity !== 'idle' || ownWrites === undefined) return 'ahead'
+  return ownWrites === 'none' ? 'even' : 'unknown'
 }

@@ -2,7 +2,13 @@
 import type { TaskRecord } from '../../runtime/task-directory.ts'
 import type { Pair } from '../../store/specs/standby.ts'
 import type { Task } from '../../store/tables/tasks.ts'
-import type { Activity, DataState, PairMessage, Verdict } from '../../store/takeover-rule.ts'
+import type {
+  Activity,
+  DataState,
+  PairMessage,
+  Situation,
+  Verdict,
+} from '../../store/takeover-rule.ts'
 import type { MeshRequests } from '../../base/mesh-method.ts'
 
 /** A snapshot of one pair. */
@@ -50,6 +56,8 @@ export interface PairCopy {
   readonly snapshots?: number | undefined
   /** On a standby: whether the copy was long overdue when the primary was lost. */
   readonly isOld?: boolean | undefined
+  /** On a deposed primary. It is checked while the verdict is `await-partner`. */
+  readonly ownWrites?: Situation['ownWrites']
   /** Why copies are failing or overdue, or why this one cannot be used. */
   readonly error?: string | undefined
   /** The volumes under which the standby has kept diverged data, for as long as they exist. */

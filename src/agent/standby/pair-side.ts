@@ -149,6 +149,7 @@ export class PairSide {
       activity: seen.activity,
       data: found.state,
       isCopyOld: found.isOld,
+      ownWrites: found.ownWrites,
       isLoading: seen.task === undefined,
       request: this.#request,
     }

@@ -467,3 +467,21 @@ test('a copy counts as old by its age when the primary was lost', async (t) => {
   b.set({ isPartnerServing: true })
   t.like(b.copy, { state: 'current', isOld: true })
 })
+
+for (const [rows, ownWrites] of [
+  ['1', 'none'],
+  ['12', undefined],
+] as const) {
+  test(`a deposed primary with the rows "${rows}" finds out whether it has writes`, async (t) => {
+    const { pair, a, disks } = await setUp(t)
+    pair.disconnect()
+    if (rows !== '1') disks.write('a/db/rows', rows)
+    await a.reboot()
+    a.set({ turn: 1, isPrimary: false, verdict: 'await-partner' })
+    await a.settled()
+    t.is(a.copy.ownWrites, 'unchecked')
+    a.set({ partner: { id: 'pair', turn: 1, activity: 'running' } })
+    await a.settled()
+    t.is(a.copy.ownWrites, ownWrites)
+  })
+}

@@ -8,6 +8,7 @@ import type { Message, PairRequest, SessionRequest } from '../messages.ts'
 import { PAIR_METHOD, VOLUMES_MAX } from '../methods.ts'
 import type { NodeCopies } from '../node-copies.ts'
 import { COMMON_COPY_LABEL, KEPT_LABEL, type PairComponents, type PairData } from './pair-data.ts'
+import { PairSource } from './pair-source.ts'
 
 /** Keeps the command in an error from being cut off. */
 const KEPT_NAMES_MAX = 5
@@ -24,6 +25,7 @@ export class StandbySide {
   /** The last offer that was accepted. */
   #offer: Body<'offer'> | undefined
   #failure: Body<'failure'> | undefined
+  #ownWrites: PairCopy['ownWrites'] = 'unchecked'
   #absentSinceMs: number | undefined
   /** Summarises the inputs that call for another pass. */
   #situation = ''
@@ -48,12 +50,13 @@ export class StandbySide {
     const takenMs = state === 'missing' ? undefined : data.takenMs
     const { error: failure, refused } = this.#failure ?? {}
     const isOld = takenMs !== undefined && data.isOld(graceMs)
-    return { state, takenMs, isOld, error: failure ?? error, refused, keptAs: data.keptAs }
+    const branch = { isOld, ownWrites: this.#ownWrites, keptAs: data.keptAs }
+    return { state, takenMs, error: failure ?? error, refused, ...branch }
   }
 
   /** Returns whether a pass is needed. */
   onChange(): boolean {
-    const { verdict, task, partner, isPartnerServing } = this.#data.local
+    const { verdict, task, partner, isPartnerServing, isStopped } = this.#data.local
     if (verdict !== 'stand-by') this.interrupt()
     const isPresent = partner ? partner.activity !== 'stuck' : isPartnerServing === true
     if (isPresent) this.#absentSinceMs = undefined
@@ -61,7 +64,7 @@ export class StandbySide {
     const before = this.#situation
     // Removing a kept volume may make room for a copy.
     const { state, keptAs } = this.copy
-    this.#situation = [verdict, task?.id, partner?.turn, state, keptAs?.length].join()
+    this.#situation = [verdict, task?.id, partner?.turn, state, keptAs?.length, isStopped].join()
     return before !== this.#situation
   }
 
@@ -73,6 +76,7 @@ export class StandbySide {
   /** Checks the disk, and asks for a copy if anything is wrong with this one. */
   async pass(signal: AbortSignal): Promise<void> {
     const { mesh, log } = this.#components
+    await this.#maybeCheckWrites(signal)
     if (this.#data.local.verdict !== 'stand-by' || this.#data.fixedState() !== undefined) return
     await this.#data.refresh('verify')
     const { pair, partner, partnerNodeId } = this.#data.local
@@ -95,6 +99,25 @@ export class StandbySide {
     if (body.type === 'session') return await this.#onSession(body.request)
     if (body.type === 'confirm') return await this.#onConfirm(body)
     throw preconditionError('it is not the primary')
+  }
+
+  /** Compares a deposed primary's volumes with the last copy, while the takeover rule waits. */
+  async #maybeCheckWrites(signal: AbortSignal): Promise<void> {
+    const data = this.#data
+    const { verdict, partner, isStopped } = data.local
+    const isAwaited = verdict === 'await-partner' && partner !== undefined && isStopped
+    if (!isAwaited || this.#ownWrites !== 'unchecked' || data.fixedState() !== undefined) return
+    const source = new PairSource(this.#components, data)
+    let isUnchanged = false
+    try {
+      for (const name of data.names) {
+        const recorded = data.recorded(name)
+        if (recorded === undefined || !(await source.equals(recorded, signal))) return
+      }
+      isUnchanged = true
+    } finally {
+      this.#ownWrites = isUnchanged ? 'none' : undefined
+    }
   }
 
   async #onOffer(offer: Body<'offer'>): Promise<Message<'standbyState'>> {
