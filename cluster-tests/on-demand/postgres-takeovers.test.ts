@@ -82,8 +82,9 @@ siteTest(
     await using client = new postgres.Client(psql(site))
     await copiedRows(client, pair)
 
-    await primary.cutPower()
+    // The standby may be serving before the primary's disk has been released.
     const first = client.acknowledged.length
+    await primary.cutPower()
     await untilTakenOver(site, 'db', standby)
     await client.untilMoreRows()
     await standby.cutPower()
