@@ -175,7 +175,7 @@ export function divergedTrouble(
   const subject = `volume ${other.name} on node ${here}`
   const reason = `${subject} lacks writes that were made on node ${there}`
   if (findPair(store, record)?.standbyNodeId === other.nodeId) {
-    const advice = `once ${here} and ${there} are connected, they decide by themselves and keep both`
+    const advice = `once ${here} and ${there} are connected, they choose one and keep the other`
     return { reason, advice }
   }
   return {
